@@ -108,7 +108,7 @@ fn registered_broker(id: i32, directory: Uuid) -> Record {
         features: supported_features(),
         capacity: Capacity::default(),
         state: BrokerState::Unfenced,
-        lost: Vec::new(),
+        lost: [].into(),
     })
 }
 

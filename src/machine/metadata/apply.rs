@@ -133,9 +133,9 @@ impl Image {
     fn note_copied(&mut self, partition: (Uuid, i32), isr: &[i32]) {
         for id in isr {
             if let Some(broker) = self.brokers.get_mut(id)
-                && let Ok(at) = broker.lost.binary_search(&partition)
+                && broker.lost.contains(&partition)
             {
-                Arc::make_mut(broker).lost.remove(at);
+                Arc::make_mut(broker).lost.remove(&partition);
             }
         }
     }

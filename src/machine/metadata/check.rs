@@ -40,7 +40,6 @@ impl Image {
         for (id, broker) in &self.brokers {
             assert_eq!(*id, broker.id, "brokers are found by id");
             assert!(broker.epoch < self.next_broker_epoch, "broker epochs are given once");
-            assert!(broker.lost.is_sorted(), "what a broker lost is in order");
         }
         self.windows.values().for_each(|window| window.check());
         assert!(

@@ -3,7 +3,7 @@
 //! A record holds the whole new state of its subject (a partition, a broker), not a difference, so that there is one
 //! format for making and for changing, and a snapshot is made of the same records as the log.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -69,16 +69,16 @@ pub struct Broker {
     pub capacity: Capacity,
     /// Whether it is in service.
     pub state: BrokerState,
-    /// Partitions (topic id, index), in order, of which it had lost acknowledged records when it registered, and has not been in
+    /// Partitions (topic id, index) of which it had lost acknowledged records when it registered, and has not been in
     /// sync since. It leads none of them, also where unclean elections are allowed.
-    pub lost: Vec<(Uuid, i32)>,
+    pub lost: BTreeSet<(Uuid, i32)>,
 }
 
 impl Broker {
     /// Whether acknowledged records of this partition were gone from its disk when it registered, and it has yet to copy them.
     #[must_use]
     pub fn has_lost(&self, topic: Uuid, index: i32) -> bool {
-        self.lost.binary_search(&(topic, index)).is_ok()
+        self.lost.contains(&(topic, index))
     }
 }
 

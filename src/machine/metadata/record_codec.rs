@@ -7,6 +7,8 @@
 //! A field added later raises the version of its kind; older versions stay readable. A kind or version that is not
 //! known here is an error, never skipped: what a record says cannot be ignored.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use super::codec::{DecodeError, Reader, Writer};
@@ -267,7 +269,7 @@ fn read_broker(r: &mut Reader<'_>, version: u8) -> Result<Broker, DecodeError> {
             2 => BrokerState::Stopping,
             _ => return Err(DecodeError::Invalid("broker state")),
         },
-        lost: Vec::new(),
+        lost: BTreeSet::new(),
     };
     if version >= BROKER_WITH_START {
         broker.start = r.unsigned()?;
@@ -318,7 +320,7 @@ pub(super) mod tests {
             prop::option::of(".{0,9}"),
             prop::collection::btree_map("[a-z.]{0,9}", any::<(i16, i16)>(), 0..3),
             any::<(u32, u64, u64)>(),
-            (state, prop::collection::vec((id(), 0..i32::MAX), 0..3)),
+            (state, prop::collection::btree_set((id(), 0..i32::MAX), 0..3)),
         )
             .prop_map(
                 |(

@@ -24,7 +24,7 @@ fn image(brokers: &[i32]) -> Image {
             endpoints: vec![endpoint("PLAINTEXT", 9092), endpoint(LISTENER, 9093)],
             rack: None,
             start: 0,
-            lost: Vec::new(),
+            lost: [].into(),
             features: BTreeMap::new(),
             capacity: Capacity::default(),
             state: BrokerState::Fenced,

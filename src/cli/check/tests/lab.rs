@@ -68,7 +68,7 @@ impl Lab {
             features: supported_features(),
             capacity: Capacity::default(),
             state: BrokerState::Unfenced,
-            lost: Vec::new(),
+            lost: [].into(),
         });
         let topic = Record::Topic { id: TOPIC, name: "t".to_owned() };
         let mut records = vec![Record::Cluster { id: CLUSTER }, registered, topic];

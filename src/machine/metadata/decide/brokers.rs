@@ -42,13 +42,13 @@ pub(super) fn register(
         .map(|partitions| partitions.iter().copied().collect::<BTreeSet<(Uuid, i32)>>());
     // An older version does not say which: where the topic is `async` now, any may be.
     let may_be_any = !registration.clean && unsynced.is_empty();
-    let (mut partitions, mut lost_here) = (Vec::new(), Vec::new());
+    let (mut partitions, mut lost_here) = (Vec::new(), BTreeSet::new());
     each_held(image, context, id, &mut partitions, |held| {
         let partition = (held.topic.id, held.index);
         let lost = (new_directory && !mutant::on(Mutant::NewDiskTrusted))
             || (reported.contains(&partition) && may_be_elsewhere(held, id));
         let how = if lost {
-            lost_here.push(partition);
+            lost_here.insert(partition);
             Departure::Lost
         } else if unsynced.contains(&partition) || (may_be_any && held.config.durability == Durability::Async)
         {
@@ -75,7 +75,6 @@ pub(super) fn register(
         let gave_up = held.partition.leader == Some(id);
         (after, gave_up)
     });
-    lost_here.sort_unstable();
     records.push(Record::Broker(broker(registration, epoch, lost_here)));
     records.append(&mut partitions);
     agree(image, context, records);
@@ -138,7 +137,7 @@ fn check_process(known: &Broker, context: &Context<'_>, registration: &Registrat
     Ok(())
 }
 
-fn broker(registration: &Registration, epoch: i64, lost: Vec<(Uuid, i32)>) -> Broker {
+fn broker(registration: &Registration, epoch: i64, lost: BTreeSet<(Uuid, i32)>) -> Broker {
     Broker {
         id: registration.id,
         directory: registration.directory,
