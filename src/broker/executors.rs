@@ -159,6 +159,7 @@ pub(super) fn start_shards(
             commits_in_flight: node.config.wal_commits_in_flight as usize,
         },
         memory_bytes: memory,
+        write_bytes: 256 << 10,
         checkpoint_bytes: wal_max / 4,
         checkpoint_ms: 30_000,
         deltas_max: DELTAS_MAX,

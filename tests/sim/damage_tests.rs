@@ -25,6 +25,7 @@ struct Folder {
 const SETTINGS: StoreSettings = StoreSettings {
     wal: WalSettings { file_bytes: 1 << 20, max_bytes: 4 << 20, commits_in_flight: 4 },
     memory_bytes: 0,
+    write_bytes: 256 << 10,
     checkpoint_bytes: 1 << 20,
     checkpoint_ms: 100,
     deltas_max: DELTAS_MAX,

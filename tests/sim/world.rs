@@ -35,7 +35,7 @@ struct Style {
 }
 
 impl Style {
-    fn random(rng: &mut Rng, deltas_max: u64) -> Style {
+    fn random(rng: &mut Rng, aside: &mut Rng) -> Style {
         let kib = |n: u64| n << 10;
         let file_bytes = kib(rng.pick(&[64, 64, 256, 1024]));
         Style {
@@ -48,7 +48,8 @@ impl Style {
                 memory_bytes: kib(rng.pick(&[32, 128, 1024])) as usize,
                 checkpoint_bytes: kib(rng.pick(&[16, 128, 1024])),
                 checkpoint_ms: rng.pick(&[20, 200, 3000]),
-                deltas_max,
+                deltas_max: aside.pick(&[1, 4, 32]),
+                write_bytes: kib(aside.pick(&[4, 16, 256])),
             },
             log: LogSettings {
                 segment_bytes: kib(rng.pick(&[8, 32, 128, 1024])),
@@ -89,7 +90,7 @@ impl World {
     pub fn run(seed: u64, counts: &mut Counts) -> u64 {
         let mut rng = Rng::new(seed);
         let disk = SimDisk::new(rng.fork());
-        let style = Style::random(&mut rng, Rng::beside(seed).pick(&[1, 4, 32]));
+        let style = Style::random(&mut rng, &mut Rng::beside(seed));
         let traffic = Traffic::new(rng.fork());
         let mut world = World {
             disk,

@@ -30,6 +30,7 @@ pub fn broker(partitions: i32, bytes: u64) -> (Replication, Store<Vec<u8>>, Vec<
     let settings = StoreSettings {
         wal,
         memory_bytes: 1 << 20,
+        write_bytes: 256 << 10,
         checkpoint_bytes: MIB,
         checkpoint_ms: 1_000,
         deltas_max: DELTAS_MAX,

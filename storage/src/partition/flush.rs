@@ -6,9 +6,6 @@ use crate::chunk::{AlignedBuffer, ChunkSlice};
 use crate::disk::{BLOCK, block_ceil, block_floor};
 use crate::index::SegmentIndex;
 
-/// Most bytes of a partition that one job writes.
-const WRITE_BYTES_MAX: u64 = 4 << 20;
-
 /// Whole blocks to write at a position.
 pub(crate) enum Piece {
     /// Straight from a chunk.
@@ -64,8 +61,9 @@ impl PartitionLog {
         if target > segment.written { block_ceil(target) - block_floor(segment.written) } else { 0 }
     }
 
-    /// The next write or seal, one at a time for each partition.
-    pub fn next_flush(&mut self) -> Option<FlushStep> {
+    /// The next write or seal, one at a time for each partition. A write has `most` bytes at most, whole blocks.
+    pub fn next_flush(&mut self, most: u64) -> Option<FlushStep> {
+        assert!(most > 0 && most.is_multiple_of(BLOCK as u64), "a write is cut between blocks");
         if !self.wants_flush() {
             return None;
         }
@@ -92,10 +90,7 @@ impl PartitionLog {
         let segment_bytes = self.settings.segment_bytes;
         let segment = self.rolled.front_mut().unwrap_or(&mut self.active);
         let from = block_floor(segment.written);
-        let mut to = target.min(segment.durable);
-        if to - from > WRITE_BYTES_MAX {
-            to = from + WRITE_BYTES_MAX;
-        }
+        let to = target.min(segment.durable).min(from + most);
         assert!(
             to > segment.written && to <= segment.durable,
             "write-ahead: only what is durable in the WAL"

@@ -7,7 +7,7 @@ use crate::disk::Disk;
 use crate::disk::faulty::{Broken, Fault, FaultyDisk};
 use crate::job::Output;
 use crate::producer::Producers;
-use crate::store::fixture::{batch, commit_all, open, store, store_of, take_jobs};
+use crate::store::fixture::{batch, commit_last, open, store, store_of, take_jobs};
 use crate::store::life::Life;
 use crate::store::{Event, LogSettings};
 use uuid::Uuid;
@@ -183,7 +183,7 @@ fn however_many_files_there_are_a_few_jobs_sync_them() {
         let ix = open(&mut store, partition, LogSettings::default());
         store.append(ix, &batch(1, 10), 0, 1);
     }
-    commit_all(&mut store);
+    commit_last(&mut store);
     store.begin_checkpoint();
     let (mut out, mut most) = (take_jobs(&mut store), 0);
     while let Some((id, _)) = out.pop() {
@@ -208,7 +208,7 @@ fn a_checkpoint_waits_for_whatever_is_written_last_and_looks_there_first() {
         for ix in &parts {
             store.append(*ix, &batch(1, 10), 0, 1);
         }
-        commit_all(&mut store);
+        commit_last(&mut store);
         store.begin_checkpoint();
         write(&mut store, Output::FullFor(vec![last]));
         assert!(take_jobs(&mut store).is_empty(), "nothing is synced yet");

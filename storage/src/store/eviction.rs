@@ -15,8 +15,8 @@ impl<B: CommitBuffer> Store<B> {
     }
 
     /// Forgets written chunks until the memory is within its limit: each partition's oldest in turn, as long as some is found
-    /// soon, then those of the partition that was `written` just now. Where all are appended to, only that one has any.
-    pub(super) fn evict(&mut self, written: PartitionIx) {
+    /// soon, then those of the partition that has `changed` just now. Where all are appended to, only that one has any.
+    pub(super) fn evict(&mut self, changed: PartitionIx) {
         let mut tries = EVICTION_TRIES;
         while self.memory > self.settings.memory_bytes && tries > 0 {
             let Some(ix) = self.eviction.pop_front() else { break };
@@ -27,7 +27,7 @@ impl<B: CommitBuffer> Store<B> {
                 self.eviction.push_back(ix);
             }
         }
-        while self.memory > self.settings.memory_bytes && self.forget_oldest(written) {}
+        while self.memory > self.settings.memory_bytes && self.forget_oldest(changed) {}
     }
 
     /// Forgets a partition's oldest chunk, if all of that is written. Returns whether it was.

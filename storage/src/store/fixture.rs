@@ -23,6 +23,7 @@ pub fn store_of(partitions: Vec<PartitionState>) -> Store<Vec<u8>> {
     let settings = StoreSettings {
         wal,
         memory_bytes: 1 << 20,
+        write_bytes: 256 << 10,
         checkpoint_bytes: 1 << 20,
         checkpoint_ms: 1000,
         deltas_max: DELTAS_MAX,
@@ -74,6 +75,13 @@ pub fn commit_all(store: &mut Store<Vec<u8>>) {
     while let Some(submission) = store.next_commit() {
         store.commit_written(submission.commit);
     }
+}
+
+/// The same, and no commit follows but the one that says so: segments wait for none.
+pub fn commit_last(store: &mut Store<Vec<u8>>) {
+    commit_all(store);
+    store.wal.state_durable();
+    commit_all(store);
 }
 
 /// The jobs that are due, by name.

@@ -1,5 +1,6 @@
 //! The shard's blocking jobs: what is due becomes one, what is done moves the store on.
 
+use super::pace::WRITE_BYTES_MAX;
 use super::removal::Step;
 use super::{Event, FLUSHES_MAX, PartitionIx, Store};
 use crate::job::{First, Job, JobId, Output, SegmentWrite, Work, use_id};
@@ -99,48 +100,65 @@ impl<B: CommitBuffer> Store<B> {
         self.plan_truncations();
     }
 
-    /// Full chunks first, one job at a time as long as that keeps up: partitions that fill theirs together would else put all of
-    /// them at the disk ahead of the next commits, which someone waits for. What only the checkpoint wants has time while
-    /// the WAL has much room, and there may be thousands of it.
+    /// Full chunks first, one job at a time and at the [pace](super::pace) of commits, as long as that keeps up and memory lasts.
+    /// What only the checkpoint wants has time while the WAL has much room, and there may be thousands of it.
     fn plan_flushes(&mut self) {
         let mut queue = std::mem::take(&mut self.flush);
         let is_over = self.memory > self.settings.memory_bytes;
-        while !queue.is_empty() && self.may_write(is_over || queue.len() > FLUSHES_MAX) {
-            self.start_next(&mut queue);
+        while !queue.is_empty() {
+            let are_many = self.is_disk_free() && queue.len() > FLUSHES_MAX;
+            let Some(most) = self.next_write(is_over || are_many || self.pace.is_behind()) else { break };
+            self.start_next(&mut queue, most);
         }
         self.flush = queue;
         let mut queue = std::mem::take(&mut self.captured);
         let is_urgent = self.wal.used_bytes() > self.settings.checkpoint_bytes / 2 * 3;
-        while !queue.is_empty() && self.may_write(is_urgent) {
-            self.start_next(&mut queue);
+        while !queue.is_empty() {
+            let Some(most) = self.next_write(is_urgent) else { break };
+            self.start_next(&mut queue, most);
         }
         self.captured = queue;
+        if self.flush.is_empty() && self.captured.is_empty() && self.flushes_out == self.cuts_out {
+            self.pace.rest();
+        }
     }
 
-    /// Starts a queue's next job: a seal, an index, or writes. Small writes of several partitions are one job: a thousand
-    /// partitions write 128 KiB each, and every job wakes a helper thread, and the shard after it.
-    fn start_next(&mut self, queue: &mut VecDeque<PartitionIx>) {
+    /// Whether no commit has come for a while, or none can: there is none to make way for, nor to wait for.
+    fn is_disk_free(&self) -> bool {
+        (self.wal.is_idle() && !self.wal.has_unstated()) || self.wal.is_stalled()
+    }
+
+    /// Bytes that one more job may write now, if there may be one.
+    fn next_write(&self, is_urgent: bool) -> Option<u64> {
+        let most = if is_urgent || self.is_disk_free() { Some(WRITE_BYTES_MAX) } else { self.pace.allows() };
+        most.filter(|_| self.may_write(is_urgent))
+    }
+
+    /// Starts a queue's next job: a seal, an index, or writes of `most` bytes at most. Small writes of several partitions are one
+    /// job: a thousand partitions write 128 KiB each, and every job wakes a helper thread, and the shard after it.
+    fn start_next(&mut self, queue: &mut VecDeque<PartitionIx>, most: u64) {
         let (mut writes, mut out, mut bytes) = (Vec::new(), Vec::new(), 0);
         while let Some(ix) = queue.pop_front() {
             let Some(log) = self.partitions[ix.0 as usize].as_mut() else { continue };
             let more = log.unwritten();
-            let fits = more > 0 && bytes + more <= TOGETHER_BYTES_MAX;
+            let fits = more > 0 && bytes + more <= most.min(TOGETHER_BYTES_MAX);
             if !writes.is_empty() && !fits && log.wants_flush() {
                 queue.push_front(ix);
                 break;
             }
             log.queued = false;
-            let Some(step) = log.next_flush() else { continue };
+            let Some(step) = log.next_flush(most) else { continue };
             match flush_work(ix, log, step) {
                 (Work::Writes(write), Out::Writes(what)) => {
                     writes.extend(write);
                     out.extend(what);
-                    bytes += more;
+                    bytes += more.min(most);
                 }
                 (work, what) => return self.start(work, what),
             }
         }
         if !writes.is_empty() {
+            self.pace.written(bytes);
             self.start(Work::Writes(writes), Out::Writes(out));
         }
     }
@@ -324,7 +342,7 @@ mod tests {
     use crate::disk::faulty::{Broken, Fault, FaultyDisk};
     use crate::job::{Output, Work};
     use crate::layout::segment_file;
-    use crate::store::fixture::{batch, commit_all, open, store, take_jobs};
+    use crate::store::fixture::{batch, commit_all, commit_last, open, store, take_jobs};
     use crate::store::life::Life;
     use crate::store::{FLUSHES_MAX, LogSettings};
     use uuid::Uuid;
@@ -381,7 +399,7 @@ mod tests {
             let ix = open(&mut store, partition, LogSettings::default());
             store.append(ix, &batch(1, 10), 0, 1);
         }
-        commit_all(&mut store);
+        commit_last(&mut store);
         store.begin_checkpoint();
         let mut writes = Vec::new();
         while let Some((id, job)) = store.next_job() {
@@ -411,7 +429,7 @@ mod tests {
                 store.append(*ix, &batch(1, 10), 0, 1);
                 store.roll(*ix);
             }
-            commit_all(&mut store);
+            commit_last(&mut store);
             out.extend(take_jobs(&mut store));
             // One job writes all of them. Each is sealed by one of its own.
             for name in [FIND, "write segments"].into_iter().chain([FIND; FLUSHES_MAX]) {

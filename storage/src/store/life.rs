@@ -37,6 +37,7 @@ impl Life<'_> {
         let settings = StoreSettings {
             wal,
             memory_bytes: 0,
+            write_bytes: 256 << 10,
             checkpoint_bytes: 1 << 20,
             checkpoint_ms: 1000,
             deltas_max: DELTAS_MAX,

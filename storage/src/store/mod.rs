@@ -22,6 +22,7 @@ pub(crate) mod fixture;
 mod jobs;
 #[cfg(test)]
 pub(crate) mod life;
+mod pace;
 mod read;
 mod removal;
 mod search;
@@ -44,6 +45,7 @@ use cycle::Cycle;
 pub use cycle::DELTAS_MAX;
 use hashbrown::HashMap;
 use jobs::Out;
+use pace::Pace;
 pub(crate) use read::OPEN_READ_BYTES_MIN;
 pub use read::{ColdRead, ReadPlan};
 use removal::Removals;
@@ -76,6 +78,8 @@ pub struct StoreSettings {
     pub wal: WalSettings,
     /// Bytes of tail chunks kept in memory for readers; what is not written yet counts but is never dropped.
     pub memory_bytes: usize,
+    /// Beside commits, segments are written in pieces of so many bytes, whole blocks, as long as that keeps up.
+    pub write_bytes: u64,
     /// A checkpoint begins once the WAL holds this many bytes...
     pub checkpoint_bytes: u64,
     /// ... or this long after the one before, if anything changed, ms.
@@ -142,6 +146,7 @@ pub struct Store<B> {
     flush: VecDeque<PartitionIx>,
     /// ... and those of which the checkpoint wants something to be.
     captured: VecDeque<PartitionIx>,
+    pace: Pace,
     removals: Removals,
     loading: Vec<PartitionIx>,
     /// Partitions that went offline.
@@ -180,6 +185,7 @@ impl<B: CommitBuffer> Store<B> {
             removals_out: 0,
             flush: VecDeque::new(),
             captured: VecDeque::new(),
+            pace: Pace::new(settings.write_bytes),
             removals: Removals::default(),
             loading: Vec::new(),
             offline: Vec::new(),
@@ -386,6 +392,7 @@ impl<B: CommitBuffer> Store<B> {
         if taken > 0 {
             self.memory += taken;
             self.make_evictable(ix);
+            self.evict(ix);
         }
         appended
     }
@@ -477,7 +484,10 @@ impl<B: CommitBuffer> Store<B> {
 
     /// The disk has a commit.
     pub fn commit_written(&mut self, commit: u64) {
-        let Some(durable) = self.wal.written(commit) else { return };
+        let backlog = self.wal.backlog_bytes();
+        let durable = self.wal.written(commit);
+        self.pace.committed(backlog - self.wal.backlog_bytes());
+        let Some(durable) = durable else { return };
         while self.pending.front().is_some_and(|p| p.lsn <= durable) {
             let p = self.pending.pop_front().expect("looked at just above");
             let log = self.partitions[p.partition.0 as usize].as_mut();

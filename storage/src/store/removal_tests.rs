@@ -5,7 +5,7 @@ use crate::PartitionKey;
 use crate::checkpoint::{PartitionState, SegmentState};
 use crate::disk::faulty::FaultyDisk;
 use crate::job::{JobId, Output};
-use crate::store::fixture::{batch, commit_all, open, store, store_of, take_jobs};
+use crate::store::fixture::{batch, commit_all, commit_last, open, store, store_of, take_jobs};
 use crate::store::life::Life;
 use crate::store::{FLUSHES_MAX, LogSettings};
 use uuid::Uuid;
@@ -27,7 +27,7 @@ fn answer(name: &str) -> Output {
 /// Does all that there is to do but the seals, which stay out.
 fn do_all_but_seals(store: &mut Store<Vec<u8>>, out: &mut Vec<(JobId, &'static str)>) {
     loop {
-        commit_all(store);
+        commit_last(store);
         out.extend(take_jobs(store));
         let Some(at) = out.iter().position(|job| job.1 != "seal segment") else { break };
         let (id, name) = out.remove(at);
@@ -46,7 +46,7 @@ fn a_topic_of_ten_thousand_partitions_is_removed_a_file_at_a_time_behind_the_wri
     for ix in gone {
         store.delete(ix);
     }
-    commit_all(&mut store);
+    commit_last(&mut store);
     let mut out = take_jobs(&mut store);
     assert_eq!(steps(&out).len(), 1, "{out:?}");
     // One job writes all of them. Each is sealed by one of its own.
@@ -55,7 +55,7 @@ fn a_topic_of_ten_thousand_partitions_is_removed_a_file_at_a_time_behind_the_wri
         store.append(*ix, &batch(1, 10), 0, 1);
         store.roll(*ix);
     }
-    commit_all(&mut store);
+    commit_last(&mut store);
     out.extend(take_jobs(&mut store));
     let seals = |out: &[(JobId, &str)]| out.iter().filter(|job| job.1 == "seal segment").count();
     let done = |store: &mut crate::store::Store<Vec<u8>>, out: &mut Vec<(JobId, &'static str)>, at: usize| {

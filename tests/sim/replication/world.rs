@@ -160,7 +160,7 @@ pub struct World {
     is_loud: bool,
 }
 
-fn sizes(rng: &mut Rng, deltas_max: u64) -> Sizes {
+fn sizes(rng: &mut Rng, aside: &mut Rng) -> Sizes {
     let kib = |n: u64| n << 10;
     let file_bytes = kib(rng.pick(&[256, 1024]));
     Sizes {
@@ -173,7 +173,8 @@ fn sizes(rng: &mut Rng, deltas_max: u64) -> Sizes {
             memory_bytes: kib(rng.pick(&[32, 1024])) as usize,
             checkpoint_bytes: kib(256),
             checkpoint_ms: rng.pick(&[200, 3000]),
-            deltas_max,
+            deltas_max: aside.pick(&[1, 4, 32]),
+            write_bytes: kib(aside.pick(&[4, 256])),
         },
         log: LogSettings {
             segment_bytes: kib(rng.pick(&[16, 128])),
@@ -197,7 +198,7 @@ impl World {
     /// The world of a seed: three to six brokers, and two topics.
     pub fn new(seed: u64) -> World {
         let (mut rng, mut aside) = (Rng::new(seed), Rng::beside(seed));
-        let sizes = sizes(&mut rng, aside.pick(&[1, 4, 32]));
+        let sizes = sizes(&mut rng, &mut aside);
         let count = rng.between(3, 6);
         let promise =
             rng.pick(&[Promise::Copies, Promise::Copies, Promise::Copies, Promise::Disks, Promise::Memory]);

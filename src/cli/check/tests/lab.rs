@@ -122,6 +122,7 @@ impl Lab {
         let settings = StoreSettings {
             wal: WalSettings { file_bytes: 1 << 20, max_bytes: 8 << 20, commits_in_flight: 4 },
             memory_bytes: 1 << 20,
+            write_bytes: 256 << 10,
             checkpoint_bytes: 4 << 20,
             checkpoint_ms: 1_000_000,
             deltas_max: DELTAS_MAX,
