@@ -16,4 +16,5 @@ pub mod metadata;
 pub mod partition;
 pub mod peer;
 pub mod placement;
+pub mod rows;
 pub mod unsynced;

@@ -474,7 +474,7 @@ impl Shard {
             };
             line.read(&shard, node, take).await;
             shard.replicas.borrow_mut().followers.remove(&number);
-            shard.replicate(|machine, _, _| machine.ended(number));
+            shard.replicate(|machine, _, _| machine.ended(monotonic_ms(), number));
             shard.pump();
         });
     }

@@ -1,5 +1,6 @@
 //! What the simulations met. A run of the default size must have met everything that is expected of it.
 
+use ringlog::machine::rows::Row;
 use std::collections::BTreeMap;
 
 /// Everything that a run of the default size of storage meets.
@@ -64,12 +65,14 @@ pub const STORAGE: &[&str] = &[
 pub struct Counts {
     expected: &'static [&'static str],
     met: BTreeMap<&'static str, u64>,
+    /// Of the machines' decision tables.
+    rows: BTreeMap<Row, u64>,
 }
 
 impl Counts {
     /// None yet, of what is expected.
     pub fn new(expected: &'static [&'static str]) -> Counts {
-        Counts { expected, met: BTreeMap::new() }
+        Counts { expected, met: BTreeMap::new(), rows: BTreeMap::new() }
     }
 
     /// Adds to a counter.
@@ -90,6 +93,19 @@ impl Counts {
         for (name, n) in &other.met {
             *self.met.entry(name).or_default() += n;
         }
+        self.add_rows(&other.rows);
+    }
+
+    /// Adds how often rows of decision tables were met.
+    pub fn add_rows(&mut self, rows: &BTreeMap<Row, u64>) {
+        for (row, n) in rows {
+            *self.rows.entry(*row).or_default() += n;
+        }
+    }
+
+    /// Those of these rows that were not met.
+    pub fn missing_rows(&self, expected: &[Row]) -> Vec<Row> {
+        expected.iter().copied().filter(|row| !self.rows.contains_key(row)).collect()
     }
 
     /// The value of a counter.
@@ -105,6 +121,7 @@ impl Counts {
 
 impl std::fmt::Display for Counts {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.expected.iter().try_for_each(|name| writeln!(f, "{:>12}  {name}", self.get(name)))
+        self.expected.iter().try_for_each(|name| writeln!(f, "{:>12}  {name}", self.get(name)))?;
+        self.rows.iter().try_for_each(|((table, row), n)| writeln!(f, "{n:>12}  {table}: {row}"))
     }
 }

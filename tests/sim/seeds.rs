@@ -2,6 +2,7 @@
 
 use crate::counts::Counts;
 use ringlog::clock::monotonic_ms;
+use ringlog::machine::rows::{self, Row};
 use std::cell::Cell;
 use std::fmt::Debug;
 use std::io::Write;
@@ -16,6 +17,8 @@ pub trait Simulated {
     const ENOUGH: u64 = Self::SEEDS;
     /// What that is.
     const EXPECTED: &'static [&'static str];
+    /// Rows of the machines' decision tables that it must have met besides.
+    const ROWS: &'static [Row] = &[];
     /// The command that repeats a seed, behind the variables that name it.
     const REPEAT: &'static str;
 
@@ -45,12 +48,14 @@ const REPEATED: u64 = 8;
 fn run_seed<W: Simulated>(seed: u64, counts: &mut Counts) {
     let outcome = catch_unwind(AssertUnwindSafe(|| {
         let first = W::run(seed, counts);
+        counts.add_rows(&rows::take());
         if !seed.is_multiple_of(REPEATED) {
             return;
         }
         IS_REPEATED.set(true);
         let second = W::run(seed, &mut Counts::new(W::EXPECTED));
         IS_REPEATED.set(false);
+        drop(rows::take());
         assert_eq!(first, second, "a seed does the same each time");
     }));
     if let Err(panic) = outcome {
@@ -59,6 +64,9 @@ fn run_seed<W: Simulated>(seed: u64, counts: &mut Counts) {
         resume_unwind(panic);
     }
 }
+
+/// A long run says after so many seeds how far it is.
+const PROGRESS: u64 = 5_000;
 
 /// Runs the seeds that the environment names. `RINGLOG_SIM_SECONDS` ends a run that nobody asked for a number of seeds
 /// once so much time has passed, though not before a tenth of them.
@@ -73,6 +81,11 @@ pub fn run_all<W: Simulated>() {
     let limit_ms = env("RINGLOG_SIM_SECONDS").map_or(u64::MAX, |seconds| seconds * 1_000);
     let (began_ms, next) = (monotonic_ms(), AtomicU64::new(first));
     let elapsed_ms = || monotonic_ms() - began_ms;
+    let name = std::thread::current().name().unwrap_or_default().to_owned();
+    // Seen also where the output of tests is not shown.
+    let say = |number: u64| {
+        drop(writeln!(std::io::stderr(), "{name}: {number} seeds in {} s", elapsed_ms() / 1_000))
+    };
     let run_some = || {
         let (mut counts, mut ran) = (Counts::new(W::EXPECTED), 0);
         loop {
@@ -82,6 +95,9 @@ pub fn run_all<W: Simulated>() {
             }
             run_seed::<W>(seed, &mut counts);
             ran += 1;
+            if seed > first && (seed - first).is_multiple_of(PROGRESS) {
+                say(seed - first);
+            }
         }
     };
     let (mut counts, mut number) = (Counts::new(W::EXPECTED), 0);
@@ -98,12 +114,11 @@ pub fn run_all<W: Simulated>() {
             }
         }
     });
-    let name = std::thread::current().name().unwrap_or_default().to_owned();
-    // Seen also where the output of tests is not shown.
-    let _ = writeln!(std::io::stderr(), "{name}: {number} seeds in {} s", elapsed_ms() / 1_000);
+    say(number);
     println!("{number} seeds:\n{counts}");
     if number >= W::ENOUGH {
         assert_eq!(counts.missing(), Vec::<&str>::new(), "every fault and every interesting path was met");
+        assert_eq!(counts.missing_rows(W::ROWS), [], "every row of the tables was met");
     }
 }
 

@@ -6,6 +6,7 @@
 
 use super::mutant::{self, Mutant};
 use super::record::Partition;
+use crate::machine::rows;
 use std::collections::BTreeSet;
 
 /// How a broker lost its place in a partition.
@@ -75,18 +76,25 @@ pub(super) fn elect(
             .filter(|id| unclean(*id) || mutant::on(Mutant::AnyReplicaLeads))
             .min_by_key(|id| (!led_last(id), partition.adding.contains(id)))
     };
-    if let Some(leader) = in_sync {
+    let row = if let Some(leader) = in_sync {
         partition.leader = Some(leader);
+        "in sync"
     } else if let Some(leader) = eligible() {
         // Eligible replicas hold every acknowledged record, but are in sync with nobody.
         partition.isr.push(leader);
         partition.elr.retain(|id| *id != leader);
         partition.leader = Some(leader);
+        "eligible"
     } else if let Some(leader) = last_known().or_else(any) {
+        let row = if last_known().is_some() { "last known" } else { "any" };
         partition.isr = vec![leader];
         partition.elr.clear();
         partition.leader = Some(leader);
-    }
+        row
+    } else {
+        "nobody"
+    };
+    rows::met(("election", row));
     if partition.leader.is_some() {
         partition.last_known_leader = None;
     }

@@ -12,6 +12,7 @@
 //! |---|---|---|
 //! | has not reached for a while what the log had, nor got any further | yes | asked out |
 //! | has not reached it, but gets further | yes | asked out while enough others stay; without it nothing would be acknowledged at all |
+//! | lacks something, and has not connected again since its connection broke | yes | asked out while enough others stay |
 //! | has reached the watermarks and what the epoch began with, and is in service | no | asked in |
 //! | otherwise | | stays as it is |
 //!
@@ -25,8 +26,11 @@
 use super::mutant::{self, Mutant};
 use super::replication::LOOK_MS;
 use crate::machine::metadata::Partition as PartitionRecord;
+use crate::machine::rows;
 use std::collections::{BTreeMap, VecDeque};
 
+/// The table's name.
+const TABLE: &str = "follower";
 /// Ends of the log that are remembered.
 const ENDS_MAX: usize = 32;
 /// A leader whose look is late by so much stood still, ms.
@@ -37,6 +41,8 @@ const WAIT_MS_MAX: u64 = 500;
 const TOO_SLOW_MAX: u32 = 5;
 /// Nobody is passed over for longer, ms. Who was not waited for in vain for as long begins anew.
 const PASSED_OVER_MS_MAX: u64 = 60_000;
+/// Of the lag time, the part in which a follower connects again if it can: that takes a few round trips, and so does the lag time.
+const RECONNECT_PART: u64 = 4;
 /// A follower's end where nothing is known.
 const UNKNOWN: i64 = -1;
 
@@ -56,6 +62,8 @@ struct Follower {
     moved_ms: u64,
     /// Of the process that told its end.
     broker_epoch: i64,
+    /// When its connection broke, until it asks on another one.
+    broken_ms: Option<u64>,
     /// What a look found it to lack, until it has that...
     behind: Option<Behind>,
     /// ... and how long that took the last time.
@@ -71,6 +79,11 @@ impl Follower {
     fn is_late(&self, now_ms: u64, lag_ms: u64) -> bool {
         let is_it = self.behind.is_some_and(|behind| now_ms >= behind.since_ms + lag_ms);
         is_it && !mutant::on(Mutant::LateStays)
+    }
+
+    /// Whether it lacks something, and would have connected again by now if it could.
+    fn is_cut_off(&self, now_ms: u64, lag_ms: u64) -> bool {
+        self.behind.is_some() && self.broken_ms.is_some_and(|ms| now_ms >= ms + lag_ms / RECONNECT_PART)
     }
 
     /// For how long the watermark may wait until it has what it lacks: twice as long as that took the last time. That its end
@@ -181,6 +194,7 @@ impl Leadership {
                 start: 0,
                 moved_ms: 0,
                 broker_epoch: -1,
+                broken_ms: None,
                 behind: None,
                 took_ms: u64::MAX,
                 too_slow: 0,
@@ -217,6 +231,13 @@ impl Leadership {
     pub fn note_followers_start(&mut self, id: i32, start: i64) {
         if let Some(follower) = self.followers.get_mut(&id) {
             follower.start = start;
+        }
+    }
+
+    /// The connection on which a follower asked has broken at this time, or with none: it asks on another one.
+    pub fn note_broken(&mut self, id: i32, broken_ms: Option<u64>) {
+        if let Some(follower) = self.followers.get_mut(&id) {
+            follower.broken_ms = broken_ms;
         }
     }
 
@@ -270,6 +291,7 @@ impl Leadership {
         };
         for follower in self.followers.values_mut() {
             allow(&mut follower.moved_ms);
+            follower.broken_ms.iter_mut().for_each(allow);
             if let Some(behind) = &mut follower.behind {
                 allow(&mut behind.since_ms);
             }
@@ -304,14 +326,17 @@ impl Leadership {
             !self.isr.contains(&id)
                 && follower.start >= deleted
                 && !follower.is_late(now_ms, lag_ms)
+                && !follower.is_cut_off(now_ms, lag_ms)
                 && serving(id) == Some(follower.broker_epoch)
         };
         let mut isr = self.staying(now_ms, lag_ms);
         let mut close = Vec::new();
         for (id, follower) in self.followers.iter().filter(|(id, follower)| may_join(**id, follower)) {
             if follower.end >= reached {
+                rows::met((TABLE, "has caught up"));
                 isr.push(*id);
             } else if follower.is_close(now_ms, lag_ms) {
+                rows::met((TABLE, "is waited for"));
                 close.push(*id);
             }
         }
@@ -339,10 +364,19 @@ impl Leadership {
         let mut isr = self.isr.clone();
         let mut late: Vec<(i32, &Follower)> =
             isr.iter().filter_map(|id| Some((*id, self.followers.get(id)?))).collect();
-        late.retain(|(_, follower)| follower.is_late(now_ms, lag_ms));
+        late.retain(|(_, follower)| follower.is_late(now_ms, lag_ms) || follower.is_cut_off(now_ms, lag_ms));
         late.sort_by_key(|(_, follower)| follower.end);
         for (id, follower) in late {
-            if isr.len() > self.min_isr || now_ms >= follower.moved_ms + lag_ms {
+            let is_stuck = now_ms >= follower.moved_ms + lag_ms;
+            let (row, goes) = match (follower.is_late(now_ms, lag_ms), isr.len() > self.min_isr) {
+                (true, _) if is_stuck => ("late, and gets no further", true),
+                (true, true) => ("late, and not needed", true),
+                (true, false) => ("late, and needed", false),
+                (false, true) => ("cut off, and not needed", true),
+                (false, false) => ("cut off, and needed", false),
+            };
+            rows::met((TABLE, row));
+            if goes {
                 isr.retain(|other| *other != id);
             }
         }

@@ -119,6 +119,8 @@ struct Facts {
     late: bool,
     /// ... but gets further.
     moves: bool,
+    /// Its connection broke a while ago, and it lacks something.
+    cut_off: bool,
     /// Enough others are in sync.
     enough: bool,
     /// It has reached the watermark and the start of the epoch.
@@ -128,13 +130,15 @@ struct Facts {
 
 /// The table at the top of this file, with what is asked for: in, out, or nothing.
 type Row = (&'static str, fn(&Facts) -> bool, Option<bool>);
-const ROWS: [Row; 6] = [
+const ROWS: [Row; 8] = [
     ("late, and gets no further", |f| f.in_sync && f.late && !f.moves, Some(false)),
     ("late, and not needed", |f| f.in_sync && f.late && f.moves && f.enough, Some(false)),
     ("late, and needed", |f| f.in_sync && f.late && f.moves && !f.enough, None),
-    ("in time", |f| f.in_sync && !f.late, None),
-    ("has caught up", |f| !f.in_sync && !f.late && f.caught_up && f.serves, Some(true)),
-    ("has not", |f| !f.in_sync && (f.late || !f.caught_up || !f.serves), None),
+    ("cut off, and not needed", |f| f.in_sync && !f.late && f.cut_off && f.enough, Some(false)),
+    ("cut off, and needed", |f| f.in_sync && !f.late && f.cut_off && !f.enough, None),
+    ("in time", |f| f.in_sync && !f.late && !f.cut_off, None),
+    ("has caught up", |f| !f.in_sync && !f.late && !f.cut_off && f.caught_up && f.serves, Some(true)),
+    ("has not", |f| !f.in_sync && (f.late || f.cut_off || !f.caught_up || !f.serves), None),
 ];
 
 /// What the leader asks for of broker 2, of which this is true.
@@ -155,6 +159,10 @@ fn asked(facts: Facts) -> Option<bool> {
         leads.note_follower(LAG, 3, 30, 30);
         assert!(leads.advance());
     }
+    if facts.cut_off {
+        leads.note_log(40, 40);
+        leads.note_broken(2, Some(LAG / 2));
+    }
     let serving = |id| (id != 2 || facts.serves).then_some(i64::from(id) * 10);
     let asked = leads.look(LAG, LAG, serving)?;
     Some(asked.iter().any(|(id, _)| *id == 2))
@@ -163,10 +171,11 @@ fn asked(facts: Facts) -> Option<bool> {
 #[test]
 fn every_follower_meets_exactly_one_row_and_is_treated_so() {
     let mut met = [0; ROWS.len()];
-    for bits in 0..64 {
+    for bits in 0..128 {
         let flag = |bit: u32| bits >> bit & 1 != 0;
         let (in_sync, late, moves) = (flag(0), flag(1), flag(2));
-        let facts = Facts { in_sync, late, moves, enough: flag(3), caught_up: flag(4), serves: flag(5) };
+        let (enough, caught_up, serves, cut_off) = (flag(3), flag(4), flag(5), flag(6));
+        let facts = Facts { in_sync, late, moves, cut_off, enough, caught_up, serves };
         let rows: Vec<_> = ROWS.iter().enumerate().filter(|(_, row)| row.1(&facts)).collect();
         assert_eq!(rows.len(), 1, "{facts:?} meets {rows:?}");
         // The watermark waits for who is in sync.
@@ -201,6 +210,31 @@ fn who_is_late_is_asked_out_and_who_has_caught_up_in() {
     assert_eq!(leads.look(10_200, LAG, |id| (id != 3).then_some(20)), None, "it is not in service");
     assert_eq!(leads.look(10_200, LAG, |_| Some(31)), None, "another process of it is");
     assert_eq!(leads.look(10_200, LAG, serving), Some(vec![(1, 10), (2, 20), (3, 30)]));
+}
+
+#[test]
+fn who_does_not_connect_again_is_not_waited_for_as_long_as_who_is_late() {
+    let broken = || {
+        let mut leads = leads(&[1, 2, 3]);
+        leads.note_broken(3, Some(0));
+        leads
+    };
+    let written = |leads: &mut Leadership| {
+        leads.note_log(20, 20);
+        leads.note_follower(0, 2, 20, 20);
+    };
+    let mut gone = broken();
+    written(&mut gone);
+    looks(&mut gone, 0..LAG / RECONNECT_PART);
+    assert_eq!(gone.look(LAG / RECONNECT_PART, LAG, serving), Some(vec![(1, 10), (2, 20)]));
+
+    let mut back = broken();
+    written(&mut back);
+    back.note_broken(3, None);
+    looks(&mut back, 0..LAG);
+
+    // It lacks nothing.
+    looks(&mut broken(), 0..2 * LAG);
 }
 
 /// A disk or a link that is too slow for the load holds producers back; it does not refuse them.

@@ -21,11 +21,12 @@ impl Replication {
     }
 
     /// A follower's connection has ended. What it told stays true.
-    pub fn ended(&mut self, number: u64) {
+    pub fn ended(&mut self, now_ms: u64, number: u64) {
         let Some(source) = self.sources.remove(&number) else { return };
         for slot in source.slots.values() {
             if let Some(led) = self.led(slot.ix) {
                 led.followers.retain(|(connection, _)| *connection != number);
+                led.leads.note_broken(source.node, Some(now_ms));
             }
         }
     }
@@ -128,6 +129,7 @@ impl Replication {
             return false;
         }
         led.newest.insert(node, fetch);
+        led.leads.note_broken(node, None);
         let older = led.followers.clone();
         for (number, slot) in older {
             if self.sources[&number].node == node && !mutant::on(Mutant::LateWordsCount) {
@@ -440,6 +442,41 @@ mod tests {
             replication.file_read(1, head, Some((offset + 10, 1_000)), &store);
         }
         assert_eq!(read, [0, 1, 0, 1]);
+    }
+
+    #[test]
+    fn a_follower_whose_connection_has_ended_is_asked_out_unless_it_asks_on_another_one() {
+        for is_back in [false, true] {
+            let (mut replication, mut store, partitions) = fixture::broker(1, 4_096);
+            let (ix, mut out) = (partitions[0], Actions::new());
+            let (replicas, isr, leader) = (vec![1, 2], vec![1, 2], Some(1));
+            let record =
+                PartitionRecord { replicas, isr, leader, leader_epoch: 1, ..PartitionRecord::default() };
+            assert!(replication.assign(
+                ix,
+                Role::Leader { record: &record, min_isr: 1 },
+                &mut store,
+                &mut out
+            ));
+            let mut connect = |replication: &mut Replication, slot: u64| {
+                let (key, offset) = (fixture::key(0), 240);
+                let fetch =
+                    FetchFrom { slot, key, leader_epoch: 1, offset, last_epoch: -1, durable_end: offset };
+                replication.accepted(slot, 2, 20);
+                replication
+                    .take_asked((0, slot), Ask::Fetch(vec![fetch]), |_| Some(ix), &store, &mut out)
+                    .unwrap();
+            };
+            connect(&mut replication, 1);
+            replication.ended(0, 1);
+            if is_back {
+                connect(&mut replication, 2);
+            }
+            for look in 0..5 {
+                replication.look(look * LOOK_MS, |id| Some(10 * i64::from(id)), &mut store, &mut out);
+            }
+            assert_eq!(out.iter().any(|action| matches!(action, Action::ChangeIsr(_))), !is_back);
+        }
     }
 
     /// A producer may wait for that, and write nothing more.

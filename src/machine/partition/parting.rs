@@ -9,6 +9,7 @@
 //! only for want of records that both had and one has deleted: where they part before that, all of the leader's is copied.
 
 use super::mutant::{self, Mutant};
+use crate::machine::rows;
 use ringlog_storage::epochs::Epochs;
 
 /// What a follower does to its log.
@@ -120,6 +121,7 @@ fn step(facts: &Facts) -> Step {
     let mut met = CASES.iter().filter(|case| (case.when)(facts));
     let case = met.next().expect("every situation meets a case");
     assert!(met.next().is_none(), "{facts:?} meets more than \"{}\"", case.label);
+    rows::met(("truncation", case.label));
     (case.then)(facts)
 }
 

@@ -11,7 +11,8 @@ mod world;
 
 use crate::counts::Counts;
 use crate::seeds::{self, Simulated};
-use world::{Fault, Promise, World, an_unclean_election};
+use ringlog::machine::rows::Row;
+use world::{Fault, Promise, World, all_lose_their_memory, an_unclean_election};
 
 /// Everything that a run of the default size meets.
 const EXPECTED: &[&str] = &[
@@ -76,10 +77,34 @@ const EXPECTED: &[&str] = &[
     "reads from followers",
 ];
 
+/// Rows of the decision tables that it meets. The stories below meet the other elections; what else is missing here is so rare that
+/// it takes a long run, or is met by no broker that keeps the rules: docs/replication-tested.md.
+const ROWS: &[Row] = &[
+    ("ISR change", "A replica that is to be in sync is not in service."),
+    ("ISR change", "So it is."),
+    ("ISR change", "The broker does not lead in this epoch."),
+    ("ISR change", "The partition has changed since."),
+    ("election", "eligible"),
+    ("election", "in sync"),
+    ("election", "nobody"),
+    ("follower", "cut off, and needed"),
+    ("follower", "cut off, and not needed"),
+    ("follower", "has caught up"),
+    ("follower", "is waited for"),
+    ("follower", "late, and gets no further"),
+    ("follower", "late, and needed"),
+    ("follower", "late, and not needed"),
+    ("truncation", "nothing that the follower has is in the leader's log"),
+    ("truncation", "the follower has deleted all that it had, and the leader had that, too"),
+    ("truncation", "the logs part inside the follower's"),
+    ("truncation", "the same, and that is empty"),
+];
+
 impl Simulated for World {
     const SEEDS: u64 = 2_000;
     const ENOUGH: u64 = 200;
     const EXPECTED: &'static [&'static str] = EXPECTED;
+    const ROWS: &'static [Row] = ROWS;
     const REPEAT: &'static str =
         "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim replication::seeds";
 
@@ -133,6 +158,7 @@ impl Simulated for OnlyUnclean {
     const SEEDS: u64 = 200;
     const ENOUGH: u64 = 20;
     const EXPECTED: &'static [&'static str] = &["records acknowledged", "logs cut", "log starts moved"];
+    const ROWS: &'static [Row] = &[("election", "any")];
     const REPEAT: &'static str =
         "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim replication::unclean_elections";
 
@@ -144,6 +170,27 @@ impl Simulated for OnlyUnclean {
 #[test]
 fn unclean_elections() {
     seeds::run_all::<OnlyUnclean>();
+}
+
+/// All replicas lose records that were acknowledged from their memory.
+struct OnlyUnsynced;
+
+impl Simulated for OnlyUnsynced {
+    const SEEDS: u64 = 200;
+    const ENOUGH: u64 = 20;
+    const EXPECTED: &'static [&'static str] = &["records acknowledged in memory"];
+    const ROWS: &'static [Row] = &[("election", "last known")];
+    const REPEAT: &'static str =
+        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim replication::memory_lost_everywhere";
+
+    fn run(seed: u64, counts: &mut Counts) -> u64 {
+        all_lose_their_memory(seed, counts)
+    }
+}
+
+#[test]
+fn memory_lost_everywhere() {
+    seeds::run_all::<OnlyUnsynced>();
 }
 
 #[test]

@@ -32,7 +32,9 @@ use ringlog_storage::PartitionKey;
 use ringlog_storage::job::JobId;
 use ringlog_storage::store::{ColdRead, LogSettings, PartitionIx, StoreSettings};
 use ringlog_storage::wal::writer::WalSettings;
-pub use scenarios::{a_leader_is_emptied_before_a_log_begins_anew, an_unclean_election};
+pub use scenarios::{
+    a_leader_is_emptied_before_a_log_begins_anew, all_lose_their_memory, an_unclean_election,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 use wires::Wire;

@@ -19,6 +19,10 @@ use crate::machine::metadata::command::{ApiError, IsrChange};
 use crate::machine::metadata::image::Image;
 use crate::machine::metadata::mutant::{self, Mutant};
 use crate::machine::metadata::record::{Broker, BrokerState, Record};
+use crate::machine::rows;
+
+/// The table's name.
+const TABLE: &str = "ISR change";
 
 pub(super) fn change(
     image: &Image,
@@ -27,7 +31,7 @@ pub(super) fn change(
     changes: &[IsrChange],
     records: &mut Vec<Record>,
 ) -> Result<Vec<Result<(), ApiError>>, ApiError> {
-    registered(image, broker, epoch)?;
+    registered(image, broker, epoch).inspect_err(|_| rows::met((TABLE, "Registered with another epoch.")))?;
     Ok(changes.iter().map(|change| change_one(image, context, broker, change, records)).collect())
 }
 
@@ -38,7 +42,10 @@ fn change_one(
     change: &IsrChange,
     records: &mut Vec<Record>,
 ) -> Result<(), ApiError> {
-    let refuse = |code, message: &str| Err(ApiError::new(code, message));
+    let refuse = |code, message| {
+        rows::met((TABLE, message));
+        Err(ApiError::new(code, message))
+    };
     let Some(topic) = image.topic(change.topic) else {
         return refuse(ErrorCode::UNKNOWN_TOPIC_ID, "There is no topic with this id.");
     };
@@ -63,6 +70,7 @@ fn change_one(
     if !change.isr.iter().all(|one| partition.isr.contains(&one.0) || may_join(one)) {
         return refuse(ErrorCode::INELIGIBLE_REPLICA, "A replica that is to be in sync is not in service.");
     }
+    rows::met((TABLE, "So it is."));
     let mut after = (**partition).clone();
     // Whoever leaves is eligible if too few stay for anything to be acknowledged: it still holds all that ever was.
     after.elr.extend(&partition.isr);

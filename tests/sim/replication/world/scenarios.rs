@@ -1,6 +1,6 @@
 //! What seeds seldom meet, told step by step.
 
-use super::{CALM_US, Promise, World};
+use super::{CALM_US, Promise, What, World};
 use crate::counts::Counts;
 use crate::disk::Survives;
 use ringlog::machine::metadata::{Command, Partition};
@@ -210,6 +210,37 @@ pub fn an_unclean_election(seed: u64, counts: &mut Counts) -> u64 {
     assert!(world.until(NOTICED_US, is_led), "{key} is led by nobody: {:?}", world.record_of(&key));
     world.write_batches(&key, 1);
     world.start(leader);
+    world.until_well();
+    world.compare();
+    world.consume_everything();
+    counts.merge(&world.counts);
+    world.trace.value()
+}
+
+/// All replicas lose power while records count in their memory, which those do not outlive. Who led last leads again once nobody
+/// else can have more. What all disks had is there, and so is all that is acknowledged from then on.
+pub fn all_lose_their_memory(seed: u64, counts: &mut Counts) -> u64 {
+    let mut world = World::untroubled(seed).promising(Promise::Memory);
+    let key = world.partitions()[0];
+    let topic = world.topic_of(&key);
+    world.set_option(&topic, "ringlog.durability", "async");
+    world.until(NOTICED_US / 10, |_| false);
+    let count = world.rng.between(1, 9);
+    world.write_batches(&key, count);
+    let replicas: Vec<usize> = world.record_of(&key).replicas.iter().map(|id| *id as usize).collect();
+    let durable =
+        replicas.iter().map(|at| world.nodes[*at].durable_end(&key)).min().expect("there are three");
+    let mut kept = world.process(replicas[0]).log(&key);
+    kept.retain(|batch| batch.end <= durable);
+    world.history.gives_up(key, &kept, 0);
+    for at in replicas {
+        let (survives, back) = (world.rng.pick(&[0, 50]), world.rng.pick(&[10_000, 300_000, 2_000_000]));
+        world.crash(at, Survives::Percent(survives));
+        world.after(back, What::Start(at));
+    }
+    world.until(NOTICED_US, |_| false);
+    world.until_well();
+    world.write_batches(&key, 1);
     world.until_well();
     world.compare();
     world.consume_everything();

@@ -139,7 +139,8 @@ impl World {
     /// The leader hears that a connection is over.
     pub(super) fn ended(&mut self, at: usize, number: u64) {
         self.wires.remove(&number);
-        self.process(at).replication.ended(number);
+        let now_ms = self.nodes[at].clock_ms(self.now_us);
+        self.process(at).replication.ended(now_ms, number);
     }
 
     /// The side that hears a word, unless it sleeps, or the word is late: then it waits.
