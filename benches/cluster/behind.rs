@@ -1,5 +1,6 @@
 //! How far followers trail at half of the highest rate, and what clients notice of one that missed much and returns.
 
+use super::nodes::SHARDS;
 use super::until;
 use ringlog::clock::monotonic_ms;
 use ringlog_tests::cli::run as ringlog;
@@ -65,7 +66,7 @@ fn tail(mut windows: Vec<f64>) -> (f64, f64) {
 /// Loads three brokers, takes one away for so many seconds and measures the others' clients while it catches up: as fast as it
 /// can, and with a limit.
 pub fn run(away_s: u64) {
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_sharded(&SHARDS);
     let address = cluster.broker(1).address.clone();
     let create = ["topic", "create", "load", "--partitions", "6", "--replication-factor", "3"];
     let _ = ringlog(&[&create[..], &["--bootstrap", &address]].concat()).done();

@@ -4,6 +4,7 @@
 //! cargo bench --bench cluster                          # both, 20 elections each
 //! cargo bench --bench cluster -- --peers ringlog --elections 5
 //! cargo bench --bench cluster -- --replicas 3 --elections 0   # what 10,000 replicated partitions cost at rest
+//! cargo bench --bench cluster -- --failover 20         # how long producers wait when a broker is killed or stopped
 //! cargo bench --bench cluster -- --stable 600          # the term under load and a disk that stalls, Ringlog alone
 //! cargo bench --bench cluster -- --behind 60           # followers' lag, and what one that missed a minute costs clients
 //! ```
@@ -11,6 +12,7 @@
 //! All brokers and who asks share one machine. Under `cargo test --benches` it is small and shows that everything runs.
 
 mod behind;
+mod failover;
 mod nodes;
 mod stable;
 
@@ -54,6 +56,9 @@ struct Args {
     /// Seconds without a request
     #[arg(long, value_name = "N", default_value_t = 10)]
     idle: u64,
+    /// Instead: so often the controller and another broker are killed, and stopped, under full load
+    #[arg(long, value_name = "ROUNDS")]
+    failover: Option<usize>,
     /// Instead: seconds of full load on a disk that stands still for 500 ms every ten seconds
     #[arg(long, value_name = "SECONDS")]
     stable: Option<u64>,
@@ -91,7 +96,13 @@ fn main() {
     for peer in &args.peers {
         println!("\n{peer:?}, 3 brokers\n");
         println!("| what | p50 | p99 | max | of |\n| --- | --- | --- | --- | --- |");
-        measure(*peer, &args);
+        match args.failover {
+            Some(rounds) => failover::run(&mut Nodes::start(*peer), rounds),
+            None => measure(*peer, &args),
+        }
+        if !args.bench {
+            failover::run(&mut Nodes::start(*peer), 1);
+        }
     }
 }
 

@@ -8,6 +8,8 @@ use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
+/// Data shards of Ringlog's brokers: one each, for they share the machine.
+pub const SHARDS: [usize; 3] = [1; 3];
 /// The first port of Kafka's; below the range that outgoing connections use.
 const KAFKA_PORT: i32 = 28_192;
 /// The script that runs Kafka.
@@ -44,7 +46,7 @@ impl Nodes {
     /// Starts three and waits until they serve.
     pub fn start(kind: PeerKind) -> Nodes {
         match kind {
-            PeerKind::Ringlog => Nodes::Ringlog(Cluster::start(3)),
+            PeerKind::Ringlog => Nodes::Ringlog(Cluster::start_sharded(&SHARDS)),
             PeerKind::Kafka => {
                 let dir = PathBuf::from(concat!(env!("CARGO_TARGET_TMPDIR"), "/cluster-kafka"));
                 script(&dir, &["start", "--nodes", "3", "--port", &KAFKA_PORT.to_string()]);
@@ -61,12 +63,17 @@ impl Nodes {
         }
     }
 
+    /// Where clients reach one that runs.
+    pub fn address(&self, id: i32) -> String {
+        match self {
+            Nodes::Ringlog(cluster) => cluster.broker(id).address.clone(),
+            Nodes::Kafka(..) => format!("127.0.0.1:{}", KAFKA_PORT + id - 1),
+        }
+    }
+
     /// A client of one.
     pub fn client(&self, id: i32) -> Client {
-        match self {
-            Nodes::Ringlog(cluster) => cluster.client(id),
-            Nodes::Kafka(..) => Client::connect(&format!("127.0.0.1:{}", KAFKA_PORT + id - 1)),
-        }
+        Client::connect(&self.address(id))
     }
 
     /// Kills one.
@@ -76,6 +83,17 @@ impl Nodes {
             Nodes::Kafka(dir, ids) => {
                 ids.remove(&id);
                 script(dir, &["kill", &id.to_string()]);
+            }
+        }
+    }
+
+    /// Stops one in order, and waits until it has ended.
+    pub fn stop(&mut self, id: i32) {
+        match self {
+            Nodes::Ringlog(cluster) => cluster.take(id).stop(),
+            Nodes::Kafka(dir, ids) => {
+                ids.remove(&id);
+                script(dir, &["end", &id.to_string()]);
             }
         }
     }

@@ -93,18 +93,33 @@ const FREEZE: Fault = Fault {
     heal: |run, made| run.cluster.signal(made.gone[0], "CONT"),
 };
 
+/// All packets between these and the other brokers are lost.
+fn cut_off(run: &mut Run, gone: Vec<usize>) -> Made {
+    let mut others = run.others(&gone);
+    // Clients may go on reaching a broker that reaches nobody else.
+    if run.rng.below(2) == 0 {
+        others.push(CLIENTS);
+    }
+    let pairs = gone.iter().flat_map(|one| others.iter().flat_map(|two| [(*one, *two), (*two, *one)]));
+    run.cluster.net.cut(&pairs.collect::<Vec<_>>());
+    // For longer than anybody is waited for: the time without a record is not cut short by the healing.
+    Made { gone, lasts_ms: FROZEN_MS }
+}
+
 const CUT_OFF_THE_CONTROLLER: Fault = Fault {
     name: "full partition of the controller",
     make: |run, controller| {
         let gone = run.victims(controller);
-        let mut others = run.others(&gone);
-        // Clients may go on reaching a controller that reaches nobody else.
-        if run.rng.below(2) == 0 {
-            others.push(CLIENTS);
-        }
-        let pairs = gone.iter().flat_map(|one| others.iter().flat_map(|two| [(*one, *two), (*two, *one)]));
-        run.cluster.net.cut(&pairs.collect::<Vec<_>>());
-        made(gone)
+        cut_off(run, gone)
+    },
+    heal: heal_links,
+};
+
+const CUT_OFF_A_FOLLOWER: Fault = Fault {
+    name: "full partition of a follower",
+    make: |run, controller| {
+        let follower = run.other(&[controller]);
+        cut_off(run, vec![follower])
     },
     heal: heal_links,
 };
@@ -225,6 +240,11 @@ fn cutting_off_the_controller_and_another_of_five() {
 }
 
 #[test]
+fn cutting_off_a_follower() {
+    CUT_OFF_A_FOLLOWER.rounds(3);
+}
+
+#[test]
 fn cutting_off_the_controller_one_way() {
     CUT_OFF_ONE_WAY.rounds(3);
 }
@@ -256,13 +276,14 @@ fn setting_the_clocks() {
 }
 
 /// Faults that every cluster can have.
-const ANY: [Fault; 11] = [
+const ANY: [Fault; 12] = [
     KILL_THE_CONTROLLER,
     KILL_A_FOLLOWER,
     KILL_ALL,
     KILL_MOST,
     FREEZE,
     CUT_OFF_THE_CONTROLLER,
+    CUT_OFF_A_FOLLOWER,
     CUT_OFF_ONE_WAY,
     CUT_ONE_LINK,
     LOSE_PACKETS,

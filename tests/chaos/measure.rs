@@ -23,6 +23,15 @@ impl Measured {
         values.extend(ms);
     }
 
+    /// Notes how long partitions with these leaders took no record, by what the broker that went was to them, where one did.
+    pub(crate) fn note_roles(&mut self, gone: &[usize], leaders: &[i32], gaps_ms: &[u64]) {
+        let [gone] = gone else { return };
+        for (what, led) in [("no record where it led", true), ("no record where it followed", false)] {
+            let is_it = |(leader, _): &(&i32, &u64)| (usize::try_from(**leader) == Ok(*gone)) == led;
+            self.note(what, leaders.iter().zip(gaps_ms).filter(is_it).map(|(_, ms)| *ms).max());
+        }
+    }
+
     /// Prints the median and the largest of each.
     pub(crate) fn summary(&self, of: &str) {
         for (what, values) in &self.0 {

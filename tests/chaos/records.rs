@@ -1,11 +1,11 @@
 //! Records that are written all the while to partitions of three replicas, and read back once all is healed.
 
-use crate::check::connect;
+use crate::check::{connect, view};
 use crate::work::{Book, Topic};
 use kafka_protocol::messages::{CreateTopicsRequest, FetchRequest, MetadataRequest};
 use ringlog_tests::broker::eventually;
-use ringlog_tests::client::{decode, frame, read_frame};
-use ringlog_tests::requests::{batches, create_topic, fetch, fetched};
+use ringlog_tests::client::{Client, decode, frame, read_frame};
+use ringlog_tests::requests::{PREFERRED, batches, create_topic, fetch, fetched};
 use ringlog_tests::writer::{Writer, value};
 use std::io::{self, Write};
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 const TOPIC: &str = "records";
-const PARTITIONS: i32 = 2;
+/// Each of three brokers is the preferred leader of one.
+const PARTITIONS: i32 = 3;
 const REPLICAS: i16 = 3;
 /// Between two records: the changes of the metadata are to have their part of the machine.
 const PAUSE: Duration = Duration::from_millis(3);
@@ -57,6 +58,14 @@ impl Records {
         }
     }
 
+    /// Has the preferred replicas lead, where they can. Gives who leads each partition then.
+    pub(crate) fn spread(&self) -> Vec<i32> {
+        let mut client = Client::connect(&self.addresses[0]);
+        client.elect(TOPIC, 0..PARTITIONS, PREFERRED);
+        let leaders = view(&mut client.stream).expect("all is healed").leaders;
+        leaders.into_iter().filter(|((topic, _), _)| topic == TOPIC).map(|(_, leader)| leader).collect()
+    }
+
     /// Begins to write.
     pub(crate) fn go(&mut self) {
         self.is_over.store(false, Ordering::Relaxed);
@@ -72,12 +81,12 @@ impl Records {
         }
     }
 
-    /// Ends it. Gives the longest time without an acknowledgement, ms, and how many there were in all.
-    pub(crate) fn rest(&mut self) -> (u64, i32) {
+    /// Ends it. Gives each partition's longest time without an acknowledgement, ms, and how many there were in all.
+    pub(crate) fn rest(&mut self) -> (Vec<u64>, i32) {
         self.is_over.store(true, Ordering::Relaxed);
         self.resting = self.writing.drain(..).map(|writer| writer.join().expect("none panics")).collect();
-        let gap_ms = self.resting.iter().map(|writer| writer.gap_ms).max().unwrap_or(0);
-        (gap_ms, self.resting.iter().map(|writer| writer.next).sum())
+        let gaps_ms = self.resting.iter().map(|writer| writer.gap_ms).collect();
+        (gaps_ms, self.resting.iter().map(|writer| writer.next).sum())
     }
 
     /// What is lost, doubled, altered or out of order.

@@ -126,6 +126,7 @@ impl Run {
             let began_ms = monotonic_ms();
             let controller = self.cluster.controller();
             let before = self.cluster.said(controller).expect("it was just said").0;
+            let leaders = self.records.spread();
             self.work.book().begin();
             self.work.go();
             self.records.go();
@@ -149,15 +150,18 @@ impl Run {
             self.measured.note("until the first change is acknowledged", outage_ms);
             let gap_ms = self.work.book().gap_ms;
             self.measured.note("longest time without an acknowledged change", Some(gap_ms));
-            self.finish_round(round, began_ms, explained, &made);
+            let gaps_ms = self.finish_round(round, began_ms, explained, &made);
+            self.measured.note_roles(&made.gone, &leaders, &gaps_ms);
         }
         self.measured.summary(&self.name);
     }
 
-    fn finish_round(&mut self, round: usize, began_ms: u64, explained: &[&str], made: &Made) {
+    /// Returns the longest time without an acknowledged record of each partition, ms.
+    fn finish_round(&mut self, round: usize, began_ms: u64, explained: &[&str], made: &Made) -> Vec<u64> {
         self.until_acknowledged("after all is healed", CHANGES);
         self.work.rest();
-        let (gap_ms, records) = self.records.rest();
+        let (gaps_ms, records) = self.records.rest();
+        let gap_ms = gaps_ms.iter().copied().max().unwrap_or(0);
         self.measured.note("longest time without an acknowledged record", Some(gap_ms));
         let view = rest(&mut self.cluster, &self.lost);
         let book = self.work.book();
@@ -180,6 +184,7 @@ impl Run {
             self.cluster.show(began_ms);
         }
         assert!(found.is_empty(), "round {round}:\n{}", found.join("\n"));
+        gaps_ms
     }
 
     /// All are stopped, one after the other: each ends cleanly, also when the majority is gone.

@@ -250,7 +250,7 @@ def read_committed(t):
 def many_partitions_one_consumer(t):
     """100 partitions in one assignment (incremental fetches): every record of every partition, also later ones."""
     topic = t.topic(partitions=100)
-    p = producer(t)
+    p = producer(t, enable_idempotence=True)
     c = assigned(t, topic, partitions=100)
     for round_ in range(3):
         for partition in range(100):

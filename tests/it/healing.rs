@@ -1,36 +1,20 @@
 //! Records that a replica has lost, and copies from the others.
 
 use crate::replication::{commit, committed, fill, read_all, replicated, state, whole};
-use kafka_protocol::messages::ElectLeadersRequest;
-use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use ringlog::clock::wall_ms;
 use ringlog_tests::broker::{eventually, folder};
 use ringlog_tests::cli::run;
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::files::{files, flip, partition_folder};
-use ringlog_tests::requests::{create_topic, topic};
+use ringlog_tests::requests::{PREFERRED, UNCLEAN, create_topic};
 use ringlog_tests::writer::value;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::Path;
 
-/// The kinds of elections that ElectLeaders knows.
-const PREFERRED: i8 = 0;
-const UNCLEAN: i8 = 1;
-
-/// Asks a broker for an election in the topic's only partition.
-fn elect(cluster: &Cluster, asked: i32, name: &str, kind: i8) {
-    let wanted = TopicPartitions::default().with_topic(topic(name)).with_partitions(vec![0]);
-    let request = ElectLeadersRequest::default()
-        .with_election_type(kind)
-        .with_topic_partitions(Some(vec![wanted]))
-        .with_timeout_ms(30_000);
-    cluster.client(asked).call(&request, 2);
-}
-
 /// The first replica of the topic's only partition leads it again.
 fn lead_again(cluster: &Cluster, name: &str, leader: i32) {
-    elect(cluster, leader, name, PREFERRED);
+    cluster.client(leader).elect(name, 0..1, PREFERRED);
     eventually("the preferred replica leads", || state(cluster, leader, name).0 == leader);
 }
 
@@ -221,7 +205,7 @@ fn what_a_repair_gave_up_is_copied_from_who_is_elected_by_hand() {
     cluster.start_again(&others);
     cluster.start_again(&[repaired]);
     eventually("somebody leads", || {
-        elect(&cluster, others[0], "t", UNCLEAN);
+        cluster.client(others[0]).elect("t", 0..1, UNCLEAN);
         state(&cluster, others[0], "t").0 > 0
     });
     has_copied_all(&cluster, repaired);

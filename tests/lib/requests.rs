@@ -5,6 +5,7 @@ use crate::client::Client;
 use bytes::Bytes;
 use kafka_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
+use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::fetch_request::{FetchPartition, FetchTopic};
 use kafka_protocol::messages::fetch_response::PartitionData;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
@@ -12,13 +13,15 @@ use kafka_protocol::messages::list_offsets_request::{ListOffsetsPartition, ListO
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use kafka_protocol::messages::{
-    ApiVersionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, FetchRequest,
-    FetchResponse, FindCoordinatorRequest, IncrementalAlterConfigsRequest, InitProducerIdRequest,
-    InitProducerIdResponse, ListOffsetsRequest, MetadataRequest, ProduceRequest, ProduceResponse, TopicName,
+    ApiVersionsRequest, CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, ElectLeadersRequest,
+    FetchRequest, FetchResponse, FindCoordinatorRequest, IncrementalAlterConfigsRequest,
+    InitProducerIdRequest, InitProducerIdResponse, ListOffsetsRequest, MetadataRequest, ProduceRequest,
+    ProduceResponse, TopicName,
 };
 use kafka_protocol::protocol::StrBytes;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
+use std::ops::Range;
 use uuid::Uuid;
 
 /// Version of Produce that tests speak: the last one that names topics.
@@ -28,6 +31,10 @@ pub const FETCH: i16 = 12;
 /// Longer than any test waits, ms: for what is to be answered because something happened, and not because of the time.
 pub const LONG_MS: i32 = 1_000_000;
 const _: () = assert!(LONG_MS as u128 > PATIENCE.as_millis());
+/// The kind of election that has a partition's first replica lead...
+pub const PREFERRED: i8 = 0;
+/// ... and the one that takes a replica which may lack records.
+pub const UNCLEAN: i8 = 1;
 /// Where the leader epoch ends in a batch: what follows is stored as it was sent.
 pub const KEPT_FROM: usize = 16;
 
@@ -252,6 +259,16 @@ impl Client {
         let response = self.call(&request, 7);
         let found = &response.topics[0].partitions[0];
         (found.error_code, found.timestamp, found.offset)
+    }
+
+    /// Asks for elections of this kind in partitions of a topic, whatever comes of them.
+    pub fn elect(&mut self, name: &str, partitions: Range<i32>, kind: i8) {
+        let wanted = TopicPartitions::default().with_topic(topic(name)).with_partitions(partitions.collect());
+        let request = ElectLeadersRequest::default()
+            .with_election_type(kind)
+            .with_topic_partitions(Some(vec![wanted]))
+            .with_timeout_ms(30_000);
+        self.call(&request, 2);
     }
 
     /// Deletes what lies below an offset: error code and log start offset.

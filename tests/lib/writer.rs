@@ -28,6 +28,8 @@ pub struct Writer {
     at: usize,
     name: String,
     partition: i32,
+    /// Bytes of a value at least.
+    padded: usize,
     leader: Option<TcpStream>,
     producer: Option<(i64, i16)>,
     /// The number that is written next: so many were acknowledged.
@@ -69,12 +71,19 @@ impl Writer {
             at: 0,
             name: name.to_owned(),
             partition,
+            padded: 0,
             leader: None,
             producer: None,
             next: 0,
             last_ms: None,
             gap_ms: 0,
         }
+    }
+
+    /// The same with zeros behind each value, up to so many bytes.
+    #[must_use]
+    pub fn padding_to(self, padded: usize) -> Writer {
+        Writer { padded, ..self }
     }
 
     /// Writes the next number, however long that takes, unless it is told to give up.
@@ -114,7 +123,9 @@ impl Writer {
             self.leader = self.find_leader()?;
         }
         let (Some(stream), Some((id, epoch))) = (&mut self.leader, self.producer) else { return Ok(5) };
-        let records = batch(&[&value(self.next)], wall_ms(), Some((id, epoch, self.next)));
+        let mut value = value(self.next);
+        value.resize(value.len().max(self.padded), 0);
+        let records = batch(&[&value], wall_ms(), Some((id, epoch, self.next)));
         let request: ProduceRequest = produce(-1, &[(&self.name, self.partition, records)]);
         let answer = ask(stream, &request.with_timeout_ms(TIMEOUT_MS), 9)?;
         Ok(produced(&answer)[0].0)
