@@ -1,12 +1,15 @@
 //! Tests of finding the place to cut a segment at, and of cutting its file.
 
 use super::*;
-use crate::batch::BatchBuilder;
+use crate::batch::{BatchBuilder, peek};
+use crate::checkpoint::PRODUCERS_MAX;
 use crate::chunk::Chunk;
 use crate::compression::Codec;
-use crate::disk::RealDisk;
 use crate::disk::faulty::{Broken, FaultyDisk};
-use crate::producer::Verdict;
+use crate::disk::{RealDisk, read_file};
+use crate::index::SegmentIndex;
+use crate::producer::{Producers, Verdict};
+use crate::snapshot;
 use proptest::prelude::*;
 
 const BASE: i64 = 100;
@@ -27,7 +30,7 @@ fn segment(batches: &[i32]) -> (Vec<u8>, Vec<(i64, u64)>) {
     (bytes, ends)
 }
 
-fn write(disk: &RealDisk, bytes: &[u8]) {
+fn write(disk: &dyn Disk, bytes: &[u8]) {
     let mut blocks = AlignedBuffer::zeroed(block_ceil(bytes.len() as u64).max(BLOCK as u64) as usize);
     blocks[..bytes.len()].copy_from_slice(bytes);
     disk.open(PATH, Open::Direct).unwrap().write_at(0, &blocks).unwrap();
@@ -48,6 +51,7 @@ fn search(bytes: &[u8], file_bytes: usize, to: i64) -> Search {
         bytes: bytes.len() as u64,
         to,
         index_interval_bytes: 200,
+        indexed: None,
         rebuild: None,
     }
 }
@@ -73,6 +77,83 @@ proptest! {
         prop_assert_eq!((point.end, point.position), left);
         prop_assert_eq!((point.index.end_offset(), point.index.log_bytes()), left);
         prop_assert!(point.producers.is_empty(), "nobody asked for producers");
+    }
+}
+
+/// A segment of batches by these producers, each of which may begin a new epoch. With it the search of a store that has appended
+/// all batches from number `resumed` on, and has the index of the first `kept` ones in a file.
+fn known_segment(
+    disk: &dyn Disk,
+    batches: &[(i64, bool)],
+    (kept, resumed): (usize, usize),
+    to: i64,
+) -> Search {
+    let (mut bytes, mut next) = (Vec::new(), std::collections::BTreeMap::new());
+    let (mut index, mut from, mut remembered) = (SegmentIndex::new(BASE), 0, Producers::new(PRODUCERS_MAX));
+    let mut file = Vec::new();
+    for (at, (producer, is_new)) in batches.iter().enumerate() {
+        let offset = BASE + at as i64;
+        if at == kept {
+            index.encode_beginning(&mut file);
+        }
+        if at == resumed {
+            (index, from) = (SegmentIndex::resume(BASE, offset, bytes.len() as u64), bytes.len() as u64);
+        }
+        let (epoch, sequence) = next.entry(*producer).or_insert((0, 0));
+        if *is_new {
+            (*epoch, *sequence) = (*epoch + 1, 0);
+        }
+        let mut builder = BatchBuilder::new(Codec::None).producer(*producer, *epoch, *sequence);
+        *sequence += 1;
+        builder.push(offset * 7_919 % 1_000, None, Some(&[1; 900]), &[]);
+        let batch = builder.build(offset, 3);
+        let info = peek(&batch).unwrap();
+        assert!(index.try_append(&info, 2_000));
+        remembered.apply(&info, offset);
+        bytes.extend(batch);
+    }
+    write(disk, &bytes);
+    crate::disk::replace_file(disk, "index", &file).unwrap();
+    Search {
+        indexed: Some(Indexed { index, from, file: "index".to_owned() }),
+        rebuild: Some(Rebuild { before: Before::Memory(Vec::new()), remembered }),
+        ..search(&bytes, bytes.len(), to)
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(128))]
+    #[test]
+    fn a_search_from_near_the_place_finds_what_one_from_the_start_does(
+        batches in prop::collection::vec((prop_oneof![9 => 0..2i64, 1 => 2..9i64], prop::bool::weighted(0.05)), 1..150),
+        [kept, resumed, at] in any::<[prop::sample::Index; 3]>(),
+    ) {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = RealDisk::new(dir.path());
+        let (resumed, to) = (resumed.index(batches.len()), BASE + at.index(batches.len()) as i64);
+        let search = || known_segment(&disk, &batches, (kept.index(resumed + 1), resumed), to);
+        let found = |search| {
+            let point = find(&disk, search).unwrap();
+            let (producers, log) = (Producers::restore(&point.producers, PRODUCERS_MAX), read_file(&disk, PATH));
+            let (producers, log) = (producers.unwrap(), log.unwrap());
+            let sent_again = log.chunks(peek(&log).unwrap().size).take(batches.len());
+            let verdicts: Vec<_> = sent_again.map(|batch| producers.check(&peek(batch).unwrap())).collect();
+            (point.position, point.end, point.index.max_timestamp(), verdicts)
+        };
+        prop_assert_eq!(found(search()), found(Search { indexed: None, ..search() }));
+    }
+}
+
+/// Producers wait for a follower that cuts its log, however large its segment is.
+#[test]
+fn a_cut_near_the_end_reads_nothing_of_the_beginning() {
+    let batches: Vec<_> = (0..2_000).map(|at| (at % 3, false)).collect();
+    for indexed in [(0, 0), (1_500, 1_600)] {
+        let dir = tempfile::tempdir().unwrap();
+        let disk = FaultyDisk::new(dir.path());
+        let search = known_segment(&disk, &batches, indexed, BASE + 1_990);
+        disk.broken(&[Broken::sector(PATH, 0..1 << 20)]);
+        assert_eq!(find(&disk, search).unwrap().end, BASE + 1_990, "{indexed:?}");
     }
 }
 

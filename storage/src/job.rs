@@ -6,7 +6,7 @@
 //! process must end.
 
 mod files;
-mod indexes;
+pub(crate) mod indexes;
 
 use crate::batch::{HEADER_BYTES, peek};
 use crate::checkpoint::Checkpoint;

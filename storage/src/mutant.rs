@@ -93,6 +93,8 @@ pub enum Mutant {
     NoSnapshot,
     /// What cut batches had displaced does not come back.
     DisplacedForgotten,
+    /// It is looked for only just before the place of the cut.
+    NearProducersOnly,
     /// Leader epochs of what was cut stay.
     EpochsNotCut,
     /// The high watermark stays above the end of a log that was cut.

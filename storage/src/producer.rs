@@ -150,8 +150,18 @@ impl Entry {
         &self.batches[..usize::from(self.kept)]
     }
 
+    /// Whether a batch does not lie wholly below `offset`. They ascend.
+    fn has_from(&self, offset: i64) -> bool {
+        self.batches().last().is_some_and(|batch| batch.last_offset() >= offset)
+    }
+
+    /// Whether the next batch displaces one.
+    fn is_full(&self) -> bool {
+        usize::from(self.kept) == BATCHES_KEPT
+    }
+
     fn push(&mut self, batch: Appended) {
-        if usize::from(self.kept) == BATCHES_KEPT {
+        if self.is_full() {
             self.batches.copy_within(1.., 0);
             self.kept -= 1;
         }
@@ -308,10 +318,19 @@ impl Producers {
     /// Whether a batch is remembered that does not lie wholly below `offset`.
     #[must_use]
     pub fn has_from(&self, offset: i64) -> bool {
-        // A producer's batches ascend.
-        let newest =
-            |entry: &Entry| entry.batches().last().is_some_and(|batch| batch.last_offset() >= offset);
-        self.entries.iter().any(newest)
+        self.entries.iter().any(|entry| entry.has_from(offset))
+    }
+
+    /// Whether these, which were found in the last part of a log before `offset`, have all batches that later ones have displaced
+    /// in `later`. Else there may be more further back.
+    #[must_use]
+    pub fn has_what_was_displaced(&self, later: &Producers, offset: i64) -> bool {
+        later.entries.iter().filter(|cut| cut.has_from(offset)).all(|cut| {
+            let left = self.entry(cut.producer_id);
+            // A sixth batch displaces one, and a new epoch all of the one before.
+            let may_have_displaced = cut.is_full() || cut.epoch != left.map_or(0, |left| left.epoch);
+            !may_have_displaced || left.is_some_and(Entry::is_full)
+        })
     }
 
     /// The log was cut at `offset`: `known` is a [snapshot](Producers::snapshot) of the producers as they were there,

@@ -42,6 +42,7 @@ bugs! {
     producers_not_cut: ProducersNotCut, "producer state";
     no_producer_snapshots: NoSnapshot, "producer state";
     displaced_batches_forgotten: DisplacedForgotten, "producer state";
+    near_producers_only: NearProducersOnly, "producer state";
     epochs_not_cut: EpochsNotCut, "what is said of the log";
     high_watermark_not_lowered: WatermarkNotLowered, "what is said of the log";
     high_watermark_not_in_the_checkpoint: WatermarkNotInCheckpoint, ", asked for Facts";

@@ -10,9 +10,10 @@ use std::io;
 /// it gets the first. Segments that were open at an upgrade may hold far more, and there may be thousands of them.
 const UNKNOWN_BYTES_MAX: u64 = 64 << 20;
 
-/// What the index file of a segment tells of its first `bytes` bytes.
-fn known(disk: &dyn Disk, idx: &str, base: i64, bytes: u64) -> Option<SegmentIndex> {
-    SegmentIndex::decode_beginning(&read_file(disk, idx).ok()?, base, bytes)
+/// What the index file of a segment tells of its first `bytes` bytes, which may be nothing.
+pub(crate) fn known(disk: &dyn Disk, idx: &str, base: i64, bytes: u64) -> SegmentIndex {
+    let told = read_file(disk, idx).ok().and_then(|file| SegmentIndex::decode_beginning(&file, base, bytes));
+    told.unwrap_or_else(|| SegmentIndex::new(base))
 }
 
 /// The index of a segment with the files `log` and `idx`, of which `rest` knows what lies behind the first `indexed_from`
@@ -30,8 +31,7 @@ pub(super) fn whole(
     if indexed_from == 0 {
         return Ok(rest);
     }
-    let known = known(disk, idx, base, indexed_from).unwrap_or_else(|| SegmentIndex::new(base));
-    let beginning = scan_segment(disk, log, known, indexed_from)?;
+    let beginning = scan_segment(disk, log, known(disk, idx, base, indexed_from), indexed_from)?;
     beginning.continued(&rest).ok_or_else(|| {
         let text = format!("{log}: the batches before byte {indexed_from} do not end there");
         io::Error::new(io::ErrorKind::InvalidData, text)
@@ -50,7 +50,7 @@ pub(super) fn keep(
     index: SegmentIndex,
     indexed_from: u64,
 ) -> io::Result<()> {
-    if indexed_from > UNKNOWN_BYTES_MAX && known(disk, idx, base, indexed_from).is_none() {
+    if indexed_from > UNKNOWN_BYTES_MAX && known(disk, idx, base, indexed_from).log_bytes() == 0 {
         return Ok(());
     }
     let index = match whole(disk, (log, idx), base, index, indexed_from) {

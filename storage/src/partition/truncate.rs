@@ -1,6 +1,6 @@
 //! Cutting a partition's log.
 //!
-//! A truncation is rare and takes its time: it waits until nothing of the partition is in flight (writes, seals, block
+//! A truncation is rare and careful: it waits until nothing of the partition is in flight (writes, seals, block
 //! loads, a checkpoint that has captured it, unless that waits for room and leaves it out), finds the place to cut at by
 //! reading headers off the shard's thread, logs the cut, waits until that frame is durable, and only then touches files.
 //! From the request to the end nothing is appended; other partitions go on.
@@ -12,7 +12,7 @@
 
 use super::{OpenSegment, PartitionLog, encoded};
 use crate::checkpoint::PRODUCERS_MAX;
-use crate::cut::{Aside, Before, CutFiles, CutPoint, Keep, Rebuild, Search};
+use crate::cut::{Aside, Before, CutFiles, CutPoint, Indexed, Keep, Rebuild, Search};
 use crate::disk::{BLOCK, block_ceil};
 use crate::epochs::Epochs;
 use crate::index::SegmentIndex;
@@ -76,12 +76,9 @@ impl PartitionLog {
             to >= self.log_start && to < self.end(),
             "there is something to cut, and not below the start"
         );
-        let rebuild = (self.producers.has_from(to) && !mutant::on(Mutant::DisplacedForgotten)).then(|| {
-            let mut remembered = self.producers.clone();
-            remembered.truncate(to);
-            remembered
-        });
-        let rebuild = |before: Before| rebuild.map(|remembered| Rebuild { before, remembered });
+        let are_cut = self.producers.has_from(to) && !mutant::on(Mutant::DisplacedForgotten);
+        let rebuild =
+            |before: Before| are_cut.then(|| Rebuild { before, remembered: self.producers.clone() });
         let holds = |base: i64, end: i64| base <= to && to < end;
         if let Some(sealed) = self.sealed.iter().find(|s| holds(s.base, s.end)) {
             return Search {
@@ -92,6 +89,7 @@ impl PartitionLog {
                 bytes: sealed.bytes,
                 to,
                 index_interval_bytes: self.settings.index_interval_bytes,
+                indexed: None,
                 rebuild: rebuild(Before::File(layout::snapshot_file(&self.key, sealed.base))),
             };
         }
@@ -111,6 +109,11 @@ impl PartitionLog {
             bytes: segment.bytes,
             to,
             index_interval_bytes: self.settings.index_interval_bytes,
+            indexed: Some(Indexed {
+                index: segment.index.clone(),
+                from: segment.indexed_from,
+                file: layout::index_file(&self.key, segment.base),
+            }),
             rebuild: rebuild(before),
         }
     }

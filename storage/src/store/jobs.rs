@@ -101,7 +101,8 @@ impl<B: CommitBuffer> Store<B> {
     }
 
     /// Full chunks first, one job at a time and at the [pace](super::pace) of commits, as long as that keeps up and memory lasts.
-    /// What only the checkpoint wants has time while the WAL has much room, and there may be thousands of it.
+    /// What only the checkpoint wants has time while the WAL has much room and no log waits to be cut, and there may be thousands
+    /// of it.
     fn plan_flushes(&mut self) {
         let mut queue = std::mem::take(&mut self.flush);
         let is_over = self.memory > self.settings.memory_bytes;
@@ -112,7 +113,8 @@ impl<B: CommitBuffer> Store<B> {
         }
         self.flush = queue;
         let mut queue = std::mem::take(&mut self.captured);
-        let is_urgent = self.wal.used_bytes() > self.settings.checkpoint_bytes / 2 * 3;
+        let is_awaited = !self.truncating.is_empty();
+        let is_urgent = is_awaited || self.wal.used_bytes() > self.settings.checkpoint_bytes / 2 * 3;
         while !queue.is_empty() {
             let Some(most) = self.next_write(is_urgent) else { break };
             self.start_next(&mut queue, most);
