@@ -12,12 +12,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 const TOPIC: &str = "load";
 /// Each has a producer that sends the next request as soon as it has the answer to the last one.
 const PARTITIONS: i32 = 6;
-/// Bytes of a request.
-const REQUEST_BYTES: usize = 64 << 10;
-/// What the partitions keep.
-const KEPT: [(&str, &str); 2] = [("retention.bytes", "268435456"), ("segment.bytes", "134217728")];
 /// For so long all producers go on before a fault, and behind it, ms: a second pause counts as well.
 const GO_ON_MS: u64 = 700;
+/// A longer time without an acknowledgement is shown with what the brokers wrote, ms.
+const SHOWN_MS: u64 = 300;
 
 /// What a producer tells while it writes.
 #[derive(Default)]
@@ -40,9 +38,9 @@ impl Drop for Over<'_> {
 /// The longest time without an acknowledgement in each round, microseconds, by what happened.
 type Gaps = BTreeMap<String, Vec<u64>>;
 
-/// Ends the controller and another broker so often in each way, and prints the rows of the table.
-pub fn run(nodes: &mut Nodes, rounds: usize) {
-    let mut request = create_topic(TOPIC, PARTITIONS, &KEPT);
+/// Ends the controller and another broker so often in each way, under requests of so many bytes, and prints the rows of the table.
+pub fn run(nodes: &mut Nodes, rounds: usize, request_bytes: usize) {
+    let mut request = create_topic(TOPIC, PARTITIONS, &[]);
     request.topics[0].replication_factor = 3;
     assert_eq!(nodes.client(1).call(&request, CREATE).topics[0].error_code, 0);
     nodes.ids().iter().for_each(|id| wait_led(&mut nodes.client(*id), TOPIC, PARTITIONS));
@@ -51,7 +49,7 @@ pub fn run(nodes: &mut Nodes, rounds: usize) {
     let (is_over, mut gaps, began_ms) = (AtomicBool::new(false), Gaps::new(), monotonic_ms());
     let acknowledged: Vec<i32> = std::thread::scope(|scope| {
         let begin = |(partition, told)| {
-            let writer = Writer::new(&addresses, TOPIC, partition).padding_to(REQUEST_BYTES);
+            let writer = Writer::new(&addresses, TOPIC, partition).padding_to(request_bytes);
             let is_over = &is_over;
             scope.spawn(move || write(writer, told, is_over))
         };
@@ -71,7 +69,7 @@ pub fn run(nodes: &mut Nodes, rounds: usize) {
     let seconds = (monotonic_ms() - began_ms) as f64 / 1000.0;
     gaps.iter().for_each(|(what, times)| show((what, times.clone())));
     let requests = account(nodes, &acknowledged);
-    let rate = requests as f64 * REQUEST_BYTES as f64 / 1e6 / seconds;
+    let rate = requests as f64 * request_bytes as f64 / 1e6 / seconds;
     println!("\n{requests} requests were acknowledged, {rate:.0} MB/s over all, and the logs are as long.");
 }
 
@@ -93,24 +91,32 @@ fn round(
     gaps: &mut Gaps,
 ) {
     let leaders = make_whole(nodes);
+    // Retention would not do: brokers wait with it for longer after a start than they live here.
+    for (partition, leader) in (0..).zip(&leaders) {
+        nodes.client(*leader).delete_records(TOPIC, partition, -1);
+    }
     let controller = leader(nodes, None).0;
     let victim = nodes.ids().into_iter().find(|id| (*id == controller) == is_controller);
     let victim = victim.expect("there are three");
-    let mut note = |what: String, gap_ms: Option<u64>| {
+    let mut note = |nodes: &Nodes, what: String, gap_ms: Option<u64>| {
+        if let Some(ms) = gap_ms.filter(|ms| *ms > SHOWN_MS) {
+            eprintln!("{ms} ms without an acknowledgement, broker {victim}: {what}");
+            nodes.show_logs();
+        }
         gaps.entry(what).or_default().extend(gap_ms.map(|ms| ms * 1000));
     };
     go_on(told);
-    note("for comparison: all three run".to_owned(), go_on(told).into_iter().max());
+    note(nodes, "for comparison: all three run".to_owned(), go_on(told).into_iter().max());
     end(nodes, victim);
     let found = go_on(told);
     for (role, leads) in [("leader", true), ("follower", false)] {
         let of_role = found.iter().zip(&leaders).filter(|(_, leader)| (**leader == victim) == leads);
         let also = if is_controller { " that is the controller" } else { "" };
-        note(format!("{way}: a {role}{also}"), of_role.map(|(gap_ms, _)| *gap_ms).max());
+        note(nodes, format!("{way}: a {role}{also}"), of_role.map(|(gap_ms, _)| *gap_ms).max());
     }
     nodes.start_again(victim);
     make_whole(nodes);
-    note("while it returns, catches up and leads again".to_owned(), go_on(told).into_iter().max());
+    note(nodes, "while it returns, catches up and leads again".to_owned(), go_on(told).into_iter().max());
 }
 
 /// Waits until all producers have gone on for a while. The longest time without an acknowledgement of each since the last call, ms.

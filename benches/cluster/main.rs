@@ -97,11 +97,11 @@ fn main() {
         println!("\n{peer:?}, 3 brokers\n");
         println!("| what | p50 | p99 | max | of |\n| --- | --- | --- | --- | --- |");
         match args.failover {
-            Some(rounds) => failover::run(&mut Nodes::start(*peer), rounds),
+            Some(rounds) => failover::run(&mut Nodes::start(*peer), rounds, 64 << 10),
             None => measure(*peer, &args),
         }
         if !args.bench {
-            failover::run(&mut Nodes::start(*peer), 1);
+            failover::run(&mut Nodes::start(*peer), 1, 1 << 10);
         }
     }
 }

@@ -12,6 +12,10 @@ use std::time::Duration;
 pub const SHARDS: [usize; 3] = [1; 3];
 /// The first port of Kafka's; below the range that outgoing connections use.
 const KAFKA_PORT: i32 = 28_192;
+/// So often at most idle brokers are measured, while they take a whole core or less and less.
+const IDLE_LOOKS: usize = 30;
+/// Lines of a broker's log that are shown.
+const LINES_SHOWN: usize = 40;
 /// The script that runs Kafka.
 const KAFKA: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tools/peers/kafka/kafka");
 
@@ -109,7 +113,18 @@ impl Nodes {
         }
     }
 
-    /// CPU of all of them, in percent of a core, over so many seconds.
+    /// Prints the last lines of those of Ringlog's that run. Kafka's are in its folder.
+    pub fn show_logs(&self) {
+        let Nodes::Ringlog(cluster) = self else { return };
+        for id in cluster.ids() {
+            let log = cluster.broker(id).stderr();
+            let lines: Vec<&str> = log.lines().collect();
+            eprintln!("---- broker {id}\n{}", lines[lines.len().saturating_sub(LINES_SHOWN)..].join("\n"));
+        }
+    }
+
+    /// CPU of all of them, in percent of a core, over so many seconds: once they have done what was asked before, which may keep
+    /// them busy for minutes.
     pub fn idle_percent(&self, seconds: u64) -> f64 {
         let pids: Vec<u32> = match self {
             Nodes::Ringlog(cluster) => cluster.ids().iter().map(|id| cluster.broker(*id).pid()).collect(),
@@ -118,10 +133,18 @@ impl Nodes {
             }
         };
         let cpu_s = || pids.iter().map(|pid| cpu_s(*pid)).sum::<f64>();
-        std::thread::sleep(Duration::from_secs(2));
-        let before = cpu_s();
-        std::thread::sleep(Duration::from_secs(seconds));
-        (cpu_s() - before) * 100.0 / seconds as f64
+        let mut least = f64::MAX;
+        for _ in 0..IDLE_LOOKS {
+            let before = cpu_s();
+            std::thread::sleep(Duration::from_secs(seconds));
+            let percent = (cpu_s() - before) * 100.0 / seconds as f64;
+            let is_steady = percent < 100.0 && percent > least * 0.8;
+            least = least.min(percent);
+            if is_steady {
+                break;
+            }
+        }
+        least
     }
 }
 

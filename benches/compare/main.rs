@@ -140,7 +140,7 @@ fn run(args: &Args) -> Outcome<()> {
         fs::write(args.out.join("compare.md"), results.markdown(&peers))?;
     }
     if let Some(dir) = &args.report {
-        report::write(dir, &args.out, &results, args.replicated)?;
+        report::write(dir, args, &results)?;
     }
     print!("{}", results.markdown(&peers));
     eprintln!("written to {}/compare.md and compare.json", args.out.display());

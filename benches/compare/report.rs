@@ -7,9 +7,9 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::Outcome;
 use super::peers::{PeerKind, RINGLOG};
 use super::table::{Results, shown, spread};
+use super::{Args, Outcome};
 
 /// What each row is about.
 const ROWS: &[(&str, &str)] = &[
@@ -19,10 +19,13 @@ const ROWS: &[(&str, &str)] = &[
     ("produce-one-in-flight", "One record at a time"),
     (
         "produce-open-loop",
-        "A fixed rate that is near what the disk takes; latency counts from when a request was due",
+        "A fixed rate, 200 MB/s or 50 with three replicas; latency counts from when a request was due",
     ),
     ("produce-open-loop-half", "A fixed rate of 50 MB/s"),
-    ("end-to-end", "From when a record is due until a consumer has it, at the rate near what the disk takes"),
+    (
+        "end-to-end",
+        "From when a record is due until a consumer has it, at 200 MB/s or 50 with three replicas",
+    ),
     (
         "consume-second-pass",
         "Reading from the start, twice: Ringlog from its disk but for the newest 256 MiB, Kafka from the page cache",
@@ -101,10 +104,10 @@ pub fn log_of(out: &Path, row: &str, kind: PeerKind, round: usize) -> PathBuf {
 }
 
 /// Writes the document and its pictures.
-pub fn write(dir: &Path, out: &Path, results: &Results, is_replicated: bool) -> Outcome<()> {
+pub fn write(dir: &Path, args: &Args, results: &Results) -> Outcome<()> {
     let peers = results.peers();
-    let document = if is_replicated { "performance-replicated" } else { "performance" };
-    let mut text = introduction(results.rounds(), &peers, is_replicated)?;
+    let document = if args.replicated { "performance-replicated" } else { "performance" };
+    let mut text = introduction(results.rounds(), &peers, args)?;
     for (row, title) in ROWS.iter().copied() {
         let metrics = results.metrics(row);
         if metrics.is_empty() {
@@ -136,6 +139,8 @@ pub fn write(dir: &Path, out: &Path, results: &Results, is_replicated: bool) -> 
             if is_compared {
                 let medians = both.map(|peer| results.of(row, metric, peer).map(|values| spread(values).1));
                 cells.push(match medians {
+                    // A page cache is written whenever the system likes: no ratio is to be had of that.
+                    _ if metric == "disk_mb_per_s" => "–".to_owned(),
                     [Some(ours), Some(theirs)] if theirs != 0.0 => format!("{:.2}", ours / theirs),
                     _ => "–".to_owned(),
                 });
@@ -144,7 +149,7 @@ pub fn write(dir: &Path, out: &Path, results: &Results, is_replicated: bool) -> 
         }
         if PICTURES.contains(&row) {
             let name = format!("{document}-{row}.svg");
-            if picture(&dir.join(&name), out, row, &present)? {
+            if picture(&dir.join(&name), &args.out, row, &present)? {
                 write!(text, "\n![Latency of {row}]({name})\n\nThe picture shows the last round alone.\n")?;
             }
         }
@@ -165,7 +170,7 @@ fn picture(to: &Path, out: &Path, row: &str, peers: &[PeerKind]) -> Outcome<bool
     if status.success() { Ok(true) } else { Err(format!("drawing {row} failed: {status}").into()) }
 }
 
-fn introduction(rounds: usize, peers: &[PeerKind], is_replicated: bool) -> Outcome<String> {
+fn introduction(rounds: usize, peers: &[PeerKind], args: &Args) -> Outcome<String> {
     let field = |file: &str, name: &str| -> Outcome<String> {
         let text = fs::read_to_string(file)?;
         let line = text.lines().find_map(|line| line.strip_prefix(name)).unwrap_or("unknown");
@@ -174,7 +179,9 @@ fn introduction(rounds: usize, peers: &[PeerKind], is_replicated: bool) -> Outco
     let cores = std::thread::available_parallelism()?;
     let memory: f64 = field("/proc/meminfo", "MemTotal")?.trim_end_matches(" kB").parse()?;
     let kernel = fs::read_to_string("/proc/sys/kernel/osrelease")?;
-    let (title, option) = if is_replicated { (" of three brokers", "--replicated ") } else { ("", "") };
+    let (title, option) = if args.replicated { (" of three brokers", "--replicated ") } else { ("", "") };
+    let only: String = args.only.iter().map(|text| format!("--only {text} ")).collect();
+    let option = format!("{option}{only}--seconds {} ", args.seconds);
     let names = peers.iter().filter_map(|peer| Some(peer.to_possible_value()?.get_name().to_owned()));
     let names = names.collect::<Vec<_>>().join(",");
     let mut text = format!(
@@ -192,10 +199,11 @@ fn introduction(rounds: usize, peers: &[PeerKind], is_replicated: bool) -> Outco
         text.push_str("; Kafka, as it comes, has it in the page cache");
     }
     text.push_str(".\n");
-    if is_replicated {
+    if args.replicated {
         text.push_str(
             "\nThree brokers of each shared the machine and its disk, every record is on all of them, and `acks=all` waits for \
-             two at least. CPU is that of all three. The fixed rate is 50 MB/s. Three JVMs use both cores wholly: on a machine \
+             two at least. CPU is that of all three. The fixed rate is 50 MB/s. Failover, lag and idle partitions are in \
+             [replication-tested.md](replication-tested.md). Three JVMs use both cores wholly: on a machine \
              with more of them Kafka would be faster, and where it does not reach the rate, its latency is a backlog that \
              grows as long as the run lasts.\n",
         );

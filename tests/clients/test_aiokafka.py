@@ -80,8 +80,12 @@ def admin_creates_and_deletes(t):
         await a.start()
         created = await a.create_topics([NewTopic(name, 3, 1)])
         same([e[1] for e in created.topic_errors], [0])
-        assert name in await a.list_topics()
-        same(len((await a.describe_topics([name]))[0]["partitions"]), 3)
+
+        async def until_known():
+            # It asks any broker, and the others hear of a topic a moment after the one that created it.
+            while name not in await a.list_topics() or len((await a.describe_topics([name]))[0]["partitions"]) != 3:
+                await asyncio.sleep(0.05)
+        await asyncio.wait_for(until_known(), 20)
         await a.delete_topics([name])
         await a.close()
     asyncio.run(main())

@@ -21,17 +21,24 @@ run(async () => {
   await admin.alterConfigs({ resources: [{ type: 2, name, configEntries: [{ name: 'retention.ms', value: '9000' }] }] })
   await eventually(async () => (await retention()).configValue === '9000', 'altered')
 
+  // It asks every broker, and does not try again by itself where one has just gone.
+  const groups = async () => {
+    let found
+    const ask = async () => (found = await admin.listGroups().catch((error) => assert.ok(error.retriable, error)))
+    await eventually(ask, 'groups are listed')
+    return found.groups
+  }
   const group = unique('g')
   const reader = await member(group, name)
   await eventually(() => reader.partitions.length === 4, 'assigned')
   const [described] = (await admin.describeGroups([group])).groups
   assert.equal(described.state, 'Stable')
   assert.equal(described.members.length, 1)
-  assert.ok((await admin.listGroups()).groups.some((g) => g.groupId === group && g.protocolType === 'consumer'))
+  assert.ok((await groups()).some((g) => g.groupId === group && g.protocolType === 'consumer'))
   await reader.consumer.disconnect()
   await admin.setOffsets({ groupId: group, topic: name, partitions: [{ partition: 0, offset: '0' }] })
   await admin.deleteGroups([group])
-  assert.ok(!(await admin.listGroups()).groups.some((g) => g.groupId === group), 'the group is gone')
+  assert.ok(!(await groups()).some((g) => g.groupId === group), 'the group is gone')
   const cluster = await admin.describeCluster()
   assert.ok(cluster.clusterId && cluster.brokers.length > 0)
   await admin.deleteTopics({ topics: [name] })

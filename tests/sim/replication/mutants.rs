@@ -41,7 +41,7 @@ bugs! { World:
     any_epoch_follows: partition AnyEpochFollows, "leaders send what followers take";
     memory_forgotten: partition MemoryForgotten, "is in sync without what was acknowledged";
     deleted_alone: partition DeletedAlone, "may lead with deleted records";
-    deleted_before_durable: partition DeletedBeforeDurable, "deleted records are back";
+    deleted_before_durable: partition DeletedBeforeDurable, "deleted records are back", from 957;
     follower_believed: partition FollowerBelieved, "gives up records that only a follower got damaged";
     late_stays: partition LateStays, "does nothing, 5 s after";
     stopping_leads: metadata StoppingLeads, "does nothing, 5 s after";
