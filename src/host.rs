@@ -140,21 +140,41 @@ pub fn stay_on(cores: &[u32]) -> Result<(), String> {
     sched_setaffinity(None, &set).map_err(|e| format!("the kernel refuses: {e}"))
 }
 
+/// Where this kernel has the counters of an io_uring ring, in bytes from the ring's start.
+#[derive(Clone, Copy, Debug)]
+pub struct RingLayout {
+    /// Operations that the kernel has taken: the head of the submission queue.
+    pub submitted: usize,
+    /// Those that it has completed: the tail of the completion queue.
+    pub completed: usize,
+    /// Completions that the ring's owner has taken: the head of that queue.
+    pub reaped: usize,
+}
+
+/// Makes a small ring to learn its layout (io_uring_setup(2)).
+///
+/// # Errors
+/// The kernel makes none.
+pub fn ring_layout() -> io::Result<RingLayout> {
+    // struct io_uring_params: 120 bytes, zero means no option. `sq_off` begins at word 10, `cq_off` at 20, each with head and tail.
+    let mut params = [0u32; 30];
+    // SAFETY: the kernel writes at most the 120 bytes of the structure.
+    let fd = unsafe { libc::syscall(libc::SYS_io_uring_setup, 4, params.as_mut_ptr()) };
+    if fd < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // SAFETY: the descriptor was just made and belongs to nobody else.
+    unsafe { libc::close(i32::try_from(fd).expect("a descriptor is small")) };
+    let [submitted, reaped, completed] = [10, 20, 21].map(|word| params[word] as usize);
+    Ok(RingLayout { submitted, completed, reaped })
+}
+
 /// Tries to make a ring.
 ///
 /// # Errors
 /// One line that says what to change.
 pub fn check_io_uring() -> Result<(), String> {
-    // struct io_uring_params: 120 bytes, zero means no option.
-    let mut params = [0u64; 15];
-    // SAFETY: the kernel writes at most the 120 bytes of the structure.
-    let fd = unsafe { libc::syscall(libc::SYS_io_uring_setup, 4, params.as_mut_ptr()) };
-    if fd >= 0 {
-        // SAFETY: the descriptor was just made and belongs to nobody else.
-        unsafe { libc::close(i32::try_from(fd).expect("a descriptor is small")) };
-        return Ok(());
-    }
-    let error = io::Error::last_os_error();
+    let Err(error) = ring_layout() else { return Ok(()) };
     Err(match error.raw_os_error() {
         Some(libc::ENOSYS) => "this kernel has no io_uring: Linux 5.14 or newer is needed".to_owned(),
         Some(libc::EPERM | libc::EACCES) => {

@@ -20,7 +20,7 @@
 //! | `groups` | the group coordinators of this shard's `__consumer_offsets` partitions |
 //! | `all`, `later` | waiting for several things at once; tasks that begin in their turn |
 //! | `timeouts` | how long requests may wait |
-//! | `timing` | the clock, for the latencies of requests and the shard's pauses |
+//! | `timing`, `rings` | the clock, for the latencies of requests and the shard's pauses; the depths of its io_uring queues |
 //! | `upkeep` | what time brings: ticks, retention, idle connections |
 //! | `handlers` | the APIs that are not hot |
 //! | `storage_io` | carries the store's commits and jobs |
@@ -48,6 +48,7 @@ pub mod perturb;
 mod produce;
 mod records;
 mod replication;
+mod rings;
 mod storage_io;
 #[cfg(test)]
 mod tests;
@@ -265,7 +266,7 @@ pub async fn run(start: ShardStart) -> bool {
         jobs_out: Cell::new(0),
         commit_moved_ms: Cell::new(0),
         deadlines: RefCell::default(),
-        timing: Timing::default(),
+        timing: Timing::new(),
         node,
     });
     shard.pulse.register();

@@ -307,7 +307,7 @@ impl Shard {
             return self.answer_produce(produce, traced);
         }
         let Some(conn) = produce.conn.upgrade() else { return };
-        self.note_answered(&conn, traced);
+        self.note_answered(&conn, &traced, &mut self.counters.times.tally());
         let failed = produce.results.borrow().iter().find(|r| r.error_code != 0).map(|r| r.error_code);
         match failed {
             None => conn.complete_silent(produce.id),

@@ -8,7 +8,9 @@ use crate::clock::{monotonic_ms, monotonic_ns, wall_ms};
 use crate::machine::latency::{Appended, Commits, Done, KEPT_MINUTES, Slowest, Stage, Trace};
 use crate::shard::Shard;
 use crate::shard::connection::Conn;
+use crate::shard::rings::Rings;
 use crate::telemetry::report::{SlowRequest, Stall, ticks_us};
+use crate::telemetry::requests::Tally;
 use ringlog_net::TopicRef;
 use ringlog_storage::wal::Lsn;
 use std::cell::{Cell, RefCell};
@@ -70,6 +72,14 @@ pub struct Timing {
     is_new: Cell<bool>,
     /// Major faults and preemptions so far, when they were counted last.
     disturbed: Cell<(u64, u64)>,
+    rings: Option<Rings>,
+}
+
+impl Timing {
+    /// For the calling executor.
+    pub fn new() -> Timing {
+        Timing { rings: Rings::find(), ..Timing::default() }
+    }
 }
 
 /// What travels with a request until its answer has left.
@@ -166,19 +176,23 @@ impl Shard {
     }
 
     /// A request is over: its answer has left, or it has none.
-    pub fn note_answered(&self, conn: &Conn, traced: Traced) {
-        let Traced { slot, trace, bytes, last_replica, partition } = traced;
-        self.counters.times.record(slot.into(), &trace);
-        if !self.is_slow(&trace) {
-            return;
+    pub fn note_answered(&self, conn: &Conn, traced: &Traced, tally: &mut Tally<'_>) {
+        tally.record(traced.slot.into(), &traced.trace);
+        if self.is_slow(&traced.trace) {
+            self.keep_slow(conn, traced);
         }
+    }
+
+    #[cold]
+    fn keep_slow(&self, conn: &Conn, traced: &Traced) {
+        let Traced { slot, trace, bytes, last_replica, ref partition } = *traced;
         let stages =
             Stage::ALL.iter().map(|stage| (stage.name().to_owned(), ticks_us(trace.spent(*stage).into())));
         let slow = SlowRequest {
             at_ms: wall_ms(),
             api: slot_name(slot.into()).to_owned(),
             client: format!("{} {}", conn.client_id.borrow(), conn.peer),
-            partition: partition.map(String::from),
+            partition: partition.as_deref().map(String::from),
             bytes,
             last_replica: Some(last_replica).filter(|node| *node > 0),
             total_us: ticks_us(trace.total().into()),
@@ -226,6 +240,7 @@ impl Shard {
             preemptions: preemptions - before.1,
             commits_out: self.commits_out.get(),
             jobs_out: self.jobs_out.get(),
+            rings: self.timing.rings.as_ref().map(Rings::depths),
         };
         let mut stalls = self.timing.stalls.borrow_mut();
         if stalls.len() == STALLS_KEPT {

@@ -52,12 +52,7 @@ impl Default for Histogram {
 }
 
 impl Histogram {
-    /// Counts a value. Only the owning thread may call this: two writers would lose counts.
-    pub fn record(&self, value: u32) {
-        self.record_many(value, 1);
-    }
-
-    /// Counts a value so many times; see [`Histogram::record`].
+    /// Counts a value so many times. Only the owning thread may call this: two writers would lose counts.
     pub fn record_many(&self, value: u32, times: u64) {
         let add = |cell: &AtomicU64, n: u64| cell.store(cell.load(Ordering::Relaxed) + n, Ordering::Relaxed);
         add(&self.counts[bucket_of(value)], times);
@@ -104,7 +99,8 @@ mod tests {
     #[test]
     fn what_was_recorded_is_read() {
         let histogram = Histogram::default();
-        [3, 3, 100_000].into_iter().for_each(|value| histogram.record(value));
+        histogram.record_many(3, 2);
+        histogram.record_many(100_000, 1);
         assert_eq!(histogram.sum(), 100_006);
         let found: Vec<_> = histogram.counts().collect();
         assert_eq!(found, [(3, 2), (bucket_of(100_000), 1)]);

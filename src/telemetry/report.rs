@@ -92,6 +92,18 @@ pub struct Stall {
     /// Its jobs that helper threads had: writes of segments, checkpoints.
     #[serde(default)]
     pub jobs_out: usize,
+    /// The queues of its io_uring rings when it was over; none where they cannot be seen.
+    #[serde(default)]
+    pub rings: Option<RingDepths>,
+}
+
+/// Operations in the io_uring rings of an executor: commits, sockets that are waited for, timers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RingDepths {
+    /// Submitted, and not completed.
+    pub in_kernel: u32,
+    /// Completed, and not looked at by the executor: what waits for it.
+    pub completed: u32,
 }
 
 /// The length of so many ticks.

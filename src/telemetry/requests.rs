@@ -51,14 +51,23 @@ impl Default for RequestTimes {
 impl RequestTimes {
     /// Counts a request that is over. Only the owning thread may call this.
     pub fn record(&self, slot: usize, trace: &Trace) {
+        self.record_many(slot, trace, 1);
+    }
+
+    /// For counting several, one after the other. Only the owning thread may call this.
+    pub fn tally(&self) -> Tally<'_> {
+        Tally { times: self, run: None }
+    }
+
+    fn record_many(&self, slot: usize, trace: &Trace, count: u64) {
         let times = self.slots[slot].get_or_init(Box::default);
-        times.total.record(trace.total());
+        times.total.record_many(trace.total(), count);
         let alike = &times.alike[bucket_of(trace.total()) / ALIKE_BUCKETS];
         for ((stage, histogram), sum) in Stage::ALL.iter().zip(&times.stages).zip(alike) {
             let spent = trace.spent(*stage);
             if spent > 0 {
-                histogram.record(spent);
-                sum.store(sum.load(Ordering::Relaxed) + u64::from(spent), Ordering::Relaxed);
+                histogram.record_many(spent, count);
+                sum.store(sum.load(Ordering::Relaxed) + u64::from(spent) * count, Ordering::Relaxed);
             }
         }
     }
@@ -95,6 +104,40 @@ impl RequestTimes {
     }
 }
 
+/// Counts requests that are over, all by the time that it is dropped. Small requests that came together, shared a commit and leave
+/// together have the very same times: a run of them is counted at once.
+#[derive(Debug)]
+pub struct Tally<'a> {
+    times: &'a RequestTimes,
+    /// The last slot and trace, and how many in a row had them.
+    run: Option<(usize, Trace, u64)>,
+}
+
+impl Tally<'_> {
+    /// Counts a request that is over.
+    pub fn record(&mut self, slot: usize, trace: &Trace) {
+        match &mut self.run {
+            Some((of, same, count)) if *of == slot && same == trace => *count += 1,
+            _ => {
+                self.end_run();
+                self.run = Some((slot, *trace, 1));
+            }
+        }
+    }
+
+    fn end_run(&mut self) {
+        if let Some((slot, trace, count)) = self.run.take() {
+            self.times.record_many(slot, &trace, count);
+        }
+    }
+}
+
+impl Drop for Tally<'_> {
+    fn drop(&mut self) {
+        self.end_run();
+    }
+}
+
 /// Writes the requests of a process, all its shards together.
 ///
 /// # Errors
@@ -122,6 +165,7 @@ fn write(encoder: MetricEncoder<'_>, counts: &Counts) -> fmt::Result {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use proptest::prelude::*;
 
     #[test]
     fn what_is_recorded_is_told_by_api_and_stage() {
@@ -137,5 +181,25 @@ mod tests {
         let stages: Vec<_> = api.stages.iter().map(|(name, counts)| (name.as_str(), counts.sum)).collect();
         assert_eq!(stages, [("append", 1_000), ("sync", 99_000)]);
         assert_eq!(api.stages_at(0.99), [("append", 64.0), ("sync", 6_336.0)]);
+    }
+
+    proptest! {
+        #[test]
+        fn runs_are_counted_as_each_of_their_requests_would_be(
+            requests in prop::collection::vec((0..2usize, 1..3u64, 0..2u64), 0..60),
+        ) {
+            let (each, in_runs) = (RequestTimes::default(), RequestTimes::default());
+            let mut tally = in_runs.tally();
+            for (slot, appended_us, synced_ms) in requests {
+                let mut trace = Trace::new(0);
+                trace.mark(Stage::Append, appended_us * 1_000);
+                trace.mark(Stage::Sync, synced_ms * 1_000_000);
+                each.record(slot, &trace);
+                tally.record(slot, &trace);
+            }
+            drop(tally);
+            let told = |times: &RequestTimes| times.report(String::new(), |slot| ["a", "b"][slot]);
+            prop_assert_eq!(format!("{:?}", told(&each)), format!("{:?}", told(&in_runs)));
+        }
     }
 }

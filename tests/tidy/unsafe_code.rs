@@ -5,7 +5,7 @@ use super::rust::{code_only, line_of, words};
 
 /// Files (or folders, ending in `/`) that may hold unsafe code, each with the reason.
 const MAY: &[(&str, &str)] = &[
-    ("benches/compare/counts.rs", "a global allocator that counts, to state what a request takes"),
+    ("benches/compare/counts.rs", "an allocator and copies that count, to state what a request takes"),
     ("net/tests/guard/allocator.rs", "a global allocator that counts, to prove what the guard bounds"),
     (
         "storage/src/chunk.rs",
@@ -17,6 +17,7 @@ const MAY: &[(&str, &str)] = &[
     ("tests/chaos/preloaded.rs", "stands in front of the C library's clock"),
     ("tests/lib/confine.rs", "limits and seccomp filters for a child, set between fork and exec"),
     ("tests/lib/loop_device.rs", "where a loop device ends is told to its driver by ioctl"),
+    ("src/shard/rings.rs", "reads the counters of io_uring rings from a mapping that the kernel writes"),
     ("src/shard/watchdog.rs", "interrupts a shard's thread with a signal (tgkill)"),
 ];
 

@@ -156,8 +156,18 @@ pub fn stalls(report: &Report, as_json: bool) -> Result<(), Failure> {
     if all.is_empty() {
         return print_line("no shard was held up within the last ten minutes");
     }
-    let mut table =
-        Table::new(&["UTC", "WHERE", "MS", "DOING", "MAJOR FAULTS", "PREEMPTED", "COMMITS AT DISK", "JOBS"]);
+    let mut table = Table::new(&[
+        "UTC",
+        "WHERE",
+        "MS",
+        "DOING",
+        "MAJOR FAULTS",
+        "PREEMPTED",
+        "COMMITS AT DISK",
+        "JOBS",
+        "URING OUT",
+        "URING DONE",
+    ]);
     for (name, stall) in all {
         table.row(vec![
             clock(stall.at_ms),
@@ -168,6 +178,8 @@ pub fn stalls(report: &Report, as_json: bool) -> Result<(), Failure> {
             stall.preemptions.to_string(),
             stall.commits_out.to_string(),
             stall.jobs_out.to_string(),
+            stall.rings.map_or("-".into(), |rings| rings.in_kernel.to_string()),
+            stall.rings.map_or("-".into(), |rings| rings.completed.to_string()),
         ]);
     }
     table.print()

@@ -147,18 +147,18 @@ fn give_sent_back(conn: &Conn, out: &mut VecDeque<Outgoing>) {
 
 /// Drops what was sent and returns how much of the new front was.
 fn drop_sent(shard: &Shard, conn: &Conn, out: &mut VecDeque<Outgoing>, mut sent: usize) -> usize {
-    while let Some(front) = out.front() {
-        let len = part_len(&front.part);
-        if sent < len {
-            return sent;
-        }
-        sent -= len;
-        let traced = out.pop_front().and_then(|piece| piece.traced);
-        if let Some(mut traced) = traced {
-            traced.mark(Stage::Send, shard.now_ns());
-            shard.note_answered(conn, traced);
-        }
+    let mut whole = 0;
+    for Outgoing { part, traced, .. } in &mut *out {
+        let Some(rest) = sent.checked_sub(part_len(part)) else { break };
+        (sent, whole) = (rest, whole + 1);
+        traced.iter_mut().for_each(|traced| traced.mark(Stage::Send, shard.now_ns()));
     }
-    assert_eq!(sent, 0, "no more is sent than there was");
-    0
+    assert!(sent == 0 || whole < out.len(), "no more is sent than there was");
+    // Counted where they lie, after all are marked: moving a trace that was just written to cost as much as counting it.
+    let mut tally = shard.counters.times.tally();
+    for traced in out.range(..whole).filter_map(|piece| piece.traced.as_ref()) {
+        shard.note_answered(conn, traced, &mut tally);
+    }
+    out.drain(..whole);
+    sent
 }
