@@ -1,10 +1,12 @@
-//! What a request takes besides time: calls of the kernel, allocations, switches of threads. These figures are the same on a
+//! What a request takes besides time: calls of the kernel, allocations, copies, switches of threads. These figures are the same on a
 //! busy machine as on a quiet one, so a regression shows.
 //!
-//! The broker that is counted is this program: it runs Ringlog in itself, with an allocator that counts.
+//! The broker that is counted is this program: it runs Ringlog in itself, with an allocator, a `memcpy` and a `memmove` that count.
 
 use std::alloc::{GlobalAlloc, Layout};
+use std::ffi::c_void;
 use std::fs;
+use std::hint::black_box;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -32,6 +34,47 @@ const SHAPES: [(&str, &str); 4] = [
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 static ALLOCATED_BYTES: AtomicU64 = AtomicU64::new(0);
+static COPIED_BYTES: AtomicU64 = AtomicU64::new(0);
+
+/// Shorter copies move values, not records: these are of 1 KiB.
+const COPIED_FROM: usize = 1024;
+
+// SAFETY: this is how glibc declares it. It is its own `memmove` under another name.
+unsafe extern "C" {
+    fn __memmove_chk(to: *mut c_void, from: *const c_void, len: usize, room: usize) -> *mut c_void;
+}
+
+/// Takes the place of the C library's in this program.
+///
+/// # Safety
+/// As for that one.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn memmove(to: *mut c_void, from: *const c_void, len: usize) -> *mut c_void {
+    // SAFETY: the caller keeps the contract.
+    unsafe { counted_copy(to, from, len) }
+}
+
+/// `memmove`, counted.
+///
+/// # Safety
+/// As for that.
+unsafe fn counted_copy(to: *mut c_void, from: *const c_void, len: usize) -> *mut c_void {
+    if len >= COPIED_FROM {
+        COPIED_BYTES.fetch_add(len as u64, Ordering::Relaxed);
+    }
+    // SAFETY: the caller keeps the contract of `memmove`. Room that the compiler does not know keeps it from calling that instead.
+    unsafe { __memmove_chk(to, from, len, black_box(usize::MAX)) }
+}
+
+/// Takes the place of the C library's in this program.
+///
+/// # Safety
+/// As for that one.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn memcpy(to: *mut c_void, from: *const c_void, len: usize) -> *mut c_void {
+    // SAFETY: `memmove` asks for less.
+    unsafe { counted_copy(to, from, len) }
+}
 
 /// Ringlog's allocator, counted.
 pub struct Counting;
@@ -71,8 +114,8 @@ unsafe impl GlobalAlloc for Counting {
 pub fn serve(file: PathBuf) -> ExitCode {
     thread::spawn(move || {
         loop {
-            let counts =
-                [&ALLOCATIONS, &ALLOCATED_BYTES].map(|count| count.load(Ordering::Relaxed).to_string());
+            let counts = [&ALLOCATIONS, &ALLOCATED_BYTES, &COPIED_BYTES]
+                .map(|count| count.load(Ordering::Relaxed).to_string());
             // Renamed, so that nobody reads half of it.
             let next = file.with_extension("next");
             if fs::write(&next, counts.join(" ")).and_then(|()| fs::rename(&next, &file)).is_err() {
@@ -89,6 +132,7 @@ struct Counts {
     at_ns: u64,
     allocations: f64,
     bytes: f64,
+    copied: f64,
     switches: f64,
 }
 
@@ -97,7 +141,7 @@ impl Counts {
         let text = fs::read_to_string(file)?;
         let mut numbers = text.split(' ').map(str::parse::<f64>);
         let mut next = || -> Outcome<f64> { Ok(numbers.next().ok_or("too few counts")??) };
-        let (allocations, bytes) = (next()?, next()?);
+        let (allocations, bytes, copied) = (next()?, next()?, next()?);
         let mut switches = 0.0;
         for thread in fs::read_dir(format!("/proc/{}/task", peer.pids[0]))? {
             // A thread may end meanwhile.
@@ -105,7 +149,7 @@ impl Counts {
             let counts = status.lines().filter(|line| line.contains("ctxt_switches"));
             switches += counts.filter_map(|line| line.rsplit('\t').next()?.parse::<f64>().ok()).sum::<f64>();
         }
-        Ok(Counts { at_ns: monotonic_ns(), allocations, bytes, switches })
+        Ok(Counts { at_ns: monotonic_ns(), allocations, bytes, copied, switches })
     }
 }
 
@@ -139,6 +183,7 @@ pub fn run(peer: &Peer, scale: &Scale, file: &Path) -> Outcome<Vec<(&'static str
         let mut figures = vec![
             ("allocations", (after.allocations - before.allocations) / requests),
             ("allocated_bytes", (after.bytes - before.bytes) / requests),
+            ("copied_bytes", (after.copied - before.copied) / requests),
             ("thread_switches", (after.switches - before.switches) / requests),
         ];
         figures.extend(syscalls.map(|per_s| ("syscalls", per_s / requests_per_s)));

@@ -5,7 +5,7 @@
 //! cargo bench --bench compare                      # five rounds of Ringlog and un-synced Kafka
 //! cargo bench --bench compare -- --peers ringlog,kafka,kafka-synced --rounds 3 --only produce-64k
 //! cargo bench --bench compare -- --replicated --report docs    # three brokers of each, every record on all: docs/performance-replicated.md
-//! cargo bench --bench compare -- --peers ringlog,kafka,ringlog-two,bare,counted --report docs    # docs/performance.md
+//! cargo bench --bench compare -- --peers ringlog,kafka,kafka-synced,ringlog-two,bare,counted --report docs    # docs/performance.md
 //! cargo bench --bench compare -- --add --rounds 1 --only produce          # one more round of some rows
 //! cargo bench --bench compare -- --quick           # small, Ringlog alone, says only that everything runs
 //! ```
@@ -160,7 +160,7 @@ fn turn(peer: &mut Peer, args: &Args, scale: &Scale, round: usize, results: &mut
     let mut add = |row: &str, figures: Figures| {
         figures.into_iter().for_each(|(metric, value)| results.add(kind, row, metric, value));
     };
-    let is_whole = matches!(kind, PeerKind::Ringlog | PeerKind::Kafka | PeerKind::KafkaSynced);
+    let is_whole = matches!(kind, PeerKind::Ringlog | PeerKind::Kafka);
     if is_whole && wanted("idle") {
         add("idle", peer.at_rest(scale.idle_s)?);
     }

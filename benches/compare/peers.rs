@@ -29,7 +29,7 @@ pub enum PeerKind {
     Ringlog,
     /// Kafka as it comes: acknowledged from the page cache
     Kafka,
-    /// Kafka with a sync for every batch
+    /// Kafka with a sync for every batch: the first rows of producing alone
     KafkaSynced,
     /// Ringlog on two cores, for what a second one costs: the first row alone
     RinglogTwo,
@@ -90,7 +90,8 @@ impl Peer {
             kind,
             bootstrap: format!("127.0.0.1:{}", args.port),
             pids: Vec::new(),
-            settles: args.bench && !args.quick,
+            // Counts do not depend on it, and their file never lets the disk be quiet.
+            settles: args.bench && !args.quick && kind != PeerKind::Counted,
             start_ms: None,
             dir,
             counts: counts_file(args),

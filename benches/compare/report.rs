@@ -30,6 +30,7 @@ const ROWS: &[(&str, &str)] = &[
         "consume-second-pass",
         "Reading from the start, twice: Ringlog from its disk but for the newest 256 MiB, Kafka from the page cache",
     ),
+    ("consume-in-memory", "Reading 200 MB from the start, again and again: both have them in memory"),
     ("produce-1000-partitions", "1,000 partitions, 10 batches of 4 KiB in each request"),
     ("idle", "At rest"),
     ("partitions", "2,000 partitions that nobody uses"),
@@ -78,6 +79,7 @@ const FIGURES: &[(&str, &str, f64)] = &[
     ("syscalls", "calls of the kernel", 1.0),
     ("allocations", "allocations", 1.0),
     ("allocated_bytes", "allocated KiB", 1.0 / 1024.0),
+    ("copied_bytes", "copied KiB", 1.0 / 1024.0),
     ("thread_switches", "switches of threads", 1.0),
 ];
 
@@ -141,7 +143,7 @@ pub fn write(dir: &Path, args: &Args, results: &Results) -> Outcome<()> {
                 cells.push(match medians {
                     // A page cache is written whenever the system likes: no ratio is to be had of that.
                     _ if metric == "disk_mb_per_s" => "–".to_owned(),
-                    [Some(ours), Some(theirs)] if theirs != 0.0 => format!("{:.2}", ours / theirs),
+                    [Some(ours), Some(theirs)] if theirs != 0.0 => shown(ours / theirs),
                     _ => "–".to_owned(),
                 });
             }
@@ -213,6 +215,16 @@ fn introduction(rounds: usize, peers: &[PeerKind], args: &Args) -> Outcome<Strin
             "\nThe *bare path* is a program that does nothing but what every broker must that has records on the disk before it \
              acknowledges them: receive, check, copy, write, answer. It keeps no partitions: Ringlog also writes each record \
              to the file of its partition, later, so its disk has twice as much to write.\n",
+        );
+    }
+    if !args.replicated {
+        text.push_str("\nWhich of Ringlog's targets these figures meet, and why not the others: [speed.md](speed.md#targets).\n");
+    }
+    if peers.contains(&PeerKind::Counted) {
+        text.push_str(
+            "\nWhat a request *copied* is what the broker gave to `memcpy` and `memmove` in pieces of 1 KiB or more. The kernel's copy from or \
+             to the socket is not in it, nor that of a batch of 4 to 512 KiB into its commit, which goes past the caches by other \
+             means ([record.md](record.md#the-way-in)).\n",
         );
     }
     Ok(text)

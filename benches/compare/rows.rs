@@ -9,7 +9,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use ringlog::clock::monotonic_ns;
-use serde_json::Value;
+use serde_json::{Value, json};
 
 use super::peers::{Peer, PeerKind, RINGLOG};
 use super::{Figures, Outcome};
@@ -84,8 +84,8 @@ pub struct Row {
     bench: &'static str,
     /// Its options.
     options: Vec<String>,
-    /// Whether what was written is then read, and only that is measured.
-    read_back: bool,
+    /// How often what was written is then read; where it is, only that is measured.
+    passes: u16,
     /// Fields of the generator's JSON that are kept.
     metrics: &'static [&'static str],
     /// Before anything is measured.
@@ -98,7 +98,7 @@ pub fn rows(scale: &Scale, is_replicated: bool) -> Vec<Row> {
     let row = |name, bench, options: &str, warmup_s: u64, metrics| {
         let timing = format!("--duration {}s --warmup {warmup_s}s", scale.seconds);
         let options = words(&format!("{options} {timing}"));
-        Row { name, bench, options, read_back: false, metrics, warmup: Duration::from_secs(warmup_s) }
+        Row { name, bench, options, passes: 0, metrics, warmup: Duration::from_secs(warmup_s) }
     };
     let (partitions, rate) = if is_replicated { (6, REPLICATED_RATE) } else { (4, scale.rate) };
     let common = format!("--connections 2 --partitions {partitions} --record-size 1KiB");
@@ -138,7 +138,7 @@ pub fn rows(scale: &Scale, is_replicated: bool) -> Vec<Row> {
         ),
         row("end-to-end", "e2e", &format!("{common} --batch-bytes 64KiB --rate {rate}"), usual, open),
         Row {
-            read_back: true,
+            passes: 2,
             ..row(
                 "consume-second-pass",
                 "produce",
@@ -151,6 +151,10 @@ pub fn rows(scale: &Scale, is_replicated: bool) -> Vec<Row> {
     if !is_replicated {
         let half = format!("{common} --batch-bytes 64KiB --rate {}", scale.half_rate);
         rows.insert(5, row("produce-open-loop-half", "produce", &half, usual, open));
+        // A second of it, which Ringlog has in memory, too. CPU time comes in steps of 10 ms: hence many passes.
+        let options = words(&format!("{common} --batch-bytes 64KiB --rate {rate} --duration 1s --warmup 0s"));
+        let metrics = &["broker_cpu_s_per_gb", "mb_per_s"];
+        rows.push(Row { options, passes: 20, ..row("consume-in-memory", "produce", "", 0, metrics) });
         let many = format!(
             "--connections 2 --partitions {} --partitions-per-request 10 --record-size 1KiB --batch-bytes 4KiB \
              --in-flight 4",
@@ -197,10 +201,18 @@ impl Row {
     /// Whether it is asked of this one.
     pub fn is_for(&self, kind: PeerKind) -> bool {
         match kind {
-            PeerKind::Bare => self.bench == "produce" && !self.read_back,
+            PeerKind::Bare => self.is_of_producing(),
+            PeerKind::KafkaSynced => {
+                self.is_of_producing()
+                    && !["produce-open-loop-half", "produce-1000-partitions"].contains(&self.name)
+            }
             PeerKind::RinglogTwo => self.name == "produce-64k",
             _ => true,
         }
+    }
+
+    fn is_of_producing(&self) -> bool {
+        self.bench == "produce" && self.passes == 0
     }
 
     /// Runs it against a warm broker, with a topic of its own that is deleted after. The latencies go to the file `hdr`.
@@ -212,11 +224,8 @@ impl Row {
         let disk = DiskRate::after(self.warmup, &peer.dir);
         let mut found = generate(peer, &options)?;
         let disk_mb_per_s = disk.mb_per_s();
-        if self.read_back {
-            let options = ["consume", "--passes", "2", "--connections", "2", "--topic", self.name];
-            found = generate(peer, &options.map(str::to_owned))?;
-            found["first_pass_cpu_s_per_gb"] = found["passes"][0]["broker_cpu_s_per_gb"].clone();
-            found["first_pass_mb_per_s"] = found["passes"][0]["mb_per_s"].clone();
+        if self.passes > 0 {
+            found = self.read_back(peer)?;
         }
         delete_topic(peer, self.name)?;
         let number = |metric: &&'static str| match found[*metric].as_f64() {
@@ -224,10 +233,33 @@ impl Row {
             None => Err(format!("{}: no `{metric}` in {found}", self.name).into()),
         };
         let mut figures: Figures = self.metrics.iter().map(number).collect::<Outcome<_>>()?;
-        if self.bench == "produce" && self.metrics.contains(&"mb_per_s") && !self.read_back {
+        if self.is_of_producing() && self.metrics.contains(&"mb_per_s") {
             figures.extend(disk_mb_per_s.map(|value| ("disk_mb_per_s", value)));
         }
         Ok(figures)
+    }
+
+    /// Reads the topic: the figures of the first pass, and the means of the others.
+    fn read_back(&self, peer: &Peer) -> Outcome<Value> {
+        let options = format!("consume --passes {} --connections 2 --topic {}", self.passes, self.name);
+        let found = generate(peer, &words(&options))?;
+        let (first, others) = found["passes"]
+            .as_array()
+            .and_then(|all| all.split_first())
+            .ok_or("the generator names no pass")?;
+        let mean = |metric: &str| {
+            others
+                .iter()
+                .map(|pass| pass[metric].as_f64())
+                .sum::<Option<f64>>()
+                .map(|sum| sum / others.len() as f64)
+        };
+        Ok(json!({
+            "broker_cpu_s_per_gb": mean("broker_cpu_s_per_gb"),
+            "mb_per_s": mean("mb_per_s"),
+            "first_pass_cpu_s_per_gb": first["broker_cpu_s_per_gb"],
+            "first_pass_mb_per_s": first["mb_per_s"],
+        }))
     }
 }
 

@@ -108,7 +108,7 @@ fn generator_check(peer: &mut Peer, scale: &Scale) -> Outcome<Figures> {
         Ok(part.split(' ').next().unwrap_or_default().parse()?)
     };
     let options = format!(
-        "produce --topic checked --rate {CHECKED_RATE}/s --records-per-request 1 --duration {}s --warmup 1s",
+        "produce --topic checked --rate {CHECKED_RATE}/s --records-per-request 1 --duration {0}s --warmup {0}s",
         scale.seconds
     );
     let found = generate(peer, &words(&options))?;
