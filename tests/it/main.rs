@@ -3,10 +3,12 @@
 //! | file | what it shows |
 //! |---|---|
 //! | `acls` | requests about ACLs: there is no authorizer |
-//! | `cli` | every subcommand as a process: exit status, JSON, one line for a failure |
+//! | `batches` | large batches, and batches that expand a lot |
 //! | `cli_files` | the subcommands that read a data folder |
 //! | `cli_silence` | who writes and who reads while a broker stands still |
+//! | `cli` | every subcommand as a process: exit status, JSON, one line for a failure |
 //! | `cluster` | three brokers: who leads what, how clients find it, and what a death or a stop changes |
+//! | `compatibility` | what the released commit wrote and offered still works |
 //! | `damage` | a segment that lost its end takes only its partition offline |
 //! | `disk_full` | produce is refused, the rest goes on, room brings it back |
 //! | `fatal` | a disk that fails under load: exit 1, and nothing acknowledged is lost |
@@ -16,31 +18,39 @@
 //! | `half_sent` | clients that begin a request and do not go on: what it costs the others, and its end |
 //! | `healing` | records that a replica has lost, and copies from the others |
 //! | `health` | what the broker says of itself and of its disk |
+//! | `hosts` | limits of the host: memory, locked memory, tasks, blocked system calls |
 //! | `kill` | kill -9 under load: what was acknowledged is there |
 //! | `latency` | where the time of requests goes: told, recorded and drawn |
 //! | `limits` | connections, idle time, request size, memory budgets |
 //! | `log` | a log that nobody takes |
 //! | `members` | how brokers become members of a cluster, come back to it, and cease to be some |
-//! | `metadata` | metadata that are damaged or gone are missed at the start; snapshots, and levels of older versions |
 //! | `metadata_dir` | the metadata's log in a folder of its own, and on a disk that others have filled |
+//! | `metadata` | metadata that are damaged or gone are missed at the start; snapshots, and levels of older versions |
 //! | `moving` | partitions that get other replicas, and logs whose start moves |
 //! | `order` | one connection's order over shards and acks |
 //! | `peer_port` | what a stranger may ask at the port for brokers |
+//! | `protocol_edges` | addresses, strings and timeouts as Kafka treats them |
 //! | `quorum` | how the quorum stands and changes, the command line of it, levels of the log, the board of metrics |
-//! | `retention` | what time and size delete, down to the files, and what they leave alone |
 //! | `replication` | partitions of several replicas, and brokers that die |
 //! | `restart` | leader epochs and producer ids do not come again; producers are forgotten by time |
+//! | `retention` | what time and size delete, down to the files, and what they leave alone |
 //! | `settings` | settings that change while the broker runs |
 //! | `shares` | connections over the shards, what partitions cost, who counts as a replica, major faults |
+//! | `small_volumes` | small and full volumes: the broker keeps running, and always starts |
 //! | `startup` | what the broker refuses to start with, each in one line, and what it takes |
+//! | `throttles` | replication throttles select replicas and apply on both sides |
+//! | `topic_settings` | Kafka's topic and broker settings are accepted |
 //! | `wal_room` | files of the log that are not needed are given back |
+//! | `wrong_directory` | a start on the wrong data directory does not lock out the right one |
 #![allow(clippy::unwrap_used)] // a test that cannot go on fails
 
 mod acls;
+mod batches;
 mod cli;
 mod cli_files;
 mod cli_silence;
 mod cluster;
+mod compatibility;
 mod damage;
 mod disk_full;
 mod fatal;
@@ -50,6 +60,7 @@ mod frozen;
 mod half_sent;
 mod healing;
 mod health;
+mod hosts;
 mod kill;
 mod latency;
 mod limits;
@@ -60,11 +71,16 @@ mod metadata_dir;
 mod moving;
 mod order;
 mod peer_port;
+mod protocol_edges;
 mod quorum;
 mod replication;
 mod restart;
 mod retention;
 mod settings;
 mod shares;
+mod small_volumes;
 mod startup;
+mod throttles;
+mod topic_settings;
 mod wal_room;
+mod wrong_directory;

@@ -1,0 +1,1 @@
+//! Large batches, and batches that expand a lot.

@@ -1,0 +1,1 @@
+//! Limits of the host: memory, locked memory, tasks, blocked system calls.

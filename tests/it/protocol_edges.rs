@@ -1,0 +1,1 @@
+//! Addresses, strings and timeouts as Kafka treats them.

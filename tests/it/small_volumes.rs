@@ -1,0 +1,1 @@
+//! Small and full volumes: the broker keeps running, and always starts.

@@ -1,0 +1,1 @@
+//! Replication throttles select replicas and apply on both sides.

@@ -1,0 +1,1 @@
+//! A start on the wrong data directory does not lock out the right one.
