@@ -31,6 +31,9 @@ pub struct VersionFile {
     /// The cluster's id; none until the folder belongs to one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cluster_id: Option<Uuid>,
+    /// On a founder of the cluster, the highest metadata level that it supported then. The cluster is raised to that level.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub founder_level: Option<i16>,
     /// `node.id`.
     pub node_id: i32,
     /// Names this folder: another one means that what it held is gone.

@@ -8,6 +8,7 @@ use crate::control::metadata_dir::MetadataDir;
 use crate::control::raft_log;
 use crate::control::start::DataFolder;
 use crate::machine::config::BrokerConfig;
+use crate::machine::metadata::features::FOUNDER_LEVEL;
 use crate::machine::metadata::{Endpoint, Image, Registration, supported_features};
 use crate::machine::partition::shard_of;
 use crate::machine::peer;
@@ -16,6 +17,7 @@ use crate::version_file::{self, FORMAT, IN_MEMORY_FORMAT, RAFT_FORMAT, UNFINISHE
 use ringlog_storage::disk::{Disk, Open};
 use ringlog_storage::layout;
 use ringlog_storage::recovery::{self, Error, FIRST_FILE_BYTES, Loss, Plan, Recovered, Unreadable};
+use std::collections::BTreeMap;
 use uuid::Uuid;
 
 /// Most partitions that the refusal to start for damage names: it is one line. `ringlog check` names all of them.
@@ -48,6 +50,7 @@ pub(super) fn look(
         format: FORMAT,
         left_in: Some(was_format).filter(|format| *format < FORMAT),
         cluster_id: known.as_ref().and_then(|known| known.cluster_id),
+        founder_level: known.as_ref().and_then(|known| known.founder_level),
         node_id: options.node_id,
         directory_id: known.as_ref().map_or_else(control::usable_id, |known| known.directory_id),
         metadata_log_dir: elsewhere.map(|elsewhere| elsewhere.place().to_owned()),
@@ -213,7 +216,7 @@ pub(super) fn registration(
         start: 0,
         endpoints,
         rack: node.rack.clone(),
-        features: supported_features(),
+        features: features(node, image),
         capacity: node.capacity,
         lost,
         // A folder of an older format does not say where.
@@ -221,6 +224,16 @@ pub(super) fn registration(
         unsynced,
         unfenced: false,
     }
+}
+
+/// The features to register with. A founder of a new cluster also asks for the metadata level to be raised.
+fn features(node: &Node, image: &Image) -> BTreeMap<String, (i16, i16)> {
+    // Read again: the control executor writes the level when it founds the cluster.
+    let wanted = version_file::read_any(&*node.disk).ok().flatten().and_then(|file| file.founder_level);
+    let wanted = wanted.filter(|level| *level > image.metadata_level());
+    let mut features = supported_features();
+    features.extend(wanted.map(|level| (FOUNDER_LEVEL.to_owned(), (level, level))));
+    features
 }
 
 /// Partitions of which a crash may have taken records that were acknowledged. Where the end of a log cannot be read, these may

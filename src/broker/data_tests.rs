@@ -221,6 +221,7 @@ fn a_generation_is_missed_only_in_a_folder_that_was_registered() {
         format: FORMAT,
         left_in: None,
         cluster_id: None,
+        founder_level: None,
         node_id: options.node_id,
         directory_id: this,
         metadata_log_dir: None,

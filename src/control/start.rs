@@ -142,7 +142,7 @@ fn level(level: i16) -> u16 {
 
 /// The level of an image's records; without one it is the lowest.
 pub(super) fn level_of(image: &Image) -> u16 {
-    level(image.features().get(METADATA_LEVEL).copied().unwrap_or(LEVEL_MIN))
+    level(image.metadata_level())
 }
 
 /// What a single node wrote before there was a Raft log, as the first entry of one.
@@ -346,7 +346,10 @@ pub fn open_log(disk: &Arc<dyn Disk>, folder: DataFolder, stored: &Stored) -> Re
     let cluster_id = stored.snapshot().map(|snapshot| snapshot.members.cluster);
     if version.cluster_id.is_none() && cluster_id.is_some() {
         // Only now: a folder that names a cluster and has no metadata has lost them.
-        let named = VersionFile { cluster_id, ..version };
+        let me = Peer { node: version.node_id, directory: version.directory_id };
+        let is_founder = stored.snapshot().is_some_and(|snapshot| snapshot.members.founders.contains(&me));
+        let founder_level = (is_founder && carried.is_none()).then_some(LEVEL_MAX);
+        let named = VersionFile { cluster_id, founder_level, ..version };
         version_file::write(&**disk, &named).map_err(|e| format!("VERSION cannot be written: {e}"))?;
     }
     Ok(log)

@@ -73,5 +73,7 @@ pub fn to_format_3(data: &Path) {
     let version = data.join("VERSION");
     let text = std::fs::read_to_string(&version).expect("the folder has a version");
     assert!(text.contains("format = 6"), "{text}");
-    std::fs::write(version, text.replace("format = 6", "format = 3")).expect("there is room");
+    let lines = text.lines().filter(|line| !line.starts_with("founder_level"));
+    let text = lines.collect::<Vec<_>>().join("\n").replace("format = 6", "format = 3");
+    std::fs::write(version, text).expect("there is room");
 }

@@ -4,10 +4,16 @@
 //! |---|---|
 //! | 1 | what a single node needs |
 //! | 2 | answers kept by origin, starts of folders, reassignments |
+//! | 3 | settings, values and batch sizes that release 0.1.0 refuses |
 //!
 //! Level 1 is that of a folder which a version without Raft wrote. No broker of such a version can join a cluster, so what
 //! level 2 adds is written at either. From level 3 on whoever decides must look at the level first.
+//!
+//! Every cluster is founded at level 2, so that all versions write the same first entry. A new cluster then raises the level
+//! itself, when its last founder registers ([`FOUNDER_LEVEL`]). An upgraded cluster waits for the operator, and can be rolled
+//! back until then.
 
+use super::image::Image;
 use std::collections::BTreeMap;
 
 /// The feature that says what the metadata log may hold.
@@ -16,7 +22,20 @@ pub const METADATA_LEVEL: &str = "ringlog.metadata.level";
 /// The lowest level that this version can apply.
 pub const LEVEL_MIN: i16 = 1;
 /// The highest.
-pub const LEVEL_MAX: i16 = 2;
+pub const LEVEL_MAX: i16 = LEVEL_3;
+/// The first level that release 0.1.0 cannot apply.
+pub(crate) const LEVEL_3: i16 = 3;
+
+/// Listed among the features of a founder's registration until the cluster has reached the level that it names: the highest
+/// that the founder supported when the cluster was created. It is never finalized, and clients do not see it.
+pub(crate) const FOUNDER_LEVEL: &str = "ringlog.founder.level";
+
+impl Image {
+    /// The finalized level of [`METADATA_LEVEL`].
+    pub(crate) fn metadata_level(&self) -> i16 {
+        self.features.get(METADATA_LEVEL).copied().unwrap_or(LEVEL_MIN)
+    }
+}
 
 /// The levels that this version of Ringlog supports, lowest and highest, as a broker registers with them.
 #[must_use]

@@ -21,7 +21,7 @@ mod cow;
 mod decide;
 mod delta;
 mod election;
-mod features;
+pub(crate) mod features;
 mod ids;
 mod image;
 #[cfg(feature = "mutants")]

@@ -50,6 +50,7 @@ impl Lab {
             format: FORMAT,
             left_in: None,
             cluster_id: Some(CLUSTER),
+            founder_level: None,
             node_id: 1,
             directory_id: Uuid::from_u128(1),
             metadata_log_dir: None,

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use super::Context;
-use super::features::check_supported;
+use super::features::{check_supported, raise_for_founders};
 use super::held::{Held, each_held, has_lost};
 use super::reassign::complete;
 use super::settings::agree;
@@ -78,6 +78,7 @@ pub(super) fn register(
     records.push(Record::Broker(broker(registration, epoch, lost_here)));
     records.append(&mut partitions);
     agree(image, context, records);
+    records.extend(raise_for_founders(image, context, registration));
     Ok(epoch)
 }
 

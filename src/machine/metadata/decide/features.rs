@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::{Context, repeated};
 use crate::machine::error::ErrorCode;
-use crate::machine::metadata::command::{ApiError, FeatureUpdate, UpgradeType};
-use crate::machine::metadata::features::{METADATA_LEVEL, supported_features};
+use crate::machine::metadata::command::{ApiError, FeatureUpdate, Registration, UpgradeType};
+use crate::machine::metadata::features::{FOUNDER_LEVEL, METADATA_LEVEL, supported_features};
 use crate::machine::metadata::image::Image;
 use crate::machine::metadata::record::Record;
 
@@ -93,6 +93,26 @@ fn unsupported(supported: &BTreeMap<String, (i16, i16)>, name: &str, level: i16)
     }
 }
 
+/// The record that raises the metadata level of a new cluster, if this registration is that of its last founder. All voters
+/// must be founders that ask for the level, and all brokers must support it.
+pub(super) fn raise_for_founders(
+    image: &Image,
+    context: &Context<'_>,
+    registration: &Registration,
+) -> Option<Record> {
+    let features_of = |id: i32| match id == registration.id {
+        true => Some(&registration.features),
+        false => image.broker(id).map(|broker| &broker.features),
+    };
+    let wanted_by = |id: &i32| Some(features_of(*id)?.get(FOUNDER_LEVEL)?.1);
+    // `None` sorts first: one voter that asks for nothing keeps the level as it is.
+    let level = context.voters.iter().map(wanted_by).min()??;
+    let supports = |id| features_of(id).is_some_and(|own| unsupported(own, METADATA_LEVEL, level).is_none());
+    let mut brokers = image.brokers().map(|broker| broker.id).chain([registration.id]);
+    (level > image.metadata_level() && brokers.all(supports))
+        .then(|| Record::Feature { name: METADATA_LEVEL.to_owned(), level })
+}
+
 /// Refuses a broker that does not support a level in use.
 pub(super) fn check_supported(
     image: &Image,
@@ -113,7 +133,7 @@ pub(super) fn check_supported(
 mod tests {
     use super::*;
     use crate::machine::metadata::decide::fixture::{Cluster, registration};
-    use crate::machine::metadata::{Command, Registration, Reply};
+    use crate::machine::metadata::{Command, LEVEL_MAX, Reply};
     use uuid::Uuid;
 
     const F: &str = "group.version";
@@ -164,7 +184,7 @@ mod tests {
             (0, "no.such", 0, SafeDowngrade, INVALID),
             (0, F, 1, Unknown, INVALID),
             (0, METADATA_LEVEL, 2, Upgrade, Ok(())),
-            (0, METADATA_LEVEL, 3, Upgrade, INVALID),
+            (0, METADATA_LEVEL, LEVEL_MAX + 1, Upgrade, INVALID),
             (2, METADATA_LEVEL, 1, SafeDowngrade, INVALID),
             (2, METADATA_LEVEL, 1, UnsafeDowngrade, INVALID),
         ];
@@ -177,6 +197,31 @@ mod tests {
             assert_eq!(result, expected, "{before} to {level} of {name}");
             let after = if expected.is_ok() { level } else { before };
             assert_eq!(cluster.image.features().get(name).copied().unwrap_or(0), after);
+        }
+    }
+
+    #[test]
+    fn only_a_cluster_of_new_founders_raises_its_level_itself() {
+        let upgraded = supported_features();
+        let mut founder = supported_features();
+        founder.insert(FOUNDER_LEVEL.to_owned(), (LEVEL_MAX, LEVEL_MAX));
+        let released = BTreeMap::from([(METADATA_LEVEL.to_owned(), (1, 2))]);
+        // Brokers 1 and 2 vote. The levels after brokers 3, 1 and 2 have registered, in that order.
+        let cases = [
+            ([&upgraded, &founder, &founder], [1, 1, LEVEL_MAX]),
+            ([&upgraded, &upgraded, &founder], [1, 1, 1]),
+            ([&released, &founder, &founder], [1, 1, 1]),
+        ];
+        for (features, expected) in cases {
+            let mut cluster = Cluster::unformed();
+            cluster.voters = [1, 2].into();
+            let register = |(id, features): (i32, &BTreeMap<String, (i16, i16)>)| {
+                let registration = Registration { features: features.clone(), ..registration(id) };
+                cluster.run(&Command::RegisterBroker(registration));
+                cluster.image.metadata_level()
+            };
+            let levels: Vec<i16> = [3, 1, 2].into_iter().zip(features).map(register).collect();
+            assert_eq!(levels, expected);
         }
     }
 
