@@ -13,8 +13,8 @@ use crate::shard::Shard;
 use crate::shard::connection::{Conn, Response};
 use crate::shard::partitions::Place;
 use crate::shard::perturb::{Rule, undone};
-use crate::shard::timeouts::Timed;
 use crate::shard::timing::Traced;
+pub(super) use append::awaits_followers;
 pub use append::{PendingAppend, Waiters};
 use bytes::{Bytes, BytesMut};
 use ringlog_net::TopicRef;
@@ -53,11 +53,10 @@ pub struct Produce {
     acks: i16,
     timeout_ms: i32,
     topics: Vec<(Label, usize)>,
-    /// By place; for a part that is not done, what is told of it when the time is up.
+    /// By place; a part that is not done has a placeholder with its partition index.
     results: RefCell<Vec<PartitionResult>>,
     /// Parts that are not done, and one more until all have begun: a request without partitions is answered, too.
     missing: Cell<usize>,
-    answered: Cell<bool>,
     reservation: Cell<Option<Reservation>>,
     /// None once it is answered.
     traced: Cell<Option<Traced>>,
@@ -68,8 +67,7 @@ pub struct RemoteProduce {
     shard: usize,
     number: u64,
     silent: bool,
-    /// Then it is answered without what is not done.
-    until_ms: u64,
+    timeout_ms: i32,
     results: RefCell<Vec<(usize, PartitionResult)>>,
     missing: Cell<usize>,
 }
@@ -117,7 +115,6 @@ impl Shard {
             topics: self.labels(request),
             results: RefCell::new(Vec::with_capacity(parts)),
             missing: Cell::new(parts + 1),
-            answered: Cell::new(false),
             reservation: Cell::new(Some(reservation)),
             traced: Cell::new(Some(traced)),
         });
@@ -130,7 +127,7 @@ impl Shard {
             for partition in topic.partitions {
                 produce.results.borrow_mut().push(PartitionResult::error(
                     partition.index,
-                    ErrorCode::REQUEST_TIMED_OUT.0,
+                    ErrorCode::NONE.0,
                     None,
                 ));
                 let at = usize::try_from(partition.index).ok();
@@ -173,9 +170,6 @@ impl Shard {
             self.forward_produce(shard, parts, &produce, head.api_version);
         }
         self.part_done(&produce);
-        if !produce.is_answered() && produce.acks != 0 {
-            self.time(request.timeout_ms, Timed::Produce(Rc::downgrade(&produce)));
-        }
     }
 
     fn labels(&self, request: &ProduceRequest<'_>) -> Vec<(Label, usize)> {
@@ -193,14 +187,13 @@ impl Shard {
         self.counters.requests_forwarded.increment();
         let number = self.next_number();
         self.produces.borrow_mut().insert(number, Rc::clone(produce));
-        let (from, acks) = (self.id, produce.acks);
-        let until_ms = self.now_ms() + u64::try_from(produce.timeout_ms).unwrap_or(0);
+        let (from, acks, timeout_ms) = (self.id, produce.acks, produce.timeout_ms);
         self.run_on(to, move |shard| {
             let remote = Rc::new(RemoteProduce {
                 shard: from,
                 number,
                 silent: acks == 0,
-                until_ms,
+                timeout_ms,
                 results: RefCell::default(),
                 missing: Cell::new(parts.len()),
             });
@@ -299,9 +292,6 @@ impl Shard {
         if let Some(reservation) = produce.reservation.take() {
             self.release(reservation);
         }
-        if produce.answered.replace(true) {
-            return;
-        }
         let traced = produce.traced.take().expect("it is answered once");
         if produce.acks != 0 {
             return self.answer_produce(produce, traced);
@@ -329,14 +319,6 @@ impl Shard {
         let response = Response::Bytes(produce.encode(&self.image.borrow()));
         conn.complete(produce.id, response, traced);
     }
-
-    /// Answers now: those of its parts that are not done have timed out, though their records may be written yet. Their
-    /// memory is theirs until they are on the disk.
-    pub fn time_out(&self, produce: &Produce) {
-        assert!(!produce.answered.replace(true), "what is answered is not late");
-        let traced = produce.traced.take().expect("it is answered once");
-        self.answer_produce(produce, traced);
-    }
 }
 
 impl Waiter {
@@ -349,22 +331,18 @@ impl Waiter {
         }
     }
 
-    /// Whether its request's time is up.
-    fn is_late(&self, now_ms: u64) -> bool {
-        match self {
-            Waiter::Here(produce, _) => produce.is_answered(),
-            Waiter::There(remote, _) => now_ms >= remote.until_ms,
-            Waiter::Internal(_) => false,
-        }
+    /// How long the append may wait for followers, in ms. The broker's own appends have no limit.
+    fn timeout_ms(&self) -> Option<u64> {
+        let timeout_ms = match self {
+            Waiter::Here(produce, _) => produce.timeout_ms,
+            Waiter::There(remote, _) => remote.timeout_ms,
+            Waiter::Internal(_) => return None,
+        };
+        Some(u64::try_from(timeout_ms).unwrap_or(0))
     }
 }
 
 impl Produce {
-    /// Whether it is answered: done, or timed out.
-    pub fn is_answered(&self) -> bool {
-        self.answered.get()
-    }
-
     /// A part of it is done.
     fn note_done(&self, done: &Done) {
         if let Some(mut traced) = self.traced.take() {

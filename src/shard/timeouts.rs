@@ -3,7 +3,8 @@
 use crate::clock::monotonic_ms;
 use crate::machine::error::ErrorCode;
 use crate::shard::Shard;
-use crate::shard::produce::Produce;
+use crate::shard::partitions::Partition;
+use crate::shard::produce::awaits_followers;
 use crate::shard::upkeep::IDLE_TICK_MS;
 use crate::shard::watch::Signal;
 use futures_lite::FutureExt;
@@ -13,8 +14,8 @@ use std::time::Duration;
 
 /// What has a deadline.
 pub enum Timed {
-    /// A produce request, until it is answered.
-    Produce(Weak<Produce>),
+    /// An `acks=all` append with this end offset, until the followers have it.
+    Append(Weak<Partition>, i64),
     /// A wait, until whoever waits lets go of the signal.
     Wait(Weak<Signal>),
 }
@@ -22,19 +23,15 @@ pub enum Timed {
 impl Timed {
     fn is_over(&self) -> bool {
         match self {
-            Timed::Produce(produce) => produce.upgrade().is_none_or(|produce| produce.is_answered()),
+            Timed::Append(partition, end) => {
+                partition.upgrade().is_none_or(|partition| !awaits_followers(&partition, *end))
+            }
             Timed::Wait(signal) => signal.strong_count() == 0,
         }
     }
 }
 
 impl Shard {
-    /// Something must be over in `timeout_ms`, as a request that has just come says it: nothing is waited for where that is not
-    /// above 0.
-    pub(super) fn time(&self, timeout_ms: i32, what: Timed) {
-        self.time_until(self.now_ms() + u64::try_from(timeout_ms).unwrap_or(0), what);
-    }
-
     /// Something must be over at this time.
     pub(super) fn time_until(&self, deadline_ms: u64, what: Timed) {
         let mut deadlines = self.deadlines.borrow_mut();
@@ -55,13 +52,13 @@ impl Shard {
     }
 
     /// Ends the waits whose time is up.
-    pub(super) fn end_late(&self, now: u64) {
+    pub(super) fn end_late(self: &Rc<Self>, now: u64) {
         let late = self.deadlines.borrow_mut().due(now, Timed::is_over);
         for what in late {
             match what {
-                Timed::Produce(produce) => {
-                    if let Some(produce) = produce.upgrade() {
-                        self.time_out(&produce);
+                Timed::Append(partition, end) => {
+                    if let Some(partition) = partition.upgrade() {
+                        self.time_out_append(&partition, end, now);
                     }
                 }
                 Timed::Wait(signal) => {

@@ -58,10 +58,7 @@ pub(super) async fn delete_records(call: &Call, body: Bytes) -> Result<Bytes, Ha
         _ => None,
     };
     // Each by itself: one that has to wait does not hold up the others.
-    let delete = |about| async move {
-        let answers = call.shard.within(timeout_ms, ask(call, vec![about], question, answer)).await;
-        answers.and_then(|mut answers| answers.remove(0))
-    };
+    let delete = |about| async move { ask(call, vec![about], question, answer).await.remove(0) };
     let answers = all(plan.take_questions().into_iter().map(delete).collect()).await;
     call.encode(&delete_records::reply(plan, answers))
 }

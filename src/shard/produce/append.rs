@@ -12,6 +12,7 @@ use crate::machine::latency::{Appended, Done};
 use crate::shard::Shard;
 use crate::shard::partitions::Partition;
 use crate::shard::perturb::{Rule, undone};
+use crate::shard::timeouts::Timed;
 use bytes::Bytes;
 use ringlog_net::produce::PartitionResult;
 use ringlog_storage::batch::{self, BatchInfo, Checked, Refusal, RefusalKind, Rules};
@@ -27,12 +28,17 @@ const ASYNC_BACKLOG_MAX: u64 = 16 << 20;
 /// All replicas that are in sync must have a batch before it is answered.
 const ACKS_ALL: i16 = -1;
 
+/// How often an append whose timeout has passed is checked again while it is not yet durable on this broker, in ms.
+const LOCAL_WRITE_CHECK_MS: u64 = 50;
+
 /// An append whose answer waits.
 pub struct Waiting {
     /// The offset below which everything must be safe.
     end: i64,
     /// Bytes of its records, as long as their request holds memory for them.
     bytes: usize,
+    /// When it stops waiting for followers, if it waits for them with a timeout.
+    deadline_ms: Option<u64>,
     result: PartitionResult,
     appended: Appended,
     waiter: Waiter,
@@ -181,7 +187,8 @@ impl Shard {
                     let result = answer(base_offset, time);
                     let lsn = self.store.borrow().wal().next_lsn() - 1;
                     let appended = Appended { lsn, taken_ns, appended_ns: self.now_ns() };
-                    let waiting = Waiting { end: last_offset + 1, bytes, result, appended, waiter };
+                    let waiting =
+                        Waiting { end: last_offset + 1, bytes, deadline_ms: None, result, appended, waiter };
                     self.answer_when_safe(partition, acks, waiting);
                     return Outcome::Settled;
                 }
@@ -229,7 +236,7 @@ impl Shard {
         if self.may_run_ahead(partition, appended.base_offset) && acks != 0 && !internal && !waits {
             self.answer(waiter, result, &Done { taken_ns, appended_ns, ..Done::default() });
         } else {
-            let waiting = Waiting { end, bytes, result, appended: written, waiter };
+            let waiting = Waiting { end, bytes, deadline_ms: None, result, appended: written, waiter };
             self.answer_when_safe(partition, acks, waiting);
         }
         Outcome::Settled
@@ -253,7 +260,7 @@ impl Shard {
 
     /// Answers once everything below `end` is durable, here or, with `acks=all`, at all replicas that are in sync: a duplicate
     /// of an append in flight waits for the original.
-    fn answer_when_safe(self: &Rc<Self>, partition: &Partition, acks: i16, waiting: Waiting) {
+    fn answer_when_safe(self: &Rc<Self>, partition: &Rc<Partition>, acks: i16, mut waiting: Waiting) {
         let is_for_all = acks == ACKS_ALL && partition.is_replicated.get();
         let (waiters, reached) = if is_for_all {
             (&partition.uncommitted, self.high_watermark(partition))
@@ -263,10 +270,43 @@ impl Shard {
         if reached >= waiting.end {
             return self.answer_safe(waiting, is_for_all);
         }
+        if is_for_all && let Some(timeout_ms) = waiting.waiter.timeout_ms() {
+            let deadline_ms = self.now_ms() + timeout_ms;
+            waiting.deadline_ms = Some(deadline_ms);
+            self.time_until(deadline_ms, Timed::Append(Rc::downgrade(partition), waiting.end));
+        }
         let mut waiters = waiters.borrow_mut();
         // A duplicate's original may be older than the newest append.
         let at = waiters.partition_point(|other| other.end <= waiting.end);
         waiters.insert(at, waiting);
+    }
+
+    /// Answers REQUEST_TIMED_OUT to the appends that end at `end` and still wait for followers at their deadline. As in
+    /// Kafka, the timeout does not bound the local write: a producer would retry records that only needed the disk.
+    pub(in crate::shard) fn time_out_append(
+        self: &Rc<Self>,
+        partition: &Rc<Partition>,
+        end: i64,
+        now_ms: u64,
+    ) {
+        if !awaits_followers(partition, end) {
+            return;
+        }
+        if self.store.borrow().durable_offset(partition.ix) < end {
+            return self
+                .time_until(now_ms + LOCAL_WRITE_CHECK_MS, Timed::Append(Rc::downgrade(partition), end));
+        }
+        let take_late = || {
+            let mut waiters = partition.uncommitted.borrow_mut();
+            let first = waiters.partition_point(|waiting| waiting.end < end);
+            // An idempotent retry has the end of its original, and a deadline of its own.
+            let mut same = waiters.range(first..).take_while(|waiting| waiting.end == end);
+            let at = same.position(|waiting| waiting.deadline_ms.is_some_and(|at| at <= now_ms))?;
+            waiters.remove(first + at)
+        };
+        while let Some(late) = take_late() {
+            self.refuse(late.waiter, ErrorCode::REQUEST_TIMED_OUT, None);
+        }
     }
 
     /// Answers those whose records are safe now.
@@ -299,15 +339,7 @@ impl Shard {
     /// Tells clients who wait for followers why they wait in vain. The broker itself is told only what is certain: its records
     /// are in the log, and are committed later or taken back by another leader.
     pub fn fail_uncommitted(self: &Rc<Self>, partition: &Partition, why: ErrorCode) {
-        self.fail_uncommitted_if(partition, why, |waiting| !matches!(waiting.waiter, Waiter::Internal(_)));
-    }
-
-    fn fail_uncommitted_if(
-        self: &Rc<Self>,
-        partition: &Partition,
-        why: ErrorCode,
-        fails: impl Fn(&Waiting) -> bool,
-    ) {
+        let fails = |waiting: &Waiting| !matches!(waiting.waiter, Waiter::Internal(_));
         let all = partition.uncommitted.take().into_iter();
         let (failed, others): (VecDeque<_>, VecDeque<_>) = all.partition(fails);
         partition.uncommitted.replace(others);
@@ -316,10 +348,9 @@ impl Shard {
         }
     }
 
-    /// Each second: lets go of what waits for followers and need not. They may be gone for long, and while a majority of the
-    /// voters is, nobody can say that they are not in sync. Records that are durable here need no memory of their request
-    /// any more, and one whose time is up waits for nothing.
-    pub fn ease_uncommitted(self: &Rc<Self>, now_ms: u64) {
+    /// Each second: releases the request memory of appends that are durable here and wait only for followers. Those may be
+    /// gone for long, and without a majority of the voters the ISR cannot shrink.
+    pub fn ease_uncommitted(self: &Rc<Self>, _now_ms: u64) {
         if self.replicas_deadline().is_none() {
             // No follower is behind.
             return;
@@ -327,11 +358,6 @@ impl Shard {
         let partitions = self.partitions.borrow().uncommitted();
         for partition in partitions {
             let durable = self.store.borrow().durable_offset(partition.ix);
-            let is_late = |waiting: &Waiting| waiting.end <= durable && waiting.waiter.is_late(now_ms);
-            // Mostly nobody is: then the queue is left as it is, not made anew.
-            if partition.uncommitted.borrow().iter().any(is_late) {
-                self.fail_uncommitted_if(&partition, ErrorCode::REQUEST_TIMED_OUT, is_late);
-            }
             let mut uncommitted = partition.uncommitted.borrow_mut();
             for waiting in uncommitted.iter_mut().take_while(|waiting| waiting.end <= durable) {
                 // It takes some itself.
@@ -424,6 +450,11 @@ impl Shard {
         self.answer(waiter, result, &Done::default());
         Outcome::Settled
     }
+}
+
+/// Whether an append that ends at `end` may still wait for followers.
+pub(in crate::shard) fn awaits_followers(partition: &Partition, end: i64) -> bool {
+    partition.uncommitted.borrow().front().is_some_and(|first| first.end <= end)
 }
 
 /// Whether the records of a refused batch come again under the same sequence numbers: what was damaged on its way, and what
