@@ -467,11 +467,20 @@ fn comes_again(why: RefusalKind, info: &BatchInfo) -> bool {
     }
 }
 
-/// What a batch must comply with. The broker's own state is bounded by the log's frames, not by the topic's option.
+/// What a batch must comply with. The topic's limits are for producers: the broker's own records are bounded only by the
+/// log's frames, and their timestamps may be old by the time they are appended.
 fn rules_for(partition: &Partition, zstd_allowed: bool, internal: bool) -> Rules {
-    let rules = partition.rules.borrow().clone();
-    let max_message_bytes = if internal { MESSAGE_BYTES_MAX as usize } else { rules.max_message_bytes };
-    Rules { zstd_allowed, from_coordinator: internal, max_message_bytes, ..rules }
+    let rules = Rules { zstd_allowed, ..partition.rules.borrow().clone() };
+    if !internal {
+        return rules;
+    }
+    Rules {
+        from_coordinator: true,
+        max_message_bytes: MESSAGE_BYTES_MAX as usize,
+        before_max_ms: i64::MAX,
+        after_max_ms: i64::MAX,
+        ..rules
+    }
 }
 
 /// Whether the batch carries the broker's time, which the answer then names.
