@@ -10,6 +10,7 @@
 
 use crate::guard;
 use crate::wire::{At, Cause, GuardError, Reader};
+use std::borrow::Cow;
 use std::fmt;
 
 /// Bytes of the length in front of every frame, which the length does not count.
@@ -157,6 +158,14 @@ impl<'a> RequestHead<'a> {
         }
         Ok(Self { client_id, body_at: request.len() - reader.rest().len(), ..head })
     }
+}
+
+/// The whole client id of `request`, decoded as Kafka decodes it. [`RequestHead::client_id`] has only its valid start.
+#[doc(hidden)]
+#[must_use]
+pub fn client_id(request: &[u8]) -> Option<Cow<'_, str>> {
+    let bytes = Reader::new(request.get(HEADER_BYTES_MIN..)?).nullable_string_bytes(false).ok()??;
+    Some(guard::decode_string(bytes))
 }
 
 /// The client id: never compact, not even in header version 2.

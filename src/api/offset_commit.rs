@@ -11,6 +11,7 @@ use kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
+use ringlog_net::guard;
 
 /// What the coordinator is asked, none if every partition was refused, and what becomes of each partition.
 #[must_use]
@@ -23,7 +24,10 @@ pub fn plan(version: i16, request: &OffsetCommitRequest, image: &Image) -> (Opti
         let known = image.topic_named(name);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
-            let refused = find(known, partition.partition_index).err();
+            // Its replacement characters did not fit into a string, so no limit admits it.
+            let is_truncated = partition.committed_metadata.as_deref().is_some_and(guard::is_truncated);
+            let too_large = is_truncated.then_some(ErrorCode::OFFSET_METADATA_TOO_LARGE);
+            let refused = find(known, partition.partition_index).err().or(too_large);
             outline.partition(partition.partition_index, refused);
             if refused.is_none() {
                 partitions.push(commit(version, partition));

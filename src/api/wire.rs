@@ -7,9 +7,9 @@ use kafka_protocol::messages::{BrokerId, GroupId, TopicName};
 use kafka_protocol::protocol::StrBytes;
 use uuid::Uuid;
 
-/// Text on the wire.
+/// Text on the wire. An error message that quotes a long string is truncated to the most that a string can hold.
 pub(super) fn text(text: &str) -> StrBytes {
-    StrBytes::from_string(text.to_owned())
+    StrBytes::from_string(text[..text.floor_char_boundary(i16::MAX as usize)].to_owned())
 }
 
 /// Optional text on the wire.

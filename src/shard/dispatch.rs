@@ -12,8 +12,10 @@ use crate::shard::timing::Traced;
 use crate::shard::{Context, Shard};
 use bytes::Bytes;
 use ringlog_net::fetch::{FetchRequest, Part};
-use ringlog_net::frame::{FrameLimits, RequestHead};
+use ringlog_net::frame::{self, FrameLimits, RequestHead};
 use ringlog_net::produce::ProduceRequest;
+use ringlog_net::{Cause, GuardError, guard};
+use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::fmt::Display;
 use std::rc::Rc;
@@ -117,7 +119,18 @@ impl Shard {
             self.malformed(conn, &format_args!("API key {key} version {version} is not served"));
             return self.release(reservation);
         };
-        let produce = match decode_produce(api.kind, &head, request) {
+        let repaired;
+        let (request, shared, produce) = match decode_produce(api.kind, &head, request) {
+            Err(GuardError { cause: Cause::NotUtf8, .. }) => match repair_strings(&head, request) {
+                Ok(copy) => {
+                    repaired = copy;
+                    (&repaired[..], Some(&repaired), decode_produce(api.kind, &head, &repaired))
+                }
+                Err(error) => (request, shared, Err(error)),
+            },
+            decoded => (request, shared, decoded),
+        };
+        let produce = match produce {
             Ok(produce) => produce,
             Err(error) => {
                 self.malformed(conn, &error);
@@ -171,16 +184,27 @@ impl Shard {
                 self.settle(conn, id);
                 self.produce(conn, (id, traced), head, &produce, shared, reservation);
             }
-            Kind::Fetch => match FetchRequest::decode(head.api_version, body) {
-                Ok(fetch) => {
-                    self.settle(conn, id);
-                    self.fetch(conn, id, traced, head, &fetch, memory);
+            Kind::Fetch => {
+                let mut repaired = Vec::new();
+                match decode_fetch(head.api_version, body, &mut repaired) {
+                    Ok(fetch) => {
+                        self.settle(conn, id);
+                        self.fetch(conn, id, traced, head, &fetch, memory);
+                    }
+                    Err(error) => self.malformed(conn, &error),
                 }
-                Err(error) => self.malformed(conn, &error),
-            },
+            }
             _ => {
                 let body = shared.map_or_else(|| Bytes::copy_from_slice(body), |all| all.slice_ref(body));
-                self.start_handler(conn, id, traced, head, body, memory);
+                let context = Context {
+                    api_key: head.api_key,
+                    api_version: head.api_version,
+                    correlation_id: head.correlation_id,
+                    client_id: frame::client_id(request).map(Cow::into_owned),
+                    client_host: format!("/{}", conn.peer.ip()),
+                    connection: conn.id,
+                };
+                self.start_handler(conn, id, traced, context, body, memory);
             }
         }
     }
@@ -192,22 +216,16 @@ impl Shard {
         conn: &Rc<Conn>,
         id: RequestId,
         mut traced: Traced,
-        head: &RequestHead<'_>,
+        context: Context,
         body: Bytes,
         memory: Held,
     ) {
-        let context = Context {
-            api_key: head.api_key,
-            api_version: head.api_version,
-            correlation_id: head.correlation_id,
-            client_id: head.client_id.map(str::to_owned),
-            client_host: format!("/{}", conn.peer.ip()),
-            connection: conn.id,
-        };
         let api = &table::APIS[usize::from(traced.slot)];
         let kind = api.kind;
-        let (exclusive, served) =
-            (api.access == Access::Exclusive && !undone(Rule::MetadataAlone), api.serves(head.api_version));
+        let (exclusive, served) = (
+            api.access == Access::Exclusive && !undone(Rule::MetadataAlone),
+            api.serves(context.api_version),
+        );
         if !exclusive {
             self.settle(conn, id);
         }
@@ -293,12 +311,36 @@ fn is_served(api: &Api, version: i16) -> bool {
     api.kind == Kind::ApiVersions || api.serves(version)
 }
 
+/// A copy of a request, header included, in which the strings of the body are UTF-8.
+fn repair_strings(head: &RequestHead<'_>, request: &[u8]) -> Result<Bytes, GuardError> {
+    let (header, body) = request.split_at(head.body_at);
+    let mut copy = guard::repair_strings(head.api_key, head.api_version, body)?;
+    copy.reserve_exact(header.len());
+    copy.splice(..0, header.iter().copied());
+    Ok(copy.into())
+}
+
+/// Decodes a fetch request: from a copy in `repaired` if one of its strings is not UTF-8.
+fn decode_fetch<'a>(
+    version: i16,
+    body: &'a [u8],
+    repaired: &'a mut Vec<u8>,
+) -> Result<FetchRequest<'a>, GuardError> {
+    match FetchRequest::decode(version, body) {
+        Err(GuardError { cause: Cause::NotUtf8, .. }) => {
+            *repaired = guard::repair_strings(guard::FETCH, version, body)?;
+            FetchRequest::decode(version, repaired)
+        }
+        decoded => decoded,
+    }
+}
+
 /// A produce request, decoded; none where it is another one.
 fn decode_produce<'a>(
     kind: Kind,
     head: &RequestHead<'_>,
     request: &'a [u8],
-) -> Result<Option<ProduceRequest<'a>>, ringlog_net::GuardError> {
+) -> Result<Option<ProduceRequest<'a>>, GuardError> {
     if kind != Kind::Produce {
         return Ok(None);
     }

@@ -7,8 +7,10 @@
 //! and messages whose decoded form would take more memory than the API may use: an element costs far more memory
 //! than bytes.
 //!
-//! Bytes behind the message are ignored, as Kafka ignores them.
+//! Bytes behind the message are ignored, as Kafka ignores them. Kafka also takes strings that are not UTF-8: a body that
+//! is refused for one goes through `repair_strings` and is checked again.
 
+mod repair;
 mod schema;
 mod table;
 mod walk;
@@ -16,6 +18,8 @@ mod walk;
 use crate::wire::{Cause, GuardError};
 use bytes::Bytes;
 use kafka_protocol::protocol::Request;
+#[doc(hidden)]
+pub use repair::{decode_string, is_truncated};
 use schema::Api;
 
 /// The API key of Produce.
@@ -68,12 +72,17 @@ pub fn is_flexible(api_key: i16, api_version: i16) -> bool {
 /// # Errors
 /// [`GuardError`] says which field is wrong. Kafka closes the connection on such a request.
 pub fn check(api_key: i16, api_version: i16, body: &[u8]) -> Result<usize, GuardError> {
-    let not_served = |field| GuardError { field, cause: Cause::NotServed };
-    let api = find(api_key).ok_or(not_served("request_api_key"))?;
-    if !(api.min..=api.max).contains(&api_version) {
-        return Err(not_served("request_api_version"));
-    }
-    walk::walk(api, api_version, body)
+    walk::walk(find_served(api_key, api_version)?, api_version, body)
+}
+
+/// A copy of a request's body in which every string is decoded as Kafka decodes it, so that none is refused with
+/// [`Cause::NotUtf8`]. The copy is not checked yet.
+///
+/// # Errors
+/// [`GuardError`] if the body is malformed in another way, or its replacement characters take too much room.
+#[doc(hidden)]
+pub fn repair_strings(api_key: i16, api_version: i16, body: &[u8]) -> Result<Vec<u8>, GuardError> {
+    repair::repair(find_served(api_key, api_version)?, api_version, body)
 }
 
 /// Decodes the body of a request with `kafka-protocol`, once the guard let it pass.
@@ -83,6 +92,16 @@ pub fn check(api_key: i16, api_version: i16, body: &[u8]) -> Result<usize, Guard
 pub fn decode<T: Request>(api_version: i16, mut body: Bytes) -> Result<T, GuardError> {
     check(T::KEY, api_version, &body)?;
     T::decode(&mut body, api_version).map_err(|_| GuardError { field: "body", cause: Cause::Library })
+}
+
+/// The skeleton of an API, if it has this version.
+fn find_served(api_key: i16, api_version: i16) -> Result<&'static Api, GuardError> {
+    let not_served = |field| GuardError { field, cause: Cause::NotServed };
+    let api = find(api_key).ok_or(not_served("request_api_key"))?;
+    if !(api.min..=api.max).contains(&api_version) {
+        return Err(not_served("request_api_version"));
+    }
+    Ok(api)
 }
 
 /// The skeleton of an API.

@@ -3,8 +3,10 @@
 mod reader;
 mod writer;
 
-pub(crate) use reader::{At, Reader};
-pub(crate) use writer::{array_len, begin_frame, end_frame, node_endpoints, nullable_string, string, tag};
+pub(crate) use reader::{At, Reader, STRING_BYTES_MAX};
+pub(crate) use writer::{
+    array_len, begin_frame, end_frame, node_endpoints, nullable_string, put_uvarint, string, tag,
+};
 
 use std::fmt;
 use uuid::Uuid;

@@ -4,7 +4,7 @@ use super::{Cause, GuardError};
 use uuid::Uuid;
 
 /// Kafka's limit on the length of a string, in bytes, also where the encoding could say more.
-const STRING_BYTES_MAX: usize = i16::MAX as usize;
+pub(crate) const STRING_BYTES_MAX: usize = i16::MAX as usize;
 
 /// Names the field in which a read failed.
 pub(crate) trait At<T> {
@@ -110,6 +110,12 @@ impl<'a> Reader<'a> {
     /// A string or null; compact in a flexible version.
     #[inline]
     pub(crate) fn nullable_str(&mut self, flexible: bool) -> Result<Option<&'a str>, Cause> {
+        self.nullable_string_bytes(flexible)?.map(std::str::from_utf8).transpose().map_err(|_| Cause::NotUtf8)
+    }
+
+    /// The bytes of a string, which may not be UTF-8, or null; compact in a flexible version.
+    #[inline]
+    pub(crate) fn nullable_string_bytes(&mut self, flexible: bool) -> Result<Option<&'a [u8]>, Cause> {
         let len = if flexible {
             self.compact_len()?.map(|len| len as usize)
         } else {
@@ -122,7 +128,7 @@ impl<'a> Reader<'a> {
         if len > STRING_BYTES_MAX {
             return Err(Cause::StringTooLong);
         }
-        std::str::from_utf8(self.take(len)?).map(Some).map_err(|_| Cause::NotUtf8)
+        self.take(len).map(Some)
     }
 
     /// A string; compact in a flexible version.

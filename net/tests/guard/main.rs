@@ -87,6 +87,21 @@ proptest! {
     }
 
     #[test]
+    fn repairing_strings_changes_nothing_else_and_leaves_only_utf8(seed: u64, changes: u64) {
+        for (api, version) in all_versions() {
+            let mut body = body(api, version, seed);
+            prop_assert_eq!(guard::repair_strings(api.key, version, &body), Ok(body.clone()));
+            for round in 0..4u64 {
+                mutate(&mut body, changes.wrapping_add(round).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+                if let Ok(repaired) = guard::repair_strings(api.key, version, &body) {
+                    let cause = guard::check(api.key, version, &repaired).err().map(|error| error.cause);
+                    prop_assert_ne!(cause, Some(Cause::NotUtf8), "{} {}", api.name, version);
+                }
+            }
+        }
+    }
+
+    #[test]
     fn a_body_that_is_cut_is_refused(seed: u64, cut: prop::sample::Index) {
         for (api, version) in all_versions() {
             let body = body(api, version, seed);

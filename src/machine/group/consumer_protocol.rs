@@ -22,7 +22,12 @@ pub(super) fn add_subscribed_topics(
         return Err(CodecError::UnknownVersion(version));
     }
     for _ in 0..reader.array_length(2)? {
-        topics.insert(reader.string()?);
+        match reader.string() {
+            Ok(topic) => _ = topics.insert(topic),
+            // No topic has such a name. As in Kafka, the other names still count.
+            Err(CodecError::BadString) => {}
+            Err(error) => return Err(error),
+        }
     }
     Ok(())
 }
@@ -43,8 +48,15 @@ mod tests {
     }
 
     #[test]
+    fn a_name_that_is_not_utf8_hides_no_other() {
+        let mut topics = BTreeSet::new();
+        add_subscribed_topics(&Bytes::from_static(b"\0\0\0\0\0\x02\0\x01\xff\0\x01c"), &mut topics).unwrap();
+        assert_eq!(topics, ["c".to_owned()].into());
+    }
+
+    #[test]
     fn what_is_no_subscription_is_an_error() {
-        for bytes in [&b""[..], b"\xff\xff\0\0\0\0", b"\0\0\0\0\0\x09\0\x01c", b"\0\0\0\0\0\x01\0\x01\xff"] {
+        for bytes in [&b""[..], b"\xff\xff\0\0\0\0", b"\0\0\0\0\0\x09\0\x01c"] {
             assert!(add_subscribed_topics(&Bytes::from_static(bytes), &mut BTreeSet::new()).is_err());
         }
     }

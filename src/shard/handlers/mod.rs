@@ -18,7 +18,7 @@ use crate::node::NOBODY;
 use crate::shard::{Context, Shard};
 use bytes::Bytes;
 use kafka_protocol::protocol::{Encodable, HeaderVersion, Request};
-use ringlog_net::{GuardError, guard, response};
+use ringlog_net::{Cause, GuardError, guard, response};
 use std::cell::Cell;
 use std::fmt;
 use std::rc::Rc;
@@ -70,7 +70,13 @@ impl Call {
     }
 
     fn decode<T: Request>(&self, body: Bytes) -> Result<T, HandlerError> {
-        guard::decode(self.version(), body).map_err(HandlerError::Malformed)
+        let version = self.version();
+        let decoded = match guard::decode(version, body.clone()) {
+            Err(GuardError { cause: Cause::NotUtf8, .. }) => guard::repair_strings(T::KEY, version, &body)
+                .and_then(|body| guard::decode(version, body.into())),
+            decoded => decoded,
+        };
+        decoded.map_err(HandlerError::Malformed)
     }
 
     fn encode<T: Encodable + HeaderVersion>(&self, answer: &T) -> Result<Bytes, HandlerError> {
