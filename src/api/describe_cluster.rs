@@ -33,7 +33,7 @@ pub fn reply(version: i16, request: &DescribeClusterRequest, view: View<'_>) -> 
         Some(
             DescribeClusterBroker::default()
                 .with_broker_id(BrokerId(broker.id))
-                .with_host(text(&endpoint.host))
+                .with_host(text(cluster::bare_host(&endpoint.host)))
                 .with_port(i32::from(endpoint.port))
                 .with_rack(some_text(broker.rack.as_deref()))
                 .with_is_fenced(fenced),

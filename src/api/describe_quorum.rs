@@ -1,5 +1,6 @@
 //! DescribeQuorum (55): leader, voters and learners of the metadata log, and how far each has come (KIP-595, KIP-836).
 
+use crate::api::cluster::bare_host;
 use crate::api::quorum::{METADATA_TOPIC, log_end};
 use crate::api::wire::{text, topic_name};
 use crate::machine::controller::{FIGURES_TAG, QuorumReplica, QuorumState};
@@ -71,7 +72,8 @@ pub fn reply(version: i16, state: Result<QuorumState, ErrorCode>) -> DescribeQuo
         return response;
     }
     let nodes = state.places.iter().map(|(node, host, port)| {
-        let listener = Listener::default().with_name(text(LISTENER)).with_host(text(host)).with_port(*port);
+        let listener =
+            Listener::default().with_name(text(LISTENER)).with_host(text(bare_host(host))).with_port(*port);
         Node::default().with_node_id(BrokerId(*node)).with_listeners(vec![listener])
     });
     response.with_nodes(nodes.collect())

@@ -128,7 +128,11 @@ fn group_coordinator(group: &str, image: &Image) -> Option<Found> {
     let partition = image.partition(topic.id, offsets_partition(image, group)?)?;
     let leader = cluster::leader(image, partition, false).ok()?;
     let endpoint = cluster::endpoint(image.broker(leader)?)?;
-    Some(Found { id: leader, host: endpoint.host.clone(), port: i32::from(endpoint.port) })
+    Some(Found {
+        id: leader,
+        host: cluster::bare_host(&endpoint.host).to_owned(),
+        port: i32::from(endpoint.port),
+    })
 }
 
 #[cfg(test)]

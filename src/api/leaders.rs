@@ -38,7 +38,7 @@ impl<'a> Leaders<'a> {
         if self.named.iter().all(|named| named.node_id != leader) {
             self.named.push(NodeEndpoint {
                 node_id: leader,
-                host: &endpoint.host,
+                host: cluster::bare_host(&endpoint.host),
                 port: i32::from(endpoint.port),
                 rack: broker.rack.as_deref(),
             });

@@ -145,7 +145,7 @@ fn brokers(version: i16, view: View<'_>) -> Vec<MetadataResponseBroker> {
         let endpoint: &crate::machine::metadata::Endpoint = endpoint;
         MetadataResponseBroker::default()
             .with_node_id(BrokerId(broker.id))
-            .with_host(text(&endpoint.host))
+            .with_host(text(cluster::bare_host(&endpoint.host)))
             .with_port(i32::from(endpoint.port))
             .with_rack(if version >= 1 { some_text(broker.rack.as_deref()) } else { None })
     };

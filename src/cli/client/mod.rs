@@ -421,7 +421,7 @@ impl Client {
 }
 
 /// An IPv6 host in the brackets that `host:port` needs.
-fn bracketed(host: &str) -> String {
+pub(super) fn bracketed(host: &str) -> String {
     if host.contains(':') && !host.starts_with('[') { format!("[{host}]") } else { host.to_owned() }
 }
 

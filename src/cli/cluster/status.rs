@@ -13,7 +13,7 @@ use super::brokers::brokers;
 use super::moves::{self, moves};
 use super::voters::{Quorum, quorum};
 use crate::cli::ConnectArgs;
-use crate::cli::client::{Client, PartitionInfo, TopicInfo, TopicPartition, shown_id};
+use crate::cli::client::{Client, PartitionInfo, TopicInfo, TopicPartition, bracketed, shown_id};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Table, print_json, print_line};
 use crate::machine::controller::{BrokerLoad, FIGURES_TAG, LinkFigures, LogFigures, MemberFigures};
@@ -142,7 +142,7 @@ fn members(quorum: &Quorum, brokers: &DescribeClusterResponse) -> Vec<Member> {
         let member =
             members.entry(node).or_insert_with(|| Member { node, role: "none", ..Member::default() });
         member.state = if broker.is_fenced { "fenced" } else { "serving" };
-        member.endpoint = Some(format!("{}:{}", broker.host, broker.port));
+        member.endpoint = Some(format!("{}:{}", bracketed(&broker.host), broker.port));
         member.rack = broker.rack.as_ref().map(ToString::to_string);
     }
     members.into_values().collect()

@@ -71,7 +71,10 @@ fn listener(name: &str, address: &str) -> std::result::Result<Listener, Failure>
     let (host, port) =
         parsed.ok_or_else(|| Failure::usage(format!("--listener {name}={address}: write HOST:PORT")))?;
     let text = |text: &str| StrBytes::from_string(text.to_owned());
-    Ok(Listener::default().with_name(text(name)).with_host(text(host)).with_port(port))
+    Ok(Listener::default()
+        .with_name(text(name))
+        .with_host(text(host.trim_matches(['[', ']'])))
+        .with_port(port))
 }
 
 /// `cluster remove-voter`.
