@@ -1,5 +1,7 @@
 //! Where other brokers connect to this one, and where it looks for them.
 
+mod advertised;
+
 use super::Options;
 use super::listen::listen;
 use crate::control::start::Peering;
@@ -35,6 +37,9 @@ impl Options {
                 self.node_id
             ));
         }
+        for (address, callers) in [(&self.advertise, CLIENTS), (&self.peer_advertise, BROKERS)] {
+            address.iter().try_for_each(|address| check_advertised(address, callers))?;
+        }
         // What a name stands for is known once it is listened at.
         let written = |address: &String| Some(address.parse::<SocketAddr>().ok()?.ip());
         if self.advertise.is_none()
@@ -66,10 +71,19 @@ impl Options {
 /// # Errors
 /// One line that says what to change.
 pub(super) fn check_reachable(ip: IpAddr, (who, option): Callers) -> Result<(), String> {
-    if !ip.is_unspecified() {
+    if !ip.to_canonical().is_unspecified() {
         return Ok(());
     }
     Err(format!("{who} cannot connect to {ip}: say what they should connect to with {option} HOST:PORT"))
+}
+
+/// Checks that an address given with `option` is one that others can connect to.
+fn check_advertised(address: &str, (who, option): Callers) -> Result<(), String> {
+    let (host, _) = split(address).map_err(|why| format!("{option} {why}"))?;
+    let Some(why) = advertised::unusable(&host) else { return Ok(()) };
+    Err(format!(
+        "{who} cannot connect to {host}: {why}; give this broker's host name or address with {option} HOST:PORT"
+    ))
 }
 
 /// Binds the peer port, if this broker is to have one.
