@@ -2,6 +2,7 @@
 
 use crate::node::Node;
 use crate::shard::Message;
+use socket2::SockRef;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -43,6 +44,10 @@ fn deal(node: &Node, socket: TcpStream, peer: SocketAddr, turn: usize) {
     if let Err((total, of_peer)) = node.client_comes(peer.ip()) {
         tracing::warn!("refusing {peer}: the broker has {total} connections, {of_peer} of this host");
         return;
+    }
+    // As in Kafka, with the kernel's intervals: a client whose host has vanished is noticed, and firewalls see traffic.
+    if let Err(error) = SockRef::from(&socket).set_keepalive(true) {
+        tracing::debug!("cannot enable TCP keepalive for {peer}: {error}");
     }
     let shard = (0..node.shards).map(|i| (i + turn) % node.shards).min_by_key(|i| counts[*i]).unwrap_or(0);
     node.connections[shard].fetch_add(1, Ordering::Relaxed);
