@@ -7,7 +7,6 @@ use crate::broker::{Broker, Options};
 use crate::machine::config::Settings;
 use crate::telemetry::{levels, stderr};
 use crate::{config, host};
-use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
@@ -24,7 +23,7 @@ pub fn run(args: StartArgs) -> Result<(), Failure> {
     let settings = settings(&args)?;
     let options = options(args, settings);
     options.check().map_err(Failure::usage)?;
-    let mut signals = Signals::new([SIGINT, SIGTERM])
+    let mut signals = Signals::new(super::stop::signals())
         .map_err(|e| Failure::failed(format!("cannot handle signals: {e}")))?;
     let (tell, told) = mpsc::channel();
     let is_ready = Arc::new(AtomicBool::new(false));
