@@ -14,12 +14,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http_body_util::Full;
-use hyper::header::{ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue};
+use hyper::header::{ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, VARY};
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode};
 use socket2::SockRef;
 
+use super::exposition;
 use super::socket::{Io, drive};
 use crate::clock;
 use crate::telemetry::metrics;
@@ -194,13 +195,23 @@ fn answer<B>(request: &Request<B>, source: &dyn Source) -> Response<Full<Bytes>>
             response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));
             response
         }
-        _ => {
-            let mut response = text(StatusCode::OK, source.metrics());
-            let headers = response.headers_mut();
-            headers.insert(CONTENT_TYPE, HeaderValue::from_static(metrics::CONTENT_TYPE));
-            response
-        }
+        _ => metrics_response(request, source.metrics()),
     }
+}
+
+/// The metrics in the format that the request prefers.
+fn metrics_response<B>(request: &Request<B>, open_metrics: String) -> Response<Full<Bytes>> {
+    let accept: Vec<_> =
+        request.headers().get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok()).collect();
+    let (body, content_type) = if exposition::prefers_prometheus(&accept.join(",")) {
+        (exposition::to_prometheus(&open_metrics), exposition::PROMETHEUS_CONTENT_TYPE)
+    } else {
+        (open_metrics, metrics::CONTENT_TYPE)
+    };
+    let mut response = text(StatusCode::OK, body);
+    response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
+    response.headers_mut().insert(VARY, HeaderValue::from_static("accept"));
+    response
 }
 
 fn text(status: StatusCode, body: String) -> Response<Full<Bytes>> {

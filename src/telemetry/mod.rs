@@ -3,6 +3,7 @@
 //! Nothing here runs on a shard's thread but a relaxed store into a counter that only that shard writes.
 
 pub mod cluster;
+mod exposition;
 pub mod get;
 pub mod histogram;
 pub mod http;
