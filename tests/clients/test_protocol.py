@@ -233,3 +233,91 @@ def _fitting(api, version, body):
     if api == "LeaveGroup" and version >= 3:
         return {k: v for k, v in body.items() if k != "MemberId"}
     return body
+
+
+# ---- strings, timeouts and pauses ----
+
+NOT_UTF8, REPLACED = b"x\xffy", "x\ufffdy"
+# Its replacement characters take more than the 32,767 bytes that a string can have.
+GROWS_TOO_LONG = b"\xff" * 11000
+
+
+@test()
+def names_that_are_not_utf8(t):
+    """Each malformed sequence becomes U+FFFD, and the rest of the request is served."""
+    topic, records = t.topic(), batches.batch([(b"k", b"\xff")])
+    with t.connect() as c:
+        for offset, version in enumerate((3, 9)):
+            body = produce_body(NOT_UTF8, records)
+            body["TopicData"] += produce_body(topic, records)["TopicData"]
+            got = {r.Name: (r.PartitionResponses[0].ErrorCode, r.PartitionResponses[0].BaseOffset)
+                   for r in c.call("Produce", version, body).Responses}
+            same(got, {REPLACED: (UNKNOWN_TOPIC_OR_PARTITION, -1), topic: (NONE, offset)}, f"Produce v{version}")
+        for version in (4, 12):
+            [got] = c.call("Fetch", version, fetch_body(NOT_UTF8)).Responses
+            same((got.Topic, got.Partitions[0].ErrorCode), (REPLACED, UNKNOWN_TOPIC_OR_PARTITION), f"Fetch v{version}")
+        for text in (NOT_UTF8, GROWS_TOO_LONG):
+            # The cluster id is a tagged field, whose size changes with it.
+            [got] = c.call("Fetch", 12, {**fetch_body(topic), "RackId": text, "ClusterId": text}).Responses
+            same(len(batches.read(got.Partitions[0].Records)), 2, "batches fetched with such a rack")
+        for version in (1, 12):
+            [got] = c.call("Metadata", version, {"Topics": [{"Name": NOT_UTF8}]}).Topics
+            same((got.Name, got.ErrorCode), (REPLACED, INVALID_TOPIC_EXCEPTION), f"Metadata v{version}")
+        [got] = c.call("CreateTopics", 7, {"timeoutMs": 15000, "Topics": [
+            {"Name": NOT_UTF8, "NumPartitions": 1, "ReplicationFactor": 1}]}).Topics
+        same((got.Name, got.ErrorCode), (REPLACED, INVALID_TOPIC_EXCEPTION), "CreateTopics")
+        same(c.call("FindCoordinator", 4, {"CoordinatorKeys": [NOT_UTF8]}).Coordinators[0].Key, REPLACED, "a group id")
+        same(c.call("ApiVersions", 3, {**software(), "ClientSoftwareName": NOT_UTF8}).ErrorCode, INVALID_REQUEST)
+
+
+@test()
+def client_id_that_is_not_utf8(t):
+    """The header's string is decoded like the body's: a member id begins with all of it."""
+    group = t.name("g")
+    with t.connect() as c:
+        coordinator(c, group)
+        frame = wire.request_bytes("JoinGroup", 5, join_body(group), 7, client="x?y")
+        c.send_raw(frame.replace(b"x?y", NOT_UTF8, 1))
+        same(c.receive("JoinGroup", 5, 7).MemberId[:4], REPLACED + "-")
+
+
+@test()
+def offset_metadata_that_is_not_utf8(t):
+    """It is stored as Java decodes it, and its limit counts characters, not the bytes of the replacements."""
+    topic, group = t.topic(), t.name("g")
+
+    def commit(c, version, metadata):
+        body = {"GroupId": group.encode() + b"\xff", "GenerationIdOrMemberEpoch": -1, "Topics": [
+            {"Name": topic, "Partitions": [{"PartitionIndex": 0, "CommittedOffset": 1, "CommittedMetadata": metadata}]}]}
+        return c.call("OffsetCommit", version, body).Topics[0].Partitions[0].ErrorCode
+
+    def stored(c):
+        body = {"GroupId": group + "\ufffd", "Topics": [{"Name": topic, "PartitionIndexes": [0]}]}
+        return c.call("OffsetFetch", 5, body).Topics[0].Partitions[0].Metadata
+    with t.connect() as c:
+        coordinator(c, group + "\ufffd")
+        for version in (7, 8):
+            for metadata, want in ((b"a\xffb", "a?b"), (b"\xc0\x80", "??"), (b"\xe2\x82x\xf0\x9f\x98", "?x?"),
+                                   (b"\xed\xa0\xbd\xed\xb8\x80", "??"), (b"\xed\xa0x", "?x"),
+                                   (b"\xf4\x90\x80\x80", "????"), (b"\xff" * 4096, "?" * 4096)):
+                same((commit(c, version, metadata), stored(c)), (NONE, want.replace("?", "\ufffd")), repr(metadata[:8]))
+            for metadata in (b"\xff" * 4097, GROWS_TOO_LONG):
+                same(commit(c, version, metadata), 12, f"{len(metadata)} bytes: OFFSET_METADATA_TOO_LARGE")
+
+
+@test()
+def timeout_does_not_bound_local_writes(t):
+    """With one replica there is no other broker to wait for, so Produce and DeleteRecords succeed with any timeout."""
+    topic, records = t.topic(), batches.batch([(b"k", b"v" * 100_000)])
+    with t.connect() as c:
+        end = 0
+        for timeout_ms in (0, -1, 1):
+            for acks in (1, -1):
+                body = {**produce_body(topic, records, acks=acks), "TimeoutMs": timeout_ms}
+                for correlation in [c.send("Produce", 9, body) for _ in range(20)]:
+                    got = c.receive("Produce", 9, correlation).Responses[0].PartitionResponses[0]
+                    same((got.ErrorCode, got.BaseOffset), (NONE, end), f"acks={acks}, {timeout_ms} ms")
+                    end += 1
+            got = c.call("DeleteRecords", 2, {"TimeoutMs": timeout_ms, "Topics": [
+                {"Name": topic, "Partitions": [{"PartitionIndex": 0, "Offset": end}]}]}).Topics[0].Partitions[0]
+            same((got.ErrorCode, got.LowWatermark), (NONE, end), f"DeleteRecords, {timeout_ms} ms")
