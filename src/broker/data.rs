@@ -22,6 +22,8 @@ use uuid::Uuid;
 
 /// Most partitions that the refusal to start for damage names: it is one line. `ringlog check` names all of them.
 const TOUCHED_NAMED_MAX: usize = 8;
+/// Most partitions that the warning about a replaced directory names. `ringlog cluster status` lists the offline ones.
+const SOLE_COPIES_NAMED_MAX: usize = 100;
 
 /// Looks at a data folder, and makes sure that it is whole and has a name of its own. `elsewhere` is where its Raft log is,
 /// if not in it.
@@ -141,7 +143,7 @@ pub(super) fn recover(
 /// Whether a generation must be there: a broker registers only once its folder has one, so one that the metadata know
 /// has had one. The folder of a broker that joins has none, whatever topics there are.
 fn has_data(image: &Image, version: &VersionFile) -> bool {
-    image.broker(version.node_id).is_some_and(|known| known.directory == version.directory_id)
+    image.relies_on_directory(version.node_id, version.directory_id)
 }
 
 /// Which partitions and offsets damage touches, to be put behind what it is.
@@ -199,6 +201,7 @@ pub(super) fn registration(
     };
     let mut endpoints = vec![endpoint("PLAINTEXT", &node.advertised)];
     endpoints.extend(node.peer_address.iter().map(|address| endpoint(peer::plan::LISTENER, address)));
+    warn_if_replacing(found, node, image);
     let unsynced = if found.clean { Vec::new() } else { unsynced(recovered, node.node_id, image) };
     let lost = shared(&found.lost, node.node_id, image);
     if !lost.is_empty() {
@@ -224,6 +227,29 @@ pub(super) fn registration(
         unsynced,
         unfenced: false,
     }
+}
+
+/// Warns when the node registers with another data directory than last time, which may be a mistake.
+fn warn_if_replacing(found: &VersionFile, node: &Node, image: &Image) {
+    let Some(known) = image.broker(node.node_id).filter(|known| known.directory != found.directory_id) else {
+        return;
+    };
+    let sole = image.sole_copies(node.node_id);
+    let (node, data_dir, previous_directory_id) = (node.node_id, node.data_dir.display(), known.directory);
+    if sole.is_empty() {
+        tracing::warn!(
+            node, %data_dir, %previous_directory_id,
+            "this data directory replaces the one that the node last ran on; no partition depends on that one"
+        );
+        return;
+    }
+    let partitions = sole[..sole.len().min(SOLE_COPIES_NAMED_MAX)].join(",");
+    tracing::warn!(
+        node, %data_dir, %previous_directory_id, count = sole.len(), %partitions,
+        "this data directory replaces the one that the node last ran on, and these partitions have no other complete \
+         copy: they stay offline. If --data-dir or --node-id is wrong or a volume is not mounted, stop this broker \
+         and start it on the previous directory"
+    );
 }
 
 /// The features to register with. A founder of a new cluster also asks for the metadata level to be raised.

@@ -6,6 +6,7 @@ use super::batch::Batch;
 use super::image::Image;
 use super::names::fold;
 use super::record::{Partition, Record, Topic};
+use super::replaced;
 use crate::machine::config::Settings;
 use uuid::Uuid;
 
@@ -78,11 +79,7 @@ impl Image {
                 set(Arc::make_mut(&mut self.cluster_settings), name, value.as_deref());
             }
             Record::BrokerSetting { broker: Some(id), name, value } => {
-                let settings = self.broker_settings.entry(*id).or_default();
-                set(Arc::make_mut(settings), name, value.as_deref());
-                if settings.is_empty() {
-                    self.broker_settings.remove(id);
-                }
+                self.apply_broker_setting(*id, name, value.as_deref());
             }
             Record::ProducerIds { next } => {
                 assert!(self.next_producer_id <= *next, "a producer id is never handed out twice");
@@ -92,6 +89,21 @@ impl Image {
                 let window = self.windows.entry(origin.node).or_default();
                 Arc::make_mut(window).note(origin, reply.clone());
             }
+        }
+    }
+
+    fn apply_broker_setting(&mut self, id: i32, name: &str, value: Option<&str>) {
+        if let Some(directory) = replaced::directory_named(name) {
+            match value.and_then(replaced::parse) {
+                Some(claims) => self.replaced.insert((id, directory), Arc::new(claims)),
+                None => self.replaced.remove(&(id, directory)),
+            };
+            return;
+        }
+        let settings = self.broker_settings.entry(id).or_default();
+        set(Arc::make_mut(settings), name, value);
+        if settings.is_empty() {
+            self.broker_settings.remove(&id);
         }
     }
 

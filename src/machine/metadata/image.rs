@@ -12,6 +12,7 @@ use super::cow::CowMap;
 use super::names::is_internal;
 use super::origin::{Origin, Standing, Window};
 use super::record::{Broker, BrokerState, Partition, Topic};
+use super::replaced::Claims;
 use crate::machine::config::{BrokerConfig, Durability, Layers, Settings, TopicConfig, min_insync};
 
 static NO_SETTINGS: Settings = Settings::new();
@@ -40,6 +41,8 @@ pub struct Image {
     pub(super) topics: CowMap<Uuid, Arc<Topic>>,
     pub(super) cluster_settings: Arc<Settings>,
     pub(super) broker_settings: BTreeMap<i32, Arc<Settings>>,
+    /// By node and directory id.
+    pub(super) replaced: BTreeMap<(i32, Uuid), Arc<Claims>>,
     pub(super) next_producer_id: i64,
     pub(super) windows: BTreeMap<i32, Arc<Window>>,
     // Derived from the above, kept so that nothing has to walk all topics.

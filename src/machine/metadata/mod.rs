@@ -36,6 +36,7 @@ mod props;
 mod props_asked;
 mod record;
 mod record_codec;
+mod replaced;
 mod snapshot;
 mod wire;
 

@@ -4,6 +4,7 @@ use super::batch::Batch;
 use super::image::Image;
 use super::mutant::{self, Mutant};
 use super::record::{Record, Topic};
+use super::replaced;
 use crate::machine::config::Settings;
 
 impl Image {
@@ -25,6 +26,9 @@ impl Image {
         records.extend(broker_settings(None, &self.cluster_settings));
         for (id, settings) in &self.broker_settings {
             records.extend(broker_settings(Some(*id), settings));
+        }
+        for ((node, directory), claims) in &self.replaced {
+            records.push(replaced::record(*node, *directory, claims));
         }
         for topic in self.topics_by_name() {
             topic_records(topic, &mut records);

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use super::Context;
+use super::directories;
 use super::features::{check_supported, raise_for_founders};
 use super::held::{Held, each_held, has_lost};
 use super::reassign::complete;
@@ -23,6 +24,8 @@ use crate::machine::metadata::record::{Broker, BrokerState, Record};
 ///
 /// Where a repair gave up records, the broker leads only once it has copied what it lacks, unless nobody can have more than is
 /// left here, or elections may be unclean and no other one has everything.
+///
+/// Another data directory counts as having lost everything, except the partitions that it [reclaims](directories::reclaimed).
 pub(super) fn register(
     image: &Image,
     context: &Context<'_>,
@@ -42,10 +45,12 @@ pub(super) fn register(
         .map(|partitions| partitions.iter().copied().collect::<BTreeSet<(Uuid, i32)>>());
     // An older version does not say which: where the topic is `async` now, any may be.
     let may_be_any = !registration.clean && unsynced.is_empty();
+    let claims = directories::reclaimed(image, registration);
     let (mut partitions, mut lost_here) = (Vec::new(), BTreeSet::new());
     each_held(image, context, id, &mut partitions, |held| {
         let partition = (held.topic.id, held.index);
-        let lost = (new_directory && !mutant::on(Mutant::NewDiskTrusted))
+        let restored = claims.get(&partition).map(|claim| claim.restore(id, held.partition));
+        let lost = (new_directory && restored.is_none() && !mutant::on(Mutant::NewDiskTrusted))
             || (reported.contains(&partition) && may_be_elsewhere(held, id));
         let how = if lost {
             lost_here.insert(partition);
@@ -58,7 +63,7 @@ pub(super) fn register(
         } else {
             Departure::Restarted
         };
-        let mut after = depart(held.partition, id, how, held.min_isr());
+        let mut after = depart(restored.as_ref().unwrap_or(held.partition), id, how, held.min_isr());
         if after.leader.is_none() {
             let usable = |other| {
                 if other == id { registration.unfenced && !lost } else { image.is_unfenced(other) }
@@ -76,6 +81,7 @@ pub(super) fn register(
         (after, gave_up)
     });
     records.push(Record::Broker(broker(registration, epoch, lost_here)));
+    records.extend(directories::update(image, registration, &partitions));
     records.append(&mut partitions);
     agree(image, context, records);
     records.extend(raise_for_founders(image, context, registration));

@@ -4,6 +4,7 @@ mod all;
 mod brokers;
 mod create;
 mod delete;
+mod directories;
 mod elect;
 mod features;
 #[cfg(test)]
