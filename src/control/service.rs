@@ -7,6 +7,7 @@ use super::start::other_voters;
 use super::{Control, Event, Milestones, Reader, is_settled};
 use crate::clock::monotonic_ms;
 use crate::machine::consensus::formation::difference;
+use crate::machine::consensus::membership::{WhenReplaced, when_replaced};
 use crate::machine::controller::life::Action as LifeAction;
 use crate::machine::controller::{Beat, Beaten, Heartbeat, Life, Stage, Timing};
 use crate::machine::error::ErrorCode;
@@ -371,17 +372,27 @@ impl Control {
     pub(super) fn note_joined(&mut self, joined: Joined) {
         let Joined { is_done, is_replaced, voters } = joined;
         if is_replaced {
-            let line = format!(
-                "node {} has another data folder since it ran on this one, {}: start it with the folder that it had last",
-                self.me.node,
-                self.node.data_dir.display()
-            );
-            self.node.refused(&line);
+            self.note_replaced();
         }
         let service = &mut self.service;
         service.is_joining &= !is_done;
         if !voters.is_empty() && std::mem::replace(&mut service.voters, voters) != service.voters {
             self.is_situation_new = true;
         }
+    }
+
+    /// Another data directory of this node is the Raft member.
+    fn note_replaced(&mut self) {
+        let service = &mut self.service;
+        match when_replaced(!service.is_new(), self.machine.takes_part()) {
+            WhenReplaced::Wait => {}
+            WhenReplaced::Rejoin => service.is_joining = true,
+            WhenReplaced::Exit => self.node.refused(&format!(
+                "another process took node id {} with a data directory other than {}: give each broker its own --node-id",
+                self.me.node,
+                self.node.data_dir.display()
+            )),
+        }
+        service.join_ms = service.join_ms.min(monotonic_ms() + JOIN_MS);
     }
 }

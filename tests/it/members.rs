@@ -83,22 +83,6 @@ fn kill(cluster: &mut Cluster, id: i32) {
     eventually("it is out of service", || cluster.metadata(1, None).brokers.len() == 2);
 }
 
-#[test]
-fn the_folder_that_was_replaced_is_refused() {
-    let mut cluster = Cluster::start(3);
-    kill(&mut cluster, 3);
-    let old = cluster.change_folder(3, folder());
-    cluster.start_again(&[3]);
-    eventually("the new folder votes", || members(&cluster) == ([1, 2, 3].into(), [].into()));
-    kill(&mut cluster, 3);
-    let new = cluster.change_folder(3, old);
-    let why = cluster.refused(3);
-    assert!(why.contains("start it with the folder that it had last"), "{why}");
-    cluster.change_folder(3, new);
-    cluster.start_again(&[3]);
-    assert_eq!(cluster.agreed().brokers.len(), 3);
-}
-
 /// As docs/cluster.md has it, from a broker that was alone on.
 #[test]
 fn one_node_becomes_three() {

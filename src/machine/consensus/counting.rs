@@ -257,9 +257,10 @@ impl Consensus {
             }
             let remembered = &mut self.counting.counts.remembered;
             remembered.insert(from, next);
-            // What a node counted on folders that it no longer runs on is of no use to anyone.
-            let members = &self.members;
-            remembered.retain(|peer, _| *peer == from || members.knows(*peer));
+            // A member's replaced directories may come back, and so may stale copies of them: their counts are kept.
+            let Members { directories, awaited, .. } = &self.members;
+            let is_member = |node: i32| directories.contains_key(&node) || awaited.contains(&node);
+            remembered.retain(|peer, _| peer.node == from.node || is_member(peer.node));
             // Without a reserve, that a run counts on is written together with this folder's next count.
             if is_new_run || self.has_reserve {
                 let mut body = Body::default();

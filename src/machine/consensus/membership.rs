@@ -9,7 +9,7 @@
 //! |---|---|
 //! | is a member on that folder | nothing is to be done |
 //! | is no member: it was removed | add it as learner |
-//! | is a member on another folder, which took its place | refuse |
+//! | is a member on another folder, which took its place | refuse; [`when_replaced`] decides what the process does next |
 //!
 //! Whose node voted votes on its next folder. The members name it (`awaited`) from the step that takes its vote away to
 //! the one that gives it back, so that nobody has to remember it meanwhile.
@@ -73,6 +73,30 @@ pub fn wanted(members: &Members, peer: Peer, was_member: bool) -> Change {
         Change::Voter(peer)
     } else {
         Change::Learner(peer)
+    }
+}
+
+/// What a process does when the leader answers that another directory of its node has taken the place of its own.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WhenReplaced {
+    /// Ask again: the voters have not yet confirmed that the directory is not a stale copy.
+    Wait,
+    /// Join as a fresh directory does, and so replace the other one in turn. This is safe for Raft: the directory has kept
+    /// its log and its vote, and counts again only once it has been added and promoted.
+    Rejoin,
+    /// The process was replaced while it ran, so another one has its node id.
+    Exit,
+}
+
+/// `is_registered` is true once this process has registered as a broker. `takes_part` is [`super::Consensus::takes_part`].
+#[doc(hidden)]
+#[must_use]
+pub fn when_replaced(is_registered: bool, takes_part: bool) -> WhenReplaced {
+    match (is_registered, takes_part) {
+        (true, _) => WhenReplaced::Exit,
+        (false, true) => WhenReplaced::Rejoin,
+        (false, false) => WhenReplaced::Wait,
     }
 }
 

@@ -21,6 +21,7 @@ mod operator;
 mod scenarios;
 mod shell;
 mod world;
+mod wrong_directory;
 
 use crate::counts::Counts;
 use crate::rng::Rng;

@@ -2,7 +2,7 @@
 
 use super::node::Node;
 use super::world::{World, running};
-use ringlog::machine::consensus::membership::{Change, Step, wanted};
+use ringlog::machine::consensus::membership::{Change, Refused, Step, WhenReplaced, wanted, when_replaced};
 use ringlog::machine::consensus::{Peer, Refusal};
 
 impl World {
@@ -75,6 +75,14 @@ impl World {
             Ok(Step::WaitForVoters(_)) => {
                 self.counts.note("changes that waited for voters");
                 self.wishes.rotate_left(1);
+            }
+            Ok(Step::Refuse(Refused::Replaced)) => {
+                let process = running(&mut self.nodes[wish.node() as usize]);
+                match when_replaced(process.control.life.epoch().is_some(), process.machine.takes_part()) {
+                    WhenReplaced::Wait => self.wishes.rotate_left(1),
+                    WhenReplaced::Rejoin => process.was_member = false,
+                    WhenReplaced::Exit => panic!("node {} is replaced while it runs", wish.node()),
+                }
             }
             Ok(Step::Refuse(why)) => panic!("the wish {wish:?} is refused: {why:?}"),
             Ok(_) | Err(Refusal::NotLeader { .. } | Refusal::HandingOver | Refusal::Busy) => {
