@@ -17,8 +17,14 @@
 //!
 //! Decompression never yields more than the caller's limit: a small batch may claim to hold gigabytes.
 
+mod decoder;
+mod encoder;
+
+pub(crate) use decoder::Decoder;
+#[doc(hidden)]
+pub use decoder::{DecodeError, DecodeLimits};
+pub(crate) use encoder::Encoder;
 use std::fmt;
-use std::io::{Read, Write};
 use std::ops::RangeInclusive;
 
 /// How the records of a batch are compressed; the discriminants are the attribute bits 0 to 2.
@@ -106,134 +112,41 @@ const XERIAL_MAGIC: [u8; 8] = [0x82, b'S', b'N', b'A', b'P', b'P', b'Y', 0];
 const XERIAL_VERSIONS: [u8; 8] = [0, 0, 0, 1, 0, 0, 0, 1];
 /// Uncompressed bytes in one block of the framing, snappy-java's default.
 const XERIAL_BLOCK_BYTES: usize = 32 * 1024;
-/// The best that snappy can do: 64 bytes from an element of three bytes. A block that claims more is damaged,
-/// and is refused before anything is allocated for it.
-const SNAPPY_MAX_RATIO: usize = 64 / 3 + 1;
 
-/// Compresses `bytes`. `level` must be one of [`Codec::levels`]; lz4 has one speed only here, whatever the
-/// level.
+/// Compresses `bytes`. `level` must be one of [`Codec::levels`].
 ///
 /// # Panics
 /// When the level is not one of the codec's: options are checked where they are set.
 pub fn compress(codec: Codec, level: i32, bytes: &[u8]) -> Vec<u8> {
-    assert!(codec.levels().contains(&level), "level {level} is not one of {}'s", codec.name());
-    match codec {
-        Codec::None => bytes.to_vec(),
-        Codec::Gzip => {
-            let level = match u32::try_from(level) {
-                Ok(level) => flate2::Compression::new(level),
-                Err(_) => flate2::Compression::default(),
-            };
-            let mut out = flate2::write::GzEncoder::new(Vec::with_capacity(bytes.len() / 2), level);
-            out.write_all(bytes).expect("writing to memory does not fail");
-            out.finish().expect("writing to memory does not fail")
-        }
-        Codec::Snappy => compress_xerial(bytes),
-        Codec::Lz4 => {
-            let info = lz4_flex::frame::FrameInfo::new()
-                .block_size(lz4_flex::frame::BlockSize::Max64KB)
-                .block_mode(lz4_flex::frame::BlockMode::Independent);
-            let out = Vec::with_capacity(bytes.len() / 2);
-            let mut out = lz4_flex::frame::FrameEncoder::with_frame_info(info, out);
-            out.write_all(bytes).expect("writing to memory does not fail");
-            out.finish().expect("writing to memory does not fail")
-        }
-        Codec::Zstd => zstd::bulk::compress(bytes, level).expect("a level in bounds and enough room"),
-    }
+    let mut encoder = Encoder::new(codec, level, bytes.len());
+    encoder.write(bytes);
+    encoder.finish()
 }
 
-/// Opens compressed `bytes`; at most `limit` bytes come out.
+/// Decompresses `bytes` into memory; at most `limit` bytes come out.
 ///
 /// # Errors
 /// When the bytes are not such a stream, or hold more than `limit` bytes. Memory in use stays within a small
 /// multiple of the limit and the codec's window, whatever the stream claims.
 pub fn decompress(codec: Codec, bytes: &[u8], limit: usize) -> Result<Vec<u8>, DecompressError> {
-    match codec {
-        Codec::None if bytes.len() > limit => Err(DecompressError::TooLarge(limit)),
-        Codec::None => Ok(bytes.to_vec()),
-        Codec::Gzip => read_all(codec, flate2::bufread::MultiGzDecoder::new(bytes), bytes.len(), limit),
-        Codec::Snappy if bytes.starts_with(&XERIAL_MAGIC) => decompress_xerial(bytes, limit),
-        Codec::Snappy => {
-            let mut out = Vec::new();
-            snappy_block(bytes, &mut out, limit)?;
-            Ok(out)
-        }
-        Codec::Lz4 => read_all(codec, lz4_flex::frame::FrameDecoder::new(bytes), bytes.len(), limit),
-        Codec::Zstd => {
-            let decoder = zstd::stream::read::Decoder::with_buffer(bytes).map_err(|e| damaged(codec, e))?;
-            read_all(codec, decoder, bytes.len(), limit)
-        }
-    }
-}
-
-fn damaged(codec: Codec, why: impl fmt::Display) -> DecompressError {
-    DecompressError::Damaged(codec, why.to_string())
-}
-
-/// Reads a decoder to its end, one byte beyond the limit at most.
-fn read_all(codec: Codec, decoder: impl Read, from: usize, limit: usize) -> Result<Vec<u8>, DecompressError> {
-    let mut out = Vec::with_capacity(from.saturating_mul(3).min(limit));
-    let most = u64::try_from(limit).map_or(u64::MAX, |limit| limit.saturating_add(1));
-    decoder.take(most).read_to_end(&mut out).map_err(|e| damaged(codec, e))?;
-    if out.len() > limit {
+    if codec == Codec::None && bytes.len() > limit {
         return Err(DecompressError::TooLarge(limit));
     }
-    Ok(out)
-}
-
-fn compress_xerial(bytes: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(16 + bytes.len() / 2);
-    out.extend_from_slice(&XERIAL_MAGIC);
-    out.extend_from_slice(&XERIAL_VERSIONS);
-    let mut encoder = snap::raw::Encoder::new();
-    for block in bytes.chunks(XERIAL_BLOCK_BYTES) {
-        let start = out.len() + 4;
-        out.resize(start + snap::raw::max_compress_len(block.len()), 0);
-        let written =
-            encoder.compress(block, &mut out[start..]).expect("the room is the codec's own maximum");
-        let length = u32::try_from(written).expect("a block is 32 KiB");
-        out[start - 4..start].copy_from_slice(&length.to_be_bytes());
-        out.truncate(start + written);
-    }
-    out
-}
-
-fn decompress_xerial(mut bytes: &[u8], limit: usize) -> Result<Vec<u8>, DecompressError> {
+    let mut decoder = Decoder::new(codec, bytes, DecodeLimits::new(limit, limit));
     let mut out = Vec::new();
-    while !bytes.is_empty() {
-        // Streams may follow one another, each with its header, as snappy-java reads them.
-        if bytes.starts_with(&XERIAL_MAGIC) {
-            let header = XERIAL_MAGIC.len() + XERIAL_VERSIONS.len();
-            bytes = bytes.get(header..).ok_or_else(|| damaged(Codec::Snappy, "header cut short"))?;
-            continue;
+    loop {
+        let piece = decoder.fill().map_err(|error| match error {
+            DecodeError::Output(_) => DecompressError::TooLarge(limit),
+            DecodeError::Window(_) => DecompressError::Damaged(codec, error.to_string()),
+            DecodeError::Damaged(codec, why) => DecompressError::Damaged(codec, why),
+        })?;
+        let bytes = piece.len();
+        if bytes == 0 {
+            return Ok(out);
         }
-        let (length, rest) =
-            bytes.split_first_chunk::<4>().ok_or_else(|| damaged(Codec::Snappy, "block length cut short"))?;
-        let length = usize::try_from(u32::from_be_bytes(*length)).unwrap_or(usize::MAX);
-        let (block, rest) =
-            rest.split_at_checked(length).ok_or_else(|| damaged(Codec::Snappy, "block cut short"))?;
-        snappy_block(block, &mut out, limit)?;
-        bytes = rest;
+        out.extend_from_slice(piece);
+        decoder.consume(bytes);
     }
-    Ok(out)
-}
-
-/// Appends one raw block to `out`, which may grow to `limit` in all.
-fn snappy_block(block: &[u8], out: &mut Vec<u8>, limit: usize) -> Result<(), DecompressError> {
-    let claimed = snap::raw::decompress_len(block).map_err(|e| damaged(Codec::Snappy, e))?;
-    if claimed > block.len().saturating_mul(SNAPPY_MAX_RATIO) {
-        return Err(damaged(Codec::Snappy, "claims more than snappy can compress"));
-    }
-    let start = out.len();
-    if claimed > limit - start {
-        return Err(DecompressError::TooLarge(limit));
-    }
-    out.resize(start + claimed, 0);
-    let written = snap::raw::Decoder::new()
-        .decompress(block, &mut out[start..])
-        .map_err(|e| damaged(Codec::Snappy, e))?;
-    out.truncate(start + written);
-    Ok(())
 }
 
 #[cfg(test)]
