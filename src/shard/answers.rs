@@ -5,6 +5,7 @@ use crate::machine::error::ErrorCode;
 use crate::shard::Shard;
 use crate::shard::all::all;
 use crate::shard::ask::{Ask, Question, Told};
+use crate::shard::opened::Target;
 use crate::shard::partitions::Partition;
 use crate::shard::produce::Waiter;
 use crate::shard::watch::{Signal, Watcher};
@@ -127,24 +128,19 @@ impl Shard {
             }
             // Nothing is tiered: no offset.
             LATEST_TIERED | EARLIEST_PENDING_UPLOAD => Ok(at(-1, -1)),
-            MAX_TIMESTAMP => {
-                let newest = if partition.is_async() {
-                    self.store.borrow().newest(partition.ix)
-                } else {
-                    self.store.borrow().newest_durable(partition.ix)
-                };
-                if newest < 0 { Ok(at(-1, -1)) } else { self.find_time(partition, newest, limit).await }
+            MAX_TIMESTAMP => self.find_time(partition, Target::MaxTimestamp, limit).await,
+            timestamp if timestamp >= 0 => {
+                self.find_time(partition, Target::AtOrAfter(timestamp), limit).await
             }
-            timestamp if timestamp >= 0 => self.find_time(partition, timestamp, limit).await,
             _ => Err(ErrorCode::UNSUPPORTED_VERSION),
         }
     }
 
-    /// The first record below `limit` whose timestamp is at least `timestamp`.
+    /// Searches the records below `limit` by timestamp.
     async fn find_time(
         self: &Rc<Self>,
         partition: &Rc<Partition>,
-        timestamp: i64,
+        target: Target,
         limit: i64,
     ) -> Result<Told, ErrorCode> {
         // Of those that hold memory to open batches in, or wait for it, there are few.
@@ -153,7 +149,7 @@ impl Shard {
         let found = loop {
             partition.check_led()?;
             let start = self.store.borrow().start_offset(partition.ix);
-            let found = self.search(partition, timestamp, limit).await;
+            let found = self.search(partition, target, limit).await;
             let moved = partition.deleted.get() || self.store.borrow().start_offset(partition.ix) != start;
             // Files that the plan named may have been deleted since.
             if found.is_ok() || !moved {

@@ -1,8 +1,13 @@
-//! Batches that are decompressed by the helper threads: to check and recompress them, and to search them by timestamp.
+//! Batches that helper threads decompress: to validate and recompress them, and to search them by timestamp.
 //!
-//! A few bytes may decompress to many, and how many is known only afterwards. So what a batch may decompress to is
-//! charged before it is opened: at first a size that nearly all batches stay within, and where that is exceeded the
-//! most that is allowed, which few can have at a time. What is larger than the whole class is opened alone.
+//! Batches are decompressed as streams, but how much memory and work one needs is known only afterwards. So a batch gets
+//! up to three attempts, and each is charged to the memory budget before it starts:
+//!
+//! | attempt | window | output | charged |
+//! |---|---|---|---|
+//! | first | what nearly all batches stay within | the same | little, so many run at once |
+//! | streaming | 32 MiB | 4 GiB | so much that two run at once, and long work never occupies all helper threads |
+//! | largest | 256 MiB, for large zstd windows and snappy blocks | 4 GiB | more than the budget, so it runs alone |
 
 use crate::clock::wall_ms;
 use crate::machine::budget::Class;
@@ -11,43 +16,48 @@ use crate::shard::blocking::blocking;
 use crate::shard::memory::Held;
 use crate::shard::partitions::Partition;
 use crate::shard::perturb::{Step, pause};
+use crate::shard::storage_io::DmaCommit;
 use bytes::Bytes;
 use ringlog_storage::batch::{self, Checked, Refusal, RefusalKind, Rules};
+use ringlog_storage::compression::DecodeLimits;
 use ringlog_storage::reader::Found;
-use ringlog_storage::store::Unsearched;
+use ringlog_storage::store::{Store, TimeSearch, Unsearched};
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
 
-/// Memory of one shard for batches while they are open, unless a lone one needs more: two of the largest that a topic
-/// with the default of `max.message.bytes` takes, and one search.
+/// Memory of one shard for decompression, unless a lone batch needs more: two streaming attempts with the default of
+/// `max.message.bytes`, and some first attempts.
 pub const OPENED_BYTES_MAX: usize = 80 << 20;
-/// Most bytes that any batch may decompress to where it must be opened.
-pub const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
-/// Below this nothing is refused for what it decompresses to.
-const DECOMPRESSED_BYTES_MIN: usize = 16 << 20;
-/// How many times the largest batch that its topic takes a batch may decompress to.
-const DECOMPRESSED_TIMES: usize = 32;
-/// What a batch is charged first: so many times its size, and at least so much.
+/// Most decompressed bytes that are held of one batch at a time.
+pub const DECOMPRESSED_BYTES_MAX: usize = DecodeLimits::MAX.window_bytes;
+/// The limits of the streaming attempt. The window covers zstd up to level 20.
+pub const STREAMING: DecodeLimits = DecodeLimits::new(32 << 20, DecodeLimits::MAX.output_bytes);
+/// The first attempt at a produced batch allows so many times its size, and at least so much.
 const FIRST_TIMES: usize = 8;
 const FIRST_BYTES_MIN: usize = 1 << 20;
-/// What a search is charged first, whose batches are not known.
+/// What the first attempt at a search allows: its batches are not known yet.
 const SEARCH_BYTES: usize = 16 << 20;
 
-const _: () = {
-    assert!(FIRST_BYTES_MIN <= DECOMPRESSED_BYTES_MIN && DECOMPRESSED_BYTES_MIN <= DECOMPRESSED_BYTES_MAX);
-    // As many searches as there are at a time leave something to produce.
-    assert!(SEARCH_BYTES * super::SEARCHES_MAX < OPENED_BYTES_MAX);
-};
+// Concurrent searches leave memory for produce.
+const _: () = assert!(SEARCH_BYTES * super::SEARCHES_MAX < OPENED_BYTES_MAX);
 
-/// Most bytes that a batch of a topic may decompress to where it must be opened.
-#[must_use]
-pub fn decompressed_bytes_max(message_bytes_max: usize) -> usize {
-    let bytes = message_bytes_max.saturating_mul(DECOMPRESSED_TIMES);
-    bytes.clamp(DECOMPRESSED_BYTES_MIN, DECOMPRESSED_BYTES_MAX)
+/// The record that a search looks for.
+#[derive(Clone, Copy)]
+pub(super) enum Target {
+    /// The first with at least this timestamp.
+    AtOrAfter(i64),
+    /// The first of those with the largest timestamp.
+    MaxTimestamp,
+}
+
+/// The limits of each attempt. The first is left out if it would cost as much as the second.
+fn attempts(first_bytes: usize) -> impl Iterator<Item = DecodeLimits> {
+    let first = (first_bytes < STREAMING.window_bytes).then_some(DecodeLimits::new(first_bytes, first_bytes));
+    first.into_iter().chain([STREAMING, DecodeLimits::MAX])
 }
 
 impl Shard {
-    /// Memory for a batch that decompresses to at most so many bytes.
+    /// Waits for memory to decompress in.
     async fn opened_memory(self: &Rc<Self>, bytes: usize) -> Held {
         match self.memory(Class::Opened, bytes) {
             Ok(held) => held,
@@ -61,67 +71,75 @@ impl Shard {
         records: Bytes,
         rules: Rules,
     ) -> Result<Checked<'static>, Refusal> {
-        let most = rules.decompressed_max_bytes;
-        let first = records.len().saturating_mul(FIRST_TIMES).max(FIRST_BYTES_MIN).min(most);
-        let mut opened_max = first;
-        loop {
-            let held = self.opened_memory(opened_max).await;
-            let (records, rules) =
-                (records.clone(), Rules { decompressed_max_bytes: opened_max, ..rules.clone() });
-            let check = move || batch::check(&records, &rules, wall_ms()).map(Checked::into_owned);
+        for limits in attempts(records.len().saturating_mul(FIRST_TIMES).max(FIRST_BYTES_MIN)) {
+            // The first attempt's window is not filled, which leaves room for the batch to store.
+            let is_first = limits.output_bytes == limits.window_bytes;
+            let stored_bytes = if is_first { 0 } else { rules.max_message_bytes };
+            let held = self.opened_memory(limits.window_bytes + stored_bytes).await;
+            let decompressed_max_bytes = limits.output_bytes.min(rules.decompressed_max_bytes);
+            let (records, rules) = (records.clone(), Rules { decompressed_max_bytes, ..rules.clone() });
+            let check = move || {
+                batch::check_within(&records, &rules, wall_ms(), limits.window_bytes).map(Checked::into_owned)
+            };
             let checked = blocking(check).await;
             pause(Step::Check).await;
             drop(held);
-            let is_too_large =
+            let needs_more =
                 checked.as_ref().is_err_and(|refusal| refusal.kind == RefusalKind::OpensTooLarge);
-            if !is_too_large || opened_max == most {
+            if !needs_more || limits == DecodeLimits::MAX {
                 return checked;
             }
-            opened_max = most;
         }
+        unreachable!("the last attempt has the highest limits")
     }
 
-    /// Searches a partition by timestamp, off the shard.
+    /// Searches the records of a partition below `limit`, off the shard.
     pub(super) async fn search(
         self: &Rc<Self>,
         partition: &Partition,
-        timestamp: i64,
+        target: Target,
         limit: i64,
     ) -> Result<Option<Found>, Unsearched> {
-        let mut opened_max = SEARCH_BYTES;
-        loop {
-            // The memory first: who waits for it holds up nobody who only reads.
-            let held = self.opened_memory(opened_max).await;
+        let ix = partition.ix;
+        if let Target::AtOrAfter(timestamp) = target {
+            return self.run_search(partition, |store| store.search(ix, timestamp, limit)).await;
+        }
+        let guesses = self.store.borrow().max_timestamp_guesses(ix, limit);
+        for guess in guesses {
+            let found =
+                self.run_search(partition, |store| store.search_max_timestamp(ix, guess, limit)).await?;
+            if found.is_some() {
+                return Ok(found);
+            }
+        }
+        Ok(None)
+    }
+
+    async fn run_search(
+        self: &Rc<Self>,
+        partition: &Partition,
+        plan: impl Fn(&Store<DmaCommit>) -> TimeSearch,
+    ) -> Result<Option<Found>, Unsearched> {
+        for limits in attempts(SEARCH_BYTES) {
+            // Memory before the permit, so that a search that waits for memory blocks no fetch.
+            let held = self.opened_memory(limits.window_bytes).await;
             let permit = self.cold_reads.acquire_permit(1).await;
             let permit = permit.expect("the semaphore lives as long as its shard");
             if partition.deleted.get() {
                 return Err(io::Error::from(ErrorKind::NotFound).into());
             }
-            // Planned only when there is memory and it is its turn: a plan keeps chunks.
-            let plan = self.store.borrow().search(partition.ix, timestamp, limit);
+            // Planned last, because a plan keeps tail chunks in memory.
+            let plan = plan(&self.store.borrow());
             let (disk, segments) = (self.node.disk.clone(), self.node.segments.clone());
-            let search = move || plan.run(&segments, &*disk, opened_max);
-            let found = blocking(search).await;
+            let found = blocking(move || plan.run_within(&segments, &*disk, limits)).await;
             pause(Step::Read).await;
             drop((permit, held));
-            let is_too_large =
+            let needs_more =
                 found.as_ref().is_err_and(|failed| failed.error.kind() == ErrorKind::FileTooLarge);
-            if !is_too_large || opened_max == DECOMPRESSED_BYTES_MAX {
+            if !needs_more || limits == DecodeLimits::MAX {
                 return found;
             }
-            opened_max = DECOMPRESSED_BYTES_MAX;
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn what_a_batch_may_decompress_to_follows_its_topic() {
-        assert_eq!(decompressed_bytes_max(1000), 16 << 20);
-        assert_eq!(decompressed_bytes_max(1 << 20), 32 << 20);
-        assert_eq!(decompressed_bytes_max(32 << 20), 256 << 20);
+        unreachable!("the last attempt has the highest limits")
     }
 }

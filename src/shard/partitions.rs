@@ -9,14 +9,13 @@ use crate::machine::metadata::{Delta, Image, Partition as PartitionRecord, Parti
 use crate::machine::unsynced::Unsynced;
 use crate::shard::Shard;
 use crate::shard::news::News;
-use crate::shard::opened::decompressed_bytes_max;
 use crate::shard::produce::{PendingAppend, Waiters};
 use crate::shard::watch::Watcher;
 use hashbrown::HashMap;
 use ringlog_net::TopicRef;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, Rules};
-use ringlog_storage::compression::Codec;
+use ringlog_storage::compression::{Codec, DecodeLimits};
 use ringlog_storage::store::{Event, LogSettings, PartitionIx};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -196,7 +195,7 @@ pub fn rules(config: &TopicConfig) -> Rules {
         after_max_ms: config.timestamp_after_max_ms,
         compression,
         keys_required: config.cleanup_policy.compact,
-        decompressed_max_bytes: decompressed_bytes_max(config.max_message_bytes as usize),
+        decompressed_max_bytes: DecodeLimits::MAX.output_bytes,
         zstd_allowed: true,
         from_coordinator: false,
     }

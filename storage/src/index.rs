@@ -252,6 +252,12 @@ impl SegmentIndex {
         self.place_before(self.entries.partition_point(|entry| entry.max_timestamp_before < timestamp))
     }
 
+    /// The largest timestamp before the last entry at or below `offset`, if there is such an entry.
+    pub(crate) fn max_timestamp_before(&self, offset: i64) -> Option<i64> {
+        let entries = self.entries.partition_point(|entry| self.offset_of(entry) <= offset);
+        self.entries[..entries].last().map(|entry| entry.max_timestamp_before)
+    }
+
     /// The log was cut at `position`. Forgets every batch from the last entry before that on and returns that
     /// entry's place: the batches between the two are to be appended to the index again. (What the greatest
     /// timestamp and the last offset were at `position`, only they can tell.)

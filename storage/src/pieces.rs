@@ -32,6 +32,18 @@ impl<'a, P: AsRef<[u8]>> Pieces<'a, P> {
         info.map(Some).map_err(|e| io::Error::new(io::ErrorKind::InvalidData, e.to_string()))
     }
 
+    /// The header of each batch from here on, with the batch's position.
+    pub fn batches(mut self) -> impl Iterator<Item = io::Result<(Pieces<'a, P>, BatchInfo)>> {
+        std::iter::from_fn(move || {
+            let header = self.header().transpose()?;
+            Some(header.map(|info| {
+                let position = Pieces { pieces: self.pieces, at: self.at };
+                self.skip(info.size);
+                (position, info)
+            }))
+        })
+    }
+
     /// The next `len` bytes: borrowed where they lie in one piece.
     ///
     /// # Errors

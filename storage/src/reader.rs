@@ -5,16 +5,17 @@
 //! open is read around the page cache, into memory of its own.
 
 mod reading;
+mod search;
 mod segment;
 
-use crate::batch::{OpenError, crc_is_right, peek, records_of};
 use crate::buffers::{Buffer, Buffers};
-use crate::compression::DecompressError;
+use crate::compression::DecodeLimits;
 use crate::disk::{Disk, Shared, parent};
 use crate::mutant::{self, Mutant};
 use crate::store::ColdRead;
 use hashbrown::HashMap;
 pub use reading::Reading;
+pub(crate) use search::Searcher;
 use segment::Segment;
 use std::io;
 use std::ops::Range;
@@ -236,8 +237,8 @@ impl Segments {
         self.get(disk, read)?.read_copy(read, offset, limit, max_bytes)
     }
 
-    /// The first record at or after `offset` and below `limit` whose timestamp is at least `timestamp`. A batch is
-    /// decompressed to `opened_max` bytes at most.
+    /// The first record at or after `offset` and below `limit` whose timestamp is at least `timestamp`. At most
+    /// `opened_max` bytes are decompressed.
     ///
     /// # Errors
     /// As for [`read`](Self::read), and for [`find_in_batch`].
@@ -250,7 +251,20 @@ impl Segments {
         limit: i64,
         opened_max: usize,
     ) -> io::Result<Option<Found>> {
-        self.get(disk, read)?.find_time(read, timestamp, offset, limit, opened_max)
+        let mut searcher = Searcher::new(timestamp, timestamp, DecodeLimits::new(opened_max, opened_max));
+        self.search(disk, read, &(offset..limit), &mut searcher)?;
+        Ok(searcher.found())
+    }
+
+    /// Continues a search with the records at `offsets` of one segment.
+    pub(crate) fn search(
+        &self,
+        disk: &dyn Disk,
+        read: &ColdRead,
+        offsets: &Range<i64>,
+        searcher: &mut Searcher,
+    ) -> io::Result<()> {
+        self.get(disk, read)?.search(read, offsets, searcher)
     }
 }
 
@@ -266,33 +280,9 @@ pub fn find_in_batch(
     limit: i64,
     opened_max: usize,
 ) -> io::Result<Option<Found>> {
-    let bad = |e: &dyn std::fmt::Display| io::Error::new(io::ErrorKind::InvalidData, e.to_string());
-    let info = peek(batch).map_err(|e| bad(&e))?;
-    let whole = |e: &dyn std::fmt::Display| {
-        let (first, timestamp) = (info.base_offset.max(offset), info.max_timestamp);
-        let found = Found { offset: first, timestamp, leader_epoch: info.leader_epoch };
-        if crc_is_right(batch) { Ok(Some(found).filter(|_| first < limit)) } else { Err(bad(e)) }
-    };
-    let appended_at = info.timestamp_type() == crate::batch::TimestampType::LogAppendTime;
-    let records = match records_of(batch, opened_max) {
-        Ok(records) => records,
-        Err(e @ OpenError::Decompress(DecompressError::TooLarge(_))) => {
-            return Err(io::Error::new(io::ErrorKind::FileTooLarge, e.to_string()));
-        }
-        Err(e) => return whole(&e),
-    };
-    for record in records.iter() {
-        let record = match record {
-            Ok(record) => record,
-            Err(e) => return whole(&e),
-        };
-        let at = info.base_offset + i64::from(record.offset_delta);
-        let time = if appended_at { info.max_timestamp } else { info.timestamp_of(record.timestamp_delta) };
-        if at >= offset && at < limit && time >= timestamp {
-            return Ok(Some(Found { offset: at, timestamp: time, leader_epoch: info.leader_epoch }));
-        }
-    }
-    Ok(None)
+    let mut searcher = Searcher::new(timestamp, timestamp, DecodeLimits::new(opened_max, opened_max));
+    searcher.search_batch(batch, &(offset..limit))?;
+    Ok(searcher.found())
 }
 
 #[cfg(test)]

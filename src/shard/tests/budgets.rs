@@ -8,7 +8,7 @@ use crate::machine::budget::Class;
 use crate::machine::connection::CloseReason;
 use crate::shard::connection::SHARES;
 use crate::shard::memory::Held;
-use crate::shard::opened::{DECOMPRESSED_BYTES_MAX, OPENED_BYTES_MAX};
+use crate::shard::opened::{OPENED_BYTES_MAX, STREAMING};
 use crate::shard::perturb::{Perturbation, Step};
 use crate::shard::{COLD_READS_MAX, Shard};
 use bytes::Bytes;
@@ -287,8 +287,8 @@ fn bomb(bytes: usize) -> Bytes {
 
 #[test]
 fn batches_that_decompress_to_much_are_opened_few_at_a_time() {
-    // Of the default of max.message.bytes.
-    const MOST: usize = 32 * 1_048_588;
+    // The window, and the default of max.message.bytes.
+    const MOST: usize = STREAMING.window_bytes + 1_048_588;
     const BATCHES: usize = 5;
     let lab = lab();
     let mut clients: Vec<Client> = (0..BATCHES).map(|_| lab.client()).collect();
@@ -320,7 +320,7 @@ fn batches_that_decompress_to_much_are_opened_few_at_a_time() {
 }
 
 #[test]
-fn searches_open_what_decompresses_to_much_alone() {
+fn searches_stream_large_batches_two_at_a_time() {
     const SEARCHES: usize = 3;
     let lab = lab();
     let mut clients: Vec<Client> = (0..SEARCHES).map(|_| lab.client()).collect();
@@ -334,11 +334,11 @@ fn searches_open_what_decompresses_to_much_alone() {
     wait("all are searching", || lab.perturbation.standing(Step::Read) == SEARCHES);
     assert_eq!(lab.used(Class::Opened), SEARCHES * (16 << 20));
     lab.perturbation.pass(Step::Read);
-    for left in (0..SEARCHES).rev() {
-        wait("one searches on", || {
-            lab.used(Class::Opened) == DECOMPRESSED_BYTES_MAX
-                && in_line(&lab, Class::Opened) == left
-                && lab.perturbation.standing(Step::Read) == 1
+    for (running, waiting) in [(2, 1), (1, 0)] {
+        wait("as many search as there is memory for", || {
+            lab.used(Class::Opened) == running * STREAMING.window_bytes
+                && in_line(&lab, Class::Opened) == waiting
+                && lab.perturbation.standing(Step::Read) == running
         });
         lab.perturbation.pass(Step::Read);
     }

@@ -27,6 +27,7 @@ mod header;
 #[cfg(test)]
 mod kafka_answers;
 mod records;
+mod stream;
 mod validate;
 
 pub use build::BatchBuilder;
@@ -35,4 +36,8 @@ pub use header::{
     TimestampType, crc_is_right, peek,
 };
 pub use records::{Decompressed, Headers, OpenError, Record, RecordError, RecordIter, records_of};
+#[doc(hidden)]
+pub use stream::{RecordStream, StreamError};
+#[doc(hidden)]
+pub use validate::check_within;
 pub use validate::{Checked, Compression, Refusal, RefusalKind, Rules, check, needs_decompression, stored};

@@ -94,7 +94,7 @@ impl fmt::Display for RecordError {
 impl std::error::Error for RecordError {}
 
 /// What is left of some bytes.
-struct Reader<'a>(&'a [u8]);
+pub(super) struct Reader<'a>(pub &'a [u8]);
 
 impl<'a> Reader<'a> {
     fn byte(&mut self) -> Result<u8, RecordError> {
@@ -103,12 +103,12 @@ impl<'a> Reader<'a> {
         Ok(*byte)
     }
 
-    fn varlong(&mut self) -> Result<i64, RecordError> {
+    pub fn varlong(&mut self) -> Result<i64, RecordError> {
         let raw = self.unsigned(64)?;
         Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
     }
 
-    fn varint(&mut self) -> Result<i32, RecordError> {
+    pub fn varint(&mut self) -> Result<i32, RecordError> {
         // Bits beyond the 32nd in a fifth byte are dropped, as Kafka does.
         let raw = (self.unsigned(32)? & u64::from(u32::MAX)) as u32;
         Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
@@ -151,9 +151,14 @@ impl<'a> Reader<'a> {
         Ok((key, self.nullable()?))
     }
 
-    fn record(&mut self) -> Result<Record<'a>, RecordError> {
+    pub fn record(&mut self) -> Result<Record<'a>, RecordError> {
         let length = self.varint()?;
-        let mut body = Reader(self.take(length)?);
+        Reader(self.take(length)?).record_body()
+    }
+
+    /// Reads all bytes as one record without its length.
+    pub fn record_body(self) -> Result<Record<'a>, RecordError> {
+        let mut body = self;
         // The attributes of a record are unused in this format.
         body.byte()?;
         let timestamp_delta = body.varlong()?;

@@ -17,7 +17,8 @@ use super::header::{
     BatchInfo, HEADER_BYTES, Header, HeaderError, MAGIC, NO_TIMESTAMP, TimestampType, crc_is_right, peek,
 };
 use super::records::RecordIter;
-use crate::compression::{Codec, DecompressError, compress, decompress};
+use super::stream::{RecordStream, RecordSummary, StreamError};
+use crate::compression::{Codec, DecodeError, DecodeLimits, Decoder, Encoder};
 
 /// Record errors listed in a refusal; further ones are only counted.
 const MAX_RECORD_ERRORS: usize = 100;
@@ -175,6 +176,20 @@ fn target(info: &BatchInfo, rules: &Rules) -> Codec {
 /// # Errors
 /// What Kafka would answer; see the head of this file for the differences.
 pub fn check<'a>(records: &'a [u8], rules: &Rules, now_ms: i64) -> Result<Checked<'a>, Refusal> {
+    check_within(records, rules, now_ms, rules.decompressed_max_bytes)
+}
+
+/// As [`check`], but holds at most `window_bytes` of decompressed records at a time.
+///
+/// # Errors
+/// As for [`check`]. [`RefusalKind::OpensTooLarge`] means that a retry with higher limits may succeed.
+pub fn check_within<'a>(
+    records: &'a [u8],
+    rules: &Rules,
+    now_ms: i64,
+    window_bytes: usize,
+) -> Result<Checked<'a>, Refusal> {
+    let limits = DecodeLimits::new(window_bytes, rules.decompressed_max_bytes);
     let info = one_batch(records)?;
     check_header(&info, rules)?;
     check_size(info.size, rules)?;
@@ -185,7 +200,7 @@ pub fn check<'a>(records: &'a [u8], rules: &Rules, now_ms: i64) -> Result<Checke
         ));
     }
     check_facts(&info, rules)?;
-    let (max_timestamp, body) = check_records(&info, &records[HEADER_BYTES..], rules, now_ms)?;
+    let (max_timestamp, body) = check_records(&info, &records[HEADER_BYTES..], rules, limits, now_ms)?;
     let (header, _) = Header::read_from_prefix(records).expect("one_batch read a header");
     stamp(header, body, target(&info, rules), max_timestamp, rules, now_ms)
 }
@@ -297,45 +312,66 @@ fn check_facts(info: &BatchInfo, rules: &Rules) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Checks the records as far as they are opened. Returns their greatest timestamp and the bytes to store.
+/// Checks the records, unless they stay compressed. Returns their greatest timestamp and the bytes to store.
 fn check_records<'a>(
     info: &BatchInfo,
     body: &'a [u8],
     rules: &Rules,
+    limits: DecodeLimits,
     now_ms: i64,
 ) -> Result<(i64, Cow<'a, [u8]>), Refusal> {
     let codec = info.compression();
-    if codec == Codec::None {
-        let max_timestamp = walk(info, body, rules, now_ms)?;
-        return Ok((max_timestamp, recompress(info, rules, Cow::Borrowed(body), None)));
-    }
-    if !needs_decompression(info, rules) {
+    let (max_timestamp, plain_bytes) = if codec == Codec::None {
+        let records = RecordIter::new(body, info.record_count).map(|record| Ok(record?.into()));
+        (walk(info, records, rules, limits, now_ms)?, body.len())
+    } else if needs_decompression(info, rules) {
+        let mut stream = RecordStream::new(codec, body, info.record_count, limits);
+        let records = std::iter::from_fn(|| stream.next_summary());
+        (walk(info, records, rules, limits, now_ms)?, stream.output_bytes())
+    } else {
         return check_unopened(info, rules, now_ms).map(|()| (info.max_timestamp, Cow::Borrowed(body)));
+    };
+    match rules.compression {
+        Compression::Codec(to, level) if target(info, rules) != codec => {
+            let (decoder, encoder) =
+                (Decoder::new(codec, body, limits), Encoder::new(to, level, plain_bytes));
+            Ok((max_timestamp, Cow::Owned(recompress(decoder, encoder, rules, limits)?)))
+        }
+        _ => Ok((max_timestamp, Cow::Borrowed(body))),
     }
-    let limit = rules.decompressed_max_bytes;
-    let opened = decompress(codec, body, limit).map_err(|e| {
-        let kind = match e {
-            DecompressError::TooLarge(_) => RefusalKind::OpensTooLarge,
-            DecompressError::Damaged(..) => RefusalKind::InvalidRecord,
-        };
-        Refusal::new(kind, format!("The record batch {e}"))
-    })?;
-    let max_timestamp = walk(info, &opened, rules, now_ms)?;
-    Ok((max_timestamp, recompress(info, rules, Cow::Owned(opened), Some(body))))
 }
 
-/// `opened` records with the codec that they are stored with: the bytes that came, where that is theirs.
-fn recompress<'a>(
-    info: &BatchInfo,
+/// Streams records into the topic's codec, and stops as soon as the result is too large to store.
+fn recompress(
+    mut decoder: Decoder<'_>,
+    mut encoder: Encoder,
     rules: &Rules,
-    opened: Cow<'a, [u8]>,
-    came: Option<&'a [u8]>,
-) -> Cow<'a, [u8]> {
-    match (target(info, rules), rules.compression) {
-        (target, _) if target == info.compression() => came.map_or(opened, Cow::Borrowed),
-        (Codec::None, _) | (_, Compression::Producer) => opened,
-        (_, Compression::Codec(codec, level)) => Cow::Owned(compress(codec, level, &opened)),
+    limits: DecodeLimits,
+) -> Result<Vec<u8>, Refusal> {
+    loop {
+        let piece = decoder.fill().map_err(|e| decode_refusal(&e, limits))?;
+        let bytes = piece.len();
+        if bytes == 0 {
+            return Ok(encoder.finish());
+        }
+        encoder.write(piece);
+        decoder.consume(bytes);
+        if HEADER_BYTES + encoder.output_bytes() > rules.max_message_bytes {
+            let most = rules.max_message_bytes;
+            let message = format!(
+                "With the topic's compression.type the record batch exceeds max.message.bytes of {most}"
+            );
+            return Err(Refusal::new(RefusalKind::TooLarge, message));
+        }
     }
+}
+
+fn decode_refusal(error: &DecodeError, limits: DecodeLimits) -> Refusal {
+    if matches!(error, DecodeError::Damaged(..)) {
+        return Refusal::new(RefusalKind::InvalidRecord, format!("The record batch {error}"));
+    }
+    let kind = if limits.can_raise(error) { RefusalKind::OpensTooLarge } else { RefusalKind::TooLarge };
+    Refusal::new(kind, format!("The record batch {error}: send smaller batches"))
 }
 
 /// What can be said of the timestamps of a compressed batch that stays closed.
@@ -347,13 +383,23 @@ fn check_unopened(info: &BatchInfo, rules: &Rules, now_ms: i64) -> Result<(), Re
         .map_or(Ok(()), |message| Err(Refusal::new(RefusalKind::InvalidTimestamp, message)))
 }
 
-/// Walks uncompressed records. Returns the greatest timestamp.
-fn walk(info: &BatchInfo, records: &[u8], rules: &Rules, now_ms: i64) -> Result<i64, Refusal> {
+/// Validates each record. Returns the greatest timestamp.
+fn walk(
+    info: &BatchInfo,
+    records: impl Iterator<Item = Result<RecordSummary, StreamError>>,
+    rules: &Rules,
+    limits: DecodeLimits,
+    now_ms: i64,
+) -> Result<i64, Refusal> {
     let mut max_timestamp = NO_TIMESTAMP;
     let mut errors = RecordErrors::default();
-    for (index, record) in (0i32..).zip(RecordIter::new(records, info.record_count)) {
-        let record = record.map_err(|e| {
-            Refusal::new(RefusalKind::InvalidRecord, format!("Record {index} of the batch is invalid: {e}"))
+    for (index, record) in (0i32..).zip(records) {
+        let record = record.map_err(|error| match error {
+            StreamError::Decode(e) => decode_refusal(&e, limits),
+            StreamError::Record(e) => Refusal::new(
+                RefusalKind::InvalidRecord,
+                format!("Record {index} of the batch is invalid: {e}"),
+            ),
         })?;
         if record.offset_delta != index {
             let message = format!("Record {index} of the batch has offset delta {}", record.offset_delta);
@@ -363,7 +409,7 @@ fn walk(info: &BatchInfo, records: &[u8], rules: &Rules, now_ms: i64) -> Result<
             Refusal::new(RefusalKind::InvalidTimestamp, format!("The timestamp of record {index} overflows"))
         })?;
         max_timestamp = max_timestamp.max(timestamp);
-        if rules.keys_required && record.key.is_none() {
+        if rules.keys_required && !record.has_key {
             errors.add(index, false, "Compacted topic cannot accept message without key".into());
         } else if rules.timestamp_type == TimestampType::CreateTime
             && let Some(message) = timestamp_error(timestamp, index, rules, now_ms)

@@ -294,6 +294,18 @@ fn what_grows_beyond_the_limit_by_recompression_is_too_large() {
 }
 
 #[test]
+fn records_larger_than_the_window_are_validated_and_recompressed() {
+    let key = vec![7; 3 << 20];
+    for from in [Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd] {
+        let came = batch(from, &[(NOW, Some(&key)), (NOW + 1, Some(b"k"))]);
+        let compression = Compression::Codec(Codec::Zstd, 3);
+        let rules = Rules { compression, keys_required: true, max_message_bytes: 1 << 20, ..rules() };
+        let bytes = stored(&check_within(&came, &rules, NOW, 2 << 20).unwrap());
+        assert!(records_of(&bytes, 4 << 20).unwrap().bytes() == records_of(&came, 4 << 20).unwrap().bytes());
+    }
+}
+
+#[test]
 fn a_compressed_batch_that_does_not_open_is_refused_where_it_must_be_opened() {
     let came = altered(plain(Codec::None), |h| h.attributes = I16::new(Codec::Gzip as i16));
     assert!(check(&came, &rules(), NOW).is_ok(), "closed batches pass: the documented difference");

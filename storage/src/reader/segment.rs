@@ -5,8 +5,9 @@ use crate::batch::{BatchInfo, HEADER_BYTES, peek};
 use crate::buffers::{Buffer, Buffers, size_for};
 use crate::disk::{Disk, File, Open, Shared, is_damage, read_file};
 use crate::index::{Place, SCAN_INTERVAL_BYTES, SegmentIndex};
-use crate::reader::{ColdRecords, Found, find_in_batch};
+use crate::reader::{ColdRecords, Searcher};
 use crate::store::ColdRead;
+use std::borrow::Cow;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -207,31 +208,19 @@ impl Segment {
         self.bytes(start, (end - start) as usize)
     }
 
-    /// See [`Segments::find_time`](crate::reader::Segments::find_time).
-    pub fn find_time(
-        &self,
-        read: &ColdRead,
-        timestamp: i64,
-        offset: i64,
-        limit: i64,
-        opened_max: usize,
-    ) -> io::Result<Option<Found>> {
-        let mut at = read.start.unwrap_or_else(|| self.index.time_floor(timestamp));
+    /// Continues a search with the records at `offsets`.
+    pub fn search(&self, read: &ColdRead, offsets: &Range<i64>, searcher: &mut Searcher) -> io::Result<()> {
+        let mut at = read.start.unwrap_or_else(|| self.index.time_floor(searcher.timestamp()));
         let mut scan = Scan::new(self);
-        while let Some(info) = scan.at(at, read)? {
-            if info.base_offset >= limit {
-                return Ok(None);
-            }
-            if info.max_timestamp >= timestamp && info.last_offset() >= offset {
-                let batch = self.bytes(at.position, info.size)?;
-                let found = find_in_batch(&batch, timestamp, offset, limit, opened_max)?;
-                if found.is_some() {
-                    return Ok(found);
-                }
-            }
-            at = behind(at.position, &info);
-        }
-        Ok(None)
+        let batches = std::iter::from_fn(|| {
+            let header = scan.at(at, read).transpose()?;
+            Some(header.map(|info| {
+                let position = at.position;
+                at = behind(position, &info);
+                (position, info)
+            }))
+        });
+        searcher.search(batches, offsets, |position, size| self.bytes(position, size).map(Cow::Owned))
     }
 }
 

@@ -5,16 +5,20 @@
 
 use super::{PartitionIx, Store};
 use crate::chunk::ChunkSlice;
+use crate::compression::DecodeLimits;
 use crate::disk::Disk;
 use crate::pieces::Pieces;
-use crate::reader::{Found, Segments, find_in_batch};
+use crate::reader::{Found, Searcher, Segments};
 use crate::store::ColdRead;
 use crate::wal::writer::CommitBuffer;
 use std::io;
+use std::ops::Range;
 
 /// A search for the first record below a limit that is at least as new as a timestamp.
 pub struct TimeSearch {
     timestamp: i64,
+    /// See [`Searcher::new`]. It equals `timestamp`, except in a search for the largest timestamp.
+    enough: i64,
     start: i64,
     limit: i64,
     /// Files to search first, in this order.
@@ -47,7 +51,7 @@ impl TimeSearch {
         self.tail.iter().map(ChunkSlice::len).sum()
     }
 
-    /// Searches, decompressing one batch at a time to `opened_max` bytes at most. Blocking.
+    /// Searches, decompressing at most `opened_max` bytes. Blocking.
     ///
     /// # Errors
     /// See [`Unsearched`].
@@ -57,26 +61,32 @@ impl TimeSearch {
         disk: &dyn Disk,
         opened_max: usize,
     ) -> Result<Option<Found>, Unsearched> {
-        let until = self.tail_from.min(self.limit);
+        self.run_within(segments, disk, DecodeLimits::new(opened_max, opened_max))
+    }
+
+    /// Searches within limits that apply to all batches together. Blocking.
+    ///
+    /// # Errors
+    /// See [`Unsearched`].
+    #[doc(hidden)]
+    pub fn run_within(
+        &self,
+        segments: &Segments,
+        disk: &dyn Disk,
+        limits: DecodeLimits,
+    ) -> Result<Option<Found>, Unsearched> {
+        let mut searcher = Searcher::new(self.timestamp, self.enough, limits);
+        let in_files = self.start..self.tail_from.min(self.limit);
         for read in &self.cold {
-            let found = segments.find_time(disk, read, self.timestamp, self.start, until, opened_max);
-            let found = found.map_err(|error| Unsearched { error, read: Some(Box::new(read.clone())) })?;
-            if found.is_some() {
-                return Ok(found);
+            let searched = segments.search(disk, read, &in_files, &mut searcher);
+            searched.map_err(|error| Unsearched { error, read: Some(Box::new(read.clone())) })?;
+            if searcher.is_done() {
+                return Ok(searcher.found());
             }
         }
-        let mut rest = Pieces::new(&self.tail);
-        while let Some(info) = rest.header()? {
-            if info.max_timestamp >= self.timestamp {
-                let batch = rest.bytes(info.size)?;
-                let found = find_in_batch(&batch, self.timestamp, self.start, self.limit, opened_max)?;
-                if found.is_some() {
-                    return Ok(found);
-                }
-            }
-            rest.skip(info.size);
-        }
-        Ok(None)
+        let batches = Pieces::new(&self.tail).batches();
+        searcher.search(batches, &(self.start..self.limit), |position, size| position.bytes(size))?;
+        Ok(searcher.found())
     }
 }
 
@@ -98,7 +108,48 @@ impl<B: CommitBuffer> Store<B> {
         let cold = self.segments_since(ix, start, timestamp).into_iter();
         let cold = cold.filter(|c| c.bytes > 0 && in_file(c.base)).collect();
         let tail = log.tail.span(place.max(tail_from).max(start), limit);
-        TimeSearch { timestamp, start, limit, cold, tail_from, tail }
+        TimeSearch { timestamp, enough: timestamp, start, limit, cold, tail_from, tail }
+    }
+
+    /// Plans the search for the readable record below `limit` with the largest timestamp. It finds nothing if that
+    /// timestamp is below `at_least`, which is one of the [guesses](Self::max_timestamp_guesses).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn search_max_timestamp(&self, ix: PartitionIx, at_least: i64, limit: i64) -> TimeSearch {
+        let largest = self.segment_spans(ix, limit).map(|(_, max_timestamp)| max_timestamp).max();
+        TimeSearch { enough: largest.unwrap_or(at_least), ..self.search(ix, at_least, limit) }
+    }
+
+    /// Lower bounds to try in turn with [`search_max_timestamp`](Self::search_max_timestamp): the higher the bound, the
+    /// less is read. A segment's largest timestamp may belong to a deleted record or to one at or above `limit`, so only
+    /// the last bound always succeeds. There are none if no record is readable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn max_timestamp_guesses(&self, ix: PartitionIx, limit: i64) -> Vec<i64> {
+        let log = self.log(ix);
+        if log.log_start >= limit {
+            return Vec::new();
+        }
+        let below_limit = || self.segment_spans(ix, limit).filter(|(offsets, _)| offsets.end <= limit);
+        let at_limit = log.rolled.iter().chain([&log.active]).find(|s| (s.base..s.end).contains(&limit));
+        let indexed = at_limit.and_then(|segment| segment.index.max_timestamp_before(limit));
+        let unless_deleted = below_limit().map(|(_, max_timestamp)| max_timestamp).chain(indexed).max();
+        let whole = below_limit().filter(|(offsets, _)| offsets.start >= log.log_start);
+        let of_whole_segments = whole.map(|(_, max_timestamp)| max_timestamp).max();
+        let mut guesses: Vec<i64> =
+            unless_deleted.into_iter().chain(of_whole_segments).chain([i64::MIN]).collect();
+        guesses.dedup();
+        guesses
+    }
+
+    /// The offsets and the largest timestamp of each segment with readable records below `limit`.
+    fn segment_spans(&self, ix: PartitionIx, limit: i64) -> impl Iterator<Item = (Range<i64>, i64)> {
+        let log = self.log(ix);
+        let sealed = log.sealed.iter().map(|s| (s.base..s.end, s.max_timestamp));
+        let open = log.rolled.iter().chain([&log.active]).map(|s| (s.base..s.end, s.max_timestamp));
+        sealed
+            .chain(open)
+            .filter(move |(offsets, _)| offsets.start.max(log.log_start) < offsets.end.min(limit))
     }
 
     /// The largest timestamp of all records that are durable; -1 where there is none.

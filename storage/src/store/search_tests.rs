@@ -31,6 +31,10 @@ fn a_search_looks_only_at_what_may_hold_the_timestamp() {
         let behind = (COUNT - n) as usize * (2 * BATCH_BYTES + 100);
         assert!(search.tail_bytes() < behind + 3 * 4096, "{n}: {} bytes", search.tail_bytes());
     }
+    // The high watermark trails the log's end: the first guess succeeds, and little is read.
+    let search = store.search_max_timestamp(ix, store.max_timestamp_guesses(ix, 1500)[0], 1500);
+    assert_eq!(found(&search), Some(1499));
+    assert!(search.tail_bytes() < 4 * 4096, "{} bytes", search.tail_bytes());
     let beyond = store.search(ix, COUNT * 10, COUNT);
     assert_eq!((found(&beyond), beyond.tail_bytes()), (None, 0));
     assert_eq!(found(&store.search(ix, 15_000, 1500)), None, "it is not below the limit");
@@ -61,6 +65,11 @@ fn times_that_go_up_and_down_over_several_segments() {
                     all.filter(|(n, t)| *n >= start && *n < limit && *t >= time).map(|(n, _)| n).next();
                 assert_eq!(found(&store.search(ix, time, limit)), expected, "{time} in {start}..{limit}");
             }
+            let guesses = store.max_timestamp_guesses(ix, limit).into_iter();
+            let mut results =
+                guesses.filter_map(|guess| found(&store.search_max_timestamp(ix, guess, limit)));
+            let expected = (start..limit).min_by_key(|offset| -times[*offset as usize]);
+            assert_eq!(results.next(), expected, "the largest timestamp in {start}..{limit}");
         }
     }
 }

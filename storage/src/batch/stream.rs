@@ -1,0 +1,270 @@
+//! The records of a batch, decompressed as they are read. Memory does not depend on how far the batch expands.
+
+use super::header::{BatchInfo, HEADER_BYTES, crc_is_right, peek};
+use super::records::{OpenError, Reader, Record, RecordError};
+use crate::compression::{Codec, DecodeError, DecodeLimits, Decoder};
+use std::fmt;
+
+/// Bytes of the longest varint and of the longest varlong.
+const VARINT_BYTES_MAX: usize = 5;
+const VARLONG_BYTES_MAX: usize = 10;
+
+/// What validation and searches need of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct RecordSummary {
+    pub offset_delta: i32,
+    pub timestamp_delta: i64,
+    pub has_key: bool,
+}
+
+impl From<Record<'_>> for RecordSummary {
+    fn from(record: Record<'_>) -> RecordSummary {
+        let Record { offset_delta, timestamp_delta, key, .. } = record;
+        RecordSummary { offset_delta, timestamp_delta, has_key: key.is_some() }
+    }
+}
+
+/// Why the next record could not be read.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StreamError {
+    /// Decompression failed.
+    Decode(DecodeError),
+    /// The decompressed bytes are not a record.
+    Record(RecordError),
+}
+
+impl From<DecodeError> for StreamError {
+    fn from(error: DecodeError) -> StreamError {
+        StreamError::Decode(error)
+    }
+}
+
+impl From<RecordError> for StreamError {
+    fn from(error: RecordError) -> StreamError {
+        StreamError::Record(error)
+    }
+}
+
+impl fmt::Display for StreamError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            StreamError::Decode(e) => write!(f, "the batch {e}"),
+            StreamError::Record(e) => e.fmt(f),
+        }
+    }
+}
+
+/// Reads the records of one batch, and accepts the same bytes as [`RecordIter`](super::RecordIter). It ends after the
+/// announced number of records or the first error.
+pub struct RecordStream<'a> {
+    decoder: Decoder<'a>,
+    records_left: u32,
+    is_done: bool,
+}
+
+impl<'a> RecordStream<'a> {
+    /// Reads `count` records from `body`, the bytes after a batch's header.
+    pub fn new(codec: Codec, body: &'a [u8], count: i32, limits: DecodeLimits) -> RecordStream<'a> {
+        let records_left = u32::try_from(count).unwrap_or(0);
+        RecordStream { decoder: Decoder::new(codec, body, limits), records_left, is_done: false }
+    }
+
+    /// Checks the CRC of the batch at the start of `bytes`, and returns its header and its records.
+    ///
+    /// # Errors
+    /// The batch is truncated or damaged.
+    pub fn of_batch(
+        bytes: &'a [u8],
+        limits: DecodeLimits,
+    ) -> Result<(BatchInfo, RecordStream<'a>), OpenError> {
+        let info = peek(bytes).map_err(OpenError::Header)?;
+        let batch =
+            bytes.get(..info.size).ok_or(OpenError::CutShort { size: info.size, present: bytes.len() })?;
+        if !crc_is_right(batch) {
+            return Err(OpenError::Crc);
+        }
+        Ok((info, RecordStream::new(info.compression(), &batch[HEADER_BYTES..], info.record_count, limits)))
+    }
+
+    /// The next record, which is copied into `buffer`.
+    pub fn next_record<'b>(&mut self, buffer: &'b mut Vec<u8>) -> Option<Result<Record<'b>, StreamError>> {
+        self.next_with(move |decoder| {
+            buffer.clear();
+            let mut fields = Fields::begin(decoder)?;
+            // The buffer grows with the bytes that exist, not with the length that the record claims.
+            fields.read(fields.left, |bytes| buffer.extend_from_slice(bytes))?;
+            Ok(Reader(buffer).record_body()?)
+        })
+    }
+
+    /// The summary of the next record. Its key, value and headers are validated and skipped, whatever their size.
+    pub(crate) fn next_summary(&mut self) -> Option<Result<RecordSummary, StreamError>> {
+        self.next_with(|decoder| {
+            let buffered = decoder.fill()?;
+            let mut reader = Reader(buffered);
+            let Ok(summary) = reader.record().map(RecordSummary::from) else {
+                // The record continues beyond the buffered bytes, or is invalid.
+                return Fields::begin(decoder)?.summary();
+            };
+            let bytes = buffered.len() - reader.0.len();
+            decoder.consume(bytes);
+            Ok(summary)
+        })
+    }
+
+    /// Bytes decompressed so far.
+    pub(crate) fn output_bytes(&self) -> usize {
+        self.decoder.output_bytes()
+    }
+
+    fn next_with<T>(
+        &mut self,
+        read: impl FnOnce(&mut Decoder<'a>) -> Result<T, StreamError>,
+    ) -> Option<Result<T, StreamError>> {
+        if self.is_done {
+            return None;
+        }
+        let Some(records_left) = self.records_left.checked_sub(1) else {
+            self.is_done = true;
+            return self.check_end().err().map(Err);
+        };
+        let record = read(&mut self.decoder);
+        (self.records_left, self.is_done) = (records_left, record.is_err());
+        Some(record)
+    }
+
+    fn check_end(&mut self) -> Result<(), StreamError> {
+        let mut trailing = 0;
+        loop {
+            match self.decoder.fill()?.len() {
+                0 if trailing == 0 => return Ok(()),
+                0 => return Err(RecordError::Trailing(trailing).into()),
+                bytes => {
+                    trailing += bytes;
+                    self.decoder.consume(bytes);
+                }
+            }
+        }
+    }
+}
+
+/// Reads the fields of one record across the decoder's buffers.
+struct Fields<'d, 'a> {
+    decoder: &'d mut Decoder<'a>,
+    /// Bytes of the record that are not read yet.
+    left: usize,
+}
+
+impl<'d, 'a> Fields<'d, 'a> {
+    /// Reads the record's length.
+    fn begin(decoder: &'d mut Decoder<'a>) -> Result<Fields<'d, 'a>, StreamError> {
+        let mut fields = Fields { decoder, left: VARINT_BYTES_MAX };
+        let length = fields.varint()?;
+        fields.left = usize::try_from(length).map_err(|_| RecordError::Length(length))?;
+        Ok(fields)
+    }
+
+    fn summary(mut self) -> Result<RecordSummary, StreamError> {
+        // The attributes of a record are unused in this format.
+        self.read(1, |_| ())?;
+        let timestamp_delta = Reader(&self.varint_bytes::<VARLONG_BYTES_MAX>()?).varlong()?;
+        let offset_delta = self.varint()?;
+        let has_key = self.skip_nullable()?;
+        self.skip_nullable()?;
+        let headers = u32::try_from(self.varint()?).map_err(|_| RecordError::Header)?;
+        for _ in 0..headers {
+            if !self.skip_nullable()? {
+                return Err(RecordError::Header.into());
+            }
+            self.skip_nullable()?;
+        }
+        if self.left > 0 {
+            return Err(RecordError::RecordLength.into());
+        }
+        Ok(RecordSummary { offset_delta, timestamp_delta, has_key })
+    }
+
+    /// Passes the next `bytes` bytes to `sink`, in pieces.
+    fn read(&mut self, mut bytes: usize, mut sink: impl FnMut(&[u8])) -> Result<(), StreamError> {
+        self.left = self.left.checked_sub(bytes).ok_or(RecordError::CutShort)?;
+        while bytes > 0 {
+            let buffered = self.decoder.fill()?;
+            let piece = buffered.len().min(bytes);
+            if piece == 0 {
+                return Err(RecordError::CutShort.into());
+            }
+            sink(&buffered[..piece]);
+            self.decoder.consume(piece);
+            bytes -= piece;
+        }
+        Ok(())
+    }
+
+    /// The bytes of a varint, up to `N` of them.
+    fn varint_bytes<const N: usize>(&mut self) -> Result<[u8; N], StreamError> {
+        let mut bytes = [0; N];
+        for byte in &mut bytes {
+            self.read(1, |read| *byte = read[0])?;
+            if *byte < 0x80 {
+                break;
+            }
+        }
+        Ok(bytes)
+    }
+
+    fn varint(&mut self) -> Result<i32, StreamError> {
+        Ok(Reader(&self.varint_bytes::<VARINT_BYTES_MAX>()?).varint()?)
+    }
+
+    /// Skips a field with a length. Returns false if it is null.
+    fn skip_nullable(&mut self) -> Result<bool, StreamError> {
+        let length = self.varint()?;
+        if length == -1 {
+            return Ok(false);
+        }
+        let bytes = usize::try_from(length).ok().filter(|bytes| *bytes <= self.left);
+        self.read(bytes.ok_or(RecordError::Length(length))?, |_| ())?;
+        Ok(true)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::batch::{BatchBuilder, RecordIter};
+    use crate::compression::compress;
+    use proptest::prelude::*;
+
+    fn field() -> impl Strategy<Value = Option<Vec<u8>>> {
+        prop::option::of(prop::collection::vec(any::<u8>(), 0..150))
+    }
+
+    proptest! {
+        /// Concatenated snappy streams put the buffer boundaries anywhere in the records.
+        #[test]
+        fn a_stream_accepts_and_rejects_what_the_slice_parser_does(
+            records in prop::collection::vec((0..1i64 << 40, field(), field(), field()), 1..5),
+            damage in prop::option::of((any::<prop::sample::Index>(), any::<u8>())),
+            piece in 1usize..300,
+        ) {
+            let mut builder = BatchBuilder::new(Codec::None);
+            for (timestamp, key, value, header) in &records {
+                builder.push(*timestamp, key.as_deref(), value.as_deref(), &[(b"h", header.as_deref())]);
+            }
+            let mut body = builder.build(0, 0).split_off(HEADER_BYTES);
+            if let Some((at, byte)) = damage {
+                *at.get_mut(&mut body) = byte;
+            }
+            let packed: Vec<u8> = body.chunks(piece).flat_map(|piece| compress(Codec::Snappy, 0, piece)).collect();
+            let count = records.len() as i32;
+            let stream = || RecordStream::new(Codec::Snappy, &packed, count, DecodeLimits::MAX);
+            let (mut summaries, mut whole, mut buffer) = (stream(), stream(), Vec::new());
+            for expected in RecordIter::new(&body, count).map(Result::ok) {
+                prop_assert_eq!(summaries.next_summary().unwrap().ok(), expected.map(RecordSummary::from));
+                prop_assert_eq!(whole.next_record(&mut buffer).unwrap().ok(), expected);
+            }
+            prop_assert!(summaries.next_summary().is_none() && whole.next_record(&mut buffer).is_none());
+        }
+    }
+}
