@@ -2,10 +2,7 @@
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 pub use ringlog_storage::compression::Codec;
-use ringlog_storage::compression::{DecompressError, compress, decompress};
-
-/// Largest size that one batch may have when it is unpacked.
-pub const UNPACKED_BYTES_MAX: usize = 256 << 20;
+use ringlog_storage::compression::compress;
 
 /// Takes the name of a codec.
 pub fn parser() -> impl TypedValueParser<Value = Codec> {
@@ -24,11 +21,6 @@ pub fn pack(codec: Codec, records: &[u8]) -> Vec<u8> {
     compress(codec, codec.default_level(), records)
 }
 
-/// Unpacks the records of a batch, refusing what grows over [`UNPACKED_BYTES_MAX`].
-pub fn unpack(codec: Codec, packed: &[u8]) -> Result<Vec<u8>, DecompressError> {
-    decompress(codec, packed, UNPACKED_BYTES_MAX)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -44,12 +36,5 @@ mod tests {
         }
         assert!(command().try_get_matches_from(["x", "brotli"]).is_err());
         assert_eq!(of_attributes(5), None);
-    }
-
-    #[test]
-    fn a_bomb_is_refused() {
-        let bomb = pack(Codec::Zstd, &vec![0; UNPACKED_BYTES_MAX + 1]);
-        assert!(bomb.len() < 1 << 20);
-        assert_eq!(unpack(Codec::Zstd, &bomb), Err(DecompressError::TooLarge(UNPACKED_BYTES_MAX)));
     }
 }

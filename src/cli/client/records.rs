@@ -9,6 +9,8 @@
 //! The CRC covers everything from the attributes on.
 
 use bytes::Bytes;
+use ringlog_storage::batch::RecordStream;
+use ringlog_storage::compression::DecodeLimits;
 
 use super::codec::{self, Codec};
 
@@ -186,101 +188,78 @@ fn put_varint(value: i64, out: &mut Vec<u8>) {
     out.push(rest as u8);
 }
 
-/// What one partition's part of a fetch answer holds.
-#[derive(Debug, Default, PartialEq)]
-pub struct Decoded {
-    /// Records from the wanted offset on, without control records.
-    pub records: Vec<Record>,
-    /// Offset to fetch next; control batches and what compaction removed are behind it.
+/// The whole batches of one partition in a fetch response, with their checksums verified.
+#[derive(Debug, Default)]
+pub struct Batches {
+    /// The header and the body of each batch, without control batches.
+    batches: Vec<(BatchHeader, Bytes)>,
+    /// Offset to fetch next. It skips control batches and what compaction removed.
     pub next_offset: Option<i64>,
 }
 
-/// Reads all whole batches of a fetch answer, dropping records before `from` (an answer starts with the batch
-/// that holds the wanted offset).
-pub fn decode(bytes: &Bytes, from: i64) -> Result<Decoded, String> {
-    let mut decoded = Decoded::default();
-    let mut at = 0;
-    while let Some(header) = BatchHeader::parse(&bytes[at..])? {
-        let batch = bytes.slice(at..at + header.size);
-        at += header.size;
-        let damaged = |what: &str| format!("the batch at offset {}: {what}", header.base_offset);
-        if crc32c(&batch[21..]) != u32::from_be_bytes(array(&batch, 17)) {
-            return Err(damaged("its checksum does not match"));
-        }
-        decoded.next_offset = Some(header.next_offset());
-        if header.attributes & CONTROL != 0 {
-            continue;
-        }
-        let packed = batch.slice(HEADER_BYTES..);
-        let body = match codec::of_attributes(header.attributes) {
-            Some(Codec::None) => packed,
-            Some(codec) => Bytes::from(codec::unpack(codec, &packed).map_err(|e| damaged(&e.to_string()))?),
-            None => return Err(damaged("an unknown codec")),
-        };
-        let mut reader = Reader { bytes: body, at: 0 };
-        for _ in 0..header.count {
-            let record = reader.record(&header).ok_or_else(|| damaged("a record is cut short"))?;
-            if record.offset >= from {
-                decoded.records.push(record);
+impl Batches {
+    /// Splits the records of a fetch response.
+    pub fn parse(bytes: &Bytes) -> Result<Batches, String> {
+        let mut parsed = Batches::default();
+        let mut at = 0;
+        while let Some(header) = BatchHeader::parse(&bytes[at..])? {
+            let batch = bytes.slice(at..at + header.size);
+            at += header.size;
+            if crc32c(&batch[21..]) != u32::from_be_bytes(array(&batch, 17)) {
+                return Err(damaged(&header, "its checksum does not match"));
             }
+            parsed.next_offset = Some(header.next_offset());
+            if header.attributes & CONTROL != 0 {
+                continue;
+            }
+            if codec::of_attributes(header.attributes).is_none() {
+                return Err(damaged(&header, "an unknown codec"));
+            }
+            parsed.batches.push((header, batch.slice(HEADER_BYTES..)));
         }
+        Ok(parsed)
     }
-    Ok(decoded)
+
+    /// Whether there is no batch with records.
+    pub fn is_empty(&self) -> bool {
+        self.batches.is_empty()
+    }
+
+    /// The records from offset `from` on, decompressed one at a time. The first batch may start before `from`.
+    pub fn records(&self, from: i64) -> impl Iterator<Item = Result<Record, String>> {
+        let all = self.batches.iter().flat_map(|(header, body)| records_of(header, body));
+        all.filter(move |record| !record.as_ref().is_ok_and(|record| record.offset < from))
+    }
 }
 
-/// Reads records one after the other; `None` means that the bytes end or contradict themselves.
-struct Reader {
-    bytes: Bytes,
-    at: usize,
+fn damaged(header: &BatchHeader, what: impl std::fmt::Display) -> String {
+    format!("the batch at offset {}: {what}", header.base_offset)
 }
 
-impl Reader {
-    fn record(&mut self, batch: &BatchHeader) -> Option<Record> {
-        let length = usize::try_from(self.varint()?).ok()?;
-        let end = self.at.checked_add(length).filter(|end| *end <= self.bytes.len())?;
-        self.at += 1;
-        let timestamp_delta = self.varint()?;
-        let offset_delta = self.varint()?;
-        let timestamp_ms = match batch.attributes & LOG_APPEND_TIME {
-            0 => batch.base_timestamp_ms.wrapping_add(timestamp_delta),
-            _ => batch.max_timestamp_ms,
-        };
-        let (key, value) = (self.nullable()?, self.nullable()?);
-        let count = self.varint()?;
-        let mut headers = Vec::new();
-        for _ in 0..count {
-            let name = String::from_utf8_lossy(&self.nullable()??).into_owned();
-            headers.push((name, self.nullable()?));
-        }
-        let offset = batch.base_offset.wrapping_add(offset_delta);
-        (self.at == end).then_some(Record { offset, timestamp_ms, key, value, headers })
-    }
+fn records_of(header: &BatchHeader, body: &[u8]) -> impl Iterator<Item = Result<Record, String>> {
+    let codec = codec::of_attributes(header.attributes).expect("unknown codecs were refused");
+    let mut stream = RecordStream::new(codec, body, header.count, DecodeLimits::MAX);
+    let mut buffer = Vec::new();
+    (0..header.count).map_while(move |_| {
+        let record = stream.next_record(&mut buffer)?;
+        Some(record.map(|record| owned(header, record)).map_err(|error| damaged(header, error)))
+    })
+}
 
-    fn nullable(&mut self) -> Option<Option<Bytes>> {
-        let length = self.varint()?;
-        if length < 0 {
-            return Some(None);
-        }
-        let end = self.at.checked_add(usize::try_from(length).ok()?)?;
-        if end > self.bytes.len() {
-            return None;
-        }
-        let part = self.bytes.slice(self.at..end);
-        self.at = end;
-        Some(Some(part))
-    }
-
-    fn varint(&mut self) -> Option<i64> {
-        let mut value = 0u64;
-        for shift in (0..64).step_by(7) {
-            let byte = *self.bytes.get(self.at)?;
-            self.at += 1;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte & 0x80 == 0 {
-                return Some((value >> 1) as i64 ^ -((value & 1) as i64));
-            }
-        }
-        None
+fn owned(header: &BatchHeader, record: ringlog_storage::batch::Record<'_>) -> Record {
+    let timestamp_ms = match header.attributes & LOG_APPEND_TIME {
+        0 => header.base_timestamp_ms.wrapping_add(record.timestamp_delta),
+        _ => header.max_timestamp_ms,
+    };
+    let copy = |bytes: Option<&[u8]>| bytes.map(Bytes::copy_from_slice);
+    let headers =
+        record.headers.map(|(name, value)| (String::from_utf8_lossy(name).into_owned(), copy(value)));
+    Record {
+        offset: header.base_offset.wrapping_add(i64::from(record.offset_delta)),
+        timestamp_ms,
+        key: copy(record.key),
+        value: copy(record.value),
+        headers: headers.collect(),
     }
 }
 
@@ -288,6 +267,18 @@ impl Reader {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+
+    #[derive(Debug, PartialEq)]
+    struct Decoded {
+        records: Vec<Record>,
+        next_offset: Option<i64>,
+    }
+
+    fn decode(bytes: &Bytes, from: i64) -> Result<Decoded, String> {
+        let batches = Batches::parse(bytes)?;
+        let records = batches.records(from).collect::<Result<_, _>>()?;
+        Ok(Decoded { records, next_offset: batches.next_offset })
+    }
 
     fn bytes() -> impl Strategy<Value = Option<Bytes>> {
         proptest::option::of(proptest::collection::vec(any::<u8>(), 0..200).prop_map(Bytes::from))

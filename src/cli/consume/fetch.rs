@@ -10,7 +10,7 @@ use kafka_protocol::messages::{BrokerId, FetchRequest};
 
 use crate::cli::client::error::{ClientError, Result};
 use crate::cli::client::offsets::Offsets;
-use crate::cli::client::records::{self, Record};
+use crate::cli::client::records::{Batches, Record};
 use crate::cli::client::{Client, TopicPartition, caps, check_led, topic_name};
 use crate::cli::failure::Failure;
 use crate::clock::monotonic_ms;
@@ -26,11 +26,28 @@ const ANSWER_BYTES: i32 = 32 << 20;
 const PAUSE_MS: u64 = 100;
 
 /// What came of one partition.
+#[derive(Default)]
 pub struct Fetched {
-    /// Its records, from the offset asked for.
-    pub records: Vec<Record>,
+    /// The broker that sent it.
+    peer: String,
+    batches: Batches,
+    /// The offset that was requested.
+    from: i64,
     /// Where to go on.
     pub next_offset: i64,
+}
+
+impl Fetched {
+    /// The records from the requested offset on, decompressed one at a time.
+    pub fn records(&self, at: &TopicPartition) -> impl Iterator<Item = Result<Record>> {
+        self.batches
+            .records(self.from)
+            .map(move |record| record.map_err(|what| malformed(&self.peer, at, &what)))
+    }
+}
+
+fn malformed(peer: &str, at: &TopicPartition, what: &str) -> ClientError {
+    ClientError::Malformed { peer: peer.to_owned(), what: format!("{at}: {what}") }
 }
 
 /// Since when rounds have failed, in the monotonic clock; none while they succeed.
@@ -132,7 +149,7 @@ fn fetch(client: &mut Client, next: &Offsets) -> Result<BTreeMap<TopicPartition,
     }
     // What did arrive is not thrown away; an error that stays comes again in the next round.
     match failed {
-        Some(error) if fetched.values().all(|one: &Fetched| one.records.is_empty()) => Err(error),
+        Some(error) if fetched.values().all(|one: &Fetched| one.batches.is_empty()) => Err(error),
         _ => Ok(fetched),
     }
 }
@@ -164,15 +181,14 @@ fn request(partitions: &[TopicPartition], next: &Offsets, wait_ms: i32) -> Fetch
 
 fn unpack(peer: &str, at: &TopicPartition, data: &PartitionData, from: i64) -> Result<Fetched> {
     check_led(data.error_code, || at.to_string(), None)?;
-    let Some(bytes) = &data.records else { return Ok(Fetched { records: Vec::new(), next_offset: from }) };
-    let decoded = records::decode(bytes, from)
-        .map_err(|what| ClientError::Malformed { peer: peer.to_owned(), what: format!("{at}: {what}") })?;
-    let next_offset = decoded.next_offset.unwrap_or(from).max(from);
-    if decoded.next_offset.is_none() && !bytes.is_empty() && bytes.len() >= PARTITION_BYTES as usize {
-        let what = format!("{at}: a batch at offset {from} that is larger than {PARTITION_BYTES} bytes");
-        return Err(ClientError::Malformed { peer: peer.to_owned(), what });
+    let bytes = data.records.clone().unwrap_or_default();
+    let batches = Batches::parse(&bytes).map_err(|what| malformed(peer, at, &what))?;
+    if batches.next_offset.is_none() && bytes.len() >= PARTITION_BYTES as usize {
+        let what = format!("a batch at offset {from} that is larger than {PARTITION_BYTES} bytes");
+        return Err(malformed(peer, at, &what));
     }
-    Ok(Fetched { records: decoded.records, next_offset })
+    let next_offset = batches.next_offset.unwrap_or(from).max(from);
+    Ok(Fetched { peer: peer.to_owned(), batches, from, next_offset })
 }
 
 /// The log was trimmed past what we were about to read: go on at its start and say so. An offset beyond
@@ -195,7 +211,7 @@ fn step_into_log(
                 "ringlog: {at}: offsets {offset} to {} are gone, going on at {first}",
                 first - 1
             ));
-            moved.insert(at, Fetched { records: Vec::new(), next_offset: first });
+            moved.insert(at, Fetched { next_offset: first, ..Fetched::default() });
         }
     }
     if moved.is_empty() { Err(error.into()) } else { Ok(moved) }

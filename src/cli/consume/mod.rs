@@ -12,6 +12,7 @@ use super::ConnectArgs;
 use super::client::error::ClientError;
 use super::client::membership::Member;
 use super::client::offsets::Offsets;
+use super::client::records::Record;
 use super::client::{self, Client, TopicPartition};
 use super::failure::Failure;
 use super::output::reader_is_gone;
@@ -314,24 +315,33 @@ fn read_round(client: &mut Client, progress: &mut Progress, printer: &mut Printe
         fetch::round(client, &progress.unread(), &mut progress.failing, progress.ends.is_none())?;
     for (at, fetched) in fetched {
         let end = progress.ends.as_ref().map(|ends| ends[&at]);
-        let (count, next) = portion(&fetched, end, printer.room());
-        for record in &fetched.records[..count] {
-            printer.print(&at, record)?;
-        }
+        let (records, room) = (fetched.records(&at), printer.room());
+        let next =
+            print_portion(records, fetched.next_offset, end, room, |record| printer.print(&at, record))?;
         progress.next.insert(at, next);
     }
     printer.flush()?;
     if reader_is_gone() { Err(Failure::StdoutClosed) } else { Ok(()) }
 }
 
-/// How many of these records are printed, where there is room for so many and all from `end` on are left out, and the offset
-/// to go on at. Offsets without records (control records, what compaction took) are stepped over.
-fn portion(fetched: &Fetched, end: Option<i64>, room: u64) -> (usize, i64) {
+/// Prints at most `room` of the records before `end`, and returns the offset to continue at. `next_offset` follows the
+/// last batch: offsets without records (control records, what compaction removed) are skipped.
+fn print_portion(
+    records: impl Iterator<Item = client::error::Result<Record>>,
+    next_offset: i64,
+    end: Option<i64>,
+    room: u64,
+    mut print: impl FnMut(&Record) -> Result<(), Failure>,
+) -> Result<i64, Failure> {
     let end = end.unwrap_or(i64::MAX);
-    let wanted = fetched.records.iter().take_while(|record| record.offset < end).count();
-    let count = usize::try_from(room).map_or(wanted, |room| wanted.min(room));
-    let next = fetched.records.get(count).map_or(fetched.next_offset, |record| record.offset);
-    (count, next.min(end))
+    for (printed, record) in (0..).zip(records) {
+        let record = record?;
+        if record.offset >= end || printed == room {
+            return Ok(record.offset.min(end));
+        }
+        print(&record)?;
+    }
+    Ok(next_offset.min(end))
 }
 
 /// Writes records to standard output and counts them.
@@ -369,7 +379,7 @@ impl Printer {
         self.room() == 0
     }
 
-    fn print(&mut self, at: &TopicPartition, record: &super::client::records::Record) -> Result<(), Failure> {
+    fn print(&mut self, at: &TopicPartition, record: &Record) -> Result<(), Failure> {
         let written = match &self.style {
             Style::Json => writeln!(self.out, "{}", super::record_json::to_json(at, record)),
             Style::Format(format) => {
@@ -391,7 +401,6 @@ impl Printer {
 mod tests {
     use super::*;
     use crate::cli::client::fake;
-    use crate::cli::client::records::Record;
     use kafka_protocol::messages::{ApiKey, LeaveGroupResponse};
 
     #[test]
@@ -414,12 +423,20 @@ mod tests {
     fn the_end_is_reached_where_the_offsets_before_it_have_no_records() {
         // The offset 10 has a transaction's end, and 11 was appended after the ends were asked for.
         let records = [8, 9, 11].map(|offset| Record { offset, ..Record::default() });
-        let fetched = Fetched { records: records.to_vec(), next_offset: 12 };
+        let portion = |end, room| {
+            let mut printed = 0;
+            let print = |_: &Record| {
+                printed += 1;
+                Ok(())
+            };
+            let next = print_portion(records.iter().cloned().map(Ok), 12, end, room, print).unwrap();
+            (printed, next)
+        };
         let all = u64::MAX;
-        assert_eq!(portion(&fetched, Some(11), all), (2, 11));
-        assert_eq!(portion(&fetched, Some(12), all), (3, 12));
-        assert_eq!(portion(&fetched, None, all), (3, 12));
-        assert_eq!(portion(&fetched, None, 1), (1, 9), "what --count leaves is read the next time");
-        assert_eq!(portion(&fetched, Some(11), 1), (1, 9));
+        assert_eq!(portion(Some(11), all), (2, 11));
+        assert_eq!(portion(Some(12), all), (3, 12));
+        assert_eq!(portion(None, all), (3, 12));
+        assert_eq!(portion(None, 1), (1, 9), "what --count leaves is read the next time");
+        assert_eq!(portion(Some(11), 1), (1, 9));
     }
 }

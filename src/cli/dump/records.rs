@@ -2,14 +2,13 @@
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use ringlog_storage::batch::{BatchInfo, Record, TimestampType, records_of};
+use ringlog_storage::batch::{BatchInfo, Record, RecordStream, TimestampType};
+use ringlog_storage::compression::DecodeLimits;
 use serde_json::{Map, Value, json};
 
 use super::Lines;
 use crate::cli::failure::Failure;
 
-/// Compressed batches that open to more than this are shown by their header alone.
-const DECOMPRESSED_MAX: usize = 256 << 20;
 /// Bytes of a key or value shown to people; `--json` shows all.
 const SHOWN_BYTES: usize = 200;
 
@@ -66,15 +65,16 @@ pub fn header_text(info: &BatchInfo) -> String {
 
 /// Prints the records of a batch.
 pub fn print(batch: &[u8], out: &mut Lines) -> Result<(), Failure> {
-    let opened = match records_of(batch, DECOMPRESSED_MAX) {
+    let (info, mut records) = match RecordStream::of_batch(batch, DecodeLimits::MAX) {
         Ok(opened) => opened,
         Err(error) => return wrong(&error, out),
     };
-    for record in opened.iter() {
+    let mut buffer = Vec::new();
+    while let Some(record) = records.next_record(&mut buffer) {
         match record {
             Ok(record) => {
-                let offset = opened.info.base_offset + i64::from(record.offset_delta);
-                let time = opened.info.timestamp_of(record.timestamp_delta);
+                let offset = info.base_offset + i64::from(record.offset_delta);
+                let time = info.timestamp_of(record.timestamp_delta);
                 out.line(|| record_text(offset, time, &record), || record_json(offset, time, &record))?;
             }
             Err(error) => wrong(&error, out)?,
@@ -155,7 +155,7 @@ fn shown(bytes: Option<&[u8]>) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use ringlog_storage::batch::BatchBuilder;
+    use ringlog_storage::batch::{BatchBuilder, records_of};
     use ringlog_storage::compression::Codec;
 
     #[test]
@@ -174,7 +174,7 @@ mod tests {
         let mut builder = BatchBuilder::new(Codec::Zstd);
         builder.push(7, Some(b"k"), Some(&[0xff]), &[(b"h", None)]);
         let batch = builder.build(40, 2);
-        let opened = records_of(&batch, DECOMPRESSED_MAX).unwrap();
+        let opened = records_of(&batch, 1 << 20).unwrap();
         let record = opened.iter().next().unwrap().unwrap();
         let json = record_json(40, 7, &record);
         assert_eq!((&json["key"], &json["value_base64"]), (&json!("k"), &json!("/w==")));
