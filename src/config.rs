@@ -4,7 +4,7 @@
 use std::fmt;
 use std::path::Path;
 
-use crate::machine::config::{Settings, check_static_settings};
+use crate::machine::config::{Settings, broker_setting, canonical, check_static_settings};
 
 /// Why the settings cannot be used: one line that says what to change.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,6 +43,9 @@ pub fn parse(text: &str, overrides: &[String]) -> Result<Settings, ConfigError> 
             return Err(ConfigError(format!("--set {item}: write it as NAME=VALUE")));
         };
         settings.insert(name.trim().to_owned(), value.trim().to_owned());
+    }
+    for (name, value) in &mut settings {
+        *value = canonical(broker_setting(name), value);
     }
     check_static_settings(&settings).map_err(ConfigError)?;
     Ok(settings)

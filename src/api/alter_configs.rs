@@ -6,6 +6,7 @@ use crate::api::wire::outcome;
 use crate::machine::metadata::{Command, ConfigResource};
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
+use std::path::Path;
 
 /// The settings that a resource is to have.
 pub type Settings = Vec<(String, Option<String>)>;
@@ -22,6 +23,15 @@ pub fn plan(request: &AlterConfigsRequest) -> Changes<Settings> {
         changes.add(asked.resource_type, &asked.resource_name, change);
     }
     changes
+}
+
+/// Refuses to cordon a directory that the broker does not have. `broker` is this broker's id and data directory.
+pub(crate) fn check_cordoned(changes: &mut Changes<Settings>, broker: (i32, &Path)) {
+    changes.refuse(|of, settings| {
+        settings
+            .iter()
+            .try_for_each(|(name, value)| resource::check_cordoned(of, (name, value.as_deref()), broker))
+    });
 }
 
 /// The command; none if everything was refused.

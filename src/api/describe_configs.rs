@@ -2,7 +2,8 @@
 
 use crate::api::wire::text;
 use crate::api::{OFFSETS_TOPIC, View, resource};
-use crate::machine::config::describe::{self, Entry};
+use crate::machine::config::describe::{self, Entry, Source};
+use crate::machine::config::{Layers, ListenerEntry, Settings, listener_entries};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{ApiError, check_topic_name};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -35,6 +36,10 @@ pub fn results(
             .with_resource_name(asked.resource_name.clone());
         let configs = match asked.resource_type {
             resource::BROKER_LOGGER => levels(asked, view, loggers),
+            resource::BROKER => entries(asked, view).map(|entries| {
+                let configs = entries.into_iter().map(|entry| broker_config(version, request, entry));
+                configs.chain(listener_configs(version, request, asked, view)).collect()
+            }),
             _ => entries(asked, view)
                 .map(|entries| entries.into_iter().map(|entry| config(version, request, entry)).collect()),
         };
@@ -135,13 +140,61 @@ fn this_broker(name: &str, view: View<'_>, or: &str) -> Result<(), ApiError> {
     Err(resource::invalid(message))
 }
 
+/// A default that is computed, from the profile or the size of the cluster, is its own synonym like any other default.
+fn broker_config(
+    version: i16,
+    request: &DescribeConfigsRequest,
+    entry: Entry<'_>,
+) -> DescribeConfigsResourceResult {
+    let mut config = config(version, request, entry);
+    if request.include_synonyms
+        && config.synonyms.is_empty()
+        && let Some(value) = &config.value
+    {
+        config.synonyms.push(synonym(config.name.clone(), value, Source::Default));
+    }
+    config
+}
+
+/// The settings with a listener prefix. Like Kafka, Ringlog lists only those that are set.
+fn listener_configs(
+    version: i16,
+    request: &DescribeConfigsRequest,
+    asked: &DescribeConfigsResource,
+    view: View<'_>,
+) -> Vec<DescribeConfigsResourceResult> {
+    let (none, mut layers) = (Settings::new(), view.image.layers(view.node_id, view.file));
+    if asked.resource_name.is_empty() {
+        layers = Layers { broker: &none, file: &none, ..layers };
+    }
+    let keys = asked.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
+    let wanted = |name: &str| keys.is_none_or(|keys| keys.iter().any(|key| key.as_str() == name));
+    let configs = listener_entries(layers).filter(|entry| wanted(entry.name)).map(|entry| {
+        let ListenerEntry { name, def, doc, values } = entry;
+        let (value, source) = (Some(values[0].0.to_owned()), values[0].1);
+        let entry = Entry {
+            name: def.name,
+            value,
+            source,
+            read_only: false,
+            synonyms: Vec::new(),
+            kind: def.kind,
+            doc,
+        };
+        let synonyms = values.iter().filter(|_| request.include_synonyms);
+        let synonyms = synonyms.map(|(value, source)| synonym(text(name), value, *source));
+        config(version, request, entry).with_name(text(name)).with_synonyms(synonyms.collect())
+    });
+    configs.collect()
+}
+
+fn synonym(name: StrBytes, value: &str, source: Source) -> DescribeConfigsSynonym {
+    DescribeConfigsSynonym::default().with_name(name).with_value(Some(text(value))).with_source(source as i8)
+}
+
 fn config(version: i16, request: &DescribeConfigsRequest, entry: Entry<'_>) -> DescribeConfigsResourceResult {
-    let synonym = |synonym: &describe::Synonym<'_>| {
-        DescribeConfigsSynonym::default()
-            .with_name(StrBytes::from_static_str(synonym.name))
-            .with_value(Some(text(synonym.value)))
-            .with_source(synonym.source as i8)
-    };
+    let synonym =
+        |of: &describe::Synonym<'_>| synonym(StrBytes::from_static_str(of.name), of.value, of.source);
     let synonyms = if request.include_synonyms { entry.synonyms.as_slice() } else { &[] };
     let result = DescribeConfigsResourceResult::default()
         .with_name(StrBytes::from_static_str(entry.name))

@@ -7,6 +7,7 @@ use crate::machine::metadata::{AlterOp, ApiError, Command, ConfigResource, Setti
 use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
+use std::path::Path;
 
 /// What to decide, and what is refused or done at once: levels of loggers are the broker's own, `alter` changes those
 /// of this one.
@@ -50,6 +51,16 @@ fn settings(asked: &AlterConfigsResource) -> Result<Vec<SettingChange>, ApiError
         Ok(SettingChange { name: config.name.to_string(), op, value: owned(config.value.as_ref()) })
     });
     changes.collect()
+}
+
+/// Refuses to cordon a directory that the broker does not have. `broker` is this broker's id and data directory.
+pub(crate) fn check_cordoned(changes: &mut Changes<Vec<SettingChange>>, broker: (i32, &Path)) {
+    changes.refuse(|of, changes| {
+        let mut added = changes.iter().filter(|change| matches!(change.op, AlterOp::Set | AlterOp::Append));
+        added.try_for_each(|change| {
+            resource::check_cordoned(of, (&change.name, change.value.as_deref()), broker)
+        })
+    });
 }
 
 /// The command; none if everything was refused.

@@ -1,9 +1,11 @@
 //! Config resources: Kafka's numbers for their kinds, and which of them can be changed here.
 
 use crate::api::Outcomes;
+use crate::machine::config::split_list;
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{ApiError, ConfigResource, Image};
 use kafka_protocol::protocol::StrBytes;
+use std::path::Path;
 
 /// A topic, by name.
 pub(super) const TOPIC: i8 = 2;
@@ -15,6 +17,8 @@ pub(super) const BROKER_LOGGER: i8 = 8;
 pub(super) const CLIENT_METRICS: i8 = 16;
 /// A group, by id.
 pub(super) const GROUP: i8 = 32;
+
+const CORDONED: &str = "cordoned.log.dirs";
 
 /// An error of INVALID_REQUEST.
 pub(super) fn invalid(message: impl Into<String>) -> ApiError {
@@ -45,6 +49,25 @@ pub(super) fn to_change(kind: i8, name: &str) -> Result<ConfigResource, ApiError
         BROKER => broker_id(name).map(ConfigResource::Broker),
         other => Err(unsupported(other)),
     }
+}
+
+/// Checks the directories that a setting cordons. A broker has one data directory, so naming it cordons the whole broker.
+/// The controller does not know the path; as in Kafka, the broker itself checks it.
+pub(super) fn check_cordoned(
+    resource: &ConfigResource,
+    (name, value): (&str, Option<&str>),
+    (node_id, data_dir): (i32, &Path),
+) -> Result<(), ApiError> {
+    let (&ConfigResource::Broker(id), CORDONED, Some(value)) = (resource, name, value) else { return Ok(()) };
+    let is_known = |entry: &&str| *entry == "*" || (id == node_id && Path::new(entry) == data_dir);
+    let Some(entry) = split_list(value).find(|entry| !is_known(entry)) else { return Ok(()) };
+    let why = if id == node_id {
+        format!("the data directory of broker {id} is {}", data_dir.display())
+    } else {
+        format!("only broker {id} can check a path, so send the request there")
+    };
+    let message = format!("Invalid value {entry} for configuration {name}: {why}, or use *");
+    Err(ApiError::new(ErrorCode::INVALID_CONFIG, message))
 }
 
 /// Names of all resources of a kind, sorted. None for a kind that Kafka does not know.
@@ -94,6 +117,16 @@ impl<C> Changes<C> {
     /// A resource that is no metadata: what came of it is known.
     pub(super) fn add_done(&mut self, kind: i8, name: &StrBytes, result: Result<(), ApiError>) {
         self.resources.push((kind, name.clone(), Some(result)));
+    }
+
+    /// Refuses the commands that fail a check, so that the metadata machine does not see them.
+    pub(super) fn refuse(&mut self, check: impl Fn(&ConfigResource, &C) -> Result<(), ApiError>) {
+        let mut open = self.resources.iter_mut().map(|(_, _, known)| known).filter(|known| known.is_none());
+        self.commands.retain(|(resource, change)| {
+            let known = open.next().expect("each command has its resource");
+            *known = check(resource, change).err().map(Err);
+            known.is_none()
+        });
     }
 
     /// Puts the machine's results, which are in the order of the commands, to their resources.

@@ -5,16 +5,41 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use crate::machine::config::{BROKER_OPTIONS, Check, Kind, OptionDef, TOPIC_OPTIONS, Unit, Update};
+use crate::machine::config::{
+    BROKER_OPTIONS, Check, Kind, NO_EFFECT_BROKER_OPTIONS, OptionDef, TOPIC_OPTIONS, UNLISTED_TOPIC_OPTIONS,
+    Unit, Update,
+};
 
 const HEAD: &str = "\
 # Options
 
-This file is generated from the tables in `src/machine/config/broker_options.rs` and `topic_options.rs`, and a test
+This file is generated from the tables in `src/machine/config/`, and a test
 keeps it equal to them: after a change, `RINGLOG_BLESS=1 cargo test -p ringlog --lib options_doc` writes it anew.
 [Operating Ringlog](operating.md) explains how options are set and which of them matter first.
 
 A default of `null` means that there is no value, and `\"\"` is the empty text.
+
+## Kafka's settings
+
+Ringlog accepts Kafka 4.3's topic settings and dynamic broker settings with Kafka's ranges and spellings (`FALSE`, `+07`,
+`0.5f`), and stores the canonical spelling. A setting whose description starts with *No effect* is checked and stored, and
+changes nothing; DescribeConfigs returns the same description. These are refused:
+
+| Setting | Why |
+|---|---|
+| `remote.storage.enable=true` | There is no remote storage. |
+| `ssl.*`, `sasl.*`, `principal.builder.class`, `listener.security.protocol.map` | There is no TLS or authentication. |
+| `listeners` while the broker runs | The listener is set by `--listen`. |
+| A connection limit of 0 while the broker runs or with overrides; an override below 1 | There are no lists of allowed or blocked hosts, and no client could undo the limit. |
+| An unknown broker setting, which Kafka stores for plugins | There are no plugins, so it is most likely a typo. |
+| A number written with digits other than 0 to 9 | Only ASCII digits are parsed. |
+
+`max.connections`, `max.connection.creation.rate` and `num.network.threads` may have the prefix `listener.name.<listener>.`.
+Only `listener.name.plaintext.max.connections` has an effect: the lower of it and `max.connections` applies.
+
+A cluster that was upgraded from 0.1.0 refuses the topic and dynamic broker settings that 0.1.0 refused, such as
+`max.message.bytes` above 32 MiB, until `ringlog.metadata.level` is raised to 3. The error names the command. Raise the
+level before migrating topics: MirrorMaker only logs a warning when it cannot create a topic with its settings.
 ";
 
 const BROKER: &str = "
@@ -44,7 +69,7 @@ broker option in the last column gives its default.
 fn render() -> String {
     let mut out = String::from(HEAD);
     out.push_str(BROKER);
-    for option in BROKER_OPTIONS {
+    for option in BROKER_OPTIONS.iter().chain(NO_EFFECT_BROKER_OPTIONS) {
         let update = option.flag.unwrap_or(match option.update {
             Update::ReadOnly => "read-only",
             Update::ClusterWide => "cluster-wide",
@@ -54,7 +79,7 @@ fn render() -> String {
         row(&mut out, &[&name(option), &kind(option), &values(option), &default(option), update, option.doc]);
     }
     out.push_str(TOPIC);
-    for option in TOPIC_OPTIONS {
+    for option in TOPIC_OPTIONS.iter().chain(UNLISTED_TOPIC_OPTIONS) {
         let from = option.synonym.map_or_else(String::new, |synonym| format!("`{synonym}`"));
         row(&mut out, &[&name(option), &kind(option), &values(option), &default(option), option.doc, &from]);
     }

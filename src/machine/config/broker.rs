@@ -1,10 +1,14 @@
 //! The resolved options of a broker, as plain typed fields.
 
 use super::layers::Layers;
+use super::listener;
 use super::quorum::QuorumConfig;
 
 /// Replicas of the groups' state where nothing else is set.
 const OFFSETS_REPLICAS_MAX: usize = 3;
+
+/// The most that a leader reads of one partition in one turn. It has to fit a replication frame of every version.
+const REPLICA_FETCH_BYTES_MAX: u32 = 32 << 20;
 
 /// The options of one broker. Sizes are bytes, times milliseconds unless the name says otherwise.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +33,7 @@ pub struct BrokerConfig {
     pub request_max_bytes: u32,
     /// `ringlog.request.max.bytes`: for requests that carry no records
     pub small_request_max_bytes: u32,
-    /// `max.connections`
+    /// The lower of `max.connections` and `listener.name.plaintext.max.connections`
     pub max_connections: u32,
     /// `max.connections.per.ip`
     pub max_connections_per_ip: u32,
@@ -122,7 +126,8 @@ impl BrokerConfig {
             retention_check_interval_ms: natural("log.retention.check.interval.ms"),
             request_max_bytes: small("socket.request.max.bytes"),
             small_request_max_bytes: small("ringlog.request.max.bytes"),
-            max_connections: small("max.connections"),
+            max_connections: small("max.connections")
+                .min(listener::max_connections(layers).unwrap_or(u32::MAX)),
             max_connections_per_ip: small("max.connections.per.ip"),
             connections_max_idle_ms: u64::try_from(layers.number("connections.max.idle.ms")).ok(),
             client_read_timeout_ms: natural("ringlog.client.read.timeout.ms"),
@@ -140,7 +145,7 @@ impl BrokerConfig {
             wal_commits_in_flight: small("wal.commits.in.flight"),
             stall_ms: natural("ringlog.stall.ms"),
             replica_lag_time_max_ms: QuorumConfig::resolve(layers).replica_lag_ms,
-            replica_fetch_max_bytes: small("replica.fetch.max.bytes"),
+            replica_fetch_max_bytes: small("replica.fetch.max.bytes").min(REPLICA_FETCH_BYTES_MAX),
             catch_up_bytes_per_s: natural("follower.replication.throttled.rate")
                 .min(natural("leader.replication.throttled.rate")),
             watermark_interval_ms: natural("replica.high.watermark.checkpoint.interval.ms"),

@@ -3,7 +3,6 @@
 
 use super::option::{Check, Kind, OptionDef, Unit};
 use super::topic_options::{CLEANUP_POLICIES, COMPRESSION_TYPES, DURABILITIES, TIMESTAMP_TYPES};
-use crate::limits::MESSAGE_BYTES_MAX;
 use Kind::{Boolean, Double, Int, List, Long, String};
 use Unit::{Bytes, Hours, Milliseconds, Minutes};
 
@@ -29,9 +28,8 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "cordoned.log.dirs",
         List,
         "",
-        "With * this broker gets no new partitions, as before it is taken out of the cluster; it keeps those that it has.",
+        "With * or the path of its data directory, this broker gets no new partitions and keeps those that it has.",
     )
-    .check(Check::EachOf(&["*"]))
     .per_broker(),
     // The cluster's metadata.
     new(
@@ -176,28 +174,28 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
     new("compression.zstd.level", Int, "3", "Default of the topic option of this name.")
         .check(Check::Between(-131_072, 22))
         .dynamic(),
-    new("log.cleaner.delete.retention.ms", Long, "86400000", "Default of delete.retention.ms.")
+    new("log.cleaner.delete.retention.ms", Long, "86400000", "No effect: default of delete.retention.ms.")
         .unit(Milliseconds)
         .at_least(0)
         .dynamic(),
-    new("log.cleaner.max.compaction.lag.ms", Long, "9223372036854775807", "Default of max.compaction.lag.ms.")
+    new("log.cleaner.max.compaction.lag.ms", Long, "9223372036854775807", "No effect: default of max.compaction.lag.ms.")
         .unit(Milliseconds)
         .at_least(1)
         .dynamic(),
-    new("log.cleaner.min.cleanable.ratio", Double, "0.5", "Default of min.cleanable.dirty.ratio.")
+    new("log.cleaner.min.cleanable.ratio", Double, "0.5", "No effect: default of min.cleanable.dirty.ratio.")
         .check(Check::Between(0, 1))
         .dynamic(),
-    new("log.cleaner.min.compaction.lag.ms", Long, "0", "Default of min.compaction.lag.ms.")
+    new("log.cleaner.min.compaction.lag.ms", Long, "0", "No effect: default of min.compaction.lag.ms.")
         .unit(Milliseconds)
         .at_least(0)
         .dynamic(),
     new("log.cleanup.policy", List, "delete", "Default of cleanup.policy.")
         .check(Check::EachOf(CLEANUP_POLICIES))
         .dynamic(),
-    new("log.flush.interval.messages", Long, "9223372036854775807", "Default of flush.messages.")
+    new("log.flush.interval.messages", Long, "9223372036854775807", "No effect: default of flush.messages.")
         .at_least(1)
         .dynamic(),
-    new("log.flush.interval.ms", Long, "", "Default of flush.ms.").null().unit(Milliseconds).at_least(0).dynamic(),
+    new("log.flush.interval.ms", Long, "", "Default of flush.ms; a negative value acts as 0.").null().unit(Milliseconds).dynamic(),
     new(
         "log.flush.scheduler.interval.ms",
         Long,
@@ -235,7 +233,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
     new("log.message.timestamp.type", String, "CreateTime", "Default of message.timestamp.type.")
         .one_of(TIMESTAMP_TYPES)
         .dynamic(),
-    new("log.preallocate", Boolean, "false", "Default of preallocate.").dynamic(),
+    new("log.preallocate", Boolean, "false", "No effect: default of preallocate.").dynamic(),
     new("log.retention.bytes", Long, "-1", "Default of retention.bytes.").unit(Bytes).dynamic(),
     new("log.retention.check.interval.ms", Long, "300000", "Time between two looks for segments to delete.")
         .unit(Milliseconds)
@@ -266,11 +264,14 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         .unit(Bytes)
         .at_least(1024 * 1024)
         .dynamic(),
-    new("log.segment.delete.delay.ms", Long, "60000", "Default of file.delete.delay.ms.")
+    new("log.segment.delete.delay.ms", Long, "60000", "No effect: default of file.delete.delay.ms.")
         .unit(Milliseconds)
         .at_least(0)
         .dynamic(),
-    new("message.max.bytes", Int, "1048588", "Default of max.message.bytes.").unit(Bytes).between(0, MESSAGE_BYTES_MAX).dynamic(),
+    new("message.max.bytes", Int, "1048588", "Default of max.message.bytes. A value above 100 MiB acts as 100 MiB.")
+        .unit(Bytes)
+        .at_least(0)
+        .dynamic(),
     new("ringlog.durability", String, "commit", "Default of the topic option of this name.")
         .one_of(DURABILITIES)
         .dynamic(),
@@ -358,10 +359,10 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "replica.fetch.max.bytes",
         Int,
         "1048576",
-        "Most bytes sent of one partition to a follower before the next has its turn, but for a larger batch.",
+        "Most bytes sent of one partition to a follower before the next has its turn, but for a larger batch. A value above 32 MiB acts as 32 MiB.",
     )
     .unit(Bytes)
-    .check(Check::Between(0, MESSAGE_BYTES_MAX)),
+    .at_least(0),
     new(
         "follower.replication.throttled.rate",
         Long,
@@ -370,7 +371,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
          8 MiB at most that are under way. The limit does not hold for those that are in sync.",
     )
     .unit(Bytes)
-    .at_least(1)
+    .at_least(0)
     .dynamic(),
     new(
         "leader.replication.throttled.rate",
@@ -379,7 +380,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "The same: followers keep to the lower one of both. Kafka's tools set the two together.",
     )
     .unit(Bytes)
-    .at_least(1)
+    .at_least(0)
     .dynamic(),
     new(
         "replica.high.watermark.checkpoint.interval.ms",

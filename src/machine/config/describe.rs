@@ -3,8 +3,11 @@
 
 use super::aliases::aliases;
 use super::layers::{Layers, Settings, TopicLayers};
+use super::lookup::broker_options;
+use super::no_effect::UNLISTED_TOPIC_OPTIONS;
 use super::option::{OptionDef, Update};
-use super::{BROKER_OPTIONS, Kind, QuorumConfig, TOPIC_OPTIONS, min_insync};
+use super::topic::default_min_insync;
+use super::{Kind, QuorumConfig, TOPIC_OPTIONS};
 
 /// Where a value comes from. The numbers are Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,25 +65,37 @@ pub fn topic<'a>(
     keys: Option<&[String]>,
 ) -> Vec<Entry<'a>> {
     let layers = TopicLayers { topic: own, broker };
-    let mut entries: Vec<Entry<'_>> =
-        selected(TOPIC_OPTIONS, keys).map(|def| topic_entry(def, own, &layers)).collect();
-    let by_factor = entries.iter_mut().find(|entry| entry.name == "min.insync.replicas");
-    if let Some(entry) = by_factor.filter(|entry| entry.source == Source::Default) {
-        entry.value = Some(min_insync(own, broker.cluster, replicas).to_string());
-    }
-    entries
+    let unlisted = UNLISTED_TOPIC_OPTIONS.iter().filter(|def| layers.set(def.name).is_some());
+    selected(TOPIC_OPTIONS.iter().chain(unlisted), keys)
+        .map(|def| with_default_for(replicas, topic_entry(def, own, &layers)))
+        .collect()
 }
 
-/// Describes a broker's options with every layer.
+/// The default of `min.insync.replicas` follows the replication factor: in the synonyms, and in the value if nothing sets it.
+fn with_default_for(replicas: usize, mut entry: Entry<'_>) -> Entry<'_> {
+    if entry.name != "min.insync.replicas" {
+        return entry;
+    }
+    let default = ["1", "2"][default_min_insync(replicas) - 1];
+    entry.synonyms.last_mut().expect("the option has a default").value = default;
+    if entry.source == Source::Default {
+        entry.value = Some(default.to_owned());
+    }
+    entry
+}
+
+/// Describes a broker's options with every layer. The default of `min.insync.replicas` is that of a topic with
+/// `default.replication.factor` replicas.
 #[must_use]
 pub fn broker<'a>(layers: Layers<'a>, keys: Option<&[String]>) -> Vec<Entry<'a>> {
     let quorum = QuorumConfig::resolve(layers);
-    selected(BROKER_OPTIONS, keys)
+    let replicas = usize::try_from(layers.number("default.replication.factor")).expect("it is at least 1");
+    selected(broker_options(), keys)
         .map(|def| {
             let synonyms = broker_synonyms(def.name, layers);
             let value = layers.text(def.name).map(str::to_owned);
             let value = value.or_else(|| quorum.value(def.name).map(|ms| ms.to_string()));
-            entry(def, value, synonyms, def.update == Update::ReadOnly)
+            with_default_for(replicas, entry(def, value, synonyms, def.update == Update::ReadOnly))
         })
         .collect()
 }
@@ -88,7 +103,7 @@ pub fn broker<'a>(layers: Layers<'a>, keys: Option<&[String]>) -> Vec<Entry<'a>>
 /// Describes what is set cluster-wide (the broker resource with an empty name): only that, as in Kafka.
 #[must_use]
 pub fn cluster<'a>(cluster: &'a Settings, keys: Option<&[String]>) -> Vec<Entry<'a>> {
-    selected(BROKER_OPTIONS, keys)
+    selected(broker_options(), keys)
         .filter_map(|def| {
             let value = cluster.get(def.name)?;
             let synonyms = vec![Synonym { name: def.name, value, source: Source::DynamicDefaultBroker }];
@@ -97,11 +112,11 @@ pub fn cluster<'a>(cluster: &'a Settings, keys: Option<&[String]>) -> Vec<Entry<
         .collect()
 }
 
-fn selected<'a>(
-    options: &'static [OptionDef],
-    keys: Option<&'a [String]>,
-) -> impl Iterator<Item = &'static OptionDef> + 'a {
-    options.iter().filter(move |def| keys.is_none_or(|keys| keys.iter().any(|key| key == def.name)))
+fn selected(
+    options: impl Iterator<Item = &'static OptionDef>,
+    keys: Option<&[String]>,
+) -> impl Iterator<Item = &'static OptionDef> {
+    options.filter(move |def| keys.is_none_or(|keys| keys.iter().any(|key| key == def.name)))
 }
 
 fn topic_entry<'a>(def: &'static OptionDef, own: &'a Settings, layers: &TopicLayers<'a>) -> Entry<'a> {
@@ -130,13 +145,8 @@ fn entry<'a>(
 fn broker_synonyms<'a>(name: &'static str, layers: Layers<'a>) -> Vec<Synonym<'a>> {
     let layers = super::broker_option(name).map_or(layers, |def| layers.counting(def));
     let names = aliases(name);
-    let set = [
-        (layers.broker, Source::DynamicBroker),
-        (layers.cluster, Source::DynamicDefaultBroker),
-        (layers.file, Source::StaticBroker),
-    ];
     let mut synonyms = Vec::new();
-    for (settings, source) in set {
+    for (settings, source) in layers.sources() {
         for (name, _) in &names {
             synonyms.extend(settings.get(*name).map(|value| Synonym { name, value, source }));
         }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use super::aliases::{Alias, aliases};
+use super::describe::Source;
 use super::option::{Check, OptionDef, Update, parse_bool};
 use super::{broker_option, topic_option};
 
@@ -32,6 +33,15 @@ impl<'a> Layers<'a> {
     pub(super) fn agreed(cluster: &'a Settings) -> Layers<'a> {
         static NONE: Settings = Settings::new();
         Layers { broker: &NONE, cluster, file: &NONE }
+    }
+
+    /// Each layer with its source, strongest first.
+    pub(super) fn sources(self) -> [(&'a Settings, Source); 3] {
+        [
+            (self.broker, Source::DynamicBroker),
+            (self.cluster, Source::DynamicDefaultBroker),
+            (self.file, Source::StaticBroker),
+        ]
     }
 
     /// The layers that count for an option.
@@ -109,6 +119,10 @@ impl<'a> TopicLayers<'a> {
     pub(super) fn number(&self, name: &str) -> i64 {
         match self.own(name) {
             (_, Some(value)) => parse_number(value),
+            // Kafka bounds `flush.ms` but not `log.flush.interval.ms`.
+            (OptionDef { synonym: Some(synonym), check: Check::AtLeast(min), .. }, None) => {
+                self.broker.number(synonym).max(*min)
+            }
             (OptionDef { synonym: Some(synonym), .. }, None) => self.broker.number(synonym),
             (def, None) => parse_number(def.default.expect("topic options have defaults")),
         }

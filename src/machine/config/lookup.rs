@@ -1,5 +1,7 @@
 //! Finding an option by name, and the nearest name for one that does not exist.
 
+use super::listener::listener_option;
+use super::no_effect::{NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
 use super::{BROKER_OPTIONS, OptionDef, TOPIC_OPTIONS};
 use foldhash::fast::FixedState;
 use std::collections::HashMap;
@@ -8,11 +10,18 @@ use std::sync::LazyLock;
 /// A table's options by name: every partition's settings are resolved by some of them, whenever these change.
 type ByName = LazyLock<HashMap<&'static str, &'static OptionDef, FixedState>>;
 
-static TOPIC_BY_NAME: ByName = LazyLock::new(|| by_name(TOPIC_OPTIONS));
-static BROKER_BY_NAME: ByName = LazyLock::new(|| by_name(BROKER_OPTIONS));
+static TOPIC_BY_NAME: ByName = LazyLock::new(|| by_name(TOPIC_OPTIONS.iter().chain(UNLISTED_TOPIC_OPTIONS)));
+static BROKER_BY_NAME: ByName = LazyLock::new(|| by_name(broker_options()));
 
-fn by_name(options: &'static [OptionDef]) -> HashMap<&'static str, &'static OptionDef, FixedState> {
-    options.iter().map(|def| (def.name, def)).collect()
+fn by_name(
+    options: impl Iterator<Item = &'static OptionDef>,
+) -> HashMap<&'static str, &'static OptionDef, FixedState> {
+    options.map(|def| (def.name, def)).collect()
+}
+
+/// Every broker option, with or without effect.
+pub(super) fn broker_options() -> impl Iterator<Item = &'static OptionDef> {
+    BROKER_OPTIONS.iter().chain(NO_EFFECT_BROKER_OPTIONS)
 }
 
 /// The topic option of this name.
@@ -27,21 +36,26 @@ pub fn broker_option(name: &str) -> Option<&'static OptionDef> {
     BROKER_BY_NAME.get(name).copied()
 }
 
+/// The broker option that a setting of this name sets. The name may have a listener prefix.
+pub(crate) fn broker_setting(name: &str) -> Option<&'static OptionDef> {
+    broker_option(name).or_else(|| listener_option(name))
+}
+
 /// The topic option whose name comes closest.
 #[must_use]
 pub fn nearest_topic_option(name: &str) -> &'static str {
-    nearest(TOPIC_OPTIONS, name)
+    nearest(TOPIC_OPTIONS.iter(), name)
 }
 
 /// The broker option whose name comes closest.
 #[must_use]
 pub fn nearest_broker_option(name: &str) -> &'static str {
-    nearest(BROKER_OPTIONS, name)
+    nearest(broker_options(), name)
 }
 
-fn nearest(options: &'static [OptionDef], name: &str) -> &'static str {
+fn nearest(options: impl Iterator<Item = &'static OptionDef>, name: &str) -> &'static str {
     let distance = |def: &&OptionDef| strsim::damerau_levenshtein(def.name, name);
-    options.iter().min_by_key(distance).expect("the tables are not empty").name
+    options.min_by_key(distance).expect("the tables are not empty").name
 }
 
 #[cfg(test)]
@@ -59,18 +73,13 @@ mod tests {
 
     #[test]
     fn names_are_unique() {
-        for options in [TOPIC_OPTIONS, BROKER_OPTIONS] {
-            let mut names: Vec<_> = options.iter().map(|def| def.name).collect();
-            names.sort_unstable();
-            let before = names.len();
-            names.dedup();
-            assert_eq!(names.len(), before);
-        }
+        assert_eq!(TOPIC_BY_NAME.len(), TOPIC_OPTIONS.len() + UNLISTED_TOPIC_OPTIONS.len());
+        assert_eq!(BROKER_BY_NAME.len(), broker_options().count());
     }
 
     #[test]
     fn every_default_passes_its_own_check_and_every_synonym_exists() {
-        for def in TOPIC_OPTIONS.iter().chain(BROKER_OPTIONS) {
+        for def in TOPIC_BY_NAME.values().copied().chain(broker_options()) {
             if let Some(default) = def.default {
                 def.validate(default).unwrap();
             }

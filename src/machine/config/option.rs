@@ -1,6 +1,8 @@
 //! What an option is: its name, type, unit, default, bounds and documentation, and the check of a value
 //! against them. Messages are worded as Kafka words them, since tools show them as they are.
 
+use std::collections::BTreeSet;
+
 /// Type of an option's value, as DescribeConfigs names it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -198,7 +200,10 @@ impl OptionDef {
                 Err(_) => return Some("Not a number of type LONG".into()),
             },
             Kind::Double => match value.parse::<f64>() {
-                Ok(n) if n.is_finite() => return self.reason_against_double(n),
+                // Rust reads more words than Java does, such as "inf".
+                Ok(n) if n.is_finite() || value.ends_with("NaN") || value.ends_with("Infinity") => {
+                    return self.reason_against_double(n);
+                }
                 _ => return Some("Not a number of type DOUBLE".into()),
             },
             Kind::Boolean | Kind::String | Kind::List => None,
@@ -224,12 +229,18 @@ impl OptionDef {
                  [partitionId]:[brokerId],[partitionId]:[brokerId],..."
                     .into(),
             ),
-            (Check::OnlyDefault, _) if Some(value) != self.default => Some(format!(
+            (Check::OnlyDefault, _) if !self.is_default(value) => Some(format!(
                 "Ringlog does not support this yet; the only accepted value is {}",
                 self.default.unwrap_or("none")
             )),
             _ => None,
         }
+    }
+
+    /// Whether the value is the default; the words of a list may be in any order.
+    fn is_default(&self, value: &str) -> bool {
+        let words = |list| split_list(list).collect::<BTreeSet<_>>();
+        self.default.is_some_and(|default| words(default) == words(value))
     }
 
     fn reason_against_double(&self, n: f64) -> Option<String> {
@@ -251,7 +262,7 @@ pub(super) fn parse_bool(value: &str) -> Option<bool> {
 }
 
 /// The elements of a list value; none for empty text.
-pub(super) fn split_list(value: &str) -> impl Iterator<Item = &str> {
+pub(crate) fn split_list(value: &str) -> impl Iterator<Item = &str> {
     value.split(',').map(str::trim).filter(|word| !word.is_empty())
 }
 
@@ -293,7 +304,15 @@ mod tests {
         assert!(long.validate("9223372036854775807").is_ok());
         assert!(long.validate("9223372036854775808").is_err());
         let ratio = OptionDef::new("a.ratio", Kind::Double, "0.5", "").check(Check::Between(0, 1));
-        for (value, ok) in [("0", true), ("1.0", true), ("1.01", false), ("-0.1", false), ("NaN", false)] {
+        for (value, ok) in [
+            ("0", true),
+            ("1.0", true),
+            ("1.01", false),
+            ("-0.1", false),
+            ("NaN", true),
+            ("nan", false),
+            ("Infinity", false),
+        ] {
             assert_eq!(ratio.validate(value).is_ok(), ok, "{value}");
         }
     }

@@ -2,6 +2,7 @@
 
 use super::layers::{Layers, Settings, TopicLayers};
 use super::option::split_list;
+use crate::limits::MESSAGE_BYTES_MAX;
 
 /// What happens to old records (`cleanup.policy`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +55,7 @@ pub struct TopicConfig {
     pub cleanup_policy: CleanupPolicy,
     /// `compression.type` and the level that goes with it
     pub compression: Compression,
-    /// `max.message.bytes`
+    /// `max.message.bytes`, capped at the largest batch that Ringlog stores
     pub max_message_bytes: u32,
     /// `message.timestamp.type`
     pub timestamp_type: TimestampType,
@@ -99,7 +100,7 @@ impl TopicConfig {
                 compact: is("cleanup.policy", "compact"),
             },
             compression: compression(&layers),
-            max_message_bytes: small("max.message.bytes"),
+            max_message_bytes: small("max.message.bytes").min(MESSAGE_BYTES_MAX as u32),
             timestamp_type: match layers.word("message.timestamp.type") {
                 "LogAppendTime" => TimestampType::LogAppendTime,
                 _ => TimestampType::CreateTime,
@@ -132,7 +133,12 @@ impl TopicConfig {
 pub fn min_insync(topic: &Settings, cluster: &Settings, replicas: usize) -> usize {
     let set = TopicLayers { topic, broker: Layers::agreed(cluster) }.set("min.insync.replicas");
     let number = set.map(|value| value.parse().expect("the value passed its check"));
-    number.unwrap_or(if replicas >= 3 { 2 } else { 1 }).min(replicas)
+    number.unwrap_or(default_min_insync(replicas)).min(replicas)
+}
+
+/// `min.insync.replicas` where nothing sets it.
+pub(super) fn default_min_insync(replicas: usize) -> usize {
+    if replicas >= 3 { 2 } else { 1 }
 }
 
 fn compression(layers: &TopicLayers<'_>) -> Compression {

@@ -1,7 +1,7 @@
 //! The topic options: Kafka 4's, under Kafka's names and with Kafka's defaults, and Ringlog's own.
 
+use super::no_effect::{CLEANER, REMOTE};
 use super::option::{Check, Kind, OptionDef, Unit};
-use crate::limits::MESSAGE_BYTES_MAX;
 use Kind::{Boolean, Double, Int, List, Long, String};
 use Unit::{Bytes, Milliseconds};
 
@@ -49,22 +49,15 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
     new("compression.zstd.level", Int, "3", "Level used when the broker compresses with zstd.")
         .check(Check::Between(-131_072, 22))
         .synonym("compression.zstd.level"),
-    new(
-        "delete.retention.ms",
-        Long,
-        "86400000",
-        "How long a compacted topic keeps the marker of a deleted key, so that readers from the start see \
-         it. No effect yet: there is no log compaction.",
-    )
-    .unit(Milliseconds)
-    .at_least(0)
-    .synonym("log.cleaner.delete.retention.ms"),
+    new("delete.retention.ms", Long, "86400000", CLEANER)
+        .unit(Milliseconds)
+        .at_least(0)
+        .synonym("log.cleaner.delete.retention.ms"),
     new(
         "file.delete.delay.ms",
         Long,
         "60000",
-        "How long Kafka keeps a file on the disk after it was taken out of the log, for those who still read it. \
-         Accepted for compatibility: Ringlog removes it at once, and who reads it keeps it until they are done.",
+        "No effect: a deleted segment is removed at once; reads in progress keep its file open.",
     )
     .unit(Milliseconds)
     .at_least(0)
@@ -73,8 +66,7 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
         "flush.messages",
         Long,
         "9223372036854775807",
-        "Records after which Kafka would sync the log. Accepted for compatibility: with \
-         ringlog.durability=commit every record is synced before it is acknowledged.",
+        "No effect: with ringlog.durability=commit every record is synced before it is acknowledged.",
     )
     .at_least(1)
     .synonym("log.flush.interval.messages"),
@@ -111,41 +103,21 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
          is out of sync.",
     )
     .check(Check::ThrottledReplicas),
-    new(
-        "local.retention.bytes",
-        Long,
-        "-2",
-        "Bytes kept locally when a topic uses remote storage, which Ringlog does not have; -2 follows \
-         retention.bytes.",
-    )
-    .unit(Bytes)
-    .check(Check::OnlyDefault),
-    new(
-        "local.retention.ms",
-        Long,
-        "-2",
-        "Time kept locally when a topic uses remote storage, which Ringlog does not have; -2 follows \
-         retention.ms.",
-    )
-    .unit(Milliseconds)
-    .check(Check::OnlyDefault),
-    new(
-        "max.compaction.lag.ms",
-        Long,
-        "9223372036854775807",
-        "Longest time a record may stay uncompacted. No effect yet: there is no log compaction.",
-    )
-    .unit(Milliseconds)
-    .at_least(1)
-    .synonym("log.cleaner.max.compaction.lag.ms"),
+    new("local.retention.bytes", Long, "-2", REMOTE).unit(Bytes).at_least(-2).synonym("log.local.retention.bytes"),
+    new("local.retention.ms", Long, "-2", REMOTE).unit(Milliseconds).at_least(-2).synonym("log.local.retention.ms"),
+    new("max.compaction.lag.ms", Long, "9223372036854775807", CLEANER)
+        .unit(Milliseconds)
+        .at_least(1)
+        .synonym("log.cleaner.max.compaction.lag.ms"),
     new(
         "max.message.bytes",
         Int,
         "1048588",
-        "Largest record batch that the topic accepts, after compression and with its header.",
+        "Largest record batch that the topic accepts, after compression and with its header. A value above 100 MiB \
+         acts as 100 MiB.",
     )
     .unit(Bytes)
-    .between(0, MESSAGE_BYTES_MAX)
+    .at_least(0)
     .synonym("message.max.bytes"),
     new(
         "message.timestamp.after.max.ms",
@@ -173,24 +145,13 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
     )
     .one_of(TIMESTAMP_TYPES)
     .synonym("log.message.timestamp.type"),
-    new(
-        "min.cleanable.dirty.ratio",
-        Double,
-        "0.5",
-        "Share of uncompacted bytes at which a compacted log is worth cleaning. No effect yet: there is no \
-         log compaction.",
-    )
-    .check(Check::Between(0, 1))
-    .synonym("log.cleaner.min.cleanable.ratio"),
-    new(
-        "min.compaction.lag.ms",
-        Long,
-        "0",
-        "Shortest time a record stays uncompacted. No effect yet: there is no log compaction.",
-    )
-    .unit(Milliseconds)
-    .at_least(0)
-    .synonym("log.cleaner.min.compaction.lag.ms"),
+    new("min.cleanable.dirty.ratio", Double, "0.5", CLEANER)
+        .between(0, 1)
+        .synonym("log.cleaner.min.cleanable.ratio"),
+    new("min.compaction.lag.ms", Long, "0", CLEANER)
+        .unit(Milliseconds)
+        .at_least(0)
+        .synonym("log.cleaner.min.compaction.lag.ms"),
     new(
         "min.insync.replicas",
         Int,
@@ -204,23 +165,11 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
         "preallocate",
         Boolean,
         "false",
-        "Accepted for compatibility: Ringlog preallocates segments in steps that grow with the rate.",
+        "No effect: Ringlog preallocates segments in steps that grow with the rate.",
     )
     .synonym("log.preallocate"),
-    new(
-        "remote.log.copy.disable",
-        Boolean,
-        "false",
-        "Whether no more segments are copied to remote storage, which Ringlog does not have.",
-    )
-    .check(Check::OnlyDefault),
-    new(
-        "remote.log.delete.on.disable",
-        Boolean,
-        "false",
-        "Whether what a topic has in remote storage goes when it stops using it. Ringlog has no remote storage.",
-    )
-    .check(Check::OnlyDefault),
+    new("remote.log.copy.disable", Boolean, "false", REMOTE),
+    new("remote.log.delete.on.disable", Boolean, "false", REMOTE),
     new(
         "remote.storage.enable",
         Boolean,

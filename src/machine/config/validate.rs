@@ -1,9 +1,15 @@
 //! Whole sets of settings: unknown names, values out of bounds, and values that contradict each other.
 
 use super::layers::{Layers, Settings, TopicLayers};
-use super::option::Update;
-use super::{BrokerConfig, broker_option, nearest_broker_option, nearest_topic_option, topic_option};
+use super::option::{OptionDef, Update};
+use super::unsupported::{check_connection_overrides, check_lockout, security_refusal};
+use super::{
+    BrokerConfig, broker_option, broker_setting, nearest_broker_option, nearest_topic_option, topic_option,
+};
 use crate::machine::error::ErrorCode;
+
+const PER_IP: &str = "max.connections.per.ip";
+const PER_IP_OVERRIDES: &str = "max.connections.per.ip.overrides";
 
 /// Checks the settings that a topic would have, over those of its broker.
 ///
@@ -35,7 +41,7 @@ pub fn check_topic_settings(topic: &Settings, broker: Layers<'_>) -> Result<(), 
 pub fn check_broker_settings(settings: &Settings, changed: &[&str]) -> Result<(), (ErrorCode, String)> {
     let mut read_only = Vec::new();
     for name in changed {
-        let Some(def) = broker_option(name) else {
+        let Some(def) = broker_setting(name) else {
             return Err((ErrorCode::INVALID_CONFIG, unknown_broker_option(name)));
         };
         if def.update == Update::ReadOnly {
@@ -50,11 +56,18 @@ pub fn check_broker_settings(settings: &Settings, changed: &[&str]) -> Result<()
         ));
     }
     for (name, value) in settings {
-        if let Some(def) = broker_option(name) {
-            def.validate(value).map_err(|message| (ErrorCode::INVALID_CONFIG, message))?;
+        if let Some(def) = broker_setting(name) {
+            check_broker_value(def, value).map_err(|message| (ErrorCode::INVALID_CONFIG, message))?;
         }
     }
+    for (name, value) in changed.iter().filter_map(|name| settings.get_key_value(*name)) {
+        check_lockout(name, value).map_err(|message| (ErrorCode::INVALID_CONFIG, message))?;
+    }
     Ok(())
+}
+
+fn check_broker_value(def: &OptionDef, value: &str) -> Result<(), String> {
+    if def.name == PER_IP_OVERRIDES { check_connection_overrides(value) } else { def.validate(value) }
 }
 
 /// Checks that what a request changes may be set where it does so: for one broker, or for all.
@@ -77,17 +90,20 @@ pub fn check_scope(changed: &[&str], is_one_broker: bool) -> Result<(), (ErrorCo
 /// One line for the first setting that cannot be.
 pub fn check_static_settings(file: &Settings) -> Result<(), String> {
     for (name, value) in file {
-        let def = broker_option(name).ok_or_else(|| unknown_broker_option(name))?;
+        let def = broker_setting(name).ok_or_else(|| unknown_broker_option(name))?;
         if let Some(flag) = def.flag {
             return Err(format!("{name}: say it with {flag}"));
         }
         if def.update == Update::PerBroker {
             return Err(format!("{name} is set while the broker runs, with kafka-configs.sh"));
         }
-        def.validate(value)?;
+        check_broker_value(def, value)?;
     }
     let none = Settings::new();
     let config = BrokerConfig::resolve(Layers { broker: &none, cluster: &none, file });
+    if let Some(limit) = file.get(PER_IP).filter(|_| file.contains_key(PER_IP_OVERRIDES)) {
+        check_lockout(PER_IP, limit)?;
+    }
     let (min, max) = (config.group_min_session_timeout_ms, config.group_max_session_timeout_ms);
     if min > max {
         return Err(format!(
@@ -104,7 +120,9 @@ pub fn check_static_settings(file: &Settings) -> Result<(), String> {
 }
 
 fn unknown_broker_option(name: &str) -> String {
-    format!("Unknown broker config name: {name}; the nearest one is {}", nearest_broker_option(name))
+    security_refusal(name).unwrap_or_else(|| {
+        format!("Unknown broker config name: {name}; the nearest one is {}", nearest_broker_option(name))
+    })
 }
 
 #[cfg(test)]
@@ -130,16 +148,15 @@ mod tests {
 
     /// Tools that copy a topic from Kafka set all that it says of one.
     #[test]
-    fn remote_storage_may_be_set_to_what_it_is() {
+    fn remote_storage_cannot_be_enabled() {
         let none = Settings::new();
         let layers = Layers { broker: &none, cluster: &none, file: &none };
         let check = |topic: &Settings| check_topic_settings(topic, layers);
         let names = ["remote.storage.enable", "remote.log.copy.disable", "remote.log.delete.on.disable"];
         assert_eq!(check(&settings(&names.map(|name| (name, "false")))), Ok(()));
-        for name in names {
-            let refused = check(&settings(&[(name, "true")])).unwrap_err();
-            assert!(refused.contains("Ringlog does not support this yet"), "{refused}");
-        }
+        assert_eq!(check(&settings(&[(names[1], "true"), (names[2], "true")])), Ok(()));
+        let refused = check(&settings(&[(names[0], "true")])).unwrap_err();
+        assert!(refused.contains("Ringlog does not support this yet"), "{refused}");
     }
 
     #[test]
@@ -165,7 +182,7 @@ mod tests {
             let refused = check_static_settings(&settings(&[(name, value)]));
             assert_eq!(refused, Err(format!("{name}: say it with {flag}")));
         }
-        assert_eq!(check_static_settings(&settings(&[("process.roles", "broker,controller")])), Ok(()));
+        assert_eq!(check_static_settings(&settings(&[("process.roles", "controller,broker")])), Ok(()));
         assert!(check_static_settings(&settings(&[("process.roles", "broker")])).is_err());
     }
 
@@ -177,7 +194,7 @@ mod tests {
         assert_eq!(check_scope(&[name], true), Ok(()));
         assert_eq!(check_scope(&[name], false).unwrap_err().0, ErrorCode::INVALID_REQUEST);
         let folder = settings(&[(name, "/var/lib/ringlog")]);
-        assert_eq!(check_broker_settings(&folder, &[name]).unwrap_err().0, ErrorCode::INVALID_CONFIG);
+        assert_eq!(check_broker_settings(&folder, &[name]), Ok(()));
     }
 
     #[test]

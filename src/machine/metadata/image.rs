@@ -13,7 +13,9 @@ use super::names::is_internal;
 use super::origin::{Origin, Standing, Window};
 use super::record::{Broker, BrokerState, Partition, Topic};
 use super::replaced::Claims;
-use crate::machine::config::{BrokerConfig, Durability, Layers, Settings, TopicConfig, min_insync};
+use crate::machine::config::{
+    BrokerConfig, Durability, Layers, Settings, TopicConfig, min_insync, split_list,
+};
 
 static NO_SETTINGS: Settings = Settings::new();
 
@@ -109,7 +111,9 @@ impl Image {
     /// Whether this broker gets no new replicas; it keeps those that it has.
     #[must_use]
     pub fn is_cordoned(&self, id: i32) -> bool {
-        self.broker_settings(id).get(CORDONED).is_some_and(|folders| folders.contains('*'))
+        self.broker_settings(id)
+            .get(CORDONED)
+            .is_some_and(|directories| split_list(directories).next().is_some())
     }
 
     /// All partitions: (topic, index, partition), in the order of [`Image::topics`].

@@ -93,6 +93,7 @@ pub(super) async fn describe_configs(call: &Call, body: Bytes) -> Result<Bytes, 
 pub(super) async fn alter_configs(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
     let request = call.decode(body)?;
     let mut changes = alter_configs::plan(&request);
+    alter_configs::check_cordoned(&mut changes, (call.shard.node.node_id, &call.shard.node.data_dir));
     let command = alter_configs::command(&request, &mut changes);
     let results = alter(call, command).await;
     call.encode(&alter_configs::reply(changes, results))
@@ -103,6 +104,10 @@ pub(super) async fn incremental_alter_configs(call: &Call, body: Bytes) -> Resul
     let mut changes = incremental_alter_configs::plan(&request, call.shard.node.node_id, |changes| {
         levels::alter(changes, request.validate_only)
     });
+    incremental_alter_configs::check_cordoned(
+        &mut changes,
+        (call.shard.node.node_id, &call.shard.node.data_dir),
+    );
     let command = incremental_alter_configs::command(&request, &mut changes);
     let results = alter(call, command).await;
     call.encode(&incremental_alter_configs::reply(changes, results))

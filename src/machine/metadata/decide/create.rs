@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use super::settings::check_level;
 use super::{Context, partitions, repeated};
 use crate::limits::{PARTITIONS_PER_COMMAND_MAX, PARTITIONS_PER_TOPIC_MAX};
-use crate::machine::config::{BrokerConfig, Settings, check_topic_settings};
+use crate::machine::config::{BrokerConfig, Settings, canonical, check_topic_settings, topic_option};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::command::{ApiError, CreatedTopic, NewTopic};
 use crate::machine::metadata::image::Image;
@@ -143,9 +144,11 @@ fn check_settings(image: &Image, context: &Context<'_>, topic: &NewTopic) -> Res
     if !nulls.is_empty() {
         return Err(invalid(format!("Null value not supported for topic configs: {}", nulls.join(","))));
     }
+    let given = topic.settings.iter().filter_map(|(name, value)| Some((name, value.as_ref()?)));
     let settings: Settings =
-        topic.settings.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?))).collect();
+        given.map(|(name, value)| (name.clone(), canonical(topic_option(name), value))).collect();
     check_topic_settings(&settings, image.layers(context.node_id, context.settings)).map_err(invalid)?;
+    check_level(image, settings.iter())?;
     Ok(settings)
 }
 

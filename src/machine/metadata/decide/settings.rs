@@ -3,11 +3,12 @@
 use super::held::each_where;
 use super::{Context, repeated};
 use crate::machine::config::{
-    BROKER_OPTIONS, Kind, OptionDef, Settings, Update, broker_option, check_broker_settings, check_scope,
-    check_topic_settings, topic_option,
+    BROKER_OPTIONS, Kind, OptionDef, Settings, Update, broker_option, broker_setting, canonical,
+    check_broker_settings, check_scope, check_topic_settings, needs_level_3, split_list, topic_option,
 };
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::command::{AlterOp, ApiError, ConfigResource, GivenSettings, SettingChange};
+use crate::machine::metadata::features::{LEVEL_3, METADATA_LEVEL};
 use crate::machine::metadata::image::Image;
 use crate::machine::metadata::record::{Partition, Record, Topic};
 use std::collections::BTreeSet;
@@ -27,7 +28,9 @@ pub(super) fn replace(
     let results = each(resources, |resource, settings| {
         check_names(resource, settings.iter().map(|(name, _)| name.as_str()))?;
         check_nulls(settings.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| name.as_str()))?;
-        let given = settings.iter().filter_map(|(name, value)| Some((name.clone(), value.clone()?)));
+        let given = settings.iter().filter_map(|(name, value)| {
+            Some((name.clone(), canonical(option(resource, name), value.as_ref()?)))
+        });
         alter(image, context, resource, &given.collect(), records)
     });
     judge_anew(image, context, records);
@@ -119,7 +122,7 @@ fn topic<'a>(image: &'a Image, name: &str) -> Result<&'a Topic, ApiError> {
 fn option(resource: &ConfigResource, name: &str) -> Option<&'static OptionDef> {
     match resource {
         ConfigResource::Topic(_) => topic_option(name),
-        ConfigResource::Cluster | ConfigResource::Broker(_) => broker_option(name),
+        ConfigResource::Cluster | ConfigResource::Broker(_) => broker_setting(name),
     }
 }
 
@@ -129,10 +132,10 @@ fn apply_change(
     change: &SettingChange,
 ) -> Result<(), ApiError> {
     let name = &change.name;
-    let value = change.value.as_deref().unwrap_or_default();
+    let value = canonical(option(resource, name), change.value.as_deref().unwrap_or_default());
     match change.op {
         AlterOp::Set => {
-            settings.insert(name.clone(), value.to_owned());
+            settings.insert(name.clone(), value);
         }
         AlterOp::Delete => {
             settings.remove(name);
@@ -145,25 +148,21 @@ fn apply_change(
                 return Err(ApiError::new(ErrorCode::INVALID_CONFIG, message));
             };
             let before = settings.get(name).map(String::as_str).or(def.default).unwrap_or_default();
-            let list = change_list(before, change.op, value);
+            let list = change_list(before, change.op, &value);
             settings.insert(name.clone(), list);
         }
     }
     Ok(())
 }
 
-fn words(list: &str) -> impl Iterator<Item = &str> {
-    list.split(',').map(str::trim).filter(|word| !word.is_empty())
-}
-
 /// The list without the value's words, or with those that it lacks behind its own.
 fn change_list(before: &str, op: AlterOp, value: &str) -> String {
     let list: Vec<&str> = if op == AlterOp::Subtract {
-        let gone: BTreeSet<&str> = words(value).collect();
-        words(before).filter(|word| !gone.contains(word)).collect()
+        let gone: BTreeSet<&str> = split_list(value).collect();
+        split_list(before).filter(|word| !gone.contains(word)).collect()
     } else {
-        let mut known: BTreeSet<&str> = words(before).collect();
-        words(before).chain(words(value).filter(|word| known.insert(*word))).collect()
+        let mut known: BTreeSet<&str> = split_list(before).collect();
+        split_list(before).chain(split_list(value).filter(|word| known.insert(*word))).collect()
     };
     list.join(",")
 }
@@ -178,11 +177,13 @@ fn alter(
 ) -> Result<(), ApiError> {
     let before = current(image, resource)?;
     let changes = difference(before, after);
+    let level = check_level(image, changes.iter().filter_map(|(name, value)| Some((name, value.as_ref()?))));
     match resource {
         ConfigResource::Topic(name) => {
             let topic = topic(image, name)?;
             check_topic_settings(after, image.layers(context.node_id, context.settings))
                 .map_err(|message| ApiError::new(ErrorCode::INVALID_CONFIG, message))?;
+            level?;
             records.extend(changes.into_iter().map(|(name, value)| Record::TopicSetting {
                 topic: topic.id,
                 name,
@@ -195,6 +196,7 @@ fn alter(
             check_broker_settings(after, &names)
                 .and_then(|()| check_scope(&names, broker.is_some()))
                 .map_err(|(code, message)| ApiError::new(code, message))?;
+            level?;
             records.extend(changes.into_iter().map(|(name, value)| {
                 // The next registration would bring it back: what counts then counts at once.
                 let value = value.or_else(|| own_value(context, &name));
@@ -203,6 +205,23 @@ fn alter(
         }
     }
     Ok(())
+}
+
+/// Refuses settings that a broker of the cluster's metadata level might ignore.
+pub(super) fn check_level<'a>(
+    image: &Image,
+    mut settings: impl Iterator<Item = (&'a String, &'a String)>,
+) -> Result<(), ApiError> {
+    let level = image.metadata_level();
+    let Some((name, value)) = settings.find(|(name, value)| level < LEVEL_3 && needs_level_3(name, value))
+    else {
+        return Ok(());
+    };
+    let message = format!(
+        "{name}={value} needs {METADATA_LEVEL} {LEVEL_3}, but the cluster is at level {level}. Upgrade all brokers, then \
+         run `ringlog cluster features --set {METADATA_LEVEL}={LEVEL_3}`; after that the cluster cannot be rolled back."
+    );
+    Err(ApiError::new(ErrorCode::INVALID_CONFIG, message))
 }
 
 /// What this controller was started with, where brokers must agree on the option.

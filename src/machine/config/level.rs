@@ -1,0 +1,30 @@
+//! Settings that need `ringlog.metadata.level` 3.
+//!
+//! A broker that supports only level 2 ignores a setting whose name or value its own tables refuse, and uses the default
+//! instead. As the controller it then refuses every later change to that topic or broker. So below level 3 the metadata
+//! holds only what those tables accept.
+
+use super::listener::listener_option;
+use super::no_effect::{NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
+use super::option::split_list;
+
+/// The largest `max.message.bytes` at level 2.
+const LEVEL_2_MESSAGE_BYTES_MAX: i64 = 32 << 20;
+
+/// Whether a level 2 broker refuses this valid, canonically spelled topic or broker setting.
+pub(crate) fn needs_level_3(name: &str, value: &str) -> bool {
+    let number = value.parse::<i64>();
+    match name {
+        "max.message.bytes" | "message.max.bytes" => number.is_ok_and(|n| n > LEVEL_2_MESSAGE_BYTES_MAX),
+        "local.retention.bytes" | "local.retention.ms" => value != "-2",
+        "remote.log.copy.disable" | "remote.log.delete.on.disable" => value != "false",
+        "min.cleanable.dirty.ratio" | "log.cleaner.min.cleanable.ratio" => value.ends_with("NaN"),
+        "log.flush.interval.ms" => number.is_ok_and(|n| n < 0),
+        "leader.replication.throttled.rate" | "follower.replication.throttled.rate" => value == "0",
+        "cordoned.log.dirs" => split_list(value).any(|directory| directory != "*"),
+        _ => {
+            let mut added = NO_EFFECT_BROKER_OPTIONS.iter().chain(UNLISTED_TOPIC_OPTIONS);
+            added.any(|def| def.name == name) || listener_option(name).is_some()
+        }
+    }
+}

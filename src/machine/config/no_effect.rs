@@ -1,0 +1,146 @@
+//! Kafka's topic settings and dynamic broker settings that configure something Ringlog does not have. They are checked,
+//! stored and described, so that tools can copy a Kafka configuration whole. The documentation of each starts with
+//! "No effect".
+
+use super::option::{Kind, OptionDef, Unit};
+use Kind::{Boolean, Double, Int, List, Long, String};
+use Unit::{Bytes, Milliseconds};
+
+const THREADS: &str =
+    "No effect: each shard does this work for its own partitions; --shards sets their number.";
+pub(super) const CLEANER: &str = "No effect: there is no log compaction yet.";
+pub(super) const REMOTE: &str =
+    "No effect: there is no remote storage, so all retained records stay on local disks.";
+const ASSIGNMENT: &str =
+    "No effect: only classic groups are served, and their members compute the assignment.";
+const PLUGINS: &str = "No effect: Ringlog loads no Java classes.";
+
+const LONG_MAX: &str = "9223372036854775807";
+
+const fn new(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> OptionDef {
+    OptionDef::new(name, kind, default, doc).dynamic()
+}
+
+/// Topic settings that Kafka accepts but does not list. DescribeConfigs shows them only where they are set.
+pub(crate) const UNLISTED_TOPIC_OPTIONS: &[OptionDef] = &[new(
+    "internal.segment.bytes",
+    Int,
+    "",
+    "No effect: Kafka has it for its own tests. Use segment.bytes.",
+)
+.null()
+.unit(Bytes)];
+
+/// Broker settings without effect, with Kafka's types and bounds.
+pub(crate) const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
+    new("background.threads", Int, "10", THREADS).at_least(1),
+    new("num.io.threads", Int, "8", THREADS).at_least(1),
+    new("num.network.threads", Int, "3", THREADS).at_least(1),
+    new("num.recovery.threads.per.data.dir", Int, "2", THREADS).at_least(1),
+    new("num.replica.fetchers", Int, "1", THREADS).at_least(1),
+    new("log.cleaner.backoff.ms", Long, "15000", CLEANER).unit(Milliseconds).at_least(0),
+    new("log.cleaner.dedupe.buffer.size", Long, "134217728", CLEANER).unit(Bytes),
+    new("log.cleaner.io.buffer.load.factor", Double, "0.9", CLEANER),
+    new("log.cleaner.io.buffer.size", Int, "524288", CLEANER).unit(Bytes).at_least(0),
+    new("log.cleaner.io.max.bytes.per.second", Double, "1.7976931348623157E308", CLEANER),
+    new("log.cleaner.threads", Int, "1", CLEANER).at_least(0),
+    new("follower.fetch.last.tiered.offset.enable", Boolean, "false", REMOTE),
+    new("log.local.retention.bytes", Long, "-2", REMOTE).unit(Bytes).at_least(-2),
+    new("log.local.retention.ms", Long, "-2", REMOTE).unit(Milliseconds).at_least(-2),
+    new("remote.fetch.max.wait.ms", Int, "500", REMOTE).unit(Milliseconds).at_least(1),
+    new("remote.list.offsets.request.timeout.ms", Long, "30000", REMOTE).unit(Milliseconds).at_least(1),
+    new("remote.log.index.file.cache.total.size.bytes", Long, "1073741824", REMOTE).unit(Bytes).at_least(1),
+    new("remote.log.manager.copier.thread.pool.size", Int, "10", REMOTE).at_least(1),
+    new("remote.log.manager.copy.max.bytes.per.second", Long, LONG_MAX, REMOTE).at_least(1),
+    new("remote.log.manager.expiration.thread.pool.size", Int, "10", REMOTE).at_least(1),
+    new("remote.log.manager.fetch.max.bytes.per.second", Long, LONG_MAX, REMOTE).at_least(1),
+    new("remote.log.manager.follower.thread.pool.size", Int, "2", REMOTE).at_least(1),
+    new("remote.log.reader.threads", Int, "10", REMOTE).at_least(1),
+    new("group.consumer.assignment.interval.ms", Int, "1000", ASSIGNMENT).unit(Milliseconds).at_least(0),
+    new("group.share.assignment.interval.ms", Int, "1000", ASSIGNMENT).unit(Milliseconds).at_least(0),
+    new("group.streams.assignment.interval.ms", Int, "1000", ASSIGNMENT).unit(Milliseconds).at_least(0),
+    new(
+        "group.coordinator.cached.buffer.max.bytes",
+        Int,
+        "1048588",
+        "No effect: the group coordinator caches no write buffer.",
+    )
+    .unit(Bytes)
+    .at_least(512 * 1024),
+    new(
+        "share.coordinator.cached.buffer.max.bytes",
+        Int,
+        "1048588",
+        "No effect: there are no share groups yet.",
+    )
+    .unit(Bytes)
+    .at_least(512 * 1024),
+    new(
+        "transaction.partition.verification.enable",
+        Boolean,
+        "true",
+        "No effect: there are no transactions yet.",
+    ),
+    new("max.connection.creation.rate", Int, "2147483647", "No effect: there are no quotas yet.").at_least(0),
+    new(
+        "max.connections.per.ip.overrides",
+        String,
+        "",
+        "No effect: max.connections.per.ip applies to every address. An entry that blocks a host (a limit below 1) is \
+         refused.",
+    ),
+    new(
+        "replica.alter.log.dirs.io.max.bytes.per.second",
+        Long,
+        LONG_MAX,
+        "No effect: a broker has one data directory.",
+    )
+    .at_least(0),
+    new("config.providers", List, "", PLUGINS),
+    new("metric.reporters", List, "", PLUGINS),
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::config::lookup::broker_options;
+    use crate::machine::config::{
+        BrokerConfig, Check, Layers, Settings, TOPIC_OPTIONS, TopicConfig, Update, min_insync,
+    };
+
+    /// A valid value that is not the default.
+    fn other_value(def: &OptionDef) -> &'static str {
+        let words = if let Check::OneOf(words) | Check::EachOf(words) = def.check { words } else { &[] };
+        let mut values = words.iter().copied().chain(["2000000", "5", "0.25", "true", "false"]);
+        values.find(|value| def.validate(value).is_ok() && Some(*value) != def.default).unwrap()
+    }
+
+    #[test]
+    fn a_setting_changes_the_resolved_configuration_or_is_documented_to_have_no_effect() {
+        let resolve = |topic: &Settings, cluster: &Settings| {
+            let none = Settings::new();
+            let layers = Layers { broker: &none, cluster, file: &none };
+            (
+                BrokerConfig::resolve(layers),
+                TopicConfig::resolve(topic, layers),
+                min_insync(topic, cluster, 3),
+            )
+        };
+        let topic = TOPIC_OPTIONS.iter().chain(UNLISTED_TOPIC_OPTIONS).map(|def| (def, true));
+        let broker = broker_options().filter(|def| def.update != Update::ReadOnly).map(|def| (def, false));
+        // Replication and placement read these from the metadata themselves.
+        let is_resolved = |name: &str| !name.contains(".throttled.") && name != "cordoned.log.dirs";
+        for (def, is_topic) in topic.chain(broker) {
+            if def.check == Check::OnlyDefault || !is_resolved(def.name) {
+                continue;
+            }
+            let codec = def.name.strip_prefix("compression.").and_then(|rest| rest.strip_suffix(".level"));
+            let base: Settings =
+                codec.map(|codec| ("compression.type".into(), codec.into())).into_iter().collect();
+            let mut changed = base.clone();
+            changed.insert(def.name.into(), other_value(def).into());
+            let after = if is_topic { resolve(&changed, &base) } else { resolve(&base, &changed) };
+            assert_eq!(after == resolve(&base, &base), def.doc.starts_with("No effect"), "{}", def.name);
+        }
+    }
+}
