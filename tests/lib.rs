@@ -16,6 +16,8 @@ pub mod files;
 pub mod loop_device;
 #[path = "lib/old_metadata.rs"]
 pub mod old_metadata;
+#[path = "lib/released/mod.rs"]
+pub mod released;
 #[path = "lib/requests.rs"]
 pub mod requests;
 #[path = "lib/rng.rs"]

@@ -1,1 +1,62 @@
-//! What the released commit wrote and offered still works.
+//! What the released commit wrote and offered still works. `tests/compatibility/` holds the recordings.
+
+use ringlog_tests::cli::run;
+use ringlog_tests::released::contents::Contents;
+use ringlog_tests::released::fixture::{
+    CLUSTER, FORMAT, Fixture, ROUNDS, SINGLE, format_of, idempotent_batch,
+};
+use ringlog_tests::released::{interface, recorded};
+
+/// Where a record batch has its producer id.
+const PRODUCER_ID: std::ops::Range<usize> = 43..51;
+
+fn opens_whole(fixture: Fixture) {
+    let (ids, mut opened) = (fixture.ids(), fixture.open());
+    let cluster = &mut opened.cluster;
+    cluster.start_again(&ids);
+    let address = cluster.broker(1).address.clone();
+    let contents = Contents(&address);
+    contents.wait_in_sync(ids.len());
+    contents.assert_equal(&fixture.expected());
+
+    let (leader, _) = cluster.leaders(1, "idempotent")[0];
+    let stored = cluster.client(leader).read_all("idempotent", 0, 0).remove(0).bytes;
+    let producer_id = i64::from_be_bytes(stored[PRODUCER_ID].try_into().unwrap());
+    assert_eq!(
+        contents.produce("idempotent", 0, &idempotent_batch(producer_id)),
+        0,
+        "a retry is no new batch"
+    );
+    assert!(cluster.client(1).producer_id().0 > producer_id, "no producer id is given out twice");
+
+    contents.write(ROUNDS);
+    let extended = contents.read();
+    ids.iter().for_each(|id| cluster.take(*id).kill());
+    cluster.start_again(&ids);
+    contents.wait_in_sync(ids.len());
+    contents.assert_equal(&extended);
+    ids.iter().for_each(|id| cluster.take(*id).stop());
+    for directory in &opened.directories {
+        assert_eq!(format_of(directory), FORMAT, "the released binary must still be able to open it");
+        let _ = run(&["check", "--data-dir", directory.to_str().unwrap()]).done();
+    }
+}
+
+#[test]
+fn the_directory_of_a_killed_released_broker_opens_whole() {
+    opens_whole(SINGLE);
+}
+
+#[test]
+fn the_directories_of_a_killed_released_cluster_open_whole() {
+    opens_whole(CLUSTER);
+}
+
+#[test]
+fn the_released_interface_is_still_there() {
+    let released = std::fs::read_to_string(recorded(interface::FILE)).unwrap();
+    assert!(!released.is_empty(), "the list was recorded");
+    let current = interface::collect();
+    let missing: Vec<&str> = released.lines().filter(|line| !current.contains(*line)).collect();
+    assert!(missing.is_empty(), "released, and missing now:\n{}", missing.join("\n"));
+}

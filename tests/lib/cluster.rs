@@ -1,6 +1,6 @@
 //! Several brokers that form one cluster: real processes over folders of their own on this host.
 
-use crate::broker::{Broker, Start, eventually, folder};
+use crate::broker::{Broker, Start, binary, eventually, folder};
 use crate::client::Client;
 use crate::requests::topic;
 use crate::rng::Rng;
@@ -11,7 +11,7 @@ use kafka_protocol::messages::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::{Mutex, PoisonError};
 use tempfile::TempDir;
 
@@ -29,8 +29,10 @@ struct Node {
     // Ended before its folder goes: what a running broker writes meanwhile would stay on the disk.
     broker: Option<Broker>,
     folder: TempDir,
+    binary: PathBuf,
     shards: usize,
     listen: String,
+    /// Empty for a broker without a peer port.
     peer: String,
     /// How it finds the others: `--voters` or `--join`, and whom it names.
     finds: [String; 2],
@@ -38,15 +40,22 @@ struct Node {
 
 impl Node {
     fn new(rng: &mut Rng, folder: TempDir) -> Node {
-        let (listen, peer) = (free_address(rng), free_address(rng));
-        Node { broker: None, folder, shards: SHARDS, listen, peer, finds: Default::default() }
+        Node::at(folder, free_address(rng), free_address(rng))
+    }
+
+    fn at(folder: TempDir, listen: String, peer: String) -> Node {
+        let binary = binary().to_owned();
+        Node { broker: None, folder, binary, shards: SHARDS, listen, peer, finds: Default::default() }
     }
 
     fn start(&self, id: i32) -> Start {
         let (id, rack) = (id.to_string(), rack(id));
-        let args = ["--node-id", &id, "--listen", &self.listen, "--peer-listen", &self.peer, "--rack", &rack];
-        let finds = self.finds.each_ref().map(String::as_str);
-        Start::new(self.folder.path()).shards(self.shards).args(&args).args(&finds)
+        let args = ["--node-id", &id, "--listen", &self.listen, "--rack", &rack];
+        let start = Start::with_binary(&self.binary, self.folder.path()).shards(self.shards).args(&args);
+        if self.peer.is_empty() {
+            return start;
+        }
+        start.args(&["--peer-listen", &self.peer]).args(&self.finds.each_ref().map(String::as_str))
     }
 }
 
@@ -135,6 +144,30 @@ impl Cluster {
         ids.iter().for_each(|id| cluster.lists(*id, &ids));
         cluster.start_again(&ids);
         cluster
+    }
+
+    /// Voters that are not started yet. Each has a data directory, an address for clients and, unless it is alone, one for
+    /// other brokers.
+    #[must_use]
+    pub fn stopped(
+        places: impl IntoIterator<Item = (TempDir, String, Option<String>)>,
+        settings: &[&str],
+    ) -> Cluster {
+        let nodes =
+            places.into_iter().map(|(data, listen, peer)| Node::at(data, listen, peer.unwrap_or_default()));
+        let mut cluster = Cluster { nodes: (1..).zip(nodes).collect(), settings: Vec::new() };
+        cluster.configure(settings);
+        let ids: Vec<i32> = cluster.nodes.keys().copied().collect();
+        ids.iter().for_each(|id| cluster.lists(*id, &ids));
+        cluster
+    }
+
+    /// Sets the binary that a broker runs from its next start on.
+    ///
+    /// # Panics
+    /// When the broker is not in the cluster.
+    pub fn use_binary(&mut self, id: i32, binary: &Path) {
+        binary.clone_into(&mut self.nodes.get_mut(&id).expect("it is in the cluster").binary);
     }
 
     /// A broker that was alone over this folder until now, and that others can join from now on.

@@ -1,0 +1,164 @@
+//! Archives of data directories that the released binary left behind when it was killed.
+//!
+//! `NAME.tar.gz` holds a directory for each broker, named by its node id. `NAME.txt` lists what the released binary
+//! served just before the kill.
+
+use super::contents::{Contents, Lines};
+use super::recorded;
+use crate::broker::folder;
+use crate::cluster::Cluster;
+use crate::requests::batch;
+use crate::small_disk::run;
+use bytes::Bytes;
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use tempfile::TempDir;
+
+/// The format of the data directories that the released binary writes, and the newest that it opens.
+pub const FORMAT: u32 = 6;
+/// The rounds of [`Contents::write`] that a fixture holds.
+pub const ROUNDS: i32 = 2;
+/// Committed offsets must not expire, however old the archives get.
+const SETTINGS: [&str; 2] = ["offsets.retention.minutes=2147483647", "offsets.topic.num.partitions=3"];
+
+/// A recorded cluster.
+#[derive(Clone, Copy)]
+pub struct Fixture {
+    name: &'static str,
+    brokers: i32,
+}
+
+/// A broker that never had a peer port.
+pub const SINGLE: Fixture = Fixture { name: "single", brokers: 1 };
+/// Three voters, with three replicas of every partition.
+pub const CLUSTER: Fixture = Fixture { name: "cluster", brokers: 3 };
+
+/// The brokers of a fixture, which are not started yet.
+pub struct Opened {
+    /// The brokers.
+    pub cluster: Cluster,
+    /// Their data directories, by node id from 1.
+    pub directories: Vec<PathBuf>,
+    // Declared last, so that it is released after the brokers have ended.
+    _addresses: File,
+}
+
+/// The `format` in a data directory's `VERSION`.
+///
+/// # Panics
+/// When there is none.
+#[must_use]
+pub fn format_of(directory: &Path) -> u32 {
+    let version = std::fs::read_to_string(directory.join("VERSION")).expect("VERSION is readable");
+    let format = version.lines().find_map(|line| line.strip_prefix("format = ")?.parse().ok());
+    format.expect("VERSION has a format")
+}
+
+/// The only batch of the topic `idempotent`, at offset 0.
+#[must_use]
+pub fn idempotent_batch(producer_id: i64) -> Bytes {
+    batch(&[b"once"], 1_700_000_000_000, Some((producer_id, 0, 0)))
+}
+
+fn utf8(path: &Path) -> &str {
+    path.to_str().expect("the path is UTF-8")
+}
+
+impl Fixture {
+    /// The node ids.
+    #[must_use]
+    pub fn ids(self) -> Vec<i32> {
+        (1..=self.brokers).collect()
+    }
+
+    fn archive(self) -> PathBuf {
+        recorded(&format!("{}.tar.gz", self.name))
+    }
+
+    fn listing(self) -> PathBuf {
+        recorded(&format!("{}.txt", self.name))
+    }
+
+    /// The metadata contain the brokers' addresses, so these are fixed: loopback addresses that no other test uses. A
+    /// lock keeps concurrent test runs apart.
+    fn over(self, directories: Vec<TempDir>) -> Opened {
+        let path = std::env::temp_dir().join(format!("ringlog-fixture-{}.lock", self.name));
+        let lock = File::open(&path).or_else(|_| File::create(&path)).expect("the lock file can be created");
+        lock.lock().expect("the file can be locked");
+        let paths = directories.iter().map(|directory| directory.path().to_owned()).collect();
+        let hosts = (1..).map(|id| format!("127.30.{}.{id}", self.brokers));
+        let places = directories.into_iter().zip(hosts).map(|(directory, host)| {
+            (directory, format!("{host}:1092"), (self.brokers > 1).then(|| format!("{host}:1093")))
+        });
+        Opened { cluster: Cluster::stopped(places, &SETTINGS), directories: paths, _addresses: lock }
+    }
+
+    /// Extracts the data directory of one broker.
+    ///
+    /// # Panics
+    /// When `tar` fails.
+    #[must_use]
+    pub fn extract(self, id: i32) -> TempDir {
+        let (directory, archive) = (folder(), self.archive());
+        let into = utf8(directory.path());
+        run(
+            "tar",
+            &["-xzf", utf8(&archive), "--no-same-owner", "--strip-components=1", "-C", into, &id.to_string()],
+        )
+        .expect("the archive can be extracted");
+        directory
+    }
+
+    /// Extracts all data directories.
+    #[must_use]
+    pub fn open(self) -> Opened {
+        self.over(self.ids().into_iter().map(|id| self.extract(id)).collect())
+    }
+
+    /// What the released binary served.
+    ///
+    /// # Panics
+    /// When the listing is missing.
+    #[must_use]
+    pub fn expected(self) -> Lines {
+        let listing = std::fs::read_to_string(self.listing()).expect("the listing is readable");
+        listing.lines().map(str::to_owned).collect()
+    }
+
+    /// Writes the archive and the listing. The first round ends with a clean stop, which puts it into segments and
+    /// checkpoints. The second ends with SIGKILL, which leaves it in the WAL.
+    ///
+    /// # Panics
+    /// When a broker or `tar` fails.
+    pub fn record(self) {
+        let ids = self.ids();
+        let mut opened = self.over(ids.iter().map(|_| folder()).collect());
+        let cluster = &mut opened.cluster;
+        cluster.start_again(&ids);
+        let address = cluster.broker(1).address.clone();
+        let contents = Contents(&address);
+        contents.wait_in_sync(ids.len());
+        contents.create();
+        contents.write(0);
+        ids.iter().for_each(|id| cluster.take(*id).stop());
+        cluster.start_again(&ids);
+        contents.wait_in_sync(ids.len());
+        contents.write(1);
+        let (producer_id, _) = cluster.client(1).producer_id();
+        contents.produce("idempotent", 0, &idempotent_batch(producer_id));
+        let listing: Vec<String> = contents.read().into_iter().collect();
+        ids.iter().for_each(|id| cluster.take(*id).kill());
+        std::fs::write(self.listing(), listing.join("\n") + "\n").expect("the listing can be written");
+
+        let staging = folder();
+        let names: Vec<String> = ids.iter().map(i32::to_string).collect();
+        for (directory, name) in opened.directories.iter().zip(&names) {
+            std::fs::rename(directory, staging.path().join(name)).expect("both are on one file system");
+        }
+        let archive = self.archive();
+        let mut args = vec!["-I", "gzip -9", "-cf", utf8(&archive), "-C", utf8(staging.path())];
+        args.extend(["--sparse", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
+        args.extend(names.iter().map(String::as_str));
+        run("tar", &args).expect("the archive can be written");
+    }
+}

@@ -1,0 +1,88 @@
+//! Lists what scripts, clients and dashboards can depend on, one fact a line, by running the binary.
+
+use super::contents::{Contents, Lines};
+use super::{flags, outputs};
+use crate::broker::{Broker, eventually};
+use crate::cluster::Cluster;
+use crate::requests::Resource;
+use kafka_protocol::messages::ApiVersionsRequest;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+
+/// The name of the recorded list.
+pub const FILE: &str = "interface.txt";
+const ROUTES: [&str; 4] = ["/metrics", "/latency", "/health/live", "/health/ready"];
+
+fn api_versions(broker: &Broker, lines: &mut Lines) {
+    for api in broker.client().call(&ApiVersionsRequest::default(), 0).api_keys {
+        lines.extend(
+            (api.min_version..=api.max_version).map(|version| format!("api {} v{version}", api.api_key)),
+        );
+    }
+}
+
+fn settings(broker: &Broker, lines: &mut Lines) {
+    for (resource, name) in [(Resource::Broker, "1"), (Resource::Topic, "codecs")] {
+        for setting in Contents(&broker.address).settings(resource, name).expect("the resource exists") {
+            let line = format!("setting {resource:?} {}", &*setting.name);
+            if !setting.read_only {
+                lines.insert(format!("{line} dynamic"));
+            }
+            lines.insert(line);
+        }
+    }
+}
+
+fn routes(broker: &Broker, lines: &mut Lines) {
+    eventually("the broker is ready", || broker.get("/health/ready").0 == 200);
+    lines.extend(ROUTES.map(|route| format!("route {route} {}", broker.get(route).0)));
+}
+
+/// The names and labels of the samples, and the families with their types. A family may have no samples yet.
+fn metrics(broker: &Broker, lines: &mut Lines) {
+    for sample in broker.get("/metrics").1.lines().filter(|line| !line.starts_with('#')) {
+        let Some((series, _)) = sample.rsplit_once(' ') else { continue };
+        let (name, labels) = series.split_once('{').unwrap_or((series, ""));
+        let labels = labels.split("\",").filter_map(|label| label.split_once("=\""));
+        lines.extend(labels.map(|(label, _)| format!("metric {name} label {label}")));
+        lines.insert(format!("metric {name}"));
+    }
+    // The two text formats name the families of counters differently, so this request chooses one.
+    let mut stream = TcpStream::connect(&broker.http).expect("the HTTP server accepts connections");
+    let accept = "application/openmetrics-text; version=1.0.0";
+    write!(stream, "GET /metrics HTTP/1.1\r\nhost: x\r\naccept: {accept}\r\nconnection: close\r\n\r\n")
+        .expect("the server reads");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("the server responds");
+    let families = response.lines().filter_map(|line| line.strip_prefix("# TYPE "));
+    lines.extend(families.map(|family| format!("metric-family {family}")));
+}
+
+/// The interface of the binary under test.
+///
+/// # Panics
+/// When a broker does not start, or refuses a request.
+#[must_use]
+pub fn collect() -> Lines {
+    let mut lines = Lines::new();
+    flags::collect(&[], &mut lines);
+    outputs::of_file_commands(&mut lines);
+    let cluster =
+        Cluster::start_with(3, &["group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=3"]);
+    let broker = cluster.broker(1);
+    let contents = Contents(&broker.address);
+    contents.wait_in_sync(3);
+    contents.create();
+    contents.write(0);
+    api_versions(broker, &mut lines);
+    settings(broker, &mut lines);
+    outputs::of_client_commands(broker, &mut lines);
+    // Some metrics exist only on the controller, or only on a coordinator.
+    for id in cluster.ids() {
+        routes(cluster.broker(id), &mut lines);
+        metrics(cluster.broker(id), &mut lines);
+    }
+    outputs::of_quorum_commands(&cluster, &mut lines);
+    outputs::of_single_broker(&mut lines);
+    lines
+}
