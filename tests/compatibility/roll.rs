@@ -1,0 +1,149 @@
+//! Rolls a loaded cluster of three from the released binary to the current one and back: first with clean stops, then
+//! with SIGKILL. After every restart, all acknowledged records, offsets and settings must be unchanged.
+
+use ringlog::clock::monotonic_ms;
+use ringlog_storage::batch::records_of;
+use ringlog_tests::broker::{binary, eventually, folder};
+use ringlog_tests::cluster::{Cluster, free_address};
+use ringlog_tests::released::contents::{Contents, UNREAD_PREFIX};
+use ringlog_tests::released::fixture::{FORMAT, format_of};
+use ringlog_tests::requests::{Stored, batches};
+use ringlog_tests::rng::Rng;
+use ringlog_tests::writer::{Writer, value};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+
+const IDS: [i32; 3] = [1, 2, 3];
+const PARTITIONS: usize = 6;
+/// Records that each partition must acknowledge while a broker is down, and again after it is back.
+const RECORDS_PER_PHASE: usize = 100;
+
+/// One idempotent producer for each partition, which writes consecutive numbers with `acks=all`.
+struct Load {
+    topic: String,
+    acknowledged: [AtomicUsize; PARTITIONS],
+    is_over: AtomicBool,
+}
+
+/// Ends the producers, also when a check panics.
+struct EndOnDrop<'a>(&'a Load);
+
+impl Drop for EndOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.is_over.store(true, SeqCst);
+    }
+}
+
+impl Load {
+    fn produce(&self, addresses: &[String], partition: usize) {
+        let mut writer = Writer::new(addresses, &self.topic, partition as i32);
+        while writer.write(|| self.is_over.load(SeqCst)) {
+            self.acknowledged[partition].fetch_add(1, SeqCst);
+        }
+    }
+
+    fn counts(&self) -> [usize; PARTITIONS] {
+        self.acknowledged.each_ref().map(|count| count.load(SeqCst))
+    }
+
+    fn wait_for_progress(&self) {
+        let before = self.counts();
+        eventually("every partition acknowledges records", || {
+            self.counts().iter().zip(before).all(|(now, before)| *now >= before + RECORDS_PER_PHASE)
+        });
+    }
+
+    /// Reads at least `count` batches from the start of a partition, from whichever broker leads it.
+    fn read(&self, cluster: &Cluster, partition: usize, count: usize) -> Vec<Stored> {
+        let mut log: Vec<Stored> = Vec::new();
+        eventually(&format!("partition {partition} serves its {count} acknowledged records"), || {
+            let (leader, _) = cluster.leaders(1, &self.topic)[partition];
+            if leader >= 0 {
+                let next = log.last().map_or(0, |batch| batch.end);
+                let data = cluster.client(leader).fetch(&self.topic, partition as i32, next);
+                log.extend(batches(data.records.unwrap_or_default()));
+            }
+            log.len() >= count
+        });
+        log
+    }
+
+    /// Asserts that offset N holds number N, and that the batches which were read before have the same bytes now.
+    fn verify(&self, cluster: &Cluster, seen: &mut [Vec<Stored>]) {
+        for (partition, count) in self.counts().into_iter().enumerate() {
+            let log = self.read(cluster, partition, count.max(seen[partition].len()));
+            assert!(log.starts_with(&seen[partition]), "partition {partition}: a batch was altered");
+            for (number, batch) in (0..).zip(&log) {
+                let records = records_of(&batch.bytes, usize::MAX).expect("the batch is valid");
+                let values: Vec<_> =
+                    records.iter().map(|record| record.expect("it is valid").value).collect();
+                let expected = value(number);
+                assert_eq!(
+                    (batch.base, values),
+                    (number.into(), vec![Some(expected.as_slice())]),
+                    "partition {partition}: record {number} is lost, duplicated or out of order"
+                );
+            }
+            seen[partition] = log;
+        }
+    }
+}
+
+pub fn run(released: &Path) {
+    let (current, started_ms) = (binary(), monotonic_ms());
+    println!("released: {}\ncurrent:  {}", released.display(), current.display());
+    let mut rng = Rng::from_env("ports of the cluster");
+    let places = IDS.map(|_| (folder(), free_address(&mut rng), Some(free_address(&mut rng))));
+    let addresses = places.each_ref().map(|(_, address, _)| address.clone());
+    let mut cluster = Cluster::stopped(places, &["offsets.topic.num.partitions=3"]);
+    IDS.iter().for_each(|id| cluster.use_binary(*id, released));
+    cluster.start_again(&IDS);
+    let contents = Contents(&addresses[0]);
+    contents.wait_in_sync(IDS.len());
+    contents.create();
+    let topic = format!("{UNREAD_PREFIX}load");
+    contents.create_topic(&topic, PARTITIONS as i32, &[("segment.bytes", "1048576")]);
+    let load = Load { topic, acknowledged: Default::default(), is_over: AtomicBool::new(false) };
+
+    let directions = [("current", current), ("released", released)];
+    let passes = ["SIGTERM", "SIGKILL"].into_iter().flat_map(|signal| directions.map(|to| (signal, to)));
+    let steps: Vec<_> = passes.flat_map(|(signal, to)| IDS.map(|id| (signal, to, id))).collect();
+    let mut seen = vec![Vec::new(); PARTITIONS];
+    std::thread::scope(|scope| {
+        let _end = EndOnDrop(&load);
+        for partition in 0..PARTITIONS {
+            let (load, addresses) = (&load, &addresses);
+            scope.spawn(move || load.produce(addresses, partition));
+        }
+        for (round, &(signal, (name, binary), id)) in (0..).zip(&steps) {
+            println!("[{}/{}] broker {id}: {signal}, then the {name} binary", round + 1, steps.len());
+            contents.write(round);
+            cluster.agreed();
+            let expected = contents.read();
+            let broker = cluster.take(id);
+            let directory = broker.data.clone();
+            if signal == "SIGKILL" {
+                broker.kill()
+            } else {
+                broker.stop()
+            }
+            assert_eq!(format_of(&directory), FORMAT, "the released binary must still be able to open it");
+            load.wait_for_progress();
+            cluster.use_binary(id, binary);
+            cluster.start_again(&[id]);
+            IDS.iter().for_each(|id| Contents(&cluster.broker(*id).address).wait_in_sync(IDS.len()));
+            load.wait_for_progress();
+            contents.assert_equal(&expected);
+            load.verify(&cluster, &mut seen);
+            let (records, seconds) =
+                (seen.iter().map(Vec::len).sum::<usize>(), (monotonic_ms() - started_ms) / 1000);
+            println!("  all replicas in sync, {records} records verified, {seconds} s");
+        }
+    });
+    load.verify(&cluster, &mut seen);
+    IDS.iter().for_each(|id| cluster.take(*id).stop());
+    println!(
+        "ok: {} acknowledged records, none lost, reordered or altered",
+        load.counts().iter().sum::<usize>()
+    );
+}
