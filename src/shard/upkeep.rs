@@ -273,16 +273,15 @@ fn log_close(conn: &Conn, reason: CloseReason, now: u64) {
 
 /// Where the log starts after deleting by time (segments whose newest record was written before `before`; where its
 /// records have no timestamps, which was last appended to before it, and never where that is unknown) and by size
-/// (the oldest segments, while the rest is still at least `bytes`); `None` where nothing goes. Never beyond
-/// `limit`.
+/// (the oldest segments, while the rest is still at least `bytes`: as in Kafka, only 0 deletes the last one with
+/// records); `None` where nothing goes. Never beyond `limit`.
 fn new_start(segments: &[SegmentState], before: Option<i64>, bytes: Option<u64>, limit: i64) -> Option<i64> {
     let mut total: u64 = segments.iter().map(|s| s.bytes).sum();
     let mut start = None;
-    for (at, segment) in segments.iter().enumerate() {
-        let active = at + 1 == segments.len();
+    for segment in segments {
         let written = segment.newest_ms().filter(|_| segment.bytes > 0);
         let aged = written.zip(before).is_some_and(|(written, before)| written < before);
-        let large = !active && bytes.is_some_and(|bytes| total - segment.bytes >= bytes);
+        let large = segment.bytes > 0 && bytes.is_some_and(|bytes| total - segment.bytes >= bytes);
         if !(aged || large) || segment.end > limit {
             break;
         }
@@ -333,11 +332,14 @@ mod tests {
     }
 
     #[test]
-    fn size_keeps_at_least_what_is_asked_and_the_active_segment() {
+    fn size_keeps_at_least_what_is_asked() {
         let all = segments(&[(10, 100, 50), (20, 100, 60), (30, 100, 70)]);
         assert_eq!(new_start(&all, None, Some(150), 30), Some(10));
         assert_eq!(new_start(&all, None, Some(100), 30), Some(20));
-        assert_eq!(new_start(&all, None, Some(0), 30), Some(20));
+        assert_eq!(new_start(&all, None, Some(1), 30), Some(20));
+        assert_eq!(new_start(&all, None, Some(0), 30), Some(30), "the active segment too");
+        assert_eq!(new_start(&all, None, Some(0), 29), Some(20), "never what is not committed");
+        assert_eq!(new_start(&segments(&[(0, 0, -1)]), None, Some(0), 0), None, "nothing there");
         assert_eq!(new_start(&all, None, Some(300), 30), None);
     }
 

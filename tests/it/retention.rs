@@ -108,6 +108,24 @@ fn size_deletes_the_oldest_segments_and_their_files() {
     broker.stop();
 }
 
+/// As in Kafka, a segment is deleted only if the rest still has `retention.bytes`.
+#[test]
+fn a_size_of_zero_empties_the_partition_and_any_other_keeps_the_active_segment() {
+    let data = folder();
+    let broker = start(data.path());
+    let mut client = broker.client();
+    for (name, bytes) in [("zero", "0"), ("one", "1")] {
+        client.create_topic(name, 1, &[("retention.bytes", bytes), ("retention.ms", "-1"), SEGMENT]);
+        append(&mut client, name, 3, 0);
+    }
+    a_pass_is_over(&broker, "witness");
+    assert_eq!((client.log_start("zero", 0), client.log_start("one", 0)), (3, 2));
+    starts_at(&broker, "zero", 3, &[]);
+    assert_eq!(client.produce("zero", 0, batch(&[VALUE], ringlog::clock::wall_ms(), None)), (0, 3));
+    starts_at(&broker, "zero", 4, &[]);
+    broker.stop();
+}
+
 /// One record with a key, an hour old.
 fn keyed() -> Bytes {
     let mut batch = BatchBuilder::new(Codec::None);
