@@ -1,15 +1,20 @@
 //! Carries the store's I/O: commits go to the WAL's files by io_uring, jobs to the blocking pool.
 
+mod resubmit;
+
 use crate::clock::monotonic_ms;
 use crate::shard::Shard;
 use crate::shard::blocking::blocking;
 use crate::shard::perturb::{Step, pause};
 use crate::shard::timing::Doing;
+use glommio::GlommioError;
 use glommio::io::{DmaBuffer, DmaFile, OpenOptions};
 use hashbrown::HashMap;
+use resubmit::{is_cancelled, is_written, resubmit};
 use ringlog_storage::job;
 use ringlog_storage::wal::writer::{CommitBuffer, Submission};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// A commit's memory: glommio's, so that the kernel may know it already.
@@ -144,22 +149,32 @@ impl Shard {
         let Submission { commit, file, position, buffer, .. } = submission;
         let path = || self.store.borrow().wal_path(file);
         let handle = match self.wal_file(file).await {
-            Ok(handle) => handle,
+            Ok(handle) => Some(handle),
+            Err(error) if is_cancelled(&error) => None,
             Err(error) => return self.node.fatal(&format!("opening {} failed: {error}", path())),
         };
-        let len = buffer.0.len();
-        self.counters.wal_bytes.add(len as u64);
+        let buffer = Rc::new(buffer.0);
+        self.counters.wal_bytes.add(buffer.len() as u64);
         if self.commits_out.replace(self.commits_out.get() + 1) == 0 {
             self.commit_moved_ms.set(monotonic_ms());
         }
         pause(Step::Commit).await;
-        let written = handle.write_at(buffer.0, position).await;
+        let submitted = match handle {
+            Some(handle) => is_written(handle.write_rc_at(Rc::clone(&buffer), position).await, buffer.len()),
+            None => Ok(false),
+        };
+        let written = match submitted {
+            Ok(true) => Ok(()),
+            Ok(false) => resubmit(Arc::clone(&self.node.disk), path(), position, buffer.as_bytes()).await,
+            Err(error) => Err(error),
+        };
+        drop(buffer);
         self.commits_out.set(self.commits_out.get() - 1);
         let now = monotonic_ms();
         self.commit_moved_ms.set(now);
         self.node.committed_ms.store(now, Ordering::Relaxed);
         match written {
-            Ok(written) if written == len => {
+            Ok(()) => {
                 self.store.borrow_mut().commit_written(commit);
                 let durable = self.store.borrow().wal().durable();
                 self.commits_end(durable);
@@ -167,9 +182,6 @@ impl Shard {
                 let began_ns = self.now_ns();
                 self.pump();
                 self.did(Doing::Commit, began_ns);
-            }
-            Ok(written) => {
-                self.node.fatal(&format!("{}: {written} bytes of a commit of {len} were written", path()));
             }
             Err(error) => self.node.fatal(&format!("writing {} failed: {error}", path())),
         }
@@ -186,7 +198,7 @@ impl Shard {
         }
     }
 
-    async fn wal_file(&self, file: u32) -> Result<Rc<DmaFile>, String> {
+    async fn wal_file(&self, file: u32) -> Result<Rc<DmaFile>, GlommioError<()>> {
         if let Some(handle) = self.wal_files.borrow().open.get(&file) {
             return Ok(Rc::clone(handle));
         }
@@ -194,7 +206,7 @@ impl Shard {
         let mut options = OpenOptions::new();
         options.read(true).write(true).custom_flags(libc::O_DSYNC);
         let path = self.node.data_dir.join(self.store.borrow().wal_path(file));
-        let opened = options.dma_open(&path).await.map_err(|e| e.to_string())?;
+        let opened = options.dma_open(&path).await?;
         let handle =
             Rc::clone(self.wal_files.borrow_mut().open.entry(file).or_insert_with(|| Rc::new(opened)));
         Ok(handle)

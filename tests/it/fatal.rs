@@ -1,14 +1,18 @@
 //! A disk that begins to fail under load: the broker ends with exit status 1 and one line, nothing was acknowledged
-//! that was not durable, and on a whole disk the next start has all that was acknowledged.
+//! that was not durable, and on a whole disk the next start has all that was acknowledged. A request that
+//! the kernel cancels is no such failure.
 
 use bytes::Bytes;
 use kafka_protocol::messages::ProduceRequest;
-use ringlog_tests::broker::{Broker, Start};
+use ringlog_tests::broker::{Broker, Start, binary};
 use ringlog_tests::client::{Client, decode, frame, read_frame};
 use ringlog_tests::loop_device;
 use ringlog_tests::requests::{KEPT_FROM, PRODUCE, batch, produce, produced};
 use ringlog_tests::rng::Rng;
 use ringlog_tests::small_disk::{SmallDisk, with_small_disk};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::CommandExt;
+use std::process::Command;
 use std::sync::mpsc::{self, Sender};
 
 const PARTITIONS: i32 = 4;
@@ -116,4 +120,37 @@ fn a_disk_that_fails_ends_the_broker_and_takes_nothing() {
             }
         }
     });
+}
+
+/// Runs a command as a user to whom task limits apply.
+fn unprivileged(command: &mut Command) -> &mut Command {
+    const NOBODY: u32 = 65_534;
+    if ringlog::host::user() == 0 { command.uid(NOBODY).gid(NOBODY) } else { command }
+}
+
+/// At a task limit the kernel cannot start an io_uring worker, and cancels the requests that need one.
+#[test]
+fn a_cancelled_request_is_not_a_failed_disk() {
+    let place = tempfile::tempdir_in("/var/tmp").unwrap();
+    std::fs::set_permissions(place.path(), PermissionsExt::from_mode(0o777)).unwrap();
+    let copy = place.path().join("ringlog");
+    // Not by this process: a child of another test could inherit the open file, and the copy could then not be run.
+    assert!(Command::new("cp").arg(binary()).arg(&copy).status().unwrap().success());
+    let start = || {
+        let mut start = Start::with_binary(&copy, &place.path().join("data")).shards(1);
+        unprivileged(start.command());
+        start.ready()
+    };
+    let broker = start();
+    let limit = ["--nproc=1", "--pid", &broker.pid().to_string()];
+    assert!(unprivileged(Command::new("prlimit").args(limit)).status().unwrap().success());
+    let mut client = broker.client();
+    client.create_topic("t", 1, &[]);
+    (0..3).for_each(|n| assert_eq!(client.produce("t", 0, sent(0, 0, n)), (0, n as i64)));
+    broker.kill();
+    let broker = start();
+    let stored = broker.client().read_all("t", 0, 0);
+    assert_eq!(stored.len(), 3);
+    assert!((0..3).all(|n| stored[n].bytes[KEPT_FROM..] == sent(0, 0, n)[KEPT_FROM..]));
+    broker.stop();
 }

@@ -1,0 +1,71 @@
+//! WAL commits that io_uring did not complete although the disk reported no error.
+//!
+//! The kernel cancels a request before it begins if it cannot start a worker thread for it, for example at a task limit
+//! or while a signal is pending. It may also write only a part. Neither is a failed disk, so the commit is written again
+//! from its buffer. That write is a plain system call on a worker thread: it needs no kernel thread, it continues after a
+//! short write, and its error is the disk's own. Segments and the metadata log are always written that way.
+
+use crate::shard::blocking::blocking;
+use glommio::GlommioError;
+use ringlog_storage::chunk::AlignedBuffer;
+use ringlog_storage::disk::{Disk, Open, sync_failed};
+use std::io;
+use std::sync::Arc;
+
+/// Whether a request was cancelled. glommio reports ECANCELED as ETIMEDOUT, so a timeout of the device counts too: the
+/// same bytes are then written and synced once more, and a second error is fatal.
+pub(super) fn is_cancelled(error: &GlommioError<()>) -> bool {
+    let (GlommioError::IoError(source) | GlommioError::EnhancedIoError { source, .. }) = error else {
+        return false;
+    };
+    // A failed open keeps the kind of its error, but not always the number.
+    source.kind() == io::ErrorKind::TimedOut || source.raw_os_error() == Some(libc::ECANCELED)
+}
+
+/// Whether a write of `len` bytes is complete. If it is not, it must be [resubmitted](resubmit).
+///
+/// # Errors
+/// The disk failed.
+pub(super) fn is_written(result: Result<usize, GlommioError<()>>, len: usize) -> io::Result<bool> {
+    match result {
+        Ok(written) => Ok(written == len),
+        Err(error) if is_cancelled(&error) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+/// Writes a whole commit to its WAL file and syncs it.
+///
+/// # Errors
+/// The disk failed.
+pub(super) async fn resubmit(
+    disk: Arc<dyn Disk>,
+    path: String,
+    position: u64,
+    commit: &[u8],
+) -> io::Result<()> {
+    tracing::debug!("{path}: resubmitting the cancelled or short write at byte {position}");
+    let mut copy = AlignedBuffer::zeroed(commit.len());
+    copy.copy_from_slice(commit);
+    blocking(move || {
+        let file = disk.open(&path, Open::Direct)?;
+        file.write_at(position, &copy)?;
+        file.sync().map_err(sync_failed)
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_error_of_the_disk_fails_a_write() {
+        let failed = |code| Err(GlommioError::IoError(io::Error::from_raw_os_error(code)));
+        assert!(is_written(Ok(8192), 8192).unwrap());
+        for incomplete in [Ok(0), Ok(4096), failed(libc::ECANCELED), failed(libc::ETIMEDOUT)] {
+            assert!(!is_written(incomplete, 8192).unwrap());
+        }
+        assert!(is_written(failed(libc::EIO), 8192).is_err());
+    }
+}
