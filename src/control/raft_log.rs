@@ -24,8 +24,8 @@ use bytes::Bytes;
 use mutant::Mutant;
 use ringlog_storage::chunk::AlignedBuffer;
 use ringlog_storage::disk::{
-    BLOCK, Disk, File, Open, block_ceil, is_damage, is_full, make_dirs_durably, read_file, replace_file,
-    sync_failed,
+    BLOCK, Disk, File, Open, block_ceil, block_floor, is_damage, is_full, make_dirs_durably, read_file,
+    replace_file, sync_failed,
 };
 use ringlog_storage::wal::format::{COMMIT_HEAD, CommitInfo, FileUse, seal_commit};
 use std::io;
@@ -256,7 +256,7 @@ impl RaftLog {
     fn reserve(&mut self, bytes: u64) -> io::Result<bool> {
         let end = self.position + bytes;
         // With the reserve half used up it is made whole; where there is no room for that, it is for this.
-        let wanted = if self.allocated < end + self.ahead / 2 { [end + self.ahead, end] } else { [end; 2] };
+        let wanted = if self.allocated < end + self.ahead / 2 { [self.refill(end), end] } else { [end; 2] };
         for to in wanted.into_iter().filter(|to| *to > self.position) {
             if to <= self.allocated {
                 return Ok(true);
@@ -271,6 +271,13 @@ impl RaftLog {
             }
         }
         Ok(end <= self.allocated)
+    }
+
+    /// Up to where the file should have blocks when the log ends at `end`. That leaves half a reserve of the disk free: an
+    /// allocation that fails keeps all it could get, and recovery would find no space on a nearly full disk.
+    fn refill(&self, end: u64) -> u64 {
+        let spare = self.disk.free_bytes().unwrap_or(u64::MAX).saturating_sub(self.ahead / 2);
+        self.allocated.saturating_add(block_floor(spare)).clamp(end, end + self.ahead)
     }
 
     /// Whether there is at least half of the room in advance. With less, the disk had none for the rest at the last write.
