@@ -11,6 +11,8 @@ mod partition;
 mod reading_tests;
 mod references;
 mod replay;
+#[doc(hidden)]
+pub mod space;
 
 use crate::checkpoint::{Bad, Checkpoint, Entry, Kind, PartitionState};
 use crate::disk::{Disk, block_floor, make_dirs_durably, read_file, remove_tree, replace_file};
@@ -127,7 +129,8 @@ pub fn recover(disk: &dyn Disk, plan: &mut Plan<'_>) -> Result<Recovered, Error>
     let mut partitions = BTreeMap::new();
     for shard in 0..current.map_or(0, |c| c.shards) {
         let generation = current.expect("it has shards").generation;
-        drain_shard(disk, (generation, shard), plan.wall_ms, &mut partitions, &mut report)?;
+        let log = read_log(disk, generation, shard)?;
+        drain_shard(disk, log, plan.wall_ms, &mut partitions, &mut report)?;
     }
     partitions.retain(|key, _| (plan.knows)(key.topic));
     report.partitions = partitions.len();
@@ -157,30 +160,51 @@ fn read_current(disk: &dyn Disk) -> Result<Option<Current>, Error> {
     })
 }
 
-/// Replays one shard's log over its checkpoints and adds its partitions.
-fn drain_shard(
-    disk: &dyn Disk,
-    (generation, shard): (u64, u32),
-    wall_ms: i64,
-    partitions: &mut BTreeMap<PartitionKey, PartitionState>,
-    report: &mut Report,
-) -> Result<(), Error> {
+/// What a shard's checkpoints and WAL files hold.
+struct ShardLog {
+    checkpoints: Checkpoints,
+    files: Vec<(String, FileUse)>,
+    /// For each file, the end of its last commit that no checkpoint covers; 0 if it has none.
+    needed_bytes: Vec<u64>,
+    /// For each file, the blocks that the disk cannot read.
+    unreadable: Vec<Vec<u64>>,
+    has_references: bool,
+    verdict: Verdict,
+}
+
+/// Reads a shard's log and decides where it ends. Changes nothing.
+fn read_log(disk: &dyn Disk, generation: u64, shard: u32) -> Result<ShardLog, Error> {
     let checkpoints = read_checkpoints(disk, generation, shard)?;
     let covered = checkpoints.covered;
     let files = read_wal_heads(disk, generation, shard, covered)?;
-    let (mut found, mut unreadable) = (Vec::new(), Vec::new());
+    let (mut found, mut unreadable, mut needed_bytes) = (Vec::new(), Vec::new(), vec![0; files.len()]);
     let mut has_references = false;
     for (at, (path, usage)) in files.iter().enumerate() {
         let file = LogFile::read(disk, path)?;
         for info in find_commits(&file.bytes, usage) {
             let mut frames = Frames::of(file.body(&info));
             has_references |= frames.any(|(_, frame)| matches!(frame, Frame::Reference { .. }));
+            if info.last_lsn() > covered {
+                needed_bytes[at] = info.position + info.disk_len();
+            }
             found.push(Found { file: at, info });
         }
         unreadable.push(file.unreadable);
     }
     let verdict = decide(found, covered, checkpoints.durable)
         .map_err(|damage| describe(disk, &damage, &files, (generation, shard)))?;
+    Ok(ShardLog { checkpoints, files, needed_bytes, unreadable, has_references, verdict })
+}
+
+/// Replays one shard's log over its checkpoints and adds its partitions. Returns the last LSN of the log.
+fn drain_shard(
+    disk: &dyn Disk,
+    log: ShardLog,
+    wall_ms: i64,
+    partitions: &mut BTreeMap<PartitionKey, PartitionState>,
+    report: &mut Report,
+) -> Result<Lsn, Error> {
+    let ShardLog { checkpoints, files, unreadable, has_references, verdict, .. } = log;
     let may_lack = report.note_unreadable(&files, unreadable, &verdict);
     let mut references = References::default();
     let mut end = verdict.end;
@@ -212,7 +236,7 @@ fn drain_shard(
         let twice = partitions.insert(state.key, state);
         assert!(twice.is_none(), "a partition belongs to one shard");
     }
-    Ok(())
+    Ok(end)
 }
 
 /// Calls `each` for every frame to replay, in order.

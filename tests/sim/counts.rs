@@ -56,6 +56,8 @@ pub const STORAGE: &[&str] = &[
     "unacknowledged records lost",
     "unacknowledged records kept",
     "frames replayed",
+    "frames replayed shard by shard",
+    "disk shares set",
     "partitions opened late",
     "damage reported",
 ];

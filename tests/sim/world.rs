@@ -12,7 +12,7 @@ use crate::shard::{Crashed, LateRead, Shard, check_producers, facts};
 use crate::survey::surveyed;
 use crate::traffic::{Traffic, agree, checked};
 use ringlog_storage::PartitionKey;
-use ringlog_storage::recovery::{Error, Plan, Recovered, recover};
+use ringlog_storage::recovery::{Error, Plan, Recovered, recover, space};
 use ringlog_storage::store::{LogSettings, ReadPlan, Store, StoreSettings};
 use ringlog_storage::wal::format::FileUse;
 use ringlog_storage::wal::writer::WalSettings;
@@ -31,6 +31,8 @@ struct Style {
     large_percent: u64,
     lives: u64,
     full_disks: bool,
+    /// The shards' shares of the disk change, and starts drain one shard at a time.
+    little_space: bool,
     damaged_at_last: bool,
 }
 
@@ -64,6 +66,7 @@ impl Style {
             lives: rng.between(5, 7),
             full_disks: rng.percent(40),
             damaged_at_last: rng.percent(25),
+            little_space: aside.percent(30),
         }
     }
 }
@@ -183,6 +186,10 @@ impl World {
     }
 
     fn recover(&mut self) -> Result<Recovered, Error> {
+        if self.style.little_space && self.rng.percent(70) {
+            let report = space::drain_shards(&self.disk, self.now_ms as i64)?;
+            self.counts.add("frames replayed shard by shard", report.frames);
+        }
         let shards = self.shard_count;
         let mut rng = self.rng.fork();
         let mut plan = Plan {
@@ -309,6 +316,10 @@ impl World {
             (64..76, _) => {
                 self.shards[at].take_jobs(&mut self.model);
                 self.shards[at].run_job(&mut self.rng, &mut self.model, &mut self.counts)?;
+            }
+            (76, _) if self.style.little_space => {
+                self.shards[at].store.set_disk_share(self.rng.pick(&[0, 512 << 10, u64::MAX]));
+                self.counts.note("disk shares set");
             }
             (76..82, _) => self.tick(at),
             (82..89, Some(key)) => return self.read_somewhere(at, key),

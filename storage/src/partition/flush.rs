@@ -61,8 +61,15 @@ impl PartitionLog {
         if target > segment.written { block_ceil(target) - block_floor(segment.written) } else { 0 }
     }
 
-    /// The next write or seal, one at a time for each partition. A write has `most` bytes at most, whole blocks.
-    pub fn next_flush(&mut self, most: u64) -> Option<FlushStep> {
+    /// Bytes that were appended and are in no segment file yet.
+    pub fn pending_bytes(&self) -> u64 {
+        let open = self.rolled.iter().chain([&self.active]);
+        if self.deleted.is_some() { 0 } else { open.map(|s| s.bytes.saturating_sub(s.written)).sum() }
+    }
+
+    /// The next write or seal, one at a time for each partition. A write has `most` bytes at most, whole blocks, and
+    /// preallocates at most `step_max` bytes beyond them.
+    pub fn next_flush(&mut self, most: u64, step_max: u64) -> Option<FlushStep> {
         assert!(most > 0 && most.is_multiple_of(BLOCK as u64), "a write is cut between blocks");
         if !self.wants_flush() {
             return None;
@@ -96,7 +103,8 @@ impl PartitionLog {
             "write-ahead: only what is durable in the WAL"
         );
         // One that is closed grows no more: on a disk that is nearly full it can go as long as there is room for its rest.
-        let allocate = segment.allocation_for(to, if is_open { segment_bytes } else { segment.bytes });
+        let final_bytes = if is_open { segment_bytes } else { segment.bytes };
+        let allocate = segment.allocation_for(to, final_bytes, step_max);
         let (base, reserved, snapshot) = (segment.base, segment.allocated, segment.snapshot.clone());
         let pieces = whole_blocks(self.tail.pieces(base, from, to));
         Some(FlushStep::Write { base, to, snapshot, pieces, reserved, allocate })

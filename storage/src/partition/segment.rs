@@ -152,11 +152,11 @@ impl OpenSegment {
         index
     }
 
-    /// Bytes to have reserved once `to` bytes are written: steps that grow with the file.
-    pub fn allocation_for(&self, to: u64, segment_bytes: u64) -> u64 {
+    /// Bytes to have reserved once `to` bytes are written: steps that grow with the file, up to `step_max`.
+    pub fn allocation_for(&self, to: u64, segment_bytes: u64, step_max: u64) -> u64 {
         const STEP_MIN: u64 = 64 << 10;
         const STEP_MAX: u64 = 16 << 20;
-        let step = self.allocated.clamp(STEP_MIN, STEP_MAX);
+        let step = self.allocated.clamp(STEP_MIN, STEP_MAX).min(step_max);
         let wanted = crate::disk::block_ceil(to.max((self.allocated + step).min(segment_bytes)));
         if to <= self.allocated { self.allocated } else { wanted }
     }

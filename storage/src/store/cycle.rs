@@ -90,6 +90,11 @@ impl Cycle {
         self.covered
     }
 
+    /// Partitions with changes that no checkpoint covers.
+    pub fn dirty(&self) -> &[PartitionIx] {
+        &self.dirty
+    }
+
     pub fn note_dirty(&mut self, ix: PartitionIx, log: &mut PartitionLog) {
         if !std::mem::replace(&mut log.listed, true) {
             self.dirty.push(ix);
@@ -432,6 +437,7 @@ impl<B: CommitBuffer> Store<B> {
             log.listed = log.dirty.is_some();
             log.listed
         });
+        self.recount_unwritten();
         self.cycle.covered = covered;
         self.wal.recycle(covered);
         self.cycle.phase = Phase::Idle;

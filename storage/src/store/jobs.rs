@@ -140,6 +140,7 @@ impl<B: CommitBuffer> Store<B> {
     /// job: a thousand partitions write 128 KiB each, and every job wakes a helper thread, and the shard after it.
     fn start_next(&mut self, queue: &mut VecDeque<PartitionIx>, most: u64) {
         let (mut writes, mut out, mut bytes) = (Vec::new(), Vec::new(), 0);
+        let step_max = self.preallocation_max();
         while let Some(ix) = queue.pop_front() {
             let Some(log) = self.partitions[ix.0 as usize].as_mut() else { continue };
             let more = log.unwritten();
@@ -149,7 +150,7 @@ impl<B: CommitBuffer> Store<B> {
                 break;
             }
             log.queued = false;
-            let Some(step) = log.next_flush(most) else { continue };
+            let Some(step) = log.next_flush(most, step_max) else { continue };
             match flush_work(ix, log, step) {
                 (Work::Writes(write), Out::Writes(what)) => {
                     writes.extend(write);
@@ -232,7 +233,11 @@ impl<B: CommitBuffer> Store<B> {
     /// Writes are done, but for those at the places in `full`, which found no room.
     fn writes_done(&mut self, writes: Vec<Write>, full: &[usize]) {
         for (at, Write { partition, base, to, allocate }) in writes.into_iter().enumerate() {
-            self.log_mut(partition).write_done(base, to, allocate, !full.contains(&at));
+            let log = self.log_mut(partition);
+            let before = log.pending_bytes();
+            log.write_done(base, to, allocate, !full.contains(&at));
+            let written = before.saturating_sub(log.pending_bytes());
+            self.space.settled(written);
             self.after_flush(partition);
             self.evict(partition);
         }

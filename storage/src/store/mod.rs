@@ -26,6 +26,7 @@ mod pace;
 mod read;
 mod removal;
 mod search;
+mod space;
 mod truncate;
 
 use crate::PartitionKey;
@@ -50,6 +51,9 @@ pub(crate) use read::OPEN_READ_BYTES_MIN;
 pub use read::{ColdRead, ReadPlan};
 use removal::Removals;
 pub use search::{TimeSearch, Unsearched};
+#[doc(hidden)]
+pub use space::DiskUsage;
+use space::Space;
 use std::collections::{BTreeMap, VecDeque};
 
 /// Jobs that write, seal, index or cut segments and may be out at once.
@@ -148,6 +152,7 @@ pub struct Store<B> {
     captured: VecDeque<PartitionIx>,
     pace: Pace,
     removals: Removals,
+    space: Space,
     loading: Vec<PartitionIx>,
     /// Partitions that went offline.
     offline: Vec<PartitionIx>,
@@ -187,6 +192,7 @@ impl<B: CommitBuffer> Store<B> {
             captured: VecDeque::new(),
             pace: Pace::new(settings.write_bytes),
             removals: Removals::default(),
+            space: Space::new(&settings),
             loading: Vec::new(),
             offline: Vec::new(),
             truncating: Vec::new(),
@@ -376,6 +382,7 @@ impl<B: CommitBuffer> Store<B> {
     ) -> Appended {
         let log = self.partitions[ix.0 as usize].as_mut().expect("the handle of a partition that is there");
         let (appended, taken) = log.append(&mut self.wal, &mut self.spares, batch, leader_epoch, wall_ms);
+        self.space.appended(batch.info.size as u64);
         self.pending.push_back(Pending {
             lsn: appended.lsn,
             partition: ix,
@@ -461,6 +468,7 @@ impl<B: CommitBuffer> Store<B> {
         let log = self.partitions[ix.0 as usize].as_mut().expect("the handle of a partition that is there");
         let lsn = self.wal.append(&log.key, &Frame::Delete);
         log.touch(lsn);
+        self.space.settled(log.pending_bytes());
         log.deleted = Some(lsn);
         self.memory -= log.tail.clear();
         self.by_key.remove(&log.key);

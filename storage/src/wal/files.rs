@@ -64,6 +64,8 @@ struct WalFile {
     bytes: u64,
     usage: FileUse,
     last_lsn: Lsn,
+    /// Made before the files were to be smaller: removed once it is free.
+    is_outsized: bool,
 }
 
 /// See the module's documentation.
@@ -83,7 +85,8 @@ pub(super) struct Files {
 impl Files {
     /// The files of a new generation. File 0 is already prepared with head `first`.
     pub fn new(settings: WalSettings, first: FileUse) -> Files {
-        let file = WalFile { state: State::Ready, bytes: first.file_bytes, usage: first, last_lsn: 0 };
+        let bytes = first.file_bytes;
+        let file = WalFile { state: State::Ready, bytes, usage: first, last_lsn: 0, is_outsized: false };
         Files {
             generation: first.generation,
             shard: first.shard,
@@ -95,6 +98,12 @@ impl Files {
             covered: first.first_lsn - 1,
             part: None,
         }
+    }
+
+    /// Changes the size of new files and the limit of all. Files of the former size are replaced as they become free.
+    pub fn resize(&mut self, settings: WalSettings) {
+        self.settings = settings;
+        self.files.iter_mut().for_each(|file| file.is_outsized = file.bytes > settings.file_bytes);
     }
 
     /// Generation that is written.
@@ -190,7 +199,8 @@ impl Files {
         // commits wait, for longer than the small one lasts.
         let largest_file = self.files.iter().map(|f| f.bytes).max().unwrap_or(0);
         let bytes = self.settings.file_bytes.min(2 * largest_file).max(block_ceil(need + BLOCK as u64));
-        let (file, fresh) = match self.files.iter().position(|f| f.state == State::Free && f.bytes >= bytes) {
+        let is_usable = |f: &WalFile| f.state == State::Free && f.bytes >= bytes && !f.is_outsized;
+        let (file, fresh) = match self.files.iter().position(is_usable) {
             Some(at) => (at, false),
             None if total + bytes <= self.settings.max_bytes || count < 2 || beyond_limit => {
                 let gone = self.files.iter().position(|f| f.state == State::Gone);
@@ -207,7 +217,8 @@ impl Files {
             shard: self.shard,
         };
         self.sequence += 1;
-        let entry = WalFile { state: State::Preparing, bytes: usage.file_bytes, usage, last_lsn: 0 };
+        let bytes = usage.file_bytes;
+        let entry = WalFile { state: State::Preparing, bytes, usage, last_lsn: 0, is_outsized: false };
         if file == self.files.len() {
             self.files.push(entry)
         } else {
@@ -239,15 +250,16 @@ impl Files {
         }
     }
 
-    /// A free file that is kept for nothing: it is too small to be used again, or the files take more than they may.
+    /// A free file that is kept for nothing: it is too small or too large to be used again, or the files take more than they may.
     /// It is to be removed; [`removed`](Self::removed) says that it is.
     pub fn surplus(&mut self) -> Option<u32> {
         if self.files.iter().any(|f| f.state == State::Removing) {
             return None;
         }
         let too_much = self.total_bytes() > self.settings.max_bytes;
-        let is_surplus =
-            |f: &WalFile| f.state == State::Free && (too_much || f.bytes < self.settings.file_bytes);
+        let is_surplus = |f: &WalFile| {
+            f.state == State::Free && (too_much || f.is_outsized || f.bytes < self.settings.file_bytes)
+        };
         let largest = (0..self.files.len()).filter(|at| is_surplus(&self.files[*at]));
         let at = largest.max_by_key(|at| self.files[*at].bytes)?;
         self.files[at].state = State::Removing;

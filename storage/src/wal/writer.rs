@@ -128,6 +128,13 @@ impl<B: CommitBuffer> WalWriter<B> {
         }
     }
 
+    /// Changes the size of new files and the limit of all.
+    pub(crate) fn resize(&mut self, file_bytes: u64, max_bytes: u64) {
+        assert!(file_bytes >= FILE_BYTES_MIN && file_bytes.is_multiple_of(BLOCK as u64));
+        self.settings = WalSettings { file_bytes, max_bytes, ..self.settings };
+        self.files.resize(self.settings);
+    }
+
     /// LSN that the next frame gets.
     #[must_use]
     pub fn next_lsn(&self) -> Lsn {

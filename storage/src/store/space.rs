@@ -1,0 +1,150 @@
+//! The disk space of a shard beyond its records: WAL files and preallocated blocks.
+//!
+//! The broker divides the free space among the shards ([`Store::set_disk_share`]), and subtracts what they have yet to
+//! write ([`Store::disk_usage`]) before it accepts more.
+
+use super::{Store, StoreSettings};
+use crate::disk::{BLOCK, block_floor};
+use crate::wal::writer::{CommitBuffer, FILE_BYTES_MIN, WalSettings};
+
+/// A share holds this many WAL files, and a checkpoint is due when one of them is full.
+const FILES: u64 = 4;
+/// Added to each of those files, so that its head does not displace a commit of the full size.
+const FILE_EXTRA_BYTES: u64 = 2 * BLOCK as u64;
+/// All partitions together preallocate about this fraction of the share.
+const PREALLOCATION_PART: u64 = 4;
+/// What a partition may need beyond its records: a directory, and the rest of its last block.
+const PARTITION_BYTES: u64 = 2 * BLOCK as u64;
+
+/// What a shard holds and needs of the disk, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DiskUsage {
+    /// All WAL files.
+    pub wal: u64,
+    /// Records that were appended and are in no segment file yet.
+    pub unwritten: u64,
+    /// What recovery would have to write after a crash now.
+    pub recovery: u64,
+}
+
+/// See the module's documentation.
+pub(super) struct Space {
+    /// The configured limits: a share only lowers them.
+    wal: WalSettings,
+    checkpoint_bytes: u64,
+    share: u64,
+    /// Too high after a truncation, until the next checkpoint.
+    unwritten: u64,
+}
+
+impl Space {
+    pub fn new(settings: &StoreSettings) -> Space {
+        Space {
+            wal: settings.wal,
+            checkpoint_bytes: settings.checkpoint_bytes,
+            share: u64::MAX,
+            unwritten: 0,
+        }
+    }
+
+    pub fn appended(&mut self, bytes: u64) {
+        self.unwritten += bytes;
+    }
+
+    /// Appended bytes were written or deleted.
+    pub fn settled(&mut self, bytes: u64) {
+        self.unwritten = self.unwritten.saturating_sub(bytes);
+    }
+}
+
+impl<B: CommitBuffer> Store<B> {
+    /// Limits the WAL to about `share` bytes if that is less than its configured limit, and preallocation to a fraction of
+    /// them. Free WAL files above the limit are removed.
+    #[doc(hidden)]
+    pub fn set_disk_share(&mut self, share: u64) {
+        if std::mem::replace(&mut self.space.share, share) == share {
+            return;
+        }
+        let Space { mut wal, mut checkpoint_bytes, .. } = self.space;
+        if share < wal.max_bytes {
+            let part = block_floor(share / FILES).max(FILE_BYTES_MIN);
+            wal.file_bytes = wal.file_bytes.min(part + FILE_EXTRA_BYTES);
+            wal.max_bytes = wal.max_bytes.min(FILES * (part + FILE_EXTRA_BYTES));
+            checkpoint_bytes = checkpoint_bytes.min(part);
+        }
+        if (wal.file_bytes, wal.max_bytes) != (self.settings.wal.file_bytes, self.settings.wal.max_bytes) {
+            self.wal.resize(wal.file_bytes, wal.max_bytes);
+        }
+        (self.settings.wal, self.settings.checkpoint_bytes) = (wal, checkpoint_bytes);
+    }
+
+    /// What the shard holds and needs of the disk.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn disk_usage(&self) -> DiskUsage {
+        let unwritten = self.space.unwritten;
+        let partitions = self.cycle.dirty().len() as u64;
+        let recovery = unwritten.min(self.wal.used_bytes()) + partitions * PARTITION_BYTES;
+        DiskUsage { wal: self.wal.disk_bytes(), unwritten, recovery }
+    }
+
+    /// Bytes that one segment may preallocate at a time.
+    pub(super) fn preallocation_max(&self) -> u64 {
+        self.space.share / PREALLOCATION_PART / self.by_key.len().max(1) as u64
+    }
+
+    /// Counts the unwritten bytes again: truncations are not tracked.
+    pub(super) fn recount_unwritten(&mut self) {
+        let logs = self.cycle.dirty().iter().filter_map(|ix| self.partitions[ix.0 as usize].as_ref());
+        self.space.unwritten = logs.map(|log| log.pending_bytes()).sum();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::PartitionKey;
+    use crate::disk::faulty::FaultyDisk;
+    use crate::store::LogSettings;
+    use crate::store::life::Life;
+    use uuid::Uuid;
+
+    fn key(partition: i32) -> PartitionKey {
+        PartitionKey { topic: Uuid::from_u128(1), partition }
+    }
+
+    #[test]
+    fn the_wal_follows_its_share_up_to_the_configured_limit() {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = FaultyDisk::new(folder.path());
+        let mut life = Life::start(&disk);
+        let ix = life.open(key(0), LogSettings::default());
+        let mut wal_bytes_at = |share| {
+            life.store.set_disk_share(share);
+            for _ in 0..4 {
+                (0..20).for_each(|_| assert!(life.append(ix, 50 << 10)));
+                life.settle();
+            }
+            life.store.disk_usage().wal
+        };
+        assert!((2 << 20..=4 << 20).contains(&wal_bytes_at(1 << 40)));
+        assert!(wal_bytes_at(1 << 20) < 1100 << 10);
+        assert!((2 << 20..=4 << 20).contains(&wal_bytes_at(1 << 40)));
+    }
+
+    #[test]
+    fn records_count_as_unwritten_until_they_are_written_or_deleted() {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = FaultyDisk::new(folder.path());
+        let mut life = Life::start(&disk);
+        let [kept, deleted] = [0, 1].map(|partition| life.open(key(partition), LogSettings::default()));
+        assert!(life.append(kept, 1000) && life.append(deleted, 2000));
+        let bytes = [kept, deleted].map(|ix| life.store.bytes(ix));
+        assert_eq!(life.store.disk_usage().unwritten, bytes[0] + bytes[1]);
+        life.store.delete(deleted);
+        assert_eq!(life.store.disk_usage().unwritten, bytes[0]);
+        life.settle();
+        let usage = life.store.disk_usage();
+        assert_eq!((usage.unwritten, usage.recovery), (0, 0));
+    }
+}
