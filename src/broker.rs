@@ -42,7 +42,7 @@ use ringlog_storage::disk::{Disk, RealDisk};
 use ringlog_storage::job::Files;
 use ringlog_storage::reader::Segments;
 use socket2::SockRef;
-use space::{Space, start_space_watch};
+use space::{Space, make_room_for_recovery, start_space_watch};
 use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, AtomicUsize, Ordering};
@@ -269,6 +269,7 @@ fn serve(
 ) -> Result<Vec<ExecutorJoinHandle<bool>>, String> {
     let ended = |_| "the control executor ended".to_owned();
     let image = block_on(reached.current).map_err(ended)??;
+    make_room_for_recovery(&*node.disk, options)?;
     let recovered = data::recover(&*node.disk, options, found, (&node.config, node.shards), &image)?;
     let registration = data::registration(found, &recovered, node, &image);
     node.control.send(ControlMessage::Recovered(Box::new(registration)));

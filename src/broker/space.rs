@@ -1,112 +1,174 @@
-//! Room on the disk: produce is refused below a reserve, and a file keeps room for a start on a full disk.
+//! Space on the data volume: the thread that samples it and applies the [`DiskSpace`] plan, and the steps that let a broker
+//! start on a full disk.
 
 use super::Options;
+use crate::clock::wall_ms;
 use crate::host;
+use crate::machine::disk_space::{DiskSpace, Plan, Sample, file_bytes_min};
 use crate::node::Node;
-use ringlog_storage::disk::{Disk, Open, beside, block_ceil, is_full};
+use crate::shard::Message;
+use crate::shard::disk_share::DiskShare;
+use crate::version_file;
+use ringlog_storage::disk::{Disk, Open, beside, is_full};
+use ringlog_storage::recovery::{self, Error};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// A file that keeps room for recovery: given up when a start finds the disk full, made again when there is room.
+/// A file that keeps space for recovery: removed when a start finds the disk full, created again when there is space.
 const RESERVE_FILE: &str = "RESERVE";
-/// Its size...
-const RESERVE_FILE_BYTES: u64 = 64 << 20;
-/// ... or this part of a small file system.
-const RESERVE_FILE_PART: u64 = 32;
-/// Looks between two attempts to make that file, a minute: one that fails takes room from others for a moment.
+/// Samples between two attempts to size that file, up to a minute: a failed attempt takes space from others for a moment.
 const ATTEMPT_LOOKS: u32 = 600;
-/// How often the room on the disk is looked at.
-const SPACE_PERIOD: Duration = Duration::from_millis(100);
-/// Room that is kept for recovery, checkpoints and metadata: produce is refused below it...
-const RESERVE_BYTES: u64 = 256 << 20;
-/// ... or below this part of a small file system.
-const RESERVE_PART: u64 = 8;
+/// Most bytes that a start allocates to find out whether a quota leaves it space.
+const PROBE_BYTES_MAX: u64 = 1 << 30;
 
-/// Room on the disk that is kept free.
+/// See the module's documentation.
 pub(super) struct Space {
-    /// Produce is refused while there is less.
-    reserve: u64,
-    /// Bytes of the file that keeps room for recovery.
-    file: u64,
-    /// Whether that file is there.
-    is_kept: bool,
-    /// Looks until it may be attempted again to make it.
+    node_id: i32,
+    /// Smallest size of the RESERVE file.
+    file_min: u64,
+    /// Size that this process gave that file; 0 until then.
+    held: u64,
+    /// Samples until the next attempt to size it.
     pause: u32,
 }
 
-/// Has a file hold so much room.
+/// Allocates the first `bytes` bytes of a file.
 fn hold(disk: &dyn Disk, path: &str, bytes: u64) -> io::Result<()> {
     disk.open(path, Open::Direct)?.allocate(0, bytes)
+}
+
+/// Whether `bytes` bytes can be written. That is tried out: what is free may be beyond a quota.
+fn has_room(disk: &dyn Disk, bytes: u64) -> bool {
+    let tried = beside(RESERVE_FILE);
+    // A start that was killed here may have left it.
+    let _ = disk.remove_file(&tried);
+    if disk.free_bytes().is_ok_and(|free| free < bytes) {
+        return false;
+    }
+    let held = hold(disk, &tried, bytes.min(PROBE_BYTES_MAX));
+    let _ = disk.remove_file(&tried);
+    !held.is_err_and(|e| is_full(&e))
+}
+
+fn remove_reserve(disk: &dyn Disk) {
+    if disk.remove_file(RESERVE_FILE).is_ok() {
+        tracing::warn!("the disk is full: the reserve is given up for recovery");
+    }
+}
+
+/// If the disk may be too full for recovery, drains the WAL shard by shard before it.
+///
+/// # Errors
+/// One line with the disk's error. Damage is left for recovery to report.
+pub(super) fn make_room_for_recovery(disk: &dyn Disk, options: &Options) -> Result<(), String> {
+    // Recovery also reports a WAL that cannot be listed.
+    let wal_bytes = recovery::space::wal_bytes(disk).unwrap_or(0);
+    if has_room(disk, Space::of(options).file_min + wal_bytes) {
+        return Ok(());
+    }
+    remove_reserve(disk);
+    match recovery::space::drain_shards(disk, wall_ms()) {
+        Ok(report) => {
+            tracing::info!(
+                "recovery with little disk space: {} frames, {} bytes replayed; {} torn commits truncated",
+                report.frames,
+                report.bytes,
+                report.discarded
+            );
+            Ok(())
+        }
+        Err(Error::Damaged { .. }) => Ok(()),
+        Err(Error::Io(error)) => Err(format!("recovering the data folder failed: {error}")),
+    }
 }
 
 impl Space {
     pub fn of(options: &Options) -> Space {
         let total = host::file_system_bytes(&options.data_dir).unwrap_or(u64::MAX);
-        Space {
-            reserve: RESERVE_BYTES.min(total / RESERVE_PART),
-            file: block_ceil(RESERVE_FILE_BYTES.min(total / RESERVE_FILE_PART).max(1)),
-            is_kept: false,
-            pause: 0,
-        }
+        Space { node_id: options.node_id, file_min: file_bytes_min(total), held: 0, pause: 0 }
     }
 
-    /// Before recovery, which needs room before it frees any.
+    /// Makes space for the first writes of a start: `VERSION` and the metadata log.
     pub fn give_up_reserve(&self, disk: &dyn Disk) {
-        if !self.has_room(disk) && disk.remove_file(RESERVE_FILE).is_ok() {
-            tracing::warn!("the disk is full: the reserve of {} bytes is given up for recovery", self.file);
+        if has_room(disk, self.file_min) {
+            return;
+        }
+        remove_reserve(disk);
+        // Not in a directory of another node or a newer format, nor in one that a repair has begun with.
+        let is_ours =
+            |known: Option<version_file::VersionFile>| known.is_some_and(|known| known.lost.is_empty());
+        if !has_room(disk, self.file_min)
+            && version_file::read(disk, self.node_id).is_ok_and(is_ours)
+            && let Err(error) = recovery::space::release_unused(disk)
+        {
+            tracing::warn!("the disk is full, and unused WAL files cannot be removed: {error}");
         }
     }
 
-    /// Whether there is as much room as the file holds. That is tried out: what is free may be beyond a quota.
-    fn has_room(&self, disk: &dyn Disk) -> bool {
-        let tried = beside(RESERVE_FILE);
-        // A start that was killed here may have left it.
-        let _ = disk.remove_file(&tried);
-        if disk.free_bytes().is_ok_and(|free| free < self.file) {
-            return false;
-        }
-        let held = hold(disk, &tried, self.file);
-        let _ = disk.remove_file(&tried);
-        !held.is_err_and(|e| is_full(&e))
-    }
-
-    /// Looks how much room there is, and says so when that changes.
+    /// Samples the volume before the shards run.
     pub fn look(&self, node: &Node) {
-        let Ok(free) = node.disk.free_bytes() else { return };
+        self.sample(node, &mut DiskSpace::new(node.shards), &[]);
+    }
+
+    /// Samples the volume, gives the shards their shares, and refuses or accepts produce.
+    fn sample(&self, node: &Node, machine: &mut DiskSpace, shards: &[Arc<DiskShare>]) -> Option<Plan> {
+        let each = |value: fn(&DiskShare) -> &AtomicU64| {
+            shards.iter().map(move |shard| value(shard).load(Ordering::Relaxed))
+        };
+        // Before the free space: a record that is written in between then counts twice, and not never.
+        let unwritten = each(|shard| &shard.unwritten).sum();
+        let free = node.disk.free_bytes().ok()?;
         node.disk_room.free_bytes.set(free);
         // Anew each time: a disk may grow while the broker runs.
-        let bytes = host::file_system_bytes(&node.data_dir).unwrap_or(node.capacity.disk_bytes);
-        node.disk_room.bytes.set(bytes);
-        let low = free < self.reserve;
-        if node.disk_low.swap(low, Ordering::Relaxed) != low {
-            if low {
+        let total = host::file_system_bytes(&node.data_dir).unwrap_or(node.capacity.disk_bytes);
+        node.disk_room.bytes.set(total);
+        let is_inherited = self.held == 0 && node.disk.open(RESERVE_FILE, Open::Read).is_ok();
+        let plan = machine.plan(Sample {
+            total,
+            free,
+            file: if is_inherited { self.file_min } else { self.held },
+            wal: each(|shard| &shard.wal).sum(),
+            unwritten,
+            recovery: each(|shard| &shard.recovery).max().unwrap_or(0),
+        });
+        shards.iter().for_each(|shard| shard.share.store(plan.share, Ordering::Relaxed));
+        if node.disk_low.swap(plan.is_low, Ordering::Relaxed) != plan.is_low {
+            if plan.is_low {
                 tracing::error!(
-                    "the disk has only {free} bytes left: produce is refused until there is room"
+                    "the disk has only {free} bytes left, and {unwritten} bytes of records are not in segments yet: \
+                     produce is refused until there is room"
                 );
             } else {
                 tracing::info!("the disk has room again: produce is accepted");
             }
         }
+        Some(plan)
     }
 
-    /// Makes the file that keeps room for recovery, where there is plenty. Not before the broker serves: recovery may need
-    /// that room now.
-    fn keep_reserve(&mut self, disk: &dyn Disk) {
+    /// Gives the RESERVE file this size, if that leaves space for others. Not before the broker serves: recovery may need
+    /// that space.
+    fn keep_reserve(&mut self, disk: &dyn Disk, bytes: u64) {
         self.pause = self.pause.saturating_sub(1);
-        let is_plenty = |free: u64| free > self.reserve + 2 * self.file;
-        if self.is_kept || self.pause > 0 || !disk.free_bytes().is_ok_and(is_plenty) {
+        // A file that shrinks, or whose size is unknown, is emptied first.
+        let kept = if self.held < bytes { self.held } else { 0 };
+        let is_plenty = |free: u64| free > bytes - kept + self.file_min;
+        if self.held == bytes || self.pause > 0 || !disk.free_bytes().is_ok_and(is_plenty) {
             return;
         }
-        // Also where it is there: the copy of a folder holds no room.
         let was_there = disk.open(RESERVE_FILE, Open::Read).is_ok();
-        let held = hold(disk, RESERVE_FILE, self.file);
-        self.is_kept = held.is_ok();
-        if let Err(error) = held {
+        let sized = disk.open(RESERVE_FILE, Open::Direct).and_then(|file| {
+            if kept == 0 {
+                file.set_len(0)?;
+            }
+            file.allocate(kept, bytes)
+        });
+        self.held = if sized.is_ok() { bytes } else { kept };
+        if let Err(error) = sized {
             tracing::warn!("the reserve for recovery cannot be kept: {error}");
-            // What it got is better left to others. One that is whole may be refused, too, where a quota is reached.
+            // What a new file got is better left to others. An existing one may be refused, too, at a quota.
             if !was_there {
                 let _ = disk.remove_file(RESERVE_FILE);
             }
@@ -115,18 +177,29 @@ impl Space {
     }
 }
 
-/// Watches the room on the disk once the broker serves: below the reserve produce is refused, until there is room again.
+/// Watches the space on the volume once the broker serves.
 pub(super) fn start_space_watch(
     node: &Arc<Node>,
     mut space: Space,
     stopping: &Arc<AtomicBool>,
 ) -> Result<JoinHandle<()>, String> {
+    /// Until the next attempt where the volume cannot be sampled, ms.
+    const RETRY_MS: u64 = 100;
     let (node, stopping) = (Arc::clone(node), Arc::clone(stopping));
+    let mut machine = DiskSpace::new(node.shards);
+    let unlimited = |_| Arc::new(DiskShare { share: AtomicU64::new(u64::MAX), ..DiskShare::default() });
+    let shards: Vec<Arc<DiskShare>> = (0..node.shards).map(unlimited).collect();
+    space.sample(&node, &mut machine, &shards);
+    for (mailbox, share) in node.mailboxes.iter().zip(shards.clone()) {
+        mailbox.send(Message::Run(Box::new(move |shard| shard.follow_disk_share(share))));
+    }
     let run = move || {
         while !stopping.load(Ordering::Acquire) {
-            space.look(&node);
-            space.keep_reserve(&*node.disk);
-            std::thread::sleep(SPACE_PERIOD);
+            let plan = space.sample(&node, &mut machine, &shards);
+            if let Some(plan) = plan {
+                space.keep_reserve(&*node.disk, plan.file);
+            }
+            std::thread::sleep(Duration::from_millis(plan.map_or(RETRY_MS, |plan| plan.period_ms)));
         }
     };
     std::thread::Builder::new().name("space".into()).spawn(run).map_err(|e| e.to_string())
@@ -137,7 +210,10 @@ mod tests {
     use super::*;
     use crate::broker::tests::node;
     use ringlog_storage::disk::{BLOCK, Entry, File, RealDisk};
+    use std::os::unix::fs::MetadataExt;
     use tempfile::TempDir;
+
+    const FILE: u64 = BLOCK as u64;
 
     /// A disk on which this user may have one file, whatever is free.
     struct Quota(RealDisk);
@@ -175,7 +251,7 @@ mod tests {
     }
 
     fn space() -> Space {
-        Space { reserve: 0, file: BLOCK as u64, is_kept: false, pause: 0 }
+        Space { node_id: 1, file_min: FILE, held: 0, pause: 0 }
     }
 
     fn names(folder: &TempDir) -> Vec<String> {
@@ -188,7 +264,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let disk = RealDisk::new(folder.path());
         let mut space = space();
-        space.keep_reserve(&disk);
+        space.keep_reserve(&disk, FILE);
         space.give_up_reserve(&disk);
         assert_eq!(names(&folder), [RESERVE_FILE], "there is room for as much again");
         space.give_up_reserve(&Quota(disk));
@@ -201,11 +277,11 @@ mod tests {
         let (disk, mut space) = (Quota(RealDisk::new(folder.path())), space());
         let other = folder.path().join("other");
         std::fs::write(&other, "").unwrap();
-        space.keep_reserve(&disk);
+        space.keep_reserve(&disk, FILE);
         assert_eq!(names(&folder), ["other"]);
         std::fs::remove_file(other).unwrap();
         let mut is_made = || {
-            space.keep_reserve(&disk);
+            space.keep_reserve(&disk, FILE);
             !names(&folder).is_empty()
         };
         assert_eq!((1..=ATTEMPT_LOOKS).find(|_| is_made()), Some(ATTEMPT_LOOKS));
@@ -217,8 +293,19 @@ mod tests {
         for name in [RESERVE_FILE, "other"] {
             std::fs::write(folder.path().join(name), "").unwrap();
         }
-        space().keep_reserve(&Quota(RealDisk::new(folder.path())));
+        space().keep_reserve(&Quota(RealDisk::new(folder.path())), FILE);
         assert_eq!(names(&folder).len(), 2);
+    }
+
+    #[test]
+    fn the_reserve_grows_and_shrinks() {
+        let folder = tempfile::tempdir().unwrap();
+        let (disk, mut space) = (RealDisk::new(folder.path()), space());
+        for mib in [2, 8, 4] {
+            space.keep_reserve(&disk, mib << 20);
+            let allocated = folder.path().join(RESERVE_FILE).metadata().unwrap().blocks() * 512;
+            assert_eq!(allocated >> 20, mib);
+        }
     }
 
     #[test]
@@ -228,7 +315,7 @@ mod tests {
         // As before recovery.
         space.look(&node);
         assert!(names(&folder).is_empty(), "recovery may need the room");
-        space.keep_reserve(&*node.disk);
+        space.keep_reserve(&*node.disk, FILE);
         assert_eq!(names(&folder), [RESERVE_FILE]);
     }
 }

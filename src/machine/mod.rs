@@ -8,6 +8,7 @@ pub mod connection;
 pub mod consensus;
 pub mod controller;
 pub mod deadlines;
+pub(crate) mod disk_space;
 pub mod error;
 pub mod fetch_session;
 pub mod group;

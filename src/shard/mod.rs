@@ -24,6 +24,7 @@
 //! | `upkeep` | what time brings: ticks, retention, idle connections |
 //! | `handlers` | the APIs that are not hot |
 //! | `storage_io` | carries the store's commits and jobs |
+//! | `disk_share` | its share of the free disk space |
 //! | `blocking` | work for helper threads, and the end of an executor behind it |
 //! | `watchdog` | bounds glommio's lost wake-up |
 //! | `perturb` | where tests pause and reorder what is done off the shard |
@@ -33,6 +34,7 @@ mod answers;
 pub mod ask;
 pub mod blocking;
 pub mod connection;
+pub(crate) mod disk_share;
 mod dispatch;
 mod fetch;
 mod groups;
@@ -119,6 +121,8 @@ pub struct Shard {
     pulse: Arc<Pulse>,
     store: RefCell<Store<DmaCommit>>,
     wal_files: RefCell<WalFiles>,
+    /// Set once the broker serves.
+    disk_share: std::cell::OnceCell<Arc<disk_share::DiskShare>>,
     image: RefCell<Arc<Image>>,
     config: RefCell<Rc<BrokerConfig>>,
     partitions: RefCell<Partitions>,
@@ -232,6 +236,7 @@ pub async fn run(start: ShardStart) -> bool {
         pulse: Arc::clone(&node.pulses[id]),
         store: RefCell::new(store),
         wal_files: RefCell::default(),
+        disk_share: std::cell::OnceCell::new(),
         image: RefCell::default(),
         config: RefCell::new(Rc::new(config)),
         partitions: RefCell::default(),

@@ -44,6 +44,7 @@ impl Shard {
             let began_ns = self.read_clock();
             let now = self.now_ms();
             self.pulse.turn();
+            self.exchange_disk_share();
             self.store.borrow_mut().tick(now);
             self.note_disk(now, now - std::mem::replace(&mut looked, now));
             self.tick_groups();
