@@ -92,6 +92,8 @@ pub fn run(away_s: u64) {
             let rate = (limit * 1_000_000).to_string();
             let settings = [("follower.replication.throttled.rate", Some(rate.as_str()))];
             assert_eq!(cluster.client(1).alter(Resource::Broker, "", &settings), 0);
+            let listed = [("follower.replication.throttled.replicas", Some("*"))];
+            assert_eq!(cluster.client(1).alter(Resource::Topic, "load", &listed), 0);
         }
         let (missed_mb, took_ms, busy) = come_back(&mut cluster, rate_mb, away_s);
         let (busy, busy_worst) = tail(busy);

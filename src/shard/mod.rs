@@ -229,7 +229,7 @@ pub async fn run(start: ShardStart) -> bool {
         opened: opened::OPENED_BYTES_MAX,
     };
     let slots = (config.fetch_session_slots as usize).div_ceil(node.shards);
-    let replicas = Replicas::new(node.node_id, &config, node.shards);
+    let replicas = Replicas::new(node.node_id, &config);
     let shard = Rc::new(Shard {
         id,
         counters: Arc::clone(&node.counters[id]),
@@ -276,6 +276,7 @@ pub async fn run(start: ShardStart) -> bool {
     });
     shard.pulse.register();
     shard.take_image(&image);
+    shard.start_throttles();
     glommio::spawn_local(Rc::clone(&shard).commit_each_turn()).detach();
     shard.pump();
     let _ = ready.send(id);

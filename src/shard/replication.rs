@@ -17,6 +17,7 @@ mod frame;
 mod lags;
 mod line;
 mod nearest;
+mod throttles;
 
 use crate::clock::{monotonic_ms, wall_ms};
 use crate::control::ControlMessage;
@@ -24,7 +25,8 @@ use crate::machine::config::BrokerConfig;
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{BrokerState, Command, Image, IsrChange, Partition as PartitionRecord, Reply};
 use crate::machine::partition::{
-    Action, Actions, Broken, LOOK_MS, Leader, Leadership, Replication, Role, Settings, shard_of,
+    Action, Actions, Broken, LOOK_MS, Leader, Leadership, Replication, Role, Settings, ThrottleRates,
+    shard_of,
 };
 use crate::machine::peer::Identity;
 use crate::shard::Shard;
@@ -44,6 +46,7 @@ use std::net::TcpStream;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use throttles::Throttles;
 
 /// Most bytes of records under way on one connection.
 const WINDOW_BYTES: u64 = 8 << 20;
@@ -58,6 +61,7 @@ const REPORT_AGAIN_MS: u64 = 1_000;
 /// See the module's documentation.
 pub struct Replicas {
     machine: Replication,
+    throttles: Throttles,
     /// What the machine asked for and is not carried out yet.
     out: Actions,
     /// Leaders that a task keeps this shard connected to, each with the connection while it stands.
@@ -71,10 +75,11 @@ pub struct Replicas {
 }
 
 impl Replicas {
-    /// None yet, on one of so many shards.
-    pub fn new(me: i32, config: &BrokerConfig, shards: usize) -> Replicas {
+    /// None yet.
+    pub fn new(me: i32, config: &BrokerConfig) -> Replicas {
         Replicas {
-            machine: Replication::new(me, settings(config, shards)),
+            machine: Replication::new(me, settings(config)),
+            throttles: Throttles::default(),
             out: Actions::new(),
             leaders: BTreeMap::new(),
             followers: BTreeMap::new(),
@@ -85,26 +90,24 @@ impl Replicas {
     }
 }
 
-/// What holds while so many shards copy what replicas out of sync lack.
-fn settings(config: &BrokerConfig, copying: usize) -> Settings {
+fn settings(config: &BrokerConfig) -> Settings {
     Settings {
         lag_ms: config.replica_lag_time_max_ms,
         window_bytes: WINDOW_BYTES,
         all_windows_bytes: config.budget_peer_bytes,
-        catch_up_bytes_per_s: (config.catch_up_bytes_per_s / copying.max(1) as u64).max(1),
+        catch_up_bytes_per_s: u64::MAX,
         read_bytes: config.replica_fetch_max_bytes as usize,
         marks_at_once: config.reads_from_nearest,
     }
 }
 
 impl Shard {
-    /// The broker's options have changed, or how many shards share a limit.
+    /// Applies the broker's current options.
     pub(super) fn configure_replicas(&self) {
-        // One that does not copy yet may begin together with all others, before the next look.
-        let is_copying = self.node.shards_copying[self.id].load(Ordering::Relaxed);
-        let sharing = if is_copying { self.node.copying() } else { self.node.shards };
-        let settings = settings(&self.config.borrow(), sharing);
-        self.replicas.borrow_mut().machine.configure(settings);
+        let rates = ThrottleRates::resolve(self.image().layers(self.node.node_id, &self.node.file));
+        let machine = &mut self.replicas.borrow_mut().machine;
+        machine.configure(settings(&self.config.borrow()));
+        machine.set_throttle_rates(rates);
     }
 
     /// Gives the machine an input.
@@ -142,11 +145,13 @@ impl Shard {
             None => Role::Idle,
         };
         let (ix, is_new) = (partition.ix, !partition.is_replicated.replace(true));
+        let [as_leader, as_follower] = self.is_throttled(image, &partition.key);
         let leads = self.replicate(|machine, store, out| {
             if is_new {
                 machine.open(ix, partition.key, partition.is_led.get(), store);
             }
             machine.set_in_memory(ix, partition.is_async(), store, out);
+            machine.set_throttled(ix, as_leader, as_follower);
             machine.assign(ix, role, store, out)
         });
         self.note_activity();
@@ -246,13 +251,13 @@ impl Shard {
             return;
         }
         self.replicas.borrow_mut().next_look_ms = now_ms + LOOK_MS;
-        self.configure_replicas();
         let image = self.image();
         let serving = |id: i32| {
             let broker = image.broker(id).filter(|broker| broker.state == BrokerState::Unfenced)?;
             Some(broker.epoch)
         };
         self.replicate(|machine, store, out| machine.look(now_ms, serving, store, out));
+        self.settle_quotas(now_ms);
         self.report_lost();
     }
 

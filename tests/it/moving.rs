@@ -16,7 +16,7 @@ use serde_json::{Value, json};
 use std::path::Path;
 
 /// The topic's first partition is to have these replicas.
-fn reassign(client: &mut Client, name: &str, replicas: &[i32]) {
+pub(crate) fn reassign(client: &mut Client, name: &str, replicas: &[i32]) {
     let replicas = replicas.iter().copied().map(Into::into).collect();
     let partition = ReassignablePartition::default().with_partition_index(0).with_replicas(Some(replicas));
     let named = ReassignableTopic::default().with_name(topic(name)).with_partitions(vec![partition]);

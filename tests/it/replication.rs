@@ -65,7 +65,7 @@ pub(crate) fn fill(client: &mut Client, records: i32, value: impl Fn(i32) -> Vec
 const NOT_ENOUGH_REPLICAS: i16 = 19;
 
 /// Writes a record that all in sync acknowledge. Gives its offset.
-fn append(client: &mut Client, name: &str, value: &[u8]) -> i64 {
+pub(crate) fn append(client: &mut Client, name: &str, value: &[u8]) -> i64 {
     let mut written = (0, -1);
     eventually("enough replicas are in sync", || {
         written = client.produce(name, 0, record(value));
@@ -407,39 +407,6 @@ fn what_a_dead_leader_alone_had_is_cut_and_replaced() {
             values(&batches(data.records.clone().unwrap_or_default())) == expected
         });
     }
-}
-
-#[test]
-fn who_has_much_to_copy_is_held_back_and_nobody_else_is() {
-    const RECORDS: usize = 32;
-    let mut cluster = Cluster::start(3);
-    for name in ["large", "small"] {
-        replicated(&mut cluster.client(1), name, 1);
-    }
-    let limit = |cluster: &Cluster, rate: Option<&str>| {
-        let settings = [("follower.replication.throttled.rate", rate)];
-        assert_eq!(cluster.client(1).alter(Resource::Broker, "", &settings), 0);
-    };
-    limit(&cluster, Some("1"));
-    let leader = whole(&cluster, "large");
-    let back = leader % 3 + 1;
-    cluster.take(back).stop();
-    let mut client = cluster.client(leader);
-    for offset in 0..RECORDS as i64 {
-        assert_eq!(append(&mut client, "large", &[7; 1 << 20][100..]), offset);
-    }
-    cluster.start_again(&[back]);
-    // It lacks nothing of this one: that it has much to copy of the other is not in the way.
-    let mut writer = cluster.client(whole(&cluster, "small"));
-    for offset in 0..100 {
-        assert_eq!(append(&mut writer, "small", b"value"), offset);
-    }
-    let lag = || cluster.broker(leader).metric("ringlog_replica_lag_bytes");
-    eventually("it has taken what may be under way", || lag() < (RECORDS << 20) as f64);
-    assert!(lag() > ((RECORDS - 16) << 20) as f64, "{}", lag());
-    assert!(!state(&cluster, leader, "large").1.contains(&back));
-    limit(&cluster, None);
-    whole(&cluster, "large");
 }
 
 fn coordinator(cluster: &Cluster) -> i32 {

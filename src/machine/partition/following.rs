@@ -39,6 +39,8 @@ pub(super) struct Following {
     is_compared: bool,
     /// What the leader told last: the log may not reach that far yet.
     mark: Mark,
+    /// Whether the leader has sent a mark yet.
+    has_mark: bool,
     /// Where the leader is told, or will be, that the log starts.
     told_start: i64,
     /// Records that wait for the log's last block, or for room on the disk.
@@ -55,6 +57,7 @@ impl Following {
             anew: None,
             is_compared: false,
             mark: Mark { high_watermark: 0, log_start: 0 },
+            has_mark: false,
             told_start: 0,
             held: VecDeque::new(),
         }
@@ -68,6 +71,16 @@ impl Following {
     /// Acknowledged records that the log lacks which ends there, as far as the leader told.
     pub fn lacks(&self, end: i64) -> u64 {
         u64::try_from(self.mark.high_watermark - end).unwrap_or(0)
+    }
+
+    /// Whether a log with this end is known to have reached the leader's high watermark.
+    pub fn has_caught_up(&self, end: i64) -> bool {
+        self.has_mark && !self.begins_anew() && self.lacks(end) == 0
+    }
+
+    /// Whether received records wait until the log accepts them.
+    pub fn holds_records(&self) -> bool {
+        !self.held.is_empty()
     }
 
     /// Nothing that came counts any more, nor what was asked for. That the log is to begin anew stays true.
@@ -157,6 +170,20 @@ impl Replication {
             link.taken += records.len() as u64;
             return;
         };
+        if !self.defer_records((leader, ix), head, records, store, out) {
+            self.append_or_hold(ix, head.mark, records, (store, wall_ms), out);
+        }
+    }
+
+    /// Appends the next records of a partition's current slot, and holds those that the log does not accept yet.
+    pub(super) fn append_or_hold<B: CommitBuffer>(
+        &mut self,
+        ix: PartitionIx,
+        mark: Mark,
+        records: &[u8],
+        (store, wall_ms): (&mut Store<B>, i64),
+        out: &mut Actions,
+    ) {
         let replica = self.replicas.get_mut(&ix).expect("a slot is of a partition that is there");
         let Place::Following(following) = &mut replica.place else {
             unreachable!("a slot is of a partition that is followed")
@@ -164,13 +191,13 @@ impl Replication {
         let is_next = following.held.is_empty();
         let appended = if is_next { self.append(ix, records, (store, wall_ms)) } else { 0 };
         if appended == records.len() {
-            self.take_mark(ix, head.mark, store, out);
+            self.take_mark(ix, mark, store, out);
         } else if let Some(following) = self.following(ix) {
-            following.held.push_back((head.mark, Bytes::copy_from_slice(&records[appended..])));
+            following.held.push_back((mark, Bytes::copy_from_slice(&records[appended..])));
         }
     }
 
-    fn following(&mut self, ix: PartitionIx) -> Option<&mut Following> {
+    pub(super) fn following(&mut self, ix: PartitionIx) -> Option<&mut Following> {
         match self.replicas.get_mut(&ix).map(|replica| &mut replica.place) {
             Some(Place::Following(following)) => Some(following),
             _ => None,
@@ -369,7 +396,7 @@ impl Replication {
     }
 
     /// Takes over how far consumers may read and where the log starts.
-    fn take_mark<B: CommitBuffer>(
+    pub(super) fn take_mark<B: CommitBuffer>(
         &mut self,
         ix: PartitionIx,
         mark: Mark,
@@ -380,7 +407,7 @@ impl Replication {
         let Place::Following(following) = &mut replica.place else { return };
         let high_watermark = mark.high_watermark.max(following.mark.high_watermark);
         let mark = Mark { high_watermark, log_start: mark.log_start.max(following.mark.log_start) };
-        following.mark = mark;
+        (following.mark, following.has_mark) = (mark, true);
         // What holds for the log to come does not for the one that is there.
         if following.anew.is_some() || store.is_truncating(ix) {
             return;

@@ -482,6 +482,11 @@ impl Leadership {
         self.isr.contains(&id)
     }
 
+    /// Whether the high watermark waits for a follower: it is in the ISR, or about to join it.
+    pub(super) fn waits_for(&self, id: i32) -> bool {
+        self.isr.iter().chain(self.asked.iter().flatten()).chain(&self.joining).any(|other| *other == id)
+    }
+
     /// The followers in sync that have what is at an offset, or will have it next, each with its end. Of one that has just
     /// begun to follow it is not known yet what it has deleted.
     pub fn holders(&self, offset: i64) -> impl Iterator<Item = (i32, i64)> {

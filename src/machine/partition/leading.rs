@@ -6,6 +6,7 @@ use super::action::{Action, Actions, Broken};
 use super::message::{Ask, DurableEnd, FetchFrom, Head, Mark, Tell};
 use super::mutant::{self, Mutant};
 use super::parting::{self, Log};
+use super::quota::Traffic;
 use super::replication::{Led, Place, Replica, Replication};
 use super::source::{Slot, Source};
 use ringlog_storage::PartitionKey;
@@ -313,21 +314,37 @@ impl Replication {
         }
     }
 
-    fn send_records<B: CommitBuffer>(&mut self, number: u64, slot: u64, store: &Store<B>, out: &mut Actions) {
+    /// Sends the next records of one slot, unless a throttle holds them back.
+    pub(super) fn send_records<B: CommitBuffer>(
+        &mut self,
+        number: u64,
+        slot: u64,
+        store: &Store<B>,
+        out: &mut Actions,
+    ) {
         let Some(Slot { ix, next, .. }) =
             self.sources.get(&number).and_then(|source| source.slots.get(&slot)).copied()
         else {
             return;
         };
         let (end, mark) = (store.end_offset(ix), self.mark(ix, store));
+        let traffic = self.leader_traffic(ix, self.sources[&number].node);
+        let mut max_bytes = self.settings.read_bytes;
+        if traffic == Traffic::Throttled && next < end {
+            match self.throttle.leader.share.request() {
+                0 => return self.park(number, slot),
+                credit => max_bytes = max_bytes.min(usize::try_from(credit).unwrap_or(usize::MAX)),
+            }
+        }
         let source = self.sources.get_mut(&number).expect("looked at above");
         let known = source.slots.get_mut(&slot).expect("looked at above");
         let head = Head { slot, mark };
-        match store.read(ix, next, end, self.settings.read_bytes) {
+        match store.read(ix, next, end, max_bytes) {
             ReadPlan::Empty => {}
             ReadPlan::Tail(read) => {
                 (known.next, known.told) = (read.end_offset, mark);
                 source.sent += read.bytes as u64;
+                self.throttle.leader.share.charge(traffic, read.bytes as u64);
                 if read.end_offset < end {
                     source.enqueue(slot);
                 }
@@ -337,7 +354,7 @@ impl Replication {
             ReadPlan::Cold(_) if source.is_reading => source.enqueue_later(slot),
             ReadPlan::Cold(read) => {
                 (known.is_reading, source.is_reading) = (true, true);
-                let max_bytes = self.settings.read_bytes;
+                source.read_traffic = traffic;
                 out.push(Action::ReadFile {
                     to: number,
                     head,
@@ -385,7 +402,9 @@ impl Replication {
             return;
         }
         source.is_reading = false;
-        source.sent += read.map_or(0, |(_, bytes)| bytes);
+        let bytes = read.map_or(0, |(_, bytes)| bytes);
+        source.sent += bytes;
+        self.throttle.leader.share.charge(source.read_traffic, bytes);
         if let Some(known) = source.slots.get_mut(&head.slot) {
             known.is_reading = false;
             if let Some((end, _)) = read {

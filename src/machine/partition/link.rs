@@ -34,6 +34,11 @@ impl Link {
         self.slots.remove(&slot);
         self.ends.remove(&slot);
         self.starts.remove(&slot);
+        self.stop(slot);
+    }
+
+    /// The leader is to send no more on this slot. Records that are in flight are still accepted.
+    pub fn stop(&mut self, slot: u64) {
         if self.fetches.remove(&slot).is_none() {
             self.leaves.push(slot);
         }
@@ -41,7 +46,8 @@ impl Link {
 
     /// Bytes that were taken and of which the leader has not heard: it sends no more until it does.
     pub fn untold(&self) -> u64 {
-        self.taken - self.told_taken
+        // Deferred records were acknowledged early, and are not in `taken` while their log holds them back.
+        self.taken.saturating_sub(self.told_taken)
     }
 
     /// What is to be said now, in order. `quantum` is how many bytes are taken before that is worth a word of its own; of no more

@@ -34,6 +34,7 @@
 //! | `leading`, `source` | what followers ask, and what each of their connections is sent |
 //! | `leadership` | who is in sync with a led partition, and its watermarks |
 //! | `following`, `link`, `intake` | what leaders are asked for, what comes of it, and how much is taken at a time |
+//! | `throttle`, `throttle_settings`, `quota` | replication throttles: which replicas wait, and the broker's token buckets |
 //! | `parting` | where a follower's log and its leader's part |
 //! | `repair` | records that cannot be read any more |
 //! | `lag` | how far followers are behind, for people |
@@ -55,17 +56,25 @@ pub mod mutant;
 #[cfg(not(feature = "mutants"))]
 mod mutant;
 mod parting;
+mod quota;
 mod repair;
 mod replication;
 mod roles;
 mod source;
+mod throttle;
+mod throttle_settings;
 
 pub use action::{Action, Actions, Broken, Lane, Leader, Role};
 pub use lag::{Delays, Lag, Lags};
 pub use leadership::Leadership;
 pub use message::{Ask, DurableEnd, FetchFrom, Head, Mark, Tell};
+#[doc(hidden)]
+pub use quota::Quotas;
 pub use repair::is_whole_at;
 pub use replication::{LOOK_MS, Replication, Settings};
+#[doc(hidden)]
+pub use throttle_settings::ThrottleRates;
+pub(crate) use throttle_settings::ThrottledPartitions;
 
 use ringlog_storage::PartitionKey;
 

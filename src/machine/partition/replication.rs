@@ -9,6 +9,7 @@ use super::link::Link;
 use super::mutant::{self, Mutant};
 use super::repair::Lost;
 use super::source::Source;
+use super::throttle::Throttle;
 use crate::machine::metadata::IsrChange;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::{Event, PartitionIx, Store};
@@ -32,7 +33,7 @@ pub struct Settings {
     /// Bytes of records under way to all of them, where each then has an eighth of its window at least. So many may wait for
     /// this broker's disk before its leaders send no more.
     pub all_windows_bytes: u64,
-    /// Bytes a second that replicas out of sync take together.
+    /// Bytes a second that all replicas out of sync take together, throttled or not. The broker sets no such limit.
     pub catch_up_bytes_per_s: u64,
     /// `replica.fetch.max.bytes`: most records sent of one partition before the next has its turn, but for a larger batch.
     pub read_bytes: usize,
@@ -128,6 +129,7 @@ pub struct Replication {
     /// Watermarks that went with no records are told with this flush.
     pub(super) are_marks_due: bool,
     pub(super) intake: Intake,
+    pub(super) throttle: Throttle,
     /// Log starts that leaders are told once they are on the disk, with the frame that says so.
     pub(super) starts: BTreeSet<(Lsn, PartitionIx, i64)>,
     /// Partitions that are no replicas any more, and whose logs go at the next looks.
@@ -155,6 +157,7 @@ impl Replication {
             lost: BTreeMap::new(),
             are_marks_due: false,
             intake: Intake::new(settings.catch_up_bytes_per_s),
+            throttle: Throttle::default(),
             starts: BTreeSet::new(),
             removed: BTreeSet::new(),
             delays: Delays::new(),
@@ -203,6 +206,7 @@ impl Replication {
     /// A partition was deleted.
     pub fn close(&mut self, ix: PartitionIx, out: &mut Actions) {
         self.leave(ix, out);
+        self.set_throttled(ix, false, false);
         self.lost.remove(&ix);
         self.removed.remove(&ix);
         self.replicas.remove(&ix);
@@ -402,6 +406,7 @@ impl Replication {
             || !self.intake.held_back.is_empty()
             || !self.lost.is_empty()
             || !self.removed.is_empty()
+            || self.uses_quotas()
             || has_marks()
     }
 

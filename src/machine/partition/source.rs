@@ -1,6 +1,7 @@
 //! A follower's connection, at the leader: what was sent on it, and what is to be.
 
 use super::message::Mark;
+use super::quota::Traffic;
 use ringlog_storage::store::PartitionIx;
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,7 +15,7 @@ pub(super) struct Slot {
     pub next: i64,
     /// What the follower was told last.
     pub told: Mark,
-    /// It stands in the queue, or among those that wait for a file.
+    /// It stands in the queue, or among those that wait for a file or for credit.
     pub is_queued: bool,
     /// It stands among those whose marks have moved.
     pub is_marked: bool,
@@ -42,6 +43,8 @@ pub(super) struct Source {
     pub taken: u64,
     /// A file is read for it: one at a time, so that what lies far back never keeps the tail from being sent.
     pub is_reading: bool,
+    /// How the bytes of that read count towards the quota.
+    pub read_traffic: Traffic,
 }
 
 impl Source {
@@ -56,6 +59,7 @@ impl Source {
             sent: 0,
             taken: 0,
             is_reading: false,
+            read_traffic: Traffic::Unthrottled,
         }
     }
 
@@ -99,10 +103,15 @@ impl Source {
         taken.collect()
     }
 
+    /// Whether the window allows more records.
+    pub fn has_room(&self, window_bytes: u64) -> bool {
+        self.sent - self.taken < window_bytes
+    }
+
     /// The next partition to send of, while the window allows more: one that waits for a file whenever none is read, and those in
     /// memory meanwhile.
     pub fn next(&mut self, window_bytes: u64) -> Option<u64> {
-        if self.sent - self.taken >= window_bytes {
+        if !self.has_room(window_bytes) {
             return None;
         }
         let waiting = if self.is_reading { None } else { self.waiting.pop_front() };

@@ -8,7 +8,9 @@ use ringlog::machine::config::{self, Durability, TopicConfig};
 use ringlog::machine::group::AppendId;
 use ringlog::machine::latency::{Appended, Commits};
 use ringlog::machine::metadata::{Image, Topic};
-use ringlog::machine::partition::{Actions, Leader, Leadership, Replication, Role, Settings};
+use ringlog::machine::partition::{
+    Actions, Leader, Leadership, Quotas, Replication, Role, Settings, ThrottleRates,
+};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::job::{Files, Job, JobId};
 use ringlog_storage::reader::Segments;
@@ -50,6 +52,7 @@ pub struct Process {
     /// When commits were written.
     pub commits: Commits,
     pub replication: Replication,
+    pub quotas: Quotas,
     /// Partitions that have, or had, several replicas: `replication` knows of no others.
     replicated: BTreeSet<PartitionIx>,
     /// Of the others those that it leads, with the epoch.
@@ -82,6 +85,7 @@ pub struct Sizes {
     pub store: StoreSettings,
     pub log: LogSettings,
     pub replication: Settings,
+    pub throttles: ThrottleRates,
 }
 
 impl Process {
@@ -100,6 +104,8 @@ impl Process {
         let mut recovered = recover(disk, &mut plan).unwrap_or_else(|e| panic!("recovery: {e}"));
         disk.take_segment_writes();
         let unsynced = recovered.may_lack().map(|key| (key.topic, key.partition)).collect();
+        let mut replication = Replication::new(id, sizes.replication);
+        replication.set_throttle_rates(sizes.throttles);
         Process {
             id,
             incarnation: Uuid::from_u64_pair(rng.next(), rng.next()),
@@ -109,7 +115,8 @@ impl Process {
             segments: Segments::new(4),
             jobs: BTreeMap::new(),
             commits: Commits::default(),
-            replication: Replication::new(id, sizes.replication),
+            replication,
+            quotas: Quotas::default(),
             replicated: BTreeSet::new(),
             led_alone: BTreeMap::new(),
             parts: BTreeMap::new(),
@@ -263,6 +270,8 @@ impl Process {
         if self.replicated.insert(ix) {
             let was_alone = self.led_alone.remove(&ix).is_some();
             self.replication.open(ix, key, was_alone, &mut self.store);
+            // Of four partitions, one is throttled on neither side, one on each, and one on both.
+            self.replication.set_throttled(ix, key.partition & 1 != 0, key.partition & 2 != 0);
         }
         let is_async = self.is_async(topic);
         if is_async {

@@ -151,6 +151,31 @@ only! {
     OnlyLinks, seeds_with_links: [CutLink, Mend], meets ["records acknowledged", "links cut"];
 }
 
+/// All faults, with replication throttles on both sides.
+struct Throttled;
+
+impl Simulated for Throttled {
+    const SEEDS: u64 = 60;
+    const ENOUGH: u64 = 40;
+    const EXPECTED: &'static [&'static str] = &["records acknowledged", "replicas asked in"];
+    const ROWS: &'static [Row] = &[
+        ("throttle", "the follower defers records"),
+        ("throttle", "the follower drops records"),
+        ("throttle", "the leader waits for credit"),
+    ];
+    const REPEAT: &'static str =
+        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim replication::seeds_with_throttles";
+
+    fn run(seed: u64, counts: &mut Counts) -> u64 {
+        World::new(seed).throttled().run(counts)
+    }
+}
+
+#[test]
+fn seeds_with_throttles() {
+    seeds::run_all::<Throttled>();
+}
+
 /// The administrator has a replica lead that lacks records.
 struct OnlyUnclean;
 

@@ -27,7 +27,7 @@ use node::Node;
 pub use node::Promise;
 use producers::Producer;
 use ringlog::machine::metadata::{BrokerState, Image, IsrChange};
-use ringlog::machine::partition::{Ask, Head, LOOK_MS, Leader, Settings, Tell};
+use ringlog::machine::partition::{Ask, Head, LOOK_MS, Leader, Settings, Tell, ThrottleRates};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::job::JobId;
 use ringlog_storage::store::{ColdRead, LogSettings, PartitionIx, StoreSettings};
@@ -193,6 +193,7 @@ fn sizes(rng: &mut Rng, aside: &mut Rng) -> Sizes {
             read_bytes: kib(rng.pick(&[1, 16])) as usize,
             marks_at_once: rng.pick(&[false, true]),
         },
+        throttles: ThrottleRates::default(),
     }
 }
 
@@ -246,6 +247,13 @@ impl World {
     /// The same where acknowledged records outlive this.
     pub fn promising(self, promise: Promise) -> World {
         World { promise, ..self }
+    }
+
+    /// The same with replication throttles.
+    pub fn throttled(mut self) -> World {
+        let [leader, follower] = [(); 2].map(|()| Some(self.aside.pick(&[50_000, 400_000])));
+        self.sizes.throttles = ThrottleRates { leader, follower };
+        self
     }
 
     /// Runs it. Returns the hash of all that happened.
@@ -459,6 +467,8 @@ impl World {
                 Some(broker.epoch)
             };
             process.replication.look(now_ms, serving, &mut process.store, &mut process.out);
+            process.replication.settle_quotas(now_ms, &mut process.quotas);
+            process.replication.resume_throttled((&mut process.store, now_ms as i64), &mut process.out);
             let lost: Vec<_> = process.replication.lost().collect();
             // While the controller counts on a disk that is gone, this one may be the only one that has everything.
             if !lost.is_empty() && self.reaches_controller(at) && self.are_disks_known() {
