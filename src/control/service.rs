@@ -138,11 +138,13 @@ impl Control {
     pub(super) fn tick_service(&mut self, now_ms: u64) {
         self.refuse_solitude();
         let service = &mut self.service;
-        let ails = self.node.disk_ails();
-        let has_changed = service.life.note_disk(now_ms, ails.is_none());
-        service.life.disk_hangs(self.node.is_disk_stuck());
+        let (is_full, is_stalled) = (self.node.is_disk_full(), self.node.is_disk_stuck());
+        let has_changed = service.life.note_disk_faults(now_ms, is_full, is_stalled);
+        // A full disk that is merely slow is not stalled: eligible replicas can still copy from it before they lead.
+        let is_slow = !is_full && self.node.pulses.iter().any(|pulse| pulse.is_disk_slow());
+        service.life.disk_hangs(is_stalled || is_slow);
         if has_changed && self.state.image().has_unfenced_but(self.me.node) {
-            match ails {
+            match self.node.disk_ails() {
                 Some(ails) => tracing::warn!("{ails}: other brokers lead what they can"),
                 None => tracing::info!("the disk takes records again: this broker may lead again"),
             }

@@ -94,8 +94,9 @@ impl Shard {
         // While the machine stood still nothing was heard from its disk either: that time does not count.
         let moved_ms = self.commit_moved_ms.get() + since_ms.saturating_sub(IDLE_TICK_MS);
         self.commit_moved_ms.set(moved_ms.min(now));
-        let is_stuck = self.commits_out.get() > 0 && now >= self.commit_moved_ms.get() + patience_ms;
-        self.node.stores_stuck[self.id].store(is_stuck, Ordering::Relaxed);
+        let has_waited = |ms: u64| self.commits_out.get() > 0 && now >= self.commit_moved_ms.get() + ms;
+        self.pulse.set_disk_slow(has_waited(patience_ms / 2));
+        self.node.stores_stuck[self.id].store(has_waited(patience_ms), Ordering::Relaxed);
     }
 
     /// Says that something is going on: the shard ticks often for a while.

@@ -1,10 +1,12 @@
 //! A disk that takes nothing for a while: a file system that is frozen and thawed. What waits for it is told in time, and
 //! what was asked for happens when it goes on.
 
+use crate::replication::replicated;
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kafka_protocol::messages::{CreateTopicsRequest, DeleteRecordsRequest, ProduceRequest};
 use ringlog_tests::broker::{Broker, PATIENCE, Start, eventually};
 use ringlog_tests::client::{Client, frame, read_frame};
+use ringlog_tests::cluster::Cluster;
 use ringlog_tests::loop_device;
 use ringlog_tests::requests::{PRODUCE, create_topic, produce, produced, record, topic};
 use ringlog_tests::small_disk::{SmallDisk, with_small_disk, with_small_disks};
@@ -129,6 +131,49 @@ fn async_topics_run_ahead_of_the_disk_by_flush_ms_at_most() {
         assert_eq!(produced(&at_once.receive::<ProduceRequest>(PRODUCE, never)), [(0, 0)]);
         assert_eq!(client.produce("bounded", 0, record(b"x")), (0, offset + 1), "and it goes on");
         broker.stop();
+    });
+}
+
+#[test]
+fn brokers_that_stall_together_keep_their_partitions() {
+    with_small_disk(|disk| {
+        // A session that ends on a busy host would change leaders too.
+        let settings = ["wal.max.bytes=16777216", "broker.session.timeout.ms=10000"];
+        let cluster = Cluster::start_in(3, &disk.mount_point(), &settings);
+        replicated(&mut cluster.client(1), "three", 3);
+        cluster.client(1).create_topic("one", 3, &[]);
+        let write = || {
+            let mut waiting = Vec::new();
+            for name in ["three", "one"] {
+                for (index, (leader, _)) in (0..).zip(cluster.leaders(1, name)) {
+                    let mut client = cluster.client(leader);
+                    let id = client.send(&produce(-1, &[(name, index, record(b"x"))]), PRODUCE);
+                    waiting.push((client, id));
+                }
+            }
+            waiting
+        };
+        let errors = |waiting: Vec<(Client, i32)>| -> Vec<i16> {
+            let error = |(mut client, id): (Client, i32)| {
+                produced(&client.receive::<ProduceRequest>(PRODUCE, id))[0].0
+            };
+            waiting.into_iter().map(error).collect()
+        };
+        cluster.agreed();
+        eventually("all partitions accept records", || errors(write()) == [0; 6]);
+        let leaders = || ["three", "one"].map(|name| cluster.leaders(1, name));
+        let before = leaders();
+        let frozen = disk.freeze();
+        let waiting = write();
+        for id in cluster.ids() {
+            cluster.broker(id).wait_stderr("the disk does not answer", 1);
+        }
+        drop(frozen);
+        assert_eq!(errors(waiting), [0; 6], "records that waited for the disk");
+        // Whatever the controller decided during the stall is applied before this.
+        cluster.client(1).create_topic("later", 1, &[]);
+        assert_eq!(leaders(), before);
+        assert_eq!(errors(write()), [0; 6], "records after the stall");
     });
 }
 

@@ -45,7 +45,8 @@ pub struct Heartbeat {
     pub metadata_offset: i64,
     /// What it wants.
     pub wants: Wants,
-    /// Whether its disk hangs now.
+    /// Whether its disk hangs now. This is reported before the broker wants to [rest](Wants::Rest), so that the controller
+    /// knows by then which other brokers are affected too.
     #[serde(default)]
     pub disk_hangs: bool,
     /// What it carries.

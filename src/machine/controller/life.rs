@@ -19,7 +19,7 @@ use crate::machine::metadata::ApiError;
 /// Between two attempts to register, in milliseconds.
 const REGISTER_AGAIN_MS: u64 = 500;
 /// A broker whose disk took nothing is back after so long in which it did, in milliseconds: it does not come and go.
-const REST_MS: u64 = 3_000;
+pub(super) const REST_MS: u64 = 3_000;
 /// Between two attempts to find out what is committed, in milliseconds: the answer to one may never come.
 const CATCH_UP_AGAIN_MS: u64 = 100;
 
@@ -73,8 +73,9 @@ pub struct Life {
     again_at_ms: Option<u64>,
     /// When a broker that leaves does not wait any longer.
     stop_at_ms: Option<u64>,
-    /// Until when a broker whose disk takes nothing leaves the leading to others, if it does from now on.
+    /// Until when a broker whose disk is full leaves the leading to others, if it has room from now on.
     rests_until_ms: Option<u64>,
+    is_stalled: bool,
 }
 
 impl Life {
@@ -90,6 +91,7 @@ impl Life {
             again_at_ms: Some(now_ms + CATCH_UP_AGAIN_MS),
             stop_at_ms: None,
             rests_until_ms: None,
+            is_stalled: false,
         }
     }
 
@@ -159,15 +161,22 @@ impl Life {
     /// Whether the disk takes records: it may be full, or hang. While it does not, others are to lead; a while after it does
     /// again, this broker is back. Returns whether that has changed.
     pub fn note_disk(&mut self, now_ms: u64, takes_records: bool) -> bool {
+        self.note_disk_faults(now_ms, !takes_records, false)
+    }
+
+    /// Like [`note_disk`](Life::note_disk), but a stalled broker wants to rest only while the stall lasts. Otherwise it would
+    /// hand over after its disk has recovered. If it has handed over by then, the controller delays its return.
+    pub(crate) fn note_disk_faults(&mut self, now_ms: u64, is_full: bool, is_stalled: bool) -> bool {
         if !matches!(self.stage, Stage::Fenced | Stage::Serving) {
             return false;
         }
-        let rested = self.rests_until_ms.is_some();
-        if !takes_records {
+        let rested = self.rests();
+        self.is_stalled = is_stalled;
+        if is_full {
             self.rests_until_ms = Some(now_ms + REST_MS);
         }
         self.rests_until_ms = self.rests_until_ms.filter(|until_ms| now_ms < *until_ms);
-        let rests = self.rests_until_ms.is_some();
+        let rests = self.rests();
         self.heart.wants(now_ms, if rests { Wants::Rest } else { Wants::Serve });
         rests != rested
     }
@@ -185,7 +194,7 @@ impl Life {
     /// Whether it leaves the leading to others, as its disk takes nothing.
     #[must_use]
     pub fn rests(&self) -> bool {
-        self.rests_until_ms.is_some()
+        self.rests_until_ms.is_some() || self.is_stalled
     }
 
     /// The broker is to stop in order. One that is not registered has nothing to leave.
@@ -398,6 +407,13 @@ mod tests {
         life.stop(now_ms, &mut out);
         assert!(!life.note_disk(now_ms, false), "it leaves for good");
         assert_eq!(wish(&mut life, now_ms), Wants::Stop);
+    }
+
+    #[test]
+    fn a_stalled_broker_wants_to_serve_as_soon_as_its_disk_recovers() {
+        let mut life = registered();
+        assert!(life.note_disk_faults(20, false, true) && life.rests());
+        assert!(life.note_disk_faults(30, false, false) && !life.rests());
     }
 
     #[test]

@@ -3,6 +3,7 @@
 //! others, fenced by the broker's epoch. No safety rule rests on this: a session that ends too early costs a broker its
 //! place for a while, one that ends too late costs time.
 
+use super::life::REST_MS;
 use super::{Beaten, BrokerLoad, Heartbeat, Mutant, Wants, mutant};
 use crate::machine::metadata::{Broker, BrokerState, Command, Image, Partition, Reports};
 use std::collections::BTreeMap;
@@ -43,6 +44,8 @@ struct Session {
     disk_hangs: bool,
     /// ... and what it carries.
     load: Option<BrokerLoad>,
+    /// When it last wanted to rest because its disk hangs.
+    stalled_ms: Option<u64>,
     /// What was asked for it, and until when it is not asked again.
     asked: Option<(Asked, u64)>,
     /// The image's offset when it was first seen on its way out.
@@ -172,6 +175,7 @@ impl Sessions {
                 offset: -1,
                 disk_hangs: false,
                 load: None,
+                stalled_ms: None,
                 asked: None,
                 left: None,
                 gone_ms: None,
@@ -192,12 +196,25 @@ impl Sessions {
         let those = |are: &dyn Fn(&Session) -> bool| {
             self.sessions.iter().filter(|(_, session)| are(session)).map(|(id, _)| *id).collect()
         };
+        let hangs = |session: &Session| self.hangs(session, now_ms);
         Reports {
             alive: those(&|session| session.ends_ms > now_ms),
-            behind: those(&|session| session.offset >= 0 && session.lags(image)),
+            behind: those(&|session| (session.offset >= 0 && session.lags(image)) || hangs(session)),
             crowded: those(&|session| session.load.is_some_and(|load| load.is_crowded())),
-            hanging: those(&|session| session.disk_hangs),
+            hanging: those(&hangs),
         }
+    }
+
+    /// Whether a broker's disk counts as hanging. After a stall it does so for one more session: brokers that stalled together
+    /// do not report their recovery at the same moment, and the first to report is no better than the others.
+    fn hangs(&self, session: &Session, now_ms: u64) -> bool {
+        session.disk_hangs || session.stalled_ms.is_some_and(|at_ms| now_ms < at_ms + self.session_ms)
+    }
+
+    /// Whether another broker is in service with a disk that does not hang.
+    fn has_healthy_but(&self, now_ms: u64, id: i32, image: &Image) -> bool {
+        let mut others = self.sessions.iter().filter(|(other, _)| **other != id);
+        others.any(|(other, session)| image.is_unfenced(*other) && !self.hangs(session, now_ms))
     }
 
     /// What a broker carries, as it said last; none of one whose session has ended.
@@ -222,6 +239,7 @@ impl Sessions {
             return Some(unknown);
         };
         let (ends_ms, again_ms) = (now_ms + self.session_ms, now_ms + self.session_ms);
+        let may_leave = heartbeat.wants == Wants::Stop || self.has_healthy_but(now_ms, heartbeat.id, image);
         let session = self.sessions.get_mut(&heartbeat.id).expect("every broker of the image has a session");
         if let Some(gone_ms) = session.gone_ms {
             if now_ms < gone_ms + self.session_ms / LATE_PART {
@@ -235,10 +253,16 @@ impl Sessions {
         session.asked.take_if(|(asked, _)| *asked == Asked::Fence);
         session.offset = heartbeat.metadata_offset.max(session.offset);
         (session.disk_hangs, session.load) = (heartbeat.disk_hangs, Some(heartbeat.load));
+        if heartbeat.disk_hangs && heartbeat.wants == Wants::Rest {
+            session.stalled_ms = Some(now_ms);
+        }
         let (id, epoch) = (broker.id, broker.epoch);
         let holds_enough = session.holds_enough(image) || mutant::on(Mutant::UnfencedBlind);
         let rests = (heartbeat.wants, broker.state) == (Wants::Rest, BrokerState::Stopping);
+        let has_stalled = session.stalled_ms.is_some_and(|at_ms| now_ms < at_ms + REST_MS);
         match (heartbeat.wants, broker.state) {
+            // A disk that stalls again and again must not move leaderships back and forth.
+            (Wants::Serve, BrokerState::Stopping) if has_stalled && !is_needed(image, id) => {}
             // Who rests is back for what nobody else can lead. It keeps that when it rests again.
             (Wants::Serve | Wants::Rest, BrokerState::Fenced | BrokerState::Stopping)
                 if holds_enough && (!rests || is_awaited(image, id)) =>
@@ -247,8 +271,7 @@ impl Sessions {
             }
             // What nobody else could lead when it was asked first, somebody may lead by now.
             (Wants::Stop | Wants::Rest, BrokerState::Unfenced | BrokerState::Stopping)
-                if (broker.state == BrokerState::Unfenced || image.load(id).leaders > 0)
-                    && (heartbeat.wants == Wants::Stop || image.has_unfenced_but(id)) =>
+                if (broker.state == BrokerState::Unfenced || image.load(id).leaders > 0) && may_leave =>
             {
                 let comes_back = heartbeat.wants == Wants::Rest;
                 let command = Command::StopBroker { id, epoch, comes_back };
@@ -376,6 +399,13 @@ impl Session {
             out.push(command);
         }
     }
+}
+
+/// Whether clients wait for a broker that is out of service: no other broker is in service, or a partition lacks it as its
+/// leader or to reach `min.insync.replicas`.
+fn is_needed(image: &Image, id: i32) -> bool {
+    let is_eligible = || image.partitions().any(|(_, _, partition)| partition.elr.contains(&id));
+    !image.has_unfenced_but(id) || is_eligible() || is_awaited(image, id)
 }
 
 /// Whether nobody leads a partition that this broker will lead once it is in service: it has everything, or led last where

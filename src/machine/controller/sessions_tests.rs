@@ -6,6 +6,9 @@ use crate::machine::metadata::{Capacity, Context, NewTopic, Registration, decide
 use std::collections::BTreeSet;
 use uuid::Uuid;
 
+#[path = "stall_tests.rs"]
+mod stalls;
+
 const SESSION_MS: u64 = 1_000;
 
 /// A cluster whose log is applied at once, and the sessions of its leader.

@@ -22,6 +22,8 @@
 //! twice as long each time, so that it cannot hold producers back. One that reaches the watermark by itself is asked in even so.
 //!
 //! Only time in which the leader looks counts. One that stood still has yet to hear what its followers said meanwhile.
+//! Time in which the leader's own disk is stalled does not count either: a smaller ISR would not move the high watermark, and
+//! the followers may share that disk.
 
 use super::mutant::{self, Mutant};
 use super::replication::LOOK_MS;
@@ -43,6 +45,8 @@ const TOO_SLOW_MAX: u32 = 5;
 const PASSED_OVER_MS_MAX: u64 = 60_000;
 /// Of the lag time, the part in which a follower connects again if it can: that takes a few round trips, and so does the lag time.
 const RECONNECT_PART: u64 = 4;
+/// Of the lag time, the part without progress after which the leader's own disk is stalled.
+const STALLED_PART: u64 = 2;
 /// A follower's end where nothing is known.
 const UNKNOWN: i64 = -1;
 
@@ -136,6 +140,8 @@ pub struct Leadership {
     followers: BTreeMap<i32, Follower>,
     log_end: i64,
     own_end: i64,
+    /// The first look that found unwritten records since `own_end` last moved.
+    unwritten_ms: Option<u64>,
     log_start: i64,
     high_watermark: i64,
     low_watermark: i64,
@@ -173,6 +179,7 @@ impl Leadership {
             followers: BTreeMap::new(),
             log_end,
             own_end,
+            unwritten_ms: None,
             log_start,
             high_watermark,
             low_watermark: 0,
@@ -219,6 +226,9 @@ impl Leadership {
     /// The log has grown, or more of it is durable here.
     pub fn note_log(&mut self, own_end: i64, log_end: i64) {
         assert!(own_end <= log_end && log_end >= self.log_end, "a leader's log only grows");
+        if own_end != self.own_end {
+            self.unwritten_ms = None;
+        }
         (self.own_end, self.log_end) = (own_end, log_end);
     }
 
@@ -306,8 +316,13 @@ impl Leadership {
         lag_ms: u64,
         serving: impl Fn(i32) -> Option<i64>,
     ) -> Option<Vec<(i32, i64)>> {
-        let due_ms = std::mem::replace(&mut self.looked_ms, now_ms) + LOOK_MS;
-        if now_ms >= due_ms + STILL_MS {
+        let before_ms = std::mem::replace(&mut self.looked_ms, now_ms);
+        let due_ms = before_ms + LOOK_MS;
+        let is_stalled = self.own_end < self.log_end
+            && now_ms >= *self.unwritten_ms.get_or_insert(now_ms) + lag_ms / STALLED_PART;
+        if is_stalled {
+            self.allow_for_standstill(before_ms, now_ms, lag_ms);
+        } else if now_ms >= due_ms + STILL_MS {
             self.allow_for_standstill(due_ms, now_ms, lag_ms);
         }
         let log_end = self.log_end;

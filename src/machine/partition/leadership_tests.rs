@@ -212,6 +212,18 @@ fn who_is_late_is_asked_out_and_who_has_caught_up_in() {
     assert_eq!(leads.look(10_200, LAG, serving), Some(vec![(1, 10), (2, 20), (3, 30)]));
 }
 
+/// The followers may share the leader's disk. They lack a record that the leader wrote just before the stall.
+#[test]
+fn a_stalled_leader_keeps_its_isr_until_its_own_disk_has_recovered() {
+    let mut leads = leads(&[1, 2, 3]);
+    leads.note_log(11, 20);
+    looks(&mut leads, 0..10 * LAG);
+    leads.note_log(20, 20);
+    leads.note_follower(10 * LAG, 2, 20, 20);
+    looks(&mut leads, 10 * LAG..10 * LAG + LAG / 2);
+    assert_eq!(leads.look(10 * LAG + LAG / 2, LAG, serving), Some(vec![(1, 10), (2, 20)]));
+}
+
 #[test]
 fn who_does_not_connect_again_is_not_waited_for_as_long_as_who_is_late() {
     let broken = || {

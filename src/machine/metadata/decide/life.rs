@@ -53,6 +53,9 @@ pub(super) fn unfence(
 /// Lets a broker leave every leadership and every ISR in which another replica can lead, and, unless it comes back, what it
 /// holds alone: nobody will ever take that over, so there is nothing to wait for. What another replica may yet come to lead it leads on, until
 /// it is asked again or fenced. Says how many partitions these are.
+///
+/// A broker that comes back leaves because of its disk. It hands nothing over to a broker whose disk hangs, and stays in service
+/// if that is true of all others.
 pub(super) fn stop(
     image: &Image,
     context: &Context<'_>,
@@ -64,19 +67,26 @@ pub(super) fn stop(
     if registered(image, id, epoch)?.state == BrokerState::Fenced {
         return Ok(0);
     }
+    let hangs = |broker: &i32| comes_back && context.reports.hanging.contains(broker);
+    let others = |other: &i32| *other != id && image.is_unfenced(*other) && !hangs(other);
+    if comes_back && !image.brokers().any(|broker| others(&broker.id)) {
+        return Ok(image.load(id).leaders);
+    }
     enter(image, id, epoch, BrokerState::Stopping, records)?;
-    // Who is eligible lacks nothing but what this broker alone has acknowledged (`acks=1`). From a full disk it copies that
-    // first; one that hangs may not even let this broker lead.
-    let hangs = comes_back && context.reports.hanging.contains(&id);
     let mut leads = 0;
     each_held(image, context, id, records, |held| {
         let partition = held.partition;
-        let others = |other: &i32| *other != id && image.is_unfenced(*other);
         let is_waited_for = comes_back || partition.replicas.iter().any(|replica| *replica != id);
-        let has_heir = partition.isr.iter().any(others) || (hangs && partition.elr.iter().any(others));
+        // An eligible replica lacks only what this broker alone has acknowledged (`acks=1`). From a full disk it copies that
+        // first; a disk that hangs may not even let this broker lead.
+        let has_heir = partition.isr.iter().any(others) || (hangs(&id) && partition.elr.iter().any(others));
         let has_heir = has_heir && !mutant::on(Mutant::StoppingLeads);
         if partition.leader == Some(id) && is_waited_for && !has_heir {
             leads += 1;
+            return (partition.clone(), false);
+        }
+        // The rest of the ISR would be no faster without this follower, and might be too small once the disks recover.
+        if partition.leader != Some(id) && hangs(&id) && partition.isr.iter().all(hangs) {
             return (partition.clone(), false);
         }
         let mut after = depart(partition, id, Departure::Fenced, held.min_isr());
@@ -268,6 +278,28 @@ mod tests {
             let (leads, eligible) = if hangs { (2, 1) } else { (1, 2) };
             let led = (Some(leads), vec![leads], vec![eligible]);
             assert_eq!(cluster.led(id), led, "its disk hangs: {hangs}, is nearly full: {is_crowded}");
+        }
+    }
+
+    #[test]
+    fn a_stalled_broker_hands_over_only_to_a_replica_whose_disk_does_not_hang() {
+        let mut cluster = Cluster::of(3);
+        let cases: [(&[i32], i32, &[i32]); 5] = [
+            (&[1, 2, 3], 3, &[2, 3]),
+            (&[1, 2], 1, &[1, 2]),
+            (&[1], 1, &[1]),
+            (&[2, 1], 2, &[2, 1]),
+            (&[3, 1], 3, &[3]),
+        ];
+        let topics = cases.map(|(replicas, ..)| cluster.on(&format!("t{}", cluster.log.len()), replicas));
+        let batches = cluster.log.len();
+        cluster.reports.hanging.extend([1, 2, 3]);
+        assert_eq!([1, 2, 3].map(|id| cluster.rest(id)), [3, 1, 1]);
+        assert_eq!(cluster.log.len(), batches, "all stay in service");
+        cluster.reports.hanging.remove(&3);
+        assert_eq!(cluster.rest(1), 2);
+        for (topic, (replicas, leader, isr)) in topics.into_iter().zip(cases) {
+            assert_eq!(cluster.led(topic), (Some(leader), isr.to_vec(), vec![]), "{replicas:?}");
         }
     }
 
