@@ -12,19 +12,34 @@ use crate::telemetry::levels;
 use bytes::Bytes;
 use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 
-/// How long a change is asked for at the least, ms.
-const UNWAITED_MS: u64 = 1_000;
+/// The least time that a metadata change gets, in ms: a client that sends a timeout of 0 still wants the change made.
+const CHANGE_MS_MIN: u64 = 1_000;
+/// The time that a metadata change gets on a single broker, in ms: the longest timeout that a request can have.
+const CHANGE_MS_MAX: u64 = i32::MAX as u64;
 /// How long a request waits for topics that are made on its way, ms: its client asks again, and would else go without all
 /// the rest that it asked for.
-const ON_THE_WAY_MS: i32 = 1_000;
+const ON_THE_WAY_MS: u64 = 1_000;
 /// What the description of a topic's settings takes, about.
 const DESCRIBED_BYTES: usize = 8 << 10;
 
-/// Has a command decided, in the time that the request gives.
+/// How long a metadata change may take, in ms. The request's timeout bounds the wait for other brokers, so a single
+/// broker, which waits only for its disk, ignores it.
+pub(super) fn change_ms(call: &Call, timeout_ms: i32) -> u64 {
+    if call.shard.image().brokers().nth(1).is_none() {
+        return CHANGE_MS_MAX;
+    }
+    u64::try_from(timeout_ms).unwrap_or(0).max(CHANGE_MS_MIN)
+}
+
+/// Has a command decided, within [`change_ms`].
 pub(super) async fn propose(call: &Call, timeout_ms: i32, command: Command) -> Result<Reply, ErrorCode> {
-    // Whoever does not wait at all wants it done all the same.
-    let proposal_ms = u64::try_from(timeout_ms).unwrap_or(0).max(UNWAITED_MS);
-    call.shard.within(timeout_ms, call.shard.propose_within(command, proposal_ms)).await?
+    propose_for(call, change_ms(call, timeout_ms), command).await
+}
+
+/// Has a command decided within so many ms, also while the control executor is busy.
+pub(super) async fn propose_for(call: &Call, limit_ms: u64, command: Command) -> Result<Reply, ErrorCode> {
+    let decided = call.shard.propose_within(command, limit_ms);
+    call.shard.within(i32::try_from(limit_ms).unwrap_or(i32::MAX), decided).await?
 }
 
 /// Creates topics that a request of another kind is the first to need. Where nobody leads the metadata it does not wait.
@@ -33,7 +48,7 @@ pub(super) async fn create_on_the_way(call: &Call, topics: Vec<NewTopic>) -> Out
         return Err(ErrorCode::BROKER_NOT_AVAILABLE);
     }
     let command = Command::CreateTopics { topics, validate_only: false };
-    match propose(call, ON_THE_WAY_MS, command).await? {
+    match propose_for(call, ON_THE_WAY_MS, command).await? {
         Reply::Created(created) => Ok(created),
         _ => unreachable!("CreateTopics is answered by what was created"),
     }

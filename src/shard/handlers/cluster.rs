@@ -1,11 +1,12 @@
 //! The cluster itself: its quorum, which its leader answers for, its brokers, features and leaders.
 
-use super::admin::propose;
+use super::admin::{change_ms, propose, propose_for};
 use super::{Call, HandlerError};
 use crate::api::{
     add_raft_voter, alter_partition_reassignments, describe_quorum, elect_leaders,
     list_partition_reassignments, remove_raft_voter, unregister_broker, update_features,
 };
+use crate::clock::monotonic_ms;
 use crate::machine::controller::{QuorumAsk, QuorumTold, VoterChange};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{ApiError, Command, PartitionResult, Reply};
@@ -105,10 +106,7 @@ pub(super) async fn elect_leaders(call: &Call, body: Bytes) -> Result<Bytes, Han
     let (version, request) = (call.version(), call.decode(body)?);
     let planned = elect_leaders::plan(version, &request, &call.shard.image());
     let results = match planned {
-        Ok(steps) => {
-            let all = elect_in_steps(call, request.timeout_ms, steps);
-            call.shard.within(request.timeout_ms, all).await.flatten().map_err(ApiError::bare)
-        }
+        Ok(steps) => elect_in_steps(call, request.timeout_ms, steps).await.map_err(ApiError::bare),
         Err(error) => Err(error),
     };
     call.encode(&elect_leaders::reply(version, &request, results))
@@ -121,8 +119,10 @@ async fn elect_in_steps(
     steps: Vec<Command>,
 ) -> Result<Vec<PartitionResult>, ErrorCode> {
     let mut results = Vec::new();
+    let deadline_ms = monotonic_ms() + change_ms(call, timeout_ms);
     for step in steps {
-        match propose(call, timeout_ms, step).await? {
+        let left_ms = deadline_ms.checked_sub(monotonic_ms()).ok_or(ErrorCode::REQUEST_TIMED_OUT)?;
+        match propose_for(call, left_ms, step).await? {
             Reply::Elected(elected) => results.extend(elected),
             _ => unreachable!("an election is answered by partitions"),
         }
