@@ -4,7 +4,9 @@ Every version that a broker advertises is sent here with Kafka's own schemas.
 """
 
 import os
+import socket
 import struct
+import time
 
 import batches
 import wire
@@ -321,3 +323,29 @@ def timeout_does_not_bound_local_writes(t):
             got = c.call("DeleteRecords", 2, {"TimeoutMs": timeout_ms, "Topics": [
                 {"Name": topic, "Partitions": [{"PartitionIndex": 0, "Offset": end}]}]}).Topics[0].Partitions[0]
             same((got.ErrorCode, got.LowWatermark), (NONE, end), f"DeleteRecords, {timeout_ms} ms")
+
+
+@test()
+def create_topics_without_time_says_what_happened(t):
+    """With a timeout of 0 a topic is either created and answered so, or timed out and not created."""
+    with t.connect() as c:
+        for _ in range(10):
+            body = {"Topics": [{"Name": t.name(), "NumPartitions": 1, "ReplicationFactor": 1}]}
+            errors = [c.call("CreateTopics", 7, {**body, "timeoutMs": ms}).Topics[0].ErrorCode for ms in (0, 15000)]
+            assert errors in ([NONE, TOPIC_ALREADY_EXISTS], [7, NONE]), errors
+
+
+@test(timeout_s=90)
+def consumer_pauses_in_a_large_response(t):
+    """A consumer that reads nothing for 35 s, as in a debugger, gets the rest of its response."""
+    topic, records, count = t.topic(), batches.batch([(b"k", b"v" * 500_000)]), 32
+    with t.connect() as c:
+        for _ in range(count):
+            same(produced(c, topic, records).ErrorCode, NONE, "produce")
+        # A buffer whose size is set does not grow, so the kernel takes only a part of the response.
+        c.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 18)
+        correlation = c.send("Fetch", 12, fetch_body(topic, max_bytes=50 << 20, partition_max_bytes=50 << 20))
+        c.socket.recv(1, socket.MSG_PEEK)
+        time.sleep(35)
+        got = c.receive("Fetch", 12, correlation).Responses[0].Partitions[0]
+        same(len(got.Records), count * len(records), "bytes fetched")

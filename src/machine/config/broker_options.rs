@@ -306,8 +306,8 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
     new(
         "ringlog.client.write.timeout.ms",
         Long,
-        "30000",
-        "A client that reads nothing of its answers for this long is closed.",
+        "600000",
+        "A client that reads nothing of its responses for this long is closed, even if no other client needs its memory.",
     )
     .unit(Milliseconds)
     .at_least(1),
