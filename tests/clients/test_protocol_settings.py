@@ -19,8 +19,8 @@ BOTH_REFUSE = {
 }
 # Kafka also checks these against its current state: a thread pool may at most double, for example. It is sent only the
 # default. Ringlog accepts the whole range.
-KAFKA_NARROWS = (".threads", ".fetchers", ".thread.pool.size", ".assignment.interval.ms", "log.cleaner.dedupe.buffer.size",
-                 "log.local.retention.", "max.connection.creation.rate")
+KAFKA_NARROWS = (".threads", ".fetchers", ".thread.pool.size", ".assignment.interval.ms",
+                 "log.cleaner.dedupe.buffer.size", "log.local.retention.", "max.connection.creation.rate")
 # The per-broker settings configure listeners, TLS and SASL, which Ringlog refuses, except for this one.
 CORDONED = "cordoned.log.dirs"
 
@@ -33,7 +33,8 @@ def kafkas_settings(t):
 
 def alter(c, kind, resource, settings, *, validate=False):
     """Sets each setting, or deletes it if its value is None."""
-    configs = [{"Name": name, "ConfigOperation": int(value is None), "Value": value} for name, value in settings.items()]
+    configs = [{"Name": name, "ConfigOperation": int(value is None), "Value": value}
+               for name, value in settings.items()]
     return c.call("IncrementalAlterConfigs", 1, {"ValidateOnly": validate, "Resources": [{
         "ResourceType": kind, "ResourceName": resource, "Configs": configs}]}).Responses[0]
 
