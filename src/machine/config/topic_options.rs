@@ -85,9 +85,8 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
         "follower.replication.throttled.replicas",
         List,
         "",
-        "Replicas whose replication Kafka throttles on the follower: partition:broker pairs, or * for all. \
-         Accepted for compatibility: follower.replication.throttled.rate holds for every replica that \
-         is out of sync.",
+        "The replicas to which follower.replication.throttled.rate applies: partition:broker pairs, in which \
+         the broker is the follower, or * for all.",
     )
     .check(Check::ThrottledReplicas),
     new("index.interval.bytes", Int, "4096", "Least bytes of log between two entries of the offset index.")
@@ -98,9 +97,8 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
         "leader.replication.throttled.replicas",
         List,
         "",
-        "Replicas whose replication Kafka throttles on the leader: partition:broker pairs, or * for all. \
-         Accepted for compatibility: leader.replication.throttled.rate holds for every replica that \
-         is out of sync.",
+        "The replicas to which leader.replication.throttled.rate applies: partition:broker pairs, in which \
+         the broker is the leader, or * for all.",
     )
     .check(Check::ThrottledReplicas),
     new("local.retention.bytes", Long, "-2", REMOTE).unit(Bytes).at_least(-2).synonym("log.local.retention.bytes"),

@@ -38,11 +38,12 @@ const LOOKS_PER_RECORD: usize = 32;
 pub struct Reports {
     /// Those that it has heard of: they are not fenced, and a broker with another data folder does not take their id.
     pub alive: BTreeSet<i32>,
-    /// Those that lack much of the metadata: they come to lead only where nobody else can.
+    /// Those that lack much of the metadata, or whose disk hangs: they come to lead only where nobody else can.
     pub behind: BTreeSet<i32>,
     /// Those whose disk is nearly full: they get new replicas only where the others are too few.
     pub crowded: BTreeSet<i32>,
-    /// Those whose disk hangs: who is eligible leads in their place.
+    /// Those whose disk hangs or has just stalled: eligible replicas lead in their place, and they take over nothing from a
+    /// broker that leaves because of its own disk.
     pub hanging: BTreeSet<i32>,
 }
 
