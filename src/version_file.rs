@@ -6,11 +6,16 @@ use std::io;
 use std::path::PathBuf;
 use uuid::Uuid;
 
-/// The format that this binary writes. Folders of lower formats are taken over: format 2 added kinds of frames to the
-/// WAL and the high watermark to checkpoints, format 3 the times of segments to checkpoints; a binary that knows only a
-/// lower one would misread them. Format 4 keeps the metadata in a Raft log, format 5 says in the WAL and in checkpoints
-/// where records count in memory, format 6 leaves large batches in the WAL to their own checksum.
+/// The highest format that this binary reads. Format 2 added kinds of frames to the WAL and the high watermark to
+/// checkpoints, format 3 the times of segments to checkpoints; a binary that knows only a lower one would misread them.
+/// Format 4 keeps the metadata in a Raft log, format 5 says in the WAL and in checkpoints where records count in memory,
+/// format 6 leaves large batches in the WAL to their own checksum.
 pub const FORMAT: u32 = 6;
+/// The format that every start writes, and so the one that new and older directories get. It stays that of release 0.1.0,
+/// so that a rollback works. A higher format goes into `VERSION` only just before the first write that needs it, and only
+/// at a metadata level that rules out a rollback.
+pub const BASE_FORMAT: u32 = 6;
+const _: () = assert!(BASE_FORMAT <= FORMAT);
 /// From this format on a folder names its cluster only once its metadata are there.
 pub const RAFT_FORMAT: u32 = 4;
 /// From this format on the folder says of which partitions records counted in memory.
@@ -57,11 +62,11 @@ impl VersionFile {
         self.left_in.unwrap_or(self.format)
     }
 
-    /// The same folder once this binary has written to it.
+    /// The same directory once this binary has started on it: in [`BASE_FORMAT`], unless it has a higher one.
     #[must_use]
     pub fn upgraded(self) -> VersionFile {
-        let left_in = Some(self.was_format()).filter(|format| *format < FORMAT);
-        VersionFile { format: FORMAT, left_in, ..self }
+        let left_in = Some(self.was_format()).filter(|format| *format < BASE_FORMAT);
+        VersionFile { format: self.format.max(BASE_FORMAT), left_in, ..self }
     }
 }
 
@@ -113,13 +118,13 @@ pub fn refuse_newer(disk: &dyn Disk) -> Result<(), String> {
     }
 }
 
-/// Gives the folder this binary's format, if it has a lower one.
+/// Gives the directory [`BASE_FORMAT`], if it has a lower one.
 ///
 /// # Errors
 /// What the disk says; `InvalidData` where the file is damaged.
 pub fn upgrade(disk: &dyn Disk) -> io::Result<()> {
     let file = read_own(disk)?;
-    if file.format < FORMAT { write(disk, &file.upgraded()) } else { Ok(()) }
+    if file.format < BASE_FORMAT { write(disk, &file.upgraded()) } else { Ok(()) }
 }
 
 /// Notes that the process that has the folder ends in order. The next one takes that back once it is
@@ -166,4 +171,19 @@ fn read_own(disk: &dyn Disk) -> io::Result<VersionFile> {
 pub fn write(disk: &dyn Disk, file: &VersionFile) -> io::Result<()> {
     let text = toml::to_string(file).map_err(io::Error::other)?;
     replace_file(disk, PATH, text.as_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The numbers are literal: raising [`FORMAT`] must not change them.
+    #[test]
+    fn a_start_raises_only_formats_older_than_the_release() {
+        for (found, expected) in [(3, (6, Some(3))), (6, (6, None)), (7, (7, None))] {
+            let text = format!("format = {found}\nnode_id = 1\ndirectory_id = \"{}\"", Uuid::nil());
+            let upgraded = toml::from_str::<VersionFile>(&text).unwrap().upgraded();
+            assert_eq!((upgraded.format, upgraded.left_in), expected);
+        }
+    }
 }

@@ -13,7 +13,7 @@ use crate::machine::metadata::{Endpoint, Image, Registration, supported_features
 use crate::machine::partition::shard_of;
 use crate::machine::peer;
 use crate::node::Node;
-use crate::version_file::{self, FORMAT, IN_MEMORY_FORMAT, RAFT_FORMAT, UNFINISHED_REPAIR, VersionFile};
+use crate::version_file::{self, BASE_FORMAT, IN_MEMORY_FORMAT, RAFT_FORMAT, UNFINISHED_REPAIR, VersionFile};
 use ringlog_storage::disk::{Disk, Open};
 use ringlog_storage::layout;
 use ringlog_storage::recovery::{self, Error, FIRST_FILE_BYTES, Loss, Plan, Recovered, Unreadable};
@@ -47,10 +47,11 @@ pub(super) fn look(
     })?;
     // Before anything of this format is written: a binary that does not know it must not open the folder any more. And
     // before anyone is told the folder's name.
-    let was_format = known.as_ref().map_or(FORMAT, VersionFile::was_format);
+    let was_format = known.as_ref().map_or(BASE_FORMAT, VersionFile::was_format);
+    let known = known.map(VersionFile::upgraded);
     let version = VersionFile {
-        format: FORMAT,
-        left_in: Some(was_format).filter(|format| *format < FORMAT),
+        format: known.as_ref().map_or(BASE_FORMAT, |known| known.format),
+        left_in: known.as_ref().and_then(|known| known.left_in),
         cluster_id: known.as_ref().and_then(|known| known.cluster_id),
         founder_level: known.as_ref().and_then(|known| known.founder_level),
         node_id: options.node_id,

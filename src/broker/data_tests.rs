@@ -218,7 +218,7 @@ fn a_generation_is_missed_only_in_a_folder_that_was_registered() {
         image
     };
     let version = VersionFile {
-        format: FORMAT,
+        format: BASE_FORMAT,
         left_in: None,
         cluster_id: None,
         founder_level: None,

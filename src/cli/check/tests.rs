@@ -7,7 +7,7 @@ use super::look::look;
 use super::report::{Repair, Report};
 use super::segments::check_partition;
 use crate::machine::metadata::{Batch, Image, OFFSETS_TOPIC, Record};
-use crate::version_file::{self, FORMAT};
+use crate::version_file::{self, BASE_FORMAT, FORMAT};
 use indicatif::ProgressBar;
 use lab::{CLUSTER, Lab, TOPIC, bases, filled, key, log_settings};
 use ringlog_storage::disk::Disk;
@@ -95,7 +95,7 @@ fn a_repair_takes_a_folder_of_an_earlier_format_over() {
     lab.flip(&layout::segment_file(&key(0), bases(&lab, 0)[1]), 2_500);
     lab.repair(&["t/0"]).unwrap();
     let now = version_file::read(&lab.disk, 1).unwrap().unwrap();
-    assert_eq!((now.format, now.cluster_id), (FORMAT, Some(CLUSTER)));
+    assert_eq!((now.format, now.cluster_id), (BASE_FORMAT, Some(CLUSTER)));
 }
 
 #[test]
