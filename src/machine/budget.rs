@@ -21,6 +21,7 @@
 //! (`arriving`): whatever they do, a quarter is left for the others.
 
 mod arriving;
+pub(crate) mod large_batch;
 
 use arriving::{Arriving, Ask, FrameId, Room};
 use std::collections::VecDeque;

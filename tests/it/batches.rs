@@ -1,6 +1,7 @@
 //! Large batches, and batches that expand a lot.
 
 mod expanding;
+mod large;
 
 use crate::replication::whole;
 use ringlog::clock::wall_ms;

@@ -7,9 +7,7 @@
 use super::listener::listener_option;
 use super::no_effect::{NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
 use super::option::split_list;
-
-/// The largest `max.message.bytes` at level 2.
-const LEVEL_2_MESSAGE_BYTES_MAX: i64 = 32 << 20;
+use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
 
 /// Whether a level 2 broker refuses this valid, canonically spelled topic or broker setting.
 pub(crate) fn needs_level_3(name: &str, value: &str) -> bool {

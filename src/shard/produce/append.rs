@@ -6,7 +6,8 @@
 
 use super::{Waiter, share};
 use crate::clock::{monotonic_ms, wall_ms};
-use crate::limits::MESSAGE_BYTES_MAX;
+use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
+use crate::machine::budget::large_batch::{Capacity, SMALL_BYTES_MAX};
 use crate::machine::error::ErrorCode;
 use crate::machine::latency::{Appended, Done};
 use crate::shard::Shard;
@@ -205,6 +206,13 @@ impl Shard {
             self.refuse(waiter, ErrorCode::KAFKA_STORAGE_ERROR, Some(text));
             return Outcome::Settled;
         }
+        if !internal && let Err((code, text)) = self.admit(bytes as u64) {
+            if code != ErrorCode::MESSAGE_TOO_LARGE || comes_again(RefusalKind::TooLarge, &checked.info) {
+                self.note_batch_refused(partition, &checked.info);
+            }
+            self.refuse(waiter, code, Some(text));
+            return Outcome::Settled;
+        }
         let mut store = self.store.borrow_mut();
         if store.is_offline(partition.ix) {
             drop(store);
@@ -240,6 +248,25 @@ impl Shard {
             self.answer_when_safe(partition, acks, waiting);
         }
         Outcome::Settled
+    }
+
+    /// Checks that the cluster's metadata level, the memory and the disk allow a batch of this size.
+    fn admit(&self, bytes: u64) -> Result<(), (ErrorCode, String)> {
+        if bytes <= SMALL_BYTES_MAX {
+            return Ok(());
+        }
+        let memory_bytes =
+            self.node.file.get("ringlog.memory.total.bytes").and_then(|total| total.parse().ok());
+        let disk = &self.node.disk_room;
+        let capacity = Capacity {
+            metadata_level: self.image().metadata_level(),
+            memory_bytes: memory_bytes.unwrap_or(u64::MAX),
+            shards: self.node.shards as u64,
+            // The volume's size is 0 until it has been sampled.
+            disk_free_bytes: if disk.bytes.get() == 0 { u64::MAX } else { disk.free_bytes.get() },
+            backlog_bytes: self.store.borrow().wal().backlog_bytes(),
+        };
+        capacity.admit(bytes)
     }
 
     /// Whether what was just appended at `offset` may be answered from memory: on an `async` topic, while neither too much
@@ -476,7 +503,7 @@ fn rules_for(partition: &Partition, zstd_allowed: bool, internal: bool) -> Rules
     }
     Rules {
         from_coordinator: true,
-        max_message_bytes: MESSAGE_BYTES_MAX as usize,
+        max_message_bytes: LEVEL_2_MESSAGE_BYTES_MAX as usize,
         before_max_ms: i64::MAX,
         after_max_ms: i64::MAX,
         ..rules

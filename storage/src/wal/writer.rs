@@ -56,7 +56,7 @@ pub struct WalSettings {
 pub const COMMIT_BYTES: usize = 1 << 20;
 const COMMIT_BYTES_MIN: usize = 16 << 10;
 /// Largest frame; the largest record batch must be smaller by a little.
-pub const FRAME_BYTES_MAX: usize = 36 << 20;
+pub const FRAME_BYTES_MAX: usize = 104 << 20;
 /// Smallest allowed WAL file. A commit that does not fit gets a file of its size.
 pub const FILE_BYTES_MIN: u64 = 64 << 10;
 

@@ -39,11 +39,12 @@ fn crc32c(bytes: &[u8]) -> u32 {
 }
 
 /// The same as `filled` with zstd and 1 MiB values, joined from frames so that the test never holds it decompressed.
-fn zstd_frames(count: i64) -> Vec<u8> {
+fn zstd_frames(first_frame: &[u8], count: i64) -> Vec<u8> {
     // The value, and a header count of zero.
     let rest = compress(Codec::Zstd, 3, &vec![0; VALUE_BYTES + 1]);
     let mut batch = filled(Codec::Zstd, count, b"");
     batch.truncate(HEADER_BYTES);
+    batch.extend(first_frame);
     for n in 0..count {
         let fields =
             [&[0][..], &varint(n), &varint(n), &varint(1), b"k", &varint(VALUE_BYTES as i64)].concat();
@@ -99,7 +100,7 @@ fn a_zstd_batch_of_two_gigabytes_takes_little_memory() {
     let broker = Start::new(data.path()).shards(1).ready();
     let mut client = broker.client();
     client.create_topic("t", 1, &[KEEP_FOREVER]);
-    assert_eq!(client.produce("t", 0, zstd_frames(COUNT).into()), (0, 0));
+    assert_eq!(client.produce("t", 0, zstd_frames(&[], COUNT).into()), (0, 0));
     let (before, last) = (broker.resident_bytes_max(), COUNT - 1);
     assert_eq!(client.list_offset("t", 0, FIRST_MS + last), (0, FIRST_MS + last, last));
     let grown = broker.resident_bytes_max() - before;
@@ -109,12 +110,24 @@ fn a_zstd_batch_of_two_gigabytes_takes_little_memory() {
 }
 
 #[test]
+fn the_window_of_the_highest_zstd_level_is_accepted() {
+    // An empty frame that declares a window of 128 MiB.
+    const LARGE_WINDOW: [u8; 9] = [0x28, 0xb5, 0x2f, 0xfd, 0, 17 << 3, 1, 0, 0];
+    let data = folder();
+    let broker = Start::new(data.path()).ready();
+    let mut client = broker.client();
+    client.create_topic("t", 1, &[COMPACTED]);
+    assert_eq!(client.produce("t", 0, zstd_frames(&LARGE_WINDOW, 40).into()), (0, 0));
+    assert_eq!(client.list_offset("t", 0, FIRST_MS + 39), (0, FIRST_MS + 39, 39));
+}
+
+#[test]
 fn work_stops_at_four_gibibytes() {
     const COUNT: i64 = 4_100;
     let data = folder();
     let broker = Start::new(data.path()).ready();
     let mut client = broker.client();
-    let sent = Bytes::from(zstd_frames(COUNT));
+    let sent = Bytes::from(zstd_frames(&[], COUNT));
     client.create_topic("compacted", 1, &[COMPACTED]);
     let request: ProduceRequest = produce(-1, &[("compacted", 0, sent.clone())]);
     let refused = client.call(&request, PRODUCE).responses.remove(0).partition_responses.remove(0);

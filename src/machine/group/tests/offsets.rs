@@ -3,7 +3,7 @@
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
 
-use crate::limits::MESSAGE_BYTES_MAX;
+use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
 use crate::machine::error::ErrorCode;
 
 use super::super::settings::{APPEND_BYTES_MAX, OFFSET_RECORD_BYTES, RECORD_STRING_BYTES_MAX};
@@ -149,7 +149,7 @@ fn a_commit_takes_one_batch_at_most() {
     for record in &lab.appends[0].1 {
         batch.push(record.timestamp_ms, Some(&record.key), record.value.as_deref(), &[]);
     }
-    assert!(batch.build(0, -1).len() as i64 <= MESSAGE_BYTES_MAX);
+    assert!(batch.build(0, -1).len() as i64 <= LEVEL_2_MESSAGE_BYTES_MAX);
 }
 
 #[test]
