@@ -1,5 +1,5 @@
-//! A disk that takes nothing for a while: a file system that is frozen and thawed. What waits for it is told in time, and
-//! what was asked for happens when it goes on.
+//! A disk that takes nothing for a while: a file system that is frozen and thawed. Requests wait for it, whatever their
+//! timeout, and are answered when it goes on.
 
 use crate::replication::replicated;
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -8,13 +8,12 @@ use ringlog_tests::broker::{Broker, PATIENCE, Start, eventually};
 use ringlog_tests::client::{Client, frame, read_frame};
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::loop_device;
-use ringlog_tests::requests::{PRODUCE, create_topic, produce, produced, record, topic};
+use ringlog_tests::requests::{FETCH, PRODUCE, create_topic, fetch, produce, produced, record, topic};
 use ringlog_tests::small_disk::{SmallDisk, with_small_disk, with_small_disks};
 use std::net::TcpStream;
 
-const TIMED_OUT: i16 = 7;
-/// What a request gives the broker: short, as the test waits for it.
-const SOON_MS: i32 = 200;
+/// A timeout that has passed as soon as the request arrives.
+const NO_TIME_MS: i32 = 0;
 
 /// One shard with what it takes to write without making files.
 fn start(disk: &SmallDisk) -> Broker {
@@ -34,44 +33,37 @@ fn wait_end(client: &mut Client, name: &str, offset: i64) {
 }
 
 #[test]
-fn a_request_that_outlives_its_timeout_is_told_and_may_take_effect() {
+fn a_timeout_does_not_bound_the_wait_for_the_local_disk() {
     with_small_disk(|disk| {
         let broker = start(disk);
-        let mut client = broker.client();
-        client.create_topic("t", 1, &[]);
-        assert_eq!(client.produce("t", 0, record(b"0")), (0, 0));
-        assert_eq!(client.produce("t", 0, record(b"1")), (0, 1));
+        let [mut producer, mut deleter, mut creator, mut other] = [(); 4].map(|()| broker.client());
+        other.create_topic("t", 1, &[]);
+        assert_eq!(producer.produce("t", 0, record(b"0")), (0, 0));
+        assert_eq!(producer.produce("t", 0, record(b"1")), (0, 1));
         let frozen = disk.freeze();
-        for acks in [-1, 1] {
-            let request = produce(acks, &[("t", 0, record(b"late"))]).with_timeout_ms(SOON_MS);
-            assert_eq!(produced(&client.call(&request, PRODUCE)), [(TIMED_OUT, -1)], "acks {acks}");
-        }
-        // One that is refused at once says why, beside one that is late.
         let parts = [("t", 0, record(b"late")), ("none", 0, record(b"x"))];
-        let request = produce(-1, &parts).with_timeout_ms(SOON_MS);
-        let mut errors: Vec<_> = produced(&client.call(&request, PRODUCE)).iter().map(|p| p.0).collect();
-        errors.sort_unstable();
-        assert_eq!(errors, [3, TIMED_OUT]);
-        assert_eq!(end(&mut client, "t"), 2, "nothing of it is durable");
-        let (error, _, newest) = client.list_offset("t", 0, -3);
-        assert!(error == 0 && (0..2).contains(&newest), "{newest}: the newest record of those that are");
+        let appends =
+            [-1, 1].map(|acks| producer.send(&produce(acks, &parts).with_timeout_ms(NO_TIME_MS), PRODUCE));
         let partition = DeleteRecordsPartition::default().with_partition_index(0).with_offset(1);
         let topics = DeleteRecordsTopic::default().with_name(topic("t")).with_partitions(vec![partition]);
-        let request = DeleteRecordsRequest::default().with_topics(vec![topics]).with_timeout_ms(SOON_MS);
-        let response = client.call(&request, 2);
-        assert_eq!(response.topics[0].partitions[0].error_code, TIMED_OUT);
-        let request: CreateTopicsRequest = create_topic("late", 1, &[]).with_timeout_ms(SOON_MS);
-        assert_eq!(client.call(&request, 5).topics[0].error_code, TIMED_OUT);
-        // One that has time gets its answer when the disk goes on.
-        let patient = client.send(&produce(-1, &[("t", 0, record(b"patient"))]), PRODUCE);
-        let mut other = broker.client();
-        other.ping();
+        let request = DeleteRecordsRequest::default().with_topics(vec![topics]).with_timeout_ms(NO_TIME_MS);
+        let deletion = deleter.send(&request, 2);
+        let creation = creator.send(&create_topic("late", 1, &[]).with_timeout_ms(NO_TIME_MS), 5);
+        // A long poll ends by the same ticks that would end the other requests.
+        other.call(&fetch(100, 1, &[("t", 0, 2)]), FETCH);
+        for waiting in [&producer, &deleter, &creator] {
+            assert!(!is_answered(waiting, &mut other, OTHERS));
+        }
+        assert_eq!(end(&mut other, "t"), 2, "nothing of it is durable");
+        let (error, _, newest) = other.list_offset("t", 0, -3);
+        assert!(error == 0 && (0..2).contains(&newest), "{newest}: the newest record of those that are");
         drop(frozen);
-        assert_eq!(produced(&client.receive::<ProduceRequest>(PRODUCE, patient)), [(0, 5)]);
-        wait_end(&mut client, "t", 6);
-        assert_eq!(client.list_offset("t", 0, -2).2, 1, "deleted all the same");
-        let again = client.call(&create_topic("late", 1, &[]), 5);
-        assert_eq!(again.topics[0].error_code, 36, "made all the same");
+        for (id, offset) in appends.into_iter().zip(2..) {
+            assert_eq!(produced(&producer.receive::<ProduceRequest>(PRODUCE, id)), [(0, offset), (3, -1)]);
+        }
+        let deleted = &deleter.receive::<DeleteRecordsRequest>(2, deletion).topics[0].partitions[0];
+        assert_eq!((deleted.error_code, deleted.low_watermark), (0, 1));
+        assert_eq!(creator.receive::<CreateTopicsRequest>(5, creation).topics[0].error_code, 0);
         broker.stop();
     });
 }
@@ -187,12 +179,13 @@ fn who_cannot_end_hangs_up_at_least() {
         let (mut client, mut other) = (broker.client(), broker.client());
         client.create_topic("t", 1, &[]);
         let frozen = data.freeze();
-        let request = produce(-1, &[("t", 0, record(b"waits"))]).with_timeout_ms(SOON_MS);
-        assert_eq!(produced(&client.call(&request, PRODUCE)), [(TIMED_OUT, -1)]);
+        client.send(&produce(-1, &[("t", 0, record(b"waits"))]), PRODUCE);
+        eventually("the record is appended", || broker.metric("ringlog_produce_records_total") == 1.0);
+        assert!(!is_answered(&client, &mut other, OTHERS));
         let failing = loop_device::fail(&metadata.device()).unwrap();
         other.send_raw(&frame(&create_topic("late", 1, &[]), 5, 1)).unwrap();
         broker.wait_stderr("ringlog: fatal: writing the metadata log failed", 1);
-        assert!(read_frame(&mut client.stream).is_err(), "nothing was asked for");
+        assert!(read_frame(&mut client.stream).is_err(), "nothing was written");
         assert!(read_frame(&mut other.stream).is_err(), "nothing was done");
         eventually("nobody is let in any more", || TcpStream::connect(&broker.address).is_err());
         assert!(broker.runs(), "it has ended: this shows nothing");
