@@ -345,6 +345,13 @@ impl<R> Connection<R> {
         self.leaving.filter(|leaving| leaving.is_behind(now_ms)).map_or(0, |leaving| leaving.memory)
     }
 
+    /// Whether the client has long read nothing while later requests of it are in flight. Those may hold memory of
+    /// [`Class::Requests`] until it reads on: if others wait for that, the shell closes the connection with
+    /// [`CloseReason::ReadingSlowly`].
+    pub(crate) fn holds_up_requests(&self, now_ms: u64) -> bool {
+        self.writing_bytes > 0 && self.in_flight() > 0 && now_ms >= self.write_progress_ms + TAKEN_MS
+    }
+
     /// Says that the kernel took so many bytes of popped responses.
     ///
     /// # Panics

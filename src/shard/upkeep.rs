@@ -121,6 +121,7 @@ impl Shard {
         }
         let wanted = self.budget.borrow().wanted(Class::Responses);
         self.close_slow_readers(now, wanted);
+        self.close_stalled_readers(now);
         self.compact_groups(now);
         self.note_watermarks(now);
         self.publish_lags(now);
@@ -134,6 +135,20 @@ impl Shard {
         let held = |conn: &Rc<Conn>| (conn.machine.borrow().overdue_memory(now), Rc::clone(conn));
         let slow = self.connections.borrow().values().map(held).filter(|(bytes, _)| *bytes > 0).collect();
         for conn in leavers(slow, wanted) {
+            log_close(&conn, CloseReason::ReadingSlowly, now);
+            conn.close(CloseReason::ReadingSlowly);
+        }
+    }
+
+    /// Closes clients that read nothing while they hold request memory, if others wait for that memory.
+    fn close_stalled_readers(&self, now: u64) {
+        let is_needed = || self.budget.borrow().waiting(Class::Requests) > 0;
+        if !is_needed() {
+            return;
+        }
+        let is_stalled = |conn: &&Rc<Conn>| conn.machine.borrow().holds_up_requests(now);
+        let stalled: Vec<_> = self.connections.borrow().values().filter(is_stalled).cloned().collect();
+        for conn in stalled.into_iter().take_while(|_| is_needed()) {
             log_close(&conn, CloseReason::ReadingSlowly, now);
             conn.close(CloseReason::ReadingSlowly);
         }
@@ -297,7 +312,8 @@ fn new_start(segments: &[SegmentState], before: Option<i64>, bytes: Option<u64>,
 mod tests {
     use super::*;
     use crate::shard::perturb::Perturbation;
-    use crate::shard::tests::lab::Lab;
+    use crate::shard::tests::lab::{Lab, wait};
+    use ringlog_tests::requests::{FETCH, fetch, record};
 
     fn segments(ends: &[(i64, u64, i64)]) -> Vec<SegmentState> {
         let mut base = 0;
@@ -366,6 +382,37 @@ mod tests {
         });
         assert!(!stood_still);
         assert_eq!(hangs_after_ms, Some(PATIENCE_MS - IDLE_TICK_MS));
+    }
+
+    #[test]
+    fn a_client_that_reads_nothing_is_closed_only_when_its_request_memory_is_needed() {
+        const BUDGET_BYTES: usize = 1 << 20;
+        // More than the kernel takes.
+        const PARTITIONS: i32 = 12;
+        let budget = BUDGET_BYTES.to_string();
+        let lab = Lab::start(1, &[("ringlog.budget.request.bytes", &budget)], Perturbation::default());
+        let (mut paused, mut other) = (lab.client(), lab.client());
+        other.create_topic("t", PARTITIONS, &[]);
+        let parts: Vec<_> = (0..PARTITIONS).map(|partition| ("t", partition, 0)).collect();
+        (0..PARTITIONS)
+            .for_each(|partition| assert_eq!(other.produce("t", partition, record(&[1; 900_000])).0, 0));
+        (0..3).for_each(|_| _ = paused.send(&fetch(0, 1, &parts), FETCH));
+        let later = || monotonic_ms() + 60_000;
+        let is_stalled = move |conn: &Rc<Conn>| conn.machine.borrow().holds_up_requests(later());
+        wait("a response is not read", || {
+            lab.on(0, move |shard| shard.connections.borrow().values().any(is_stalled))
+        });
+        let closed = |is_needed: bool| {
+            lab.on(0, move |shard| {
+                let connections: Vec<_> = shard.connections.borrow().values().cloned().collect();
+                let _waiting =
+                    is_needed.then(|| [(); 2].map(|()| shard.memory(Class::Requests, BUDGET_BYTES)));
+                shard.close_stalled_readers(later());
+                connections.iter().filter(|conn| conn.is_closed()).count()
+            })
+        };
+        assert_eq!([false, true].map(closed), [0, 1]);
+        other.ping();
     }
 
     #[test]

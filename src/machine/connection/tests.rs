@@ -162,6 +162,20 @@ fn a_response_that_is_taken_slowly_holds_its_memory_for_too_long() {
 }
 
 #[test]
+fn a_client_that_reads_nothing_holds_up_the_requests_behind_its_response() {
+    let mut connection = connection();
+    let id = quick(&mut connection);
+    assert!(!connection.holds_up_requests(TAKEN_MS), "the client waits for the broker");
+    connection.complete(id, 0, 50);
+    connection.pop_ready(0).expect("complete");
+    assert!(!connection.holds_up_requests(TAKEN_MS), "no request is behind the response");
+    quick(&mut connection);
+    assert_eq!([TAKEN_MS - 1, TAKEN_MS].map(|now_ms| connection.holds_up_requests(now_ms)), [false, true]);
+    connection.sent(TAKEN_MS, 1);
+    assert!(!connection.holds_up_requests(TAKEN_MS), "the client reads again");
+}
+
+#[test]
 fn an_idle_connection_is_closed() {
     let mut connection = connection();
     assert_eq!(connection.next_deadline(), Some(1000));
