@@ -15,6 +15,8 @@ use std::io;
 
 /// Bytes gathered for a partition before they are written.
 const WRITE_BYTES: usize = 1 << 20;
+/// A partition may keep a buffer of this size when memory is reclaimed: smaller writes would make recovery slow.
+const KEPT_BYTES_MAX: usize = 32 << 10;
 
 /// The part of a segment that is not written yet.
 #[derive(Default)]
@@ -226,6 +228,15 @@ impl Partition {
         } else {
             self.unwritten = Unwritten { start: position, bytes: bytes.to_vec() };
         }
+    }
+
+    /// Writes what is gathered and frees its buffer, unless that is small.
+    pub fn reclaim_memory(&mut self, disk: &dyn Disk) -> io::Result<()> {
+        if self.unwritten.bytes.len() > KEPT_BYTES_MAX {
+            self.write(disk)?;
+        }
+        self.unwritten.bytes.shrink_to(KEPT_BYTES_MAX);
+        Ok(())
     }
 
     /// Writes what is gathered, the last block padded with zeros, and keeps that block's bytes.

@@ -15,6 +15,10 @@ use crate::wal::format::Frame;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
+/// After this many bytes of records, the partitions write what they have gathered. Otherwise a log with many partitions
+/// would be held in memory as a whole.
+const RECLAIM_AFTER_BYTES: u64 = 32 << 20;
+
 /// See the module's documentation.
 pub(super) struct Replay<'a> {
     disk: &'a dyn Disk,
@@ -67,6 +71,7 @@ impl<'a> Replay<'a> {
         partition.state.applied = lsn;
         partition.changed = true;
         self.frames += 1;
+        let bytes_before = self.bytes;
         match *frame {
             Frame::Append { segment, position, batch } => {
                 assert!(batch.1.is_empty() && batch.0.len() >= HEADER_BYTES, "a frame holds a batch");
@@ -95,6 +100,9 @@ impl<'a> Replay<'a> {
                 self.deleted.insert(key, lsn);
                 remove_partition(self.disk, &layout::partition_dir(&key))?;
             }
+        }
+        if self.bytes / RECLAIM_AFTER_BYTES > bytes_before / RECLAIM_AFTER_BYTES {
+            self.partitions.values_mut().try_for_each(|partition| partition.reclaim_memory(self.disk))?;
         }
         Ok(())
     }
