@@ -148,10 +148,16 @@ impl Tail {
         pieces
     }
 
-    /// End of the last full chunk of `segment` that ends at or below `limit`; 0 where there is none.
+    /// How far `segment` should be written when it is durable up to `limit`: to the end of its last full chunk, or 0.
+    ///
+    /// A batch stays in memory until all of it is written. So one that covers that whole chunk is written to its own end.
+    /// Otherwise every partition would keep its last batch, however large, until the next checkpoint.
     pub fn full_until(&self, segment: i64, limit: u64) -> u64 {
         let full = |c: &&TailChunk| c.segment == segment && c.chunk.is_full() && c.end() <= limit;
-        self.chunks.iter().rev().find(full).map_or(0, TailChunk::end)
+        let Some(chunk) = self.chunks.iter().rev().find(full) else { return 0 };
+        let after = self.batches.partition_point(|b| (b.segment, b.position) < (segment, chunk.start));
+        let before = after.checked_sub(1).map(|at| &self.batches[at]).filter(|b| b.segment == segment);
+        chunk.end().max(before.map_or(0, |b| b.position + b.size).min(limit))
     }
 
     /// Whole batches from the one that holds `offset`, up to `limit` and at least one, in at most `max_bytes`
