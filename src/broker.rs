@@ -71,7 +71,7 @@ pub struct Options {
     pub voters: Vec<(i32, String)>,
     /// Members to ask, by their addresses.
     pub join: Vec<String>,
-    /// Data shards; one for each core but one if none.
+    /// Data shards. If none: one for each core but one, as far as the host's memory and limits allow.
     pub shards: Option<usize>,
     /// Cores to run on.
     pub cores: Option<Vec<usize>>,
@@ -104,11 +104,11 @@ impl Broker {
     ///
     /// # Errors
     /// One line that says what is wrong and what to do.
-    pub fn start(options: Options) -> Result<Broker, String> {
+    pub fn start(mut options: Options) -> Result<Broker, String> {
         let began = monotonic_ms();
+        let sizing = options.fit_to_host()?;
         let placements = Placements::of(&options)?;
-        let shards = placements.shards.len();
-        host::check_process(shards as u64 + 1)?;
+        let shards = sizing.shards;
         std::fs::create_dir_all(&options.data_dir)
             .map_err(|e| format!("the data folder {} cannot be made: {e}", options.data_dir.display()))?;
         host::check_data_dir(&options.data_dir)?;
@@ -165,6 +165,7 @@ impl Broker {
         let threads =
             vec![start_acceptor(&node, accepting, &stopping)?, start_space_watch(&node, space, &stopping)?];
         is_serving.store(true, Ordering::Release);
+        sizing.log();
         Ok(Broker {
             node,
             address,

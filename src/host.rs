@@ -1,5 +1,14 @@
 //! What a broker needs of its host, checked at start: each finding is one line that says what to change.
 
+mod cgroup;
+pub(crate) mod file_system;
+pub(crate) mod locked;
+pub(crate) mod memory;
+pub(crate) mod sizing;
+pub(crate) mod syscalls;
+pub(crate) mod tasks;
+pub(crate) mod workers;
+
 use ringlog_storage::disk::{Disk, Open, RealDisk, is_full};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use std::ffi::CString;
@@ -8,8 +17,6 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-/// Locked memory that one executor's rings need (kernels before 5.12 charge them to RLIMIT_MEMLOCK).
-const LOCKED_BYTES_PER_EXECUTOR: u64 = 512 << 10;
 /// File descriptors that a broker must be able to have.
 pub const FILES_MIN: u64 = 2048;
 /// Those that clients never get: 1,024 segments being written and read, files of the WAL, connections of other brokers. A
@@ -19,22 +26,37 @@ const _: () = assert!(FILES_KEPT < FILES_MIN);
 /// Magic numbers of file systems that keep nothing.
 const TMPFS: i64 = 0x0102_1994;
 const RAMFS: i64 = 0x8584_58f6;
+const NO_IO_URING: &str =
+    "this kernel has no io_uring: Linux 5.14 or newer, built with CONFIG_IO_URING, is needed";
 
-/// Raises a soft limit to its hard limit and returns it.
+/// Raises a soft limit to its hard limit, if that is permitted, and returns the soft limit.
 fn raise(resource: libc::__rlimit_resource_t) -> io::Result<u64> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: `limit` is plain data that the call fills.
     if unsafe { libc::getrlimit(resource, &raw mut limit) } != 0 {
         return Err(io::Error::last_os_error());
     }
-    if limit.rlim_cur < limit.rlim_max {
-        limit.rlim_cur = limit.rlim_max;
-        // SAFETY: `limit` is a valid value for the same resource.
-        if unsafe { libc::setrlimit(resource, &raw const limit) } != 0 {
-            return Err(io::Error::last_os_error());
-        }
+    let raised = libc::rlimit { rlim_cur: limit.rlim_max, ..limit };
+    // SAFETY: `raised` is a valid value for the same resource.
+    if limit.rlim_cur < limit.rlim_max && unsafe { libc::setrlimit(resource, &raw const raised) } == 0 {
+        return Ok(raised.rlim_cur);
     }
     Ok(limit.rlim_cur)
+}
+
+fn system_value(name: libc::c_int) -> Option<u64> {
+    // SAFETY: a call that takes and returns a number.
+    u64::try_from(unsafe { libc::sysconf(name) }).ok()
+}
+
+fn page_bytes() -> u64 {
+    system_value(libc::_SC_PAGESIZE).expect("every system has a page size")
+}
+
+/// The host's physical memory; unlimited if the kernel does not report it.
+fn ram_bytes() -> u64 {
+    let pages = system_value(libc::_SC_PHYS_PAGES).filter(|pages| *pages > 0);
+    pages.map_or(u64::MAX, |pages| pages.saturating_mul(page_bytes())).min(i64::MAX as u64)
 }
 
 /// How many connections clients may have, so that there are file descriptors left for all else.
@@ -50,7 +72,7 @@ fn clients_of(files: u64) -> u64 {
     files.saturating_sub(FILES_KEPT.max(files / 4))
 }
 
-/// Checks the process's limits, that io_uring may be used by `executors` executors, and that the kernel is new enough.
+/// Checks the process's limits, that it may make the system calls of `executors` executors, and that the kernel is new enough.
 ///
 /// # Errors
 /// The first finding.
@@ -68,13 +90,14 @@ pub fn check_process(executors: u64) -> Result<(), String> {
     let needed = locked_bytes(executors);
     if locked < needed {
         return Err(format!(
-            "only {} KiB of memory may be locked, {executors} executors need {} KiB: raise it with `ulimit -l` or \
-             LimitMEMLOCK= in the service unit",
+            "only {} KiB of memory may be locked, {executors} executors need {} KiB: {}",
             locked / 1024,
-            needed / 1024
+            needed / 1024,
+            locked::FIX
         ));
     }
     check_io_uring()?;
+    syscalls::check()?;
     check_mapped_reads()
 }
 
@@ -100,9 +123,9 @@ pub fn user() -> u32 {
 
 /// How much memory this process must be allowed to lock for so many executors.
 pub fn locked_bytes(executors: u64) -> u64 {
-    // The kernel does not hold root to the limit. But glommio begins no executor where it is below what one needs.
-    let counted = if user() == 0 { 1 } else { executors };
-    counted * LOCKED_BYTES_PER_EXECUTOR
+    // The kernel does not apply the limit to root.
+    let rings = if user() == 0 { 0 } else { locked::ring_bytes(executors) };
+    rings.max(locked::LIMIT_BYTES_MIN)
 }
 
 /// The cores that this thread, and what it starts, may run on.
@@ -174,16 +197,37 @@ pub fn ring_layout() -> io::Result<RingLayout> {
 /// # Errors
 /// One line that says what to change.
 pub fn check_io_uring() -> Result<(), String> {
+    // First, because a filter may kill the process for the attempt.
+    syscalls::check_io_uring()?;
     let Err(error) = ring_layout() else { return Ok(()) };
+    check_io_uring_is_enabled()?;
     Err(match error.raw_os_error() {
-        Some(libc::ENOSYS) => "this kernel has no io_uring: Linux 5.14 or newer is needed".to_owned(),
+        Some(libc::ENOSYS) => NO_IO_URING.to_owned(),
+        Some(libc::ENOMEM) => format!("io_uring cannot be set up: {}", locked::exhausted()),
         Some(libc::EPERM | libc::EACCES) => {
-            "io_uring is blocked: allow it in the container's seccomp profile, and set \
-             `sysctl kernel.io_uring_disabled=0`"
+            "io_uring is blocked: allow it in the SELinux or AppArmor policy, or in the seccomp profile"
                 .to_owned()
         }
         _ => format!("io_uring cannot be set up: {error}"),
     })
+}
+
+/// Checks that the kernel is new enough for io_uring, and that its sysctl allows it to this process.
+fn check_io_uring_is_enabled() -> Result<(), String> {
+    let sysctl = |name: &str| std::fs::read_to_string(format!("/proc/sys/kernel/{name}")).unwrap_or_default();
+    let release = sysctl("osrelease");
+    let mut version = release.split('.').map_while(|number| number.parse::<u32>().ok());
+    if version.next().zip(version.next()).is_some_and(|version| version < (5, 14)) {
+        return Err(NO_IO_URING.to_owned());
+    }
+    match sysctl("io_uring_disabled").trim() {
+        // 1 leaves it to privileged processes.
+        "1" if user() == 0 => Ok(()),
+        value @ ("1" | "2") => Err(format!(
+            "io_uring is blocked by kernel.io_uring_disabled={value}: set `sysctl kernel.io_uring_disabled=0`"
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// Checks that the data folder's file system keeps what is synced and takes direct I/O, and that root leaves other users'
@@ -213,9 +257,12 @@ pub fn check_data_dir(dir: &Path) -> Result<(), String> {
 
 /// Returns the user to whom belongs what this process makes there.
 fn check_direct_io(dir: &Path) -> Result<u32, String> {
-    let probe = dir.join(".direct-io-probe");
+    const PROBE: &str = ".direct-io-probe";
+    let probe = dir.join(PROBE);
     let made = open_direct(&probe, true);
+    let features = if made.is_ok() { file_system::check_features(dir, PROBE) } else { Ok(()) };
     let _ = std::fs::remove_file(&probe);
+    features?;
     owner_of_new(dir, made).map_err(|e| match e.raw_os_error() {
         Some(libc::EINVAL) => {
             format!("{} is on a file system without direct I/O (O_DIRECT): use ext4 or XFS", dir.display())

@@ -4,15 +4,17 @@ use super::Options;
 use crate::control::start::Start;
 use crate::control::{self, Milestones};
 use crate::host;
+use crate::host::locked::{self, Reserved};
+use crate::host::sizing::Sizing;
 use crate::machine::metadata::Image;
 use crate::node::Node;
 use crate::shard::watchdog::{Pulse, Watched};
-use crate::shard::{self, COLD_READS_MAX, Commit, ShardStart};
+use crate::shard::{self, Commit, ShardStart};
 use glommio::timer::Timer;
 use glommio::{ExecutorJoinHandle, GlommioError, LocalExecutorBuilder, Placement};
 use ringlog_storage::disk::block_floor;
 use ringlog_storage::recovery::Recovered;
-use ringlog_storage::store::{DELTAS_MAX, FLUSHES_MAX, REMOVALS_MAX, SYNCS_MAX, Store, StoreSettings};
+use ringlog_storage::store::{DELTAS_MAX, Store, StoreSettings};
 use ringlog_storage::wal::writer::WalSettings;
 use std::pin::Pin;
 use std::sync::{Arc, mpsc};
@@ -24,13 +26,6 @@ use uuid::Uuid;
 const PREEMPT: Duration = Duration::from_millis(10);
 /// Memory of each executor that the kernel knows beforehand, for WAL commits.
 const REGISTERED_BYTES: usize = 8 << 20;
-/// Threads of each shard that do its blocking work.
-const BLOCKING_THREADS: usize = 22;
-/// Threads of the control executor for its blocking work: the log's writes, snapshots, names to look up.
-const CONTROL_THREADS: usize = 3;
-// A thread is left for the next file of the WAL, which commits wait for, beside flushes, removals, syncs and cold reads.
-// Batches that are opened and blocks that are read back are not counted: many of them can delay it.
-const _: () = assert!(FLUSHES_MAX + REMOVALS_MAX + SYNCS_MAX + COLD_READS_MAX + 2 < BLOCKING_THREADS);
 /// Timers at a time for which glommio makes a wheel.
 const WHEEL_TIMERS: usize = 257;
 /// Longer than it takes to make them.
@@ -59,6 +54,11 @@ impl Placements {
         Ok(Placements::on(&cores, shared, options.shards, options.control_core))
     }
 
+    /// Whether any executor is pinned to a core.
+    fn pins(&self) -> bool {
+        self.shards.iter().chain([&self.control]).any(|placement| *placement != Placement::Unbound)
+    }
+
     /// One data shard a core, but for one core, which is left to the control executor, the helper threads and the
     /// kernel's own work. From [`PINNED_FROM`] cores on all are pinned, unless they take a part only of so many `shared`
     /// ones: other brokers on the host would choose the same part.
@@ -80,12 +80,50 @@ impl Placements {
     }
 }
 
-fn executor(name: &str, placement: Placement, registered: usize, blocking: usize) -> LocalExecutorBuilder {
+impl Options {
+    /// Checks the host, and completes the options with the shard count and the memory settings that fit it.
+    ///
+    /// # Errors
+    /// What the host lacks, and the fix.
+    pub(super) fn fit_to_host(&mut self) -> Result<Sizing, String> {
+        let by_cores = Placements::of(self)?.shards.len();
+        let sizing = Sizing::new(self.shards, by_cores, &self.settings)?;
+        if sizing.shards < by_cores {
+            self.shards = Some(sizing.shards);
+        }
+        host::check_process(sizing.shards as u64 + 1)?;
+        if Placements::of(self)?.pins() {
+            host::syscalls::check_pinning()?;
+        }
+        sizing.apply(&mut self.settings)?;
+        Ok(sizing)
+    }
+}
+
+fn executor(name: &str, placement: Placement, registered: usize) -> LocalExecutorBuilder {
     LocalExecutorBuilder::new(placement)
         .name(name)
         .preempt_timer(PREEMPT)
         .io_memory(registered)
-        .blocking_thread_pool_placement(glommio::PoolPlacement::Unbound(blocking))
+        // The fewest that glommio allows. `shard::blocking` starts other workers when they are needed.
+        .blocking_thread_pool_placement(glommio::PoolPlacement::Unbound(1))
+}
+
+/// Starts an executor. If locked memory is `reserved` for later executors, waits until this one has its rings or has failed.
+fn spawn<F: Future<Output: Send + 'static> + 'static>(
+    executor: LocalExecutorBuilder,
+    reserved: Option<Reserved>,
+    main: impl FnOnce() -> F + Send + 'static,
+) -> Result<ExecutorJoinHandle<F::Output>, GlommioError<()>> {
+    let (creating, created) = mpsc::channel::<()>();
+    let handle = executor.spawn(move || {
+        drop(creating);
+        main()
+    })?;
+    if reserved.is_some() {
+        let _ = created.recv();
+    }
+    Ok(handle)
 }
 
 /// All executors, the control executor last.
@@ -116,10 +154,12 @@ fn settle_timers() {
 
 /// The line for an executor that could not begin. Its core may go while a start waits for others, or recovers.
 pub(super) fn not_started(who: &str, error: &GlommioError<()>) -> String {
-    format!(
-        "{who} cannot be started: {error}; this process may have lost cores since it began, or its limits \
-         are too low"
-    )
+    let why = match error {
+        GlommioError::IoError(e) if e.raw_os_error() == Some(libc::ENOMEM) => locked::exhausted(),
+        GlommioError::IoError(e) if e.raw_os_error() == Some(libc::EAGAIN) => host::tasks::explained(e),
+        _ => format!("{error}; this process may have lost cores since it began, or its limits are too low"),
+    };
+    format!("{who} cannot be started: {why}")
 }
 
 /// Starts the control executor.
@@ -129,11 +169,16 @@ pub(super) fn start_control(
     placements: &Placements,
 ) -> Result<ExecutorJoinHandle<()>, String> {
     let pulse = Arc::clone(&start.node.pulses[start.node.shards]);
-    executor("control", placements.control.clone(), 64 << 10, CONTROL_THREADS)
-        .spawn(move || {
-            settle_timers();
-            control::run(start, milestones, pulse)
-        })
+    let shards = placements.shards.len();
+    // The kernel charges even a small buffer as a whole huge page for each ring: 6 MiB of the usual limit of 8 MiB, which
+    // the user's other brokers then lack. A buffer that exceeds the limit is not registered at all.
+    let registered = if locked::is_at_most(REGISTERED_BYTES as u64) { REGISTERED_BYTES } else { 64 << 10 };
+    let control = executor("control", placements.control.clone(), registered);
+    let run = move || {
+        settle_timers();
+        control::run(start, milestones, pulse)
+    };
+    spawn(control, Reserved::for_rings(shards, shards + 1), run)
         .map_err(|e| not_started("the control executor", &e))
 }
 
@@ -168,17 +213,13 @@ pub(super) fn start_shards(
     for (id, state) in recovered.shards.into_iter().enumerate() {
         let (node, image, ready) = (Arc::clone(node), Arc::clone(image), ready.clone());
         let store_seed = Uuid::new_v4().as_u64_pair().0;
-        let handle = executor(
-            &format!("shard-{id}"),
-            placements.shards[id].clone(),
-            REGISTERED_BYTES,
-            BLOCKING_THREADS,
-        )
-        .spawn(move || {
+        let reserved = Reserved::for_rings(node.shards - 1 - id, node.shards + 1);
+        let shard = executor(&format!("shard-{id}"), placements.shards[id].clone(), REGISTERED_BYTES);
+        let run = move || {
             let store = Store::<Commit>::new(settings, state, store_seed);
             shard::run(ShardStart { id, node, store, image, ready })
-        })
-        .map_err(|e| not_started(&format!("shard {id}"), &e))?;
+        };
+        let handle = spawn(shard, reserved, run).map_err(|e| not_started(&format!("shard {id}"), &e))?;
         handles.push(handle);
     }
     Ok(handles)

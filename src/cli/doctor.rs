@@ -1,6 +1,8 @@
 //! `ringlog doctor`: whether this host suits a broker, and what to change where it does not. Each finding names its
 //! fix. Nothing is left behind: the file that is written to measure the disk never has a name.
 
+mod limits;
+
 use std::fs::{self, OpenOptions};
 use std::io;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -16,6 +18,8 @@ use super::failure::Failure;
 use super::output::{self, Table};
 use crate::clock::monotonic_us;
 use crate::host;
+use crate::host::sizing::Limits;
+use crate::machine::config::Settings;
 
 /// How long the disk's flush latency is measured.
 const MEASURE_US: u64 = 1_000_000;
@@ -126,10 +130,16 @@ fn print(findings: &[Finding], fails: usize, args: &DoctorArgs) -> Result<(), Fa
 
 fn host_findings() -> Vec<Finding> {
     let limits = read("/proc/self/limits").unwrap_or_default();
+    let host = Limits::of_host();
+    // A shard for each core but one, and at least one.
+    let (shards, _) = host.default_shards(cores().max(2) as usize - 1, &Settings::new());
     vec![
         kernel(&read("/proc/sys/kernel/osrelease").unwrap_or_default()),
         io_uring(),
-        locked_memory(limit(&limits, "Max locked memory")),
+        limits::system_calls(),
+        limits::memory(&host, shards),
+        limits::tasks(&host, shards),
+        locked_memory(limit(&limits, "Max locked memory"), shards),
         open_files(limit(&limits, "Max open files")),
         mappings(read("/proc/sys/vm/max_map_count").and_then(|text| text.parse().ok())),
         cpus(),
@@ -177,12 +187,11 @@ fn shown_limit(value: u64, unit: u64, name: &str) -> String {
     if value == u64::MAX { "unlimited".to_owned() } else { format!("{}{name}", value / unit) }
 }
 
-fn locked_memory(limit: Option<(u64, u64)>) -> Finding {
+fn locked_memory(limit: Option<(u64, u64)>, shards: usize) -> Finding {
     let Some((_, hard)) = limit else {
         return Finding::new("locked memory", Level::Warn, "the limit cannot be read", "mount /proc");
     };
-    // A shard for each core but one, at least one, and control.
-    let needed = host::locked_bytes(cores().max(2));
+    let needed = host::locked_bytes(shards as u64 + 1);
     let level = if hard >= needed { Level::Ok } else { Level::Fail };
     let fix = format!(
         "raise it to {} KiB or more with `ulimit -l` or LimitMEMLOCK= in the service unit",
@@ -275,7 +284,10 @@ fn folder_findings(data_dir: &Path) -> Vec<Finding> {
         return vec![Finding::new("data folder", Level::Fail, "there is none, nor one above it", fix)];
     };
     let mut findings = vec![file_system(&dir), free_space(&dir)];
-    let measured = open_probe(&dir).and_then(|file| measure(&file));
+    let measured = open_probe(&dir).and_then(|file| {
+        findings.push(limits::file_features(&dir, &file));
+        measure(&file)
+    });
     match measured {
         Ok(histogram) => {
             findings.push(Finding::new("direct I/O", Level::Ok, "O_DIRECT and O_DSYNC work", ""));
@@ -405,8 +417,8 @@ mod tests {
         assert_eq!(limit(text, "Max locked memory"), Some((65_536, u64::MAX)));
         assert_eq!(limit(text, "Max open files"), Some((1024, 4096)));
         assert_eq!(limit(text, "Max cpu time"), None);
-        assert_eq!(locked_memory(Some((65_536, 65_536))).level, Level::Fail, "also for root");
-        assert_eq!(locked_memory(Some((65_536, u64::MAX))).level, Level::Ok);
+        assert_eq!(locked_memory(Some((65_536, 65_536)), 1).level, Level::Fail, "also for root");
+        assert_eq!(locked_memory(Some((65_536, u64::MAX)), 1).level, Level::Ok);
         assert_eq!(open_files(Some((256, 512))).level, Level::Fail);
         assert_eq!(open_files(Some((1024, 4096))).level, Level::Warn);
         assert_eq!(open_files(Some((1024, FILES_WANTED))).level, Level::Ok);

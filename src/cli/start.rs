@@ -4,6 +4,7 @@ use super::failure::Failure;
 use super::output::print_line;
 use super::start_args::{LogFormat, StartArgs};
 use crate::broker::{Broker, Options};
+use crate::host::tasks;
 use crate::machine::config::Settings;
 use crate::telemetry::{levels, stderr};
 use crate::{config, host};
@@ -40,7 +41,7 @@ pub fn run(args: StartArgs) -> Result<(), Failure> {
         let _ = tell.send(());
     };
     let waiting = std::thread::Builder::new().name("signals".into()).spawn(wait);
-    waiting.map_err(|e| Failure::failed(format!("cannot wait for signals: {e}")))?;
+    waiting.map_err(|e| Failure::failed(format!("cannot wait for signals: {}", tasks::explained(&e))))?;
     let broker = Broker::start(options).map_err(Failure::failed)?;
     is_ready.store(true, Ordering::Release);
     // Clients are served, whoever is told of it or not.
@@ -87,14 +88,21 @@ fn filter_of(directives: &str) -> Result<EnvFilter, String> {
     if let Some(word) = directives.split(',').find(|word| !is_known(word)) {
         return Err(format!("`{word}` is neither a level nor a part of ringlog"));
     }
-    EnvFilter::try_new(directives).map_err(|e| e.to_string())
+    let filter = EnvFilter::try_new(directives).map_err(|e| e.to_string())?;
+    if directives.contains("glommio") {
+        return Ok(filter);
+    }
+    // The only warning of this module is that locked memory has no room for registered buffers. That is the normal case
+    // under the usual limit, and the executor works without them.
+    Ok(filter.add_directive("glommio_ng::sys::uring=off".parse().expect("the directive is valid")))
 }
 
 fn start_logging(args: &StartArgs) -> Result<(), Failure> {
     let filter = filter_of(&args.log).map_err(|e| {
         Failure::usage(format!("--log {}: {e}; write a level such as info or debug", args.log))
     })?;
-    stderr::begin().map_err(|e| Failure::failed(format!("the log cannot be started: {e}")))?;
+    stderr::begin()
+        .map_err(|e| Failure::failed(format!("the log cannot be started: {}", tasks::explained(&e))))?;
     let color =
         std::env::var_os("NO_COLOR").is_none() && std::io::IsTerminal::is_terminal(&std::io::stderr());
     let builder = tracing_subscriber::fmt()

@@ -1,11 +1,14 @@
-//! Work that blocks, on the helper threads of an executor, and the end of the executor behind the last of it.
+//! Runs blocking work on an executor's worker threads, and ends the executor after the last of it.
 //!
-//! A helper thread of glommio's panics where its executor has ended before it could say that its work is done. So all such
-//! work goes through here, is waited for also where nobody wants its outcome any more, and an executor ends with
-//! [`finish`].
+//! The work has three [`Lane`]s with separate threads, so that one kind never waits behind another. All work is waited for,
+//! also if its caller has given up, and an executor ends with [`finish`]: glommio's worker thread panics if its executor
+//! has ended first, and no job may touch the data directory after a stop.
 
+use crate::host::workers::Pool;
+use futures_channel::oneshot;
 use std::cell::Cell;
 use std::future::pending;
+use std::thread::LocalKey;
 use std::time::Duration;
 
 /// Between two looks at whether the last work is done, at the end.
@@ -16,21 +19,55 @@ thread_local! {
     static UNDER_WAY: Cell<usize> = const { Cell::new(0) };
     /// This thread's executor is about to end: nothing begins any more.
     static IS_OVER: Cell<bool> = const { Cell::new(false) };
+    static STORE: Pool = Pool::new("store-worker");
+    static GENERAL: Pool = Pool::new("worker");
 }
 
-/// Has a helper thread of this executor do something. Where whoever waits for it gives up it is done all the same.
+/// The threads that a job runs on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Lane {
+    /// Prepares the WAL's next file, which commits wait for. It has the one thread that glommio always starts.
+    Wal,
+    /// The store's other jobs: segment writes, checkpoints and removals.
+    Store,
+    /// Everything else, such as reads from segments and decompression.
+    General,
+}
+
+/// Runs work on a worker thread of this executor. The work is done even if the caller stops waiting.
 pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    blocking_in(Lane::General, work).await
+}
+
+/// As [`blocking`], on the threads of this lane.
+pub(super) async fn blocking_in<T: Send + 'static>(
+    lane: Lane,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
     if IS_OVER.get() {
         return pending().await;
     }
     UNDER_WAY.set(UNDER_WAY.get() + 1);
     let job = async move {
-        #[expect(clippy::disallowed_methods, reason = "the one place")]
-        let outcome = glommio::executor().spawn_blocking(work).await;
+        let outcome = match lane {
+            #[expect(clippy::disallowed_methods, reason = "the one place")]
+            Lane::Wal => glommio::executor().spawn_blocking(work).await,
+            Lane::Store => run_on(&STORE, work).await,
+            Lane::General => run_on(&GENERAL, work).await,
+        };
         UNDER_WAY.set(UNDER_WAY.get() - 1);
         outcome
     };
     glommio::spawn_local(job).detach().await.expect("nobody cancels it")
+}
+
+async fn run_on<T: Send + 'static>(
+    pool: &'static LocalKey<Pool>,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    let (sender, result) = oneshot::channel();
+    pool.with(|pool| pool.submit(move || drop(sender.send(work()))));
+    result.await.expect("a job does not panic")
 }
 
 /// The last thing that an executor does: waits until its helper threads have nothing left to do.
@@ -48,6 +85,25 @@ mod tests {
     use glommio::LocalExecutorBuilder;
     use std::sync::Arc;
     use std::sync::atomic::{AtomicBool, Ordering};
+
+    #[test]
+    fn the_next_wal_file_does_not_wait_behind_other_jobs() {
+        let run = || async {
+            let mut releases = Vec::new();
+            // More than a pool can have threads.
+            for lane in [[Lane::Store; 30], [Lane::General; 30]].concat() {
+                let (release, released) = std::sync::mpsc::channel::<()>();
+                releases.push(release);
+                glommio::spawn_local(blocking_in(lane, move || released.recv())).detach();
+            }
+            while UNDER_WAY.get() < releases.len() {
+                futures_lite::future::yield_now().await;
+            }
+            blocking_in(Lane::Wal, move || drop(releases)).await;
+            finish().await;
+        };
+        LocalExecutorBuilder::default().spawn(run).unwrap().join().unwrap();
+    }
 
     #[test]
     fn an_executor_ends_behind_work_that_nobody_waits_for() {

@@ -62,6 +62,7 @@ pub mod watchdog;
 
 use crate::clock::monotonic_ms;
 use crate::control::ControlMessage;
+use crate::host::memory::decompression_budget;
 use crate::machine::budget::{Budget, Limits, Reservation};
 use crate::machine::config::BrokerConfig;
 use crate::machine::controller::{QuorumAsk, QuorumTold};
@@ -226,7 +227,7 @@ pub async fn run(start: ShardStart) -> bool {
         produce: natural(config.budget_produce_bytes),
         responses: natural(config.budget_response_bytes),
         requests: natural(config.budget_request_bytes),
-        opened: opened::OPENED_BYTES_MAX,
+        opened: decompression_budget(&node.file).map_or(opened::OPENED_BYTES_MAX, natural),
     };
     let slots = (config.fetch_session_slots as usize).div_ceil(node.shards);
     let replicas = Replicas::new(node.node_id, &config);

@@ -4,9 +4,10 @@ mod resubmit;
 
 use crate::clock::monotonic_ms;
 use crate::shard::Shard;
-use crate::shard::blocking::blocking;
+use crate::shard::blocking::{Lane, blocking_in};
 use crate::shard::perturb::{Step, pause};
 use crate::shard::timing::Doing;
+use crate::shard::watch::Signal;
 use glommio::GlommioError;
 use glommio::io::{DmaBuffer, DmaFile, OpenOptions};
 use hashbrown::HashMap;
@@ -34,10 +35,13 @@ impl CommitBuffer for DmaCommit {
     }
 }
 
-/// Open WAL files by number. A file keeps its handle through all its uses, until it is removed.
+/// The WAL's files, and the commits that wait to be written to them.
 #[derive(Default)]
 pub struct WalFiles {
+    /// By number. A file keeps its handle through all its uses, until it is removed.
     open: HashMap<u32, Rc<DmaFile>, foldhash::fast::RandomState>,
+    /// Commits that wait for lagging segment writes. They are woken whenever a job is done.
+    held_commits: Vec<Rc<Signal>>,
 }
 
 impl Shard {
@@ -101,7 +105,8 @@ impl Shard {
                     shard.close_wal_file(file).await;
                 }
                 pause(Step::Job).await;
-                let run = blocking(move || {
+                let lane = if work.prepares_wal() { Lane::Wal } else { Lane::Store };
+                let run = blocking_in(lane, move || {
                     let ((removed, folder), cut) = (work.removes(), work.cuts());
                     let output = job::run(&*disk, &files, work);
                     removed.iter().for_each(|path| segments.forget(path));
@@ -121,6 +126,8 @@ impl Shard {
                             _ => {}
                         }
                         shard.store.borrow_mut().job_done(id, output);
+                        let held = std::mem::take(&mut shard.wal_files.borrow_mut().held_commits);
+                        held.iter().for_each(|commit| commit.set());
                         shard.pump();
                     }
                     Err(error) => shard.node.fatal(&format!("{name} failed: {error}")),
@@ -158,6 +165,7 @@ impl Shard {
         if self.commits_out.replace(self.commits_out.get() + 1) == 0 {
             self.commit_moved_ms.set(monotonic_ms());
         }
+        self.wait_for_segments().await;
         pause(Step::Commit).await;
         let submitted = match handle {
             Some(handle) => is_written(handle.write_rc_at(Rc::clone(&buffer), position).await, buffer.len()),
@@ -184,6 +192,17 @@ impl Shard {
                 self.did(Doing::Commit, began_ns);
             }
             Err(error) => self.node.fatal(&format!("writing {} failed: {error}", path())),
+        }
+    }
+
+    /// Holds a commit back while segment writes lag too far behind the WAL. To the store this is a slow disk.
+    async fn wait_for_segments(&self) {
+        while self.store.borrow().segments_lag() {
+            let job_done = Rc::new(Signal::default());
+            self.wal_files.borrow_mut().held_commits.push(Rc::clone(&job_done));
+            job_done.wait().await;
+            // The disk makes progress, so the wait is no stall.
+            self.commit_moved_ms.set(monotonic_ms());
         }
     }
 

@@ -124,6 +124,13 @@ impl Job {
         }
     }
 
+    /// Whether it prepares a WAL file, which commits may be waiting for.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn prepares_wal(&self) -> bool {
+        matches!(self.0, Work::PrepareWal { .. })
+    }
+
     /// What it does, for logs.
     #[must_use]
     pub fn name(&self) -> &'static str {

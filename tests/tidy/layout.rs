@@ -30,6 +30,7 @@ const SRC: &[&str] = &[
     "clock.rs",
     "config.rs",
     "control",
+    "host",
     "host.rs",
     "lib.rs",
     "limits.rs",

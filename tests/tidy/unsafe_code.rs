@@ -14,6 +14,7 @@ const MAY: &[(&str, &str)] = &[
     ("storage/src/copy.rs", "a copy past the caches has no safe form"),
     ("storage/src/disk/", "O_DIRECT needs aligned memory, mapping and preallocation need system calls"),
     ("src/host.rs", "limits, file systems and io_uring are asked about by system calls"),
+    ("src/host/syscalls.rs", "tries system calls in a forked child, to find those that seccomp blocks"),
     ("tests/chaos/preloaded.rs", "stands in front of the C library's clock"),
     ("tests/lib/confine.rs", "limits and seccomp filters for a child, set between fork and exec"),
     ("tests/lib/loop_device.rs", "where a loop device ends is told to its driver by ioctl"),

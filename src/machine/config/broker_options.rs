@@ -413,6 +413,14 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
     .at_least(1),
     // Memory and the write-ahead log of each shard.
     new(
+        "ringlog.memory.total.bytes",
+        Long,
+        "0",
+        "Memory of the whole broker; with 0, the lower of the host's RAM and the cgroup's limit. Where the defaults of ringlog.memory.bytes and ringlog.budget.* do not fit into it, they shrink, and so does the default number of shards.",
+    )
+    .unit(Bytes)
+    .at_least(0),
+    new(
         "ringlog.memory.bytes",
         Long,
         "268435456",
@@ -449,6 +457,14 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         Long,
         "33554432",
         "Bytes of group and metadata requests in work on each shard, kept apart from what producers may take.",
+    )
+    .unit(Bytes)
+    .at_least(1024 * 1024),
+    new(
+        "ringlog.budget.decompression.bytes",
+        Long,
+        "83886080",
+        "Bytes that each shard uses to decompress batches; a batch that needs more is decompressed alone.",
     )
     .unit(Bytes)
     .at_least(1024 * 1024),

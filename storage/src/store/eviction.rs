@@ -1,12 +1,26 @@
 //! Gives memory of recent records back.
 
 use super::{PartitionIx, Store};
+use crate::partition::CHUNK_BYTES_MIN;
 use crate::wal::writer::CommitBuffer;
 
 /// How many partitions in a row are looked at in vain for something to evict.
 const EVICTION_TRIES: usize = 8;
 
 impl<B: CommitBuffer> Store<B> {
+    /// Whether commits should wait for the segment writes in progress. Durable records stay in memory until their segments
+    /// have them, so a WAL that is faster than the segments would otherwise fill the memory up to its own size.
+    ///
+    /// This is true only while a write is in progress: ask again when a job is done.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn segments_lag(&self) -> bool {
+        // Each partition has up to two chunks that no write frees.
+        let limit = self.settings.memory_bytes.max(self.eviction.len() * 2 * CHUNK_BYTES_MIN);
+        let durable = self.memory.saturating_sub(self.wal.backlog_bytes() as usize);
+        self.flushes_out > self.cuts_out && durable > limit.saturating_add(limit / 2)
+    }
+
     pub(super) fn make_evictable(&mut self, ix: PartitionIx) {
         if !std::mem::replace(&mut self.log_mut(ix).evictable, true) {
             self.eviction.push_back(ix);
@@ -51,6 +65,48 @@ mod tests {
     use crate::partition::CHUNK_BYTES_MIN;
     use crate::store::LogSettings;
     use crate::store::fixture::{batch, commit_all, open, store, take_jobs};
+
+    #[test]
+    fn partitions_do_not_keep_a_large_last_batch_beyond_the_limit() {
+        let mut store = store();
+        store.settings.memory_bytes = 512 << 10;
+        for partition in 0..5 {
+            let ix = open(&mut store, partition, LogSettings::default());
+            store.append(ix, &batch(1, 150 << 10), 0, 1);
+        }
+        loop {
+            commit_all(&mut store);
+            let jobs = take_jobs(&mut store);
+            if jobs.is_empty() {
+                break;
+            }
+            let disk_jobs = jobs.into_iter().filter(|(_, name)| *name != "prepare memory");
+            disk_jobs.for_each(|(id, _)| store.job_done(id, Output::Done));
+        }
+        store.check();
+        assert!(store.memory() <= 512 << 10, "{} bytes", store.memory());
+    }
+
+    #[test]
+    fn commits_wait_only_while_lagging_segments_are_being_written() {
+        let mut store = store();
+        store.settings.memory_bytes = 256 << 10;
+        let ix = open(&mut store, 0, LogSettings::default());
+        for _ in 0..40 {
+            store.append(ix, &batch(1, 20 << 10), 0, 1);
+        }
+        commit_all(&mut store);
+        assert!(!store.segments_lag(), "no write is in progress that would end the wait");
+        let mut jobs = take_jobs(&mut store);
+        assert!(store.segments_lag());
+        while !jobs.is_empty() {
+            let disk_jobs = jobs.into_iter().filter(|(_, name)| *name != "prepare memory");
+            disk_jobs.for_each(|(id, _)| store.job_done(id, Output::Done));
+            commit_all(&mut store);
+            jobs = take_jobs(&mut store);
+        }
+        assert!(!store.segments_lag() && store.memory() <= 384 << 10, "{} bytes", store.memory());
+    }
 
     #[test]
     fn one_busy_partition_among_many_quiet_ones_keeps_to_the_limit_of_memory() {

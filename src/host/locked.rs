@@ -1,0 +1,74 @@
+//! Locked memory (`RLIMIT_MEMLOCK`). The kernel charges io_uring's rings and registered buffers to it, and counts all
+//! processes of a user together.
+//!
+//! An executor cannot run without its rings, but it can without registered buffers. glommio always tries to register
+//! them, so the first executors could use up the memory that later ones need for their rings. [`Reserved`] prevents that.
+
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+
+/// glommio starts no executor under a lower limit, not even for root.
+pub(super) const LIMIT_BYTES_MIN: u64 = 512 << 10;
+/// Pages for one executor's rings. Its three rings use four pages each; the rest is for short-lived probes.
+const RING_PAGES: u64 = 16;
+/// The most that one executor registers: 8 MiB in up to five huge pages, charged once for each ring.
+const REGISTERED_BYTES_MAX: u64 = 3 * (10 << 20);
+/// How to raise the limit.
+pub(crate) const FIX: &str = "raise it with `ulimit -l` or LimitMEMLOCK= in the service unit";
+
+/// The locked memory for the rings of so many executors.
+pub(super) fn ring_bytes(executors: u64) -> u64 {
+    executors.saturating_mul(RING_PAGES * super::page_bytes())
+}
+
+/// The hard limit, to which the broker raises the soft one.
+fn limit() -> u64 {
+    getrlimit(Resource::RLIMIT_MEMLOCK).map_or(u64::MAX, |(_, hard)| hard)
+}
+
+/// Whether this process may lock no more than so many bytes.
+pub(crate) fn is_at_most(bytes: u64) -> bool {
+    super::user() != 0 && limit() <= bytes
+}
+
+/// The most shards whose rings fit the limit, beside those of the control executor. It can be 0.
+pub(super) fn shards_max() -> u64 {
+    if super::user() == 0 { u64::MAX } else { (limit() / ring_bytes(1)).saturating_sub(1) }
+}
+
+/// Keeps the soft limit lowered while one executor is created.
+pub(crate) struct Reserved {
+    hard: u64,
+}
+
+impl Reserved {
+    /// Reserves the rings of `later` executors, out of `executors` in all. Returns `None` if the limit has room for
+    /// everything, or cannot be changed.
+    pub(crate) fn for_rings(later: usize, executors: usize) -> Option<Reserved> {
+        let hard = limit();
+        if hard / executors as u64 >= REGISTERED_BYTES_MAX + ring_bytes(1) {
+            return None;
+        }
+        let soft = hard.saturating_sub(ring_bytes(later as u64)).max(LIMIT_BYTES_MIN);
+        setrlimit(Resource::RLIMIT_MEMLOCK, soft, hard).ok().map(|()| Reserved { hard })
+    }
+}
+
+impl Drop for Reserved {
+    fn drop(&mut self) {
+        // The same call has just succeeded.
+        let _ = setrlimit(Resource::RLIMIT_MEMLOCK, self.hard, self.hard);
+    }
+}
+
+/// The cause and the fix where io_uring reports ENOMEM.
+pub(crate) fn exhausted() -> String {
+    match limit() {
+        u64::MAX => {
+            "the kernel has no memory for io_uring's rings: free some, or use fewer --shards".to_owned()
+        }
+        limit => format!(
+            "the {} KiB of memory that may be locked are used up, by all processes of this user together: {FIX}",
+            limit / 1024
+        ),
+    }
+}

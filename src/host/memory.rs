@@ -1,0 +1,289 @@
+//! The broker's memory total, and the caches, budgets and default shard count that follow from it.
+//!
+//! ```text
+//! | a quarter is left free       | PROCESS_BYTES | shard 0                   | shard 1 | ...
+//!   allocator, socket buffers,                     SHARD_BYTES + the PARTS
+//!   page cache of sealed segments
+//! ```
+//!
+//! A part that the operator has set keeps its value. The others get their defaults if those fit, and otherwise shrink
+//! together towards their minimums.
+
+use super::cgroup::Groups;
+use crate::machine::config::{Settings, broker_option};
+use std::fmt;
+
+/// The setting for the total. With 0 it is taken from the host.
+const TOTAL: &str = "ringlog.memory.total.bytes";
+/// The setting for the budget of batches that are being decompressed.
+const DECOMPRESSION: &str = "ringlog.budget.decompression.bytes";
+const REQUESTS: &str = "ringlog.budget.request.bytes";
+
+const MIB: u64 = 1 << 20;
+/// Used once: 32 MiB of read buffers, the control executor, metadata, code and stacks.
+const PROCESS_BYTES: u64 = 64 * MIB;
+/// Used by each shard whatever its settings: 16 MiB of spare chunks, 8 MiB of commit buffers, rings and statistics.
+const SHARD_BYTES: u64 = 28 * MIB;
+/// The default shard count gives each shard at least this much. Smaller shards would mostly wait for their budgets.
+const SHARD_BYTES_WANTED: u64 = 128 * MIB;
+
+/// Shards with less memory than this run without transparent huge pages. Partly used huge pages added 40 % to the resident
+/// memory of two small shards under load.
+const HUGE_PAGES_FROM_BYTES: u64 = 512 * MIB;
+
+/// A cache or budget of each shard.
+struct Part {
+    setting: &'static str,
+    min_bytes: u64,
+    /// How many times its size it can use under load.
+    copies: u64,
+}
+
+const PARTS: [Part; 6] = [
+    // Records that are not in their segments yet add up to half of the limit, and the allocator rounds chunks up.
+    Part { setting: "ringlog.memory.bytes", min_bytes: 16 * MIB, copies: 2 },
+    // Until it is durable, a batch is both in its partition's tail and in a commit.
+    Part { setting: "ringlog.budget.produce.bytes", min_bytes: 2 * MIB, copies: 2 },
+    Part { setting: "ringlog.budget.response.bytes", min_bytes: 2 * MIB, copies: 1 },
+    Part { setting: "ringlog.budget.peer.bytes", min_bytes: MIB, copies: 1 },
+    Part { setting: REQUESTS, min_bytes: 8 * MIB, copies: 1 },
+    Part { setting: DECOMPRESSION, min_bytes: 2 * MIB, copies: 1 },
+];
+
+impl Part {
+    /// The smallest and the largest value that the plan may choose.
+    fn range(&self, settings: &Settings) -> (u64, u64) {
+        if let Some(set) = number(settings, self.setting) {
+            return (set, set);
+        }
+        let largest_request =
+            if self.setting == REQUESTS { value(settings, "ringlog.request.max.bytes") } else { 0 };
+        let min = self.min_bytes.max(largest_request);
+        (min, value(settings, self.setting).max(min))
+    }
+}
+
+fn number(settings: &Settings, name: &str) -> Option<u64> {
+    settings.get(name)?.trim().parse().ok()
+}
+
+/// The value of a setting, or its default.
+fn value(settings: &Settings, name: &str) -> u64 {
+    let default = || broker_option(name)?.default?.parse().ok();
+    number(settings, name).or_else(default).expect("the option has a numeric default")
+}
+
+/// Bytes that each shard may hold of batches that are being decompressed, unless that is the default.
+pub(crate) fn decompression_budget(settings: &Settings) -> Option<u64> {
+    number(settings, DECOMPRESSION)
+}
+
+/// Bytes of one shard whose parts have these sizes.
+fn shard_bytes(parts: [u64; PARTS.len()]) -> u64 {
+    let each = PARTS.iter().zip(parts).map(|(part, bytes)| bytes.saturating_mul(part.copies));
+    each.fold(SHARD_BYTES, u64::saturating_add)
+}
+
+/// Where the total comes from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Source {
+    Ram,
+    Cgroup,
+    Setting,
+}
+
+impl Source {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Source::Ram => "RAM",
+            Source::Cgroup => "cgroup limit",
+            Source::Setting => TOTAL,
+        }
+    }
+}
+
+/// The memory that a broker may use in all.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Total {
+    pub bytes: u64,
+    pub source: Source,
+}
+
+impl fmt::Display for Total {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} MiB ({})", self.bytes / MIB, self.source.name())
+    }
+}
+
+impl Total {
+    /// The lower of the host's RAM and the cgroup's limit.
+    pub(super) fn of_host() -> Total {
+        let ram = super::ram_bytes();
+        match Groups::of("memory").memory_limit() {
+            Some(bytes) if bytes < ram => Total { bytes, source: Source::Cgroup },
+            _ => Total { bytes: ram, source: Source::Ram },
+        }
+    }
+
+    /// The total that the operator has set, or else this one.
+    pub(super) fn unless_set(self, settings: &Settings) -> Total {
+        number(settings, TOTAL)
+            .filter(|bytes| *bytes > 0)
+            .map_or(self, |bytes| Total { bytes, source: Source::Setting })
+    }
+
+    /// What is divided among the process and its shards.
+    fn usable(self) -> u64 {
+        self.bytes / 4 * 3
+    }
+
+    fn room_for_each(self, shards: usize) -> u64 {
+        self.usable().saturating_sub(PROCESS_BYTES) / shards.max(1) as u64
+    }
+
+    /// The largest default shard count for this total. It can be 0.
+    pub(super) fn shards_max(self, settings: &Settings) -> u64 {
+        let smallest = shard_bytes(PARTS.each_ref().map(|part| part.range(settings).0));
+        self.room_for_each(1) / smallest.max(SHARD_BYTES_WANTED)
+    }
+
+    fn fix(self, shards: usize) -> String {
+        let more = match self.source {
+            Source::Ram => "add memory".to_owned(),
+            Source::Cgroup => {
+                "raise the container's memory limit, or MemoryMax= in the service unit".to_owned()
+            }
+            Source::Setting => format!("raise {TOTAL}"),
+        };
+        if shards > 1 { format!("use fewer --shards, or {more}") } else { more }
+    }
+}
+
+/// The sizes of each shard's cache and budgets.
+#[derive(Debug)]
+pub(crate) struct Plan {
+    pub total: Total,
+    shards: usize,
+    parts: [u64; PARTS.len()],
+}
+
+impl Plan {
+    /// Divides the total among the shards.
+    ///
+    /// # Errors
+    /// The shards do not fit even with the smallest cache and budgets.
+    pub(super) fn new(total: Total, shards: usize, settings: &Settings) -> Result<Plan, String> {
+        let least_each = SHARD_BYTES + PARTS.iter().map(|part| part.min_bytes).sum::<u64>();
+        let least = PROCESS_BYTES + least_each * shards as u64;
+        if least > total.bytes {
+            return Err(format!(
+                "not enough memory: the total is {total}, and {} at least {} MiB: {}",
+                if shards == 1 { "one shard needs".to_owned() } else { format!("{shards} shards need") },
+                least / MIB,
+                total.fix(shards)
+            ));
+        }
+        let ranges = PARTS.each_ref().map(|part| part.range(settings));
+        let (smallest, largest) = (shard_bytes(ranges.map(|r| r.0)), shard_bytes(ranges.map(|r| r.1)));
+        let room = total.room_for_each(shards);
+        let parts = ranges.map(|(min, max)| match room {
+            room if room >= largest => max,
+            room if room <= smallest => min,
+            room => min + (max - min) * (room - smallest) / (largest - smallest) / MIB * MIB,
+        });
+        Ok(Plan { total, shards, parts })
+    }
+
+    /// The setting and the value of each shard's cache and budgets.
+    pub(crate) fn parts(&self) -> impl Iterator<Item = (&'static str, u64)> {
+        PARTS.iter().map(|part| part.setting).zip(self.parts)
+    }
+
+    /// The memory in use when all caches and budgets are full.
+    pub(crate) fn planned_bytes(&self) -> u64 {
+        shard_bytes(self.parts).saturating_mul(self.shards as u64).saturating_add(PROCESS_BYTES)
+    }
+
+    pub(super) fn affords_huge_pages(&self) -> bool {
+        self.total.room_for_each(self.shards) >= HUGE_PAGES_FROM_BYTES
+    }
+
+    /// A warning if the plan leaves less than a quarter of the total free, with its fix.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let is_above_min = PARTS.iter().zip(self.parts).any(|(part, bytes)| bytes > part.min_bytes);
+        let lower = if is_above_min { "lower ringlog.memory.bytes and ringlog.budget.*, or " } else { "" };
+        (self.planned_bytes() > self.total.usable()).then(|| {
+            format!(
+                "the broker may run out of memory under load: its caches and budgets can use {} MiB, more than \
+                 three quarters of the total of {}: {lower}{}",
+                self.planned_bytes() / MIB,
+                self.total,
+                self.total.fix(self.shards)
+            )
+        })
+    }
+
+    /// Adds the total, and the values that differ from their defaults, to the broker's static settings. The shards and
+    /// DescribeConfigs read them from there.
+    pub(super) fn apply(&self, settings: &mut Settings) {
+        settings.insert(TOTAL.to_owned(), self.total.bytes.to_string());
+        for (setting, bytes) in self.parts() {
+            if bytes != value(settings, setting) {
+                settings.insert(setting.to_owned(), bytes.to_string());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::config::check_static_settings;
+
+    fn total(mib: u64) -> Total {
+        Total { bytes: mib * MIB, source: Source::Cgroup }
+    }
+
+    fn settings(pairs: &[(&str, u64)]) -> Settings {
+        pairs.iter().map(|(name, mib)| ((*name).to_owned(), (mib * MIB).to_string())).collect()
+    }
+
+    #[test]
+    fn a_large_host_keeps_the_defaults_and_a_shard_for_each_core() {
+        for (mib, shards) in [(2 << 10, 1), (16 << 10, 7), (128 << 10, 63)] {
+            let mut settings = Settings::new();
+            assert!(total(mib).shards_max(&settings) >= shards as u64);
+            let plan = Plan::new(total(mib), shards, &settings).unwrap();
+            assert!(plan.affords_huge_pages());
+            plan.apply(&mut settings);
+            assert_eq!(settings.keys().collect::<Vec<_>>(), [TOTAL], "{mib} MiB");
+        }
+    }
+
+    #[test]
+    fn every_default_plan_fits_and_is_valid() {
+        let none = Settings::new();
+        assert_eq!([256, 512, 1024].map(|mib| total(mib).shards_max(&none)), [1, 2, 5]);
+        for mib in (256..8192).step_by(61) {
+            for shards in 1..=total(mib).shards_max(&none) as usize {
+                let (plan, mut settings) = (Plan::new(total(mib), shards, &none).unwrap(), Settings::new());
+                assert_eq!(plan.warning(), None, "{mib} MiB, {shards} shards");
+                plan.apply(&mut settings);
+                assert_eq!(check_static_settings(&settings), Ok(()));
+            }
+        }
+    }
+
+    #[test]
+    fn explicit_settings_are_kept_and_the_others_make_room() {
+        let set = settings(&[("ringlog.memory.bytes", 100), ("ringlog.request.max.bytes", 20)]);
+        assert_eq!(total(512).shards_max(&set), 1);
+        let (plan, mut applied) = (Plan::new(total(512), 1, &set).unwrap(), set.clone());
+        plan.apply(&mut applied);
+        assert_eq!(applied["ringlog.memory.bytes"], set["ringlog.memory.bytes"]);
+        assert_eq!((plan.warning(), check_static_settings(&applied)), (None, Ok(())));
+        let huge = Settings::from([("ringlog.budget.produce.bytes".to_owned(), i64::MAX.to_string())]);
+        let warning = Plan::new(total(512), 2, &huge).unwrap().warning().unwrap();
+        assert!(warning.contains("lower ringlog.memory.bytes and ringlog.budget.*"), "{warning}");
+    }
+}
