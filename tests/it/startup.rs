@@ -28,7 +28,7 @@ fn ends(start: Start, due: i32, what: &str) {
 }
 
 #[track_caller]
-fn refused(start: Start, what: &str) {
+pub(crate) fn refused(start: Start, what: &str) {
     ends(start, 1, what);
 }
 
@@ -39,12 +39,12 @@ fn misused(start: Start, what: &str) {
 
 /// A copy of the binary that any user may use, an empty data folder, and commands as a user without rights.
 /// Where this user cannot become another one it has no more rights itself, and they are run as this user.
-struct Unprivileged {
+pub(crate) struct Unprivileged {
     folder: TempDir,
 }
 
 impl Unprivileged {
-    fn new() -> Unprivileged {
+    pub(crate) fn new() -> Unprivileged {
         let folder = tempfile::tempdir_in("/var/tmp").unwrap();
         let all = PermissionsExt::from_mode(0o755);
         std::fs::set_permissions(folder.path(), all).unwrap();
@@ -53,11 +53,11 @@ impl Unprivileged {
         Unprivileged { folder }
     }
 
-    fn data(&self) -> PathBuf {
+    pub(crate) fn data(&self) -> PathBuf {
         self.folder.path().join("data")
     }
 
-    fn binary(&self) -> PathBuf {
+    pub(crate) fn binary(&self) -> PathBuf {
         self.folder.path().join("ringlog")
     }
 
@@ -220,9 +220,9 @@ fn limits_of_the_host() {
     // Root may lock what it likes where there is enough for one executor: others need it for each.
     let place = Unprivileged::new();
     std::fs::set_permissions(place.data(), PermissionsExt::from_mode(0o777)).unwrap();
-    let mut little_memory = place.start();
-    confine::limit(little_memory.command(), libc::RLIMIT_MEMLOCK, 64 << 10);
-    refused(little_memory, "only 64 KiB of memory may be locked, 3 executors need 1536 KiB");
+    let mut little_memory = place.start().shards(15);
+    confine::limit(little_memory.command(), libc::RLIMIT_MEMLOCK, 512 << 10);
+    refused(little_memory, "only 512 KiB of memory may be locked, 16 executors need ");
     place.start().ready().stop();
 }
 

@@ -1,7 +1,8 @@
 //! Puts a child process under the limits that a container or a service unit might: what the broker needs of its
 //! host is then missing.
 
-use std::io;
+use std::fs::File;
+use std::io::{self, Write};
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::os::unix::process::CommandExt;
 use std::process::Command;
@@ -34,6 +35,22 @@ pub fn log_to(command: &mut Command, log: impl Into<OwnedFd>) {
     unsafe { command.pre_exec(set) };
 }
 
+/// Moves the child into the cgroup whose `cgroup.procs` this is.
+pub fn join_cgroup(command: &mut Command, mut procs: File) {
+    // SAFETY: between fork and exec only an async-signal-safe system call is made.
+    unsafe { command.pre_exec(move || procs.write_all(b"0")) };
+}
+
+/// Makes a system call of the child fail with this error.
+pub fn block(command: &mut Command, call: i64, error: i32) {
+    refuse(command, call, None, error);
+}
+
+/// Kills the child when it makes a system call, as systemd's `SystemCallFilter=` does by default.
+pub fn kill_at(command: &mut Command, call: i64) {
+    filter(command, call, None, libc::SECCOMP_RET_KILL_PROCESS);
+}
+
 /// Refuses the child `io_uring_setup`, as Docker's default seccomp profile does (EPERM).
 pub fn block_io_uring(command: &mut Command) {
     refuse(command, libc::SYS_io_uring_setup, None, libc::EPERM);
@@ -46,13 +63,16 @@ pub fn block_populate_read(command: &mut Command) {
 
 /// Answers a system call of the child with this error: always, or where the argument of that number has this value.
 fn refuse(command: &mut Command, call: i64, argument: Option<(u32, i32)>, error: i32) {
+    filter(command, call, argument, libc::SECCOMP_RET_ERRNO | error.cast_unsigned());
+}
+
+fn filter(command: &mut Command, call: i64, argument: Option<(u32, i32)>, action: u32) {
     const LOAD: u16 = 0x20; // BPF_LD | BPF_W | BPF_ABS
     const JUMP_EQUAL: u16 = 0x15;
     const RETURN: u16 = 0x06;
     const ALLOW: u32 = 0x7fff_0000;
-    const ERRNO: u32 = 0x0005_0000;
     let step = |code, jt, jf, k| libc::sock_filter { code, jt, jf, k };
-    let small = |number: i64| u32::try_from(number).expect("calls, errors and advice have small numbers");
+    let small = |number: i64| u32::try_from(number).expect("calls and advice have small numbers");
     let call = small(call);
     // The number of the call is at offset 0, the lower half of an argument at 16 + 8 times its number.
     let (offset, value) = argument.map_or((0, call), |(at, value)| (16 + 8 * at, small(value.into())));
@@ -61,7 +81,7 @@ fn refuse(command: &mut Command, call: i64, argument: Option<(u32, i32)>, error:
         step(JUMP_EQUAL, 0, 3, call),
         step(LOAD, 0, 0, offset),
         step(JUMP_EQUAL, 0, 1, value),
-        step(RETURN, 0, 0, ERRNO | small(error.into())),
+        step(RETURN, 0, 0, action),
         step(RETURN, 0, 0, ALLOW),
     ];
     let set = move || {
