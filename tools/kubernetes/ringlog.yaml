@@ -4,7 +4,7 @@
 # - io_uring: the runtime's default seccomp profile blocks it, so the container runs without one. A namespace that
 #   enforces the levels baseline or restricted refuses that: give it a Localhost profile with the io_uring calls.
 # - Volumes on ext4 or XFS (O_DIRECT); a network file system will not do.
-# - Locked memory, 512 KiB for each shard and one more: the limit is that of the container runtime's own service
+# - Locked memory, 64 KiB for each shard and at least 512 KiB: the limit is that of the container runtime's own service
 #   (LimitMEMLOCK), pods cannot set it.
 apiVersion: v1
 kind: Service
@@ -95,7 +95,7 @@ spec:
             - start
             - --data-dir=/var/lib/ringlog/data
             - --node-id=$(NODE_ID)
-            # Without it there is one for each core of the node but one. Memory: docs/operating.md.
+            # Without it there is one for each core of the node but one, as far as the memory limit allows. Memory: docs/operating.md.
             - --shards=2
             - --listen=0.0.0.0:9092
             - --advertise=$(POD_NAME).ringlog-peers.$(POD_NAMESPACE).svc:9092
