@@ -127,7 +127,7 @@ impl Shard {
             for partition in topic.partitions {
                 produce.results.borrow_mut().push(PartitionResult::error(
                     partition.index,
-                    ErrorCode::NONE.0,
+                    ErrorCode::REQUEST_TIMED_OUT.0,
                     None,
                 ));
                 let at = usize::try_from(partition.index).ok();
@@ -292,7 +292,7 @@ impl Shard {
         if let Some(reservation) = produce.reservation.take() {
             self.release(reservation);
         }
-        let traced = produce.traced.take().expect("it is answered once");
+        let Some(traced) = produce.traced.take() else { return };
         if produce.acks != 0 {
             return self.answer_produce(produce, traced);
         }
@@ -318,6 +318,13 @@ impl Shard {
         }
         let response = Response::Bytes(produce.encode(&self.image.borrow()));
         conn.complete(produce.id, response, traced);
+    }
+
+    /// Responds now, with REQUEST_TIMED_OUT for the parts that are not done, although their records may still be written.
+    /// The broker does not call this: it times out single appends. It remains because it is released API.
+    pub fn time_out(&self, produce: &Produce) {
+        let traced = produce.traced.take().expect("the request has no response yet");
+        self.answer_produce(produce, traced);
     }
 }
 
