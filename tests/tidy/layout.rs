@@ -42,8 +42,21 @@ const SRC: &[&str] = &[
     "version_file.rs",
 ];
 /// What may lie in `tests/`.
-const TESTS: &[&str] =
-    &["Cargo.toml", "chaos", "clients", "it", "lib.rs", "lib", "run", "setup", "sim", "tidy", "tidy.rs"];
+const TESTS: &[&str] = &[
+    "Cargo.toml",
+    "chaos",
+    "clients",
+    "compatibility",
+    "it",
+    "lib.rs",
+    "lib",
+    "lint",
+    "run",
+    "setup",
+    "sim",
+    "tidy",
+    "tidy.rs",
+];
 
 /// Words that must not be written anywhere: folders of one machine's users.
 const WORDS: &[&str] = &["/home/", "/Users/", "/root/"];
