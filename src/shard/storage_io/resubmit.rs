@@ -5,7 +5,7 @@
 //! from its buffer. That write is a plain system call on a worker thread: it needs no kernel thread, it continues after a
 //! short write, and its error is the disk's own. Segments and the metadata log are always written that way.
 
-use crate::shard::blocking::blocking;
+use crate::shard::blocking::{Lane, blocking_in};
 use glommio::GlommioError;
 use ringlog_storage::chunk::AlignedBuffer;
 use ringlog_storage::disk::{Disk, Open, sync_failed};
@@ -47,7 +47,8 @@ pub(super) async fn resubmit(
     tracing::debug!("{path}: resubmitting the cancelled or short write at byte {position}");
     let mut copy = AlignedBuffer::zeroed(commit.len());
     copy.copy_from_slice(commit);
-    blocking(move || {
+    // The one lane whose thread always runs: at a task limit no other can be started.
+    blocking_in(Lane::Wal, move || {
         let file = disk.open(&path, Open::Direct)?;
         file.write_at(position, &copy)?;
         file.sync().map_err(sync_failed)
