@@ -4,6 +4,7 @@
 //! A crash before the rename repeats all of it; a crash after it finds nothing to replay. One path serves a
 //! clean restart, a crash and another number of shards. Segments are never scanned.
 
+mod dropped;
 mod error;
 mod log_file;
 mod partition;
@@ -26,6 +27,7 @@ use crate::wal::format::{FileUse, Frame, Frames};
 use crate::wal::scan::{Damage, Found, Verdict, decide, find_commits};
 use crate::wal::writer::{FILE_BYTES_MIN, FileRequest};
 use crate::{PartitionKey, disk};
+use dropped::Dropped;
 pub use error::{Error, Loss, Touched};
 pub use log_file::Unreadable;
 pub(crate) use log_file::{LogFile, read_wal_heads};
@@ -130,7 +132,7 @@ pub fn recover(disk: &dyn Disk, plan: &mut Plan<'_>) -> Result<Recovered, Error>
     for shard in 0..current.map_or(0, |c| c.shards) {
         let generation = current.expect("it has shards").generation;
         let log = read_log(disk, generation, shard)?;
-        drain_shard(disk, log, plan.wall_ms, &mut partitions, &mut report)?;
+        drain_shard(disk, log, &Dropped::default(), plan.wall_ms, &mut partitions, &mut report)?;
     }
     partitions.retain(|key, _| (plan.knows)(key.topic));
     report.partitions = partitions.len();
@@ -200,6 +202,7 @@ fn read_log(disk: &dyn Disk, generation: u64, shard: u32) -> Result<ShardLog, Er
 fn drain_shard(
     disk: &dyn Disk,
     log: ShardLog,
+    dropped: &Dropped,
     wall_ms: i64,
     partitions: &mut BTreeMap<PartitionKey, PartitionState>,
     report: &mut Report,
@@ -220,14 +223,9 @@ fn drain_shard(
     report.discarded += verdict.discarded;
     report.discarded += verdict.replay.iter().filter(|commit| commit.info.last_lsn() > end).count();
     let mut replay = Replay::new(disk, checkpoints, &references, wall_ms);
-    for_each_frame(
-        disk,
-        &files,
-        &verdict,
-        |lsn, key, frame| {
-            if lsn <= end { replay.apply(lsn, key, frame) } else { Ok(()) }
-        },
-    )?;
+    for_each_frame(disk, &files, &verdict, |lsn, key, frame| {
+        if lsn <= end { replay.apply(lsn, key, frame, dropped.below(&key, lsn)) } else { Ok(()) }
+    })?;
     report.frames += replay.frames();
     report.bytes += replay.bytes();
     for mut state in replay.finish()? {

@@ -34,6 +34,8 @@ pub(super) struct Partition {
     unwritten: Unwritten,
     /// The partition changed: it is written and synced at the end.
     pub changed: bool,
+    /// Segments with a lower base offset are not written: later frames remove them.
+    pub dropped_below: i64,
     /// Segments of it that were written to.
     touched: BTreeSet<i64>,
     /// Producers before the first record of segments that begin here, encoded.
@@ -53,6 +55,7 @@ impl Partition {
             producers,
             unwritten,
             changed: false,
+            dropped_below: 0,
             touched: BTreeSet::new(),
             snapshots: BTreeMap::new(),
             is_cut: false,
@@ -247,11 +250,13 @@ impl Partition {
         let start = self.unwritten.start;
         assert_eq!(start % BLOCK as u64, 0, "{}: writing starts on a block", self.state.key);
         let base = self.active().base;
-        let path = layout::segment_file(&self.state.key, base);
-        disk.make_dirs(&layout::partition_dir(&self.state.key))?;
-        let mut buffer = AlignedBuffer::zeroed(block_ceil(self.unwritten.bytes.len() as u64) as usize);
-        buffer[..self.unwritten.bytes.len()].copy_from_slice(&self.unwritten.bytes);
-        disk.open(&path, Open::Direct)?.write_at(start, &buffer)?;
+        if base >= self.dropped_below {
+            let path = layout::segment_file(&self.state.key, base);
+            disk.make_dirs(&layout::partition_dir(&self.state.key))?;
+            let mut buffer = AlignedBuffer::zeroed(block_ceil(self.unwritten.bytes.len() as u64) as usize);
+            buffer[..self.unwritten.bytes.len()].copy_from_slice(&self.unwritten.bytes);
+            disk.open(&path, Open::Direct)?.write_at(start, &buffer)?;
+        }
         let end = start + self.unwritten.bytes.len() as u64;
         let kept = (end - block_floor(end)) as usize;
         let keep_from = self.unwritten.bytes.len() - kept;
@@ -265,6 +270,7 @@ impl Partition {
         self.write(disk)?;
         let key = self.state.key;
         let active = self.active().base;
+        self.touched.retain(|base| *base >= self.dropped_below);
         for base in &self.touched {
             let bytes = self.state.segments.iter().find(|s| s.base == *base).map_or(0, |s| s.bytes);
             let file = match disk.open(&layout::segment_file(&key, *base), Open::Direct) {

@@ -57,8 +57,15 @@ impl<'a> Replay<'a> {
         self.bytes
     }
 
-    /// Applies a frame, unless the checkpoint already holds it.
-    pub fn apply(&mut self, lsn: Lsn, key: PartitionKey, frame: &Frame<'_>) -> io::Result<()> {
+    /// Applies a frame, unless the checkpoint already holds it. Segments of its partition with a base offset below
+    /// `dropped_below` are not written: later frames remove them.
+    pub fn apply(
+        &mut self,
+        lsn: Lsn,
+        key: PartitionKey,
+        frame: &Frame<'_>,
+        dropped_below: i64,
+    ) -> io::Result<()> {
         let applied = match self.partitions.get(&key) {
             Some(partition) => partition.state.applied,
             None => self.deleted.get(&key).copied().unwrap_or(self.covered),
@@ -70,6 +77,7 @@ impl<'a> Replay<'a> {
         let partition = self.partitions.entry(key).or_insert_with(fresh);
         partition.state.applied = lsn;
         partition.changed = true;
+        partition.dropped_below = dropped_below;
         self.frames += 1;
         let bytes_before = self.bytes;
         match *frame {

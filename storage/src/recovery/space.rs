@@ -10,7 +10,10 @@
 //! A crash may come anywhere: every state in between is a valid directory with the same records. Both steps leave a
 //! directory with damage unchanged, and so a shard with unreadable blocks: `recover` must see and report those.
 
-use super::{Error, Report, ShardLog, drain_shard, read_current, read_log, remove_other_generations};
+use super::dropped::Dropped;
+use super::{
+    Error, Report, ShardLog, drain_shard, for_each_frame, read_current, read_log, remove_other_generations,
+};
 use crate::checkpoint::{Checkpoint, Entry, Kind};
 use crate::disk::{BLOCK, Disk, Open, replace_file};
 use crate::layout::{self, Current};
@@ -70,8 +73,9 @@ pub fn drain_shards(disk: &dyn Disk, wall_ms: i64) -> Result<Report, Error> {
         if !is_readable(&log) || log.verdict.replay.is_empty() {
             continue;
         }
+        let dropped = find_dropped(disk, &log)?;
         let mut partitions = BTreeMap::new();
-        let end = drain_shard(disk, log, wall_ms, &mut partitions, &mut report)?;
+        let end = drain_shard(disk, log, &dropped, wall_ms, &mut partitions, &mut report)?;
         let sequence = next_checkpoint(disk, generation, shard)?;
         let entries = partitions.into_values().map(Entry::State).collect();
         let base =
@@ -84,6 +88,20 @@ pub fn drain_shards(disk: &dyn Disk, wall_ms: i64) -> Result<Report, Error> {
 
 fn is_readable(log: &ShardLog) -> bool {
     log.unreadable.iter().all(Vec::is_empty)
+}
+
+fn find_dropped(disk: &dyn Disk, log: &ShardLog) -> io::Result<Dropped> {
+    let mut dropped = Dropped::default();
+    // A reference may end the log early, and is read from its segment.
+    if !log.has_references {
+        for_each_frame(disk, &log.files, &log.verdict, |lsn, key, frame| {
+            if lsn > log.checkpoints.applied(&key) {
+                dropped.note(lsn, key, frame);
+            }
+            Ok(())
+        })?;
+    }
+    Ok(dropped)
 }
 
 /// Paths of a directory's files with this ending, sorted.
@@ -137,4 +155,40 @@ fn release_preallocated(disk: &dyn Disk) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::PartitionKey;
+    use crate::disk::faulty::{Broken, Fault, FaultyDisk};
+    use crate::store::LogSettings;
+    use crate::store::life::Life;
+    use uuid::Uuid;
+
+    #[test]
+    fn draining_removes_the_wal_and_needs_no_space_for_deleted_records() {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = FaultyDisk::new(folder.path());
+        let mut life = Life::start(&disk);
+        let keys = [0, 1].map(|partition| PartitionKey { topic: Uuid::from_u128(1), partition });
+        let [trimmed, deleted] = keys.map(|key| life.open(key, LogSettings::default()));
+        for ix in [trimmed, deleted] {
+            assert!(life.append(ix, 10_000));
+            life.store.roll(ix);
+            assert!(life.append(ix, 10_000));
+        }
+        life.store.advance_start(trimmed, 1);
+        life.store.delete(deleted);
+        life.commit();
+        drop(life);
+        let gone = [layout::segment_file(&keys[0], 0), layout::partition_dir(&keys[1])];
+        disk.broken(&gone.map(|path| Broken::full(Fault::Write, &path)));
+        assert!(drain_shards(&disk, 0).unwrap().frames > 0);
+        assert_eq!(wal_bytes(&disk).unwrap(), 0);
+        let (mut life, report) = Life::start_reported(&disk);
+        assert_eq!((report.frames, report.partitions), (0, 1));
+        let ix = life.open(keys[0], LogSettings::default());
+        assert_eq!((life.store.start_offset(ix), life.read(ix, 1, 1 << 20).unwrap()), (1, 2));
+    }
 }
