@@ -139,3 +139,17 @@ fn a_batch_that_the_disk_has_no_room_for_is_refused_and_blocks_nothing() {
         assert_eq!(client.produce("t", 0, record(b"small")), (0, 0));
     });
 }
+
+#[test]
+fn a_batch_that_the_memory_cannot_hold_is_refused() {
+    let data = folder();
+    let broker = Start::new(data.path()).shards(2).set("ringlog.memory.total.bytes", 256 << 20).ready();
+    let mut client = broker.client();
+    client.create_topic("t", 1, &[ANY_SIZE]);
+    let (error, message) = refusal(&mut client, batch_of(LARGE));
+    assert!(error == MESSAGE_TOO_LARGE && message.contains("ringlog.memory.total"), "{error}: {message}");
+    // Larger than each budget of this broker.
+    let sent = [batch_of(32 << 20)];
+    assert_eq!(client.produce("t", 0, sent[0].clone()), (0, 0));
+    assert_stored(&mut client, &sent);
+}
