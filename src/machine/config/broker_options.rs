@@ -367,8 +367,8 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "follower.replication.throttled.rate",
         Long,
         "9223372036854775807",
-        "Bytes a second that the replicas on this broker which are out of sync take from their leaders, on top of the \
-         8 MiB at most that are under way. The limit does not hold for those that are in sync.",
+        "Bytes a second that this broker receives for the replicas in follower.replication.throttled.replicas. \
+         In-sync replicas count towards it, but never wait.",
     )
     .unit(Bytes)
     .at_least(0)
@@ -377,7 +377,8 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "leader.replication.throttled.rate",
         Long,
         "9223372036854775807",
-        "The same: followers keep to the lower one of both. Kafka's tools set the two together.",
+        "Bytes a second that this broker sends for the replicas in leader.replication.throttled.replicas. \
+         In-sync replicas count towards it, but never wait.",
     )
     .unit(Bytes)
     .at_least(0)
