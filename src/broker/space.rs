@@ -134,7 +134,10 @@ impl Space {
             unwritten,
             recovery: each(|shard| &shard.recovery).max().unwrap_or(0),
         });
-        shards.iter().for_each(|shard| shard.share.store(plan.share, Ordering::Relaxed));
+        for shard in shards {
+            shard.share.store(plan.share, Ordering::Relaxed);
+            shard.headroom.store(plan.headroom, Ordering::Relaxed);
+        }
         if node.disk_low.swap(plan.is_low, Ordering::Relaxed) != plan.is_low {
             if plan.is_low {
                 tracing::error!(
@@ -187,7 +190,11 @@ pub(super) fn start_space_watch(
     const RETRY_MS: u64 = 100;
     let (node, stopping) = (Arc::clone(node), Arc::clone(stopping));
     let mut machine = DiskSpace::new(node.shards);
-    let unlimited = |_| Arc::new(DiskShare { share: AtomicU64::new(u64::MAX), ..DiskShare::default() });
+    let headroom = Arc::new(AtomicU64::new(u64::MAX));
+    let unlimited = |_| {
+        let (share, headroom) = (AtomicU64::new(u64::MAX), Arc::clone(&headroom));
+        Arc::new(DiskShare { share, headroom, ..DiskShare::default() })
+    };
     let shards: Vec<Arc<DiskShare>> = (0..node.shards).map(unlimited).collect();
     space.sample(&node, &mut machine, &shards);
     for (mailbox, share) in node.mailboxes.iter().zip(shards.clone()) {

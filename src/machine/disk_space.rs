@@ -55,6 +55,8 @@ pub(crate) struct Sample {
 pub(crate) struct Plan {
     /// Produce is refused.
     pub is_low: bool,
+    /// Bytes that can be written before produce is refused.
+    pub headroom: u64,
     /// Bytes that each shard may use for its WAL.
     pub share: u64,
     /// The size that the RESERVE file should have.
@@ -93,11 +95,12 @@ impl DiskSpace {
         let file = file_min + kept.max(sample.recovery) / step * step;
         let needed = sample.unwritten + file.saturating_sub(sample.file) + reserve;
         self.is_low = sample.free < needed + if self.is_low { reserve / RESUME_PART } else { 0 };
-        let period_ms = match sample.free.checked_sub(needed) {
-            Some(headroom) if !self.is_low => (headroom / FILL_BYTES_PER_MS).clamp(PERIOD_MS.0, PERIOD_MS.1),
-            _ => PERIOD_MS.1,
+        let headroom = sample.free.saturating_sub(needed);
+        let period_ms = match self.is_low {
+            true => PERIOD_MS.1,
+            false => (headroom / FILL_BYTES_PER_MS).clamp(PERIOD_MS.0, PERIOD_MS.1),
         };
-        Plan { is_low: self.is_low, share: self.share, file, period_ms }
+        Plan { is_low: self.is_low, headroom, share: self.share, file, period_ms }
     }
 
     /// Each change of the share replaces the WAL files. So it is a power of two, and grows only with a margin.
@@ -124,7 +127,7 @@ mod tests {
     #[test]
     fn a_large_volume_limits_nothing() {
         let plan = DiskSpace::new(63).plan(volume(1024 * GIB, 512 * GIB));
-        assert_eq!(plan, Plan { is_low: false, share: 2 * GIB, file: 64 * MIB, period_ms: 100 });
+        assert_eq!(plan, Plan { is_low: false, share: 2 * GIB, file: 64 * MIB, period_ms: 100, ..plan });
     }
 
     #[test]

@@ -9,6 +9,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 pub(crate) struct DiskShare {
     /// Set by the watching thread: see [`Store::set_disk_share`](ringlog_storage::store::Store::set_disk_share).
     pub share: AtomicU64,
+    /// The volume's headroom, common to all shards. The watching thread sets it at each sample, and shards subtract the large
+    /// batches that they admit in between.
+    pub headroom: Arc<AtomicU64>,
     /// Set by the shard, like the fields below: see [`DiskUsage`](ringlog_storage::store::DiskUsage).
     pub wal: AtomicU64,
     pub unwritten: AtomicU64,

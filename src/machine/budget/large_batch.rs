@@ -21,17 +21,18 @@ pub(crate) struct Capacity {
     /// The memory total of the broker.
     pub memory_bytes: u64,
     pub shards: u64,
+    /// Bytes that can be written before the volume is down to its reserve.
     pub disk_free_bytes: u64,
     /// Appended bytes that are not in the WAL yet, and so not counted in the free space.
     pub backlog_bytes: u64,
 }
 
 impl Capacity {
-    /// Checks a batch of `bytes` bytes.
+    /// Checks a batch of `bytes` bytes. Returns the disk space that it will take.
     ///
     /// # Errors
     /// The error code and the message for the producer.
-    pub fn admit(&self, bytes: u64) -> Result<(), (ErrorCode, String)> {
+    pub fn admit(&self, bytes: u64) -> Result<u64, (ErrorCode, String)> {
         let level_2_max = LEVEL_2_MESSAGE_BYTES_MAX.unsigned_abs();
         if bytes > level_2_max && self.metadata_level < LEVEL_3 {
             let message = format!(
@@ -54,13 +55,13 @@ impl Capacity {
         let needed = (bytes + self.backlog_bytes) * DISK_TIMES;
         if needed > self.disk_free_bytes {
             let message = format!(
-                "The record batch of {bytes} bytes needs {needed} bytes of disk space, and {} are free. Free disk \
+                "The record batch of {bytes} bytes needs {needed} bytes of disk space, and {} are available. Free disk \
                  space, or send smaller batches.",
                 self.disk_free_bytes
             );
             return Err((ErrorCode::KAFKA_STORAGE_ERROR, message));
         }
-        Ok(())
+        Ok(bytes * DISK_TIMES)
     }
 }
 
@@ -88,7 +89,7 @@ mod tests {
             (Capacity { disk_free_bytes: 150 * MIB, backlog_bytes: 10 * MIB, ..AMPLE }, 40 * MIB, no_space),
         ];
         for (capacity, largest, code) in cases {
-            assert_eq!(capacity.admit(largest), Ok(()), "{capacity:?}");
+            assert_eq!(capacity.admit(largest), Ok(largest * DISK_TIMES), "{capacity:?}");
             assert_eq!(capacity.admit(largest + 1).unwrap_err().0, code, "{capacity:?}");
         }
     }

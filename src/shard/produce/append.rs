@@ -21,6 +21,7 @@ use ringlog_storage::producer::Verdict;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 
 /// Bytes on their way to the disk beyond which a topic with `ringlog.durability=async` is answered as one with
 /// `commit`: its clients wait for the disk.
@@ -257,16 +258,21 @@ impl Shard {
         }
         let memory_bytes =
             self.node.file.get("ringlog.memory.total.bytes").and_then(|total| total.parse().ok());
-        let disk = &self.node.disk_room;
+        let headroom = self.disk_share.get().map(|share| &*share.headroom);
         let capacity = Capacity {
             metadata_level: self.image().metadata_level(),
             memory_bytes: memory_bytes.unwrap_or(u64::MAX),
             shards: self.node.shards as u64,
-            // The volume's size is 0 until it has been sampled.
-            disk_free_bytes: if disk.bytes.get() == 0 { u64::MAX } else { disk.free_bytes.get() },
+            disk_free_bytes: headroom.map_or(u64::MAX, |headroom| headroom.load(Ordering::Relaxed)),
             backlog_bytes: self.store.borrow().wal().backlog_bytes(),
         };
-        capacity.admit(bytes)
+        let taken = capacity.admit(bytes)?;
+        // Other shards must not count on the same space before the volume is sampled again.
+        let take = |left: u64| Some(left.saturating_sub(taken));
+        if let Some(headroom) = headroom {
+            let _ = headroom.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
+        }
+        Ok(())
     }
 
     /// Whether what was just appended at `offset` may be answered from memory: on an `async` topic, while neither too much
