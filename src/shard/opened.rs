@@ -7,7 +7,7 @@
 //! |---|---|---|---|
 //! | first | what nearly all batches stay within | the same | little, so many run at once |
 //! | streaming | 32 MiB | 4 GiB | so much that two run at once, and long work never occupies all helper threads |
-//! | largest | 256 MiB, for large zstd windows and snappy blocks | 4 GiB | more than the budget, so it runs alone |
+//! | largest | 256 MiB, for large zstd windows and snappy blocks | 4 GiB | more than the budget; one runs at a time in the whole process |
 
 use crate::clock::wall_ms;
 use crate::machine::budget::Class;
@@ -24,6 +24,7 @@ use ringlog_storage::reader::Found;
 use ringlog_storage::store::{Store, TimeSearch, Unsearched};
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
+use std::sync::{Mutex, PoisonError};
 
 /// Memory of one shard for decompression, unless a lone batch needs more: two streaming attempts with the default of
 /// `max.message.bytes`, and some first attempts.
@@ -56,6 +57,21 @@ fn attempts(first_bytes: usize) -> impl Iterator<Item = DecodeLimits> {
     first.into_iter().chain([STREAMING, DecodeLimits::MAX])
 }
 
+/// Runs an attempt on a helper thread. The largest attempts of all shards take turns, because the memory total has room
+/// for only one window of that size.
+async fn run_attempt<T: Send + 'static>(
+    limits: DecodeLimits,
+    attempt: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    static LARGEST: Mutex<()> = Mutex::new(());
+    blocking(move || {
+        let _turn =
+            (limits == DecodeLimits::MAX).then(|| LARGEST.lock().unwrap_or_else(PoisonError::into_inner));
+        attempt()
+    })
+    .await
+}
+
 impl Shard {
     /// Waits for memory to decompress in.
     async fn opened_memory(self: &Rc<Self>, bytes: usize) -> Held {
@@ -81,7 +97,7 @@ impl Shard {
             let check = move || {
                 batch::check_within(&records, &rules, wall_ms(), limits.window_bytes).map(Checked::into_owned)
             };
-            let checked = blocking(check).await;
+            let checked = run_attempt(limits, check).await;
             pause(Step::Check).await;
             drop(held);
             let needs_more =
@@ -131,7 +147,7 @@ impl Shard {
             // Planned last, because a plan keeps tail chunks in memory.
             let plan = plan(&self.store.borrow());
             let (disk, segments) = (self.node.disk.clone(), self.node.segments.clone());
-            let found = blocking(move || plan.run_within(&segments, &*disk, limits)).await;
+            let found = run_attempt(limits, move || plan.run_within(&segments, &*disk, limits)).await;
             pause(Step::Read).await;
             drop((permit, held));
             let needs_more =

@@ -112,6 +112,7 @@ const RULES: &[Rule] = &[
 
 /// Paths that a folder may use although a rule forbids what they lie in.
 const EXCEPTIONS: &[(&str, &str, &str)] = &[
+    ("src/shard/opened.rs", "std::sync::Mutex", "only helper threads take the lock, to decompress in turn"),
     (
         "src/shard/produce/sequences.rs",
         "std::sync::MutexGuard",
