@@ -8,7 +8,7 @@ use crate::control::metadata_dir::MetadataDir;
 use crate::control::raft_log;
 use crate::control::start::DataFolder;
 use crate::machine::config::BrokerConfig;
-use crate::machine::metadata::features::FOUNDER_LEVEL;
+use crate::machine::metadata::features::{FOUNDER_LEVEL, LEVEL_MAX, METADATA_LEVEL};
 use crate::machine::metadata::{Endpoint, Image, Registration, supported_features};
 use crate::machine::partition::shard_of;
 use crate::machine::peer;
@@ -253,11 +253,20 @@ fn warn_if_replacing(found: &VersionFile, node: &Node, image: &Image) {
     );
 }
 
-/// The features to register with. A founder of a new cluster also asks for the metadata level to be raised.
+/// The features to register with. A founder of a new cluster also asks for the metadata level to be raised; in an upgraded
+/// cluster the operator is reminded to.
 fn features(node: &Node, image: &Image) -> BTreeMap<String, (i16, i16)> {
     // Read again: the control executor writes the level when it founds the cluster.
     let wanted = version_file::read_any(&*node.disk).ok().flatten().and_then(|file| file.founder_level);
     let wanted = wanted.filter(|level| *level > image.metadata_level());
+    if wanted.is_none() && image.metadata_level() < LEVEL_MAX {
+        tracing::warn!(
+            metadata_level = image.metadata_level(),
+            "the cluster's metadata level is below this version's, so some of Kafka's topic settings are refused. Once \
+             all brokers are upgraded, and before migrating topics, run `ringlog cluster features --set \
+             {METADATA_LEVEL}={LEVEL_MAX}`; the cluster cannot be rolled back after that"
+        );
+    }
     let mut features = supported_features();
     features.extend(wanted.map(|level| (FOUNDER_LEVEL.to_owned(), (level, level))));
     features
