@@ -6,7 +6,8 @@
 //! led it, so nothing was acknowledged that the directory lacks.
 //!
 //! Claims travel as broker settings under a reserved name. Release 0.1.0 stores such a setting and ignores it, so they can
-//! be written at every metadata level. A claim is checked when it is used, so a controller that ignores it does no harm.
+//! be written at every metadata level. A claim is checked when it is used, so it is safe under a controller that ignores
+//! it. Such a controller refuses a non-incremental AlterConfigs for that broker, which would delete the unknown setting.
 //!
 //! ```text
 //! name    ringlog.replaced.directory.<directory id>
