@@ -13,41 +13,26 @@ use super::{Args, Outcome};
 
 /// What each row is about.
 const ROWS: &[(&str, &str)] = &[
-    ("produce-64k", "Requests of 64 KiB, as fast as they are answered (2 connections, 4 in flight on each)"),
-    ("produce-900k", "Requests of 900 KiB, the same with 2 in flight"),
-    ("produce-one-record", "Requests of one record, 64 in flight on each of 2 connections"),
-    ("produce-one-in-flight", "One record at a time"),
-    (
-        "produce-open-loop",
-        "A fixed rate, 200 MB/s or 50 with three replicas; latency counts from when a request was due",
-    ),
-    ("produce-open-loop-half", "A fixed rate of 50 MB/s"),
-    (
-        "end-to-end",
-        "From when a record is due until a consumer has it, at 200 MB/s or 50 with three replicas",
-    ),
-    (
-        "consume-second-pass",
-        "Reading from the start, twice: Ringlog from its disk but for the newest 256 MiB, Kafka from the page cache",
-    ),
-    ("consume-in-memory", "Reading 200 MB from the start, again and again: both have them in memory"),
+    ("produce-64k", "Produce, 64 KiB requests, closed loop (2 connections, 4 in flight on each)"),
+    ("produce-900k", "Produce, 900 KiB requests, closed loop (2 in flight on each)"),
+    ("produce-one-record", "Produce, one-record requests (2 connections, 64 in flight on each)"),
+    ("produce-one-in-flight", "Produce, one record at a time"),
+    ("produce-open-loop", "Produce latency at 200 MB/s (50 MB/s with three replicas)"),
+    ("produce-open-loop-half", "Produce latency at 50 MB/s"),
+    ("end-to-end", "End-to-end latency at 200 MB/s (50 MB/s with three replicas)"),
+    ("consume-second-pass", "Consume a backlog twice: Ringlog mostly from disk, Kafka from the page cache"),
+    ("consume-in-memory", "Consume 200 MB repeatedly, from memory"),
     ("produce-1000-partitions", "1,000 partitions, 10 batches of 4 KiB in each request"),
-    ("idle", "At rest"),
-    ("partitions", "2,000 partitions that nobody uses"),
-    ("first-writes", "10,000 partitions created, and a record acknowledged on each"),
-    (
-        "generator",
-        "5,000 records a second, by this generator and by Kafka's ProducerPerformance, which counts whole ms",
-    ),
-    (
-        "cold-reader",
-        "The newest records beside a consumer that reads old ones from the disk as fast as it can",
-    ),
-    ("restart", "Ready again after a kill, with 6 GB of records"),
-    ("request-one-record", "What a request takes: one record, 64 in flight on each of 2 connections"),
-    ("request-64k", "What a request takes: 64 KiB, 4 in flight on each of 2 connections"),
-    ("request-one-in-flight", "What a request takes: one record at a time"),
-    ("request-fetch", "What a request takes: fetching up to 1 MiB from memory"),
+    ("idle", "Idle broker"),
+    ("partitions", "2,000 idle partitions"),
+    ("first-writes", "Create 10,000 partitions and write a record to each"),
+    ("generator", "Generator check: 5,000 records/s, against Kafka's ProducerPerformance (whole ms)"),
+    ("cold-reader", "Tail latency while another consumer reads a backlog from disk"),
+    ("restart", "Restart after kill -9, with 6 GB of records"),
+    ("request-one-record", "Cost per request: one record, 64 in flight on each of 2 connections"),
+    ("request-64k", "Cost per request: 64 KiB, 4 in flight on each of 2 connections"),
+    ("request-one-in-flight", "Cost per request: one record at a time"),
+    ("request-fetch", "Cost per request: fetching up to 1 MiB from memory"),
 ];
 
 /// What each figure is called, and what it is multiplied by.
@@ -55,19 +40,19 @@ const FIGURES: &[(&str, &str, f64)] = &[
     ("broker_cpu_s_per_gb", "CPU, s/GB", 1.0),
     ("broker_cpu_us_per_request", "CPU, µs/request", 1.0),
     ("mb_per_s", "MB/s", 1.0),
-    ("disk_mb_per_s", "MB/s that the disk wrote", 1.0),
+    ("disk_mb_per_s", "disk writes, MB/s", 1.0),
     ("requests_per_s", "requests/s", 1.0),
     ("p50_us", "p50, ms", 1e-3),
     ("p99_us", "p99, ms", 1e-3),
     ("p999_us", "p99.9, ms", 1e-3),
-    ("p99_beside_us", "p99 beside the reader, ms", 1e-3),
-    ("ratio", "times the latency without it", 1.0),
+    ("p99_beside_us", "p99 with the backlog reader, ms", 1e-3),
+    ("ratio", "ratio to without it", 1.0),
     ("first_pass_cpu_s_per_gb", "first pass: CPU, s/GB", 1.0),
     ("first_pass_mb_per_s", "first pass: MB/s", 1.0),
     ("start_ms", "start, ms", 1.0),
     ("memory_mib", "memory, MiB", 1.0),
-    ("memory_peak_mib", "memory at most, MiB", 1.0),
-    ("memory_kib_each", "memory of each, KiB", 1.0),
+    ("memory_peak_mib", "peak memory, MiB", 1.0),
+    ("memory_kib_each", "memory per partition, KiB", 1.0),
     ("idle_cpu_percent_of_core", "CPU, % of a core", 1.0),
     ("seconds", "seconds", 1.0),
     ("ready_ms", "ready, ms", 1.0),
@@ -76,15 +61,18 @@ const FIGURES: &[(&str, &str, f64)] = &[
     ("java_records_per_s", "java: records/s", 1.0),
     ("java_p50_us", "java: p50, ms", 1e-3),
     ("java_p99_us", "java: p99, ms", 1e-3),
-    ("syscalls", "calls of the kernel", 1.0),
+    ("syscalls", "system calls", 1.0),
     ("allocations", "allocations", 1.0),
     ("allocated_bytes", "allocated KiB", 1.0 / 1024.0),
     ("copied_bytes", "copied KiB", 1.0 / 1024.0),
-    ("thread_switches", "switches of threads", 1.0),
+    ("thread_switches", "context switches", 1.0),
 ];
 
-/// Rows with a picture of their latencies.
-const PICTURES: [&str; 3] = ["produce-open-loop", "produce-open-loop-half", "end-to-end"];
+/// A broker whose p50 is above this in any round has fallen behind a fixed rate.
+const BACKLOG_P50_US: f64 = 100_000.0;
+
+/// Rows at a fixed rate. They get a plot if every broker sustains it.
+const FIXED_RATE: [&str; 3] = ["produce-open-loop", "produce-open-loop-half", "end-to-end"];
 
 /// More than anybody has patience for.
 const ROUNDS_MAX: usize = 1000;
@@ -120,6 +108,10 @@ pub fn write(dir: &Path, args: &Args, results: &Results) -> Outcome<()> {
             .copied()
             .filter(|peer| metrics.iter().any(|m| results.of(row, m, *peer).is_some()))
             .collect();
+        let is_behind = |peer: &PeerKind| {
+            let p50 = results.of(row, "p50_us", *peer).filter(|_| FIXED_RATE.contains(&row));
+            p50.is_some_and(|rounds| spread(rounds).2 > BACKLOG_P50_US)
+        };
         let both = [PeerKind::Ringlog, PeerKind::Kafka];
         let is_compared = both.iter().all(|peer| present.contains(peer));
         let mut names: Vec<&str> = present.iter().map(|peer| peer.name()).collect();
@@ -130,7 +122,11 @@ pub fn write(dir: &Path, args: &Args, results: &Results) -> Outcome<()> {
                 .iter()
                 .find(|(name, ..)| name == metric)
                 .map_or((metric.as_str(), 1.0), |(_, label, factor)| (label, *factor));
+            let is_backlog = |peer: &PeerKind| metric.ends_with("_us") && is_behind(peer);
             let cell = |peer: &PeerKind| {
+                if is_backlog(peer) {
+                    return "backlog".to_owned();
+                }
                 results.of(row, metric, *peer).map_or("–".to_owned(), |values| {
                     let (least, median, most) = spread(values);
                     let [least, median, most] = [least, median, most].map(|value| shown(value * factor));
@@ -142,17 +138,17 @@ pub fn write(dir: &Path, args: &Args, results: &Results) -> Outcome<()> {
                 let medians = both.map(|peer| results.of(row, metric, peer).map(|values| spread(values).1));
                 cells.push(match medians {
                     // A page cache is written whenever the system likes: no ratio is to be had of that.
-                    _ if metric == "disk_mb_per_s" => "–".to_owned(),
+                    _ if metric == "disk_mb_per_s" || both.iter().any(is_backlog) => "–".to_owned(),
                     [Some(ours), Some(theirs)] if theirs != 0.0 => shown(ours / theirs),
                     _ => "–".to_owned(),
                 });
             }
             writeln!(text, "| {label} | {} |", cells.join(" | "))?;
         }
-        if PICTURES.contains(&row) {
+        if FIXED_RATE.contains(&row) && !present.iter().any(is_behind) {
             let name = format!("{document}-{row}.svg");
             if picture(&dir.join(&name), &args.out, row, &present)? {
-                write!(text, "\n![Latency of {row}]({name})\n\nThe picture shows the last round alone.\n")?;
+                write!(text, "\n![Latency of {row}]({name})\n\nThe plot shows the last round.\n")?;
             }
         }
     }
@@ -187,44 +183,45 @@ fn introduction(rounds: usize, peers: &[PeerKind], args: &Args) -> Outcome<Strin
     let names = peers.iter().filter_map(|peer| Some(peer.to_possible_value()?.get_name().to_owned()));
     let names = names.collect::<Vec<_>>().join(",");
     let mut text = format!(
-        "# Performance{title}\n\n\
-         Written by `cargo bench --bench compare -- {option}--peers {names} --report docs`; do not edit. Ringlog and its peers took turns on one \
-         machine with the same generator, which shares its cores: {cores} cores ({}), {:.0} GiB, Linux {}. Each figure is \
-         the median of up to {rounds} rounds, with the least and the greatest, or of one round where it stands alone. Ratios mean more than the figures themselves, \
-         which are those of this machine.\n\n\
-         Ringlog has every record on the disk before it acknowledges it",
+        "# Performance{title}\n\nGenerated by `cargo bench --bench compare -- {option}--peers {names} \
+         --report docs`; do not edit.\n\nThe brokers took turns on one machine, which also ran the load \
+         generator: {cores} cores ({}), {:.0} GiB, Linux {}. Each figure is the median of up to {rounds} \
+         rounds, with the minimum and maximum; a figure without a range is from one round. Ratios carry \
+         over to other machines better than absolute figures.\n\nRinglog fsyncs every record before it \
+         acknowledges it.",
         field("/proc/cpuinfo", "model name")?,
         memory / 1024.0 / 1024.0,
         kernel.trim(),
     );
     if peers.contains(&PeerKind::Kafka) {
-        text.push_str("; Kafka, as it comes, has it in the page cache");
+        let pom = include_str!("../../tools/peers/kafka/pom.xml");
+        let version = pom.split_once("<kafka.version>").and_then(|(_, rest)| rest.split_once('<'));
+        let (version, _) = version.ok_or("pom.xml names no version of Kafka")?;
+        write!(text, " Kafka {version}, with its defaults, acknowledges from the page cache.")?;
     }
-    text.push_str(".\n");
+    text.push_str(
+        "\n\nAt a fixed rate, latency counts from when a request was due. *Backlog* marks a broker that \
+         did not sustain the rate in every round; its latency would only measure the length of the run.\n",
+    );
     if args.replicated {
         text.push_str(
-            "\nThree brokers of each shared the machine and its disk, every record is on all of them, and `acks=all` waits for \
-             two at least. CPU is that of all three. The fixed rate is 50 MB/s. Failover, lag and idle partitions are in \
-             [replication-tested.md](replication-tested.md). Three JVMs use both cores wholly: on a machine \
-             with more of them Kafka would be faster, and where it does not reach the rate, its latency is a backlog that \
-             grows as long as the run lasts.\n",
+            "\nThree brokers shared the machine and its disk, with replication factor 3, `acks=all` and \
+             `min.insync.replicas=2`. CPU is the sum of all three. Three JVMs saturate this machine, so Kafka \
+             would be faster with more cores. See also [Failover and lag](failover.md).\n",
         );
     }
     if peers.contains(&PeerKind::Bare) {
         text.push_str(
-            "\nThe *bare path* is a program that does nothing but what every broker must that has records on the disk before it \
-             acknowledges them: receive, check, copy, write, answer. It keeps no partitions: Ringlog also writes each record \
-             to the file of its partition, later, so its disk has twice as much to write.\n",
+            "\nThe *bare path* is a minimal durable server: it receives, checks, copies, writes and responds. \
+             It keeps no partitions, so it writes each record once, where Ringlog writes it to the WAL and \
+             later to its segment.\n",
         );
-    }
-    if !args.replicated {
-        text.push_str("\nWhich of Ringlog's targets these figures meet, and why not the others: [speed.md](speed.md#targets).\n");
     }
     if peers.contains(&PeerKind::Counted) {
         text.push_str(
-            "\nWhat a request *copied* is what the broker gave to `memcpy` and `memmove` in pieces of 1 KiB or more. The kernel's copy from or \
-             to the socket is not in it, nor that of a batch of 4 to 512 KiB into its commit, which goes past the caches by other \
-             means ([record.md](record.md#the-way-in)).\n",
+            "\n*Copied* bytes are those that the broker passed to `memcpy` and `memmove` in pieces of 1 KiB \
+             or more. They exclude the kernel's socket copies, and the non-temporal copy of batches of 4 to \
+             512 KiB into a [WAL commit](record.md#the-write-path).\n",
         );
     }
     Ok(text)
