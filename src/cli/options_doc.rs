@@ -15,7 +15,7 @@ const HEAD: &str = "\
 
 This file is generated from the tables in `src/machine/config/`, and a test
 keeps it equal to them: after a change, `RINGLOG_BLESS=1 cargo test -p ringlog --lib options_doc` writes it anew.
-[Operating Ringlog](operating.md) explains how options are set and which of them matter first.
+[Configuration](configuration.md) explains how to set them and which matter most.
 
 A default of `null` means that there is no value, and `\"\"` is the empty text.
 
@@ -45,12 +45,14 @@ level before migrating topics: MirrorMaker only logs a warning when it cannot cr
 const BROKER: &str = "
 ## Broker options
 
-Set by `--set NAME=VALUE` or in the file of `--config`. Those with the update mode *cluster-wide* may also be changed
-while the broker runs, by AlterConfigs or IncrementalAlterConfigs for one broker or for all; *per-broker* ones are set in
-this way alone, for one broker; *read-only* ones need a restart. On what is *agreed* all brokers must have the same value: it
-changes while they run, for all at once, and what the file sets counts only as long as the cluster has no value; the
-controller then takes its own, at once where the cluster's is deleted. Where the update mode is an option of `ringlog start`,
-only that sets it: the file and `--set` are refused.
+Set them with `--set NAME=VALUE` or in the `--config` file. The column *Update* says how else they can change:
+
+- *read-only*: only by a restart.
+- *cluster-wide*: also at runtime, for one broker or for all, with AlterConfigs or IncrementalAlterConfigs.
+- *per-broker*: only at runtime, for one broker.
+- *agreed*: at runtime, for all brokers at once, because they must have the same value. The controller's own value applies while
+  the cluster has none.
+- a flag of `ringlog start`: only with that flag.
 
 | Name | Type | Values | Default | Update | What it does |
 |---|---|---|---|---|---|

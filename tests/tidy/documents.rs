@@ -1,4 +1,4 @@
-//! Links of the documents lead somewhere, and the README's code map and the modules' tables of files are whole.
+//! Links of the documents lead somewhere, and the code map and the modules' tables of files are whole.
 
 use std::path::Path;
 
@@ -103,8 +103,8 @@ fn unmapped(folders: &[&str], mapped: &[String]) -> Vec<String> {
 #[test]
 fn the_code_map_names_every_folder() {
     let files = files::all();
-    let Some(readme) = files.iter().find(|file| file.path == "README.md") else { return };
-    let map = readme.text.split_once("## Code map").expect("the README has a code map").1;
+    let page = files.iter().find(|file| file.path == "docs/architecture.md").expect("the page exists");
+    let map = page.text.split_once("## Code map").expect("it has a code map").1;
     let mapped = mapped(map.split_once("\n## ").map_or(map, |(map, _)| map));
     let mut folders: Vec<&str> = Vec::new();
     for file in files.iter().filter(|file| !file.path.starts_with('.')) {
@@ -112,9 +112,9 @@ fn the_code_map_names_every_folder() {
     }
     folders.sort_unstable();
     folders.dedup();
-    report("folders that README.md's code map does not name", &unmapped(&folders, &mapped));
+    report("folders that the code map does not name", &unmapped(&folders, &mapped));
     let gone: Vec<_> = mapped.into_iter().filter(|path| !root().join(path).exists()).collect();
-    report("what README.md's code map names and is not there", &gone);
+    report("what the code map names and is not there", &gone);
 }
 
 #[test]

@@ -95,7 +95,7 @@ spec:
             - start
             - --data-dir=/var/lib/ringlog/data
             - --node-id=$(NODE_ID)
-            # Without it there is one for each core of the node but one, as far as the memory limit allows. Memory: docs/operating.md.
+            # Without it there is one for each core of the node but one, as far as the memory limit allows. Memory: docs/configuration.md.
             - --shards=2
             - --listen=0.0.0.0:9092
             - --advertise=$(POD_NAME).ringlog-peers.$(POD_NAMESPACE).svc:9092

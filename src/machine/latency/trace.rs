@@ -31,19 +31,19 @@ macro_rules! stages {
 }
 
 stages! {
-    Receive = "receive": "From its first byte until all of it has come.",
-    Queue = "queue": "Until its turn comes: memory, and requests sent before it.",
-    Forward = "forward": "Until the shard of its partition takes it up.",
-    Append = "append": "Records are checked and appended in memory.",
-    Log = "log": "Until the write-ahead log begins to write them.",
-    Sync = "sync": "Until the disk has them.",
-    Replicate = "replicate": "Until the disks of all replicas in sync have them.",
-    Wait = "wait": "For new records, or for other members of a group: what the client asked to wait for.",
-    Read = "read": "Records are found and read.",
-    Work = "work": "Everything else that a request asks for.",
-    Answer = "answer": "Until the answer is there and it is its turn.",
-    Send = "send": "Until the socket has taken the answer.",
-    Notice = "notice": "Until a broker that is not heard of counts as gone.",
+    Receive = "receive": "Receiving the request, from its first byte.",
+    Queue = "queue": "Waiting for memory, and for earlier requests of the connection.",
+    Forward = "forward": "Waiting for the partition's shard.",
+    Append = "append": "Validating the records and appending them in memory.",
+    Log = "log": "Waiting for the WAL write to start.",
+    Sync = "sync": "Waiting for the WAL write to become durable.",
+    Replicate = "replicate": "Waiting for the in-sync followers.",
+    Wait = "wait": "Waiting as the client asked: for new records, or for other group members.",
+    Read = "read": "Finding and reading records.",
+    Work = "work": "Any other processing.",
+    Answer = "answer": "Waiting for the response to be complete and next in order.",
+    Send = "send": "Writing the response to the socket.",
+    Notice = "notice": "Detecting that a broker has failed.",
 }
 
 /// Where the time of one request went.
