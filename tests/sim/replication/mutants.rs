@@ -43,7 +43,7 @@ bugs! { World:
     deleted_alone: partition DeletedAlone, "may lead with deleted records";
     deleted_before_durable: partition DeletedBeforeDurable, "deleted records are back", from 957;
     follower_believed: partition FollowerBelieved, "gives up records that only a follower got damaged";
-    late_stays: partition LateStays, "does nothing, 5 s after";
+    late_stays: partition LateStays, "does nothing, 5 s after", from 476;
     stopping_leads: metadata StoppingLeads, "does nothing, 5 s after";
     serves_early: loading ServesEarly, "is committed where";
     state_goes_too: loading StateGoesToo, "is committed where";
