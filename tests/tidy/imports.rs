@@ -112,6 +112,11 @@ const RULES: &[Rule] = &[
 
 /// Paths that a folder may use although a rule forbids what they lie in.
 const EXCEPTIONS: &[(&str, &str, &str)] = &[
+    (
+        "src/shard/replication/throttles.rs",
+        "std::sync::Mutex",
+        "a throttle's rate is shared by all shards, which settle it ten times a second",
+    ),
     ("src/shard/opened.rs", "std::sync::Mutex", "only helper threads take the lock, to decompress in turn"),
     (
         "src/shard/produce/sequences.rs",
