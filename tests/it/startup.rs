@@ -48,7 +48,9 @@ impl Unprivileged {
         let folder = tempfile::tempdir_in("/var/tmp").unwrap();
         let all = PermissionsExt::from_mode(0o755);
         std::fs::set_permissions(folder.path(), all).unwrap();
-        std::fs::copy(binary(), folder.path().join("ringlog")).unwrap();
+        // In another process: a child that a parallel test forks would inherit the open file, and make it "busy" to execute.
+        let copied = Command::new("cp").arg(binary()).arg(folder.path().join("ringlog")).status();
+        assert!(copied.unwrap().success());
         std::fs::create_dir(folder.path().join("data")).unwrap();
         Unprivileged { folder }
     }
