@@ -1,6 +1,7 @@
 //! A start on the wrong data directory does not lock out the right one.
 
 use ringlog_tests::broker::{eventually, folder};
+use ringlog_tests::cli::run;
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::requests::{batches, record};
 use std::process::Command;
@@ -47,6 +48,9 @@ fn the_intact_directory_votes_and_serves_again() {
     assert_eq!((read.len(), &read[0].bytes), (1, &batches(written.unwrap())[0].bytes));
     assert_eq!(cluster.client(3).produce("t", partition, record(b"next")), (0, 1));
     eventually("the intact directory votes", || voting_directory(&cluster) == voter);
+    // Until the promotion leaves joint consensus, it needs broker 2. A request to change the voters waits for that.
+    let again = run(&["cluster", "--bootstrap", &cluster.broker(1).address, "add-voter", "3"]);
+    assert!(again.err.contains("already part of the set of voters"), "{again:?}");
     cluster.take(2).kill();
     cluster.client(3).create_topic("decided-by-1-and-3", 1, &[]);
 
