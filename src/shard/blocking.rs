@@ -1,6 +1,6 @@
 //! Runs blocking work on an executor's worker threads, and ends the executor after the last of it.
 //!
-//! The work has three [`Lane`]s with separate threads, so that one kind never waits behind another. All work is waited for,
+//! The work has three lanes with separate threads, so that one kind never waits behind another. All work is waited for,
 //! also if its caller has given up, and an executor ends with [`finish`]: glommio's worker thread panics if its executor
 //! has ended first, and no job may touch the data directory after a stop.
 
