@@ -67,6 +67,8 @@ async fn run_on<T: Send + 'static>(
 ) -> T {
     let (sender, result) = oneshot::channel();
     pool.with(|pool| pool.submit(move || drop(sender.send(work()))));
+    // A worker can finish before the first poll. Callers rely on other tasks running before a job completes.
+    futures_lite::future::yield_now().await;
     result.await.expect("a job does not panic")
 }
 
