@@ -135,9 +135,11 @@ fn full_load_and_a_crash_are_survived_under_a_memory_limit_of_512_mib() {
         if monotonic_ms() >= until_ms && produced() >= 768 * MIB {
             break;
         }
-        // Keeps a long run from filling the disk.
+        // Keeps a long run from filling the disk. A partition without newer records keeps its old ones for the consumers.
         let mut client = broker.client();
-        for (topic, partition, end) in older.into_iter().filter(|_| seconds > 0) {
+        let grown =
+            older.into_iter().zip(end_offsets(&broker)).filter(|(old, new)| seconds > 0 && old != new);
+        for ((topic, partition, end), _) in grown {
             assert_eq!(client.delete_records(topic, partition, end).0, 0);
         }
     }
