@@ -3,12 +3,15 @@
 //! | file | what it shows |
 //! |---|---|
 //! | `acls` | requests about ACLs: there is no authorizer |
+//! | `admin_commands` | `group`, `topic`, `cluster` and `bench` report the truth and escape text from clients |
 //! | `batches` | large batches, and batches that expand a lot |
 //! | `cli_files` | the subcommands that read a data folder |
 //! | `cli_silence` | who writes and who reads while a broker stands still |
 //! | `cli` | every subcommand as a process: exit status, JSON, one line for a failure |
+//! | `client_commands` | `produce` and `consume` with files as editors save them, and Kafka's usual flags |
 //! | `cluster` | three brokers: who leads what, how clients find it, and what a death or a stop changes |
 //! | `compatibility` | what the released commit wrote and offered still works |
+//! | `config_sources` | configuration from properties files, TOML, the environment and flags |
 //! | `damage` | a segment that lost its end takes only its partition offline |
 //! | `disk_full` | produce is refused, the rest goes on, room brings it back |
 //! | `fatal` | a disk that fails under load: exit 1, and nothing acknowledged is lost |
@@ -26,6 +29,7 @@
 //! | `members` | how brokers become members of a cluster, come back to it, and cease to be some |
 //! | `metadata_dir` | the metadata's log in a folder of its own, and on a disk that others have filled |
 //! | `metadata` | metadata that are damaged or gone are missed at the start; snapshots, and levels of older versions |
+//! | `metrics` | metrics by topic, group and error code |
 //! | `moving` | partitions that get other replicas, and logs whose start moves |
 //! | `order` | one connection's order over shards and acks |
 //! | `peer_port` | what a stranger may ask at the port for brokers |
@@ -40,17 +44,21 @@
 //! | `startup` | what the broker refuses to start with, each in one line, and what it takes |
 //! | `throttles` | replication throttles select replicas and apply on both sides |
 //! | `topic_settings` | Kafka's topic and broker settings are accepted |
+//! | `tune` | `ringlog tune` against a fake `/sys` and `/proc` |
 //! | `wal_room` | files of the log that are not needed are given back |
 //! | `wrong_directory` | a start on the wrong data directory does not lock out the right one |
 #![allow(clippy::unwrap_used)] // a test that cannot go on fails
 
 mod acls;
+mod admin_commands;
 mod batches;
 mod cli;
 mod cli_files;
 mod cli_silence;
+mod client_commands;
 mod cluster;
 mod compatibility;
+mod config_sources;
 mod damage;
 mod disk_full;
 mod fatal;
@@ -68,6 +76,7 @@ mod log;
 mod members;
 mod metadata;
 mod metadata_dir;
+mod metrics;
 mod moving;
 mod order;
 mod peer_port;
@@ -82,5 +91,6 @@ mod small_volumes;
 mod startup;
 mod throttles;
 mod topic_settings;
+mod tune;
 mod wal_room;
 mod wrong_directory;

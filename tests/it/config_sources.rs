@@ -1,0 +1,1 @@
+//! Configuration from properties files, TOML, the environment and flags.

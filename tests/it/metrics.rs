@@ -1,0 +1,1 @@
+//! Metrics by topic, group and error code.

@@ -1,0 +1,1 @@
+//! `ringlog tune` against a fake `/sys` and `/proc`.
