@@ -8,6 +8,7 @@ mod completions;
 mod consume;
 mod doctor;
 mod dump;
+mod escape;
 mod failure;
 mod group;
 mod hdr;

@@ -7,6 +7,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use serde_json::Value;
 
+use super::escape;
 use super::failure::Failure;
 
 /// Prints one JSON document on one line.
@@ -42,10 +43,10 @@ impl Table {
         Table { header: header.to_vec(), rows: Vec::new() }
     }
 
-    /// Adds a row; it has one cell for each column.
+    /// Adds a row with one cell for each column. Cells may hold text from clients, so they are escaped.
     pub fn row(&mut self, cells: Vec<String>) {
         assert_eq!(cells.len(), self.header.len(), "a row has one cell for each column");
-        self.rows.push(cells);
+        self.rows.push(cells.iter().map(|cell| escape::terminal(cell).into_owned()).collect());
     }
 
     /// Prints the table.
@@ -108,6 +109,13 @@ mod tests {
             table.render(),
             "TOPIC        PARTITIONS\na-long-name           3\nb                    12\n"
         );
+    }
+
+    #[test]
+    fn cells_are_escaped_before_they_are_measured() {
+        let mut table = Table::new(&["GROUP", "STATE"]);
+        table.row(vec!["a\nb\u{1b}".into(), "Empty".into()]);
+        assert_eq!(table.render(), "GROUP       STATE\na\\nb\\u{1b}  Empty\n");
     }
 
     #[test]

@@ -112,7 +112,7 @@ fn start_logging(args: &StartArgs) -> Result<(), Failure> {
         .log_internal_errors(false);
     match args.log_format {
         LogFormat::Text => {
-            let builder = builder.with_filter_reloading();
+            let builder = builder.fmt_fields(super::escape::LogFields).with_filter_reloading();
             let handle = builder.reload_handle();
             levels::begin(&args.log, move |directives| {
                 handle.reload(filter_of(directives)?).map_err(|e| e.to_string())
