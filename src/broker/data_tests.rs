@@ -230,7 +230,7 @@ fn a_generation_is_missed_only_in_a_folder_that_was_registered() {
     };
     let start = |image: &Image| recover(&disk, &options, &version, (&resolve(&options), 1), image).map(drop);
     let missed = start(&registered(this)).expect_err("it had a generation");
-    assert!(missed.contains("wal/CURRENT: it is missing"), "{missed}");
+    assert!(missed.contains("wal/CURRENT: the file is missing"), "{missed}");
     start(&registered(other)).expect("the disk was replaced: its node is registered on the one before");
 }
 

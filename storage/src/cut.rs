@@ -103,7 +103,7 @@ fn copy_beside(disk: &dyn Disk, path: &str, bytes: u64) -> io::Result<Output> {
         // To wait for room could be for ever: what would make some, the segments that go and the next checkpoint, waits
         // for this.
         Err(e) if is_full(&e) => Ok(Output::Uncut(format!(
-            "{path} keeps its length, for there is no room for a copy of its first {bytes} bytes: {e}"
+            "{path} was not shortened: no disk space to copy its first {bytes} bytes: {e}"
         ))),
         copied => copied,
     }
@@ -128,7 +128,7 @@ fn copy(disk: &dyn Disk, path: &str, beside: &str, bytes: u64) -> io::Result<Out
         let len = (bytes - at).min(buffer.len() as u64) as usize;
         match from.read_at(at, &mut buffer) {
             Ok(read) if read >= len => {}
-            Ok(_) => return damaged(at, &format!("it is shorter than the {bytes} bytes that were sealed")),
+            Ok(_) => return damaged(at, &format!("the sealed segment is shorter than {bytes} bytes")),
             Err(e) if !is_damage(&e) => return Err(e),
             Err(e) => return damaged(at, &e),
         }

@@ -175,9 +175,9 @@ pub enum EpochsError {
 impl fmt::Display for EpochsError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            EpochsError::Version(version) => write!(f, "version {version} of an epoch history is unknown"),
-            EpochsError::Length => write!(f, "the epoch history has another length than announced"),
-            EpochsError::Order => write!(f, "the epoch history is not ascending"),
+            EpochsError::Version(version) => write!(f, "unknown leader epoch history version {version}"),
+            EpochsError::Length => write!(f, "leader epoch history length does not match its header"),
+            EpochsError::Order => write!(f, "leader epoch history is not in ascending order"),
         }
     }
 }

@@ -475,15 +475,15 @@ pub enum IndexError {
 impl fmt::Display for IndexError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            IndexError::Length => write!(f, "the index has another length than announced"),
+            IndexError::Length => write!(f, "index length does not match its header"),
             IndexError::Magic => write!(f, "not an index file"),
-            IndexError::Version(version) => write!(f, "version {version} of an index is unknown"),
-            IndexError::Checksum => write!(f, "the index's checksum is wrong"),
-            IndexError::Beginning => write!(f, "the index is that of a segment that was still open"),
+            IndexError::Version(version) => write!(f, "unknown index version {version}"),
+            IndexError::Checksum => write!(f, "index checksum mismatch"),
+            IndexError::Beginning => write!(f, "the index covers only a prefix of its segment"),
             IndexError::OtherLog { base_offset, log_bytes } => {
-                write!(f, "the index belongs to a log of {log_bytes} bytes from offset {base_offset}")
+                write!(f, "the index is for another segment: base offset {base_offset}, {log_bytes} bytes")
             }
-            IndexError::Content => write!(f, "the index has impossible values"),
+            IndexError::Content => write!(f, "the index contains invalid values"),
         }
     }
 }

@@ -143,10 +143,10 @@ impl Job {
             Work::KeepIndex { .. } => "write index",
             Work::Sync { .. } => "sync segments",
             Work::Checkpoint { .. } => "write checkpoint",
-            Work::ListFolder { .. } => "list folder",
+            Work::ListFolder { .. } => "list directory",
             Work::RemoveFile { .. } => "remove file",
-            Work::RemoveFolder { .. } => "remove folder",
-            Work::SyncGone { .. } => "sync what was removed",
+            Work::RemoveFolder { .. } => "remove directory",
+            Work::SyncGone { .. } => "sync removals",
             Work::ReadBlock { .. } => "read block",
             Work::FindCut(_) => "find where to truncate",
             Work::Cut(_) => "truncate",
@@ -224,7 +224,7 @@ fn run_work(disk: &dyn Disk, files: &Files, work: Work) -> io::Result<Output> {
             let index = match indexes::whole(disk, (&log, &idx), base, index, indexed_from) {
                 // Without an index: fetches look for theirs batch by batch, as far as the damage.
                 Err(e) if is_damage(&e) => {
-                    return Ok(Output::Damaged(format!("{log} is sealed without its index: {e}")));
+                    return Ok(Output::Damaged(format!("{log} was sealed without an index: {e}")));
                 }
                 index => index?,
             };
@@ -273,8 +273,8 @@ fn run_work(disk: &dyn Disk, files: &Files, work: Work) -> io::Result<Output> {
                 Ok(bytes) => Output::Bytes(bytes),
                 Err(e) if !is_damage(&e) => return Err(e),
                 Err(e) => Output::Damaged(format!(
-                    "{path} at byte {position}: the block to append behind cannot be read: {e}; the partition takes \
-                     no records until the next start"
+                    "{path} at byte {position}: cannot read the active segment's last block: {e}; the partition \
+                     rejects writes until the broker restarts"
                 )),
             });
         }
@@ -337,7 +337,10 @@ fn open_in_folder(
             opened => return opened,
         }
     }
-    Err(io::Error::new(io::ErrorKind::NotFound, format!("{path}: its folder goes as often as it is made")))
+    Err(io::Error::new(
+        io::ErrorKind::NotFound,
+        format!("{path}: its directory was deleted each time it was created"),
+    ))
 }
 
 fn encoded(index: &SegmentIndex) -> Vec<u8> {
@@ -424,7 +427,7 @@ fn read_block(disk: &dyn Disk, path: &str, position: u64, len: usize) -> io::Res
     let mut block = AlignedBuffer::zeroed(BLOCK);
     let read = disk.open(path, Open::ReadDirect)?.read_at(position, &mut block)?;
     if read < len {
-        let text = format!("{read} bytes are there where {len} were synced");
+        let text = format!("short read: {read} of {len} fsynced bytes");
         return Err(io::Error::new(io::ErrorKind::UnexpectedEof, text));
     }
     Ok(block[..len].to_vec())
@@ -440,7 +443,8 @@ fn seal(disk: &dyn Disk, files: &Files, path: &str, bytes: u64) -> io::Result<Op
         file.sync().map_err(sync_failed)?;
     }
     files.forget(path);
-    Ok((size < bytes).then(|| format!("{path} at byte {size}: it ends there, {bytes} were written to it")))
+    Ok((size < bytes)
+        .then(|| format!("{path} at byte {size}: unexpected end of file, expected {bytes} bytes")))
 }
 
 /// Goes on with a segment's index by reading the headers of its batches, up to `bytes`.
@@ -459,11 +463,11 @@ fn scan_segment(
         let at = index.log_bytes();
         let mut header = [0; HEADER_BYTES];
         let read = file.read_at(at, &mut header)?;
-        let info =
-            peek(&header[..read]).map_err(|e| invalid(format!("{path}: no record batch at {at}: {e}")))?;
+        let info = peek(&header[..read])
+            .map_err(|e| invalid(format!("{path}: no record batch at byte {at}: {e}")))?;
         if !index.try_append(&info, SCAN_INTERVAL_BYTES) {
             let (first, last) = (info.base_offset, info.last_offset());
-            return Err(invalid(format!("{path}: offsets {first} to {last} at {at}")));
+            return Err(invalid(format!("{path}: unexpected offsets {first} to {last} at byte {at}")));
         }
     }
     Ok(index)

@@ -127,9 +127,9 @@ pub fn read_current(disk: &dyn Disk) -> io::Result<Option<Current>> {
         let crc: u32 = words.next()?.parse().ok()?;
         (crc == current_crc(generation, shards)).then_some(Current { generation, shards })
     })();
-    parsed
-        .map(Some)
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, format!("it is damaged: it says {text:?}")))
+    parsed.map(Some).ok_or_else(|| {
+        io::Error::new(io::ErrorKind::InvalidData, format!("the file is corrupt (contents: {text:?})"))
+    })
 }
 
 /// Whether a folder has a log, or data of partitions: some start came as far as that.

@@ -558,9 +558,9 @@ pub enum SnapshotError {
 impl fmt::Display for SnapshotError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            SnapshotError::Version(version) => write!(f, "version {version} of producer state is unknown"),
-            SnapshotError::CutShort => write!(f, "producer state is cut short"),
-            SnapshotError::Content => write!(f, "producer state has impossible values"),
+            SnapshotError::Version(version) => write!(f, "unknown producer state version {version}"),
+            SnapshotError::CutShort => write!(f, "producer state is truncated"),
+            SnapshotError::Content => write!(f, "producer state contains invalid values"),
         }
     }
 }

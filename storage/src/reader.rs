@@ -104,7 +104,7 @@ impl Opened {
     fn check(&self, read: &ColdRead) -> io::Result<()> {
         match self.cuts.get(parent(&read.log)) {
             Some(cuts) if *cuts > read.cuts && !mutant::on(Mutant::StaleIndex) => {
-                let text = format!("{}: the log was cut since", read.log);
+                let text = format!("{}: the log was truncated during the read", read.log);
                 Err(io::Error::new(io::ErrorKind::NotFound, text))
             }
             _ => Ok(()),

@@ -125,7 +125,9 @@ pub fn recover(disk: &dyn Disk, plan: &mut Plan<'_>) -> Result<Recovered, Error>
     disk.sync_dir("")?;
     let current = read_current(disk)?;
     if current.is_none() && plan.expects_data {
-        return Err(damaged_current(&format!("it is missing, but the folder held data: {RESTORE_CURRENT}")));
+        return Err(damaged_current(&format!(
+            "the file is missing from a directory that held data: {RESTORE_CURRENT}"
+        )));
     }
     let mut report = Report::default();
     let mut partitions = BTreeMap::new();
@@ -149,7 +151,7 @@ pub fn recover(disk: &dyn Disk, plan: &mut Plan<'_>) -> Result<Recovered, Error>
 }
 
 /// What to do about a generation file that says nothing.
-const RESTORE_CURRENT: &str = "restore it from a copy";
+const RESTORE_CURRENT: &str = "restore it from a backup";
 
 fn damaged_current(what: &str) -> Error {
     Error::damaged(layout::CURRENT.to_owned(), None, what.to_owned())
@@ -252,7 +254,10 @@ fn for_each_frame(
             _ => LogFile::read(disk, path)?,
         };
         if !file.still_holds(usage, &commit.info) {
-            let text = format!("{path} at byte {}: the disk cannot read it any more", commit.info.position);
+            let text = format!(
+                "{path} at byte {}: the WAL commit became unreadable during recovery",
+                commit.info.position
+            );
             return Err(io::Error::other(text));
         }
         let mut lsn = commit.info.first_lsn;
@@ -277,7 +282,7 @@ fn describe(
     (generation, shard): (u64, u32),
 ) -> Error {
     let what = format!(
-        "frames {}..{} of the log were acknowledged and are missing or damaged",
+        "acknowledged WAL frames (LSN {} to {}) are missing or corrupt",
         damage.first_missing, damage.durable
     );
     let (path, position) = match damage.after {
@@ -361,7 +366,7 @@ pub(crate) fn read_checkpoints(disk: &dyn Disk, generation: u64, shard: u32) -> 
         return Err(error);
     }
     if last.is_none() {
-        let what = "a checkpoint between the last base and the newest one is missing".to_owned();
+        let what = "a checkpoint file is missing: the base, or a delta after it".to_owned();
         return Err(Error::damaged(dir, None, what));
     }
     Ok(all)
@@ -370,12 +375,12 @@ pub(crate) fn read_checkpoints(disk: &dyn Disk, generation: u64, shard: u32) -> 
 fn read_checkpoint(disk: &dyn Disk, path: &str) -> Result<Checkpoint, Error> {
     let damaged = |what: String| Error::damaged(path.to_owned(), None, what);
     let bytes = match read_file(disk, path) {
-        Err(e) if disk::is_damage(&e) => return Err(damaged(format!("the checkpoint is damaged: {e}"))),
+        Err(e) if disk::is_damage(&e) => return Err(damaged(format!("the checkpoint is unreadable: {e}"))),
         read => read?,
     };
     Checkpoint::decode(&bytes).map_err(|bad| match bad {
-        Bad::Damaged => damaged("the checkpoint is damaged".to_owned()),
-        Bad::Newer(version) => damaged(format!("the checkpoint has the newer format {version}")),
+        Bad::Damaged => damaged("the checkpoint is corrupt".to_owned()),
+        Bad::Newer(version) => damaged(format!("checkpoint format {version} needs a newer Ringlog")),
     })
 }
 
@@ -527,7 +532,10 @@ mod tests {
         let error = recover_in(dir.path(), true).err().expect("refused");
         assert!(matches!(&error, Error::Damaged { path, .. } if path == layout::CURRENT), "{error}");
         let text = error.to_string();
-        assert!(text.starts_with("wal/CURRENT: it is damaged") && text.contains("restore it"), "{text}");
+        assert!(
+            text.starts_with("wal/CURRENT: the file is corrupt") && text.contains("restore it"),
+            "{text}"
+        );
         assert_eq!(std::fs::read_to_string(&current).unwrap(), "1 2 3\n", "nothing was changed");
     }
 }

@@ -123,16 +123,16 @@ impl SegmentWalk {
         let info = peek(self.bytes(position, HEADER_BYTES)).map_err(|e| format!("no record batch: {e}"))?;
         let left = self.end - position;
         if info.size as u64 > left {
-            return Err(format!("the batch announces {} bytes, {left} are left", info.size));
+            return Err(format!("truncated batch: its header declares {} bytes, {left} remain", info.size));
         }
         if info.size > BATCH_BYTES_MAX {
-            return Err(format!("the batch announces {} bytes, no batch is as large", info.size));
+            return Err(format!("batch length {} exceeds the maximum batch size", info.size));
         }
         if crc_is_right(self.bytes(position, info.size)) {
             Ok(info)
         } else {
             Err(format!(
-                "the checksum (CRC-32C) of the batch with offsets {} to {} is wrong",
+                "checksum (CRC-32C) mismatch in the batch with offsets {} to {}",
                 info.base_offset,
                 info.last_offset()
             ))
@@ -317,7 +317,11 @@ mod tests {
         assert_eq!((found.len(), damage[0].is_zero, damage[0].to), (1, true, 8192));
         assert_eq!(walk(&bytes, Some(first.len() as u64)).1, []);
         let (found, damage) = walk(&first, Some(first.len() as u64 - 1));
-        assert!(found.is_empty() && !damage[0].is_zero && damage[0].what.contains("are left"));
+        assert!(
+            found.is_empty()
+                && !damage[0].is_zero
+                && damage[0].what.contains("truncated batch: its header declares")
+        );
     }
 
     proptest! {

@@ -224,7 +224,7 @@ impl Survey {
         };
         let partition = self.partitions.entry(key).or_insert_with(fresh);
         if !partition.follow(frame) {
-            return Err(format!("{key}: frame {lsn} does not go on where the partition's log ends"));
+            return Err(format!("the frame at LSN {lsn} does not continue the log of partition {key}"));
         }
         if *frame == Frame::Delete {
             self.partitions.remove(&key);
@@ -314,7 +314,7 @@ pub fn cut(disk: &dyn Disk, generation: u64, shard: u32, hole: &Hole, aside: &st
     };
     if first_missing < hole.first_missing {
         let dir = layout::wal_dir(generation, shard);
-        let text = format!("{dir}: frame {first_missing}, which was whole, cannot be read any more");
+        let text = format!("{dir}: the frame at LSN {first_missing} became unreadable after the check");
         return Err(io::Error::other(text).into());
     }
     for ((path, _), file) in log.files.iter().zip(&log.contents) {

@@ -21,7 +21,7 @@ fn only_the_first_partition_suffers(broker: &Broker) {
     }
     assert_eq!(client.fetch("t", 0, 0).error_code, STORAGE_ERROR);
     assert!(client.read_all("t", 1, 0).len() > 2);
-    broker.wait_stderr("the block to append behind cannot be read", 1);
+    broker.wait_stderr("cannot read the active segment's last block", 1);
 }
 
 #[test]

@@ -16,16 +16,16 @@ macro_rules! bugs {
 }
 
 bugs! {
-    no_generation: SameGeneration, "were acknowledged and are missing or damaged";
-    no_use_id: SameUseId, "were acknowledged and are missing or damaged";
+    no_generation: SameGeneration, "acknowledged WAL frames (LSN";
+    no_use_id: SameUseId, "acknowledged WAL frames (LSN";
     acknowledged_out_of_order: DurableOutOfOrder, "acknowledged before durable";
     cut_below_the_durable_lsn: CutBelowDurable, "was taken for a torn tail";
-    recycled_early: RecycleEarly, "were acknowledged and are missing or damaged";
+    recycled_early: RecycleEarly, "acknowledged WAL frames (LSN";
     segment_before_wal: SegmentBeforeWal, "written before frame";
     reply_before_durable: AcknowledgeAtAppend, "acknowledged before durable";
     no_block_image: NoBlockImage, "writing starts on a block";
     checkpoint_before_sync: CheckpointBeforeSync, "bytes were synced";
-    rename_without_folder_sync: NoDirSync, "a checkpoint between the last base and the newest one is missing";
+    rename_without_folder_sync: NoDirSync, "a checkpoint file is missing";
     removed_before_durable: RemoveEarly, "bytes were synced";
     segment_folder_not_synced: NoSegmentDirSync, "bytes were synced";
     wal_head_not_synced: UnsyncedHead, "a commit lies within its file, whose zeros are synced";

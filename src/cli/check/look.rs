@@ -86,7 +86,7 @@ pub fn look(disk: &dyn Disk) -> io::Result<(Folder, Report)> {
     match layout::read_current(disk) {
         Ok(None) if is_registered && folder.image.topic_count() > 0 => {
             folder.blind = true;
-            let what = "it is missing, but the folder held data";
+            let what = "the file is missing from a directory that held data";
             report.findings.push(Finding::new(layout::CURRENT, what, RESTORE));
         }
         Ok(current) => folder.current = current,

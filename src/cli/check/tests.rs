@@ -440,7 +440,7 @@ fn a_generation_file_that_says_nothing_is_named_with_what_to_do() {
     damaged.flip(layout::CURRENT, 0);
     let missing = filled();
     std::fs::remove_file(missing.path(layout::CURRENT)).unwrap();
-    for (lab, what) in [(damaged, "it is damaged"), (missing, "it is missing")] {
+    for (lab, what) in [(damaged, "the file is corrupt"), (missing, "the file is missing")] {
         let findings = lab.findings();
         assert_eq!(findings.len(), 1, "{findings:?}");
         let text = findings[0].text();

@@ -298,10 +298,10 @@ impl fmt::Display for HeaderError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             HeaderError::TooShort(bytes) => {
-                write!(f, "{bytes} bytes are fewer than the {HEADER_BYTES} of a batch header")
+                write!(f, "truncated batch header: {bytes} of {HEADER_BYTES} bytes")
             }
             HeaderError::Length(length) => write!(f, "batch length {length} is smaller than its header"),
-            HeaderError::Magic(magic) => write!(f, "magic {magic} is not {MAGIC}"),
+            HeaderError::Magic(magic) => write!(f, "magic byte is {magic}, expected {MAGIC}"),
             HeaderError::Codec(id) => write!(f, "compression codec {id} is unknown"),
             HeaderError::BaseOffset(offset) => write!(f, "base offset {offset} is out of range"),
             HeaderError::Count { last_delta, count } => {

@@ -84,9 +84,9 @@ impl fmt::Display for RecordError {
             RecordError::CutShort => write!(f, "the batch ends within a record"),
             RecordError::Varint => write!(f, "a varint is too long"),
             RecordError::Length(length) => write!(f, "length {length} is out of bounds"),
-            RecordError::Header => write!(f, "a header has no key, or their number is negative"),
-            RecordError::RecordLength => write!(f, "a record's fields do not fill its length"),
-            RecordError::Trailing(bytes) => write!(f, "{bytes} bytes are left behind the last record"),
+            RecordError::Header => write!(f, "a header key is null, or the header count is negative"),
+            RecordError::RecordLength => write!(f, "a record's length does not match its fields"),
+            RecordError::Trailing(bytes) => write!(f, "{bytes} trailing bytes after the last record"),
         }
     }
 }
@@ -260,9 +260,9 @@ impl fmt::Display for OpenError {
         match self {
             OpenError::Header(e) => e.fmt(f),
             OpenError::CutShort { size, present } => {
-                write!(f, "a batch of {size} bytes ends after {present}")
+                write!(f, "truncated batch: {present} of {size} bytes")
             }
-            OpenError::Crc => write!(f, "the batch's checksum is wrong"),
+            OpenError::Crc => write!(f, "batch checksum mismatch"),
             OpenError::Decompress(e) => e.fmt(f),
         }
     }

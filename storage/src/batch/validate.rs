@@ -194,10 +194,7 @@ pub fn check_within<'a>(
     check_header(&info, rules)?;
     check_size(info.size, rules)?;
     if !crc_is_right(records) {
-        return Err(Refusal::new(
-            RefusalKind::Corrupt,
-            "Record is corrupt (the batch's CRC-32C does not fit)",
-        ));
+        return Err(Refusal::new(RefusalKind::Corrupt, "Record is corrupt (batch CRC-32C mismatch)"));
     }
     check_facts(&info, rules)?;
     let (max_timestamp, body) = check_records(&info, &records[HEADER_BYTES..], rules, limits, now_ms)?;
@@ -217,7 +214,7 @@ pub fn stored(batches: &[u8]) -> Result<Checked<'_>, Refusal> {
     let batch = batch
         .ok_or_else(|| corrupt(format!("{} bytes of a batch are missing", info.size - batches.len())))?;
     if !crc_is_right(batch) {
-        return Err(corrupt("the batch's CRC-32C does not fit".to_owned()));
+        return Err(corrupt("batch CRC-32C mismatch".to_owned()));
     }
     let (header, body) = Header::read_from_prefix(batch).expect("peek read a header");
     Ok(Checked { info, header, body: Cow::Borrowed(body) })
@@ -246,7 +243,11 @@ fn one_batch(records: &[u8]) -> Result<BatchInfo, Refusal> {
     match records.len().checked_sub(info.size) {
         Some(0) => Ok(info),
         Some(_) => invalid("A produce request may have only one record batch per partition".into()),
-        None => invalid(format!("A record batch of {} bytes ends after {}", info.size, records.len())),
+        None => invalid(format!(
+            "The record batch is truncated: its header declares {} bytes, but only {} were sent",
+            info.size,
+            records.len()
+        )),
     }
 }
 

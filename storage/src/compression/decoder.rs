@@ -161,7 +161,10 @@ impl<'a> Decoder<'a> {
     fn snappy_block(&mut self, block: &[u8]) -> Result<usize, DecodeError> {
         let claimed = snap::raw::decompress_len(block).map_err(|e| damaged(Codec::Snappy, e))?;
         if claimed > block.len().saturating_mul(SNAPPY_MAX_RATIO) {
-            return Err(damaged(Codec::Snappy, "claims more than snappy can compress"));
+            return Err(damaged(
+                Codec::Snappy,
+                "the declared size exceeds snappy's maximum compression ratio",
+            ));
         }
         if claimed > self.limits.output_bytes - self.output_bytes {
             return Err(DecodeError::Output(self.limits.output_bytes));

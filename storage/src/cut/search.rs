@@ -121,7 +121,7 @@ impl Search {
             return Ok(beginning);
         }
         headers.walk(&mut beginning, index.position_floor(*from).offset, |_| {})?;
-        let text = || format!("the batches before byte {from} do not end there");
+        let text = || format!("expected a batch boundary at byte {from}");
         beginning.continued(index).ok_or_else(|| self.damaged(&text()))
     }
 
@@ -181,11 +181,13 @@ impl<'a> Headers<'a> {
         while index.end_offset() < to {
             let at = index.log_bytes();
             if at >= search.bytes {
-                return Err(search.damaged(&format!("no batch holds offset {to}")));
+                return Err(search.damaged(&format!("no batch contains offset {to}")));
             }
             let info = self.at(at)?;
             if info.base_offset != index.end_offset() {
-                return Err(search.damaged(&format!("offset {} at {at}", info.base_offset)));
+                return Err(
+                    search.damaged(&format!("unexpected base offset {} at byte {at}", info.base_offset))
+                );
             }
             if info.last_offset() >= to {
                 break;
@@ -213,7 +215,7 @@ impl<'a> Headers<'a> {
             filled += n;
         }
         peek(&header[..filled])
-            .map_err(|e| self.search.damaged(&format!("no record batch at {position}: {e}")))
+            .map_err(|e| self.search.damaged(&format!("no record batch at byte {position}: {e}")))
     }
 
     fn read_file(&mut self, position: u64, len: usize, out: &mut [u8]) -> io::Result<()> {
@@ -224,7 +226,7 @@ impl<'a> Headers<'a> {
             self.len = file.read_at(self.start, &mut self.window)?;
         }
         if end > self.start + self.len as u64 {
-            let text = format!("{} ends at or after byte {position}", self.search.path);
+            let text = format!("{}: unexpected end of file in the read at byte {position}", self.search.path);
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, text));
         }
         let from = (position - self.start) as usize;

@@ -154,7 +154,7 @@ pub fn is_full(error: &io::Error) -> bool {
 #[must_use]
 pub fn sync_failed(error: io::Error) -> io::Error {
     let kind = if is_full(&error) { io::ErrorKind::Other } else { error.kind() };
-    io::Error::new(kind, format!("sync: {error}"))
+    io::Error::new(kind, format!("fsync failed: {error}"))
 }
 
 /// Whether an error of opening or reading a file says that what should be there is not, or cannot be had from the disk.

@@ -192,7 +192,7 @@ impl Disk for RealDisk {
             let name = entry.file_name().into_string().map_err(|name| {
                 io::Error::new(
                     io::ErrorKind::InvalidData,
-                    format!("{dir}: a name that is not UTF-8: {name:?}"),
+                    format!("{dir}: file name {name:?} is not valid UTF-8"),
                 )
             })?;
             entries.push(Entry { name, is_dir: entry.file_type()?.is_dir() });

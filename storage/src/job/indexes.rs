@@ -33,7 +33,7 @@ pub(super) fn whole(
     }
     let beginning = scan_segment(disk, log, known(disk, idx, base, indexed_from), indexed_from)?;
     beginning.continued(&rest).ok_or_else(|| {
-        let text = format!("{log}: the batches before byte {indexed_from} do not end there");
+        let text = format!("{log}: expected a batch boundary at byte {indexed_from}");
         io::Error::new(io::ErrorKind::InvalidData, text)
     })
 }

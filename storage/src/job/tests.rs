@@ -254,6 +254,6 @@ fn offsets_that_cannot_be_right_are_damage_of_a_segment_that_is_sealed() {
         };
         let output = run(&RealDisk::new(folder.path()), &Files::new(4), Job(seal)).unwrap();
         let Output::Damaged(what) = output else { panic!("{at}: {output:?}") };
-        assert!(what.contains("3.log: offsets "), "{what}");
+        assert!(what.contains("3.log: unexpected offsets "), "{what}");
     }
 }

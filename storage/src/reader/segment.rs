@@ -88,7 +88,10 @@ impl Segment {
     }
 
     pub fn too_short(&self, at: u64) -> io::Error {
-        io::Error::new(io::ErrorKind::UnexpectedEof, format!("{} ends at or after byte {at}", self.path))
+        io::Error::new(
+            io::ErrorKind::UnexpectedEof,
+            format!("{}: unexpected end of file in the read at byte {at}", self.path),
+        )
     }
 
     pub fn unreadable(&self, at: u64, error: &io::Error) -> io::Error {
@@ -232,7 +235,9 @@ pub(super) fn in_place(info: BatchInfo, offsets: Range<i64>) -> Result<BatchInfo
         return Ok(info);
     }
     let Range { start, end } = offsets;
-    Err(format!("offsets {first} to {last}, where {start} comes next and the segment ends before {end}"))
+    Err(format!(
+        "found offsets {first} to {last}, expected base offset {start} and a last offset below {end}"
+    ))
 }
 
 /// The place behind a batch that starts at a position.

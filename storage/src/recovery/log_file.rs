@@ -109,7 +109,7 @@ pub(crate) fn read_wal_heads(
             }
             Some(_) => {}
             None if LogFile::read(disk, &path)?.may_hold_beyond(generation, covered) => {
-                let what = "the head of a log file in use, with acknowledged frames, is damaged".to_owned();
+                let what = "corrupt header in a WAL file that may hold acknowledged frames".to_owned();
                 return Err(Error::damaged(path, Some(0), what));
             }
             None => {}

@@ -117,7 +117,7 @@ impl References {
 
 fn damaged(path: String, position: u64, info: &BatchInfo) -> Error {
     let what = format!(
-        "the append of offsets {} to {}, which was acknowledged and is only here, is damaged",
+        "the acknowledged batch with offsets {} to {} is corrupt, and the WAL has no copy of it",
         info.base_offset,
         info.last_offset()
     );

@@ -86,13 +86,13 @@ fn an_offline_partition_is_rolled_cut_and_deleted_as_ever() {
     assert_eq!(life.store.offline(), 2);
     life.store.delete(deleted);
     assert_eq!(life.store.offline(), 1);
-    // It goes on in a new segment. The old one is sealed without its index.
+    // It goes on in a new segment. The old one is sealed without an index.
     life.damage.clear();
     life.store.roll(rolled);
     assert!(!life.store.is_offline(rolled) && life.append(rolled, 10));
     life.settle();
     assert_eq!((life.store.offline(), life.damage.len()), (0, 1), "{:?}", life.damage);
-    assert!(life.damage[0].contains("sealed without its index"), "{:?}", life.damage);
+    assert!(life.damage[0].contains("sealed without an index"), "{:?}", life.damage);
     assert!(!folder.path().join(index_file(&key(0), 0)).exists());
     assert_eq!(life.read(rolled, 0, 1 << 20).unwrap(), 1);
     assert!(life.read(rolled, 1, 1 << 20).is_err());
@@ -164,7 +164,7 @@ fn a_cut_in_a_sealed_segment_that_cannot_be_copied_goes_on_in_a_new_one() {
     // Headers can be read, so the place to cut at is found.
     let sector = Broken::sector(&log, 300 << 10..(300 << 10) + 512);
     let no_room = Broken::full(Fault::Write, &beside(&log));
-    for (broken, why) in [(sector, "0.log at byte "), (no_room, "there is no room for a copy ")] {
+    for (broken, why) in [(sector, "0.log at byte "), (no_room, "no disk space to copy ")] {
         let folder = tempfile::tempdir().unwrap();
         let disk = FaultyDisk::new(folder.path());
         let (mut life, ix) = sealed(&disk);

@@ -10,7 +10,7 @@ use crate::store::life::Life;
 use crate::store::{FLUSHES_MAX, LogSettings};
 use uuid::Uuid;
 
-const STEPS: [&str; 4] = ["list folder", "remove file", "remove folder", "sync what was removed"];
+const STEPS: [&str; 4] = ["list directory", "remove file", "remove directory", "sync removals"];
 
 fn steps(out: &[(JobId, &str)]) -> Vec<usize> {
     (0..out.len()).filter(|at| STEPS.contains(&out[*at].1)).collect()
@@ -19,7 +19,7 @@ fn steps(out: &[(JobId, &str)]) -> Vec<usize> {
 /// Two files in each folder.
 fn answer(name: &str) -> Output {
     match name {
-        "list folder" => Output::Names(vec!["one".to_owned(), "two".to_owned()]),
+        "list directory" => Output::Names(vec!["one".to_owned(), "two".to_owned()]),
         _ => Output::Done,
     }
 }
@@ -89,8 +89,8 @@ fn a_topic_of_ten_thousand_partitions_is_removed_a_file_at_a_time_behind_the_wri
     }
     store.check();
     let all = PARTITIONS as usize;
-    assert!(counts["remove folder"] == all && counts["remove file"] >= 2 * all - 2, "{counts:?}");
-    assert!(counts["sync what was removed"] <= all / 64 + 1, "{counts:?}");
+    assert!(counts["remove directory"] == all && counts["remove file"] >= 2 * all - 2, "{counts:?}");
+    assert!(counts["sync removals"] <= all / 64 + 1, "{counts:?}");
     assert_eq!(store.partitions.iter().flatten().count(), kept.len());
     let places = store.partitions.len() * size_of::<usize>();
     assert_eq!(size_of_val(&store.partitions[..]), places, "what is left of a partition is its place");
@@ -181,7 +181,7 @@ fn a_step_waits_for_no_write_that_waits_for_room() {
     store.delete(parts[0]);
     store.delete(parts[19]);
     commit_all(&mut store);
-    assert_eq!(take_jobs(&mut store).iter().map(|job| job.1).collect::<Vec<_>>(), ["list folder"]);
+    assert_eq!(take_jobs(&mut store).iter().map(|job| job.1).collect::<Vec<_>>(), ["list directory"]);
 }
 
 #[test]

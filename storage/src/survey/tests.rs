@@ -189,7 +189,7 @@ fn a_log_file_that_cannot_be_read_does_not_pass_for_an_empty_one() {
         unreadable(&disk, commits, blocks);
         start(&disk).err().map(|error| error.to_string())
     };
-    let damaged = "wal/1/0/00000000.wal at byte 0: the head of a log file in use";
+    let damaged = "wal/1/0/00000000.wal at byte 0: corrupt header in a WAL file";
     assert!(refusal(2, &[0]).is_some_and(|error| error.starts_with(damaged)));
     assert!(refusal(2, &[0, 1, 2]).is_some_and(|error| error.starts_with(damaged)));
     for first in [0, 1] {
@@ -225,7 +225,7 @@ fn what_cannot_be_read_any_more_is_not_cut_away() {
     let before = std::fs::read(dir.path().join(&path)).unwrap();
     spoil(&disk, &path, &[2, 4]);
     let error = cut(&disk, 1, 0, &hole, "stray/damaged/x").unwrap_err().to_string();
-    assert!(error.contains("frame 2, which was whole, cannot be read any more"), "{error}");
+    assert!(error.contains("the frame at LSN 2 became unreadable"), "{error}");
     assert!(std::fs::read(dir.path().join(&path)).unwrap() == before, "nothing is cut");
     spoil(&disk, &path, &[4]);
     cut(&disk, 1, 0, &hole, "stray/damaged/x").unwrap();
