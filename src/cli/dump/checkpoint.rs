@@ -14,11 +14,11 @@ pub fn dump(source: &Source, out: &mut Lines) -> Result<(), Failure> {
         Ok(checkpoint) => checkpoint,
         Err(bad) => {
             let what = match bad {
-                Bad::Damaged => "magic, length or checksum is wrong".to_owned(),
-                Bad::Newer(version) => format!("format {version} is newer than this binary"),
+                Bad::Damaged => "invalid magic, length or checksum".to_owned(),
+                Bad::Newer(version) => format!("checkpoint format {version} needs a newer Ringlog"),
             };
             return out.line(
-                || format!("DAMAGED: {what}"),
+                || format!("CORRUPT: {what}"),
                 || json!({ "type": "damage", "position": 0, "what": what }),
             );
         }
@@ -27,7 +27,7 @@ pub fn dump(source: &Source, out: &mut Lines) -> Result<(), Failure> {
     out.line(
         || {
             format!(
-                "{kind} {}: generation {}, shard {}, covers LSN {}, durable LSN {}, {} entries",
+                "{kind} checkpoint {}: generation {}, shard {}, covers LSN {}, durable LSN {}, {} entries",
                 checkpoint.sequence,
                 checkpoint.generation,
                 checkpoint.shard,
@@ -66,7 +66,7 @@ fn decoded(state: &PartitionState) -> (Epochs, Producers) {
 fn state_text(state: &PartitionState) -> String {
     let (epochs, producers) = decoded(state);
     let mut text = format!(
-        "{}  LSN {}, offsets {}..{}, high watermark {}, {} producers, epochs",
+        "{}  LSN {}, log start offset {}, log end offset {}, high watermark {}, {} producers, leader epochs",
         state.key,
         state.applied,
         state.log_start,
@@ -86,8 +86,8 @@ fn state_text(state: &PartitionState) -> String {
                 .map(super::time_text);
         let (base, end, bytes) = (segment.base, segment.end, segment.bytes);
         text.push_str(&format!(
-            "\n    segment {base}..{end}, {bytes} bytes, max time {newest}, first batch's {first}, \
-             appended from {created} to {appended}"
+            "\n    segment {base}: end offset {end}, {bytes} bytes, max timestamp {newest} (first batch: {first}), \
+             first append {created}, last append {appended}"
         ));
     }
     text
@@ -134,6 +134,6 @@ mod tests {
         let json = state_json(&state);
         assert_eq!(json["epochs"], json!([{ "epoch": 4, "start_offset": 0 }]));
         assert_eq!((&json["end_offset"], &json["segments"][0]["bytes"]), (&json!(0), &json!(0)));
-        assert!(state_text(&state).contains("epochs 4@0\n    segment 0..0, 0 bytes"));
+        assert!(state_text(&state).contains("epochs 4@0\n    segment 0: end offset 0, 0 bytes"));
     }
 }

@@ -20,19 +20,19 @@ pub fn dump(source: &Source, out: &mut Lines) -> Result<(), Failure> {
                 || format!("{:>10}  current: log {log}, snapshot {snapshot}", 0),
                 || json!({ "type": "raft_current", "position": 0, "log": log, "snapshot": snapshot }),
             ),
-            None => damage(0, bytes.len() as u64, "magic or checksum is wrong", out),
+            None => damage(0, bytes.len() as u64, "invalid magic or checksum", out),
         };
     }
     if bytes.starts_with(raft_log::SNAPSHOT_MAGIC) {
         return match raft_log::snapshot_of(&bytes) {
             Some(snapshot) => print_snapshot(&snapshot, bytes.len(), out),
-            None => damage(0, bytes.len() as u64, "checksum or content of the snapshot is wrong", out),
+            None => damage(0, bytes.len() as u64, "invalid snapshot checksum or content", out),
         };
     }
     if source.name == "snapshot" || bytes.starts_with(SNAPSHOT_MAGIC) {
         return match snapshot_body(&bytes) {
             Some(body) => print_batch("snapshot", 12, body, out),
-            None => damage(0, bytes.len() as u64, "magic or checksum of the snapshot is wrong", out),
+            None => damage(0, bytes.len() as u64, "invalid snapshot magic or checksum", out),
         };
     }
     let usage = FileUse::decode(&bytes);
@@ -48,7 +48,7 @@ pub fn dump(source: &Source, out: &mut Lines) -> Result<(), Failure> {
                 }
             }
             Part::Gap { kind: GapKind::Damaged, from, to } => {
-                damage(from, to, "a commit whose checksum is wrong (torn, if nothing valid follows)", out)?;
+                damage(from, to, "commit checksum mismatch (a torn write if no valid commit follows)", out)?;
             }
             Part::Gap { .. } => {}
         }
@@ -80,39 +80,43 @@ fn print_records(at: usize, records: &[LogRecord], out: &mut Lines) -> Result<()
     for record in records {
         let (text, json) = match record {
             LogRecord::Base { index, term } => (
-                format!("base: behind entry {index} of term {term}"),
+                format!("base: the log starts after entry {index} of term {term}"),
                 json!({ "type": "raft_base", "position": at, "index": index, "term": term }),
             ),
             LogRecord::HardState(HardState { term, vote, commit }) => {
                 let vote = vote.checked_sub(1);
-                let voted = vote.map_or_else(|| "nobody".to_owned(), |node| format!("broker {node}"));
+                let voted = vote.map_or_else(|| "no broker".to_owned(), |node| format!("broker {node}"));
                 (
-                    format!("hard state: term {term}, voted for {voted}, committed up to {commit}"),
+                    format!("hard state: term {term}, voted for {voted}, commit index {commit}"),
                     json!({ "type": "raft_hard_state", "position": at, "term": term, "vote": vote, "commit": commit }),
                 )
             }
             LogRecord::Entry { index, term, data } => (
                 format!(
                     "entry {index} of term {term}{}",
-                    if data.is_some() { ":" } else { ", of Raft's own" }
+                    if data.is_some() { ":" } else { ", Raft-internal" }
                 ),
                 json!({ "type": "raft_entry", "position": at, "index": index, "term": term,
                     "bytes": data.as_ref().map(|data| data.len()) }),
             ),
             LogRecord::Truncate(index) => (
-                format!("truncate: entries from {index} on are void"),
+                format!("truncate: discard entries from index {index} on"),
                 json!({ "type": "raft_truncate", "position": at, "index": index }),
             ),
-            LogRecord::Count(count) => {
-                (format!("count: {count}"), json!({ "type": "raft_count", "position": at, "count": count }))
-            }
+            LogRecord::Count(count) => (
+                format!("run counter: {count}"),
+                json!({ "type": "raft_count", "position": at, "count": count }),
+            ),
             LogRecord::PeerCount(peer, known) => (
-                format!("count of broker {} on {}: {}", peer.node, peer.directory, known.count),
+                format!(
+                    "run counter of broker {} (directory id {}): {}",
+                    peer.node, peer.directory, known.count
+                ),
                 json!({ "type": "raft_peer_count", "position": at, "node_id": peer.node,
                     "directory_id": peer.directory, "count": known.count }),
             ),
             LogRecord::Said(said) => (
-                format!("count told to the other brokers: {}", said.count),
+                format!("run counter last sent to peers: {}", said.count),
                 json!({ "type": "raft_said_count", "position": at, "count": said.count }),
             ),
         };
@@ -126,7 +130,7 @@ fn print_records(at: usize, records: &[LogRecord], out: &mut Lines) -> Result<()
 
 fn damage(from: u64, to: u64, what: &str, out: &mut Lines) -> Result<(), Failure> {
     out.line(
-        || format!("{from:>10}  {} bytes DAMAGED: {what}", to - from),
+        || format!("{from:>10}  {} bytes CORRUPT: {what}", to - from),
         || json!({ "type": "damage", "position": from, "bytes": to - from, "what": what }),
     )
 }
@@ -140,7 +144,10 @@ fn print_batch(kind: &str, at: usize, bytes: &[u8], out: &mut Lines) -> Result<(
     out.line(
         || {
             let (offset, time, count) = (batch.offset, batch.timestamp_ms, batch.records.len());
-            format!("{at:>10}  {kind}: offset {offset}, {time} ms, {count} records, {} bytes", bytes.len())
+            format!(
+                "{at:>10}  {kind}: offset {offset}, timestamp {time} ms, {count} records, {} bytes",
+                bytes.len()
+            )
         },
         || {
             json!({ "type": kind, "position": at, "bytes": bytes.len(), "offset": batch.offset,

@@ -25,23 +25,23 @@ pub struct DumpArgs {
 
 #[derive(Subcommand, Debug)]
 enum What {
-    /// A write-ahead log file: wal/GENERATION/SHARD/N.wal
+    /// Print a write-ahead log (WAL) file: wal/GENERATION/SHARD/N.wal
     Wal(RecordArgs),
-    /// A segment: topics/TOPIC_ID/PARTITION/BASE_OFFSET.log
+    /// Print a log segment: topics/TOPIC_ID/PARTITION/BASE_OFFSET.log
     Segment(RecordArgs),
-    /// A segment's index: topics/TOPIC_ID/PARTITION/BASE_OFFSET.idx
+    /// Print a segment's index: topics/TOPIC_ID/PARTITION/BASE_OFFSET.idx
     Index(FileArgs),
-    /// The metadata: metadata/raft/N.log, N.snapshot or current
+    /// Print a Raft metadata file: metadata/raft/N.log, N.snapshot or current
     Metadata(FileArgs),
-    /// A checkpoint: checkpoint/GENERATION/SHARD/N.ckpt
+    /// Print a checkpoint: checkpoint/GENERATION/SHARD/N.ckpt
     Checkpoint(FileArgs),
 }
 
 #[derive(Args, Debug)]
 struct FileArgs {
-    /// The file
+    /// Path of the file to print
     file: PathBuf,
-    /// Print a JSON object on each line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
 }
@@ -50,7 +50,7 @@ struct FileArgs {
 struct RecordArgs {
     #[command(flatten)]
     file: FileArgs,
-    /// Show every record of every batch, compressed ones opened
+    /// Also print the records of each batch, decompressed
     #[arg(long)]
     records: bool,
 }
@@ -91,12 +91,14 @@ impl Source {
                 return Err(Failure::unreadable(path, &e));
             }
             _ => {
-                let why = format!("{shown} is no file: give one of a ringlog data folder");
+                let why = format!("{shown} is not a file: give the path of a file in a data directory");
                 return Err(Failure::failed(why));
             }
         }
         let name = path.file_name().and_then(|name| name.to_str());
-        let name = name.ok_or_else(|| Failure::failed(format!("{shown}: its name is not UTF-8")))?.to_owned();
+        let name = name
+            .ok_or_else(|| Failure::failed(format!("{shown}: the file name is not valid UTF-8")))?
+            .to_owned();
         let folder = path.parent().filter(|p| !p.as_os_str().is_empty()).unwrap_or(Path::new("."));
         Ok(Source { disk: RealDisk::new(folder), name, shown })
     }

@@ -36,7 +36,7 @@ pub fn header_json(mut object: Map<String, Value>, info: &BatchInfo) -> Value {
 /// A batch's header for people.
 pub fn header_text(info: &BatchInfo) -> String {
     let mut text = format!(
-        "offsets {}..{}, {} records, {} bytes, epoch {}, {}, max time {}",
+        "offsets {} to {}, {} records, {} bytes, leader epoch {}, compression {}, max timestamp {}",
         info.base_offset,
         info.last_offset(),
         info.record_count,
@@ -47,7 +47,7 @@ pub fn header_text(info: &BatchInfo) -> String {
     );
     if info.has_producer_id() {
         text.push_str(&format!(
-            ", producer {} epoch {} sequence {}..{}",
+            ", producer id {}, producer epoch {}, sequences {} to {}",
             info.producer_id,
             info.producer_epoch,
             info.base_sequence,
@@ -85,7 +85,7 @@ pub fn print(batch: &[u8], out: &mut Lines) -> Result<(), Failure> {
 
 fn wrong(error: &dyn std::fmt::Display, out: &mut Lines) -> Result<(), Failure> {
     out.line(
-        || format!("    DAMAGED records: {error}"),
+        || format!("    CORRUPT records: {error}"),
         || json!({ "type": "damage", "what": error.to_string() }),
     )
 }
@@ -120,7 +120,7 @@ fn put(object: &mut Map<String, Value>, name: &str, bytes: Option<&[u8]>) {
 
 fn record_text(offset: i64, timestamp_ms: i64, record: &Record<'_>) -> String {
     let mut text = format!(
-        "    offset {offset}, {}, key {}, value {}",
+        "    offset {offset}, timestamp {}, key {}, value {}",
         super::time_text(timestamp_ms),
         shown(record.key),
         shown(record.value)
@@ -181,6 +181,6 @@ mod tests {
         assert_eq!(json["headers"], json!([{ "name": "h", "value": null }]));
         let header = header_json(Map::new(), &opened.info);
         assert_eq!((&header["compression"], &header["last_offset"]), (&json!("zstd"), &json!(40)));
-        assert!(header_text(&opened.info).starts_with("offsets 40..40, 1 records"));
+        assert!(header_text(&opened.info).starts_with("offsets 40 to 40, 1 records"));
     }
 }

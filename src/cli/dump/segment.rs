@@ -22,7 +22,7 @@ pub fn dump(source: &Source, with_records: bool, out: &mut Lines) -> Result<(), 
                 if info.base_offset != expected && !std::mem::take(&mut behind_damage) {
                     let found = info.base_offset;
                     out.line(
-                        || format!("{position:>12}  OFFSETS do not go on: {found} where {expected} should be"),
+                        || format!("{position:>12}  OFFSET GAP: found offset {found}, expected {expected}"),
                         || json!({ "type": "offset_gap", "position": position, "expected": expected, "found": found }),
                     )?;
                 }
@@ -53,7 +53,7 @@ pub fn dump(source: &Source, with_records: bool, out: &mut Lines) -> Result<(), 
                         } else {
                             found.what.clone()
                         };
-                        let word = if found.is_zero { "" } else { "DAMAGED: " };
+                        let word = if found.is_zero { "" } else { "CORRUPT: " };
                         format!("{:>12}  {bytes} bytes {word}{what}", found.from)
                     },
                     || json!({ "type": kind, "position": found.from, "bytes": bytes, "what": found.what }),
@@ -63,7 +63,12 @@ pub fn dump(source: &Source, with_records: bool, out: &mut Lines) -> Result<(), 
     }
     let unreadable = walk.unreadable().to_vec();
     out.line(
-        || format!("{end:>12}  end: {batches} batches, offsets {base}..{expected}, {damaged} bytes damaged"),
+        || {
+            format!(
+                "{end:>12}  end: {batches} batches, base offset {base}, end offset {expected}, \
+                 {damaged} corrupt bytes"
+            )
+        },
         || {
             json!({ "type": "end", "bytes": end, "batches": batches, "base_offset": base, "end_offset": expected,
                 "damaged_bytes": damaged, "unreadable_blocks": unreadable })
@@ -79,7 +84,7 @@ pub fn dump_index(source: &Source, out: &mut Lines) -> Result<(), Failure> {
             out.line(
                 || {
                     format!(
-                        "index of offsets {}..{}, {} bytes of log, max time {}",
+                        "index: base offset {}, end offset {}, covers {} segment bytes, max timestamp {}",
                         index.base_offset(),
                         index.end_offset(),
                         index.log_bytes(),
@@ -95,7 +100,7 @@ pub fn dump_index(source: &Source, out: &mut Lines) -> Result<(), Failure> {
                 out.line(
                     || {
                         format!(
-                            "  offset {} at {}, max time before {}",
+                            "  offset {} at byte {}, max timestamp of earlier batches {}",
                             place.0,
                             place.1,
                             super::time_text(before)
@@ -110,9 +115,9 @@ pub fn dump_index(source: &Source, out: &mut Lines) -> Result<(), Failure> {
             Ok(())
         }
         Err(error) => {
-            let what = format!("{error}; the broker builds it again from the segment at its first use");
+            let what = format!("{error}; the broker rebuilds the index from the segment on first use");
             out.line(
-                || format!("DAMAGED: {what}"),
+                || format!("CORRUPT: {what}"),
                 || json!({ "type": "damage", "position": 0, "what": what }),
             )
         }

@@ -35,16 +35,16 @@ pub fn dump(source: &Source, with_records: bool, out: &mut Lines) -> Result<(), 
 /// Prints what a file's first block says.
 pub fn print_head(usage: Option<&FileUse>, out: &mut Lines) -> Result<(), Failure> {
     let Some(usage) = usage else {
-        let what = "the file's head is damaged, or it was not used yet";
+        let what = "invalid file header: corrupt, or the file has not been used yet";
         return out.line(
-            || format!("{:>10}  DAMAGED: {what}", 0),
+            || format!("{:>10}  CORRUPT: {what}", 0),
             || json!({ "type": "damage", "position": 0, "bytes": BLOCK, "what": what }),
         );
     };
     out.line(
         || {
             format!(
-                "{:>10}  head: generation {}, shard {}, use {} (id {:016x}), first LSN {}, {} bytes",
+                "{:>10}  header: generation {}, shard {}, sequence {}, use id {:016x}, first LSN {}, {} bytes",
                 0,
                 usage.generation,
                 usage.shard,
@@ -85,8 +85,8 @@ impl GapKind {
     fn text(self) -> &'static str {
         match self {
             GapKind::Empty => "empty",
-            GapKind::Former => "left from a former use of the file",
-            GapKind::Damaged => "DAMAGED: a commit whose checksum is wrong (torn, if nothing valid follows)",
+            GapKind::Former => "stale data from before the file was recycled",
+            GapKind::Damaged => "CORRUPT: commit checksum mismatch (a torn write if no valid commit follows)",
         }
     }
 }
@@ -156,9 +156,9 @@ fn kind_of(block: &[u8], usage: Option<&FileUse>, position: u64) -> GapKind {
 fn print_commit(bytes: &[u8], info: &CommitInfo, with_records: bool, out: &mut Lines) -> Result<(), Failure> {
     let position = info.position;
     let lsns = if info.frames == 0 {
-        "no frames".to_owned()
+        "empty".to_owned()
     } else {
-        format!("LSN {}..{}", info.first_lsn, info.last_lsn())
+        format!("LSN {} to {}", info.first_lsn, info.last_lsn())
     };
     out.line(
         || {
@@ -197,35 +197,39 @@ fn print_frame(
     let text = match frame {
         Frame::Append { segment, position, batch } => {
             let header =
-                peek(batch.0).map_or_else(|e| format!("DAMAGED: {e}"), |info| records::header_text(&info));
-            format!("append to segment {segment} at {position}: {header}")
+                peek(batch.0).map_or_else(|e| format!("CORRUPT: {e}"), |info| records::header_text(&info));
+            format!("append to segment {segment} at byte {position}: {header}")
         }
         Frame::LogStart { start } => format!("log start offset {start}"),
-        Frame::Roll { segment } => format!("segment {segment} begins"),
+        Frame::Roll { segment } => format!("roll to segment {segment}"),
         Frame::Delete => "partition deleted".to_owned(),
         Frame::Truncate { segment, position, end, producers, .. } => {
             let producers = if producers.is_empty() {
-                "producers unchanged".to_owned()
+                "producer state unchanged".to_owned()
             } else {
-                format!("{} bytes of producers", producers.len())
+                format!("{} bytes of producer state", producers.len())
             };
-            format!("truncated to offset {end}: segment {segment} ends at {position}, {producers}")
+            format!("truncate to offset {end}: segment {segment} ends at byte {position}, {producers}")
         }
-        Frame::Restart { start } => format!("truncated wholly: goes on at offset {start}"),
+        Frame::Restart { start } => format!("truncate fully and start at offset {start}"),
         Frame::EpochStart { epoch, start } => format!("leader epoch {epoch} begins at offset {start}"),
         Frame::HighWatermark { offset } => format!("high watermark {offset}"),
-        Frame::InMemory { counts: true } => "records count in memory from here on".to_owned(),
-        Frame::InMemory { counts: false } => "records count once they are durable from here on".to_owned(),
+        Frame::InMemory { counts: true } => {
+            "async durability on: records are acknowledged from memory".to_owned()
+        }
+        Frame::InMemory { counts: false } => {
+            "async durability off: records are acknowledged once durable".to_owned()
+        }
         Frame::Reference { segment, position, crc, header } => {
             let header =
-                peek(header).map_or_else(|e| format!("DAMAGED: {e}"), |info| records::header_text(&info));
-            format!("append in segment {segment} at {position}, CRC {crc:08x}: {header}")
+                peek(header).map_or_else(|e| format!("CORRUPT: {e}"), |info| records::header_text(&info));
+            format!("reference to segment {segment} at byte {position}, CRC {crc:08x}: {header}")
         }
         Frame::BlockImage { segment, position, bytes } => {
-            format!("image of segment {segment} at {position}, {} bytes", bytes.len())
+            format!("block image of segment {segment} at byte {position}, {} bytes", bytes.len())
         }
     };
-    out.line(|| format!("{at:>10}    {lsn}  {key}  {text}"), || frame_json(lsn, at, key, frame))
+    out.line(|| format!("{at:>10}    LSN {lsn}  {key}  {text}"), || frame_json(lsn, at, key, frame))
 }
 
 fn frame_json(lsn: Lsn, at: usize, key: &PartitionKey, frame: &Frame<'_>) -> Value {
