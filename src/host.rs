@@ -26,8 +26,7 @@ const _: () = assert!(FILES_KEPT < FILES_MIN);
 /// Magic numbers of file systems that keep nothing.
 const TMPFS: i64 = 0x0102_1994;
 const RAMFS: i64 = 0x8584_58f6;
-const NO_IO_URING: &str =
-    "this kernel has no io_uring: Linux 5.14 or newer, built with CONFIG_IO_URING, is needed";
+const NO_IO_URING: &str = "this kernel has no io_uring: use Linux 5.14 or newer, built with CONFIG_IO_URING";
 
 /// Raises a soft limit to its hard limit, if that is permitted, and returns the soft limit.
 fn raise(resource: libc::__rlimit_resource_t) -> io::Result<u64> {
@@ -77,20 +76,19 @@ fn clients_of(files: u64) -> u64 {
 /// # Errors
 /// The first finding.
 pub fn check_process(executors: u64) -> Result<(), String> {
-    let files =
-        raise(libc::RLIMIT_NOFILE).map_err(|e| format!("reading the limit of open files failed: {e}"))?;
+    let files = raise(libc::RLIMIT_NOFILE).map_err(|e| format!("cannot read the open file limit: {e}"))?;
     if files < FILES_MIN {
         return Err(format!(
-            "only {files} files may be open, at least {FILES_MIN} are needed: raise it with `ulimit -n` or \
+            "the open file limit is {files}, but the broker needs {FILES_MIN}: raise it with `ulimit -n` or \
              LimitNOFILE= in the service unit"
         ));
     }
     let locked =
-        raise(libc::RLIMIT_MEMLOCK).map_err(|e| format!("reading the limit of locked memory failed: {e}"))?;
+        raise(libc::RLIMIT_MEMLOCK).map_err(|e| format!("cannot read the locked memory limit: {e}"))?;
     let needed = locked_bytes(executors);
     if locked < needed {
         return Err(format!(
-            "only {} KiB of memory may be locked, {executors} executors need {} KiB: {}",
+            "the locked memory limit is {} KiB, but {executors} executors need {} KiB: {}",
             locked / 1024,
             needed / 1024,
             locked::FIX
@@ -108,7 +106,7 @@ fn check_mapped_reads() -> Result<(), String> {
     let tried = program.and_then(|program| program.make_resident(&program.share(1)?, 0, 1));
     match tried {
         Err(e) if e.raw_os_error() == Some(libc::EINVAL) => {
-            Err("this kernel cannot read closed segments: Linux 5.14 or newer is needed".to_owned())
+            Err("this kernel has no MADV_POPULATE_READ: use Linux 5.14 or newer".to_owned())
         }
         // Whatever else goes wrong here is of this file alone.
         _ => Ok(()),
@@ -133,7 +131,7 @@ pub fn locked_bytes(executors: u64) -> u64 {
 /// # Errors
 /// The kernel does not name them.
 pub fn allowed_cores() -> Result<Vec<usize>, String> {
-    let allowed = sched_getaffinity(None).map_err(|e| format!("the kernel does not name the cores: {e}"))?;
+    let allowed = sched_getaffinity(None).map_err(|e| format!("cannot read the CPU affinity: {e}"))?;
     Ok((0..CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core)).collect())
 }
 
@@ -156,11 +154,11 @@ pub fn stay_on(cores: &[u32]) -> Result<(), String> {
     let mut set = CpuSet::new();
     for core in cores {
         if !allowed.contains(&(*core as usize)) {
-            return Err(format!("there is no core {core}, or not for this process"));
+            return Err(format!("core {core} does not exist or is outside this process's CPU affinity"));
         }
         set.set(*core as usize);
     }
-    sched_setaffinity(None, &set).map_err(|e| format!("the kernel refuses: {e}"))
+    sched_setaffinity(None, &set).map_err(|e| format!("cannot set the CPU affinity: {e}"))
 }
 
 /// Where this kernel has the counters of an io_uring ring, in bytes from the ring's start.
@@ -203,12 +201,12 @@ pub fn check_io_uring() -> Result<(), String> {
     check_io_uring_is_enabled()?;
     Err(match error.raw_os_error() {
         Some(libc::ENOSYS) => NO_IO_URING.to_owned(),
-        Some(libc::ENOMEM) => format!("io_uring cannot be set up: {}", locked::exhausted()),
+        Some(libc::ENOMEM) => format!("cannot set up io_uring: {}", locked::exhausted()),
         Some(libc::EPERM | libc::EACCES) => {
             "io_uring is blocked: allow it in the SELinux or AppArmor policy, or in the seccomp profile"
                 .to_owned()
         }
-        _ => format!("io_uring cannot be set up: {error}"),
+        _ => format!("cannot set up io_uring: {error}"),
     })
 }
 
@@ -224,7 +222,7 @@ fn check_io_uring_is_enabled() -> Result<(), String> {
         // 1 leaves it to privileged processes.
         "1" if user() == 0 => Ok(()),
         value @ ("1" | "2") => Err(format!(
-            "io_uring is blocked by kernel.io_uring_disabled={value}: set `sysctl kernel.io_uring_disabled=0`"
+            "io_uring is blocked by kernel.io_uring_disabled={value}: run `sysctl kernel.io_uring_disabled=0`"
         )),
         _ => Ok(()),
     }
@@ -237,7 +235,7 @@ fn check_io_uring_is_enabled() -> Result<(), String> {
 /// The first finding.
 pub fn check_data_dir(dir: &Path) -> Result<(), String> {
     let path = CString::new(dir.as_os_str().as_bytes())
-        .map_err(|_| "the data folder's name is not usable".to_owned())?;
+        .map_err(|_| "the data directory path contains a NUL byte".to_owned())?;
     // SAFETY: `stat` is plain data that the call fills; the path is a C string that lives across it.
     let kind = unsafe {
         let mut stat: libc::statfs = std::mem::zeroed();
@@ -248,7 +246,7 @@ pub fn check_data_dir(dir: &Path) -> Result<(), String> {
     };
     if kind == TMPFS || kind == RAMFS {
         return Err(format!(
-            "{} is on a file system in memory, which keeps nothing: choose a folder on a disk with --data-dir",
+            "{} is on a file system in memory, which is not durable: set --data-dir to a directory on a disk",
             dir.display()
         ));
     }
@@ -298,8 +296,9 @@ fn refuse_root(dir: &Path, own: u32) -> Result<(), String> {
     // another user, `own`.
     match std::fs::metadata(dir.join("LOCK")).map(|lock| lock.uid()) {
         Ok(theirs) if user() == 0 && theirs != own => Err(format!(
-            "what is in {0} belongs to another user, whose broker would not start after one of root's: put \
-             `sudo -u '#{theirs}'` before the command, or give it to root for good with `chown -R 0 {0}`",
+            "the files in {0} belong to another user, and files created by root would keep that user's broker \
+             from starting: put `sudo -u '#{theirs}'` before the command, or make root the owner with \
+             `chown -R 0 {0}`",
             dir.display()
         )),
         _ => Ok(()),
@@ -331,7 +330,7 @@ pub fn explained_to_broker(place: &Path, error: &io::Error) -> String {
     }
     let folder = if place.is_dir() { place } else { place.parent().unwrap_or(place) };
     let (user, folder) = (user(), folder.display());
-    format!("{error}; it belongs to root: give it to this user with `sudo chown -R {user} {folder}`")
+    format!("{error}; it belongs to root: make this user the owner with `sudo chown -R {user} {folder}`")
 }
 
 /// Bytes of the file system that holds `dir`.
@@ -372,7 +371,7 @@ pub fn lock(dir: &Path, explain: fn(&Path, &io::Error) -> String) -> Result<std:
     match file.try_lock() {
         Ok(()) => Ok(file),
         Err(std::fs::TryLockError::WouldBlock) => Err(format!(
-            "{} is in use by another ringlog process: stop that one, or choose another --data-dir",
+            "{} is in use by another ringlog process: stop that process, or choose another --data-dir",
             dir.display()
         )),
         Err(std::fs::TryLockError::Error(e)) => Err(format!("{} cannot be locked: {e}", path.display())),
@@ -397,7 +396,10 @@ mod tests {
             std::thread::spawn(cores).join().unwrap()
         };
         assert_eq!(std::thread::spawn(started).join().unwrap(), Ok(vec![last]));
-        assert_eq!(stay_on(&[4_095]).unwrap_err(), "there is no core 4095, or not for this process");
+        assert_eq!(
+            stay_on(&[4_095]).unwrap_err(),
+            "core 4095 does not exist or is outside this process's CPU affinity"
+        );
     }
 
     #[test]

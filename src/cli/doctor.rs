@@ -36,14 +36,15 @@ const FILES_WANTED: u64 = 65_536;
 const MAPPINGS_WANTED: u64 = 65_530;
 /// The oldest kernel with all that a broker uses: MADV_POPULATE_READ came last.
 const KERNEL_MIN: (u32, u32) = (5, 14);
+const DATA_DIR_CHECK: &str = "data folder";
 
 /// What `ringlog doctor` takes.
 #[derive(Args, Debug)]
 pub struct DoctorArgs {
-    /// The data folder, or where it is to be
+    /// Data directory to check; it does not have to exist yet
     #[arg(long, value_name = "DIR", default_value = "./ringlog-data")]
     data_dir: PathBuf,
-    /// Print one JSON document
+    /// Print the report as one JSON document
     #[arg(long)]
     json: bool,
 }
@@ -89,6 +90,11 @@ impl Finding {
         self
     }
 
+    /// The check's name in the text report. The JSON name is stable.
+    fn label(&self) -> &'static str {
+        if self.check == DATA_DIR_CHECK { "data directory" } else { self.check }
+    }
+
     fn json(&self) -> Value {
         json!({ "check": self.check, "level": self.level.name(), "found": self.found,
             "fix": if self.fix.is_empty() { Value::Null } else { json!(self.fix) }, "figures": self.figures })
@@ -105,7 +111,7 @@ pub fn run(args: &DoctorArgs) -> Result<(), Failure> {
         return printed;
     }
     Err(Failure::failed(format!(
-        "{fails} of {} checks failed: a broker will not run well, or not at all",
+        "{fails} of {} checks failed: apply the fixes in the report before you start a broker",
         findings.len()
     )))
 }
@@ -117,13 +123,13 @@ fn print(findings: &[Finding], fails: usize, args: &DoctorArgs) -> Result<(), Fa
         return output::print_json(&json!({ "data_dir": args.data_dir.display().to_string(), "fails": fails,
             "warnings": warns, "findings": list }));
     }
-    let mut table = Table::new(&["CHECK", "RESULT", "FOUND"]);
+    let mut table = Table::new(&["CHECK", "RESULT", "DETAILS"]);
     for finding in findings {
-        table.row(vec![finding.check.into(), finding.level.name().into(), finding.found.clone()]);
+        table.row(vec![finding.label().into(), finding.level.name().into(), finding.found.clone()]);
     }
     table.print()?;
     for finding in findings.iter().filter(|f| f.level != Level::Ok) {
-        output::print_line(&format!("{} {}: {}", finding.level.name(), finding.check, finding.fix))?;
+        output::print_line(&format!("{} {}: {}", finding.level.name(), finding.label(), finding.fix))?;
     }
     Ok(())
 }
@@ -157,14 +163,14 @@ fn kernel(release: &str) -> Finding {
     let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map(|n| n.parse::<u32>().unwrap_or(0));
     let version = (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0));
     let level = if version >= KERNEL_MIN { Level::Ok } else { Level::Fail };
-    let fix = format!("run a kernel of {}.{} or newer", KERNEL_MIN.0, KERNEL_MIN.1);
+    let fix = format!("upgrade to Linux {}.{} or newer", KERNEL_MIN.0, KERNEL_MIN.1);
     Finding::new("kernel", level, format!("Linux {release}"), fix)
 }
 
 fn io_uring() -> Finding {
     match host::check_io_uring() {
-        Ok(()) => Finding::new("io_uring", Level::Ok, "a ring can be made", ""),
-        Err(line) => Finding::new("io_uring", Level::Fail, "a ring cannot be made", line),
+        Ok(()) => Finding::new("io_uring", Level::Ok, "available", ""),
+        Err(line) => Finding::new("io_uring", Level::Fail, "not available", line),
     }
 }
 
@@ -189,42 +195,43 @@ fn shown_limit(value: u64, unit: u64, name: &str) -> String {
 
 fn locked_memory(limit: Option<(u64, u64)>, shards: usize) -> Finding {
     let Some((_, hard)) = limit else {
-        return Finding::new("locked memory", Level::Warn, "the limit cannot be read", "mount /proc");
+        return Finding::new("locked memory", Level::Warn, "cannot read the limit", "mount /proc");
     };
     let needed = host::locked_bytes(shards as u64 + 1);
     let level = if hard >= needed { Level::Ok } else { Level::Fail };
     let fix = format!(
-        "raise it to {} KiB or more with `ulimit -l` or LimitMEMLOCK= in the service unit",
+        "raise the limit to {} KiB or more with `ulimit -l` or LimitMEMLOCK= in the service unit",
         needed / 1024
     );
-    let found =
-        format!("{} may be locked, {} KiB are needed", shown_limit(hard, 1024, " KiB"), needed / 1024);
+    let found = format!("hard limit {}, {} KiB needed", shown_limit(hard, 1024, " KiB"), needed / 1024);
     Finding::new("locked memory", level, found, fix)
         .with(json!({ "limit_bytes": hard, "needed_bytes": needed }))
 }
 
 fn open_files(limit: Option<(u64, u64)>) -> Finding {
     let Some((_, hard)) = limit else {
-        return Finding::new("open files", Level::Warn, "the limit cannot be read", "mount /proc");
+        return Finding::new("open files", Level::Warn, "cannot read the limit", "mount /proc");
     };
     let level = match hard {
         n if n < host::FILES_MIN => Level::Fail,
         n if n < FILES_WANTED => Level::Warn,
         _ => Level::Ok,
     };
-    let fix =
-        format!("raise it to {FILES_WANTED} or more with `ulimit -n` or LimitNOFILE= in the service unit");
-    let found = format!("{} may be open (hard limit)", shown_limit(hard, 1, ""));
+    let fix = format!(
+        "raise the limit to {FILES_WANTED} or more with `ulimit -n` or LimitNOFILE= in the service unit"
+    );
+    let found = format!("hard limit {}", shown_limit(hard, 1, ""));
     Finding::new("open files", level, found, fix).with(json!({ "limit_files": hard }))
 }
 
 fn mappings(count: Option<u64>) -> Finding {
     let Some(count) = count else {
-        return Finding::new("vm.max_map_count", Level::Warn, "it cannot be read", "mount /proc");
+        return Finding::new("vm.max_map_count", Level::Warn, "cannot read the limit", "mount /proc");
     };
     let level = if count >= MAPPINGS_WANTED { Level::Ok } else { Level::Warn };
     let fix = format!(
-        "`sysctl vm.max_map_count={MAPPINGS_WANTED}`, the kernel's own default, and in /etc/sysctl.d/"
+        "raise it to the kernel's default of {MAPPINGS_WANTED} or more with `sudo ringlog tune --apply`, or in \
+         /etc/sysctl.d/"
     );
     Finding::new("vm.max_map_count", level, format!("{count} mappings"), fix)
         .with(json!({ "mappings": count }))
@@ -233,19 +240,16 @@ fn mappings(count: Option<u64>) -> Finding {
 fn cpus() -> Finding {
     let cores = cores();
     let level = if cores >= 4 { Level::Ok } else { Level::Warn };
-    let fix = "fewer than 4 cores: executors are not pinned and share cores with other work; fine for trying it out";
+    let fix = "use 4 or more cores in production: with fewer, shards are not pinned and share cores with other work";
     Finding::new("cpu", level, format!("{cores} cores usable"), fix).with(json!({ "cores": cores }))
 }
 
 fn governor(governor: Option<String>) -> Finding {
     match governor {
-        None => {
-            Finding::new("cpu governor", Level::Ok, "not known here (a virtual machine, most likely)", "")
-        }
+        None => Finding::new("cpu governor", Level::Ok, "not exposed (usual in a virtual machine)", ""),
         Some(name) => {
             let level = if name == "performance" { Level::Ok } else { Level::Warn };
-            let fix =
-                "`cpupower frequency-set -g performance`: changing clock rates show in the tail latency";
+            let fix = "frequency scaling adds tail latency: run `sudo ringlog tune --apply` to select `performance`";
             Finding::new("cpu governor", level, name, fix)
         }
     }
@@ -253,13 +257,13 @@ fn governor(governor: Option<String>) -> Finding {
 
 fn clock(source: Option<String>) -> Finding {
     let Some(name) = source else {
-        return Finding::new("clock source", Level::Ok, "not known here", "");
+        return Finding::new("clock source", Level::Ok, "not exposed", "");
     };
     // These are read without a system call.
     let fast =
         ["tsc", "kvm-clock", "hyperv_clocksource_tsc_page", "arch_sys_counter"].contains(&name.as_str());
     let level = if fast { Level::Ok } else { Level::Warn };
-    let fix = "every look at this clock is a system call; boot with `clocksource=tsc tsc=reliable` if the CPU has \
+    let fix = "reading this clock costs a system call: boot with `clocksource=tsc tsc=reliable` if the CPU has \
         a stable TSC";
     Finding::new("clock source", level, name, fix)
 }
@@ -267,12 +271,12 @@ fn clock(source: Option<String>) -> Finding {
 fn huge_pages(enabled: Option<String>) -> Finding {
     let chosen = enabled.and_then(|text| Some(text.split_once('[')?.1.split_once(']')?.0.to_owned()));
     match chosen.as_deref() {
-        None => Finding::new("transparent huge pages", Level::Ok, "not known here", ""),
+        None => Finding::new("transparent huge pages", Level::Ok, "not exposed", ""),
         Some("always") => Finding::new(
             "transparent huge pages",
             Level::Warn,
             "always",
-            "`echo madvise > /sys/kernel/mm/transparent_hugepage/enabled`: compaction of memory stalls threads",
+            "memory compaction stalls threads: run `sudo ringlog tune --apply` to select `madvise`",
         ),
         Some(other) => Finding::new("transparent huge pages", Level::Ok, other, ""),
     }
@@ -280,8 +284,8 @@ fn huge_pages(enabled: Option<String>) -> Finding {
 
 fn folder_findings(data_dir: &Path) -> Vec<Finding> {
     let Some(dir) = existing(data_dir) else {
-        let fix = "give a folder that exists, or one in a folder that exists";
-        return vec![Finding::new("data folder", Level::Fail, "there is none, nor one above it", fix)];
+        let fix = "set --data-dir to a valid path";
+        return vec![Finding::new(DATA_DIR_CHECK, Level::Fail, "neither it nor a parent exists", fix)];
     };
     let mut findings = vec![file_system(&dir), free_space(&dir)];
     let measured = open_probe(&dir).and_then(|file| {
@@ -294,7 +298,7 @@ fn folder_findings(data_dir: &Path) -> Vec<Finding> {
             findings.push(flush_latency(&histogram));
         }
         Err(error) => {
-            let found = format!("does not work: {error}");
+            let found = format!("the test write failed: {error}");
             findings.push(Finding::new("direct I/O", Level::Fail, found, writing_fix(&dir, &error)));
         }
     }
@@ -305,7 +309,7 @@ fn folder_findings(data_dir: &Path) -> Vec<Finding> {
 fn writing_fix(dir: &Path, error: &io::Error) -> String {
     match error.raw_os_error() {
         Some(libc::EINVAL | libc::EOPNOTSUPP) => "use ext4 or XFS: this file system has no direct I/O".into(),
-        _ if is_full(error) => "make room, or choose another disk with --data-dir".into(),
+        _ if is_full(error) => "free disk space, or choose another disk with --data-dir".into(),
         _ => format!("make {} writable for this user: {error}", dir.display()),
     }
 }
@@ -322,8 +326,8 @@ fn file_system(dir: &Path) -> Finding {
     let name = file_system_of(&mounts, &canonical).unwrap_or_else(|| "unknown".to_owned());
     let (level, fix) = match name.as_str() {
         "ext4" | "xfs" => (Level::Ok, ""),
-        "tmpfs" | "ramfs" => (Level::Fail, "it keeps nothing: choose a folder on a disk with --data-dir"),
-        _ => (Level::Warn, "use ext4 or XFS: nothing else was tested"),
+        "tmpfs" | "ramfs" => (Level::Fail, "it is not durable: set --data-dir to a directory on a disk"),
+        _ => (Level::Warn, "use ext4 or XFS: other file systems are untested"),
     };
     Finding::new("file system", level, format!("{name} at {}", dir.display()), fix)
 }
@@ -343,14 +347,14 @@ fn file_system_of(mountinfo: &str, path: &Path) -> Option<String> {
 fn free_space(dir: &Path) -> Finding {
     let free = match RealDisk::new(dir).free_bytes() {
         Ok(free) => free,
-        Err(error) => return Finding::new("free space", Level::Warn, "it cannot be read", error.to_string()),
+        Err(error) => return Finding::new("free space", Level::Warn, "unknown", error.to_string()),
     };
     let level = match free {
         n if n < FREE_FAIL_BYTES => Level::Fail,
         n if n < FREE_WARN_BYTES => Level::Warn,
         _ => Level::Ok,
     };
-    let fix = "make room or choose another disk: a broker that has none left refuses produce";
+    let fix = "free disk space or choose another disk: a broker with a full disk rejects produce requests";
     let found = format!("{:.1} GiB", free as f64 / f64::from(1 << 30));
     Finding::new("free space", level, found, fix).with(json!({ "free_bytes": free }))
 }
@@ -385,8 +389,8 @@ fn measure(file: &fs::File) -> io::Result<Histogram<u32>> {
 fn flush_latency(histogram: &Histogram<u32>) -> Finding {
     let (p50, p99) = (histogram.value_at_quantile(0.5), histogram.value_at_quantile(0.99));
     let level = if p99 > FLUSH_P99_WARN_US { Level::Warn } else { Level::Ok };
-    let fix = "every durable produce waits for this: use an NVMe disk with power-loss protection, and see what else \
-        writes to this one";
+    let fix = "every durable produce request waits for a flush: use an NVMe disk with power-loss protection, keep \
+        other writers off it, and check its I/O scheduler with `ringlog tune`";
     let found = format!("4 KiB durable write: p50 {p50} us, p99 {p99} us, max {} us", histogram.max());
     Finding::new("disk flush", level, found, fix)
         .with(json!({ "writes": histogram.len(), "p50_us": p50, "p99_us": p99, "max_us": histogram.max() }))
@@ -451,8 +455,8 @@ mod tests {
     #[test]
     fn a_disk_that_cannot_be_written_gets_the_advice_that_helps() {
         for (code, fix) in [
-            (libc::ENOSPC, "make room"),
-            (libc::EDQUOT, "make room"),
+            (libc::ENOSPC, "free disk space"),
+            (libc::EDQUOT, "free disk space"),
             (libc::EACCES, "make /data writable for this user"),
             (libc::EINVAL, "use ext4 or XFS"),
         ] {

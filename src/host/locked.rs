@@ -64,10 +64,10 @@ impl Drop for Reserved {
 pub(crate) fn exhausted() -> String {
     match limit() {
         u64::MAX => {
-            "the kernel has no memory for io_uring's rings: free some, or use fewer --shards".to_owned()
+            "the kernel is out of memory for io_uring rings: free memory, or use fewer --shards".to_owned()
         }
         limit => format!(
-            "the {} KiB of memory that may be locked are used up, by all processes of this user together: {FIX}",
+            "the locked memory limit of {} KiB, which all processes of this user share, is exhausted: {FIX}",
             limit / 1024
         ),
     }

@@ -214,8 +214,8 @@ impl Plan {
         let lower = if is_above_min { "lower ringlog.memory.bytes and ringlog.budget.*, or " } else { "" };
         (self.planned_bytes() > self.total.usable()).then(|| {
             format!(
-                "the broker may run out of memory under load: its caches and budgets can use {} MiB, more than \
-                 three quarters of the total of {}: {lower}{}",
+                "caches and budgets can use {} MiB under load, more than three quarters of the memory total of \
+                 {}: {lower}{}",
                 self.planned_bytes() / MIB,
                 self.total,
                 self.total.fix(self.shards)

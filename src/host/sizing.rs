@@ -78,13 +78,14 @@ impl Sizing {
             let _ = rustix::thread::disable_transparent_huge_pages(true);
         }
         if let Some(warning) = self.memory.warning() {
-            tracing::warn!("{warning}");
+            tracing::warn!(reason = warning, "the broker may run out of memory under load");
         }
         if self.memory.total.bytes > self.available.bytes {
             tracing::warn!(
-                "the broker may run out of memory under load: its total of {} is more than the host's {}",
-                self.memory.total,
-                self.available
+                total = self.memory.total.to_string(),
+                available = self.available.to_string(),
+                reason = "the total is more than the host's memory: lower ringlog.memory.total.bytes",
+                "the broker may run out of memory under load"
             );
         }
         super::workers::start(self.shards, self.spare_tasks).map_err(|e| super::tasks::explained(&e))
@@ -94,12 +95,12 @@ impl Sizing {
     pub(crate) fn log(&self) {
         let parts = self.memory.parts().map(|(setting, bytes)| format!("{setting}={bytes}"));
         tracing::info!(
+            total = self.memory.total.to_string(),
             shards = self.shards,
             shards_limited_by = self.limited_by,
             planned_mib = self.memory.planned_bytes() >> 20,
             each_shard = parts.collect::<Vec<_>>().join(" "),
-            "memory total is {}",
-            self.memory.total
+            "memory plan"
         );
     }
 }

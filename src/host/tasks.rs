@@ -28,7 +28,7 @@ pub(crate) struct TaskLimit {
 
 impl fmt::Display for TaskLimit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "only {} more threads may be started ({} is {})", self.free(), self.name, self.max)
+        write!(f, "only {} more threads can be started ({} is {})", self.free(), self.name, self.max)
     }
 }
 
@@ -90,7 +90,7 @@ fn tasks_of(user: u32) -> u64 {
 /// Describes an error of starting a thread, with its fix.
 pub(crate) fn explained(error: &std::io::Error) -> String {
     match error.raw_os_error() {
-        Some(libc::EAGAIN) => format!("a task limit allows no more threads: {FIX}"),
+        Some(libc::EAGAIN) => format!("the task limit allows no more threads: {FIX}"),
         Some(libc::EPERM | libc::EACCES | libc::ENOSYS) => {
             format!("the system call clone3 or clone is blocked: {}", super::syscalls::FIX)
         }

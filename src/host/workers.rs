@@ -85,7 +85,10 @@ fn spawn_workers(requests: &mpsc::Receiver<Arc<Shared>>) {
             continue;
         };
         if !std::mem::replace(&mut has_warned, true) {
-            tracing::warn!("jobs wait for worker threads: {}", super::tasks::explained(&error));
+            tracing::warn!(
+                error = super::tasks::explained(&error),
+                "cannot start a worker thread; jobs will queue"
+            );
         }
         let mut state = pool.lock();
         let job = if state.threads == 1 { state.jobs.pop_front() } else { None };

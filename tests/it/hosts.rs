@@ -55,7 +55,7 @@ fn caches_and_budgets_follow_the_memory_total_unless_they_are_set() {
     let data = folder();
     let start = |total: u64| Start::new(data.path()).set(TOTAL, total * MIB);
     let broker = start(512).set(PRODUCE_BUDGET, 5_000_000).ready();
-    broker.wait_stderr("memory total is 512 MiB (ringlog.memory.total.bytes)", 1);
+    broker.wait_stderr(r#"memory plan total="512 MiB (ringlog.memory.total.bytes)""#, 1);
     assert_eq!([TOTAL, PRODUCE_BUDGET].map(|name| setting(&broker, name)), [512 * MIB, 5_000_000]);
     assert!((16 * MIB..128 * MIB).contains(&setting(&broker, CACHE)));
     assert!(!stopped_log(broker).contains("WARN"));

@@ -22,7 +22,7 @@ pub(super) fn memory(host: &Limits, shards: usize) -> Finding {
     figures["each_shard"] = Value::Object(parts.collect::<Map<_, _>>());
     let plural = if shards == 1 { "" } else { "s" };
     let found =
-        format!("{}: {shards} shard{plural}, up to {} MiB in use", plan.total, plan.planned_bytes() >> 20);
+        format!("{}: {shards} shard{plural}, using up to {} MiB", plan.total, plan.planned_bytes() >> 20);
     let (level, fix) = plan.warning().map_or((Level::Ok, String::new()), |warning| (Level::Warn, warning));
     Finding::new("memory", level, found, fix).with(figures)
 }
@@ -31,7 +31,7 @@ pub(super) fn tasks(host: &Limits, shards: usize) -> Finding {
     let needed = tasks::needed(shards);
     let free = host.tasks.map(|limit| limit.free());
     let shown = free.map_or_else(|| "unlimited".to_owned(), |free| free.to_string());
-    let found = format!("{shown} threads may be started, {needed} are needed");
+    let found = format!("{shown} threads available, {needed} needed");
     let checked = host.tasks.map_or(Ok(()), |limit| limit.spare(shards).map(drop));
     let (level, fix) = checked.map_or_else(|why| (Level::Fail, why), |()| (Level::Ok, String::new()));
     Finding::new("tasks", level, found, fix).with(json!({ "free_tasks": free, "needed_tasks": needed }))
@@ -39,8 +39,8 @@ pub(super) fn tasks(host: &Limits, shards: usize) -> Finding {
 
 pub(super) fn system_calls() -> Finding {
     match syscalls::check() {
-        Ok(()) => Finding::new("system calls", Level::Ok, "no other call that a broker needs is blocked", ""),
-        Err(why) => Finding::new("system calls", Level::Fail, "some are blocked", why),
+        Ok(()) => Finding::new("system calls", Level::Ok, "all required calls are allowed", ""),
+        Err(why) => Finding::new("system calls", Level::Fail, "required calls are blocked", why),
     }
 }
 
@@ -48,6 +48,6 @@ pub(super) fn system_calls() -> Finding {
 pub(super) fn file_features(dir: &Path, probe: &File) -> Finding {
     match file_system::check_features(dir, &format!("/proc/self/fd/{}", probe.as_raw_fd())) {
         Ok(()) => Finding::new("file features", Level::Ok, "fallocate, mmap and directory sync work", ""),
-        Err(why) => Finding::new("file features", Level::Fail, "one is missing", why),
+        Err(why) => Finding::new("file features", Level::Fail, "a required feature is missing", why),
     }
 }
