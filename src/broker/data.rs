@@ -93,13 +93,13 @@ fn check_whole(disk: &dyn Disk, known: Option<&VersionFile>, cluster: Option<Uui
             Err("the data folder has metadata but no VERSION file: restore that file".to_owned())
         }
         (_, None) if layout::holds_data(disk).map_err(|e| format!("topics/ cannot be read: {e}"))? => Err(
-            "the data folder has data but no metadata: restore metadata/ from a copy, nothing was changed"
+            "the data directory has data but no metadata: restore metadata/ from a copy, nothing was changed"
                 .to_owned(),
         ),
         // A folder that counts as a voter's and has forgotten its votes must not vote. Older formats named the cluster
         // before they had written anything else.
         (Some(version), None) if named.is_some() && version.was_format() >= RAFT_FORMAT => Err(
-            "the data folder belongs to a cluster but has no metadata: restore metadata/ from a copy, or start with \
+            "the data directory belongs to a cluster but has no metadata: restore metadata/ from a copy, or start with \
              an empty data folder; nothing was changed"
                 .to_owned(),
         ),

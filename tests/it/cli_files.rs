@@ -30,7 +30,7 @@ fn the_doctor_names_a_fix_for_each_finding() {
     assert_eq!(ran.status, Some(i32::from(level("fail") > 0)));
     let memory = run(&["doctor", "--data-dir", "/dev/shm"]);
     assert!(memory.failed().contains("checks failed"), "{memory:?}");
-    assert!(memory.out.contains("fail file system: it keeps nothing"), "{}", memory.out);
+    assert!(memory.out.contains("fail file system: it is not durable"), "{}", memory.out);
     assert!(!data.path().join("not").exists(), "it leaves nothing behind");
 }
 
@@ -115,8 +115,8 @@ fn a_dump_shows_each_kind_of_file() {
     broker.kill();
     // For people, and what is no such file.
     let text = done(run(&["dump", "segment", segments[0].to_str().unwrap()])).out;
-    assert!(text.contains("batch offsets 0..0, 1 records"), "{text}");
-    assert!(run(&["dump", "wal", "/nope"]).failed().contains("/nope is no file"));
+    assert!(text.contains("batch offsets 0 to 0, 1 records"), "{text}");
+    assert!(run(&["dump", "wal", "/nope"]).failed().contains("/nope is not a file"));
     let damaged = done(run(&["dump", "index", segments[0].to_str().unwrap(), "--json"])).json();
     assert_eq!(damaged["type"], "damage");
 }
@@ -133,13 +133,13 @@ fn a_check_finds_damage_and_repairs_what_it_is_told_to() {
         fields(&whole, &["findings", "partitions", "segments", "batches"]),
         [json!([]), json!(1), json!(4), json!(8)]
     );
-    assert!(done(check(&[])).out.ends_with("checked: all is right\n"));
+    assert!(done(check(&[])).out.ends_with("bytes: no problems found\n"));
     // The second batch of the second segment, offset 3; and an index.
     flip(&segments[1], 600_000);
     let damaged = std::fs::read(&segments[1]).unwrap();
     flip(&segments[0].with_extension("idx"), 20);
     let ran = check(&["--json"]);
-    assert_eq!(ran.failed(), "there are 2 findings, reported on standard output");
+    assert_eq!(ran.failed(), "2 findings: see the report on standard output");
     let found = ran.json();
     let finding = |repair: &str| {
         let found = found["findings"].as_array().unwrap().iter().find(|f| f["repair"] == repair);
@@ -155,7 +155,14 @@ fn a_check_finds_damage_and_repairs_what_it_is_told_to() {
     }
     assert_eq!(finding("remove_index")["path"], relative(&segments[0].with_extension("idx")));
     let ran = check(&[]);
-    assert!(ran.failed().contains("2 findings") && ran.out.contains("--accept-loss t/0 cuts"), "{}", ran.out);
+    assert!(
+        ran.failed().contains("2 findings") && ran.out.contains("--accept-loss t/0 truncates"),
+        "{}",
+        ran.out
+    );
+    for offsets in ["affects: t/0 offset 3\n", "discards t/0 offsets 3 to 7\n"] {
+        assert!(ran.out.contains(offsets), "{}", ran.out);
+    }
     let status = unheard(&["check", "--data-dir", data.path().to_str().unwrap()]);
     assert_eq!(status, Some(1), "the findings are there, whoever reads them");
     // Only root can give files away, and only root could repair those of another user.
@@ -170,12 +177,12 @@ fn a_check_finds_damage_and_repairs_what_it_is_told_to() {
     }
     // Without a loss being accepted only the index is repaired.
     let ran = check(&["--repair", "--json"]);
-    assert_eq!(ran.failed(), "there is a finding, reported on standard output");
+    assert_eq!(ran.failed(), "1 finding: see the report on standard output");
     assert_eq!(ran.json()["repairs"].as_array().unwrap().len(), 1);
     assert!(check(&["--repair", "--accept-loss", "t/9"]).failed().contains("no partition t/9"));
     let ran = done(check(&["--repair", "--accept-loss", "t/0", "--json"])).json();
     assert_eq!(ran["left_after_repair"], json!([]));
-    assert!(done(check(&[])).out.ends_with("checked: all is right\n"));
+    assert!(done(check(&[])).out.ends_with("bytes: no problems found\n"));
     let (kept_in, position) = (relative(&segments[1]), cut["position"].as_u64().unwrap());
     let kept_in = kept_in.as_str().unwrap().replace("topics/", "stray/damaged/").replace(".log", ".from-");
     let kept = std::fs::read(data.path().join(format!("{kept_in}{position}"))).unwrap();
@@ -186,5 +193,8 @@ fn a_check_finds_damage_and_repairs_what_it_is_told_to() {
     assert!(check(&[]).failed().contains("is in use by another ringlog process"));
     broker.stop();
     let none = run(&["check", "--data-dir", "/nope"]);
-    assert!(none.failed().contains("is no data folder: name one with --data-dir"));
+    assert!(
+        none.failed()
+            .contains("is not a Ringlog data directory (it has no VERSION or wal/): correct --data-dir")
+    );
 }

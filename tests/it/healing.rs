@@ -178,7 +178,7 @@ fn repaired_at_a_loss(settings: &[(&str, &str)]) -> (Cluster, i32) {
     std::fs::File::options().write(true).open(segment).unwrap().write_all_at(&[0; 64], 200).unwrap();
     let check = ["check", "--data-dir", data.to_str().unwrap(), "--repair", "--accept-loss", "t/0"];
     let repaired = run(&check).done();
-    assert!(repaired.out.contains("repaired: cut t/0"), "{}", repaired.out);
+    assert!(repaired.out.contains("repaired: truncated t/0"), "{}", repaired.out);
     (cluster, leader)
 }
 

@@ -123,7 +123,7 @@ fn what_is_gone_is_missed() {
     }
     for file in [raft.join("current"), data.path().join("metadata")] {
         std::fs::rename(&file, &aside).unwrap();
-        refused(data.path(), "ringlog", "the data folder has data but no metadata");
+        refused(data.path(), "ringlog", "the data directory has data but no metadata");
         std::fs::rename(&aside, &file).unwrap();
     }
     unchanged(data.path(), &before);
@@ -138,7 +138,7 @@ fn a_folder_that_has_only_its_name_left_is_no_fresh_one() {
     let left = folder();
     std::fs::write(left.path().join("VERSION"), version).unwrap();
     let before = contents(left.path());
-    refused(left.path(), "ringlog", "the data folder belongs to a cluster but has no metadata");
+    refused(left.path(), "ringlog", "the data directory belongs to a cluster but has no metadata");
     assert!(contents(left.path()).keys().eq(before.keys()), "nothing is made");
 }
 

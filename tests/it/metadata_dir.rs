@@ -31,7 +31,7 @@ fn a_folder_of_its_own_is_tied_to_the_data_folder() {
     refused(start(data.path(), other_metadata.path()), "holds the metadata of another data folder");
     refused(start(folder().path(), metadata.path()), "holds the metadata of another data folder");
     let checked = cli(&["check", "--data-dir", &data.path().display().to_string()]);
-    assert!(checked.out.contains("all is right"), "{}{}", checked.out, checked.err);
+    assert!(checked.out.contains("no problems found"), "{}{}", checked.out, checked.err);
     let broker = start(data.path(), metadata.path()).ready();
     assert_eq!(broker.client().list_offset("t", 0, -1), (0, -1, 0));
     broker.stop();

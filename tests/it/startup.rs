@@ -209,22 +209,22 @@ fn limits_of_the_host() {
     let data = folder();
     let mut few_files = Start::new(data.path());
     confine::limit(few_files.command(), libc::RLIMIT_NOFILE, 256);
-    refused(few_files, "only 256 files may be open");
+    refused(few_files, "the open file limit is 256,");
     let mut blocked = Start::new(data.path());
     confine::block_io_uring(blocked.command());
     refused(blocked, "io_uring is blocked");
     let mut old_kernel = Start::new(data.path());
     confine::block_populate_read(old_kernel.command());
-    refused(old_kernel, "this kernel cannot read closed segments: Linux 5.14 or newer is needed");
+    refused(old_kernel, "this kernel has no MADV_POPULATE_READ: use Linux 5.14 or newer");
     let mut too_little_for_any = Start::new(data.path());
     confine::limit(too_little_for_any.command(), libc::RLIMIT_MEMLOCK, 64 << 10);
-    refused(too_little_for_any, "only 64 KiB of memory may be locked");
+    refused(too_little_for_any, "the locked memory limit is 64 KiB");
     // Root may lock what it likes where there is enough for one executor: others need it for each.
     let place = Unprivileged::new();
     std::fs::set_permissions(place.data(), PermissionsExt::from_mode(0o777)).unwrap();
     let mut little_memory = place.start().shards(15);
     confine::limit(little_memory.command(), libc::RLIMIT_MEMLOCK, 512 << 10);
-    refused(little_memory, "only 512 KiB of memory may be locked, 16 executors need ");
+    refused(little_memory, "the locked memory limit is 512 KiB, but 16 executors need ");
     place.start().ready().stop();
 }
 
@@ -243,7 +243,7 @@ fn every_thread_stays_on_the_cores_that_are_named() {
         }
     }
     broker.stop();
-    misused(Start::new(data.path()).args(&["--cores", "4095"]), "--cores: there is no core 4095");
+    misused(Start::new(data.path()).args(&["--cores", "4095"]), "--cores: core 4095 does not exist");
 }
 
 #[test]
@@ -325,7 +325,7 @@ fn a_folder_of_an_earlier_format_is_taken_over() {
         let dumped = run(&["dump", "metadata", log.to_str().unwrap()]);
         assert!(dumped.out.contains("  topic name=t "), "{dumped:?}");
         let checked = run(&["check", "--data-dir", data.path().to_str().unwrap()]);
-        assert!(checked.out.ends_with("checked: all is right\n"), "{checked:?}");
+        assert!(checked.out.ends_with("bytes: no problems found\n"), "{checked:?}");
         for next in 3..5 {
             let broker = Start::new(data.path()).ready();
             // Left in order is what no process has.

@@ -18,7 +18,8 @@ use crate::control;
 use crate::machine::metadata::Image;
 use crate::version_file::{RAFT_FORMAT, VersionFile};
 
-const RESTORE: &str = "restore it from a copy; with replicas, start this node with an empty data folder";
+const RESTORE: &str = "restore it from a backup; or, if every partition has another in-sync replica, start this \
+                       broker with an empty data directory";
 
 /// What the data folder holds, as far as it could be read.
 #[derive(Default)]
@@ -72,9 +73,9 @@ pub fn look(disk: &dyn Disk) -> io::Result<(Folder, Report)> {
             .as_ref()
             .is_some_and(|version| version.was_format() >= RAFT_FORMAT && version.cluster_id.is_some());
         let what = match layout::holds_data(disk)? {
-            true => Some("the data folder has data but no metadata: the broker refuses to start"),
+            true => Some("the data directory has data but no metadata: the broker refuses to start"),
             false => has_lost.then_some(
-                "the data folder belongs to a cluster but has no metadata: the broker refuses to start",
+                "the data directory belongs to a cluster but has no metadata: the broker refuses to start",
             ),
         };
         report.findings.extend(what.map(|what| Finding::new("metadata", what, RESTORE)));
@@ -120,20 +121,20 @@ fn check_version(disk: &dyn Disk, folder: &Folder, report: &mut Report) -> Optio
     let bytes = match read_file(disk, "VERSION") {
         Ok(bytes) => bytes,
         Err(error) => {
-            report.findings.push(Finding::new("VERSION", format!("cannot be read: {error}"), RESTORE));
+            report.findings.push(Finding::new("VERSION", format!("cannot read the file: {error}"), RESTORE));
             return None;
         }
     };
     let read = toml::from_str::<VersionFile>(&String::from_utf8_lossy(&bytes));
     let wrong = match &read {
-        Err(error) => Some(format!("is damaged: {}", error.message())),
+        Err(error) => Some(format!("the file is corrupt: {}", error.message())),
         Ok(version)
             if folder
                 .image
                 .cluster_id()
                 .is_some_and(|id| version.cluster_id.is_some_and(|named| named != id)) =>
         {
-            Some("names another cluster than the metadata".to_owned())
+            Some("its cluster id differs from the one in the metadata".to_owned())
         }
         Ok(_) => None,
     };
@@ -165,12 +166,12 @@ fn look_at_shard(
     };
     if survey.torn > 0 {
         report.notes.push(format!(
-            "shard {shard}: {} torn commits at the log's end, never acknowledged: the next start cuts them",
+            "shard {shard}: the WAL has a torn tail (unacknowledged commits: {}); the next start discards it",
             survey.torn
         ));
     }
     for (path, blocks) in &survey.unreadable {
-        report.notes.push(format!("{path}: the disk cannot read the blocks at {blocks:?}"));
+        report.notes.push(format!("{path}: unreadable disk blocks at bytes {blocks:?}"));
     }
     let touched = survey.touched();
     if let Some((hole, touched)) = survey.hole.zip(touched) {
@@ -200,11 +201,11 @@ fn raise_start(partition: &mut Surveyed, start: i64) {
 
 fn hole_finding(hole: &Hole, shard: u32, touched: &Touched, image: &Image) -> Finding {
     let mut what = format!(
-        "frames {}..{} of shard {shard}'s log were acknowledged and are missing or damaged",
+        "acknowledged WAL frames of shard {shard} (LSN {} to {}) are missing or corrupt",
         hole.first_missing, hole.durable
     );
     if hole.is_vague {
-        what.push_str("; which partitions they are of cannot be told, it may be any of the shard");
+        what.push_str("; the frames are unreadable, so any partition of the shard may be affected");
     }
     let touches = touched.losses.iter().map(|loss| Offsets::new(image, loss.key, loss.from, loss.to));
     let touches: Vec<Offsets> = touches.collect();
@@ -231,7 +232,7 @@ fn look_for_strangers(disk: &dyn Disk, folder: &Folder, report: &mut Report) -> 
     // The last one is ext4's own, where the folder is a mount.
     const KNOWN: [&str; 9] =
         ["VERSION", "LOCK", "RESERVE", "metadata", "wal", "checkpoint", "topics", "stray", "lost+found"];
-    const UNKNOWN: &str = "ringlog does not know it and leaves it alone: move it elsewhere";
+    const UNKNOWN: &str = "move it out of the data directory (--repair leaves it untouched)";
     let mut strangers = Vec::new();
     for (name, _) in names(disk, "")? {
         if !KNOWN.contains(&name.as_str()) {
@@ -256,13 +257,16 @@ fn look_for_strangers(disk: &dyn Disk, folder: &Folder, report: &mut Report) -> 
         look_at_topics(disk, folder, &mut strangers, report)?;
     }
     for (name, _) in names(disk, layout::STRAY)? {
-        report.notes.push(format!("{}/{name} was set aside", layout::STRAY));
+        report.notes.push(format!(
+            "{}/{name} holds data that a repair or a start moved aside",
+            layout::STRAY
+        ));
     }
     for path in strangers {
         if path.ends_with(".tmp") {
-            report.notes.push(format!("{path} was being written when a former process ended"));
+            report.notes.push(format!("{path} is a temporary file left by an interrupted write"));
         } else {
-            report.findings.push(Finding::new(path, "nobody knows this file", UNKNOWN));
+            report.findings.push(Finding::new(path, "unexpected file or directory", UNKNOWN));
         }
     }
     Ok(())
@@ -281,7 +285,9 @@ fn look_at_generations(
         match name.parse::<u64>() {
             Ok(generation) if is_dir && generation == current.generation => {}
             Ok(_) if is_dir => {
-                report.notes.push(format!("{path} is of another generation: the next start removes it"));
+                report
+                    .notes
+                    .push(format!("{path} belongs to another WAL generation: the next start deletes it"));
                 continue;
             }
             _ if path == "wal/CURRENT" => continue,
@@ -320,7 +326,7 @@ fn look_at_topics(
         if folder.has_image && folder.image.topic(topic).is_none() {
             report
                 .notes
-                .push(format!("{path}: the metadata know no such topic, the next start sets it aside"));
+                .push(format!("{path}: the topic is not in the metadata; the next start moves it to stray/"));
             continue;
         }
         for (name, is_dir) in names(disk, &path)? {

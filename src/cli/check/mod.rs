@@ -26,16 +26,16 @@ use report::{Finding, Report};
 /// What `ringlog check` takes.
 #[derive(Args, Debug)]
 pub struct CheckArgs {
-    /// The data folder of a broker that is stopped
+    /// Data directory of a stopped broker
     #[arg(long, value_name = "DIR", default_value = "./ringlog-data")]
     data_dir: PathBuf,
-    /// Print one JSON document
+    /// Print the report as one JSON document
     #[arg(long)]
     json: bool,
-    /// Repair what can be; damaged bytes are kept in stray/damaged/
+    /// Repair the findings; records are discarded only with --accept-loss, and kept in stray/damaged/
     #[arg(long)]
     repair: bool,
-    /// A partition of which records may be given up: TOPIC/INDEX or TOPIC_ID/INDEX; may be repeated
+    /// Allow the repair to discard records of this partition (TOPIC/INDEX or TOPIC_ID/INDEX); repeatable
     #[arg(long, value_name = "PARTITION", requires = "repair")]
     accept_loss: Vec<String>,
 }
@@ -45,7 +45,7 @@ pub fn run(args: &CheckArgs) -> Result<(), Failure> {
     let dir = &args.data_dir;
     if !is_data_folder(dir)? {
         return Err(Failure::failed(format!(
-            "{} is no data folder: name one with --data-dir",
+            "{} is not a Ringlog data directory (it has no VERSION or wal/): correct --data-dir",
             dir.display()
         )));
     }
@@ -61,7 +61,7 @@ pub fn run(args: &CheckArgs) -> Result<(), Failure> {
     let disk = metadata_dir::disk_of(dir);
     version_file::refuse_newer(&disk).map_err(Failure::failed)?;
     let failed = |e: io::Error| {
-        Failure::failed(format!("{} cannot be checked: {}", dir.display(), host::explained(dir, &e)))
+        Failure::failed(format!("cannot check {}: {}", dir.display(), host::explained(dir, &e)))
     };
     let (folder, mut report) = look::look(&disk).map_err(failed)?;
     report.findings.extend(folder.unfinished.is_some().then(unfinished::finding));
@@ -92,7 +92,7 @@ fn refuse_strangers(dir: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::failed(format!(
-        "nothing was changed: what is in {} belongs to another user, who has to repair it: \
+        "nothing was changed: the files in {} belong to another user, and the repair must run as that user: \
          put `sudo -u '#{owner}'` before the command",
         dir.display()
     )))
@@ -101,8 +101,8 @@ fn refuse_strangers(dir: &Path) -> Result<(), Failure> {
 fn verdict(report: &Report) -> Result<(), Failure> {
     match report.findings.len() {
         0 => Ok(()),
-        1 => Err(Failure::failed("there is a finding, reported on standard output")),
-        n => Err(Failure::failed(format!("there are {n} findings, reported on standard output"))),
+        1 => Err(Failure::failed("1 finding: see the report on standard output")),
+        n => Err(Failure::failed(format!("{n} findings: see the report on standard output"))),
     }
 }
 
@@ -130,19 +130,22 @@ fn print(
         output::print_line(&format!("repaired: {repair}"))?;
     }
     for finding in left.map_or(&[][..], |left| &left.findings) {
-        output::print_line(&format!("left: {}", finding.text()))?;
+        output::print_line(&format!("not repaired: {}", finding.text()))?;
     }
     let report = left.unwrap_or(report);
     output::print_line(&format!(
-        "{} partitions, {} segments, {} batches, {} bytes checked: {}",
-        report.partitions,
-        report.segments,
-        report.batches,
+        "checked {}, {}, {}, {} bytes: {}",
+        count(report.partitions as u64, "partition", "partitions"),
+        count(report.segments as u64, "segment", "segments"),
+        count(report.batches, "batch", "batches"),
         report.bytes,
         match report.findings.len() {
-            0 => "all is right".to_owned(),
-            1 => "1 finding".to_owned(),
-            n => format!("{n} findings"),
+            0 => "no problems found".to_owned(),
+            n => count(n as u64, "finding", "findings"),
         }
     ))
+}
+
+fn count(number: u64, singular: &str, plural: &str) -> String {
+    format!("{number} {}", if number == 1 { singular } else { plural })
 }

@@ -36,6 +36,8 @@ use crate::machine::metadata::Image;
 use crate::machine::partition::shard_of;
 use crate::version_file;
 
+const RETRY: &str = "fix the cause and run the same command again; do not change stray/damaged/ until then";
+
 /// Repairs what was found and accepted. Returns a line for each thing done, and what is left.
 pub fn repair(
     disk: &dyn Disk,
@@ -46,8 +48,8 @@ pub fn repair(
     let accepted = accepted(folder, report, accept_loss)?;
     if folder.blind || !folder.has_image {
         return Err(Failure::failed(
-            "nothing was changed: metadata, wal/CURRENT, a checkpoint or the head of a log file is damaged, which this \
-             program cannot repair; `ringlog check` without --repair says where",
+            "nothing was changed: --repair cannot fix missing or corrupt metadata, wal/CURRENT, checkpoints or WAL \
+             file headers; run `ringlog check` without --repair to see the file and the fix",
         ));
     }
     let cuts = cuts_wanted(report, &accepted)?;
@@ -56,13 +58,15 @@ pub fn repair(
     let truncates = report.findings.iter().any(|f| {
         matches!(f.repair, Repair::Truncate { .. }) && f.loses.iter().all(|o| accepted.contains(&o.key))
     });
-    let failed = |e: io::Error| Failure::failed(format!("repairing failed: {e}; run it again"));
+    let failed = |e: io::Error| {
+        Failure::failed(format!("the repair failed: {e}; fix the cause and run the same command again"))
+    };
     let left = || look(disk).map(|(_, left)| left).map_err(failed);
     let mut done = Vec::new();
     for finding in report.findings.iter().filter(|f| f.repair == Repair::RemoveIndex) {
         disk.remove_file(&finding.path).map_err(failed)?;
         disk.sync_dir(parent(&finding.path)).map_err(failed)?;
-        done.push(format!("removed {}, which is built again", finding.path));
+        done.push(format!("deleted the index {}; the broker rebuilds it", finding.path));
     }
     let recovers = truncates || cuts_logs;
     let Some(current) = folder.current.filter(|_| recovers) else { return Ok((done, left()?)) };
@@ -126,9 +130,7 @@ fn damaged(report: &Report) -> BTreeSet<PartitionKey> {
 fn healed(image: &Image, before: &Report, now: &Report) -> Vec<String> {
     let (before, now) = (damaged(before), damaged(now));
     let names = before.difference(&now).map(|key| Offsets::new(image, *key, 0, 0).name());
-    names
-        .map(|name| format!("{name} is whole again: the log still held what was damaged; nothing is lost"))
-        .collect()
+    names.map(|name| format!("restored {name} from the WAL; no records were lost")).collect()
 }
 
 /// The partitions that were named.
@@ -165,8 +167,8 @@ fn cuts_wanted(report: &Report, accepted: &BTreeSet<PartitionKey>) -> Result<Vec
             .collect();
         if !missing.is_empty() {
             return Err(Failure::failed(format!(
-                "nothing was changed: {} is damaged, and cutting it there may lose records of partitions that were \
-                 not named: {}",
+                "nothing was changed: {} is corrupt, and truncating it may discard records of partitions that you \
+                 did not name; to accept that, add {}",
                 finding.path,
                 missing.join(" ")
             )));
@@ -180,18 +182,18 @@ fn cuts_wanted(report: &Report, accepted: &BTreeSet<PartitionKey>) -> Result<Vec
 fn cut_log(disk: &dyn Disk, folder: &Folder, current: Current, shard: u32) -> Result<String, Failure> {
     let hole = &folder.holes[&shard];
     let aside = format!("{}/damaged/wal-{}-{shard}", layout::STRAY, current.generation);
-    cut(disk, current.generation, shard, hole, &aside).map_err(|e| {
-        Failure::failed(format!(
-            "cutting the log failed: {e}; run it again, and leave stray/damaged as it is until then"
-        ))
-    })?;
-    Ok(format!("cut the log of shard {shard} before LSN {}; its files are in {aside}", hole.first_missing))
+    cut(disk, current.generation, shard, hole, &aside)
+        .map_err(|e| Failure::failed(format!("truncating the WAL failed: {e}; {RETRY}")))?;
+    Ok(format!(
+        "truncated the WAL of shard {shard} at LSN {}; copies of its files are in {aside}",
+        hole.first_missing
+    ))
 }
 
 /// Recovers the data as a start does, so that all that is good is in segments and in one checkpoint a shard.
 fn drain(disk: &dyn Disk, image: &Image, current: Current) -> Result<u64, Failure> {
     let shards = current.shards as usize;
-    version_file::upgrade(disk).map_err(|e| Failure::failed(format!("VERSION cannot be written: {e}")))?;
+    version_file::upgrade(disk).map_err(|e| Failure::failed(format!("cannot write VERSION: {e}")))?;
     let mut plan = Plan {
         shards: current.shards,
         shard_of: &|key| u32::try_from(shard_of(key, shards)).expect("below the number of shards"),
@@ -202,11 +204,8 @@ fn drain(disk: &dyn Disk, image: &Image, current: Current) -> Result<u64, Failur
         wall_ms: wall_ms(),
         first_file_bytes: FIRST_FILE_BYTES,
     };
-    let recovered = recover(disk, &mut plan).map_err(|e| {
-        Failure::failed(format!(
-            "recovering failed: {e}; run it again, and leave stray/damaged as it is until then"
-        ))
-    })?;
+    let recovered = recover(disk, &mut plan)
+        .map_err(|e| Failure::failed(format!("replaying the WAL failed: {e}; {RETRY}")))?;
     Ok(recovered.generation)
 }
 
@@ -220,7 +219,7 @@ fn change_states(
     for shard in 0..current.shards {
         let path = layout::checkpoint_file(current.generation, shard, 0);
         let mut checkpoint = Checkpoint::decode(&read_file(disk, &path)?)
-            .map_err(|bad| io::Error::other(format!("{path}, just written: {bad:?}")))?;
+            .map_err(|bad| io::Error::other(format!("cannot decode the new checkpoint {path}: {bad:?}")))?;
         let mut is_changed = false;
         for entry in &mut checkpoint.entries {
             if let Entry::State(state) = entry {
@@ -305,7 +304,7 @@ fn truncate(disk: &dyn Disk, current: Current, loses: &Offsets, place: Place) ->
     let shard = u32::try_from(shard_of(&key, current.shards as usize)).map_err(io::Error::other)?;
     let recorded =
         Checkpoint::decode(&read_file(disk, &layout::checkpoint_file(current.generation, shard, 0))?)
-            .map_err(|bad| io::Error::other(format!("the checkpoint just written: {bad:?}")))?;
+            .map_err(|bad| io::Error::other(format!("cannot decode the new checkpoint: {bad:?}")))?;
     for entry in recorded.entries {
         if let Entry::State(mut state) = entry
             && state.key == key
@@ -336,7 +335,7 @@ fn truncate(disk: &dyn Disk, current: Current, loses: &Offsets, place: Place) ->
         let kept = Some(kept(segment.base)).filter(|_| goes_on(segment.base));
         take_away(disk, &key, segment, kept)?;
     }
-    Ok(format!("cut {} at offset {}; what was behind it is in {aside}", loses.name(), place.end))
+    Ok(format!("truncated {} at offset {}; the discarded bytes are in {aside}", loses.name(), place.end))
 }
 
 /// Copies what is cut off a segment, `kept` bytes of which stay.

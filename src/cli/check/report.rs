@@ -34,7 +34,12 @@ impl Offsets {
     }
 
     fn text(&self) -> String {
-        format!("{} offsets {}..{}", self.name(), self.from, self.to)
+        let (name, first, last) = (self.name(), self.from, self.to - 1);
+        match self.to - self.from {
+            0 => format!("{name} (any records from offset {first} on)"),
+            1 => format!("{name} offset {first}"),
+            _ => format!("{name} offsets {first} to {last}"),
+        }
     }
 
     fn json(&self) -> Value {
@@ -103,26 +108,28 @@ impl Finding {
     fn repair_text(&self) -> String {
         match &self.repair {
             Repair::No(advice) => (*advice).to_owned(),
-            Repair::RemoveIndex => "--repair removes it; it is built again; nothing is lost".to_owned(),
-            Repair::WithEarlier => "--repair of the partition's first damage covers it".to_owned(),
-            Repair::Resume => "--repair ends it, and leaves damage in segments for another run".to_owned(),
+            Repair::RemoveIndex => {
+                "--repair deletes the index and the broker rebuilds it; no records are lost".to_owned()
+            }
+            Repair::WithEarlier => "covered by the truncation at this partition's first finding".to_owned(),
+            Repair::Resume => "--repair completes it; corrupt segments need a further run".to_owned(),
             Repair::Truncate { end, .. } => {
                 let loses: Vec<String> = self.loses.iter().map(Offsets::text).collect();
                 let name = self.loses.first().map_or_else(String::new, Offsets::name);
                 format!(
-                    "--repair --accept-loss {name} cuts the partition at offset {end} and loses {}",
+                    "--repair --accept-loss {name} truncates the partition at offset {end} and discards {}",
                     loses.join(", ")
                 )
             }
             Repair::CutLog { .. } if self.loses.is_empty() => {
-                "--repair cuts the log here and loses no more than was accepted".to_owned()
+                "--repair truncates the WAL here and discards only what was already accepted".to_owned()
             }
             Repair::CutLog { .. } => {
                 let options: Vec<String> =
                     self.loses.iter().map(|o| format!("--accept-loss {}", o.name())).collect();
                 let loses: Vec<String> = self.loses.iter().map(Offsets::text).collect();
                 format!(
-                    "--repair {} cuts the log here and loses what it holds of {}",
+                    "--repair {} truncates the WAL here and discards its records of {}",
                     options.join(" "),
                     loses.join(", ")
                 )
@@ -136,9 +143,9 @@ impl Finding {
         let mut text = format!("{}{at}: {}", self.path, self.what);
         if !self.touches.is_empty() {
             let touches: Vec<String> = self.touches.iter().map(Offsets::text).collect();
-            text.push_str(&format!("\n    touches {}", touches.join(", ")));
+            text.push_str(&format!("\n    affects: {}", touches.join(", ")));
         }
-        text.push_str(&format!("\n    repair: {}", self.repair_text()));
+        text.push_str(&format!("\n    fix: {}", self.repair_text()));
         text
     }
 

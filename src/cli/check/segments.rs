@@ -17,8 +17,8 @@ use super::report::{Finding, Offsets, Repair, Report};
 use crate::machine::metadata::{Image, is_internal};
 
 /// What to do where a log lacks its first segments.
-const START_LATER: &str = "start the broker: retention or `ringlog topic trim` lets the log begin behind it; \
-                           what other replicas in sync have is copied again";
+const START_LATER: &str = "start the broker; retention or `ringlog topic trim` moves the log start past this \
+                           segment, and records that other in-sync replicas have are copied again";
 
 /// Something wrong in a segment.
 struct Wrong {
@@ -54,8 +54,10 @@ pub fn check_partition(
         let path = layout::segment_file(&key, segment.base);
         let mut wrongs = Vec::new();
         if let Some(before) = previous.filter(|before| before.end != segment.base) {
-            let what =
-                format!("the segment before it ends at offset {}, not where this one starts", before.end);
+            let what = format!(
+                "the previous segment ends at offset {}, not at this segment's base offset",
+                before.end
+            );
             wrongs.push(Wrong { position: 0, what, from: before.end, to: segment.base });
         }
         previous = Some(segment);
@@ -131,7 +133,7 @@ fn check_segment(
         Ok(walk) => walk,
         Err(e) if e.kind() == io::ErrorKind::NotFound && segment.bytes == 0 => return Ok(()),
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
-            let what = format!("the file is missing, {} bytes of it were synced", segment.bytes);
+            let what = format!("the file is missing; the checkpoint expects {} bytes", segment.bytes);
             wrongs.push(Wrong { position: 0, what, from: segment.base, to: segment.end });
             return Ok(());
         }
@@ -140,7 +142,10 @@ fn check_segment(
     report.segments += 1;
     let size = disk.open(path, Open::Read)?.size()?;
     if is_sealed && size > block_ceil(segment.bytes) {
-        report.notes.push(format!("{path} is sealed with {} bytes and has {size}", segment.bytes));
+        report.notes.push(format!(
+            "{path} has {size} bytes, but was sealed at {}; the rest is ignored",
+            segment.bytes
+        ));
     }
     let (mut expected, mut is_open) = (segment.base, None::<usize>);
     while let Some(part) = walk.next_part() {
@@ -150,7 +155,8 @@ fn check_segment(
                 if let Some(at) = is_open.take() {
                     wrongs[at].to = info.base_offset.clamp(expected, segment.end.max(expected));
                 } else if info.base_offset != expected {
-                    let what = format!("offset {} follows where {expected} should", info.base_offset);
+                    let what =
+                        format!("the batch starts at offset {}, expected {expected}", info.base_offset);
                     let to = info.base_offset.clamp(expected, segment.end.max(expected));
                     wrongs.push(Wrong { position, what, from: expected, to });
                 } else if let Some(what) = bad_records(&info, bytes) {
@@ -160,7 +166,7 @@ fn check_segment(
             }
             Part::Damage(damage) => {
                 is_open = Some(wrongs.len());
-                let what = format!("{} ({} bytes)", damage.what, damage.to - damage.from);
+                let what = format!("{} ({} corrupt bytes)", damage.what, damage.to - damage.from);
                 wrongs.push(Wrong { position: damage.from, what, from: expected, to: segment.end });
             }
         }
@@ -168,14 +174,15 @@ fn check_segment(
     }
     let end = walk.end();
     if end < segment.bytes {
-        let what = format!("the file ends here, {} bytes were synced", segment.bytes);
+        let what = format!("unexpected end of file; the checkpoint expects {} bytes", segment.bytes);
         wrongs.push(Wrong { position: end, what, from: expected, to: segment.end });
     } else if expected != segment.end && wrongs.is_empty() {
-        let what = format!("the records end at offset {expected}, recorded is {}", segment.end);
+        let what =
+            format!("the segment ends at offset {expected}, but the checkpoint expects {}", segment.end);
         wrongs.push(Wrong { position: end, what, from: expected, to: segment.end });
     }
     if !walk.unreadable().is_empty() {
-        report.notes.push(format!("{path}: the disk cannot read the blocks at {:?}", walk.unreadable()));
+        report.notes.push(format!("{path}: unreadable disk blocks at bytes {:?}", walk.unreadable()));
     }
     report.bytes += end;
     Ok(())
@@ -187,7 +194,7 @@ fn bad_records(info: &BatchInfo, batch: &[u8]) -> Option<String> {
         return None;
     }
     let error = RecordIter::new(&batch[HEADER_BYTES..], info.record_count).find_map(Result::err)?;
-    Some(format!("the records of the batch at offset {} cannot be read: {error}", info.base_offset))
+    Some(format!("the batch at offset {} has malformed records: {error}", info.base_offset))
 }
 
 /// Checks a sealed segment's index; that there is none is fine.
@@ -240,7 +247,7 @@ fn compare(
             let right = (Place { offset: info.base_offset, position }, max_timestamp);
             if (place, before) != right {
                 return Ok(Some(format!(
-                    "the index's entry for byte {} is not what the segment has",
+                    "the index entry for byte {} does not match the segment",
                     place.position
                 )));
             }
@@ -250,7 +257,7 @@ fn compare(
     }
     let same =
         entries.next().is_none() && (index.end_offset(), index.max_timestamp()) == (end, max_timestamp);
-    Ok((!same).then(|| "the index's end, or greatest timestamp, is not the segment's".to_owned()))
+    Ok((!same).then(|| "the index's end offset or max timestamp does not match the segment".to_owned()))
 }
 
 #[cfg(test)]

@@ -267,7 +267,7 @@ fn no_index_is_left_where_the_log_is_said_to_be_shorter() {
     // The repair ends where it would remove the index: a folder is not removed as a file is.
     let index = lab.path(&layout::index_file(&key(1), 0));
     std::fs::create_dir(&index).unwrap();
-    assert!(lab.repair(&["t/1"]).unwrap_err().contains("run it again"));
+    assert!(lab.repair(&["t/1"]).unwrap_err().contains("run the same command again"));
     assert_eq!(lab.findings().len(), 1, "all of the segment is still recorded");
     std::fs::remove_dir(&index).unwrap();
     lab.repair(&["t/1"]).unwrap();
@@ -281,7 +281,7 @@ fn what_the_log_still_holds_is_taken_from_there() {
     lab.flip(&layout::segment_file(&key(1), 0), 6_000);
     assert_eq!(lab.findings().len(), 1);
     let done = lab.repair(&["t/1"]).unwrap();
-    assert!(done.len() == 1 && done[0].contains("nothing is lost"), "{done:?}");
+    assert!(done.len() == 1 && done[0].contains("no records were lost"), "{done:?}");
     let lost = version_file::read(&lab.disk, 1).unwrap().unwrap().lost;
     assert!(lost.is_empty(), "the controller is told of nothing: {lost:?}");
     assert_eq!(lab.findings(), []);
@@ -386,7 +386,7 @@ fn a_hole_that_cannot_be_read_may_touch_every_partition_of_the_shard() {
     lab.flip("wal/1/0/00000000.wal", 3 * 4096 + 2);
     let findings = lab.findings();
     let names: Vec<_> = findings[0].loses.iter().map(super::report::Offsets::name).collect();
-    assert!(findings[0].what.contains("cannot be told"));
+    assert!(findings[0].what.contains("any partition of the shard may be affected"));
     assert_eq!(names, ["t/0", "t/2"], "t/1 is known to nobody any more");
     assert!(lab.repair(&["t/0"]).is_err());
 }
@@ -399,7 +399,7 @@ fn what_cannot_be_repaired_is_refused() {
     lab.flip(&checkpoint, 70);
     let findings = lab.findings();
     assert_eq!((findings.len(), findings[0].path.as_str()), (1, checkpoint.as_str()));
-    assert!(lab.repair(&["t/0"]).unwrap_err().contains("cannot repair"));
+    assert!(lab.repair(&["t/0"]).unwrap_err().contains("--repair cannot fix"));
 
     for path in ["VERSION", "wal/CURRENT"] {
         let lab = filled();
@@ -419,7 +419,7 @@ fn damaged_and_missing_metadata_are_named_with_what_to_do() {
         (log, Some(9), "its first block is damaged"),
         (log, Some(behind), "committed metadata are damaged at byte 4096"),
         (log, None, "it is missing, and metadata/raft/current names it"),
-        (current, None, "the data folder has data but no metadata"),
+        (current, None, "the data directory has data but no metadata"),
     ] {
         let lab = filled();
         match at {
@@ -428,7 +428,7 @@ fn damaged_and_missing_metadata_are_named_with_what_to_do() {
         }
         let findings = lab.findings();
         let text = findings[0].text();
-        assert!(text.contains(what) && text.contains("restore it from a copy"), "{path}: {text}");
+        assert!(text.contains(what) && text.contains("restore it from a backup"), "{path}: {text}");
         assert!(path == current || text.contains(path), "{path}: {text}");
         assert!(lab.repair(&["t/0"]).is_err(), "no metadata, no repair");
     }
@@ -445,7 +445,7 @@ fn a_generation_file_that_says_nothing_is_named_with_what_to_do() {
         assert_eq!(findings.len(), 1, "{findings:?}");
         let text = findings[0].text();
         assert!(text.starts_with(&format!("wal/CURRENT: {what}")), "{text}");
-        assert!(text.contains("restore it from a copy"), "{text}");
+        assert!(text.contains("restore it from a backup"), "{text}");
         assert!(lab.repair(&["t/0"]).is_err(), "nothing can be told of the log");
     }
 }

@@ -77,7 +77,8 @@ pub fn forget(disk: &dyn Disk) -> io::Result<()> {
 
 /// What is said of a repair that did not end.
 pub fn finding() -> Finding {
-    let mut finding = Finding::new(UNFINISHED_REPAIR, "a repair that cuts a log was interrupted", "");
+    let mut finding =
+        Finding::new(UNFINISHED_REPAIR, "a repair was interrupted while it truncated the WAL", "");
     finding.repair = Repair::Resume;
     finding
 }

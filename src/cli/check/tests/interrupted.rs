@@ -235,7 +235,7 @@ fn a_repair_that_was_interrupted_is_a_finding_until_one_ends_or_the_broker_runs(
         version_file::note_lost(&lab.disk, [(TOPIC, 0)]).unwrap();
         let starts = [(key(0), 10)].into();
         unfinished::note(&lab.disk, &Unfinished { starts, ..Unfinished::default() }).unwrap();
-        assert!(check(&lab, false).unwrap_err().contains("there is a finding"));
+        assert!(check(&lab, false).unwrap_err().starts_with("1 finding: "));
         lab
     };
     let log_start = |lab: &Lab| look(&lab.disk).unwrap().0.partitions[&key(0)].state.log_start;
