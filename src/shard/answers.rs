@@ -166,8 +166,8 @@ impl Shard {
                 Err(self.note_unread(partition.key, from, *read, &error).await)
             }
             Err(Unsearched { error, read: None }) => {
-                let index = partition.key.partition;
-                tracing::error!("searching partition {index} of {}: {error}", partition.topic);
+                let (topic, partition) = (&partition.topic, partition.key.partition);
+                tracing::error!(%topic, partition, %error, "offset lookup failed");
                 Err(ErrorCode::KAFKA_STORAGE_ERROR)
             }
         }

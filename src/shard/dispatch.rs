@@ -94,7 +94,7 @@ impl Shard {
     /// Closes a connection whose bytes make no sense, with one line that says whose and why.
     pub fn malformed(&self, conn: &Conn, cause: &dyn Display) {
         self.counters.malformed_frames.increment();
-        tracing::warn!("closing {}: {cause}", conn.peer);
+        tracing::warn!(client = %conn.peer, reason = cause.to_string(), "closing client connection");
         conn.close(CloseReason::Malformed);
     }
 
@@ -116,7 +116,7 @@ impl Shard {
         };
         let Some(api) = table::find(head.api_key).filter(|api| is_served(api, head.api_version)) else {
             let (key, version) = (head.api_key, head.api_version);
-            self.malformed(conn, &format_args!("API key {key} version {version} is not served"));
+            self.malformed(conn, &format_args!("unsupported API key {key} version {version}"));
             return self.release(reservation);
         };
         let repaired;

@@ -456,7 +456,7 @@ impl Shard {
             }
             Ok(_) => self.release_connection(peer.ip()),
             Err(error) => {
-                tracing::warn!("refusing {peer}: {error}");
+                tracing::warn!(client = %peer, %error, "rejecting client connection: socket setup failed");
                 self.release_connection(peer.ip());
             }
         }

@@ -1,116 +1,163 @@
-//! What a change of the metadata means for the replicated partitions of a shard: counted, and said in the log in one line
-//! whether it is about one partition or about thousands.
+//! The state-change log: leader and ISR changes of a shard's replicated partitions. A metadata update logs one message per
+//! kind of change, whether it affects one partition or thousands.
 
 use crate::machine::metadata::{Partition as PartitionRecord, PartitionDelta, Topic};
 use crate::shard::Shard;
 use ringlog_storage::PartitionKey;
+use std::collections::BTreeSet;
+use tracing::field;
 
-/// Partitions to which the same happened: how many, and the first of them in words.
+const REASSIGNED: &str = "partition reassigned";
+const FENCED: &str = "broker fenced or shutting down";
+/// The metadata does not record which of these it was.
+const OUT_OF_SYNC: &str = "follower lagged, disconnected or lost records";
+
+/// The partitions that had one kind of change.
 #[derive(Debug, Default)]
-struct Same {
+struct Changes {
     count: usize,
-    first: String,
+    /// Topic, index and new state of the first.
+    first: Option<(String, i32, PartitionRecord)>,
 }
 
-impl Same {
-    fn add(&mut self, first: impl FnOnce() -> String) {
-        if self.count == 0 {
-            self.first = first();
-        }
+impl Changes {
+    fn add(&mut self, topic: &str, index: i32, after: &PartitionRecord) {
+        self.first.get_or_insert_with(|| (topic.to_owned(), index, after.clone()));
         self.count += 1;
     }
 
-    fn line(&self, many: &str) -> Option<String> {
-        match self.count {
-            0 => None,
-            1 => Some(self.first.clone()),
-            count => Some(format!("{count} {many}")),
-        }
+    /// The partition, if exactly one changed.
+    fn single(&self) -> Option<&(String, i32, PartitionRecord)> {
+        self.first.as_ref().filter(|_| self.count == 1)
+    }
+
+    fn state(&self) -> Option<&PartitionRecord> {
+        self.single().map(|(_, _, state)| state)
     }
 }
 
-/// See the file's documentation.
-#[derive(Debug)]
+/// Logs [`Changes`], unless there are none: a single partition by name, several as a count.
+macro_rules! log_changes {
+    ($changes:expr, $($fields_and_message:tt)+) => {
+        if $changes.count > 0 {
+            tracing::info!(
+                topic = $changes.single().map(|(topic, _, _)| field::display(topic)),
+                partition = $changes.single().map(|(_, index, _)| *index),
+                partitions = ($changes.count > 1).then_some($changes.count),
+                $($fields_and_message)+
+            );
+        }
+    };
+}
+
+/// The changes of one metadata update.
+#[derive(Debug, Default)]
 pub(super) struct News {
     me: i32,
-    taken: Same,
-    left: Same,
-    shrunk: Same,
-    grown: Same,
+    taken: Changes,
+    left: Changes,
+    shrunk: Changes,
+    grown: Changes,
+    /// Brokers that left an ISR.
+    removed: BTreeSet<i32>,
+    /// Why they left.
+    reasons: BTreeSet<&'static str>,
+    /// Brokers that joined an ISR.
+    added: BTreeSet<i32>,
 }
 
 impl News {
-    /// None yet, for this broker.
+    /// No changes yet, on the broker `me`.
     pub fn new(me: i32) -> News {
-        let [taken, left, shrunk, grown] = Default::default();
-        News { me, taken, left, shrunk, grown }
+        News { me, ..News::default() }
     }
 
-    /// A partition has changed.
-    pub fn note(&mut self, topic: &str, index: i32, before: &PartitionRecord, after: &PartitionRecord) {
+    /// Records a partition's change. Only the leader logs ISR changes.
+    fn note(
+        &mut self,
+        (topic, index): (&str, i32),
+        before: &PartitionRecord,
+        after: &PartitionRecord,
+        is_unfenced: impl Fn(i32) -> bool,
+    ) {
         let [led, leads] = [before, after].map(|record| record.leader == Some(self.me));
         if leads && !led {
-            self.taken
-                .add(|| format!("this broker leads {topic}-{index} now, in epoch {}", after.leader_epoch));
+            self.taken.add(topic, index, after);
         }
         if led && !leads {
-            let who = after
-                .leader
-                .map_or_else(|| "nobody does".to_owned(), |leader| format!("broker {leader} does"));
-            self.left.add(|| format!("this broker does not lead {topic}-{index} any more: {who}"));
+            self.left.add(topic, index, after);
         }
         if !leads {
             return;
         }
-        let differing = |from: &PartitionRecord, to: &PartitionRecord| {
-            let ids = from.isr.iter().filter(|id| **id != self.me && !to.isr.contains(id));
-            ids.map(i32::to_string).collect::<Vec<_>>().join(", ")
+        let differing = |from: &PartitionRecord, to: &PartitionRecord| -> Vec<i32> {
+            from.isr.iter().copied().filter(|id| *id != self.me && !to.isr.contains(id)).collect()
         };
-        let (gone, new) = (differing(before, after), differing(after, before));
-        if !gone.is_empty() {
-            self.shrunk.add(|| format!("{topic}-{index}: not in sync any more is {gone}"));
+        let (removed, added) = (differing(before, after), differing(after, before));
+        if !removed.is_empty() {
+            self.shrunk.add(topic, index, after);
         }
-        if !new.is_empty() {
-            self.grown.add(|| format!("{topic}-{index}: in sync again is {new}"));
+        if !added.is_empty() {
+            self.grown.add(topic, index, after);
         }
+        self.reasons.extend(removed.iter().map(|id| match (after.replicas.contains(id), is_unfenced(*id)) {
+            (false, _) => REASSIGNED,
+            (true, false) => FENCED,
+            (true, true) => OUT_OF_SYNC,
+        }));
+        self.removed.extend(removed);
+        self.added.extend(added);
     }
 
-    /// How many partitions came to be led here, lost an in-sync replica, got one.
-    pub fn counts(&self) -> [u64; 3] {
-        [&self.taken, &self.shrunk, &self.grown].map(|same| same.count as u64)
+    /// The number of leaderships gained, ISR shrinks and ISR expansions.
+    fn counts(&self) -> [u64; 3] {
+        [&self.taken, &self.shrunk, &self.grown].map(|changes| changes.count as u64)
     }
 
-    /// What there is to be said, a line for each kind of change.
-    pub fn lines(&self) -> impl Iterator<Item = String> {
-        let lines = [
-            self.taken.line("partitions more are led by this broker now"),
-            self.left.line("partitions are not led by this broker any more"),
-            self.shrunk.line("partitions have followers that are not in sync any more"),
-            self.grown.line("partitions have followers that are in sync again"),
-        ];
-        lines.into_iter().flatten()
+    fn log(&self) {
+        let News { taken, left, shrunk, grown, .. } = self;
+        log_changes!(taken, epoch = taken.state().map(|state| state.leader_epoch), "became leader");
+        log_changes!(
+            left,
+            leader = left.state().map(|state| state.leader.unwrap_or(-1)),
+            epoch = left.state().map(|state| state.leader_epoch),
+            "no longer leader"
+        );
+        log_changes!(
+            shrunk,
+            removed = ?Vec::from_iter(&self.removed),
+            isr = shrunk.state().map(|state| field::debug(&state.isr)),
+            reason = Vec::from_iter(self.reasons.iter().copied()).join("; "),
+            "ISR shrank"
+        );
+        log_changes!(
+            grown,
+            added = ?Vec::from_iter(&self.added),
+            isr = grown.state().map(|state| field::debug(&state.isr)),
+            "ISR expanded"
+        );
     }
 }
 
 impl Shard {
-    /// Takes note of a change to a partition, if it is this shard's.
+    /// Records a change to a partition, if it is replicated and belongs to this shard.
     pub(super) fn note_news(&self, news: &mut News, topic: &Topic, partition: &PartitionDelta) {
         let PartitionDelta { index, before, after } = partition;
         let key = PartitionKey { topic: topic.id, partition: *index };
         if let Some(before) = before.as_ref().filter(|_| after.replicas.len() > 1)
             && self.node.shard_of(&key) == self.id
         {
-            news.note(&topic.name, *index, before, after);
+            news.note((&topic.name, *index), before, after, |id| self.image().is_unfenced(id));
         }
     }
 
-    /// Counts what has changed, and says it.
+    /// Counts the changes and logs them.
     pub(super) fn say_news(&self, news: &News) {
         let [taken, shrinks, expansions] = news.counts();
         self.counters.leaderships_taken.add(taken);
         self.counters.isr_shrinks.add(shrinks);
         self.counters.isr_expansions.add(expansions);
-        news.lines().for_each(|line| tracing::info!("{line}"));
+        news.log();
     }
 }
 
@@ -130,24 +177,33 @@ mod tests {
 
     #[test]
     fn one_partition_is_named_and_many_are_counted() {
+        let named = |index, state| Some(("t".to_owned(), index, state));
         let mut news = News::new(1);
-        assert_eq!(news.lines().next(), None);
-        news.note("t", 0, &record(1, &[1, 2, 3]), &record(1, &[1, 3]));
-        news.note("t", 1, &record(2, &[1, 2, 3]), &record(3, &[3]));
-        assert_eq!(
-            news.lines().collect::<Vec<_>>(),
-            ["t-0: not in sync any more is 2"],
-            "others lead the other"
-        );
-        news.note("t", 2, &record(2, &[1, 2, 3]), &record(1, &[1, 3]));
-        let lines: Vec<String> = news.lines().collect();
-        let many = "2 partitions have followers that are not in sync any more";
-        assert_eq!(lines, ["this broker leads t-2 now, in epoch 1", many]);
-        assert_eq!(news.counts(), [1, 2, 0]);
-        news.note("t", 0, &record(1, &[1, 3]), &record(2, &[2, 3]));
-        news.note("t", 2, &record(1, &[1]), &record(1, &[1, 2, 3]));
-        let lines: Vec<String> = news.lines().collect();
-        assert_eq!(lines[1], "this broker does not lead t-0 any more: broker 2 does");
-        assert_eq!(lines[3], "t-2: in sync again is 2, 3");
+        news.note(("t", 0), &record(1, &[1, 2, 3]), &record(1, &[1, 3]), |_| true);
+        news.note(("t", 1), &record(2, &[1, 2, 3]), &record(3, &[3]), |_| true);
+        assert_eq!(news.shrunk.single().cloned(), named(0, record(1, &[1, 3])), "others lead t-1");
+        assert_eq!((news.counts(), news.left.count, &news.removed), ([0, 1, 0], 0, &[2].into()));
+        news.note(("t", 2), &record(2, &[1, 2, 3]), &record(1, &[1, 3]), |_| true);
+        assert_eq!(news.taken.single().cloned(), named(2, record(1, &[1, 3])));
+        assert_eq!((news.counts(), news.shrunk.single()), ([1, 2, 0], None));
+        news.note(("t", 0), &record(1, &[1, 3]), &record(2, &[2, 3]), |_| true);
+        news.note(("t", 2), &record(1, &[1]), &record(1, &[1, 2, 3]), |_| true);
+        assert_eq!(news.left.single().cloned(), named(0, record(2, &[2, 3])));
+        assert_eq!(news.grown.single().cloned(), named(2, record(1, &[1, 2, 3])));
+        assert_eq!(news.added, [2, 3].into());
+    }
+
+    #[test]
+    fn an_isr_shrink_has_a_reason() {
+        for (replicas, is_unfenced, reason) in [
+            (vec![1, 2, 3], true, OUT_OF_SYNC),
+            (vec![1, 2, 3], false, FENCED),
+            (vec![1, 3], true, REASSIGNED),
+        ] {
+            let mut news = News::new(1);
+            let after = PartitionRecord { replicas, ..record(1, &[1, 3]) };
+            news.note(("t", 0), &record(1, &[1, 2, 3]), &after, |_| is_unfenced);
+            assert_eq!(news.reasons, [reason].into());
+        }
     }
 }

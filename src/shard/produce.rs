@@ -303,8 +303,9 @@ impl Shard {
             None => conn.complete_silent(produce.id),
             Some(_) if undone(Rule::SilentFailureCloses) => conn.complete_silent(produce.id),
             Some(code) => {
-                let (peer, code) = (conn.peer, ErrorCode(code));
-                tracing::info!("closing {peer}: a produce request with acks=0 failed with {code}");
+                let (client, error) = (conn.peer, ErrorCode(code));
+                let reason = "produce request with acks=0 failed";
+                tracing::info!(%client, reason, %error, "closing client connection");
                 conn.close(CloseReason::SilentRequestFailed);
             }
         }
@@ -410,7 +411,7 @@ fn refusal_of_request(request: &ProduceRequest<'_>) -> Option<(ErrorCode, &'stat
         return Some((ErrorCode::INVALID_TXN_STATE, "Transactions are not supported yet."));
     }
     if !matches!(request.acks, -1..=1) {
-        return Some((ErrorCode::INVALID_REQUIRED_ACKS, "acks is one of -1, 0 and 1."));
+        return Some((ErrorCode::INVALID_REQUIRED_ACKS, "acks must be -1, 0 or 1."));
     }
     None
 }

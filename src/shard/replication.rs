@@ -302,10 +302,12 @@ impl Shard {
                 Action::ChangeIsr(change) => changes.push(change),
                 Action::Lost(ix, offset) => {
                     if let Some(partition) = self.partitions.borrow().at(ix) {
-                        let (topic, index) = (&partition.topic, partition.key.partition);
                         tracing::error!(
-                            "{topic}/{index} cannot be read from offset {offset} on: it is copied again once enough other \
-                             replicas are in sync; until then `ringlog check` shows what is damaged"
+                            topic = %partition.topic,
+                            partition = partition.key.partition,
+                            offset,
+                            "replica is corrupt and will be replicated again once enough other replicas are in the ISR; \
+                             `ringlog check` lists the damage"
                         );
                     }
                 }

@@ -121,8 +121,12 @@ impl Shard {
                 match outcome {
                     Ok(output) => {
                         match &output {
-                            job::Output::Damaged(what) => tracing::error!("{name}: {what}"),
-                            job::Output::Uncut(what) => tracing::warn!("{name}: {what}"),
+                            job::Output::Damaged(error) => {
+                                tracing::error!(job = name, %error, "corrupt or unreadable log data");
+                            }
+                            job::Output::Uncut(error) => {
+                                tracing::warn!(job = name, %error, "cannot truncate log");
+                            }
                             _ => {}
                         }
                         shard.store.borrow_mut().job_done(id, output);
@@ -213,7 +217,7 @@ impl Shard {
         if let Some(handle) = handle
             && let Err(error) = handle.close_rc().await
         {
-            tracing::warn!("closing WAL file {file}: {error}");
+            tracing::warn!(file, %error, "cannot close WAL file");
         }
     }
 

@@ -199,8 +199,8 @@ impl Shard {
             return;
         }
         self.advance_start(partition, start);
-        let index = partition.key.partition;
-        tracing::info!("retention: partition {index} of {} now starts at {start}", partition.topic);
+        let (topic, partition) = (&partition.topic, partition.key.partition);
+        tracing::info!(%topic, partition, log_start_offset = start, "retention advanced the log start offset");
     }
 
     /// Ends in order: nothing more is read, what is in flight is answered, everything is written out and in a
@@ -270,22 +270,23 @@ fn leavers<T>(mut holders: Vec<(usize, T)>, wanted: usize) -> impl Iterator<Item
 /// Says why a connection is closed, where its client would not guess.
 fn log_close(conn: &Conn, reason: CloseReason, now: u64) {
     let machine = conn.machine.borrow();
-    let (peer, part) = (conn.peer, machine.arrival());
-    let (received, need) = part.map_or((0, 0), |part| (part.received, part.need));
-    let ms = part.map_or(0, |part| part.age_ms(now));
-    match reason {
-        CloseReason::NotReading => tracing::info!("closing {peer}: it reads nothing"),
-        CloseReason::ReadingSlowly => {
-            tracing::info!("closing {peer}: it reads slowly, and others wait for memory");
+    let (reason, partial) = match reason {
+        CloseReason::NotReading => ("client does not read its responses", None),
+        CloseReason::ReadingSlowly => ("client reads slowly while other requests wait for memory", None),
+        CloseReason::NotSending => ("client stopped sending in the middle of a request", machine.arrival()),
+        CloseReason::SendingSlowly => {
+            ("client sends slowly while other requests wait for memory", machine.arrival())
         }
-        CloseReason::NotSending => {
-            tracing::info!("closing {peer}: it sent {received} bytes of a request of {need} and stopped");
-        }
-        CloseReason::SendingSlowly => tracing::info!(
-            "closing {peer}: it sent {received} bytes of a request of {need} in {ms} ms, and others wait for memory"
-        ),
-        _ => {}
-    }
+        _ => return,
+    };
+    tracing::info!(
+        client = %conn.peer,
+        reason,
+        received_bytes = partial.map(|request| request.received),
+        request_bytes = partial.map(|request| request.need),
+        elapsed_ms = partial.map(|request| request.age_ms(now)),
+        "closing client connection"
+    );
 }
 
 /// Where the log starts after deleting by time (segments whose newest record was written before `before`; where its

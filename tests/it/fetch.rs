@@ -459,7 +459,7 @@ fn a_damaged_byte_takes_only_its_partition_offline(byte: u64) {
         .collect();
     assert_eq!(found, [(0, STORAGE_ERROR, false), (1, 0, true)]);
     let errors = || broker.stderr().lines().filter(|line| line.contains("ERROR")).count();
-    broker.wait_stderr("reading partition", 1);
+    broker.wait_stderr("cannot read partition topic=t partition=0", 1);
     assert_eq!(errors(), 1, "{}", broker.stderr());
     // Nor does it keep the other one from its turn where an answer of a session has room for one batch.
     let first = fetch(0, 1, &[("t", 0, 3), ("t", 1, 3)]).with_session_epoch(0).with_max_bytes(1);

@@ -30,7 +30,7 @@ fn is_closed_with_a_line(broker: &Broker, lines: &mut usize, what: &str, bytes: 
     let _ = client.send_raw(bytes);
     assert!(client.is_closed(), "{what}: an answer came");
     *lines += 1;
-    broker.wait_stderr("closing 127.0.0.1", *lines);
+    broker.wait_stderr("closing client connection client=127.0.0.1", *lines);
 }
 
 /// A client that works all the while.
@@ -203,7 +203,7 @@ fn a_client_that_never_reads_is_closed_and_costs_little() {
         }
     }
     works(&mut other);
-    broker.wait_stderr("it reads nothing", 1);
+    broker.wait_stderr("client does not read its responses", 1);
     let grown = broker.resident_bytes().saturating_sub(before);
     println!("a client that never reads: memory grew by {grown} bytes");
     assert!(grown < 4 * GROWTH_BYTES_MAX, "{grown} bytes for one client");

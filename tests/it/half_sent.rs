@@ -112,7 +112,7 @@ fn requests_sent_but_for_the_last_byte_give_way_to_others() {
         assert_eq!(small.produce("t", 0, record(b"small")).0, 0);
     }
     others_go_on(&broker);
-    broker.wait_stderr("others wait for memory", 1);
+    broker.wait_stderr("other requests wait for memory", 1);
     broker.stop();
 }
 
@@ -146,7 +146,7 @@ fn a_client_that_stops_in_mid_request_is_closed_with_a_line_whatever_it_waits_fo
     let mut stuck = half_sent(&broker, &announce(3, METADATA, 1000));
     let mut waiting = half_sent(&broker, &[]);
     assert!(stuck.is_closed());
-    broker.wait_stderr("it sent 8 bytes of a request of 1004 and stopped", 1);
+    broker.wait_stderr("in the middle of a request\" received_bytes=8 request_bytes=1004", 1);
     assert!(is_open(&waiting), "who waits for an answer may be silent");
     assert_eq!(client.produce("idle", 0, record(b"go")).0, 0);
     waiting.receive::<FetchRequest>(FETCH, 1);

@@ -45,7 +45,10 @@ fn the_log_says_why_a_topic_is_not_created_on_the_way() {
     let broker = Start::new(data.path()).set("default.replication.factor", 3).ready();
     let wanted = MetadataRequestTopic::default().with_name(Some(topic("t")));
     broker.client().call(&MetadataRequest::default().with_topics(Some(vec![wanted])), 12);
-    broker.wait_stderr("topic t could not be created: Unable to replicate the partition 3 time(s)", 1);
+    broker.wait_stderr(
+        r#"cannot auto-create topic topic="t" error="Unable to replicate the partition 3 time(s)"#,
+        1,
+    );
     broker.stop();
 }
 
@@ -56,7 +59,8 @@ fn the_log_says_why_groups_have_no_coordinator() {
     let broker = Start::new(data.path()).set("offsets.topic.replication.factor", 3).ready();
     let request = FindCoordinatorRequest::default().with_key(StrBytes::from_static_str("group"));
     broker.client().call(&request, 3);
-    broker.wait_stderr("topic __consumer_offsets could not be created: Unable to replicate", 1);
+    broker
+        .wait_stderr(r#"cannot auto-create topic topic="__consumer_offsets" error="Unable to replicate"#, 1);
     broker.stop();
 }
 

@@ -1,6 +1,11 @@
-//! A log that nobody can write or read: the broker serves and stops as ever.
+//! The broker's log: its fields, its escaping, and a log that cannot be written.
 
-use ringlog_tests::broker::{Start, folder};
+use crate::replication::whole;
+use kafka_protocol::messages::JoinGroupRequest;
+use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
+use kafka_protocol::protocol::StrBytes;
+use ringlog_tests::broker::{Start, eventually, folder};
+use ringlog_tests::cluster::Cluster;
 use ringlog_tests::confine;
 use ringlog_tests::requests::record;
 use std::fs::OpenOptions;
@@ -38,4 +43,44 @@ fn a_broker_needs_nobody_who_takes_its_log() {
     while log.write(&[b'x'; 4096]).is_ok() {}
     log.set_nonblocking(false).unwrap();
     serves("the reader stands still", log);
+}
+
+#[test]
+fn a_group_id_cannot_forge_a_log_line() {
+    const GROUP: &str = "g\nERROR forged \x1b[2J";
+    const GROUP_MAX_SIZE_REACHED: i16 = 81;
+    let data = folder();
+    let start = Start::new(data.path()).set("group.max.size", 1);
+    let broker = start.set("group.initial.rebalance.delay.ms", 0).ready();
+    let mut client = broker.client();
+    client.find_coordinator(GROUP);
+    let join = JoinGroupRequest::default()
+        .with_group_id(StrBytes::from_static_str(GROUP).into())
+        .with_session_timeout_ms(300_000)
+        .with_rebalance_timeout_ms(300_000)
+        .with_protocol_type(StrBytes::from_static_str("test"))
+        .with_protocols(vec![JoinGroupRequestProtocol::default().with_name(StrBytes::from_static_str("p"))]);
+    eventually("the group is full", || client.call(&join, 3).error_code == GROUP_MAX_SIZE_REACHED);
+    broker.wait_stderr(r#"group="g\nERROR forged \u{1b}[2J" client=127.0.0.1"#, 1);
+    let log = broker.stderr();
+    assert!(!log.contains("\nERROR") && !log.contains('\x1b'), "{log}");
+    broker.stop();
+}
+
+#[test]
+fn isr_changes_are_logged_with_their_partition_and_replica() {
+    let mut cluster = Cluster::start(3);
+    let create = ["topic", "create", "t", "--partitions", "1", "--replication-factor", "3"];
+    let _ = cluster.broker(1).cli(&create).done();
+    cluster.agreed();
+    let leader = whole(&cluster, "t");
+    let follower = leader % 3 + 1;
+    cluster.take(follower).kill();
+    cluster
+        .broker(leader)
+        .wait_stderr(&format!("ISR shrank topic=t partition=0 removed=[{follower}] isr=["), 1);
+    cluster.start_again(&[follower]);
+    cluster
+        .broker(leader)
+        .wait_stderr(&format!("ISR expanded topic=t partition=0 added=[{follower}] isr=["), 1);
 }

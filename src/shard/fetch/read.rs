@@ -370,7 +370,9 @@ impl Shard {
             None => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             Some(start) if offset < start => ErrorCode::OFFSET_OUT_OF_RANGE,
             Some(_) => {
-                tracing::error!("reading partition {key}: {error}");
+                let image = self.image();
+                let topic = image.topic(key.topic).map(|topic| tracing::field::display(&topic.name));
+                tracing::error!(topic, partition = key.partition, offset, %error, "cannot read partition");
                 ErrorCode::KAFKA_STORAGE_ERROR
             }
         }

@@ -37,7 +37,7 @@ impl Shard {
         while let Err(error) = self.load_coordinator(led).await {
             let is_lost = is_damage(&error);
             if is_lost || !is_told {
-                tracing::error!("loading groups of {OFFSETS_TOPIC} {index}: {error}");
+                tracing::error!(topic = %OFFSETS_TOPIC, partition = index, %error, "cannot load consumer groups");
                 is_told = true;
             }
             if is_lost {
@@ -79,7 +79,7 @@ impl Shard {
                 }
                 let Some(info) = taken? else { return Ok(()) };
                 (at, loaded) = (info.last_offset() + 1, loaded + info.size as u64);
-                rest = rest.get(info.size..).ok_or_else(|| damaged("a batch that is cut short"))?;
+                rest = rest.get(info.size..).ok_or_else(|| damaged("truncated record batch"))?;
             }
         }
         self.committed(led, end).await;
@@ -101,7 +101,7 @@ impl Shard {
         let info = batch::peek(batches).map_err(damaged)?;
         if !(info.base_offset..=info.last_offset()).contains(&at) {
             // No checksum covers where a batch is. Its records would be taken for others, or be skipped.
-            return Err(damaged(format!("offset {at} is not in the batch that must hold it")));
+            return Err(damaged(format!("record batch does not contain the expected offset {at}")));
         }
         let records = records_of(batches, DECOMPRESSED_BYTES_MAX).map_err(damaged)?;
         let mut groups = self.groups.borrow_mut();
@@ -115,7 +115,8 @@ impl Shard {
             if let Some(key) = record.key
                 && let Err(error) = host.coordinator.load(key, record.value, time)
             {
-                tracing::warn!("{OFFSETS_TOPIC} {}: a record is skipped: {error}", led.index());
+                let partition = led.index();
+                tracing::warn!(topic = %OFFSETS_TOPIC, partition, %error, "skipping invalid group record");
             }
         }
         Ok(Some(info))
@@ -160,7 +161,7 @@ impl Shard {
                 read
             }
             ReadPlan::Empty | ReadPlan::OutOfRange => {
-                Err(io::Error::other(format!("offset {at} is not there")))
+                Err(io::Error::other(format!("offset {at} is out of range")))
             }
         }
     }

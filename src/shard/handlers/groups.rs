@@ -32,8 +32,13 @@ pub(super) async fn ask(call: &Call, group: &str, request: Request) -> Reply {
 /// Says that a client was turned away: it does not come back by itself.
 fn note_full(call: &Call, group: &str, error: ErrorCode) {
     if error == ErrorCode::GROUP_MAX_SIZE_REACHED {
-        let host = call.context.client_host.trim_start_matches('/');
-        tracing::warn!("{host} cannot join {group}: the group, or the memory for members of groups, is full");
+        let client = call.context.client_host.trim_start_matches('/');
+        // The client chooses `group`. A string field is escaped; a `%` field or the message is not.
+        tracing::warn!(
+            group,
+            %client,
+            "rejecting group member: the group has reached group.max.size, or the memory for group members is full"
+        );
     }
 }
 
@@ -64,7 +69,7 @@ pub(super) async fn find_coordinator(call: &Call, body: Bytes) -> Result<Bytes, 
         note_refused(&created);
         if let Err(error) = created {
             // Every client asks again and again, and what keeps the controller from it is told elsewhere.
-            tracing::debug!(%error, "__consumer_offsets could not be created");
+            tracing::debug!(%error, "cannot create __consumer_offsets");
         }
     }
     let image = call.shard.image();

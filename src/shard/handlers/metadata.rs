@@ -37,12 +37,14 @@ pub(super) fn note_refused<T>(created: &Outcomes<String, T>) {
     let refused = created.iter().flatten().find_map(|(name, result)| {
         // Where another client was faster the topic is there.
         let error = result.as_ref().err().filter(|error| error.code != ErrorCode::TOPIC_ALREADY_EXISTS)?;
-        Some(format!("topic {name} could not be created: {}", error.message))
+        Some((name, &error.message))
     });
-    match refused {
-        Some(line) if is_due(&DUE_MS, monotonic_ms()) => tracing::warn!("{line}"),
-        Some(line) => tracing::debug!("{line}"),
-        None => {}
+    let Some((topic, error)) = refused else { return };
+    // The client chooses the name, and the error can quote it. String fields are escaped; `%` fields are not.
+    if is_due(&DUE_MS, monotonic_ms()) {
+        tracing::warn!(topic, error, "cannot auto-create topic");
+    } else {
+        tracing::debug!(topic, error, "cannot auto-create topic");
     }
 }
 

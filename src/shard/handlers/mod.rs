@@ -37,7 +37,7 @@ impl fmt::Display for HandlerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             HandlerError::Malformed(error) => write!(f, "malformed request: {error}"),
-            HandlerError::Unencodable(error) => write!(f, "the answer cannot be encoded: {error}"),
+            HandlerError::Unencodable(error) => write!(f, "cannot encode the response: {error}"),
         }
     }
 }

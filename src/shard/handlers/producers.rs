@@ -58,7 +58,7 @@ impl Shard {
     async fn ask_for_producer_ids(self: Rc<Self>) {
         match self.propose(Command::AllocateProducerIds).await {
             Ok(Reply::ProducerIds(Ok((first, count)))) => self.producer_ids.set((first, first + count)),
-            refused => tracing::debug!("there are no ids for producers: {refused:?}"),
+            refused => tracing::debug!(error = ?refused, "cannot allocate producer ids"),
         }
         self.producer_id_waits.take().iter().for_each(|signal| signal.set());
     }

@@ -203,7 +203,7 @@ impl Shard {
         }
         if self.is_read_only() && !internal {
             self.note_batch_refused(partition, &checked.info);
-            let text = "The disk is full: produce is refused until there is room again.".into();
+            let text = "The disk is full. Produce requests are rejected until space is freed.".into();
             self.refuse(waiter, ErrorCode::KAFKA_STORAGE_ERROR, Some(text));
             return Outcome::Settled;
         }
@@ -218,7 +218,7 @@ impl Shard {
         if store.is_offline(partition.ix) {
             drop(store);
             self.note_batch_refused(partition, &checked.info);
-            let text = "The end of the partition's log cannot be read from the disk.".into();
+            let text = "The partition is offline: its active segment cannot be read.".into();
             self.refuse(waiter, ErrorCode::KAFKA_STORAGE_ERROR, Some(text));
             return Outcome::Settled;
         }

@@ -38,7 +38,7 @@ impl Shard {
         let is_current = self.is_current(ix, &read, offset);
         if let Some(error) = found.as_ref().err().filter(|error| is_current && is_damage(error)) {
             // The follower asks again and again. What is lost is said once.
-            tracing::debug!("reading records for a follower: {error}");
+            tracing::debug!(offset, %error, "cannot read records for a follower");
             self.replicate(|machine, store, out| machine.file_lost(to, head, (ix, offset), store, out));
             return self.pump();
         }

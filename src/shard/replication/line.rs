@@ -99,7 +99,11 @@ impl Line {
                 }
                 Err(error) => {
                     if error.kind() == ErrorKind::InvalidData {
-                        tracing::warn!("a broker sent what no broker sends: its connection is closed");
+                        tracing::warn!(
+                            peer = node,
+                            reason = error.to_string(),
+                            "closing replication connection"
+                        );
                     }
                     break;
                 }
@@ -162,12 +166,13 @@ fn hear_all(
     bytes: &[u8],
     hear: &mut impl FnMut(Word<'_>) -> Result<(), Broken>,
 ) -> io::Result<(usize, usize)> {
-    let broken = |Broken| io::Error::from(ErrorKind::InvalidData);
+    let malformed = |Broken| io::Error::new(ErrorKind::InvalidData, "malformed frame");
+    let rejected = |Broken| io::Error::new(ErrorKind::InvalidData, "unexpected message");
     let mut heard = 0;
     loop {
-        match frame::next(&bytes[heard..]).map_err(broken)? {
+        match frame::next(&bytes[heard..]).map_err(malformed)? {
             Ok((word, size)) => {
-                hear(word).map_err(broken)?;
+                hear(word).map_err(rejected)?;
                 heard += size;
             }
             Err(size) => return Ok((heard, size)),

@@ -44,7 +44,7 @@ pub(super) async fn resubmit(
     position: u64,
     commit: &[u8],
 ) -> io::Result<()> {
-    tracing::debug!("{path}: resubmitting the cancelled or short write at byte {position}");
+    tracing::debug!(%path, position, "resubmitting a cancelled or short WAL write");
     let mut copy = AlignedBuffer::zeroed(commit.len());
     copy.copy_from_slice(commit);
     // The one lane whose thread always runs: at a task limit no other can be started.
