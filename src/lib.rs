@@ -17,4 +17,5 @@ pub mod machine;
 pub mod node;
 pub mod shard;
 pub mod telemetry;
+mod text;
 mod version_file;

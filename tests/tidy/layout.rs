@@ -39,6 +39,7 @@ const SRC: &[&str] = &[
     "node.rs",
     "shard",
     "telemetry",
+    "text.rs",
     "version_file.rs",
 ];
 /// What may lie in `tests/`.

@@ -1,0 +1,266 @@
+//! Text as editors save it: UTF-8 or UTF-16, with or without a byte order mark (BOM), with LF, CRLF or CR line ends.
+//!
+//! Anything else is an error that names its line. Nothing is replaced, and no legacy code page is guessed.
+
+use std::fmt;
+use std::io::{self, Read};
+
+use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
+
+/// The longest line. It bounds the memory that input without line ends can use.
+pub(crate) const LINE_BYTES_MAX: usize = 256 << 20;
+
+/// Bytes requested by one read.
+const CHUNK_BYTES: usize = 64 << 10;
+
+/// Bytes that [`detect`] looks at.
+const DETECT_BYTES: usize = 4;
+
+/// Why a line could not be read.
+#[derive(Debug)]
+pub(crate) struct Error {
+    /// The line number, from 1.
+    pub(crate) line: u64,
+    pub(crate) cause: Cause,
+}
+
+/// The cause of an [`Error`].
+#[derive(Debug)]
+pub(crate) enum Cause {
+    /// The bytes are not valid in the detected encoding.
+    Malformed(&'static Encoding),
+    /// Text has no NUL characters: this is binary data, UTF-32, or UTF-16 that was not detected.
+    Nul,
+    /// The line exceeds [`LINE_BYTES_MAX`].
+    TooLong,
+    Io(io::Error),
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "line {}: ", self.line)?;
+        match &self.cause {
+            Cause::Malformed(encoding) => write!(f, "invalid {}; save the file as UTF-8", encoding.name()),
+            Cause::Nul => f.write_str("NUL byte in text; save the file as UTF-8"),
+            Cause::TooLong => write!(f, "longer than the limit of {} MiB", LINE_BYTES_MAX >> 20),
+            Cause::Io(error) => write!(f, "cannot read: {error}"),
+        }
+    }
+}
+
+/// Decodes a whole file. The result has no BOM, and each of its lines ends with LF, the last one too.
+#[allow(dead_code, reason = "for the configuration file reader")]
+pub(crate) fn decode(bytes: &[u8]) -> Result<String, Error> {
+    let mut lines = Lines::new(bytes);
+    let mut text = String::with_capacity(bytes.len());
+    while let Some(line) = lines.next_line()? {
+        text.push_str(&line);
+        text.push('\n');
+    }
+    Ok(text)
+}
+
+/// Decodes a stream line by line. A line is returned as soon as its end has arrived, without a further read.
+pub(crate) struct Lines<R> {
+    input: R,
+    chunk: Vec<u8>,
+    /// Created by the first read.
+    decoder: Option<Decoder>,
+    /// The last chunk as text, consumed up to `at`.
+    decoded: String,
+    at: usize,
+    next: Next,
+    /// The last line ended with CR, so an LF that follows belongs to that line end.
+    after_cr: bool,
+    lines_read: u64,
+}
+
+/// What follows the decoded text.
+#[derive(Clone, Copy)]
+enum Next {
+    Input,
+    End,
+    Malformed(&'static Encoding),
+}
+
+impl<R: Read> Lines<R> {
+    pub(crate) fn new(input: R) -> Lines<R> {
+        Lines {
+            input,
+            chunk: vec![0; CHUNK_BYTES],
+            decoder: None,
+            decoded: String::new(),
+            at: 0,
+            next: Next::Input,
+            after_cr: false,
+            lines_read: 0,
+        }
+    }
+
+    /// The next line without its line end, or `None` at the end of the input.
+    pub(crate) fn next_line(&mut self) -> Result<Option<String>, Error> {
+        let line = self.read_line().map_err(|cause| Error { line: self.lines_read + 1, cause })?;
+        self.lines_read += u64::from(line.is_some());
+        Ok(line)
+    }
+
+    fn read_line(&mut self) -> Result<Option<String>, Cause> {
+        let mut line = String::new();
+        loop {
+            if self.at == self.decoded.len() {
+                match self.next {
+                    Next::Input => self.refill().map_err(Cause::Io)?,
+                    Next::End => return Ok(Some(line).filter(|line| !line.is_empty())),
+                    Next::Malformed(encoding) => return Err(Cause::Malformed(encoding)),
+                }
+                continue;
+            }
+            let rest = &self.decoded[self.at..];
+            if std::mem::take(&mut self.after_cr) && rest.starts_with('\n') {
+                self.at += 1;
+                continue;
+            }
+            let length = rest.bytes().position(|byte| matches!(byte, b'\n' | b'\r' | 0));
+            let (text, end) = rest.split_at(length.unwrap_or(rest.len()));
+            // Any line can start with a BOM: `cat` leaves one at the start of each file.
+            line.push_str(if line.is_empty() { text.trim_start_matches('\u{feff}') } else { text });
+            if line.len() > LINE_BYTES_MAX {
+                return Err(Cause::TooLong);
+            }
+            self.at += text.len();
+            match end.bytes().next() {
+                None => {}
+                Some(0) => return Err(Cause::Nul),
+                Some(byte) => {
+                    self.at += 1;
+                    self.after_cr = byte == b'\r';
+                    return Ok(Some(line));
+                }
+            }
+        }
+    }
+
+    /// Reads and decodes the next chunk.
+    fn refill(&mut self) -> io::Result<()> {
+        let mut length = 0;
+        let is_last = loop {
+            match self.input.read(&mut self.chunk[length..]) {
+                Ok(0) => break true,
+                Ok(count) => length += count,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                Err(error) => return Err(error),
+            }
+            // A short first line must not wait for more input.
+            let has_line = || self.chunk[..length].iter().any(|byte| matches!(byte, b'\n' | b'\r'));
+            if self.decoder.is_some() || length >= DETECT_BYTES || has_line() {
+                break false;
+            }
+        };
+        let bytes = &self.chunk[..length];
+        let decoder = self.decoder.get_or_insert_with(|| detect(bytes).new_decoder_without_bom_handling());
+        self.decoded.clear();
+        self.at = 0;
+        let room = decoder.max_utf8_buffer_length_without_replacement(length);
+        self.decoded.reserve(room.expect("a chunk is small"));
+        self.next = match decoder.decode_to_string_without_replacement(bytes, &mut self.decoded, is_last).0 {
+            DecoderResult::InputEmpty if is_last => Next::End,
+            DecoderResult::InputEmpty => Next::Input,
+            DecoderResult::Malformed(..) => Next::Malformed(decoder.encoding()),
+            DecoderResult::OutputFull => unreachable!("room for the worst case was reserved"),
+        };
+        Ok(())
+    }
+}
+
+/// The encoding of text that starts with these bytes. UTF-16 without a BOM is recognised by the zero bytes of its first
+/// two characters, as in RFC 4627.
+fn detect(start: &[u8]) -> &'static Encoding {
+    match (Encoding::for_bom(start), start) {
+        (Some((encoding, _)), _) => encoding,
+        (None, [1..=255, 0, 1..=255, 0, ..]) => UTF_16LE,
+        (None, [0, 1..=255, 0, 1..=255, ..]) => UTF_16BE,
+        (None, _) => UTF_8,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    fn utf16(text: &str, to_bytes: fn(u16) -> [u8; 2]) -> Vec<u8> {
+        text.encode_utf16().flat_map(to_bytes).collect()
+    }
+
+    /// Returns one piece per read, and fails where a pipe would block.
+    struct Pipe<'a>(std::slice::Chunks<'a, u8>);
+
+    impl Read for Pipe<'_> {
+        fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+            self.0.next().ok_or(io::ErrorKind::WouldBlock)?.read(buffer)
+        }
+    }
+
+    #[test]
+    fn every_encoding_and_line_end_gives_the_same_text() {
+        let clean = "key = é\n\n日本 🦀\n";
+        for line_end in ["\n", "\r\n", "\r"] {
+            for bom in ["", "\u{feff}"] {
+                let text = format!("{bom}{}", clean.replace('\n', line_end));
+                let (little, big) = (utf16(&text, u16::to_le_bytes), utf16(&text, u16::to_be_bytes));
+                for bytes in [text.as_bytes(), &little, &big] {
+                    assert_eq!(decode(bytes).unwrap(), clean, "{bytes:?}");
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn short_files_and_concatenated_files() {
+        assert_eq!(decode(b"").unwrap(), "");
+        assert_eq!(decode(b"\xef\xbb\xbf").unwrap(), "");
+        assert_eq!(decode(b"\xff\xfe").unwrap(), "");
+        assert_eq!(decode(b"a").unwrap(), "a\n");
+        assert_eq!(decode("\u{feff}a\n\u{feff}b\u{feff}".as_bytes()).unwrap(), "a\nb\u{feff}\n");
+    }
+
+    #[test]
+    fn invalid_text_is_an_error_with_its_line() {
+        for (bytes, start) in [
+            (&b"a\r\nb\r\ncaf\xe9\r\n"[..], "line 3: invalid UTF-8; "),
+            (b"a\n\xc3", "line 2: invalid UTF-8; "),
+            (b"\xff\xfea\0\n\0b", "line 2: invalid UTF-16LE; "),
+            (b"\xfe\xff\xd8\0\0a", "line 1: invalid UTF-16BE; "),
+            (b"\xff\xfe\0\0a\0\0\0", "line 1: NUL byte"),
+            (b"text\na\0b\0", "line 2: NUL byte"),
+        ] {
+            let error = decode(bytes).unwrap_err().to_string();
+            assert!(error.starts_with(start), "{bytes:?}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_line_is_returned_without_waiting_for_more_input() {
+        for (bytes, line) in [(&b"\n"[..], ""), (b"a\n", "a"), (b"a\r", "a"), (b"\xff\xfea\0\r\0", "a")] {
+            let mut lines = Lines::new(Pipe(bytes.chunks(1)));
+            assert_eq!(lines.next_line().unwrap().as_deref(), Some(line), "{bytes:?}");
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn read_boundaries_do_not_matter(
+            lines in proptest::collection::vec("[a-zé日🦀]{0,5}", 0..8),
+            line_end in proptest::sample::select(vec!["\n", "\r\n", "\r"]),
+            is_utf16: bool,
+            piece in 1..9usize,
+        ) {
+            let text = lines.iter().fold("\u{feff}".to_owned(), |text, line| text + line + line_end);
+            let bytes = if is_utf16 { utf16(&text, u16::to_le_bytes) } else { text.into_bytes() };
+            let mut read = Lines::new(Pipe(bytes.chunks(piece)));
+            for line in lines {
+                prop_assert_eq!(read.next_line().unwrap(), Some(line));
+            }
+        }
+    }
+}
