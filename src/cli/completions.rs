@@ -11,7 +11,7 @@ use super::failure::Failure;
 /// Options of `ringlog completions`.
 #[derive(Args, Debug)]
 pub struct CompletionsArgs {
-    /// The shell to complete for
+    /// The shell to generate the script for
     shell: Shell,
 }
 

@@ -13,6 +13,7 @@ mod failure;
 mod group;
 mod hdr;
 mod latency;
+mod man;
 #[cfg(test)]
 mod options_doc;
 mod output;
@@ -23,6 +24,7 @@ mod start;
 pub mod start_args;
 mod stop;
 mod topic;
+mod tune;
 pub mod units;
 
 use std::process::ExitCode;
@@ -66,8 +68,12 @@ enum Command {
     Dump(dump::DumpArgs),
     /// Check whether this host suits a broker
     Doctor(doctor::DoctorArgs),
+    /// Show, apply or undo the kernel settings for a broker on bare metal
+    Tune(tune::TuneArgs),
     /// Print a shell's completion script
     Completions(completions::CompletionsArgs),
+    /// Generate man pages
+    Man(man::ManArgs),
 }
 
 /// What every client of a cluster takes.
@@ -121,7 +127,9 @@ pub fn run() -> ExitCode {
         Command::Check(args) => check::run(&args),
         Command::Dump(args) => dump::run(&args),
         Command::Doctor(args) => doctor::run(&args),
+        Command::Tune(args) => tune::run(&args),
         Command::Completions(args) => completions::run(&args),
+        Command::Man(args) => man::run(&args),
     };
     let code = match result {
         Ok(()) => ExitCode::SUCCESS,

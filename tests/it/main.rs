@@ -26,6 +26,7 @@
 //! | `latency` | where the time of requests goes: told, recorded and drawn |
 //! | `limits` | connections, idle time, request size, memory budgets |
 //! | `log` | a log that nobody takes |
+//! | `man` | the generated man pages |
 //! | `members` | how brokers become members of a cluster, come back to it, and cease to be some |
 //! | `metadata_dir` | the metadata's log in a folder of its own, and on a disk that others have filled |
 //! | `metadata` | metadata that are damaged or gone are missed at the start; snapshots, and levels of older versions |
@@ -73,6 +74,7 @@ mod kill;
 mod latency;
 mod limits;
 mod log;
+mod man;
 mod members;
 mod metadata;
 mod metadata_dir;
