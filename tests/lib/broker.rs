@@ -411,6 +411,10 @@ impl Broker {
 impl Drop for Broker {
     fn drop(&mut self) {
         let is_known = self.ended.is_some();
+        if std::thread::panicking() {
+            // After a fatal error the broker closes its connections first and logs the cause afterwards.
+            std::thread::sleep(Duration::from_millis(500));
+        }
         let _ = self.child.kill();
         let status = self.wait();
         if !std::thread::panicking() {
@@ -419,7 +423,7 @@ impl Drop for Broker {
             let was_killed = status.signal() == Some(libc::SIGKILL);
             assert!(is_known || was_killed, "the broker has ended by itself, {status}: {errors}");
         } else {
-            eprintln!("--- stderr of the broker\n{}", self.stderr());
+            eprintln!("--- stderr of the broker ({status})\n{}", self.stderr());
         }
     }
 }
