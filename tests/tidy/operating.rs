@@ -12,6 +12,7 @@ const PUT_IN: &[(&str, &str)] =
 /// The options of the systemd unit.
 const OPTIONS: &str = "tools/systemd/options";
 const KUBERNETES: &str = "tools/kubernetes/ringlog.yaml";
+const SECCOMP: &str = "tools/compose/seccomp.json";
 
 fn documents(text: &str) -> Result<Vec<Value>, String> {
     Deserializer::from_str(text).map(|one| Value::deserialize(one).map_err(|e| e.to_string())).collect()
@@ -73,12 +74,36 @@ fn start_takes_what_it_is_given() {
 #[test]
 fn clients_find_pods_that_are_not_ready() {
     let text = std::fs::read_to_string(files::root().join(KUBERNETES)).expect("the manifest is there");
-    let address = text.split_once("start from ").and_then(|(_, rest)| rest.split_once(':'));
+    let address = text.split_once("bootstrap from ").and_then(|(_, rest)| rest.split_once(':'));
     let (name, _) = address.expect("its head says where clients start");
     let parts = documents(&text).expect("it is YAML");
     let is_it = |part: &&Value| part["kind"] == "Service" && part["metadata"]["name"] == name;
     let service = parts.iter().find(is_it).expect("clients start from a service");
     assert_eq!(service["spec"]["publishNotReadyAddresses"].as_bool(), Some(true), "{name}");
+}
+
+#[test]
+fn the_seccomp_profile_allows_every_system_call_that_the_broker_names() {
+    let text = std::fs::read_to_string(files::root().join(SECCOMP)).expect("the profile exists");
+    let profile: serde_json::Value = serde_json::from_str(&text).expect("it is JSON");
+    assert_eq!(profile["defaultAction"], "SCMP_ACT_ERRNO");
+    let mut allowed = Vec::new();
+    for rule in profile["syscalls"].as_array().expect("it has rules") {
+        // These conditions are not in the OCI format, so a runtime may apply the rule unconditionally.
+        assert!(rule.get("includes").is_none() && rule.get("excludes").is_none(), "{rule}");
+        if rule["action"] == "SCMP_ACT_ALLOW" {
+            allowed.extend(
+                rule["names"].as_array().expect("a rule has names").iter().filter_map(|n| n.as_str()),
+            );
+        }
+    }
+    let source =
+        std::fs::read_to_string(files::root().join("src/host/syscalls.rs")).expect("the list exists");
+    let needed: Vec<&str> =
+        source.split("libc::SYS_").skip(1).filter_map(|rest| rest.split(',').next()).collect();
+    assert!(needed.contains(&"io_uring_setup"), "{needed:?}");
+    let blocked = needed.iter().filter(|name| !allowed.contains(name)).map(|name| (*name).to_owned());
+    report("system calls that the profile blocks", &blocked.collect::<Vec<_>>());
 }
 
 #[test]

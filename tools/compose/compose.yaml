@@ -1,10 +1,10 @@
-# Three brokers on one host, to try a cluster out:
+# Three brokers on one host, for trying out a cluster:
 #
 #   docker compose -f tools/compose/compose.yaml up --build --detach
 #   ringlog cluster status --bootstrap localhost:19091,localhost:19092,localhost:19093
 #
-# Clients connect to localhost, each broker at a port of its own. The peer port 7000 is neither encrypted nor
-# authenticated and is not published. On three hosts, run one of these services on each, with addresses of the hosts.
+# Each broker has its own client port on localhost. The peer port 7000 is not published, because it is neither encrypted
+# nor authenticated. For three hosts, run one of these services on each and use the hosts' addresses.
 name: ringlog
 
 x-broker: &broker
@@ -13,22 +13,21 @@ x-broker: &broker
     dockerfile: tools/compose/Dockerfile
   image: ringlog
   restart: unless-stopped
-  # SIGTERM is a clean stop.
+  # SIGTERM starts a graceful shutdown.
   stop_grace_period: 2m
-  # Docker's default profile blocks io_uring. One that is as strict otherwise is Docker's own with io_uring_setup,
-  # io_uring_enter and io_uring_register added: seccomp=FILE.
+  # Docker's default seccomp profile blocks io_uring. This one adds only its three system calls.
   security_opt:
-    - seccomp=unconfined
+    - seccomp=./seccomp.json
     - no-new-privileges
   cap_drop:
     - ALL
   read_only: true
   ulimits:
-    # io_uring's rings and the buffers of the write-ahead log are locked memory.
+    # io_uring rings and WAL buffers count as locked memory.
     memlock: -1
     nofile: 1048576
   healthcheck:
-    # The image has no HTTP client, but bash.
+    # The image has no HTTP client, so bash sends the request.
     test:
       - CMD
       - bash

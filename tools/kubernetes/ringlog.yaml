@@ -1,11 +1,12 @@
-# Three brokers, each with a volume of its own: kubectl apply -f tools/kubernetes/ringlog.yaml
+# Three brokers with one volume each: kubectl apply -f tools/kubernetes/ringlog.yaml
 #
-# Clients in the same cluster start from ringlog-peers:9092 and are led to the pods by name. What the nodes must give:
-# - io_uring: the runtime's default seccomp profile blocks it, so the container runs without one. A namespace that
-#   enforces the levels baseline or restricted refuses that: give it a Localhost profile with the io_uring calls.
-# - Volumes on ext4 or XFS (O_DIRECT); a network file system will not do.
-# - Locked memory, 64 KiB for each shard and at least 512 KiB: the limit is that of the container runtime's own service
-#   (LimitMEMLOCK), pods cannot set it.
+# Clients in the same Kubernetes cluster bootstrap from ringlog-peers:9092, then connect to the pods by name. Each node
+# must provide:
+# - tools/compose/seccomp.json, installed as /var/lib/kubelet/seccomp/ringlog.json. The runtime's default profile blocks
+#   io_uring, and this one adds only its three system calls. Without the file the container is not created.
+# - Volumes on ext4 or XFS (O_DIRECT). Network file systems are not supported.
+# - Locked memory: 64 KiB per shard, and at least 512 KiB. Pods inherit LimitMEMLOCK= from the container runtime's
+#   service and cannot set it.
 apiVersion: v1
 kind: Service
 metadata:
@@ -13,8 +14,8 @@ metadata:
   labels: &labels
     app.kubernetes.io/name: ringlog
 spec:
-  # A name for each pod, and one for all. Brokers look for each other before any of them is ready, and one whose disk is
-  # full is not ready, but serves consumers.
+  # Headless: one DNS name per pod, and one for all. Pods that are not ready are included, because brokers must find each
+  # other before any is ready, and a broker with a full disk is not ready but still serves consumers.
   clusterIP: None
   publishNotReadyAddresses: true
   selector: *labels
@@ -43,13 +44,13 @@ metadata:
   labels: &labels
     app.kubernetes.io/name: ringlog
   annotations:
-    ignore-check.kube-linter.io/unset-cpu-requirements: "a throttled shard stops all of its partitions: no limit"
+    ignore-check.kube-linter.io/unset-cpu-requirements: "no CPU limit: a throttled shard stalls all its partitions"
 spec:
   serviceName: ringlog-peers
   replicas: 3
-  # The cluster begins when all voters have answered: none may wait for another one to be ready.
+  # The cluster forms only when all voters are running, so no pod may wait for another to be ready.
   podManagementPolicy: Parallel
-  # A pod that is ready may still lack records. docs/runbooks.md replaces one after the other, each once all are in sync.
+  # A ready pod can still be out of sync. Replace pods by hand with the rolling restart in docs/runbooks.md.
   updateStrategy:
     type: OnDelete
   selector:
@@ -58,7 +59,7 @@ spec:
     metadata:
       labels: *labels
     spec:
-      # SIGTERM is a clean stop.
+      # SIGTERM starts a graceful shutdown.
       terminationGracePeriodSeconds: 120
       automountServiceAccountToken: false
       securityContext:
@@ -75,7 +76,7 @@ spec:
                 matchLabels: *labels
       containers:
         - name: ringlog
-          # Built with tools/compose/Dockerfile; name your registry and a version.
+          # Build it with tools/compose/Dockerfile, and set your registry and version here.
           image: ringlog:0.1.0
           env:
             - name: POD_NAME
@@ -86,7 +87,7 @@ spec:
               valueFrom:
                 fieldRef:
                   fieldPath: metadata.namespace
-            # The ordinal of the pod; Kubernetes 1.28 or newer.
+            # The pod's ordinal. Needs Kubernetes 1.28 or newer.
             - name: NODE_ID
               valueFrom:
                 fieldRef:
@@ -95,17 +96,17 @@ spec:
             - start
             - --data-dir=/var/lib/ringlog/data
             - --node-id=$(NODE_ID)
-            # Without it there is one for each core of the node but one, as far as the memory limit allows. Memory: docs/configuration.md.
+            # The default is the node's cores minus one, as far as the memory limit allows: see docs/configuration.md.
             - --shards=2
             - --listen=0.0.0.0:9092
             - --advertise=$(POD_NAME).ringlog-peers.$(POD_NAMESPACE).svc:9092
             - --http=0.0.0.0:9640
             - --peer-listen=0.0.0.0:7000
             - --peer-advertise=$(POD_NAME).ringlog-peers:7000
-            # All that vote; whoever is made a voter later belongs here, too. A pod with an empty volume that is named
-            # alone begins a cluster of its own where no other one answers.
+            # List all voters, including those promoted later. A pod that is the only listed voter, has an empty volume
+            # and reaches no other broker forms a new cluster.
             - --voters=0@ringlog-0.ringlog-peers:7000,1@ringlog-1.ringlog-peers:7000,2@ringlog-2.ringlog-peers:7000
-            # For pods that are added later: they are no voters until `ringlog cluster add-voter` makes them one.
+            # Pods added later join as learners, until `ringlog cluster add-voter` promotes them.
             - --join=ringlog-peers:7000
           ports:
             - name: kafka
@@ -138,7 +139,8 @@ spec:
               drop:
                 - ALL
             seccompProfile:
-              type: Unconfined
+              type: Localhost
+              localhostProfile: ringlog.json
           volumeMounts:
             - name: data
               mountPath: /var/lib/ringlog
