@@ -75,7 +75,7 @@ fn check_repaired(disk: &dyn Disk, options: &Options, known: Option<&VersionFile
         Err(e) if e.kind() == std::io::ErrorKind::NotFound => Ok(()),
         Err(e) => Err(format!("{UNFINISHED_REPAIR} cannot be read: {e}")),
         Ok(_) => Err(format!(
-            "a repair of the data folder was interrupted, nothing was changed: end it with \
+            "a repair of the data directory was interrupted; nothing was changed. Finish it with \
              `ringlog check --data-dir {} --repair`",
             options.data_dir.display()
         )),
@@ -87,20 +87,20 @@ fn check_whole(disk: &dyn Disk, known: Option<&VersionFile>, cluster: Option<Uui
     let named = known.and_then(|version| version.cluster_id);
     match (known, cluster) {
         (Some(_), Some(cluster)) if named.is_some_and(|named| named != cluster) => {
-            Err("the data folder's metadata belong to another cluster than its VERSION file says".to_owned())
+            Err("metadata/ and VERSION in the data directory belong to different clusters: restore this broker's own files".to_owned())
         }
         (None, Some(_)) => {
-            Err("the data folder has metadata but no VERSION file: restore that file".to_owned())
+            Err("the data directory has metadata but no VERSION file: restore that file".to_owned())
         }
         (_, None) if layout::holds_data(disk).map_err(|e| format!("topics/ cannot be read: {e}"))? => Err(
-            "the data directory has data but no metadata: restore metadata/ from a copy, nothing was changed"
+            "the data directory has data but no metadata: restore metadata/ from a copy; nothing was changed"
                 .to_owned(),
         ),
         // A folder that counts as a voter's and has forgotten its votes must not vote. Older formats named the cluster
         // before they had written anything else.
         (Some(version), None) if named.is_some() && version.was_format() >= RAFT_FORMAT => Err(
             "the data directory belongs to a cluster but has no metadata: restore metadata/ from a copy, or start with \
-             an empty data folder; nothing was changed"
+             an empty data directory; nothing was changed"
                 .to_owned(),
         ),
         _ => Ok(()),
@@ -129,9 +129,9 @@ pub(super) fn recover(
         first_file_bytes: FIRST_FILE_BYTES.min(config.wal_max_bytes / 4).max(1 << 20),
     };
     let recovered = recovery::recover(disk, &mut plan).map_err(|error| match error {
-        Error::Io(e) => format!("recovering the data folder failed: {e}"),
+        Error::Io(e) => format!("recovery of the data directory failed: {e}"),
         damaged @ Error::Damaged { .. } => format!(
-            "acknowledged data are damaged: {damaged}{}; nothing outside metadata/raft/ was changed; look at it with \
+            "acknowledged data are damaged: {damaged}{}; nothing outside metadata/raft/ was changed. Inspect it with \
              `ringlog check --data-dir {}`",
             touches(&damaged, image),
             options.data_dir.display()
@@ -156,7 +156,7 @@ fn touches(damaged: &Error, image: &Image) -> String {
         format!("{name} offsets {}..{}", loss.from, loss.to)
     };
     let (listed, more) = touched.losses.split_at(touched.losses.len().min(TOUCHED_NAMED_MAX));
-    let mut text = if touched.is_vague { "; it may touch any of " } else { "; it touches " }.to_owned();
+    let mut text = if touched.is_vague { "; it may affect any of " } else { "; it affects " }.to_owned();
     text.push_str(&listed.iter().map(named).collect::<Vec<_>>().join(", "));
     if !more.is_empty() {
         text.push_str(&format!(" and {} more partitions", more.len()));
@@ -169,22 +169,22 @@ fn report(recovered: &Recovered, was_clean: bool) {
     let report = &recovered.report;
     if report.frames > 0 || report.discarded > 0 {
         tracing::info!(
-            "recovery: {} frames, {} bytes replayed; {} torn commits, never acknowledged, cut",
-            report.frames,
-            report.bytes,
-            report.discarded
+            frames = report.frames,
+            bytes = report.bytes,
+            unacknowledged_commits_discarded = report.discarded,
+            "replayed the WAL"
         );
     }
     for Unreadable { path, blocks, is_at_end } in &report.unreadable {
-        let missing = if *is_at_end && !was_clean {
+        let impact = if *is_at_end && !was_clean {
             "the records that were acknowledged last may be missing"
         } else {
             "no record is missing"
         };
-        tracing::warn!("{path}: the disk cannot read the blocks at {blocks:?}; {missing}");
+        tracing::warn!(%path, positions = ?blocks, impact, "unreadable blocks in a WAL file");
     }
     for topic in &report.strays {
-        tracing::warn!("data of unknown topic {topic} were set aside in stray/");
+        tracing::warn!(topic_id = %topic, "moved the data of an unknown topic to stray/");
     }
 }
 
@@ -207,9 +207,9 @@ pub(super) fn registration(
     let lost = shared(&found.lost, node.node_id, image);
     if !lost.is_empty() {
         tracing::warn!(
-            "a repair gave up records of {} partitions with other replicas: where one of those may have them, this \
-             broker copies them before it leads; a partition that stays without leader needs an unclean election",
-            lost.len()
+            partitions = lost.len(),
+            "a repair discarded records of replicated partitions; this broker copies them from other replicas before it \
+             leads. A partition that stays leaderless needs an unclean election"
         );
     }
     Registration {
@@ -262,9 +262,9 @@ fn features(node: &Node, image: &Image) -> BTreeMap<String, (i16, i16)> {
     if wanted.is_none() && image.metadata_level() < LEVEL_MAX {
         tracing::warn!(
             metadata_level = image.metadata_level(),
-            "the cluster's metadata level is below this version's, so some of Kafka's topic settings are refused. Once \
-             all brokers are upgraded, and before migrating topics, run `ringlog cluster features --set \
-             {METADATA_LEVEL}={LEVEL_MAX}`; the cluster cannot be rolled back after that"
+            command = format!("ringlog cluster features --set {METADATA_LEVEL}={LEVEL_MAX}"),
+            "the cluster's metadata level is below this version's, so some of Kafka's topic settings are refused. Raise \
+             it once all brokers are upgraded, and before migrating topics; the cluster cannot be rolled back after that"
         );
     }
     let mut features = supported_features();

@@ -74,7 +74,7 @@ pub(super) fn listen(address: &str, option: &'static str) -> Result<TcpListener,
 /// # Errors
 /// Those of [`listen`].
 pub(super) fn http(address: &str) -> Result<TcpListener, String> {
-    listen(address, "--http (`off` for none)")
+    listen(address, "--http or ringlog.http (`off` disables it)")
 }
 
 fn cannot(address: &str, option: &str, error: &io::Error) -> String {
@@ -82,13 +82,13 @@ fn cannot(address: &str, option: &str, error: &io::Error) -> String {
         io::ErrorKind::AddrInUse => {
             format!("{address} is in use by another process: stop it, or set another address with {option}")
         }
-        _ => format!("cannot listen at {address}: {error}"),
+        _ => format!("cannot listen on {address}: {error}; set another address with {option}"),
     }
 }
 
 /// The first of the addresses behind a name that can be had.
 fn take(address: &str) -> io::Result<Socket> {
-    let mut outcome = Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
+    let mut outcome = Err(io::Error::new(io::ErrorKind::NotFound, "the host name does not resolve"));
     for at in address.to_socket_addrs()? {
         outcome = take_one(at);
         if outcome.is_ok() {
@@ -125,7 +125,7 @@ mod tests {
     #[test]
     fn what_cannot_be_had_is_named() {
         let why = listen("9092", "--listen").unwrap_err();
-        assert!(why.starts_with("cannot listen at 9092: "), "{why}");
+        assert!(why.starts_with("cannot listen on 9092: "), "{why}");
         let why = cannot("127.0.0.1:9640", "--http", &io::ErrorKind::AddrInUse.into());
         assert!(why.ends_with("set another address with --http"), "{why}");
     }

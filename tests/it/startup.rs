@@ -294,7 +294,7 @@ fn the_data_of_others() {
     let line = text.lines().find(|line| line.starts_with("cluster_id")).unwrap();
     let other = text.replace(line, "cluster_id = \"0b7c9a5e-3f1d-4c52-9a57-8b1f8b0d2a11\"");
     std::fs::write(&version, other).unwrap();
-    refused(Start::new(data.path()), "belong to another cluster");
+    refused(Start::new(data.path()), "belong to different clusters");
     std::fs::write(&version, &text[..text.len() / 2]).unwrap();
     refused(Start::new(data.path()), "VERSION is damaged");
     std::fs::remove_file(&version).unwrap();
@@ -379,7 +379,7 @@ fn damage_below_what_is_durable_is_refused_and_no_data_change() {
         assert_eq!(code, Some(1));
         let line = errors.lines().last().unwrap();
         let name = file.strip_prefix(data.path()).unwrap().display().to_string();
-        let touches = ["it touches t/0 offsets ", "..50; "];
+        let touches = ["it affects t/0 offsets ", "..50; "];
         let says = [
             "acknowledged data are damaged",
             &name,
@@ -426,7 +426,7 @@ fn data_of_unknown_topics_are_set_aside() {
     std::fs::create_dir_all(&from).unwrap();
     std::fs::write(from.join("00000000000000000000.log"), "records of somebody").unwrap();
     let broker = Start::new(data.path()).ready();
-    broker.wait_stderr(&format!("data of unknown topic {stranger} were set aside"), 1);
+    broker.wait_stderr(&format!("moved the data of an unknown topic to stray/ topic_id={stranger}"), 1);
     assert_eq!(broker.client().read_all("t", 0, 0).len(), 3);
     broker.stop();
     assert!(!from.exists());
