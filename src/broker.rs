@@ -11,6 +11,7 @@
 
 mod acceptor;
 mod data;
+mod data_dir;
 mod executors;
 mod health;
 mod listen;
@@ -23,6 +24,7 @@ use crate::control::metadata_dir::{self, MetadataDir};
 use crate::control::start::Start;
 use crate::control::{self, ControlMessage, Milestones};
 use crate::host;
+use crate::host::file_system::Medium;
 use crate::machine::config::{BrokerConfig, Layers, QuorumConfig, Settings};
 use crate::machine::metadata::{Capacity, Image};
 use crate::node::{NOBODY, Node};
@@ -104,21 +106,24 @@ impl Broker {
     ///
     /// # Errors
     /// One line that says what is wrong and what to do.
-    pub fn start(mut options: Options) -> Result<Broker, String> {
+    pub fn start(options: Options) -> Result<Broker, String> {
+        Broker::start_on(options, Medium::Disk)
+    }
+
+    /// [`Broker::start`], with its directories on `medium`.
+    pub(crate) fn start_on(mut options: Options, medium: Medium) -> Result<Broker, String> {
         let began = monotonic_ms();
         let sizing = options.fit_to_host()?;
         let placements = Placements::of(&options)?;
         let shards = sizing.shards;
-        std::fs::create_dir_all(&options.data_dir)
-            .map_err(|e| format!("the data folder {} cannot be made: {e}", options.data_dir.display()))?;
-        host::check_data_dir(&options.data_dir)?;
+        let config = resolve(&options);
+        let metadata_log_dir = config.metadata_log_dir.as_deref();
+        data_dir::prepare(&options.data_dir, metadata_log_dir, medium)?;
         let lock = host::lock(&options.data_dir, host::explained_to_broker)?;
-        let clients = Taken::new(&options.listen, "--listen")?;
+        let clients = Taken::new(&options.listen, "--listen or listeners")?;
         let address = clients.address().map_err(|e| e.to_string())?;
         let http_listener = options.http.as_deref().map(listen::http).transpose()?;
-        let config = resolve(&options);
-        let elsewhere =
-            metadata_dir::find(&options.data_dir, options.node_id, config.metadata_log_dir.as_deref())?;
+        let elsewhere = metadata_dir::find_on(&options.data_dir, options.node_id, metadata_log_dir, medium)?;
         let disk: Arc<dyn Disk> = Arc::new(match &elsewhere {
             Some(elsewhere) => elsewhere.disk(&options.data_dir)?,
             None => RealDisk::new(&options.data_dir),
@@ -130,7 +135,7 @@ impl Broker {
         let folder = data::look(&*disk, &options, elsewhere.as_ref())?;
         let node = Arc::new(make_node(&options, &disk, advertised, peer_address, config, shards)?);
         let watchdog =
-            Watchdog::start(watched(&node)).map_err(|e| format!("the watchdog cannot be started: {e}"))?;
+            Watchdog::start(watched(&node)).map_err(|e| format!("cannot start the watchdog thread: {e}"))?;
         space.look(&node);
         let is_serving = Arc::<AtomicBool>::default();
         let metrics = Metrics::new(node.counters.clone(), &node.cluster)
@@ -143,7 +148,7 @@ impl Broker {
             metrics,
         });
         let http = http_listener.map(|listener| http::serve(listener, source)).transpose();
-        let http = http.map_err(|e| format!("the HTTP server cannot be started: {e}"))?;
+        let http = http.map_err(|e| format!("cannot start the HTTP server: {e}"))?;
         // As it was before `data::look` wrote it in this version's format.
         let found = VersionFile { format: folder.was_format, ..folder.version.clone() };
         let (milestones, reached) = milestones();
@@ -209,7 +214,7 @@ impl Broker {
         self.stopping.store(true, Ordering::Release);
         // Wakes the acceptor, which then sees that it is over. Not by a connection: the address may have left the host.
         if let Err(error) = SockRef::from(&self.listener).shutdown(Shutdown::Both) {
-            tracing::warn!("clients may still be accepted: {error}");
+            tracing::warn!(%error, "cannot close the client listener");
         }
         // While it still serves, so that clients find who leads instead.
         let (tell, left) = oneshot::channel();
@@ -221,13 +226,13 @@ impl Broker {
         let mut is_clean = true;
         for shard in self.shards {
             is_clean &= shard.join().unwrap_or_else(|error| {
-                tracing::error!("a shard ended badly: {error}");
+                tracing::error!(%error, "shard failed during shutdown");
                 false
             });
         }
         self.node.control.send(ControlMessage::Stop);
         if let Err(error) = self.control.join() {
-            tracing::error!("the control executor ended badly: {error}");
+            tracing::error!(%error, "control executor failed during shutdown");
         }
         for thread in self.threads {
             let _ = thread.join();
@@ -238,7 +243,7 @@ impl Broker {
         // A full disk kept something from being written out.
         is_clean &= !self.node.is_disk_full();
         if is_clean && let Err(error) = version_file::mark_clean(&*self.node.disk) {
-            tracing::warn!("the data folder does not say that it was left in order: {error}");
+            tracing::warn!(%error, "cannot record the clean shutdown; the next start treats it as a crash");
         }
         tracing::info!("stopped");
     }
@@ -268,7 +273,7 @@ fn serve(
     placements: &Placements,
     reached: Reached,
 ) -> Result<Vec<ExecutorJoinHandle<bool>>, String> {
-    let ended = |_| "the control executor ended".to_owned();
+    let ended = |_| "the control executor stopped during startup".to_owned();
     let image = block_on(reached.current).map_err(ended)??;
     make_room_for_recovery(&*node.disk, options)?;
     let recovered = data::recover(&*node.disk, options, found, (&node.config, node.shards), &image)?;

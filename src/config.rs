@@ -1,12 +1,37 @@
-//! The broker's static settings: a TOML file whose keys are Kafka's option names, and `--set NAME=VALUE`, which
-//! wins. Names and values are checked against the table of options, so that a typo stops the start.
+//! The broker's static configuration: a file (Java properties or TOML), the environment and the command line, each
+//! overriding the one before. Every source yields entries that remember their origin, so that all mistakes can be reported
+//! at once, each with its file and line.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `source` | entries, their origin and precedence; problems |
+//! | `file` | reads a file and chooses its format |
+//! | `properties`, `toml_file` | the two formats |
+//! | `environment` | `RINGLOG_*` variables |
+//! | `keys` | the keys that stand for flags of `ringlog start` |
+//! | `listeners` | Kafka's listener settings |
+//! | `kafka` | Kafka's settings that Ringlog does not have: ignored or refused |
+//! | `settings` | validates entries against the table of settings |
+//! | `units` | sizes and durations with units |
+
+pub(crate) mod environment;
+pub(crate) mod file;
+mod kafka;
+pub(crate) mod keys;
+pub(crate) mod listeners;
+mod properties;
+pub(crate) mod settings;
+pub(crate) mod source;
+mod toml_file;
+mod units;
 
 use std::fmt;
 use std::path::Path;
 
-use crate::machine::config::{Settings, broker_setting, canonical, check_static_settings};
+use crate::machine::config::Settings;
+use source::{Entries, Entry, Origin, Problem};
 
-/// Why the settings cannot be used: one line that says what to change.
+/// Why the settings cannot be used: one line with every mistake and its fix.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConfigError(String);
 
@@ -18,81 +43,48 @@ impl fmt::Display for ConfigError {
 
 impl std::error::Error for ConfigError {}
 
-/// Reads the file, if one is given, and puts the overrides over it.
+/// Reads the settings of a file, if one is given, and applies `NAME=VALUE` overrides. The environment is not read, and
+/// keys that stand for a flag of `ringlog start` are refused: they belong in [`Options`](crate::broker::Options).
 ///
 /// # Errors
-/// The file cannot be read, or [`parse`] refuses what is in it.
+/// The file cannot be read, or has one of the mistakes that [`parse`] lists.
 pub fn load(file: Option<&Path>, overrides: &[String]) -> Result<Settings, ConfigError> {
-    let Some(path) = file else { return parse("", overrides) };
-    let named = |what: String| ConfigError(format!("{}: {what}", path.display()));
-    let text = std::fs::read_to_string(path).map_err(|error| named(format!("cannot be read: {error}")))?;
-    parse(&text, overrides).map_err(|error| named(error.0))
+    let mut problems = Vec::new();
+    let entries = file.map(|path| file::read(path, &mut problems)).transpose();
+    let entries = entries.map_err(|problem| ConfigError(problem.to_string()))?;
+    with_overrides(entries.unwrap_or_default(), overrides, problems)
 }
 
-/// Settings from the text of a file and `NAME=VALUE` overrides.
+/// Settings from TOML text and `NAME=VALUE` overrides.
 ///
 /// # Errors
-/// Text that is not TOML, an override without `=`, an unknown name (the nearest one is offered), a value that the
-/// option does not take, or settings that contradict each other.
+/// Invalid TOML, an override without `=`, an unknown name, an invalid value, or settings that contradict each other.
 pub fn parse(text: &str, overrides: &[String]) -> Result<Settings, ConfigError> {
-    let table: toml::Table = text.parse().map_err(|error| ConfigError(not_toml(&error)))?;
-    let mut settings = Settings::new();
-    flatten("", table, &mut settings)?;
+    let mut problems = Vec::new();
+    let entries = toml_file::read("<text>", text, &mut problems);
+    with_overrides(entries, overrides, problems)
+}
+
+fn with_overrides(
+    file: Vec<Entry>,
+    overrides: &[String],
+    mut problems: Vec<Problem>,
+) -> Result<Settings, ConfigError> {
+    let mut entries = Entries::default();
+    entries.extend(file);
     for item in overrides {
-        let Some((name, value)) = item.split_once('=') else {
-            return Err(ConfigError(format!("--set {item}: write it as NAME=VALUE")));
-        };
-        settings.insert(name.trim().to_owned(), value.trim().to_owned());
+        match item.split_once('=') {
+            Some((name, value)) => entries.extend([Entry::new(name, value, Origin::CommandLine)]),
+            None => {
+                problems.push(Origin::CommandLine.problem(format!("--set {item}: write it as NAME=VALUE")))
+            }
+        }
     }
-    for (name, value) in &mut settings {
-        *value = canonical(broker_setting(name), value);
-    }
-    check_static_settings(&settings).map_err(ConfigError)?;
-    Ok(settings)
-}
-
-/// TOML's message on one line, with a hint where Kafka's names and TOML's tables disagree: `max.connections = 1`
-/// makes a number of what `max.connections.per.ip = 1` needs as a table.
-fn not_toml(error: &toml::de::Error) -> String {
-    let message = error.message();
-    let hint = if message.contains("dotted key") || message.contains("duplicate key") {
-        " (where one name begins with another, put both in quotes: \"max.connections.per.ip\" = 10)"
+    let checked = settings::check(&entries, &mut problems);
+    if problems.is_empty() {
+        Ok(checked.settings)
     } else {
-        ""
-    };
-    format!("is not valid TOML: {message}{hint}")
-}
-
-fn flatten(prefix: &str, table: toml::Table, settings: &mut Settings) -> Result<(), ConfigError> {
-    for (key, value) in table {
-        let name = if prefix.is_empty() { key } else { format!("{prefix}.{key}") };
-        if let toml::Value::Table(inner) = value {
-            flatten(&name, inner, settings)?;
-            continue;
-        }
-        let text = as_text(value).ok_or_else(|| {
-            ConfigError(format!("{name}: write the value as text, a number, true, false or a list of those"))
-        })?;
-        if settings.insert(name.clone(), text).is_some() {
-            return Err(ConfigError(format!("{name} is given twice, once dotted and once quoted")));
-        }
-    }
-    Ok(())
-}
-
-/// The value as Kafka's properties would have it; none for what an option cannot be.
-fn as_text(value: toml::Value) -> Option<String> {
-    match value {
-        toml::Value::String(text) => Some(text),
-        toml::Value::Integer(number) => Some(number.to_string()),
-        toml::Value::Float(number) => Some(number.to_string()),
-        toml::Value::Boolean(flag) => Some(flag.to_string()),
-        toml::Value::Array(items) => {
-            let items: Option<Vec<String>> =
-                items.into_iter().map(|item| if item.is_array() { None } else { as_text(item) }).collect();
-            Some(items?.join(","))
-        }
-        toml::Value::Datetime(_) | toml::Value::Table(_) => None,
+        Err(ConfigError(source::report(problems).join("; ")))
     }
 }
 
@@ -134,7 +126,11 @@ mod tests {
         assert_eq!(settings["log.cleanup.policy"], "compact,delete");
         assert_eq!(settings["log.cleaner.min.cleanable.ratio"], "0.25");
         assert_eq!(settings["auto.create.topics.enable"], "false");
-        assert!(get("num.partitions = 1979-05-27", &[]).unwrap_err().starts_with("num.partitions: write"));
+        assert!(
+            get("num.partitions = 1979-05-27", &[])
+                .unwrap_err()
+                .starts_with("<text>:1: num.partitions: write")
+        );
         assert!(get("log.cleanup.policy = [['compact']]", &[]).is_err());
     }
 
@@ -143,16 +139,16 @@ mod tests {
         let unknown = get("log.retenton.ms = 1", &[]).unwrap_err();
         assert_eq!(
             unknown,
-            "Unknown broker config name: log.retenton.ms; the nearest one is log.retention.ms"
+            "<text>:1: Unknown broker config name: log.retenton.ms; the nearest one is log.retention.ms"
         );
         let bad = get("", &["num.partitions=none"]).unwrap_err();
         assert_eq!(bad, "Invalid value none for configuration num.partitions: Not a number of type INT");
         assert_eq!(get("", &["num.partitions"]).unwrap_err(), "--set num.partitions: write it as NAME=VALUE");
         let twice = get("log.retention.ms = 1\n\"log.retention.ms\" = 2", &[]).unwrap_err();
-        assert_eq!(twice, "log.retention.ms is given twice, once dotted and once quoted");
+        assert_eq!(twice, "<text>:2: log.retention.ms is already set in line 1: remove one of them");
         for text in ["= 3", "a = ", "max.connections = 1\nmax.connections.per.ip = 2"] {
             let error = get(text, &[]).unwrap_err();
-            assert!(error.starts_with("is not valid TOML: ") && !error.contains('\n'), "{error}");
+            assert!(error.contains(": invalid TOML: ") && !error.contains('\n'), "{error}");
         }
     }
 
@@ -175,6 +171,9 @@ mod tests {
         assert!(error.contains("ringlog.toml: cannot be read"), "{error}");
         std::fs::write(&path, "num.partitions = 0").unwrap();
         let error = load(Some(&path), &[]).unwrap_err().to_string();
-        assert!(error.contains("ringlog.toml: Invalid value 0 for configuration num.partitions"), "{error}");
+        assert!(
+            error.contains("ringlog.toml:1: Invalid value 0 for configuration num.partitions"),
+            "{error}"
+        );
     }
 }

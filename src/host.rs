@@ -9,6 +9,7 @@ pub(crate) mod syscalls;
 pub(crate) mod tasks;
 pub(crate) mod workers;
 
+use file_system::Medium;
 use ringlog_storage::disk::{Disk, Open, RealDisk, is_full};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use std::ffi::CString;
@@ -234,6 +235,11 @@ fn check_io_uring_is_enabled() -> Result<(), String> {
 /// # Errors
 /// The first finding.
 pub fn check_data_dir(dir: &Path) -> Result<(), String> {
+    check_data_dir_on(dir, Medium::Disk)
+}
+
+/// [`check_data_dir`], which accepts a file system in memory if `medium` does.
+pub(crate) fn check_data_dir_on(dir: &Path, medium: Medium) -> Result<(), String> {
     let path = CString::new(dir.as_os_str().as_bytes())
         .map_err(|_| "the data directory path contains a NUL byte".to_owned())?;
     // SAFETY: `stat` is plain data that the call fills; the path is a C string that lives across it.
@@ -244,13 +250,23 @@ pub fn check_data_dir(dir: &Path) -> Result<(), String> {
         }
         stat.f_type
     };
-    if kind == TMPFS || kind == RAMFS {
+    if kind != TMPFS && kind != RAMFS {
+        return refuse_root(dir, check_direct_io(dir)?);
+    }
+    if medium == Medium::Disk {
         return Err(format!(
-            "{} is on a file system in memory, which is not durable: set --data-dir to a directory on a disk",
+            "{} is on a file system in memory, which is not durable: set --data-dir to a directory on a disk, or \
+             add --ephemeral for a throw-away broker",
             dir.display()
         ));
     }
-    refuse_root(dir, check_direct_io(dir)?)
+    let owner = check_direct_io(dir)
+        .map_err(|why| format!("{why} (--ephemeral needs tmpfs on Linux 6.6 or newer)"))?;
+    tracing::warn!(
+        directory = %dir.display(),
+        "the directory is in memory (--ephemeral): nothing is durable, and a reboot loses all data"
+    );
+    refuse_root(dir, owner)
 }
 
 /// Returns the user to whom belongs what this process makes there.

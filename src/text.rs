@@ -49,7 +49,6 @@ impl fmt::Display for Error {
 }
 
 /// Decodes a whole file. The result has no BOM, and each of its lines ends with LF, the last one too.
-#[allow(dead_code, reason = "for the configuration file reader")]
 pub(crate) fn decode(bytes: &[u8]) -> Result<String, Error> {
     let mut lines = Lines::new(bytes);
     let mut text = String::with_capacity(bytes.len());

@@ -34,7 +34,6 @@ use clap::{Args, Parser, Subcommand};
 use crate::telemetry::stderr;
 use client::Client;
 use failure::Failure;
-use start_args::StartArgs;
 
 /// A durable message broker that speaks the Apache Kafka protocol, and its tools.
 #[derive(Parser, Debug)]
@@ -47,7 +46,7 @@ struct Cli {
 #[derive(Subcommand, Debug)]
 enum Command {
     /// Run a broker
-    Start(StartArgs),
+    Start(start::StartCommand),
     /// Create, list, describe, delete, change or trim topics
     Topic(topic::TopicArgs),
     /// Write records from standard input
@@ -160,7 +159,7 @@ mod tests {
             --peer-listen h:2 --voters 1@h:3,2@h:4 --join h:5,h:6 --rack r --shards 2 --cores 0-1 \
             --control-core 1 --config f.toml --set a.b=c --set d= --log debug --log-format json";
         let cli = Cli::try_parse_from(line.split_whitespace()).unwrap();
-        let Command::Start(args) = cli.command else { panic!("start") };
+        let Command::Start(start::StartCommand { args, .. }) = cli.command else { panic!("start") };
         assert_eq!((args.voters.len(), args.join.len(), args.settings.len()), (2, 2, 2));
         assert_eq!((args.http.as_str(), args.node_id, args.shards), ("off", 7, Some(2)));
     }
@@ -168,7 +167,7 @@ mod tests {
     #[test]
     fn the_defaults_of_start_are_those_of_cli_md() {
         let cli = Cli::try_parse_from(["ringlog", "start"]).unwrap();
-        let Command::Start(args) = cli.command else { panic!("start") };
+        let Command::Start(start::StartCommand { args, .. }) = cli.command else { panic!("start") };
         assert_eq!(args.data_dir.to_str(), Some("./ringlog-data"));
         assert_eq!((args.listen.as_str(), args.http.as_str()), ("127.0.0.1:9092", "127.0.0.1:9640"));
         assert_eq!((args.node_id, args.log.as_str()), (1, "info"));

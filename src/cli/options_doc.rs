@@ -14,10 +14,10 @@ const HEAD: &str = "\
 # Options
 
 This file is generated from the tables in `src/machine/config/`, and a test
-keeps it equal to them: after a change, `RINGLOG_BLESS=1 cargo test -p ringlog --lib options_doc` writes it anew.
+checks it. After a change, regenerate it with `RINGLOG_BLESS=1 cargo test -p ringlog --lib options_doc`.
 [Configuration](configuration.md) explains how to set them and which matter most.
 
-A default of `null` means that there is no value, and `\"\"` is the empty text.
+A default of `null` means that there is no value, and `\"\"` is the empty string.
 
 ## Kafka's settings
 
@@ -28,11 +28,13 @@ changes nothing; DescribeConfigs returns the same description. These are refused
 | Setting | Why |
 |---|---|
 | `remote.storage.enable=true` | There is no remote storage. |
-| `ssl.*`, `sasl.*`, `principal.builder.class`, `listener.security.protocol.map` | There is no TLS or authentication. |
-| `listeners` while the broker runs | The listener is set by `--listen`. |
+| `ssl.*`, `sasl.*`, `principal.builder.class` | There is no TLS or authentication. |
+| `listeners` or `listener.security.protocol.map` while the broker runs | Listeners change only with a restart. |
 | A connection limit of 0 while the broker runs or with overrides; an override below 1 | There are no lists of allowed or blocked hosts, and no client could undo the limit. |
 | An unknown broker setting, which Kafka stores for plugins | There are no plugins, so it is most likely a typo. |
 | A number written with digits other than 0 to 9 | Only ASCII digits are parsed. |
+
+For Kafka's other broker settings, see [Using Kafka's server.properties](configuration.md#using-kafkas-serverproperties).
 
 `max.connections`, `max.connection.creation.rate` and `num.network.threads` may have the prefix `listener.name.<listener>.`.
 Only `listener.name.plaintext.max.connections` has an effect: the lower of it and `max.connections` applies.
@@ -45,14 +47,14 @@ level before migrating topics: MirrorMaker only logs a warning when it cannot cr
 const BROKER: &str = "
 ## Broker options
 
-Set them with `--set NAME=VALUE` or in the `--config` file. The column *Update* says how else they can change:
+Set them in the `--config` file, in the environment or with `--set NAME=VALUE`. The column *Update* shows how they can change:
 
 - *read-only*: only by a restart.
 - *cluster-wide*: also at runtime, for one broker or for all, with AlterConfigs or IncrementalAlterConfigs.
 - *per-broker*: only at runtime, for one broker.
 - *agreed*: at runtime, for all brokers at once, because they must have the same value. The controller's own value applies while
   the cluster has none.
-- a flag of `ringlog start`: only with that flag.
+- a flag of `ringlog start`: only by a restart; the flag overrides the setting.
 
 | Name | Type | Values | Default | Update | What it does |
 |---|---|---|---|---|---|
@@ -149,9 +151,13 @@ fn the_reference_says_what_the_tables_say() {
     }
     let found = std::fs::read_to_string(&path).unwrap_or_default();
     for (number, (found, wanted)) in found.lines().zip(wanted.lines()).enumerate() {
-        assert_eq!(found, wanted, "docs/options.md:{}: RINGLOG_BLESS=1 writes it anew", number + 1);
+        assert_eq!(found, wanted, "docs/options.md:{}: regenerate it with RINGLOG_BLESS=1", number + 1);
     }
-    assert_eq!(found.len(), wanted.len(), "docs/options.md has other lines: RINGLOG_BLESS=1 writes it anew");
+    assert_eq!(
+        found.len(),
+        wanted.len(),
+        "docs/options.md has other lines: regenerate it with RINGLOG_BLESS=1"
+    );
 }
 
 #[test]

@@ -1,29 +1,42 @@
 //! `ringlog start`: run a broker.
 
+mod addresses;
+mod command;
+mod flags;
+mod notice;
+mod quorum;
+mod resolve;
+
+pub(super) use command::StartCommand;
+
 use super::failure::Failure;
 use super::output::print_line;
 use super::start_args::{LogFormat, StartArgs};
 use crate::broker::{Broker, Options};
-use crate::host::tasks;
+use crate::host::file_system::Medium;
+use crate::host::{self, tasks};
 use crate::machine::config::Settings;
 use crate::telemetry::{levels, stderr};
-use crate::{config, host};
+use notice::Notice;
+use resolve::{Refused, Resolved, resolve};
 use signal_hook::iterator::Signals;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, mpsc};
 use tracing::level_filters::LevelFilter;
 use tracing_subscriber::EnvFilter;
 
-/// Runs a broker until it is told to stop.
-pub fn run(args: StartArgs) -> Result<(), Failure> {
+/// Runs a broker until it receives a signal to stop.
+pub(super) fn run(command: StartCommand) -> Result<(), Failure> {
+    let Resolved { command: StartCommand { args, ephemeral, .. }, settings, notices } =
+        resolve(command, std::env::vars_os(), addresses::host_name).map_err(report)?;
     if let Some(cores) = &args.cores {
         // Before any thread starts: those that are not pinned stay there too.
         host::stay_on(&cores.0).map_err(|e| Failure::usage(format!("--cores: {e}")))?;
     }
     start_logging(&args)?;
-    let settings = settings(&args)?;
+    notices.iter().for_each(Notice::log);
     let options = options(args, settings);
-    options.check().map_err(Failure::usage)?;
+    let medium = if ephemeral { Medium::DiskOrMemory } else { Medium::Disk };
     let mut signals = Signals::new(super::stop::signals())
         .map_err(|e| Failure::failed(format!("cannot handle signals: {e}")))?;
     let (tell, told) = mpsc::channel();
@@ -42,7 +55,7 @@ pub fn run(args: StartArgs) -> Result<(), Failure> {
     };
     let waiting = std::thread::Builder::new().name("signals".into()).spawn(wait);
     waiting.map_err(|e| Failure::failed(format!("cannot wait for signals: {}", tasks::explained(&e))))?;
-    let broker = Broker::start(options).map_err(Failure::failed)?;
+    let broker = Broker::start_on(options, medium).map_err(Failure::failed)?;
     is_ready.store(true, Ordering::Release);
     // Clients are served, whoever is told of it or not.
     let _ = print_line(&broker.ready_line());
@@ -51,13 +64,13 @@ pub fn run(args: StartArgs) -> Result<(), Failure> {
     Ok(())
 }
 
-/// What the file and the command line set. Only what is wrong without the file, too, is wrong usage.
-fn settings(args: &StartArgs) -> Result<Settings, Failure> {
-    let told: Vec<String> = args.settings.iter().map(|(name, value)| format!("{name}={value}")).collect();
-    config::load(args.config.as_deref(), &told).map_err(|error| match config::parse("", &told) {
-        Err(wrong) => Failure::usage(wrong.to_string()),
-        Ok(_) => Failure::failed(error.to_string()),
-    })
+/// Prints all errors but the last, which becomes the failure.
+fn report(Refused { mut errors, is_usage }: Refused) -> Failure {
+    let last = errors.pop().unwrap_or_default();
+    for error in errors {
+        stderr::say(format_args!("ringlog: {error}"));
+    }
+    if is_usage { Failure::usage(last) } else { Failure::failed(last) }
 }
 
 fn options(args: StartArgs, settings: Settings) -> Options {
@@ -86,7 +99,9 @@ fn filter_of(directives: &str) -> Result<EnvFilter, String> {
         word.contains(['=', '[']) || word.starts_with("ringlog") || word.parse::<LevelFilter>().is_ok()
     };
     if let Some(word) = directives.split(',').find(|word| !is_known(word)) {
-        return Err(format!("`{word}` is neither a level nor a part of ringlog"));
+        return Err(format!(
+            "`{word}` is not a log level; write error, warn, info, debug, trace or TARGET=LEVEL"
+        ));
     }
     let filter = EnvFilter::try_new(directives).map_err(|e| e.to_string())?;
     if directives.contains("glommio") {
@@ -98,11 +113,9 @@ fn filter_of(directives: &str) -> Result<EnvFilter, String> {
 }
 
 fn start_logging(args: &StartArgs) -> Result<(), Failure> {
-    let filter = filter_of(&args.log).map_err(|e| {
-        Failure::usage(format!("--log {}: {e}; write a level such as info or debug", args.log))
-    })?;
+    let filter = filter_of(&args.log).map_err(Failure::usage)?;
     stderr::begin()
-        .map_err(|e| Failure::failed(format!("the log cannot be started: {}", tasks::explained(&e))))?;
+        .map_err(|e| Failure::failed(format!("cannot start the logging thread: {}", tasks::explained(&e))))?;
     let color =
         std::env::var_os("NO_COLOR").is_none() && std::io::IsTerminal::is_terminal(&std::io::stderr());
     let builder = tracing_subscriber::fmt()
@@ -144,7 +157,7 @@ mod tests {
         }
         for unknown in ["warning", "inof", "info,inof", "info, debug"] {
             let why = filter_of(unknown).unwrap_err();
-            assert!(why.contains("is neither a level nor a part of ringlog"), "{unknown}: {why}");
+            assert!(why.contains("is not a log level"), "{unknown}: {why}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The options of `ringlog start`, as cli.md fixes them. What they mean to the broker is `start.rs`' business.
+//! The flags of `ringlog start`. `start/` merges them with the environment and the configuration file.
 
 use std::path::PathBuf;
 
@@ -9,57 +9,68 @@ use super::units;
 /// Options of `ringlog start`.
 #[derive(Args, Debug, Clone)]
 pub struct StartArgs {
-    /// Folder of all data; created if absent, locked against a second process
+    /// Data directory; created if absent
     #[arg(long, value_name = "DIR", default_value = "./ringlog-data")]
     pub data_dir: PathBuf,
-    /// Address for clients; port 0 takes a free one
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9092", value_parser = units::address)]
+    /// Listener for clients; :PORT means all interfaces, port 0 a free port
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9092", value_parser = listen_address)]
     pub listen: String,
-    /// Address that Metadata tells clients [default: the listen address]
-    #[arg(long, value_name = "HOST:PORT", value_parser = units::address)]
+    /// Address advertised to clients [default: the listen address, or the host name with --listen :PORT]
+    #[arg(long, value_name = "HOST:PORT", value_parser = listen_address)]
     pub advertise: Option<String>,
-    /// Address of /metrics, /health/live and /health/ready; `off` for none
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9640", value_parser = units::address_or_off)]
+    /// Listener for metrics and health checks, or `off`
+    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9640", value_parser = http_address)]
     pub http: String,
-    /// Id of this broker in its cluster
+    /// Broker id, unique in the cluster
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(i32).range(0..))]
     pub node_id: i32,
-    /// Address for Raft and broker-to-broker traffic [default: off on a single node]
-    #[arg(long, value_name = "HOST:PORT", value_parser = units::address)]
+    /// Listener for Raft and replication; required in a cluster
+    #[arg(long, value_name = "HOST:PORT", value_parser = listen_address)]
     pub peer_listen: Option<String>,
-    /// Address that other brokers are told [default: the one in --voters, else the peer address]
-    #[arg(long, value_name = "HOST:PORT", value_parser = units::address)]
+    /// Address advertised to other brokers [default: this node's address in --voters, else the peer listener]
+    #[arg(long, value_name = "HOST:PORT", value_parser = listen_address)]
     pub peer_advertise: Option<String>,
-    /// The metadata quorum by peer addresses [default: this node alone]
+    /// Founding voters of the metadata quorum, with their peer addresses [default: this node alone]
     #[arg(long, value_name = "ID@HOST:PORT,...", value_delimiter = ',', value_parser = units::voter)]
     pub voters: Vec<Voter>,
-    /// For a broker that is no voter: peers to register with
+    /// Peer addresses of an existing cluster to join
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', value_parser = units::address)]
     pub join: Vec<String>,
-    /// Rack of this broker, for placement and for reads from the nearest replica
+    /// Rack of this broker, for replica placement and fetching from the nearest replica
     #[arg(long, value_name = "NAME")]
     pub rack: Option<String>,
-    /// Number of data shards [default: one for each core but one]
+    /// Number of shards, the threads that own partitions [default: cores minus one]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
     pub shards: Option<u32>,
-    /// Cores to run on, such as 0-3,6; pinned where there are 4 or more [default: all it may use]
+    /// Cores to run on, such as 0-3,6; threads are pinned if there are 4 or more [default: all allowed cores]
     #[arg(long, value_name = "LIST", value_parser = units::core_list)]
     pub cores: Option<CoreList>,
-    /// Core of the control executor
+    /// Core for the thread that runs Raft and the controller
     #[arg(long, value_name = "N")]
     pub control_core: Option<u32>,
-    /// TOML file of settings under Kafka's names, dotted or quoted
+    /// Configuration file: Kafka's server.properties, or TOML with the same keys [env: RINGLOG_CONFIG]
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// One setting; repeatable; wins over the file
+    /// Set any key of the configuration file; repeatable
     #[arg(long = "set", value_name = "NAME=VALUE", value_parser = units::name_value)]
     pub settings: Vec<(String, String)>,
     /// Log level: error, warn, info, debug, trace, or a filter such as info,ringlog::shard=debug
     #[arg(long, value_name = "LEVEL", default_value = "info")]
     pub log: String,
-    /// How log lines are written
+    /// Log format
     #[arg(long, value_name = "FORMAT", default_value = "text")]
     pub log_format: LogFormat,
+}
+
+/// `HOST:PORT`, or `:PORT`.
+pub(super) fn listen_address(text: &str) -> Result<String, String> {
+    let is_port_only = text.strip_prefix(':').is_some_and(|port| port.parse::<u16>().is_ok());
+    if is_port_only { Ok(text.to_owned()) } else { units::address(text) }
+}
+
+/// A listen address, or `off`.
+pub(super) fn http_address(text: &str) -> Result<String, String> {
+    listen_address(text).or_else(|_| units::address_or_off(text))
 }
 
 /// One member of `--voters`.
@@ -78,8 +89,8 @@ pub struct CoreList(pub Vec<u32>);
 /// Form of log lines on stderr.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum LogFormat {
-    /// For people.
+    /// Plain text.
     Text,
-    /// One JSON document a line.
+    /// One JSON object per line.
     Json,
 }

@@ -15,6 +15,8 @@ pub fn bytes(text: &str) -> Result<u64, String> {
         "kb" => 1_000,
         "mb" => 1_000_000,
         "gb" => 1_000_000_000,
+        "t" | "tib" => 1 << 40,
+        "tb" => 1_000_000_000_000,
         _ => return Err(wrong()),
     };
     scaled(number, factor).ok_or_else(wrong)
@@ -323,7 +325,7 @@ mod tests {
         ] {
             assert_eq!(bytes(text), Ok(expected), "{text}");
         }
-        for text in ["", "k", "-1", "1 k", "1tb", "1.2.3", "99999999999g"] {
+        for text in ["", "k", "-1", "1 k", "1xb", "1.2.3", "99999999999g"] {
             assert!(bytes(text).is_err(), "{text}");
         }
         assert!(bytes_i32("2GiB").is_err() && bytes_i32("0").is_err());

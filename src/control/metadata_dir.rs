@@ -15,6 +15,7 @@
 
 use super::raft_log::DIR;
 use crate::host;
+use crate::host::file_system::Medium;
 use crate::version_file::{self, VersionFile};
 use ringlog_storage::disk::{RealDisk, make_dirs_durably};
 use std::fs::File;
@@ -34,6 +35,16 @@ pub struct MetadataDir {
 /// # Errors
 /// One line that says what is wrong and what to do.
 pub fn find(data: &Path, node_id: i32, given: Option<&str>) -> Result<Option<MetadataDir>, String> {
+    find_on(data, node_id, given, Medium::Disk)
+}
+
+/// [`find`], which accepts a file system in memory if `medium` does.
+pub(crate) fn find_on(
+    data: &Path,
+    node_id: i32,
+    given: Option<&str>,
+    medium: Medium,
+) -> Result<Option<MetadataDir>, String> {
     let known = version_file::read(&RealDisk::new(data), node_id)?;
     let is_here = data.join(DIR).join("current").exists();
     let Some(place) = given.map(Path::new).map(|place| made(data, place)).transpose()?.flatten() else {
@@ -46,7 +57,7 @@ pub fn find(data: &Path, node_id: i32, given: Option<&str>) -> Result<Option<Met
         });
     };
     let shown = place.display();
-    host::check_data_dir(&place)?;
+    host::check_data_dir_on(&place, medium)?;
     let lock = host::lock(&place, host::explained_to_broker)?;
     let owner = version_file::read_any(&RealDisk::new(&place)).map_err(|e| format!("{shown}: {e}"))?;
     let own = known.map(|known| known.directory_id);

@@ -5,6 +5,14 @@ use ringlog_storage::disk::{BLOCK, Disk, Open, RealDisk};
 use std::io;
 use std::path::Path;
 
+/// What a broker's directories may be stored on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Medium {
+    Disk,
+    /// `--ephemeral`.
+    DiskOrMemory,
+}
+
 /// Uses an existing scratch file, whose path is absolute or relative to `dir`, in the ways in which the broker uses its files.
 ///
 /// # Errors

@@ -398,7 +398,7 @@ fn wrong_usage_is_two_and_nobody_there_is_one_line() {
         (&["completions", "dos"], "possible values"),
         (&["start", "--http", "here"], "--http"),
         (&["start", "--log", "x=y=z"], "--log x=y=z"),
-        (&["start", "--log", "warning"], "`warning` is neither a level nor a part of ringlog"),
+        (&["start", "--log", "warning"], "`warning` is not a log level"),
         (&["start", "--set", "x"], "`x` is not NAME=VALUE"),
         (&["topic", "list", "--bootstrap", "nowhere"], "--bootstrap"),
     ] {

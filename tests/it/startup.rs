@@ -137,7 +137,7 @@ fn a_folder_that_cannot_be_used() {
     let file = data.path().join("file");
     std::fs::write(&file, "not a folder").unwrap();
     refused(Start::new(&file), &file.display().to_string());
-    refused(Start::new(&file.join("below")), "cannot be made");
+    refused(Start::new(&file.join("below")), "cannot create the data directory");
     assert_eq!(std::fs::read(&file).unwrap(), b"not a folder");
     refused(Start::new(Path::new("/dev/shm/ringlog-it")), "file system in memory");
     let _ = std::fs::remove_dir(Path::new("/dev/shm/ringlog-it"));
@@ -254,7 +254,7 @@ fn settings_that_make_no_sense() {
     misused(start().set("num.partitions", "many"), "Invalid value many for configuration num.partitions");
     misused(start().set("ringlog.memory.bytes", 1), "ringlog.memory.bytes");
     misused(start().set("log.retention.hours", 0), "Value must be unlimited (-1) or at least 1");
-    misused(start().set("log.dirs", "/data"), "log.dirs: say it with --data-dir");
+    misused(start().set("node.id", "one"), "node.id: `one` is not a whole number");
     let file = data.path().join("ringlog.toml");
     let with_file = || start().args(&["--config", &file.display().to_string()]);
     refused(with_file(), "ringlog.toml: cannot be read");

@@ -28,6 +28,7 @@ const SRC: &[&str] = &[
     "broker.rs",
     "cli",
     "clock.rs",
+    "config",
     "config.rs",
     "control",
     "host",

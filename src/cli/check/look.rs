@@ -257,10 +257,9 @@ fn look_for_strangers(disk: &dyn Disk, folder: &Folder, report: &mut Report) -> 
         look_at_topics(disk, folder, &mut strangers, report)?;
     }
     for (name, _) in names(disk, layout::STRAY)? {
-        report.notes.push(format!(
-            "{}/{name} holds data that a repair or a start moved aside",
-            layout::STRAY
-        ));
+        report
+            .notes
+            .push(format!("{}/{name} holds data that a repair or a start moved aside", layout::STRAY));
     }
     for path in strangers {
         if path.ends_with(".tmp") {

@@ -13,17 +13,18 @@ const fn new(name: &'static str, kind: Kind, default: &'static str, doc: &'stati
 /// Every broker option, by subject.
 pub const BROKER_OPTIONS: &[OptionDef] = &[
     // Who this broker is.
-    new("node.id", Int, "1", "Number of this broker in its cluster.").at_least(0).flag("--node-id"),
-    new("broker.id", Int, "1", "The same as node.id, for tools that ask for the older name.")
+    new("node.id", Int, "1", "Id of this broker, unique in the cluster.").at_least(0).flag("--node-id"),
+    new("broker.id", Int, "1", "The older name of node.id.")
         .at_least(0)
         .flag("--node-id"),
-    new("broker.rack", String, "", "Rack of this broker: replicas are spread over racks.").null().flag("--rack"),
-    new("process.roles", List, "broker,controller", "What this process does.").check(Check::OnlyDefault),
-    new("listeners", List, "PLAINTEXT://127.0.0.1:9092", "Where clients connect.").flag("--listen"),
-    new("advertised.listeners", List, "", "What clients are told to connect to; without it, the listeners.")
+    new("broker.rack", String, "", "Rack of this broker. Replicas are spread across racks.").null().flag("--rack"),
+    new("process.roles", List, "broker,controller", "broker,controller for a founding voter, broker for a node that joins. There are no dedicated controllers.")
+        .check(Check::EachOf(&["broker", "controller"])),
+    new("listeners", List, "PLAINTEXT://127.0.0.1:9092", "The client listener, and the controller listener for other brokers.").flag("--listen"),
+    new("advertised.listeners", List, "", "Addresses advertised to clients and other brokers; defaults to the listeners.")
         .null()
         .flag("--advertise"),
-    new("log.dirs", List, "./ringlog-data", "The data folder.").flag("--data-dir"),
+    new("log.dirs", List, "./ringlog-data", "The data directory; exactly one.").flag("--data-dir"),
     new(
         "cordoned.log.dirs",
         List,
@@ -36,10 +37,10 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "ringlog.raft.profile",
         String,
         "lan",
-        "Intervals for a kind of network: lan for one data centre, dev for machines that stall, wan for several regions.",
+        "The timing profile, which sets the failure detection intervals: lan for one data centre, dev for machines that stall, wan for several regions.",
     )
     .one_of(&["lan", "dev", "wan"]),
-    new("ringlog.raft.heartbeat.ms", Int, "", "Time between a leader's heartbeats to the voters; without it, the profile's.")
+    new("ringlog.raft.heartbeat.ms", Int, "", "Interval of the Raft leader's heartbeats; defaults to the timing profile's value.")
         .null()
         .unit(Milliseconds)
         .at_least(10),
@@ -47,7 +48,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "controller.quorum.election.timeout.ms",
         Int,
         "",
-        "Without word from a leader for so long a voter campaigns; without it, the profile's.",
+        "Time without a message from the Raft leader after which a voter starts an election; defaults to the timing profile's value.",
     )
     .null()
     .unit(Milliseconds)
@@ -56,7 +57,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "ringlog.raft.proof.delay.ms",
         Int,
         "",
-        "Longest random wait of a voter that has proof that the leader's process is gone; without it, the profile's.",
+        "Maximum random delay before a voter starts an election once it knows that the leader's process has exited; defaults to the timing profile's value.",
     )
     .null()
     .unit(Milliseconds)
@@ -65,7 +66,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "ringlog.raft.stall.ms",
         Int,
         "",
-        "A leader whose disk takes longer for a write hands over; without it, the profile's.",
+        "The Raft leader transfers leadership if a disk write takes longer than this; defaults to the timing profile's value.",
     )
     .null()
     .unit(Milliseconds)
@@ -74,7 +75,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "ringlog.raft.count.ms",
         Int,
         "",
-        "Time between two counts in the folder, by which peers know an older copy of it; without it, the profile's.",
+        "Interval at which the run counter grows, by which peers detect a stale copy of the data directory; defaults to the timing profile's value.",
     )
     .null()
     .unit(Milliseconds)
@@ -83,7 +84,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "ringlog.raft.grace.ms",
         Int,
         "",
-        "How long a start waits for all voters before the answers of some are enough; without it, the profile's.",
+        "How long a starting broker waits for all voters before it proceeds with those that responded; defaults to the timing profile's value.",
     )
     .null()
     .unit(Milliseconds)
@@ -92,12 +93,12 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "ringlog.raft.stream.ms",
         Int,
         "",
-        "A snapshot on its way to a peer that makes no progress for so long has failed; without it, the profile's.",
+        "A snapshot transfer fails after this time without progress; defaults to the timing profile's value.",
     )
     .null()
     .unit(Milliseconds)
     .at_least(100),
-    new("broker.heartbeat.interval.ms", Int, "", "Time between a broker's heartbeats to the controller; without it, the profile's.")
+    new("broker.heartbeat.interval.ms", Int, "", "Interval of a broker's heartbeats to the controller; defaults to the timing profile's value.")
         .null()
         .unit(Milliseconds)
         .at_least(10),
@@ -105,7 +106,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "broker.session.timeout.ms",
         Int,
         "",
-        "A broker that is not heard of for so long is fenced; without it, the profile's. Never less than two election timeouts and a heartbeat.",
+        "The controller fences a broker after this time without a heartbeat; defaults to the timing profile's value. At least two election timeouts plus a heartbeat.",
     )
     .null()
     .unit(Milliseconds)
@@ -114,7 +115,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "ringlog.node.id.wait.ms",
         Int,
         "20000",
-        "How long a start waits for the others to miss the process that had its node id on another folder.",
+        "How long a starting broker waits for the session of a process with the same node id and another data directory to expire.",
     )
     .unit(Milliseconds)
     .at_least(0),
@@ -122,7 +123,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "metadata.log.dir",
         String,
         "",
-        "Folder of the metadata's Raft log and snapshots, perhaps on another disk; without it, they are in the data folder.",
+        "Directory of the metadata log and its snapshots; defaults to the data directory.",
     )
     .null(),
     new(
@@ -137,41 +138,41 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "metadata.log.max.snapshot.interval.ms",
         Long,
         "3600000",
-        "Longest time after a change until a snapshot holds it; 0 for no such limit.",
+        "Maximum time from a metadata change to the next snapshot; 0 for no limit.",
     )
     .unit(Milliseconds)
     .at_least(0),
     // Topics.
-    new("auto.create.topics.enable", Boolean, "true", "Whether asking for a topic that does not exist creates it."),
+    new("auto.create.topics.enable", Boolean, "true", "Whether a Metadata request for an unknown topic creates it."),
     new("delete.topic.enable", Boolean, "true", "Whether topics can be deleted."),
-    new("num.partitions", Int, "1", "Partitions of a topic that is created without saying how many.").at_least(1),
+    new("num.partitions", Int, "1", "Default partition count of new topics.").at_least(1),
     new(
         "default.replication.factor",
         Int,
         "1",
-        "Replicas of a topic that is created without saying how many.",
+        "Default replication factor of new topics.",
     )
     .check(Check::Between(1, 32_767)),
     new(
         "min.insync.replicas",
         Int,
         "1",
-        "Default of the topic option of this name. While it is not set, that is 2 for three and more replicas; Kafka's is 1.",
+        "Default of the topic setting of this name. If unset, it is 2 for three or more replicas, else 1; Kafka's default is 1.",
     )
     .at_least(1)
     .agreed(),
-    new("unclean.leader.election.enable", Boolean, "false", "Default of the topic option of this name.").dynamic(),
+    new("unclean.leader.election.enable", Boolean, "false", "Default of the topic setting of this name.").dynamic(),
     // The log: defaults of topic options.
-    new("compression.type", String, "producer", "Default of the topic option of this name.")
+    new("compression.type", String, "producer", "Default of the topic setting of this name.")
         .one_of(COMPRESSION_TYPES)
         .dynamic(),
-    new("compression.gzip.level", Int, "-1", "Default of the topic option of this name.")
+    new("compression.gzip.level", Int, "-1", "Default of the topic setting of this name.")
         .check(Check::GzipLevel)
         .dynamic(),
-    new("compression.lz4.level", Int, "9", "Default of the topic option of this name.")
+    new("compression.lz4.level", Int, "9", "Default of the topic setting of this name.")
         .check(Check::Between(1, 17))
         .dynamic(),
-    new("compression.zstd.level", Int, "3", "Default of the topic option of this name.")
+    new("compression.zstd.level", Int, "3", "Default of the topic setting of this name.")
         .check(Check::Between(-131_072, 22))
         .dynamic(),
     new("log.cleaner.delete.retention.ms", Long, "86400000", "No effect: default of delete.retention.ms.")
@@ -200,7 +201,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "log.flush.scheduler.interval.ms",
         Long,
         "9223372036854775807",
-        "Default of flush.ms where log.flush.interval.ms is not set.",
+        "Default of flush.ms if log.flush.interval.ms is not set.",
     )
     .unit(Milliseconds)
     .at_least(0),
@@ -235,27 +236,27 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         .dynamic(),
     new("log.preallocate", Boolean, "false", "No effect: default of preallocate.").dynamic(),
     new("log.retention.bytes", Long, "-1", "Default of retention.bytes.").unit(Bytes).dynamic(),
-    new("log.retention.check.interval.ms", Long, "300000", "Time between two looks for segments to delete.")
+    new("log.retention.check.interval.ms", Long, "300000", "Interval of the retention check.")
         .unit(Milliseconds)
         .at_least(1),
     new("log.retention.hours", Int, "168", "Default of retention.ms, in hours.").unit(Hours).check(Check::TimeOrNone),
-    new("log.retention.minutes", Int, "", "Default of retention.ms, in minutes; before the hours.")
+    new("log.retention.minutes", Int, "", "Default of retention.ms, in minutes; overrides the setting in hours.")
         .null()
         .unit(Minutes)
         .check(Check::TimeOrNone),
-    new("log.retention.ms", Long, "", "Default of retention.ms; before the minutes and hours.")
+    new("log.retention.ms", Long, "", "Default of retention.ms; overrides the settings in minutes and hours.")
         .null()
         .unit(Milliseconds)
         .check(Check::TimeOrNone)
         .dynamic(),
     new("log.roll.hours", Int, "168", "Default of segment.ms, in hours.").unit(Hours).at_least(1),
     new("log.roll.jitter.hours", Int, "0", "Default of segment.jitter.ms, in hours.").unit(Hours).at_least(0),
-    new("log.roll.jitter.ms", Long, "", "Default of segment.jitter.ms; before the hours.")
+    new("log.roll.jitter.ms", Long, "", "Default of segment.jitter.ms; overrides the setting in hours.")
         .null()
         .unit(Milliseconds)
         .at_least(0)
         .dynamic(),
-    new("log.roll.ms", Long, "", "Default of segment.ms; before the hours.")
+    new("log.roll.ms", Long, "", "Default of segment.ms; overrides the setting in hours.")
         .null()
         .unit(Milliseconds)
         .at_least(1)
@@ -272,7 +273,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         .unit(Bytes)
         .at_least(0)
         .dynamic(),
-    new("ringlog.durability", String, "commit", "Default of the topic option of this name.")
+    new("ringlog.durability", String, "commit", "Default of the topic setting of this name.")
         .one_of(DURABILITIES)
         .dynamic(),
     // Connections and requests.
@@ -283,14 +284,14 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "ringlog.request.max.bytes",
         Int,
         "8388608",
-        "Largest request of the kinds that carry no records; a larger one closes the connection.",
+        "Largest request other than Produce; a larger one closes the connection.",
     )
     .unit(Bytes)
     .at_least(65_536),
-    new("max.connections", Int, "2147483647", "Most connections of clients; a further one is closed at once.")
+    new("max.connections", Int, "2147483647", "Maximum number of client connections; further ones are closed at once.")
         .at_least(0)
         .dynamic(),
-    new("max.connections.per.ip", Int, "2147483647", "Most connections of clients from one address.")
+    new("max.connections.per.ip", Int, "2147483647", "Maximum number of client connections from one IP address.")
         .at_least(0)
         .dynamic(),
     new("connections.max.idle.ms", Long, "600000", "A connection without a request for this long is closed.")
@@ -299,7 +300,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "ringlog.client.read.timeout.ms",
         Long,
         "30000",
-        "A client that has begun a request and sends nothing more of it for this long is closed.",
+        "A connection that stalls in the middle of a request for this long is closed.",
     )
     .unit(Milliseconds)
     .at_least(1),
@@ -307,7 +308,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "ringlog.client.write.timeout.ms",
         Long,
         "600000",
-        "A client that reads nothing of its responses for this long is closed, even if no other client needs its memory.",
+        "A connection that reads none of its responses for this long is closed, even without memory pressure.",
     )
     .unit(Milliseconds)
     .at_least(1),
@@ -315,14 +316,14 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "ringlog.connection.requests.max",
         Int,
         "256",
-        "Requests of one connection in work; beyond it, no more is read from it.",
+        "Maximum requests in progress per connection; at the limit its socket is not read.",
     )
     .check(Check::Between(1, 65_536)),
     new(
         "ringlog.connection.response.bytes.max",
         Int,
         "67108864",
-        "Bytes of answers that one connection has not taken yet; beyond it, no more requests are read from it.",
+        "Maximum unsent response bytes per connection; at the limit its socket is not read.",
     )
     .unit(Bytes)
     .at_least(65_536),
@@ -330,17 +331,17 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "max.incremental.fetch.session.cache.slots",
         Int,
         "1000",
-        "Fetch sessions kept; beyond it, the oldest unused one makes room.",
+        "Maximum number of fetch sessions; at the limit the oldest unused one is evicted.",
     )
     .at_least(0),
-    new("fetch.max.bytes", Int, "57671680", "Most bytes that one Fetch answer carries, whatever the client allows.")
+    new("fetch.max.bytes", Int, "57671680", "Maximum size of a Fetch response, whatever the client allows.")
         .unit(Bytes)
         .at_least(1024),
     new(
         "ringlog.stall.ms",
         Long,
         "1",
-        "A shard that serves nobody for so long notes what it was doing: `ringlog latency --stalls` shows it.",
+        "A shard that is blocked for this long records a stall, which `ringlog latency --stalls` shows.",
     )
     .unit(Milliseconds)
     .at_least(1)
@@ -350,7 +351,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "replica.lag.time.max.ms",
         Long,
         "",
-        "A follower that has not reached for so long what its leader had is not in sync; without it, the profile's: 1 s, and 10 s for dev and wan. Kafka's default is 30 s.",
+        "A follower that has not caught up for this long is removed from the ISR; defaults to 1 s, or 10 s with the dev and wan profiles. Kafka's default is 30 s.",
     )
     .null()
     .unit(Milliseconds)
@@ -359,7 +360,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "replica.fetch.max.bytes",
         Int,
         "1048576",
-        "Most bytes sent of one partition to a follower before the next has its turn, but for a larger batch. A value above 32 MiB acts as 32 MiB.",
+        "Maximum bytes of one partition sent to a follower before the next partition's turn; a larger batch is sent whole. A value above 32 MiB acts as 32 MiB.",
     )
     .unit(Bytes)
     .at_least(0),
@@ -367,7 +368,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "follower.replication.throttled.rate",
         Long,
         "9223372036854775807",
-        "Bytes a second that this broker receives for the replicas in follower.replication.throttled.replicas. \
+        "Bytes per second that this broker receives for the replicas in follower.replication.throttled.replicas. \
          In-sync replicas count towards it, but never wait.",
     )
     .unit(Bytes)
@@ -377,7 +378,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "leader.replication.throttled.rate",
         Long,
         "9223372036854775807",
-        "Bytes a second that this broker sends for the replicas in leader.replication.throttled.replicas. \
+        "Bytes per second that this broker sends for the replicas in leader.replication.throttled.replicas. \
          In-sync replicas count towards it, but never wait.",
     )
     .unit(Bytes)
@@ -387,7 +388,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "replica.high.watermark.checkpoint.interval.ms",
         Long,
         "5000",
-        "Between two notes on the disk of how far consumers may read: after a start they read that far at once.",
+        "Interval at which high watermarks are saved. After a restart, consumers can read up to the saved one at once.",
     )
     .unit(Milliseconds)
     .at_least(1),
@@ -395,7 +396,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "replica.selector.class",
         String,
         "",
-        "With this one, consumers that say their client.rack are sent to an in-sync replica in it; without, this broker sends nobody away.",
+        "If set, a consumer with client.rack is redirected to an in-sync replica in its rack.",
     )
     .null()
     .one_of(&["org.apache.kafka.common.replica.RackAwareReplicaSelector"]),
@@ -403,13 +404,13 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "auto.leader.rebalance.enable",
         Boolean,
         "true",
-        "Whether partitions go back to the first of their replicas when that has returned and is in sync.",
+        "Whether leadership returns to the preferred replica once it is in sync.",
     ),
     new(
         "leader.imbalance.check.interval.seconds",
         Long,
         "300",
-        "Between two looks at which partitions could go back to the first of their replicas.",
+        "Interval of the check for preferred leader elections.",
     )
     .at_least(1),
     // Memory and the write-ahead log of each shard.
@@ -417,7 +418,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "ringlog.memory.total.bytes",
         Long,
         "0",
-        "Memory of the whole broker; with 0, the lower of the host's RAM and the cgroup's limit. Where the defaults of ringlog.memory.bytes and ringlog.budget.* do not fit into it, they shrink, and so does the default number of shards.",
+        "Memory of the whole broker; 0 means the lower of the host's RAM and the cgroup limit. The defaults of ringlog.memory.bytes, ringlog.budget.* and the shard count shrink to fit.",
     )
     .unit(Bytes)
     .at_least(0),
@@ -425,7 +426,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "ringlog.memory.bytes",
         Long,
         "268435456",
-        "Memory of each shard for recent records: what consumers read without touching the disk.",
+        "Cache of recent records per shard, which serves consumers without disk reads.",
     )
     .unit(Bytes)
     .at_least(16 * 1024 * 1024),
@@ -433,7 +434,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "ringlog.budget.produce.bytes",
         Long,
         "134217728",
-        "Bytes of produce requests in work on each shard; beyond it, producers' sockets are not read.",
+        "Memory per shard for produce requests in progress; at the limit producers' sockets are not read.",
     )
     .unit(Bytes)
     .at_least(1024 * 1024),
@@ -441,7 +442,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "ringlog.budget.response.bytes",
         Long,
         "134217728",
-        "Bytes of answers not yet sent on each shard; beyond it, fetches wait.",
+        "Memory per shard for unsent responses; at the limit fetches wait.",
     )
     .unit(Bytes)
     .at_least(1024 * 1024),
@@ -449,7 +450,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "ringlog.budget.peer.bytes",
         Long,
         "67108864",
-        "Bytes of records under way from each shard to its followers, and of those that it follows and its disk does not have yet; each connection has 1 MiB of it at least, and 8 MiB at most.",
+        "Memory per shard for records in flight to followers, and for replicated records not yet on disk. Each connection gets 1 to 8 MiB of it.",
     )
     .unit(Bytes)
     .at_least(1024 * 1024),
@@ -457,7 +458,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "ringlog.budget.request.bytes",
         Long,
         "33554432",
-        "Bytes of group and metadata requests in work on each shard, kept apart from what producers may take.",
+        "Memory per shard for group and metadata requests in progress, separate from the produce budget.",
     )
     .unit(Bytes)
     .at_least(1024 * 1024),
@@ -465,7 +466,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "ringlog.budget.decompression.bytes",
         Long,
         "83886080",
-        "Bytes that each shard uses to decompress batches; a batch that needs more is decompressed alone.",
+        "Memory per shard for decompressing batches; a batch that needs more is decompressed alone.",
     )
     .unit(Bytes)
     .at_least(1024 * 1024),
@@ -473,18 +474,18 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "wal.max.bytes",
         Long,
         "1073741824",
-        "Largest write-ahead log of each shard. It bounds the time of recovery; produce waits when it is full.",
+        "Maximum size of each shard's write-ahead log. It bounds recovery time; produce requests wait when it is full.",
     )
     .unit(Bytes)
     .at_least(16 * 1024 * 1024),
-    new("wal.commits.in.flight", Int, "4", "Commits of a shard's write-ahead log that may be on their way at once.")
+    new("wal.commits.in.flight", Int, "4", "Maximum concurrent writes (group commits) to a shard's write-ahead log.")
         .check(Check::Between(1, 64)),
     // Idempotent producers.
     new(
         "producer.id.expiration.ms",
         Int,
         "86400000",
-        "A producer's sequence state is forgotten when the producer has written nothing for this long.",
+        "An idempotent producer's state expires after this time without a write.",
     )
     .unit(Milliseconds)
     .at_least(1)
@@ -498,37 +499,37 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
     )
     .unit(Milliseconds)
     .at_least(0),
-    new("group.min.session.timeout.ms", Int, "6000", "Shortest session timeout that a member may ask for.")
+    new("group.min.session.timeout.ms", Int, "6000", "Shortest session timeout that a group member may request.")
         .unit(Milliseconds)
         .at_least(0),
-    new("group.max.session.timeout.ms", Int, "1800000", "Longest session timeout that a member may ask for.")
+    new("group.max.session.timeout.ms", Int, "1800000", "Longest session timeout that a group member may request.")
         .unit(Milliseconds)
         .at_least(0),
-    new("group.max.size", Int, "2147483647", "Most members of a group.").at_least(1),
-    new("offset.metadata.max.bytes", Int, "4096", "Longest metadata text with an offset commit.")
+    new("group.max.size", Int, "2147483647", "Maximum number of members in a group.").at_least(1),
+    new("offset.metadata.max.bytes", Int, "4096", "Maximum size of the metadata of a committed offset.")
         .unit(Bytes)
         .at_least(0),
-    new("offsets.commit.timeout.ms", Int, "5000", "An offset commit (or the deletion of offsets or groups, a member's leaving, an assignment, or a static member's new id) that is not durable by then is refused with COORDINATOR_NOT_AVAILABLE, and a fetch of offsets that waits for it with NOT_COORDINATOR; it may take effect all the same.")
+    new("offsets.commit.timeout.ms", Int, "5000", "Timeout for a write of the group coordinator (offset commit, deletion, leave, assignment, static member id) to become durable. The request then fails with COORDINATOR_NOT_AVAILABLE, and an OffsetFetch that waits for it with NOT_COORDINATOR; the write may still take effect.")
         .unit(Milliseconds)
         .at_least(1),
     new(
         "offsets.retention.check.interval.ms",
         Long,
         "600000",
-        "Time between two looks for expired offsets.",
+        "Interval of the check for expired offsets.",
     )
     .unit(Milliseconds)
     .at_least(1),
     new("offsets.retention.minutes", Int, "10080", "How long the offsets of an empty group are kept.")
         .unit(Minutes)
         .at_least(1),
-    new("offsets.topic.num.partitions", Int, "50", "Partitions of __consumer_offsets; never change it later.")
+    new("offsets.topic.num.partitions", Int, "50", "Partition count of __consumer_offsets. Do not change it once that topic exists.")
         .at_least(1),
     new(
         "offsets.topic.replication.factor",
         Int,
         "",
-        "Replicas of __consumer_offsets; without it as many as there are voters, at most 3.",
+        "Replication factor of __consumer_offsets; defaults to the number of voters, at most 3.",
     )
     .null()
     .check(Check::Between(1, 32_767)),

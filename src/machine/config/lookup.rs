@@ -1,6 +1,6 @@
 //! Finding an option by name, and the nearest name for one that does not exist.
 
-use super::listener::listener_option;
+use super::listener::{MAX_CONNECTIONS, listener_option};
 use super::no_effect::{NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
 use super::{BROKER_OPTIONS, OptionDef, TOPIC_OPTIONS};
 use foldhash::fast::FixedState;
@@ -39,6 +39,11 @@ pub fn broker_option(name: &str) -> Option<&'static OptionDef> {
 /// The broker option that a setting of this name sets. The name may have a listener prefix.
 pub(crate) fn broker_setting(name: &str) -> Option<&'static OptionDef> {
     broker_option(name).or_else(|| listener_option(name))
+}
+
+/// Whether a broker setting of this name changes anything.
+pub(crate) fn has_effect(name: &str) -> bool {
+    name == MAX_CONNECTIONS || broker_option(name).is_some_and(|def| !def.doc.starts_with("No effect"))
 }
 
 /// The topic option whose name comes closest.

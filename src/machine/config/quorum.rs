@@ -75,7 +75,7 @@ impl QuorumConfig {
     }
 
     /// What an option comes to whose default is the profile's.
-    pub(super) fn value(&self, name: &str) -> Option<u64> {
+    pub(crate) fn value(&self, name: &str) -> Option<u64> {
         Some(match name {
             "ringlog.raft.heartbeat.ms" => self.timing.heartbeat_ms,
             "controller.quorum.election.timeout.ms" => self.timing.election_ms,
@@ -100,7 +100,7 @@ impl QuorumConfig {
         let (heartbeat, session) = (self.broker_heartbeat_ms, self.broker_session_ms);
         if session < SESSION_HEARTBEATS_MIN * heartbeat {
             wrong.push(format!(
-                "broker.session.timeout.ms={session} is less than {SESSION_HEARTBEATS_MIN} times \
+                "broker.session.timeout.ms={session} must be at least {SESSION_HEARTBEATS_MIN} times \
                  broker.heartbeat.interval.ms={heartbeat}"
             ));
         }
@@ -108,11 +108,12 @@ impl QuorumConfig {
         if session < least {
             wrong.push(format!(
                 "broker.session.timeout.ms={session} is less than {least} ms, two election timeouts and a \
-                 heartbeat: a controller that is cut off would fence the others"
+                 heartbeat: raise it, or an isolated controller would fence healthy brokers"
             ));
         }
         if !heartbeat.is_multiple_of(TICK_MS) {
-            wrong.push(format!("broker.heartbeat.interval.ms={heartbeat} is no multiple of {TICK_MS} ms"));
+            wrong
+                .push(format!("broker.heartbeat.interval.ms={heartbeat} must be a multiple of {TICK_MS} ms"));
         }
         if wrong.is_empty() { Ok(()) } else { Err(wrong) }
     }

@@ -21,7 +21,7 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
         List,
         "delete",
         "What happens to old records: \"delete\" drops whole segments by time and size, \"compact\" keeps the \
-         latest record of every key. Both may be given; none keeps everything. Until log compaction exists \
+         latest record of every key. Both may be given; an empty list keeps everything. Until log compaction exists \
          \"compact\" alone keeps every record.",
     )
     .check(Check::EachOf(CLEANUP_POLICIES))
@@ -42,7 +42,7 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
         String,
         "producer",
         "Codec that batches are stored with. \"producer\" keeps them as the producer sent them and is the fast \
-         path; any other value recompresses batches that came with another codec.",
+         path; any other value recompresses batches that use another codec.",
     )
     .one_of(COMPRESSION_TYPES)
     .synonym("compression.type"),
@@ -74,9 +74,9 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
         "flush.ms",
         Long,
         "9223372036854775807",
-        "With ringlog.durability=async: by how much the disk may be behind. Records are written at once; while one \
-         of the partition that is this old is not synced, further ones are acknowledged only once they are. 0 is as \
-         ringlog.durability=commit for producers. With ringlog.durability=commit it has no effect.",
+        "With ringlog.durability=async: how far the disk may lag. While the partition has a record this old that is \
+         not on disk, new records are acknowledged only once they are durable. For producers, 0 acts like \
+         ringlog.durability=commit, with which this setting has no effect.",
     )
     .unit(Milliseconds)
     .at_least(0)
@@ -89,7 +89,7 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
          the broker is the follower, or * for all.",
     )
     .check(Check::ThrottledReplicas),
-    new("index.interval.bytes", Int, "4096", "Least bytes of log between two entries of the offset index.")
+    new("index.interval.bytes", Int, "4096", "Minimum bytes of log between two entries of the offset index.")
         .unit(Bytes)
         .at_least(0)
         .synonym("log.index.interval.bytes"),
@@ -121,7 +121,7 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
         "message.timestamp.after.max.ms",
         Long,
         "3600000",
-        "How far a record's timestamp may lie ahead of the broker's clock. Not looked at with LogAppendTime.",
+        "How far a record's timestamp may be ahead of the broker's clock. Ignored with LogAppendTime.",
     )
     .unit(Milliseconds)
     .at_least(0)
@@ -130,7 +130,7 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
         "message.timestamp.before.max.ms",
         Long,
         "9223372036854775807",
-        "How far a record's timestamp may lie behind the broker's clock. Not looked at with LogAppendTime.",
+        "How far a record's timestamp may be behind the broker's clock. Ignored with LogAppendTime.",
     )
     .unit(Milliseconds)
     .at_least(0)
@@ -154,7 +154,7 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
         "min.insync.replicas",
         Int,
         "1",
-        "Replicas that must hold a record before acks=all is answered. Without a setting it is 2 for three and \
+        "Minimum in-sync replicas for a write with acks=all to succeed. If unset, it is 2 for three or \
          more replicas, else 1; Kafka's default is 1.",
     )
     .at_least(1)
@@ -163,7 +163,7 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
         "preallocate",
         Boolean,
         "false",
-        "No effect: Ringlog preallocates segments in steps that grow with the rate.",
+        "No effect: Ringlog preallocates segments in steps that grow with the write rate.",
     )
     .synonym("log.preallocate"),
     new("remote.log.copy.disable", Boolean, "false", REMOTE),
@@ -187,12 +187,12 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
         String,
         "commit",
         "When a record is acknowledged: \"commit\" once it is synced to the disk, \"async\" from memory, to be \
-         synced soon after (flush.ms bounds it). With async a crash of the broker may take back acknowledged \
+         synced soon after (flush.ms bounds it). With async a crash of the broker can lose acknowledged \
          records. Internal topics are always \"commit\".",
     )
     .one_of(DURABILITIES)
     .synonym("ringlog.durability"),
-    new("segment.bytes", Int, "1073741824", "Size at which a segment is closed and a new one begun.")
+    new("segment.bytes", Int, "1073741824", "Size at which the log rolls to a new segment.")
         .unit(Bytes)
         .at_least(1024 * 1024)
         .synonym("log.segment.bytes"),
@@ -200,16 +200,16 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
         "segment.index.bytes",
         Int,
         "10485760",
-        "Largest size of a segment's index; the segment is closed before it is larger. An entry takes 16 bytes.",
+        "Maximum size of a segment's index; the log rolls when it is full. An entry is 16 bytes.",
     )
         .unit(Bytes)
         .at_least(4)
         .synonym("log.index.size.max.bytes"),
-    new("segment.jitter.ms", Long, "0", "Random time taken off segment.ms, so that segments do not all close at once.")
+    new("segment.jitter.ms", Long, "0", "Maximum random time subtracted from segment.ms, so that partitions do not all roll at once.")
         .unit(Milliseconds)
         .at_least(0)
         .synonym("log.roll.jitter.ms"),
-    new("segment.ms", Long, "604800000", "Age at which a segment is closed although it is not full.")
+    new("segment.ms", Long, "604800000", "Age at which the log rolls even if the segment is not full.")
         .unit(Milliseconds)
         .at_least(1)
         .synonym("log.roll.ms"),
@@ -217,8 +217,8 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
         "unclean.leader.election.enable",
         Boolean,
         "false",
-        "Whether a replica that misses acknowledged records may become leader when no other is left. \
-         Partitions without a leader get one as soon as it is allowed.",
+        "Whether an out-of-sync replica may become leader as a last resort, which can lose acknowledged records. \
+         Enabling it elects leaders for offline partitions at once.",
     )
     .synonym("unclean.leader.election.enable"),
 ];

@@ -6,7 +6,7 @@ use super::option::split_list;
 
 /// Why a setting is refused, if it configures TLS or authentication. The message leaves out the value, which may be a
 /// secret.
-pub(super) fn security_refusal(name: &str) -> Option<String> {
+pub(crate) fn security_refusal(name: &str) -> Option<String> {
     let option = without_prefix(name).unwrap_or(name);
     // SASL settings may have a mechanism before them: `listener.name.external.plain.sasl.jaas.config`.
     let is_security = option.split('.').take(2).any(|part| part == "ssl" || part == "sasl")

@@ -76,12 +76,15 @@ fn check_broker_value(def: &OptionDef, value: &str) -> Result<(), String> {
 /// The code and one line for the first setting that may not.
 pub fn check_scope(changed: &[&str], is_one_broker: bool) -> Result<(), (ErrorCode, String)> {
     let (refused, code, why) = if is_one_broker {
-        (Update::Agreed, ErrorCode::INVALID_CONFIG, "for all brokers at once: they have to agree on it")
+        (Update::Agreed, ErrorCode::INVALID_CONFIG, "cluster-wide: all brokers must have the same value")
     } else {
-        (Update::PerBroker, ErrorCode::INVALID_REQUEST, "for one broker, not for all at once")
+        (Update::PerBroker, ErrorCode::INVALID_REQUEST, "for one broker, not cluster-wide")
     };
     let is_refused = |name: &&&str| broker_option(name).is_some_and(|def| def.update == refused);
-    changed.iter().find(is_refused).map_or(Ok(()), |name| Err((code, format!("{name} is set {why}."))))
+    changed
+        .iter()
+        .find(is_refused)
+        .map_or(Ok(()), |name| Err((code, format!("{name} can only be set {why}."))))
 }
 
 /// Checks the settings of the file and the command line, alone and together.
@@ -89,34 +92,42 @@ pub fn check_scope(changed: &[&str], is_one_broker: bool) -> Result<(), (ErrorCo
 /// # Errors
 /// One line for the first setting that cannot be.
 pub fn check_static_settings(file: &Settings) -> Result<(), String> {
-    for (name, value) in file {
-        let def = broker_setting(name).ok_or_else(|| unknown_broker_option(name))?;
-        if let Some(flag) = def.flag {
-            return Err(format!("{name}: say it with {flag}"));
-        }
-        if def.update == Update::PerBroker {
-            return Err(format!("{name} is set while the broker runs, with kafka-configs.sh"));
-        }
-        check_broker_value(def, value)?;
+    file.iter().try_for_each(|(name, value)| check_static_setting(name, value))?;
+    static_conflicts(file).into_iter().next().map_or(Ok(()), Err)
+}
+
+/// Checks one static setting by itself.
+pub(crate) fn check_static_setting(name: &str, value: &str) -> Result<(), String> {
+    let def = broker_setting(name).ok_or_else(|| unknown_broker_option(name))?;
+    if let Some(flag) = def.flag {
+        return Err(format!("{name}: set it with {flag}"));
     }
-    let none = Settings::new();
+    if def.update == Update::PerBroker {
+        return Err(format!("{name} can only be set while the broker runs: use kafka-configs.sh"));
+    }
+    check_broker_value(def, value)
+}
+
+/// Every contradiction between static settings that are each valid.
+pub(crate) fn static_conflicts(file: &Settings) -> Vec<String> {
+    let (none, mut conflicts) = (Settings::new(), Vec::new());
     let config = BrokerConfig::resolve(Layers { broker: &none, cluster: &none, file });
     if let Some(limit) = file.get(PER_IP).filter(|_| file.contains_key(PER_IP_OVERRIDES)) {
-        check_lockout(PER_IP, limit)?;
+        conflicts.extend(check_lockout(PER_IP, limit).err());
     }
     let (min, max) = (config.group_min_session_timeout_ms, config.group_max_session_timeout_ms);
     if min > max {
-        return Err(format!(
-            "group.min.session.timeout.ms ({min}) is above group.max.session.timeout.ms ({max})"
+        conflicts.push(format!(
+            "group.min.session.timeout.ms ({min}) must not exceed group.max.session.timeout.ms ({max})"
         ));
     }
     if u64::from(config.small_request_max_bytes) > config.budget_request_bytes {
-        return Err(format!(
-            "ringlog.request.max.bytes ({}) is above ringlog.budget.request.bytes ({})",
+        conflicts.push(format!(
+            "ringlog.request.max.bytes ({}) must not exceed ringlog.budget.request.bytes ({})",
             config.small_request_max_bytes, config.budget_request_bytes
         ));
     }
-    Ok(())
+    conflicts
 }
 
 fn unknown_broker_option(name: &str) -> String {
@@ -180,10 +191,10 @@ mod tests {
             ("broker.rack", "a", "--rack"),
         ] {
             let refused = check_static_settings(&settings(&[(name, value)]));
-            assert_eq!(refused, Err(format!("{name}: say it with {flag}")));
+            assert_eq!(refused, Err(format!("{name}: set it with {flag}")));
         }
         assert_eq!(check_static_settings(&settings(&[("process.roles", "controller,broker")])), Ok(()));
-        assert!(check_static_settings(&settings(&[("process.roles", "broker")])).is_err());
+        assert!(check_static_settings(&settings(&[("process.roles", "voter")])).is_err());
     }
 
     #[test]

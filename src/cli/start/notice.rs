@@ -1,0 +1,52 @@
+//! What the broker logs about a valid configuration. The log starts only once the configuration is known.
+
+/// One log message.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Notice {
+    /// Variables that set something.
+    Environment(Vec<String>),
+    /// Kafka settings without effect.
+    Ignored(Vec<String>),
+    /// An unknown variable that resembles a known one.
+    Misspelled { variable: String, nearest: String },
+    /// A ZooKeeper-era file starts a single broker.
+    NoZooKeeper,
+    /// `advertised.listeners` without `listeners`, whose default in Kafka is all interfaces.
+    LoopbackOnly { advertised: String },
+    /// The host name is advertised because `flag` names no host.
+    HostName { flag: &'static str, host: String },
+    /// `localhost` is advertised because `flag` names no host and the host name does not resolve.
+    NoHostName { flag: &'static str },
+}
+
+impl Notice {
+    pub(super) fn log(&self) {
+        match self {
+            Notice::Environment(variables) => {
+                tracing::info!(variables = %variables.join(","), "read configuration from the environment");
+            }
+            Notice::Ignored(settings) => {
+                tracing::info!(settings = %settings.join(","), "ignoring Kafka settings that Ringlog does not need");
+            }
+            Notice::Misspelled { variable, nearest } => {
+                tracing::warn!(%variable, %nearest, "ignoring unknown environment variable");
+            }
+            Notice::NoZooKeeper => tracing::warn!(
+                fix = "for a cluster, set controller.quorum.voters",
+                "Ringlog does not use ZooKeeper; this broker is a cluster of its own"
+            ),
+            Notice::LoopbackOnly { advertised } => tracing::warn!(
+                %advertised,
+                fix = "set listeners=PLAINTEXT://:9092",
+                "listeners is not set, so only clients on this host can connect"
+            ),
+            Notice::HostName { flag, host } => {
+                tracing::info!(%host, override_with = %flag, "advertising the host name");
+            }
+            Notice::NoHostName { flag } => tracing::warn!(
+                override_with = %flag,
+                "the host name does not resolve; advertising localhost, which other hosts cannot use"
+            ),
+        }
+    }
+}

@@ -1,0 +1,144 @@
+//! Merges the file, the environment and the command line into what a broker starts with.
+
+use super::addresses::{self, HostName, is_localhost, split};
+use super::command::StartCommand;
+use super::flags::{self, Chosen};
+use super::notice::Notice;
+use super::{filter_of, options, quorum};
+use crate::config::keys::{self, FLAGS};
+use crate::config::listeners::ADVERTISED;
+use crate::config::source::{self, Entries, Entry, Origin, Problem};
+use crate::config::{environment, file, settings};
+use crate::host;
+use crate::machine::config::Settings;
+use std::ffi::OsString;
+
+/// A valid configuration.
+#[derive(Debug)]
+pub(super) struct Resolved {
+    /// Every flag with the value in effect.
+    pub(super) command: StartCommand,
+    pub(super) settings: Settings,
+    pub(super) notices: Vec<Notice>,
+}
+
+/// An invalid configuration.
+#[derive(Debug)]
+pub(super) struct Refused {
+    /// One line for each mistake. Never empty.
+    pub(super) errors: Vec<String>,
+    /// Whether the command line is wrong by itself.
+    pub(super) is_usage: bool,
+}
+
+/// Reads and validates the whole configuration. It changes nothing on disk.
+pub(super) fn resolve(
+    mut command: StartCommand,
+    variables: impl IntoIterator<Item = (OsString, OsString)>,
+    host_name: HostName,
+) -> Result<Resolved, Refused> {
+    let (mut entries, mut problems, mut notices) = (Entries::default(), Vec::new(), Vec::new());
+    let environment = environment::read(variables, &mut problems);
+    // Problems after which a flag's value is unknown, so that checks of combinations would mislead.
+    let mut flag_problems = Vec::new();
+    if let Some(path) = command.args.config.as_ref().or(environment.file.as_ref()) {
+        match file::read(path, &mut problems) {
+            Ok(read) => entries.extend(read),
+            Err(problem) => flag_problems.push(problem),
+        }
+    }
+    if !environment.entries.is_empty() {
+        let variable = |entry: &Entry| match &entry.origin {
+            Origin::Environment(variable) => Some(variable.clone()),
+            _ => None,
+        };
+        notices.push(Notice::Environment(environment.entries.iter().filter_map(variable).collect()));
+    }
+    let misspelled = environment.misspelled.into_iter();
+    notices.extend(misspelled.map(|(variable, nearest)| Notice::Misspelled { variable, nearest }));
+    entries.extend(environment.entries);
+    entries.extend(
+        command.args.settings.iter().map(|(name, value)| Entry::new(name, value, Origin::CommandLine)),
+    );
+
+    let chosen = flags::fill(&mut command, &mut entries, &mut flag_problems);
+    flag_problems.extend(quorum::check_roles(&entries));
+    if flag_problems.is_empty() {
+        notices.extend(quorum::translate(
+            &mut command.args,
+            &chosen,
+            &entries,
+            host_name,
+            &mut flag_problems,
+        ));
+        addresses::complete(&mut command.args, host_name, &mut notices);
+        notices.extend(loopback_only(&command, &chosen));
+    }
+    if flag_problems.is_empty() {
+        let result = options(command.args.clone(), Settings::new()).check();
+        flag_problems.extend(result.err().map(|message| locate(&chosen, message)));
+    }
+    problems.append(&mut flag_problems);
+    problems.extend(check_log_and_cores(&command, &chosen));
+
+    let checked = settings::check(&entries, &mut problems);
+    let is_usage = problems.iter().any(|problem| problem.origin == Origin::CommandLine);
+    problems.extend(settings::timing_conflicts(&entries, &checked.settings));
+    if !problems.is_empty() {
+        return Err(Refused { errors: source::report(problems), is_usage });
+    }
+    if !checked.ignored.is_empty() {
+        notices.push(Notice::Ignored(checked.ignored));
+    }
+    Ok(Resolved { command, settings: checked.settings, notices })
+}
+
+fn check_log_and_cores(command: &StartCommand, chosen: &Chosen) -> Vec<Problem> {
+    let args = &command.args;
+    let log = filter_of(&args.log)
+        .err()
+        .map(|why| Origin::CommandLine.problem(format!("--log {}: {why}", args.log)));
+    let allowed = host::allowed_cores().ok();
+    let is_missing =
+        |core: &&u32| allowed.as_ref().is_some_and(|allowed| !allowed.contains(&(**core as usize)));
+    let missing = args.cores.iter().flat_map(|cores| &cores.0).find(is_missing);
+    let cores = missing.map(|core| {
+        let why = format!("core {core} does not exist or is outside this process's CPU affinity");
+        chosen
+            .get("cores")
+            .map_or_else(|| Origin::CommandLine.problem(format!("--cores: {why}")), |at| at.problem(&why))
+    });
+    log.into_iter().chain(cores).collect()
+}
+
+fn loopback_only(command: &StartCommand, chosen: &Chosen) -> Option<Notice> {
+    let is_default = !chosen.contains_key("listen") && !command.given.contains(&"listen");
+    let entry = chosen.get("advertise").filter(|entry| is_default && entry.name == ADVERTISED)?;
+    (!is_localhost(split(&entry.value).0)).then(|| Notice::LoopbackOnly { advertised: entry.value.clone() })
+}
+
+/// Attributes a message about flags to the entry that set one of them, and adds the key of the flag that it names.
+fn locate(chosen: &Chosen, message: String) -> Problem {
+    let position = |flag: &str| message.find(&format!("--{flag} "));
+    let named = FLAGS.iter().filter_map(|(flag, kafka)| Some((position(flag)?, *flag, *kafka))).min();
+    let Some((_, flag, kafka)) = named else { return Origin::CommandLine.problem(message) };
+    // If the flag is not set, these made it necessary.
+    let causes: &[&str] = match flag {
+        "advertise" => &["listen"],
+        "peer-advertise" => &["peer-listen"],
+        "peer-listen" => &["voters", "join"],
+        _ => &[],
+    };
+    let Some(entry) = [&[flag], causes].concat().into_iter().find_map(|flag| chosen.get(flag)) else {
+        return Origin::CommandLine.problem(message);
+    };
+    let key = kafka.map_or_else(|| keys::key(flag), str::to_owned);
+    entry.problem(format!(
+        "{message} (--{flag} is {key} in a file, {} in the environment)",
+        keys::variable(flag)
+    ))
+}
+
+#[cfg(test)]
+#[path = "tests.rs"]
+mod tests;

@@ -1,0 +1,177 @@
+//! Tests of merging the sources, with files as Kafka operators have them. Nothing listens.
+
+use super::*;
+use crate::cli::start_args::{LogFormat, StartArgs};
+use clap::{Args, FromArgMatches};
+
+/// The single-node file that Kafka 4 ships, shortened.
+const SINGLE: &str = "process.roles=broker,controller\nnode.id=1\ncontroller.quorum.bootstrap.servers=localhost:9093\n\
+    listeners=PLAINTEXT://:9092,CONTROLLER://:9093\ncontroller.listener.names=CONTROLLER\n\
+    advertised.listeners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093\nlog.dirs=/logs\n";
+const VOTERS: &str = "controller.quorum.voters=1@a:9093,2@b:9093,3@c:9093\n";
+const BOOTSTRAP: &str = "controller.quorum.bootstrap.servers=a:9093,b:9093,c:9093\n";
+const LISTENERS: &str = "listeners=PLAINTEXT://:9092,CONTROLLER://:9093\n";
+
+fn command(flags: &str) -> StartCommand {
+    let definition = StartCommand::augment_args(clap::Command::new("start"));
+    let matches = definition.try_get_matches_from(["start"].into_iter().chain(flags.split_whitespace()));
+    StartCommand::from_arg_matches(&matches.unwrap()).unwrap()
+}
+
+/// Resolves on a host named `b`. `variables` are `NAME=VALUE` without the prefix.
+fn run(file: &str, variables: &str, flags: &str) -> Result<Resolved, Refused> {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("server.properties");
+    std::fs::write(&path, file).unwrap();
+    let variables = variables.split_whitespace().filter_map(|pair| pair.split_once('='));
+    let variables = variables.map(|(name, value)| (format!("RINGLOG_{name}").into(), value.into()));
+    let variables = variables.chain([("RINGLOG_CONFIG".into(), path.into())]);
+    resolve(command(flags), variables, || Some("b".to_owned()))
+}
+
+fn args(file: &str, variables: &str, flags: &str) -> StartArgs {
+    run(file, variables, flags).unwrap().command.args
+}
+
+#[track_caller]
+fn assert_refused(file: &str, line: usize, part: &str) {
+    let Refused { errors, is_usage } = run(file, "", "").unwrap_err();
+    let place = format!("server.properties:{line}: ");
+    assert!(matches!(&errors[..], [only] if only.contains(&place) && only.contains(part)), "{errors:?}");
+    assert!(!is_usage);
+}
+
+#[test]
+fn every_flag_has_a_key_and_a_variable() {
+    let values = "data-dir=/a,b listen=h:1 advertise=h:2 http=off node-id=7 peer-listen=h:3 peer-advertise=h:4 \
+                  voters=7@h:4,8@g:4 join=g:5,g:6 rack=r shards=3 control-core=0 log=warn log-format=json";
+    let values = format!("{values} cores={}", host::allowed_cores().unwrap()[0]);
+    let spelled = |name: fn(&str) -> String, separator: &str| {
+        let pairs = values.split_whitespace().filter_map(|pair| pair.split_once('='));
+        pairs.map(|(flag, value)| format!("{}={value}{separator}", name(flag))).collect::<String>()
+    };
+    let shown = |resolved: Result<Resolved, Refused>| {
+        let command = resolved.unwrap().command;
+        format!("{:?} {}", command.args, command.ephemeral)
+    };
+    let by_flags = shown(run("", "", &(spelled(|flag| format!("--{flag}"), " ") + "--ephemeral")));
+    assert_eq!(shown(run(&(spelled(keys::key, "\n") + "ringlog.ephemeral=true"), "", "")), by_flags);
+    let variables = spelled(|flag| keys::variable(flag).replace("RINGLOG_", ""), " ") + "EPHEMERAL=1";
+    assert_eq!(shown(run("", &variables, "")), by_flags);
+    let definition = StartCommand::augment_args(clap::Command::new("start"));
+    let without_key: Vec<_> = definition
+        .get_arguments()
+        .filter_map(|arg| arg.get_long())
+        .filter(|long| FLAGS.iter().all(|f| f.0 != *long))
+        .collect();
+    assert_eq!(without_key, ["config", "set"]);
+    assert_eq!(values.split_whitespace().count() + 1, FLAGS.len());
+}
+
+#[test]
+fn flags_override_the_environment_which_overrides_the_file() {
+    let file = "broker.id=5\nnum.partitions=5\nringlog.log.format=json";
+    let effective = |variables, flags| {
+        let resolved = run(file, variables, flags).unwrap();
+        assert_eq!(resolved.command.args.log_format, LogFormat::Json);
+        (resolved.command.args.node_id, resolved.settings["num.partitions"].parse::<i32>().unwrap())
+    };
+    assert_eq!(effective("", ""), (5, 5));
+    assert_eq!(effective("NODE_ID=6 NUM_PARTITIONS=6", ""), (6, 6));
+    assert_eq!(effective("NODE_ID=6 NUM_PARTITIONS=6", "--set node.id=7 --set num.partitions=7"), (7, 7));
+    // A flag counts even with its default value, and what it overrides is not validated.
+    assert_eq!(effective("NODE_ID=ringlog-0", "--set node.id=7 --node-id 1"), (1, 5));
+    assert_eq!(args("", "LISTEN=h:1 LISTENERS=PLAINTEXT://h:2", "").listen, "h:2");
+    assert_eq!(args("log.dirs=/a,\nlog.dir=/b", "", "").data_dir.to_str(), Some("/a"));
+    assert_eq!(args("log.dirs=/a,/b", "DATA_DIR=/c", "").data_dir.to_str(), Some("/c"));
+}
+
+#[test]
+fn a_single_node_file_forms_its_own_cluster() {
+    let unadvertised = SINGLE.replace(",CONTROLLER://localhost:9093", "");
+    for file in [SINGLE, &unadvertised] {
+        let args = args(file, "", "");
+        assert_eq!((&*args.listen, args.advertise.as_deref()), ("0.0.0.0:9092", Some("localhost:9092")));
+        assert_eq!(args.peer_listen.as_deref(), Some("0.0.0.0:9093"));
+        assert_eq!(args.peer_advertise.as_deref(), Some("localhost:9093"));
+        assert!(args.voters.is_empty() && args.join.is_empty());
+    }
+}
+
+#[test]
+fn voters_found_a_cluster_and_brokers_join_it() {
+    let voter = args(&format!("process.roles=broker,controller\nnode.id=2\n{VOTERS}{LISTENERS}"), "", "");
+    assert_eq!((voter.voters.len(), voter.join.len(), voter.peer_advertise), (3, 0, None));
+    for quorum in [VOTERS, &BOOTSTRAP.replace("b:", "d:")] {
+        let broker = args(&format!("process.roles=broker\nnode.id=4\n{quorum}{LISTENERS}"), "", "");
+        assert_eq!((broker.voters.len(), broker.join.len()), (0, 3));
+        assert_eq!(broker.peer_advertise.as_deref(), Some("b:9093"));
+    }
+}
+
+#[test]
+fn files_that_cannot_work_are_refused_with_the_fix() {
+    let both = "process.roles=broker,controller\n";
+    assert_refused(&format!("{both}{BOOTSTRAP}{LISTENERS}"), 2, "voters=ID@a:9093,ID@b:9093,ID@c:9093");
+    assert_refused(&format!("{BOOTSTRAP}{LISTENERS}"), 1, "needs the node ids");
+    assert_refused(
+        &format!("{both}{VOTERS}{LISTENERS}node.id=4"),
+        2,
+        "this node, 4, is a controller but not a voter",
+    );
+    assert_refused(
+        &format!("process.roles=broker\nnode.id=4\n{VOTERS}"),
+        3,
+        "add CONTROLLER://:PORT to listeners",
+    );
+    assert_refused(
+        &format!("process.roles=controller\n{VOTERS}listeners=CONTROLLER://:9093"),
+        1,
+        "no dedicated",
+    );
+    assert_refused("process.roles=broker", 1, "needs a cluster to join");
+    assert_refused("process.roles=brokr", 1, "one of: broker, controller");
+    assert_refused("log.dirs=/a,/b", 1, "exactly one data directory");
+    assert_refused("node.id=1\nbroker.id=2", 2, "differs from node.id=1");
+    assert_refused("broker.id=-1", 1, "at least 0");
+    assert_refused("listeners=PLAINTEXT://0.0.0.0:9092", 1, "--advertise is advertised.listeners in a file");
+    assert_refused("listeners=PLAINTEXT://h", 1, "HOST:PORT");
+    assert_refused("zookeeper.connect=zk1:2181,zk2:2181/kafka", 1, "does not use ZooKeeper");
+    assert_refused("retention.ms=7d", 1, "its default for all topics is log.retention.ms");
+    assert_refused("listener=PLAINTEXT://:1", 1, "the nearest one is listeners");
+    assert_refused("ringlog.cores=4095", 1, "core 4095 does not exist");
+    assert_refused("\ngroup.min.session.timeout.ms=1h", 2, "group.max.session.timeout.ms");
+    assert_refused("\nringlog.raft.heartbeat.ms=40", 2, "10 heartbeats");
+    assert_refused("\nbroker.heartbeat.interval.ms=205", 2, "10 ms");
+}
+
+#[test]
+fn a_flag_does_not_hide_a_listener_with_tls() {
+    let refused = run("listeners=SSL://:9093", "", "--listen h:1").unwrap_err();
+    assert!(refused.errors[0].contains("no TLS or SASL"), "{refused:?}");
+}
+
+#[test]
+fn a_zookeeper_era_file_starts_with_warnings() {
+    let file = "broker.id=0\nzookeeper.connect=localhost:2181/kafka\nadvertised.listeners=PLAINTEXT://k:9092";
+    let resolved = run(file, "", "").unwrap();
+    assert_eq!(resolved.command.args.node_id, 0);
+    let expected = [
+        Notice::NoZooKeeper,
+        Notice::LoopbackOnly { advertised: "k:9092".to_owned() },
+        Notice::Ignored(vec!["zookeeper.connect".to_owned()]),
+    ];
+    assert_eq!(resolved.notices, expected);
+    assert_eq!(args(&format!("zookeeper.connect=zk:2181\n{VOTERS}{LISTENERS}"), "", "").voters.len(), 3);
+}
+
+#[test]
+fn an_address_without_a_host_listens_everywhere_and_advertises_the_host_name() {
+    let named = args("", "", "--listen :9092 --http :9640");
+    assert_eq!((&*named.listen, &*named.http), ("0.0.0.0:9092", "0.0.0.0:9640"));
+    assert_eq!(named.advertise.as_deref(), Some("b:9092"));
+    assert_eq!(args("", "ADVERTISE=x:1", "--listen :9092").advertise.as_deref(), Some("x:1"));
+    let nameless = resolve(command("--listen :9092"), [], || None).unwrap();
+    assert_eq!(nameless.command.args.advertise.as_deref(), Some("localhost:9092"));
+    assert_eq!(nameless.notices, [Notice::NoHostName { flag: "--advertise" }]);
+}

@@ -1,0 +1,78 @@
+//! Java properties, the format of Kafka's `server.properties`.
+
+use super::source::{Entry, Origin, Problem};
+use java_properties::{LineContent, PropertiesIter};
+
+/// The entries in the order of the file. As in Java, the last entry of a name counts.
+pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Problem>) -> Vec<Entry> {
+    // The parser drops a last line that ends in a backslash.
+    let text = format!("{text}\n");
+    let mut entries = Vec::new();
+    for line in PropertiesIter::new_with_encoding(text.as_bytes(), encoding_rs::UTF_8) {
+        match line {
+            Ok(line) => {
+                if let LineContent::KVPair(name, value) = line.content() {
+                    let entry = Entry::new(name, value, Origin::line(path, line.line_number()));
+                    entries.push(without_toml_syntax(entry, problems));
+                }
+            }
+            Err(error) => {
+                let number = error.line_number().unwrap_or(1);
+                // Unlike Java, the parser also decodes escapes in comments.
+                let is_comment = |line: &str| line.trim_start().starts_with(['#', '!']);
+                if !text.lines().nth(number - 1).is_some_and(is_comment) {
+                    let message = r"invalid \uXXXX escape: write a backslash as \\";
+                    problems.push(Origin::line(path, number).problem(message));
+                }
+            }
+        }
+    }
+    entries
+}
+
+/// Reports quotes and trailing comments, which Java would make part of the value, and removes them.
+fn without_toml_syntax(mut entry: Entry, problems: &mut Vec<Problem>) -> Entry {
+    if let Some((value, _)) = entry.value.split_once(" #") {
+        problems
+            .push(entry.problem("a properties file has no trailing comments: move it to a line of its own"));
+        entry.value = value.trim().to_owned();
+    }
+    let unquoted = |quote: char| entry.value.strip_prefix(quote)?.strip_suffix(quote).map(str::to_owned);
+    if let Some(value) = unquoted('"').or_else(|| unquoted('\'')) {
+        problems.push(entry.problem("values in a properties file are not quoted: remove the quotes"));
+        entry.value = value;
+    }
+    entry
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::source::report;
+
+    fn parse(text: &str) -> (Vec<Entry>, Vec<String>) {
+        let mut problems = Vec::new();
+        (read("f", text, &mut problems), report(problems))
+    }
+
+    #[test]
+    fn reads_java_syntax() {
+        let (entries, problems) =
+            parse("# C:\\users\n! b\n a = 1 \nb:2\nc 3,\\\n   4\nd=h\\:1\\u00fc\ne=5\\");
+        assert_eq!(problems, [""; 0]);
+        let expected = [("a", "1", 3), ("b", "2", 4), ("c", "3,4", 5), ("d", "h:1ü", 7), ("e", "5", 8)];
+        assert_eq!(
+            entries,
+            expected.map(|(name, value, line)| Entry::new(name, value, Origin::line("f", line)))
+        );
+    }
+
+    #[test]
+    fn reports_quotes_comments_and_escapes() {
+        let (_, problems) = parse("log.dirs=\"/data\"\nbroker.rack=a # east\nc=C:\\users");
+        let [quotes, comment, escape] = &problems[..] else { panic!("{problems:?}") };
+        assert!(quotes.starts_with("f:1: log.dirs: ") && quotes.ends_with("remove the quotes"), "{quotes}");
+        assert!(comment.starts_with("f:2: broker.rack: ") && comment.contains("comments"), "{comment}");
+        assert!(escape.starts_with("f:3: invalid \\uXXXX"), "{escape}");
+    }
+}
