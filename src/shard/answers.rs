@@ -5,6 +5,7 @@ use crate::machine::error::ErrorCode;
 use crate::shard::Shard;
 use crate::shard::all::all;
 use crate::shard::ask::{Ask, Question, Told};
+use crate::shard::later::spawn_detached;
 use crate::shard::opened::Target;
 use crate::shard::partitions::Partition;
 use crate::shard::produce::Waiter;
@@ -39,10 +40,7 @@ impl Shard {
             let me = Rc::clone(self);
             if shard == self.id {
                 // In a task of its own: who asks may not wait for the answer, what was begun takes effect all the same.
-                let answers = glommio::spawn_local(async move { me.answer_asks(group).await }).detach();
-                return Box::pin(
-                    async move { answers.await.expect("it ends with its shard at the earliest") },
-                );
+                return Box::pin(spawn_detached(async move { me.answer_asks(group).await }));
             }
             let there = move |shard: Rc<Shard>| async move { shard.answer_asks(group).await };
             Box::pin(async move { me.call_async(shard, there).await })

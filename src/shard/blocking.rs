@@ -5,6 +5,7 @@
 //! has ended first, and no job may touch the data directory after a stop.
 
 use crate::host::workers::Pool;
+use crate::shard::later::spawn_detached;
 use futures_channel::oneshot;
 use std::cell::Cell;
 use std::future::pending;
@@ -58,7 +59,7 @@ pub(super) async fn blocking_in<T: Send + 'static>(
         UNDER_WAY.set(UNDER_WAY.get() - 1);
         outcome
     };
-    glommio::spawn_local(job).detach().await.expect("nobody cancels it")
+    spawn_detached(job).await
 }
 
 async fn run_on<T: Send + 'static>(

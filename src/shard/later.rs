@@ -1,8 +1,10 @@
-//! Tasks that begin in their turn.
+//! Ways to spawn tasks that avoid two traps of glommio.
 //!
 //! glommio polls a new task at once, inside whoever spawns it. What that one has borrowed the task would find borrowed, and
 //! what it has half done, half done; mostly such a task waits for something first, but on a busy machine that may be there
 //! already.
+
+use futures_channel::oneshot;
 
 /// Begins a task of this executor after what runs now.
 pub fn begin_later(task: impl Future<Output = ()> + 'static) {
@@ -11,6 +13,17 @@ pub fn begin_later(task: impl Future<Output = ()> + 'static) {
         task.await;
     })
     .detach();
+}
+
+/// Runs `work` in a task of its own, also if the returned future is dropped, and resolves to its output.
+///
+/// Use this, not glommio's `JoinHandle`, for a task that another thread can wake. In glommio 0.12 a thread that drops the
+/// last waker of a task lowers the reference count to zero and then raises it again. If the handle is dropped in between,
+/// the task is freed twice.
+pub(super) fn spawn_detached<T: 'static>(work: impl Future<Output = T> + 'static) -> impl Future<Output = T> {
+    let (sender, output) = oneshot::channel();
+    glommio::spawn_local(async move { drop(sender.send(work.await)) }).detach();
+    async move { output.await.expect("a detached task ends only with its executor") }
 }
 
 #[cfg(test)]
