@@ -35,9 +35,18 @@ use crate::telemetry::stderr;
 use client::Client;
 use failure::Failure;
 
-/// A durable message broker that speaks the Apache Kafka protocol, and its tools.
+const EXAMPLES: &str = "\
+Examples:
+  ringlog start --data-dir ./data
+  ringlog topic create orders --partitions 6
+  echo hello | ringlog produce orders
+  ringlog consume orders --exit-at-end
+
+Run `ringlog help COMMAND` for the options of a command.";
+
+/// A durable message broker that speaks the Apache Kafka protocol.
 #[derive(Parser, Debug)]
-#[command(name = "ringlog", version, propagate_version = true, disable_help_subcommand = true)]
+#[command(name = "ringlog", version, propagate_version = true, after_help = EXAMPLES)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -47,54 +56,71 @@ struct Cli {
 enum Command {
     /// Run a broker
     Start(start::StartCommand),
-    /// Create, list, describe, delete, change or trim topics
+    /// Create, list, describe, alter, trim or delete topics
     Topic(topic::TopicArgs),
-    /// Write records from standard input
+    /// Write lines from standard input to a topic
     Produce(produce::ProduceArgs),
-    /// Read records to standard output
+    /// Print the records of topics to standard output
     Consume(consume::ConsumeArgs),
     /// List, describe, reset or delete consumer groups
     Group(group::GroupArgs),
-    /// Show and change members, quorum, features and log levels of a cluster
+    /// Show cluster status; manage voters, brokers, features and log levels
     Cluster(cluster::ClusterArgs),
-    /// Show where the time of a running broker's requests goes, or draw it
+    /// Show, record or plot a broker's request latency by stage
     Latency(latency::LatencyArgs),
-    /// Measure a broker under load
+    /// Generate load and measure throughput and latency
     Bench(bench::BenchArgs),
-    /// Check, and repair, a stopped broker's data
+    /// Verify or repair the data directory of a stopped broker
     Check(check::CheckArgs),
-    /// Show what is in a file of a data folder
+    /// Print a WAL, segment, index, checkpoint or metadata file
     Dump(dump::DumpArgs),
-    /// Check whether this host suits a broker
+    /// Check that this host can run a broker
     Doctor(doctor::DoctorArgs),
     /// Show, apply or undo the kernel settings for a broker on bare metal
     Tune(tune::TuneArgs),
-    /// Print a shell's completion script
+    /// Print a shell completion script
     Completions(completions::CompletionsArgs),
     /// Generate man pages
     Man(man::ManArgs),
+    /// Print the version
+    Version,
 }
 
-/// What every client of a cluster takes.
+/// Options of every client command.
 #[derive(Args, Debug, Clone)]
 struct ConnectArgs {
-    /// Brokers to start from
+    /// Brokers to connect to first; the port defaults to 9092
+    #[arg(
+        short,
+        long,
+        visible_alias = "bootstrap-server",
+        aliases = ["bootstrap-servers", "broker-list", "brokers"],
+        env = "RINGLOG_BOOTSTRAP",
+        global = true,
+        help_heading = COMMON,
+        value_name = "HOST[:PORT],...",
+        default_value = "127.0.0.1:9092",
+        value_delimiter = ',',
+        value_parser = units::broker_address
+    )]
+    bootstrap: Vec<String>,
+    /// Print only JSON on standard output
+    #[arg(long, global = true, help_heading = COMMON)]
+    json: bool,
+    /// Time limit for one operation, including retries
     #[arg(
         long,
         global = true,
-        value_name = "HOST:PORT,...",
-        default_value = "127.0.0.1:9092",
-        value_delimiter = ',',
-        value_parser = units::address
+        help_heading = COMMON,
+        value_name = "DURATION",
+        default_value = "30s",
+        value_parser = units::duration_ms
     )]
-    bootstrap: Vec<String>,
-    /// Print JSON on standard output and nothing else there
-    #[arg(long, global = true)]
-    json: bool,
-    /// How long one operation may take, retries included
-    #[arg(long, global = true, value_name = "DURATION", default_value = "30s", value_parser = units::duration_ms)]
     timeout: u64,
 }
+
+/// The heading of [`ConnectArgs`] in `--help`.
+const COMMON: &str = "Client options";
 
 impl ConnectArgs {
     fn client(&self) -> Result<Client, Failure> {
@@ -129,6 +155,7 @@ pub fn run() -> ExitCode {
         Command::Tune(args) => tune::run(&args),
         Command::Completions(args) => completions::run(&args),
         Command::Man(args) => man::run(&args),
+        Command::Version => output::print_line(concat!("ringlog ", env!("CARGO_PKG_VERSION"))),
     };
     let code = match result {
         Ok(()) => ExitCode::SUCCESS,

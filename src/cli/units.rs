@@ -5,7 +5,7 @@ use super::start_args::{CoreList, Voter};
 
 /// Bytes: `1000`, `64KiB`, `64k` (both 65,536), `1MB` (1,000,000), `1.5GiB`.
 pub fn bytes(text: &str) -> Result<u64, String> {
-    let wrong = || format!("`{text}` is not a size; write for instance 65536, 64KiB or 1MB");
+    let wrong = || format!("`{text}` is not a size; use a value like 65536, 64KiB or 1MB");
     let (number, unit) = split_unit(text);
     let factor = match unit.to_ascii_lowercase().as_str() {
         "" | "b" => 1u64,
@@ -28,12 +28,12 @@ pub fn bytes_i32(text: &str) -> Result<i32, String> {
     i32::try_from(size)
         .ok()
         .filter(|size| *size > 0)
-        .ok_or_else(|| format!("`{text}` is out of range; 1 to {} bytes are possible", i32::MAX))
+        .ok_or_else(|| format!("`{text}` is out of range; use 1 to {} bytes", i32::MAX))
 }
 
 /// Milliseconds: `500ms`, `10s`, `2m`, `1h`, `7d`; a bare number is seconds.
 pub fn duration_ms(text: &str) -> Result<u64, String> {
-    let wrong = || format!("`{text}` is not a duration; write for instance 500ms, 10s or 2m");
+    let wrong = || format!("`{text}` is not a duration; use a value like 500ms, 10s, 2m, 1h or 7d");
     let (number, unit) = split_unit(text);
     let factor = match unit {
         "ms" => 1u64,
@@ -59,7 +59,7 @@ pub enum Rate {
 
 /// `max`, `200MB/s`, `64KiB/s`, `50000/s` or `50000` (records).
 pub fn rate(text: &str) -> Result<Rate, String> {
-    let wrong = || format!("`{text}` is not a rate; write max, 200MB/s or 50000/s (records)");
+    let wrong = || format!("`{text}` is not a rate; use max or a value like 200MB/s or 50000/s (records)");
     if text == "max" {
         return Ok(Rate::Max);
     }
@@ -95,7 +95,11 @@ const RATES_MAX: usize = 100;
 /// One rate, or from one to another in steps: `50..400MB/sx1.5` is 50 MB/s, 75 MB/s and so on up to 400 MB/s.
 pub fn rates(text: &str) -> Result<Rates, String> {
     let Some((from, rest)) = text.split_once("..") else { return rate(text).map(|rate| Rates(vec![rate])) };
-    let wrong = || format!("`{text}` are no steps; write for instance 50..400MB/sx1.5 or 1000..64000/sx2");
+    let wrong = || {
+        format!(
+            "`{text}` is not a range of 2 to {RATES_MAX} rates; use a value like 50..400MB/sx1.5 or 1000..64000/sx2"
+        )
+    };
     let (to, factor) = rest.rsplit_once('x').ok_or_else(wrong)?;
     let factor: f64 = factor.parse().ok().filter(|factor| *factor > 1.0).ok_or_else(wrong)?;
     let unit = to.trim_start_matches(|c: char| c.is_ascii_digit() || c == '.');
@@ -129,12 +133,12 @@ pub enum Position {
 }
 
 /// `beginning`/`earliest`, `end`/`latest`, `42`, `-10` (ten before the end), `@1700000000000` (milliseconds),
-/// `@2026-01-31T12:00:00Z`, `@-1h` (an hour ago).
+/// `@-1h` (an hour ago), or an RFC 3339 time with or without the `@`.
 pub fn position(text: &str) -> Result<Position, String> {
     let wrong = || {
         format!(
-            "`{text}` is no position; write beginning, end, an offset, -N (N before the end), \
-             @MILLISECONDS, @2026-01-31T12:00:00Z or @-1h"
+            "`{text}` is not a position; use beginning, end, an offset, -N (N records before the end), \
+             @MILLISECONDS, @-1h, or a time with its zone like 2026-01-31T12:00:00Z or 2026-01-31T13:00:00+01:00"
         )
     };
     if let Some(time) = text.strip_prefix('@') {
@@ -142,7 +146,7 @@ pub fn position(text: &str) -> Result<Position, String> {
             let ms = duration_ms(ago).map_err(|_| wrong())?;
             return i64::try_from(ms).map(Position::Ago).map_err(|_| wrong());
         }
-        let ms = digits(time).or_else(|| utc_ms(time));
+        let ms = digits(time).or_else(|| rfc3339_ms(time));
         return ms.map(Position::Time).ok_or_else(wrong);
     }
     match text {
@@ -151,17 +155,36 @@ pub fn position(text: &str) -> Result<Position, String> {
         _ => match text.parse::<i64>() {
             Ok(offset) if offset >= 0 => Ok(Position::Offset(offset)),
             Ok(back) if back > i64::MIN => Ok(Position::BeforeEnd(-back)),
-            _ => Err(wrong()),
+            _ => rfc3339_ms(text).map(Position::Time).ok_or_else(wrong),
         },
     }
 }
 
-/// Milliseconds since 1970 of `YYYY-MM-DDTHH:MM:SS[.mmm]Z`, or `YYYY-MM-DD` (its first instant).
-fn utc_ms(text: &str) -> Option<i64> {
-    let (date, time) = match text.strip_suffix('Z') {
-        Some(rest) => rest.split_once('T')?,
-        None => (text, "00:00:00"),
+/// Milliseconds since 1970 of an RFC 3339 time, or of midnight UTC for `YYYY-MM-DD`. A time without a zone is ambiguous
+/// and is refused.
+fn rfc3339_ms(text: &str) -> Option<i64> {
+    let (date, time) = text.split_once(['T', 't', ' ']).unwrap_or((text, "00:00:00Z"));
+    let (time, zone) = time.split_at(time.find(['Z', 'z', '+', '-'])?);
+    // Negative timestamps have special meanings in ListOffsets.
+    Some((utc_ms(date, time)? - zone_offset_ms(zone)?).max(0))
+}
+
+/// `Z`, `+HH:MM` or `-HH:MM`. The colon is optional, because `date +%z` omits it.
+fn zone_offset_ms(zone: &str) -> Option<i64> {
+    let (sign, offset) = match zone.split_at_checked(1)? {
+        ("Z" | "z", "") => return Some(0),
+        ("+", offset) => (1, offset),
+        ("-", offset) => (-1, offset),
+        _ => return None,
     };
+    let (hours, minutes) = offset.split_at_checked(2)?;
+    let minutes = Some(minutes.strip_prefix(':').unwrap_or(minutes)).filter(|minutes| minutes.len() == 2)?;
+    let (hours, minutes) = (digits(hours)?, digits(minutes)?);
+    (hours <= 23 && minutes <= 59).then(|| sign * (hours * 60 + minutes) * 60_000)
+}
+
+/// Milliseconds since 1970 of `YYYY-MM-DD` and `HH:MM:SS[.fraction]` in UTC.
+fn utc_ms(date: &str, time: &str) -> Option<i64> {
     let fields: Vec<&str> = date.split('-').collect();
     let [year, month, day] = fields[..] else { return None };
     let (year, month, day): (i64, i64, i64) = (digits(year)?, digits(month)?, digits(day)?);
@@ -171,13 +194,14 @@ fn utc_ms(text: &str) -> Option<i64> {
     {
         return None;
     }
-    let (clock, millis) = time.split_once('.').unwrap_or((time, "0"));
+    let (clock, fraction) = time.split_once('.').unwrap_or((time, "0"));
     let fields: Vec<&str> = clock.split(':').collect();
     let [hour, minute, second] = fields[..] else { return None };
     let (hour, minute, second) = (digits(hour)?, digits(minute)?, digits(second)?);
-    if hour > 23 || minute > 59 || second > 59 || millis.len() > 3 {
+    if hour > 23 || minute > 59 || second > 59 || digits(fraction).is_none() {
         return None;
     }
+    let millis = &fraction[..fraction.len().min(3)];
     let fraction = digits(millis)? * 10i64.pow(3 - millis.len() as u32);
     let before_year: i64 = (1970..year).map(|y| if is_leap(y) { 366 } else { 365 }).sum();
     let before_month: i64 = (1..month).map(|m| days_of(year, m)).sum();
@@ -216,13 +240,43 @@ pub fn name_value(text: &str) -> Result<(String, String), String> {
 
 /// `HOST:PORT`, with IPv6 hosts in brackets.
 pub fn address(text: &str) -> Result<String, String> {
-    let wrong = || format!("`{text}` is not HOST:PORT (IPv6 hosts in brackets: [::1]:9092)");
+    let wrong = || format!("`{text}` is not HOST:PORT; put an IPv6 host in brackets, as in [::1]:9092");
     let (host, port) = text.rsplit_once(':').ok_or_else(wrong)?;
     let bracketed = host.starts_with('[') && host.ends_with(']') && host.len() > 2;
     if host.is_empty() || (host.contains([':', '[', ']']) && !bracketed) || port.parse::<u16>().is_err() {
         return Err(wrong());
     }
     Ok(text.to_owned())
+}
+
+/// A broker to connect to: `HOST[:PORT]` or `:PORT`, optionally after `PLAINTEXT://` as Kafka's clients allow.
+pub(crate) fn broker_address(text: &str) -> Result<String, String> {
+    let text = text.trim();
+    match text.split_once("://") {
+        None => remote_address(text, 9092),
+        Some((protocol, rest)) if protocol.eq_ignore_ascii_case("PLAINTEXT") => remote_address(rest, 9092),
+        Some((protocol, _)) => {
+            Err(format!("`{protocol}://` is not supported; use HOST:PORT of a plaintext listener"))
+        }
+    }
+}
+
+/// `HOST[:PORT]`, or `:PORT` for this host, as `HOST:PORT`.
+fn remote_address(text: &str, default_port: u16) -> Result<String, String> {
+    // The resolver would take a bare number for an IPv4 address.
+    if digits(text).is_some() {
+        return Err(format!("`{text}` is not a host; for a port on this host use :{text}"));
+    }
+    let completed = if text.starts_with(':') {
+        format!("127.0.0.1{text}")
+    } else if !text.contains(':') || text.ends_with(']') {
+        format!("{text}:{default_port}")
+    } else {
+        text.to_owned()
+    };
+    address(&completed).map_err(|_| {
+        format!("`{text}` is not HOST[:PORT]; put an IPv6 host in brackets, as in [::1]:{default_port}")
+    })
 }
 
 /// `HOST:PORT`, or `off` for none.
@@ -243,7 +297,7 @@ const CORE_MAX: u32 = 4095;
 
 /// `0-3,6`.
 pub fn core_list(text: &str) -> Result<CoreList, String> {
-    let wrong = || format!("`{text}` is not a list of cores; write for instance 0-3,6");
+    let wrong = || format!("`{text}` is not a list of cores; use a value like 0-3,6");
     let mut cores = std::collections::BTreeSet::new();
     for part in text.split(',') {
         let (first, last) = part.split_once('-').unwrap_or((part, part));
@@ -281,11 +335,15 @@ pub fn unescape(text: &str) -> Result<Vec<u8>, String> {
             Some('x') => {
                 let hex: String = rest.by_ref().take(2).collect();
                 let byte = u8::from_str_radix(&hex, 16).ok().filter(|_| hex.len() == 2);
-                bytes.push(byte.ok_or_else(|| format!("`\\x{hex}` is not \\xHH"))?);
+                bytes.push(
+                    byte.ok_or_else(|| {
+                        format!("invalid escape `\\x{hex}`; use two hex digits, as in \\x1f")
+                    })?,
+                );
             }
             other => {
                 let shown = other.map(String::from).unwrap_or_default();
-                return Err(format!("`\\{shown}` is no escape; \\t \\n \\r \\0 \\\\ and \\xHH are"));
+                return Err(format!("unknown escape `\\{shown}`; use \\t \\n \\r \\0 \\\\ or \\xHH"));
             }
         }
     }
@@ -384,6 +442,40 @@ mod tests {
     }
 
     #[test]
+    fn rfc_3339_times() {
+        let noon = 1_769_860_800_000;
+        for (text, expected) in [
+            ("@2026-01-31T13:00:00+01:00", noon),
+            ("2026-01-31T06:30:00-05:30", noon),
+            ("2026-02-01 01:00:00+1300", noon),
+            ("2026-01-31t12:00:00.123456789z", noon + 123),
+            ("2026-01-31", noon - 12 * 3_600_000),
+            ("1970-01-01T00:00:00+01:00", 0),
+        ] {
+            assert_eq!(position(text), Ok(Position::Time(expected)), "{text}");
+        }
+        for zone in ["", "+1", "+01", "+24:00", "+01:60", "+01:0", "Z+01:00", ".Z", ".éZ", "+é:00"] {
+            assert!(position(&format!("2026-01-31T12:00:00{zone}")).is_err(), "{zone}");
+        }
+    }
+
+    #[test]
+    fn broker_addresses_are_completed() {
+        for (text, expected) in [
+            ("kafka1", "kafka1:9092"),
+            (" 10.0.0.1:19092", "10.0.0.1:19092"),
+            ("[::1]", "[::1]:9092"),
+            (":19092", "127.0.0.1:19092"),
+            ("PLAINTEXT://kafka1:1", "kafka1:1"),
+        ] {
+            assert_eq!(broker_address(text).as_deref(), Ok(expected), "{text}");
+        }
+        for text in ["", "9092", "h:", "h:port", "::1", "fe80::1", "SSL://h:9093"] {
+            assert!(broker_address(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
     fn addresses_and_voters() {
         assert!(address("127.0.0.1:9092").is_ok() && address("[::1]:0").is_ok() && address("h:1").is_ok());
         for text in ["", "h", "h:", ":1", "h:99999", "::1:9092", "[]:1"] {
@@ -426,7 +518,7 @@ mod tests {
         #[test]
         fn no_text_panics(text in ".{0,24}") {
             let _ = (bytes(&text), duration_ms(&text), rate(&text), position(&text), separator(&text));
-            let _ = (address(&text), voter(&text), core_list(&text), name_value(&text));
+            let _ = (address(&text), broker_address(&text), voter(&text), core_list(&text), name_value(&text));
             let _ = position(&format!("@{text}"));
         }
     }

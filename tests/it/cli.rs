@@ -400,7 +400,7 @@ fn wrong_usage_is_two_and_nobody_there_is_one_line() {
         (&["start", "--log", "x=y=z"], "--log x=y=z"),
         (&["start", "--log", "warning"], "`warning` is not a log level"),
         (&["start", "--set", "x"], "`x` is not NAME=VALUE"),
-        (&["topic", "list", "--bootstrap", "nowhere"], "--bootstrap"),
+        (&["topic", "list", "--bootstrap", "127.0.0.1:port"], "--bootstrap"),
     ] {
         let ran = run(args);
         assert!(ran.misused().contains(says), "{args:?}: {says:?} was due: {}", ran.err);
