@@ -5,6 +5,7 @@ use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
+use super::escape;
 use crate::host;
 
 /// Why a subcommand stopped. The text is one line that says what is wrong and what to do.
@@ -56,8 +57,8 @@ impl Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            // Messages may carry a broker's text: keep the promise of one line.
-            Failure::Usage(text) | Failure::Failed(text) => f.write_str(&text.replace(['\n', '\r'], " ")),
+            // Messages can quote a broker or another client: keep them on one line and free of control characters.
+            Failure::Usage(text) | Failure::Failed(text) => f.write_str(&escape::terminal(text)),
             Failure::StdoutClosed => f.write_str("standard output was closed"),
         }
     }
@@ -68,9 +69,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_message_is_one_line_whatever_the_broker_said() {
-        let failure = Failure::failed("first\nsecond\r\nthird");
-        assert_eq!(failure.to_string(), "first second  third");
+    fn a_message_is_one_line_without_control_characters() {
+        let failure = Failure::failed("first\nsecond\r\n\u{1b}[2J");
+        assert_eq!(failure.to_string(), r"first\nsecond\r\n\u{1b}[2J");
     }
 
     #[test]
