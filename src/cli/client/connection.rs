@@ -101,7 +101,10 @@ impl Connection {
             .encode(&mut frame, R::header_version(version))
             .and_then(|()| request.encode(&mut frame, version))
             .map_err(|error| {
-                self.malformed(format!("{} version {version} cannot say this: {error}", api_name(R::KEY)))
+                self.malformed(format!(
+                    "cannot encode the request as {} version {version}: {error}",
+                    api_name(R::KEY)
+                ))
             })?;
         let length =
             i32::try_from(frame.len() - 4).map_err(|_| self.malformed("request over 2 GiB".into()))?;
@@ -145,10 +148,8 @@ impl Connection {
         if header.correlation_id == self.correlation_id {
             return Ok(());
         }
-        Err(self.malformed(format!(
-            "correlation id {} where {} was due",
-            header.correlation_id, self.correlation_id
-        )))
+        Err(self
+            .malformed(format!("correlation id {}, expected {}", header.correlation_id, self.correlation_id)))
     }
 
     fn read_frame(&mut self, deadline: u64, timeout_ms: u64) -> Result<Bytes> {
@@ -210,7 +211,7 @@ fn limit(ms: u64) -> Duration {
 /// A TCP connection to the first address of `peer` that answers, without Nagle's delay.
 pub fn dial(peer: &str, timeout_ms: u64) -> Result<TcpStream> {
     let io = |source| ClientError::Io { peer: peer.to_owned(), source };
-    let mut last = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
+    let mut last = io::Error::new(io::ErrorKind::NotFound, "the host name has no address");
     for address in peer.to_socket_addrs().map_err(io)? {
         match TcpStream::connect_timeout(&address, limit(timeout_ms)) {
             Ok(stream) => {
@@ -276,7 +277,7 @@ mod tests {
     #[test]
     fn a_wrong_correlation_id_is_not_taken_for_the_answer() {
         let error = open_error([&8i32.to_be_bytes()[..], &77i32.to_be_bytes(), &[0; 4]].concat());
-        assert!(error.to_string().contains("correlation id 77 where 1 was due"), "{error}");
+        assert!(error.to_string().contains("correlation id 77, expected 1"), "{error}");
     }
 
     #[test]

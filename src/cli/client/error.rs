@@ -22,6 +22,10 @@ pub enum ClientError {
     Malformed { peer: String, what: String },
     /// The broker does not serve the API in a version that this program speaks.
     Unsupported { peer: String, api: String },
+    /// No connection could be opened. `node` is the broker that advertises the address, or `None` for a bootstrap address.
+    Unreachable { peer: String, node: Option<i32>, cause: Box<ClientError> },
+    /// An operation failed with `cause` while the broker at `peer` had no controller and the brokers `down` were unreachable.
+    QuorumLost { peer: String, down: Vec<i32>, cause: Box<ClientError> },
 }
 
 impl ClientError {
@@ -34,6 +38,7 @@ impl ClientError {
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
             ClientError::Kafka { code, .. } => Some(*code),
+            ClientError::QuorumLost { cause, .. } => cause.code(),
             _ => None,
         }
     }
@@ -43,6 +48,9 @@ impl ClientError {
         match self {
             ClientError::Io { .. } | ClientError::Timeout { .. } => true,
             ClientError::Kafka { code, .. } => is_retriable(*code),
+            ClientError::Unreachable { cause, .. } | ClientError::QuorumLost { cause, .. } => {
+                cause.is_retriable()
+            }
             ClientError::Malformed { .. } | ClientError::Unsupported { .. } => false,
         }
     }
@@ -54,13 +62,89 @@ impl ClientError {
             ClientError::Io { source, .. } => source.kind() != io::ErrorKind::ConnectionRefused,
             ClientError::Timeout { .. } => true,
             ClientError::Kafka { code, .. } => *code == ErrorCode::REQUEST_TIMED_OUT,
-            ClientError::Malformed { .. } | ClientError::Unsupported { .. } => false,
+            ClientError::QuorumLost { cause, .. } => cause.may_be_done(),
+            ClientError::Malformed { .. }
+            | ClientError::Unsupported { .. }
+            | ClientError::Unreachable { .. } => false,
         }
     }
 
     /// Whether the connection it came from is of no further use.
     pub fn ends_connection(&self) -> bool {
-        !matches!(self, ClientError::Kafka { .. } | ClientError::Unsupported { .. })
+        match self {
+            ClientError::Kafka { .. } | ClientError::Unsupported { .. } => false,
+            ClientError::QuorumLost { cause, .. } => cause.ends_connection(),
+            _ => true,
+        }
+    }
+
+    /// What went wrong, without advice.
+    fn problem(&self) -> String {
+        match self {
+            ClientError::Io { peer, source } if source.kind() == io::ErrorKind::UnexpectedEof => {
+                format!("{peer} closed the connection")
+            }
+            ClientError::Io { peer, source } => format!("{peer}: {source}"),
+            ClientError::Timeout { peer, ms } => format!("no response from {peer} within {ms} ms"),
+            ClientError::Kafka { code, what, message } => {
+                let number =
+                    if code.name() == "UNKNOWN" { format!(" error {}", code.0) } else { String::new() };
+                let message = message.as_deref().filter(|text| !text.is_empty());
+                let message = message.map(|text| format!(": {text}")).unwrap_or_default();
+                format!("{what}: {}{number}{message}", code.name())
+            }
+            ClientError::Malformed { peer, what } => format!("invalid Kafka response from {peer}: {what}"),
+            ClientError::Unsupported { peer, api } => {
+                format!("{peer} supports no version of {api} that ringlog can use")
+            }
+            ClientError::Unreachable { peer, node, cause } => {
+                let reason = match &**cause {
+                    ClientError::Io { source, .. } => match source.kind() {
+                        io::ErrorKind::ConnectionRefused => "connection refused".to_owned(),
+                        io::ErrorKind::UnexpectedEof => "the server closed the connection".to_owned(),
+                        _ => source.to_string(),
+                    },
+                    ClientError::Timeout { ms, .. } => format!("no response within {ms} ms"),
+                    _ => "the server is not a plaintext Kafka listener".to_owned(),
+                };
+                match node {
+                    None => format!("cannot connect to {peer}: {reason}"),
+                    Some(node) => {
+                        format!("cannot connect to broker {node} at its advertised address {peer}: {reason}")
+                    }
+                }
+            }
+            ClientError::QuorumLost { peer, down, cause } => {
+                let nodes: Vec<String> = down.iter().map(ToString::to_string).collect();
+                let down = match nodes.is_empty() {
+                    true => String::new(),
+                    false => format!("; unreachable brokers: {}", nodes.join(", ")),
+                };
+                format!(
+                    "{}; the metadata quorum is lost: {peer} is up but has no controller{down}",
+                    cause.problem()
+                )
+            }
+        }
+    }
+
+    /// What to do about it.
+    fn fix(&self) -> Option<&'static str> {
+        match self {
+            ClientError::Io { .. } => Some("check that the broker is running, and see its log"),
+            ClientError::Timeout { .. } => Some("see the broker's log, or raise --timeout"),
+            ClientError::Kafka { code, .. } => advice(*code),
+            ClientError::Malformed { .. } | ClientError::Unsupported { .. } => None,
+            ClientError::Unreachable { node: None, .. } => {
+                Some("start the broker, or give its address with --bootstrap or RINGLOG_BOOTSTRAP")
+            }
+            ClientError::Unreachable { node: Some(_), .. } => Some(
+                "if the broker is running, set its --advertise or advertised.listeners to an address that clients can reach",
+            ),
+            ClientError::QuorumLost { .. } => {
+                Some("start or reconnect a majority of the voters, and do not restart the running brokers")
+            }
+        }
     }
 }
 
@@ -90,36 +174,8 @@ fn is_retriable(code: ErrorCode) -> bool {
 
 impl fmt::Display for ClientError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            ClientError::Io { peer, source } => match source.kind() {
-                io::ErrorKind::ConnectionRefused => {
-                    write!(f, "nothing listens at {peer}; is the broker running? (--bootstrap HOST:PORT)")
-                }
-                io::ErrorKind::UnexpectedEof => {
-                    write!(f, "{peer} closed the connection; its log may say why (is it a Kafka listener?)")
-                }
-                _ => write!(f, "{peer}: {source}"),
-            },
-            ClientError::Timeout { peer, ms } => {
-                write!(f, "no answer from {peer} within {ms} ms; it may be overloaded (--timeout)")
-            }
-            ClientError::Kafka { code, what, message } => {
-                write!(f, "{what}: {}", code.name())?;
-                if code.name() == "UNKNOWN" {
-                    write!(f, " error {}", code.0)?;
-                }
-                if let Some(text) = message.as_deref().filter(|text| !text.is_empty()) {
-                    write!(f, ": {text}")?;
-                }
-                advice(*code).map_or(Ok(()), |text| write!(f, " ({text})"))
-            }
-            ClientError::Malformed { peer, what } => {
-                write!(f, "{peer} sent an answer that is no Kafka: {what}")
-            }
-            ClientError::Unsupported { peer, api } => {
-                write!(f, "{peer} does not serve {api} in a version that ringlog speaks")
-            }
-        }
+        f.write_str(&self.problem())?;
+        self.fix().map_or(Ok(()), |fix| write!(f, " ({fix})"))
     }
 }
 
@@ -127,14 +183,16 @@ impl fmt::Display for ClientError {
 fn advice(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => "see `ringlog topic list`",
-        ErrorCode::TOPIC_ALREADY_EXISTS => "choose another name; --if-not-exists takes it as it is",
-        ErrorCode::OFFSET_OUT_OF_RANGE => "the log does not hold that offset; see `ringlog topic describe`",
+        ErrorCode::TOPIC_ALREADY_EXISTS => "choose another name, or use --if-not-exists",
+        ErrorCode::OFFSET_OUT_OF_RANGE => "the offset is outside the log; see `ringlog topic describe`",
         ErrorCode::NON_EMPTY_GROUP => "stop the group's members first",
         ErrorCode::GROUP_ID_NOT_FOUND => "see `ringlog group list`",
-        ErrorCode::NOT_ENOUGH_REPLICAS => "fewer replicas are in sync than min.insync.replicas asks for",
+        ErrorCode::NOT_ENOUGH_REPLICAS => {
+            "the ISR is smaller than min.insync.replicas; see `ringlog topic describe`"
+        }
         ErrorCode::MESSAGE_TOO_LARGE => "raise the topic's max.message.bytes",
-        ErrorCode::KAFKA_STORAGE_ERROR => "the broker cannot write; is its disk full?",
-        ErrorCode::LEADER_NOT_AVAILABLE => "the partition has no leader at present",
+        ErrorCode::KAFKA_STORAGE_ERROR => "check the broker's disk space and its log",
+        ErrorCode::LEADER_NOT_AVAILABLE => "there is no leader; see `ringlog cluster status`",
         _ => return None,
     })
 }
@@ -169,6 +227,32 @@ mod tests {
         };
         let text = "t-0: MESSAGE_TOO_LARGE: limit is 5 (raise the topic's max.message.bytes)";
         assert_eq!(error.to_string(), text);
+    }
+
+    #[test]
+    fn only_a_bootstrap_address_is_blamed_on_the_bootstrap_flag() {
+        let refused =
+            || ClientError::Io { peer: "h:1".into(), source: io::ErrorKind::ConnectionRefused.into() };
+        let unreachable =
+            |node| ClientError::Unreachable { peer: "h:1".into(), node, cause: Box::new(refused()) };
+        assert!(unreachable(None).to_string().contains("--bootstrap"));
+        assert!(!refused().to_string().contains("--bootstrap"));
+        let text = unreachable(Some(2)).to_string();
+        assert!(
+            text.starts_with("cannot connect to broker 2 at its advertised address h:1: connection refused")
+        );
+        assert!(text.contains("--advertise") && !text.contains("--bootstrap"), "{text}");
+        assert!(unreachable(Some(2)).is_retriable() && !unreachable(Some(2)).may_be_done());
+    }
+
+    #[test]
+    fn a_lost_quorum_replaces_the_advice_of_its_cause_and_keeps_its_code() {
+        let cause = Box::new(ClientError::kafka(ErrorCode::LEADER_NOT_AVAILABLE.0, "t-0"));
+        let error = ClientError::QuorumLost { peer: "h:1".into(), down: vec![2, 3], cause };
+        assert_eq!(error.code(), Some(ErrorCode::LEADER_NOT_AVAILABLE));
+        let start = "t-0: LEADER_NOT_AVAILABLE; the metadata quorum is lost: h:1 is up but has no controller; \
+                     unreachable brokers: 2, 3 (start ";
+        assert!(error.to_string().starts_with(start), "{error}");
     }
 
     #[test]

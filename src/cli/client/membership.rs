@@ -114,7 +114,7 @@ impl Member {
         Err(ClientError::Kafka {
             code: ErrorCode::REBALANCE_IN_PROGRESS,
             what: format!("group `{}`", self.group),
-            message: Some(format!("no stable generation after {JOINS_MAX} tries")),
+            message: Some(format!("the group is still rebalancing after {JOINS_MAX} attempts to join")),
         })
     }
 
@@ -372,7 +372,7 @@ impl MemberBytes {
     fn take(&mut self, count: usize) -> std::result::Result<Bytes, String> {
         match count <= self.0.len() {
             true => Ok(self.0.split_to(count)),
-            false => Err("a consumer protocol message that is cut short".to_owned()),
+            false => Err("a truncated consumer protocol message".to_owned()),
         }
     }
 

@@ -3,6 +3,7 @@
 
 pub mod codec;
 pub mod connection;
+mod diagnosis;
 pub mod error;
 #[cfg(test)]
 pub mod fake;
@@ -177,7 +178,7 @@ impl Client {
                     self.topics.clear();
                     self.controller = -1;
                 }
-                done => return done,
+                done => return done.map_err(|error| self.diagnose(error)),
             }
         }
     }
@@ -205,6 +206,8 @@ impl Client {
             let share = left / (peers.len() - tried) as u64;
             let opened = self.open(peer, share.min(self.silence_ms)).map(drop);
             match opened.and_then(|()| self.call_peer(peer, request, cap)) {
+                // When no broker is reachable, report an address that the user gave.
+                Err(ClientError::Unreachable { node: Some(_), .. }) if last.is_some() => {}
                 Err(error) if error.ends_connection() => last = Some(error),
                 done => return done,
             }
@@ -285,10 +288,23 @@ impl Client {
     /// The same, where it takes at most so long to make it.
     fn open(&mut self, peer: &str, timeout_ms: u64) -> Result<&mut Connection> {
         if !self.connections.contains_key(peer) {
-            let connection = Connection::open(peer, timeout_ms)?;
+            let connection = self.new_connection(peer, timeout_ms)?;
             self.connections.insert(peer.to_owned(), connection);
         }
         Ok(self.connections.get_mut(peer).expect("it is there or was just made"))
+    }
+
+    /// Opens a connection for the caller to keep. An error says whether the address is a bootstrap or an advertised one.
+    pub fn new_connection(&self, peer: &str, timeout_ms: u64) -> Result<Connection> {
+        Connection::open(peer, timeout_ms).map_err(|error| {
+            let is_bootstrap = self.bootstrap.iter().any(|address| address == peer);
+            let advertised = self.brokers.iter().find(|(_, address)| !is_bootstrap && *address == peer);
+            let node = advertised.map(|(node, _)| *node);
+            match error.ends_connection() && (is_bootstrap || node.is_some()) {
+                true => ClientError::Unreachable { peer: peer.to_owned(), node, cause: Box::new(error) },
+                false => error,
+            }
+        })
     }
 
     /// Forgets the connection to `peer`, when an error says that it is of no further use.
@@ -346,7 +362,7 @@ impl Client {
     /// no leader yet, which here is worth some patience; a broker that does not create topics stays with it.
     pub fn topic_made_by_use(&mut self, name: &str) -> Result<TopicInfo> {
         let deadline = monotonic_ms() + CREATION_MS.min(self.timeout_ms);
-        self.retry(|client| {
+        let found = self.retry(|client| {
             loop {
                 match client.topic(name, true) {
                     Err(error)
@@ -358,6 +374,11 @@ impl Client {
                     done => return done,
                 }
             }
+        });
+        // Without a controller, a broker reports the topic as unknown instead of creating it.
+        found.map_err(|error| match error.code() {
+            Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => self.check_quorum(error),
+            _ => error,
         })
     }
 

@@ -98,7 +98,7 @@ impl BatchHeader {
         let size = usize::try_from(length).ok().map(|length| length + PREFIX_BYTES);
         let size = size.filter(|size| *size >= HEADER_BYTES).ok_or(format!("a batch of length {length}"))?;
         if bytes[16] != MAGIC {
-            return Err(format!("a batch of format {}, which Kafka 4 no longer has", bytes[16]));
+            return Err(format!("a batch in message format v{}; only v2 is supported", bytes[16]));
         }
         if bytes.len() < size {
             return Ok(None);
@@ -206,14 +206,14 @@ impl Batches {
             let batch = bytes.slice(at..at + header.size);
             at += header.size;
             if crc32c(&batch[21..]) != u32::from_be_bytes(array(&batch, 17)) {
-                return Err(damaged(&header, "its checksum does not match"));
+                return Err(damaged(&header, "checksum mismatch"));
             }
             parsed.next_offset = Some(header.next_offset());
             if header.attributes & CONTROL != 0 {
                 continue;
             }
             if codec::of_attributes(header.attributes).is_none() {
-                return Err(damaged(&header, "an unknown codec"));
+                return Err(damaged(&header, "unknown compression codec"));
             }
             parsed.batches.push((header, batch.slice(HEADER_BYTES..)));
         }

@@ -80,7 +80,7 @@ pub fn round(
         Err(error) if error.is_retriable() => {
             let now = monotonic_ms();
             if now - *failing.get_or_insert(now) > client.timeout_ms() {
-                return Err(error.into());
+                return Err(client.diagnose(error).into());
             }
             for at in next.keys() {
                 client.forget_topic(&at.topic);
@@ -184,7 +184,7 @@ fn unpack(peer: &str, at: &TopicPartition, data: &PartitionData, from: i64) -> R
     let bytes = data.records.clone().unwrap_or_default();
     let batches = Batches::parse(&bytes).map_err(|what| malformed(peer, at, &what))?;
     if batches.next_offset.is_none() && bytes.len() >= PARTITION_BYTES as usize {
-        let what = format!("a batch at offset {from} that is larger than {PARTITION_BYTES} bytes");
+        let what = format!("the batch at offset {from} is larger than {PARTITION_BYTES} bytes");
         return Err(malformed(peer, at, &what));
     }
     let next_offset = batches.next_offset.unwrap_or(from).max(from);
@@ -208,7 +208,7 @@ fn step_into_log(
         let offset = next[&at];
         if offset < first {
             say(format_args!(
-                "ringlog: {at}: offsets {offset} to {} are gone, going on at {first}",
+                "ringlog: {at}: offsets {offset} to {} were deleted; continuing at {first}",
                 first - 1
             ));
             moved.insert(at, Fetched { next_offset: first, ..Fetched::default() });

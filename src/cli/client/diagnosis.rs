@@ -1,0 +1,84 @@
+//! Finds out whether an operation ran out of time because the metadata quorum is lost.
+//!
+//! Brokers hold requests back while there is no controller, so a client sees only a timeout. DescribeQuorum tells the
+//! cases apart: any broker responds to it, but only after a majority of the voters has confirmed the controller.
+
+use std::collections::BTreeSet;
+use std::thread;
+
+use kafka_protocol::messages::DescribeQuorumRequest;
+use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
+
+use super::connection::Connection;
+use super::error::ClientError;
+use super::{Client, caps, topic_name};
+use crate::machine::error::ErrorCode;
+
+/// Time for a broker to accept a connection and respond to ApiVersions.
+const CONNECT_MS: u64 = 1_000;
+/// Time for the quorum to confirm its leader. It covers an election.
+const CONFIRM_MS: u64 = 2_000;
+/// The most addresses that are probed, each by a thread.
+const PROBES_MAX: usize = 32;
+
+/// What one broker revealed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Probe {
+    Unreachable,
+    /// The broker is responsive, but cannot get a response from a controller.
+    NoController,
+    /// The quorum works, or the broker cannot tell.
+    Other,
+}
+
+impl Client {
+    /// Names a lost quorum as the cause of a retriable error that outlasted the timeout. Returns any other error unchanged.
+    pub fn diagnose(&self, error: ClientError) -> ClientError {
+        if error.is_retriable() { self.check_quorum(error) } else { error }
+    }
+
+    /// The same for any error that a lost quorum can cause.
+    pub(super) fn check_quorum(&self, error: ClientError) -> ClientError {
+        if matches!(error, ClientError::QuorumLost { .. }) {
+            return error;
+        }
+        let mut seen = BTreeSet::new();
+        let peers = self.bootstrap.iter().chain(self.brokers.values());
+        let peers: Vec<&String> = peers.filter(|peer| seen.insert(*peer)).take(PROBES_MAX).collect();
+        let probes = probe_all(&peers);
+        let with = |wanted| peers.iter().zip(&probes).filter(move |(_, probe)| **probe == wanted);
+        let (Some((witness, _)), None) = (with(Probe::NoController).next(), with(Probe::Other).next()) else {
+            return error;
+        };
+        let is_down = |address: &String| with(Probe::Unreachable).any(|(peer, _)| *peer == address);
+        let down = self.brokers.iter().filter(|(_, address)| is_down(address)).map(|(node, _)| *node);
+        ClientError::QuorumLost { peer: (*witness).clone(), down: down.collect(), cause: Box::new(error) }
+    }
+}
+
+/// Probes all peers at once, so that the diagnosis takes at most [`CONNECT_MS`] plus [`CONFIRM_MS`].
+fn probe_all(peers: &[&String]) -> Vec<Probe> {
+    thread::scope(|scope| {
+        let threads: Vec<_> = peers
+            .iter()
+            .map(|peer| thread::Builder::new().name("probe".into()).spawn_scoped(scope, move || probe(peer)))
+            .collect();
+        threads
+            .into_iter()
+            .map(|thread| thread.ok().and_then(|thread| thread.join().ok()).unwrap_or(Probe::Other))
+            .collect()
+    })
+}
+
+fn probe(peer: &str) -> Probe {
+    let Ok(mut connection) = Connection::open(peer, CONNECT_MS) else { return Probe::Unreachable };
+    let topic = TopicData::default()
+        .with_topic_name(topic_name("__cluster_metadata"))
+        .with_partitions(vec![PartitionData::default()]);
+    let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
+    match connection.call(&request, caps::ANY, CONFIRM_MS) {
+        Ok(response) if response.error_code == ErrorCode::REQUEST_TIMED_OUT.0 => Probe::NoController,
+        Err(ClientError::Timeout { .. }) => Probe::NoController,
+        _ => Probe::Other,
+    }
+}
