@@ -38,8 +38,13 @@ pub(crate) enum Cause {
 
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "line {}: ", self.line)?;
-        match &self.cause {
+        write!(f, "line {}: {}", self.line, self.cause)
+    }
+}
+
+impl fmt::Display for Cause {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
             Cause::Malformed(encoding) => write!(f, "invalid {}; save the file as UTF-8", encoding.name()),
             Cause::Nul => f.write_str("NUL byte in text; save the file as UTF-8"),
             Cause::TooLong => write!(f, "longer than the limit of {} MiB", LINE_BYTES_MAX >> 20),

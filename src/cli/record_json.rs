@@ -57,6 +57,14 @@ pub struct Line {
     pub partition: Option<i32>,
 }
 
+const EXPECTED: &str = r#"write one object per line, like {"key":"k","value":"v"}"#;
+
+/// The message of a JSON error without its "at line 1 column 5": the caller knows the real line.
+fn without_position(error: &serde_json::Error) -> String {
+    let text = error.to_string();
+    text.rsplit_once(" at line ").map_or(text.as_str(), |(message, _)| message).to_owned()
+}
+
 /// Fields of an object, each as it stands in the line.
 type Fields<'a> = BTreeMap<String, &'a RawValue>;
 
@@ -64,8 +72,10 @@ type Fields<'a> = BTreeMap<String, &'a RawValue>;
 /// A value that is a JSON object, array, number or boolean is written as it stands: not all of it would survive a parser.
 pub fn from_json(line: &[u8]) -> Result<Line, String> {
     let fields: Fields<'_> = serde_json::from_slice(line).map_err(|error| match error.is_data() {
-        true => "not a JSON object".to_owned(),
-        false => format!("not JSON: {error}"),
+        true => format!("not a JSON object; {EXPECTED}"),
+        false => {
+            format!("invalid JSON at column {}: {}; {EXPECTED}", error.column(), without_position(&error))
+        }
     })?;
     const KNOWN: [&str; 9] = [
         "topic",
@@ -79,7 +89,10 @@ pub fn from_json(line: &[u8]) -> Result<Line, String> {
         "headers",
     ];
     if let Some(name) = fields.keys().find(|name| !KNOWN.contains(&name.as_str())) {
-        return Err(format!("unknown field `{name}`; known are {}", KNOWN.join(", ")));
+        return Err(format!(
+            "unknown field `{name}`; use {}, or omit --format json to send each line as a value",
+            KNOWN.join(", ")
+        ));
     }
     let integer = |name: &str| match fields.get(name) {
         None => Ok(None),
@@ -112,14 +125,15 @@ fn field(fields: &Fields<'_>, name: &str) -> Result<Option<Bytes>, String> {
 fn text_or_json(value: &RawValue) -> Result<Option<Bytes>, String> {
     let json = value.get();
     if json.starts_with('"') {
-        let text: String = serde_json::from_str(json).map_err(|error| format!("not JSON: {error}"))?;
+        let text: String = serde_json::from_str(json)
+            .map_err(|error| format!("invalid JSON string: {}", without_position(&error)))?;
         return Ok(Some(Bytes::from(text)));
     }
     Ok((json != "null").then(|| Bytes::copy_from_slice(json.as_bytes())))
 }
 
 fn from_base64(value: &RawValue) -> Result<Bytes, String> {
-    let text: String = parsed(value).ok_or("base64 is a string")?;
+    let text: String = parsed(value).ok_or("a base64 field must be a string")?;
     STANDARD.decode(&text).map(Bytes::from).map_err(|error| format!("`{text}` is not base64: {error}"))
 }
 
@@ -179,12 +193,12 @@ mod tests {
     #[test]
     fn mistakes_are_named() {
         for (line, text) in [
-            ("x", "not JSON"),
+            ("x", "invalid JSON at column 1: expected value; write one object per line"),
             ("[]", "not a JSON object"),
             (r#"{"vlaue":"x"}"#, "unknown field `vlaue`"),
             (r#"{"partition":"x"}"#, "`partition` is not an integer"),
             (r#"{"value_base64":"?"}"#, "is not base64"),
-            (r#"{"value":"\ud800"}"#, "not JSON"),
+            (r#"{"value":"\ud800"}"#, "invalid JSON string"),
             (r#"{"headers":7}"#, "`headers` is not a list"),
             (r#"{"headers":[["a"]]}"#, "is not [name, value]"),
         ] {

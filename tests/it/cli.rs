@@ -190,10 +190,13 @@ fn what_cannot_be_written_or_read_is_one_line() {
     done(broker.cli(&["topic", "create", "t"]));
     // What stands before the wrong line is written.
     let ran = broker.cli_fed(&["produce", "t", "--key-separator", ":", "--json"], "a:1\nb:2\nwrong\nc:3\n");
-    assert_eq!(ran.failed(), "line 3: no key: the separator `:` is not in it");
+    assert_eq!(
+        ran.failed(),
+        "line 3: the key separator `:` is missing; write each line as KEY:VALUE; 2 records were already written"
+    );
     assert_eq!(ran.json()["records"], 2);
     let ran = broker.cli_fed(&["produce", "t", "--format", "json"], "{\"valeu\":1}\n");
-    assert!(ran.failed().starts_with("line 1: unknown field `valeu`; known are"), "{ran:?}");
+    assert!(ran.failed().starts_with("line 1: unknown field `valeu`; use topic,"), "{ran:?}");
     let large = "x".repeat(2 << 20);
     let ran = broker.cli_fed(&["produce", "t"], &format!("{large}\n"));
     assert!(ran.failed().contains("MESSAGE_TOO_LARGE"), "{ran:?}");
@@ -388,7 +391,7 @@ fn wrong_usage_is_two_and_nobody_there_is_one_line() {
         (&["topic", "alter", "t"], "give --partitions, --config or --delete-config"),
         (&["produce", "t", "--acks", "2"], "possible values: all, 1, 0"),
         (&["consume", "t", "--from", "yesterday"], "--from"),
-        (&["consume", "t", "--format", "%x"], "`%x` is no token"),
+        (&["consume", "t", "--format", "%x"], "unknown token `%x`"),
         (&["consume", "t", "--group", "g", "--partition", "1"], "cannot be used with"),
         (&["group", "reset", "g", "--to", "earliest"], "--topic"),
         (&["bench", "produce", "--rate", "fast"], "--rate"),
@@ -407,7 +410,8 @@ fn wrong_usage_is_two_and_nobody_there_is_one_line() {
     }
     for args in [&["topic", "list"][..], &["produce", "t"], &["consume", "t"], &["group", "list"]] {
         let ran = run(&[args, &["--bootstrap", "127.0.0.1:1", "--timeout", "1s"]].concat());
-        let says = "nothing listens at 127.0.0.1:1; is the broker running? (--bootstrap HOST:PORT)";
+        let says = "cannot connect to 127.0.0.1:1: connection refused \
+                    (start the broker, or give its address with --bootstrap or RINGLOG_BOOTSTRAP)";
         assert_eq!(ran.failed(), says, "{args:?}");
         assert_eq!(ran.out, "");
     }

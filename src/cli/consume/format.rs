@@ -4,7 +4,24 @@ use crate::cli::client::TopicPartition;
 use crate::cli::client::records::Record;
 use crate::cli::units;
 
-/// A parsed `--format`.
+/// How records are printed.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Style {
+    /// One JSON object per line.
+    Json,
+    Format(Format),
+}
+
+/// Parses a `--format`: one of the names that `produce --format` has, or a template.
+pub fn style(text: &str) -> Result<Style, String> {
+    match text {
+        "json" => Ok(Style::Json),
+        "lines" => Ok(Style::Format(Format::value())),
+        _ => parse(text).map(Style::Format),
+    }
+}
+
+/// A parsed template.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Format(Vec<Token>);
 
@@ -22,8 +39,8 @@ enum Token {
     Timestamp,
 }
 
-/// Parses a `--format`; `%%` is a percent sign.
-pub fn parse(text: &str) -> Result<Format, String> {
+/// Parses a template; `%%` is a percent sign.
+fn parse(text: &str) -> Result<Format, String> {
     let mut tokens = Vec::new();
     let mut rest = text;
     while !rest.is_empty() {
@@ -46,8 +63,10 @@ pub fn parse(text: &str) -> Result<Format, String> {
             Some('p') => Token::Partition,
             Some('o') => Token::Offset,
             Some('T') => Token::Timestamp,
-            Some(other) => return Err(format!("`%{other}` is no token; %s %S %k %K %h %t %p %o %T %% are")),
-            None => return Err("a `%` at the end; write %% for a percent sign".to_owned()),
+            Some(other) => {
+                return Err(format!("unknown token `%{other}`; use %s %S %k %K %h %t %p %o %T or %%"));
+            }
+            None => return Err("the format ends with `%`; use %% for a percent sign".to_owned()),
         });
         rest = chars.as_str();
     }

@@ -16,6 +16,8 @@ use super::client::records::Record;
 use super::client::{self, Client, TopicPartition};
 use super::failure::Failure;
 use super::output::reader_is_gone;
+use super::partition::{self, Partition};
+use super::property::{self, Property};
 use super::stop::Stop;
 use super::topic::partitions_of;
 use super::units::{self, Position};
@@ -23,40 +25,65 @@ use crate::clock::monotonic_ms;
 use crate::machine::error::ErrorCode;
 use crate::telemetry::stderr::say;
 use fetch::{FailingSince, Fetched};
-use format::Format;
+use format::{Format, Style};
+
+const EXAMPLES: &str = r"Examples:
+  ringlog consume orders --exit-at-end
+  ringlog consume orders --from @-1h --format '%p %o %k %s\n'
+  ringlog consume orders --group billing --count 100 --format json";
 
 /// Options of `ringlog consume`.
 #[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
 pub struct ConsumeArgs {
     #[command(flatten)]
     connect: ConnectArgs,
     /// Topics to read
-    #[arg(required = true, value_name = "TOPIC")]
+    #[arg(value_name = "TOPIC", required_unless_present = "topic_flags")]
     topics: Vec<String>,
-    /// Only this partition; repeatable
-    #[arg(long = "partition", value_name = "N", conflicts_with = "group")]
-    partitions: Vec<i32>,
-    /// Where to start: beginning, end, an offset, -N (N before the end), @MILLISECONDS,
-    /// @2026-01-31T12:00:00Z or @-1h. A group starts there only where it has committed nothing
-    #[arg(long, value_name = "POSITION", default_value = "beginning", allow_hyphen_values = true,
-        value_parser = units::position)]
+    /// A topic, as a flag; repeatable
+    #[arg(short = 't', long = "topic", value_name = "TOPIC", conflicts_with = "topics")]
+    topic_flags: Vec<String>,
+    /// Read only this partition: N, TOPIC-N or TOPIC/N; repeatable
+    #[arg(short, long = "partition", value_name = "PARTITION", value_parser = partition::parse,
+        conflicts_with = "group")]
+    partitions: Vec<Partition>,
+    /// Where to start: beginning, end, an offset, -N (N records before the end), @MILLISECONDS, @-1h or an
+    /// RFC 3339 time. A group uses it only for partitions without a committed offset
+    #[arg(short = 'o', long, visible_alias = "offset", value_name = "POSITION", default_value = "beginning",
+        allow_hyphen_values = true, value_parser = units::position)]
     from: Position,
-    /// Read as a member of this group and commit what was printed
-    #[arg(long, value_name = "GROUP")]
+    /// The same as --from beginning, which is the default
+    #[arg(long, conflicts_with = "from")]
+    from_beginning: bool,
+    /// Join this consumer group, and commit the offsets of the printed records
+    #[arg(short, short_alias = 'G', long, value_name = "GROUP")]
     group: Option<String>,
-    /// Stop after so many records
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
+    /// Exit after N records
+    #[arg(short, short_alias = 'n', long, visible_alias = "max-messages", value_name = "N",
+        value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
-    /// Stop at the end that each partition has at the start
-    #[arg(long)]
+    /// Exit at the end offsets that the partitions had when the command started
+    #[arg(short, long)]
     exit_at_end: bool,
-    /// Print the key and this text before each value; \t and the like are understood
-    #[arg(long, value_name = "TEXT", value_parser = units::separator, conflicts_with_all = ["format", "json"])]
+    /// Print the key and TEXT before each value; accepts escapes like \t and \x1f
+    #[arg(short = 'K', long, value_name = "TEXT", value_parser = units::separator,
+        conflicts_with_all = ["format", "json"])]
     key_separator: Option<Separator>,
-    /// Print each record so, as kcat: %s value, %k key, %h headers, %t topic, %p partition, %o offset,
-    /// %T timestamp in ms, %S and %K size of value and key (-1 for null), \n and the like
-    #[arg(long, value_name = "FORMAT", value_parser = format::parse, conflicts_with = "json")]
-    format: Option<Format>,
+    /// print.key=true or key.separator=TEXT, as in kafka-console-consumer; repeatable
+    #[arg(long = "property", alias = "formatter-property", value_name = "NAME=VALUE",
+        value_parser = property::of_consumer, conflicts_with_all = ["key_separator", "format", "json"])]
+    properties: Vec<Property>,
+    /// Output format: lines, json, or a template as in kcat: %s value, %k key, %h headers, %t topic,
+    /// %p partition, %o offset, %T timestamp in ms, %S value size, %K key size (-1 for null), \n newline
+    #[arg(short, long, value_name = "FORMAT", value_parser = format::style, conflicts_with = "json")]
+    format: Option<Style>,
+}
+
+impl ConsumeArgs {
+    fn topics(&self) -> &[String] {
+        if self.topics.is_empty() { &self.topic_flags } else { &self.topics }
+    }
 }
 
 /// Bytes of a separator. An alias, because clap takes a plain `Vec` for a repeatable option.
@@ -69,22 +96,23 @@ const LOOK_MS: u64 = 1_000;
 
 /// Reads until Ctrl-C, `--count` or `--exit-at-end`.
 pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
+    partition::check_topics(&args.partitions, args.topics())?;
     let stop = Stop::install()?;
     let mut client = args.connect.client()?.with_short_tries();
-    for topic in &args.topics {
+    for topic in args.topics() {
         client.retry(|client| client.topic(topic, false))?;
     }
     let mut printer = Printer::new(args);
     match &args.group {
         None => read_alone(&mut client, args, &stop, &mut printer)?,
         Some(group) => {
-            let mut member = Member::join(&mut client, group, &args.topics)?;
+            let mut member = Member::join(&mut client, group, args.topics())?;
             let read = read_as_member(&mut client, args, &stop, &mut printer, group, &mut member);
             leave(&mut client, &mut member, read)?;
         }
     }
     if io::stderr().is_terminal() && !io::stdout().is_terminal() {
-        say(format_args!("{} records", printer.count));
+        say(format_args!("{} records read", printer.count));
     }
     Ok(())
 }
@@ -129,7 +157,7 @@ impl Progress {
         if monotonic_ms() < self.look_due {
             return Ok(false);
         }
-        args.topics.iter().for_each(|topic| client.forget_topic(topic));
+        args.topics().iter().for_each(|topic| client.forget_topic(topic));
         match self.look(client, args) {
             Ok(()) => Ok(true),
             // Whoever reads meets it as well, and knows how long to bear it.
@@ -146,7 +174,7 @@ impl Progress {
         // In a group its leader deals new partitions out; with `--exit-at-end` only what was there at the start counts.
         if args.group.is_none() && args.partitions.is_empty() && !args.exit_at_end {
             let mut new = Vec::new();
-            for topic in &args.topics {
+            for topic in args.topics() {
                 let partitions = client.topic(topic, false)?.partitions;
                 new.extend(partitions.iter().map(|partition| TopicPartition::new(topic, partition.index)));
             }
@@ -160,7 +188,7 @@ impl Progress {
         let lost = leaderless.iter().filter(|at| !self.leaderless.contains(at));
         let lost: Vec<String> = lost.map(ToString::to_string).collect();
         if !lost.is_empty() {
-            say(format_args!("ringlog: without leader, and read when there is one: {}", lost.join(" ")));
+            say(format_args!("ringlog: waiting for partitions without a leader: {}", lost.join(" ")));
         }
         self.leaderless = leaderless;
         Ok(())
@@ -226,8 +254,11 @@ fn read_alone(
     printer: &mut Printer,
 ) -> Result<(), Failure> {
     let mut partitions = Vec::new();
-    for topic in &args.topics {
-        partitions.extend(partitions_of(client, topic, &args.partitions)?);
+    for topic in args.topics() {
+        let only = partition::indexes(&args.partitions, topic);
+        if args.partitions.is_empty() || !only.is_empty() {
+            partitions.extend(partitions_of(client, topic, &only)?);
+        }
     }
     let mut progress = Progress::start(client, args, partitions)?;
     while !stop.asked() && !printer.full() && !progress.at_end() {
@@ -258,7 +289,7 @@ fn read_as_member(
             match client.commit(group, &member.committer(), &fresh) {
                 // Out of the group already: whoever took over reads these records again.
                 Err(error) if !done && (is_out(&error) || (rejoin && error.code().is_some())) => {
-                    say(format_args!("ringlog: {error}"));
+                    say(format_args!("ringlog: rejoining the group: {}", Failure::from(error)));
                     rejoin = true;
                 }
                 result => result?,
@@ -297,13 +328,13 @@ fn is_out(error: &ClientError) -> bool {
 /// Starts at the committed offsets, where there are some.
 fn start_assigned(client: &mut Client, args: &ConsumeArgs, member: &Member) -> Result<Progress, Failure> {
     // The group's leader may have dealt out partitions that were added since this member asked.
-    args.topics.iter().for_each(|topic| client.forget_topic(topic));
+    args.topics().iter().for_each(|topic| client.forget_topic(topic));
     let assigned = member.assignment();
     if io::stderr().is_terminal() {
         let list: Vec<String> = assigned.iter().map(ToString::to_string).collect();
         say(format_args!(
-            "assigned: {}",
-            if list.is_empty() { "nothing".to_owned() } else { list.join(" ") }
+            "assigned partitions: {}",
+            if list.is_empty() { "none".to_owned() } else { list.join(" ") }
         ));
     }
     Progress::start(client, args, assigned.to_vec())
@@ -353,16 +384,12 @@ struct Printer {
     line: Vec<u8>,
 }
 
-enum Style {
-    Json,
-    Format(Format),
-}
-
 impl Printer {
     fn new(args: &ConsumeArgs) -> Printer {
-        let style = match (&args.format, &args.key_separator) {
+        let separator = args.key_separator.clone().or_else(|| property::key_separator(&args.properties));
+        let style = match (&args.format, &separator) {
             _ if args.connect.json => Style::Json,
-            (Some(format), _) => Style::Format(format.clone()),
+            (Some(style), _) => style.clone(),
             (None, Some(separator)) => Style::Format(Format::key_and_value(separator)),
             (None, None) => Style::Format(Format::value()),
         };

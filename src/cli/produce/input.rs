@@ -1,6 +1,6 @@
 //! Standard input, line by line, as records.
 
-use std::io::{self, BufRead, Read};
+use std::io;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::SyncSender;
 use std::thread;
@@ -8,14 +8,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::lines::Lines;
 use super::{InputFormat, LINES_AHEAD_MAX, ProduceArgs};
 use crate::cli::client::records::Record;
 use crate::cli::failure::Failure;
+use crate::cli::property;
 use crate::cli::record_json::{self, Line};
 use crate::clock::wall_ms;
-
-/// Longest line; no broker takes a record of that size.
-const LINE_BYTES_MAX: u64 = 256 << 20;
 
 /// From so many bytes of large records on, no other one is read ahead of the sender.
 const AHEAD_BYTES_MAX: usize = 32 << 20;
@@ -48,9 +47,13 @@ impl Ahead {
     }
 }
 
+/// A record with its line number, or the error that ends the input.
+pub type Item = Result<(u64, Line), Failure>;
+
 /// How lines become records.
 pub struct Input {
     format: InputFormat,
+    is_raw: bool,
     key_separator: Option<Vec<u8>>,
     key: Option<Bytes>,
     headers: Vec<(String, Option<Bytes>)>,
@@ -62,35 +65,52 @@ impl Input {
     /// As the options say.
     pub fn new(args: &ProduceArgs) -> Input {
         let header = |(name, value): &(String, String)| (name.clone(), Some(Bytes::from(value.clone())));
+        let key_separator = args.key_separator.clone().or_else(|| property::key_separator(&args.properties));
+        // Input that contains such a separator is never valid text.
+        let is_binary = |bytes: &[u8]| bytes.contains(&0) || str::from_utf8(bytes).is_err();
         Input {
             format: args.format,
-            key_separator: args.key_separator.clone(),
+            is_raw: args.raw || key_separator.as_deref().is_some_and(is_binary),
+            key_separator,
             key: args.key.clone().map(Bytes::from),
             headers: args.headers.iter().map(header).collect(),
             empty_as_null: args.empty_as_null,
-            partition: args.partition,
+            partition: args.partition.as_ref().map(|partition| partition.index),
         }
     }
 
-    /// Sends every line of standard input, up to the first wrong one, or until nobody listens.
-    pub fn read(&self, lines: &SyncSender<Result<Line, Failure>>, ahead: &Ahead) {
-        let mut stdin = io::stdin().lock();
+    /// Sends the records of standard input, until it ends, a line is invalid, or the receiver is gone.
+    pub fn read(&self, records: &SyncSender<Item>, ahead: &Ahead) {
+        let mut lines = Lines::new(io::stdin().lock(), self.is_raw);
         for number in 1u64.. {
-            let line = match read_line(&mut stdin) {
+            let parsed = match lines.next_line() {
                 Ok(None) => return,
-                Ok(Some(line)) => {
-                    self.parse(line).map_err(|e| Failure::failed(format!("line {number}: {e}")))
-                }
-                Err(error) => Err(Failure::failed(format!("cannot read standard input: {error}"))),
+                Ok(Some(line)) if self.skips(&line) => continue,
+                Ok(Some(line)) => self.parse(line),
+                Err(error) => Err(error),
             };
-            if let Ok(line) = &line {
-                ahead.add(&line.record);
-            }
-            let last = line.is_err();
-            if lines.send(line).is_err() || last {
+            let item = match parsed {
+                Ok(line) => {
+                    ahead.add(&line.record);
+                    Ok((number, line))
+                }
+                Err(error) => Err(Failure::failed(format!("line {number}: {error}"))),
+            };
+            let is_last = item.is_err();
+            if records.send(item).is_err() || is_last {
                 return;
             }
         }
+    }
+
+    /// Whether the line is blank and cannot be a record. In input without keys, a blank line is a value like any other.
+    fn skips(&self, line: &[u8]) -> bool {
+        line.trim_ascii().is_empty()
+            && match (self.format, &self.key_separator) {
+                (InputFormat::Json, _) => true,
+                (InputFormat::Lines, Some(separator)) => find(separator, line).is_none(),
+                (InputFormat::Lines, None) => false,
+            }
     }
 
     fn parse(&self, line: Vec<u8>) -> Result<Line, String> {
@@ -118,31 +138,17 @@ impl Input {
         let Some(separator) = &self.key_separator else {
             return Ok(Record { timestamp_ms: -1, value: Some(line), ..Record::default() });
         };
-        let at = line.windows(separator.len()).position(|window| window == separator.as_slice());
-        let at = at.ok_or_else(|| {
-            format!("no key: the separator `{}` is not in it", String::from_utf8_lossy(separator))
+        let at = find(separator, &line).ok_or_else(|| {
+            let shown = String::from_utf8_lossy(separator);
+            format!("the key separator `{shown}` is missing; write each line as KEY{shown}VALUE")
         })?;
         let (key, value) = (line.slice(..at), line.slice(at + separator.len()..));
         Ok(Record { timestamp_ms: -1, key: Some(key), value: Some(value), ..Record::default() })
     }
 }
 
-/// A line without its end (`\n` or `\r\n`); none at the end of the input.
-fn read_line(input: &mut impl BufRead) -> io::Result<Option<Vec<u8>>> {
-    let mut line = Vec::new();
-    input.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
-    if line.is_empty() {
-        return Ok(None);
-    }
-    if line.last() == Some(&b'\n') {
-        line.pop();
-        if line.last() == Some(&b'\r') {
-            line.pop();
-        }
-    } else if line.len() as u64 == LINE_BYTES_MAX {
-        return Err(io::Error::other(format!("a line of over {LINE_BYTES_MAX} bytes")));
-    }
-    Ok(Some(line))
+fn find(separator: &[u8], line: &[u8]) -> Option<usize> {
+    line.windows(separator.len()).position(|window| window == separator)
 }
 
 #[cfg(test)]
@@ -153,6 +159,7 @@ mod tests {
     fn input(separator: Option<&str>) -> Input {
         Input {
             format: InputFormat::Lines,
+            is_raw: false,
             key_separator: separator.map(|text| text.as_bytes().to_vec()),
             key: None,
             headers: vec![("h".into(), Some(Bytes::from_static(b"1")))],
@@ -183,13 +190,14 @@ mod tests {
     }
 
     #[test]
-    fn lines_end_in_either_way() {
-        let mut text = &b"a\r\n\nlast"[..];
-        let mut next = || read_line(&mut text).unwrap();
-        assert_eq!(next(), Some(b"a".to_vec()));
-        assert_eq!(next(), Some(vec![]));
-        assert_eq!(next(), Some(b"last".to_vec()));
-        assert_eq!(next(), None);
+    fn blank_lines_are_skipped_only_where_they_cannot_be_records() {
+        let json = Input { format: InputFormat::Json, ..input(None) };
+        for blank in [&b""[..], b" \t"] {
+            assert!(json.skips(blank) && input(Some(":")).skips(blank));
+            assert!(!input(None).skips(blank));
+        }
+        assert!(!input(Some("\t")).skips(b"\t"), "an empty key and an empty value");
+        assert!(!json.skips(b"x") && !input(Some(":")).skips(b"x"));
     }
 
     #[test]

@@ -4,6 +4,7 @@
 //! gather, so batches grow with the load and a single typed line leaves at once.
 
 mod input;
+mod lines;
 mod sender;
 
 use std::io::{self, IsTerminal};
@@ -18,51 +19,84 @@ use serde_json::{Value, json};
 use super::client::codec::{self, Codec};
 use super::failure::Failure;
 use super::output::{print_json, progress};
-use super::record_json::Line;
+use super::partition::{self, Partition};
+use super::property::{self, Property};
 use super::stop::Stop;
 use super::{ConnectArgs, units};
 use crate::telemetry::stderr::say;
-use input::{Ahead, Input};
+use input::{Ahead, Input, Item};
 use sender::Sender;
+
+const EXAMPLES: &str = "\
+Each line of standard input is one record. The input can be UTF-8 or UTF-16, with any line ends.
+
+Examples:
+  echo hello | ringlog produce orders
+  ringlog produce orders --key-separator : < orders.txt
+  ringlog consume orders --json --exit-at-end | ringlog produce copy --format json";
 
 /// Options of `ringlog produce`.
 #[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
 pub struct ProduceArgs {
     #[command(flatten)]
     connect: ConnectArgs,
     /// Topic to write to
-    #[arg(value_name = "TOPIC")]
-    topic: String,
-    /// Partition for all records [default: by the key's hash, as Java's producer; without key in turn]
-    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(0..))]
-    partition: Option<i32>,
-    /// What a line of standard input is
+    #[arg(value_name = "TOPIC", required_unless_present = "topic_flag")]
+    topic: Option<String>,
+    /// The topic, as a flag
+    #[arg(short = 't', long = "topic", value_name = "TOPIC", conflicts_with = "topic")]
+    topic_flag: Option<String>,
+    /// Partition for all records: N, TOPIC-N or TOPIC/N [default: by the key's hash, as in Kafka's Java producer]
+    #[arg(short, long, value_name = "PARTITION", value_parser = partition::parse)]
+    partition: Option<Partition>,
+    /// Format of an input line
     #[arg(long, value_name = "FORMAT", default_value = "lines")]
     format: InputFormat,
-    /// Splits each line into key and value at the first such text; \t, \n, \x1f and the like are understood
-    #[arg(long, value_name = "TEXT", value_parser = units::separator)]
+    /// Send the exact bytes of each line: split at LF only, and do not decode the input
+    #[arg(long)]
+    raw: bool,
+    /// Split each line into key and value at the first occurrence of TEXT; accepts escapes like \t and \x1f
+    #[arg(short = 'K', long, value_name = "TEXT", value_parser = units::separator)]
     key_separator: Option<Separator>,
     /// Key for all records
-    #[arg(long, value_name = "KEY", conflicts_with = "key_separator")]
+    #[arg(short, long, value_name = "KEY", conflicts_with = "key_separator")]
     key: Option<String>,
+    /// parse.key=true or key.separator=TEXT, as in kafka-console-producer; repeatable
+    #[arg(long = "property", alias = "reader-property", value_name = "NAME=VALUE",
+        value_parser = property::of_producer, conflicts_with_all = ["key", "key_separator"])]
+    properties: Vec<Property>,
     /// Header for all records; repeatable
-    #[arg(long = "header", value_name = "NAME=VALUE", value_parser = units::name_value)]
+    #[arg(short = 'H', long = "header", value_name = "NAME=VALUE", value_parser = units::name_value)]
     headers: Vec<(String, String)>,
-    /// An empty value is written as null (a tombstone), an empty key as none
-    #[arg(long)]
+    /// Write an empty key or value as null (a null value is a tombstone)
+    #[arg(short = 'Z', long)]
     empty_as_null: bool,
-    /// Compression of the batches
-    #[arg(long, value_name = "CODEC", default_value = "none", value_parser = codec::parser())]
+    /// Compression codec for record batches
+    #[arg(short = 'z', long, alias = "compression-codec", value_name = "CODEC", default_value = "none",
+        value_parser = codec::parser())]
     compression: Codec,
-    /// Who must have a record before it counts as written
-    #[arg(long, value_name = "ACKS", default_value = "all")]
+    /// Acknowledgements to wait for; -1 means all
+    #[arg(
+        long,
+        alias = "request-required-acks",
+        value_name = "ACKS",
+        default_value = "all",
+        allow_negative_numbers = true
+    )]
     acks: Acks,
-    /// Bytes of records in one batch at most
+    /// Maximum size of a record batch
     #[arg(long, value_name = "SIZE", default_value = "512KiB", value_parser = units::bytes_i32)]
     batch_bytes: i32,
-    /// Send without sequence numbers: a record may be written twice when an answer is lost
+    /// Disable idempotence: a retry can then write a record twice
     #[arg(long)]
     no_idempotence: bool,
+}
+
+impl ProduceArgs {
+    fn topic(&self) -> &str {
+        self.topic.as_deref().or(self.topic_flag.as_deref()).expect("clap requires one of them")
+    }
 }
 
 /// Bytes of a separator. An alias, because clap takes a plain `Vec` for a repeatable option.
@@ -73,20 +107,20 @@ type Separator = Vec<u8>;
 enum InputFormat {
     /// A value, or key and value with --key-separator
     Lines,
-    /// A JSON document as `consume --json` prints it
+    /// A JSON object, as `consume --json` prints it
     Json,
 }
 
 /// Who must have a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(in crate::cli) enum Acks {
-    /// All replicas in sync
+    /// All in-sync replicas
     #[value(alias = "-1")]
     All,
-    /// The leader
+    /// Only the leader
     #[value(name = "1")]
     One,
-    /// Nobody: no answer, no errors
+    /// None: the broker sends no response, so errors go unnoticed
     #[value(name = "0")]
     None,
 }
@@ -107,6 +141,7 @@ const LINES_AHEAD_MAX: usize = 16 * 1024;
 
 /// Reads and writes until the input ends or Ctrl-C.
 pub fn run(args: &ProduceArgs) -> Result<(), Failure> {
+    partition::check_topics(args.partition.as_slice(), &[args.topic().to_owned()])?;
     let stop = Stop::install()?;
     let mut sender = Sender::open(args.connect.client()?.with_short_tries(), args)?;
     let input = Input::new(args);
@@ -125,12 +160,28 @@ pub fn run(args: &ProduceArgs) -> Result<(), Failure> {
     // What came before a bad line is written; the line is what the command fails with.
     let flushed = sender.flush();
     let reported = report(args, &sender);
-    flushed.map_err(Failure::from).and(pumped).and(reported)
+    flushed.map_err(Failure::from).and(pumped).map_err(|failure| with_progress(&failure, args, &sender))?;
+    reported
+}
+
+/// Adds to a failure what is needed to resume: how many records were written, and where the rest begins.
+fn with_progress(failure: &Failure, args: &ProduceArgs, sender: &Sender) -> Failure {
+    let verb = if args.acks == Acks::None { "sent" } else { "written" };
+    let line = sender.first_unacknowledged_line();
+    let done = match sender.written() {
+        // A request that timed out can still take effect.
+        0 if line.is_some() => "no records were acknowledged".to_owned(),
+        0 => format!("no records were {verb}"),
+        1 => format!("1 record was already {verb}"),
+        count => format!("{count} records were already {verb}"),
+    };
+    let rest = line.map(|line| format!("; the first unacknowledged record is on line {line}"));
+    Failure::failed(format!("{failure}; {done}{}", rest.unwrap_or_default()))
 }
 
 fn pump(
     sender: &mut Sender,
-    received: &mpsc::Receiver<Result<Line, Failure>>,
+    received: &mpsc::Receiver<Item>,
     ahead: &Ahead,
     stop: &Stop,
     bar: &indicatif::ProgressBar,
@@ -146,10 +197,10 @@ fn pump(
             Ok(line) => Ok(line),
         };
         match next {
-            Ok(line) => {
-                let line = line?;
+            Ok(item) => {
+                let (number, line) = item?;
                 ahead.remove(&line.record);
-                sender.add(line)?;
+                sender.add(number, line)?;
             }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => return Ok(()),
@@ -173,13 +224,13 @@ fn report(args: &ProduceArgs, sender: &Sender) -> Result<(), Failure> {
             })
             .collect();
         return print_json(&json!({
-            "topic": args.topic,
+            "topic": args.topic(),
             "records": sender.written(),
             "partitions": partitions,
         }));
     }
     if io::stderr().is_terminal() {
-        say(format_args!("{} records written to {}", sender.written(), args.topic));
+        say(format_args!("{} records written to {}", sender.written(), args.topic()));
     }
     Ok(())
 }

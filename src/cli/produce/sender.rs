@@ -66,6 +66,8 @@ pub struct Sender {
     sequences: BTreeMap<i32, i32>,
     buffers: BTreeMap<i32, Vec<Record>>,
     buffered_bytes: usize,
+    /// By partition, the input line of the first record that is not acknowledged yet.
+    first_lines: BTreeMap<i32, u64>,
     /// Partition of records without key; it changes with every flush.
     turn: i32,
     report: BTreeMap<i32, Written>,
@@ -74,18 +76,18 @@ pub struct Sender {
 impl Sender {
     /// Finds (or lets the broker create) the topic and takes a producer id where that is possible.
     pub fn open(mut client: Client, args: &ProduceArgs) -> std::result::Result<Sender, Failure> {
-        let topic = client.topic_made_by_use(&args.topic)?;
+        let topic = client.topic_made_by_use(args.topic())?;
         let partitions = topic.partitions.len() as i32;
-        let wanted = args.partition.unwrap_or(0);
+        let wanted = args.partition.as_ref().map_or(0, |partition| partition.index);
         if wanted >= partitions {
-            return Err(no_partition(&args.topic, partitions, wanted));
+            return Err(Failure::failed(no_partition(args.topic(), partitions, wanted)));
         }
         let acks = args.acks.code();
         let producer = if acks == -1 && !args.no_idempotence { producer_id(&mut client)? } else { None };
         let patience_ms = if producer.is_some() { client.silence_ms() } else { client.timeout_ms() };
         Ok(Sender {
             client,
-            topic: args.topic.clone(),
+            topic: args.topic().to_owned(),
             partitions,
             count_due: monotonic_ms() + COUNT_MS,
             acks,
@@ -96,6 +98,7 @@ impl Sender {
             sequences: BTreeMap::new(),
             buffers: BTreeMap::new(),
             buffered_bytes: 0,
+            first_lines: BTreeMap::new(),
             turn: next_turn(&topic.partitions, partitions, -1),
             report: BTreeMap::new(),
         })
@@ -111,34 +114,36 @@ impl Sender {
         &self.report
     }
 
-    /// Takes a record; sends when a batch is full.
-    pub fn add(&mut self, line: Line) -> std::result::Result<(), Failure> {
+    /// After a failed flush, the first input line whose record was not acknowledged.
+    pub fn first_unacknowledged_line(&self) -> Option<u64> {
+        self.first_lines.values().min().copied()
+    }
+
+    /// Buffers the record of input line `number`, and sends when a batch is full.
+    pub fn add(&mut self, number: u64, line: Line) -> std::result::Result<(), Failure> {
         let size = line.record.size();
         if self.buffered_bytes > 0 && self.buffered_bytes + size > self.batch_bytes {
             self.flush()?;
         }
-        // The first record of a batch asks for all of them.
-        if self.buffers.is_empty() && monotonic_ms() >= self.count_due {
-            self.count()?;
-        }
-        let partition = match (line.partition, &line.record.key) {
-            (Some(partition), _) => self.named(partition)?,
-            (None, Some(key)) => partition_of_key(key, self.partitions),
-            (None, None) => self.turn,
-        };
+        let partition =
+            self.partition_for(&line).map_err(|cause| Failure::failed(format!("line {number}: {cause}")))?;
         self.buffered_bytes += size;
         self.buffers.entry(partition).or_default().push(line.record);
+        self.first_lines.entry(partition).or_insert(number);
         Ok(())
     }
 
-    /// The partition that a line names. One that is not known may have been added.
-    fn named(&mut self, partition: i32) -> std::result::Result<i32, Failure> {
-        if partition >= self.partitions {
-            self.count()?;
+    fn partition_for(&mut self, line: &Line) -> std::result::Result<i32, String> {
+        // Partitions may have been added. The periodic check runs only between batches.
+        let is_unknown = line.partition.is_some_and(|partition| partition >= self.partitions);
+        if is_unknown || (self.buffers.is_empty() && monotonic_ms() >= self.count_due) {
+            self.count().map_err(|error| error.to_string())?;
         }
-        match (0..self.partitions).contains(&partition) {
-            true => Ok(partition),
-            false => Err(no_partition(&self.topic, self.partitions, partition)),
+        match (line.partition, &line.record.key) {
+            (Some(partition), _) if (0..self.partitions).contains(&partition) => Ok(partition),
+            (Some(partition), _) => Err(no_partition(&self.topic, self.partitions, partition)),
+            (None, Some(key)) => Ok(partition_of_key(key, self.partitions)),
+            (None, None) => Ok(self.turn),
         }
     }
 
@@ -166,7 +171,10 @@ impl Sender {
         let (topic, acks, report) = (self.topic.clone(), self.acks, &mut self.report);
         let patience_ms = self.patience_ms;
         // A batch keeps its bytes, and so its sequence numbers, over all tries: the broker knows it again.
-        self.client.retry(|client| send_once(client, &topic, acks, patience_ms, &mut pending, report))?;
+        let sent =
+            self.client.retry(|client| send_once(client, &topic, acks, patience_ms, &mut pending, report));
+        self.first_lines.retain(|partition, _| pending.iter().any(|batch| batch.partition == *partition));
+        sent?;
         let known = self.client.topic(&topic, false)?.partitions;
         self.partitions = known.len() as i32;
         self.turn = next_turn(&known, self.partitions, self.turn);
@@ -186,8 +194,8 @@ impl Sender {
     }
 }
 
-fn no_partition(topic: &str, partitions: i32, wanted: i32) -> Failure {
-    Failure::failed(format!("topic `{topic}` has {partitions} partitions, there is no partition {wanted}"))
+fn no_partition(topic: &str, partitions: i32, wanted: i32) -> String {
+    format!("topic `{topic}` has no partition {wanted}; its partitions are 0 to {}", partitions - 1)
 }
 
 /// Which of `count` partitions gets the records without key after this one: the next that has a leader, if any has.
@@ -211,7 +219,7 @@ fn producer_id(client: &mut Client) -> Result<Option<(i64, i16)>> {
         .with_producer_epoch(-1);
     let answered = client.retry(|client| {
         let response = client.call_any(&request, 5)?;
-        check(response.error_code, || "a producer id".to_owned(), None)?;
+        check(response.error_code, || "allocating a producer id".to_owned(), None)?;
         Ok((response.producer_id.0, response.producer_epoch))
     });
     match answered {
@@ -274,7 +282,7 @@ fn send_once(
         Some(error) => Err(error),
         None if pending.is_empty() => Ok(()),
         None => {
-            Err(ClientError::Malformed { peer: "the leader".into(), what: "a partition left out".into() })
+            Err(ClientError::Malformed { peer: "the leader".into(), what: "a partition is missing".into() })
         }
     }
 }
@@ -410,7 +418,7 @@ mod tests {
         (sender.partitions, sender.count_due) = (1, 0);
         let key = (0..u8::MAX).map(|byte| vec![byte]).find(|key| partition_of_key(key, 2) == 1).unwrap();
         let record = Record { key: Some(Bytes::from(key)), ..Record::default() };
-        sender.add(Line { record, partition: None }).unwrap();
+        sender.add(1, Line { record, partition: None }).unwrap();
         assert!(sender.buffers.contains_key(&1), "it still knows of one alone");
     }
 }
