@@ -180,7 +180,7 @@ fn a_check_finds_damage_and_repairs_what_it_is_told_to() {
     assert_eq!(ran.failed(), "1 finding: see the report on standard output");
     assert_eq!(ran.json()["repairs"].as_array().unwrap().len(), 1);
     assert!(check(&["--repair", "--accept-loss", "t/9"]).failed().contains("no partition t/9"));
-    let ran = done(check(&["--repair", "--accept-loss", "t/0", "--json"])).json();
+    let ran = done(check(&["--repair", "--accept-loss", "t-0", "--json"])).json();
     assert_eq!(ran["left_after_repair"], json!([]));
     assert!(done(check(&[])).out.ends_with("bytes: no problems found\n"));
     let (kept_in, position) = (relative(&segments[1]), cut["position"].as_u64().unwrap());

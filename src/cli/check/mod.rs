@@ -35,7 +35,7 @@ pub struct CheckArgs {
     /// Repair the findings; records are discarded only with --accept-loss, and kept in stray/damaged/
     #[arg(long)]
     repair: bool,
-    /// Allow the repair to discard records of this partition (TOPIC/INDEX or TOPIC_ID/INDEX); repeatable
+    /// Allow the repair to discard records of this partition (TOPIC/N, TOPIC-N or TOPIC_ID/N); repeatable
     #[arg(long, value_name = "PARTITION", requires = "repair")]
     accept_loss: Vec<String>,
 }

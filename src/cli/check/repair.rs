@@ -31,6 +31,7 @@ use super::report::{Finding, Offsets, Repair, Report};
 use super::segments::exists;
 use super::unfinished;
 use crate::cli::failure::Failure;
+use crate::cli::partition;
 use crate::clock::wall_ms;
 use crate::machine::metadata::Image;
 use crate::machine::partition::shard_of;
@@ -139,8 +140,7 @@ fn accepted(folder: &Folder, report: &Report, names: &[String]) -> Result<BTreeS
     let loses = report.findings.iter().flat_map(|finding| &finding.loses).map(|offsets| offsets.key);
     let losing: BTreeSet<PartitionKey> = loses.chain(folder.given_up.iter().copied()).collect();
     let key = |name: &String| {
-        let (topic, partition) = name.rsplit_once('/')?;
-        let partition = partition.parse().ok()?;
+        let (topic, partition) = partition::split(name)?;
         let topic = folder.image.topic_id(topic).or_else(|| Uuid::try_parse(topic).ok())?;
         let key = PartitionKey { topic, partition };
         let is_known = losing.contains(&key)
@@ -149,7 +149,9 @@ fn accepted(folder: &Folder, report: &Report, names: &[String]) -> Result<BTreeS
         is_known.then_some(key)
     };
     let wrong = |name: &String| {
-        Failure::failed(format!("nothing was changed: there is no partition {name}; write it as TOPIC/INDEX"))
+        Failure::failed(format!(
+            "nothing was changed: there is no partition {name}; write it as TOPIC/N or TOPIC-N"
+        ))
     };
     names.iter().map(|name| key(name).ok_or_else(|| wrong(name))).collect()
 }
