@@ -44,13 +44,13 @@ pub enum Doing {
 impl Doing {
     fn name(self) -> &'static str {
         match self {
-            Doing::Requests => "requests of a client",
-            Doing::Answers => "answers to a client",
-            Doing::Commit => "a commit's effects",
-            Doing::Messages => "messages of other shards",
+            Doing::Requests => "handling requests",
+            Doing::Answers => "sending responses",
+            Doing::Commit => "completing a WAL commit",
+            Doing::Messages => "handling messages from other shards",
             Doing::Replicas => "replication",
-            Doing::Upkeep => "upkeep",
-            Doing::Late => "many small things, or another thread on its core",
+            Doing::Upkeep => "housekeeping",
+            Doing::Late => "late wake-up (busy or preempted)",
         }
     }
 }

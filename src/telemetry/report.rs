@@ -224,6 +224,17 @@ impl ApiReport {
         Stage::ALL.iter().zip(sums).map(mean).filter(|(_, us)| *us > 0.0).collect()
     }
 
+    /// Like [`stages_at`](Self::stages_at), but scaled so that the stages add up to the quantile. `wait` is not part of
+    /// the total and stays as it is.
+    pub(crate) fn breakdown_at(&self, part: f64) -> Vec<(&'static str, f64)> {
+        let mut stages = self.stages_at(part);
+        let is_in_total = |name: &str| name != Stage::Wait.name();
+        let mean_us: f64 = stages.iter().filter(|(name, _)| is_in_total(name)).map(|(_, us)| us).sum();
+        let scale = self.total.quantile_us(part) / mean_us;
+        stages.iter_mut().filter(|(name, _)| is_in_total(name)).for_each(|(_, us)| *us *= scale);
+        stages
+    }
+
     fn add(&mut self, other: &ApiReport) {
         self.total.add(&other.total);
         for (group, sums) in &other.alike {
@@ -286,6 +297,24 @@ mod tests {
         whole.add(&since);
         assert_eq!(whole.since(&before), since);
         assert_eq!(whole.count(), 13);
+    }
+
+    #[test]
+    fn the_breakdown_adds_up_to_the_quantile() {
+        // Both totals are in one band, whose mean is 16 % below p99.
+        let total = counts(&[(1_030, 95), (1_230, 5)]);
+        let mut sums = vec![0; Stage::ALL.len()];
+        sums[Stage::Log as usize] = total.sum / 4;
+        sums[Stage::Sync as usize] = total.sum / 4 * 3;
+        sums[Stage::Wait as usize] = 100_000;
+        let alike = vec![(bucket_of(1_030) / ALIKE_BUCKETS, sums)];
+        let api = ApiReport { total, alike, ..ApiReport::default() };
+        let p99 = api.total.quantile_us(0.99);
+        let [("log", log), ("sync", sync), ("wait", wait)] = api.breakdown_at(0.99)[..] else {
+            panic!("{api:?}")
+        };
+        assert!((log - p99 / 4.0).abs() < 1e-6 && (log + sync - p99).abs() < 1e-6, "{log} + {sync} = {p99}");
+        assert_eq!(wait, 64.0);
     }
 
     fn report(uptime_ms: u64, count: u64) -> Report {

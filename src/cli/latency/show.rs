@@ -4,6 +4,7 @@ use std::io::IsTerminal;
 
 use serde_json::{Map, Value, json};
 
+use crate::cli::escape;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Table, print_json, print_line};
 use crate::machine::latency::Stage;
@@ -28,21 +29,15 @@ pub fn interval(report: &Report, took_ms: u64, as_json: bool, repeats: bool) -> 
     }
     let seconds = took_ms as f64 / 1e3;
     if apis.is_empty() {
-        return print_line(&format!(
-            "broker {}: no request was answered within {seconds:.1} s",
-            report.node_id
-        ));
+        return print_line(&format!("broker {}: no requests completed in {seconds:.1} s", report.node_id));
     }
-    print_line(&format!("broker {}, {seconds:.1} s; times in ms", report.node_id))?;
+    print_line(&format!("broker {}, last {seconds:.1} s, latency in ms", report.node_id))?;
     stages(&apis, seconds).print()?;
     // A shard that stands still cannot time what it has not heard of: the stages above do not tell.
     let held_up = report.stalls().map(|(_, stall)| stall.us).max();
     held_up.map_or(Ok(()), |us| {
         let times = report.stalls().count();
-        print_line(&format!(
-            "shards served nobody: {times} times, at longest {} ms; see --stalls",
-            ms(us as f64)
-        ))
+        print_line(&format!("shard stalls: {times}, longest {} ms; list them with --stalls", ms(us as f64)))
     })
 }
 
@@ -51,7 +46,7 @@ fn stages(apis: &[ApiReport], seconds: f64) -> Table {
     let mut table = Table::new(&["API", "STAGE", "P50", "P99", "P99.9", "MAX", "SHARE %", "AT P99"]);
     for api in apis {
         let requests = api.total.count();
-        let slow = api.stages_at(SLOW);
+        let slow = api.breakdown_at(SLOW);
         let mut row = |first: String, name: &str, counts: &Counts, slow_us: Option<f64>| {
             let mut cells = vec![first, name.to_owned()];
             cells.extend([0.5, 0.99, 0.999, 1.0].map(|part| ms(counts.quantile_us(part))));
@@ -60,9 +55,8 @@ fn stages(apis: &[ApiReport], seconds: f64) -> Table {
             cells.push(slow_us.map_or("-".into(), ms));
             table.row(cells);
         };
-        let all_us = slow.iter().filter(|(name, _)| *name != Stage::Wait.name()).map(|(_, us)| us).sum();
         let name = format!("{} {:.0}/s", api.api, requests as f64 / seconds);
-        row(name, "all", &api.total, Some(all_us));
+        row(name, "total", &api.total, Some(api.total.quantile_us(SLOW)));
         for (stage, counts) in &api.stages {
             let slow_us = slow.iter().find(|(name, _)| name == stage).map(|(_, us)| *us);
             row(String::new(), stage, &counts.clone().with_zeros(requests), slow_us);
@@ -98,7 +92,7 @@ fn api_json(api: &ApiReport, took_ms: u64) -> Value {
     });
     document.insert("stages".into(), stages.collect());
     let at = |(part, name): (f64, &str)| {
-        let stages = api.stages_at(part).into_iter().map(|(stage, us)| (stage.to_owned(), json!(us)));
+        let stages = api.breakdown_at(part).into_iter().map(|(stage, us)| (stage.to_owned(), json!(us)));
         (name.replace("_us", ""), Value::Object(stages.collect()))
     };
     document.insert("stages_us_at".into(), Value::Object(QUANTILES.map(at).into_iter().collect()));
@@ -120,9 +114,10 @@ pub fn slowest(report: &Report, as_json: bool) -> Result<(), Failure> {
         return print_json(&json!(all));
     }
     if all.is_empty() {
-        return print_line("no request was answered within the last ten minutes");
+        return print_line("no requests completed in the last ten minutes");
     }
-    let mut table = Table::new(&["UTC", "MS", "API", "CLIENT", "PARTITION", "BYTES", "STAGES (MS)"]);
+    let mut table =
+        Table::new(&["TIME (UTC)", "LATENCY (MS)", "API", "CLIENT", "PARTITION", "BYTES", "STAGES (MS)"]);
     for request in all {
         let mut stages: Vec<&(String, f64)> = request.stages_us.iter().collect();
         stages.sort_by(|a, b| b.1.total_cmp(&a.1));
@@ -135,8 +130,8 @@ pub fn slowest(report: &Report, as_json: bool) -> Result<(), Failure> {
             clock(request.at_ms),
             ms(request.total_us),
             request.api.clone(),
-            request.client.clone(),
-            request.partition.clone().unwrap_or("-".into()),
+            escape::terminal(&request.client).into_owned(),
+            escape::terminal(request.partition.as_deref().unwrap_or("-")).into_owned(),
             request.bytes.to_string(),
             stages.join(", "),
         ]);
@@ -154,18 +149,18 @@ pub fn stalls(report: &Report, as_json: bool) -> Result<(), Failure> {
         ));
     }
     if all.is_empty() {
-        return print_line("no shard was held up within the last ten minutes");
+        return print_line("no stalls in the last ten minutes");
     }
     let mut table = Table::new(&[
-        "UTC",
-        "WHERE",
-        "MS",
-        "DOING",
+        "TIME (UTC)",
+        "EXECUTOR",
+        "DURATION (MS)",
+        "ACTIVITY",
         "MAJOR FAULTS",
         "PREEMPTED",
-        "COMMITS AT DISK",
+        "WAL WRITES",
         "JOBS",
-        "URING OUT",
+        "URING PENDING",
         "URING DONE",
     ]);
     for (name, stall) in all {
