@@ -9,23 +9,26 @@ use hdrhistogram::Histogram;
 use hdrhistogram::serialization::V2DeflateSerializer;
 use hdrhistogram::serialization::interval_log::{IntervalLogWriter, IntervalLogWriterBuilder};
 
+use super::escape;
 use super::failure::Failure;
 use crate::clock::wall_ms;
 
 /// A log that is being written.
 pub type Log<'a> = IntervalLogWriter<'a, 'a, Box<dyn Write>, V2DeflateSerializer>;
 
+/// The start of the comment that describes a log's workload.
+const WORKLOAD: &str = "Workload: ";
+
 /// What went wrong with a log.
 pub fn failed(error: impl std::fmt::Display) -> Failure {
-    Failure::failed(format!("cannot write the HDR log: {error}"))
+    Failure::failed(format!("cannot write the HdrHistogram log: {error}"))
 }
 
 /// A new file for a log; without a name nothing is kept.
 pub fn create(path: Option<&Path>) -> Result<Box<dyn Write>, Failure> {
-    Ok(match path {
-        Some(path) => Box::new(BufWriter::new(File::create(path).map_err(failed)?)),
-        None => Box::new(io::sink()),
-    })
+    let Some(path) = path else { return Ok(Box::new(io::sink())) };
+    let file = File::create(path).map_err(|error| failed(format!("{}: {error}", path.display())))?;
+    Ok(Box::new(BufWriter::new(file)))
 }
 
 /// Begins a log; `what` says what it is of. Its intervals are told as the time since now.
@@ -36,12 +39,24 @@ pub fn begin<'a>(
 ) -> Result<Log<'a>, Failure> {
     let began = UNIX_EPOCH + Duration::from_millis(wall_ms().unsigned_abs());
     IntervalLogWriterBuilder::new()
-        .add_comment(&format!("{what}; nanoseconds, the divisor gives milliseconds"))
+        .add_comment(&format!("{what}; histograms in nanoseconds, interval maxima in milliseconds"))
         .with_start_time(began)
         .with_base_time(began)
         .with_max_value_divisor(1e6)
         .begin_log_with(out, serializer)
         .map_err(failed)
+}
+
+/// Describes the workload in a comment, which `ringlog latency plot` shows under its title.
+pub fn write_workload(log: &mut Log<'_>, workload: &str) -> Result<(), Failure> {
+    log.write_comment(&format!("{WORKLOAD}{}", escape::terminal(workload))).map_err(failed)
+}
+
+/// The description that [`write_workload`] wrote, if any.
+pub fn read_workload(log: &[u8]) -> Option<String> {
+    let mut comments = log.split(|byte| *byte == b'\n').map_while(|line| line.strip_prefix(b"#"));
+    let workload = comments.find_map(|comment| comment.strip_prefix(WORKLOAD.as_bytes()))?;
+    Some(String::from_utf8_lossy(workload).trim_end().to_owned())
 }
 
 /// An empty histogram of nanoseconds, three digits, from 100 ns.

@@ -105,9 +105,15 @@ fn what_is_recorded_can_be_drawn() {
     let _ = recording.end().done();
     assert_eq!(run(&["latency", "plot", log, other, "--out", picture]).done().out.trim(), picture);
     let drawn = std::fs::read_to_string(picture).expect("it was drawn");
-    for text in ["a: Produce", "99 %", "sync"] {
+    for text in ["Request latency", "a: Produce", "a: Requests served by broker 1", "p50", "p99", "sync"] {
         assert!(drawn.contains(text), "{text} is in the picture");
     }
+    let _ = run(&["latency", "plot", log, "--out", picture]).done();
+    let drawn = std::fs::read_to_string(picture).expect("it was drawn");
+    assert!(drawn.contains("Produce latency at "), "the default title names the workload: {drawn}");
+    let _ = run(&["latency", "plot", log, "--out", picture, "--title", "<a> & \x1b[2J\n"]).done();
+    let drawn = std::fs::read_to_string(picture).expect("it was drawn");
+    assert!(drawn.contains(r"&lt;a&gt; &amp; \u{1b}[2J\n"), "the title is escaped: {drawn}");
     let _ = run(&["latency", "plot", log, "--out", bitmap]).done();
     assert!(std::fs::read(bitmap).expect("it was drawn").starts_with(b"\x89PNG"));
     assert!(run(&["latency", "plot", log, "--out", "a.gif"]).misused().contains(".png"));
@@ -115,6 +121,24 @@ fn what_is_recorded_can_be_drawn() {
         run(&["latency", "plot", log, "--api", "Nothing"]).failed().contains("Produce"),
         "it says what there is"
     );
+    broker.stop();
+}
+
+#[test]
+fn client_ids_are_escaped_on_the_terminal() {
+    let data = folder();
+    let broker = Start::new(data.path()).ready();
+    let mut client = broker.client();
+    // ApiVersions v0: API key, version and correlation id, then the client id.
+    let id = b"a\x1b[2J\nb";
+    let request = [&[0, 18, 0, 0, 0, 0, 0, 1, 0, id.len() as u8][..], id].concat();
+    let frame = [&(request.len() as u32).to_be_bytes()[..], &request].concat();
+    client.send_raw(&frame).expect("the broker is running");
+    eventually("the request is listed", || {
+        let table = run(&["latency", "--http", &broker.http, "--slowest"]).done().out;
+        assert!(!table.contains('\x1b'), "{table:?}");
+        table.contains(r"a\u{1b}[2J\nb")
+    });
     broker.stop();
 }
 

@@ -37,34 +37,34 @@ pub struct LatencyArgs {
 
 #[derive(Subcommand, Debug)]
 enum LatencyCommand {
-    /// Draw HDR logs, of this command or of `ringlog bench`, as a picture
+    /// Plot logs from `ringlog latency --record` or `ringlog bench --hdr` as SVG or PNG
     Plot(plot::PlotArgs),
 }
 
 #[derive(Args, Debug)]
 struct WatchArgs {
-    /// Where the broker's HTTP server listens
+    /// Address of the broker's HTTP server
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9640", value_parser = units::address)]
     http: String,
-    /// Time that each table is of
+    /// Time that each table covers
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = units::duration_ms)]
     interval: u64,
-    /// End after so long; without it, with Ctrl-C
+    /// Stop after this time [default: run until Ctrl-C]
     #[arg(long, value_name = "DURATION", value_parser = units::duration_ms)]
     duration: Option<u64>,
-    /// One table of everything since the broker started
+    /// Print one table of all requests since the broker started
     #[arg(long, conflicts_with_all = ["interval", "duration", "record"])]
     since_start: bool,
-    /// The slowest requests of the last ten minutes, each with its stages
+    /// List the slowest requests of the last ten minutes, with their stages
     #[arg(long, conflicts_with_all = ["interval", "duration", "record", "since_start"])]
     slowest: bool,
-    /// Times of the last ten minutes in which a shard served nobody, and what it was doing
+    /// List the stalls of the last ten minutes: periods in which a shard served no request
     #[arg(long, conflicts_with_all = ["interval", "duration", "record", "since_start", "slowest"])]
     stalls: bool,
-    /// Write a HdrHistogram log (V2) as well: an interval of each API and stage, told apart by their tags
+    /// Also write an HdrHistogram log (V2) for `ringlog latency plot`, tagged by API and stage
     #[arg(long, value_name = "FILE")]
     record: Option<PathBuf>,
-    /// Print JSON on standard output, a document for each interval, and nothing else there
+    /// Print JSON instead of tables, one document per interval
     #[arg(long)]
     json: bool,
 }
@@ -80,11 +80,11 @@ pub fn run(args: &LatencyArgs) -> Result<(), Failure> {
 fn ask(args: &WatchArgs) -> Result<Report, Failure> {
     let body = get(&args.http, "/latency", ANSWER_MS).map_err(|why| {
         Failure::failed(format!(
-            "{why}; --http says where the broker's HTTP server is (`ringlog start --http`)"
+            "{why}; check that the broker is running and that --http is the address of its HTTP server"
         ))
     })?;
     serde_json::from_slice(&body).map_err(|error| {
-        Failure::failed(format!("{} tells what this version does not understand: {error}", args.http))
+        Failure::failed(format!("cannot parse the /latency response of {}: {error}; check that --http is a Ringlog broker of this version", args.http))
     })
 }
 
@@ -102,8 +102,8 @@ fn watch(args: &WatchArgs) -> Result<(), Failure> {
         return show::interval(&before, before.uptime_ms, args.json, false);
     }
     let (mut out, mut serializer) = (hdr::create(args.record.as_deref())?, V2DeflateSerializer::new());
-    let mut log =
-        hdr::begin(&mut out, &mut serializer, "ringlog latency: requests of a broker, and their stages")?;
+    let mut log = hdr::begin(&mut out, &mut serializer, "ringlog latency: request latency by API and stage")?;
+    hdr::write_workload(&mut log, &format!("Requests served by broker {}", before.node_id))?;
     let began_ms = before.uptime_ms;
     let stop = Stop::install()?;
     let end_ms = args.duration.map_or(u64::MAX, |duration| monotonic_ms() + duration);

@@ -5,7 +5,11 @@
 //! | `Produce` | whole requests |
 //! | `Produce/sync` | one of their stages, of those requests that spent time in it |
 //! | `Produce/sync@p99` | what the requests around a quantile of the interval spent in it, on average: one value |
+//! | `Produce/sync@latency` | request latencies, weighted by the stage: a count is nanoseconds spent in it |
 //! | `(stalls)` | times in which a shard served nobody, if there were any |
+//!
+//! Percentiles of intervals cannot be combined into those of a run, but the `@latency` histograms can be added up. Their values
+//! are the lower bounds of *bands*: the ranges of latency, up to 25 % wide, for which the broker sums the time in each stage.
 
 use std::time::Duration;
 
@@ -14,15 +18,24 @@ use hdrhistogram::serialization::interval_log::Tag;
 
 use crate::cli::failure::Failure;
 use crate::cli::hdr::{self, new_histogram};
-use crate::machine::latency::TICK_NS;
-use crate::telemetry::histogram::range_of;
-use crate::telemetry::report::{Counts, Report};
+use crate::machine::latency::{Stage, TICK_NS};
+use crate::telemetry::histogram::{bucket_of, range_of};
+use crate::telemetry::report::{ApiReport, Counts, Report};
+use crate::telemetry::requests::ALIKE_BUCKETS;
 
 /// The quantiles at which stages are told together, and their names.
-pub const QUANTILES: [(f64, &str); 3] = [(0.5, "p50"), (0.99, "p99"), (0.999, "p99.9")];
+const QUANTILES: [(f64, &str); 3] = [(0.5, "p50"), (0.99, "p99"), (0.999, "p99.9")];
 
 /// The tag of times in which a shard served nobody.
 pub const STALLS: &str = "(stalls)";
+
+/// The tag suffix of request latencies weighted by the time in a stage.
+pub const BY_LATENCY: &str = "@latency";
+
+/// The band that contains a request latency.
+pub fn band_of(latency_ns: u64) -> usize {
+    bucket_of(u32::try_from(latency_ns / TICK_NS).unwrap_or(u32::MAX)) / ALIKE_BUCKETS
+}
 
 /// Writes what happened in so many ms, which began so long after the log.
 pub fn write(log: &mut hdr::Log<'_>, report: &Report, at_ms: u64, took_ms: u64) -> Result<(), Failure> {
@@ -36,6 +49,12 @@ pub fn write(log: &mut hdr::Log<'_>, report: &Report, at_ms: u64, took_ms: u64) 
         for (stage, counts) in &api.stages {
             line(&format!("{}/{stage}", api.api), &histogram_of(counts))?;
         }
+        for stage in Stage::ALL {
+            let weighted = by_latency(&api, *stage);
+            if !weighted.is_empty() {
+                line(&format!("{}/{}{BY_LATENCY}", api.api, stage.name()), &weighted)?;
+            }
+        }
         for (part, name) in QUANTILES {
             for (stage, us) in api.stages_at(part) {
                 let mut one = new_histogram();
@@ -47,6 +66,17 @@ pub fn write(log: &mut hdr::Log<'_>, report: &Report, at_ms: u64, took_ms: u64) 
     let mut stalls = new_histogram();
     report.stalls().for_each(|(_, stall)| stalls.saturating_record(stall.us * 1_000));
     if stalls.is_empty() { Ok(()) } else { line(STALLS, &stalls) }
+}
+
+fn by_latency(api: &ApiReport, stage: Stage) -> Histogram<u64> {
+    let mut histogram = new_histogram();
+    for (band, sums) in &api.alike {
+        if let Some(ticks) = sums.get(stage as usize).filter(|ticks| **ticks > 0) {
+            let (lower_bound, _) = range_of(band * ALIKE_BUCKETS);
+            histogram.saturating_record_n(u64::from(lower_bound) * TICK_NS, ticks * TICK_NS);
+        }
+    }
+    histogram
 }
 
 fn histogram_of(counts: &Counts) -> Histogram<u64> {

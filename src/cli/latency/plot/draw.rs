@@ -1,300 +1,262 @@
-//! The picture: percentiles, the course of time, and what slow requests waited for. Lines differ in dashes and bars carry their
-//! names, so that nothing depends on colour.
+//! The heading and the three panels of a plot: latency by percentile, latency over time, and stages at each percentile.
+//!
+//! A run has one dark colour in all panels, and a stage one pale colour in all plots. Lines also differ in their dashes and
+//! wide bars are labelled, so that a plot can be read without colour.
 
-use std::error::Error;
-use std::sync::Once;
+use plotters::style::text_anchor::HPos;
+use plotters::style::{BLACK, RGBColor, WHITE};
 
-use hdrhistogram::Histogram;
-use plotters::coord::Shift;
-use plotters::element::DashedPathElement;
-use plotters::prelude::*;
-use plotters::style::text_anchor::{HPos, Pos, VPos};
-use plotters::style::{FontStyle, register_font};
-
-use super::read::Run;
-use crate::cli::latency::record::QUANTILES;
+use super::canvas::{Canvas, LABEL, Stroke, Symbol};
+use super::chart::{Chart, LEFT, XAxis, YAxis, duration_text};
+use super::read::{Interval, Percentile, Run};
+use super::text::text_width;
 use crate::machine::latency::Stage;
 
-type Drawn = Result<(), Box<dyn Error>>;
+const TITLE: i32 = 27;
+const HEADING: i32 = 21;
+const BAR_HEIGHT: i32 = 28;
 
-/// Colours that the colour-blind can tell apart (Okabe and Ito), from dark to light.
-const COLOURS: [RGBColor; 8] = [
-    RGBColor(0, 0, 0),
+/// Okabe and Ito's palette for colour-blind readers, without black (stalls) and yellow (too pale).
+const RUN_COLOURS: [RGBColor; 6] = [
     RGBColor(0, 114, 178),
     RGBColor(213, 94, 0),
     RGBColor(0, 158, 115),
     RGBColor(204, 121, 167),
     RGBColor(230, 159, 0),
     RGBColor(86, 180, 233),
-    RGBColor(240, 228, 66),
 ];
-/// Dashes of lines: length and gap, in pixels.
-const DASHES: [(u32, u32); 4] = [(1, 0), (10, 4), (3, 3), (2, 9)];
-/// Where charts begin.
-const LEFT: i32 = 88;
-const PANEL: u32 = 400;
-const BAR: u32 = 34;
-const FONT: &str = "sans-serif";
-const TEXT: u32 = 15;
-/// The best of so many is drawn: 99.999 %.
+const DASHES: [Option<(u32, u32)>; 5] = [None, Some((10, 4)), Some((3, 3)), Some((18, 6)), Some((3, 8))];
+
+/// The percentile axis ends at p99.999.
 const NINES_MAX: f64 = 5.0;
+/// Points of the percentile curve from one nine to the next.
+const POINTS_PER_NINE: f64 = 50.0;
 
-/// Makes letters available to pictures.
-pub fn prepare() {
-    static ONCE: Once = Once::new();
-    ONCE.call_once(|| {
-        let letters = epaint_default_fonts::UBUNTU_LIGHT;
-        let known = register_font(FONT, FontStyle::Normal, letters);
-        assert!(known.is_ok(), "the font is one");
-    });
+/// Lays out the whole plot. Without a `title` it is derived from the runs.
+pub fn plot(width: i32, title: Option<&str>, runs: &[Run]) -> Canvas {
+    let mut canvas = Canvas::new(width);
+    canvas.height += 14;
+    canvas.paragraph(title.unwrap_or(&default_title(runs)), TITLE);
+    subtitle(runs).iter().for_each(|line| canvas.paragraph(line, LABEL));
+    let curves: Vec<_> = runs.iter().map(percentile_curve).collect();
+    let series = time_series(runs);
+    let values = curves.iter().chain(series.iter().map(|series| &series.values)).flatten();
+    let latency = YAxis::around(values.map(|(_, ns)| *ns));
+    percentile_panel(&mut canvas, runs, &curves, &latency);
+    time_panel(&mut canvas, &series, &latency);
+    stage_panel(&mut canvas, runs);
+    canvas.height += 10;
+    canvas
 }
 
-fn bars(runs: &[Run]) -> u32 {
-    runs.iter().flat_map(|run| &run.stages).filter(|stages| !stages.is_empty()).count() as u32
-}
-
-/// How high a picture of this width is.
-pub fn height(width: u32, runs: &[Run]) -> u32 {
-    let panels = 2 * PANEL * width.max(800) / 1200;
-    let bars = bars(runs);
-    if bars == 0 { panels } else { panels + bars * BAR + 70 }
-}
-
-/// Draws everything.
-pub fn draw<B: DrawingBackend>(area: &DrawingArea<B, Shift>, runs: &[Run]) -> Drawn
-where
-    B::ErrorType: 'static,
-{
-    area.fill(&WHITE)?;
-    let bars = bars(runs);
-    let all = area.dim_in_pixel().1;
-    let panels = if bars == 0 { all } else { all - (bars * BAR + 70) };
-    let (upper, stages) = area.split_vertically(panels);
-    let (percentiles, time) = upper.split_vertically(panels / 2);
-    draw_percentiles(&percentiles, runs)?;
-    draw_time(&time, runs)?;
-    if bars > 0 {
-        draw_stages(&stages, runs)?;
-    }
-    area.present()?;
-    Ok(())
-}
-
-fn ms(ns: u64) -> f64 {
-    (ns as f64 / 1e6).max(1e-4)
-}
-
-/// A time with as many digits as it needs.
-fn time_text(ms: f64) -> String {
-    match ms {
-        ms if ms >= 1000.0 => format!("{} s", digits(ms / 1000.0)),
-        ms if ms >= 1.0 => format!("{} ms", digits(ms)),
-        ms => format!("{} µs", digits(ms * 1000.0)),
-    }
-}
-
-fn digits(number: f64) -> String {
-    let text = if number >= 100.0 { format!("{number:.0}") } else { format!("{number:.1}") };
-    text.strip_suffix(".0").map(str::to_owned).unwrap_or(text)
-}
-
-/// Powers of ten around all values.
-fn decades(values: impl Iterator<Item = f64>) -> std::ops::Range<f64> {
-    let (least, most) =
-        values.fold((f64::MAX, 0.0f64), |(least, most), value| (least.min(value), most.max(value)));
-    let (from, to) = (least.log10().floor(), most.log10().ceil());
-    10f64.powf(from)..10f64.powf(if to > from { to } else { from + 1.0 })
-}
-
-/// A line of a chart.
-#[derive(Clone)]
-struct Line {
-    name: String,
-    points: Vec<(f64, f64)>,
-}
-
-fn chart<B: DrawingBackend>(
-    area: &DrawingArea<B, Shift>,
-    title: &str,
-    x: std::ops::Range<f64>,
-    x_text: (&str, &dyn Fn(&f64) -> String),
-    lines: &[Line],
-) -> Drawn
-where
-    B::ErrorType: 'static,
-{
-    let (_, area) = area.split_vertically(head(area, title, lines)?);
-    let y = decades(lines.iter().flat_map(|line| line.points.iter().map(|(_, y)| *y)));
-    let mut chart = ChartBuilder::on(&area)
-        .margin(12)
-        .margin_right(40)
-        .x_label_area_size(46)
-        .y_label_area_size(LEFT as u32 - 12)
-        .build_cartesian_2d(x, y.log_scale())?;
-    chart
-        .configure_mesh()
-        .light_line_style(WHITE)
-        .bold_line_style(BLACK.mix(0.15))
-        .label_style((FONT, TEXT))
-        .x_labels(6)
-        .x_desc(x_text.0)
-        .x_label_formatter(x_text.1)
-        .y_label_formatter(&|y| time_text(*y))
-        .draw()?;
-    for (at, line) in lines.iter().enumerate() {
-        let (style, dash, gap) = style_of(at);
-        let points = line.points.iter().copied();
-        if gap == 0 {
-            chart.draw_series(LineSeries::new(points, style))?;
-        } else {
-            chart.draw_series(DashedLineSeries::new(points, dash, gap, style))?;
+fn default_title(runs: &[Run]) -> String {
+    match (&runs[0].api, runs) {
+        _ if runs.iter().any(|run| run.api != runs[0].api) => "Request latency".to_owned(),
+        (Some(api), [run]) => {
+            let rate = run.latency.len() as f64 / run.seconds;
+            let decimals = usize::from(rate < 10.0);
+            format!("{api} latency at {rate:.decimals$} requests/s")
         }
+        (Some(api), _) => format!("{api} latency"),
+        (None, _) => "Client latency".to_owned(),
     }
-    Ok(())
 }
 
-/// How the line at this place is drawn: colour and width, length of its dashes and gaps.
-fn style_of(at: usize) -> (ShapeStyle, u32, u32) {
-    let (dash, gap) = DASHES[at % DASHES.len()];
-    (ShapeStyle::from(COLOURS[at % COLOURS.len()]).stroke_width(2), dash, gap)
-}
-
-/// Draws a chart's title and what its lines are: above it, where they cover none of them. Gives the height that they take.
-fn head<B: DrawingBackend>(
-    area: &DrawingArea<B, Shift>,
-    title: &str,
-    lines: &[Line],
-) -> Result<u32, Box<dyn Error>>
-where
-    B::ErrorType: 'static,
-{
-    let text =
-        |size: u32, side: HPos| (FONT, size).into_font().color(&BLACK).pos(Pos::new(side, VPos::Center));
-    let width = area.dim_in_pixel().0 as i32;
-    area.draw(&Text::new(title, (width / 2, 22), text(TEXT + 5, HPos::Center)))?;
-    let (mut x, mut y) = (LEFT, 48);
-    for (at, line) in lines.iter().enumerate() {
-        let length = 46 + area.estimate_text_size(&line.name, &text(TEXT, HPos::Left))?.0 as i32;
-        if x > LEFT && x + length > width - 40 {
-            (x, y) = (LEFT, y + 20);
-        }
-        let (style, dash, gap) = style_of(at);
-        let dash = if gap == 0 { 40 } else { dash };
-        area.draw(&DashedPathElement::new([(x, y), (x + 38, y)], dash, gap, style))?;
-        area.draw(&Text::new(line.name.as_str(), (x + 46, y), text(TEXT, HPos::Left)))?;
-        x += length + 28;
-    }
-    Ok(y as u32 + 8)
-}
-
-fn draw_percentiles<B: DrawingBackend>(area: &DrawingArea<B, Shift>, runs: &[Run]) -> Drawn
-where
-    B::ErrorType: 'static,
-{
-    let nines = |run: &Run| (run.all.len() as f64).log10().min(NINES_MAX);
-    let most = runs.iter().map(nines).fold(1.0, f64::max).ceil();
-    let line = |run: &Run| {
-        let steps = (nines(run) * 50.0) as usize;
-        let point = |step: usize| {
-            let x = step as f64 / 50.0;
-            (x, ms(run.all.value_at_quantile(1.0 - 10f64.powf(-x))))
-        };
-        Line { name: run.name.clone(), points: (0..=steps).map(point).collect() }
-    };
-    let lines: Vec<Line> = runs.iter().map(line).collect();
-    let text = |x: &f64| match x.round() as i32 {
-        0 => "fastest".to_owned(),
-        1 => "90 %".to_owned(),
-        2 => "99 %".to_owned(),
-        nines => format!("99.{} %", "9".repeat(nines as usize - 2)),
-    };
-    chart(area, "How long requests took", 0.0..most, ("so many were done within", &text), &lines)
-}
-
-fn draw_time<B: DrawingBackend>(area: &DrawingArea<B, Shift>, runs: &[Run]) -> Drawn
-where
-    B::ErrorType: 'static,
-{
-    let course = |intervals: &[(f64, Histogram<u64>)], name: String, part: f64| {
-        let there = intervals.iter().filter(|(_, one)| !one.is_empty());
-        Line { name, points: there.map(|(end, one)| (*end, ms(one.value_at_quantile(part)))).collect() }
-    };
-    let lines: Vec<Line> = match runs {
+/// The workload of each run, or one line if they share it.
+fn subtitle(runs: &[Run]) -> Vec<String> {
+    match runs {
         [run] => {
-            let mut lines = [("slowest", 1.0), ("99 %", 0.99), ("half", 0.5)]
-                .map(|(name, part)| course(&run.intervals, name.to_owned(), part))
-                .to_vec();
-            if !run.stalls.is_empty() {
-                lines.push(course(
-                    &run.stalls,
-                    "longest time in which a shard served nobody".to_owned(),
-                    1.0,
-                ));
-            }
-            lines
+            let size = format!("{} samples in {:.1} s", run.latency.len(), run.seconds);
+            vec![run.workload.as_ref().map_or(size.clone(), |workload| format!("{workload}; {size}"))]
         }
-        runs => runs.iter().map(|run| course(&run.intervals, format!("{}, 99 %", run.name), 0.99)).collect(),
+        _ if runs.iter().all(|run| run.workload == runs[0].workload) => {
+            Vec::from_iter(runs[0].workload.clone())
+        }
+        _ => {
+            runs.iter().filter_map(|run| Some(format!("{}: {}", run.name, run.workload.as_ref()?))).collect()
+        }
+    }
+}
+
+fn heading(canvas: &mut Canvas, text: &str) {
+    canvas.height += 16;
+    canvas.paragraph(text, HEADING);
+}
+
+fn run_stroke(index: usize) -> Stroke {
+    Stroke { colour: RUN_COLOURS[index % RUN_COLOURS.len()], width: 2, dash: DASHES[index % DASHES.len()] }
+}
+
+fn run_legend((index, run): (usize, &Run)) -> (Symbol, String) {
+    let name = run.api.as_ref().map_or(run.name.clone(), |api| format!("{}: {api}", run.name));
+    (Symbol::Line(run_stroke(index)), name)
+}
+
+/// ColorBrewer's Set3.
+fn stage_colour(stage: Stage) -> RGBColor {
+    match stage {
+        Stage::Receive => RGBColor(141, 211, 199),
+        Stage::Queue => RGBColor(255, 237, 111),
+        Stage::Forward => RGBColor(190, 186, 218),
+        Stage::Append => RGBColor(179, 222, 105),
+        Stage::Log => RGBColor(253, 180, 98),
+        Stage::Sync => RGBColor(128, 177, 211),
+        Stage::Replicate => RGBColor(251, 128, 114),
+        Stage::Wait => WHITE,
+        Stage::Read => RGBColor(188, 128, 189),
+        Stage::Work => RGBColor(217, 217, 217),
+        Stage::Answer => RGBColor(252, 205, 229),
+        Stage::Send => RGBColor(204, 235, 197),
+        Stage::Notice => RGBColor(255, 255, 179),
+    }
+}
+
+/// The position of a quantile on the percentile axis: 1 for p90, 2 for p99.
+fn nines(quantile: f64) -> f64 {
+    -(1.0 - quantile).log10()
+}
+
+/// The curve ends at the highest percentile that the number of samples supports.
+fn percentile_curve(run: &Run) -> Vec<(f64, u64)> {
+    let marked: Vec<(f64, u64)> = run.percentiles.iter().map(|at| (nines(at.quantile), at.ns)).collect();
+    let end = (run.latency.len() as f64).log10().min(NINES_MAX);
+    let steps = (0..=(end * POINTS_PER_NINE) as u32).map(|step| f64::from(step) / POINTS_PER_NINE);
+    let between = steps.filter(|x| marked.iter().all(|(marked, _)| (x - marked).abs() > 1e-6));
+    let mut curve: Vec<_> =
+        between.map(|x| (x, run.latency.value_at_quantile(1.0 - 10f64.powf(-x)))).collect();
+    curve.extend(marked);
+    curve.sort_by(|a, b| a.0.total_cmp(&b.0));
+    curve
+}
+
+fn percentile_panel(canvas: &mut Canvas, runs: &[Run], curves: &[Vec<(f64, u64)>], latency: &YAxis) {
+    heading(canvas, "Latency by percentile, whole run");
+    canvas.legend(&runs.iter().enumerate().map(run_legend).collect::<Vec<_>>());
+    let max = curves.iter().flatten().map(|(x, _)| (x - 1e-6).ceil()).fold(1.0, f64::max);
+    let positions = [nines(0.5), 1.0, 2.0, 3.0, 4.0, 5.0];
+    let labels = ["p50", "p90", "p99", "p99.9", "p99.99", "p99.999"].map(str::to_owned);
+    let ticks = positions.into_iter().zip(labels).filter(|(x, _)| *x <= max).collect();
+    let percentiles = XAxis { title: "Percentile", max, ticks };
+    let chart = Chart::new(canvas, &percentiles, latency);
+    for (index, curve) in curves.iter().enumerate() {
+        chart.series(canvas, curve, Symbol::Line(run_stroke(index)));
+    }
+    // The values of several runs would overlap.
+    let [run] = runs else { return };
+    let mut free_from = LEFT;
+    for percentile in &run.percentiles {
+        let (x, y) = chart.point(canvas, (nines(percentile.quantile), percentile.ns));
+        canvas.dot((x, y), run_stroke(0).colour);
+        // The curve only rises, so it never passes above and to the left of one of its points.
+        let text = duration_text(percentile.ns as f64);
+        if x - 4 - text_width(&text, LABEL) >= free_from {
+            canvas.label(&text, (x - 4, y - 13), HPos::Right);
+            free_from = x;
+        }
+    }
+}
+
+/// A line or a set of dots in the time panel.
+struct Series {
+    symbol: Symbol,
+    name: String,
+    values: Vec<(f64, u64)>,
+}
+
+/// p50, p99, maximum and stalls of a single run; p99 of each of several runs.
+fn time_series(runs: &[Run]) -> Vec<Series> {
+    let series = |symbol, name: &str, intervals: &[Interval], value: fn(&Interval) -> u64| Series {
+        symbol,
+        name: name.to_owned(),
+        values: intervals.iter().map(|interval| (interval.end_s, value(interval))).collect(),
     };
-    let end = lines.iter().flat_map(|line| line.points.last()).map(|(x, _)| *x).fold(1.0, f64::max);
-    chart(area, "In the course of time", 0.0..end, ("seconds", &|x| digits(*x)), &lines)
+    let [run] = runs else {
+        let p99 = |(index, run): (usize, &Run)| {
+            let (symbol, name) = run_legend((index, run));
+            series(symbol, &format!("{name}, p99"), &run.intervals, |interval| interval.p99_ns)
+        };
+        return runs.iter().enumerate().map(p99).collect();
+    };
+    let line = |dash| Symbol::Line(Stroke { dash, ..run_stroke(0) });
+    let mut all = vec![
+        series(line(DASHES[1]), "p50", &run.intervals, |interval| interval.p50_ns),
+        series(line(DASHES[0]), "p99", &run.intervals, |interval| interval.p99_ns),
+        series(line(DASHES[2]), "max", &run.intervals, |interval| interval.max_ns),
+        series(Symbol::Dot(BLACK), "longest shard stall", &run.stalls, |interval| interval.max_ns),
+    ];
+    all.retain(|series| !series.values.is_empty());
+    all
 }
 
-/// Each bar is the whole time of the requests around a quantile; its parts are what they waited for.
-fn draw_stages<B: DrawingBackend>(area: &DrawingArea<B, Shift>, runs: &[Run]) -> Drawn
-where
-    B::ErrorType: 'static,
-{
-    let text = |size: u32| (FONT, size).into_font().color(&BLACK);
-    let centre = Pos::new(HPos::Center, VPos::Center);
-    let (width, left) = (area.dim_in_pixel().0 as i32, 300);
-    area.draw(&Text::new("What they waited for", (width / 2, 16), text(TEXT + 5).pos(centre)))?;
-    let mut y = 40;
-    for run in runs {
-        for ((_, quantile), stages) in
-            QUANTILES.iter().zip(&run.stages).filter(|(_, stages)| !stages.is_empty())
-        {
-            let total: f64 = stages.iter().map(|(_, ms)| ms).sum();
-            let right = Pos::new(HPos::Right, VPos::Center);
-            let name = if runs.len() > 1 {
-                format!("{}, {quantile}", run.name)
-            } else {
-                format!("around {quantile}")
-            };
-            let name = format!("{name}: {}", time_text(total));
-            area.draw(&Text::new(name, (left - 10, y + BAR as i32 / 2 - 3), text(TEXT).pos(right)))?;
-            let mut x = f64::from(left);
-            for (stage, ms) in stages {
-                let length = ms / total * f64::from(width - left - 28);
-                draw_part(area, (x, y), length, (stage, *ms))?;
-                x += length;
+fn time_panel(canvas: &mut Canvas, series: &[Series], latency: &YAxis) {
+    heading(canvas, "Latency over time, per interval");
+    canvas.legend(&series.iter().map(|series| (series.symbol, series.name.clone())).collect::<Vec<_>>());
+    let end = series.iter().flat_map(|series| &series.values).map(|(x, _)| *x).fold(1.0, f64::max);
+    let seconds = XAxis::seconds(end);
+    let chart = Chart::new(canvas, &seconds, latency);
+    series.iter().for_each(|series| chart.series(canvas, &series.values, series.symbol));
+}
+
+/// One bar for each run and percentile. A bar is the whole latency at that percentile, divided into stages.
+fn stage_panel(canvas: &mut Canvas, runs: &[Run]) {
+    let has_stages = |percentile: &&Percentile| !percentile.stages.is_empty();
+    let stages = || runs.iter().flat_map(|run| &run.percentiles).flat_map(|percentile| &percentile.stages);
+    let used = Stage::ALL.iter().filter(|stage| stages().any(|(other, _)| other == *stage));
+    let legend: Vec<_> =
+        used.map(|stage| (Symbol::Bar(stage_colour(*stage)), stage.name().to_owned())).collect();
+    if !legend.is_empty() {
+        heading(canvas, "Stages of the requests at each percentile, whole run");
+        canvas.legend(&legend);
+        canvas.height += 8;
+        let ticks = [0.0, 25.0, 50.0, 75.0, 100.0].map(|percent| (percent, format!("{percent}%")));
+        let share = XAxis { title: "Share of the latency", max: 100.0, ticks: ticks.into() };
+        for (index, run) in runs.iter().enumerate() {
+            if runs.len() > 1 && run.percentiles.iter().any(|percentile| has_stages(&percentile)) {
+                canvas.legend(&[run_legend((index, run))]);
+                canvas.height += 8;
             }
-            y += BAR as i32;
+            run.percentiles
+                .iter()
+                .filter(has_stages)
+                .for_each(|percentile| stage_bar(canvas, &share, percentile));
         }
+        share.draw(canvas);
     }
-    Ok(())
+    for run in runs.iter().filter(|run| run.is_old_format) {
+        let note = "no stage breakdown, because an older version of ringlog recorded it";
+        canvas.paragraph(&format!("{}: {note}", run.name), LABEL);
+    }
 }
 
-fn draw_part<B: DrawingBackend>(
-    area: &DrawingArea<B, Shift>,
-    (x, y): (f64, i32),
-    length: f64,
-    (stage, ms): (&str, f64),
-) -> Drawn
-where
-    B::ErrorType: 'static,
-{
-    let at = Stage::ALL.iter().position(|other| other.name() == stage).unwrap_or(0);
-    let colour = COLOURS[1 + at % (COLOURS.len() - 1)].mix(0.45);
-    let corners = [(x as i32, y), ((x + length) as i32, y + BAR as i32 - 8)];
-    area.draw(&Rectangle::new(corners, colour.filled()))?;
-    area.draw(&Rectangle::new(corners, BLACK.mix(0.6)))?;
-    let full = format!("{stage} {}", time_text(ms));
-    let fits = |text: &str| length > text.len() as f64 * 7.5 + 8.0;
-    let name = if fits(&full) { full } else { stage.to_owned() };
-    if fits(&name) {
-        let centre = Pos::new(HPos::Center, VPos::Center);
-        let style = (FONT, TEXT).into_font().color(&BLACK).pos(centre);
-        area.draw(&Text::new(name, ((x + length / 2.0) as i32, y + BAR as i32 / 2 - 4), style))?;
+fn stage_bar(canvas: &mut Canvas, share: &XAxis, percentile: &Percentile) {
+    let (top, total_ns) = (canvas.height, percentile.ns as f64);
+    let middle = top + BAR_HEIGHT / 2;
+    canvas.label(percentile.name, (LEFT - 8, middle - 8), HPos::Right);
+    canvas.label(&duration_text(total_ns), (LEFT - 8, middle + 8), HPos::Right);
+    let (mut left, mut sum_ns) = (LEFT, 0.0);
+    for (stage, ns) in &percentile.stages {
+        sum_ns += ns;
+        let right = share.x(canvas, 100.0 * sum_ns / total_ns);
+        if right > left {
+            canvas.bar([(left, top), (right, top + BAR_HEIGHT)], stage_colour(*stage));
+        }
+        let labels = [format!("{} {}", stage.name(), duration_text(*ns)), stage.name().to_owned()];
+        if let Some(label) = labels.iter().find(|label| text_width(label, LABEL) + 4 <= right - left) {
+            canvas.label(label, ((left + right) / 2, middle), HPos::Center);
+        }
+        left = right;
     }
-    Ok(())
+    canvas.height += BAR_HEIGHT + 14;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_two_stages_or_runs_share_a_colour() {
+        let all: Vec<RGBColor> =
+            Stage::ALL.iter().map(|stage| stage_colour(*stage)).chain(RUN_COLOURS).collect();
+        assert!(all.iter().enumerate().all(|(index, colour)| !all[..index].contains(colour)));
+    }
 }

@@ -1,92 +1,287 @@
-//! HDR logs as runs to draw.
+//! Reads an HdrHistogram log into the figures that a plot shows. The tags are described in `record.rs`.
 
 use std::collections::BTreeMap;
-use std::fs;
-use std::path::Path;
-use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use hdrhistogram::Histogram;
 use hdrhistogram::serialization::Deserializer;
-use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
+use hdrhistogram::serialization::interval_log::{
+    IntervalLogHistogram, IntervalLogIterator, LogEntry, LogIteratorError,
+};
 
-use crate::cli::failure::Failure;
-use crate::cli::hdr::new_histogram;
-use crate::cli::latency::record::{QUANTILES, STALLS};
+use crate::cli::hdr::{self, new_histogram};
+use crate::cli::latency::record::{BY_LATENCY, STALLS, band_of};
 use crate::machine::latency::Stage;
 
-/// What one log says of one kind of requests.
+/// The percentiles that are marked on the curve and broken down by stage, with the samples that each needs.
+const PERCENTILES: [(&str, f64, u64); 4] =
+    [("p50", 0.5, 2), ("p90", 0.9, 10), ("p99", 0.99, 100), ("p99.9", 0.999, 1_000)];
+
+const NO_REQUESTS: &str = "the log contains no requests; record it while the broker is under load";
+
+/// The requests of one API in one log.
 pub struct Run {
-    /// That of the file, with the kind where the log names one.
+    /// The name in the legend.
     pub name: String,
-    /// All of it, in nanoseconds.
-    pub all: Histogram<u64>,
-    /// By when an interval was over, in seconds since the first began.
-    pub intervals: Vec<(f64, Histogram<u64>)>,
-    /// What requests around each of [`QUANTILES`] spent in each stage, ms.
-    pub stages: [Vec<(String, f64)>; QUANTILES.len()],
-    /// The times in which a shard served nobody, as [`intervals`](Self::intervals).
-    pub stalls: Vec<(f64, Histogram<u64>)>,
+    /// `None` in a log of `ringlog bench`.
+    pub api: Option<String>,
+    /// The log's description of its workload.
+    pub workload: Option<String>,
+    /// All requests, in nanoseconds.
+    pub latency: Histogram<u64>,
+    /// From the start of the first interval to the end of the last one.
+    pub seconds: f64,
+    /// Those of [`PERCENTILES`] for which there are enough samples.
+    pub percentiles: Vec<Percentile>,
+    /// The intervals that have requests.
+    pub intervals: Vec<Interval>,
+    /// The intervals that have stalls.
+    pub stalls: Vec<Interval>,
+    /// A broker's log with stages only at each interval's percentiles. These cannot be combined into those of the run.
+    pub is_old_format: bool,
 }
 
-type Tagged = BTreeMap<String, Vec<(Duration, Histogram<u64>)>>;
+/// A percentile of a whole run.
+pub struct Percentile {
+    pub name: &'static str,
+    pub quantile: f64,
+    pub ns: u64,
+    /// Nanoseconds per stage, which add up to `ns`. Empty if the log has no stages.
+    pub stages: Vec<(Stage, f64)>,
+}
 
-/// Reads a log. Of several kinds of requests it takes `api`, or the one that has most.
-pub fn run(file: &Path, api: Option<&str>) -> Result<Run, Failure> {
-    let wrong = |what: &str| Failure::failed(format!("{}: {what}", file.display()));
-    let bytes = fs::read(file).map_err(|error| wrong(&error.to_string()))?;
-    let mut tagged = parse(&bytes).map_err(|what| wrong(&format!("not a HdrHistogram log: {what}")))?;
-    let stalls = by_end(tagged.remove(STALLS).unwrap_or_default());
-    let is_kind = |tag: &&String| !tag.contains('/');
-    let count = |tag: &&String| tagged[*tag].iter().map(|(_, one)| one.len()).sum::<u64>();
-    let kinds: Vec<&String> = tagged.keys().filter(is_kind).collect();
-    // What the generator writes is of one kind, and has no name.
-    let kind = match api.filter(|_| !tagged.contains_key("")) {
-        Some(api) => kinds.iter().find(|kind| **kind == api).ok_or_else(|| {
-            let there: Vec<&str> = kinds.iter().map(|kind| kind.as_str()).collect();
-            wrong(&format!("it has no `{api}`, but {}", there.join(", ")))
-        })?,
-        None => kinds.iter().max_by_key(|kind| count(kind)).ok_or_else(|| wrong("it has no histogram"))?,
-    };
-    let kind = (*kind).clone();
-    let stages = QUANTILES.map(|(_, quantile)| stages_at(&tagged, &kind, quantile));
-    let own = tagged.remove(&kind).expect("it was found there");
-    let mut all = new_histogram();
-    own.iter().for_each(|(_, one)| all.add(one).expect("it grows as needed"));
-    if all.is_empty() {
-        return Err(wrong("it has no requests"));
+/// One interval of a log.
+pub struct Interval {
+    /// Seconds since the start of the log.
+    pub end_s: f64,
+    pub p50_ns: u64,
+    pub p99_ns: u64,
+    pub max_ns: u64,
+}
+
+/// The lines of a log by tag. They stay encoded until needed, since a decoded histogram takes about 200 KB.
+type Lines<'a> = BTreeMap<&'a str, Vec<IntervalLogHistogram<'a>>>;
+
+/// Reads the requests of `api`, or of the API with the most requests.
+pub fn run(name: String, log: &[u8], api: Option<&str>) -> Result<Run, String> {
+    let lines = parse(log)?;
+    let tag = choose_api(&lines, api)?;
+    let (latency, intervals) = merge(&lines, tag)?;
+    if latency.is_empty() {
+        return Err(NO_REQUESTS.to_owned());
     }
-    let name = super::name_of(file);
-    let name = if kind.is_empty() { name } else { format!("{name}: {kind}") };
-    Ok(Run { name, all, intervals: by_end(own), stages, stalls })
-}
-
-fn by_end(all: Vec<(Duration, Histogram<u64>)>) -> Vec<(f64, Histogram<u64>)> {
-    all.into_iter().map(|(end, one)| (end.as_secs_f64(), one)).collect()
-}
-
-/// The mean of what the intervals say of each stage, in the order in which requests pass them.
-fn stages_at(tagged: &Tagged, kind: &str, quantile: &str) -> Vec<(String, f64)> {
-    let mean = |stage: &Stage| {
-        let found = tagged.get(&format!("{kind}/{}@{quantile}", stage.name()))?;
-        let sum: f64 = found.iter().map(|(_, one)| one.mean()).sum();
-        // Where an interval says nothing of it no time was spent in it.
-        Some((stage.name().to_owned(), sum / 1e6 / tagged[kind].len() as f64))
+    let mut stages = Vec::new();
+    // The time that a client asked to wait is not part of the latency.
+    for stage in Stage::ALL.iter().filter(|stage| **stage != Stage::Wait) {
+        stages.push((*stage, merge(&lines, &format!("{tag}/{}{BY_LATENCY}", stage.name()))?.0));
+    }
+    let percentile = |(name, quantile, _): (&'static str, f64, u64)| {
+        let ns = latency.value_at_quantile(quantile);
+        Percentile { name, quantile, ns, stages: breakdown(&stages, ns) }
     };
-    Stage::ALL.iter().filter_map(mean).filter(|(stage, _)| stage != "wait").collect()
+    let supported = PERCENTILES.into_iter().filter(|(.., samples)| latency.len() >= *samples);
+    let percentiles = supported.map(percentile).collect();
+    let start_s = lines[tag][0].start_timestamp().as_secs_f64();
+    let end_s = intervals.iter().map(|interval| interval.end_s).fold(0.0, f64::max);
+    let has_tag = |suffix: &str| lines.keys().any(|tag| tag.ends_with(suffix));
+    Ok(Run {
+        name,
+        api: (!tag.is_empty()).then(|| tag.to_owned()),
+        workload: hdr::read_workload(log),
+        latency,
+        seconds: (end_s - start_s).max(1e-3),
+        percentiles,
+        intervals,
+        stalls: merge(&lines, STALLS)?.1,
+        is_old_format: has_tag("@p50") && !has_tag(BY_LATENCY),
+    })
 }
 
-fn parse(bytes: &[u8]) -> Result<Tagged, String> {
-    let (mut tagged, mut deserializer) = (Tagged::new(), Deserializer::new());
-    for entry in IntervalLogIterator::new(bytes) {
-        let LogEntry::Interval(interval) = entry.map_err(|error| format!("{error:?}"))? else { continue };
-        let encoded = STANDARD.decode(interval.encoded_histogram()).map_err(|error| error.to_string())?;
+/// Divides a latency among the stages as the requests of its band divided their time, over the whole run.
+fn breakdown(stages: &[(Stage, Histogram<u64>)], latency_ns: u64) -> Vec<(Stage, f64)> {
+    let band = band_of(latency_ns);
+    let in_band = |by_latency: &Histogram<u64>| -> f64 {
+        let values = by_latency.iter_recorded().filter(|value| band_of(value.value_iterated_to()) == band);
+        values.map(|value| value.count_at_value() as f64).sum()
+    };
+    let spent = stages.iter().map(|(stage, by_latency)| (*stage, in_band(by_latency)));
+    let spent: Vec<(Stage, f64)> = spent.filter(|(_, ns)| *ns > 0.0).collect();
+    let total: f64 = spent.iter().map(|(_, ns)| ns).sum();
+    spent.into_iter().map(|(stage, ns)| (stage, ns / total * latency_ns as f64)).collect()
+}
+
+fn choose_api<'a>(lines: &Lines<'a>, wanted: Option<&str>) -> Result<&'a str, String> {
+    let apis: Vec<&str> = lines.keys().copied().filter(|tag| !tag.contains('/') && *tag != STALLS).collect();
+    if apis.is_empty() {
+        return Err(NO_REQUESTS.to_owned());
+    }
+    // A log of `ringlog bench` has no tags, and can be compared with any API.
+    if let Some(wanted) = wanted.filter(|_| !lines.contains_key("")) {
+        let unknown =
+            || format!("the log has no {wanted} requests; set --api to one of: {}", apis.join(", "));
+        return apis.iter().copied().find(|api| *api == wanted).ok_or_else(unknown);
+    }
+    let mut busiest = (0, apis[0]);
+    for api in apis {
+        busiest = busiest.max((merge(lines, api)?.0.len(), api));
+    }
+    Ok(busiest.1)
+}
+
+/// The sum of the histograms with a tag, and a summary of each one that is not empty.
+fn merge(lines: &Lines<'_>, tag: &str) -> Result<(Histogram<u64>, Vec<Interval>), String> {
+    let (mut sum, mut intervals, mut deserializer) = (new_histogram(), Vec::new(), Deserializer::new());
+    for line in lines.get(tag).into_iter().flatten() {
+        let end_s = line.start_timestamp().as_secs_f64() + line.duration().as_secs_f64();
+        let damaged =
+            |error: &dyn std::fmt::Display| format!("the histogram at {end_s:.3} s is damaged: {error}");
+        let encoded = STANDARD.decode(line.encoded_histogram()).map_err(|error| damaged(&error))?;
         let histogram: Histogram<u64> =
-            deserializer.deserialize(&mut encoded.as_slice()).map_err(|error| format!("{error:?}"))?;
-        let tag = interval.tag().map_or(String::new(), |tag| tag.as_str().to_owned());
-        let end = interval.start_timestamp() + interval.duration();
-        tagged.entry(tag).or_default().push((end, histogram));
+            deserializer.deserialize(&mut encoded.as_slice()).map_err(|error| damaged(&error))?;
+        sum.add(&histogram).map_err(|error| damaged(&error))?;
+        if !histogram.is_empty() {
+            let [p50_ns, p99_ns] = [0.5, 0.99].map(|quantile| histogram.value_at_quantile(quantile));
+            intervals.push(Interval { end_s, p50_ns, p99_ns, max_ns: histogram.max() });
+        }
     }
-    Ok(tagged)
+    Ok((sum, intervals))
+}
+
+fn parse(log: &[u8]) -> Result<Lines<'_>, String> {
+    let mut lines = Lines::new();
+    for entry in IntervalLogIterator::new(log) {
+        let entry = entry.map_err(|LogIteratorError::ParseError { offset }| {
+            let line = 1 + log[..offset].iter().filter(|byte| **byte == b'\n').count();
+            format!(
+                "line {line} is incomplete or not in HdrHistogram log format; use a file written by \
+                 `ringlog latency --record` or `ringlog bench --hdr`"
+            )
+        })?;
+        if let LogEntry::Interval(line) = entry {
+            lines.entry(line.tag().map_or("", |tag| tag.as_str())).or_default().push(line);
+        }
+    }
+    Ok(lines)
+}
+
+#[cfg(test)]
+mod tests {
+    use hdrhistogram::serialization::V2DeflateSerializer;
+
+    use super::*;
+    use crate::cli::latency::plot::draw;
+    use crate::cli::latency::record;
+    use crate::machine::latency::Trace;
+    use crate::telemetry::report::Report;
+    use crate::telemetry::requests::RequestTimes;
+
+    /// A count of requests, and the microseconds that each spent in each stage.
+    type Requests<'a> = (u64, &'a [(Stage, u64)]);
+
+    const FAST: &[(Stage, u64)] = &[(Stage::Append, 100), (Stage::Sync, 400)];
+    const SLOW_SYNC: &[(Stage, u64)] = &[(Stage::Append, 100), (Stage::Sync, 7_900)];
+    const STALLED: &[(Stage, u64)] = &[(Stage::Queue, 60_000), (Stage::Sync, 7_000)];
+
+    /// The log that `ringlog latency --record` writes for these intervals of one second.
+    fn recording(intervals: &[&[Requests<'_>]]) -> String {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let (mut out, mut serializer) = (hdr::create(Some(file.path())).unwrap(), V2DeflateSerializer::new());
+        let mut log = hdr::begin(&mut out, &mut serializer, "test").unwrap();
+        let (times, mut before) = (RequestTimes::default(), Report::default());
+        for (second, requests) in (0..).zip(intervals) {
+            for (count, stages) in *requests {
+                let (mut trace, mut now_ns) = (Trace::new(0), 0);
+                for (stage, us) in *stages {
+                    now_ns += us * 1_000;
+                    trace.mark(*stage, now_ns);
+                }
+                (0..*count).for_each(|_| times.record(0, &trace));
+            }
+            let executors = vec![times.report("shard 0".into(), |_| "Produce")];
+            let now = Report { node_id: 1, uptime_ms: (second + 1) * 1_000, executors };
+            record::write(&mut log, &now.since(&before), second * 1_000, 1_000).unwrap();
+            before = now;
+        }
+        drop(log);
+        drop(out);
+        std::fs::read_to_string(file.path()).unwrap()
+    }
+
+    /// Six intervals, of which one has a stall. The mean of their p99.9 is 18 ms, but the run's p99.9 is 67 ms.
+    fn rare_stall() -> String {
+        let calm: &[Requests<'_>] = &[(980, FAST), (20, SLOW_SYNC)];
+        recording(&[calm, calm, &[(970, FAST), (30, STALLED)], calm, calm, calm])
+    }
+
+    fn read(log: &str) -> Run {
+        run("run".into(), log.as_bytes(), None).unwrap()
+    }
+
+    fn svg(run: Run) -> String {
+        draw::plot(1200, None, &[run]).svg()
+    }
+
+    #[track_caller]
+    fn assert_stages(percentile: &Percentile, expected: &[(Stage, u64)]) {
+        let found = &percentile.stages;
+        let sum: f64 = found.iter().map(|(_, ns)| ns).sum();
+        assert!((sum - percentile.ns as f64).abs() < 1.0, "{found:?} add up to {}", percentile.ns);
+        assert_eq!(found.len(), expected.len(), "{found:?}");
+        for ((stage, ns), (expected, us)) in found.iter().zip(expected) {
+            assert!(stage == expected && (ns / 1e3 / *us as f64 - 1.0).abs() < 0.02, "{found:?}");
+        }
+    }
+
+    #[test]
+    fn stages_are_those_of_the_requests_at_the_percentile_of_the_whole_run() {
+        let run = read(&rare_stall());
+        assert_eq!(run.percentiles.len(), 4);
+        for (percentile, expected) in run.percentiles.iter().zip([FAST, FAST, SLOW_SYNC, STALLED]) {
+            assert_stages(percentile, expected);
+        }
+        let svg = svg(run);
+        assert_eq!(svg.matches("\n66.6 ms\n").count(), 2, "p99.9 on the curve and at its bar: {svg}");
+        assert!(svg.contains("Produce latency at 1000 requests/s") && svg.contains("queue 59.6 ms"), "{svg}");
+    }
+
+    #[test]
+    fn intervals_are_weighted_by_their_requests() {
+        let run = read(&recording(&[&[(900, &[(Stage::Sync, 1_000)])], &[(100, &[(Stage::Log, 1_000)])]]));
+        assert_stages(&run.percentiles[0], &[(Stage::Log, 100), (Stage::Sync, 900)]);
+    }
+
+    #[test]
+    fn requested_waits_and_percentiles_without_enough_samples_are_left_out() {
+        let run = read(&recording(&[&[(99, &[(Stage::Wait, 500_000), (Stage::Read, 200)])]]));
+        assert_eq!(run.percentiles.iter().map(|at| at.name).collect::<Vec<_>>(), ["p50", "p90"]);
+        assert_stages(&run.percentiles[1], &[(Stage::Read, 200)]);
+    }
+
+    #[test]
+    fn an_older_log_is_plotted_without_stages() {
+        let log: String =
+            rare_stall().split_inclusive('\n').filter(|line| !line.contains(BY_LATENCY)).collect();
+        assert!(log.contains("Tag=Produce/sync@p99.9,"), "the tags of older versions are still written");
+        let svg = svg(read(&log));
+        assert!(
+            svg.contains("66.6 ms") && svg.contains("no stage breakdown") && !svg.contains("sync"),
+            "{svg}"
+        );
+    }
+
+    #[test]
+    fn a_single_request_is_plotted() {
+        assert!(svg(read(&recording(&[&[(1, FAST)]]))).contains("<circle"));
+    }
+
+    #[test]
+    fn errors_name_the_cause() {
+        let error = |log: &str| run(String::new(), log.as_bytes(), None).err().unwrap();
+        assert!(
+            error("#comment\ntext\n").starts_with("line 2 is incomplete or not in HdrHistogram log format")
+        );
+        assert!(error("0.000,1.000,1.000,AAAA\n").starts_with("the histogram at 1.000 s is damaged"));
+        assert!(error("").starts_with("the log contains no requests"));
+    }
 }
