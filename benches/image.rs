@@ -123,16 +123,23 @@ fn main() {
     let (small, large) = (applied(&one), applied(&fence));
     let bytes = before.snapshot().expect("there is something").encode();
     let rows = [
-        ("copy of the image", median(|| before.clone())),
-        ("apply: a topic of one partition", median(|| applied(&one))),
-        ("what differs after that", median(|| Delta::between(&before, &small))),
-        ("decide: a broker is fenced", median(|| cluster.decide(&Command::FenceBroker { id: 1, epoch: 0 }))),
-        ("apply: a broker is fenced", median(|| applied(&fence))),
-        ("what differs after that", median(|| Delta::between(&before, &large))),
-        ("snapshot as bytes", median(|| before.snapshot().map(|snapshot| snapshot.encode()))),
-        ("image of those bytes", median(|| Batch::decode(&bytes).map(|snapshot| Image::restore(&snapshot)))),
+        ("clone the image", median(|| before.clone())),
+        ("apply: create one partition", median(|| applied(&one))),
+        ("delta: create one partition", median(|| Delta::between(&before, &small))),
+        ("decide: fence a broker", median(|| cluster.decide(&Command::FenceBroker { id: 1, epoch: 0 }))),
+        ("apply: fence a broker", median(|| applied(&fence))),
+        ("delta: fence a broker", median(|| Delta::between(&before, &large))),
+        ("encode a snapshot", median(|| before.snapshot().map(|snapshot| snapshot.encode()))),
+        (
+            "restore from a snapshot",
+            median(|| Batch::decode(&bytes).map(|snapshot| Image::restore(&snapshot))),
+        ),
     ];
-    println!("a fenced broker is {} records; a snapshot is {} KiB", fence.records.len(), bytes.len() >> 10);
+    println!(
+        "fencing a broker writes {} records; a snapshot is {} KiB",
+        fence.records.len(),
+        bytes.len() >> 10
+    );
     let least = rows.iter().map(|(_, time)| *time).min().unwrap_or(1).max(1);
     for (what, time) in rows {
         println!("{what:<32} {:>9} us {:>8.1} x", time / 1000, time as f64 / least as f64);

@@ -73,21 +73,19 @@ pub fn run(away_s: u64) {
     let highest = number(&produce(&cluster, "max", HIGHEST_S), "mb_per_s");
     let rate_mb = (highest / 2.0).max(1.0) as u64;
     println!(
-        "highest rate {highest:.0} MB/s; from here on {rate_mb} MB/s in requests of 64 KiB, acks=all, 3 replicas"
+        "maximum rate {highest:.0} MB/s; measuring at {rate_mb} MB/s, 64 KiB requests, acks=all, replication factor 3"
     );
 
     let before = delays(&cluster);
     let calm = (0..away_s.div_ceil(WINDOW_S).max(3)).map(|_| p99_ms(&cluster, rate_mb)).collect();
     let after = delays(&cluster);
     let [median, most] = [0.5, 0.999].map(|part| quantile_ms(&before, &after, part));
-    println!(
-        "followers have what was written within {median} ms, p99.9 within {most} ms (bounds of buckets)"
-    );
+    println!("replication lag: p50 {median} ms, p99.9 {most} ms (upper bounds of histogram buckets)");
     let (calm, calm_worst) = tail(calm);
-    println!("p99 of produce, median and worst of {WINDOW_S} s: {calm:.1} and {calm_worst:.1} ms");
+    println!("produce p99 per {WINDOW_S} s window: median {calm:.1} ms, worst {calm_worst:.1} ms");
 
     for limit in [None, Some(2 * rate_mb)] {
-        let name = limit.map_or("no limit".into(), |limit| format!("at most {limit} MB/s"));
+        let name = limit.map_or("unthrottled".into(), |limit| format!("throttled to {limit} MB/s"));
         if let Some(limit) = limit {
             let rate = (limit * 1_000_000).to_string();
             let settings = [("follower.replication.throttled.rate", Some(rate.as_str()))];
@@ -98,8 +96,8 @@ pub fn run(away_s: u64) {
         let (missed_mb, took_ms, busy) = come_back(&mut cluster, rate_mb, away_s);
         let (busy, busy_worst) = tail(busy);
         println!(
-            "while one that missed {missed_mb} MB catches up within {:.1} s, {name}: {busy:.1} and {busy_worst:.1} ms, \
-             {:.1} times",
+            "catch-up of {missed_mb} MB in {:.1} s, {name}: produce p99 median {busy:.1} ms, worst {busy_worst:.1} ms, \
+             {:.1} times the median before",
             took_ms as f64 / 1000.0,
             busy / calm
         );

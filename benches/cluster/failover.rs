@@ -70,7 +70,7 @@ pub fn run(nodes: &mut Nodes, rounds: usize, request_bytes: usize) {
     gaps.iter().for_each(|(what, times)| show((what, times.clone())));
     let requests = account(nodes, &acknowledged);
     let rate = requests as f64 * request_bytes as f64 / 1e6 / seconds;
-    println!("\n{requests} requests were acknowledged, {rate:.0} MB/s over all, and the logs are as long.");
+    println!("\n{requests} requests acknowledged, {rate:.0} MB/s on average; the log end offsets match.");
 }
 
 /// Writes until it is over. Returns how many requests were acknowledged.
@@ -106,7 +106,7 @@ fn round(
         gaps.entry(what).or_default().extend(gap_ms.map(|ms| ms * 1000));
     };
     go_on(told);
-    note(nodes, "for comparison: all three run".to_owned(), go_on(told).into_iter().max());
+    note(nodes, "baseline: no fault".to_owned(), go_on(told).into_iter().max());
     end(nodes, victim);
     let found = go_on(told);
     for (role, leads) in [("leader", true), ("follower", false)] {
@@ -116,7 +116,7 @@ fn round(
     }
     nodes.start_again(victim);
     make_whole(nodes);
-    note(nodes, "while it returns, catches up and leads again".to_owned(), go_on(told).into_iter().max());
+    note(nodes, "the broker returns, catches up and leads again".to_owned(), go_on(told).into_iter().max());
 }
 
 /// Waits until all producers have gone on for a while. The longest time without an acknowledgement of each since the last call, ms.
@@ -157,7 +157,7 @@ fn account(nodes: &Nodes, acknowledged: &[i32]) -> i64 {
         let more = found.2 - i64::from(*told);
         assert!(
             (0..=1).contains(&more),
-            "partition {partition} ends at {}, {told} were acknowledged",
+            "partition {partition} has end offset {}, but {told} records were acknowledged",
             found.2
         );
     }

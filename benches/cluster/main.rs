@@ -36,36 +36,39 @@ const PATIENCE_NS: u64 = 120_000_000_000;
 const LOOK: Duration = Duration::from_millis(1);
 
 #[derive(Parser, Debug)]
-#[command(name = "cluster", about = "What three brokers take to agree, for Ringlog and Kafka")]
+#[command(
+    name = "cluster",
+    about = "Benchmark metadata changes and failover with three brokers, for Ringlog and Kafka"
+)]
 struct Args {
-    /// Who takes part, in this order
+    /// Brokers to measure, in this order
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "ringlog,kafka")]
     peers: Vec<PeerKind>,
-    /// Controllers killed, one after the other
+    /// Number of times to kill the active controller
     #[arg(long, value_name = "N", default_value_t = 20)]
     elections: usize,
-    /// Changes of each kind
+    /// Number of metadata changes of each kind
     #[arg(long, value_name = "N", default_value_t = 300)]
     changes: usize,
-    /// Partitions created by one request
+    /// Partitions to create in one request
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     partitions: i32,
-    /// Replicas of each of them
+    /// Replication factor of those partitions
     #[arg(long, value_name = "N", default_value_t = 1)]
     replicas: i16,
-    /// Seconds without a request
+    /// Seconds to measure idle CPU use
     #[arg(long, value_name = "N", default_value_t = 10)]
     idle: u64,
-    /// Instead: so often the controller and another broker are killed, and stopped, under full load
+    /// Measure failover instead: each round kills and stops the controller and another broker under full load
     #[arg(long, value_name = "ROUNDS")]
     failover: Option<usize>,
-    /// Instead: seconds of full load on a disk that stands still for 500 ms every ten seconds
+    /// Count controller elections instead, under full load on a disk that stalls for 500 ms every 10 s
     #[arg(long, value_name = "SECONDS")]
     stable: Option<u64>,
-    /// Instead: how far followers trail, and the tail while a broker returns that was away for so many seconds
+    /// Measure replication lag instead, and produce latency while a broker catches up after this much downtime
     #[arg(long, value_name = "SECONDS")]
     behind: Option<u64>,
-    /// Given by `cargo bench`. Without it (`cargo test --benches`) the small form runs
+    /// Passed by `cargo bench`; without it (`cargo test --benches`) a smoke test runs
     #[arg(long, hide = true)]
     bench: bool,
 }
@@ -95,7 +98,7 @@ fn main() {
     }
     for peer in &args.peers {
         println!("\n{peer:?}, 3 brokers\n");
-        println!("| what | p50 | p99 | max | of |\n| --- | --- | --- | --- | --- |");
+        println!("| operation | p50 | p99 | max | samples |\n| --- | --- | --- | --- | --- |");
         match args.failover {
             Some(rounds) => failover::run(&mut Nodes::start(*peer), rounds, 64 << 10),
             None => measure(*peer, &args),
@@ -127,15 +130,15 @@ fn timed<T>(run: impl FnOnce() -> T) -> (u64, T) {
 
 fn measure(peer: PeerKind, args: &Args) {
     let (took, mut nodes) = timed(|| Nodes::start(peer));
-    show(("all ready after they were started", vec![took]));
-    show(("20 topics of 5 partitions at once then: all brokers have them", vec![burst(&nodes)]));
+    show(("start until all brokers are ready", vec![took]));
+    show(("create 20 topics of 5 partitions concurrently, until all brokers list them", vec![burst(&nodes)]));
     let leader = leader(&nodes, None).0;
     let other = nodes.ids().into_iter().find(|id| *id != leader).expect("there are three");
-    show(("a setting changed at the controller", settings(&nodes, leader, args.changes)));
-    show(("a topic created at the controller", topics(&nodes, leader, "led", args.changes)));
-    show(("a topic created at another broker", topics(&nodes, other, "forwarded", args.changes)));
+    show(("change a topic config through the controller", settings(&nodes, leader, args.changes)));
+    show(("create a topic through the controller", topics(&nodes, leader, "led", args.changes)));
+    show(("create a topic through another broker", topics(&nodes, other, "forwarded", args.changes)));
     let (took, partitions) = many(&nodes, other, "many", args.partitions, args.replicas);
-    let name = format!("{partitions} partitions by one request, until the last is led at all");
+    let name = format!("create {partitions} partitions in one request, until all have a leader");
     show((&name, vec![took]));
     if args.idle > 0 {
         let mut there = partitions;
@@ -143,7 +146,10 @@ fn measure(peer: PeerKind, args: &Args) {
             there += many(&nodes, other, &format!("many-{there}"), args.partitions - there, args.replicas).1;
         }
         let cpu = nodes.idle_percent(args.idle);
-        let name = format!("CPU of all three while idle, {there} partitions of {} replicas", args.replicas);
+        let name = format!(
+            "idle CPU of all three brokers, {there} partitions, replication factor {}",
+            args.replicas
+        );
         println!("| {name} | {cpu:.1} % of a core | | | {} s |", args.idle);
     }
     let (mut elected, mut decided) = (Vec::new(), Vec::new());
@@ -152,8 +158,8 @@ fn measure(peer: PeerKind, args: &Args) {
         elected.push(new);
         decided.push(change);
     }
-    show(("controller killed: another one is named", elected));
-    show(("controller killed: the next topic is created", decided));
+    show(("controller killed, until a new one is elected", elected));
+    show(("controller killed, until a topic is created", decided));
 }
 
 fn created(client: &mut Client, name: &str, partitions: i32, replicas: i16) -> i16 {
@@ -180,7 +186,7 @@ fn wait_led(client: &mut Client, name: &str, partitions: i32) {
 fn until(mut is_so: impl FnMut() -> bool) {
     let deadline = monotonic_ns() + PATIENCE_NS;
     while !is_so() {
-        assert!(monotonic_ns() < deadline, "it does not come to be so");
+        assert!(monotonic_ns() < deadline, "timed out waiting for the cluster");
         std::thread::sleep(LOOK);
     }
 }
@@ -239,7 +245,7 @@ fn many(nodes: &Nodes, at: i32, name: &str, mut partitions: i32, replicas: i16) 
         match error {
             0 => return (took, partitions),
             TOO_MANY if partitions > 1 => partitions /= 2,
-            _ => panic!("{partitions} partitions are refused: error {error}"),
+            _ => panic!("cannot create {partitions} partitions: error code {error}"),
         }
     }
 }

@@ -20,7 +20,7 @@ const RETENTION_BYTES: &str = "134217728";
 /// Loads three brokers for so many seconds and prints how often the term changed.
 pub fn run(seconds: u64) {
     let disk = SmallDisk::of(DISK_BYTES)
-        .unwrap_or_else(|why| panic!("a disk to stall needs a user who may mount: {why}"));
+        .unwrap_or_else(|why| panic!("cannot mount a loop device; run --stable as root: {why}"));
     let settings = ["wal.max.bytes=268435456", "log.retention.check.interval.ms=1000"];
     let nodes = Nodes::Ringlog(Cluster::start_in(3, &disk.mount_point(), &settings));
     let configs = [("retention.bytes", RETENTION_BYTES), ("segment.bytes", "33554432")];
@@ -48,7 +48,7 @@ pub fn run(seconds: u64) {
     }
     let status = load.wait().expect("it was started");
     println!(
-        "{seconds} s of load, {stalls} stalls of {} ms: term {} to {}, {changes} changes; the load ended with {status}",
+        "{seconds} s of load, {stalls} disk stalls of {} ms: Raft term {} to {}, {changes} changes; `ringlog bench` ended with {status}",
         STALL.as_millis(),
         before.1,
         known.1

@@ -222,7 +222,7 @@ impl Bare {
         let (key, version) = (body.peek_bytes(0..2), body.peek_bytes(2..4));
         let (key, version) =
             (i16::from_be_bytes([key[0], key[1]]), i16::from_be_bytes([version[0], version[1]]));
-        let key = ApiKey::try_from(key).map_err(|()| "an unknown API")?;
+        let key = ApiKey::try_from(key).map_err(|()| "unknown API key")?;
         let id = RequestHeader::decode(&mut body, key.request_header_version(version))?.correlation_id;
         let mut topics = lock(&self.topics);
         match key {
@@ -266,13 +266,13 @@ impl Bare {
                     });
                 encoded(id, version, &ListOffsetsResponse::default().with_topics(topics.collect()))
             }
-            other => Err(format!("{other:?} is not served").into()),
+            other => Err(format!("the bare path does not support {other:?}").into()),
         }
     }
 
     /// One broker that leads everything.
     fn metadata(&self, topics: &HashMap<String, i32>, names: Vec<TopicName>) -> Outcome<MetadataResponse> {
-        let (host, port) = self.address.rsplit_once(':').ok_or("no port")?;
+        let (host, port) = self.address.rsplit_once(':').ok_or("the address has no port")?;
         let broker = MetadataResponseBroker::default()
             .with_node_id(BrokerId(1))
             .with_host(StrBytes::from_string(host.to_owned()))

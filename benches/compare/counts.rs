@@ -140,7 +140,8 @@ impl Counts {
     fn read(peer: &Peer, file: &Path) -> Outcome<Counts> {
         let text = fs::read_to_string(file)?;
         let mut numbers = text.split(' ').map(str::parse::<f64>);
-        let mut next = || -> Outcome<f64> { Ok(numbers.next().ok_or("too few counts")??) };
+        let mut next =
+            || -> Outcome<f64> { Ok(numbers.next().ok_or("the counts file has too few values")??) };
         let (allocations, bytes, copied) = (next()?, next()?, next()?);
         let mut switches = 0.0;
         for thread in fs::read_dir(format!("/proc/{}/task", peer.pids[0]))? {
@@ -178,7 +179,8 @@ pub fn run(peer: &Peer, scale: &Scale, file: &Path) -> Outcome<Vec<(&'static str
             Command::new("kill").args(["-INT", &load.id().to_string()]).status()?;
         }
         let found: serde_json::Value = serde_json::from_slice(&load.wait_with_output()?.stdout)?;
-        let requests_per_s = found["requests_per_s"].as_f64().ok_or("the generator does not say its rate")?;
+        let requests_per_s =
+            found["requests_per_s"].as_f64().ok_or("`ringlog bench` reported no requests_per_s")?;
         let requests = requests_per_s * (after.at_ns - before.at_ns) as f64 / 1e9;
         let mut figures = vec![
             ("allocations", (after.allocations - before.allocations) / requests),

@@ -41,48 +41,57 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 type Figures = Vec<(&'static str, f64)>;
 
 #[derive(Parser, Debug)]
-#[command(name = "compare", about = "Ringlog and Kafka in turn, with the same generator")]
+#[command(name = "compare", about = "Benchmark Ringlog and Kafka in turn, with the same load generator")]
 struct Args {
-    /// Rounds; every peer is started and measured once in each
+    /// Number of rounds; each round starts and measures every broker once
     #[arg(long, value_name = "N", default_value_t = 5)]
     rounds: usize,
-    /// Who takes part, in this order
+    /// Brokers to measure, in this order
     #[arg(long, value_name = "LIST", value_delimiter = ',', default_value = "ringlog,kafka")]
     peers: Vec<PeerKind>,
-    /// Three brokers of each, every record on all of them; `acks=all` waits for two at least
+    /// Use clusters of three brokers, with replication factor 3 and min.insync.replicas=2
     #[arg(long)]
     replicated: bool,
-    /// Only rows whose name contains this text; repeatable
+    /// Run only the workloads whose name contains this text; repeatable
     #[arg(long, value_name = "TEXT")]
     only: Vec<String>,
-    /// Measured seconds of each row
+    /// Seconds to measure each workload
     #[arg(long, value_name = "N", default_value_t = 10)]
     seconds: u64,
-    /// Small form: one round of Ringlog alone, one second a row, no figure to be believed
+    /// Smoke test: one round without Kafka and one second per workload; the figures are meaningless
     #[arg(long)]
     quick: bool,
     /// The script that runs Kafka
     #[arg(long, value_name = "FILE", default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/tools/peers/kafka/kafka"))]
     kafka: PathBuf,
-    /// Folder of data and results; data are deleted after each peer's turn
+    /// Directory for data and results; the data are deleted after each broker's turn
     #[arg(long, value_name = "DIR", default_value = concat!(env!("CARGO_TARGET_TMPDIR"), "/compare"))]
     out: PathBuf,
-    /// Add to the results of former runs that are in --out
+    /// Add to the earlier results in --out
     #[arg(long)]
     add: bool,
-    /// Write the results for people to `performance.md` in this folder, with pictures; those of three brokers to
-    /// `performance-replicated.md`
+    /// Write `performance.md` (with --replicated, `performance-replicated.md`) and its plots to this directory
     #[arg(long, value_name = "DIR")]
     report: Option<PathBuf>,
-    /// Be the bare program instead, at this address, with data in --out
+    /// Run the bare path server at this address, with its data in --out
     #[arg(long, value_name = "HOST:PORT", hide = true)]
     bare: Option<String>,
-    /// Port to listen on; Kafka's quorum takes the one 100 above. Below the range that outgoing connections use
+    /// Client port; the quorum uses this port plus 100. Keep both below the ephemeral port range
     #[arg(long, value_name = "PORT", default_value_t = 28092)]
     port: u16,
-    /// Given by `cargo bench`. Without it (`cargo test --benches`) the small form runs
+    /// Passed by `cargo bench`; without it (`cargo test --benches`) the smoke test runs
     #[arg(long, hide = true)]
     bench: bool,
+}
+
+impl Args {
+    fn is_quick(&self) -> bool {
+        self.quick || !self.bench
+    }
+
+    fn scale(&self) -> Scale {
+        if self.is_quick() { Scale::quick() } else { Scale::full(self.seconds) }
+    }
 }
 
 #[global_allocator]
@@ -93,7 +102,7 @@ fn main() -> ExitCode {
         return counts::serve(file.into());
     }
     let mut args = Args::parse();
-    if args.bare.is_none() && (args.quick || !args.bench) {
+    if args.bare.is_none() && args.is_quick() {
         // Others may run tests at the same time, and the results of real rounds stay for `--add`.
         args.out.push("small");
         let address = free_address(&mut Rng::new(monotonic_ns()));
@@ -113,17 +122,18 @@ fn run(args: &Args) -> Outcome<()> {
     if let Some(address) = &args.bare {
         return bare::run(address, &args.out);
     }
-    let (rounds, peers, scale) = if args.quick || !args.bench {
-        (1, vec![PeerKind::Ringlog, PeerKind::Bare, PeerKind::Counted], Scale::quick())
+    let (rounds, peers) = if args.is_quick() {
+        (1, vec![PeerKind::Ringlog, PeerKind::Bare, PeerKind::Counted])
     } else {
-        (args.rounds, args.peers.clone(), Scale::full(args.seconds))
+        (args.rounds, args.peers.clone())
     };
+    let scale = args.scale();
     fs::create_dir_all(&args.out)?;
     let found = args.out.join("compare.json");
     let mut results = Results::default();
     if args.add {
         let document = serde_json::from_slice(&fs::read(&found)?)?;
-        results = Results::read(&document).ok_or("the former results are of another kind")?;
+        results = Results::read(&document).ok_or("compare.json has an unknown format; run without --add")?;
     } else {
         report::forget(&args.out)?;
     }
@@ -143,7 +153,7 @@ fn run(args: &Args) -> Outcome<()> {
         report::write(dir, args, &results)?;
     }
     print!("{}", results.markdown(&peers));
-    eprintln!("written to {}/compare.md and compare.json", args.out.display());
+    eprintln!("wrote {}/compare.md and compare.json", args.out.display());
     Ok(())
 }
 

@@ -25,17 +25,17 @@ const KILLED_MS: u64 = 30_000;
 /// Who can take part.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum PeerKind {
-    /// Ringlog, every record synced before its acknowledgement
+    /// Ringlog, which fsyncs every record before it acknowledges it
     Ringlog,
-    /// Kafka as it comes: acknowledged from the page cache
+    /// Kafka with its defaults, which acknowledges from the page cache
     Kafka,
-    /// Kafka with a sync for every batch: the first rows of producing alone
+    /// Kafka with an fsync for every batch; only the main produce workloads
     KafkaSynced,
-    /// Ringlog on two cores, for what a second one costs: the first row alone
+    /// Ringlog with two shards; only produce-64k
     RinglogTwo,
-    /// A bare program that receives, checks and writes the same: what no durable broker can do better here
+    /// A minimal durable server, as the upper bound for this machine; only produce workloads
     Bare,
-    /// Ringlog with an allocator that counts: what a request takes besides time
+    /// Ringlog with counters for allocations, copies and system calls per request
     Counted,
 }
 
@@ -167,11 +167,13 @@ impl Peer {
 
     fn await_ready(&mut self) -> Outcome<()> {
         for child in &mut self.children {
-            let stdout = child.stdout.take().ok_or("no standard output")?;
+            let stdout = child.stdout.take().ok_or("cannot read the broker's standard output")?;
             let mut ready = String::new();
             BufReader::new(stdout).read_line(&mut ready)?;
             if !ready.contains("ready") {
-                return Err(format!("{} did not start; it said: {ready:?}", self.kind.name()).into());
+                return Err(
+                    format!("{} did not start; its first output was {ready:?}", self.kind.name()).into()
+                );
             }
         }
         Ok(())
@@ -211,7 +213,7 @@ impl Peer {
         let deadline = monotonic_ms() + KILLED_MS;
         while self.pids.iter().any(|pid| Path::new(&format!("/proc/{pid}")).exists()) {
             if monotonic_ms() >= deadline {
-                return Err("Kafka is still there after it was killed".into());
+                return Err("Kafka is still running after SIGKILL".into());
             }
             thread::sleep(Duration::from_millis(10));
         }
@@ -329,16 +331,21 @@ impl Drop for Peer {
 /// User and system time of a process. Ticks of `/proc/PID/stat` are 10 ms.
 fn cpu_ms(pid: u32) -> Outcome<u64> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
-    let behind = stat.rsplit_once(')').ok_or("a stat file without command")?.1;
+    let behind = stat.rsplit_once(')').ok_or("/proc/PID/stat has no command field")?.1;
     let fields: Vec<&str> = behind.split_ascii_whitespace().collect();
-    let ticks = |index: usize| -> Outcome<u64> { Ok(fields.get(index).ok_or("a short stat file")?.parse()?) };
+    let ticks = |index: usize| -> Outcome<u64> {
+        Ok(fields.get(index).ok_or("/proc/PID/stat has too few fields")?.parse()?)
+    };
     Ok((ticks(11)? + ticks(12)?) * 10)
 }
 
 /// A field of `/proc/PID/status` that is in KiB.
 fn memory_mib(pid: u32, field: &str) -> Outcome<f64> {
     let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix(field)).ok_or("no such field")?;
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix(field))
+        .ok_or("/proc/PID/status lacks a memory field")?;
     let kib: f64 = line.trim().trim_end_matches(" kB").parse()?;
     Ok(kib / 1024.0)
 }

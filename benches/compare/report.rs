@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use super::peers::{PeerKind, RINGLOG};
+use super::rows::REPLICATED_RATE;
 use super::table::{Results, shown, spread};
 use super::{Args, Outcome};
 
@@ -147,25 +148,45 @@ pub fn write(dir: &Path, args: &Args, results: &Results) -> Outcome<()> {
         }
         if FIXED_RATE.contains(&row) && !present.iter().any(is_behind) {
             let name = format!("{document}-{row}.svg");
-            if picture(&dir.join(&name), &args.out, row, &present)? {
-                write!(text, "\n![Latency of {row}]({name})\n\nThe plot shows the last round.\n")?;
+            let title = plot_title(row, args);
+            if picture(&dir.join(&name), &title, &args.out, row, &present)? {
+                write!(text, "\n![{title}]({name})\n\nThe plot shows the last round.\n")?;
             }
         }
     }
     fs::write(dir.join(document).with_extension("md"), text)?;
-    eprintln!("written to {}/{document}.md", dir.display());
+    eprintln!("wrote {}/{document}.md", dir.display());
     Ok(())
 }
 
+/// Names the workload of a row in [`FIXED_RATE`].
+fn plot_title(row: &str, args: &Args) -> String {
+    let scale = args.scale();
+    let measure = if row == "end-to-end" { "End-to-end" } else { "Produce" };
+    let (rate, brokers) = match (args.replicated, row) {
+        (true, _) => (REPLICATED_RATE, "three brokers, replication factor 3"),
+        (false, "produce-open-loop-half") => (scale.half_rate, "one broker"),
+        (false, _) => (scale.rate, "one broker"),
+    };
+    format!("{measure} latency at {}, {brokers}", rate.replace("MB/s", " MB/s"))
+}
+
 /// Draws the latencies of the last round that has them of all. False where none has.
-fn picture(to: &Path, out: &Path, row: &str, peers: &[PeerKind]) -> Outcome<bool> {
+fn picture(to: &Path, title: &str, out: &Path, row: &str, peers: &[PeerKind]) -> Outcome<bool> {
+    // Colours follow the order of the logs. Synced Kafka is missing from some rows, so it goes last.
+    let mut peers = peers.to_vec();
+    peers.sort_by_key(|peer| *peer == PeerKind::KafkaSynced);
     let of = |round| peers.iter().map(|peer| log_of(out, row, *peer, round)).collect::<Vec<_>>();
     // Single rows may have been added in later rounds than others.
     let all =
         (1..=ROUNDS_MAX).rev().map(of).find(|logs| !logs.is_empty() && logs.iter().all(|log| log.exists()));
     let Some(logs) = all else { return Ok(false) };
-    let status = Command::new(RINGLOG).args(["latency", "plot", "-o"]).arg(to).args(&logs).status()?;
-    if status.success() { Ok(true) } else { Err(format!("drawing {row} failed: {status}").into()) }
+    let status = Command::new(RINGLOG)
+        .args(["latency", "plot", "--title", title, "-o"])
+        .arg(to)
+        .args(&logs)
+        .status()?;
+    if status.success() { Ok(true) } else { Err(format!("plotting {row} failed: {status}").into()) }
 }
 
 fn introduction(rounds: usize, peers: &[PeerKind], args: &Args) -> Outcome<String> {
@@ -196,7 +217,7 @@ fn introduction(rounds: usize, peers: &[PeerKind], args: &Args) -> Outcome<Strin
     if peers.contains(&PeerKind::Kafka) {
         let pom = include_str!("../../tools/peers/kafka/pom.xml");
         let version = pom.split_once("<kafka.version>").and_then(|(_, rest)| rest.split_once('<'));
-        let (version, _) = version.ok_or("pom.xml names no version of Kafka")?;
+        let (version, _) = version.ok_or("pom.xml has no <kafka.version>")?;
         write!(text, " Kafka {version}, with its defaults, acknowledges from the page cache.")?;
     }
     text.push_str(

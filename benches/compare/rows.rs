@@ -74,7 +74,7 @@ impl Scale {
 }
 
 /// Rate of the open loop where everything is written three times.
-const REPLICATED_RATE: &str = "50MB/s";
+pub const REPLICATED_RATE: &str = "50MB/s";
 
 /// One kind of work of the generator.
 pub struct Row {
@@ -186,8 +186,9 @@ pub fn warm(peer: &Peer, scale: &Scale) -> Outcome<()> {
     for pass in 1..=if is_compiling { scale.warm_passes } else { 1 } {
         load("--records-per-request 1 --in-flight 64")?;
         let found = load("--batch-bytes 64KiB --in-flight 4")?;
-        let cost = found["broker_cpu_s_per_gb"].as_f64().ok_or("the generator does not say what it costs")?;
-        eprintln!("  warm for {} s: {cost:.1} CPU s/GB", pass * scale.warm_s);
+        let cost =
+            found["broker_cpu_s_per_gb"].as_f64().ok_or("`ringlog bench` reported no broker_cpu_s_per_gb")?;
+        eprintln!("  warm-up, {} s so far: {cost:.1} CPU s/GB", pass * scale.warm_s);
         steady = if cost < least * STEADY { 0 } else { steady + 1 };
         least = least.min(cost);
         if steady == STEADY_PASSES {
@@ -217,8 +218,8 @@ impl Row {
 
     /// Runs it against a warm broker, with a topic of its own that is deleted after. The latencies go to the file `hdr`.
     pub fn run(&self, peer: &Peer, hdr: &Path) -> Outcome<Figures> {
-        fs::create_dir_all(hdr.parent().ok_or("a file in a folder")?)?;
-        let hdr = hdr.to_str().ok_or("a folder whose name is text")?;
+        fs::create_dir_all(hdr.parent().ok_or("the log path has no parent directory")?)?;
+        let hdr = hdr.to_str().ok_or("--out is not valid UTF-8")?;
         let mut options = [self.bench, "--topic", self.name, "--hdr", hdr].map(str::to_owned).to_vec();
         options.extend(self.options.iter().cloned());
         let disk = DiskRate::after(self.warmup, &peer.dir);
@@ -246,7 +247,7 @@ impl Row {
         let (first, others) = found["passes"]
             .as_array()
             .and_then(|all| all.split_first())
-            .ok_or("the generator names no pass")?;
+            .ok_or("`ringlog bench consume` reported no passes")?;
         let mean = |metric: &str| {
             others
                 .iter()
@@ -364,9 +365,5 @@ pub fn delete_topic(peer: &Peer, topic: &str) -> Outcome<()> {
         .args(["topic", "delete", topic, "--bootstrap", &peer.bootstrap])
         .stdout(Stdio::null())
         .status()?;
-    if status.success() {
-        settle(peer)
-    } else {
-        Err(format!("topic {topic} was not deleted: {status}").into())
-    }
+    if status.success() { settle(peer) } else { Err(format!("cannot delete topic {topic}: {status}").into()) }
 }

@@ -78,7 +78,7 @@ impl Results {
     pub fn markdown(&self, peers: &[PeerKind]) -> String {
         let others: Vec<PeerKind> = peers.iter().copied().filter(|peer| peer.is_other()).collect();
         let with_ringlog = peers.contains(&PeerKind::Ringlog);
-        let mut header = vec!["work".to_owned(), "figure".to_owned()];
+        let mut header = vec!["workload".to_owned(), "metric".to_owned()];
         header.extend(peers.iter().map(|peer| format!("{}: median (min to max)", peer.name())));
         if with_ringlog {
             header.extend(others.iter().map(|peer| format!("Ringlog / {}", peer.name())));

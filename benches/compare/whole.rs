@@ -39,7 +39,7 @@ fn create(peer: &Peer, topic: &str, partitions: i32) -> Outcome<()> {
         .args(["--bootstrap", &peer.bootstrap, "--timeout", "120s"])
         .stdout(Stdio::null())
         .status()?;
-    if status.success() { Ok(()) } else { Err(format!("topic {topic} was not created: {status}").into()) }
+    if status.success() { Ok(()) } else { Err(format!("cannot create topic {topic}: {status}").into()) }
 }
 
 /// What partitions cost that nobody uses: memory of each, and CPU of all.
@@ -98,8 +98,10 @@ fn generator_check(peer: &mut Peer, scale: &Scale) -> Outcome<Figures> {
     create(peer, "checked", 4)?;
     let printed = peer.java_tool(&text.split_whitespace().collect::<Vec<_>>())?;
     // 30000 records sent, 4999.2 records/sec (4.88 MB/sec), 0.63 ms avg latency, .., 1 ms 50th, 1 ms 95th, 4 ms 99th, ..
-    let last =
-        printed.lines().rfind(|line| line.contains("99.9th")).ok_or("ProducerPerformance has no result")?;
+    let last = printed
+        .lines()
+        .rfind(|line| line.contains("99.9th"))
+        .ok_or("ProducerPerformance printed no result")?;
     let number = |unit: &str| -> Outcome<f64> {
         let part = last
             .split(", ")
@@ -165,7 +167,7 @@ fn restart(peer: &mut Peer, scale: &Scale) -> Outcome<Figures> {
     while written < scale.restart_bytes {
         let options = "produce --topic kept --rate max --duration 5s --warmup 0s";
         let found = generate(peer, &words(options))?;
-        written += found["bytes"].as_f64().ok_or("the generator does not say what it wrote")?;
+        written += found["bytes"].as_f64().ok_or("`ringlog bench` reported no byte count")?;
     }
     Ok(vec![("ready_ms", peer.restart_killed()?)])
 }
