@@ -49,7 +49,7 @@ pub fn dump(source: &Source, with_records: bool, out: &mut Lines) -> Result<(), 
                 out.line(
                     || {
                         let what = if found.is_zero {
-                            "zeros (never written)".to_owned()
+                            "of zeros (never written)".to_owned()
                         } else {
                             found.what.clone()
                         };
