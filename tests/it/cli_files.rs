@@ -122,6 +122,29 @@ fn a_dump_shows_each_kind_of_file() {
 }
 
 #[test]
+fn dump_and_check_escape_control_characters() {
+    const RAW: &str = "a\tb\u{1b}[2J\u{9b}\u{202e}";
+    const ESCAPED: &str = r"a\tb\u{1b}[2J\u{9b}\u{202e}";
+    let data = folder();
+    let broker = Start::new(data.path()).shards(1).ready();
+    done(broker.cli(&["topic", "create", "t"]));
+    done(broker.cli_fed(&["produce", "t", "--key-separator", ":"], &format!("{RAW}:{RAW}\n")));
+    broker.stop();
+    let segment = files(&data.path().join("topics"), "log").pop().unwrap();
+    let text = done(run(&["dump", "segment", segment.to_str().unwrap(), "--records"])).out;
+    assert!(text.contains(&format!(r#"key "{ESCAPED}", value "{ESCAPED}""#)), "{text}");
+    // The first file is a finding, the second a note.
+    for name in [RAW.to_owned(), format!("{RAW}.tmp")] {
+        std::fs::write(data.path().join(name), "").unwrap();
+    }
+    let check = ["check", "--data-dir", data.path().to_str().unwrap()];
+    let text = run(&check).out;
+    assert!(text.starts_with(&format!("{ESCAPED}: unexpected file")), "{text}");
+    assert!(text.contains(&format!("note: {ESCAPED}.tmp ")), "{text}");
+    assert_eq!(run(&[&check[..], &["--json"]].concat()).json()["findings"][0]["path"], RAW);
+}
+
+#[test]
 fn a_check_finds_damage_and_repairs_what_it_is_told_to() {
     let data = folder();
     let segments = stopped(data.path());

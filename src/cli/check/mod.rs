@@ -16,6 +16,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use serde_json::{Value, json};
 
+use super::escape;
 use super::failure::Failure;
 use super::output;
 use crate::control::metadata_dir;
@@ -124,7 +125,7 @@ fn print(
         output::print_line(&finding.text())?;
     }
     for note in &report.notes {
-        output::print_line(&format!("note: {note}"))?;
+        output::print_line(&format!("note: {}", escape::terminal(note)))?;
     }
     for repair in repairs {
         output::print_line(&format!("repaired: {repair}"))?;

@@ -3,6 +3,7 @@
 use ringlog_storage::PartitionKey;
 use serde_json::{Value, json};
 
+use crate::cli::escape;
 use crate::machine::metadata::Image;
 
 /// Offsets of a partition.
@@ -140,7 +141,7 @@ impl Finding {
     /// For people, on several lines.
     pub fn text(&self) -> String {
         let at = self.position.map_or_else(String::new, |position| format!(" at byte {position}"));
-        let mut text = format!("{}{at}: {}", self.path, self.what);
+        let mut text = format!("{}{at}: {}", escape::terminal(&self.path), escape::terminal(&self.what));
         if !self.touches.is_empty() {
             let touches: Vec<String> = self.touches.iter().map(Offsets::text).collect();
             text.push_str(&format!("\n    affects: {}", touches.join(", ")));

@@ -5,6 +5,7 @@ use serde_json::{Map, Value, json};
 
 use super::wal::{GapKind, Part, parts, print_head};
 use super::{Lines, Source};
+use crate::cli::escape;
 use crate::cli::failure::Failure;
 use crate::control::metadata_log::{SNAPSHOT_MAGIC, snapshot_body};
 use crate::control::raft_log;
@@ -171,7 +172,8 @@ fn record_text(record: &Record) -> String {
             value => text.push_str(&format!(" {name}={value}")),
         }
     }
-    text
+    // Settings come from clients, and racks and host names from other brokers.
+    escape::terminal(&text).into_owned()
 }
 
 fn record_json(record: &Record) -> Value {
@@ -241,5 +243,15 @@ mod tests {
         let text = record_text(&record);
         assert!(text.starts_with("topic_setting ") && text.contains("name=retention.ms"), "{text}");
         assert_eq!(record_json(&record)["value"], json!("5"));
+    }
+
+    #[test]
+    fn control_characters_are_escaped_in_text_and_kept_in_json() {
+        let value = "a\nb\u{1b}[2J\u{202e}";
+        let record =
+            Record::BrokerSetting { broker: None, name: "x\ry".to_owned(), value: Some(value.to_owned()) };
+        let text = record_text(&record);
+        assert!(text.contains(r"name=x\ry") && text.contains(r"value=a\nb\u{1b}[2J\u{202e}"), "{text}");
+        assert_eq!(record_json(&record)["value"], json!(value));
     }
 }
