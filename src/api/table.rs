@@ -136,7 +136,7 @@ pub const APIS: &[Api] = &[
     Api::new(Kind::JoinGroup, 11, "JoinGroup", 0, 9, 6).for_("become a member of a group"),
     Api::new(Kind::Heartbeat, 12, "Heartbeat", 0, 4, 4).for_("stay a member"),
     Api::new(Kind::LeaveGroup, 13, "LeaveGroup", 0, 5, 4).for_("leave a group, or remove its members"),
-    Api::new(Kind::SyncGroup, 14, "SyncGroup", 0, 5, 4).for_("hand out and get assignments"),
+    Api::new(Kind::SyncGroup, 14, "SyncGroup", 0, 5, 4).for_("distribute partition assignments"),
     Api::new(Kind::DescribeGroups, 15, "DescribeGroups", 0, 6, 5).for_("state and members of groups"),
     Api::new(Kind::ListGroups, 16, "ListGroups", 0, 5, 3).for_("all groups, by state and type"),
     Api::new(Kind::ApiVersions, 18, "ApiVersions", 0, 5, 3).until(4).for_("this table"),
@@ -156,10 +156,10 @@ pub const APIS: &[Api] = &[
     Api::new(Kind::DescribeConfigs, 32, "DescribeConfigs", 1, 4, 4).for_("settings of topics and brokers"),
     Api::new(Kind::AlterConfigs, 33, "AlterConfigs", 0, 2, 2).exclusive().for_("replace settings"),
     Api::new(Kind::AlterReplicaLogDirs, 34, "AlterReplicaLogDirs", 1, 2, 2)
-        .for_("move replicas between data folders: there is one"),
+        .for_("move replicas between log directories (a broker has only one)"),
     Api::new(Kind::DescribeLogDirs, 35, "DescribeLogDirs", 1, 5, 2)
         .until(4)
-        .for_("data folder and sizes of partitions"),
+        .for_("log directory and partition sizes"),
     Api::new(Kind::CreatePartitions, 37, "CreatePartitions", 0, 3, 2)
         .exclusive()
         .for_("give topics more partitions"),
@@ -180,12 +180,15 @@ pub const APIS: &[Api] = &[
         .for_("the metadata log's leader and voters"),
     Api::new(Kind::UpdateFeatures, 57, "UpdateFeatures", 0, 2, 0)
         .exclusive()
-        .for_("what the cluster's brokers agree on"),
+        .for_("change cluster feature levels"),
     Api::new(Kind::DescribeCluster, 60, "DescribeCluster", 0, 2, 0).for_("brokers and cluster id"),
     Api::new(Kind::DescribeProducers, 61, "DescribeProducers", 0, 0, 0)
         .for_("idempotent producers of partitions"),
-    Api::new(Kind::UnregisterBroker, 64, "UnregisterBroker", 0, 0, 0).exclusive().for_("forget a broker"),
-    Api::new(Kind::ListConfigResources, 74, "ListConfigResources", 0, 1, 0).for_("what has settings"),
+    Api::new(Kind::UnregisterBroker, 64, "UnregisterBroker", 0, 0, 0)
+        .exclusive()
+        .for_("remove a broker's registration"),
+    Api::new(Kind::ListConfigResources, 74, "ListConfigResources", 0, 1, 0)
+        .for_("list configurable resources"),
     Api::new(Kind::DescribeTopicPartitions, 75, "DescribeTopicPartitions", 0, 0, 0)
         .for_("topics and partitions, page by page"),
     Api::new(Kind::AddRaftVoter, 80, "AddRaftVoter", 0, 1, 0)
