@@ -53,20 +53,20 @@ pub enum FrameError {
 impl fmt::Display for FrameError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            FrameError::NotAPeer => write!(f, "not a frame of a broker"),
-            FrameError::HeadChecksum => write!(f, "a frame's head does not match its checksum"),
+            FrameError::NotAPeer => write!(f, "not the peer protocol (a Kafka client on the peer port?)"),
+            FrameError::HeadChecksum => write!(f, "frame header checksum mismatch"),
             FrameError::PayloadChecksum { kind } => {
-                write!(f, "the payload of a {kind:?} frame does not match its checksum")
+                write!(f, "payload checksum mismatch in {kind:?} frame")
             }
-            FrameError::UnknownKind { code } => write!(f, "unknown kind of frame {code}"),
-            FrameError::NotExpected { kind } => write!(f, "a {kind:?} frame is not expected here"),
+            FrameError::UnknownKind { code } => write!(f, "unknown frame kind {code}"),
+            FrameError::NotExpected { kind } => write!(f, "unexpected {kind:?} frame"),
             FrameError::Version { found, agreed } => {
-                write!(f, "a frame of version {found} where version {agreed} was agreed on")
+                write!(f, "frame version {found} differs from the negotiated version {agreed}")
             }
             FrameError::TooLong { kind, length, max } => {
-                write!(f, "a {kind:?} frame of {length} bytes, at most {max} are allowed")
+                write!(f, "{kind:?} frame of {length} bytes exceeds the limit of {max} bytes")
             }
-            FrameError::Malformed { kind, field } => write!(f, "a {kind:?} frame with a wrong {field}"),
+            FrameError::Malformed { kind, field } => write!(f, "invalid {field} in {kind:?} frame"),
         }
     }
 }

@@ -161,17 +161,19 @@ impl RefusalReason {
 impl fmt::Display for RefusalReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            RefusalReason::Version => "no common version of the peer protocol",
-            RefusalReason::MetadataLevel => "the level of the cluster's metadata is not known there",
-            RefusalReason::NotTheNode => "another node is at this address",
-            RefusalReason::Myself => "the address is its own",
+            RefusalReason::Version => "no common peer protocol version",
+            RefusalReason::MetadataLevel => {
+                "the connecting broker does not support the cluster's metadata level"
+            }
+            RefusalReason::NotTheNode => "the address belongs to a different node id",
+            RefusalReason::Myself => "the broker connected to itself",
             RefusalReason::WrongCluster => "wrong cluster id",
             RefusalReason::DuplicateNodeId => "duplicate node id",
-            RefusalReason::StaleIncarnation => "a newer process of this node is registered",
-            RefusalReason::StaleBrokerEpoch => "a newer registration of this process exists",
+            RefusalReason::StaleIncarnation => "a newer process is registered with this node id",
+            RefusalReason::StaleBrokerEpoch => "stale broker epoch",
             RefusalReason::NotReady => "not ready",
             RefusalReason::Stopping => "stopping",
-            RefusalReason::Other(code) => return write!(f, "reason {code}"),
+            RefusalReason::Other(code) => return write!(f, "unknown reason {code}"),
         })
     }
 }

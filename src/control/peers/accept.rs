@@ -89,8 +89,8 @@ impl Accepted {
 pub(super) async fn listen(shell: Rc<Shell>, listener: TcpListener) {
     let listener = match listener.set_nonblocking(true).map(|()| PollableFd::new(listener)) {
         Ok(Ok(listener)) => listener,
-        Ok(Err(error)) => return tracing::error!("no broker can connect: {error}"),
-        Err(error) => return tracing::error!("no broker can connect: {error}"),
+        Ok(Err(error)) => return tracing::error!(%error, "cannot listen for peer connections"),
+        Err(error) => return tracing::error!(%error, "cannot listen for peer connections"),
     };
     let mut is_failing = false;
     loop {
@@ -116,7 +116,7 @@ pub(super) async fn listen(shell: Rc<Shell>, listener: TcpListener) {
                 Err(error) => {
                     // Out of descriptors, or the peer went away again.
                     if !std::mem::replace(&mut is_failing, true) {
-                        tracing::warn!("accepting a broker failed: {error}");
+                        tracing::warn!(%error, "cannot accept peer connection");
                     }
                     sleep(ACCEPT_AGAIN).await;
                     break;
@@ -130,7 +130,7 @@ pub(super) async fn listen(shell: Rc<Shell>, listener: TcpListener) {
 async fn serve(shell: Rc<Shell>, stream: TcpStream, address: SocketAddr) {
     let polled = socket::set_up(&stream, false).map(|()| PollableFd::new(stream));
     let Ok(Ok(stream)) = polled else {
-        return tracing::debug!("{address}: went away before it was heard");
+        return tracing::debug!(%address, "cannot set up accepted peer connection");
     };
     let wire = Wire::open(stream, address, Rc::new(Book::default()), shell.pulse.clone());
     let accepted = Rc::new(Accepted {
@@ -145,11 +145,11 @@ async fn serve(shell: Rc<Shell>, stream: TcpStream, address: SocketAddr) {
     let end = talk(&shell, &accepted).await;
     shell.pulse.beat();
     match (end, accepted.identity()) {
-        (End::Malformed(error), Some(identity)) => {
-            tracing::warn!("broker {} at {address} is cut off: {error}", identity.node_id);
+        (End::Malformed(error), identity) => {
+            let peer = identity.map(|identity| identity.node_id);
+            tracing::warn!(peer, %address, reason = error.to_string(), "closing peer connection");
         }
-        (End::Malformed(error), None) => tracing::warn!("{address} is cut off: {error}"),
-        (end, _) => tracing::debug!("{address}: connection ended: {end:?}"),
+        (end, _) => tracing::debug!(%address, reason = ?end, "inbound peer connection ended"),
     }
     accepted.wire.close();
     shell.leave(&accepted);
@@ -170,7 +170,7 @@ async fn talk(shell: &Rc<Shell>, accepted: &Rc<Accepted>) -> End {
     let asked = hello_of_wire(&hello);
     let verdict = judge(shell, &asked, shell.alive(&asked.identity).as_ref());
     let id = asked.identity.node_id;
-    tracing::debug!("broker {id} at {} asks for {:?}: {}", wire.address, asked.stream, verdict.label);
+    tracing::debug!(peer = id, address = %wire.address, stream = ?asked.stream, case = verdict.label, "received peer handshake");
     let has_room = !shell.is_full() && (asked.stream != Stream::Data || hello.shard < shell.shards);
     let answer = verdict.answer.and_then(|at| if has_room { Ok(at) } else { Err(Refusal::NotReady) });
     let version = match answer {

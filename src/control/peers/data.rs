@@ -43,7 +43,11 @@ pub(super) async fn dial(
     match answer? {
         (attempt, Message::Welcome(welcome)) if is_spoken(welcome.version) => attempt.0.hand_over().ok(),
         (_, Message::Refusal(refusal)) => {
-            tracing::debug!("broker {node} does not replicate to this one yet: {}", refusal.reason);
+            tracing::debug!(
+                peer = node,
+                reason = refusal.reason.to_string(),
+                "leader rejected the replication connection"
+            );
             None
         }
         _ => None,

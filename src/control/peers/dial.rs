@@ -142,7 +142,7 @@ async fn talk(shell: &Rc<Shell>, dialled: &Rc<Dialled>, wire: &Rc<Wire>) -> Over
     let route = dialled.route;
     wire.push(&Message::Hello(hello(shell, route)), super::CONTROL_QUEUE_BYTES_MAX);
     match reader.next(|| {}).await {
-        Err(end) => return over(shell, dialled, end),
+        Err(end) => return over(dialled, end),
         Ok(Message::Welcome(welcome)) => {
             let Some(version) = Some(welcome.version).filter(|version| is_spoken(*version)) else {
                 return Over::Failed(Failure::Malformed);
@@ -159,18 +159,18 @@ async fn talk(shell: &Rc<Shell>, dialled: &Rc<Dialled>, wire: &Rc<Wire>) -> Over
     let heard = || shell.table.borrow_mut().received(shell.now_ms(), route);
     loop {
         match reader.next(heard).await {
-            Err(end) => return over(shell, dialled, end),
+            Err(end) => return over(dialled, end),
             Ok(Message::Pong(number)) => wire.ponged(&dialled.pings, number),
             Ok(Message::Ping(number)) => {
                 wire.push(&Message::Pong(number), super::CONTROL_QUEUE_BYTES_MAX);
             }
             Ok(Message::Answer(number, answer)) if route.stream == Stream::Requests => {
                 if !dialled.calls.answered(number, answer) {
-                    return over(shell, dialled, not_expected(Kind::Answer));
+                    return over(dialled, not_expected(Kind::Answer));
                 }
             }
             Ok(Message::Refusal(refusal)) => return denial(&refusal),
-            Ok(other) => return over(shell, dialled, not_expected(other.kind())),
+            Ok(other) => return over(dialled, not_expected(other.kind())),
         }
     }
 }
@@ -184,10 +184,11 @@ pub(super) fn not_expected(kind: Kind) -> End {
     End::Malformed(ringlog_net::peer::FrameError::NotExpected { kind })
 }
 
-/// The machine's line says that a peer sent what no broker sends; the cause is for whoever looks closely.
-fn over(shell: &Shell, dialled: &Dialled, end: End) -> Over {
+/// The machine only logs a protocol violation; the details are logged here, at debug level.
+fn over(dialled: &Dialled, end: End) -> Over {
     if let End::Malformed(error) = end {
-        tracing::debug!("{}: {error}", shell.name_of(dialled.route.peer));
+        let peer = dialled.route.peer.expected();
+        tracing::debug!(peer, address = %dialled.address, %error, "invalid frame from peer");
     }
     end.into()
 }

@@ -33,9 +33,9 @@ impl fmt::Display for Lost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Lost::NotConnected => "not connected",
-            Lost::Busy => "too many requests wait",
-            Lost::Broken => "the connection broke",
-            Lost::TimedOut => "no answer in time",
+            Lost::Busy => "too many pending requests",
+            Lost::Broken => "connection lost",
+            Lost::TimedOut => "timed out",
         })
     }
 }

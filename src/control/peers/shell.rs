@@ -14,7 +14,7 @@ use super::{Setup, Situation, bulk, status};
 use crate::clock::monotonic_ms;
 use crate::machine::peer::admit::{self, Refusal};
 use crate::machine::peer::discovery::{Discovery, Place, Source};
-use crate::machine::peer::line::Level;
+use crate::machine::peer::line::{Level, Line};
 use crate::machine::peer::table::{self, Peer, Table};
 use crate::machine::peer::{Identity, Stream, action};
 use crate::shard::watch::Signal;
@@ -24,7 +24,6 @@ use futures_lite::FutureExt;
 use ringlog_net::peer::VersionRange;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::fmt;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -80,18 +79,6 @@ pub(super) struct Shell {
     /// When time was skipped last.
     #[cfg(test)]
     skipped_ms: Cell<u64>,
-}
-
-/// Whom a line is about.
-pub(super) struct Name(Peer);
-
-impl fmt::Display for Name {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            Peer::Node(id) => write!(f, "broker {id}"),
-            Peer::Seed(address) => write!(f, "broker at {address}"),
-        }
-    }
 }
 
 impl Shell {
@@ -159,10 +146,6 @@ impl Shell {
         self.numbers.get()
     }
 
-    pub(super) fn name_of(&self, peer: Peer) -> Name {
-        Name(peer)
-    }
-
     /// Whether this broker and that node are voters, or are to be those of a new cluster.
     pub(super) fn is_between_voters(&self, node: i32) -> bool {
         let (me, situation) = (self.own.get().node_id, self.situation.borrow());
@@ -216,7 +199,7 @@ impl Shell {
                     Peer::Seed(address) => discovery.suspect_address(self.now_ms(), address),
                 }
             }
-            action::Action::Log(line) => self.say(peer, line.level(), &line),
+            action::Action::Log(line) => self.say(peer, line),
             action::Action::Hint(hint) => {
                 let met = self.table.borrow().met(peer).map(|met| met.node_id);
                 if let Some(node) = peer.expected().or(met) {
@@ -226,12 +209,23 @@ impl Shell {
         }
     }
 
-    fn say(&self, peer: Peer, level: Level, line: &dyn fmt::Display) {
-        // Whoever stops knows why its connections end.
-        match level {
-            Level::Warn if !self.stopping.get() => tracing::warn!("{} {line}", self.name_of(peer)),
-            Level::Info if !self.stopping.get() => tracing::info!("{} {line}", self.name_of(peer)),
-            _ => tracing::debug!("{} {line}", self.name_of(peer)),
+    /// Logs a connection event. A seed has no node id yet and is named by its address.
+    fn say(&self, to: Peer, line: Line) {
+        let address = match (line, to) {
+            (Line::Trying(address) | Line::Failed(address, _), _) | (_, Peer::Seed(address)) => Some(address),
+            (_, Peer::Node(_)) => None,
+        };
+        let (peer, address) = (to.expected(), address.map(tracing::field::display));
+        let reason = line.failure().map(|failure| failure.to_string());
+        let (down_ms, attempts) = match line {
+            Line::Back { away_ms, attempts } => (Some(away_ms), Some(attempts)),
+            _ => (None, None),
+        };
+        // Lost connections are expected during a shutdown.
+        match if self.stopping.get() { Level::Debug } else { line.level() } {
+            Level::Warn => tracing::warn!(peer, address, reason, down_ms, attempts, "{line}"),
+            Level::Info => tracing::info!(peer, address, reason, down_ms, attempts, "{line}"),
+            Level::Debug => tracing::debug!(peer, address, reason, down_ms, attempts, "{line}"),
         }
     }
 

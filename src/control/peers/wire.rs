@@ -90,7 +90,7 @@ impl Wire {
     /// Both sides are voters.
     pub(super) fn is_between_voters(&self) {
         if let Err(error) = set_up(self.socket.get_ref(), true) {
-            tracing::debug!("{}: {error}", self.address);
+            tracing::debug!(address = %self.address, %error, "cannot set peer socket options");
         }
     }
 

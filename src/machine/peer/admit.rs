@@ -41,19 +41,17 @@ pub enum Refusal {
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Refusal::Version => "no common version of the peer protocol",
-            Refusal::MetadataLevel => {
-                "the level of the cluster's metadata is unknown to the one that dialled"
-            }
-            Refusal::NotTheNode => "another node is at this address",
-            Refusal::Myself => "a broker dialled itself",
+            Refusal::Version => "no common peer protocol version",
+            Refusal::MetadataLevel => "the connecting broker does not support the cluster's metadata level",
+            Refusal::NotTheNode => "the address belongs to a different node id",
+            Refusal::Myself => "the broker connected to itself",
             Refusal::WrongCluster => "wrong cluster id",
             Refusal::DuplicateNodeId => "duplicate node id",
-            Refusal::StaleIncarnation => "a newer process of this node is registered",
-            Refusal::StaleBrokerEpoch => "a newer registration of this process exists",
+            Refusal::StaleIncarnation => "a newer process is registered with this node id",
+            Refusal::StaleBrokerEpoch => "stale broker epoch",
             Refusal::NotReady => "not ready",
             Refusal::Stopping => "stopping",
-            Refusal::Other(code) => return write!(f, "reason {code}"),
+            Refusal::Other(code) => return write!(f, "unknown reason {code}"),
         })
     }
 }
@@ -245,28 +243,28 @@ const fn admit(label: &'static str, when: When) -> Case {
 #[rustfmt::skip]
 const CASES: [Case; 24] = [
     refuse("no common version", Refusal::Version, When { version: NO, ..ANYTHING }),
-    refuse("dialled itself", Refusal::Myself, When { who: &[Who::Myself], ..SPOKEN }),
-    refuse("of another cluster", Refusal::WrongCluster, When { who: &[Who::MyNodeId, Who::Other], cluster: NO, ..SPOKEN }),
+    refuse("connected to itself", Refusal::Myself, When { who: &[Who::Myself], ..SPOKEN }),
+    refuse("wrong cluster id", Refusal::WrongCluster, When { who: &[Who::MyNodeId, Who::Other], cluster: NO, ..SPOKEN }),
     refuse("has this broker's node id", Refusal::DuplicateNodeId, When { who: &[Who::MyNodeId], cluster: YES, ..SPOKEN }),
-    refuse("looks for another node", Refusal::NotTheNode, When { asked: NO, ..FELLOW }),
-    refuse("comes too late", Refusal::Stopping, When { asked: YES, service: &[Service::Stopping], ..FELLOW }),
-    refuse("comes too early", Refusal::NotReady, When { asked: YES, service: &[Service::NotReady], ..FELLOW }),
-    refuse("cannot apply the metadata", Refusal::MetadataLevel, When { level: NO, ..SERVED }),
+    refuse("expects another node id", Refusal::NotTheNode, When { asked: NO, ..FELLOW }),
+    refuse("this broker is stopping", Refusal::Stopping, When { asked: YES, service: &[Service::Stopping], ..FELLOW }),
+    refuse("this broker is not ready", Refusal::NotReady, When { asked: YES, service: &[Service::NotReady], ..FELLOW }),
+    refuse("unsupported metadata level", Refusal::MetadataLevel, When { level: NO, ..SERVED }),
 
     refuse("unknown, and its id is in use", Refusal::DuplicateNodeId, When { rival: YES, ..UNKNOWN }),
-    refuse("unknown, no epoch to rest on", Refusal::NotReady, When { rival: NO, proven: YES, ..UNKNOWN }),
+    refuse("unknown, stream requires a broker epoch", Refusal::NotReady, When { rival: NO, proven: YES, ..UNKNOWN }),
     admit("unknown", When { rival: NO, proven: NO, ..UNKNOWN }),
 
-    refuse("registered, an older registration", Refusal::StaleBrokerEpoch, When { epoch: &[Epoch::Older], ..REGISTERED }),
+    refuse("registered, stale broker epoch", Refusal::StaleBrokerEpoch, When { epoch: &[Epoch::Older], ..REGISTERED }),
     admit("registered", When { epoch: &[Epoch::Same], ..REGISTERED }),
-    refuse("registered, epoch unclear", Refusal::NotReady, When { epoch: NOT_OLD, proven: YES, ..REGISTERED }),
-    admit("registered, nothing rests on its epoch", When { epoch: NOT_OLD, proven: NO, ..REGISTERED }),
+    refuse("registered, broker epoch unconfirmed", Refusal::NotReady, When { epoch: NOT_OLD, proven: YES, ..REGISTERED }),
+    admit("registered, stream requires no broker epoch", When { epoch: NOT_OLD, proven: NO, ..REGISTERED }),
 
     refuse("restarted, the older process", Refusal::StaleIncarnation, When { epoch: OLD, ..RESTARTED }),
     refuse("restarted, not registered yet", Refusal::NotReady, When { epoch: NOT_OLD, proven: YES, ..RESTARTED }),
     admit("restarted", When { epoch: NOT_OLD, proven: NO, ..RESTARTED }),
 
-    refuse("replaced, the older folder", Refusal::StaleIncarnation, When { epoch: OLD, ..REPLACED }),
+    refuse("replaced, the older data directory", Refusal::StaleIncarnation, When { epoch: OLD, ..REPLACED }),
     refuse("replaced, and its id is in use", Refusal::DuplicateNodeId, When { epoch: &[Epoch::Unnamed], rival: YES, ..REPLACED }),
     refuse("replaced, not registered yet", Refusal::NotReady, When { epoch: &[Epoch::Unnamed], rival: NO, proven: YES, ..REPLACED }),
     admit("replaced", When { epoch: &[Epoch::Unnamed], rival: NO, proven: NO, ..REPLACED }),

@@ -139,19 +139,19 @@ fn what_the_two_say_of_themselves() {
     assert_eq!(with(|h| h.versions = (4, 9)), ("no common version", Err(Refusal::Version)));
     assert_eq!(with(|h| h.versions = (0, 1)), ("unknown", Ok(1)));
     let own_process = Hello { identity: own().identity, ..hello() };
-    assert_eq!(judge(own_process), ("dialled itself", Err(Refusal::Myself)));
+    assert_eq!(judge(own_process), ("connected to itself", Err(Refusal::Myself)));
     let own_id = with(|h| h.identity.node_id = 1);
     assert_eq!(own_id, ("has this broker's node id", Err(Refusal::DuplicateNodeId)));
     let cluster = with(|h| h.identity.cluster_id = Some(uuid(8)));
-    assert_eq!(cluster, ("of another cluster", Err(Refusal::WrongCluster)));
+    assert_eq!(cluster, ("wrong cluster id", Err(Refusal::WrongCluster)));
     assert_eq!(with(|h| h.identity.cluster_id = None), ("unknown", Ok(3)));
-    assert_eq!(with(|h| h.expected = Some(3)), ("looks for another node", Err(Refusal::NotTheNode)));
+    assert_eq!(with(|h| h.expected = Some(3)), ("expects another node id", Err(Refusal::NotTheNode)));
     assert_eq!(with(|h| h.expected = None), ("unknown", Ok(3)));
     let level = with(|h| h.metadata = (1, 6));
-    assert_eq!(level, ("cannot apply the metadata", Err(Refusal::MetadataLevel)));
+    assert_eq!(level, ("unsupported metadata level", Err(Refusal::MetadataLevel)));
     for (service, expected) in [
-        (Service::NotReady, ("comes too early", Err(Refusal::NotReady))),
-        (Service::Stopping, ("comes too late", Err(Refusal::Stopping))),
+        (Service::NotReady, ("this broker is not ready", Err(Refusal::NotReady))),
+        (Service::Stopping, ("this broker is stopping", Err(Refusal::Stopping))),
     ] {
         assert_eq!(verdict(hello(), Own { service, ..own() }, None, None), expected);
     }
@@ -169,10 +169,10 @@ fn what_the_image_knows_of_the_node() {
     };
     assert_eq!(with(|h, _| h.identity.broker_epoch = Some(6)), ("registered", Ok(3)));
     let older = with(|h, _| h.identity.broker_epoch = Some(5));
-    assert_eq!(older, ("registered, an older registration", Err(Refusal::StaleBrokerEpoch)));
-    assert_eq!(with(|_, _| {}), ("registered, nothing rests on its epoch", Ok(3)));
+    assert_eq!(older, ("registered, stale broker epoch", Err(Refusal::StaleBrokerEpoch)));
+    assert_eq!(with(|_, _| {}), ("registered, stream requires no broker epoch", Ok(3)));
     let data = with(|h, _| h.stream = Stream::Data);
-    assert_eq!(data, ("registered, epoch unclear", Err(Refusal::NotReady)));
+    assert_eq!(data, ("registered, broker epoch unconfirmed", Err(Refusal::NotReady)));
 
     let restarted = with(|_, k| k.incarnation = uuid(20));
     assert_eq!(restarted, ("restarted", Ok(3)));
@@ -190,7 +190,7 @@ fn what_the_image_knows_of_the_node() {
         (k.directory, k.fenced) = (uuid(20), true);
         h.identity.broker_epoch = Some(4);
     });
-    assert_eq!(old_folder, ("replaced, the older folder", Err(Refusal::StaleIncarnation)));
+    assert_eq!(old_folder, ("replaced, the older data directory", Err(Refusal::StaleIncarnation)));
     let lagging = with(|h, k| {
         k.directory = uuid(20);
         h.identity.broker_epoch = Some(8);

@@ -137,7 +137,7 @@ pub enum Action {
     Log(Line),
 }
 
-/// A line about a name.
+/// A log event about a host name. It displays as a constant message; the caller logs the details as fields.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Line {
     /// It cannot be looked up, or has no addresses. Said once until it can.
@@ -175,10 +175,10 @@ impl Line {
 impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Line::Unresolved { name } => write!(f, "{name} cannot be looked up; trying again"),
-            Line::Resolved { name, addresses } => write!(f, "{name} has {addresses} addresses now"),
-            Line::TooMany { name, addresses } => {
-                write!(f, "{name} has {addresses} addresses; {ADDRESSES_PER_NAME_MAX} of them are used")
+            Line::Unresolved { .. } => f.write_str("cannot resolve peer host name; retrying"),
+            Line::Resolved { .. } => f.write_str("resolved peer host name"),
+            Line::TooMany { .. } => {
+                write!(f, "peer host name has too many addresses; using only {ADDRESSES_PER_NAME_MAX}")
             }
         }
     }

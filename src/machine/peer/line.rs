@@ -45,20 +45,20 @@ impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Failure::Refused => f.write_str("connection refused"),
-            Failure::TimedOut => f.write_str("no answer in time"),
+            Failure::TimedOut => f.write_str("timed out"),
             Failure::Unreachable => f.write_str("unreachable"),
-            Failure::Closed => f.write_str("closed by it"),
+            Failure::Closed => f.write_str("closed by the peer"),
             Failure::Reset => f.write_str("connection reset"),
-            Failure::Silent => f.write_str("silent for too long"),
-            Failure::Malformed => f.write_str("it sent what no broker sends"),
-            Failure::Denied(refusal) => write!(f, "it refused: {refusal}"),
-            Failure::Rejected(refusal) => write!(f, "its answer was rejected: {refusal}"),
-            Failure::Replaced => f.write_str("it was restarted"),
+            Failure::Silent => f.write_str("keepalive timed out"),
+            Failure::Malformed => f.write_str("protocol violation"),
+            Failure::Denied(refusal) => write!(f, "rejected by the peer: {refusal}"),
+            Failure::Rejected(refusal) => write!(f, "handshake response rejected: {refusal}"),
+            Failure::Replaced => f.write_str("peer restarted"),
         }
     }
 }
 
-/// A line about one peer; who it is stands in front of it.
+/// A log event about one peer. It displays as a constant message; the caller logs the peer and the details as fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Line {
     /// Connected for the first time.
@@ -94,22 +94,31 @@ impl Line {
             Line::Trying(_) | Line::Failed(..) | Line::Ended(_) => Level::Debug,
         }
     }
+
+    /// The cause, if the event is a failure.
+    pub(crate) fn failure(self) -> Option<Failure> {
+        match self {
+            Line::Gone(failure)
+            | Line::NotReached(failure)
+            | Line::Unwanted(failure)
+            | Line::Failed(_, failure)
+            | Line::Ended(failure) => Some(failure),
+            Line::Connected | Line::Back { .. } | Line::Trying(_) => None,
+        }
+    }
 }
 
 impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Line::Connected => f.write_str("connected"),
-            Line::Back { away_ms, attempts } => {
-                let (seconds, tenths) = (away_ms / 1_000, away_ms % 1_000 / 100);
-                write!(f, "is back after {seconds}.{tenths} s and {attempts} attempts")
-            }
-            Line::Gone(failure) => write!(f, "is gone: {failure}; trying again"),
-            Line::NotReached(failure) => write!(f, "cannot be reached: {failure}; trying again"),
-            Line::Unwanted(failure) => write!(f, "is not connected: {failure}; trying again"),
-            Line::Trying(address) => write!(f, "trying {address}"),
-            Line::Failed(address, failure) => write!(f, "{address}: {failure}"),
-            Line::Ended(failure) => write!(f, "connection ended: {failure}"),
-        }
+        f.write_str(match self {
+            Line::Connected => "connected to peer",
+            Line::Back { .. } => "reconnected to peer",
+            Line::Gone(_) => "lost connection to peer; retrying",
+            Line::NotReached(_) => "cannot reach peer; retrying",
+            Line::Unwanted(_) => "peer handshake failed; retrying",
+            Line::Trying(_) => "connecting to peer",
+            Line::Failed(..) => "peer connection attempt failed",
+            Line::Ended(_) => "outbound peer connection ended",
+        })
     }
 }

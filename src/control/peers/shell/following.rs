@@ -4,7 +4,7 @@ use super::Shell;
 use crate::control::peers::accept::{self, Accepted};
 use crate::control::peers::{Situation, resolver};
 use crate::machine::peer::admit::Refusal;
-use crate::machine::peer::discovery::{self, Discovery, Place};
+use crate::machine::peer::discovery::{self, Discovery, Line, Place};
 use crate::machine::peer::line::Level;
 use crate::machine::peer::plan;
 use crate::machine::peer::table::Peer;
@@ -25,11 +25,7 @@ impl Shell {
             match action {
                 discovery::Action::Resolve { lookup, name } => resolver::look_up(self, lookup, name),
                 discovery::Action::Changed => changed = true,
-                discovery::Action::Log(line) => match line.level() {
-                    Level::Warn => tracing::warn!("{line}"),
-                    Level::Info => tracing::info!("{line}"),
-                    Level::Debug => tracing::debug!("{line}"),
-                },
+                discovery::Action::Log(line) => log_lookup(&line),
             }
         }
         if changed {
@@ -104,5 +100,17 @@ impl Shell {
     /// Forgets the counters of those who are neither wanted nor there.
     fn keep_books(&self, wanted: &BTreeSet<Peer>) {
         self.books.borrow_mut().retain(|(peer, _), book| wanted.contains(peer) || Rc::strong_count(book) > 1);
+    }
+}
+
+fn log_lookup(line: &Line) {
+    let (host, addresses) = match line {
+        Line::Unresolved { name } => (name, None),
+        Line::Resolved { name, addresses } | Line::TooMany { name, addresses } => (name, Some(*addresses)),
+    };
+    match line.level() {
+        Level::Warn => tracing::warn!(host, addresses, "{line}"),
+        Level::Info => tracing::info!(host, addresses, "{line}"),
+        Level::Debug => tracing::debug!(host, addresses, "{line}"),
     }
 }

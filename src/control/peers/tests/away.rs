@@ -72,7 +72,7 @@ fn shards_are_dialled_where_their_broker_is_whatever_a_list_says() {
 fn one_that_is_away_costs_few_attempts_and_one_line_each_way() {
     let (one, two) = pair();
     one.skip(2_000);
-    one.logs("INFO", "broker 2 connected");
+    one.logs("INFO", ": connected to peer peer=2");
     let (address, before) = (two.address, one.attempts());
     two.kill();
     one.sees("it go", |seen| *seen == Seen::Gone(2));
@@ -102,8 +102,13 @@ fn one_that_is_away_costs_few_attempts_and_one_line_each_way() {
     let back = Node::start(identity(2, 2), at, &listed(&[(1, one.address)]));
     one.is_connected_to(back.identity);
     one.skip(2_000);
-    one.logs("INFO", "broker 2 is back");
-    assert_eq!((one.lines("WARN", ""), one.lines("INFO", "broker 2 is back")), (1, 1), "{}", one.log());
+    one.logs("INFO", "reconnected to peer peer=2");
+    assert_eq!(
+        (one.lines("WARN", ""), one.lines("INFO", "reconnected to peer peer=2")),
+        (1, 1),
+        "{}",
+        one.log()
+    );
 }
 
 #[test]

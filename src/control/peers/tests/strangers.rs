@@ -253,12 +253,17 @@ fn garbage_is_cut_off_with_one_line() {
         assert!(is_closed(&mut socket));
         cut_off += 1;
         one.until("down to its own", |peers| peers.0.wires().is_empty());
-        assert_eq!((one.lines("WARN", "cut off"), one.lines("WARN", cause)), (cut_off, 1), "{}", one.log());
+        assert_eq!(
+            (one.lines("WARN", "closing peer connection"), one.lines("WARN", cause)),
+            (cut_off, 1),
+            "{}",
+            one.log()
+        );
     };
     // A client on the wrong port.
     let mut socket = TcpStream::connect(one.address).unwrap();
     socket.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
-    expect_cut(socket, "not a frame of a broker");
+    expect_cut(socket, "not the peer protocol");
     // A head that promises more than any frame may hold, before the handshake and behind it.
     let too_long = |message: &Message, length: u32| {
         let mut head = message.encode(net::VERSION_HIGHEST).head;
@@ -270,33 +275,37 @@ fn garbage_is_cut_off_with_one_line() {
     };
     let mut socket = TcpStream::connect(one.address).unwrap();
     socket.write_all(&too_long(&Message::Hello(hello(identity(2, 1), net::Stream::Raft, 1)), 4_096)).unwrap();
-    expect_cut(socket, "a Hello frame of 4096 bytes");
+    expect_cut(socket, "Hello frame of 4096 bytes");
     let (mut socket, answer) = dial(&one, identity(2, 1), net::Stream::Raft);
     assert!(matches!(answer, Message::Welcome(_)));
     socket.write_all(&too_long(&Message::Raft(bytes::Bytes::new()), 1 << 30)).unwrap();
-    expect_cut(socket, "a Raft frame of 1073741824 bytes");
+    expect_cut(socket, "Raft frame of 1073741824 bytes");
     // What has no place on this stream.
     let (mut socket, _) = dial(&one, identity(2, 1), net::Stream::Raft);
     send(&mut socket, &Message::Request(1, request(ECHO, bytes::Bytes::new())));
-    expect_cut(socket, "a Request frame is not expected here");
+    expect_cut(socket, "unexpected Request frame");
     // Answers to what was never asked.
     let (mut socket, _) = dial(&one, identity(2, 1), net::Stream::Requests);
     send(&mut socket, &Message::Answer(1, net::Answer { error: 0, body: bytes::Bytes::new() }));
-    expect_cut(socket, "Answer frame is not expected here");
+    expect_cut(socket, "unexpected Answer frame");
     assert!(one.seen().iter().all(|seen| !matches!(seen, Seen::Raft { .. } | Seen::Asked { .. })));
 }
 
 #[test]
 fn an_answer_to_what_was_never_asked_ends_the_connection() {
     let at = listener();
-    let one = Node::start(identity(1, 1), listener(), &listed(&[(2, at.local_addr().unwrap())]));
+    let address = at.local_addr().unwrap();
+    let one = Node::start(identity(1, 1), listener(), &listed(&[(2, address)]));
     let streams = welcome_all(at, identity(2, 1));
     one.is_connected_to(identity(2, 1));
     let mut both: Vec<(net::Stream, TcpStream)> = (0..2).map(|_| streams.recv().unwrap()).collect();
     let (_, requests) = both.iter_mut().find(|(stream, _)| *stream == net::Stream::Requests).unwrap();
     let _waiting = one.request(2, request(SILENCE, bytes::Bytes::new()), far_off());
     send(requests, &Message::Answer(7, net::Answer { error: 0, body: bytes::Bytes::new() }));
-    one.logs("DEBUG", "broker 2: a Answer frame is not expected here");
+    one.logs(
+        "DEBUG",
+        &format!("invalid frame from peer peer=2 address={address} error=unexpected Answer frame"),
+    );
     // It is dialled again, as after any other end.
     while !matches!(streams.recv().unwrap(), (net::Stream::Requests, _)) {}
 }
@@ -310,8 +319,8 @@ fn who_says_nothing_is_closed_in_time_and_keeps_nobody_out() {
     let (_socket, answer) = dial(&one, identity(3, 1), net::Stream::Raft);
     assert!(matches!(answer, Message::Welcome(_)));
     assert!(silent.iter_mut().all(is_closed), "all of them end");
-    assert!(one.lines("DEBUG", "connection ended: Ours") > 0, "{}", one.log());
-    assert!(one.lines("DEBUG", "connection ended: Failed(TimedOut)") > 0, "{}", one.log());
+    assert!(one.lines("DEBUG", "reason=Ours") > 0, "{}", one.log());
+    assert!(one.lines("DEBUG", "reason=Failed(TimedOut)") > 0, "{}", one.log());
     one.is_answered(2);
 }
 

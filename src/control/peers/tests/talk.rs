@@ -203,7 +203,7 @@ fn who_stops_says_so() {
     let log = two.stop();
     assert!(!log.contains("WARN") && !log.contains("ERROR"), "{log}");
     one.sees("it go", |seen| *seen == Seen::Gone(2));
-    one.logs("broker 2", "it refused: stopping");
+    one.logs("peer=2", "rejected by the peer: stopping");
     one.sees("a hint", |seen| matches!(seen, Seen::Hint(2, Hint::Broken | Hint::Gone { .. })));
     assert!(!one.seen().iter().any(|seen| matches!(seen, Seen::Refused { .. })));
     assert_eq!(
