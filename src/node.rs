@@ -112,7 +112,7 @@ impl Node {
     /// A disk that fails is met by several threads at the same time: only the first says so.
     pub fn fatal(&self, what: &str) {
         stderr::last(&format!(
-            "ringlog: fatal: {what}; the broker stops so that nothing is acknowledged that may be lost"
+            "ringlog: fatal: {what}; stopping the broker to avoid acknowledging data that may be lost"
         ));
         // Before the line is written: clients must not wait for whoever reads it.
         hang_up_all();
@@ -195,7 +195,7 @@ impl Node {
     pub fn disk_ails(&self) -> Option<&'static str> {
         match (self.is_disk_full(), self.is_disk_stuck()) {
             (true, _) => Some("the disk is full"),
-            (_, true) => Some("the disk does not answer"),
+            (_, true) => Some("the disk is stalled"),
             _ => None,
         }
     }

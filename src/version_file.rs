@@ -78,7 +78,7 @@ pub fn read(disk: &dyn Disk, node_id: i32) -> Result<Option<VersionFile>, String
     let file = read_any(disk)?;
     if let Some(VersionFile { node_id: other, .. }) = file.as_ref().filter(|file| file.node_id != node_id) {
         return Err(format!(
-            "the data folder belongs to node {other}, not to node {node_id}: give --node-id {other} or another --data-dir"
+            "the data directory belongs to node {other}, not to node {node_id}: use --node-id {other} or another --data-dir"
         ));
     }
     Ok(file)
@@ -96,7 +96,7 @@ pub fn read_any(disk: &dyn Disk) -> Result<Option<VersionFile>, String> {
         Err(e) => return Err(format!("{PATH} cannot be read: {e}")),
     };
     let read = toml::from_str(&String::from_utf8_lossy(&bytes));
-    read.map(Some).map_err(|e| format!("{PATH} is damaged: {}", e.message()))
+    read.map(Some).map_err(|e| format!("{PATH} is corrupt: {}", e.message()))
 }
 
 /// Refuses a folder that a newer binary wrote: this one would misread it. A file that cannot be read names no format.
@@ -111,8 +111,8 @@ pub fn refuse_newer(disk: &dyn Disk) -> Result<(), String> {
     let bytes = read_file(disk, PATH).unwrap_or_default();
     match toml::from_str(&String::from_utf8_lossy(&bytes)) {
         Ok(FormatOnly { format }) if format > FORMAT => Err(format!(
-            "the data folder has format {format}, this binary knows formats up to {FORMAT}: start the newer ringlog \
-             that wrote it"
+            "the data directory has format {format}, but this version supports formats up to {FORMAT}: run the newer \
+             Ringlog version that wrote it"
         )),
         _ => Ok(()),
     }

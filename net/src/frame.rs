@@ -74,10 +74,10 @@ pub enum FrameError {
 impl fmt::Display for FrameError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            FrameError::Negative { len } => write!(f, "frame of negative length {len}"),
-            FrameError::TooShort { len } => write!(f, "frame of {len} bytes has no room for a header"),
+            FrameError::Negative { len } => write!(f, "negative request size {len}"),
+            FrameError::TooShort { len } => write!(f, "request of {len} bytes is too short for a header"),
             FrameError::TooLong { api_key, len, max } => {
-                write!(f, "frame of {len} bytes for API key {api_key}, at most {max} are taken")
+                write!(f, "request of {len} bytes for API key {api_key} exceeds the limit of {max} bytes")
             }
         }
     }

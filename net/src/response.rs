@@ -40,7 +40,7 @@ pub fn encode<T: Encodable + HeaderVersion>(
     let refused = |error: &dyn fmt::Display| EncodeError(error.to_string());
     let size = response.compute_size(api_version).map_err(|e| refused(&e))?;
     if size > RESPONSE_BYTES_MAX {
-        return Err(EncodeError(format!("it has {size} bytes, more than {RESPONSE_BYTES_MAX}")));
+        return Err(EncodeError(format!("{size} bytes exceed the limit of {RESPONSE_BYTES_MAX} bytes")));
     }
     let flexible = T::header_version(api_version) >= 1;
     let mut buf = BytesMut::with_capacity(4 + 4 + usize::from(flexible) + size);
@@ -100,7 +100,7 @@ mod tests {
         let groups = |count| ListGroupsResponse::default().with_groups(vec![group.clone(); count]);
         assert!(encode(0, 1, &groups(10)).is_ok());
         let error = encode(0, 1, &groups(RESPONSE_BYTES_MAX / NAME_BYTES + 1)).unwrap_err();
-        assert!(error.to_string().contains("more than 536870912"), "{error}");
+        assert!(error.to_string().contains("exceed the limit of 536870912"), "{error}");
     }
 
     #[test]

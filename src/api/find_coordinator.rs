@@ -116,10 +116,9 @@ fn find(version: i16, kind: i8, key: &str, view: View<'_>) -> Result<Found, ApiE
             };
             Err(ApiError::new(code, "Ringlog does not support transactions yet; unset transactional.id."))
         }
-        other => Err(ApiError::new(
-            ErrorCode::INVALID_REQUEST,
-            format!("Ringlog has no coordinator of the type {other}."),
-        )),
+        other => {
+            Err(ApiError::new(ErrorCode::INVALID_REQUEST, format!("Unsupported coordinator type {other}.")))
+        }
     }
 }
 

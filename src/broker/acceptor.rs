@@ -30,7 +30,7 @@ pub(super) fn start_acceptor(
                 }
                 Err(error) => {
                     // Out of descriptors, or the client went away: wait a little, not for ever.
-                    tracing::warn!("accepting a client failed: {error}");
+                    tracing::warn!(%error, "cannot accept client connection");
                     std::thread::sleep(Duration::from_millis(20));
                 }
             }
@@ -42,12 +42,17 @@ pub(super) fn start_acceptor(
 fn deal(node: &Node, socket: TcpStream, peer: SocketAddr, turn: usize) {
     let counts: Vec<usize> = node.connections.iter().map(|c| c.load(Ordering::Relaxed)).collect();
     if let Err((total, of_peer)) = node.client_comes(peer.ip()) {
-        tracing::warn!("refusing {peer}: the broker has {total} connections, {of_peer} of this host");
+        tracing::warn!(
+            client = %peer,
+            connections = total,
+            connections_from_ip = of_peer,
+            "rejecting client connection: max.connections, max.connections.per.ip or the open file limit is reached"
+        );
         return;
     }
     // As in Kafka, with the kernel's intervals: a client whose host has vanished is noticed, and firewalls see traffic.
     if let Err(error) = SockRef::from(&socket).set_keepalive(true) {
-        tracing::debug!("cannot enable TCP keepalive for {peer}: {error}");
+        tracing::debug!(client = %peer, %error, "cannot enable TCP keepalive");
     }
     let shard = (0..node.shards).map(|i| (i + turn) % node.shards).min_by_key(|i| counts[*i]).unwrap_or(0);
     node.connections[shard].fetch_add(1, Ordering::Relaxed);

@@ -157,9 +157,9 @@ pub(super) fn not_started(who: &str, error: &GlommioError<()>) -> String {
     let why = match error {
         GlommioError::IoError(e) if e.raw_os_error() == Some(libc::ENOMEM) => locked::exhausted(),
         GlommioError::IoError(e) if e.raw_os_error() == Some(libc::EAGAIN) => host::tasks::explained(e),
-        _ => format!("{error}; this process may have lost cores since it began, or its limits are too low"),
+        _ => format!("{error}; CPUs may have been taken from the process, or a resource limit is too low"),
     };
-    format!("{who} cannot be started: {why}")
+    format!("cannot start {who}: {why}")
 }
 
 /// Starts the control executor.
@@ -271,7 +271,7 @@ mod tests {
         std::thread::spawn(move || tell.send((wait_for_shards(&mut shards, &is_ready), shards)));
         let (outcome, mut shards) = told.recv_timeout(PATIENCE).expect("nobody waits for one that has ended");
         let why = outcome.unwrap_err();
-        assert!(why.starts_with("shard 1 cannot be started: "), "{why}");
+        assert!(why.starts_with("cannot start shard 1: "), "{why}");
         // The other one stops once both do.
         node.stopped.fetch_add(1, Ordering::AcqRel);
         node.mailboxes[0].send(Message::Stop);

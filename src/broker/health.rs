@@ -45,7 +45,7 @@ impl Source for Health {
         let full = self.node.stores_full.iter().map(|full| full.load(Ordering::Relaxed));
         ready(self.node.is_disk_low(), full)?;
         match self.node.is_disk_stuck() {
-            true => Err("the disk does not answer: records wait for it".to_owned()),
+            true => Err("the disk is stalled: writes are not completing".to_owned()),
             false => Ok(()),
         }
     }
@@ -57,10 +57,10 @@ impl Source for Health {
 
 fn ready(disk_is_low: bool, mut stores_full: impl Iterator<Item = bool>) -> Result<(), String> {
     if disk_is_low {
-        return Err("the disk is full: produce is refused".to_owned());
+        return Err("the disk is full: produce requests are rejected".to_owned());
     }
     match stores_full.position(|full| full) {
-        Some(shard) => Err(format!("shard {shard} found no room on the disk: produce is refused there")),
+        Some(shard) => Err(format!("shard {shard} is out of disk space: its produce requests are rejected")),
         None => Ok(()),
     }
 }
@@ -68,7 +68,9 @@ fn ready(disk_is_low: bool, mut stores_full: impl Iterator<Item = bool>) -> Resu
 fn live(shards_still_ms: impl Iterator<Item = u64>) -> Result<(), String> {
     let mut shards = shards_still_ms.enumerate();
     match shards.find(|(_, still_ms)| *still_ms > STUCK_MS) {
-        Some((shard, still_ms)) => Err(format!("shard {shard} has made no turn for {} s", still_ms / 1000)),
+        Some((shard, still_ms)) => {
+            Err(format!("shard {shard} has made no progress for {} s", still_ms / 1000))
+        }
         None => Ok(()),
     }
 }
@@ -82,13 +84,13 @@ mod tests {
         assert_eq!(ready(false, [false, false].into_iter()), Ok(()));
         assert!(ready(true, [false].into_iter()).unwrap_err().contains("the disk is full"));
         let why = ready(false, [false, true].into_iter()).unwrap_err();
-        assert!(why.starts_with("shard 1 found no room"), "{why}");
+        assert!(why.starts_with("shard 1 is out of disk space"), "{why}");
     }
 
     #[test]
     fn a_shard_that_makes_no_turn_is_not_live() {
         assert_eq!(live([0, 250, STUCK_MS].into_iter()), Ok(()));
         let why = live([0, STUCK_MS + 2500].into_iter()).unwrap_err();
-        assert_eq!(why, "shard 1 has made no turn for 12 s");
+        assert_eq!(why, "shard 1 has made no progress for 12 s");
     }
 }

@@ -25,15 +25,18 @@ impl Options {
     pub fn check(&self) -> Result<(), String> {
         let is_alone = self.voters.is_empty() && self.join.is_empty();
         if self.peer_listen.is_none() && !is_alone {
-            return Err("a cluster's broker needs --peer-listen HOST:PORT, where others connect".to_owned());
+            return Err(
+                "--voters and --join require --peer-listen HOST:PORT, the listener for other brokers"
+                    .to_owned(),
+            );
         }
         let voters = self.voter_ids();
         if voters.len() != self.voters.len() {
-            return Err("--voters names a node twice".to_owned());
+            return Err("--voters lists a node id twice".to_owned());
         }
         if !voters.is_empty() && !voters.contains(&self.node_id) && self.join.is_empty() {
             return Err(format!(
-                "--voters does not name this node, {}: add it, or give --join HOST:PORT of a member instead",
+                "--voters does not include this node id ({}): add it, or use --join HOST:PORT of a cluster member instead",
                 self.node_id
             ));
         }
@@ -74,7 +77,7 @@ pub(super) fn check_reachable(ip: IpAddr, (who, option): Callers) -> Result<(), 
     if !ip.to_canonical().is_unspecified() {
         return Ok(());
     }
-    Err(format!("{who} cannot connect to {ip}: say what they should connect to with {option} HOST:PORT"))
+    Err(format!("{who} cannot connect to {ip}: set a reachable address with {option} HOST:PORT"))
 }
 
 /// Checks that an address given with `option` is one that others can connect to.
@@ -82,7 +85,7 @@ fn check_advertised(address: &str, (who, option): Callers) -> Result<(), String>
     let (host, _) = split(address).map_err(|why| format!("{option} {why}"))?;
     let Some(why) = advertised::unusable(&host) else { return Ok(()) };
     Err(format!(
-        "{who} cannot connect to {host}: {why}; give this broker's host name or address with {option} HOST:PORT"
+        "{who} cannot connect to {host}: {why}; set this broker's host name or address with {option} HOST:PORT"
     ))
 }
 
@@ -115,7 +118,7 @@ pub(super) fn bind(options: &Options) -> Result<Option<(Peering, Address)>, Stri
 
 pub(super) fn split(text: &str) -> Result<Address, String> {
     let parsed = text.rsplit_once(':').and_then(|(host, port)| Some((host.to_owned(), port.parse().ok()?)));
-    parsed.ok_or_else(|| format!("{text}: write it as HOST:PORT"))
+    parsed.ok_or_else(|| format!("{text}: expected HOST:PORT"))
 }
 
 fn places(options: &Options) -> Result<Vec<Place>, String> {
@@ -189,7 +192,7 @@ mod tests {
         for (change, part) in [
             (
                 (|o: &mut Options| o.voters = vec![(2, "a:1".to_owned())]) as fn(&mut Options),
-                "does not name this node, 1",
+                "does not include this node id (1)",
             ),
             (|o| o.voters = vec![(1, "a:1".to_owned()), (1, "b:1".to_owned())], "twice"),
             (|o| o.peer_listen = Some("0.0.0.0:0".to_owned()), "--peer-advertise"),

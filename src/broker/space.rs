@@ -55,7 +55,7 @@ fn has_room(disk: &dyn Disk, bytes: u64) -> bool {
 
 fn remove_reserve(disk: &dyn Disk) {
     if disk.remove_file(RESERVE_FILE).is_ok() {
-        tracing::warn!("the disk is full: the reserve is given up for recovery");
+        tracing::warn!("the disk is full: released the reserved space for recovery");
     }
 }
 
@@ -73,15 +73,15 @@ pub(super) fn make_room_for_recovery(disk: &dyn Disk, options: &Options) -> Resu
     match recovery::space::drain_shards(disk, wall_ms()) {
         Ok(report) => {
             tracing::info!(
-                "recovery with little disk space: {} frames, {} bytes replayed; {} torn commits truncated",
-                report.frames,
-                report.bytes,
-                report.discarded
+                frames = report.frames,
+                bytes = report.bytes,
+                torn_commits = report.discarded,
+                "replayed the WAL shard by shard because disk space is low"
             );
             Ok(())
         }
         Err(Error::Damaged { .. }) => Ok(()),
-        Err(Error::Io(error)) => Err(format!("recovering the data folder failed: {error}")),
+        Err(Error::Io(error)) => Err(format!("cannot recover the data directory: {error}")),
     }
 }
 
@@ -104,7 +104,7 @@ impl Space {
             && version_file::read(disk, self.node_id).is_ok_and(is_ours)
             && let Err(error) = recovery::space::release_unused(disk)
         {
-            tracing::warn!("the disk is full, and unused WAL files cannot be removed: {error}");
+            tracing::warn!(%error, "the disk is full, and unused WAL files cannot be removed");
         }
     }
 
@@ -141,11 +141,12 @@ impl Space {
         if node.disk_low.swap(plan.is_low, Ordering::Relaxed) != plan.is_low {
             if plan.is_low {
                 tracing::error!(
-                    "the disk has only {free} bytes left, and {unwritten} bytes of records are not in segments yet: \
-                     produce is refused until there is room"
+                    free_bytes = free,
+                    unflushed_bytes = unwritten,
+                    "the disk is almost full: rejecting produce requests until space is freed"
                 );
             } else {
-                tracing::info!("the disk has room again: produce is accepted");
+                tracing::info!("the disk has free space again: accepting produce requests");
             }
         }
         Some(plan)
@@ -170,7 +171,7 @@ impl Space {
         });
         self.held = if sized.is_ok() { bytes } else { kept };
         if let Err(error) = sized {
-            tracing::warn!("the reserve for recovery cannot be kept: {error}");
+            tracing::warn!(bytes, %error, "cannot reserve disk space for recovery");
             // What a new file got is better left to others. An existing one may be refused, too, at a quota.
             if !was_there {
                 let _ = disk.remove_file(RESERVE_FILE);

@@ -79,9 +79,11 @@ impl Control {
         self.note_quorum_leader(now_ms, role);
         self.published.note_role(role);
         match (role.part, role.leader) {
-            (Part::Leader, _) => tracing::info!("this broker is the controller in term {}", role.term),
-            (_, Some(leader)) => tracing::info!("broker {leader} is the controller in term {}", role.term),
-            (part, None) => tracing::debug!("no controller is known in term {}: {part:?}", role.term),
+            (Part::Leader, _) => {
+                tracing::info!(node_id = self.me.node, term = role.term, "became controller")
+            }
+            (_, Some(leader)) => tracing::info!(node_id = leader, term = role.term, "discovered controller"),
+            (part, None) => tracing::debug!(term = role.term, role = ?part, "no known controller"),
         }
     }
 
@@ -194,12 +196,12 @@ impl Control {
 fn refused(why: RefusedFolder) -> String {
     match why {
         RefusedFolder::OlderCopy { peer, remembered, count } => format!(
-            "the data folder is an older copy, or another process runs on a copy of it: broker {peer} remembers its \
-             count {remembered}, the folder has counted to {count}; start this node with an empty data folder"
+            "the data directory is a stale copy, or another process is running on a copy of it: broker {peer} has seen run \
+             counter {remembered}, and this directory has {count}; start this broker with an empty data directory"
         ),
         RefusedFolder::LostEntries { leader, held, last } => format!(
-            "the data folder has lost metadata that it held: broker {leader} knows that it held {held} entries, it \
-             ends at {last}; start this node with an empty data folder"
+            "the data directory has lost metadata: it acknowledged the metadata log up to index {held} to broker {leader}, but \
+             its log ends at {last}; start this broker with an empty data directory"
         ),
     }
 }

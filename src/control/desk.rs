@@ -340,7 +340,7 @@ impl Control {
             Caller::Nobody => match result {
                 Ok(Reply::Elected(_)) => self.desk.wanted.extend(self.desk.elections.pop()),
                 Ok(Reply::Refused(error)) | Err(error) if error.code != ErrorCode::REQUEST_TIMED_OUT => {
-                    tracing::debug!("the controller's own command was refused: {}", error.message);
+                    tracing::debug!(error = error.message, "internal controller command rejected");
                 }
                 _ => {}
             },

@@ -33,7 +33,7 @@ pub(super) fn bodies<'a>(
     let found = find_commits(bytes, usage).into_iter().map(|info| Found { file: 0, info }).collect();
     let verdict = decide(found, 0, durable).map_err(|damage| {
         let at = damage.after.map_or(BLOCK as u64, |found| found.info.position + found.info.disk_len());
-        damaged(path, &format!("committed metadata are damaged at byte {at}"))
+        damaged(path, &format!("committed metadata is corrupt at byte {at}"))
     })?;
     let body = |commit: &Found| {
         let start = commit.info.position as usize + COMMIT_HEAD;

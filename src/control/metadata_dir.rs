@@ -51,7 +51,7 @@ pub(crate) fn find_on(
         let elsewhere = known.and_then(|known| known.metadata_log_dir).filter(|_| !is_here);
         return elsewhere.map_or(Ok(None), |place| {
             Err(format!(
-                "the metadata of this data folder are in {0}: set metadata.log.dir={0}",
+                "the metadata log of this data directory is in {0}: set metadata.log.dir={0}",
                 place.display()
             ))
         });
@@ -63,14 +63,14 @@ pub(crate) fn find_on(
     let own = known.map(|known| known.directory_id);
     if let Some(owner) = owner.filter(|owner| Some(owner.directory_id) != own) {
         return Err(format!(
-            "{shown} holds the metadata of another data folder, of node {}: set metadata.log.dir to the folder that \
-             belongs to this one, or to an empty one for a fresh one",
+            "{shown} holds the metadata log of another data directory (node {}): set metadata.log.dir to this broker's own \
+             metadata directory, or to an empty directory if the data directory is new",
             owner.node_id
         ));
     }
     if is_here {
         return Err(format!(
-            "the metadata of this data folder are still in it: move {} to {}",
+            "metadata.log.dir is set, but the metadata log is still in the data directory: move {} to {}",
             data.join(DIR).display(),
             place.join(RAFT).display()
         ));

@@ -48,7 +48,7 @@ pub fn read(disk: &dyn Disk) -> io::Result<Image> {
     match read_file(disk, SNAPSHOT) {
         Ok(bytes) => {
             let body =
-                snapshot_body(&bytes).ok_or_else(|| damaged(SNAPSHOT, "the metadata snapshot is damaged"))?;
+                snapshot_body(&bytes).ok_or_else(|| damaged(SNAPSHOT, "the metadata snapshot is corrupt"))?;
             image = Image::restore(&Batch::decode(body).map_err(|e| damaged(SNAPSHOT, &e.to_string()))?);
         }
         Err(e) if e.kind() == io::ErrorKind::NotFound => {}
@@ -67,7 +67,7 @@ pub fn read(disk: &dyn Disk) -> io::Result<Image> {
         due = sequence + 1;
     }
     if !has_snapshot && !is_whole {
-        return Err(damaged(SNAPSHOT, "it is missing, and so is a part of the log before it"));
+        return Err(damaged(SNAPSHOT, "the snapshot is missing, and so is the start of the metadata log"));
     }
     Ok(image)
 }
@@ -77,7 +77,7 @@ fn replay(disk: &dyn Disk, path: &str, image: &mut Image) -> io::Result<()> {
     let bytes = read_file(disk, path)?;
     let Some(usage) = FileUse::decode(&bytes) else {
         if bytes.len() > BLOCK {
-            return Err(damaged(path, "the first block of a log that holds committed metadata is damaged"));
+            return Err(damaged(path, "the header block of a log with committed metadata is corrupt"));
         }
         return Ok(());
     };
@@ -87,9 +87,9 @@ fn replay(disk: &dyn Disk, path: &str, image: &mut Image) -> io::Result<()> {
         if batch.offset > due {
             let first = batch.offset;
             return Err(match image.offset() {
-                Some(_) => damaged(path, &format!("batch {due} of the metadata is missing before {first}")),
+                Some(_) => damaged(path, &format!("metadata batch {due} is missing before batch {first}")),
                 None => {
-                    let what = "it is missing, and so is a part of the log before it";
+                    let what = "the snapshot is missing, and so is the start of the metadata log";
                     damaged(SNAPSHOT, &format!("{what}: {path} begins with batch {first}"))
                 }
             });

@@ -467,13 +467,11 @@ impl Control {
         match written {
             Written::Durable(number) => self.note_durable(number),
             Written::Full => {
-                tracing::error!(
-                    "the disk is full: the cluster's metadata cannot be written until there is room"
-                );
+                tracing::error!("the disk is full: cannot write the metadata log until space is freed");
                 self.machine.set_room(false);
             }
             Written::Room => {
-                tracing::info!("the cluster's metadata can be written again");
+                tracing::info!("the metadata log is writable again");
                 self.machine.set_room(true);
             }
             Written::Failed(error) => self.node.fatal(&format!("writing the metadata log failed: {error}")),

@@ -179,7 +179,7 @@ impl Control {
                 match self.quorum.wishes.add(change, is_again, deadline_ms, asker) {
                     Ok(()) => self.drive_wishes(now_ms),
                     Err(asker) => {
-                        let message = "Too many changes of the voters wait.";
+                        let message = "Too many voter changes are pending. Retry later.";
                         let error = ApiError::new(ErrorCode::REQUEST_TIMED_OUT, message);
                         self.answer_quorum(asker, QuorumTold::Changed(Err(error)));
                     }

@@ -131,7 +131,7 @@ pub fn snapshot_of(bytes: &[u8]) -> Option<Snapshot> {
 /// What the disk says; `InvalidData` where what was acknowledged is damaged.
 pub fn read(disk: &dyn Disk) -> io::Result<Read> {
     let current = match read_file(disk, CURRENT) {
-        Ok(bytes) => Current::decode(&bytes).ok_or_else(|| damaged(CURRENT, "it is damaged"))?,
+        Ok(bytes) => Current::decode(&bytes).ok_or_else(|| damaged(CURRENT, "the file is corrupt"))?,
         Err(e) if e.kind() == io::ErrorKind::NotFound => {
             return Ok(Read { stored: Stored::new(None), current: Current::default() });
         }
@@ -141,7 +141,7 @@ pub fn read(disk: &dyn Disk) -> io::Result<Read> {
     if current.snapshot > 0 {
         let path = snapshot_path(current.snapshot);
         if let Some(bytes) = read_named(disk, &path)? {
-            snapshot = Some(snapshot_of(&bytes).ok_or_else(|| damaged(&path, "the snapshot is damaged"))?);
+            snapshot = Some(snapshot_of(&bytes).ok_or_else(|| damaged(&path, "the snapshot is corrupt"))?);
         }
     }
     let stored = replay(disk, &log_path(current.log), Stored::new(snapshot))?;
@@ -154,14 +154,14 @@ fn read_named(disk: &dyn Disk, path: &str) -> io::Result<Option<Vec<u8>>> {
         Ok(bytes) => Ok(Some(bytes)),
         Err(e) if e.kind() != io::ErrorKind::NotFound => Err(unreadable(path, e)),
         Err(_) if mutant::on(Mutant::GapsIgnored) => Ok(None),
-        Err(_) => Err(damaged(path, &format!("it is missing, and {CURRENT} names it"))),
+        Err(_) => Err(damaged(path, &format!("the file is missing, but {CURRENT} refers to it"))),
     }
 }
 
 /// Names the file where the disk cannot read it, or a part of it. Of a log, too: what is missing may be a vote, and whoever
 /// forgets one may vote again.
 fn unreadable(path: &str, error: io::Error) -> io::Error {
-    if is_damage(&error) { damaged(path, &format!("it cannot be read: {error}")) } else { error }
+    if is_damage(&error) { damaged(path, &format!("cannot read the file: {error}")) } else { error }
 }
 
 fn replay(disk: &dyn Disk, path: &str, mut stored: Stored) -> io::Result<Stored> {
@@ -170,7 +170,7 @@ fn replay(disk: &dyn Disk, path: &str, mut stored: Stored) -> io::Result<Stored>
         if mutant::on(Mutant::BadHeadSkipped) {
             return Ok(stored);
         }
-        return Err(damaged(path, "its first block is damaged"));
+        return Err(damaged(path, "the header block is corrupt"));
     };
     // The first commit was synced before the file counted.
     for body in bodies(path, &bytes, &usage, 1)? {

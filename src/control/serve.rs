@@ -4,6 +4,7 @@ use super::Control;
 use super::calls::{self, Code, Join, Joined, Whereabouts};
 use super::peers::{Event, Responder};
 use super::quorum::Asker;
+use super::start::rejected;
 use crate::clock::monotonic_ms;
 use crate::machine::consensus::Peer;
 use crate::machine::consensus::formation::Answer;
@@ -38,7 +39,7 @@ impl Control {
         match event {
             Event::Raft { from, frame } => {
                 if self.machine.step(from, &frame, &mut self.out).is_err() {
-                    tracing::warn!("broker {} sent what no broker sends", from.node);
+                    tracing::warn!(peer = from.node, "ignoring invalid Raft message");
                 }
                 self.note_heard(from.node);
             }
@@ -74,35 +75,35 @@ impl Control {
         if self.service.is_new() && self.claim.may_wait(refusal, self.node.quorum.node_id_wait_ms) {
             return;
         }
-        let who = format!("broker {} at {address} refuses this broker: {refusal}", by.node_id);
         let is_registered = self.service.epoch().is_some();
-        if !is_registered && refusal == Refusal::WrongCluster && self.looks_on(by, node, &who) {
+        if !is_registered && refusal == Refusal::WrongCluster && self.looks_on(by, node, address) {
             return;
         }
         let remedy = match refusal {
             _ if !is_registered => None,
-            Refusal::WrongCluster => {
-                Some("give it the data folder that it had, or an empty one with --voters or --join")
-            }
-            Refusal::DuplicateNodeId => Some("start the other process with a node id of its own"),
+            Refusal::WrongCluster => Some(
+                "restart the peer with its original data directory, or with an empty one and --voters or --join",
+            ),
+            Refusal::DuplicateNodeId => Some("give the other process with this node id its own --node-id"),
             _ => None,
         };
         let Some(remedy) = remedy else {
-            return self.node.refused(&format!("{who}; nothing was changed"));
+            return self.node.refused(&format!("{}; nothing was changed", rejected(by, address, refusal)));
         };
         if self.strangers.insert(by.incarnation) {
-            tracing::warn!("{who}: {remedy}");
+            tracing::warn!(peer = by.node_id, %address, reason = refusal.to_string(), fix = remedy, "peer rejected this broker");
         }
     }
 
     /// Another cluster answers where this node was, and this broker is not registered: it cannot tell yet which of the two is
     /// wrong. Returns whether it goes on looking for its own cluster.
-    fn looks_on(&mut self, by: &Identity, node: i32, who: &str) -> bool {
+    fn looks_on(&mut self, by: &Identity, node: i32, address: SocketAddr) -> bool {
         let is_new = self.astray.note(by.directory, node);
         let is_up = |node: i32| self.peers.as_ref().is_some_and(|peers| peers.up(node));
         let looks_on = self.astray.may_be_found(self.me, self.machine.members(), is_up);
         if looks_on && is_new {
-            tracing::warn!("{who}; this one looks on for its own cluster");
+            let reason = Refusal::WrongCluster.to_string();
+            tracing::warn!(peer = by.node_id, %address, reason, "peer rejected this broker; trying the other voters");
         }
         looks_on
     }
@@ -125,7 +126,11 @@ impl Control {
     fn take_request(&mut self, from: &Identity, request: &Request, answer: Responder) {
         let (code, asker) = (Code::of(request.code), Peer { node: from.node_id, directory: from.directory });
         if !matches!(code, Some(Code::What | Code::Join)) && !self.machine.members().knows(asker) {
-            return tracing::debug!("broker {} is no member, and asks for {}", from.node_id, request.code);
+            return tracing::debug!(
+                peer = from.node_id,
+                code = request.code,
+                "ignoring request from a non-member"
+            );
         }
         match code {
             Some(Code::What) => answer.answer(calls::answer(&Answer::of(self.machine.members()))),
@@ -160,7 +165,9 @@ impl Control {
                     answer.answer(calls::answer(&self.machine.applied_after(index, LEARN_BYTES)));
                 }
             }
-            None => tracing::debug!("broker {} asks for {}, unknown here", from.node_id, request.code),
+            None => {
+                tracing::debug!(peer = from.node_id, code = request.code, "ignoring unknown peer request")
+            }
         }
     }
 

@@ -145,8 +145,10 @@ impl Control {
         service.life.disk_hangs(is_stalled || is_slow);
         if has_changed && self.state.image().has_unfenced_but(self.me.node) {
             match self.node.disk_ails() {
-                Some(ails) => tracing::warn!("{ails}: other brokers lead what they can"),
-                None => tracing::info!("the disk takes records again: this broker may lead again"),
+                Some(reason) => {
+                    tracing::warn!(reason, "moving partition leadership to other brokers where possible")
+                }
+                None => tracing::info!("the disk accepts writes again: this broker can lead partitions"),
             }
         }
         if let Some(load) = service.meter.measure(now_ms, &self.node) {
@@ -162,7 +164,7 @@ impl Control {
     /// applied all that its folder knows to be committed.
     fn refuse_solitude(&self) {
         let me = self.me.node;
-        let why = "this node is one of a cluster of several: give --peer-listen, and --voters or --join";
+        let why = "this broker belongs to a multi-broker cluster: set --peer-listen, and --voters or --join";
         if self.peers.is_none() && self.machine.members().voting().any(|peer| peer.node != me) {
             self.node.refused(why);
         }
@@ -198,7 +200,10 @@ impl Control {
             && !self.listed.is_empty()
             && let Some((added, missing)) = difference(&std::mem::take(&mut self.listed), members)
         {
-            tracing::warn!("{}", other_voters(&added, &missing));
+            tracing::warn!(
+                fix = other_voters(&added, &missing),
+                "--voters differs from the current voters and is ignored after the cluster has formed"
+            );
         }
     }
 
@@ -292,11 +297,11 @@ impl Control {
                         let _ = serving.send(());
                     });
                 } else {
-                    tracing::info!("this broker is in service again");
+                    tracing::info!("this broker is unfenced");
                 }
             }
             Stage::Fenced if self.service.serving.is_none() => {
-                tracing::warn!("this broker is out of service: the controller has not heard of it");
+                tracing::warn!("this broker is fenced: the controller has not received its heartbeats");
             }
             Stage::Stopped => {
                 if let Some(left) = self.service.left.take() {
@@ -311,11 +316,14 @@ impl Control {
     fn note_unwanted(&mut self, error: &ApiError) {
         let why = match error.code {
             ErrorCode::INCONSISTENT_CLUSTER_ID => {
-                format!("{}: give this node the data folder of its cluster, or an empty one", error.message)
+                format!(
+                    "{}: start this broker with a data directory of this cluster, or an empty one",
+                    error.message
+                )
             }
             _ => error.message.clone(),
         };
-        let line = format!("this broker cannot register: {why}");
+        let line = format!("cannot register with the controller: {why}");
         match self.service.registered.take() {
             Some(tell) => drop(tell.send(Err(line))),
             None => self.node.refused(&line),

@@ -25,7 +25,7 @@ use ringlog_net::peer::VersionRange;
 use ringlog_storage::disk::Disk;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -103,7 +103,10 @@ impl Claim {
         }
         let now_ms = monotonic_ms();
         let since_ms = *self.since_ms.get_or_insert_with(|| {
-            tracing::info!("another process has this node id: waiting until the others miss it");
+            tracing::info!(
+                wait_ms,
+                "node id is in use by another process: waiting for its session to expire"
+            );
             now_ms
         });
         now_ms < since_ms + wait_ms
@@ -147,8 +150,8 @@ pub(super) fn level_of(image: &Image) -> u16 {
 
 /// What a single node wrote before there was a Raft log, as the first entry of one.
 fn carried_image(carried: &CarriedOver) -> Result<Bytes, String> {
-    let batch =
-        Batch::decode(&carried.image).map_err(|e| format!("the metadata cannot be carried over: {e}"))?;
+    let batch = Batch::decode(&carried.image)
+        .map_err(|e| format!("cannot migrate the metadata to the Raft log: {e}"))?;
     let image = Image::restore(&Batch { offset: 1, ..batch });
     Ok(snapshot_bytes(&image).expect("it is not empty"))
 }
@@ -198,30 +201,33 @@ fn refused(why: &Refused) -> String {
     let id = |id: &Uuid| crate::machine::metadata::id_text(*id);
     match why {
         Refused::WrongCluster { peer, theirs, ours } => format!(
-            "broker {peer} is of cluster {}, this data folder of cluster {}: correct --voters or --join, or give this \
-             node the data folder of that cluster",
+            "wrong cluster id: broker {peer} belongs to cluster {}, but this data directory to cluster {}; correct --voters, \
+             --join or --data-dir",
             id(theirs),
             id(ours)
         ),
         Refused::TwoClusters { peers: (one, other) } => {
-            format!("brokers {one} and {other} are of different clusters: correct --voters or --join")
+            format!("brokers {one} and {other} belong to different clusters: correct --voters or --join")
         }
         Refused::ListsDiffer { peer } => {
-            format!("voter {peer} was started with other --voters than this node: give all the same list")
+            format!(
+                "voter {peer} was started with a different --voters list: use the same list on all voters"
+            )
         }
     }
 }
 
-/// What is said where `--voters` names nodes that do not vote, or not all that do.
+/// The exit message of a broker whose connection a peer has rejected.
+pub(super) fn rejected(by: &Identity, address: SocketAddr, refusal: Refusal) -> String {
+    format!("broker {} at {address} rejected this broker: {refusal}", by.node_id)
+}
+
+/// The fix for a `--voters` list that differs from the current voters.
 pub(super) fn other_voters(added: &[i32], missing: &[i32]) -> String {
     let adding = added.iter().map(|node| format!("`ringlog cluster add-voter {node}`"));
     let removing = missing.iter().map(|node| format!("`ringlog cluster remove-voter {node}`"));
     let commands: Vec<String> = adding.chain(removing).collect();
-    format!(
-        "--voters counts only when a cluster begins, and names others than those that vote now: change them with {}, or \
-         correct --voters",
-        commands.join(" and ")
-    )
+    format!("correct --voters, or change the voters with {}", commands.join(" and "))
 }
 
 /// What a single node's folder begins or goes on with.
@@ -233,7 +239,7 @@ pub fn begin(folder: &DataFolder, me: Peer) -> Result<Stored, String> {
         return Ok(Stored::founding(Members::founding(carried.cluster, &[me]), carried_image(carried)?));
     }
     let verdict = decide(me, &folder.state(), &BTreeSet::from([me.node]), &BTreeMap::new());
-    outcome(folder, &verdict)?.ok_or_else(|| format!("the metadata cannot be started: {verdict:?}"))
+    outcome(folder, &verdict)?.ok_or_else(|| format!("cannot initialize the metadata log: {verdict:?}"))
 }
 
 /// Finds out with whom this folder begins, or that it need not. None where the executor is told to stop.
@@ -282,7 +288,7 @@ async fn form(
             Some(Event::Refused { by, address, refusal, .. })
                 if !claim.may_wait(refusal, node.quorum.node_id_wait_ms) =>
             {
-                return Err(format!("broker {} at {address} refuses this broker: {refusal}", by.node_id));
+                return Err(rejected(&by, address, refusal));
             }
             // Somebody is there, and may let it in later.
             Some(Event::Refused { .. }) => looked_ms = 0,
@@ -314,20 +320,19 @@ fn ask_all(peers: &Peers, answers: &Rc<RefCell<BTreeMap<i32, Answer>>>) {
 }
 
 /// Says what a start waits for, once it has for a while, and again when that changes.
-fn say_waiting(verdict: &Verdict, (since_ms, said): &mut (u64, Option<String>)) {
+fn say_waiting(verdict: &Verdict, (since_ms, said): &mut (u64, Option<WaitFor>)) {
     let Verdict::Wait(what) = verdict else { return };
-    let line = match what {
-        WaitFor::Cluster => "waiting for a member of the cluster to answer".to_owned(),
-        WaitFor::Voters(silent) => {
-            format!("the cluster begins when all voters have answered: waiting for {silent:?}")
-        }
-        WaitFor::Founder(node) => format!("waiting for broker {node}, which begins the cluster"),
-    };
-    if monotonic_ms() < *since_ms + QUIET_MS || said.as_ref() == Some(&line) {
+    if monotonic_ms() < *since_ms + QUIET_MS || said.as_ref() == Some(what) {
         return;
     }
-    tracing::info!("{line}");
-    *said = Some(line);
+    match what {
+        WaitFor::Cluster => tracing::info!("waiting for a member of the cluster to respond"),
+        WaitFor::Voters(missing) => {
+            tracing::info!(?missing, "waiting for all voters before forming the cluster")
+        }
+        WaitFor::Founder(peer) => tracing::info!(peer, "waiting for another voter to form the cluster"),
+    }
+    *said = Some(what.clone());
 }
 
 /// Opens the log with what the folder begins or goes on with; afterwards the folder names its cluster, if it holds
@@ -337,7 +342,7 @@ fn say_waiting(verdict: &Verdict, (since_ms, said): &mut (u64, Option<String>)) 
 /// One line that says what the disk says.
 pub fn open_log(disk: &Arc<dyn Disk>, folder: DataFolder, stored: &Stored) -> Result<RaftLog, String> {
     let DataFolder { version, read, carried, .. } = folder;
-    let cannot = |e: std::io::Error| format!("the metadata cannot be written: {e}");
+    let cannot = |e: std::io::Error| format!("cannot write the metadata log: {e}");
     let log = RaftLog::open(Arc::clone(disk), &read, stored, random_draw());
     let log = log.and_then(|log| log.with_reserve(LOG_RESERVE_BYTES)).map_err(cannot)?;
     if carried.is_some() {

@@ -149,7 +149,7 @@ impl State {
         let are_options_new = delta.cluster_settings || delta.broker_settings.contains(&node.node_id);
         for name in self.compacted.note(&delta, are_options_new, &self.image, (node.node_id, &node.file)) {
             tracing::warn!(
-                "topic {name} is to be compacted: there is no log compaction yet, old records of a key stay"
+                topic = %name, "log compaction is not supported: cleanup.policy=compact keeps all records of a key"
             );
         }
         if delta.cluster_settings {
@@ -172,7 +172,10 @@ impl State {
                 && was != is
             {
                 tracing::warn!(
-                    "{name}={own}, with which this broker was started, does not count: the cluster has {agreed}, which changes for all brokers at once, while they run"
+                    setting = %name,
+                    local_value = own,
+                    cluster_value = agreed,
+                    "ignoring the local value of a cluster-wide setting; change it at runtime, as a cluster default"
                 );
             }
         }
@@ -187,8 +190,8 @@ impl State {
         let others = self.image.brokers().filter(|broker| broker.id != self.node.node_id);
         for id in others.map(|broker| broker.id) {
             match (before.is_unfenced(id), self.image.is_unfenced(id)) {
-                (true, false) => tracing::info!("broker {id} is out of service"),
-                (false, true) => tracing::info!("broker {id} is in service"),
+                (true, false) => tracing::info!(node_id = id, "broker is fenced or shutting down"),
+                (false, true) => tracing::info!(node_id = id, "broker is unfenced"),
                 _ => {}
             }
         }
@@ -211,17 +214,17 @@ impl State {
                 self.node.cluster.elected(cause);
             }
             if is.leader.is_none() && was.leader.is_some() && left.is_none() {
-                left = Some(format!("{}-{index}", topic.name));
+                left = Some((&topic.name, index));
             }
         }
         match (before.leaderless_count(), self.image.leaderless_count()) {
             (0, 0) => {}
             (_, 0) => tracing::info!("every partition has a leader again"),
-            (_, count) => match left {
-                Some(name) if count == 1 => tracing::warn!("{name} has no leader now"),
-                Some(name) => tracing::warn!("{count} partitions have no leader now, {name} among them"),
-                None => {}
-            },
+            (_, offline_partitions) => {
+                if let Some((topic, partition)) = left {
+                    tracing::warn!(%topic, partition, offline_partitions, "partition has no leader");
+                }
+            }
         }
     }
 

@@ -65,15 +65,10 @@ fn follow(stream: impl Read + Send + 'static, lines: Lines) {
     });
 }
 
-/// The controller that a line names; `node` wrote it.
-pub(crate) fn lead(node: usize, text: &str) -> Option<Lead> {
-    let (before, term) = text.split_once(" is the controller in term ")?;
-    let term = term.split_whitespace().next()?.parse().ok()?;
-    let leader = match before.rsplit(' ').next()? {
-        "broker" => node,
-        id => id.parse().ok()?,
-    };
-    Some(Lead { term, leader })
+/// The controller that a `became controller` or `discovered controller` log line names.
+pub(crate) fn lead(text: &str) -> Option<Lead> {
+    let (leader, term) = text.split_once(" controller node_id=")?.1.split_once(" term=")?;
+    Some(Lead { term: term.trim().parse().ok()?, leader: leader.parse().ok()? })
 }
 
 impl Cluster {
@@ -198,7 +193,7 @@ impl Cluster {
     /// Who leads, as a node said it last, and when.
     pub(crate) fn said(&self, id: usize) -> Option<(Lead, u64)> {
         let lines = self.lines_since(id, 0);
-        lines.iter().rev().find_map(|line| Some((lead(id, &line.text)?, line.at_ms)))
+        lines.iter().rev().find_map(|line| Some((lead(&line.text)?, line.at_ms)))
     }
 
     /// The controller, if all say the same.
@@ -243,8 +238,8 @@ impl Drop for Cluster {
 
 #[test]
 fn lines_name_controllers() {
-    let of = |text| lead(3, text).map(|lead| (lead.leader, lead.term));
-    assert_eq!(of("2026 INFO ringlog: this broker is the controller in term 4"), Some((3, 4)));
-    assert_eq!(of("2026 INFO ringlog: broker 1 is the controller in term 12"), Some((1, 12)));
+    let of = |text| lead(text).map(|lead| (lead.leader, lead.term));
+    assert_eq!(of("2026 INFO ringlog: became controller node_id=3 term=4"), Some((3, 4)));
+    assert_eq!(of("2026 INFO ringlog: discovered controller node_id=1 term=12"), Some((1, 12)));
     assert_eq!(of("2026 INFO ringlog: stopping"), None);
 }

@@ -12,7 +12,8 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// What brokers say of a full disk.
-pub(crate) const DISK_FULL: &[&str] = &["the disk is full", "the disk has only", "No space left on device"];
+pub(crate) const DISK_FULL: &[&str] =
+    &["the disk is full", "the disk is almost full", "No space left on device"];
 /// How long a disk takes nothing, again and again, ms.
 const STALL_MS: u64 = 500;
 
@@ -47,7 +48,7 @@ fn losing_a_disk() {
 }
 
 /// What a broker says on a folder that has forgotten what it promised.
-const RESTORED: &[&str] = &["older copy"];
+const RESTORED: &[&str] = &["stale copy"];
 
 #[test]
 fn restoring_an_older_copy() {

@@ -107,7 +107,7 @@ pub(crate) fn another_controller(
     for id in cluster.ids().filter(|id| !gone.contains(id)) {
         let lines = cluster.lines_since(id, fault_ms);
         let said = lines.iter().find_map(|line| {
-            let lead = lead(id, &line.text)?;
+            let lead = lead(&line.text)?;
             (lead.term > before.term && !gone.contains(&lead.leader)).then_some(line.at_ms - fault_ms)
         });
         last = last.max(Some(0)).and_then(|last| Some(said?.max(last)));

@@ -60,7 +60,7 @@ fn a_full_disk_refuses_produce_and_nothing_else() {
         client.create_topic("spare", 1, &configs);
         assert_eq!(client.produce("spare", 0, record(&[1; 900_000])), (0, 0));
         let taken = fill(&mut client, "kept");
-        broker.wait_stderr("produce is refused until there is room", 1);
+        broker.wait_stderr("rejecting produce requests until space is freed", 1);
         let (status, why) = broker.get("/health/ready");
         assert_eq!((status, why.contains("disk is full")), (503, true), "{why}");
         assert_eq!(broker.get("/health/live").0, 200);
@@ -71,7 +71,7 @@ fn a_full_disk_refuses_produce_and_nothing_else() {
         let mut client = broker.client();
         holds(&mut client, "kept", 0, &taken);
         let taken = [taken, fill(&mut client, "kept")].concat();
-        broker.wait_stderr("produce is refused until there is room", 1);
+        broker.wait_stderr("rejecting produce requests until space is freed", 1);
         assert_eq!(broker.get("/health/ready").0, 503);
         // Deleting makes room.
         assert_eq!(client.delete_topic("spare"), 0);
@@ -109,7 +109,7 @@ fn a_stop_on_a_full_disk_ends_in_order() {
         let avail = format!("df -BM --output=avail {} | tail -1 | tr -dc 0-9", disk.mount_point().display());
         run("sh", &["-c", &format!("fallocate -l $(($({avail}) - 30))M {}", ballast.display())]).unwrap();
         run("sh", &["-c", &format!("cat /dev/zero 2> /dev/null > {} || true", rest.display())]).unwrap();
-        broker.wait_stderr("produce is refused until there is room", 1);
+        broker.wait_stderr("rejecting produce requests until space is freed", 1);
         broker.stop();
         let acknowledged: Vec<i64> = floods.into_iter().map(|flood| flood.join().unwrap()).collect();
         std::fs::remove_file(&ballast).unwrap();
@@ -155,7 +155,7 @@ fn room_that_others_take_and_give_back() {
         let point = disk.mount_point().display().to_string();
         let room = format!("$(($(df -BM --output=avail {point} | tail -1 | tr -dc 0-9) - {left}))M");
         run("sh", &["-c", &format!("fallocate -l {room} {}", ballast.display())]).unwrap();
-        broker.wait_stderr("produce is refused until there is room", 1);
+        broker.wait_stderr("rejecting produce requests until space is freed", 1);
         assert_eq!(client.produce("t", 0, record(b"full")).0, STORAGE_ERROR);
         assert_eq!(client.read_all("t", 0, 0).len(), 1);
         broker.kill();

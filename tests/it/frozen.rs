@@ -158,7 +158,7 @@ fn brokers_that_stall_together_keep_their_partitions() {
         let frozen = disk.freeze();
         let waiting = write();
         for id in cluster.ids() {
-            cluster.broker(id).wait_stderr("the disk does not answer", 1);
+            cluster.broker(id).wait_stderr("the disk is stalled", 1);
         }
         drop(frozen);
         assert_eq!(errors(waiting), [0; 6], "records that waited for the disk");

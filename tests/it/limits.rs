@@ -23,7 +23,7 @@ fn connections_beyond_the_limit_are_closed() {
     let mut clients: Vec<Client> = (0..5).map(|_| broker.client()).collect();
     clients.iter_mut().for_each(Client::ping);
     assert!(broker.client().is_closed());
-    broker.wait_stderr("refusing 127.0.0.1", 1);
+    broker.wait_stderr("open file limit is reached client=127.0.0.1", 1);
     clients.iter_mut().for_each(Client::ping);
     // One leaves: there is room for another, once the broker has seen it.
     clients.pop();

@@ -162,7 +162,7 @@ fn a_voter_among_others_is_not_started_without_a_peer_port() {
     cluster.take(1).stop();
     let (code, errors) = alone().refused();
     let last = errors.lines().last().unwrap_or_default();
-    assert!(code == Some(1) && last.contains("give --peer-listen"), "{errors}");
+    assert!(code == Some(1) && last.contains("set --peer-listen"), "{errors}");
 }
 
 /// The first newcomer is a member before it has the metadata, and does not know of which cluster it is.
@@ -220,7 +220,7 @@ fn voters_that_are_not_those_of_the_log_are_one_warning() {
     cluster.client(1).create_topic("t", 1, &[]);
     cluster.agreed();
     let warnings = |id| cluster.broker(id).stderr().matches("--voters").count();
-    assert_eq!([1, 2, 3, 4].map(warnings), [2, 0, 0, 0], "the line names it twice");
+    assert_eq!([1, 2, 3, 4].map(warnings), [2, 0, 0, 0], "the message and its fix name it");
 }
 
 /// One wrong start must not end brokers that serve, nor keep any from starting.
@@ -256,7 +256,7 @@ fn a_folder_of_another_cluster_is_refused() {
     kill(&mut cluster, 3);
     let own = cluster.change_folder(3, strangers.change_folder(3, folder()));
     let why = cluster.refused(3);
-    assert!(why.contains("refuses this broker: wrong cluster id; nothing was changed"), "{why}");
+    assert!(why.contains("rejected this broker: wrong cluster id; nothing was changed"), "{why}");
     strangers.change_folder(3, cluster.change_folder(3, own));
     cluster.start_again(&[3]);
     assert_eq!(cluster.agreed().brokers.len(), 3);
@@ -298,7 +298,7 @@ fn an_empty_folder_waits_until_its_predecessor_is_missed() {
     let (old, data) = (folder_of_2(&cluster), folder());
     let patient = cluster.twin(2, data.path()).set("ringlog.node.id.wait.ms", PATIENCE.as_millis());
     let newcomer = patient.begun();
-    newcomer.wait_stderr("waiting until the others miss it", 1);
+    newcomer.wait_stderr("waiting for its session to expire", 1);
     cluster.take(2).kill();
     eventually("it votes in its place", || {
         let now = folder_of_2(&cluster);

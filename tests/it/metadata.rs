@@ -76,20 +76,20 @@ fn damage_anywhere_in_the_metadata_is_refused() {
         refused(data.path(), &name(file), what);
         flip(file, at);
     };
-    check(&log, 9, "its first block is damaged");
+    check(&log, 9, "the header block is corrupt");
     // Magic, CRC, body and its last byte, of the first commit, of one in the middle, and of the last.
     for ((at, len), byte) in
         [(all[0], 3), (all[0], 70), (all[1], 10), (all[all.len() / 2], 64), (*all.last().unwrap(), 64)]
     {
-        let damage = format!("committed metadata are damaged at byte {at}");
+        let damage = format!("committed metadata is corrupt at byte {at}");
         check(&log, (at + byte) as u64, &damage);
         check(&log, (at + 64 + len - 1) as u64, &damage);
     }
     for at in [0, 20, length(&snapshot) - 1] {
-        check(&snapshot, at, "the snapshot is damaged");
+        check(&snapshot, at, "the snapshot is corrupt");
     }
     for at in [0, 9, length(&current) - 1] {
-        check(&current, at, "it is damaged");
+        check(&current, at, "the file is corrupt");
     }
     unchanged(data.path(), &before);
     assert!(files(&data.path().join("stray"), "log").is_empty());
@@ -114,8 +114,8 @@ fn what_is_gone_is_missed() {
     let aside = elsewhere.path().join("aside");
     let raft = data.path().join("metadata/raft");
     for (file, what) in [
-        (only(data.path(), "snapshot"), "it is missing, and metadata/raft/current names it"),
-        (only(data.path(), "log"), "it is missing, and metadata/raft/current names it"),
+        (only(data.path(), "snapshot"), "the file is missing, but metadata/raft/current refers to it"),
+        (only(data.path(), "log"), "the file is missing, but metadata/raft/current refers to it"),
     ] {
         std::fs::rename(&file, &aside).unwrap();
         refused(data.path(), &format!("metadata/raft/{}", file.file_name().unwrap().to_str().unwrap()), what);

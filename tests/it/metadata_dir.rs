@@ -28,8 +28,8 @@ fn a_folder_of_its_own_is_tied_to_the_data_folder() {
     refused(start(data.path(), folder().path()), "but no metadata: restore");
     let (other_data, other_metadata) = (folder(), folder());
     start(other_data.path(), other_metadata.path()).ready().stop();
-    refused(start(data.path(), other_metadata.path()), "holds the metadata of another data folder");
-    refused(start(folder().path(), metadata.path()), "holds the metadata of another data folder");
+    refused(start(data.path(), other_metadata.path()), "holds the metadata log of another data directory");
+    refused(start(folder().path(), metadata.path()), "holds the metadata log of another data directory");
     let checked = cli(&["check", "--data-dir", &data.path().display().to_string()]);
     assert!(checked.out.contains("no problems found"), "{}{}", checked.out, checked.err);
     let broker = start(data.path(), metadata.path()).ready();
@@ -44,7 +44,7 @@ fn the_log_of_a_broker_that_has_one_is_moved_by_hand_and_back() {
     let broker = Start::new(data.path()).shards(1).ready();
     broker.client().create_topic("t", 1, &[]);
     broker.stop();
-    refused(start(data.path(), metadata.path()), "are still in it: move ");
+    refused(start(data.path(), metadata.path()), "is still in the data directory: move ");
     std::fs::rename(&here, &there).unwrap();
     let broker = start(data.path(), metadata.path()).ready();
     assert_eq!(broker.client().list_offset("t", 0, -1), (0, -1, 0));
@@ -75,13 +75,13 @@ fn a_disk_that_others_have_filled_does_not_stop_the_metadata() {
         broker.client().create_topic("before", 1, &[]);
         let rest = disk.mount_point().join("rest");
         run("sh", &["-c", &format!("cat /dev/zero 2> /dev/null > {} || true", rest.display())]).unwrap();
-        broker.wait_stderr("produce is refused until there is room", 1);
+        broker.wait_stderr("rejecting produce requests until space is freed", 1);
         let mut client = broker.client();
         (0..200).for_each(|n| client.create_topic(&format!("full-{n}"), 10, &[]));
         broker.kill();
         let broker = start().ready();
         broker.client().create_topic("after", 1, &[]);
-        assert!(!broker.stderr().contains("metadata cannot be written"), "{}", broker.stderr());
+        assert!(!broker.stderr().contains("cannot write the metadata log"), "{}", broker.stderr());
         std::fs::remove_file(&rest).unwrap();
         eventually("there is room", || broker.get("/health/ready").0 == 200);
         broker.stop();

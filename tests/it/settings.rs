@@ -170,8 +170,9 @@ fn a_topics_segment_size_counts_from_the_next_produce_on() {
 /// There is no log compaction: a topic that asks for it is taken, and the log says once that old records of its keys stay.
 #[test]
 fn topics_that_are_to_be_compacted_are_named_once() {
+    const NO_COMPACTION: &str = "cleanup.policy=compact keeps all records of a key";
     let named = |broker: &Broker, name: &str| {
-        let line = format!("topic {name} is to be compacted");
+        let line = format!("{NO_COMPACTION} topic={name}");
         broker.stderr().lines().filter(|text| text.contains(&line)).count()
     };
     let data = folder();
@@ -185,17 +186,17 @@ fn topics_that_are_to_be_compacted_are_named_once() {
         assert_eq!(client.alter(Resource::Topic, "later", &[("cleanup.policy", Some(policy))]), 0);
     }
     client.create_topic("last", 1, &[("cleanup.policy", "compact")]);
-    broker.wait_stderr("topic last is to be compacted", 1);
+    broker.wait_stderr(&format!("{NO_COMPACTION} topic=last"), 1);
     assert_eq!((named(&broker, "from-the-start"), named(&broker, "later")), (1, 1), "{}", broker.stderr());
     broker.stop();
     let broker = Start::new(data.path()).ready();
-    broker.wait_stderr("is to be compacted", 3);
+    broker.wait_stderr(NO_COMPACTION, 3);
     let mut client = broker.client();
     assert_eq!(client.alter(Resource::Topic, "later", &[("retention.ms", Some("1000000"))]), 0);
     let all_then = broker.stderr();
-    assert!(!all_then.contains("topic never"), "{all_then}");
+    assert!(!all_then.contains("topic=never"), "{all_then}");
     alter(&mut client, "", "log.cleanup.policy", Some("compact"));
-    broker.wait_stderr("topic never is to be compacted", 1);
+    broker.wait_stderr(&format!("{NO_COMPACTION} topic=never"), 1);
     for (name, times) in [("from-the-start", 1), ("later", 1), ("never", 1), ("__consumer_offsets", 0)] {
         assert_eq!(named(&broker, name), times, "{name}: {}", broker.stderr());
     }

@@ -11,7 +11,7 @@ use std::path::Path;
 
 const STORAGE_ERROR: i16 = 56;
 const PARTITIONS: i32 = 100;
-const REFUSED: &str = "produce is refused until there is room";
+const REFUSED: &str = "rejecting produce requests until space is freed";
 
 fn start(data: &Path) -> Broker {
     Start::new(data).shards(3).set("log.retention.check.interval.ms", 1000).ready()

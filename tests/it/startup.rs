@@ -273,9 +273,12 @@ fn options_that_do_not_fit_together() {
     let (port, other) = (["--peer-listen", "127.0.0.1:0"], "2@127.0.0.1:1");
     misused(Start::new(&path).args(&["--voters", "1@127.0.0.1:1"]), "--peer-listen");
     misused(Start::new(&path).args(&["--join", "127.0.0.1:1"]), "--peer-listen");
-    misused(Start::new(&path).args(&port).args(&["--voters", other]), "--voters does not name this node, 1");
+    misused(
+        Start::new(&path).args(&port).args(&["--voters", other]),
+        "--voters does not include this node id (1)",
+    );
     let twice = format!("{other},{other}");
-    misused(Start::new(&path).args(&port).args(&["--voters", &twice]), "--voters names a node twice");
+    misused(Start::new(&path).args(&port).args(&["--voters", &twice]), "--voters lists a node id twice");
     misused(Start::new(&path).args(&["--listen", "0.0.0.0:0"]), "with --advertise HOST:PORT");
     misused(Start::new(&path).args(&["--peer-listen", "[::]:0"]), "with --peer-advertise HOST:PORT");
     assert!(!path.exists(), "nothing was written");
@@ -290,13 +293,13 @@ fn the_data_of_others() {
     let text = std::fs::read_to_string(&version).unwrap();
     let before = contents(data.path());
     std::fs::write(&version, text.replace("format = 6", "format = 99\nnew = true")).unwrap();
-    refused(Start::new(data.path()), "has format 99, this binary knows formats up to ");
+    refused(Start::new(data.path()), "has format 99, but this version supports formats up to ");
     let line = text.lines().find(|line| line.starts_with("cluster_id")).unwrap();
     let other = text.replace(line, "cluster_id = \"0b7c9a5e-3f1d-4c52-9a57-8b1f8b0d2a11\"");
     std::fs::write(&version, other).unwrap();
     refused(Start::new(data.path()), "belong to different clusters");
     std::fs::write(&version, &text[..text.len() / 2]).unwrap();
-    refused(Start::new(data.path()), "VERSION is damaged");
+    refused(Start::new(data.path()), "VERSION is corrupt");
     std::fs::remove_file(&version).unwrap();
     refused(Start::new(data.path()), "no VERSION file");
     std::fs::write(&version, text).unwrap();

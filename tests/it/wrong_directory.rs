@@ -85,6 +85,6 @@ fn a_stale_copy_of_a_replaced_directory_is_refused() {
 
     cluster.change_folder(3, copy);
     let why = cluster.refused(3);
-    assert!(why.contains("older copy"), "{why}");
+    assert!(why.contains("stale copy"), "{why}");
     assert_eq!(voting_directory(&cluster), voter);
 }

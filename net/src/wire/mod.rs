@@ -89,19 +89,19 @@ impl std::error::Error for GuardError {}
 impl fmt::Display for Cause {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Cause::Truncated => f.write_str("longer than the message"),
+            Cause::Truncated => f.write_str("extends past the end of the request"),
             Cause::NegativeLength => f.write_str("negative length"),
             Cause::Null => f.write_str("null is not allowed"),
             Cause::VarintTooLong => f.write_str("variable-length integer does not fit in 32 bits"),
             Cause::StringTooLong => f.write_str("string longer than 32767 bytes"),
             Cause::NotUtf8 => f.write_str("string is not UTF-8"),
             Cause::BadPresence => f.write_str("presence byte is neither 1 nor -1"),
-            Cause::TooMany { count, max } => write!(f, "{count} elements, at most {max} are taken"),
-            Cause::TagSize => f.write_str("size of the tagged field is not that of its content"),
-            Cause::TagNotInVersion => f.write_str("tagged field of another version"),
-            Cause::TooMuchMemory => f.write_str("decoding would take too much memory"),
-            Cause::NotServed => f.write_str("not served"),
-            Cause::Library => f.write_str("refused by the decoder"),
+            Cause::TooMany { count, max } => write!(f, "{count} elements exceed the limit of {max}"),
+            Cause::TagSize => f.write_str("tagged field size does not match its content"),
+            Cause::TagNotInVersion => f.write_str("tagged field is not valid in this version"),
+            Cause::TooMuchMemory => f.write_str("decoding would exceed the memory limit"),
+            Cause::NotServed => f.write_str("unsupported API or version"),
+            Cause::Library => f.write_str("rejected by the decoder"),
         }
     }
 }

@@ -110,7 +110,7 @@ fn what_a_newer_binary_wrote_is_not_looked_at() {
         let accept_loss = vec!["t/0".to_owned()];
         let args = super::CheckArgs { data_dir: lab.path(""), json: false, repair, accept_loss };
         let refusal = super::run(&args).unwrap_err().to_string();
-        assert!(refusal.contains("start the newer ringlog that wrote it"), "{refusal}");
+        assert!(refusal.contains("run the newer Ringlog version that wrote it"), "{refusal}");
     }
     assert!(lab.all_files() == before, "nothing is changed");
 }
@@ -413,12 +413,12 @@ fn damaged_and_missing_metadata_are_named_with_what_to_do() {
     let (log, snapshot) = ("metadata/raft/000000000001.log", "metadata/raft/000000000001.snapshot");
     let (current, behind) = ("metadata/raft/current", 4096 + 90);
     for (path, at, what) in [
-        (current, Some(3), "it is damaged"),
-        (snapshot, Some(60), "the snapshot is damaged"),
-        (snapshot, None, "it is missing, and metadata/raft/current names it"),
-        (log, Some(9), "its first block is damaged"),
-        (log, Some(behind), "committed metadata are damaged at byte 4096"),
-        (log, None, "it is missing, and metadata/raft/current names it"),
+        (current, Some(3), "the file is corrupt"),
+        (snapshot, Some(60), "the snapshot is corrupt"),
+        (snapshot, None, "the file is missing, but metadata/raft/current refers to it"),
+        (log, Some(9), "the header block is corrupt"),
+        (log, Some(behind), "committed metadata is corrupt at byte 4096"),
+        (log, None, "the file is missing, but metadata/raft/current refers to it"),
         (current, None, "the data directory has data but no metadata"),
     ] {
         let lab = filled();

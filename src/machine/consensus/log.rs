@@ -113,7 +113,7 @@ pub struct Damage(pub &'static str);
 
 impl std::fmt::Display for Damage {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "the log of the cluster's metadata is damaged: {}", self.0)
+        write!(f, "the metadata log is corrupt: {}", self.0)
     }
 }
 
@@ -342,14 +342,14 @@ impl Stored {
         let mut take = Take(body);
         while !take.is_done() {
             let record = take.u8().zip(take.bytes());
-            let (kind, payload) = record.ok_or(Damage("a record is cut off"))?;
+            let (kind, payload) = record.ok_or(Damage("truncated record"))?;
             self.take(kind, payload)?;
         }
         Ok(())
     }
 
     fn take(&mut self, kind: u8, payload: &[u8]) -> Result<(), Damage> {
-        let short = Damage("a record is too short");
+        let short = Damage("record is too short");
         let mut take = Take(payload);
         let (last, last_term) = self.last();
         match kind {
@@ -361,26 +361,27 @@ impl Stored {
                 let next = take.u64().zip(take.u64()).zip(take.u64()).ok_or(short)?;
                 let next = HardState { term: next.0.0, vote: next.0.1, commit: next.1 };
                 if next.term < self.hard.term || next.commit < self.hard.commit {
-                    return Err(Damage("the hard state goes back"));
+                    return Err(Damage("the Raft term or commit index decreases"));
                 }
                 self.hard = next;
             }
             ENTRY => {
-                let entry = Entry::parse_from_bytes(payload).map_err(|_| Damage("an entry is none"))?;
+                let entry =
+                    Entry::parse_from_bytes(payload).map_err(|_| Damage("cannot decode a Raft entry"))?;
                 if mutant::on(Mutant::SuffixKept) && entry.index <= last && entry.index > self.base.0 {
                     let at = (entry.index - self.base.0 - 1) as usize;
                     self.entries[at] = entry;
                     return Ok(());
                 }
                 if entry.index != last + 1 || entry.term < last_term {
-                    return Err(Damage("an entry does not follow the one before it"));
+                    return Err(Damage("Raft entries are out of sequence"));
                 }
                 self.entries.push(entry);
             }
             TRUNCATE => {
                 let index = take.u64().ok_or(short)?;
                 if index <= self.base.0 || index > last {
-                    return Err(Damage("a truncation lies outside the log"));
+                    return Err(Damage("truncation index is outside the log"));
                 }
                 self.entries.truncate((index - self.base.0 - 1) as usize);
             }
@@ -400,7 +401,7 @@ impl Stored {
                     remembered.insert(peer, Remembered { count, run });
                 }
             }
-            _ => return Err(Damage("a record of an unknown kind, perhaps of a newer version")),
+            _ => return Err(Damage("unknown record kind, possibly written by a newer version")),
         }
         Ok(())
     }
@@ -423,10 +424,10 @@ impl Stored {
             return Err(Damage("the entries between the snapshot and the log are missing"));
         }
         if last < snapshot.0 || last < self.hard.commit {
-            return Err(Damage("the log ends before what is committed"));
+            return Err(Damage("the log ends before the commit index"));
         }
         if self.hard.term < last_term && !mutant::on(Mutant::SnapshotWithoutHardState) {
-            return Err(Damage("the hard state is behind the log"));
+            return Err(Damage("the stored Raft term is older than the last entry"));
         }
         Ok(self)
     }

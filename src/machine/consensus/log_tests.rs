@@ -45,21 +45,21 @@ fn replay_follows_the_table() {
     let rows: Vec<Row> = vec![
         ("base", body(|b| b.base((7, 2))), Ok(7)),
         ("hard state ahead", body(|b| b.hard_state(&hard(3, 4))), Ok(4)),
-        ("term behind", body(|b| b.hard_state(&hard(1, 4))), Err("goes back")),
-        ("commit behind", body(|b| b.hard_state(&hard(2, 2))), Err("goes back")),
+        ("term behind", body(|b| b.hard_state(&hard(1, 4))), Err("decreases")),
+        ("commit behind", body(|b| b.hard_state(&hard(2, 2))), Err("decreases")),
         ("next entry", body(|b| b.entries(&[entry(5, 2)])), Ok(5)),
-        ("gap", body(|b| b.entries(&[entry(6, 2)])), Err("does not follow")),
-        ("overlap", body(|b| b.entries(&[entry(4, 3)])), Err("does not follow")),
-        ("term back", body(|b| b.entries(&[entry(5, 1)])), Err("does not follow")),
+        ("gap", body(|b| b.entries(&[entry(6, 2)])), Err("out of sequence")),
+        ("overlap", body(|b| b.entries(&[entry(4, 3)])), Err("out of sequence")),
+        ("term back", body(|b| b.entries(&[entry(5, 1)])), Err("out of sequence")),
         ("truncate", body(|b| b.truncate(3)), Ok(2)),
         ("truncate at the end", body(|b| b.truncate(5)), Err("outside the log")),
         ("truncate the base", body(|b| b.truncate(1)), Err("outside the log")),
         ("count", body(|b| b.count(9)), Ok(4)),
         ("said", body(|b| b.said(Remembered { count: 9, run: 1 })), Ok(4)),
-        ("newer kind", vec![99, 0, 0, 0, 0], Err("unknown kind")),
-        ("cut off", vec![3, 9, 0, 0, 0, 1], Err("cut off")),
+        ("newer kind", vec![99, 0, 0, 0, 0], Err("unknown record kind")),
+        ("cut off", vec![3, 9, 0, 0, 0, 1], Err("truncated record")),
         ("too short", vec![4, 1, 0, 0, 0, 1], Err("too short")),
-        ("no entry", vec![3, 1, 0, 0, 0, 0xff], Err("an entry is none")),
+        ("no entry", vec![3, 1, 0, 0, 0, 0xff], Err("cannot decode")),
     ];
     for (label, body, outcome) in rows {
         let mut stored = founded();
@@ -83,9 +83,9 @@ fn what_does_not_belong_together_is_damage() {
     };
     assert!(finish(|_| {}).is_ok());
     let damage = |change| finish(change).expect_err("it is damage").0;
-    assert_eq!(damage(|s| s.hard.commit = 4), "the log ends before what is committed");
-    assert_eq!(damage(|s| s.entries.clear()), "the log ends before what is committed");
-    assert_eq!(damage(|s| s.hard.term = 1), "the hard state is behind the log");
+    assert_eq!(damage(|s| s.hard.commit = 4), "the log ends before the commit index");
+    assert_eq!(damage(|s| s.entries.clear()), "the log ends before the commit index");
+    assert_eq!(damage(|s| s.hard.term = 1), "the stored Raft term is older than the last entry");
     assert_eq!(damage(|s| s.base = (2, 1)), "the entries between the snapshot and the log are missing");
 }
 

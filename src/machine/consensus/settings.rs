@@ -167,6 +167,7 @@ impl Timing {
     /// # Errors
     /// All that is wrong.
     pub fn check(&self) -> Result<(), Vec<Wrong>> {
+        const ELECTION: &str = "controller.quorum.election.timeout.ms";
         let mut wrong = Vec::new();
         let mut rule = |holds: bool, text: String| {
             if !holds {
@@ -176,37 +177,49 @@ impl Timing {
         let (heartbeat, election) = (self.heartbeat_ms, self.election_ms);
         rule(
             heartbeat >= TICK_MS && heartbeat.is_multiple_of(TICK_MS),
-            format!("the heartbeat of {heartbeat} ms is no multiple of {TICK_MS} ms"),
+            format!("ringlog.raft.heartbeat.ms ({heartbeat}) must be a positive multiple of {TICK_MS} ms"),
         );
         rule(
             election >= ELECTION_HEARTBEATS_MIN.saturating_mul(heartbeat),
             format!(
-                "the election timeout of {election} ms is less than {ELECTION_HEARTBEATS_MIN} heartbeats of {heartbeat} ms"
+                "{ELECTION} ({election}) must be at least {ELECTION_HEARTBEATS_MIN} heartbeats of {heartbeat} ms"
             ),
         );
         rule(
             election.is_multiple_of(TICK_MS) && election <= 600_000,
-            format!("the election timeout of {election} ms is no multiple of {TICK_MS} ms up to 10 minutes"),
+            format!("{ELECTION} ({election}) must be a multiple of {TICK_MS} ms and at most 10 minutes"),
         );
         rule(
             self.proof_delay_ms_max <= election,
             format!(
-                "the wait of {} ms after proof is longer than an election timeout",
+                "ringlog.raft.proof.delay.ms ({}) must not exceed the election timeout of {election} ms",
                 self.proof_delay_ms_max
             ),
         );
         rule(
             self.stall_ms > election,
-            format!("a stall of {} ms is not longer than an election timeout", self.stall_ms),
+            format!(
+                "ringlog.raft.stall.ms ({}) must exceed the election timeout of {election} ms",
+                self.stall_ms
+            ),
         );
         rule(
             self.grace_ms >= 2 * heartbeat,
-            format!("a grace of {} ms is less than two heartbeats", self.grace_ms),
+            format!(
+                "ringlog.raft.grace.ms ({}) must be at least two heartbeats of {heartbeat} ms",
+                self.grace_ms
+            ),
         );
-        rule(self.count_ms >= 100, format!("counting every {} ms wears the disk", self.count_ms));
+        rule(
+            self.count_ms >= 100,
+            format!("ringlog.raft.count.ms ({}) must be at least 100 ms", self.count_ms),
+        );
         rule(
             self.stream_ms >= election,
-            format!("a stream's {} ms are less than an election timeout", self.stream_ms),
+            format!(
+                "ringlog.raft.stream.ms ({}) must be at least the election timeout of {election} ms",
+                self.stream_ms
+            ),
         );
         if wrong.is_empty() { Ok(()) } else { Err(wrong) }
     }
@@ -257,10 +270,10 @@ mod tests {
             (Timing { heartbeat_ms: 0, ..lan }, "multiple of 10 ms"),
             (Timing { heartbeat_ms: 35, ..lan }, "multiple of 10 ms"),
             (Timing { election_ms: 290, ..lan }, "10 heartbeats"),
-            (Timing { proof_delay_ms_max: 301, ..lan }, "after proof"),
-            (Timing { stall_ms: 300, ..lan }, "a stall"),
+            (Timing { proof_delay_ms_max: 301, ..lan }, "proof.delay.ms"),
+            (Timing { stall_ms: 300, ..lan }, "stall.ms"),
             (Timing { grace_ms: 59, ..lan }, "grace"),
-            (Timing { count_ms: 0, ..lan }, "counting"),
+            (Timing { count_ms: 0, ..lan }, "count.ms"),
             (Timing { stream_ms: 299, ..lan }, "stream"),
         ] {
             let said = wrong.check().unwrap_err();

@@ -137,7 +137,7 @@ impl Requester {
 
     fn begin(&mut self, now_ms: u64, waiting: Waiting, out: &mut Vec<Action>) -> Result<Ticket, ApiError> {
         if self.next - self.low() >= IN_FLIGHT_MAX {
-            let message = "Too many changes of the cluster's metadata wait for the controller.";
+            let message = "Too many metadata changes are waiting for the controller. Retry later.";
             return Err(ApiError::new(ErrorCode::THROTTLING_QUOTA_EXCEEDED, message));
         }
         if waiting.command.encode().len() > COMMAND_BYTES_MAX {
@@ -336,17 +336,18 @@ fn is_for_later(code: ErrorCode) -> bool {
 }
 
 fn too_large() -> ApiError {
-    let message = "The change is larger than one entry of the metadata log may be.";
+    let message =
+        "The request exceeds the maximum size of a metadata log entry. Split it into smaller requests.";
     ApiError::new(ErrorCode::POLICY_VIOLATION, message)
 }
 
 fn timed_out() -> Result<Reply, ApiError> {
-    let message = "The controller did not answer in time; whether the change was made is not known.";
+    let message = "The controller did not respond in time. The change may or may not have been applied.";
     Err(ApiError::new(ErrorCode::REQUEST_TIMED_OUT, message))
 }
 
 fn resigned() -> Result<Reply, ApiError> {
-    let message = "This node is not the controller any more: what it wanted as such is void.";
+    let message = "This node is no longer the active controller.";
     Err(ApiError::new(ErrorCode::NOT_CONTROLLER, message))
 }
 

@@ -156,7 +156,7 @@ fn after(step: Result<Step, Refusal>, members: &Members, change: VoterChange) ->
         Ok(Step::Done) => Verdict::Over(Ok(())),
         Ok(Step::Refuse(Refused::LastVoter)) => {
             let last = members.voting().next().expect("there is a last one");
-            let message = format!("{}: it is the last one", not_removed(members, last));
+            let message = format!("{}: it is the last voter", not_removed(members, last));
             refuse(ErrorCode::VOTER_NOT_FOUND, message)
         }
         Ok(Step::Refuse(Refused::DuplicateNode | Refused::Replaced)) => {
@@ -164,15 +164,17 @@ fn after(step: Result<Step, Refusal>, members: &Members, change: VoterChange) ->
         }
         Ok(Step::Refuse(Refused::TooMany)) => refuse(
             ErrorCode::INVALID_REQUEST,
-            format!("There are {VOTERS_MAX} voters: no more are possible."),
+            format!("The quorum already has the maximum of {VOTERS_MAX} voters."),
         ),
-        Err(Refusal::Size) => refuse(ErrorCode::INVALID_REQUEST, format!("{} is no node id.", change.node())),
+        Err(Refusal::Size) => {
+            refuse(ErrorCode::INVALID_REQUEST, format!("{} is not a valid node id.", change.node()))
+        }
         Ok(Step::CatchUp) => Verdict::Wait(format!(
             "Aborted add voter operation for {} since it is lagging behind",
             change.key()
         )),
-        Ok(Step::WaitForVoters(silent)) => wait(&format!("voters {silent:?}, which do not answer")),
-        Ok(Step::HandOver) => wait("another leader"),
+        Ok(Step::WaitForVoters(silent)) => wait(&format!("unresponsive voters {silent:?}")),
+        Ok(Step::HandOver) => wait("leadership to move to another voter"),
         Ok(
             Step::Wait
             | Step::LeaveJoint

@@ -18,8 +18,8 @@ pub enum CodecError {
 impl std::fmt::Display for CodecError {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            CodecError::Truncated => f.write_str("the bytes end inside a field"),
-            CodecError::BadLength => f.write_str("a length is not possible"),
+            CodecError::Truncated => f.write_str("truncated field"),
+            CodecError::BadLength => f.write_str("invalid length"),
             CodecError::BadString => f.write_str("a string is not UTF-8"),
             CodecError::UnknownVersion(version) => write!(f, "unknown version {version}"),
         }

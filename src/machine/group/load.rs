@@ -28,7 +28,9 @@ impl std::fmt::Display for LoadError {
         match self {
             LoadError::Key(error) => write!(f, "the key of a group record cannot be read: {error}"),
             LoadError::Value(error) => write!(f, "the value of a group record cannot be read: {error}"),
-            LoadError::Inconsistent => f.write_str("a group record describes a generation that cannot be"),
+            LoadError::Inconsistent => {
+                f.write_str("a group record has a duplicate member, or members without a protocol")
+            }
         }
     }
 }

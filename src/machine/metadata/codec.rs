@@ -32,7 +32,10 @@ impl fmt::Display for DecodeError {
             DecodeError::Truncated => f.write_str("metadata ends in the middle of a record"),
             DecodeError::Invalid(what) => write!(f, "metadata has an invalid {what}"),
             DecodeError::Newer { what, found, known } => {
-                write!(f, "metadata was written by a newer Ringlog: {what} {found}, known here up to {known}")
+                write!(
+                    f,
+                    "metadata was written by a newer Ringlog: {what} {found}, but this version supports up to {known}"
+                )
             }
         }
     }

@@ -89,17 +89,17 @@ fn metadata_of_a_single_node_are_carried_over() {
 fn files_that_are_gone_are_missed() {
     let (first, second) = (log_file(1, &batches(0..2)), log_file(2, &batches(2..4)));
     assert_eq!(reaches(&disk([(log_path(1), first.clone()), (log_path(2), second.clone())])), Some(3));
-    refused(&disk([(log_path(2), second.clone())]), "metadata/snapshot: it is missing");
+    refused(&disk([(log_path(2), second.clone())]), "metadata/snapshot: the snapshot is missing");
     let third = log_file(3, &batches(4..5));
     refused(
         &disk([(log_path(1), first.clone()), (log_path(3), third.clone())]),
-        "000000000003.log: batch 2 of the metadata is missing before 4",
+        "000000000003.log: metadata batch 2 is missing before batch 4",
     );
     // Where nothing follows in the next file, the numbers tell.
     let empty = log_file(4, &[]);
     let whole = [(log_path(1), first), (log_path(2), second), (log_path(4), empty.clone())];
-    refused(&disk(whole), "metadata/snapshot: it is missing");
-    refused(&disk([(log_path(4), empty)]), "metadata/snapshot: it is missing");
+    refused(&disk(whole), "metadata/snapshot: the snapshot is missing");
+    refused(&disk([(log_path(4), empty)]), "metadata/snapshot: the snapshot is missing");
     // Versions before this one began the first file anew with a higher number.
     assert_eq!(reaches(&disk([(log_path(2), log_file(2, &batches(0..2)))])), Some(1));
 }
@@ -110,9 +110,9 @@ fn damage_is_told_from_what_a_crash_left() {
     let log = log_file(1, &batches(0..3));
     let whole = disk([(path.clone(), log.clone())]);
     for (byte, what) in [
-        (9, "the first block of a log that holds committed metadata is damaged"),
-        (4096 + 70, "committed metadata are damaged at byte 4096"),
-        (3 * 4096 + 70, "committed metadata are damaged at byte 12288"),
+        (9, "the header block of a log with committed metadata is corrupt"),
+        (4096 + 70, "committed metadata is corrupt at byte 4096"),
+        (3 * 4096 + 70, "committed metadata is corrupt at byte 12288"),
     ] {
         whole.flip(&path, byte, 3);
         refused(&whole, what);
@@ -128,5 +128,5 @@ fn damage_is_told_from_what_a_crash_left() {
     let snapshot = image(&batches(0..2)).snapshot().expect("it is not empty");
     let damaged = disk([(SNAPSHOT.to_owned(), snapshot_file(&snapshot))]);
     damaged.flip(SNAPSHOT, 30, 0);
-    refused(&damaged, "metadata/snapshot: the metadata snapshot is damaged");
+    refused(&damaged, "metadata/snapshot: the metadata snapshot is corrupt");
 }

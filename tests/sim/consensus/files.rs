@@ -193,7 +193,7 @@ fn a_log_of_which_any_block_cannot_be_read_is_refused() {
         let path = single.path();
         single.disk.spoil(&path, last + block * 4096);
         let error = raft_log::read(&single.disk).err().expect("a block cannot be read");
-        assert!(error.to_string().starts_with(&format!("{path}: it cannot be read: ")), "{error}");
+        assert!(error.to_string().starts_with(&format!("{path}: cannot read the file: ")), "{error}");
     }
 }
 

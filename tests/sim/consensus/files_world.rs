@@ -394,14 +394,14 @@ macro_rules! bugs {
 
 bugs! {
     append_not_synced: Unsynced, "what was acknowledged is missing";
-    head_not_synced: UnsyncedHead, "its first block is damaged";
-    new_log_not_in_its_folder: UnsyncedFolder, "metadata/raft/current names it";
+    head_not_synced: UnsyncedHead, "the header block is corrupt";
+    new_log_not_in_its_folder: UnsyncedFolder, "metadata/raft/current refers to it";
     refused_write_not_undone: NotUndone, "it was never so";
     durability_never_stated: NeverStated, "are stated durable";
     bad_head_skipped: BadHeadSkipped, "the damaged head of";
     gaps_ignored: GapsIgnored, "is gone is noticed";
-    removed_without_room: RemovedWithoutRoom, "metadata/raft/current names it";
-    named_before_it_is_there: NamedFirst, "metadata/raft/current names it";
+    removed_without_room: RemovedWithoutRoom, "metadata/raft/current refers to it";
+    named_before_it_is_there: NamedFirst, "metadata/raft/current refers to it";
 }
 
 #[test]
@@ -409,7 +409,7 @@ fn current_put_in_place_without_its_folder() {
     must_be_caught::<World<'_>, _>(
         storage::Mutant::NoDirSync,
         storage::set,
-        "metadata/raft/current names it",
+        "metadata/raft/current refers to it",
         1,
     );
 }

@@ -45,12 +45,11 @@ pub fn decide_all(image: &Image, context: &mut Context<'_>, timestamp_ms: i64, a
         let reply = match standing(&after, origin, command) {
             Standing::Done(reply) => answered(&reply),
             Standing::Settled => {
-                let message =
-                    "The command is settled, or of a process that is not the node's registered one.";
+                let message = "The command was already completed, or its sender is not the registered process of its broker.";
                 Reply::Refused(ApiError::new(ErrorCode::OPERATION_NOT_ATTEMPTED, message))
             }
             Standing::New if is_beyond(origin) => {
-                let message = "Too many commands at a time.";
+                let message = "Too many metadata commands are in flight. Retry later.";
                 Reply::Refused(ApiError::new(ErrorCode::THROTTLING_QUOTA_EXCEEDED, message))
             }
             Standing::New => {
@@ -102,7 +101,7 @@ fn is_kept(image: &Image, origin: &Origin, command: &Command, reply: &Reply) -> 
 fn answered(reply: &[u8]) -> Reply {
     Reply::decode(reply).unwrap_or_else(|error| {
         // A newer broker led when it was decided.
-        let message = format!("The command took effect, but its answer cannot be read: {error}.");
+        let message = format!("The command took effect, but its result cannot be decoded: {error}.");
         Reply::Refused(ApiError::new(ErrorCode::UNKNOWN_SERVER_ERROR, message))
     })
 }

@@ -132,13 +132,15 @@ fn check_process(known: &Broker, context: &Context<'_>, registration: &Registrat
     }
     let (before, now) = (known.start, registration.start);
     if now < before {
-        let message = format!("Broker {id} was started {before} times already: start {now} is over.");
+        let message =
+            format!("A newer process of broker {id} is registered: its run counter is {before}, not {now}.");
         return Err(ApiError::new(ErrorCode::STALE_BROKER_EPOCH, message));
     }
     if now == before && now > 0 {
         // Each start counts first: two processes with one number have two copies of the folder.
-        let message =
-            format!("Another process of broker {id} is registered with start {now} of the same folder.");
+        let message = format!(
+            "Another process of broker {id} is registered with a copy of this data directory (run counter {now})."
+        );
         return Err(ApiError::new(ErrorCode::DUPLICATE_BROKER_REGISTRATION, message));
     }
     Ok(())

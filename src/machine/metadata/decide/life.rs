@@ -20,7 +20,7 @@ pub(super) fn fence(
 ) -> Result<(), ApiError> {
     registered(image, id, epoch)?;
     if context.reports.alive.contains(&id) {
-        let message = format!("Broker {id} is heard of: it stays in service.");
+        let message = format!("Broker {id} has an active session and is not fenced.");
         return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
     }
     if enter(image, id, epoch, BrokerState::Fenced, records)? {
