@@ -81,7 +81,7 @@ pub(super) fn make_room_for_recovery(disk: &dyn Disk, options: &Options) -> Resu
             Ok(())
         }
         Err(Error::Damaged { .. }) => Ok(()),
-        Err(Error::Io(error)) => Err(format!("cannot recover the data directory: {error}")),
+        Err(Error::Io(error)) => Err(format!("recovery of the data directory failed: {error}")),
     }
 }
 
