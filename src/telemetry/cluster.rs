@@ -43,27 +43,27 @@ macro_rules! cluster_counters {
 }
 
 cluster_counters! {
-    raft_term: Gauge = "Term of the metadata log.",
-    raft_has_leader: Gauge = "Whether a leader of the metadata log is known.",
-    raft_commit_index: Gauge = "Everything up to this entry of the metadata log is committed.",
-    raft_applied_index: Gauge = "Everything up to this entry of the metadata log is applied.",
-    raft_last_index: Gauge = "The last entry of the metadata log.",
-    raft_snapshot_index: Gauge = "The last entry that the snapshot of the metadata holds.",
-    raft_snapshot_bytes: Gauge = "Size of the snapshot of the metadata that was made last.",
-    raft_snapshots: Counter = "Snapshots of the metadata made.",
-    raft_writes_in_flight: Gauge = "Writes of the metadata log under way.",
-    raft_voters: Gauge = "Voters of the metadata log.",
-    raft_learners: Gauge = "Learners of the metadata log.",
-    raft_elections: Counter = "Elections of the metadata log's leader in which this broker stood.",
-    raft_leader_changes: Counter = "Times that another leader of the metadata log became known.",
-    raft_proposals_applied: Counter = "Entries that this broker proposed and that were applied.",
-    raft_proposals_lost: Counter = "Entries that this broker proposed and that another leader's took the place of.",
-    raft_proposals_refused: Counter = "Entries that could not be proposed.",
-    brokers_registered: Gauge = "Brokers registered.",
-    brokers_unfenced: Gauge = "Brokers registered and not fenced.",
-    raft_proposal_seconds: Latency = "Time from a proposal to its application.",
-    failover_seconds: Latency = "Time from when a broker was last heard of to the decision that others lead its partitions.",
-    partitions_leaderless: Gauge = "Partitions of the cluster that nobody leads.",
+    raft_term: Gauge = "Current Raft term of the metadata quorum.",
+    raft_has_leader: Gauge = "1 if this broker knows the leader of the metadata quorum (the active controller).",
+    raft_commit_index: Gauge = "Index of the last committed entry of the metadata log.",
+    raft_applied_index: Gauge = "Index of the last applied entry of the metadata log.",
+    raft_last_index: Gauge = "Index of the last entry of the metadata log.",
+    raft_snapshot_index: Gauge = "Index of the last entry in the metadata snapshot.",
+    raft_snapshot_bytes: Gauge = "Size of the latest metadata snapshot.",
+    raft_snapshots: Counter = "Metadata snapshots taken.",
+    raft_writes_in_flight: Gauge = "Writes to the metadata log in flight.",
+    raft_voters: Gauge = "Voters in the metadata quorum.",
+    raft_learners: Gauge = "Learners (non-voting members) of the metadata quorum.",
+    raft_elections: Counter = "Raft elections in which this broker was a candidate.",
+    raft_leader_changes: Counter = "Changes of the Raft leader seen by this broker.",
+    raft_proposals_applied: Counter = "Proposals of this broker that were applied.",
+    raft_proposals_lost: Counter = "Proposals of this broker that a new leader overwrote.",
+    raft_proposals_refused: Counter = "Proposals that Raft refused.",
+    brokers_registered: Gauge = "Registered brokers.",
+    brokers_unfenced: Gauge = "Registered brokers that are not fenced.",
+    raft_proposal_seconds: Latency = "Time from proposing a metadata change to applying it.",
+    failover_seconds: Latency = "Time from a broker's last heartbeat to the election of new leaders for its partitions.",
+    partitions_leaderless: Gauge = "Partitions without a leader, in the whole cluster.",
 }
 
 /// Parts in the group, as the label `state` has them.
@@ -76,7 +76,7 @@ impl ClusterCounters {
     }
 
     fn encode_state(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "Part of this broker in the metadata log's group; 1 for the one it has.";
+        let help = "Raft role of this broker: 1 for the current role, 0 for the others.";
         let mut family = encoder.encode_descriptor("raft_state", help, None, MetricType::Gauge)?;
         for (number, state) in (0_u64..).zip(STATES) {
             let is = u64::from(self.raft_state.get() == number);
@@ -91,7 +91,7 @@ impl ClusterCounters {
     }
 
     fn encode_elections(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-        let help = "Partitions that were given a leader in a new epoch, by what made that necessary.";
+        let help = "Partition leader elections in the whole cluster, by cause.";
         let mut family = encoder.encode_descriptor("leader_elections", help, None, MetricType::Counter)?;
         for cause in Cause::ALL {
             let count = &self.elections[cause as usize];
@@ -102,7 +102,7 @@ impl ClusterCounters {
 
     fn encode_lags(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
         let lags = self.lags.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let help = "Entries of the metadata log that the peer lacks.";
+        let help = "Metadata log entries by which the peer is behind. Only the Raft leader exports this.";
         let mut family = encoder.encode_descriptor("raft_peer_lag_entries", help, None, MetricType::Gauge)?;
         for (peer, lag) in lags {
             family.encode_family(&[("peer", peer.to_string())])?.encode_gauge(&lag)?;
@@ -123,7 +123,7 @@ impl Collector for Cluster {
         counters.encode_elections(&mut encoder)?;
         let mut snapshot = encoder.encode_descriptor(
             "raft_snapshot_seconds",
-            "Time that the last snapshot of the metadata took.",
+            "Duration of the latest metadata snapshot.",
             None,
             MetricType::Gauge,
         )?;

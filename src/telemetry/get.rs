@@ -16,9 +16,13 @@ use std::time::Duration;
 /// # Errors
 /// Why there is none, in one line.
 pub fn get(address: &str, path: &str, timeout_ms: u64) -> Result<Bytes, String> {
-    let fail = |error: &dyn std::fmt::Display| format!("{address} does not answer: {error}");
+    let fail = |error: &dyn std::fmt::Display| format!("no HTTP response from {address}: {error}");
     let deadline_ms = monotonic_ms() + timeout_ms;
-    let found = address.to_socket_addrs().map_err(|e| fail(&e))?.next().ok_or("no such address")?;
+    let found = address
+        .to_socket_addrs()
+        .map_err(|e| fail(&e))?
+        .next()
+        .ok_or_else(|| fail(&"the host name has no address"))?;
     let stream =
         TcpStream::connect_timeout(&found, Duration::from_millis(timeout_ms)).map_err(|e| fail(&e))?;
     let io = Io::new(stream, deadline_ms).map_err(|e| fail(&e))?;
@@ -41,6 +45,6 @@ pub fn get(address: &str, path: &str, timeout_ms: u64) -> Result<Bytes, String> 
     let answered: Result<(StatusCode, Bytes), hyper::Error> = drive(ask, &io).map_err(|e| fail(&e))?;
     match answered.map_err(|e| fail(&e))? {
         (StatusCode::OK, body) => Ok(body),
-        (status, _) => Err(format!("{address} answers {status} to {path}")),
+        (status, _) => Err(format!("{address} returned HTTP {status} for {path}")),
     }
 }

@@ -114,7 +114,7 @@ impl HttpServer {
         self.shared.stopping.store(true, Ordering::SeqCst);
         // Ends every accept(), also one that has not begun.
         if let Err(error) = SockRef::from(&*self.listener).shutdown(Shutdown::Both) {
-            tracing::warn!("the HTTP server may still accept clients: {error}");
+            tracing::warn!(%error, "cannot shut down the HTTP listener");
         }
         for stream in self.shared.serving().iter().flatten() {
             // An error means that the peer was faster.
@@ -135,7 +135,7 @@ fn accept(listener: &TcpListener, shared: &Shared, slot: usize) {
         let stream = match accepted {
             Ok((stream, _)) => stream,
             Err(error) => {
-                tracing::debug!(%error, "http accept failed");
+                tracing::debug!(%error, "cannot accept an HTTP connection");
                 std::thread::sleep(ACCEPT_PAUSE);
                 continue;
             }
@@ -146,7 +146,7 @@ fn accept(listener: &TcpListener, shared: &Shared, slot: usize) {
         if !shared.stopping.load(Ordering::SeqCst)
             && let Err(error) = connection(stream, shared.source.as_ref())
         {
-            tracing::debug!(%error, "http connection ended early");
+            tracing::debug!(%error, "HTTP connection ended early");
         }
         shared.serving()[slot] = None;
     }
@@ -183,7 +183,8 @@ fn answer<B>(request: &Request<B>, source: &dyn Source) -> Response<Full<Bytes>>
         );
     }
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
-        let mut refused = text(StatusCode::METHOD_NOT_ALLOWED, "only GET and HEAD\n".to_owned());
+        let mut refused =
+            text(StatusCode::METHOD_NOT_ALLOWED, "method not allowed: use GET or HEAD\n".to_owned());
         refused.headers_mut().insert(ALLOW, HeaderValue::from_static("GET, HEAD"));
         return refused;
     }

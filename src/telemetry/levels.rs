@@ -181,7 +181,7 @@ pub fn all() -> Vec<(String, &'static str)> {
 /// [`Levels::alter`].
 pub fn alter(changes: &[SettingChange], validate_only: bool) -> Result<(), ApiError> {
     let failed = |why| ApiError::new(ErrorCode::UNKNOWN_SERVER_ERROR, why);
-    let log = LOG.get().ok_or_else(|| failed("This process has no log.".to_owned()))?;
+    let log = LOG.get().ok_or_else(|| failed("Logging is not initialized in this process.".to_owned()))?;
     let mut levels = log.levels.lock().unwrap_or_else(PoisonError::into_inner);
     let mut after = levels.clone();
     after.alter(changes)?;

@@ -113,40 +113,40 @@ macro_rules! shard_counters {
 }
 
 shard_counters! {
-    connections: Gauge = "Client connections open.",
+    connections: Gauge = "Open client connections.",
     connections_accepted: Counter = "Client connections accepted.",
-    malformed_frames: Counter = "Client connections closed because of a frame that is no valid request.",
-    requests: Counter = "Requests of clients, of every kind.",
-    requests_forwarded: Counter = "Requests, or parts of one, sent to another shard.",
+    malformed_frames: Counter = "Client connections closed because of an invalid request.",
+    requests: Counter = "Client requests of all APIs.",
+    requests_forwarded: Counter = "Requests, or parts of requests, forwarded to another shard.",
     produce_requests: Counter = "Produce requests.",
-    produce_bytes: Counter = "Bytes of record batches accepted.",
-    produce_records: Counter = "Records accepted.",
+    produce_bytes: Counter = "Bytes of record batches appended as the leader.",
+    produce_records: Counter = "Records appended as the leader.",
     fetch_requests: Counter = "Fetch requests.",
-    fetch_bytes: Counter = "Bytes of records answered to fetch requests.",
-    fetch_sessions: Gauge = "Incremental fetch sessions held.",
-    fetch_sessions_evicted: Counter = "Incremental fetch sessions evicted to make room for others.",
-    replicated_bytes: Counter = "Bytes of records sent to followers.",
-    isr_shrinks: Counter = "Times that a follower of a partition led here fell out of sync.",
-    isr_expansions: Counter = "Times that a follower of a partition led here came to be in sync.",
-    leaderships_taken: Counter = "Partitions that this broker came to lead, but for new ones.",
-    replication_delay_seconds: Latency = "Time that followers in sync took to have what their leader had, looked at ten times a second while they lacked something.",
-    group_load_seconds: Latency = "Time from the lead of a partition of group state to the first answers of its coordinator.",
-    partitions_under_replicated: Gauge = "Partitions led here with a replica that is not in sync.",
-    partitions_under_min_isr: Gauge = "Partitions led here that take nothing with acks=all, as too few replicas are in sync.",
-    budget_produce_bytes: Gauge = "Memory held for produce requests.",
-    budget_responses_bytes: Gauge = "Memory held for responses.",
-    budget_requests_bytes: Gauge = "Memory held for other requests.",
+    fetch_bytes: Counter = "Bytes of record batches sent to consumers.",
+    fetch_sessions: Gauge = "Cached incremental fetch sessions.",
+    fetch_sessions_evicted: Counter = "Incremental fetch sessions evicted from the cache.",
+    replicated_bytes: Counter = "Bytes of record batches sent to followers.",
+    isr_shrinks: Counter = "Followers removed from the ISR of partitions that this broker leads.",
+    isr_expansions: Counter = "Followers added to the ISR of partitions that this broker leads.",
+    leaderships_taken: Counter = "Times that this broker became the leader of an existing partition.",
+    replication_delay_seconds: Latency = "Time that in-sync followers took to catch up with the leader, sampled ten times a second while they are behind.",
+    group_load_seconds: Latency = "Time that a new group coordinator took to load its partition of the offsets topic.",
+    partitions_under_replicated: Gauge = "Partitions that this broker leads with a replica outside the ISR.",
+    partitions_under_min_isr: Gauge = "Partitions that this broker leads with an ISR below min.insync.replicas. They refuse acks=all.",
+    budget_produce_bytes: Gauge = "Memory reserved for produce requests.",
+    budget_responses_bytes: Gauge = "Memory reserved for responses.",
+    budget_requests_bytes: Gauge = "Memory reserved for requests other than produce.",
     budget_waits: Counter = "Times that a connection waited for memory.",
-    partitions: Gauge = "Partitions owned.",
-    partitions_offline: Gauge = "Partitions that take no records because the end of their log cannot be read.",
-    wal_commits: Counter = "Commits of the write-ahead log.",
+    partitions: Gauge = "Partition replicas on the shard.",
+    partitions_offline: Gauge = "Replicas that refuse writes because the end of their log is unreadable.",
+    wal_commits: Counter = "Group commits of the write-ahead log.",
     wal_bytes: Counter = "Bytes written to the write-ahead log.",
     wal_used_bytes: Gauge = "Bytes of the write-ahead log that no checkpoint covers.",
-    tail_memory_bytes: Gauge = "Memory held by tail chunks.",
-    interruptions_useful: Counter = "Interruptions by the watchdog that found the executor asleep with work to do.",
-    stalls: Counter = "Times that the shard served nobody for longer than ringlog.stall.ms.",
-    stalled_us: Counter = "Microseconds of those stalls.",
-    major_faults: Counter = "Major page faults of the thread; each stopped all of its partitions.",
+    tail_memory_bytes: Gauge = "Memory used by the cache of recent records.",
+    interruptions_useful: Counter = "Watchdog interruptions that woke the shard with work pending.",
+    stalls: Counter = "Times that the shard served no request for longer than ringlog.stall.ms.",
+    stalled_us: Counter = "Total duration of stalls, in microseconds.",
+    major_faults: Counter = "Major page faults on the shard's thread. Each stalls all its partitions.",
 }
 
 fn encode_family<'a, M: EncodeMetric + 'a>(
@@ -198,8 +198,8 @@ pub struct DiskRoom {
 impl Collector for DiskRoom {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let families = [
-            ("disk_bytes", "Size of the data folder's file system.", &self.bytes),
-            ("disk_free_bytes", "Bytes free on the data folder's file system.", &self.free_bytes),
+            ("disk_bytes", "Size of the data directory's file system.", &self.bytes),
+            ("disk_free_bytes", "Free space on the data directory's file system.", &self.free_bytes),
         ];
         for (name, help, gauge) in families {
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
@@ -236,7 +236,7 @@ impl Metrics {
     pub fn new(shards: Vec<Arc<ShardCounters>>, cluster: &Arc<ClusterCounters>) -> Self {
         let mut registry = Registry::with_prefix("ringlog");
         let build = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
-        registry.register("build", "What this is", build);
+        registry.register("build", "Version of the broker", build);
         registry.register_collector(Box::new(Shards(shards)));
         registry.register_collector(Box::new(Cluster(Arc::clone(cluster))));
         Self { registry }

@@ -54,18 +54,18 @@ enum Figure {
 }
 
 const OF_STREAMS: [OfStream; 6] = [
-    ("peer_attempts", "Attempts to connect to the peer", |stream| Some(Figure::Count(stream.attempts))),
+    ("peer_attempts", "Connection attempts to the peer", |stream| Some(Figure::Count(stream.attempts))),
     ("peer_sent_bytes", "Bytes sent to the peer", |stream| Some(Figure::Count(stream.sent_bytes))),
     ("peer_received_bytes", "Bytes received from the peer", |stream| {
         Some(Figure::Count(stream.received_bytes))
     }),
-    ("peer_dropped_frames", "Frames to the peer that were dropped because too much waited", |stream| {
+    ("peer_dropped_frames", "Frames to the peer dropped because the send queue was full", |stream| {
         Some(Figure::Count(stream.dropped_frames))
     }),
-    ("peer_next_attempt_seconds", "Time to the next attempt to connect, while one is waited for", |stream| {
+    ("peer_next_attempt_seconds", "Time until the next connection attempt, during backoff", |stream| {
         stream.next_attempt_ms.map(|ms| Figure::Seconds(ms as f64 / 1e3))
     }),
-    ("peer_round_trip_seconds", "Time that the last ping took to be answered", |stream| {
+    ("peer_round_trip_seconds", "Round-trip time of the latest ping", |stream| {
         stream.round_trip_us.map(|us| Figure::Seconds(us as f64 / 1e6))
     }),
 ];
@@ -84,8 +84,12 @@ impl PeerMetrics {
     pub fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let peers = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let states: [OfPeer; 2] = [
-            ("peer_up", "Whether the peer is connected", |peer| peer.is_up),
-            ("peer_breaker_open", "Whether the peer is tried only now and then", |peer| peer.is_given_up),
+            ("peer_up", "1 if the peer is connected", |peer| peer.is_up),
+            (
+                "peer_breaker_open",
+                "1 if the peer's circuit breaker is open, so that connections are retried only occasionally",
+                |peer| peer.is_given_up,
+            ),
         ];
         for (name, help, is_so) in states {
             let mut family = encoder.encode_descriptor(name, &format!("{help}."), None, MetricType::Gauge)?;

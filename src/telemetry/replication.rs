@@ -47,11 +47,11 @@ pub(super) fn encode<'a>(
     shards: impl Iterator<Item = &'a ReplicaLags>,
 ) -> fmt::Result {
     let lags: Vec<ReplicaLag> = shards.flat_map(ReplicaLags::get).collect();
-    let records = "Records that a follower lacks, of those furthest behind.";
+    let records = "Records by which a follower is behind, for the followers furthest behind.";
     family(encoder, "replica_lag_records", records, &lags, |lag| lag.records)?;
-    let bytes = "Bytes of records that a follower lacks, of those furthest behind.";
+    let bytes = "Bytes by which a follower is behind, for the followers furthest behind.";
     family(encoder, "replica_lag_bytes", bytes, &lags, |lag| lag.bytes)?;
-    let seconds = "Time for which a follower has not reached what its leader had, of those furthest behind.";
+    let seconds = "Time since a follower was last caught up, for the followers furthest behind.";
     family(encoder, "replica_lag_seconds", seconds, &lags, |lag| lag.seconds)
 }
 

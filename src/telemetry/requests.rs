@@ -143,12 +143,12 @@ impl Drop for Tally<'_> {
 /// # Errors
 /// As the encoder.
 pub fn encode(encoder: &mut DescriptorEncoder<'_>, apis: &[ApiReport]) -> fmt::Result {
-    let help = "Time from the first byte of a request until the socket has its answer, but for what its client asked to wait.";
+    let help = "Time from the first byte of a request until its response is written to the socket, without waits that the client requested.";
     let mut family = encoder.encode_descriptor("request_seconds", help, None, MetricType::Histogram)?;
     for api in apis {
         write(family.encode_family(&[("api", &api.api)])?, &api.total)?;
     }
-    let help = "Time that requests spent in each stage, of those that spent any.";
+    let help = "Time that requests spent in each stage. A request that skips a stage is not counted in it.";
     let mut family = encoder.encode_descriptor("request_stage_seconds", help, None, MetricType::Histogram)?;
     for api in apis {
         for (stage, counts) in &api.stages {

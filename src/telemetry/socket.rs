@@ -46,7 +46,7 @@ impl Socket {
 }
 
 fn too_long() -> io::Error {
-    io::Error::new(io::ErrorKind::TimedOut, "the connection took too long")
+    io::Error::new(io::ErrorKind::TimedOut, "the connection timed out")
 }
 
 /// Repeats what a signal interrupted.
@@ -86,7 +86,7 @@ pub fn drive<F: Future>(future: F, Io(socket): &Io) -> io::Result<F::Output> {
             socket.wait_readable()?;
             socket.readable.store(true, Ordering::Relaxed);
         } else {
-            return Err(io::Error::other("the connection waits for nothing"));
+            return Err(io::Error::other("the connection is stuck with no I/O pending"));
         }
     }
 }

@@ -98,7 +98,7 @@ impl Queue {
 /// There can be no more threads.
 pub fn begin() -> io::Result<()> {
     let left_out = |count| {
-        tracing::warn!("{count} lines of the log were left out: standard error did not take them in time");
+        tracing::warn!(count, "log messages dropped: standard error was blocked");
     };
     let write = move || QUEUE.get_or_init(Queue::default).write_to(io::stderr(), left_out);
     thread::Builder::new().name("log".into()).spawn(write)?;
