@@ -16,6 +16,7 @@ mod executors;
 mod health;
 mod listen;
 mod peering;
+mod sampler;
 mod space;
 
 use crate::api::table::slot_name;
@@ -141,6 +142,7 @@ impl Broker {
         let metrics = Metrics::new(node.counters.clone(), &node.cluster)
             .with_peers(Arc::clone(&node.peer_metrics))
             .with_disk(Arc::clone(&node.disk_room))
+            .with_collector(sampler::Sampler::new(&node, &is_serving))
             .with_requests(node.counters.clone(), Arc::clone(&node.cluster), slot_name);
         let source: Arc<dyn Source> = Arc::new(health::Health {
             node: Arc::clone(&node),

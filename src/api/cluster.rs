@@ -17,13 +17,13 @@ pub(super) fn missing(topic: &str) -> ErrorCode {
 }
 
 /// Where clients reach a broker.
-pub(super) fn endpoint(broker: &Broker) -> Option<&Endpoint> {
+pub(crate) fn endpoint(broker: &Broker) -> Option<&Endpoint> {
     broker.endpoints.iter().find(|endpoint| endpoint.listener == CLIENT_LISTENER)
 }
 
 /// A registered host as responses carry it: an IPv6 address without brackets, which clients add themselves. Brokers
 /// register the host as it was written on their command line.
-pub(super) fn bare_host(host: &str) -> &str {
+pub(crate) fn bare_host(host: &str) -> &str {
     host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(host)
 }
 

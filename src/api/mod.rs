@@ -26,6 +26,7 @@ pub mod describe_producers;
 pub mod describe_quorum;
 pub mod describe_topic_partitions;
 pub mod elect_leaders;
+pub(crate) mod error_codes;
 pub mod find_coordinator;
 pub mod groups;
 pub mod heartbeat;
@@ -65,6 +66,7 @@ use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{ApiError, Image};
 
 pub use crate::machine::metadata::OFFSETS_TOPIC;
+pub(crate) use cluster::{bare_host, endpoint};
 
 /// The metadata as this broker sees it, for answers that are made of nothing else.
 #[derive(Clone, Copy, Debug)]

@@ -3,6 +3,7 @@
 use crate::api::table::{self, Api, Kind};
 use crate::machine::budget::{Class, Reservation};
 use crate::machine::connection::{Access, CloseReason, RequestId, Response as Answered};
+use crate::machine::error::ErrorCode;
 use crate::machine::latency::{Done, Stage, Trace};
 use crate::shard::connection::{Conn, Response, Waiting};
 use crate::shard::handlers;
@@ -244,6 +245,7 @@ impl Shard {
                 pause(Step::Answer).await;
             }
             let (answer, written) = if kind == Kind::ApiVersions && !served {
+                shard.errors.count(context.api_key, ErrorCode::UNSUPPORTED_VERSION);
                 (handlers::unsupported_api_versions(context.correlation_id), Done::default())
             } else {
                 handlers::handle(Rc::clone(&shard), context, kind, body).await

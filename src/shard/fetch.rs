@@ -21,9 +21,9 @@ use crate::shard::timeouts::Timed;
 use crate::shard::timing::Traced;
 use crate::shard::watch::{Signal, Watcher};
 use read::{Found, ReadPart};
-use ringlog_net::TopicRef;
 use ringlog_net::fetch::FetchRequest;
 use ringlog_net::frame::RequestHead;
+use ringlog_net::{TopicRef, guard};
 use ringlog_storage::PartitionKey;
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -180,7 +180,7 @@ impl Shard {
     async fn run_fetch(self: &Rc<Self>, mut fetch: Fetch, replica: bool, memory: Held) {
         if replica {
             // Only a peer connection proves who asks.
-            return fetch.answer_error(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+            return self.fail_fetch(&fetch, ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
         }
         // A client may send many at once, and read none of the answers: what is read for one that is not the next
         // to be answered would hold memory that others need, behind a long poll of the client's own or beside an answer
@@ -210,9 +210,9 @@ impl Shard {
         let planned = self.call(home, move |shard| shard.sessions.borrow_mut().begin(now, session)).await;
         let plan = match planned {
             Ok(plan) => plan,
-            Err(error) => return fetch.answer_error(error),
+            Err(error) => return self.fail_fetch(&fetch, error),
         };
-        let (found, held) = self.read_until_enough(&fetch, &plan).await;
+        let (parts, found, held) = self.read_until_enough(&fetch, &plan).await;
         let results: Vec<PartitionResult> = found.iter().map(Found::for_session).collect();
         let (shards, me) = (self.node.shards, home);
         let candidates: Vec<i32> =
@@ -229,10 +229,9 @@ impl Shard {
             })
             .await;
         if finish.error.is_error() {
-            return fetch.answer_error(finish.error);
+            return self.fail_fetch(&fetch, finish.error);
         }
-        let bytes: usize = found.iter().map(|f| f.bytes).sum();
-        self.counters.fetch_bytes.add(bytes as u64);
+        self.count_fetched(&parts, &found);
         fetch.mark(Stage::Read, self.read_clock());
         let told = topics.iter().zip(&finish.include).find(|(_, is_told)| **is_told);
         if let Some(((topic, index), _)) = told {
@@ -243,6 +242,25 @@ impl Shard {
         fetch.answer(finish.session_id, topics, found, held, &finish.include, &self.image());
     }
 
+    /// Responds with an error for the whole request.
+    fn fail_fetch(&self, fetch: &Fetch, error: ErrorCode) {
+        self.errors.count(guard::FETCH, error);
+        fetch.answer_error(error);
+    }
+
+    /// Counts the bytes and the errors of a response. `found` is in the order of the plan.
+    fn count_fetched(&self, parts: &[ReadPart], found: &[Found]) {
+        found.iter().for_each(|found| self.errors.count(guard::FETCH, found.error));
+        let partitions = self.partitions.borrow();
+        for part in parts.iter().filter(|part| found[part.place].bytes > 0) {
+            let bytes = found[part.place].bytes as u64;
+            self.counters.fetch_bytes.add(bytes);
+            if let Some(topic) = partitions.topic(&TopicRef::Id(part.key.topic)) {
+                topic.counters.fetched(bytes);
+            }
+        }
+    }
+
     /// Reads the plan's partitions, again and again as records come in, until there are enough bytes, more than may be
     /// sent, an error, or no time left.
     /// Comes with the memory that they hold.
@@ -250,7 +268,7 @@ impl Shard {
         self: &Rc<Self>,
         fetch: &Fetch,
         plan: &Plan<TopicKey>,
-    ) -> (Vec<Found>, Option<Held>) {
+    ) -> (Vec<ReadPart>, Vec<Found>, Option<Held>) {
         let deadline = monotonic_ms() + fetch.max_wait_ms;
         // Whether this broker knows who leads; the controller is asked once something rests on that.
         let mut knows_leaders = None;
@@ -273,7 +291,7 @@ impl Shard {
                     in_doubt.for_each(|f| f.error = ErrorCode::NOT_LEADER_OR_FOLLOWER);
                 }
                 self.note_left_out(fetch, &parts, &read.0);
-                return read;
+                return (parts, read.0, read.1);
             }
             fetch.mark(Stage::Read, self.read_clock());
             let seen = found.iter().map(|f| (f.place, f.high_watermark)).collect();

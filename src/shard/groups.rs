@@ -44,6 +44,15 @@ pub struct Groups {
 }
 
 impl Groups {
+    /// The partitions of `__consumer_offsets` that have a coordinator here.
+    pub(super) fn partitions(&self) -> Vec<i32> {
+        self.hosts.keys().copied().collect()
+    }
+
+    pub(super) fn coordinator(&self, partition: i32) -> Option<&Coordinator> {
+        self.hosts.get(&partition).map(|host| &host.coordinator)
+    }
+
     /// The coordinator of just this leadership: not of one that began after that had ended.
     fn host_of(&mut self, led: &Led) -> Option<&mut Host> {
         self.hosts.get_mut(&led.index()).filter(|host| host.led == *led)

@@ -21,6 +21,7 @@
 //! | `all`, `later` | waiting for several things at once; tasks that begin in their turn |
 //! | `timeouts` | how long requests may wait |
 //! | `timing`, `rings` | the clock, for the latencies of requests and the shard's pauses; the depths of its io_uring queues |
+//! | `sample` | a copy of per-topic and per-group state for `/metrics` |
 //! | `upkeep` | what time brings: ticks, retention, idle connections |
 //! | `handlers` | the APIs that are not hot |
 //! | `storage_io` | carries the store's commits and jobs |
@@ -51,6 +52,7 @@ mod produce;
 mod records;
 mod replication;
 mod rings;
+pub(crate) mod sample;
 mod storage_io;
 #[cfg(test)]
 mod tests;
@@ -71,6 +73,7 @@ use crate::machine::error::ErrorCode;
 use crate::machine::fetch_session::FetchSessions;
 use crate::machine::metadata::{Command, Image, Reply};
 use crate::node::Node;
+use crate::telemetry::errors::ErrorCounts;
 use crate::telemetry::metrics::ShardCounters;
 use connection::{Conn, SCRATCH_BYTES, SHARES};
 use fetch::TopicKey;
@@ -119,6 +122,7 @@ pub struct Shard {
     /// What all threads share.
     pub node: Arc<Node>,
     counters: Arc<ShardCounters>,
+    errors: ErrorCounts,
     pulse: Arc<Pulse>,
     store: RefCell<Store<DmaCommit>>,
     wal_files: RefCell<WalFiles>,
@@ -234,6 +238,7 @@ pub async fn run(start: ShardStart) -> bool {
     let shard = Rc::new(Shard {
         id,
         counters: Arc::clone(&node.counters[id]),
+        errors: ErrorCounts::default(),
         pulse: Arc::clone(&node.pulses[id]),
         store: RefCell::new(store),
         wal_files: RefCell::default(),

@@ -11,6 +11,7 @@ use crate::shard::Shard;
 use crate::shard::news::News;
 use crate::shard::produce::{PendingAppend, Waiters};
 use crate::shard::watch::Watcher;
+use crate::telemetry::topics::TopicCounters;
 use hashbrown::HashMap;
 use ringlog_net::TopicRef;
 use ringlog_storage::PartitionKey;
@@ -56,6 +57,8 @@ pub struct Partition {
     pub sent_away: Cell<(i64, (usize, u64))>,
     /// Deleted with its topic.
     pub deleted: Cell<bool>,
+    /// Its topic's traffic on this shard.
+    pub(super) counters: Rc<TopicCounters>,
 }
 
 /// A topic as requests see it: where each of its partitions is.
@@ -66,6 +69,8 @@ pub struct TopicView {
     pub name: Rc<str>,
     /// By index: this shard's own, or the number of the shard.
     pub partitions: Vec<Place>,
+    /// Its traffic on this shard.
+    pub(super) counters: Rc<TopicCounters>,
 }
 
 /// Where a partition is.
@@ -94,6 +99,11 @@ impl Partitions {
             TopicRef::Name(name) => self.by_name.get(*name),
             TopicRef::Id(id) => self.by_id.get(id),
         }
+    }
+
+    /// All topics.
+    pub(super) fn topics(&self) -> Vec<Rc<TopicView>> {
+        self.by_id.values().cloned().collect()
     }
 
     /// Where a partition is; `None` where there is none.
@@ -265,6 +275,7 @@ impl Shard {
         let before = self.partitions.borrow().by_id.get(&topic.id).cloned();
         let name: Rc<str> =
             before.as_ref().map_or_else(|| Rc::from(&*topic.name), |view| Rc::clone(&view.name));
+        let counters = before.as_ref().map_or_else(Rc::default, |view| Rc::clone(&view.counters));
         let known = |index: usize| before.as_ref()?.partitions.get(index);
         let place = |(index, record): (usize, &Arc<PartitionRecord>)| {
             if let Some(here @ Place::Here(_)) = known(index) {
@@ -276,21 +287,27 @@ impl Shard {
             let is_replica = record.replicas.contains(&self.node.node_id);
             match shard == self.id {
                 true if is_replica || self.store.borrow().holds(&key) => {
-                    Place::Here(self.open(key, &name, &config))
+                    Place::Here(self.open(key, &name, &config, &counters))
                 }
                 false if is_replica => Place::Shard(shard),
                 _ => Place::Elsewhere,
             }
         };
         let places = topic.partitions.iter().enumerate().map(place).collect();
-        let view = Rc::new(TopicView { id: topic.id, name: Rc::clone(&name), partitions: places });
+        let view = Rc::new(TopicView { id: topic.id, name: Rc::clone(&name), partitions: places, counters });
         let mut partitions = self.partitions.borrow_mut();
         partitions.by_name.insert(name, Rc::clone(&view));
         partitions.by_id.insert(topic.id, view);
     }
 
     /// Opens a partition. Nobody leads it yet.
-    fn open(&self, key: PartitionKey, topic: &Rc<str>, config: &Rc<TopicConfig>) -> Rc<Partition> {
+    fn open(
+        &self,
+        key: PartitionKey,
+        topic: &Rc<str>,
+        config: &Rc<TopicConfig>,
+        counters: &Rc<TopicCounters>,
+    ) -> Rc<Partition> {
         let ix = self.store.borrow_mut().open(key, log_settings(config));
         let partition = Rc::new(Partition {
             key,
@@ -308,6 +325,7 @@ impl Shard {
             watchers: RefCell::default(),
             sent_away: Cell::new((-1, (0, 0))),
             deleted: Cell::new(false),
+            counters: Rc::clone(counters),
         });
         self.partitions.borrow_mut().by_ix.insert(ix, Rc::clone(&partition));
         self.node.partitions.fetch_add(1, Ordering::Relaxed);

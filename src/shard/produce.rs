@@ -17,9 +17,9 @@ use crate::shard::timing::Traced;
 pub(super) use append::awaits_followers;
 pub use append::{PendingAppend, Waiters};
 use bytes::{Bytes, BytesMut};
-use ringlog_net::TopicRef;
 use ringlog_net::frame::RequestHead;
 use ringlog_net::produce::{PartitionResult, ProduceRequest, ProduceResponseWriter};
+use ringlog_net::{TopicRef, guard};
 use ringlog_storage::PartitionKey;
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
@@ -293,6 +293,9 @@ impl Shard {
             self.release(reservation);
         }
         let Some(traced) = produce.traced.take() else { return };
+        for result in produce.results.borrow().iter() {
+            self.errors.count(guard::PRODUCE, ErrorCode(result.error_code));
+        }
         if produce.acks != 0 {
             return self.answer_produce(produce, traced);
         }

@@ -10,11 +10,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use super::cluster::{Cluster, ClusterCounters};
 use super::latency::Latency;
 use super::peers::PeerMetrics;
+use super::process::Process;
 use super::replication::{self, ReplicaLags};
 use super::report::Report;
 use super::requests::{self, RequestTimes};
 use prometheus_client::collector::Collector;
-use prometheus_client::encoding::text::encode;
+use prometheus_client::encoding::text::{encode, encode_registry};
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::exemplar::Exemplar;
@@ -228,6 +229,8 @@ impl Collector for Requests {
 #[derive(Debug)]
 pub struct Metrics {
     registry: Registry,
+    /// The `process_*` series, which have no prefix.
+    process: Registry,
 }
 
 impl Metrics {
@@ -239,7 +242,16 @@ impl Metrics {
         registry.register("build", "Version of the broker", build);
         registry.register_collector(Box::new(Shards(shards)));
         registry.register_collector(Box::new(Cluster(Arc::clone(cluster))));
-        Self { registry }
+        let mut process = Registry::default();
+        process.register_collector(Box::new(Process::new()));
+        Self { registry, process }
+    }
+
+    /// Adds the series of a collector, with the prefix `ringlog_`.
+    #[must_use]
+    pub(crate) fn with_collector(mut self, collector: impl Collector) -> Self {
+        self.registry.register_collector(Box::new(collector));
+        self
     }
 
     /// With where the time of requests goes. `name` says which API a slot is.
@@ -272,7 +284,9 @@ impl Metrics {
     #[must_use]
     pub fn encode(&self) -> String {
         let mut text = String::new();
-        encode(&mut text, &self.registry).expect("writing to a String cannot fail");
+        encode_registry(&mut text, &self.process)
+            .and_then(|()| encode(&mut text, &self.registry))
+            .expect("writing to a String cannot fail");
         text
     }
 }

@@ -1,18 +1,24 @@
 //! Seeing inside: the counters of each shard, where the time of requests goes, and the small HTTP server that shows both.
 //!
-//! Nothing here runs on a shard's thread but a relaxed store into a counter that only that shard writes.
+//! A shard's thread only updates counters that it alone writes. Sums, limits and encoding are the work of the HTTP threads.
 
 pub mod cluster;
+pub(crate) mod consumer_lag;
+pub(crate) mod errors;
 mod exposition;
 pub mod get;
 pub mod histogram;
 pub mod http;
 pub mod latency;
 pub mod levels;
+pub(crate) mod list_offsets;
 pub mod metrics;
 pub mod peers;
+pub(crate) mod probe;
+mod process;
 pub mod replication;
 pub mod report;
 pub mod requests;
 pub mod socket;
 pub mod stderr;
+pub(crate) mod topics;

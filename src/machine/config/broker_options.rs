@@ -346,6 +346,13 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
     .unit(Milliseconds)
     .at_least(1)
     .dynamic(),
+    new(
+        "ringlog.metrics.cardinality.max",
+        Int,
+        "1000",
+        "Most topics, and most pairs of consumer group and topic, that get series of their own in /metrics. The rest is summed up under the label value (other).",
+    )
+    .at_least(0),
     // Replication.
     new(
         "replica.lag.time.max.ms",

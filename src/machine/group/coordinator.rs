@@ -1,6 +1,7 @@
 //! Routes requests, timers and append outcomes to groups.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Bound;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -10,7 +11,7 @@ use crate::machine::error::ErrorCode;
 use super::admin::describe_unknown;
 use super::commit::fetch_topic;
 use super::member::MemberBytes;
-use super::offsets::IsGone;
+use super::offsets::{CommittedOffset, IsGone};
 use super::outbox::{Action, AppendId, Change, InFlight, Outbox, Then};
 use super::records::{StateRecord, encode_group_key};
 use super::reply::{FetchReply, FetchedGroup, GroupDescription, LeaveReply, LeftMember, ListReply, Reply};
@@ -124,6 +125,21 @@ impl Coordinator {
     #[must_use]
     pub fn unknown_records(&self) -> u64 {
         self.unknown_records
+    }
+
+    /// The first group id that sorts after `after`. `None` after the last group, and while the coordinator is not active.
+    pub(crate) fn next_group(&self, after: Option<&str>) -> Option<&str> {
+        let from = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let (id, _) = self.groups.range::<str, _>((from, Bound::Unbounded)).next()?;
+        (self.phase == Phase::Active).then_some(id)
+    }
+
+    /// A group's durable offsets, by topic and partition.
+    pub(crate) fn durable_offsets(
+        &self,
+        group: &str,
+    ) -> impl Iterator<Item = (&str, impl Iterator<Item = (i32, &CommittedOffset)>)> {
+        self.groups.get(group).into_iter().flat_map(|group| group.offsets.iter_durable())
     }
 
     /// Handles a client's request. `token` comes back with the reply, at once or later.

@@ -10,6 +10,7 @@ mod offsets;
 mod partitions;
 mod producers;
 
+use crate::api::error_codes::ErrorCodes;
 use crate::api::table::Kind;
 use crate::api::{View, api_versions};
 use crate::machine::latency::Done;
@@ -79,7 +80,8 @@ impl Call {
         decoded.map_err(HandlerError::Malformed)
     }
 
-    fn encode<T: Encodable + HeaderVersion>(&self, answer: &T) -> Result<Bytes, HandlerError> {
+    fn encode<T: Encodable + HeaderVersion + ErrorCodes>(&self, answer: &T) -> Result<Bytes, HandlerError> {
+        answer.visit_error_codes(&mut |code| self.shard.errors.count(self.context.api_key, code));
         response::encode(self.version(), self.context.correlation_id, answer)
             .map_err(HandlerError::Unencodable)
     }

@@ -230,8 +230,10 @@ impl Shard {
         drop(store);
         self.note_append(partition);
         let appended_ns = self.handled(bytes);
+        let records = u64::try_from(checked.info.record_count).unwrap_or(0);
         self.counters.produce_bytes.add(bytes as u64);
-        self.counters.produce_records.add(u64::try_from(checked.info.record_count).unwrap_or(0));
+        self.counters.produce_records.add(records);
+        partition.counters.produced(bytes as u64, records);
         let time = if logged_time(checked) { checked.info.max_timestamp } else { -1 };
         let result = answer(appended.base_offset, time);
         let end = appended.last_offset + 1;

@@ -1,0 +1,204 @@
+//! Metrics that are gathered during a scrape: per topic, per consumer group and per error code.
+//!
+//! The HTTP thread requests a sample from every shard and combines them. A group's coordinator exports its lag. The high
+//! watermarks come from this broker's in-sync replicas, and for other partitions from their leaders. Every wait has a
+//! deadline, after which the previous response is used.
+
+use crate::api::table;
+use crate::api::{bare_host, endpoint};
+use crate::clock::monotonic_ms;
+use crate::machine::config::broker_option;
+use crate::machine::metadata::{Image, Topic};
+use crate::node::Node;
+use crate::shard::sample::ShardSample;
+use crate::telemetry::consumer_lag::{ConsumedTopic, ConsumerLags, OffsetRange};
+use crate::telemetry::errors;
+use crate::telemetry::list_offsets::{PartitionName, fetch_ranges};
+use crate::telemetry::probe::Probe;
+use crate::telemetry::topics::{TopicSeries, TopicUsage};
+use prometheus_client::collector::Collector;
+use prometheus_client::encoding::DescriptorEncoder;
+use prometheus_client::metrics::MetricType;
+use ringlog_storage::PartitionKey;
+use std::collections::{BTreeSet, HashMap};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::{fmt, thread};
+use uuid::Uuid;
+
+const CARDINALITY_MAX: &str = "ringlog.metrics.cardinality.max";
+/// Time from the start of a scrape until it stops waiting for shards.
+const SHARDS_WAIT_MS: u64 = 1_000;
+/// Time from the start of a scrape until it stops waiting for other brokers.
+const LEADERS_WAIT_MS: u64 = 2_000;
+
+type Ranges = HashMap<PartitionName, OffsetRange>;
+
+/// See the module's documentation.
+pub(super) struct Sampler {
+    node: Arc<Node>,
+    /// Until this is set, the shards may not be running.
+    is_serving: Arc<AtomicBool>,
+    cardinality_max: usize,
+    state: Mutex<State>,
+}
+
+struct State {
+    shards: Vec<Probe<ShardSample>>,
+    leaders: Leaders,
+    topics: TopicSeries,
+}
+
+impl Sampler {
+    pub(super) fn new(node: &Arc<Node>, is_serving: &Arc<AtomicBool>) -> Sampler {
+        let set = node.file.get(CARDINALITY_MAX).and_then(|value| value.trim().parse().ok());
+        let default = || broker_option(CARDINALITY_MAX)?.default?.parse().ok();
+        let shards = (0..node.shards).map(|_| Probe::default()).collect();
+        Sampler {
+            node: Arc::clone(node),
+            is_serving: Arc::clone(is_serving),
+            cardinality_max: set.or_else(default).expect("the setting has a numeric default"),
+            state: Mutex::new(State { shards, leaders: Leaders::default(), topics: TopicSeries::default() }),
+        }
+    }
+
+    fn encode_disk(&self, encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
+        let flags = [
+            (
+                "disk_full",
+                "1 while produce requests are refused for lack of space.",
+                self.node.is_disk_full(),
+            ),
+            ("disk_stalled", "1 while a write has been pending for too long.", self.node.is_disk_stuck()),
+        ];
+        for (name, help, is_set) in flags {
+            encoder
+                .encode_descriptor(name, help, None, MetricType::Gauge)?
+                .encode_gauge(&u64::from(is_set))?;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Debug for Sampler {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sampler").finish_non_exhaustive()
+    }
+}
+
+impl Collector for Sampler {
+    fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
+        // Read before the lock is taken, so that the waits of concurrent scrapes do not add up.
+        let began_ms = monotonic_ms();
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let State { shards, leaders, topics } = &mut *state;
+        if self.is_serving.load(Ordering::Acquire) {
+            for (shard, probe) in shards.iter_mut().enumerate() {
+                probe.start(|reply| ShardSample::request(&self.node, shard, reply));
+            }
+            shards.iter_mut().for_each(|probe| probe.wait(began_ms + SHARDS_WAIT_MS));
+        }
+        let samples: Vec<&ShardSample> = shards.iter().filter_map(Probe::latest).collect();
+        // Shards can be at different images. The newest one decides which topics exist.
+        let images = samples.iter().map(|sample| &sample.image);
+        let image = images.max_by_key(|image| image.offset()).cloned().unwrap_or_default();
+
+        topics.update(topic_usage(&samples, &image), self.cardinality_max);
+        topics.encode(&mut encoder)?;
+
+        let consumed =
+            consumed_topics(&samples, &image, leaders, self.node.node_id, began_ms + LEADERS_WAIT_MS);
+        let commits = samples.iter().flat_map(|sample| &sample.commits);
+        let lags = ConsumerLags::new(commits, &consumed, self.cardinality_max);
+        lags.encode(&mut encoder)?;
+
+        let help = "Topics, or pairs of group and topic, that are beyond ringlog.metrics.cardinality.max.";
+        let mut family = encoder.encode_descriptor("metrics_overflow", help, None, MetricType::Gauge)?;
+        for (kind, count) in [("topic", topics.overflow()), ("consumer_lag", lags.overflow())] {
+            family.encode_family(&[("kind", kind)])?.encode_gauge(&count)?;
+        }
+
+        let api_name = |key| table::find(key).expect("only served APIs have responses").name;
+        errors::encode(&mut encoder, samples.iter().map(|sample| &sample.errors), api_name)?;
+        self.encode_disk(&mut encoder)
+    }
+}
+
+/// The usage of each topic that still exists, summed over the shards.
+fn topic_usage(samples: &[&ShardSample], image: &Image) -> Vec<(Uuid, Arc<str>, TopicUsage)> {
+    let mut sums: HashMap<Uuid, TopicUsage> = HashMap::new();
+    for (id, usage) in samples.iter().flat_map(|sample| &sample.topics) {
+        sums.entry(*id).or_default().add(usage);
+    }
+    sums.into_iter().filter_map(|(id, usage)| Some((id, Arc::clone(&image.topic(id)?.name), usage))).collect()
+}
+
+/// The topics for which this broker's groups have committed, with the offset ranges of their partitions.
+fn consumed_topics(
+    samples: &[&ShardSample],
+    image: &Image,
+    leaders: &mut Leaders,
+    node_id: i32,
+    deadline_ms: u64,
+) -> HashMap<Uuid, ConsumedTopic> {
+    let commits = samples.iter().flat_map(|sample| &sample.commits);
+    let ids: BTreeSet<Uuid> = commits.map(|commits| commits.topic).collect();
+    let topics: Vec<&Arc<Topic>> = ids.iter().filter_map(|id| image.topic(*id)).collect();
+    let local: HashMap<PartitionKey, OffsetRange> =
+        samples.iter().flat_map(|sample| &sample.ranges).copied().collect();
+    let local = |topic: &Topic, partition| local.get(&PartitionKey { topic: topic.id, partition }).copied();
+
+    let mut remote: HashMap<i32, Vec<PartitionName>> = HashMap::new();
+    for topic in &topics {
+        for (index, partition) in (0..).zip(&topic.partitions) {
+            if let Some(leader) = partition.leader.filter(|leader| *leader != node_id)
+                && local(topic, index).is_none()
+            {
+                remote.entry(leader).or_default().push((Arc::clone(&topic.name), index));
+            }
+        }
+    }
+    leaders.refresh(image, remote, deadline_ms);
+
+    let consumed = topics.into_iter().map(|topic| {
+        let ranges = (0..).zip(&topic.partitions).map(|(index, partition)| {
+            local(topic, index)
+                .or_else(|| leaders.range(partition.leader?, &(Arc::clone(&topic.name), index)))
+        });
+        (topic.id, ConsumedTopic::new(Arc::clone(&topic.name), ranges.collect()))
+    });
+    consumed.collect()
+}
+
+/// The offset ranges that other brokers returned, by broker id.
+#[derive(Default)]
+struct Leaders(HashMap<i32, Probe<Ranges>>);
+
+impl Leaders {
+    /// Queries all leaders at once, and waits for them until the deadline.
+    fn refresh(&mut self, image: &Image, wanted: HashMap<i32, Vec<PartitionName>>, deadline_ms: u64) {
+        self.0.retain(|leader, _| wanted.contains_key(leader));
+        for (leader, partitions) in wanted {
+            self.0.entry(leader).or_default().start(|reply| query(image, leader, partitions, reply));
+        }
+        self.0.values_mut().for_each(|probe| probe.wait(deadline_ms));
+    }
+
+    fn range(&self, leader: i32, partition: &PartitionName) -> Option<OffsetRange> {
+        self.0.get(&leader)?.latest()?.get(partition).copied()
+    }
+}
+
+/// Queries one leader on a thread of its own, because name resolution has no timeout. A failure drops `reply`.
+fn query(image: &Image, leader: i32, partitions: Vec<PartitionName>, reply: Sender<Ranges>) {
+    let Some(endpoint) = image.broker(leader).and_then(|broker| endpoint(broker)) else { return };
+    let (host, port) = (bare_host(&endpoint.host).to_owned(), endpoint.port);
+    let work = move || match fetch_ranges(&host, port, &partitions) {
+        Ok(ranges) => drop(reply.send(ranges)),
+        Err(error) => tracing::debug!(leader, host, port, %error, "cannot fetch offsets for consumer lag"),
+    };
+    if let Err(error) = thread::Builder::new().name("consumer-lag".to_owned()).spawn(work) {
+        tracing::debug!(leader, %error, "cannot start a thread for consumer lag");
+    }
+}

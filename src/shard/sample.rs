@@ -1,0 +1,110 @@
+//! A copy of the shard's state that `/metrics` needs and that has no fixed size: topics, partitions, committed offsets and
+//! error counts. It is taken only when a scrape requests it.
+
+use crate::machine::group::{CommittedOffset, NO_TOPIC_ID};
+use crate::machine::metadata::Image;
+use crate::node::Node;
+use crate::shard::later::begin_later;
+use crate::shard::partitions::{Partition, Place, TopicView};
+use crate::shard::{Message, Shard};
+use crate::telemetry::consumer_lag::{Commits, OffsetRange};
+use crate::telemetry::errors::ErrorCounts;
+use crate::telemetry::topics::TopicUsage;
+use ringlog_storage::PartitionKey;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::mpsc::Sender;
+use uuid::Uuid;
+
+/// See the module's documentation.
+#[derive(Debug)]
+pub(crate) struct ShardSample {
+    /// The shard's metadata when the sample began.
+    pub(crate) image: Arc<Image>,
+    /// Topics with a replica or with traffic on this shard.
+    pub(crate) topics: Vec<(Uuid, TopicUsage)>,
+    /// Partitions whose replica on this shard leads or is in the ISR.
+    pub(crate) ranges: Vec<(PartitionKey, OffsetRange)>,
+    /// Of the groups that this shard coordinates.
+    pub(crate) commits: Vec<Commits>,
+    pub(crate) errors: ErrorCounts,
+}
+
+impl ShardSample {
+    /// Makes a shard send its sample to `reply`. Any thread may call this.
+    pub(crate) fn request(node: &Node, shard: usize, reply: Sender<ShardSample>) {
+        node.mailboxes[shard].send(Message::Run(Box::new(move |shard| {
+            let shard = Rc::clone(shard);
+            begin_later(async move { drop(reply.send(ShardSample::take(&shard).await)) });
+        })));
+    }
+
+    /// Yields between groups and between topics, because there may be very many of them.
+    async fn take(shard: &Shard) -> ShardSample {
+        let mut sample = ShardSample {
+            image: shard.image(),
+            topics: Vec::new(),
+            ranges: Vec::new(),
+            commits: Vec::new(),
+            errors: shard.errors.clone(),
+        };
+        let coordinators = shard.groups.borrow().partitions();
+        for partition in coordinators {
+            let mut last = None;
+            while let Some(group) = sample.add_next_group(shard, partition, last.as_deref()) {
+                last = Some(group);
+                glommio::yield_if_needed().await;
+            }
+        }
+        let topics = shard.partitions.borrow().topics();
+        for topic in topics {
+            sample.add_topic(shard, &topic);
+            glommio::yield_if_needed().await;
+        }
+        sample
+    }
+
+    /// Adds the group that follows `after` in a partition of `__consumer_offsets`, and returns its id.
+    fn add_next_group(&mut self, shard: &Shard, partition: i32, after: Option<&str>) -> Option<Arc<str>> {
+        let groups = shard.groups.borrow();
+        let coordinator = groups.coordinator(partition)?;
+        let group: Arc<str> = Arc::from(coordinator.next_group(after)?);
+        for (name, offsets) in coordinator.durable_offsets(&group) {
+            let Some(topic) = self.image.topic_id(name) else { continue };
+            // Offsets of a deleted topic of the same name may not have been removed yet.
+            let is_current =
+                |commit: &CommittedOffset| [NO_TOPIC_ID, topic.into_bytes()].contains(&commit.topic_id);
+            let current = offsets.filter(|(_, commit)| is_current(commit));
+            let offsets: Vec<_> = current.map(|(index, commit)| (index, commit.offset)).collect();
+            if !offsets.is_empty() {
+                self.commits.push(Commits { group: Arc::clone(&group), topic, offsets });
+            }
+        }
+        Some(group)
+    }
+
+    fn add_topic(&mut self, shard: &Shard, topic: &TopicView) {
+        let mut size_bytes = None;
+        for place in &topic.partitions {
+            let Place::Here(partition) = place else { continue };
+            if partition.deleted.get() {
+                return;
+            }
+            *size_bytes.get_or_insert(0) += shard.store.borrow().bytes(partition.ix);
+            if partition.is_led.get() || self.is_in_isr(shard.node.node_id, partition) {
+                let log_start = shard.store.borrow().start_offset(partition.ix);
+                let range = OffsetRange { log_start, high_watermark: shard.high_watermark(partition) };
+                self.ranges.push((partition.key, range));
+            }
+        }
+        let usage = topic.counters.usage(size_bytes.unwrap_or(0));
+        if size_bytes.is_some() || usage != TopicUsage::default() {
+            self.topics.push((topic.id, usage));
+        }
+    }
+
+    fn is_in_isr(&self, broker: i32, partition: &Partition) -> bool {
+        let record = self.image.partition(partition.key.topic, partition.key.partition);
+        record.is_some_and(|record| record.isr.contains(&broker))
+    }
+}
