@@ -12,6 +12,7 @@ from harness import CACHE, ROOT, eventually, same, test
 from test_hdr import BINARY
 
 PROMETHEUS = f"{CACHE}/prometheus/usr/bin/prometheus"
+PROMTOOL = f"{CACHE}/prometheus/usr/bin/promtool"
 BROKERS = 3
 
 
@@ -64,6 +65,12 @@ class Cluster:
         for process in self.processes:
             process.kill()
             process.wait()
+
+
+@test()
+def alert_rules(t):
+    """The alert rules are valid and pass their unit tests."""
+    t.run(os.path.join(ROOT, "tools/prometheus/check"), env={"PROMTOOL": PROMTOOL})
 
 
 @test(timeout_s=120)

@@ -1,0 +1,175 @@
+# Alert rules for Ringlog. List this file under `rule_files` in prometheus.yml.
+#
+# Scrape each cluster as a job of its own whose name starts with "ringlog". The thresholds for consumer lag, errors and
+# latency depend on the workload: adjust them. `runbook` is a section of Ringlog's manual.
+groups:
+  - name: ringlog-cluster
+    rules:
+      - alert: RinglogBrokerDown
+        expr: up{job=~"ringlog.*"} == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Broker {{ $labels.instance }} does not respond to scrapes.
+          runbook: docs/runbooks.md#a-broker-is-down
+
+      - alert: RinglogBrokerFenced
+        expr: max by (job) (ringlog_brokers_registered - ringlog_brokers_unfenced) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Fenced brokers in {{ $labels.job }}: {{ $value }}."
+          runbook: docs/runbooks.md#a-broker-is-down
+
+      - alert: RinglogNoActiveController
+        expr: sum by (job) (ringlog_raft_state{state="leader"}) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: No broker of {{ $labels.job }} is the active controller. Without a quorum, partitions cannot fail over.
+          runbook: docs/runbooks.md#the-quorum-is-lost
+
+      - alert: RinglogBrokerCutOff
+        expr: ringlog_raft_has_leader == 0 and on (job) sum by (job) (ringlog_raft_state{state="leader"}) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Broker {{ $labels.instance }} cannot reach the active controller.
+          runbook: docs/runbooks.md#a-broker-is-cut-off
+
+  - name: ringlog-replication
+    rules:
+      - alert: RinglogOfflinePartitions
+        expr: max by (job) (ringlog_partitions_leaderless) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Partitions without a leader in {{ $labels.job }}: {{ $value }}."
+          runbook: docs/runbooks.md#check-the-cluster
+
+      - alert: RinglogUnderMinIsrPartitions
+        expr: sum by (job) (ringlog_partitions_under_min_isr) > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Partitions under min ISR in {{ $labels.job }}: {{ $value }}. They refuse acks=all."
+          runbook: docs/runbooks.md#a-broker-is-down
+
+      - alert: RinglogUnderReplicatedPartitions
+        expr: sum by (job) (ringlog_partitions_under_replicated) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Under-replicated partitions in {{ $labels.job }}: {{ $value }}."
+          runbook: docs/runbooks.md#check-the-cluster
+
+      # One restart shrinks many ISRs at once, but not in every 5 minutes of a quarter of an hour.
+      - alert: RinglogIsrChurn
+        expr: sum by (job) (rate(ringlog_isr_shrinks_total[5m])) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Followers in {{ $labels.job }} keep dropping out of the ISR.
+          runbook: docs/runbooks.md#packets-are-lost
+
+  - name: ringlog-host
+    rules:
+      - alert: RinglogDiskFilling
+        expr: >-
+          ringlog_disk_free_bytes / ringlog_disk_bytes < 0.15
+          or (ringlog_disk_free_bytes / ringlog_disk_bytes < 0.4 and predict_linear(ringlog_disk_free_bytes[1h], 4 * 3600) < 0)
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The disk of broker {{ $labels.instance }} is filling up, with {{ $value | humanizePercentage }} free.
+          runbook: docs/runbooks.md#a-disk-is-full
+
+      - alert: RinglogDiskFull
+        expr: ringlog_disk_full == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The disk of broker {{ $labels.instance }} is full, and the broker refuses produce requests.
+          runbook: docs/runbooks.md#a-disk-is-full
+
+      - alert: RinglogDiskStalled
+        expr: ringlog_disk_stalled == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: The disk of broker {{ $labels.instance }} does not complete writes.
+          runbook: docs/runbooks.md#a-disk-stalls
+
+      - alert: RinglogDamagedReplicas
+        expr: sum by (job, instance) (ringlog_partitions_offline) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Replicas with an unreadable log end on broker {{ $labels.instance }}: {{ $value }}."
+          runbook: docs/recovery.md#damage-in-a-segment
+
+      - alert: RinglogFileDescriptors
+        expr: process_open_fds{job=~"ringlog.*"} / process_max_fds > 0.7
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Broker {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors.
+          runbook: docs/monitoring.md#file-descriptors-run-out
+
+  - name: ringlog-clients
+    rules:
+      # `max`, because the old and the new coordinator can both export a group while it moves.
+      - alert: RinglogConsumerLag
+        expr: max by (job, group, topic) (ringlog_consumer_lag_records) > 10000
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Group {{ $labels.group }} is {{ $value | humanize }} records behind in topic {{ $labels.topic }}.
+          runbook: docs/monitoring.md#consumers-lag
+
+      - alert: RinglogConsumerLagIncomplete
+        expr: ringlog_consumer_lag_unknown_partitions > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Partitions missing from the consumer lag of broker {{ $labels.instance }}: {{ $value }}."
+          runbook: docs/monitoring.md#consumer-lag
+
+      # The excluded codes are steps of the protocol, not failures.
+      - alert: RinglogErrorRate
+        expr: >-
+          sum by (job, api, code) (rate(ringlog_response_errors_total{
+            api=~"Produce|Fetch|OffsetCommit",
+            code!~"REBALANCE_IN_PROGRESS|FETCH_SESSION_ID_NOT_FOUND|INVALID_FETCH_SESSION_EPOCH"
+          }[5m])) > 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.api }} in {{ $labels.job }} returns {{ $labels.code }} {{ $value | humanize }} times a second."
+          runbook: docs/monitoring.md#clients-get-errors
+
+      - alert: RinglogProduceLatency
+        expr: >-
+          histogram_quantile(0.99, sum by (job, instance, le) (rate(ringlog_request_seconds_bucket{api="Produce"}[5m]))) > 0.25
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The p99 produce latency of broker {{ $labels.instance }} is {{ $value | humanizeDuration }}.
+          runbook: docs/latency.md#finding-the-cause

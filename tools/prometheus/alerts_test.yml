@@ -1,0 +1,94 @@
+# Unit tests of alerts.yml: tools/prometheus/check runs them. Each compares the whole set of firing alerts.
+rule_files:
+  - alerts.yml
+
+tests:
+  - name: a restart, a short backlog and routine errors fire nothing
+    interval: 1m
+    input_series:
+      - {series: 'up{job="ringlog", instance="a"}', values: 1x5 0 1x30}
+      - {series: 'up{job="node", instance="a"}', values: 0x40}
+      - {series: 'ringlog_raft_state{job="ringlog", instance="a", state="leader"}', values: 1x4 0x35}
+      - {series: 'ringlog_raft_state{job="ringlog", instance="b", state="leader"}', values: 0x4 1x35}
+      - {series: 'ringlog_partitions_under_replicated{job="ringlog", instance="b", shard="0"}', values: 0x5 90x5 0x30}
+      - {series: 'ringlog_isr_shrinks_total{job="ringlog", instance="b", shard="0"}', values: 0x5 90x35}
+      - {series: 'ringlog_consumer_lag_records{job="ringlog", instance="b", group="g", topic="t"}', values: 50000x10 0x30}
+      - {series: 'ringlog_disk_bytes{job="ringlog", instance="a"}', values: 1000x40}
+      - {series: 'ringlog_disk_free_bytes{job="ringlog", instance="a"}', values: 300x40}
+      - {series: 'process_open_fds{job="node", instance="a"}', values: 99x40}
+      - {series: 'process_max_fds{job="node", instance="a"}', values: 100x40}
+      - series: 'ringlog_response_errors_total{job="ringlog", instance="a", api="Fetch", code="FETCH_SESSION_ID_NOT_FOUND"}'
+        values: 0+600x40
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS{alertstate="firing"}[1h])', eval_time: 35m, exp_samples: []}
+
+  - name: a lost quorum is one alert for the cluster, not one for each broker
+    interval: 1m
+    input_series:
+      - {series: 'up{job="ringlog", instance="b"}', values: 0x5}
+      - {series: 'ringlog_raft_state{job="ringlog", instance="a", state="leader"}', values: 0x5}
+      - {series: 'ringlog_raft_has_leader{job="ringlog", instance="a"}', values: 0x5}
+      - {series: 'ringlog_raft_state{job="ringlog-other", instance="x", state="leader"}', values: 1x5}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 3m
+        exp_samples:
+          - {labels: '{alertname="RinglogBrokerDown", job="ringlog"}', value: 1}
+          - {labels: '{alertname="RinglogNoActiveController", job="ringlog"}', value: 1}
+
+  - name: every other alert fires on its condition
+    interval: 1m
+    input_series:
+      - {series: 'ringlog_brokers_registered{job="ringlog", instance="a"}', values: 3x30}
+      - {series: 'ringlog_brokers_unfenced{job="ringlog", instance="a"}', values: 2x30}
+      - {series: 'ringlog_raft_state{job="ringlog", instance="a", state="leader"}', values: 1x30}
+      - {series: 'ringlog_raft_has_leader{job="ringlog", instance="b"}', values: 0x30}
+      - {series: 'ringlog_partitions_leaderless{job="ringlog", instance="a"}', values: 1x30}
+      - {series: 'ringlog_partitions_under_min_isr{job="ringlog", instance="a", shard="0"}', values: 1x30}
+      - {series: 'ringlog_partitions_under_replicated{job="ringlog", instance="a", shard="0"}', values: 1x30}
+      - {series: 'ringlog_isr_shrinks_total{job="ringlog", instance="a", shard="0"}', values: 0+1x30}
+      # One disk is nearly full, and the other one will be within four hours.
+      - {series: 'ringlog_disk_bytes{job="ringlog", instance="a"}', values: 1000x30}
+      - {series: 'ringlog_disk_free_bytes{job="ringlog", instance="a"}', values: 100x30}
+      - {series: 'ringlog_disk_bytes{job="ringlog", instance="b"}', values: 1000x30}
+      - {series: 'ringlog_disk_free_bytes{job="ringlog", instance="b"}', values: 390-3x30}
+      - {series: 'ringlog_disk_full{job="ringlog", instance="a"}', values: 1x30}
+      - {series: 'ringlog_disk_stalled{job="ringlog", instance="a"}', values: 1x30}
+      - {series: 'ringlog_partitions_offline{job="ringlog", instance="a", shard="0"}', values: 1x30}
+      - {series: 'process_open_fds{job="ringlog", instance="a"}', values: 75x30}
+      - {series: 'process_max_fds{job="ringlog", instance="a"}', values: 100x30}
+      - {series: 'ringlog_consumer_lag_records{job="ringlog", instance="a", group="g", topic="t"}', values: 20000x30}
+      - {series: 'ringlog_consumer_lag_records{job="ringlog", instance="b", group="g", topic="t"}', values: 15000x30}
+      - {series: 'ringlog_consumer_lag_unknown_partitions{job="ringlog", instance="a"}', values: 2x30}
+      - series: 'ringlog_response_errors_total{job="ringlog", instance="a", api="Produce", code="NOT_ENOUGH_REPLICAS"}'
+        values: 0+600x30
+      - {series: 'ringlog_request_seconds_bucket{job="ringlog", instance="a", api="Produce", le="0.25"}', values: 0+90x30}
+      - {series: 'ringlog_request_seconds_bucket{job="ringlog", instance="a", api="Produce", le="0.5"}', values: 0+100x30}
+      - {series: 'ringlog_request_seconds_bucket{job="ringlog", instance="a", api="Produce", le="+Inf"}', values: 0+100x30}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 25m
+        exp_samples:
+          - {labels: '{alertname="RinglogBrokerFenced"}', value: 1}
+          - {labels: '{alertname="RinglogBrokerCutOff"}', value: 1}
+          - {labels: '{alertname="RinglogOfflinePartitions"}', value: 1}
+          - {labels: '{alertname="RinglogUnderMinIsrPartitions"}', value: 1}
+          - {labels: '{alertname="RinglogUnderReplicatedPartitions"}', value: 1}
+          - {labels: '{alertname="RinglogIsrChurn"}', value: 1}
+          - {labels: '{alertname="RinglogDiskFilling"}', value: 2}
+          - {labels: '{alertname="RinglogDiskFull"}', value: 1}
+          - {labels: '{alertname="RinglogDiskStalled"}', value: 1}
+          - {labels: '{alertname="RinglogDamagedReplicas"}', value: 1}
+          - {labels: '{alertname="RinglogFileDescriptors"}', value: 1}
+          - {labels: '{alertname="RinglogConsumerLag"}', value: 1}
+          - {labels: '{alertname="RinglogConsumerLagIncomplete"}', value: 1}
+          - {labels: '{alertname="RinglogErrorRate"}', value: 1}
+          - {labels: '{alertname="RinglogProduceLatency"}', value: 1}
+    alert_rule_test:
+      - alertname: RinglogConsumerLag
+        eval_time: 25m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: ringlog, group: g, topic: t}
+            exp_annotations:
+              summary: Group g is 20k records behind in topic t.
+              runbook: docs/monitoring.md#consumers-lag
