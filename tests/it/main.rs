@@ -30,12 +30,12 @@
 //! | `members` | how brokers become members of a cluster, come back to it, and cease to be some |
 //! | `metadata_dir` | the metadata's log in a folder of its own, and on a disk that others have filled |
 //! | `metadata` | metadata that are damaged or gone are missed at the start; snapshots, and levels of older versions |
-//! | `metrics` | metrics by topic, group and error code |
+//! | `metrics` | metrics by topic, group and error code; the dashboard and the alert rules |
 //! | `moving` | partitions that get other replicas, and logs whose start moves |
 //! | `order` | one connection's order over shards and acks |
 //! | `peer_port` | what a stranger may ask at the port for brokers |
 //! | `protocol_edges` | addresses, strings and timeouts as Kafka treats them |
-//! | `quorum` | how the quorum stands and changes, the command line of it, levels of the log, the board of metrics |
+//! | `quorum` | how the quorum stands and changes, the command line of it, levels of the log |
 //! | `replication` | partitions of several replicas, and brokers that die |
 //! | `restart` | leader epochs and producer ids do not come again; producers are forgotten by time |
 //! | `retention` | what time and size delete, down to the files, and what they leave alone |
