@@ -133,6 +133,14 @@ fn help_and_version_are_commands() {
 }
 
 #[test]
+fn bench_takes_acks_minus_one() {
+    // Arguments are parsed in order, so a wrong one fails before --help is seen.
+    for command in ["produce", "e2e"] {
+        done(run(&["bench", command, "--acks", "-1", "--help"]));
+    }
+}
+
+#[test]
 fn the_flags_of_kafkas_tools_and_kcat_work() {
     let data = folder();
     let broker = Start::new(data.path()).ready();

@@ -102,7 +102,7 @@ struct ProduceArgs {
     #[arg(long, value_name = "N", conflicts_with = "batch_bytes", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     records_per_request: Option<u32>,
     /// Who must have a batch before it is answered: all, 1 or 0 (no answer; latency is that of the send)
-    #[arg(long, value_name = "ACKS", default_value = "all")]
+    #[arg(long, value_name = "ACKS", default_value = "all", allow_negative_numbers = true)]
     acks: super::produce::Acks,
     /// Length of what is measured
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = units::duration_ms)]
