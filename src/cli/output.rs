@@ -1,5 +1,6 @@
 //! What goes to standard output: tables for people, JSON for programs. Everything else goes to stderr.
 
+use std::fmt::Display;
 use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
 
@@ -9,6 +10,7 @@ use serde_json::Value;
 
 use super::escape;
 use super::failure::Failure;
+use crate::telemetry::stderr::say;
 
 /// Prints one JSON document on one line.
 pub fn print_json(value: &Value) -> Result<(), Failure> {
@@ -19,6 +21,21 @@ pub fn print_json(value: &Value) -> Result<(), Failure> {
 pub fn print_line(line: &str) -> Result<(), Failure> {
     let mut out = io::stdout().lock();
     writeln!(out, "{line}").and_then(|()| out.flush()).map_err(|error| Failure::of_stdout(&error))
+}
+
+/// Prints one line that may hold text from clients or brokers, which is escaped.
+pub(super) fn print_escaped(line: &str) -> Result<(), Failure> {
+    print_line(&escape::terminal(line))
+}
+
+/// Prints a warning, or an error that does not end the command, as one escaped line on stderr.
+pub(super) fn warn(message: impl Display) {
+    say(format_args!("ringlog: {}", escape::terminal(&message.to_string())));
+}
+
+/// A count and its noun, which must have a regular plural: `1 topic`, `2 topics`.
+pub(super) fn counted<N: Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == N::from(1) { "" } else { "s" })
 }
 
 /// Whether nobody can read our standard output any more (`ringlog consume t | head` after `head` has ended).

@@ -56,7 +56,7 @@ fn topics_are_made_shown_and_changed() {
     assert!(ran.failed().starts_with(says) && ran.err.contains("--if-not-exists"), "{}", ran.err);
     assert_eq!(column(&ran.json()["topics"], "error"), [json!("TOPIC_ALREADY_EXISTS"), Value::Null]);
     let ran = done(broker.cli(&["topic", "create", "a", "d", "--if-not-exists"]));
-    assert_eq!(ran.out, "a is there already\ncreated d\n");
+    assert_eq!(ran.out, "a already exists\ncreated d\n");
     let ran = done(broker.cli(&["topic", "create", "a", "e", "--if-not-exists", "--json"]));
     assert_eq!(column(&ran.json()["topics"], "unchanged"), [json!(true), Value::Null]);
     assert_eq!(done(broker.cli(&["topic", "create", "x", "--validate-only"])).out, "would create x\n");
@@ -110,12 +110,12 @@ fn topics_are_trimmed_and_deleted() {
         "PARTITION  LOG START OFFSET\n        0                 5\n        1                 5\n"
     );
     let wrong = broker.cli(&["topic", "trim", "a", "--before", "0", "--partition", "9"]);
-    assert!(wrong.failed().contains("it has 2 partitions"), "{wrong:?}");
+    assert!(wrong.failed().contains("the topic has 2 partitions"), "{wrong:?}");
     let ran = broker.cli(&["topic", "delete", "a", "nope", "--json"]);
     assert!(ran.failed().starts_with("topic `nope`: UNKNOWN_TOPIC_OR_PARTITION"));
     assert_eq!(column(&ran.json()["topics"], "error"), [Value::Null, json!("UNKNOWN_TOPIC_OR_PARTITION")]);
     let ran = done(broker.cli(&["topic", "delete", "a", "b", "--if-exists"]));
-    assert_eq!(ran.out, "a is not there\ndeleted b\n");
+    assert_eq!(ran.out, "a does not exist\ndeleted b\n");
     assert_eq!(done(broker.cli(&["topic", "list", "--json"])).json(), json!({ "topics": [] }));
     broker.stop();
 }
@@ -203,7 +203,7 @@ fn what_cannot_be_written_or_read_is_one_line() {
     let ran = broker.cli(&["consume", "nope", "--exit-at-end"]);
     assert!(ran.failed().contains("UNKNOWN_TOPIC_OR_PARTITION"), "{ran:?}");
     let ran = broker.cli(&["consume", "t", "--partition", "7", "--exit-at-end"]);
-    assert!(ran.failed().contains("it has 1 partitions"), "{ran:?}");
+    assert!(ran.failed().contains("the topic has 1 partition"), "{ran:?}");
     assert_eq!(done(broker.cli(&["consume", "t", "--exit-at-end"])).out, "1\n2\n");
     broker.stop();
 }
@@ -255,7 +255,7 @@ fn groups_are_shown_reset_and_deleted() {
         (json!("Stable"), 1)
     );
     let args = ["group", "reset", "g", "--topic", "t", "--to", "earliest"];
-    assert_eq!(broker.cli(&args).failed(), "group `g` has 1 running members; stop them first");
+    assert_eq!(broker.cli(&args).failed(), "group `g` has 1 active member; stop its consumers first");
     assert!(broker.cli(&["group", "delete", "g"]).failed().contains("NON_EMPTY_GROUP"));
     reader.interrupt();
     assert_eq!(done(reader.wait_end()).out, "3\n4\n");
@@ -395,7 +395,7 @@ fn wrong_usage_is_two_and_nobody_there_is_one_line() {
         (&["consume", "t", "--group", "g", "--partition", "1"], "cannot be used with"),
         (&["group", "reset", "g", "--to", "earliest"], "--topic"),
         (&["bench", "produce", "--rate", "fast"], "--rate"),
-        (&["bench", "e2e", "--rate", "max"], "takes a fixed rate"),
+        (&["bench", "e2e", "--rate", "max"], "needs a fixed rate"),
         (&["check", "--accept-loss", "t/0"], "--repair"),
         (&["dump", "nothing", "FILE"], "unrecognized subcommand"),
         (&["completions", "dos"], "possible values"),

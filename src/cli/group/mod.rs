@@ -1,5 +1,6 @@
 //! `ringlog group`: list, describe, reset, delete.
 
+mod lag;
 mod reset;
 mod show;
 
@@ -10,9 +11,9 @@ use serde_json::json;
 
 use super::client::{self, Client, caps, check};
 use super::failure::Failure;
-use super::output::{print_json, print_line};
+use super::output::{print_escaped, print_json, warn};
+use super::partition::{self, Partition};
 use super::{ConnectArgs, units};
-use crate::telemetry::stderr::say;
 
 /// Options of `ringlog group`.
 #[derive(Args, Debug)]
@@ -27,18 +28,20 @@ pub struct GroupArgs {
 enum GroupCommand {
     /// List consumer groups
     List(ListArgs),
-    /// Show members, offsets and lag of groups
+    /// Show the members, committed offsets and lag of groups
+    ///
+    /// Lag is the end offset minus the committed offset. In a partition without a commit, every record counts as lag.
     Describe(DescribeArgs),
-    /// Set the offsets of a group that has no members
+    /// Reset the committed offsets of a group without active members
     Reset(ResetArgs),
-    /// Delete groups that have no members, with their offsets
+    /// Delete groups without active members, and their committed offsets
     Delete(DeleteArgs),
 }
 
 /// Options of `ringlog group list`.
 #[derive(Args, Debug)]
 struct ListArgs {
-    /// Only groups in this state (Empty, Stable, PreparingRebalance, ...); repeatable
+    /// List only groups in this state (Empty, Stable, PreparingRebalance, ...); repeatable
     #[arg(long = "state", value_name = "STATE")]
     states: Vec<String>,
 }
@@ -60,17 +63,17 @@ struct ResetArgs {
     /// Topic to reset; repeatable
     #[arg(long = "topic", value_name = "TOPIC", required_unless_present = "all_topics")]
     topics: Vec<String>,
-    /// All topics that the group has offsets for
+    /// Reset every partition for which the group has a committed offset
     #[arg(long, conflicts_with = "topics")]
     all_topics: bool,
-    /// Only this partition; repeatable
-    #[arg(long = "partition", value_name = "N")]
-    partitions: Vec<i32>,
+    /// Reset only this partition (N, TOPIC-N or TOPIC/N); repeatable
+    #[arg(long = "partition", value_name = "PARTITION", value_parser = partition::parse)]
+    partitions: Vec<Partition>,
     /// New position: earliest, latest, an offset, -N (N before the end), @MILLISECONDS,
     /// @2026-01-31T12:00:00Z or @-1h
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true, value_parser = units::position)]
     to: units::Position,
-    /// Only show what would change
+    /// Show the new offsets without committing them
     #[arg(long)]
     dry_run: bool,
 }
@@ -105,7 +108,7 @@ fn delete(connect: &ConnectArgs, args: &DeleteArgs) -> Result<(), Failure> {
             Ok(()) => {
                 deleted.push(group);
                 if !connect.json {
-                    printed = printed.and(print_line(&format!("deleted {group}")));
+                    printed = printed.and(print_escaped(&format!("deleted {group}")));
                 }
             }
             Err(error) => {
@@ -113,7 +116,7 @@ fn delete(connect: &ConnectArgs, args: &DeleteArgs) -> Result<(), Failure> {
                 failed.push(json!({ "group": group, "error": code }));
                 match first {
                     None => first = Some(error),
-                    Some(_) => say(format_args!("ringlog: {error}")),
+                    Some(_) => warn(&error),
                 }
             }
         }

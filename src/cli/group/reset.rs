@@ -8,7 +8,8 @@ use crate::cli::ConnectArgs;
 use crate::cli::client::offsets::{Committer, Offsets};
 use crate::cli::client::{Client, TopicPartition};
 use crate::cli::failure::Failure;
-use crate::cli::output::{Table, print_json};
+use crate::cli::output::{Table, counted, print_json};
+use crate::cli::partition;
 use crate::cli::topic::partitions_of;
 use crate::cli::units::Position;
 use crate::machine::error::ErrorCode;
@@ -16,13 +17,16 @@ use crate::telemetry::stderr::say;
 
 /// `group reset`.
 pub fn run(connect: &ConnectArgs, args: &ResetArgs) -> Result<(), Failure> {
+    if !args.all_topics {
+        partition::check_topics(&args.partitions, &args.topics)?;
+    }
     let mut client = connect.client()?;
     refuse_members(&mut client, &args.group)?;
     let before = client.committed(&args.group)?;
     let partitions = partitions_to_reset(&mut client, args, &before)?;
     if partitions.is_empty() {
         return Err(Failure::failed(format!(
-            "group `{}` has no offsets; name topics with --topic",
+            "group `{}` has no committed offsets to reset; select topics with --topic",
             args.group
         )));
     }
@@ -41,8 +45,8 @@ pub fn run(connect: &ConnectArgs, args: &ResetArgs) -> Result<(), Failure> {
 fn refuse_members(client: &mut Client, group: &str) -> Result<(), Failure> {
     match client.retry(|client| describe_one(client, group)) {
         Ok(found) if !found.members.is_empty() => Err(Failure::failed(format!(
-            "group `{group}` has {} running members; stop them first",
-            found.members.len()
+            "group `{group}` has {}; stop its consumers first",
+            counted(found.members.len(), "active member")
         ))),
         Err(error) if error.code() != Some(ErrorCode::GROUP_ID_NOT_FOUND) => Err(error.into()),
         _ => Ok(()),
@@ -54,15 +58,19 @@ fn partitions_to_reset(
     args: &ResetArgs,
     committed: &Offsets,
 ) -> Result<Vec<TopicPartition>, Failure> {
+    let is_whole = args.partitions.is_empty();
     if args.all_topics {
-        let all = committed.keys().cloned();
-        return Ok(all
-            .filter(|at| args.partitions.is_empty() || args.partitions.contains(&at.partition))
-            .collect());
+        let is_selected = |at: &TopicPartition| {
+            is_whole || partition::indexes(&args.partitions, &at.topic).contains(&at.partition)
+        };
+        return Ok(committed.keys().filter(|at| is_selected(at)).cloned().collect());
     }
     let mut partitions = Vec::new();
     for topic in &args.topics {
-        partitions.extend(partitions_of(client, topic, &args.partitions)?);
+        let only = partition::indexes(&args.partitions, topic);
+        if is_whole || !only.is_empty() {
+            partitions.extend(partitions_of(client, topic, &only)?);
+        }
     }
     Ok(partitions)
 }
@@ -74,7 +82,7 @@ fn clamp(client: &mut Client, partitions: &[TopicPartition], offsets: &mut Offse
     for (at, offset) in offsets {
         let inside = (*offset).clamp(first[at], last[at]);
         if inside != *offset {
-            say(format_args!("{at}: offset {offset} is outside the log, taking {inside}"));
+            say(format_args!("{at}: offset {offset} is out of range; using {inside}"));
             *offset = inside;
         }
     }

@@ -19,9 +19,9 @@ use crate::cli::client::error::{ClientError, Result};
 use crate::cli::client::offsets::Offsets;
 use crate::cli::client::{Client, TopicPartition, caps, check, shown_id, topic_name};
 use crate::cli::failure::Failure;
-use crate::cli::output::{Table, print_json, print_line};
+use crate::cli::output::{Table, counted, print_escaped, print_json, warn};
+use crate::cli::partition;
 use crate::machine::error::ErrorCode;
-use crate::telemetry::stderr::say;
 
 /// Resource type of topics in the config APIs.
 pub const TOPIC_RESOURCE: i8 = 2;
@@ -62,14 +62,14 @@ fn report(connect: &ConnectArgs, done: &str, outcomes: Vec<Outcome>) -> std::res
             None => match outcome.unchanged {
                 Some(_) if connect.json => document["unchanged"] = json!(true),
                 None if connect.json => {}
-                Some(case) => printed = printed.and(print_line(&format!("{} {case}", outcome.topic))),
-                None => printed = printed.and(print_line(&format!("{done} {}", outcome.topic))),
+                Some(case) => printed = printed.and(print_escaped(&format!("{} {case}", outcome.topic))),
+                None => printed = printed.and(print_escaped(&format!("{done} {}", outcome.topic))),
             },
             Some(error) => {
                 document["error"] = json!(error.code().map_or("FAILED", |code| code.name()));
                 match first {
                     None => first = Some(error),
-                    Some(_) => say(format_args!("ringlog: {error}")),
+                    Some(_) => warn(&error),
                 }
             }
         }
@@ -110,7 +110,7 @@ fn text(text: &str) -> StrBytes {
 /// `topic create`.
 pub fn create(connect: &ConnectArgs, args: &CreateArgs) -> std::result::Result<(), Failure> {
     let mut client = connect.client()?;
-    let excused = args.if_not_exists.then_some((ErrorCode::TOPIC_ALREADY_EXISTS, "is there already"));
+    let excused = args.if_not_exists.then_some((ErrorCode::TOPIC_ALREADY_EXISTS, "already exists"));
     let outcomes = args.topics.iter().map(|topic| {
         let created = if args.validate_only {
             client.retry(|client| create_one(client, topic, args))
@@ -159,13 +159,13 @@ fn found(client: &mut Client, topic: &str) -> Value {
 }
 
 fn no_answer(topic: &str) -> ClientError {
-    ClientError::Malformed { peer: "the broker".into(), what: format!("nothing about `{topic}`") }
+    ClientError::Malformed { peer: "the broker".into(), what: format!("no result for topic `{topic}`") }
 }
 
 /// `topic delete`.
 pub fn delete(connect: &ConnectArgs, args: &DeleteArgs) -> std::result::Result<(), Failure> {
     let mut client = connect.client()?;
-    let excused = args.if_exists.then_some((ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "is not there"));
+    let excused = args.if_exists.then_some((ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "does not exist"));
     let outcomes = args.topics.iter().map(|topic| {
         let gone = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
         let deleted = retry_change(&mut client, gone, |client| delete_one(client, topic));
@@ -245,14 +245,16 @@ fn has_partitions(client: &mut Client, topic: &str, args: &AlterArgs) -> Result<
     Err(ClientError::Kafka {
         code: ErrorCode::INVALID_PARTITIONS,
         what: format!("topic `{topic}`"),
-        message: Some(format!("it has {count} partitions")),
+        message: Some(format!("the topic has {}", counted(count, "partition"))),
     })
 }
 
 /// `topic trim`.
 pub fn trim(connect: &ConnectArgs, args: &TrimArgs) -> std::result::Result<(), Failure> {
+    partition::check_topics(&args.partitions, std::slice::from_ref(&args.topic))?;
     let mut client = connect.client()?;
-    let partitions = partitions_of(&mut client, &args.topic, &args.partitions)?;
+    let only = partition::indexes(&args.partitions, &args.topic);
+    let partitions = partitions_of(&mut client, &args.topic, &only)?;
     let offsets = client.retry(|client| client.resolve(&partitions, args.before))?;
     let trimmed = client.retry(|client| trim_once(client, &offsets))?;
     if connect.json {
@@ -277,7 +279,7 @@ pub fn partitions_of(client: &mut Client, topic: &str, only: &[i32]) -> Result<V
         return Err(ClientError::Kafka {
             code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
             what: format!("partition {missing} of topic `{topic}`"),
-            message: Some(format!("it has {count} partitions")),
+            message: Some(format!("the topic has {}", counted(count, "partition"))),
         });
     }
     let indexes = info.partitions.iter().map(|p| p.index).filter(|p| only.is_empty() || only.contains(p));

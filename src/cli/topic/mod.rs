@@ -8,6 +8,7 @@ use clap::{Args, Subcommand};
 pub(super) use change::partitions_of;
 
 use super::failure::Failure;
+use super::partition::{self, Partition};
 use super::{ConnectArgs, units};
 
 /// Options of `ringlog topic`.
@@ -25,7 +26,7 @@ enum TopicCommand {
     Create(CreateArgs),
     /// List topics
     List(ListArgs),
-    /// Show partitions, offsets and settings of topics
+    /// Show the leaders, replicas, offsets and settings of topics
     Describe(DescribeArgs),
     /// Delete topics and all their data
     Delete(DeleteArgs),
@@ -44,16 +45,16 @@ struct CreateArgs {
     /// Number of partitions [default: the broker's num.partitions]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// Number of replicas of each partition [default: the broker's default.replication.factor]
+    /// Number of replicas per partition [default: the broker's default.replication.factor]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
-    /// Setting of the topics, under Kafka's name; repeatable
+    /// Topic setting, such as retention.ms=86400000; repeatable
     #[arg(long = "config", value_name = "NAME=VALUE", value_parser = units::name_value)]
     configs: Vec<(String, String)>,
-    /// A topic that exists is no error
+    /// Succeed if a topic already exists
     #[arg(long)]
     if_not_exists: bool,
-    /// Only check whether it would be possible
+    /// Validate the request without creating anything
     #[arg(long)]
     validate_only: bool,
 }
@@ -61,7 +62,7 @@ struct CreateArgs {
 /// Options of `ringlog topic list`.
 #[derive(Args, Debug)]
 struct ListArgs {
-    /// Also those in which brokers keep their own state
+    /// Include internal topics, such as __consumer_offsets
     #[arg(long)]
     internal: bool,
 }
@@ -72,7 +73,7 @@ struct DescribeArgs {
     /// Topics to describe
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// All settings, defaults too
+    /// Show all settings, including defaults
     #[arg(long)]
     all_configs: bool,
 }
@@ -83,7 +84,7 @@ struct DeleteArgs {
     /// Topics to delete
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// A topic that does not exist is no error
+    /// Succeed if a topic does not exist
     #[arg(long)]
     if_exists: bool,
 }
@@ -94,13 +95,13 @@ struct AlterArgs {
     /// Topics to change
     #[arg(required = true, value_name = "TOPIC")]
     topics: Vec<String>,
-    /// New number of partitions; it can only grow
+    /// New total number of partitions; it can only increase
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// Setting to change, under Kafka's name; repeatable
+    /// Topic setting to change, such as retention.ms=86400000; repeatable
     #[arg(long = "config", value_name = "NAME=VALUE", value_parser = units::name_value)]
     configs: Vec<(String, String)>,
-    /// Setting to give its default again; repeatable
+    /// Topic setting to reset to its default; repeatable
     #[arg(long = "delete-config", value_name = "NAME")]
     delete_configs: Vec<String>,
 }
@@ -111,12 +112,12 @@ struct TrimArgs {
     /// Topic to trim
     #[arg(value_name = "TOPIC")]
     topic: String,
-    /// Partition to trim; repeatable [default: all]
-    #[arg(long = "partition", value_name = "N")]
-    partitions: Vec<i32>,
-    /// Position before which all records go: `end` empties the partition, an offset, -N keeps the last N,
-    /// @MILLISECONDS, @2026-01-31T12:00:00Z or @-1h keep all from the first record of that time or later; where there is
-    /// none, as where records have no time, all go
+    /// Partition to trim (N, TOPIC-N or TOPIC/N); repeatable [default: all]
+    #[arg(long = "partition", value_name = "PARTITION", value_parser = partition::parse)]
+    partitions: Vec<Partition>,
+    /// Delete the records before this position: an offset, end (delete all), -N (keep the last N), or a time
+    /// (@MILLISECONDS, @2026-01-31T12:00:00Z, @-1h). A time keeps everything from the first record with that timestamp
+    /// or a later one; if there is no such record, all are deleted
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true, value_parser = units::position)]
     before: units::Position,
 }

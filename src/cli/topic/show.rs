@@ -18,7 +18,7 @@ use crate::cli::client::{
     Client, PartitionInfo, TopicInfo, TopicPartition, caps, check, shown_id, topic_name,
 };
 use crate::cli::failure::Failure;
-use crate::cli::output::{Table, print_json, print_line};
+use crate::cli::output::{Table, counted, print_escaped, print_json, print_line};
 
 /// DescribeConfigs' source of a setting made on the topic itself.
 const SOURCE_TOPIC: i8 = 1;
@@ -99,14 +99,17 @@ fn lags_of(client: &mut Client, topic: &TopicInfo) -> Result<Lags> {
     Ok(lags)
 }
 
-/// What the followers of a partition lack: one number where it is the same for all. `?` where a broker does not say, or
-/// is out of sync and knows of nothing that it lacks: it may not have reached its leader since it started.
+/// The lag of a replica. It is unknown if the broker did not respond, or is out of sync yet reports no lag: it may not
+/// have reached the leader since it started.
+fn replica_lag(partition: &PartitionInfo, lags: &Lags, replica: i32) -> Option<i64> {
+    let reported = lags.get(&(partition.index, replica)).copied();
+    reported.filter(|lag| *lag > 0 || partition.isr.contains(&replica))
+}
+
+/// The lag of a partition's followers: one number if it is the same for all, and `?` where it is unknown.
 fn shown_lag(partition: &PartitionInfo, lags: &Lags) -> String {
     let followers = partition.replicas.iter().filter(|id| **id != partition.leader);
-    let known = |id: &i32| match lags.get(&(partition.index, *id)) {
-        Some(lag) if *lag > 0 || partition.isr.contains(id) => lag.to_string(),
-        _ => "?".to_owned(),
-    };
+    let known = |id: &i32| replica_lag(partition, lags, *id).map_or("?".to_owned(), |lag| lag.to_string());
     let each: Vec<(i32, String)> = followers.map(|id| (*id, known(id))).collect();
     match each.as_slice() {
         [] => "-".to_owned(),
@@ -123,7 +126,7 @@ fn configs_of(client: &mut Client, topic: &str) -> Result<Vec<DescribeConfigsRes
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
     let mut configs = Vec::new();
     for result in client.call_any(&request, caps::ANY)?.results {
-        check(result.error_code, || format!("settings of `{topic}`"), result.error_message.as_ref())?;
+        check(result.error_code, || format!("settings of topic `{topic}`"), result.error_message.as_ref())?;
         configs.extend(result.configs);
     }
     Ok(configs)
@@ -150,7 +153,7 @@ fn document(
         .iter()
         .map(|p| {
             let at = TopicPartition::new(&topic.name, p.index);
-            let lag = |id: &i32| (id.to_string(), json!(lags.get(&(p.index, *id))));
+            let lag = |id: &i32| (id.to_string(), json!(replica_lag(p, lags, *id)));
             let lag: Value = p.replicas.iter().map(lag).collect();
             json!({
                 "partition": p.index,
@@ -186,11 +189,11 @@ fn print_topic(
     lags: &Lags,
     configs: &[DescribeConfigsResourceResult],
 ) -> std::result::Result<(), Failure> {
-    print_line(&format!(
-        "topic {}  id {}  {} partitions",
+    print_escaped(&format!(
+        "topic {}  id {}  {}",
         topic.name,
         shown_id(&topic.id),
-        topic.partitions.len()
+        counted(topic.partitions.len(), "partition")
     ))?;
     let list = |nodes: &[i32]| nodes.iter().map(i32::to_string).collect::<Vec<_>>().join(",");
     let shown = |offset: Option<&i64>| offset.map_or("-".to_owned(), i64::to_string);
@@ -246,5 +249,20 @@ mod tests {
         assert_eq!(shown_lag(&partition(&[1, 2, 3]), &lags(0, 0)), "2:0,3:?", "nobody has told 3 yet");
         assert_eq!(shown_lag(&partition(&[1, 2, 3]), &lags(0, 12)), "2:0,3:12");
         assert_eq!(shown_lag(&partition(&[1, 2, 9]), &lags(0, 0)), "2:0,9:?");
+    }
+
+    #[test]
+    fn json_does_not_report_zero_lag_for_a_replica_that_is_out_of_sync() {
+        let partition =
+            PartitionInfo { index: 0, leader: 1, leader_epoch: 0, replicas: vec![1, 2, 3], isr: vec![1] };
+        let topic = TopicInfo {
+            name: "t".into(),
+            id: uuid::Uuid::nil(),
+            internal: false,
+            partitions: vec![partition],
+        };
+        let lags = Lags::from([((0, 1), 0), ((0, 2), 0), ((0, 3), 9)]);
+        let document = document(&topic, &(Offsets::new(), Offsets::new()), &lags, &[]);
+        assert_eq!(document["partitions"][0]["lag"], json!({ "1": 0, "2": null, "3": 9 }));
     }
 }

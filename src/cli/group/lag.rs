@@ -1,0 +1,147 @@
+//! The lag of a consumer group, by partition.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use kafka_protocol::messages::describe_groups_response::DescribedGroup;
+
+use crate::cli::client::error::Result;
+use crate::cli::client::membership::decode_assignment;
+use crate::cli::client::{Client, TopicPartition};
+use crate::cli::output::{counted, warn};
+use crate::machine::error::ErrorCode;
+
+/// A group's position in one partition.
+#[derive(Debug, Default, Clone, Copy)]
+pub(super) struct PartitionLag {
+    pub committed: Option<i64>,
+    /// The log start offset and the high watermark; none if the partition has no leader or does not exist.
+    pub bounds: Option<(i64, i64)>,
+    /// The member that the partition is assigned to, as an index into the group's members.
+    pub member: Option<usize>,
+}
+
+impl PartitionLag {
+    /// Records that the group has not committed; without a commit, all that the log holds. A commit beyond the end, as
+    /// after an unclean election, does not show what was consumed, so the lag is unknown.
+    pub fn lag(&self) -> Option<i64> {
+        let (start, end) = self.bounds?;
+        Some(end - self.committed.unwrap_or(start)).filter(|lag| *lag >= 0)
+    }
+}
+
+/// Every partition of the topics in which a group has a commit or an assignment.
+#[derive(Debug)]
+pub(super) struct GroupLag(pub BTreeMap<TopicPartition, PartitionLag>);
+
+impl GroupLag {
+    /// Fetches the committed offsets of a group and the bounds of its partitions.
+    pub fn fetch(client: &mut Client, name: &str, group: &DescribedGroup) -> Result<GroupLag> {
+        let mut partitions = BTreeMap::<TopicPartition, PartitionLag>::new();
+        for (at, offset) in client.committed(name)? {
+            partitions.entry(at).or_default().committed = Some(offset);
+        }
+        for (index, member) in group.members.iter().enumerate() {
+            // Other protocols, such as Connect's, have their own assignment format.
+            for at in decode_assignment(&member.member_assignment).unwrap_or_default() {
+                partitions.entry(at).or_default().member = Some(index);
+            }
+        }
+        let topics: BTreeSet<String> = partitions.keys().map(|at| at.topic.clone()).collect();
+        let mut leaderless = Vec::new();
+        for topic in topics {
+            let found = match client.retry(|client| bounds_of(client, &topic)) {
+                // A commit or an assignment can outlive its topic.
+                Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => continue,
+                found => found?,
+            };
+            for (at, bounds) in found {
+                if bounds.is_none() {
+                    leaderless.push(at.to_string());
+                }
+                partitions.entry(at).or_default().bounds = bounds;
+            }
+        }
+        if !leaderless.is_empty() {
+            warn(format_args!("lag is unknown for partitions without leader: {}", leaderless.join(" ")));
+        }
+        Ok(GroupLag(partitions))
+    }
+
+    /// The sum of the lags that are known.
+    pub fn total(&self) -> i64 {
+        self.0.values().filter_map(PartitionLag::lag).sum()
+    }
+
+    /// The number of partitions whose lag is unknown.
+    pub fn unknown(&self) -> usize {
+        self.0.values().filter(|partition| partition.lag().is_none()).count()
+    }
+
+    /// The total, qualified where the number alone would mislead.
+    pub fn summary(&self) -> String {
+        let unknown = self.unknown();
+        if unknown == self.0.len() {
+            return "lag unknown".to_owned();
+        }
+        let mut text = format!("lag {}", self.total());
+        let uncommitted = self.0.values().filter(|partition| partition.committed.is_none());
+        let lags: Vec<i64> = uncommitted.filter_map(PartitionLag::lag).filter(|lag| *lag > 0).collect();
+        if !lags.is_empty() {
+            let (sum, partitions) = (lags.iter().sum::<i64>(), counted(lags.len(), "partition"));
+            text.push_str(&format!(" ({sum} in {partitions} without a commit)"));
+        }
+        if unknown > 0 {
+            text.push_str(&format!(", unknown for {}", counted(unknown, "partition")));
+        }
+        text
+    }
+}
+
+type Bounds = BTreeMap<TopicPartition, Option<(i64, i64)>>;
+
+/// The start and end offsets of all partitions of a topic; none for those without a leader.
+fn bounds_of(client: &mut Client, topic: &str) -> Result<Bounds> {
+    let partitions = client.topic(topic, false)?.partitions;
+    let all: Vec<TopicPartition> = partitions.iter().map(|p| TopicPartition::new(topic, p.index)).collect();
+    let (led, _) = client.led(&all)?;
+    let (starts, ends) = (client.earliest(&led)?, client.latest(&led)?);
+    let with_bounds = |at: TopicPartition| {
+        let bounds = starts.get(&at).copied().zip(ends.get(&at).copied());
+        (at, bounds)
+    };
+    Ok(all.into_iter().map(with_bounds).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn partition(committed: Option<i64>, bounds: Option<(i64, i64)>) -> PartitionLag {
+        PartitionLag { committed, bounds, member: None }
+    }
+
+    fn group(partitions: &[PartitionLag]) -> GroupLag {
+        GroupLag((0..).zip(partitions).map(|(index, lag)| (TopicPartition::new("t", index), *lag)).collect())
+    }
+
+    #[test]
+    fn lag_counts_from_the_commit_or_else_from_the_log_start() {
+        assert_eq!(partition(Some(3), Some((0, 5))).lag(), Some(2));
+        assert_eq!(partition(Some(3), Some((4, 5))).lag(), Some(2), "as Kafka's tools count it");
+        assert_eq!(partition(None, Some((100, 600))).lag(), Some(500));
+        assert_eq!(partition(None, Some((7, 7))).lag(), Some(0));
+        assert_eq!(partition(Some(3), None).lag(), None);
+        assert_eq!(partition(Some(9), Some((0, 5))).lag(), None);
+    }
+
+    #[test]
+    fn the_summary_names_what_the_total_assumes_or_omits() {
+        let (known, offline) = (partition(Some(3), Some((0, 5))), partition(Some(3), None));
+        let (unread, empty) = (partition(None, Some((0, 500))), partition(None, Some((0, 0))));
+        assert_eq!(group(&[known, known, empty]).summary(), "lag 4");
+        assert_eq!(group(&[known, unread]).summary(), "lag 502 (500 in 1 partition without a commit)");
+        assert_eq!(group(&[known, offline, offline]).summary(), "lag 2, unknown for 2 partitions");
+        assert_eq!(group(&[offline]).summary(), "lag unknown");
+        assert_eq!(group(&[]).summary(), "lag unknown");
+    }
+}
