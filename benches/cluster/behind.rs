@@ -22,7 +22,12 @@ fn produce(cluster: &Cluster, rate: &str, seconds: u64) -> Value {
     let (rate, seconds) = (format!("--rate={rate}"), format!("--duration={seconds}s"));
     let mut args = vec!["bench", "produce", "--bootstrap", &cluster.broker(1).address, &rate, &seconds];
     args.extend(load.split(' '));
-    ringlog(&args).done().json()
+    // Requests that fail because a leadership moves make the exit status 1. The report covers the others.
+    let ran = ringlog(&args);
+    let report = ran.json();
+    assert!(report["requests"].as_u64() > Some(0), "{ran:?}");
+    eprint!("{}", ran.err);
+    report
 }
 
 fn number(found: &Value, name: &str) -> f64 {

@@ -316,7 +316,9 @@ pub fn words(text: &str) -> Vec<String> {
 /// Runs `ringlog bench` and returns its JSON.
 pub fn generate(peer: &Peer, options: &[String]) -> Outcome<Value> {
     let output = generator(peer, options).stderr(Stdio::inherit()).output()?;
-    if !output.status.success() {
+    // Failed requests make the exit status 1. That is still a result, with its `errors`, if latencies were measured.
+    let is_measured = |report: Value| report["requests"].as_u64() > Some(0) && report["p99_us"].is_number();
+    if !output.status.success() && !serde_json::from_slice(&output.stdout).is_ok_and(is_measured) {
         return Err(format!("ringlog bench {} failed: {}", options.join(" "), output.status).into());
     }
     Ok(serde_json::from_slice(&output.stdout)?)

@@ -104,7 +104,7 @@ fn load_for_two_seconds(broker: &Broker, reads: bool) {
     }
     for ran in running.into_iter().map(Running::end) {
         // On a busy machine all responses may come after the measured time.
-        assert!(ran.status == Some(0) || ran.err.contains("no request was answered"), "{ran:?}");
+        assert!(ran.status == Some(0) || ran.err.contains("no request completed"), "{ran:?}");
     }
 }
 

@@ -35,7 +35,7 @@ impl Answers {
             return Ok(None);
         };
         if i32::from_be_bytes(*id) != self.next_id {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "an answer out of order"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "response out of order"));
         }
         self.next_id = self.next_id.wrapping_add(1);
         let from = self.start + 4;
@@ -48,7 +48,7 @@ impl Answers {
         self.make_room()?;
         loop {
             match self.stream.read(&mut self.buffer[self.end..]) {
-                Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
+                Ok(0) => return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "closed by the broker")),
                 Ok(count) => {
                     self.end += count;
                     return Ok(true);
@@ -85,7 +85,7 @@ fn frame_size(length: [u8; 4]) -> io::Result<usize> {
     usize::try_from(length)
         .ok()
         .filter(|size| (4..=RESPONSE_BYTES_MAX).contains(size))
-        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, format!("a frame of {length} bytes")))
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, format!("invalid response size {length}")))
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use crate::cli::client::error::ClientError;
 use crate::cli::client::offsets::Offsets;
 use crate::cli::client::records::BatchHeader;
 use crate::cli::failure::Failure;
-use crate::cli::output::{print_json, progress};
+use crate::cli::output::{counted, print_json, progress};
 use crate::cli::stop::Stop;
 use crate::cli::topic::partitions_of;
 use crate::clock::monotonic_ns;
@@ -78,13 +78,18 @@ pub fn run(connect: &ConnectArgs, args: &ConsumeArgs) -> Result<(), Failure> {
         if !connect.json {
             report.print(false)?;
         }
+        let has_failed = report.counts.failures() > 0;
         passes.push(report);
+        if has_failed {
+            break;
+        }
     }
     match passes.last() {
         Some(last) if connect.json => {
             let mut document = last.document();
             document["passes"] = passes.iter().map(Report::document).collect();
-            print_json(&document)
+            let printed = print_json(&document);
+            last.check_errors().and(printed)
         }
         _ => Ok(()),
     }
@@ -128,9 +133,9 @@ fn one_pass(
     })?;
     bar.finish_and_clear();
     let title = format!(
-        "consume {} from the start, pass {pass}: {} connections, answers of up to {} bytes",
+        "consume {} from the start, pass {pass}: {}, responses of up to {} bytes",
         args.common.topic,
-        shares.len(),
+        counted(shares.len(), "connection"),
         args.max_bytes
     );
     let settings = settings(args, shares.len(), pass);
@@ -182,7 +187,7 @@ fn read(stream: TcpStream, args: &ConsumeArgs, mut cursors: Vec<Cursor>, stats: 
         stats.answered(sent_ns, monotonic_ns(), sum(|batch| batch.records), sum(|batch| batch.bytes));
     };
     if let Err(error) = fetch_all(stream, wanted, &mut cursors, || stop.asked(), count) {
-        stats.failed(|| format!("connection: {error}"));
+        stats.aborted(&error);
     }
     monotonic_ns()
 }
@@ -215,7 +220,7 @@ pub fn fetch_all(
                 break parse(answer, cursors);
             }
             if !answers.wait()? && monotonic_ns() > sent_ns + ANSWER_NS {
-                return Err(io::Error::new(io::ErrorKind::TimedOut, "a fetch was not answered for 30 s"));
+                return Err(io::Error::new(io::ErrorKind::TimedOut, "no fetch response within 30 s"));
             }
         };
         match answer {
@@ -280,7 +285,7 @@ struct Walk<'a>(&'a [u8]);
 
 impl<'a> Walk<'a> {
     fn take(&mut self, count: usize) -> Result<&'a [u8], String> {
-        let (taken, rest) = self.0.split_at_checked(count).ok_or("an answer that is cut short")?;
+        let (taken, rest) = self.0.split_at_checked(count).ok_or("truncated response")?;
         self.0 = rest;
         Ok(taken)
     }

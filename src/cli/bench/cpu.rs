@@ -19,9 +19,11 @@ pub fn of_self() -> Result<u64, Failure> {
 
 fn of_file(path: &str) -> Result<u64, Failure> {
     let text = fs::read_to_string(path).map_err(|error| {
-        Failure::failed(format!("no CPU time in {path} ({error}); does the process run?"))
+        Failure::failed(format!(
+            "cannot read CPU time from {path}: {error}; --broker-pid must be a running local process"
+        ))
     })?;
-    parse(&text).ok_or_else(|| Failure::failed(format!("no CPU time in {path}")))
+    parse(&text).ok_or_else(|| Failure::failed(format!("cannot parse the CPU time in {path}")))
 }
 
 /// Fields 14 and 15, counted behind the command, which stands in parentheses and may hold anything.

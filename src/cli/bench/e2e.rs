@@ -28,10 +28,10 @@ const MAX_BYTES: (i32, i32) = (50 << 20, 1 << 20);
 pub fn run(connect: &ConnectArgs, args: &ProduceArgs) -> Result<(), Failure> {
     let rate = match args.rate.0[..] {
         [rate] if rate != Rate::Max => rate,
-        _ => return Err(Failure::usage("`bench e2e` takes a fixed rate, as in --rate 50MB/s")),
+        _ => return Err(Failure::usage("`bench e2e` needs a fixed rate, such as --rate 50MB/s")),
     };
     if args.partitions_per_request != 1 {
-        return Err(Failure::usage("`bench e2e` writes to one partition with each request"));
+        return Err(Failure::usage("`bench e2e` does not support --partitions-per-request"));
     }
     let stop = Stop::install()?;
     let mut client = connect.client()?;
@@ -40,7 +40,7 @@ pub fn run(connect: &ConnectArgs, args: &ProduceArgs) -> Result<(), Failure> {
     let shares = deal(&leaders_of(&mut client, &partitions)?, usize::from(args.common.connections));
     if shares.iter().map(|share| share.partitions.len()).sum::<usize>() > partitions.len() {
         return Err(Failure::usage(
-            "a partition would be written by several connections; take fewer --connections or more --partitions",
+            "`bench e2e` needs a partition for each connection; lower --connections or raise --partitions",
         ));
     }
     let starts = client.retry(|client| client.latest(&partitions))?;
@@ -62,9 +62,9 @@ pub fn run(connect: &ConnectArgs, args: &ProduceArgs) -> Result<(), Failure> {
     let bar = progress(Some(args.duration / 1000), "{elapsed} [{bar:30}] {pos}/{len} s  {msg}");
     let measured = thread::scope(|scope| {
         let mut threads = produce::spawn(scope, &plan, workers, &paces, (&written, &ends));
-        for ((stream, line), stats) in streams.into_iter().zip(&lines).zip(&read) {
+        for (((stream, line), stats), written) in streams.into_iter().zip(&lines).zip(&read).zip(&written) {
             let plan = &plan;
-            threads.push(scope.spawn(move || line.read(stream, topic, plan, stats)));
+            threads.push(scope.spawn(move || line.read(stream, topic, plan, stats, written)));
         }
         let watch = Watch {
             stats: &read,
@@ -77,17 +77,17 @@ pub fn run(connect: &ConnectArgs, args: &ProduceArgs) -> Result<(), Failure> {
         watch.run(&threads)
     });
     bar.finish_and_clear();
-    let written = Counts::sum(written.iter().map(Stats::counts));
-    if let Some(first) = written.first_error {
-        return Err(Failure::failed(format!(
-            "{} writes failed, so that nobody knows when the others were due; the first: {first}",
-            written.errors
-        )));
-    }
     let title = format!("produce to and consume from {}", title(args, &plan, shares.len()));
-    let counts = Counts::sum(read.iter().map(Stats::counts));
-    Report { title, settings: produce::settings("e2e", args, &plan), counts, measured: measured? }
-        .print(connect.json)
+    let (mut counts, mut measured) = (Counts::sum(read.iter().map(Stats::counts)), measured?);
+    let written = Counts::sum(written.iter().map(Stats::counts));
+    if written.errors > 0 {
+        // After a failed write, offsets no longer identify requests: the latencies are wrong, and the batches that the
+        // consumers miss are those that failed.
+        measured.latency.reset();
+        let write_errors = Counts { requests: 0, records: 0, bytes: 0, ..written };
+        counts = Counts::sum([write_errors, Counts { unanswered: 0, ..counts }]);
+    }
+    Report { title, settings: produce::settings("e2e", args, &plan), counts, measured }.print(connect.json)
 }
 
 /// What one connection writes and another one reads.
@@ -120,9 +120,11 @@ impl Line<'_> {
     }
 
     /// Reads all that is written.
-    fn read(&self, stream: TcpStream, topic: &str, plan: &Plan, stats: &Stats) {
+    fn read(&self, stream: TcpStream, topic: &str, plan: &Plan, stats: &Stats, written: &Stats) {
         let wanted = Wanted { topic, max_bytes: MAX_BYTES.0, partition_max_bytes: MAX_BYTES.1 };
-        let is_over = || plan.stop.asked() || monotonic_ns() >= plan.give_up_ns;
+        // A batch whose write failed never arrives.
+        let is_futile = || monotonic_ns() >= plan.window.to_ns && written.counts().errors > 0;
+        let is_over = || plan.stop.asked() || monotonic_ns() >= plan.give_up_ns || is_futile();
         let take = |_, batches: &[Batch]| {
             let now = monotonic_ns();
             for batch in batches {
@@ -132,7 +134,7 @@ impl Line<'_> {
         };
         let mut cursors = self.cursors(plan.window.to_ns);
         if let Err(error) = fetch_all(stream, wanted, &mut cursors, is_over, take) {
-            stats.failed(|| format!("connection: {error}"));
+            stats.aborted(&error);
         }
         // What did not arrive took at least until now. After Ctrl-C nobody waits for the rest.
         let now = monotonic_ns();

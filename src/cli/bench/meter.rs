@@ -55,7 +55,8 @@ impl Watch<'_> {
     /// Blocks until all threads have ended.
     pub fn run<T>(&self, threads: &[ScopedJoinHandle<'_, T>]) -> Result<Measured, Failure> {
         let (mut out, mut serializer) = (hdr::create(self.hdr)?, V2DeflateSerializer::new());
-        let mut log = hdr::begin(&mut out, &mut serializer, "ringlog bench: from due to answered")?;
+        let mut log =
+            hdr::begin(&mut out, &mut serializer, "ringlog bench: latency from scheduled send to response")?;
         sleep_until_ns(self.window.from_ns);
         let before = self.cpu()?;
         let mut after = None;

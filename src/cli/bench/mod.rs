@@ -36,6 +36,9 @@ use crate::machine::error::ErrorCode;
 
 /// Options of `ringlog bench`.
 #[derive(Args, Debug)]
+#[command(
+    after_help = "The exit status is 1 if any request fails or gets no response. The report is still printed."
+)]
 pub struct BenchArgs {
     #[command(flatten)]
     connect: ConnectArgs,
@@ -45,11 +48,11 @@ pub struct BenchArgs {
 
 #[derive(Subcommand, Debug)]
 enum BenchCommand {
-    /// Write to a topic at a fixed rate or as fast as answers come
+    /// Measure produce throughput and latency, at a fixed rate or in a closed loop
     Produce(ProduceArgs),
-    /// Read a topic from its start to its end
+    /// Measure fetch throughput by reading a topic from start to end
     Consume(ConsumeArgs),
-    /// Write at a fixed rate and read it at the same time: from when a record is due until a consumer has it
+    /// Measure end-to-end latency at a fixed rate, from a record's scheduled send time until it is consumed
     #[command(name = "e2e", mut_arg("rate", |arg| arg.default_value("10MB/s")), mut_arg("in_flight", |arg| arg.hide(true)), mut_arg("until", |arg| arg.hide(true)), mut_arg("partitions_per_request", |arg| arg.hide(true)))]
     EndToEnd(ProduceArgs),
 }
@@ -57,16 +60,16 @@ enum BenchCommand {
 /// What all benchmarks take.
 #[derive(Args, Debug)]
 struct CommonArgs {
-    /// Topic to use; produce creates it if absent
+    /// Topic to use; produce and e2e create it if it does not exist
     #[arg(long, value_name = "TOPIC", default_value = "ringlog-bench")]
     topic: String,
-    /// Connections; each has partitions of its own as far as there are enough
+    /// Number of connections, at least one per leader; partitions are divided among them
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..=4096))]
     connections: u16,
-    /// Process whose CPU time is the broker's; repeatable, they are added up
+    /// Report the CPU time of this local broker process; repeatable, and summed
     #[arg(long = "broker-pid", value_name = "PID")]
     broker_pids: Vec<u32>,
-    /// Write an HdrHistogram log (V2), one interval a second
+    /// Write latencies to an HdrHistogram log (V2), in intervals of one second
     #[arg(long, value_name = "FILE")]
     hdr: Option<std::path::PathBuf>,
 }
@@ -76,38 +79,38 @@ struct CommonArgs {
 struct ProduceArgs {
     #[command(flatten)]
     common: CommonArgs,
-    /// Partitions of the topic, when it is created, and to write to
+    /// Number of partitions to write to; a new topic is created with this many
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(i32).range(1..=100_000))]
     partitions: i32,
-    /// What to offer, over all connections: max (closed loop), 200MB/s or 50000/s (records); or steps, one after the other,
-    /// until the broker does not keep up: 50..400MB/sx1.5
+    /// Total rate of all connections: max (closed loop), 200MB/s or 50000/s (records). A range such as 50..400MB/sx1.5
+    /// raises the rate in steps until the broker falls behind
     #[arg(long, value_name = "RATE", default_value = "max", value_parser = units::rates)]
     rate: units::Rates,
-    /// Ends steps of --rate at the first that misses this: p99=10ms, p99.9=500us, max=1s
+    /// Stop a --rate range at the first step that misses this latency goal: p99=10ms, p99.9=500us, max=1s
     #[arg(long, value_name = "GOAL", value_parser = steps::goal)]
     until: Option<steps::Goal>,
-    /// Requests in flight on each connection in a closed loop
+    /// Requests in flight per connection with --rate max
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=4096))]
     in_flight: u16,
-    /// Bytes of each record's value; they are random and do not compress
+    /// Size of each record value; values are random and incompressible
     #[arg(long, value_name = "SIZE", default_value = "1KiB", value_parser = units::bytes_i32)]
     record_size: i32,
-    /// Partitions that each request writes to, a batch each
+    /// Number of partitions per request, with one batch for each
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     partitions_per_request: u16,
-    /// Bytes of each batch: as many records as fit, at least one
+    /// Size of each batch; it holds as many records as fit, and at least one
     #[arg(long, value_name = "SIZE", default_value = "64KiB", value_parser = units::bytes_i32)]
     batch_bytes: i32,
-    /// Records of each batch, in place of --batch-bytes
+    /// Number of records per batch, instead of --batch-bytes
     #[arg(long, value_name = "N", conflicts_with = "batch_bytes", value_parser = clap::value_parser!(u32).range(1..=1_000_000))]
     records_per_request: Option<u32>,
-    /// Who must have a batch before it is answered: all, 1 or 0 (no answer; latency is that of the send)
+    /// Acknowledgements to wait for; with 0, latency covers only the send
     #[arg(long, value_name = "ACKS", default_value = "all", allow_negative_numbers = true)]
     acks: super::produce::Acks,
-    /// Length of what is measured
+    /// Duration of the measurement
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = units::duration_ms)]
     duration: u64,
-    /// Run unmeasured for so long first
+    /// Duration of the warm-up before the measurement
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = units::duration_ms)]
     warmup: u64,
 }
@@ -117,13 +120,13 @@ struct ProduceArgs {
 struct ConsumeArgs {
     #[command(flatten)]
     common: CommonArgs,
-    /// Times to read all of it; each pass is reported, the last one is the result
+    /// Number of times to read the topic; each pass is reported, and the last is the result
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u16).range(1..=1000))]
     passes: u16,
-    /// Bytes of one answer at most
+    /// Maximum size of a fetch response
     #[arg(long, value_name = "SIZE", default_value = "50MiB", value_parser = units::bytes_i32)]
     max_bytes: i32,
-    /// Bytes of one partition in an answer at most
+    /// Maximum size per partition in a fetch response
     #[arg(long, value_name = "SIZE", default_value = "1MiB", value_parser = units::bytes_i32)]
     partition_max_bytes: i32,
 }
@@ -193,8 +196,8 @@ fn prepare_topic(client: &mut Client, topic: &str, partitions: i32) -> Result<Ve
     let have = client.topic_made_by_use(topic)?.partitions.len() as i32;
     if have < partitions {
         return Err(Failure::failed(format!(
-            "topic `{topic}` has {have} partitions, {partitions} are asked for; \
-             `ringlog topic alter {topic} --partitions {partitions}` adds them"
+            "topic `{topic}` has only {have} of {partitions} partitions; use --partitions {have}, or add them with \
+             `ringlog topic alter {topic} --partitions {partitions}`"
         )));
     }
     let list: Vec<TopicPartition> = (0..partitions).map(|p| TopicPartition::new(topic, p)).collect();

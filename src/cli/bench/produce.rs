@@ -21,7 +21,7 @@ use crate::cli::ConnectArgs;
 use crate::cli::client::connection::Connection;
 use crate::cli::client::error::ClientError;
 use crate::cli::failure::Failure;
-use crate::cli::output::progress;
+use crate::cli::output::{counted, progress};
 use crate::cli::stop::Stop;
 use crate::cli::units::Rate;
 use crate::clock::{monotonic_ns, sleep_until_ns};
@@ -74,8 +74,8 @@ pub fn run(connect: &ConnectArgs, args: &ProduceArgs) -> Result<(), Failure> {
     let stop = Stop::install()?;
     match args.rate.0[..] {
         [rate] if args.until.is_none() => measure(connect, args, rate, stop)?.print(connect.json),
-        [_] => Err(Failure::usage("--until ends steps, as in --rate 50..400MB/sx1.5")),
-        _ if args.common.hdr.is_some() => Err(Failure::usage("--hdr is the log of one rate, not of steps")),
+        [_] => Err(Failure::usage("--until needs a range of rates, such as --rate 50..400MB/sx1.5")),
+        _ if args.common.hdr.is_some() => Err(Failure::usage("--hdr needs a single rate, not a range")),
         _ => steps::run(connect, args, &stop),
     }
 }
@@ -107,13 +107,13 @@ impl Load {
             None => request::records_that_fit(record_bytes, args.batch_bytes as usize),
         };
         if records.saturating_mul(record_bytes) > 1 << 30 {
-            return Err(Failure::usage("a request of over 1 GiB; take fewer or smaller records"));
+            return Err(Failure::usage("a request would exceed 1 GiB; use fewer or smaller records"));
         }
         let together = usize::from(args.partitions_per_request);
         if shares.iter().any(|share| share.partitions.len() < together) {
             return Err(Failure::usage(format!(
-                "a connection has too few partitions for {together} in each request; take more --partitions or fewer \
-                 --connections"
+                "each connection needs at least {together} partitions for --partitions-per-request; raise --partitions \
+                 or lower --connections"
             )));
         }
         meter::sharpen_sleep();
@@ -219,12 +219,20 @@ pub struct OpenEnds {
     writer_ended: AtomicBool,
 }
 
+/// Kafka's name for an error code, with the number if this program does not know the code.
+fn error_name(code: i16) -> String {
+    match ErrorCode(code).name() {
+        "UNKNOWN" => format!("error code {code}"),
+        name => name.to_owned(),
+    }
+}
+
 /// Counts one answer.
 fn take(plan: &Plan, stats: &Stats, answer: &[u8], due_ns: u64, now_ns: u64) {
     match request::produce_error(answer, &plan.topic, plan.partitions) {
         Some(0) => stats.answered(due_ns, now_ns, plan.records, plan.batch_bytes),
-        Some(code) => stats.failed(|| format!("the broker answered {}", ErrorCode(code))),
-        None => stats.failed(|| "an answer that is too short".to_owned()),
+        Some(code) => stats.failed(&error_name(code)),
+        None => stats.failed("truncated response"),
     }
 }
 
@@ -234,7 +242,7 @@ fn closed_loop(mut worker: Worker, plan: &Plan, stats: &Stats) {
     let result = closed_loop_io(&mut worker, plan, stats, &mut in_flight);
     let now = monotonic_ns();
     if let Err(error) = result {
-        stats.failed(|| format!("connection: {error}"));
+        stats.aborted(&error);
     }
     in_flight.into_iter().for_each(|sent_ns| stats.gave_up(sent_ns, now));
 }
@@ -267,7 +275,7 @@ fn closed_loop_io(
         if answers.wait()? {
             let now = monotonic_ns();
             while let Some(answer) = answers.ready()? {
-                let unasked = || io::Error::new(io::ErrorKind::InvalidData, "an answer to no request");
+                let unasked = || io::Error::new(io::ErrorKind::InvalidData, "response without a request");
                 let sent_ns = in_flight.pop_front().ok_or_else(unasked)?;
                 take(plan, stats, answer, sent_ns, now);
             }
@@ -278,7 +286,7 @@ fn closed_loop_io(
 /// Sends every request when it is due, or as soon after that as the socket takes it.
 fn open_writer(mut worker: Worker, plan: &Plan, pace: Pace, stats: &Stats, ends: &OpenEnds) {
     if let Err(error) = open_writer_io(&mut worker, plan, pace, stats, ends) {
-        stats.failed(|| format!("connection: {error}"));
+        stats.aborted(&error);
     }
     ends.writer_ended.store(true, Ordering::Release);
 }
@@ -318,7 +326,7 @@ fn open_writer_io(
 fn open_reader(stream: io::Result<TcpStream>, plan: &Plan, pace: Pace, stats: &Stats, ends: &OpenEnds) {
     let mut index = 0;
     if let Err(error) = open_reader_io(stream, plan, pace, stats, ends, &mut index) {
-        stats.failed(|| format!("connection: {error}"));
+        stats.aborted(&error);
     }
     // What was due and is not answered took at least until now. After Ctrl-C nobody waits for the rest.
     let now = monotonic_ns();
@@ -367,9 +375,13 @@ pub fn title(args: &ProduceArgs, plan: &Plan, connections: usize) -> String {
     let acks = if plan.acks == -1 { "all".to_owned() } else { plan.acks.to_string() };
     let to = if plan.partitions > 1 { format!(" to {} partitions", plan.partitions) } else { String::new() };
     format!(
-        "{}: {} partitions, {connections} connections, {} records of {} bytes a request \
-         ({} bytes{to}), acks {acks}, {load}",
-        args.common.topic, args.partitions, plan.records, args.record_size, plan.batch_bytes
+        "{}: {}, {}, {} of {} bytes per request ({} bytes{to}), acks {acks}, {load}",
+        args.common.topic,
+        counted(args.partitions, "partition"),
+        counted(connections, "connection"),
+        counted(plan.records, "record"),
+        args.record_size,
+        plan.batch_bytes
     )
 }
 

@@ -1,12 +1,13 @@
 //! What a benchmark found, for people and as the JSON that cli.md fixes.
 
+use std::cmp::Reverse;
+
 use serde_json::{Map, Value, json};
 
 use super::meter::Measured;
 use super::stats::Counts;
 use crate::cli::failure::Failure;
-use crate::cli::output::{print_json, print_line};
-use crate::telemetry::stderr::say;
+use crate::cli::output::{counted, print_json, print_line};
 
 /// A finished run.
 pub struct Report {
@@ -25,8 +26,15 @@ impl Report {
         (self.measured.window_ns as f64 / 1e9).max(1e-9)
     }
 
-    fn quantile_us(&self, quantile: f64) -> f64 {
-        tenths(self.measured.latency.value_at_quantile(quantile) as f64 / 1e3)
+    /// A latency quantile; none if no latency was recorded, because 0 would look like a result.
+    pub fn quantile_us(&self, quantile: f64) -> Option<f64> {
+        let latency = &self.measured.latency;
+        (!latency.is_empty()).then(|| tenths(latency.value_at_quantile(quantile) as f64 / 1e3))
+    }
+
+    /// The same as text, in milliseconds.
+    pub fn quantile_ms(&self, quantile: f64) -> String {
+        self.quantile_us(quantile).map_or("-".to_owned(), |us| format!("{:.3}", us / 1e3))
     }
 
     fn broker_cpu_s(&self) -> Option<f64> {
@@ -59,8 +67,9 @@ impl Report {
             "p90_us": self.quantile_us(0.9),
             "p99_us": self.quantile_us(0.99),
             "p999_us": self.quantile_us(0.999),
-            "max_us": tenths(self.measured.latency.max() as f64 / 1e3),
-            "errors": self.counts.errors + self.counts.unanswered,
+            "max_us": self.quantile_us(1.0),
+            "errors": self.counts.failures(),
+            "errors_by_cause": self.counts.failures_by_cause(),
             "unanswered": self.counts.unanswered,
             "first_error": self.counts.first_error,
             "broker_cpu_s": self.broker_cpu_s(),
@@ -73,24 +82,31 @@ impl Report {
         Value::Object(document)
     }
 
-    /// Prints it, and fails where nothing at all was measured.
+    /// Prints the report, then fails if there were errors or nothing was measured.
     pub fn print(&self, json: bool) -> Result<(), Failure> {
-        if let Some(first) = &self.counts.first_error {
-            say(format_args!("ringlog: {} errors, the first: {first}", self.counts.errors));
-        }
         let printed = if json { print_json(&self.document()) } else { print_line(&self.text()) };
+        self.check_errors()?;
         match self.counts.requests {
-            0 => Err(Failure::failed(
-                "no request was answered in the measured time; see above, or raise --duration",
-            )),
+            0 => Err(Failure::failed("no request completed during the measurement; raise --duration")),
             _ => printed,
         }
+    }
+
+    /// Fails if any request did, and names the causes, the most frequent first.
+    pub fn check_errors(&self) -> Result<(), Failure> {
+        let mut causes: Vec<(&str, u64)> = self.counts.failures_by_cause().into_iter().collect();
+        if causes.is_empty() {
+            return Ok(());
+        }
+        causes.sort_by_key(|(_, count)| Reverse(*count));
+        let causes: Vec<String> = causes.iter().map(|(cause, count)| format!("{cause} ({count})")).collect();
+        let errors = counted(self.counts.failures(), "error");
+        Err(Failure::failed(format!("the benchmark had {errors}: {}", causes.join(", "))))
     }
 
     fn text(&self) -> String {
         let counts = &self.counts;
         let per_s = |count: u64| count as f64 / self.seconds();
-        let ms = |quantile: f64| self.quantile_us(quantile) / 1e3;
         let mut text = format!(
             "{}\n{:.1} MB/s  {:.0} records/s  {:.0} requests/s  in {:.1} s  errors {}",
             self.title,
@@ -98,19 +114,20 @@ impl Report {
             per_s(counts.records),
             per_s(counts.requests),
             self.seconds(),
-            counts.errors + counts.unanswered,
+            counts.failures(),
         );
         if counts.unanswered > 0 {
-            text.push_str(&format!(" ({} never answered)", counts.unanswered));
+            text.push_str(&format!(" ({} without a response)", counts.unanswered));
         }
-        text.push_str(&format!(
-            "\nlatency     p50 {:.3} ms  p90 {:.3}  p99 {:.3}  p99.9 {:.3}  max {:.3}",
-            ms(0.5),
-            ms(0.9),
-            ms(0.99),
-            ms(0.999),
-            self.measured.latency.max() as f64 / 1e6
-        ));
+        if self.measured.latency.is_empty() {
+            text.push_str("\nlatency     not measured");
+        } else {
+            let [p50, p90, p99, p999, max] =
+                [0.5, 0.9, 0.99, 0.999, 1.0].map(|quantile| self.quantile_ms(quantile));
+            text.push_str(&format!(
+                "\nlatency     p50 {p50} ms  p90 {p90}  p99 {p99}  p99.9 {p999}  max {max}"
+            ));
+        }
         if let (Some(per_gb), Some(each)) = (self.broker_cpu_s_per_gb(), self.broker_cpu_us_per_request()) {
             text.push_str(&format!("\nbroker CPU  {per_gb:.3} s/GB  {each:.1} us/request"));
         }
@@ -155,6 +172,29 @@ mod tests {
             let value = document[name].as_f64().unwrap();
             assert!((value - expected).abs() <= expected * 0.002, "{name}: {value}");
         }
+    }
+
+    #[test]
+    fn any_error_or_missing_response_fails_the_run() {
+        let mut report = report();
+        assert!(report.check_errors().is_ok());
+        report.counts.unanswered = 1;
+        assert_eq!(
+            report.check_errors().unwrap_err().to_string(),
+            "the benchmark had 1 error: no response (1)"
+        );
+        report.counts.errors = 30;
+        report.counts.causes = [("A".to_owned(), 10), ("B".to_owned(), 20)].into();
+        let expected = "the benchmark had 31 errors: B (20), A (10), no response (1)";
+        assert_eq!(report.check_errors().unwrap_err().to_string(), expected);
+        assert_eq!(report.document()["errors_by_cause"], json!({ "A": 10, "B": 20, "no response": 1 }));
+    }
+
+    #[test]
+    fn a_run_without_latencies_does_not_report_zero() {
+        let mut report = report();
+        report.measured.latency.reset();
+        assert!(report.document()["p99_us"].is_null() && report.text().contains("not measured"));
     }
 
     #[test]

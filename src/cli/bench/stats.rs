@@ -1,5 +1,7 @@
 //! What the threads of a benchmark count, and when they count it.
 
+use std::collections::BTreeMap;
+use std::io;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -64,6 +66,7 @@ pub struct Stats {
     errors: AtomicU64,
     unanswered: AtomicU64,
     first_error: Mutex<Option<String>>,
+    causes: Mutex<BTreeMap<String, u64>>,
 }
 
 /// Counts of one thread or of all.
@@ -81,6 +84,8 @@ pub struct Counts {
     pub unanswered: u64,
     /// What the first error was.
     pub first_error: Option<String>,
+    /// `errors` by cause: a Kafka error name or an I/O error.
+    pub causes: BTreeMap<String, u64>,
 }
 
 impl Stats {
@@ -95,6 +100,7 @@ impl Stats {
             errors: AtomicU64::new(0),
             unanswered: AtomicU64::new(0),
             first_error: Mutex::new(None),
+            causes: Mutex::default(),
         }
     }
 
@@ -108,10 +114,20 @@ impl Stats {
         self.latency(due_ns, now_ns);
     }
 
-    /// A request failed.
-    pub fn failed(&self, what: impl FnOnce() -> String) {
+    /// Counts a failed request.
+    pub fn failed(&self, cause: &str) {
         if self.errors.fetch_add(1, Ordering::Relaxed) == 0 {
-            *self.first_error.lock().expect("no thread panics with the lock") = Some(what());
+            *self.first_error.lock().expect("no thread panics with the lock") = Some(cause.to_owned());
+        }
+        *self.causes.lock().expect("no thread panics with the lock").entry(cause.to_owned()).or_default() +=
+            1;
+    }
+
+    /// Counts the error that ended a connection. `InvalidData` describes a response, and the other kinds the socket.
+    pub fn aborted(&self, error: &io::Error) {
+        match error.kind() {
+            io::ErrorKind::InvalidData => self.failed(&error.to_string()),
+            _ => self.failed(&format!("connection lost: {error}")),
         }
     }
 
@@ -139,6 +155,7 @@ impl Stats {
             errors: self.errors.load(Ordering::Relaxed),
             unanswered: self.unanswered.load(Ordering::Relaxed),
             first_error: self.first_error.lock().expect("no thread panics with the lock").clone(),
+            causes: self.causes.lock().expect("no thread panics with the lock").clone(),
         }
     }
 
@@ -153,14 +170,30 @@ impl Stats {
 impl Counts {
     /// The counts of all threads.
     pub fn sum(all: impl IntoIterator<Item = Counts>) -> Counts {
-        all.into_iter().fold(Counts::default(), |sum, one| Counts {
-            requests: sum.requests + one.requests,
-            records: sum.records + one.records,
-            bytes: sum.bytes + one.bytes,
-            errors: sum.errors + one.errors,
-            unanswered: sum.unanswered + one.unanswered,
-            first_error: sum.first_error.or(one.first_error),
-        })
+        let mut sum = Counts::default();
+        for one in all {
+            sum.requests += one.requests;
+            sum.records += one.records;
+            sum.bytes += one.bytes;
+            sum.errors += one.errors;
+            sum.unanswered += one.unanswered;
+            sum.first_error = sum.first_error.or(one.first_error);
+            for (cause, count) in one.causes {
+                *sum.causes.entry(cause).or_default() += count;
+            }
+        }
+        sum
+    }
+
+    /// Errors and requests without a response.
+    pub fn failures(&self) -> u64 {
+        self.errors + self.unanswered
+    }
+
+    /// The same by cause.
+    pub fn failures_by_cause(&self) -> BTreeMap<&str, u64> {
+        let errors = self.causes.iter().map(|(cause, count)| (cause.as_str(), *count));
+        errors.chain((self.unanswered > 0).then_some(("no response", self.unanswered))).collect()
     }
 }
 
@@ -207,13 +240,22 @@ mod tests {
         let stats = Stats::new(WINDOW);
         stats.gave_up(1_500_000, 31_500_000);
         stats.gave_up(2_500_000, 31_500_000);
-        stats.failed(|| "first".into());
-        stats.failed(|| "second".into());
+        stats.failed("first");
+        stats.failed("second");
         let counts = Counts::sum([stats.counts(), Counts::default()]);
         assert_eq!((counts.unanswered, counts.errors, counts.first_error.as_deref()), (1, 2, Some("first")));
         let mut histogram = new_histogram();
         stats.drain_latency(&mut histogram);
         assert!(histogram.len() == 1 && histogram.max() >= 29_000_000);
+    }
+
+    #[test]
+    fn errors_are_summed_by_cause() {
+        let (one, two) = (Stats::new(WINDOW), Stats::new(WINDOW));
+        ["A", "B", "A"].into_iter().for_each(|cause| one.failed(cause));
+        two.failed("A");
+        let counts = Counts::sum([one.counts(), two.counts()]);
+        assert_eq!(counts.causes, BTreeMap::from([("A".to_owned(), 3), ("B".to_owned(), 1)]));
     }
 
     proptest! {

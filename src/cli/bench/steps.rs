@@ -26,7 +26,8 @@ pub struct Goal {
 
 /// `p99=10ms`, `p99.9=500us`, `max=1s`.
 pub fn goal(text: &str) -> Result<Goal, String> {
-    let wrong = || format!("`{text}` is no goal; write for instance p99=10ms, p99.9=500us or max=1s");
+    let wrong =
+        || format!("`{text}` is not a latency goal; use a form such as p99=10ms, p99.9=500us or max=1s");
     let (quantile, time) = text.split_once('=').ok_or_else(wrong)?;
     let percent: Option<f64> = match quantile {
         "max" => Some(100.0),
@@ -47,7 +48,7 @@ pub fn goal(text: &str) -> Result<Goal, String> {
 
 impl Goal {
     fn is_met(&self, report: &Report) -> bool {
-        report.measured.latency.value_at_quantile(self.part) as f64 / 1e3 <= self.within_us
+        report.quantile_us(self.part).is_some_and(|us| us <= self.within_us)
     }
 }
 
@@ -60,38 +61,39 @@ fn offered(report: &Report, rate: Rate) -> bool {
     }
 }
 
-/// Measures each rate, until one is too much.
+/// Measures each rate until one is too high. A step with errors ends the search and fails the command.
 pub fn run(connect: &ConnectArgs, args: &ProduceArgs, stop: &Stop) -> Result<(), Failure> {
     let mut best = None;
     if !connect.json {
-        print_line("       RATE      DONE   P50 MS   P99 MS  P99.9 MS    MAX MS  ERRORS")?;
+        print_line("       RATE  ACHIEVED   P50 MS   P99 MS  P99.9 MS    MAX MS  ERRORS")?;
     }
     for rate in &args.rate.0 {
         let report = measure(connect, args, *rate, stop.clone())?;
         if stop.asked() {
-            break;
+            return report.check_errors().and(print_best(connect, args, best));
         }
-        let keeps_up = offered(&report, *rate) && report.counts.errors + report.counts.unanswered == 0;
-        let is_met = keeps_up && args.until.as_ref().is_none_or(|goal| goal.is_met(&report));
-        if connect.json {
-            print_json(&report.document())?;
-        } else {
-            print_line(&line(&report, *rate))?;
+        let printed =
+            if connect.json { print_json(&report.document()) } else { print_line(&line(&report, *rate)) };
+        let keeps_up = offered(&report, *rate) && report.counts.failures() == 0;
+        if !keeps_up || args.until.as_ref().is_some_and(|goal| !goal.is_met(&report)) {
+            return report.check_errors().and(printed).and(print_best(connect, args, best));
         }
-        if !is_met {
-            break;
-        }
+        printed?;
         best = Some(*rate);
     }
+    print_best(connect, args, best)
+}
+
+fn print_best(connect: &ConnectArgs, args: &ProduceArgs, best: Option<Rate>) -> Result<(), Failure> {
     let goal = args.until.as_ref().map(|goal| goal.text.as_str());
     let best = best.map(|rate| rate.to_string());
     if connect.json {
         return print_json(&json!({"until": goal, "highest_rate": best}));
     }
-    let how = goal.map_or("that the broker keeps up with".to_owned(), |goal| format!("with {goal}"));
+    let with = goal.map_or(String::new(), |goal| format!(" with {goal}"));
     print_line(&match best {
-        Some(rate) => format!("highest rate {how}: {rate}"),
-        None => format!("no rate {how}: take a lower one to begin with"),
+        Some(rate) => format!("highest sustained rate{with}: {rate}"),
+        None => format!("no rate was sustained{with}"),
     })
 }
 
@@ -101,10 +103,9 @@ fn line(report: &Report, rate: Rate) -> String {
         Rate::Records(_) => format!("{:.0}/s", report.counts.records as f64 / seconds),
         _ => format!("{:.0}MB/s", report.counts.bytes as f64 / seconds / 1e6),
     };
-    let ms = |part| report.measured.latency.value_at_quantile(part) as f64 / 1e6;
-    let (p50, p99, p999, max) = (ms(0.5), ms(0.99), ms(0.999), ms(1.0));
-    let errors = report.counts.errors + report.counts.unanswered;
-    format!("{:>11} {done:>9} {p50:>8.3} {p99:>8.3} {p999:>9.3} {max:>9.3} {errors:>7}", rate.to_string())
+    let [p50, p99, p999, max] = [0.5, 0.99, 0.999, 1.0].map(|quantile| report.quantile_ms(quantile));
+    let errors = report.counts.failures();
+    format!("{:>11} {done:>9} {p50:>8} {p99:>8} {p999:>9} {max:>9} {errors:>7}", rate.to_string())
 }
 
 #[cfg(test)]
