@@ -213,7 +213,7 @@ fn an_operator_sees_what_a_dead_broker_leaves() {
     // The broker that is asked may hear of a change a little later than those that lead.
     eventually("the status says what is gone", || {
         let found = shown(&cluster, status);
-        found.contains("0 without leader, 3 under-replicated") && found.contains("away for")
+        found.contains("0 without leader, 3 under-replicated") && found.contains("disconnected for")
     });
     eventually("nobody knows what it lacks", || shown(&cluster, topic).contains("3:?"));
     cluster.start_again(&[3]);

@@ -20,7 +20,7 @@ pub fn brokers(client: &mut Client) -> Result<DescribeClusterResponse> {
     let highest = client.highest::<DescribeClusterRequest>()?;
     let request = DescribeClusterRequest::default().with_include_fenced_brokers(highest >= WITH_FENCED);
     let response = client.call_any(&request, caps::ANY)?;
-    check(response.error_code, || "the cluster".to_owned(), response.error_message.as_ref())?;
+    check(response.error_code, || "describing the cluster".to_owned(), response.error_message.as_ref())?;
     Ok(response)
 }
 
@@ -35,5 +35,5 @@ pub fn unregister(connect: &ConnectArgs, args: &UnregisterArgs) -> std::result::
     if connect.json {
         return print_json(&json!({ "node": args.node }));
     }
-    print_line(&format!("broker {} is forgotten", args.node))
+    print_line(&format!("unregistered broker {}", args.node))
 }

@@ -13,6 +13,7 @@ use crate::cli::client::error::Result;
 use crate::cli::client::{Client, caps, check};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Table, print_json};
+use crate::telemetry::stderr::say;
 
 /// Kafka's numbers of what may happen to a level.
 const UPGRADE: i8 = 1;
@@ -25,12 +26,17 @@ struct Feature {
     level: i16,
 }
 
-fn ask(client: &mut Client) -> Result<BTreeMap<String, Feature>> {
+/// The feature levels. After a change they come from the controller, because other brokers may not have applied it yet.
+fn ask(client: &mut Client, is_changed: bool) -> Result<BTreeMap<String, Feature>> {
     let request = ApiVersionsRequest::default()
         .with_client_software_name(StrBytes::from_static_str("ringlog"))
         .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
-    let response = client.call_any(&request, caps::ANY)?;
-    check(response.error_code, || "features".to_owned(), None)?;
+    let response = if is_changed {
+        client.call_controller(&request, caps::ANY)?
+    } else {
+        client.call_any(&request, caps::ANY)?
+    };
+    check(response.error_code, || "describing features".to_owned(), None)?;
     let mut features = BTreeMap::<String, Feature>::new();
     for feature in response.supported_features {
         let supported = Some((feature.min_version, feature.max_version));
@@ -47,7 +53,7 @@ fn change(client: &mut Client, args: &FeaturesArgs) -> std::result::Result<(), F
     for (name, level) in &args.set {
         let level = level
             .parse::<i16>()
-            .map_err(|_| Failure::usage(format!("--set {name}={level}: a level is a number")))?;
+            .map_err(|_| Failure::usage(format!("--set {name}={level}: the level must be a number")))?;
         let key = FeatureUpdateKey::default().with_feature(StrBytes::from_string(name.clone()));
         let kind = if args.downgrade { SAFE_DOWNGRADE } else { UPGRADE };
         updates.push(key.with_max_version_level(level).with_upgrade_type(kind));
@@ -56,8 +62,11 @@ fn change(client: &mut Client, args: &FeaturesArgs) -> std::result::Result<(), F
         .with_timeout_ms(client.timeout_i32())
         .with_feature_updates(updates)
         .with_validate_only(args.validate_only);
-    let response = client.call_controller(&request, caps::ANY)?;
-    check(response.error_code, || "features".to_owned(), response.error_message.as_ref())?;
+    let updated = client.call_controller(&request, caps::ANY).and_then(|response| {
+        check(response.error_code, || "updating features".to_owned(), response.error_message.as_ref())?;
+        Ok(response)
+    });
+    let response = updated.map_err(|error| client.diagnose(error))?;
     for result in &response.results {
         let what = || format!("feature {}", result.feature.as_str());
         check(result.error_code, what, result.error_message.as_ref())?;
@@ -70,8 +79,11 @@ pub fn features(connect: &ConnectArgs, args: &FeaturesArgs) -> std::result::Resu
     let mut client = connect.client()?;
     if !args.set.is_empty() {
         change(&mut client, args)?;
+        if args.validate_only && !connect.json {
+            say("the change is valid; nothing was changed (--validate-only)");
+        }
     }
-    let features = client.retry(ask)?;
+    let features = client.retry(|client| ask(client, !args.set.is_empty()))?;
     if connect.json {
         let list: Vec<Value> = features
             .iter()

@@ -36,7 +36,7 @@ fn levels(client: &mut Client, node: i32) -> Result<Vec<(String, String)>> {
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
     let mut levels = Vec::new();
     for result in client.call_node(node, &request, caps::ANY)?.results {
-        check(result.error_code, || format!("loggers of broker {node}"), result.error_message.as_ref())?;
+        check(result.error_code, || format!("log levels of broker {node}"), result.error_message.as_ref())?;
         let value = |value: Option<StrBytes>| value.map(|value| value.to_string()).unwrap_or_default();
         levels.extend(result.configs.into_iter().map(|it| (target_of(&it.name), value(it.value))));
     }
@@ -58,7 +58,7 @@ fn change(client: &mut Client, node: i32, levels: &[(String, String)]) -> Result
         .with_configs(configs.collect());
     let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
     for result in client.call_node(node, &request, caps::ANY)?.responses {
-        check(result.error_code, || format!("loggers of broker {node}"), result.error_message.as_ref())?;
+        check(result.error_code, || format!("log levels of broker {node}"), result.error_message.as_ref())?;
     }
     Ok(())
 }

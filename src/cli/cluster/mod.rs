@@ -24,31 +24,31 @@ pub struct ClusterArgs {
 
 #[derive(Subcommand, Debug)]
 enum ClusterCommand {
-    /// Show members, leader, and what has none
+    /// Show the brokers, the metadata quorum, and offline, under-replicated or moving partitions
     Status,
-    /// Make a broker a voter of the metadata log
+    /// Promote a broker to a voter of the metadata quorum
     AddVoter(VoterArgs),
-    /// Make a voter of the metadata log a mere broker again
+    /// Demote a voter to a learner, which still serves clients
     #[command(mut_arg("listeners", |arg| arg.hide(true)))]
     RemoveVoter(VoterArgs),
-    /// Forget a broker that is gone for good
+    /// Remove a stopped, decommissioned broker from the cluster metadata
     Unregister(UnregisterArgs),
-    /// Show or change the log levels of brokers
+    /// Show or change the log levels of running brokers
     Log(LogArgs),
-    /// Show or change what all brokers agree on
+    /// Show or change the cluster's feature levels
     Features(FeaturesArgs),
 }
 
 /// Options of `ringlog cluster add-voter` and `remove-voter`.
 #[derive(Args, Debug)]
 struct VoterArgs {
-    /// Node id
+    /// Node id of the broker
     #[arg(value_name = "NODE", value_parser = clap::value_parser!(i32).range(0..))]
     node: i32,
-    /// Id of its metadata folder [default: as the leader knows it]
+    /// Id of the broker's metadata directory [default: the id that the controller reports]
     #[arg(long, value_name = "ID", value_parser = folder_id)]
     directory_id: Option<Uuid>,
-    /// Where the new voter is reached by the others: Kafka asks for it, Ringlog knows it; repeatable
+    /// Controller listener of the new voter; required by Kafka, not by Ringlog; repeatable
     #[arg(long = "listener", value_name = "NAME=HOST:PORT", value_parser = units::name_value)]
     listeners: Vec<(String, String)>,
 }
@@ -56,7 +56,7 @@ struct VoterArgs {
 /// Options of `ringlog cluster unregister`.
 #[derive(Args, Debug)]
 struct UnregisterArgs {
-    /// Node id
+    /// Node id of the broker
     #[arg(value_name = "NODE", value_parser = clap::value_parser!(i32).range(0..))]
     node: i32,
 }
@@ -64,10 +64,10 @@ struct UnregisterArgs {
 /// Options of `ringlog cluster log`.
 #[derive(Args, Debug)]
 struct LogArgs {
-    /// Levels to set; without a level (`TARGET=`) the one that the broker was started with
+    /// Levels to set, such as ringlog::raft=debug; `TARGET=` restores the level from startup
     #[arg(value_name = "TARGET=LEVEL", value_parser = units::name_value)]
     levels: Vec<(String, String)>,
-    /// Broker to look at or change; repeatable [default: all]
+    /// Broker to show or change; repeatable; fenced brokers are skipped by default [default: all]
     #[arg(long = "node", value_name = "NODE")]
     nodes: Vec<i32>,
 }
@@ -75,13 +75,13 @@ struct LogArgs {
 /// Options of `ringlog cluster features`.
 #[derive(Args, Debug)]
 struct FeaturesArgs {
-    /// Level to give a feature; repeatable, all or none are changed
+    /// Set the level of a feature; repeatable, and applied atomically
     #[arg(long = "set", value_name = "NAME=LEVEL", value_parser = units::name_value)]
     set: Vec<(String, String)>,
-    /// Levels may be lowered where nothing is lost by it
+    /// Allow lowering a level if no metadata is lost
     #[arg(long)]
     downgrade: bool,
-    /// Only check whether it would be possible
+    /// Validate --set without changing anything
     #[arg(long)]
     validate_only: bool,
 }
@@ -91,7 +91,9 @@ fn folder_id(text: &str) -> Result<Uuid, String> {
     use base64::Engine;
     let bytes = base64::engine::general_purpose::URL_SAFE_NO_PAD.decode(text);
     let id = bytes.ok().and_then(|bytes| Uuid::from_slice(&bytes).ok());
-    id.ok_or_else(|| "an id is 22 characters, as `ringlog cluster status --json` shows it".to_owned())
+    id.ok_or_else(|| {
+        "expected a directory id of 22 characters, as shown by `ringlog cluster status --json`".to_owned()
+    })
 }
 
 /// Runs one of the subcommands.

@@ -24,7 +24,11 @@ pub type Moves = BTreeMap<TopicPartition, Move>;
 pub fn moves(client: &mut Client) -> Result<Moves> {
     let all = ListPartitionReassignmentsRequest::default().with_topics(None);
     let response = client.call_any(&all, caps::ANY)?;
-    check(response.error_code, || "what moves".to_owned(), response.error_message.as_ref())?;
+    check(
+        response.error_code,
+        || "listing partition reassignments".to_owned(),
+        response.error_message.as_ref(),
+    )?;
     Ok(listed(&response))
 }
 
@@ -66,7 +70,7 @@ pub fn lines(moves: &Moves) -> Vec<String> {
         if nodes.is_empty() { String::new() } else { format!(" {word} {}", nodes.join(",")) }
     };
     let line = |(at, found): (&TopicPartition, &Move)| {
-        format!("{at}:{}{}", part("to", &found.adding), part("from", &found.removing))
+        format!("{at}:{}{}", part("adding", &found.adding), part("removing", &found.removing))
     };
     moves.iter().map(line).collect()
 }
@@ -91,7 +95,7 @@ mod tests {
         let found = vec![partition(2, &[], &[1]), partition(1, &[2, 3], &[]), partition(0, &[3], &[1])];
         let topic = OngoingTopicReassignment::default().with_name(topic_name("t")).with_partitions(found);
         let moves = listed(&ListPartitionReassignmentsResponse::default().with_topics(vec![topic]));
-        assert_eq!(lines(&moves), ["t-0: to 3 from 1", "t-1: to 2,3", "t-2: from 1"]);
+        assert_eq!(lines(&moves), ["t-0: adding 3 removing 1", "t-1: adding 2,3", "t-2: removing 1"]);
         let first = json!({ "topic": "t", "partition": 0, "adding": [3], "removing": [1] });
         assert_eq!(documents(&moves)[0], first);
         assert_eq!(adding(&moves, &TopicPartition::new("t", 1)), [2, 3]);

@@ -15,7 +15,7 @@ use super::voters::{Quorum, quorum};
 use crate::cli::ConnectArgs;
 use crate::cli::client::{Client, PartitionInfo, TopicInfo, TopicPartition, bracketed, shown_id};
 use crate::cli::failure::Failure;
-use crate::cli::output::{Table, print_json, print_line};
+use crate::cli::output::{Table, counted, print_escaped, print_json, print_line};
 use crate::machine::controller::{BrokerLoad, FIGURES_TAG, LinkFigures, LogFigures, MemberFigures};
 
 /// Most partitions of a kind that are named to people.
@@ -71,9 +71,9 @@ fn shown_link(link: Option<&LinkFigures>) -> String {
         Some(LinkFigures { is_up: true, .. }) => "up".to_owned(),
         Some(LinkFigures { since_ms, next_attempt_ms, is_breaker_open, .. }) => {
             let next =
-                next_attempt_ms.map_or("trying".to_owned(), |ms| format!("next try in {}", shown_ms(ms)));
-            let breaker = if *is_breaker_open { "breaker open, " } else { "" };
-            format!("away for {}, {breaker}{next}", shown_ms(*since_ms))
+                next_attempt_ms.map_or("connecting".to_owned(), |ms| format!("retry in {}", shown_ms(ms)));
+            let breaker = if *is_breaker_open { "circuit breaker open, " } else { "" };
+            format!("disconnected for {}, {breaker}{next}", shown_ms(*since_ms))
         }
     }
 }
@@ -87,26 +87,24 @@ fn shown_ms(ms: u64) -> String {
     }
 }
 
-/// The metadata log, as its leader has counted since it started.
+/// Two lines on the metadata log: its offsets, and the leader's counters since its start.
 fn shown_log(leader: i32, figures: &LogFigures) -> String {
-    let LogFigures { applied_offset, snapshot_offset, snapshot_bytes, elections, leader_changes, .. } =
-        figures;
-    let LogFigures { proposals_applied, proposals_lost, proposals_refused, .. } = figures;
-    let made = match snapshot_bytes {
+    let LogFigures { applied_offset, snapshot_offset, proposals_lost, proposals_refused, .. } = figures;
+    let snapshot = match figures.snapshot_bytes {
         0 => String::new(),
-        bytes => format!(" ({:.1} kB in {:.1} ms)", *bytes as f64 / 1e3, figures.snapshot_us as f64 / 1e3),
+        bytes => format!(" ({:.1} kB in {:.1} ms)", bytes as f64 / 1e3, figures.snapshot_us as f64 / 1e3),
     };
-    let within = |us: Option<u64>| us.map_or("over 5 s".to_owned(), |us| format!("{} ms", us as f64 / 1e3));
-    let (half, most) = (within(figures.proposal_p50_us), within(figures.proposal_p99_us));
-    let took = if *proposals_applied == 0 {
-        String::new()
-    } else {
-        format!(" (half within {half}, 99 % within {most})")
+    let bound = |us: Option<u64>| us.map_or("> 5 s".to_owned(), |us| format!("<= {} ms", us as f64 / 1e3));
+    let latency = match figures.proposals_applied {
+        0 => String::new(),
+        _ => format!(" (p50 {}, p99 {})", bound(figures.proposal_p50_us), bound(figures.proposal_p99_us)),
     };
     format!(
-        "metadata log: applied up to {applied_offset}, snapshot up to {snapshot_offset}{made}\n\
-         since broker {leader} started: stood in {elections} elections, saw {leader_changes} leaders, \
-         made {proposals_applied} changes{took}, {proposals_lost} lost, {proposals_refused} refused"
+        "metadata log: applied offset {applied_offset}, snapshot offset {snapshot_offset}{snapshot}\n\
+         since broker {leader} started: {}, {}, {} applied{latency}, {proposals_lost} lost, {proposals_refused} refused",
+        counted(figures.elections, "election"),
+        counted(figures.leader_changes, "leader change"),
+        counted(figures.proposals_applied, "proposal"),
     )
 }
 
@@ -198,8 +196,9 @@ fn table(members: &[Member]) -> Table {
 /// `cluster status`.
 pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
     let mut client = connect.client()?;
-    let brokers = client.retry(brokers)?;
+    // The quorum first: it may wait for an election, which would outdate the other responses.
     let quorum = client.retry(quorum)?;
+    let brokers = client.retry(brokers)?;
     let moving = client.retry(moves)?;
     let topics = client.retry(Client::all_topics)?;
     let partitions: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
@@ -222,8 +221,8 @@ pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
             "moving_partitions": moves::documents(&moving),
         }));
     }
-    print_line(&format!(
-        "cluster {}  leader {}  term {}  committed up to {}",
+    print_escaped(&format!(
+        "cluster {}  leader {}  term {}  high watermark {}",
         brokers.cluster_id.as_str(),
         quorum.leader_id.0,
         quorum.leader_epoch,
@@ -234,8 +233,9 @@ pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
         print_line(&shown_log(quorum.leader_id.0, &log))?;
     }
     print_line(&format!(
-        "{} topics, {partitions} partitions, {} without leader, {} under-replicated, {} moving",
-        topics.len(),
+        "{}, {}, {} without leader, {} under-replicated, {} moving",
+        counted(topics.len(), "topic"),
+        counted(partitions, "partition"),
         without.len(),
         under.len(),
         moving.len()
@@ -252,7 +252,7 @@ fn print_names(what: &str, names: &[String]) -> Result<(), Failure> {
     }
     print_line(&format!("{what}:"))?;
     for name in names.iter().take(NAMED_MAX) {
-        print_line(&format!("  {name}"))?;
+        print_escaped(&format!("  {name}"))?;
     }
     if names.len() > NAMED_MAX {
         print_line(&format!("  and {} more", names.len() - NAMED_MAX))?;
@@ -333,9 +333,9 @@ mod tests {
         assert_eq!(shown_link(Some(&up)), "0.3 ms");
         assert_eq!(shown_link(Some(&LinkFigures { round_trip_us: None, ..up })), "up");
         let away = LinkFigures { since_ms: 65_000, next_attempt_ms: Some(400), ..LinkFigures::default() };
-        assert_eq!(shown_link(Some(&away)), "away for 65 s, next try in 400 ms");
+        assert_eq!(shown_link(Some(&away)), "disconnected for 65 s, retry in 400 ms");
         let given_up = LinkFigures { is_breaker_open: true, next_attempt_ms: None, ..away };
-        assert_eq!(shown_link(Some(&given_up)), "away for 65 s, breaker open, trying");
+        assert_eq!(shown_link(Some(&given_up)), "disconnected for 65 s, circuit breaker open, connecting");
         assert_eq!(shown_link(None), "-");
     }
 
@@ -344,15 +344,15 @@ mod tests {
         let mut figures = LogFigures { applied_offset: 9, snapshot_offset: 1, ..LogFigures::default() };
         let shown = shown_log(2, &figures);
         assert!(
-            shown.starts_with("metadata log: applied up to 9, snapshot up to 1\nsince broker 2 started"),
+            shown.starts_with("metadata log: applied offset 9, snapshot offset 1\nsince broker 2 started"),
             "{shown}"
         );
-        assert!(shown.ends_with("made 0 changes, 0 lost, 0 refused"), "{shown}");
+        assert!(shown.ends_with("0 proposals applied, 0 lost, 0 refused"), "{shown}");
         (figures.snapshot_bytes, figures.snapshot_us) = (3_400, 250);
         (figures.proposals_applied, figures.proposal_p50_us) = (7, Some(2_500));
         let shown = shown_log(2, &figures);
-        assert!(shown.contains("up to 1 (3.4 kB in 0.2 ms)"), "{shown}");
-        assert!(shown.contains("made 7 changes (half within 2.5 ms, 99 % within over 5 s)"), "{shown}");
+        assert!(shown.contains("offset 1 (3.4 kB in 0.2 ms)"), "{shown}");
+        assert!(shown.contains("7 proposals applied (p50 <= 2.5 ms, p99 > 5 s)"), "{shown}");
     }
 
     #[test]

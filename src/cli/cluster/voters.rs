@@ -28,7 +28,7 @@ pub fn quorum(client: &mut Client) -> Result<Quorum> {
         .with_partitions(vec![PartitionData::default()]);
     let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
     let response = client.call_any(&request, caps::ANY)?;
-    let what = || "the quorum".to_owned();
+    let what = || "describing the metadata quorum".to_owned();
     check(response.error_code, what, response.error_message.as_ref())?;
     let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
     let partition = partition.ok_or_else(|| ClientError::kafka(ErrorCode::UNKNOWN_SERVER_ERROR.0, what()))?;
@@ -50,7 +50,7 @@ pub fn add(connect: &ConnectArgs, args: &VoterArgs) -> std::result::Result<(), F
     let known = folder(&quorum.observers, node).or_else(|| folder(&quorum.current_voters, node));
     let Some(directory) = args.directory_id.or(known) else {
         return Err(Failure::failed(format!(
-            "broker {node} does not follow the metadata log: start it first (--join), see `ringlog cluster status`"
+            "broker {node} has not joined the cluster; start it with --join, then check `ringlog cluster status`"
         )));
     };
     let mut request = AddRaftVoterRequest::default()
@@ -63,13 +63,13 @@ pub fn add(connect: &ConnectArgs, args: &VoterArgs) -> std::result::Result<(), F
     }
     let response = client.call_controller(&request, caps::ANY)?;
     check(response.error_code, || format!("voter {node}"), response.error_message.as_ref())?;
-    done(connect, node, directory, "a voter")
+    done(connect, node, directory, "now a voter")
 }
 
 fn listener(name: &str, address: &str) -> std::result::Result<Listener, Failure> {
     let parsed = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse::<u16>().ok()?)));
-    let (host, port) =
-        parsed.ok_or_else(|| Failure::usage(format!("--listener {name}={address}: write HOST:PORT")))?;
+    let (host, port) = parsed
+        .ok_or_else(|| Failure::usage(format!("--listener {name}={address}: expected NAME=HOST:PORT")))?;
     let text = |text: &str| StrBytes::from_string(text.to_owned());
     Ok(Listener::default()
         .with_name(text(name))
@@ -83,7 +83,7 @@ pub fn remove(connect: &ConnectArgs, args: &VoterArgs) -> std::result::Result<()
     let mut client = connect.client()?;
     let quorum = client.retry(quorum)?;
     let Some(directory) = args.directory_id.or_else(|| folder(&quorum.current_voters, node)) else {
-        let line = format!("broker {node} is no voter: see `ringlog cluster status`");
+        let line = format!("broker {node} is not a voter; see `ringlog cluster status`");
         return Err(Failure::failed(line));
     };
     let request = RemoveRaftVoterRequest::default()
@@ -92,7 +92,7 @@ pub fn remove(connect: &ConnectArgs, args: &VoterArgs) -> std::result::Result<()
         .with_voter_directory_id(directory);
     let response = client.call_controller(&request, caps::ANY)?;
     check(response.error_code, || format!("voter {node}"), response.error_message.as_ref())?;
-    done(connect, node, directory, "no voter any more")
+    done(connect, node, directory, "no longer a voter")
 }
 
 fn done(connect: &ConnectArgs, node: i32, directory: Uuid, what: &str) -> std::result::Result<(), Failure> {
