@@ -362,5 +362,5 @@ fn a_partition_without_leader_keeps_nobody_from_the_rest() {
     reader.wait_out("of 0\n");
     reader.interrupt();
     let read = reader.wait_end().done();
-    assert_eq!(read.err.lines().filter(|line| line.contains("without leader")).count(), 1, "{}", read.err);
+    assert_eq!(read.err.lines().filter(|line| line.contains("without a leader")).count(), 1, "{}", read.err);
 }
