@@ -1,6 +1,7 @@
 //! Text as editors save it: UTF-8 or UTF-16, with or without a byte order mark (BOM), with LF, CRLF or CR line ends.
 //!
-//! Anything else is an error that names its line. Nothing is replaced, and no legacy code page is guessed.
+//! Nothing is replaced, and no legacy code page is guessed. [`decode`] refuses bytes that are not text, and [`Lines`]
+//! returns them unchanged.
 
 use std::fmt;
 use std::io::{self, Read};
@@ -15,6 +16,7 @@ const CHUNK_BYTES: usize = 64 << 10;
 
 /// Bytes that [`detect`] looks at.
 const DETECT_BYTES: usize = 4;
+const BOM: &[u8] = "\u{feff}".as_bytes();
 
 /// Why a line could not be read.
 #[derive(Debug)]
@@ -58,24 +60,32 @@ pub(crate) fn decode(bytes: &[u8]) -> Result<String, Error> {
     let mut lines = Lines::new(bytes);
     let mut text = String::with_capacity(bytes.len());
     while let Some(line) = lines.next_line()? {
-        text.push_str(&line);
+        text.push_str(as_text(&line).map_err(|cause| Error { line: lines.lines_read, cause })?);
         text.push('\n');
     }
     Ok(text)
 }
 
-/// Decodes a stream line by line. A line is returned as soon as its end has arrived, without a further read.
+/// The line as text, if it is valid UTF-8 without NUL characters.
+pub(crate) fn as_text(line: &[u8]) -> Result<&str, Cause> {
+    let text = str::from_utf8(line).map_err(|_| Cause::Malformed(UTF_8))?;
+    if text.contains('\0') { Err(Cause::Nul) } else { Ok(text) }
+}
+
+/// Splits a stream into lines, and converts UTF-16 to UTF-8. A line is returned as soon as its end has arrived, without a further read.
 pub(crate) struct Lines<R> {
     input: R,
     chunk: Vec<u8>,
     /// Created by the first read.
     decoder: Option<Decoder>,
-    /// The last chunk as text, consumed up to `at`.
-    decoded: String,
+    /// The last chunk after conversion, consumed up to `at`.
+    decoded: Vec<u8>,
     at: usize,
     next: Next,
     /// The last line ended with CR, so an LF that follows belongs to that line end.
     after_cr: bool,
+    /// The input has LF line ends, so a lone CR is data.
+    has_lf: bool,
     lines_read: u64,
 }
 
@@ -93,51 +103,66 @@ impl<R: Read> Lines<R> {
             input,
             chunk: vec![0; CHUNK_BYTES],
             decoder: None,
-            decoded: String::new(),
+            decoded: Vec::new(),
             at: 0,
             next: Next::Input,
             after_cr: false,
+            has_lf: false,
             lines_read: 0,
         }
     }
 
     /// The next line without its line end, or `None` at the end of the input.
-    pub(crate) fn next_line(&mut self) -> Result<Option<String>, Error> {
-        let line = self.read_line().map_err(|cause| Error { line: self.lines_read + 1, cause })?;
-        self.lines_read += u64::from(line.is_some());
-        Ok(line)
+    pub(crate) fn next_line(&mut self) -> Result<Option<Vec<u8>>, Error> {
+        let number = self.lines_read + 1;
+        let at_line = |cause| Error { line: number, cause };
+        let Some(mut line) = self.read_line().map_err(at_line)? else { return Ok(None) };
+        if self.decoder.as_ref().is_some_and(|decoder| decoder.encoding() != UTF_8) {
+            as_text(&line).map_err(at_line)?;
+        }
+        // Any line can start with a BOM: `cat` leaves one at the start of each file.
+        if line.starts_with(BOM) {
+            line.drain(..BOM.len());
+        }
+        self.lines_read = number;
+        Ok(Some(line))
     }
 
-    fn read_line(&mut self) -> Result<Option<String>, Cause> {
-        let mut line = String::new();
+    fn read_line(&mut self) -> Result<Option<Vec<u8>>, Cause> {
+        let mut line = Vec::new();
+        // Cleared by bytes that are not text, in which a CR is data.
+        let mut cr_ends_line = true;
         loop {
             if self.at == self.decoded.len() {
                 match self.next {
                     Next::Input => self.refill().map_err(Cause::Io)?,
-                    Next::End => return Ok(Some(line).filter(|line| !line.is_empty())),
+                    Next::End => return Ok(Some(line).filter(|line| !line.is_empty() && line != BOM)),
                     Next::Malformed(encoding) => return Err(Cause::Malformed(encoding)),
                 }
                 continue;
             }
             let rest = &self.decoded[self.at..];
-            if std::mem::take(&mut self.after_cr) && rest.starts_with('\n') {
+            if std::mem::take(&mut self.after_cr) && rest[0] == b'\n' {
+                self.has_lf = true;
                 self.at += 1;
                 continue;
             }
-            let length = rest.bytes().position(|byte| matches!(byte, b'\n' | b'\r' | 0));
-            let (text, end) = rest.split_at(length.unwrap_or(rest.len()));
-            // Any line can start with a BOM: `cat` leaves one at the start of each file.
-            line.push_str(if line.is_empty() { text.trim_start_matches('\u{feff}') } else { text });
+            cr_ends_line &= !self.has_lf;
+            let length = rest.iter().position(|&byte| byte == b'\n' || (byte == b'\r' && cr_ends_line));
+            let (part, end) = rest.split_at(length.unwrap_or(rest.len()));
+            line.extend_from_slice(part);
             if line.len() > LINE_BYTES_MAX {
                 return Err(Cause::TooLong);
             }
-            self.at += text.len();
-            match end.bytes().next() {
+            self.at += part.len();
+            match end.first() {
                 None => {}
-                Some(0) => return Err(Cause::Nul),
-                Some(byte) => {
+                Some(b'\r') if as_text(&line).is_err() => cr_ends_line = false,
+                Some(&byte) => {
                     self.at += 1;
                     self.after_cr = byte == b'\r';
+                    self.has_lf |= byte == b'\n';
+                    line.pop_if(|last| *last == b'\r');
                     return Ok(Some(line));
                 }
             }
@@ -164,9 +189,17 @@ impl<R: Read> Lines<R> {
         let decoder = self.decoder.get_or_insert_with(|| detect(bytes).new_decoder_without_bom_handling());
         self.decoded.clear();
         self.at = 0;
+        if decoder.encoding() == UTF_8 {
+            self.decoded.extend_from_slice(bytes);
+            self.next = if is_last { Next::End } else { Next::Input };
+            return Ok(());
+        }
         let room = decoder.max_utf8_buffer_length_without_replacement(length);
-        self.decoded.reserve(room.expect("a chunk is small"));
-        self.next = match decoder.decode_to_string_without_replacement(bytes, &mut self.decoded, is_last).0 {
+        self.decoded.resize(room.expect("a chunk is small"), 0);
+        let (result, _, written) =
+            decoder.decode_to_utf8_without_replacement(bytes, &mut self.decoded, is_last);
+        self.decoded.truncate(written);
+        self.next = match result {
             DecoderResult::InputEmpty if is_last => Next::End,
             DecoderResult::InputEmpty => Next::Input,
             DecoderResult::Malformed(..) => Next::Malformed(decoder.encoding()),
@@ -247,7 +280,7 @@ mod tests {
     fn a_line_is_returned_without_waiting_for_more_input() {
         for (bytes, line) in [(&b"\n"[..], ""), (b"a\n", "a"), (b"a\r", "a"), (b"\xff\xfea\0\r\0", "a")] {
             let mut lines = Lines::new(Pipe(bytes.chunks(1)));
-            assert_eq!(lines.next_line().unwrap().as_deref(), Some(line), "{bytes:?}");
+            assert_eq!(lines.next_line().unwrap().as_deref(), Some(line.as_bytes()), "{bytes:?}");
         }
     }
 
@@ -263,7 +296,7 @@ mod tests {
             let bytes = if is_utf16 { utf16(&text, u16::to_le_bytes) } else { text.into_bytes() };
             let mut read = Lines::new(Pipe(bytes.chunks(piece)));
             for line in lines {
-                prop_assert_eq!(read.next_line().unwrap(), Some(line));
+                prop_assert_eq!(read.next_line().unwrap(), Some(line.into_bytes()));
             }
         }
     }

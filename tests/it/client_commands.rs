@@ -68,14 +68,14 @@ fn saved_files_give_the_same_records_as_clean_ones() {
 }
 
 #[test]
-fn input_that_is_not_text_is_refused_unless_raw() {
+fn input_that_is_not_text_is_sent_unchanged() {
     let data = folder();
     let broker = Start::new(data.path()).ready();
     let file = b"\xef\xbb\xbfa\r\n\ncaf\xe9\0\n";
-    let error = "ringlog: line 3: invalid UTF-8; save the file as UTF-8, or use --raw to send the bytes unchanged; \
-                 2 records were already written\n";
-    assert_eq!(produce_file(&broker, "text", &[], file), (Some(1), error.to_owned()));
-    assert_eq!(records(&broker, "text", &["value"]), [["a"], [""]]);
+    let (code, errors) = produce_file(&broker, "text", &[], file);
+    assert!(code == Some(0) && errors.starts_with("ringlog: warning: line 3 is not UTF-8 text"), "{errors}");
+    let consumed = Command::new(binary()).args(["consume", "text", "-e", "-b", &broker.address]).output();
+    assert_eq!(consumed.unwrap().stdout, b"a\n\ncaf\xe9\0\n");
     assert_eq!(produce_file(&broker, "raw", &["--raw"], file), (Some(0), String::new()));
     let mut consume = Command::new(binary());
     assert_eq!(consume.args(["consume", "raw", "-e", "-b", &broker.address]).output().unwrap().stdout, file);

@@ -15,6 +15,8 @@ use crate::cli::failure::Failure;
 use crate::cli::property;
 use crate::cli::record_json::{self, Line};
 use crate::clock::wall_ms;
+use crate::telemetry::stderr;
+use crate::text;
 
 /// From so many bytes of large records on, no other one is read ahead of the sender.
 const AHEAD_BYTES_MAX: usize = 32 << 20;
@@ -82,11 +84,21 @@ impl Input {
     /// Sends the records of standard input, until it ends, a line is invalid, or the receiver is gone.
     pub fn read(&self, records: &SyncSender<Item>, ahead: &Ahead) {
         let mut lines = Lines::new(io::stdin().lock(), self.is_raw);
+        let mut warns = !self.is_raw && matches!(self.format, InputFormat::Lines);
         for number in 1u64.. {
             let parsed = match lines.next_line() {
                 Ok(None) => return,
                 Ok(Some(line)) if self.skips(&line) => continue,
-                Ok(Some(line)) => self.parse(line),
+                Ok(Some(line)) => {
+                    if warns && text::as_text(&line).is_err() {
+                        warns = false;
+                        stderr::say(format_args!(
+                            "ringlog: warning: line {number} is not UTF-8 text; sending such lines unchanged. \
+                             Convert the input to UTF-8, or use --raw for binary data"
+                        ));
+                    }
+                    self.parse(line)
+                }
                 Err(error) => Err(error),
             };
             let item = match parsed {

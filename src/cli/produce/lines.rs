@@ -6,7 +6,7 @@ use crate::text::{self, Cause, LINE_BYTES_MAX};
 
 /// The lines of the input.
 pub enum Lines<R> {
-    /// Decoded to UTF-8. Lines end with LF, CRLF or CR.
+    /// Without a BOM, and converted from UTF-16. Lines end with LF, CRLF or CR.
     Text(Box<text::Lines<R>>),
     /// Unchanged. Lines end with LF.
     Raw(R),
@@ -21,9 +21,7 @@ impl<R: BufRead> Lines<R> {
     /// The next line without its line end, or `None` at the end of the input.
     pub fn next_line(&mut self) -> Result<Option<Vec<u8>>, String> {
         let line = match self {
-            Lines::Text(lines) => {
-                lines.next_line().map(|line| line.map(String::into_bytes)).map_err(|error| error.cause)
-            }
+            Lines::Text(lines) => lines.next_line().map_err(|error| error.cause),
             Lines::Raw(input) => raw_line(input),
         };
         line.map_err(|cause| match cause {
@@ -52,17 +50,22 @@ mod tests {
     }
 
     #[test]
-    fn only_raw_lines_keep_the_bom_and_carriage_returns() {
+    fn only_raw_lines_keep_the_bom_and_the_cr_of_crlf() {
         let input = b"\xef\xbb\xbfa\r\n\nb\rlast";
-        assert_eq!(all(input, false).unwrap(), [&b"a"[..], b"", b"b", b"last"]);
+        assert_eq!(all(input, false).unwrap(), [&b"a"[..], b"", b"b\rlast"]);
         assert_eq!(all(input, true).unwrap(), [&b"\xef\xbb\xbfa\r"[..], b"", b"b\rlast"]);
     }
 
     #[test]
-    fn binary_input_needs_raw() {
-        for input in [&b"caf\xe9"[..], b"one\0two"] {
-            assert!(all(input, false).unwrap_err().contains("--raw"));
-            assert_eq!(all(input, true).unwrap(), [input]);
+    fn bytes_that_are_not_text_are_unchanged() {
+        for line in [&b"caf\xe9"[..], b"one\0two", b"\x80\rdata"] {
+            let input = [line, b"\r\n", line].concat();
+            assert_eq!(all(&input, false).unwrap(), [line, line]);
         }
+    }
+
+    #[test]
+    fn invalid_utf16_needs_raw() {
+        assert!(all(b"\xfe\xff\xd8\0\0a", false).unwrap_err().contains("--raw"));
     }
 }
