@@ -153,7 +153,10 @@ fn touches(damaged: &Error, image: &Image) -> String {
     let named = |loss: &Loss| {
         let (topic, index) = (image.topic(loss.key.topic), loss.key.partition);
         let name = topic.map_or_else(|| loss.key.to_string(), |topic| format!("{}/{index}", topic.name));
-        format!("{name} offsets {}..{}", loss.from, loss.to)
+        match loss.to - loss.from {
+            0 => format!("{name} from offset {}", loss.from),
+            _ => format!("{name} offsets {} to {}", loss.from, loss.to - 1),
+        }
     };
     let (listed, more) = touched.losses.split_at(touched.losses.len().min(TOUCHED_NAMED_MAX));
     let mut text = if touched.is_vague { "; it may affect any of " } else { "; it affects " }.to_owned();

@@ -382,7 +382,7 @@ fn damage_below_what_is_durable_is_refused_and_no_data_change() {
         assert_eq!(code, Some(1));
         let line = errors.lines().last().unwrap();
         let name = file.strip_prefix(data.path()).unwrap().display().to_string();
-        let touches = ["it affects t/0 offsets ", "..50; "];
+        let touches = ["it affects t/0 offsets ", " to 49; "];
         let says = [
             "acknowledged data are damaged",
             &name,
