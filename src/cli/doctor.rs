@@ -42,7 +42,7 @@ const DATA_DIR_CHECK: &str = "data folder";
 #[derive(Args, Debug)]
 pub struct DoctorArgs {
     /// Data directory to check; it does not have to exist yet
-    #[arg(long, value_name = "DIR", default_value = "./ringlog-data")]
+    #[arg(long, value_name = "DIR", env = "RINGLOG_DATA_DIR", default_value = "./ringlog-data")]
     data_dir: PathBuf,
     /// Print the report as one JSON document
     #[arg(long)]

@@ -28,7 +28,7 @@ use report::{Finding, Report};
 #[derive(Args, Debug)]
 pub struct CheckArgs {
     /// Data directory of a stopped broker
-    #[arg(long, value_name = "DIR", default_value = "./ringlog-data")]
+    #[arg(long, value_name = "DIR", env = "RINGLOG_DATA_DIR", default_value = "./ringlog-data")]
     data_dir: PathBuf,
     /// Print the report as one JSON document
     #[arg(long)]
