@@ -12,6 +12,7 @@
 //! | `listeners` | Kafka's listener settings |
 //! | `kafka` | Kafka's settings that Ringlog does not have: ignored or refused |
 //! | `settings` | validates entries against the table of settings |
+//! | `templates` | placeholders and empty values that a template left behind |
 //! | `units` | sizes and durations with units |
 
 pub(crate) mod environment;
@@ -22,6 +23,7 @@ pub(crate) mod listeners;
 mod properties;
 pub(crate) mod settings;
 pub(crate) mod source;
+pub(crate) mod templates;
 mod toml_file;
 mod units;
 

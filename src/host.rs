@@ -255,9 +255,9 @@ pub(crate) fn check_data_dir_on(dir: &Path, medium: Medium) -> Result<(), String
     }
     if medium == Medium::Disk {
         return Err(format!(
-            "{} is on a file system in memory, which is not durable: set --data-dir to a directory on a disk, or \
-             add --ephemeral for a throw-away broker",
-            dir.display()
+            "{} is on a file system in memory, which is not durable: set --data-dir or log.dirs to a directory on a \
+             disk, or add --ephemeral for a throw-away broker",
+            std::path::absolute(dir).as_deref().unwrap_or(dir).display()
         ));
     }
     let owner = check_direct_io(dir)

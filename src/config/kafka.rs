@@ -143,6 +143,8 @@ pub(super) fn refusal(name: &str, value: &str) -> Option<String> {
 }
 
 fn is_ignored(name: &str) -> bool {
+    let for_listener = name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
+    let name = for_listener.map_or(name, |(_, setting)| setting);
     IGNORED.contains(&name) || IGNORED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 

@@ -32,7 +32,7 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Problem>) -> Vec<E
 
 /// Reports quotes and trailing comments, which Java would make part of the value, and removes them.
 fn without_toml_syntax(mut entry: Entry, problems: &mut Vec<Problem>) -> Entry {
-    if let Some((value, _)) = entry.value.split_once(" #") {
+    if let Some((value, _)) = entry.value.split_once(" #").or_else(|| entry.value.split_once("\t#")) {
         problems
             .push(entry.problem("a properties file has no trailing comments: move it to a line of its own"));
         entry.value = value.trim().to_owned();

@@ -33,7 +33,10 @@ pub(super) fn fill(command: &mut StartCommand, entries: &mut Entries, problems: 
     let mut chooser = Chooser { given, entries, problems, chosen: Chosen::new() };
     let address = |text: &str| listen_address(text).map(Some);
 
-    chooser.set("node-id", node_id, &mut args.node_id, |text| at_least(0, text));
+    chooser.set("node-id", node_id, &mut args.node_id, |text| match text {
+        "-1" => Err("Ringlog does not generate node ids: set node.id to a number of at least 0".to_owned()),
+        _ => at_least(0, text),
+    });
     chooser.set("data-dir", log_dirs, &mut args.data_dir, |text| Ok(PathBuf::from(text)));
     chooser.set("listen", bound.client, &mut args.listen, listen_address);
     chooser.set("advertise", advertised.client, &mut args.advertise, address);

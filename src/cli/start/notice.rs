@@ -11,6 +11,8 @@ pub(super) enum Notice {
     Misspelled { variable: String, nearest: String },
     /// A ZooKeeper-era file starts a single broker.
     NoZooKeeper,
+    /// A KRaft file names no quorum, and starts a single broker.
+    NoQuorum,
     /// `advertised.listeners` without `listeners`, whose default in Kafka is all interfaces.
     LoopbackOnly { advertised: String },
     /// The host name is advertised because `flag` names no host.
@@ -34,6 +36,10 @@ impl Notice {
             Notice::NoZooKeeper => tracing::warn!(
                 fix = "for a cluster, set controller.quorum.voters",
                 "Ringlog does not use ZooKeeper; this broker is a cluster of its own"
+            ),
+            Notice::NoQuorum => tracing::warn!(
+                fix = "for a cluster, set controller.quorum.voters before the first start",
+                "no quorum is configured; this broker is a cluster of its own"
             ),
             Notice::LoopbackOnly { advertised } => tracing::warn!(
                 %advertised,

@@ -6,6 +6,7 @@
 //! | `controller.quorum.voters` without it | joins those voters; refused for a controller |
 //! | only itself in `controller.quorum.bootstrap.servers` | is a cluster of its own |
 //! | other bootstrap servers | joins them; refused for a controller, since founders need each other's ids |
+//! | `process.roles` and no quorum | is a cluster of its own, with a warning |
 //! | `zookeeper.connect` and no quorum | is a cluster of its own; refused unless ZooKeeper is on this host |
 
 use super::addresses::{HostName, is_localhost, split};
@@ -64,7 +65,7 @@ pub(super) fn translate(
         args.join.extend(args.voters.drain(..).map(|voter| voter.address));
     }
     if args.voters.is_empty() && args.join.is_empty() {
-        return check_alone(entries, problems);
+        return check_alone(entries, bootstrap.is_some(), problems);
     }
     if let Some(entry) = voters.or(bootstrap).filter(|_| args.peer_listen.is_none()) {
         problems.push(entry.problem(
@@ -85,13 +86,15 @@ fn needs_voter_ids(bootstrap: &Entry) -> Problem {
 }
 
 /// Checks that a node without a quorum is meant to be a cluster of its own.
-fn check_alone(entries: &Entries, problems: &mut Vec<Problem>) -> Option<Notice> {
+fn check_alone(entries: &Entries, names_itself: bool, problems: &mut Vec<Problem>) -> Option<Notice> {
     if let Some(roles) = entries.get(ROLES).filter(|roles| roles.value == "broker") {
         problems.push(roles.problem(format!(
             "a node that is only a broker needs a cluster to join: set {VOTERS}, or write broker,controller"
         )));
     }
-    let zookeeper = entries.get("zookeeper.connect")?;
+    let Some(zookeeper) = entries.get("zookeeper.connect") else {
+        return (entries.get(ROLES).is_some() && !names_itself).then_some(Notice::NoQuorum);
+    };
     let is_local = |server: &str| is_localhost(split(server.split('/').next().unwrap_or(server)).0);
     if split_list(&zookeeper.value).all(is_local) {
         return Some(Notice::NoZooKeeper);

@@ -8,7 +8,7 @@ use super::{filter_of, options, quorum};
 use crate::config::keys::{self, FLAGS};
 use crate::config::listeners::ADVERTISED;
 use crate::config::source::{self, Entries, Entry, Origin, Problem};
-use crate::config::{environment, file, settings};
+use crate::config::{environment, file, settings, templates};
 use crate::host;
 use crate::machine::config::Settings;
 use std::ffi::OsString;
@@ -61,6 +61,7 @@ pub(super) fn resolve(
         command.args.settings.iter().map(|(name, value)| Entry::new(name, value, Origin::CommandLine)),
     );
 
+    flag_problems.extend(templates::unfilled(&entries));
     let chosen = flags::fill(&mut command, &mut entries, &mut flag_problems);
     flag_problems.extend(quorum::check_roles(&entries));
     if flag_problems.is_empty() {

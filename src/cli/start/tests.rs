@@ -133,7 +133,16 @@ fn files_that_cannot_work_are_refused_with_the_fix() {
     assert_refused("process.roles=brokr", 1, "one of: broker, controller");
     assert_refused("log.dirs=/a,/b", 1, "exactly one data directory");
     assert_refused("node.id=1\nbroker.id=2", 2, "differs from node.id=1");
-    assert_refused("broker.id=-1", 1, "at least 0");
+    assert_refused("broker.id=-1", 1, "does not generate node ids");
+    assert_refused("log.dirs=", 1, "the value is empty");
+    assert_refused("node.id=", 1, "the value is empty");
+    assert_refused("config.providers=env\nlog.dirs=${env:DATA}", 2, "does not expand");
+    assert_refused("log.dirs=/a\t# data", 1, "no trailing comments");
+    assert_refused(
+        "broker.heartbeat.interval.ms=2000\nbroker.session.timeout.ms=5990",
+        1,
+        "raise it to 6000",
+    );
     assert_refused("listeners=PLAINTEXT://0.0.0.0:9092", 1, "--advertise is advertised.listeners in a file");
     assert_refused("listeners=PLAINTEXT://h", 1, "HOST:PORT");
     assert_refused("zookeeper.connect=zk1:2181,zk2:2181/kafka", 1, "does not use ZooKeeper");
@@ -143,6 +152,19 @@ fn files_that_cannot_work_are_refused_with_the_fix() {
     assert_refused("\ngroup.min.session.timeout.ms=1h", 2, "group.max.session.timeout.ms");
     assert_refused("\nringlog.raft.heartbeat.ms=40", 2, "10 heartbeats");
     assert_refused("\nbroker.heartbeat.interval.ms=205", 2, "10 ms");
+}
+
+#[test]
+fn a_kraft_file_without_a_quorum_starts_with_a_warning() {
+    let notices = |file: &str| run(file, "", "").unwrap().notices;
+    assert!(notices(&format!("process.roles=broker,controller\n{LISTENERS}")).contains(&Notice::NoQuorum));
+    assert!(!notices(SINGLE).contains(&Notice::NoQuorum));
+}
+
+#[test]
+fn an_ignored_setting_is_also_ignored_for_one_listener() {
+    let name = "listener.name.plaintext.connections.max.reauth.ms";
+    assert_eq!(run(&format!("{name}=0"), "", "").unwrap().notices, [Notice::Ignored(vec![name.to_owned()])]);
 }
 
 #[test]

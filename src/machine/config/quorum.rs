@@ -101,7 +101,8 @@ impl QuorumConfig {
         if session < SESSION_HEARTBEATS_MIN * heartbeat {
             wrong.push(format!(
                 "broker.session.timeout.ms={session} must be at least {SESSION_HEARTBEATS_MIN} times \
-                 broker.heartbeat.interval.ms={heartbeat}"
+                 broker.heartbeat.interval.ms={heartbeat}: raise it to {} or more",
+                SESSION_HEARTBEATS_MIN * heartbeat
             ));
         }
         let least = session_ms_min(self.timing.election_ms, heartbeat);
