@@ -35,10 +35,10 @@ const CLIENT_COMMANDS: &[&str] = &[
     "cluster log",
     "cluster log ringlog::telemetry=info",
     "cluster unregister 1",
-    "bench produce --rate 1MB/s --duration 200ms --warmup 0s",
-    "bench produce --rate 1..2MB/sx2 --until p99=100s --duration 200ms --warmup 0s",
+    "bench produce --rate 1MB/s --duration 1s --warmup 0s",
+    "bench produce --rate 1..2MB/sx2 --until p99=100s --duration 1s --warmup 0s",
     "bench consume --passes 1",
-    "bench e2e --rate 1MB/s --duration 200ms --warmup 0s",
+    "bench e2e --rate 1MB/s --duration 1s --warmup 0s",
     "topic delete t missing",
     "cluster status",
 ];
