@@ -105,7 +105,15 @@ fn what_is_recorded_can_be_drawn() {
     let _ = recording.end().done();
     assert_eq!(run(&["latency", "plot", log, other, "--out", picture]).done().out.trim(), picture);
     let drawn = std::fs::read_to_string(picture).expect("it was drawn");
-    for text in ["Request latency", "a: Produce", "a: Requests served by broker 1", "p50", "p99", "sync"] {
+    for text in [
+        "Request latency",
+        "a: Produce",
+        "a: Requests served by broker 1",
+        "b: produce to ringlog-bench",
+        "p50",
+        "p99",
+        "sync",
+    ] {
         assert!(drawn.contains(text), "{text} is in the picture");
     }
     let _ = run(&["latency", "plot", log, "--out", picture]).done();

@@ -106,6 +106,12 @@ fn one_pass(
     let streams = open(connect, shares)?;
     let window = Window { from_ns: monotonic_ns(), to_ns: u64::MAX };
     let stats: Vec<Stats> = shares.iter().map(|_| Stats::new(window)).collect();
+    let title = format!(
+        "consume {} from the start, pass {pass}: {}, responses of up to {} bytes",
+        args.common.topic,
+        counted(shares.len(), "connection"),
+        args.max_bytes
+    );
     let bar = progress(None, "{elapsed} {spinner} {msg}");
     let measured = thread::scope(|scope| {
         let spawn = |((stream, share), stats): ((TcpStream, &Share), _)| {
@@ -118,6 +124,7 @@ fn one_pass(
             window,
             broker_pids: &args.common.broker_pids,
             hdr: args.common.hdr.as_deref(),
+            workload: &title,
             stop,
             bar: &bar,
         };
@@ -132,12 +139,6 @@ fn one_pass(
         measured
     })?;
     bar.finish_and_clear();
-    let title = format!(
-        "consume {} from the start, pass {pass}: {}, responses of up to {} bytes",
-        args.common.topic,
-        counted(shares.len(), "connection"),
-        args.max_bytes
-    );
     let settings = settings(args, shares.len(), pass);
     Ok(Report { title, settings, counts: Counts::sum(stats.iter().map(Stats::counts)), measured })
 }

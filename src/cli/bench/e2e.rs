@@ -59,6 +59,7 @@ pub fn run(connect: &ConnectArgs, args: &ProduceArgs) -> Result<(), Failure> {
     let stats = || -> Vec<Stats> { shares.iter().map(|_| Stats::new(plan.window)).collect() };
     let (written, read) = (stats(), stats());
     let ends: Vec<OpenEnds> = shares.iter().map(|_| OpenEnds::default()).collect();
+    let title = format!("produce to and consume from {}", title(args, &plan, shares.len()));
     let bar = progress(Some(args.duration / 1000), "{elapsed} [{bar:30}] {pos}/{len} s  {msg}");
     let measured = thread::scope(|scope| {
         let mut threads = produce::spawn(scope, &plan, workers, &paces, (&written, &ends));
@@ -71,13 +72,13 @@ pub fn run(connect: &ConnectArgs, args: &ProduceArgs) -> Result<(), Failure> {
             window: plan.window,
             broker_pids: &args.common.broker_pids,
             hdr: args.common.hdr.as_deref(),
+            workload: &title,
             stop: &plan.stop,
             bar: &bar,
         };
         watch.run(&threads)
     });
     bar.finish_and_clear();
-    let title = format!("produce to and consume from {}", title(args, &plan, shares.len()));
     let (mut counts, mut measured) = (Counts::sum(read.iter().map(Stats::counts)), measured?);
     let written = Counts::sum(written.iter().map(Stats::counts));
     if written.errors > 0 {

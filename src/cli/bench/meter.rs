@@ -45,6 +45,8 @@ pub struct Watch<'a> {
     pub broker_pids: &'a [u32],
     /// File of the HDR log.
     pub hdr: Option<&'a Path>,
+    /// Describes the workload in that log.
+    pub workload: &'a str,
     /// Asks for an early end.
     pub stop: &'a Stop,
     /// Moved along with the counts.
@@ -57,6 +59,7 @@ impl Watch<'_> {
         let (mut out, mut serializer) = (hdr::create(self.hdr)?, V2DeflateSerializer::new());
         let mut log =
             hdr::begin(&mut out, &mut serializer, "ringlog bench: latency from scheduled send to response")?;
+        hdr::write_workload(&mut log, self.workload)?;
         sleep_until_ns(self.window.from_ns);
         let before = self.cpu()?;
         let mut after = None;

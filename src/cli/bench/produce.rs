@@ -86,8 +86,8 @@ pub fn measure(connect: &ConnectArgs, args: &ProduceArgs, rate: Rate, stop: Stop
     let partitions = prepare_topic(&mut client, &args.common.topic, args.partitions)?;
     let shares = deal(&leaders_of(&mut client, &partitions)?, usize::from(args.common.connections));
     let Load { plan, workers, paces } = Load::prepare(connect, args, rate, &shares, stop)?;
-    let (counts, measured) = drive(args, &plan, workers, &paces)?;
     let title = format!("produce to {}", title(args, &plan, shares.len()));
+    let (counts, measured) = drive(args, &plan, workers, &paces, &title)?;
     Ok(Report { title, settings: settings("produce", args, &plan), counts, measured })
 }
 
@@ -168,6 +168,7 @@ fn drive(
     plan: &Plan,
     workers: Vec<Worker>,
     paces: &[Option<Pace>],
+    workload: &str,
 ) -> Result<(Counts, Measured), Failure> {
     let stats: Vec<Stats> = workers.iter().map(|_| Stats::new(plan.window)).collect();
     let bar = progress(Some(args.duration / 1000), "{elapsed} [{bar:30}] {pos}/{len} s  {msg}");
@@ -179,6 +180,7 @@ fn drive(
             window: plan.window,
             broker_pids: &args.common.broker_pids,
             hdr: args.common.hdr.as_deref(),
+            workload,
             stop: &plan.stop,
             bar: &bar,
         };
