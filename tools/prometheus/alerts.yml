@@ -132,6 +132,7 @@ groups:
   - name: ringlog-clients
     rules:
       # `max`, because the old and the new coordinator can both export a group while it moves.
+      # Leave out groups that lag on purpose with ringlog_consumer_lag_records{group!~"audit|backfill-.*"}.
       - alert: RinglogConsumerLag
         expr: max by (job, group, topic) (ringlog_consumer_lag_records) > 10000
         for: 15m
