@@ -158,7 +158,7 @@ fn print_group(name: &str, group: &DescribedGroup, lag: &GroupLag) -> std::resul
         return Ok(());
     }
     let shown = |offset: Option<i64>| offset.map_or("-".to_owned(), |offset| offset.to_string());
-    let mut table = Table::new(&["TOPIC", "PARTITION", "COMMITTED", "START", "END", "LAG", "MEMBER", "HOST"]);
+    let mut table = Table::new(&["TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "MEMBER", "HOST", "START"]);
     for (at, partition) in &lag.0 {
         let member = partition.member.map(|index| &group.members[index]);
         let (start, end) = partition.bounds.unzip();
@@ -166,11 +166,11 @@ fn print_group(name: &str, group: &DescribedGroup, lag: &GroupLag) -> std::resul
             at.topic.clone(),
             at.partition.to_string(),
             shown(partition.committed),
-            shown(start),
             shown(end),
             shown(partition.lag()),
             member.map_or("-".to_owned(), |member| member.member_id.to_string()),
             member.map_or("-".to_owned(), |member| member.client_host.to_string()),
+            shown(start),
         ]);
     }
     table.print()
