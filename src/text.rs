@@ -14,7 +14,7 @@ pub(crate) const LINE_BYTES_MAX: usize = 256 << 20;
 /// Bytes requested by one read.
 const CHUNK_BYTES: usize = 64 << 10;
 
-/// Bytes that [`detect`] looks at.
+/// Bytes that [`detect`] needs.
 const DETECT_BYTES: usize = 4;
 const BOM: &[u8] = "\u{feff}".as_bytes();
 
@@ -135,7 +135,10 @@ impl<R: Read> Lines<R> {
         loop {
             if self.at == self.decoded.len() {
                 match self.next {
-                    Next::Input => self.refill().map_err(Cause::Io)?,
+                    Next::Input => {
+                        self.refill().map_err(Cause::Io)?;
+                        self.has_lf |= self.decoded.contains(&b'\n');
+                    }
                     Next::End => return Ok(Some(line).filter(|line| !line.is_empty() && line != BOM)),
                     Next::Malformed(encoding) => return Err(Cause::Malformed(encoding)),
                 }
@@ -143,7 +146,6 @@ impl<R: Read> Lines<R> {
             }
             let rest = &self.decoded[self.at..];
             if std::mem::take(&mut self.after_cr) && rest[0] == b'\n' {
-                self.has_lf = true;
                 self.at += 1;
                 continue;
             }
@@ -161,7 +163,6 @@ impl<R: Read> Lines<R> {
                 Some(&byte) => {
                     self.at += 1;
                     self.after_cr = byte == b'\r';
-                    self.has_lf |= byte == b'\n';
                     line.pop_if(|last| *last == b'\r');
                     return Ok(Some(line));
                 }
@@ -209,14 +210,23 @@ impl<R: Read> Lines<R> {
     }
 }
 
-/// The encoding of text that starts with these bytes. UTF-16 without a BOM is recognised by the zero bytes of its first
-/// two characters, as in RFC 4627.
+/// The encoding of text that starts with these bytes. Without a BOM, UTF-16 is assumed only if the first line is
+/// printable Latin-1 in it, so that binary data is not converted.
 fn detect(start: &[u8]) -> &'static Encoding {
-    match (Encoding::for_bom(start), start) {
-        (Some((encoding, _)), _) => encoding,
-        (None, [1..=255, 0, 1..=255, 0, ..]) => UTF_16LE,
-        (None, [0, 1..=255, 0, 1..=255, ..]) => UTF_16BE,
-        (None, _) => UTF_8,
+    let is_latin1 = |code_unit: fn([u8; 2]) -> u16| {
+        let (pairs, odd) = start.as_chunks::<2>();
+        let mut units = pairs.iter().map(|pair| code_unit(*pair));
+        match units.find(|unit| !matches!(unit, 0x09 | 0x20..=0x7e | 0xa0..=0xff)) {
+            Some(other) => matches!(other, 0x0a | 0x0d),
+            None => odd.is_empty(),
+        }
+    };
+    match Encoding::for_bom(start) {
+        Some((encoding, _)) => encoding,
+        None if start.len() < DETECT_BYTES => UTF_8,
+        None if is_latin1(u16::from_le_bytes) => UTF_16LE,
+        None if is_latin1(u16::from_be_bytes) => UTF_16BE,
+        None => UTF_8,
     }
 }
 

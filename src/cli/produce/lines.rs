@@ -58,7 +58,7 @@ mod tests {
 
     #[test]
     fn bytes_that_are_not_text_are_unchanged() {
-        for line in [&b"caf\xe9"[..], b"one\0two", b"\x80\rdata"] {
+        for line in [&b"caf\xe9"[..], b"one\0two", b"\x80\rdata", b"a\rb", b"\0\x01\0\x02", b"a\0b\0c"] {
             let input = [line, b"\r\n", line].concat();
             assert_eq!(all(&input, false).unwrap(), [line, line]);
         }
