@@ -35,7 +35,7 @@ const LEADERS_WAIT_MS: u64 = 2_000;
 
 type Ranges = HashMap<PartitionName, OffsetRange>;
 
-/// See the module's documentation.
+/// Collects the metrics by topic, group and error code for each scrape.
 pub(super) struct Sampler {
     node: Arc<Node>,
     /// Until this is set, the shards may not be running.

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use uuid::Uuid;
 
-/// See the module's documentation.
+/// One shard's topics, offset ranges, committed offsets and error counts.
 #[derive(Debug)]
 pub(crate) struct ShardSample {
     /// The shard's metadata when the sample began.
