@@ -29,9 +29,9 @@ use crate::host::file_system::Medium;
 use crate::machine::config::{BrokerConfig, Layers, QuorumConfig, Settings};
 use crate::machine::metadata::{Capacity, Image};
 use crate::node::{NOBODY, Node};
+use crate::runtime::mailbox::Mailbox;
+use crate::runtime::watchdog::{Pulse, Watchdog};
 use crate::shard::Message;
-use crate::shard::mailbox::Mailbox;
-use crate::shard::watchdog::{Pulse, Watchdog};
 use crate::telemetry::http::{self, HttpServer, Source};
 use crate::telemetry::metrics::{Metrics, ShardCounters};
 use crate::version_file::{self, VersionFile};
@@ -376,7 +376,7 @@ fn make_node(
         clients: Mutex::default(),
         awaited: Mutex::default(),
         stopped: AtomicUsize::new(0),
-        perturb: crate::shard::perturb::Source::current(),
+        perturb: crate::runtime::perturb::Source::current(),
     })
 }
 

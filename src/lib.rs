@@ -15,6 +15,7 @@ pub mod host;
 pub mod limits;
 pub mod machine;
 pub mod node;
+mod runtime;
 pub mod shard;
 pub mod telemetry;
 mod text;

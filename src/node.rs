@@ -1,19 +1,22 @@
 //! What all threads of one broker process share.
 
-use crate::control::ControlMessage;
+mod control_message;
+
 use crate::host;
 use crate::machine::awaited::Awaited;
 use crate::machine::config::{BrokerConfig, QuorumConfig, Settings};
 use crate::machine::metadata::Capacity;
 use crate::machine::partition::shard_of;
+use crate::runtime::mailbox::Mailbox;
+use crate::runtime::perturb::Source;
+use crate::runtime::watchdog::Pulse;
 use crate::shard::Message;
-use crate::shard::mailbox::Mailbox;
-use crate::shard::perturb::Source;
-use crate::shard::watchdog::Pulse;
 use crate::telemetry::cluster::ClusterCounters;
 use crate::telemetry::metrics::{DiskRoom, ShardCounters};
 use crate::telemetry::peers::PeerMetrics;
 use crate::telemetry::stderr;
+#[doc(hidden)]
+pub use control_message::ControlMessage;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::Disk;
 use ringlog_storage::job::Files;

@@ -8,7 +8,7 @@ use crate::host::locked::{self, Reserved};
 use crate::host::sizing::Sizing;
 use crate::machine::metadata::Image;
 use crate::node::Node;
-use crate::shard::watchdog::{Pulse, Watched};
+use crate::runtime::watchdog::{Pulse, Watched};
 use crate::shard::{self, Commit, ShardStart};
 use glommio::timer::Timer;
 use glommio::{ExecutorJoinHandle, GlommioError, LocalExecutorBuilder, Placement};
@@ -22,7 +22,7 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 use uuid::Uuid;
 
-/// Preempt timer of every executor: shorter ones make glommio lose wake-ups (see `shard::watchdog`).
+/// Preempt timer of every executor: shorter ones make glommio lose wake-ups (see `runtime::watchdog`).
 const PREEMPT: Duration = Duration::from_millis(10);
 /// Memory of each executor that the kernel knows beforehand, for WAL commits.
 const REGISTERED_BYTES: usize = 8 << 20;
@@ -105,7 +105,7 @@ fn executor(name: &str, placement: Placement, registered: usize) -> LocalExecuto
         .name(name)
         .preempt_timer(PREEMPT)
         .io_memory(registered)
-        // The fewest that glommio allows. `shard::blocking` starts other workers when they are needed.
+        // The fewest that glommio allows. `runtime::blocking` starts other workers when they are needed.
         .blocking_thread_pool_placement(glommio::PoolPlacement::Unbound(1))
 }
 
@@ -244,8 +244,8 @@ mod tests {
     use super::*;
     use crate::broker::data;
     use crate::broker::tests::{node, options};
+    use crate::runtime::watchdog::Watchdog;
     use crate::shard::Message;
-    use crate::shard::watchdog::Watchdog;
     use glommio::timer::staged_wheel::StagedWheel;
     use glommio::{CpuLocation, CpuSet};
     use ringlog_storage::disk::BLOCK;

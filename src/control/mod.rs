@@ -44,11 +44,11 @@ use crate::machine::consensus::{Actions, Consensus, Peer, ReadId, SnapshotPoint,
 use crate::machine::controller::{Beaten, QuorumAsk, QuorumTold, Stage};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{Command, Image, Origin, Registration, Reply, is_usable_id};
-use crate::machine::partition::Leader;
+pub use crate::node::ControlMessage;
 use crate::node::{NOBODY, Node};
-use crate::shard::blocking;
-use crate::shard::perturb::{self, Step, pause};
-use crate::shard::watchdog::Pulse;
+use crate::runtime::blocking;
+use crate::runtime::perturb::{self, Step, pause};
+use crate::runtime::watchdog::Pulse;
 use bytes::Bytes;
 use calls::{Code, Decided, Joined, Learnt, Whereabouts};
 use desk::Desk;
@@ -64,7 +64,6 @@ use start::{Claim, Start, Started};
 use state::State;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::net::TcpStream;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -82,53 +81,6 @@ const READ_AGAIN_MS: u64 = 200;
 
 /// Whom a proposal's outcome is told.
 type Tell = oneshot::Sender<Result<Reply, ErrorCode>>;
-
-/// What is said to the control executor.
-pub enum ControlMessage {
-    /// Decide this, and tell what came of it once it is committed and every shard has it.
-    Propose {
-        /// What.
-        command: Command,
-        /// When it is given up, by the monotone clock.
-        deadline_ms: u64,
-        /// Whom to tell.
-        tell: Tell,
-    },
-    /// Ask this of the leader, wherever it is, until it answers.
-    Quorum {
-        /// What.
-        ask: QuorumAsk,
-        /// When it is given up, by the monotone clock.
-        deadline_ms: u64,
-        /// Whom to tell.
-        tell: oneshot::Sender<Result<QuorumTold, ErrorCode>>,
-    },
-    /// The disk was recovered: register this process.
-    Recovered(Box<Registration>),
-    /// A shard has taken over the image of this offset.
-    Applied {
-        /// The shard.
-        shard: usize,
-        /// The image's offset.
-        offset: Option<i64>,
-    },
-    /// Connect to a shard of another broker, to follow partitions that it leads.
-    Dial {
-        /// Whom.
-        leader: Leader,
-        /// The registration of this broker that the shard knows.
-        broker_epoch: i64,
-        /// Told the socket; none where that did not work out.
-        tell: oneshot::Sender<Option<TcpStream>>,
-    },
-    /// Leave the cluster's service in order, and tell when that is done.
-    Leave {
-        /// Whom to tell.
-        tell: oneshot::Sender<()>,
-    },
-    /// End.
-    Stop,
-}
 
 /// How far a start has come, for the thread that waits for it. Where a sender is dropped, the executor has ended.
 pub struct Milestones {

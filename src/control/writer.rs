@@ -3,7 +3,7 @@
 
 use super::raft_log::RaftLog;
 use crate::machine::consensus::Persist;
-use crate::shard::blocking::blocking;
+use crate::runtime::blocking::blocking;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;

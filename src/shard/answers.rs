@@ -2,10 +2,10 @@
 
 use crate::api::describe_log_dirs::OnDisk;
 use crate::machine::error::ErrorCode;
+use crate::runtime::join::all;
+use crate::runtime::task::spawn_detached;
 use crate::shard::Shard;
-use crate::shard::all::all;
 use crate::shard::ask::{Ask, Question, Told};
-use crate::shard::later::spawn_detached;
 use crate::shard::opened::Target;
 use crate::shard::partitions::Partition;
 use crate::shard::produce::Waiter;
@@ -230,7 +230,7 @@ impl Shard {
 
 #[cfg(test)]
 mod tests {
-    use crate::shard::perturb::Perturbation;
+    use crate::runtime::perturb::Perturbation;
     use crate::shard::tests::lab::Lab;
     use crate::shard::tests::leadership::lead;
     use kafka_protocol::messages::DescribeProducersRequest;

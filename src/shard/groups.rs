@@ -13,9 +13,9 @@ use crate::machine::group::{
 };
 use crate::machine::latency::Done;
 use crate::machine::metadata::{Image, OFFSETS_TOPIC, Topic};
+use crate::runtime::perturb::{Step, pause};
 use crate::shard::Shard;
 use crate::shard::partitions::{Partition, Place};
-use crate::shard::perturb::{Step, pause};
 use crate::shard::produce::{Tell, Waiter};
 use compact::Old;
 use futures_channel::oneshot;

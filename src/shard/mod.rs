@@ -8,7 +8,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `mod` | what a shard is made of, how it starts and stops |
-//! | `mailbox`, `message` | what shards and other threads say to one another |
+//! | `message` | what shards and other threads say to one another |
 //! | `connection` | one client connection: frames in, responses out, in order |
 //! | `dispatch` | a frame becomes a request that takes effect in its turn |
 //! | `produce`, `fetch`, `watch`, `ask`, `answers` | what is done to and asked of partitions, here or on their shard |
@@ -18,7 +18,6 @@
 //! | `news` | what the log says of changes to replicated partitions |
 //! | `replication` | followers and leaders of this shard's partitions |
 //! | `groups` | the group coordinators of this shard's `__consumer_offsets` partitions |
-//! | `all`, `later` | waiting for several things at once; tasks that begin in their turn |
 //! | `timeouts` | how long requests may wait |
 //! | `timing`, `rings` | the clock, for the latencies of requests and the shard's pauses; the depths of its io_uring queues |
 //! | `sample` | a copy of per-topic and per-group state for `/metrics` |
@@ -26,28 +25,20 @@
 //! | `handlers` | the APIs that are not hot |
 //! | `storage_io` | carries the store's commits and jobs |
 //! | `disk_share` | its share of the free disk space |
-//! | `blocking` | work for helper threads, and the end of an executor behind it |
-//! | `watchdog` | bounds glommio's lost wake-up |
-//! | `perturb` | where tests pause and reorder what is done off the shard |
 
-mod all;
 mod answers;
 pub mod ask;
-pub mod blocking;
 pub mod connection;
 pub(crate) mod disk_share;
 mod dispatch;
 mod fetch;
 mod groups;
 pub mod handlers;
-mod later;
-pub mod mailbox;
 mod memory;
 mod message;
 mod news;
 mod opened;
 mod partitions;
-pub mod perturb;
 mod produce;
 mod records;
 mod replication;
@@ -60,10 +51,8 @@ mod timeouts;
 mod timing;
 mod upkeep;
 pub mod watch;
-pub mod watchdog;
 
 use crate::clock::monotonic_ms;
-use crate::control::ControlMessage;
 use crate::host::memory::decompression_budget;
 use crate::machine::budget::{Budget, Limits, Reservation};
 use crate::machine::config::BrokerConfig;
@@ -72,7 +61,9 @@ use crate::machine::deadlines::Deadlines;
 use crate::machine::error::ErrorCode;
 use crate::machine::fetch_session::FetchSessions;
 use crate::machine::metadata::{Command, Image, Reply};
+use crate::node::ControlMessage;
 use crate::node::Node;
+pub use crate::runtime::{blocking, mailbox, perturb, watchdog};
 use crate::telemetry::errors::ErrorCounts;
 use crate::telemetry::metrics::ShardCounters;
 use connection::{Conn, SCRATCH_BYTES, SHARES};

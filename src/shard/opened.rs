@@ -11,11 +11,11 @@
 
 use crate::clock::wall_ms;
 use crate::machine::budget::Class;
+use crate::runtime::blocking::blocking;
+use crate::runtime::perturb::{Step, pause};
 use crate::shard::Shard;
-use crate::shard::blocking::blocking;
 use crate::shard::memory::Held;
 use crate::shard::partitions::Partition;
-use crate::shard::perturb::{Step, pause};
 use crate::shard::storage_io::DmaCommit;
 use bytes::Bytes;
 use ringlog_storage::batch::{self, Checked, Refusal, RefusalKind, Rules};

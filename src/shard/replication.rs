@@ -20,7 +20,6 @@ mod nearest;
 mod throttles;
 
 use crate::clock::{monotonic_ms, wall_ms};
-use crate::control::ControlMessage;
 use crate::machine::config::BrokerConfig;
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{BrokerState, Command, Image, IsrChange, Partition as PartitionRecord, Reply};
@@ -29,8 +28,9 @@ use crate::machine::partition::{
     shard_of,
 };
 use crate::machine::peer::Identity;
+use crate::node::ControlMessage;
+use crate::runtime::task::begin_later;
 use crate::shard::Shard;
-use crate::shard::later::begin_later;
 use crate::shard::partitions::Partition;
 use crate::shard::storage_io::DmaCommit;
 use bytes::Bytes;

@@ -72,7 +72,7 @@ fn registers(info: &str, address: usize) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shard::watchdog::{Pulse, Watchdog, Watched};
+    use crate::runtime::watchdog::{Pulse, Watchdog, Watched};
     use futures_lite::AsyncReadExt;
     use glommio::LocalExecutorBuilder;
     use glommio::net::TcpListener;

@@ -4,7 +4,7 @@
 use crate::machine::group::{CommittedOffset, NO_TOPIC_ID};
 use crate::machine::metadata::Image;
 use crate::node::Node;
-use crate::shard::later::begin_later;
+use crate::runtime::task::begin_later;
 use crate::shard::partitions::{Partition, Place, TopicView};
 use crate::shard::{Message, Shard};
 use crate::telemetry::consumer_lag::{Commits, OffsetRange};

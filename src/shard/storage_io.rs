@@ -3,11 +3,11 @@
 mod resubmit;
 
 use crate::clock::monotonic_ms;
+use crate::runtime::blocking::{Lane, blocking_in};
+use crate::runtime::perturb::{Step, pause};
+use crate::runtime::signal::Signal;
 use crate::shard::Shard;
-use crate::shard::blocking::{Lane, blocking_in};
-use crate::shard::perturb::{Step, pause};
 use crate::shard::timing::Doing;
-use crate::shard::watch::Signal;
 use glommio::GlommioError;
 use glommio::io::{DmaBuffer, DmaFile, OpenOptions};
 use hashbrown::HashMap;

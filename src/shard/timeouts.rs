@@ -2,11 +2,11 @@
 
 use crate::clock::monotonic_ms;
 use crate::machine::error::ErrorCode;
+use crate::runtime::signal::Signal;
 use crate::shard::Shard;
 use crate::shard::partitions::Partition;
 use crate::shard::produce::awaits_followers;
 use crate::shard::upkeep::IDLE_TICK_MS;
-use crate::shard::watch::Signal;
 use futures_lite::FutureExt;
 use std::future::Future;
 use std::rc::{Rc, Weak};
@@ -86,7 +86,7 @@ impl Shard {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shard::perturb::Perturbation;
+    use crate::runtime::perturb::Perturbation;
     use crate::shard::tests::lab::{Lab, wait};
     use futures_lite::future::{block_on, poll_once};
     use kafka_protocol::messages::FetchRequest;

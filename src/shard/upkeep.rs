@@ -1,15 +1,13 @@
 //! What time brings to a shard: ticks of its machines, retention, idle connections, the end.
 
-mod busy_timer;
-
 use crate::clock::{monotonic_ms, wall_ms};
 use crate::machine::budget::Class;
 use crate::machine::connection::CloseReason;
+use crate::runtime::busy_timer::BusyTimer;
 use crate::shard::Shard;
 use crate::shard::connection::Conn;
 use crate::shard::partitions::Partition;
 use crate::shard::timing::Doing;
-use busy_timer::BusyTimer;
 use futures_lite::FutureExt;
 use ringlog_storage::checkpoint::SegmentState;
 use std::cmp::Reverse;
@@ -312,7 +310,7 @@ fn new_start(segments: &[SegmentState], before: Option<i64>, bytes: Option<u64>,
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shard::perturb::Perturbation;
+    use crate::runtime::perturb::Perturbation;
     use crate::shard::tests::lab::{Lab, wait};
     use ringlog_tests::requests::{FETCH, fetch, record};
 

@@ -1,12 +1,11 @@
 //! Long polls: a fetch that found too little leaves a watcher at each of its partitions, here or on their shards,
 //! and is woken by the next append that becomes visible. Nothing polls.
 
+pub use crate::runtime::signal::Signal;
 use crate::shard::Shard;
 use crate::shard::partitions::Partition;
 use ringlog_storage::PartitionKey;
-use std::cell::Cell;
 use std::rc::Weak;
-use std::task::{Poll, Waker};
 
 /// Somebody who waits for records of a partition. Used up by waking.
 #[derive(Clone)]
@@ -20,35 +19,6 @@ pub enum Watcher {
         /// The fetch's number.
         fetch: u64,
     },
-}
-
-/// Something that one task waits for and others set.
-#[derive(Default)]
-pub struct Signal {
-    set: Cell<bool>,
-    waker: Cell<Option<Waker>>,
-}
-
-impl Signal {
-    /// Sets it.
-    pub fn set(&self) {
-        self.set.set(true);
-        if let Some(waker) = self.waker.take() {
-            waker.wake();
-        }
-    }
-
-    /// Waits until it is set, and clears it.
-    pub async fn wait(&self) {
-        std::future::poll_fn(|cx| {
-            if self.set.take() {
-                return Poll::Ready(());
-            }
-            self.waker.set(Some(cx.waker().clone()));
-            Poll::Pending
-        })
-        .await;
-    }
 }
 
 impl Shard {

@@ -10,7 +10,7 @@ use crate::machine::peer::admit::Refusal;
 use crate::machine::peer::line::Failure;
 use crate::machine::peer::table::{Peer, Route};
 use crate::machine::peer::{Identity, Stream};
-use crate::shard::watch::Signal;
+use crate::runtime::signal::Signal;
 use futures_lite::FutureExt;
 use glommio::io::PollableFd;
 use ringlog_net::peer::{Expect, Hello, Kind, Message, VERSIONS};

@@ -9,7 +9,7 @@ use crate::machine::consensus;
 use crate::machine::peer::Identity;
 use crate::machine::peer::action::Hint;
 use crate::machine::peer::admit::Refusal;
-use crate::shard::watch::Signal;
+use crate::runtime::signal::Signal;
 use bytes::Bytes;
 use ringlog_net::peer::Request;
 use std::cell::{Cell, RefCell};

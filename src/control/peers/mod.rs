@@ -37,7 +37,7 @@ use crate::machine::consensus;
 use crate::machine::metadata::Image;
 use crate::machine::peer::discovery::Place;
 use crate::machine::peer::{Identity, Stream};
-use crate::shard::watchdog::Pulse;
+use crate::runtime::watchdog::Pulse;
 use crate::telemetry::peers::PeerMetrics;
 use bytes::Bytes;
 use dial::Dialled;

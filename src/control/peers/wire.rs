@@ -7,8 +7,8 @@
 use super::book::{Book, Pings};
 use super::socket::{failure_of_connection, set_up};
 use crate::machine::peer::line::Failure;
-use crate::shard::watch::Signal;
-use crate::shard::watchdog::Pulse;
+use crate::runtime::signal::Signal;
+use crate::runtime::watchdog::Pulse;
 use bytes::Bytes;
 use glommio::io::PollableFd;
 use ringlog_net::outgoing::Outgoing;

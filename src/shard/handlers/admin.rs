@@ -146,8 +146,8 @@ pub(super) fn list_config_resources(call: &Call, body: Bytes) -> Result<Bytes, H
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::runtime::perturb::Perturbation;
     use crate::shard::Context;
-    use crate::shard::perturb::Perturbation;
     use crate::shard::tests::lab::Lab;
     use bytes::BytesMut;
     use kafka_protocol::messages::DescribeConfigsRequest;

@@ -12,7 +12,7 @@ use crate::api::{
 };
 use crate::machine::error::ErrorCode;
 use crate::machine::group::{ListReply, Reply, Request};
-use crate::shard::all::all;
+use crate::runtime::join::all;
 use bytes::Bytes;
 
 /// Asks the coordinator of one partition; none is that of a topic that does not exist yet.

@@ -69,7 +69,7 @@ pub(super) fn describe_topic_partitions(call: &Call, body: Bytes) -> Result<Byte
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shard::perturb::Perturbation;
+    use crate::runtime::perturb::Perturbation;
     use crate::shard::tests::lab::Lab;
     use kafka_protocol::messages::MetadataRequest;
     use kafka_protocol::messages::metadata_request::MetadataRequestTopic;

@@ -8,9 +8,9 @@ use crate::api::{
 };
 use crate::host;
 use crate::machine::error::ErrorCode;
-use crate::shard::all::all;
+use crate::runtime::blocking::blocking;
+use crate::runtime::join::all;
 use crate::shard::ask::{Ask, Question, Told};
-use crate::shard::blocking::blocking;
 use bytes::Bytes;
 use std::sync::Arc;
 

@@ -4,8 +4,8 @@ use super::{Call, HandlerError};
 use crate::api::init_producer_id;
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{Command, Reply};
+use crate::runtime::signal::Signal;
 use crate::shard::Shard;
-use crate::shard::watch::Signal;
 use bytes::Bytes;
 use std::rc::Rc;
 
@@ -67,7 +67,7 @@ impl Shard {
 #[cfg(test)]
 mod tests {
     use crate::machine::error::ErrorCode;
-    use crate::shard::perturb::{Perturbation, Step};
+    use crate::runtime::perturb::{Perturbation, Step};
     use crate::shard::tests::lab::Lab;
     use kafka_protocol::messages::InitProducerIdRequest;
 

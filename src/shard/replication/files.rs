@@ -2,9 +2,9 @@
 
 use super::frame;
 use crate::machine::partition::{Head, is_whole_at};
+use crate::runtime::blocking::blocking;
+use crate::runtime::perturb::{Step, pause};
 use crate::shard::Shard;
-use crate::shard::blocking::blocking;
-use crate::shard::perturb::{Step, pause};
 use bytes::Bytes;
 use ringlog_storage::disk::is_damage;
 use ringlog_storage::reader::Reading;
@@ -83,8 +83,8 @@ mod tests {
     use super::*;
     use crate::clock::wall_ms;
     use crate::machine::partition::Mark;
-    use crate::shard::later::begin_later;
-    use crate::shard::perturb::Perturbation;
+    use crate::runtime::perturb::Perturbation;
+    use crate::runtime::task::begin_later;
     use crate::shard::tests::lab::Lab;
     use crate::shard::tests::leadership::replicate;
     use ringlog_storage::store::ReadPlan;

@@ -2,9 +2,9 @@
 
 use super::frame::{self, Word};
 use crate::machine::partition::Broken;
+use crate::runtime::signal::Signal;
 use crate::shard::Shard;
 use crate::shard::timing::Doing;
-use crate::shard::watch::Signal;
 use bytes::Bytes;
 use glommio::io::PollableFd;
 use ringlog_net::outgoing::Outgoing;

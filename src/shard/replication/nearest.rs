@@ -59,7 +59,7 @@ mod tests {
     use crate::machine::budget::Class;
     use crate::machine::metadata::{Broker, Record};
     use crate::machine::partition::{Ask, FetchFrom};
-    use crate::shard::perturb::Perturbation;
+    use crate::runtime::perturb::Perturbation;
     use crate::shard::tests::lab::{Lab, wait};
     use crate::shard::tests::leadership::{ME, OTHER, publish, replicate};
     use kafka_protocol::messages::FetchRequest;

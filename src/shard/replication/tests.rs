@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::machine::partition::Lane;
-use crate::shard::perturb::Perturbation;
+use crate::runtime::perturb::Perturbation;
 use crate::shard::tests::lab::Lab;
 use crate::shard::tests::leadership::replicate;
 use ringlog_tests::requests::record;

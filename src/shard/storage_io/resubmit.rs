@@ -5,7 +5,7 @@
 //! from its buffer. That write is a plain system call on a worker thread: it needs no kernel thread, it continues after a
 //! short write, and its error is the disk's own. Segments and the metadata log are always written that way.
 
-use crate::shard::blocking::{Lane, blocking_in};
+use crate::runtime::blocking::{Lane, blocking_in};
 use glommio::GlommioError;
 use ringlog_storage::chunk::AlignedBuffer;
 use ringlog_storage::disk::{Disk, Open, sync_failed};

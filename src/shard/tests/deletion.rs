@@ -2,8 +2,8 @@
 //! once.
 
 use super::lab::{Lab, wait};
+use crate::runtime::perturb::{Perturbation, Step};
 use crate::shard::Shard;
-use crate::shard::perturb::{Perturbation, Step};
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kafka_protocol::messages::{
     CreateTopicsRequest, DeleteRecordsRequest, DeleteTopicsRequest, ProduceRequest,

@@ -3,10 +3,10 @@
 use super::lab::{Lab, wait};
 use crate::machine::budget::Class;
 use crate::machine::partition::{Head, Mark};
+use crate::runtime::perturb::{Perturbation, Step};
+use crate::runtime::task::begin_later;
 use crate::shard::COLD_READS_MAX;
 use crate::shard::Message;
-use crate::shard::later::begin_later;
-use crate::shard::perturb::{Perturbation, Step};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{FetchRequest, FindCoordinatorRequest, MetadataRequest, ProduceRequest};
 use ringlog_storage::store::ReadPlan;

@@ -5,7 +5,7 @@ use crate::clock::monotonic_ms;
 use crate::machine::budget::Class;
 use crate::machine::config::Settings;
 use crate::node::Node;
-use crate::shard::perturb::{Perturbation, Source};
+use crate::runtime::perturb::{Perturbation, Source};
 use crate::shard::{Message, Shard};
 use ringlog_tests::broker::{PATIENCE, folder};
 use ringlog_tests::client::Client;

@@ -4,8 +4,8 @@
 use super::held::is_unanswered;
 use super::lab::{Lab, wait};
 use crate::machine::metadata::{Batch, Broker, Image, Partition, Record};
+use crate::runtime::perturb::{Perturbation, Step};
 use crate::shard::Shard;
-use crate::shard::perturb::{Perturbation, Step};
 use crate::shard::watch::Watcher;
 use bytes::Bytes;
 use kafka_protocol::messages::offset_for_leader_epoch_request::{

@@ -2,8 +2,8 @@
 
 use super::lab::{Lab, wait};
 use crate::machine::budget::Class;
+use crate::runtime::perturb::{Perturbation, Step};
 use crate::shard::connection::Conn;
-use crate::shard::perturb::{Perturbation, Step};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::{FetchRequest, JoinGroupRequest, ProduceRequest};
 use kafka_protocol::protocol::StrBytes;

@@ -1,11 +1,11 @@
 //! Proposals that come while an image is on its way to the shards.
 
 use super::lab::{Lab, wait};
-use crate::control::ControlMessage;
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{Command, NewTopic, Reply};
+use crate::node::ControlMessage;
+use crate::runtime::perturb::Perturbation;
 use crate::shard::Message;
-use crate::shard::perturb::Perturbation;
 use futures_channel::oneshot::{self, Receiver};
 use std::sync::mpsc;
 

@@ -3,7 +3,7 @@
 
 use super::lab::{Lab, wait};
 use crate::clock::{monotonic_ms, wall_ms};
-use crate::shard::perturb::Perturbation;
+use crate::runtime::perturb::Perturbation;
 use crate::shard::upkeep::FIRST_RETENTION_MS;
 use ringlog_tests::broker::folder;
 use ringlog_tests::client::Client;

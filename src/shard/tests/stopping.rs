@@ -2,7 +2,7 @@
 
 use super::lab::{Lab, wait};
 use crate::control::raft_log;
-use crate::shard::perturb::{Perturbation, Step};
+use crate::runtime::perturb::{Perturbation, Step};
 use ringlog_storage::disk::RealDisk;
 use ringlog_tests::broker::folder;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Requests that wait for their turn behind one that goes alone, and what each then finds.
 
 use super::lab::{Lab, wait};
-use crate::shard::perturb::{Perturbation, Step};
+use crate::runtime::perturb::{Perturbation, Step};
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kafka_protocol::messages::{
     CreateTopicsRequest, DeleteRecordsRequest, FetchRequest, MetadataRequest, ProduceRequest,

@@ -7,8 +7,8 @@ use crate::machine::metadata::{Broker, BrokerState, Capacity, Endpoint, Image, R
 use crate::machine::peer::action::Hint;
 use crate::machine::peer::admit::Refusal;
 use crate::machine::peer::{Identity, Stream, plan};
-use crate::shard::mailbox::Mailbox;
-use crate::shard::watchdog::{Pulse, Watchdog, Watched};
+use crate::runtime::mailbox::Mailbox;
+use crate::runtime::watchdog::{Pulse, Watchdog, Watched};
 use crate::telemetry::peers::PeerMetrics;
 use bytes::Bytes;
 use futures_lite::FutureExt;

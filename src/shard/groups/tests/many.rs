@@ -5,8 +5,8 @@ use super::{
     committed, fetch, fetched, held, look, text,
 };
 use crate::machine::group::{Coordinator, ListRequest, Request};
+use crate::runtime::perturb::{Perturbation, Step};
 use crate::shard::groups::{HELD_MAX, settings};
-use crate::shard::perturb::{Perturbation, Step};
 use crate::shard::tests::lab::{Lab, wait};
 use futures_channel::oneshot;
 use kafka_protocol::messages::DeleteGroupsRequest;

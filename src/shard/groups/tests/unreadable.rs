@@ -4,7 +4,7 @@ use super::{
     COMMIT, FETCH, GROUP, LOADING, NOT_AVAILABLE, ONE, commit, committed, fetch, fetched, loaded_again,
 };
 use crate::machine::metadata::OFFSETS_TOPIC;
-use crate::shard::perturb::{Perturbation, Step};
+use crate::runtime::perturb::{Perturbation, Step};
 use crate::shard::tests::lab::{Lab, wait};
 use crate::shard::tests::leadership::lead;
 use ringlog_storage::batch::peek;

@@ -5,7 +5,7 @@
 //! has ended first, and no job may touch the data directory after a stop.
 
 use crate::host::workers::Pool;
-use crate::shard::later::spawn_detached;
+use crate::runtime::task::spawn_detached;
 use futures_channel::oneshot;
 use std::cell::Cell;
 use std::future::pending;
@@ -26,7 +26,7 @@ thread_local! {
 
 /// The threads that a job runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Lane {
+pub(crate) enum Lane {
     /// Prepares the WAL's next file, which commits wait for. It has the one thread that glommio always starts.
     Wal,
     /// The store's other jobs: segment writes, checkpoints and removals.
@@ -41,7 +41,7 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
 }
 
 /// As [`blocking`], on the threads of this lane.
-pub(super) async fn blocking_in<T: Send + 'static>(
+pub(crate) async fn blocking_in<T: Send + 'static>(
     lane: Lane,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {

@@ -20,7 +20,7 @@ pub fn begin_later(task: impl Future<Output = ()> + 'static) {
 /// Use this, not glommio's `JoinHandle`, for a task that another thread can wake. In glommio 0.12 a thread that drops the
 /// last waker of a task lowers the reference count to zero and then raises it again. If the handle is dropped in between,
 /// the task is freed twice.
-pub(super) fn spawn_detached<T: 'static>(work: impl Future<Output = T> + 'static) -> impl Future<Output = T> {
+pub(crate) fn spawn_detached<T: 'static>(work: impl Future<Output = T> + 'static) -> impl Future<Output = T> {
     let (sender, output) = oneshot::channel();
     glommio::spawn_local(async move { drop(sender.send(work.await)) }).detach();
     async move { output.await.expect("a detached task ends only with its executor") }

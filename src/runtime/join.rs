@@ -28,7 +28,7 @@ impl Wake for One {
 /// Waits for all of them. They start at once and in their order, in the task of the request and not in ones of their
 /// own: what comes later over the connection stays behind them. Only those that can go on are polled: a request may ask for
 /// as many as there are partitions, and each is ready at another time.
-pub(super) async fn all<T>(futures: Vec<impl Future<Output = T>>) -> Vec<T> {
+pub(crate) async fn all<T>(futures: Vec<impl Future<Output = T>>) -> Vec<T> {
     let woken = Arc::new(Woken { places: SegQueue::new(), task: AtomicWaker::new() });
     let mut left = futures.len();
     let wait = |(place, future)| {
@@ -58,7 +58,7 @@ pub(super) async fn all<T>(futures: Vec<impl Future<Output = T>>) -> Vec<T> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shard::watch::Signal;
+    use crate::runtime::signal::Signal;
     use std::cell::{Cell, RefCell};
     use std::pin::pin;
 

@@ -9,10 +9,10 @@ use std::time::Duration;
 
 /// What a busy shard sleeps by. While there is a timer of glommio's, however far off, each sleep of its executor takes two
 /// system calls more: one puts it into a ring, and one takes it out again.
-pub(super) struct BusyTimer(PollableFd<OwnedFd>);
+pub(crate) struct BusyTimer(PollableFd<OwnedFd>);
 
 impl BusyTimer {
-    pub(super) fn new() -> BusyTimer {
+    pub(crate) fn new() -> BusyTimer {
         let flags = TimerfdFlags::CLOEXEC | TimerfdFlags::NONBLOCK;
         let timer = timerfd_create(TimerfdClockId::Monotonic, flags).expect("there are descriptors left");
         BusyTimer(PollableFd::new(timer).expect("an executor runs this"))
@@ -22,7 +22,7 @@ impl BusyTimer {
     ///
     /// # Panics
     /// For no time at all: that switches the timer off, and the sleep would never end.
-    pub(super) async fn sleep(&self, time: Duration) {
+    pub(crate) async fn sleep(&self, time: Duration) {
         assert!(!time.is_zero(), "0 switches the timer off");
         let it_value = Timespec::try_from(time).expect("a time that a clock can show");
         let once = Itimerspec { it_interval: Timespec::default(), it_value };

@@ -1,0 +1,55 @@
+//! Messages to the control executor. They are defined here so that shards do not depend on `control`.
+
+use crate::machine::controller::{QuorumAsk, QuorumTold};
+use crate::machine::error::ErrorCode;
+use crate::machine::metadata::{Command, Registration, Reply};
+use crate::machine::partition::Leader;
+use futures_channel::oneshot;
+use std::net::TcpStream;
+
+/// A message to the control executor.
+pub enum ControlMessage {
+    /// Propose a metadata command. The result is sent once it is committed and every shard has applied it.
+    Propose {
+        /// The command.
+        command: Command,
+        /// When the proposal times out, in ms of the monotonic clock.
+        deadline_ms: u64,
+        /// Receives the result.
+        tell: oneshot::Sender<Result<Reply, ErrorCode>>,
+    },
+    /// Send a request to the quorum's leader, and retry until it responds.
+    Quorum {
+        /// The request.
+        ask: QuorumAsk,
+        /// When the request times out, in ms of the monotonic clock.
+        deadline_ms: u64,
+        /// Receives the response.
+        tell: oneshot::Sender<Result<QuorumTold, ErrorCode>>,
+    },
+    /// Log recovery has finished: register this process.
+    Recovered(Box<Registration>),
+    /// A shard has applied an image.
+    Applied {
+        /// The shard.
+        shard: usize,
+        /// The image's offset.
+        offset: Option<i64>,
+    },
+    /// Connect to a shard of another broker, to follow partitions that it leads.
+    Dial {
+        /// The broker, its shard and the lane.
+        leader: Leader,
+        /// This broker's epoch in the shard's image.
+        broker_epoch: i64,
+        /// Receives the socket, or `None` if the connection failed.
+        tell: oneshot::Sender<Option<TcpStream>>,
+    },
+    /// Begin a controlled shutdown.
+    Leave {
+        /// Notified when the broker has handed over its partitions.
+        tell: oneshot::Sender<()>,
+    },
+    /// End the executor.
+    Stop,
+}
