@@ -7,6 +7,8 @@ pub mod config;
 pub mod connection;
 pub mod consensus;
 pub mod controller;
+#[doc(hidden)]
+pub mod coordinator;
 pub mod deadlines;
 pub(crate) mod disk_space;
 pub mod error;
@@ -17,5 +19,9 @@ pub mod metadata;
 pub mod partition;
 pub mod peer;
 pub mod placement;
+#[doc(hidden)]
+pub mod replica;
 pub mod rows;
+#[doc(hidden)]
+pub mod shard;
 pub mod unsynced;

@@ -1,0 +1,118 @@
+//! Consumer groups as a [`StateMachine`] in `__consumer_offsets`.
+
+use super::{Output, StateMachine};
+use crate::machine::config::BrokerConfig;
+use crate::machine::error::ErrorCode;
+use crate::machine::group::{
+    Action, AppendId, CommittedOffset, Coordinator, GroupSettings, NO_TOPIC_ID, Now, Reply, Request,
+    StateRecord,
+};
+use crate::machine::metadata::{Delta, Image, OFFSETS_TOPIC};
+use crate::machine::replica::Time;
+use std::collections::BTreeMap;
+
+/// Within this time every shard has applied an image. A commit may come from a shard that knows its topic earlier.
+const IMAGE_LAG_MS_MAX: i64 = 60_000;
+
+fn clocks(now: Time) -> Now {
+    Now { monotonic_ms: now.ms(), wall_ms: now.wall_ms }
+}
+
+/// Whether an offset belongs to a topic that was deleted, even if its name was used again.
+fn is_of_deleted_topic(image: &Image, topic: &str, offset: &CommittedOffset) -> bool {
+    !image.topic_id(topic).is_some_and(|id| [NO_TOPIC_ID, id.into_bytes()].contains(&offset.topic_id))
+}
+
+impl StateMachine for Coordinator {
+    const TOPIC: &'static str = OFFSETS_TOPIC;
+    type Request = Request;
+    type Reply = Reply;
+
+    fn new(config: &BrokerConfig) -> Coordinator {
+        let int = |ms: u64| i32::try_from(ms).unwrap_or(i32::MAX);
+        Coordinator::new(GroupSettings {
+            min_session_timeout_ms: int(config.group_min_session_timeout_ms),
+            max_session_timeout_ms: int(config.group_max_session_timeout_ms),
+            max_size: config.group_max_size as usize,
+            offsets_commit_timeout_ms: config.offsets_commit_timeout_ms,
+            initial_rebalance_delay_ms: config.group_initial_rebalance_delay_ms,
+            offset_metadata_max: config.offset_metadata_max_bytes as usize,
+            offsets_retention_ms: i64::try_from(config.offsets_retention_ms).unwrap_or(i64::MAX),
+            offsets_retention_check_interval_ms: config.offsets_retention_check_interval_ms,
+            ..GroupSettings::default()
+        })
+    }
+
+    fn replay(&mut self, key: &[u8], value: Option<&[u8]>, timestamp_ms: i64) -> Result<(), String> {
+        self.load(key, value, timestamp_ms).map_err(|error| error.to_string())
+    }
+
+    fn activate(&mut self, now: Time, image: &Image) {
+        self.loaded(clocks(now));
+        // Topics may have been deleted while the partition had no active coordinator.
+        self.topics_deleted(clocks(now), &|topic, offset| is_of_deleted_topic(image, topic, offset));
+    }
+
+    fn handle(&mut self, now: Time, id: u64, mut request: Request, is_under_min_isr: bool) {
+        if is_under_min_isr && let Request::Fetch(fetch) = &mut request {
+            // Return the committed offsets instead of waiting for commits that cannot complete.
+            fetch.require_stable = false;
+        }
+        Coordinator::handle(self, clocks(now), id, request);
+    }
+
+    fn on_appended(&mut self, now: Time, id: u64, result: Result<(), ErrorCode>) {
+        self.appended(clocks(now), AppendId(id), result);
+    }
+
+    fn on_image(&mut self, now: Time, delta: &Delta) {
+        if delta.deleted.is_empty() {
+            return;
+        }
+        let deleted: BTreeMap<&str, [u8; 16]> =
+            delta.deleted.iter().map(|topic| (&*topic.name, topic.id.into_bytes())).collect();
+        let is_deleted = |topic: &str, offset: &CommittedOffset| {
+            deleted.get(topic).is_some_and(|id| [NO_TOPIC_ID, *id].contains(&offset.topic_id))
+        };
+        self.topics_deleted(clocks(now), &is_deleted);
+    }
+
+    fn tick(&mut self, now: Time, image: &Image) {
+        let is_deleted = |topic: &str, offset: &CommittedOffset| {
+            offset.commit_ms < now.wall_ms - IMAGE_LAG_MS_MAX && is_of_deleted_topic(image, topic, offset)
+        };
+        Coordinator::tick(self, clocks(now), &is_deleted);
+    }
+
+    fn next_deadline(&self) -> Option<u64> {
+        self.next_deadline_ms()
+    }
+
+    fn poll(&mut self) -> Option<Output<Reply>> {
+        Some(match self.next_action()? {
+            Action::Append { id, records } => Output::Append(id.0, records),
+            Action::Reply { token, reply } => Output::Reply(token, reply),
+        })
+    }
+
+    fn snapshot(&self, now: Time) -> Option<Vec<StateRecord>> {
+        self.live_state(clocks(now))
+    }
+
+    fn resign(&mut self, error: ErrorCode) {
+        Coordinator::resign(self, error);
+    }
+
+    fn reject(request: &Request, error: ErrorCode) -> Reply {
+        request.refuse(error)
+    }
+
+    /// A member without heartbeat responses would consider its session lost.
+    fn bypasses_snapshot(request: &Request) -> bool {
+        matches!(request, Request::Heartbeat(_))
+    }
+
+    fn check(&self) {
+        Coordinator::check(self);
+    }
+}

@@ -1,0 +1,333 @@
+//! One state machine during one leadership of its partition.
+
+use super::load::{Loader, Progress};
+use super::mutant::{self, Mutant};
+use super::snapshot::{Snapshots, batches};
+use super::{CoordinatorEffect, LoadId, LoadStep, Output, SnapshotPolicy, StateMachine};
+use crate::machine::error::ErrorCode;
+use crate::machine::group::StateRecord;
+use crate::machine::metadata::Delta;
+use crate::machine::replica::{
+    Acks, AppendOptions, AppendTiming, Host, Origin, Records, ReplicaManager, SegmentRead, Time,
+};
+use ringlog_storage::PartitionKey;
+use ringlog_storage::batch::BatchBuilder;
+use ringlog_storage::compression::Codec;
+use ringlog_storage::disk::is_damage;
+use ringlog_storage::store::PartitionIx;
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+
+/// The append id of a snapshot's batches. State machines count their ids up from zero.
+const SNAPSHOT_APPEND: u64 = u64::MAX;
+const LOAD_RETRY_MS: u64 = 1_000;
+
+pub(super) type Effects<M, H> =
+    VecDeque<CoordinatorEffect<<H as Host>::RequestToken, <M as StateMachine>::Reply>>;
+
+/// What a hosted state machine can reach during one input.
+pub(super) struct Context<'a, M: StateMachine, H: Host> {
+    pub now: Time,
+    pub replicas: &'a mut ReplicaManager<H>,
+    pub policy: SnapshotPolicy,
+    pub effects: &'a mut Effects<M, H>,
+}
+
+enum Phase {
+    Loading(Loader),
+    /// The load has failed, and starts again at this time.
+    Backoff(u64),
+    /// The log is replayed, but its end is not committed yet: another leader could still truncate it.
+    Uncommitted(Loader),
+    Active,
+    /// The log is corrupt, or the leadership is over.
+    Resigned,
+}
+
+pub(super) struct Hosted<M: StateMachine, H: Host> {
+    key: PartitionKey,
+    ix: PartitionIx,
+    leader_epoch: i32,
+    machine: M,
+    phase: Phase,
+    /// Only the first of a series of load failures is logged.
+    has_failed_to_load: bool,
+    /// The tokens of the requests that have no reply yet, by the id that the state machine knows.
+    requests: BTreeMap<u64, H::RequestToken>,
+    last_request: u64,
+    snapshots: Snapshots<M::Request>,
+}
+
+impl<M: StateMachine, H: Host> Hosted<M, H> {
+    /// Begins to load a partition, if it belongs to `M` and this broker leads it.
+    pub fn start(cx: &mut Context<'_, M, H>, ix: PartitionIx) -> Option<Hosted<M, H>> {
+        let partition =
+            cx.replicas.table().leader(ix).ok().filter(|partition| &*partition.topic == M::TOPIC)?;
+        let mut hosted = Hosted {
+            key: partition.key,
+            ix,
+            leader_epoch: partition.leader_epoch,
+            machine: M::new(cx.replicas.config()),
+            phase: Phase::Resigned,
+            has_failed_to_load: false,
+            requests: BTreeMap::new(),
+            last_request: 0,
+            snapshots: Snapshots::default(),
+        };
+        hosted.start_load(cx);
+        Some(hosted)
+    }
+
+    pub fn machine(&self) -> &M {
+        &self.machine
+    }
+
+    fn start_load(&mut self, cx: &mut Context<'_, M, H>) {
+        let id = LoadId { ix: self.ix, leader_epoch: self.leader_epoch, began_ns: cx.now.monotonic_ns };
+        self.phase = Phase::Loading(Loader::new(id, self.key, cx.replicas.store()));
+        cx.effects.push_back(CoordinatorEffect::Load(id));
+    }
+
+    pub fn is_loading(&self, id: LoadId) -> bool {
+        matches!(&self.phase, Phase::Loading(loader) if loader.id == id)
+    }
+
+    pub fn load_step(&mut self, cx: &mut Context<'_, M, H>) -> LoadStep {
+        let Phase::Loading(loader) = &mut self.phase else {
+            unreachable!("the runtime has checked the phase")
+        };
+        match loader.step(cx, &mut self.machine) {
+            Ok(Progress::Replayed) => return LoadStep::Continue,
+            Ok(Progress::NeedsRead(read)) => return LoadStep::Read(read),
+            Ok(Progress::AtEnd) => {
+                let end_offset = if mutant::on(Mutant::ServesEarly) { 0 } else { loader.end_offset };
+                cx.replicas.await_committed(cx.now, self.ix, end_offset);
+                self.phase = Phase::Uncommitted(loader.clone());
+            }
+            Err(error) => self.fail_load(cx, &error),
+        }
+        LoadStep::Done
+    }
+
+    pub fn on_load_read(
+        &mut self,
+        cx: &mut Context<'_, M, H>,
+        read: &SegmentRead,
+        result: io::Result<Vec<u8>>,
+    ) {
+        let Phase::Loading(loader) = &mut self.phase else {
+            unreachable!("the runtime has checked the phase")
+        };
+        match result {
+            Ok(batches) => loader.fill(batches),
+            Err(error) => {
+                // If the file is corrupt and another replica is in the ISR, that one takes over and loads the state.
+                cx.replicas.on_read_error(&self.key, read.offset, &read.segment, is_damage(&error));
+                self.fail_load(cx, &error);
+            }
+        }
+    }
+
+    fn fail_load(&mut self, cx: &mut Context<'_, M, H>, error: &io::Error) {
+        if !std::mem::replace(&mut self.has_failed_to_load, true) || is_damage(error) {
+            cx.effects.push_back(CoordinatorEffect::LoadFailed {
+                partition: self.key.partition,
+                error: error.to_string(),
+            });
+        }
+        if is_damage(error) {
+            self.resign(cx, ErrorCode::COORDINATOR_NOT_AVAILABLE);
+        } else {
+            self.machine = M::new(cx.replicas.config());
+            self.phase = Phase::Backoff(cx.now.ms() + LOAD_RETRY_MS);
+        }
+    }
+
+    /// All that was loaded is committed.
+    pub fn activate(&mut self, cx: &mut Context<'_, M, H>) {
+        let Phase::Uncommitted(loader) = std::mem::replace(&mut self.phase, Phase::Active) else {
+            unreachable!("a coordinator waits for the high watermark once, after loading")
+        };
+        self.snapshots.on_loaded(loader.start_offset, loader.bytes, cx.now.ms() + cx.policy.retention_ms);
+        self.machine.activate(cx.now, cx.replicas.image());
+        let duration_us = (cx.now.monotonic_ns - loader.id.began_ns) / 1_000;
+        cx.effects.push_back(CoordinatorEffect::Loaded { duration_us });
+        self.drain(cx, None);
+    }
+
+    pub fn resign(&mut self, cx: &mut Context<'_, M, H>, error: ErrorCode) {
+        self.phase = Phase::Resigned;
+        self.machine.resign(error);
+        self.release_requests(cx);
+        assert!(self.requests.is_empty(), "a state machine that resigns replies to every request");
+    }
+
+    pub fn handle(&mut self, cx: &mut Context<'_, M, H>, token: H::RequestToken, request: M::Request) {
+        self.last_request += 1;
+        self.requests.insert(self.last_request, token);
+        if self.snapshots.is_holding() && !M::bypasses_snapshot(&request) {
+            if self.snapshots.hold(self.last_request, request) {
+                self.release_requests(cx);
+            }
+            return;
+        }
+        self.machine.handle(cx.now, self.last_request, request, self.is_under_min_isr(cx));
+        self.drain(cx, None);
+    }
+
+    /// Handles the requests that a snapshot has held back. If its batches are already in the log, what these requests
+    /// append follows them. Otherwise the snapshot is abandoned.
+    pub fn release_requests(&mut self, cx: &mut Context<'_, M, H>) {
+        let is_under_min_isr = self.is_under_min_isr(cx);
+        for (id, request) in self.snapshots.release() {
+            self.machine.handle(cx.now, id, request, is_under_min_isr);
+        }
+        self.drain(cx, None);
+    }
+
+    fn is_under_min_isr(&self, cx: &Context<'_, M, H>) -> bool {
+        cx.replicas.table().get(self.ix).is_some_and(|partition| cx.replicas.is_under_min_isr(partition))
+    }
+
+    pub fn on_appended(
+        &mut self,
+        cx: &mut Context<'_, M, H>,
+        id: u64,
+        result: Result<AppendTiming, ErrorCode>,
+    ) {
+        if id == SNAPSHOT_APPEND {
+            self.snapshots.on_batch(result.is_ok());
+            return self.finish_snapshot(cx);
+        }
+        self.machine.on_appended(cx.now, id, result.map(|_| ()));
+        self.drain(cx, result.ok());
+        self.write_snapshot(cx);
+    }
+
+    pub fn on_image(&mut self, cx: &mut Context<'_, M, H>, delta: &Delta) {
+        self.machine.on_image(cx.now, delta);
+        self.drain(cx, None);
+    }
+
+    pub fn next_deadline(&self) -> Option<u64> {
+        match self.phase {
+            Phase::Backoff(until_ms) => Some(until_ms),
+            // Timers pause while requests are held back, because they may be waiting for those requests.
+            _ if self.snapshots.is_holding() => None,
+            _ => self.machine.next_deadline(),
+        }
+    }
+
+    pub fn tick(&mut self, cx: &mut Context<'_, M, H>) {
+        if self.next_deadline().is_none_or(|at_ms| cx.now.ms() < at_ms) {
+            return;
+        }
+        if let Phase::Backoff(_) = self.phase {
+            return self.start_load(cx);
+        }
+        self.machine.tick(cx.now, cx.replicas.image());
+        self.drain(cx, None);
+    }
+
+    /// Carries out the state machine's outputs. `timing` is that of the append that caused them.
+    fn drain(&mut self, cx: &mut Context<'_, M, H>, timing: Option<AppendTiming>) {
+        while let Some(output) = self.machine.poll() {
+            match output {
+                Output::Reply(id, reply) => {
+                    let token = self.requests.remove(&id).expect("a request gets one reply");
+                    cx.effects.push_back(CoordinatorEffect::Reply(token, reply, timing));
+                }
+                Output::Append(id, records) => {
+                    let bytes = self.append(cx, id, &records);
+                    self.snapshots.on_growth(bytes);
+                }
+            }
+        }
+    }
+
+    /// Appends records as one batch, and returns its size.
+    fn append(&self, cx: &mut Context<'_, M, H>, id: u64, records: &[StateRecord]) -> u64 {
+        assert!(matches!(self.phase, Phase::Active), "only an active coordinator appends");
+        assert!(self.is_current(cx.replicas), "a coordinator appends only during its own leadership");
+        let mut builder = BatchBuilder::new(Codec::None);
+        for record in records {
+            builder.push(record.timestamp_ms, Some(&record.key), record.value.as_deref(), &[]);
+        }
+        let batch = builder.build(0, 0);
+        let options = AppendOptions { acks: Acks::All, timeout_ms: 0, zstd_allowed: true };
+        cx.replicas.append(
+            cx.now,
+            &self.key,
+            Records { bytes: &batch, frame: None },
+            Origin::Coordinator(id),
+            options,
+        );
+        batch.len() as u64
+    }
+
+    fn is_current(&self, replicas: &ReplicaManager<H>) -> bool {
+        replicas.table().leader(self.ix).is_ok_and(|partition| partition.leader_epoch == self.leader_epoch)
+    }
+
+    /// Deletes the log before the last snapshot if its time is up, and begins a new snapshot if the log has grown enough.
+    pub fn check_snapshot(&mut self, cx: &mut Context<'_, M, H>, due_ms: u64) {
+        if let Some(offset) = self.snapshots.take_superseded(due_ms) {
+            cx.replicas.advance_start(self.ix, offset);
+        }
+        if self.snapshots.time_out(due_ms) {
+            self.release_requests(cx);
+        }
+        if self.snapshots.is_due(cx.policy) && !cx.replicas.is_read_only() && !self.is_under_min_isr(cx) {
+            self.snapshots.begin(due_ms + cx.replicas.config().offsets_commit_timeout_ms);
+            self.write_snapshot(cx);
+        }
+    }
+
+    /// Appends the snapshot once nothing is in flight. The state, the log end offset and the appends are taken in one step.
+    fn write_snapshot(&mut self, cx: &mut Context<'_, M, H>) {
+        if !self.snapshots.is_waiting_to_write() {
+            return;
+        }
+        let Some(records) = self.machine.snapshot(cx.now) else { return };
+        self.snapshots.on_write(cx.replicas.store().end_offset(self.ix), batches(&records).count());
+        for batch in batches(&records) {
+            self.append(cx, SNAPSHOT_APPEND, batch);
+        }
+        // An empty state has no batch to wait for.
+        self.finish_snapshot(cx);
+    }
+
+    fn finish_snapshot(&mut self, cx: &mut Context<'_, M, H>) {
+        let Some(result) = self.snapshots.take_result() else { return };
+        if let Some(base_offset) = result {
+            // The log before the previous snapshot goes now, even if its time is not up: the log must stay bounded.
+            if let Some(offset) = self.snapshots.take_superseded(u64::MAX) {
+                cx.replicas.advance_start(self.ix, offset);
+            }
+            cx.replicas.store_mut().roll(self.ix);
+            let end_offset = cx.replicas.store().end_offset(self.ix);
+            let offset = if mutant::on(Mutant::StateGoesToo) { end_offset } else { base_offset };
+            self.snapshots.supersede(offset, cx.now.ms() + cx.policy.retention_ms);
+        }
+        self.release_requests(cx);
+    }
+
+    pub fn check(&self, replicas: &ReplicaManager<H>) {
+        assert!(self.is_current(replicas), "a coordinator ends with its leadership");
+        assert!(
+            matches!(self.phase, Phase::Active) || self.requests.is_empty(),
+            "only an active coordinator defers replies"
+        );
+        self.machine.check();
+    }
+
+    #[cfg(test)]
+    pub fn unanswered_requests(&self) -> usize {
+        self.requests.len()
+    }
+
+    #[cfg(test)]
+    pub fn snapshots(&self) -> &Snapshots<M::Request> {
+        &self.snapshots
+    }
+}

@@ -1,0 +1,130 @@
+//! Hosts state machines that keep their state in an internal topic, as Kafka's coordinators do.
+//!
+//! Each partition of the topic that this shard leads has one [`StateMachine`]:
+//!
+//! ```text
+//! elected -> replay the log -> wait until all of it is committed -> serve requests -> resign
+//! ```
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `mod` | the [`StateMachine`] contract, and the runtime's effects |
+//! | `runtime` | starts and stops state machines, and routes requests and events to them |
+//! | `hosted` | one state machine: its requests and its appends |
+//! | `load` | replays a partition |
+//! | `snapshot` | rewrites the live state, so that the log before it can be deleted |
+//! | `groups` | consumer groups as a state machine |
+//! | `mutant` | deliberate bugs for the simulator |
+
+mod groups;
+mod hosted;
+mod load;
+#[cfg(feature = "mutants")]
+pub mod mutant;
+#[cfg(not(feature = "mutants"))]
+mod mutant;
+mod runtime;
+mod snapshot;
+
+pub use load::{LoadId, LoadStep};
+pub use runtime::CoordinatorRuntime;
+pub use snapshot::{HELD_REQUESTS_MAX, SnapshotPolicy};
+
+use crate::machine::config::BrokerConfig;
+use crate::machine::error::ErrorCode;
+use crate::machine::group::StateRecord;
+use crate::machine::metadata::{Delta, Image};
+use crate::machine::replica::{AppendTiming, Time};
+
+/// The state of one partition of an internal topic.
+///
+/// A state machine replies to every request exactly once, and not before the records that the reply depends on are
+/// committed. After each call that takes `&mut self`, the runtime drains [`poll`](Self::poll).
+pub trait StateMachine {
+    /// The internal topic.
+    const TOPIC: &'static str;
+    /// A client's request.
+    type Request;
+    /// The reply to it.
+    type Reply;
+
+    /// An empty state that is loading.
+    fn new(config: &BrokerConfig) -> Self;
+
+    /// Applies a record of the log while loading.
+    ///
+    /// # Errors
+    /// The record is invalid. It is logged and skipped.
+    fn replay(&mut self, key: &[u8], value: Option<&[u8]>, timestamp_ms: i64) -> Result<(), String>;
+
+    /// The whole log is replayed and committed: start serving.
+    fn activate(&mut self, now: Time, image: &Image);
+
+    /// Handles a request, in any phase. While `is_under_min_isr`, appends in flight do not complete.
+    fn handle(&mut self, now: Time, id: u64, request: Self::Request, is_under_min_isr: bool);
+
+    /// An append is committed, or it is not in the log and never will be.
+    fn on_appended(&mut self, now: Time, id: u64, result: Result<(), ErrorCode>);
+
+    /// The cluster's metadata has changed.
+    fn on_image(&mut self, now: Time, delta: &Delta);
+
+    /// Fires the timers that are due.
+    fn tick(&mut self, now: Time, image: &Image);
+
+    /// When [`tick`](Self::tick) is due, in ms of the monotonic clock.
+    fn next_deadline(&self) -> Option<u64>;
+
+    /// The next output.
+    fn poll(&mut self) -> Option<Output<Self::Reply>>;
+
+    /// Records that replay to the current state. `None` while an append is in flight.
+    fn snapshot(&self, now: Time) -> Option<Vec<StateRecord>>;
+
+    /// Fails all pending and future requests.
+    fn resign(&mut self, error: ErrorCode);
+
+    /// The reply that fails a request.
+    fn reject(request: &Self::Request, error: ErrorCode) -> Self::Reply;
+
+    /// Whether a request is handled even while a snapshot is being written. It must never append.
+    fn bypasses_snapshot(request: &Self::Request) -> bool;
+
+    /// Asserts every invariant.
+    fn check(&self);
+}
+
+/// An output of a [`StateMachine`].
+pub enum Output<R> {
+    /// Append these records as one batch, and report `on_appended` with this id.
+    Append(u64, Vec<StateRecord>),
+    /// The reply to the request with this id.
+    Reply(u64, R),
+}
+
+/// Work for the host of a [`CoordinatorRuntime`].
+pub enum CoordinatorEffect<T, R> {
+    /// Respond to the request with this token. The timing is that of the append that released the reply, if any.
+    Reply(T, R, Option<AppendTiming>),
+    /// Call `load_step` until it returns [`LoadStep::Done`]. Other work may run between the steps.
+    Load(LoadId),
+    /// A partition is loaded and serves requests.
+    Loaded {
+        /// The time since the load began.
+        duration_us: u64,
+    },
+    /// A partition could not be loaded. Unless its log is corrupt, the load is retried.
+    LoadFailed {
+        /// The partition.
+        partition: i32,
+        /// The cause.
+        error: String,
+    },
+    /// A record was skipped while loading.
+    InvalidRecord {
+        /// The partition.
+        partition: i32,
+        /// The cause.
+        error: String,
+    },
+}

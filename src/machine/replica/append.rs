@@ -1,0 +1,449 @@
+//! How a batch is appended and acknowledged.
+//!
+//! ```text
+//! append -> [queue] -> validate -> admit -> write to the log -> wait (see `acknowledged_at`) -> Effect::Appended
+//! ```
+//!
+//! A batch is copied once, from the request frame into the log. Only a queued batch keeps a handle to its frame.
+
+use super::queue::{Queued, Validity};
+use super::waits::{PendingAck, Waiter};
+use super::{
+    Ack, AppendError, AppendTiming, Effect, Host, Partition, ReplicaManager, Time, Until, Validation,
+};
+use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
+use crate::machine::budget::large_batch::{Capacity, SMALL_BYTES_MAX};
+use crate::machine::error::ErrorCode;
+use crate::machine::latency::Appended;
+use bytes::Bytes;
+use ringlog_storage::PartitionKey;
+use ringlog_storage::batch::{self, BatchInfo, Checked, Refusal, RefusalKind, Rules, TimestampType};
+use ringlog_storage::producer::{SequenceError, Verdict};
+use ringlog_storage::store::PartitionIx;
+
+/// With this many bytes on their way to the disk, producers of `ringlog.durability=async` topics wait for the disk too.
+const ASYNC_BACKLOG_BYTES_MAX: u64 = 16 << 20;
+
+/// The producer's `acks`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Acks {
+    /// `acks=0`.
+    None,
+    /// `acks=1`.
+    Leader,
+    /// `acks=all`.
+    All,
+}
+
+/// Where an append comes from, and where its result goes.
+pub enum Origin<T> {
+    /// A producer.
+    Client(T),
+    /// The partition's coordinator, with its id for the append. The topic's limits and the timeout do not apply.
+    Coordinator(u64),
+}
+
+/// The parameters of a produce request.
+#[derive(Clone, Copy, Debug)]
+pub struct AppendOptions {
+    /// Which replicas must have the batch.
+    pub acks: Acks,
+    /// How long to wait for followers.
+    pub timeout_ms: u64,
+    /// Whether the request's version permits zstd (KIP-110).
+    pub zstd_allowed: bool,
+}
+
+/// A record batch inside a request.
+#[derive(Clone, Copy)]
+pub struct Records<'a> {
+    /// The batch.
+    pub bytes: &'a [u8],
+    /// The shared buffer that contains it, if there is one.
+    pub frame: Option<&'a Bytes>,
+}
+
+impl Records<'_> {
+    /// A handle that can be kept. It is a copy only if the frame is not shared.
+    #[must_use]
+    pub fn to_bytes(self) -> Bytes {
+        self.frame.map_or_else(|| Bytes::copy_from_slice(self.bytes), |frame| frame.slice_ref(self.bytes))
+    }
+}
+
+pub(super) struct AppendRequest<H: Host> {
+    origin: Origin<H::AppendToken>,
+    options: AppendOptions,
+    received_ns: u64,
+}
+
+impl<H: Host> AppendRequest<H> {
+    fn is_client(&self) -> bool {
+        matches!(self.origin, Origin::Client(_))
+    }
+}
+
+/// A batch that is in the log: written just now, or found as a duplicate.
+struct Logged {
+    ack: Ack,
+    end_offset: i64,
+    bytes: usize,
+}
+
+/// Why a batch is not in the log.
+enum Failure {
+    /// The producer will send the same sequence numbers again.
+    Retriable(AppendError),
+    /// The producer will drop the batch.
+    Fatal(AppendError),
+    /// Its sequence numbers do not fit the log. That is fatal only if no other leader has continued the log.
+    OutOfSequence(AppendError),
+    /// It must be validated off the shard, by these rules.
+    Compressed(Rules),
+    /// The store is reading the log's last block, or truncating it. An event follows.
+    StoreBusy,
+}
+
+/// The acknowledgement rule: the offset that must pass a batch before its producer gets a response. `None` acknowledges
+/// it from memory.
+fn acknowledged_at(acks: Acks, is_replicated: bool, may_skip_disk: bool) -> Option<Until> {
+    match acks {
+        // The high watermark covers the leader's own disk too. It moves only while the ISR has min ISR members.
+        Acks::All if is_replicated => Some(Until::HighWatermark),
+        Acks::All | Acks::Leader if may_skip_disk => None,
+        Acks::All | Acks::Leader => Some(Until::Durable),
+        // There is no response, but the request stays in flight. That limits a producer that outruns the disk.
+        Acks::None => Some(Until::Durable),
+    }
+}
+
+impl<H: Host> ReplicaManager<H> {
+    /// Appends a batch as leader, behind all earlier requests for the partition.
+    pub fn append(
+        &mut self,
+        now: Time,
+        key: &PartitionKey,
+        records: Records<'_>,
+        origin: Origin<H::AppendToken>,
+        options: AppendOptions,
+    ) {
+        let ix = match self.table.find(key) {
+            Ok(partition) => partition.ix,
+            Err(error) => {
+                let Origin::Client(token) = origin else { panic!("a coordinator's partition is open") };
+                self.expect_retry(now, &key.topic.to_string(), key.partition, records.bytes);
+                return self.out.push(Effect::Appended(token, Err(error.into())));
+            }
+        };
+        let request = AppendRequest { origin, options, received_ns: now.monotonic_ns };
+        if self.queues.len(ix) > 0 {
+            return self.queues.push_back(ix, Queued::Append(request, records.to_bytes(), Validity::Unknown));
+        }
+        self.append_in_turn(now, ix, request, records, Validity::Unknown);
+    }
+
+    /// An [`Effect::Validate`] is done.
+    pub fn on_validated(
+        &mut self,
+        now: Time,
+        ix: PartitionIx,
+        id: u64,
+        result: Result<Checked<'static>, Refusal>,
+    ) {
+        self.queues.set_validity(ix, id, result);
+        self.resume_queue(now, ix);
+    }
+
+    /// Works through a partition's queue until it is empty or blocks again.
+    pub(crate) fn resume_queue(&mut self, now: Time, ix: PartitionIx) {
+        while let Some(queued) = self.queues.pop_ready(ix) {
+            match queued {
+                Queued::Deletion(deletion) => self.continue_deletion(now, ix, deletion),
+                Queued::Append(request, batch, validity) => {
+                    let records = Records { bytes: &batch, frame: Some(&batch) };
+                    if !self.append_in_turn(now, ix, request, records, validity) {
+                        return;
+                    }
+                }
+            }
+        }
+    }
+
+    /// Handles an append that has no other request ahead of it. Returns false if it blocks the queue.
+    fn append_in_turn(
+        &mut self,
+        now: Time,
+        ix: PartitionIx,
+        request: AppendRequest<H>,
+        records: Records<'_>,
+        validity: Validity,
+    ) -> bool {
+        match self.validate_and_write(now, ix, &request, records.bytes, &validity) {
+            Ok(logged) => self.acknowledge(now, ix, request, logged),
+            Err(Failure::Retriable(error)) => self.reject_retriable(now, ix, request, records.bytes, error),
+            Err(Failure::Fatal(error)) => self.out.respond(ix, request.origin, Err(error)),
+            Err(Failure::OutOfSequence(error)) => self.reject_if_still_leader(now, ix, request.origin, error),
+            Err(Failure::Compressed(rules)) => {
+                let (id, records) = (self.queues.next_validation_id(), records.to_bytes());
+                self.queues.push_front(ix, Queued::Append(request, records.clone(), Validity::Pending(id)));
+                self.out.push(Effect::Validate(Validation { ix, id, records, rules }));
+                return false;
+            }
+            Err(Failure::StoreBusy) => {
+                self.queues.push_front(ix, Queued::Append(request, records.to_bytes(), validity));
+                return false;
+            }
+        }
+        true
+    }
+
+    fn validate_and_write(
+        &mut self,
+        now: Time,
+        ix: PartitionIx,
+        request: &AppendRequest<H>,
+        records: &[u8],
+        validity: &Validity,
+    ) -> Result<Logged, Failure> {
+        let partition = self.table.leader(ix).map_err(|code| Failure::Retriable(code.into()))?;
+        let validated;
+        let batch = match validity {
+            Validity::Known(result) => result.as_ref(),
+            Validity::Pending(_) => unreachable!("a batch stays queued while it is being validated"),
+            Validity::Unknown => {
+                let rules = rules_for(partition, request);
+                if batch::peek(records).is_ok_and(|info| batch::needs_decompression(&info, &rules)) {
+                    return Err(Failure::Compressed(rules));
+                }
+                validated = batch::check(records, &rules, now.wall_ms);
+                validated.as_ref()
+            }
+        };
+        let batch = batch.map_err(|refusal| invalid(refusal, records))?;
+        let info = &batch.info;
+        if request.options.acks == Acks::All && !self.logs.has_min_isr(partition) {
+            return Err(Failure::Retriable(ErrorCode::NOT_ENOUGH_REPLICAS.into()));
+        }
+
+        let log_start_offset = self.logs.store.start_offset(ix);
+        let logged = |base_offset: i64, last_offset: i64, timestamp: i64, lsn, waited_for| {
+            let is_stamped = info.timestamp_type() == TimestampType::LogAppendTime;
+            let appended = Appended { lsn, taken_ns: request.received_ns, appended_ns: now.monotonic_ns };
+            let timing = AppendTiming { appended, waited_for };
+            let log_append_time_ms = if is_stamped { timestamp } else { -1 };
+            let ack = Ack { base_offset, log_append_time_ms, log_start_offset, timing };
+            Logged { ack, end_offset: last_offset + 1, bytes: info.size }
+        };
+        match self.check_sequence(now, partition, info) {
+            Verdict::Append => {}
+            // A duplicate waits like its original, which may still be in flight.
+            Verdict::Duplicate { base_offset, last_offset, timestamp } => {
+                let until = acknowledged_at(request.options.acks, partition.is_replicated, false);
+                return Ok(logged(base_offset, last_offset, timestamp, self.logs.last_lsn(), until));
+            }
+            Verdict::Refused(error) => {
+                return Err(Failure::OutOfSequence(AppendError::new(
+                    ErrorCode(error.code()),
+                    error.to_string(),
+                )));
+            }
+        }
+        self.admit(ix, request, info)?;
+        if self.logs.store.must_wait(ix) {
+            return Err(Failure::StoreBusy);
+        }
+
+        let partition = self.table.get_mut(ix).expect("it was found above");
+        let appended = self.logs.append(now, partition, batch);
+        let (bytes, count) = (info.size as u64, u64::try_from(info.record_count).unwrap_or(0));
+        partition.traffic.produced_bytes.update(|total| total + bytes);
+        partition.traffic.produced_records.update(|total| total + count);
+        self.out.produced = (self.out.produced.0 + bytes, self.out.produced.1 + count);
+
+        let is_async = partition.is_async();
+        let may_skip_disk = is_async
+            && is_within_flush_ms(now, partition, appended.base_offset)
+            && self.logs.store.wal().backlog_bytes() < ASYNC_BACKLOG_BYTES_MAX
+            && request.is_client();
+        let until = acknowledged_at(request.options.acks, partition.is_replicated, may_skip_disk);
+        if is_async {
+            // The high watermark may have moved with the append itself.
+            self.complete_waits(now, ix);
+        }
+        Ok(logged(appended.base_offset, appended.last_offset, info.max_timestamp, appended.lsn, until))
+    }
+
+    /// Responds now, or once the offset that [`acknowledged_at`] chose has passed the batch.
+    fn acknowledge(&mut self, now: Time, ix: PartitionIx, request: AppendRequest<H>, logged: Logged) {
+        let Logged { ack, end_offset, bytes } = logged;
+        let Some(until) = ack.timing.waited_for else { return self.out.respond(ix, request.origin, Ok(ack)) };
+        // As in Kafka, the timeout covers only the wait for followers.
+        let has_timeout = until == Until::HighWatermark && request.is_client();
+        let deadline_ms = has_timeout.then(|| now.ms() + request.options.timeout_ms);
+        let pending =
+            PendingAck { origin: request.origin, acks: request.options.acks, ack, request_bytes: bytes };
+        self.wait(now, ix, (until, end_offset), deadline_ms, Waiter::Append(pending));
+    }
+
+    /// Checks that the disk, the memory and the cluster's metadata level allow a batch.
+    fn admit(&self, ix: PartitionIx, request: &AppendRequest<H>, info: &BatchInfo) -> Result<(), Failure> {
+        let storage_error = |text| Failure::Retriable(AppendError::new(ErrorCode::KAFKA_STORAGE_ERROR, text));
+        if self.is_read_only() {
+            return Err(storage_error(
+                "The disk is full. Produce requests are rejected until space is freed.",
+            ));
+        }
+        if info.size as u64 > SMALL_BYTES_MAX && request.is_client() {
+            let identity = &self.metadata.identity;
+            let memory_bytes = identity.static_settings.get("ringlog.memory.total.bytes");
+            let capacity = Capacity {
+                metadata_level: self.metadata.image.metadata_level(),
+                memory_bytes: memory_bytes.and_then(|total| total.parse().ok()).unwrap_or(u64::MAX),
+                shards: identity.shards as u64,
+                disk_free_bytes: self.host.disk_headroom(),
+                backlog_bytes: self.logs.store.wal().backlog_bytes(),
+            };
+            let disk_bytes = capacity.admit(info.size as u64).map_err(|(code, message)| {
+                let is_retried =
+                    code != ErrorCode::MESSAGE_TOO_LARGE || is_retried(RefusalKind::TooLarge, info);
+                let error = AppendError::new(code, message);
+                if is_retried { Failure::Retriable(error) } else { Failure::Fatal(error) }
+            })?;
+            self.host.take_disk_headroom(disk_bytes);
+        }
+        if self.logs.store.is_offline(ix) {
+            return Err(storage_error("The partition is offline: its active segment cannot be read."));
+        }
+        Ok(())
+    }
+
+    /// Checks the sequence numbers of an idempotent producer. A log accepts any first batch of a producer that it does
+    /// not know, unless an earlier batch was rejected and will be retried (see [`expect_retry`](Self::expect_retry)).
+    fn check_sequence(&self, now: Time, partition: &Partition, info: &BatchInfo) -> Verdict {
+        if !info.has_producer_id() {
+            return Verdict::Append;
+        }
+        let store = &self.logs.store;
+        let result = store.judge(partition.ix, info);
+        if !matches!(result, Verdict::Append) || store.producers(partition.ix).knows(info.producer_id) {
+            return result;
+        }
+        let (found, producer) = (info.base_sequence, (info.producer_id, info.producer_epoch));
+        // The rejected request may have named the topic either way.
+        let names = [&*partition.topic, &partition.key.topic.to_string()];
+        let expected = self.host.with_awaited(|awaited| {
+            names
+                .iter()
+                .find_map(|name| awaited.before(now.ms(), (name, partition.key.partition, producer), found))
+        });
+        expected.map_or(result, |expected| Verdict::Refused(SequenceError::OutOfOrder { found, expected }))
+    }
+
+    /// Records that a batch was rejected with a retriable error, so that its producer's later batches do not overtake it.
+    /// `topic` is the name or id that the request used.
+    pub fn expect_retry(&self, now: Time, topic: &str, partition: i32, records: &[u8]) {
+        if let Some(info) =
+            batch::peek(records).ok().filter(|info| info.has_producer_id() && info.base_sequence >= 0)
+        {
+            let batches = (topic, partition, (info.producer_id, info.producer_epoch));
+            self.host.with_awaited(|awaited| awaited.refused(now.ms(), batches, info.base_sequence));
+        }
+    }
+
+    fn reject_retriable(
+        &mut self,
+        now: Time,
+        ix: PartitionIx,
+        request: AppendRequest<H>,
+        records: &[u8],
+        error: AppendError,
+    ) {
+        let partition = self.table.get(ix).expect("a deleted partition has no requests");
+        // A log that knows the producer enforces the order itself, and would never clear the expectation.
+        if batch::peek(records).is_ok_and(|info| !self.logs.store.producers(ix).knows(info.producer_id)) {
+            self.expect_retry(now, &partition.topic, partition.key.partition, records);
+        }
+        self.out.respond(ix, request.origin, Err(error));
+    }
+
+    /// Fails the queued requests of a partition. This closes the connection of an `acks=0` producer, which is its only
+    /// way to learn of a new leader.
+    pub(crate) fn fail_queue(&mut self, now: Time, ix: PartitionIx, error: ErrorCode) {
+        for queued in self.queues.take_all(ix) {
+            match queued {
+                Queued::Append(request, records, _) => {
+                    self.reject_retriable(now, ix, request, &records, error.into())
+                }
+                Queued::Deletion(deletion) => self.out.push(Effect::Completed(deletion.token, Err(error))),
+            }
+        }
+    }
+
+    /// Fails the queued requests of a deleted partition. An `acks=0` append succeeds: it came before the deletion, so its
+    /// records would be gone either way.
+    pub(super) fn fail_queue_of_deleted(&mut self, now: Time, partition: &Partition) {
+        let error = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+        let appended = Appended { lsn: 0, taken_ns: 0, appended_ns: 0 };
+        let timing = AppendTiming { appended, waited_for: None };
+        let dropped = Ack { base_offset: -1, log_append_time_ms: -1, log_start_offset: -1, timing };
+        for queued in self.queues.take_all(partition.ix) {
+            match queued {
+                Queued::Append(request, records, _) => {
+                    self.expect_retry(now, &partition.topic, partition.key.partition, &records);
+                    let result =
+                        if request.options.acks == Acks::None { Ok(dropped) } else { Err(error.into()) };
+                    self.out.respond(partition.ix, request.origin, result);
+                }
+                Queued::Deletion(deletion) => self.out.push(Effect::Completed(deletion.token, Err(error))),
+            }
+        }
+    }
+
+    /// The number of requests in a partition's queue.
+    pub fn queued(&self, ix: PartitionIx) -> usize {
+        self.queues.len(ix)
+    }
+}
+
+/// Records an append to an `async` topic, and returns whether every append that is not durable is younger than `flush.ms`.
+fn is_within_flush_ms(now: Time, partition: &mut Partition, base_offset: i64) -> bool {
+    partition.config.flush_ms.is_none_or(|flush_ms| {
+        partition.unsynced.appended(base_offset, now.ms());
+        partition.unsynced.may_answer(flush_ms, now.ms())
+    })
+}
+
+/// The topic's limits are for producers. A coordinator's batch is limited only by the WAL's frames, and its timestamps
+/// may be old.
+fn rules_for<H: Host>(partition: &Partition, request: &AppendRequest<H>) -> Rules {
+    let rules = Rules { zstd_allowed: request.options.zstd_allowed, ..partition.rules.clone() };
+    if request.is_client() {
+        return rules;
+    }
+    Rules {
+        from_coordinator: true,
+        max_message_bytes: LEVEL_2_MESSAGE_BYTES_MAX as usize,
+        before_max_ms: i64::MAX,
+        after_max_ms: i64::MAX,
+        ..rules
+    }
+}
+
+fn invalid(refusal: &Refusal, records: &[u8]) -> Failure {
+    let Refusal { kind, message, record_errors } = refusal.clone();
+    let error = AppendError { code: ErrorCode(refusal.code()), message: Some(message), record_errors };
+    match batch::peek(records).is_ok_and(|info| is_retried(kind, &info)) {
+        true => Failure::Retriable(error),
+        false => Failure::Fatal(error),
+    }
+}
+
+/// Whether producers resend an invalid batch's records under the same sequence numbers. They do if it was corrupted in
+/// transit, and the Java producer splits a batch that is too large.
+fn is_retried(kind: RefusalKind, info: &BatchInfo) -> bool {
+    match kind {
+        RefusalKind::Corrupt => true,
+        RefusalKind::TooLarge | RefusalKind::OpensTooLarge => info.record_count > 1,
+        _ => false,
+    }
+}

@@ -1,0 +1,340 @@
+//! Plans a consumer's read of one partition. Records in memory are returned at once; those in files are only located, so
+//! that the host can reserve memory before it reads them.
+
+use super::{Effect, Host, Partition, ReplicaManager};
+use crate::machine::error::ErrorCode;
+use crate::machine::fetch_session::{FetchParams, PartitionResult};
+use crate::machine::metadata::BrokerState;
+use ringlog_storage::PartitionKey;
+use ringlog_storage::chunk::ChunkSlice;
+use ringlog_storage::reader::ColdRecords;
+use ringlog_storage::store::{ColdRead, PartitionIx, ReadPlan};
+use std::sync::Arc;
+
+/// The most bytes that a response takes from active segments while the disk writes commits. The response holds that memory
+/// until its last read is done, and tail consumers need memory too. A client 100 ms away still gets 40 MB/s.
+const ACTIVE_SEGMENT_BYTES_MAX: usize = 4 << 20;
+
+/// What a fetch request says about its sender.
+#[derive(Clone, Default)]
+pub struct Consumer {
+    /// Identifies the request on this broker, by shard and number. A request may be planned more than once.
+    pub request: (usize, u64),
+    /// Whether followers serve it. A leader may have redirected it, whatever this broker's `replica.selector.class` is.
+    pub reads_followers: bool,
+    /// Its rack, if this broker redirects consumers to nearer replicas (KIP-392).
+    pub rack: Option<Arc<str>>,
+}
+
+/// One partition of a fetch request.
+#[derive(Clone, Copy)]
+pub struct PartitionFetch {
+    /// Its index in the request.
+    pub index: usize,
+    /// The partition.
+    pub key: PartitionKey,
+    /// Offset, size limit and epochs.
+    pub params: FetchParams,
+}
+
+/// How many more bytes a response may hold.
+#[derive(Clone, Copy)]
+pub struct FetchBudget {
+    bytes: usize,
+    active_segment_bytes: usize,
+    /// The response has no records yet, so the next batch is returned whatever its size.
+    is_empty: bool,
+}
+
+impl FetchBudget {
+    /// The budget of an empty response.
+    #[must_use]
+    pub fn new(max_bytes: usize) -> FetchBudget {
+        FetchBudget { bytes: max_bytes, active_segment_bytes: ACTIVE_SEGMENT_BYTES_MAX, is_empty: true }
+    }
+
+    /// What is left after a partition's read.
+    #[must_use]
+    pub fn after(self, read: &PartitionRead) -> FetchBudget {
+        let is_active = read.from_file.as_ref().is_some_and(|file| !file.segment.sealed);
+        FetchBudget {
+            bytes: self.bytes.saturating_sub(read.bytes),
+            active_segment_bytes: self.active_segment_bytes.saturating_sub(if is_active {
+                read.bytes
+            } else {
+                0
+            }),
+            is_empty: self.is_empty && read.bytes == 0,
+        }
+    }
+}
+
+/// Record batches on their way to a socket. The handle may be sent to another shard.
+pub enum RecordHandle {
+    /// In a tail chunk.
+    Tail(ChunkSlice),
+    /// In a mapping, or in a buffer that was read from a file.
+    Cold(ColdRecords),
+}
+
+impl RecordHandle {
+    /// The bytes. Only the kernel may read those of a mapping.
+    #[must_use]
+    pub fn as_bytes(&self) -> &[u8] {
+        match self {
+            RecordHandle::Tail(slice) => slice.as_bytes(),
+            RecordHandle::Cold(records) => records.as_bytes(),
+        }
+    }
+
+    /// The bytes of broker memory that it keeps in use. A mapping uses none.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        match self {
+            RecordHandle::Tail(slice) => slice.len(),
+            RecordHandle::Cold(records) => records.memory(),
+        }
+    }
+}
+
+/// Records that must still be read from a segment file. Any shard may read them.
+pub struct SegmentRead {
+    /// The partition.
+    pub key: PartitionKey,
+    /// The segment.
+    pub segment: ColdRead,
+    /// The first offset to read.
+    pub offset: i64,
+    /// The offset to stop at.
+    pub limit: i64,
+    /// The most bytes to return.
+    pub max_bytes: usize,
+    /// Whether a first batch above `max_bytes` is returned.
+    pub allows_oversized: bool,
+}
+
+/// The result of a [`PartitionFetch`].
+pub struct PartitionRead {
+    /// The partition's index in the request.
+    pub index: usize,
+    /// The partition's error.
+    pub error: ErrorCode,
+    /// The error holds only if this broker is still the leader: see [`ReplicaManager::confirm_leadership`].
+    pub needs_confirmation: bool,
+    /// The high watermark, or -1.
+    pub high_watermark: i64,
+    /// The log start offset, or -1.
+    pub log_start_offset: i64,
+    /// The last epoch that the consumer shares with this log, and its end offset (KIP-595).
+    pub diverging_epoch: Option<(i32, i64)>,
+    /// The replica to read from instead.
+    pub preferred_replica: Option<i32>,
+    /// The records.
+    pub records: Vec<RecordHandle>,
+    /// The records, if they must still be read.
+    pub from_file: Option<SegmentRead>,
+    /// The size of the records, or an upper bound before they are read.
+    pub bytes: usize,
+    /// The memory that they use, or will use.
+    pub memory: usize,
+    /// The partition has more records than fit, so waiting would not fill the response.
+    pub has_more: bool,
+}
+
+impl PartitionRead {
+    /// A result without records or offsets.
+    #[must_use]
+    pub fn error(index: usize, error: ErrorCode) -> PartitionRead {
+        PartitionRead {
+            index,
+            error,
+            needs_confirmation: false,
+            high_watermark: -1,
+            log_start_offset: -1,
+            diverging_epoch: None,
+            preferred_replica: None,
+            records: Vec::new(),
+            from_file: None,
+            bytes: 0,
+            memory: 0,
+            has_more: false,
+        }
+    }
+
+    /// Whether a long poll with these results responds now.
+    #[must_use]
+    pub fn satisfies(reads: &[PartitionRead], min_bytes: usize) -> bool {
+        let is_urgent = |read: &PartitionRead| {
+            read.has_more
+                || read.error.is_error()
+                || read.diverging_epoch.is_some()
+                || read.preferred_replica.is_some()
+        };
+        reads.iter().map(|read| read.bytes).sum::<usize>() >= min_bytes || reads.iter().any(is_urgent)
+    }
+
+    /// What the fetch session needs to know.
+    #[must_use]
+    pub fn for_session(&self) -> PartitionResult {
+        PartitionResult {
+            has_data: self.bytes > 0,
+            error: self.error,
+            high_watermark: self.high_watermark,
+            log_start_offset: self.log_start_offset,
+            has_preferred_replica: self.preferred_replica.is_some(),
+            has_diverging_epoch: self.diverging_epoch.is_some(),
+        }
+    }
+}
+
+impl<H: Host> ReplicaManager<H> {
+    /// Plans the read of a partition, up to its high watermark. `is_disk_busy` says whether commits are being written.
+    pub fn read(
+        &self,
+        fetch: &PartitionFetch,
+        consumer: &Consumer,
+        budget: FetchBudget,
+        is_disk_busy: impl FnOnce() -> bool,
+    ) -> PartitionRead {
+        let PartitionFetch { index, key, params } = *fetch;
+        let readable = self.table.find(&key).and_then(|partition| {
+            partition.check_epoch(params.current_leader_epoch)?;
+            self.check_readable(partition, consumer.reads_followers).map(|()| partition)
+        });
+        let partition = match readable {
+            Ok(partition) => partition,
+            Err(error) => return PartitionRead::error(index, error),
+        };
+        let (store, offset) = (&self.logs.store, params.fetch_offset);
+        let (log_start_offset, limit) = (store.start_offset(partition.ix), self.high_watermark(partition));
+        let empty = PartitionRead {
+            high_watermark: limit,
+            log_start_offset,
+            ..PartitionRead::error(index, ErrorCode::NONE)
+        };
+        // A newer leader may have what lies beyond this log.
+        let out_of_range = |is_beyond: bool| PartitionRead {
+            needs_confirmation: is_beyond && partition.is_replicated,
+            ..PartitionRead::error(index, ErrorCode::OFFSET_OUT_OF_RANGE)
+        };
+        if let Some(replica) = self.redirect(partition, consumer, offset) {
+            return PartitionRead { preferred_replica: Some(replica), ..empty };
+        }
+        if params.last_fetched_epoch > partition.leader_epoch {
+            // The consumer has read a deleted topic of the same name.
+            return out_of_range(true);
+        }
+        if let Some(diverging) = self.diverging_epoch(partition, &params) {
+            return PartitionRead { diverging_epoch: Some(diverging), ..empty };
+        }
+
+        let mut max_bytes = usize::try_from(params.max_bytes).unwrap_or(0).min(budget.bytes);
+        let plan = store.read(partition.ix, offset, limit, max_bytes);
+        if matches!(&plan, ReadPlan::Cold(segment) if !segment.sealed) && is_disk_busy() {
+            max_bytes = max_bytes.min(budget.active_segment_bytes);
+        }
+        match plan {
+            ReadPlan::OutOfRange => out_of_range(offset > log_start_offset),
+            ReadPlan::Empty => empty,
+            ReadPlan::Tail(tail) if tail.bytes <= max_bytes || budget.is_empty => PartitionRead {
+                bytes: tail.bytes,
+                memory: tail.bytes,
+                has_more: tail.end_offset < limit,
+                records: tail.slices.into_iter().map(RecordHandle::Tail).collect(),
+                ..empty
+            },
+            ReadPlan::Cold(segment) if max_bytes > 0 || budget.is_empty => {
+                let bytes = max_bytes.max(1).min(usize::try_from(segment.bytes).unwrap_or(usize::MAX));
+                // A read ends with its segment.
+                let has_more = segment.end < limit || segment.bytes > bytes as u64;
+                let memory = segment.memory_for(max_bytes);
+                let file =
+                    SegmentRead { key, segment, offset, limit, max_bytes, allows_oversized: budget.is_empty };
+                PartitionRead { bytes, memory, has_more, from_file: Some(file), ..empty }
+            }
+            ReadPlan::Tail(_) | ReadPlan::Cold(_) => PartitionRead { has_more: true, ..empty },
+        }
+    }
+
+    /// A read of a segment file has failed. Returns the error for the client. If the file is corrupt, another replica in
+    /// the ISR takes over.
+    pub fn on_read_error(
+        &mut self,
+        key: &PartitionKey,
+        offset: i64,
+        segment: &ColdRead,
+        is_corrupt: bool,
+    ) -> ErrorCode {
+        let Ok(partition) = self.table.find(key) else { return ErrorCode::UNKNOWN_TOPIC_OR_PARTITION };
+        let ix = partition.ix;
+        if offset < self.logs.store.start_offset(ix) {
+            // The records were deleted after the read was planned.
+            return ErrorCode::OFFSET_OUT_OF_RANGE;
+        }
+        if is_corrupt && self.logs.store.is_current(ix, segment) {
+            self.on_corrupt_records(ix, offset);
+        }
+        ErrorCode::KAFKA_STORAGE_ERROR
+    }
+
+    /// A partition cannot be read from `offset` on. If it has other replicas, this broker copies it from them again.
+    pub fn on_corrupt_records(&mut self, ix: PartitionIx, offset: i64) {
+        self.logs.replication.note_lost(ix, offset, &mut self.logs.actions);
+        self.out.push(Effect::Reschedule);
+    }
+
+    /// A follower serves consumers only while it is in the ISR. At a replica that is further behind, a consumer would wait
+    /// for long, or take the replica's log end for the leader's.
+    pub(super) fn check_readable(
+        &self,
+        partition: &Partition,
+        reads_followers: bool,
+    ) -> Result<(), ErrorCode> {
+        let is_in_sync_follower =
+            || self.is_in_isr(partition) && self.logs.replication.is_following(partition.ix);
+        partition
+            .check_leader()
+            .or_else(|error| if reads_followers && is_in_sync_follower() { Ok(()) } else { Err(error) })
+    }
+
+    /// Whether this broker's replica is in the ISR.
+    pub fn is_in_isr(&self, partition: &Partition) -> bool {
+        let record = self.metadata.image.partition(partition.key.topic, partition.key.partition);
+        record.is_some_and(|record| record.isr.contains(&self.metadata.identity.node_id))
+    }
+
+    /// The follower that a consumer should read from instead (KIP-392): one in its rack and in the ISR that has `offset`.
+    fn redirect(&self, partition: &Partition, consumer: &Consumer, offset: i64) -> Option<i32> {
+        let rack = consumer.rack.as_deref()?;
+        let is_in_rack = |id: i32| {
+            let broker =
+                self.metadata.image.broker(id).filter(|broker| broker.state == BrokerState::Unfenced);
+            broker.is_some_and(|broker| broker.rack.as_deref() == Some(rack))
+        };
+        // If another request returns with an offset that was redirected, the follower's copy may be corrupt.
+        let has_returned = offset < self.high_watermark(partition)
+            && partition
+                .redirected
+                .get()
+                .is_some_and(|(at, request)| at == offset && request != consumer.request);
+        // A follower would only send the consumer back for deleted records.
+        let is_deleted = offset < self.logs.store.start_offset(partition.ix);
+        if has_returned || is_deleted || is_in_rack(self.metadata.identity.node_id) {
+            return None;
+        }
+        let candidates = self.logs.leadership(partition)?.holders(offset).filter(|(id, _)| is_in_rack(*id));
+        let (replica, _) = candidates.max_by_key(|(_, end_offset)| *end_offset)?;
+        partition.redirected.set(Some((offset, consumer.request)));
+        Some(replica)
+    }
+
+    fn diverging_epoch(&self, partition: &Partition, params: &FetchParams) -> Option<(i32, i64)> {
+        if params.last_fetched_epoch < 0 {
+            return None;
+        }
+        let (store, ix) = (&self.logs.store, partition.ix);
+        let (epoch, end) =
+            store.epochs(ix).end_offset_for(params.last_fetched_epoch, store.end_offset(ix))?;
+        (epoch < params.last_fetched_epoch || end < params.fetch_offset).then_some((epoch, end))
+    }
+}

@@ -1,0 +1,60 @@
+//! What a [`ReplicaManager`](super::ReplicaManager) needs from the process that runs it: a shard, or the simulator.
+
+use crate::machine::awaited::Awaited;
+use crate::machine::partition::{Quotas, Settings};
+use ringlog_storage::store::LogSettings;
+use ringlog_storage::wal::writer::CommitBuffer;
+
+/// A reading of both clocks. Deadlines use the monotonic clock; timestamps and retention use the wall clock.
+#[derive(Clone, Copy, Debug)]
+pub struct Time {
+    /// Nanoseconds of a clock that never goes back.
+    pub monotonic_ns: u64,
+    /// Milliseconds since 1970.
+    pub wall_ms: i64,
+}
+
+impl Time {
+    /// The monotonic clock in ms.
+    #[must_use]
+    pub fn ms(self) -> u64 {
+        self.monotonic_ns / 1_000_000
+    }
+}
+
+/// The host's token types, and the state that all shards of a broker share.
+pub trait Host {
+    /// The memory of a WAL commit.
+    type Buffer: CommitBuffer;
+    /// Identifies a client's append.
+    type AppendToken: Clone;
+    /// Identifies a long poll, a DeleteRecords request, or another wait.
+    type WaitToken;
+    /// Identifies a request to a coordinator.
+    type RequestToken;
+
+    /// Whether the volume is down to its reserve.
+    fn is_disk_low(&self) -> bool;
+
+    /// The bytes that can be written before it is.
+    fn disk_headroom(&self) -> u64;
+
+    /// Subtracts a large batch from the headroom, so that other shards do not count on the same space.
+    fn take_disk_headroom(&self, bytes: u64);
+
+    /// Lends the rejected batches that idempotent producers will retry. Any shard may have rejected one.
+    fn with_awaited<T>(&self, access: impl FnOnce(&mut Awaited) -> T) -> T;
+
+    /// Lends the token buckets of the replication throttles, if they exist yet.
+    fn with_quotas(&self, access: impl FnOnce(&mut Quotas));
+
+    /// Lets the simulator use smaller windows than the broker's settings allow.
+    fn tune_replication(&self, settings: Settings) -> Settings {
+        settings
+    }
+
+    /// Lets the simulator use smaller segments than a topic's settings allow.
+    fn tune_log(&self, settings: LogSettings) -> LogSettings {
+        settings
+    }
+}

@@ -1,0 +1,101 @@
+//! The cluster's metadata as one shard sees it.
+
+use crate::machine::config::{BrokerConfig, Settings, TopicConfig};
+use crate::machine::metadata::{Image, Partition as PartitionRecord, Topic};
+use crate::machine::partition::{Role, ThrottleRates, ThrottledPartitions, shard_of};
+use ringlog_storage::PartitionKey;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+use uuid::Uuid;
+
+/// Which shard of which broker process a manager belongs to.
+#[derive(Clone, Debug)]
+pub struct ShardIdentity {
+    /// `node.id`.
+    pub node_id: i32,
+    /// Identifies the process.
+    pub incarnation: Uuid,
+    /// The shard's number.
+    pub shard: usize,
+    /// The broker's number of shards.
+    pub shards: usize,
+    /// The settings that the process was started with.
+    pub static_settings: Settings,
+}
+
+/// The current image, and what follows from it for this broker.
+pub(super) struct Metadata {
+    pub identity: ShardIdentity,
+    pub image: Arc<Image>,
+    pub config: Rc<BrokerConfig>,
+    /// Each topic's throttled leaders and followers. A list may name thousands of partitions, so it is parsed once per
+    /// image.
+    throttled: BTreeMap<Uuid, [ThrottledPartitions; 2]>,
+}
+
+impl Metadata {
+    pub fn new(identity: ShardIdentity, config: BrokerConfig) -> Metadata {
+        Metadata { identity, image: Arc::default(), config: Rc::new(config), throttled: BTreeMap::new() }
+    }
+
+    /// Returns the previous image.
+    pub fn replace_image(&mut self, image: &Arc<Image>) -> Arc<Image> {
+        self.throttled.clear();
+        std::mem::replace(&mut self.image, Arc::clone(image))
+    }
+
+    pub fn reload_config(&mut self) {
+        self.config =
+            Rc::new(self.image.broker_config(self.identity.node_id, &self.identity.static_settings));
+    }
+
+    pub fn topic_config(&self, topic: &Topic) -> Rc<TopicConfig> {
+        Rc::new(self.image.topic_config(topic, self.identity.node_id, &self.identity.static_settings))
+    }
+
+    pub fn throttle_rates(&self) -> ThrottleRates {
+        ThrottleRates::resolve(self.image.layers(self.identity.node_id, &self.identity.static_settings))
+    }
+
+    /// Whether this broker's replica is throttled as a leader, and as a follower.
+    pub fn is_throttled(&mut self, key: &PartitionKey) -> [bool; 2] {
+        let Some(topic) = self.image.topic(key.topic) else { return [false; 2] };
+        let resolve = || ThrottledPartitions::resolve(&topic.settings, self.identity.node_id);
+        let lists = self.throttled.entry(topic.id).or_insert_with(resolve);
+        lists.each_ref().map(|list| list.contains(key.partition))
+    }
+
+    /// The epoch of this broker's registration in an image.
+    pub fn broker_epoch(&self, image: &Image) -> Option<i64> {
+        image.broker(self.identity.node_id).map(|broker| broker.epoch)
+    }
+
+    /// Whether the registration in an image is this process's. Partitions given to another process with the same node
+    /// id are not this one's to lead or delete.
+    pub fn is_registered(&self, image: &Image) -> bool {
+        image
+            .broker(self.identity.node_id)
+            .is_some_and(|broker| broker.incarnation == self.identity.incarnation)
+    }
+
+    /// This broker's role in a partition.
+    pub fn role<'a>(&self, key: &PartitionKey, record: &'a PartitionRecord) -> Role<'a> {
+        let (image, me) = (&self.image, self.identity.node_id);
+        let is_replica = record.replicas.contains(&me);
+        match record.leader.and_then(|leader| image.broker(leader)) {
+            Some(leader) if leader.id == me && self.is_registered(image) => {
+                // From the same image as the ISR. The partition's own settings may not be updated yet.
+                let min_isr =
+                    image.topic(key.topic).map_or(usize::MAX, |topic| image.min_insync(topic, record));
+                Role::Leader { record, min_isr }
+            }
+            Some(leader) if leader.id != me && is_replica => {
+                let shard = shard_of(key, leader.capacity.cores.max(1) as usize);
+                Role::follower(record, me, (leader.id, shard))
+            }
+            _ if !is_replica && self.is_registered(image) => Role::Removed,
+            _ => Role::Idle,
+        }
+    }
+}

@@ -1,0 +1,303 @@
+//! The partitions of one shard: their logs, their roles, and every request that waits on an offset.
+//!
+//! To see how a produce is acknowledged, read `append`.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `mod` | [`ReplicaManager`]: its contract, time, and disk completions |
+//! | `effect`, `host` | its outputs, and what it needs from the process that runs it |
+//! | `metadata`, `table` | the image and the broker's settings; where each partition is |
+//! | `logs` | the store and replication; the only place that treats a single replica specially |
+//! | `roles` | applies an image: opens and closes partitions, and changes leaders |
+//! | `append`, `queue` | validates, appends and acknowledges batches; keeps blocked appends in order |
+//! | `waits`, `progress` | the wait lists, and what completes or fails their entries |
+//! | `fetch`, `offsets` | plans reads; answers ListOffsets and OffsetForLeaderEpoch |
+//! | `retention` | advances the log start offset: by time, by size, and for DeleteRecords |
+//! | `peers` | messages and file reads of replication |
+//! | `proposals` | requests to the controller: ISR changes, corrupt replicas, confirming leadership |
+
+mod append;
+mod effect;
+mod fetch;
+mod host;
+mod logs;
+mod metadata;
+mod offsets;
+mod peers;
+mod progress;
+mod proposals;
+mod queue;
+mod retention;
+mod roles;
+mod table;
+mod waits;
+
+pub use append::{Acks, AppendOptions, Origin, Records};
+pub use effect::{
+    Ack, AppendError, AppendTiming, CoordinatorEvent, Effect, FileCheck, FileRead, LogEvent, PeerEffect,
+    Validation,
+};
+pub use fetch::{Consumer, FetchBudget, PartitionFetch, PartitionRead, RecordHandle, SegmentRead};
+pub use host::{Host, Time};
+pub use metadata::ShardIdentity;
+pub use offsets::{OffsetLookup, TimestampTarget};
+pub use proposals::PROPOSAL_TIMEOUT_MS;
+pub use retention::FIRST_RETENTION_MS;
+pub use table::{Partition, PartitionTable, Place, TopicTraffic, TopicView, rules};
+pub use waits::Until;
+
+use crate::machine::config::BrokerConfig;
+use crate::machine::metadata::Image;
+use crate::machine::partition::Replication;
+use effect::Outbox;
+use logs::Logs;
+use metadata::Metadata;
+use proposals::Proposals;
+use queue::AppendQueues;
+use ringlog_storage::job::{JobId, Output};
+use ringlog_storage::store::{Event, PartitionIx, Store};
+use ringlog_storage::wal::writer::Submission;
+use std::rc::Rc;
+use std::sync::Arc;
+use waits::Waits;
+
+/// A hash map whose iteration order depends only on its history, so that the simulator is repeatable.
+type Map<K, V> = hashbrown::HashMap<K, V, foldhash::fast::FixedState>;
+
+/// The longest time between two calls of [`ReplicaManager::tick`].
+pub const TICK_INTERVAL_MS_MAX: u64 = 250;
+/// Request timeouts fire up to this much late. Many requests may wait, and each has a deadline of its own.
+pub const TIMEOUT_RESOLUTION_MS: u64 = 5;
+const SECOND_MS: u64 = 1_000;
+
+/// When periodic work is due, in ms of the monotonic clock.
+#[derive(Default)]
+struct Schedule {
+    last_tick_ms: u64,
+    each_second_ms: u64,
+    isr_check_ms: u64,
+    high_watermarks_ms: u64,
+    retention_ms: u64,
+}
+
+/// The replicas of one shard.
+///
+/// # Contract
+/// - Inputs are the methods that take `&mut self`. After one or more of them, call [`poll`](Self::poll) until it
+///   returns `None`.
+/// - The host decides when to group appends into a commit: it calls [`next_commit`](Self::next_commit), writes the
+///   commit durably, and reports [`on_commit`](Self::on_commit).
+/// - [`tick`](Self::tick) is due at [`next_deadline`](Self::next_deadline), and at least every
+///   [`TICK_INTERVAL_MS_MAX`].
+/// - Every token comes back in exactly one [`Effect::Appended`] or [`Effect::Completed`], unless it is cancelled.
+/// - Appends to one partition take effect in the order of the calls.
+pub struct ReplicaManager<H: Host> {
+    host: H,
+    metadata: Metadata,
+    table: PartitionTable,
+    logs: Logs<H::Buffer>,
+    queues: AppendQueues<H>,
+    waits: Waits<H>,
+    proposals: Proposals<H>,
+    schedule: Schedule,
+    out: Outbox<H>,
+}
+
+impl<H: Host> ReplicaManager<H> {
+    /// A manager over a recovered store. No partition is open before the first [`apply_image`](Self::apply_image).
+    pub fn new(
+        now: Time,
+        host: H,
+        identity: ShardIdentity,
+        config: BrokerConfig,
+        store: Store<H::Buffer>,
+    ) -> ReplicaManager<H> {
+        let replication = Replication::new(identity.node_id, host.tune_replication(logs::settings(&config)));
+        let retention_ms = now.ms() + retention::interval_ms(&config).min(FIRST_RETENTION_MS);
+        ReplicaManager {
+            host,
+            metadata: Metadata::new(identity, config),
+            table: PartitionTable::default(),
+            logs: Logs::new(store, replication),
+            queues: AppendQueues::default(),
+            waits: Waits::default(),
+            proposals: Proposals::default(),
+            schedule: Schedule { retention_ms, ..Schedule::default() },
+            out: Outbox::default(),
+        }
+    }
+
+    /// The next effect to carry out.
+    pub fn poll(&mut self, now: Time) -> Option<Effect<H>> {
+        loop {
+            if let Some(effect) = self.out.next_effect() {
+                return Some(effect);
+            }
+            if let Some((id, job)) = self.logs.store.next_job() {
+                return Some(Effect::Job(id, job));
+            }
+            let had_events = self.process_store_events(now);
+            self.logs.flush();
+            if !(self.process_replication_actions(now) || had_events) {
+                return None;
+            }
+        }
+    }
+
+    /// The next event for the coordinator of an internal partition.
+    pub fn next_coordinator_event(&mut self) -> Option<(PartitionIx, CoordinatorEvent)> {
+        self.out.next_coordinator_event()
+    }
+
+    /// All that was appended since the last commit, if the WAL has room for it.
+    pub fn next_commit(&mut self) -> Option<Submission<H::Buffer>> {
+        self.logs.store.next_commit()
+    }
+
+    /// A commit is durable.
+    pub fn on_commit(&mut self, now: Time, commit: u64) {
+        self.logs.store.commit_written(commit);
+        self.process_store_events(now);
+        self.complete_wal_waits(now);
+    }
+
+    /// An [`Effect::Job`] is done.
+    pub fn on_job(&mut self, now: Time, id: JobId, output: Output) {
+        self.logs.store.job_done(id, output);
+        self.process_store_events(now);
+    }
+
+    /// Returns whether there were any.
+    fn process_store_events(&mut self, now: Time) -> bool {
+        let mut any = false;
+        while let Some(event) = self.logs.store.next_event() {
+            any = true;
+            let (Event::Durable(ix)
+            | Event::BlockLoaded(ix)
+            | Event::Offline(ix)
+            | Event::Truncated(ix)
+            | Event::TruncationFailed(ix)) = event;
+            let Some(partition) = self.table.get_mut(ix) else { continue };
+            self.logs.on_store_event(now, partition, event);
+            match event {
+                Event::Durable(_) => self.complete_waits(now, ix),
+                Event::BlockLoaded(_) | Event::Offline(_) => self.resume_queue(now, ix),
+                Event::Truncated(_) | Event::TruncationFailed(_) => {
+                    // A replica does not become leader while it is being truncated.
+                    self.update_role(now, ix);
+                    self.resume_queue(now, ix);
+                }
+            }
+        }
+        any
+    }
+
+    /// Does what is due.
+    pub fn tick(&mut self, now: Time) {
+        let now_ms = now.ms();
+        self.schedule.last_tick_ms = now_ms;
+        self.logs.store.tick(now_ms);
+        self.expire_waits(now);
+        self.check_followers(now);
+        self.retry_isr_changes(now);
+        if now_ms >= self.schedule.each_second_ms {
+            self.schedule.each_second_ms = now_ms + SECOND_MS;
+            self.release_request_memory();
+        }
+        if now_ms >= self.schedule.high_watermarks_ms {
+            self.schedule.high_watermarks_ms = now_ms.saturating_add(self.config().watermark_interval_ms);
+            self.checkpoint_high_watermarks();
+        }
+        if now_ms >= self.schedule.retention_ms {
+            self.schedule.retention_ms = now_ms + retention::interval_ms(self.config());
+            self.apply_retention(now);
+        }
+    }
+
+    /// When [`tick`](Self::tick) is due, in ms of the monotonic clock.
+    pub fn next_deadline(&self) -> Option<u64> {
+        let earliest_timeout_ms = self.schedule.last_tick_ms + TIMEOUT_RESOLUTION_MS;
+        let deadlines = [
+            self.logs.store.next_deadline(),
+            self.replication().is_restless().then_some(self.schedule.isr_check_ms),
+            self.waits.next_deadline().map(|at| at.max(earliest_timeout_ms)),
+            self.proposals.next_deadline(),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+
+    /// Logs the high watermarks that have moved, so that they are known at once after a restart.
+    pub fn checkpoint_high_watermarks(&mut self) {
+        self.logs.replication.note_watermarks(&mut self.logs.store);
+    }
+
+    /// Prepares for a shutdown. Ends the periodic replica checks, because each may start a truncation that the
+    /// shutdown would have to wait for.
+    pub fn stop(&mut self) {
+        self.schedule.isr_check_ms = u64::MAX;
+        self.checkpoint_high_watermarks();
+    }
+
+    /// Whether appends are rejected for lack of disk space.
+    pub fn is_read_only(&self) -> bool {
+        self.host.is_disk_low() || self.logs.store.is_full()
+    }
+
+    /// The bytes and records appended as leader since the last call.
+    pub fn take_produced(&mut self) -> (u64, u64) {
+        std::mem::take(&mut self.out.produced)
+    }
+
+    /// The host.
+    pub fn host(&self) -> &H {
+        &self.host
+    }
+
+    /// The last image applied.
+    pub fn image(&self) -> &Arc<Image> {
+        &self.metadata.image
+    }
+
+    /// The broker's settings in that image.
+    pub fn config(&self) -> &Rc<BrokerConfig> {
+        &self.metadata.config
+    }
+
+    /// The topics and the open partitions.
+    pub fn table(&self) -> &PartitionTable {
+        &self.table
+    }
+
+    /// The store.
+    pub fn store(&self) -> &Store<H::Buffer> {
+        &self.logs.store
+    }
+
+    /// The store, for what does not change the records of a log: disk shares, checkpoints, rolling segments.
+    pub fn store_mut(&mut self) -> &mut Store<H::Buffer> {
+        &mut self.logs.store
+    }
+
+    /// The state of the partitions that have several replicas.
+    pub fn replication(&self) -> &Replication {
+        &self.logs.replication
+    }
+
+    /// The offset below which consumers may read.
+    pub fn high_watermark(&self, partition: &Partition) -> i64 {
+        self.logs.offset(partition, Until::HighWatermark)
+    }
+
+    /// Whether this broker leads a partition with fewer replicas in the ISR than `min.insync.replicas`.
+    pub fn is_under_min_isr(&self, partition: &Partition) -> bool {
+        partition.is_leader && !self.logs.has_min_isr(partition)
+    }
+
+    /// Asserts every invariant. It walks all state, so only tests and the simulator call it.
+    pub fn check(&self) {
+        self.table.check();
+        self.logs.check(&self.table);
+        self.queues.check(&self.table);
+        self.waits.check(&self.table);
+    }
+}

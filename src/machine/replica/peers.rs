@@ -1,0 +1,163 @@
+//! Connects [`Replication`](crate::machine::partition::Replication) to the host's connections and files, and to the other
+//! parts of the manager.
+
+use super::logs::Logs;
+use super::{Effect, FileCheck, FileRead, Host, LogEvent, PeerEffect, ReplicaManager, Time};
+use crate::machine::metadata::BrokerState;
+use crate::machine::partition::{Action, Ask, Broken, Delays, Head, LOOK_MS, Leader, Tell};
+use bytes::Bytes;
+use ringlog_storage::PartitionKey;
+use ringlog_storage::disk::is_damage;
+use ringlog_storage::store::{ColdRead, PartitionIx};
+use std::io;
+
+impl<H: Host> ReplicaManager<H> {
+    /// The broker epoch that connections to leaders must carry.
+    pub fn broker_epoch(&self) -> Option<i64> {
+        self.metadata.broker_epoch(&self.metadata.image)
+    }
+
+    /// The connection to a leader was opened or closed.
+    pub fn on_leader_connection(&mut self, leader: Leader, is_open: bool) {
+        self.logs.replication.connected(leader, is_open, &self.logs.store);
+    }
+
+    /// A leader has sent records.
+    pub fn on_leader_records(&mut self, now: Time, leader: Leader, head: Head, records: &[u8]) {
+        let Logs { store, replication, actions } = &mut self.logs;
+        replication.take_records(leader, head, records, (store, now.wall_ms), actions);
+    }
+
+    /// A leader has sent a message.
+    pub fn on_leader_message(&mut self, leader: Leader, message: &Tell) {
+        let Logs { store, replication, actions } = &mut self.logs;
+        replication.take_told(leader, message, store, actions);
+    }
+
+    /// A follower has connected. The host gives each connection a new number.
+    pub fn on_follower_connected(&mut self, connection: u64, node_id: i32, broker_epoch: i64) {
+        self.logs.replication.accepted(connection, node_id, broker_epoch);
+    }
+
+    /// A follower has sent a message.
+    ///
+    /// # Errors
+    /// The message violates the protocol: close the connection.
+    pub fn on_follower_message(&mut self, now: Time, connection: u64, message: Ask) -> Result<(), Broken> {
+        let Logs { store, replication, actions } = &mut self.logs;
+        let find = |key: &PartitionKey| self.table.find(key).ok().map(|partition| partition.ix);
+        replication.take_asked((now.ms(), connection), message, find, store, actions)
+    }
+
+    /// A follower's connection has closed.
+    pub fn on_follower_disconnected(&mut self, now: Time, connection: u64) {
+        self.logs.replication.ended(now.ms(), connection);
+    }
+
+    /// A [`PeerEffect::ReadFile`] has returned batches and their end offset, or has failed.
+    pub fn on_file_read(&mut self, now: Time, read: &FileRead, result: io::Result<(Bytes, i64)>) {
+        let FileRead { to, head, ix, offset, .. } = *read;
+        let is_current = self.is_current(ix, &read.read, offset);
+        let Logs { store, replication, actions } = &mut self.logs;
+        match result {
+            Ok((records, end_offset)) if is_current => {
+                replication.file_read(to, head, Some((end_offset, records.len() as u64)), store);
+                // Earlier messages for this follower must leave first.
+                self.process_replication_actions(now);
+                self.out.push(Effect::Peer(PeerEffect::SendFile(to, head, records)));
+            }
+            Err(error) if is_current && is_damage(&error) => {
+                replication.file_lost(to, head, (ix, offset), store, actions)
+            }
+            // The read is reported even if the partition is gone: the follower's next read waits for this one.
+            _ => replication.file_read(to, head, None, store),
+        }
+    }
+
+    /// A [`PeerEffect::CheckFile`] has found the batch corrupt.
+    pub fn on_corrupt_file(&mut self, check: &FileCheck) {
+        if self.is_current(check.ix, &check.read, check.offset) {
+            self.on_corrupt_records(check.ix, check.offset);
+        }
+    }
+
+    /// Whether the result of a file read can be trusted: the log was not truncated or deleted in the meantime.
+    fn is_current(&self, ix: PartitionIx, read: &ColdRead, offset: i64) -> bool {
+        let store = &self.logs.store;
+        self.table.get(ix).is_some() && store.is_current(ix, read) && offset >= store.start_offset(ix)
+    }
+
+    /// The replication delays measured since the last call.
+    pub fn take_replication_delays(&mut self) -> Delays {
+        self.logs.replication.take_delays()
+    }
+
+    /// Finds followers that must leave or may join an ISR, refills the throttles, and reports corrupt replicas.
+    pub(crate) fn check_followers(&mut self, now: Time) {
+        let has_room = !self.is_read_only();
+        let Logs { store, replication, actions } = &mut self.logs;
+        replication.set_room(has_room, (store, now.wall_ms), actions);
+        if !replication.is_restless() || now.ms() < self.schedule.isr_check_ms {
+            return;
+        }
+        self.schedule.isr_check_ms = now.ms() + LOOK_MS;
+        let unfenced_epoch = |id: i32| {
+            let broker =
+                self.metadata.image.broker(id).filter(|broker| broker.state == BrokerState::Unfenced)?;
+            Some(broker.epoch)
+        };
+        replication.look(now.ms(), unfenced_epoch, store, actions);
+        if replication.uses_quotas() {
+            self.host.with_quotas(|quotas| replication.settle_quotas(now.ms(), quotas));
+            replication.resume_throttled((store, now.wall_ms), actions);
+        }
+        self.report_corrupt_replicas(now);
+    }
+
+    /// Returns whether there were any.
+    pub(super) fn process_replication_actions(&mut self, now: Time) -> bool {
+        if self.logs.actions.is_empty() {
+            return false;
+        }
+        let mut isr_changes = Vec::new();
+        for action in std::mem::take(&mut self.logs.actions) {
+            let effect = match action {
+                Action::Dial(leader) => PeerEffect::Connect(leader),
+                Action::HangUp(leader) => PeerEffect::Disconnect(leader),
+                Action::Ask(leader, message) => PeerEffect::SendToLeader(leader, message),
+                Action::Tell(to, message) => PeerEffect::SendToFollower(to, message),
+                Action::Records { to, head, slices } => PeerEffect::SendTail(to, head, slices),
+                Action::ReadFile { to, head, ix, read, offset, limit, max_bytes } => {
+                    PeerEffect::ReadFile(Box::new(FileRead { to, head, ix, read, offset, limit, max_bytes }))
+                }
+                Action::CheckFile { ix, read, offset, epoch } => {
+                    PeerEffect::CheckFile(Box::new(FileCheck { ix, read, offset, epoch }))
+                }
+                Action::Watermark(ix) => {
+                    self.complete_waits(now, ix);
+                    continue;
+                }
+                Action::ChangeIsr(change) => {
+                    isr_changes.push(change);
+                    continue;
+                }
+                Action::Lost(ix, offset) => {
+                    if let Some(found) = self.table.get(ix) {
+                        let (topic, partition) = (found.topic.clone(), found.key.partition);
+                        self.out.push(Effect::Log(LogEvent::CorruptReplica { topic, partition, offset }));
+                    }
+                    continue;
+                }
+            };
+            self.out.push(Effect::Peer(effect));
+        }
+        self.propose_isr_changes(isr_changes);
+        true
+    }
+
+    /// Lets tests drive replication without an image.
+    #[cfg(test)]
+    pub(crate) fn assign(&mut self, ix: PartitionIx, role: crate::machine::partition::Role<'_>) {
+        self.logs.replication.assign(ix, role, &mut self.logs.store, &mut self.logs.actions);
+    }
+}

@@ -1,0 +1,228 @@
+//! A shard's requests to the controller.
+//!
+//! **Confirming leadership.** A leader may have been replaced without knowing it, after a pause or a network partition.
+//! Its acknowledgements stay safe, because they need the followers. But a non-retriable error that is based on its stale
+//! log would make a client give up or reset. Such an error is held back until a barrier has passed through the
+//! controller; after that, the image is at least as new as the request.
+
+use super::{AppendError, Effect, Host, Origin, ReplicaManager, Time};
+use crate::machine::error::ErrorCode;
+use crate::machine::metadata::{Command, IsrChange, Reply};
+use ringlog_storage::PartitionKey;
+use ringlog_storage::store::PartitionIx;
+use std::collections::{BTreeMap, VecDeque};
+
+/// The timeout of a proposal whose request has none. It is the default request timeout of Kafka's clients.
+pub const PROPOSAL_TIMEOUT_MS: u64 = 30_000;
+const ISR_RETRY_MS: u64 = 100;
+const CORRUPTION_REPORT_INTERVAL_MS: u64 = 1_000;
+const BARRIER_TIMEOUT_MS: u64 = 1_000;
+/// After a failed barrier, confirmations fail at once for this long: a consumer has other partitions to read.
+const BARRIER_BACKOFF_MS: u64 = 5_000;
+
+enum Proposal<H: Host> {
+    ChangeIsr(Vec<IsrChange>),
+    ReportCorruption,
+    Barrier(Vec<Unconfirmed<H>>),
+}
+
+/// What waits for a barrier.
+enum Unconfirmed<H: Host> {
+    Rejection { ix: PartitionIx, leader_epoch: i32, origin: Origin<H::AppendToken>, error: AppendError },
+    Host(H::WaitToken),
+}
+
+pub(super) struct Proposals<H: Host> {
+    last_id: u64,
+    in_flight: BTreeMap<u64, Proposal<H>>,
+    /// ISR changes with an unknown result, by the time of their retry.
+    isr_retries: VecDeque<(u64, Vec<IsrChange>)>,
+    /// `u64::MAX` while a report is in flight.
+    next_corruption_report_ms: u64,
+    /// What came after the barrier in flight was sent, and so needs the next one. `None` if none is in flight.
+    next_barrier: Option<Vec<Unconfirmed<H>>>,
+    barrier_backoff_until_ms: u64,
+}
+
+impl<H: Host> Default for Proposals<H> {
+    fn default() -> Proposals<H> {
+        Proposals {
+            last_id: 0,
+            in_flight: BTreeMap::new(),
+            isr_retries: VecDeque::new(),
+            next_corruption_report_ms: 0,
+            next_barrier: None,
+            barrier_backoff_until_ms: 0,
+        }
+    }
+}
+
+impl<H: Host> Proposals<H> {
+    fn start(&mut self, proposal: Proposal<H>, command: Command, timeout_ms: u64) -> Effect<H> {
+        self.last_id += 1;
+        self.in_flight.insert(self.last_id, proposal);
+        Effect::Propose { id: self.last_id, command, timeout_ms }
+    }
+
+    fn start_barrier(&mut self, waiting: Vec<Unconfirmed<H>>) -> Effect<H> {
+        self.next_barrier = Some(Vec::new());
+        // The controller serves a command without records by a Raft ReadIndex, and only for a registered process. This
+        // one is understood by every released controller.
+        let barrier = Command::CreateTopics { topics: Vec::new(), validate_only: true };
+        self.start(Proposal::Barrier(waiting), barrier, BARRIER_TIMEOUT_MS)
+    }
+
+    pub fn next_deadline(&self) -> Option<u64> {
+        self.isr_retries.front().map(|(at_ms, _)| *at_ms)
+    }
+}
+
+fn key_of(change: &IsrChange) -> PartitionKey {
+    PartitionKey { topic: change.topic, partition: change.index }
+}
+
+impl<H: Host> ReplicaManager<H> {
+    /// An [`Effect::Propose`] has its result.
+    pub fn on_proposal(&mut self, now: Time, id: u64, result: Result<Reply, ErrorCode>) {
+        match self.proposals.in_flight.remove(&id).expect("a proposal has one result") {
+            Proposal::ChangeIsr(changes) => self.on_isr_result(now, changes, result),
+            // The next image shows what the controller has decided.
+            Proposal::ReportCorruption => {
+                self.proposals.next_corruption_report_ms = now.ms() + CORRUPTION_REPORT_INTERVAL_MS;
+            }
+            Proposal::Barrier(waiting) => {
+                self.on_barrier(now, waiting, matches!(result, Ok(Reply::Created(_))))
+            }
+        }
+    }
+
+    /// Proposes those changes whose leader epoch is still current.
+    pub(super) fn propose_isr_changes(&mut self, mut changes: Vec<IsrChange>) {
+        changes.retain(|change| self.table.find_leader(&key_of(change), change.leader_epoch).is_ok());
+        if !changes.is_empty()
+            && let Some(epoch) = self.broker_epoch()
+        {
+            let command = Command::ChangeIsr {
+                broker: self.metadata.identity.node_id,
+                epoch,
+                changes: changes.clone(),
+            };
+            self.out.push(self.proposals.start(Proposal::ChangeIsr(changes), command, PROPOSAL_TIMEOUT_MS));
+        }
+    }
+
+    fn on_isr_result(&mut self, now: Time, changes: Vec<IsrChange>, result: Result<Reply, ErrorCode>) {
+        let Ok(Reply::IsrChanged(Ok(results))) = result else {
+            // The change may have been committed. Until that is known, both the old and the new ISR count.
+            self.proposals.isr_retries.push_back((now.ms() + ISR_RETRY_MS, changes));
+            return self.out.push(Effect::Reschedule);
+        };
+        for (change, result) in changes.iter().zip(results) {
+            // A stale epoch means that a newer image is on its way, and it may contain this very change.
+            let is_stale =
+                |code| matches!(code, ErrorCode::INVALID_UPDATE_VERSION | ErrorCode::FENCED_LEADER_EPOCH);
+            if result.is_err_and(|error| !is_stale(error.code))
+                && let Ok(partition) = self.table.find(&key_of(change))
+            {
+                let logs = &mut self.logs;
+                logs.replication.refused(
+                    partition.ix,
+                    change.partition_epoch,
+                    &logs.store,
+                    &mut logs.actions,
+                );
+            }
+        }
+    }
+
+    pub(super) fn retry_isr_changes(&mut self, now: Time) {
+        while let Some((_, changes)) =
+            self.proposals.isr_retries.pop_front_if(|(at_ms, _)| *at_ms <= now.ms())
+        {
+            self.propose_isr_changes(changes);
+        }
+    }
+
+    /// Asks the controller to take this broker's corrupt replicas out of the ISR. The report is repeated, because other
+    /// replicas may have to catch up first.
+    pub(super) fn report_corrupt_replicas(&mut self, now: Time) {
+        if now.ms() < self.proposals.next_corruption_report_ms {
+            return;
+        }
+        let partitions: Vec<_> =
+            self.logs.replication.lost().map(|(_, key)| (key.topic, key.partition)).collect();
+        if !partitions.is_empty() {
+            self.proposals.next_corruption_report_ms = u64::MAX;
+            let (broker, epoch) = (self.metadata.identity.node_id, self.broker_epoch().unwrap_or(-1));
+            let command = Command::LoseRecords { broker, epoch, partitions };
+            self.out.push(self.proposals.start(Proposal::ReportCorruption, command, PROPOSAL_TIMEOUT_MS));
+        }
+    }
+
+    /// Completes `token` once every shard's image is at least as new as this call, or with NOT_LEADER_OR_FOLLOWER if the
+    /// controller cannot be reached. The offset in the result has no meaning.
+    pub fn confirm_leadership(&mut self, now: Time, token: H::WaitToken) {
+        self.await_barrier(now, Unconfirmed::Host(token));
+    }
+
+    /// Fails an append with a non-retriable error, once it is certain that no other broker has continued the log.
+    pub(crate) fn reject_if_still_leader(
+        &mut self,
+        now: Time,
+        ix: PartitionIx,
+        origin: Origin<H::AppendToken>,
+        error: AppendError,
+    ) {
+        match self
+            .table
+            .get(ix)
+            .filter(|partition| partition.is_replicated)
+            .map(|partition| partition.leader_epoch)
+        {
+            Some(leader_epoch) => {
+                self.await_barrier(now, Unconfirmed::Rejection { ix, leader_epoch, origin, error })
+            }
+            None => self.out.respond(ix, origin, Err(error)),
+        }
+    }
+
+    fn await_barrier(&mut self, now: Time, unconfirmed: Unconfirmed<H>) {
+        if now.ms() < self.proposals.barrier_backoff_until_ms {
+            self.resolve(unconfirmed, false);
+        } else if let Some(next) = &mut self.proposals.next_barrier {
+            next.push(unconfirmed);
+        } else {
+            self.out.push(self.proposals.start_barrier(vec![unconfirmed]));
+        }
+    }
+
+    fn on_barrier(&mut self, now: Time, mut waiting: Vec<Unconfirmed<H>>, has_passed: bool) {
+        let mut next = self.proposals.next_barrier.take().expect("one barrier is in flight");
+        if !has_passed {
+            self.proposals.barrier_backoff_until_ms = now.ms() + BARRIER_BACKOFF_MS;
+            waiting.append(&mut next);
+        }
+        waiting.into_iter().for_each(|unconfirmed| self.resolve(unconfirmed, has_passed));
+        if !next.is_empty() {
+            self.out.push(self.proposals.start_barrier(next));
+        }
+    }
+
+    fn resolve(&mut self, unconfirmed: Unconfirmed<H>, has_passed: bool) {
+        let not_leader = ErrorCode::NOT_LEADER_OR_FOLLOWER;
+        match unconfirmed {
+            Unconfirmed::Host(token) => {
+                self.out.push(Effect::Completed(token, has_passed.then_some(-1).ok_or(not_leader)))
+            }
+            Unconfirmed::Rejection { ix, leader_epoch, origin, error } => {
+                let is_leader =
+                    self.table.leader(ix).is_ok_and(|partition| partition.leader_epoch == leader_epoch);
+                self.out.respond(
+                    ix,
+                    origin,
+                    Err(if has_passed && is_leader { error } else { not_leader.into() }),
+                );
+            }
+        }
+    }
+}

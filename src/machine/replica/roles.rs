@@ -1,0 +1,174 @@
+//! Applies metadata images: opens and closes partitions, and changes their leaders and settings.
+
+use super::table::log_settings;
+use super::{
+    CoordinatorEvent, Effect, Host, Partition, PeerEffect, Place, ReplicaManager, Time, TopicView, logs,
+};
+use crate::machine::error::ErrorCode;
+use crate::machine::metadata::{Delta, Image, PartitionDelta, Topic};
+use crate::machine::partition::shard_of;
+use ringlog_storage::PartitionKey;
+use ringlog_storage::store::PartitionIx;
+use std::rc::Rc;
+use std::sync::Arc;
+
+impl<H: Host> ReplicaManager<H> {
+    /// Applies a newer image, and returns how it differs from the previous one.
+    pub fn apply_image(&mut self, now: Time, image: &Arc<Image>) -> Delta {
+        let before = self.metadata.replace_image(image);
+        let delta = Delta::between(&before, image);
+        let config_changed =
+            delta.cluster_settings || delta.broker_settings.contains(&self.metadata.identity.node_id);
+        if config_changed || before.offset().is_none() {
+            self.reload_config();
+        }
+        for topic in &delta.deleted {
+            self.close_topic(now, topic);
+        }
+        for topic in &delta.created {
+            self.open_topic(topic).local().for_each(|ix| self.update_role(now, ix));
+        }
+        for change in &delta.changed {
+            let is_reassigned = |partition: &PartitionDelta| {
+                partition.before.as_ref().is_none_or(|before| before.replicas != partition.after.replicas)
+            };
+            if change.partitions.iter().any(is_reassigned) {
+                self.open_topic(&change.topic);
+            }
+            for partition in &change.partitions {
+                let key = PartitionKey { topic: change.topic.id, partition: partition.index };
+                if let Ok(ix) = self.table.find(&key).map(|partition| partition.ix) {
+                    self.update_role(now, ix);
+                }
+            }
+            if change.settings {
+                self.configure_topic(now, &change.topic);
+            }
+        }
+        if self.metadata.broker_epoch(&before) != self.metadata.broker_epoch(image) {
+            // A leader admits a follower to the ISR by the broker epoch of its connection.
+            self.out.push(Effect::Peer(PeerEffect::DisconnectAll));
+        }
+        if self.metadata.is_registered(&before) != self.metadata.is_registered(image) {
+            let all: Vec<PartitionIx> = self.table.partitions().map(|partition| partition.ix).collect();
+            all.into_iter().for_each(|ix| self.update_role(now, ix));
+        }
+        if config_changed {
+            image.topics().for_each(|topic| self.configure_topic(now, topic));
+        }
+        if self.replication().is_restless() {
+            self.out.push(Effect::Reschedule);
+        }
+        delta
+    }
+
+    fn reload_config(&mut self) {
+        self.metadata.reload_config();
+        self.logs.replication.configure(self.host.tune_replication(logs::settings(&self.metadata.config)));
+        self.logs.replication.set_throttle_rates(self.metadata.throttle_rates());
+    }
+
+    /// Locates a topic's partitions, and opens those of this shard. That includes replicas that were moved away while
+    /// the broker was down, so that their logs are deleted. A partition stays open until its topic is deleted.
+    fn open_topic(&mut self, topic: &Topic) -> Rc<TopicView> {
+        let config = self.metadata.topic_config(topic);
+        let identity = &self.metadata.identity;
+        let mut view = match self.table.topic(topic.id) {
+            Some(known) => TopicView::clone(known),
+            None => TopicView {
+                id: topic.id,
+                name: Rc::from(&*topic.name),
+                places: Vec::new(),
+                traffic: Rc::default(),
+            },
+        };
+        view.places.resize(topic.partitions.len(), Place::OtherBrokers);
+        for (index, record) in topic.partitions.iter().enumerate() {
+            let partition = i32::try_from(index).expect("partitions of a topic are bounded");
+            let key = PartitionKey { topic: topic.id, partition };
+            let shard = shard_of(&key, identity.shards);
+            let is_replica = record.replicas.contains(&identity.node_id);
+            view.places[index] = match view.places[index] {
+                Place::Local(ix) => Place::Local(ix),
+                _ if shard == identity.shard && (is_replica || self.logs.store.holds(&key)) => {
+                    let ix = self.logs.store.open(key, self.host.tune_log(log_settings(&config)));
+                    self.table.insert(Partition::new(key, ix, &view, &config));
+                    Place::Local(ix)
+                }
+                _ if is_replica => Place::Shard(shard),
+                _ => Place::OtherBrokers,
+            };
+        }
+        self.table.insert_topic(view);
+        Rc::clone(self.table.topic(topic.id).expect("it was just inserted"))
+    }
+
+    fn close_topic(&mut self, now: Time, topic: &Topic) {
+        let Some(view) = self.table.remove_topic(topic.id) else { return };
+        for ix in view.local() {
+            let partition = self.table.remove(ix);
+            if partition.is_leader && partition.has_coordinator() {
+                self.out.notify_coordinator(ix, CoordinatorEvent::Resigned);
+            }
+            self.fail_waits(ix, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+            self.fail_queue_of_deleted(now, &partition);
+            self.wake_polls(ix);
+            self.waits.remove(ix);
+            self.logs.delete(&partition);
+        }
+    }
+
+    fn configure_topic(&mut self, now: Time, topic: &Topic) {
+        let Some(view) = self.table.topic(topic.id).cloned() else { return };
+        let config = self.metadata.topic_config(topic);
+        for ix in view.local() {
+            self.table.get_mut(ix).expect("a local partition is open").configure(&config);
+            self.logs.store.configure(ix, self.host.tune_log(log_settings(&config)));
+            // Min ISR, durability and throttles are part of the role.
+            self.update_role(now, ix);
+        }
+    }
+
+    /// Gives a partition the role that the current image assigns, and releases the requests that can no longer succeed,
+    /// so that their clients find the new leader.
+    pub(super) fn update_role(&mut self, now: Time, ix: PartitionIx) {
+        let image = Arc::clone(&self.metadata.image);
+        let partition = self.table.get_mut(ix).expect("only an open partition has a role");
+        let key = partition.key;
+        let record = image.partition(key.topic, key.partition).expect("an open partition is in the image");
+        let role = self.metadata.role(&key, record);
+        let is_sole_replica = record.replicas == [self.metadata.identity.node_id];
+        let is_leader =
+            self.logs.assign(partition, role, is_sole_replica, || self.metadata.is_throttled(&key));
+
+        let was_leader = std::mem::replace(&mut partition.is_leader, is_leader);
+        let previous_epoch = std::mem::replace(&mut partition.leader_epoch, record.leader_epoch);
+        let has_changed = (was_leader, previous_epoch) != (is_leader, record.leader_epoch);
+        let has_coordinator = partition.has_coordinator();
+        let is_under_min_isr = is_leader && !self.logs.has_min_isr(partition);
+
+        if has_changed && was_leader {
+            if has_coordinator {
+                self.out.notify_coordinator(ix, CoordinatorEvent::Resigned);
+            }
+            // Requests survive into the very next epoch; in a later one another broker may have led in between. A
+            // coordinator's appends never survive, because its successor would not know about them.
+            if !is_leader || record.leader_epoch > previous_epoch + 1 || has_coordinator {
+                self.fail_waits(ix, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+                self.fail_queue(now, ix, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            }
+        }
+        if has_changed {
+            self.wake_polls(ix);
+        }
+        if has_changed && is_leader && has_coordinator {
+            self.out.notify_coordinator(ix, CoordinatorEvent::Elected);
+        }
+        if is_under_min_isr {
+            self.fail_unreplicated(ix, ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND);
+        }
+        if is_under_min_isr && has_coordinator {
+            self.out.notify_coordinator(ix, CoordinatorEvent::UnderMinIsr);
+        }
+    }
+}

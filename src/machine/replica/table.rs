@@ -1,0 +1,296 @@
+//! Where each partition is, and the settings and leader epoch of those on this shard.
+
+use super::Map;
+use crate::machine::config::{Compression, Durability, TimestampType, TopicConfig};
+use crate::machine::error::ErrorCode;
+use crate::machine::metadata::OFFSETS_TOPIC;
+use crate::machine::unsynced::Unsynced;
+use hashbrown::HashMap;
+use ringlog_storage::PartitionKey;
+use ringlog_storage::batch::{self, Rules};
+use ringlog_storage::compression::{Codec, DecodeLimits};
+use ringlog_storage::store::{LogSettings, PartitionIx};
+use std::cell::Cell;
+use std::rc::Rc;
+use uuid::Uuid;
+
+/// The internal topics that hold a coordinator's state.
+const COORDINATOR_TOPICS: &[&str] = &[OFFSETS_TOPIC];
+
+/// An open partition of this shard.
+pub struct Partition {
+    /// Topic id and index.
+    pub key: PartitionKey,
+    /// The topic's name.
+    pub topic: Rc<str>,
+    /// Its handle in the store.
+    pub ix: PartitionIx,
+    /// The topic's settings.
+    pub config: Rc<TopicConfig>,
+    /// The current leader epoch, whichever broker leads.
+    pub leader_epoch: i32,
+    /// Whether this broker leads in that epoch.
+    pub is_leader: bool,
+    /// Whether it has had several replicas since it was opened.
+    pub is_replicated: bool,
+    pub(super) rules: Rules,
+    /// Appends that were acknowledged from memory and are not durable yet, if `flush.ms` bounds them.
+    pub(super) unsynced: Unsynced,
+    /// The last fetch offset that was redirected to a follower, and the request that was.
+    pub(super) redirected: Cell<Option<(i64, (usize, u64))>>,
+    pub(super) traffic: Rc<TopicTraffic>,
+}
+
+impl Partition {
+    /// A partition that has no leader yet.
+    pub(super) fn new(
+        key: PartitionKey,
+        ix: PartitionIx,
+        topic: &TopicView,
+        config: &Rc<TopicConfig>,
+    ) -> Partition {
+        Partition {
+            key,
+            topic: Rc::clone(&topic.name),
+            ix,
+            config: Rc::clone(config),
+            leader_epoch: -1,
+            is_leader: false,
+            is_replicated: false,
+            rules: rules(config),
+            unsynced: Unsynced::default(),
+            redirected: Cell::new(None),
+            traffic: Rc::clone(&topic.traffic),
+        }
+    }
+
+    pub(super) fn configure(&mut self, config: &Rc<TopicConfig>) {
+        (self.rules, self.config) = (rules(config), Rc::clone(config));
+    }
+
+    /// Whether records count as written while they are only in memory.
+    #[must_use]
+    pub fn is_async(&self) -> bool {
+        self.config.durability == Durability::Async
+    }
+
+    /// Whether it holds a coordinator's state. Retention never deletes that.
+    #[must_use]
+    pub fn has_coordinator(&self) -> bool {
+        COORDINATOR_TOPICS.contains(&&*self.topic)
+    }
+
+    /// # Errors
+    /// NOT_LEADER_OR_FOLLOWER if this broker is not the leader.
+    pub fn check_leader(&self) -> Result<(), ErrorCode> {
+        if self.is_leader { Ok(()) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
+    }
+
+    /// Compares a client's leader epoch, or -1 for none, with the current one (KIP-320).
+    pub(super) fn check_epoch(&self, epoch: i32) -> Result<(), ErrorCode> {
+        match epoch {
+            -1 => Ok(()),
+            epoch if epoch < self.leader_epoch => Err(ErrorCode::FENCED_LEADER_EPOCH),
+            epoch if epoch > self.leader_epoch => Err(ErrorCode::UNKNOWN_LEADER_EPOCH),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A topic, and where each of its partitions is.
+#[derive(Clone)]
+pub struct TopicView {
+    /// The topic's id.
+    pub id: Uuid,
+    /// The topic's name.
+    pub name: Rc<str>,
+    /// By partition index.
+    pub places: Vec<Place>,
+    /// The topic's traffic on this shard.
+    pub traffic: Rc<TopicTraffic>,
+}
+
+impl TopicView {
+    /// Where a partition is. `None` if the topic has no such partition.
+    #[must_use]
+    pub fn place(&self, partition: i32) -> Option<Place> {
+        self.places.get(usize::try_from(partition).ok()?).copied()
+    }
+
+    /// The partitions that are open on this shard.
+    pub fn local(&self) -> impl Iterator<Item = PartitionIx> {
+        self.places.iter().filter_map(|place| match place {
+            Place::Local(ix) => Some(*ix),
+            Place::Shard(_) | Place::OtherBrokers => None,
+        })
+    }
+}
+
+/// Where a partition is.
+#[derive(Clone, Copy, Debug)]
+pub enum Place {
+    /// On this shard.
+    Local(PartitionIx),
+    /// On another shard of this broker.
+    Shard(usize),
+    /// Only on other brokers.
+    OtherBrokers,
+}
+
+/// One topic's traffic on one shard since the process started.
+#[derive(Debug, Default)]
+pub struct TopicTraffic {
+    /// Bytes appended as leader.
+    pub produced_bytes: Cell<u64>,
+    /// Records appended as leader.
+    pub produced_records: Cell<u64>,
+    /// Bytes returned to consumers.
+    pub fetched_bytes: Cell<u64>,
+}
+
+/// All topics of the cluster, and the open partitions of this shard.
+#[derive(Default)]
+pub struct PartitionTable {
+    /// Clients choose the names, so this map has a random seed. It is never iterated.
+    by_name: HashMap<Rc<str>, Rc<TopicView>, foldhash::fast::RandomState>,
+    by_id: Map<Uuid, Rc<TopicView>>,
+    open: Map<PartitionIx, Partition>,
+}
+
+impl PartitionTable {
+    /// The topic with this name.
+    #[must_use]
+    pub fn topic_by_name(&self, name: &str) -> Option<&Rc<TopicView>> {
+        self.by_name.get(name)
+    }
+
+    /// The topic with this id.
+    #[must_use]
+    pub fn topic(&self, id: Uuid) -> Option<&Rc<TopicView>> {
+        self.by_id.get(&id)
+    }
+
+    /// All topics.
+    pub fn topics(&self) -> impl Iterator<Item = &Rc<TopicView>> {
+        self.by_id.values()
+    }
+
+    /// The open partitions.
+    pub fn partitions(&self) -> impl ExactSizeIterator<Item = &Partition> {
+        self.open.values()
+    }
+
+    /// An open partition. `None` once its topic is deleted.
+    #[must_use]
+    pub fn get(&self, ix: PartitionIx) -> Option<&Partition> {
+        self.open.get(&ix)
+    }
+
+    pub(super) fn get_mut(&mut self, ix: PartitionIx) -> Option<&mut Partition> {
+        self.open.get_mut(&ix)
+    }
+
+    /// The open partition with this key.
+    ///
+    /// # Errors
+    /// NOT_LEADER_OR_FOLLOWER if only other brokers have it, else UNKNOWN_TOPIC_OR_PARTITION.
+    pub fn find(&self, key: &PartitionKey) -> Result<&Partition, ErrorCode> {
+        match self.topic(key.topic).and_then(|topic| topic.place(key.partition)) {
+            Some(Place::Local(ix)) => Ok(&self.open[&ix]),
+            Some(Place::OtherBrokers) => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+            Some(Place::Shard(_)) | None => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+        }
+    }
+
+    /// The partition with this key, if this broker leads it in the client's leader epoch. As in Kafka, the epoch is
+    /// checked first: it shows which of the two has stale metadata.
+    ///
+    /// # Errors
+    /// Those of [`find`](Self::find), FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH and NOT_LEADER_OR_FOLLOWER.
+    pub fn find_leader(&self, key: &PartitionKey, leader_epoch: i32) -> Result<&Partition, ErrorCode> {
+        let partition = self.find(key)?;
+        partition.check_epoch(leader_epoch)?;
+        partition.check_leader()?;
+        Ok(partition)
+    }
+
+    /// The partition with this handle, if this broker leads it.
+    ///
+    /// # Errors
+    /// UNKNOWN_TOPIC_OR_PARTITION if it was deleted, else NOT_LEADER_OR_FOLLOWER.
+    pub fn leader(&self, ix: PartitionIx) -> Result<&Partition, ErrorCode> {
+        let partition = self.get(ix).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+        partition.check_leader()?;
+        Ok(partition)
+    }
+
+    pub(super) fn insert_topic(&mut self, topic: TopicView) {
+        let topic = Rc::new(topic);
+        self.by_name.insert(Rc::clone(&topic.name), Rc::clone(&topic));
+        self.by_id.insert(topic.id, topic);
+    }
+
+    /// Removes a topic. Its partitions stay open.
+    pub(super) fn remove_topic(&mut self, id: Uuid) -> Option<Rc<TopicView>> {
+        let topic = self.by_id.remove(&id)?;
+        if self.by_name.get(&topic.name).is_some_and(|named| named.id == id) {
+            self.by_name.remove(&topic.name);
+        }
+        Some(topic)
+    }
+
+    pub(super) fn insert(&mut self, partition: Partition) {
+        assert!(self.open.insert(partition.ix, partition).is_none(), "a partition is opened once");
+    }
+
+    pub(super) fn remove(&mut self, ix: PartitionIx) -> Partition {
+        self.open.remove(&ix).expect("a partition is closed once")
+    }
+
+    pub(super) fn check(&self) {
+        assert_eq!(self.by_name.len(), self.by_id.len(), "topic names are unique");
+        assert_eq!(self.topics().flat_map(|topic| topic.local()).count(), self.open.len());
+        for partition in self.partitions() {
+            assert_eq!(self.find(&partition.key).map(|found| found.ix), Ok(partition.ix));
+        }
+    }
+}
+
+/// The rules that a topic's settings impose on batches.
+pub fn rules(config: &TopicConfig) -> Rules {
+    let compression = match config.compression {
+        Compression::Producer => batch::Compression::Producer,
+        Compression::Uncompressed => batch::Compression::Codec(Codec::None, 0),
+        Compression::Gzip(level) => {
+            let level = level.and_then(|l| i32::try_from(l).ok());
+            batch::Compression::Codec(Codec::Gzip, level.unwrap_or(Codec::Gzip.default_level()))
+        }
+        Compression::Snappy => batch::Compression::Codec(Codec::Snappy, Codec::Snappy.default_level()),
+        Compression::Lz4(level) => batch::Compression::Codec(Codec::Lz4, level),
+        Compression::Zstd(level) => batch::Compression::Codec(Codec::Zstd, level),
+    };
+    Rules {
+        max_message_bytes: config.max_message_bytes as usize,
+        timestamp_type: match config.timestamp_type {
+            TimestampType::CreateTime => batch::TimestampType::CreateTime,
+            TimestampType::LogAppendTime => batch::TimestampType::LogAppendTime,
+        },
+        before_max_ms: config.timestamp_before_max_ms,
+        after_max_ms: config.timestamp_after_max_ms,
+        compression,
+        keys_required: config.cleanup_policy.compact,
+        decompressed_max_bytes: DecodeLimits::MAX.output_bytes,
+        zstd_allowed: true,
+        from_coordinator: false,
+    }
+}
+
+pub(super) fn log_settings(config: &TopicConfig) -> LogSettings {
+    LogSettings {
+        segment_bytes: u64::from(config.segment_bytes),
+        segment_ms: i64::try_from(config.segment_ms).unwrap_or(i64::MAX),
+        segment_jitter_ms: i64::try_from(config.segment_jitter_ms).unwrap_or(i64::MAX),
+        segment_index_bytes: config.segment_index_bytes,
+        index_interval_bytes: config.index_interval_bytes,
+    }
+}

@@ -1,0 +1,131 @@
+//! Everything that one shard decides: its replicas, and the coordinators on top of them. The broker and the simulator
+//! both run this machine.
+
+use super::coordinator::{CoordinatorEffect, CoordinatorRuntime, LoadId, LoadStep, SnapshotPolicy};
+use super::group::{Coordinator, Reply, Request};
+use super::metadata::{Delta, Image};
+use super::replica::{Effect, Host, ReplicaManager, SegmentRead, Time};
+use std::io;
+use std::sync::Arc;
+
+/// The runtime of the group coordinators.
+pub type Groups<H> = CoordinatorRuntime<Coordinator, H>;
+
+/// Work for the host of a [`ShardMachine`].
+pub enum ShardEffect<H: Host> {
+    /// From the replica manager.
+    Replica(Effect<H>),
+    /// From the group coordinators.
+    Group(CoordinatorEffect<H::RequestToken, Reply>),
+}
+
+/// A [`ReplicaManager`] and the coordinator runtimes that it feeds. It has the manager's contract, with the methods of the
+/// same name here in place of the manager's.
+pub struct ShardMachine<H: Host> {
+    /// The partitions. Appends, reads and I/O results go to it directly.
+    pub replicas: ReplicaManager<H>,
+    groups: Groups<H>,
+}
+
+impl<H: Host> ShardMachine<H> {
+    /// A machine over a manager that has not applied an image yet.
+    pub fn new(replicas: ReplicaManager<H>, snapshots: SnapshotPolicy) -> ShardMachine<H> {
+        ShardMachine { replicas, groups: CoordinatorRuntime::new(snapshots) }
+    }
+
+    /// Delivers the manager's events to the coordinators. Returns whether there were any.
+    fn route_events(&mut self, now: Time) -> bool {
+        let mut any = false;
+        while let Some((ix, event)) = self.replicas.next_coordinator_event() {
+            any = true;
+            self.groups.on_event(now, &mut self.replicas, ix, event);
+        }
+        any
+    }
+
+    /// Gives the group coordinators an input, once they have seen every earlier event.
+    pub(crate) fn with_groups<T>(
+        &mut self,
+        now: Time,
+        input: impl FnOnce(&mut Groups<H>, &mut ReplicaManager<H>) -> T,
+    ) -> T {
+        self.route_events(now);
+        input(&mut self.groups, &mut self.replicas)
+    }
+
+    /// The next effect to carry out.
+    pub fn poll(&mut self, now: Time) -> Option<ShardEffect<H>> {
+        loop {
+            if let Some(effect) = self.groups.poll() {
+                return Some(ShardEffect::Group(effect));
+            }
+            if self.route_events(now) {
+                continue;
+            }
+            if let Some(effect) = self.replicas.poll(now) {
+                return Some(ShardEffect::Replica(effect));
+            }
+            if !self.route_events(now) {
+                return None;
+            }
+        }
+    }
+
+    /// Applies a newer image, and returns how it differs from the previous one.
+    pub fn apply_image(&mut self, now: Time, image: &Arc<Image>) -> Delta {
+        // Events of the old leaderships must not reach a coordinator that has already been replaced.
+        self.route_events(now);
+        let delta = self.replicas.apply_image(now, image);
+        self.with_groups(now, |groups, replicas| groups.on_image(now, replicas, &delta));
+        delta
+    }
+
+    /// Handles a request for a partition of `__consumer_offsets`.
+    pub fn handle_group_request(
+        &mut self,
+        now: Time,
+        partition: i32,
+        token: H::RequestToken,
+        request: Request,
+    ) {
+        self.with_groups(now, |groups, replicas| groups.handle(now, replicas, partition, token, request));
+    }
+
+    /// Continues a [`CoordinatorEffect::Load`] of the groups.
+    pub fn load_groups(&mut self, now: Time, load: LoadId) -> LoadStep {
+        self.with_groups(now, |groups, replicas| groups.load_step(now, replicas, load))
+    }
+
+    /// A [`LoadStep::Read`] of the groups is done.
+    pub fn on_groups_read(
+        &mut self,
+        now: Time,
+        load: LoadId,
+        read: &SegmentRead,
+        result: io::Result<Vec<u8>>,
+    ) {
+        self.with_groups(now, |groups, replicas| groups.on_load_read(now, replicas, (load, read), result));
+    }
+
+    /// Does what is due.
+    pub fn tick(&mut self, now: Time) {
+        self.replicas.tick(now);
+        self.with_groups(now, |groups, replicas| groups.tick(now, replicas));
+    }
+
+    /// When [`tick`](Self::tick) is due, in ms of the monotonic clock.
+    pub fn next_deadline(&self) -> Option<u64> {
+        self.replicas.next_deadline().into_iter().chain(self.groups.next_deadline()).min()
+    }
+
+    /// The group coordinators.
+    pub fn groups(&self) -> &Groups<H> {
+        &self.groups
+    }
+
+    /// Asserts every invariant. They hold whenever [`poll`](Self::poll) has returned `None`.
+    pub fn check(&self) {
+        self.replicas.check();
+        self.groups.check(&self.replicas);
+    }
+}
