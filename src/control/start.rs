@@ -1,18 +1,19 @@
 //! How the control executor begins: what the folder is decides whether it goes on, or a cluster begins with it.
 
-use super::ControlMessage;
-use super::calls::{self, Code};
 use super::log_file::random_draw;
 use super::peers::{Event, Peers, Setup};
 use super::raft_log::{self, CarriedOver, RaftLog, Read};
-use super::state::snapshot_bytes;
+use super::{ControlMessage, messages, wire_request, wire_response};
 use crate::clock::monotonic_ms;
 use crate::machine::consensus::formation::{Answer, Folder, Refused, Verdict, WaitFor, decide, hold_back};
 use crate::machine::consensus::log::Stored;
-use crate::machine::consensus::{Actions, Consensus, Journal, Level, Limits, Members, Peer, Settings};
-use crate::machine::metadata::{Batch, Image, LEVEL_MAX, LEVEL_MIN, METADATA_LEVEL, Record};
+use crate::machine::consensus::{Journal, Level, Limits, Members, Peer};
+use crate::machine::control::rpc::{self, Code};
+use crate::machine::control::{
+    Config, ControlNode, IdConflict, Rejection, encode_snapshot, founding_snapshot,
+};
+use crate::machine::metadata::{Batch, Image, LEVEL_MAX, LEVEL_MIN};
 use crate::machine::peer::Identity;
-use crate::machine::peer::admit::Refusal;
 use crate::machine::peer::discovery::Place;
 use crate::node::Node;
 use crate::runtime::blocking::blocking;
@@ -25,15 +26,12 @@ use ringlog_net::peer::VersionRange;
 use ringlog_storage::disk::Disk;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{SocketAddr, TcpListener};
+use std::net::TcpListener;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use uuid::Uuid;
 
-/// Level of the metadata's records in a cluster that begins. Every founding voter writes the same first entry, so it is
-/// one that every version writes alike.
-const FOUNDING_LEVEL: i16 = 2;
 /// Room that the log keeps for itself, so that others who fill the disk do not stop the metadata: some 200,000 partitions.
 const LOG_RESERVE_BYTES: u64 = 8 << 20;
 /// Between two rounds of questions to the listed voters, ms.
@@ -42,6 +40,8 @@ const ASK_MS: u64 = 100;
 const ANSWER_MS: u64 = 1_000;
 /// How long nothing is said of what a start waits for, ms.
 const QUIET_MS: u64 = 5_000;
+/// The longest that a controlled shutdown waits until every broker knows the new leaders.
+const SHUTDOWN_TIMEOUT_MS: u64 = 30_000;
 
 /// What the control executor is started with.
 pub struct Start {
@@ -78,39 +78,9 @@ pub struct DataFolder {
 /// A member that runs.
 pub(super) struct Started {
     pub me: Peer,
-    pub machine: Consensus,
-    pub out: Actions,
+    pub machine: ControlNode,
     pub log: RaftLog,
     pub peers: Option<Peers>,
-    /// The nodes that `--voters` names.
-    pub listed: BTreeSet<i32>,
-    /// Whether it waits for its node id.
-    pub claim: Claim,
-}
-
-/// A new process' claim to its node id. The one that had it on another folder may have ended a moment ago: the others refuse
-/// this one until they have missed that.
-#[derive(Default)]
-pub(super) struct Claim {
-    since_ms: Option<u64>,
-}
-
-impl Claim {
-    /// Whether a refusal may soon be over.
-    pub(super) fn may_wait(&mut self, refusal: Refusal, wait_ms: u64) -> bool {
-        if refusal != Refusal::DuplicateNodeId || wait_ms == 0 {
-            return false;
-        }
-        let now_ms = monotonic_ms();
-        let since_ms = *self.since_ms.get_or_insert_with(|| {
-            tracing::info!(
-                wait_ms,
-                "node id is in use by another process: waiting for its session to expire"
-            );
-            now_ms
-        });
-        now_ms < since_ms + wait_ms
-    }
 }
 
 /// Lines of raft-rs go where all lines go.
@@ -129,23 +99,9 @@ const JOURNAL: Journal = Journal {
     },
 };
 
-/// The state with which every founding voter begins: the cluster's id and the level of its records.
-fn founding_image(cluster: Uuid) -> Bytes {
-    let mut image = Image::default();
-    let level = Record::Feature { name: METADATA_LEVEL.to_owned(), level: FOUNDING_LEVEL };
-    let records = vec![Record::Cluster { id: cluster }, level];
-    image.apply_batch(&Batch { offset: 1, base: None, timestamp_ms: 0, records });
-    snapshot_bytes(&image).expect("it is not empty")
-}
-
 /// A level as the handshake has it.
-fn level(level: i16) -> u16 {
+pub(super) fn level(level: i16) -> u16 {
     u16::try_from(level).expect("levels are not negative")
-}
-
-/// The level of an image's records; without one it is the lowest.
-pub(super) fn level_of(image: &Image) -> u16 {
-    level(image.metadata_level())
 }
 
 /// What a single node wrote before there was a Raft log, as the first entry of one.
@@ -153,7 +109,7 @@ fn carried_image(carried: &CarriedOver) -> Result<Bytes, String> {
     let batch = Batch::decode(&carried.image)
         .map_err(|e| format!("cannot migrate the metadata to the Raft log: {e}"))?;
     let image = Image::restore(&Batch { offset: 1, ..batch });
-    Ok(snapshot_bytes(&image).expect("it is not empty"))
+    Ok(encode_snapshot(&image))
 }
 
 impl DataFolder {
@@ -182,7 +138,7 @@ pub(super) fn identity(
 /// One line that says why it must not.
 fn outcome(folder: &DataFolder, verdict: &Verdict) -> Result<Option<Stored>, String> {
     let founding = |cluster, voters: &[Peer]| {
-        let image = founding_image(cluster);
+        let image = founding_snapshot(cluster);
         Ok(Some(Stored::founding(Members::founding(cluster, voters), image)))
     };
     match verdict {
@@ -217,19 +173,6 @@ fn refused(why: &Refused) -> String {
     }
 }
 
-/// The exit message of a broker whose connection a peer has rejected.
-pub(super) fn rejected(by: &Identity, address: SocketAddr, refusal: Refusal) -> String {
-    format!("broker {} at {address} rejected this broker: {refusal}", by.node_id)
-}
-
-/// The fix for a `--voters` list that differs from the current voters.
-pub(super) fn other_voters(added: &[i32], missing: &[i32]) -> String {
-    let adding = added.iter().map(|node| format!("`ringlog cluster add-voter {node}`"));
-    let removing = missing.iter().map(|node| format!("`ringlog cluster remove-voter {node}`"));
-    let commands: Vec<String> = adding.chain(removing).collect();
-    format!("correct --voters, or change the voters with {}", commands.join(" and "))
-}
-
 /// What a single node's folder begins or goes on with.
 ///
 /// # Errors
@@ -249,7 +192,7 @@ async fn form(
     me: Peer,
     voters: &BTreeSet<i32>,
     peers: &Peers,
-    claim: &mut Claim,
+    id_conflict: &mut IdConflict,
     pulse: &Pulse,
 ) -> Result<Option<Stored>, String> {
     let state = folder.state();
@@ -282,16 +225,17 @@ async fn form(
         };
         let event = async { Some(peers.next().await) };
         match event.or(tick).await {
-            Some(Event::Asked { request, answer, .. }) if Code::of(request.code) == Some(Code::What) => {
-                answer.answer(calls::answer(&own));
+            Some(Event::Asked { request, answer, .. }) if Code::of(request.code) == Some(Code::Identify) => {
+                answer.answer(wire_response(rpc::encode(&own)));
             }
-            Some(Event::Refused { by, address, refusal, .. })
-                if !claim.may_wait(refusal, node.quorum.node_id_wait_ms) =>
-            {
-                return Err(rejected(&by, address, refusal));
+            Some(Event::Refused { by, node: expected, address, refusal }) => {
+                let log = |event| messages::log(me.node, &event);
+                if !id_conflict.may_wait(monotonic_ms(), refusal, node.quorum.node_id_wait_ms, log) {
+                    return Err(messages::rejected(&Rejection { by, node: expected, address, refusal }));
+                }
+                // A cluster is there, and may admit this node later.
+                looked_ms = 0;
             }
-            // Somebody is there, and may let it in later.
-            Some(Event::Refused { .. }) => looked_ms = 0,
             Some(Event::Gone { node }) => drop(answers.borrow_mut().remove(&node)),
             _ => {}
         }
@@ -307,9 +251,9 @@ fn ask_all(peers: &Peers, answers: &Rc<RefCell<BTreeMap<i32, Answer>>>) {
     for to in peers.connected() {
         let (peers, answers) = (peers.clone(), Rc::clone(answers));
         glommio::spawn_local(async move {
-            let request = calls::request(Code::What, &());
+            let request = wire_request(Code::Identify as u16, rpc::encode(&()));
             let answer = peers.request(to, request, monotonic_ms() + ANSWER_MS).await.ok();
-            let answer = answer.and_then(|answer| calls::decode::<Option<Answer>>(&answer.body).flatten());
+            let answer = answer.and_then(|answer| rpc::decode::<Option<Answer>>(&answer.body).flatten());
             match answer {
                 Some(answer) => drop(answers.borrow_mut().insert(to, answer)),
                 None => drop(answers.borrow_mut().remove(&to)),
@@ -368,7 +312,7 @@ pub(super) async fn open(start: Start, pulse: &Arc<Pulse>) -> Result<Option<Star
     let Start { node, folder, peering } = start;
     let me = Peer { node: node.node_id, directory: folder.version.directory_id };
     let places = || peering.iter().flat_map(|peering| &peering.places);
-    let listed = places().filter_map(Place::node).collect();
+    let listed_voters = places().filter_map(Place::node).collect();
     let knows_others = places().any(|place| place.node() != Some(me.node));
     let peers = peering.map(|Peering { listener, places, voters }| {
         let setup = Setup {
@@ -383,10 +327,10 @@ pub(super) async fn open(start: Start, pulse: &Arc<Pulse>) -> Result<Option<Star
         };
         (Peers::start(setup), voters)
     });
-    let mut claim = Claim::default();
+    let mut id_conflict = IdConflict::default();
     let mut stored = match &peers {
         Some((peers, voters)) if knows_others && folder.carried.is_none() => {
-            let formed = form(&node, &folder, me, voters, peers, &mut claim, pulse).await?;
+            let formed = form(&node, &folder, me, voters, peers, &mut id_conflict, pulse).await?;
             let Some(stored) = formed else { return Ok(None) };
             stored
         }
@@ -396,16 +340,20 @@ pub(super) async fn open(start: Start, pulse: &Arc<Pulse>) -> Result<Option<Star
     let disk = Arc::clone(&node.disk);
     let opened = move || open_log(&disk, folder, &stored).map(|log| (log, stored));
     let (log, stored) = blocking(opened).await?;
-    let settings = Settings {
+    let config = Config {
         me,
-        incarnation: node.incarnation.as_u64_pair().0,
+        incarnation: node.incarnation,
         seed: Uuid::new_v4().as_u64_pair().0,
-        timing: node.quorum.timing,
+        shards: node.shards,
+        peer_address: node.peer_address.clone(),
+        listed_voters,
+        settings: node.file.clone(),
+        quorum: node.quorum,
+        shutdown_timeout_ms: SHUTDOWN_TIMEOUT_MS,
         limits: Limits::default(),
         journal: JOURNAL,
+        id_conflict,
     };
-    let mut out = Vec::new();
-    let machine = Consensus::new(settings, stored, monotonic_ms(), &mut out);
-    let peers = peers.map(|(peers, _)| peers);
-    Ok(Some(Started { me, machine, out, log, peers, listed, claim }))
+    let machine = ControlNode::new(monotonic_ms(), config, stored, log.bytes());
+    Ok(Some(Started { me, machine, log, peers: peers.map(|(peers, _)| peers) }))
 }

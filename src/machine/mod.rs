@@ -6,6 +6,8 @@ pub mod budget;
 pub mod config;
 pub mod connection;
 pub mod consensus;
+#[doc(hidden)]
+pub mod control;
 pub mod controller;
 #[doc(hidden)]
 pub mod coordinator;

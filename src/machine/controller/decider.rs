@@ -177,6 +177,12 @@ impl Controller {
         }
     }
 
+    /// Whether [`decide`](Controller::decide) would make a batch now.
+    pub(crate) fn can_decide(&self) -> bool {
+        let is_turn = self.batches.is_empty() || mutant::on(Mutant::DecidesTwice);
+        self.active_term().is_some() && is_turn && !self.queue.is_empty()
+    }
+
     /// Decides what waits, if it is its turn. The image is the newest: that after the last entry that was applied.
     pub fn decide(
         &mut self,
@@ -186,8 +192,7 @@ impl Controller {
         timestamp_ms: i64,
         out: &mut Vec<Action>,
     ) {
-        let is_turn = self.batches.is_empty() || mutant::on(Mutant::DecidesTwice);
-        if self.active_term().is_none() || !is_turn || self.queue.is_empty() {
+        if !self.can_decide() {
             return;
         }
         let offset = image.offset().unwrap_or(0);

@@ -1,0 +1,433 @@
+//! The loop of the control executor. Each turn passes the waiting inputs to the [`ControlNode`], then carries out its effects.
+
+use super::metrics::Metrics;
+use super::peers::{self, PeerState, Peers, Responder};
+use super::signal::Inbox;
+use super::start::{self, Started};
+use super::writer::{Writer, Written};
+use super::{ControlMessage, Milestones, messages, wire_request, wire_response};
+use crate::clock::{monotonic_ms, wall_ms};
+use crate::machine::consensus::{Peer, SnapshotPoint};
+use crate::machine::control::rpc::Code;
+use crate::machine::control::{
+    Call, ControlNode, Description, DiskState, Effect, Event, Exit, PeerView, Rejection, Request, Sample,
+    Token, Usage, encode_snapshot,
+};
+use crate::machine::controller::QuorumTold;
+use crate::machine::error::ErrorCode;
+use crate::machine::metadata::{Image, Reply};
+use crate::machine::peer::action::Hint;
+use crate::node::{NOBODY, Node};
+use crate::runtime::blocking::blocking;
+use crate::runtime::perturb::{Step, pause};
+use crate::runtime::watchdog::Pulse;
+use crate::shard::{Message, Shard};
+use bytes::Bytes;
+use futures_channel::oneshot::Sender;
+use futures_lite::FutureExt;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// The most messages, and the most peer events, in one turn.
+const INPUTS_PER_TURN_MAX: usize = 1024;
+
+enum Input {
+    Tick,
+    Message(ControlMessage),
+    Peer(peers::Event),
+    Written(Written),
+    /// A request to a peer was answered, or failed.
+    Response(Call, Option<Bytes>),
+    /// A snapshot was encoded.
+    Snapshot(SnapshotPoint, Bytes),
+}
+
+/// The channels on which results are awaited.
+#[derive(Default)]
+struct Waiters {
+    last_token: u64,
+    proposals: BTreeMap<Token, Sender<Result<Reply, ErrorCode>>>,
+    quorum: BTreeMap<Token, Sender<Result<QuorumTold, ErrorCode>>>,
+    requests: BTreeMap<Token, Responder>,
+    current: Option<Sender<Result<Arc<Image>, String>>>,
+    registered: Option<Sender<Result<Arc<Image>, String>>>,
+    serving: Option<Sender<()>>,
+    shutdown: Option<Sender<()>>,
+}
+
+impl Waiters {
+    fn next_token(&mut self) -> Token {
+        self.last_token += 1;
+        Token(self.last_token)
+    }
+}
+
+/// Sends a result, unless the receiver has gone or has had one already.
+fn notify<T>(sender: Option<Sender<T>>, value: T) {
+    if let Some(sender) = sender {
+        let _ = sender.send(value);
+    }
+}
+
+pub(super) struct Executor {
+    node: Arc<Node>,
+    me: Peer,
+    machine: ControlNode,
+    /// `None` on a single node without a peer listener.
+    peers: Option<Peers>,
+    writer: Rc<Writer>,
+    written: Rc<Inbox<Written>>,
+    /// The results of the tasks that effects have spawned.
+    finished: Rc<Inbox<Input>>,
+    waiters: Waiters,
+    metrics: Metrics,
+    /// Whether this turn has done more than keep the cluster alive. The watchdog sleeps while no executor has.
+    has_worked: bool,
+    is_stopping: bool,
+}
+
+impl Executor {
+    pub(super) fn new(node: Arc<Node>, started: Started, milestones: Milestones) -> Executor {
+        let Started { me, machine, log, peers } = started;
+        let Milestones { current, registered, serving } = milestones;
+        let written = Rc::<Inbox<Written>>::default();
+        Executor {
+            me,
+            machine,
+            peers,
+            writer: Writer::new(log, Rc::clone(&written)),
+            written,
+            finished: Rc::default(),
+            waiters: Waiters {
+                current: Some(current),
+                registered: Some(registered),
+                serving: Some(serving),
+                ..Waiters::default()
+            },
+            metrics: Metrics::new(Arc::clone(&node.cluster)),
+            has_worked: false,
+            is_stopping: false,
+            node,
+        }
+    }
+
+    pub(super) async fn run(&mut self, pulse: &Pulse) {
+        self.reconfigure(self.machine.image());
+        self.drain();
+        while !self.is_stopping {
+            self.turn(pulse).await;
+        }
+        pause(Step::End).await;
+        // Finish a snapshot in progress, or the next start would replay the log that it replaces. Do not wait for disk space.
+        while self.machine.is_snapshotting() && !self.writer.is_full() {
+            self.turn(pulse).await;
+        }
+        if let Some(peers) = &self.peers {
+            peers.stop().await;
+        }
+        self.writer.finish().await;
+    }
+
+    async fn turn(&mut self, pulse: &Pulse) {
+        pause(Step::Mail).await;
+        let input = self.next_input().await;
+        self.handle(input);
+        // Inputs that are already waiting share one write, one entry and one image.
+        for _ in 0..INPUTS_PER_TURN_MAX {
+            let Some(message) = self.node.control.try_receive() else { break };
+            self.handle(Input::Message(message));
+        }
+        for _ in 0..INPUTS_PER_TURN_MAX {
+            let Some(event) = self.peers.as_ref().and_then(Peers::try_next) else { break };
+            self.handle(Input::Peer(event));
+        }
+        self.drain();
+        if std::mem::take(&mut self.has_worked) {
+            pulse.beat();
+        }
+    }
+
+    /// A tick that is due comes first: Raft keeps no leader without a steady tick.
+    async fn next_input(&self) -> Input {
+        let until_tick_ms = self.machine.next_deadline().saturating_sub(monotonic_ms());
+        if until_tick_ms == 0 {
+            return Input::Tick;
+        }
+        let written = async { Input::Written(self.written.next().await) };
+        let peer = async {
+            match &self.peers {
+                Some(peers) => Input::Peer(peers.next().await),
+                None => std::future::pending().await,
+            }
+        };
+        let message = async { Input::Message(self.node.control.receive().await) };
+        let tick = async {
+            glommio::timer::sleep(Duration::from_millis(until_tick_ms)).await;
+            Input::Tick
+        };
+        written.or(self.finished.next()).or(peer).or(message).or(tick).await
+    }
+
+    fn handle(&mut self, input: Input) {
+        self.has_worked |= !is_routine(&input);
+        let now_ms = monotonic_ms();
+        match input {
+            Input::Tick => self.tick(now_ms),
+            Input::Message(message) => self.handle_message(now_ms, message),
+            Input::Peer(event) => self.handle_peer_event(now_ms, event),
+            Input::Written(written) => self.handle_written(now_ms, written),
+            Input::Response(call, body) => self.machine.on_response(now_ms, call, body.as_deref()),
+            Input::Snapshot(point, data) => {
+                self.metrics.on_snapshot_encoded(data.len());
+                self.machine.on_snapshot(now_ms, point, data);
+            }
+        }
+    }
+
+    fn tick(&mut self, now_ms: u64) {
+        let node = &self.node;
+        let sample = Sample {
+            wall_ms: wall_ms(),
+            connected: &self.connected(),
+            log_bytes: self.writer.bytes(),
+            log_has_reserve: self.writer.has_reserve(),
+            disk: DiskState {
+                is_full: node.is_disk_full(),
+                is_stalled: node.is_disk_stuck(),
+                is_slow: node.pulses.iter().any(|pulse| pulse.is_disk_slow()),
+            },
+            usage: usage(node),
+        };
+        self.machine.tick(now_ms, &sample);
+        self.metrics.refresh_if_due(now_ms, self.me.node, &self.machine);
+    }
+
+    fn connected(&self) -> Vec<i32> {
+        self.peers.as_ref().map(Peers::connected).unwrap_or_default()
+    }
+
+    fn handle_message(&mut self, now_ms: u64, message: ControlMessage) {
+        match message {
+            ControlMessage::Propose { command, deadline_ms, tell } => {
+                let token = self.waiters.next_token();
+                self.waiters.proposals.insert(token, tell);
+                self.metrics.on_command_submitted(token);
+                self.machine.propose(now_ms, token, command, deadline_ms);
+            }
+            ControlMessage::Quorum { ask, deadline_ms, tell } => {
+                let token = self.waiters.next_token();
+                self.waiters.quorum.insert(token, tell);
+                self.machine.request_quorum(now_ms, token, ask, deadline_ms);
+            }
+            ControlMessage::Recovered(registration) => self.machine.on_recovered(now_ms, *registration),
+            ControlMessage::Applied { shard, offset } => self.machine.on_shard_applied(now_ms, shard, offset),
+            ControlMessage::Dial { leader, broker_epoch, tell } => {
+                let Some(peers) = self.peers.clone() else { return };
+                glommio::spawn_local(async move {
+                    let _ = tell.send(peers.dial_data(leader.node, leader.shard, broker_epoch).await);
+                })
+                .detach();
+            }
+            ControlMessage::Leave { tell } => {
+                self.waiters.shutdown = Some(tell);
+                self.machine.begin_shutdown(now_ms);
+            }
+            ControlMessage::Stop => {
+                self.is_stopping = true;
+                self.machine.stop_snapshots();
+            }
+        }
+    }
+
+    fn handle_peer_event(&mut self, now_ms: u64, event: peers::Event) {
+        match event {
+            peers::Event::Raft { from, frame } => self.machine.on_raft(now_ms, from, &frame),
+            peers::Event::Asked { from, request, answer } => {
+                let token = self.waiters.next_token();
+                self.waiters.requests.insert(token, answer);
+                let request =
+                    Request { code: request.code, timeout_ms: request.timeout_ms.into(), body: request.body };
+                self.machine.on_request(now_ms, token, &from, &request);
+            }
+            peers::Event::Follower { from, shard, socket } => {
+                let accept = move |shard: &Rc<Shard>| shard.accept_follower(socket, &from);
+                self.node.mailboxes[shard].send(Message::Run(Box::new(accept)));
+            }
+            peers::Event::Gone { node } => self.machine.on_disconnected(now_ms, node),
+            peers::Event::Hint { node, hint: Hint::Gone { incarnation, .. } } => {
+                self.machine.on_process_gone(now_ms, node, incarnation);
+            }
+            peers::Event::Refused { by, node, address, refusal } => {
+                let connected = self.connected();
+                self.machine.on_rejected(now_ms, Rejection { by, node, address, refusal }, &connected);
+            }
+            peers::Event::Up { .. } | peers::Event::Hint { hint: Hint::Broken, .. } => {}
+        }
+    }
+
+    fn handle_written(&mut self, now_ms: u64, written: Written) {
+        match written {
+            Written::Durable(number) => {
+                self.metrics.on_durable(number);
+                self.machine.on_persisted(now_ms, number, self.writer.bytes());
+            }
+            Written::Full => {
+                tracing::error!("the disk is full: cannot write the metadata log until space is freed");
+                self.machine.set_log_full(true);
+            }
+            Written::Room => {
+                tracing::info!("the metadata log is writable again");
+                self.machine.set_log_full(false);
+            }
+            Written::Failed(error) => self.node.fatal(&format!("writing the metadata log failed: {error}")),
+        }
+    }
+
+    /// The one place where the machine's effects become I/O.
+    fn drain(&mut self) {
+        while let Some(effect) = self.machine.poll() {
+            // Nearly every message to a peer is a heartbeat or the response to one.
+            self.has_worked |=
+                !matches!(effect, Effect::SendRaft { .. } | Effect::Request { .. } | Effect::Respond { .. });
+            match effect {
+                Effect::Persist(persist) => {
+                    self.metrics.on_write(&persist);
+                    self.writer.write(persist);
+                }
+                Effect::EncodeSnapshot { point, image } => self.spawn_snapshot(point, image),
+                Effect::SendRaft { to, frame } => {
+                    if let Some(peers) = &self.peers {
+                        peers.send_raft(to, frame);
+                    }
+                }
+                Effect::SendBulk { to, frame } => {
+                    if let Some(peers) = &self.peers {
+                        peers.send_bulk(to, frame);
+                    }
+                }
+                Effect::Request { to, call, request } => self.spawn_request(to, call, request),
+                Effect::Respond { token, body } => {
+                    if let Some((responder, body)) = self.waiters.requests.remove(&token).zip(body) {
+                        responder.answer(wire_response(body));
+                    }
+                }
+                Effect::UpdatePeers(view) => self.update_peers(*view),
+                Effect::Recover(image) => notify(self.waiters.current.take(), Ok(image)),
+                Effect::StartShards(image) => notify(self.waiters.registered.take(), Ok(image)),
+                Effect::PublishImage(image) => {
+                    for mailbox in &self.node.mailboxes {
+                        mailbox.send(Message::Image(Arc::clone(&image)));
+                    }
+                }
+                Effect::Reconfigure(image) => self.reconfigure(&image),
+                Effect::Serving => notify(self.waiters.serving.take(), ()),
+                Effect::ShutdownComplete => notify(self.waiters.shutdown.take(), ()),
+                Effect::Complete { token, result } => {
+                    self.metrics.on_command_completed(token);
+                    notify(self.waiters.proposals.remove(&token), result);
+                }
+                Effect::CompleteRead { .. } => unreachable!("the executor begins no reads"),
+                Effect::CompleteQuorum { token, result } => {
+                    notify(self.waiters.quorum.remove(&token), result)
+                }
+                Effect::Describe(description) => self.describe(*description),
+                Effect::Event(event) => self.report(&event),
+                Effect::Exit(exit) => self.exit(&exit),
+            }
+        }
+    }
+
+    /// Encodes on a helper thread, which is safe because an image never changes.
+    fn spawn_snapshot(&mut self, point: SnapshotPoint, image: Arc<Image>) {
+        self.metrics.on_snapshot_begun();
+        let finished = Rc::clone(&self.finished);
+        glommio::spawn_local(async move {
+            pause(Step::Snapshot).await;
+            let data = blocking(move || encode_snapshot(&image)).await;
+            finished.push(Input::Snapshot(point, data));
+        })
+        .detach();
+    }
+
+    fn spawn_request(&self, to: i32, call: Call, request: Request) {
+        let Some(peers) = self.peers.clone() else { return self.finished.push(Input::Response(call, None)) };
+        let finished = Rc::clone(&self.finished);
+        let deadline_ms = monotonic_ms().saturating_add(request.timeout_ms);
+        glommio::spawn_local(async move {
+            let response = peers.request(to, wire_request(request.code, request.body), deadline_ms).await;
+            finished.push(Input::Response(call, response.ok().map(|response| response.body)));
+        })
+        .detach();
+    }
+
+    fn update_peers(&self, view: PeerView) {
+        let Some(peers) = &self.peers else { return };
+        let PeerView { cluster_id, broker_epoch, image, voters, others, has_shards } = view;
+        peers.set_identity(start::identity(&self.node, self.me, cluster_id, broker_epoch));
+        let metadata_level = cluster_id.map(|_| start::level(image.metadata_level()));
+        let snapshots = BTreeSet::new();
+        peers.set_situation(peers::Situation {
+            image,
+            metadata_level,
+            voters,
+            others,
+            has_shards,
+            snapshots,
+        });
+    }
+
+    fn reconfigure(&self, image: &Image) {
+        self.node.limit_connections(&image.broker_config(self.node.node_id, &self.node.file));
+    }
+
+    fn describe(&mut self, mut description: Description) {
+        description.state.figures = self.metrics.log_figures(&self.machine.consensus().status());
+        let links = self.peers.as_ref().map(Peers::status).unwrap_or_default();
+        for replica in &mut description.state.replicas {
+            // A peer can be listed twice: by node id and by address.
+            let links = links.iter().filter(|link| link.node == Some(replica.node));
+            replica.figures.link = links.max_by_key(|link| link.is_up).map(PeerState::link_figures);
+        }
+        self.machine.on_described(monotonic_ms(), description);
+    }
+
+    fn report(&mut self, event: &Event) {
+        if let Event::RoleChanged(role) = event {
+            self.node.metadata_leader.store(role.leader.unwrap_or(NOBODY), Ordering::Relaxed);
+        }
+        self.metrics.on_event(event);
+        messages::log(self.me.node, event);
+    }
+
+    fn exit(&mut self, exit: &Exit) {
+        let message = messages::exit(&self.node, exit);
+        // The starting thread waits for the first registration, and reports its failure itself.
+        match self.waiters.registered.take_if(|_| matches!(exit, Exit::RegistrationRefused(_))) {
+            Some(registered) => drop(registered.send(Err(message))),
+            None => self.node.refused(&message),
+        }
+    }
+}
+
+/// Whether the input is one that an idle cluster produces all the time.
+fn is_routine(input: &Input) -> bool {
+    match input {
+        Input::Tick | Input::Peer(peers::Event::Raft { .. }) | Input::Response(_, None) => true,
+        Input::Response(call, _) => call.code() == Code::Heartbeat,
+        Input::Peer(peers::Event::Asked { request, .. }) => Code::of(request.code) == Some(Code::Heartbeat),
+        _ => false,
+    }
+}
+
+fn usage(node: &Node) -> Usage {
+    let shards = || node.counters.iter();
+    Usage {
+        disk_bytes: node.disk_room.bytes.get(),
+        disk_free_bytes: node.disk_room.free_bytes.get(),
+        received_bytes: shards().map(|shard| shard.produce_bytes.get()).sum(),
+        sent_bytes: shards().map(|shard| shard.fetch_bytes.get() + shard.replicated_bytes.get()).sum(),
+    }
+}

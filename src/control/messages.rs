@@ -1,0 +1,136 @@
+//! The text of the control plane's log and exit messages.
+
+use crate::machine::consensus::{Part, RefusedFolder, Role};
+use crate::machine::control::{DiskState, Event, Exit, Rejection};
+use crate::machine::error::ErrorCode;
+use crate::machine::peer::admit::Refusal;
+use crate::node::Node;
+use tracing::{debug, info, warn};
+
+/// Logs an event of node `me`.
+pub(super) fn log(me: i32, event: &Event) {
+    match event {
+        Event::RoleChanged(role) => log_role(me, *role),
+        Event::Fenced => warn!("this broker is fenced: the controller has not received its heartbeats"),
+        Event::Unfenced => info!("this broker is unfenced"),
+        Event::DiskChanged(disk) => log_disk(*disk),
+        Event::BrokerFenced(node_id) => info!(node_id, "broker is fenced or shutting down"),
+        Event::BrokerUnfenced(node_id) => info!(node_id, "broker is unfenced"),
+        Event::PartitionOffline { topic, partition, offline_partitions } => {
+            warn!(%topic, partition, offline_partitions, "partition has no leader");
+        }
+        Event::AllPartitionsOnline => info!("every partition has a leader again"),
+        Event::CompactionUnsupported(topic) => {
+            warn!(%topic, "log compaction is not supported: cleanup.policy=compact keeps all records of a key");
+        }
+        Event::SettingOverridden { name, local, cluster } => warn!(
+            setting = %name,
+            local_value = local,
+            cluster_value = cluster,
+            "ignoring the local value of a cluster-wide setting; change it at runtime, as a cluster default"
+        ),
+        Event::ControllerCommandRejected(error) => {
+            debug!(error = error.message, "internal controller command rejected");
+        }
+        Event::VotersDiffer { added, missing } => warn!(
+            fix = voters_fix(added, missing),
+            "--voters differs from the current voters and is ignored after the cluster has formed"
+        ),
+        Event::WaitingForNodeId(wait_ms) => {
+            info!(wait_ms, "node id is in use by another process: waiting for its session to expire");
+        }
+        Event::Rejected(rejection) => {
+            let Rejection { by, address, refusal, .. } = **rejection;
+            let (reason, fix) = (refusal.to_string(), rejection_fix(refusal));
+            warn!(peer = by.node_id, %address, reason, fix, "peer rejected this broker");
+        }
+        Event::TryingOtherVoters(rejection) => {
+            let Rejection { by, address, refusal, .. } = **rejection;
+            let reason = refusal.to_string();
+            warn!(peer = by.node_id, %address, reason, "peer rejected this broker; trying the other voters");
+        }
+        Event::InvalidRaftMessage(peer) => warn!(peer, "ignoring invalid Raft message"),
+        Event::RequestFromNonMember { peer, code } => {
+            debug!(peer, code, "ignoring request from a non-member")
+        }
+        Event::UnknownRequest { peer, code } => debug!(peer, code, "ignoring unknown peer request"),
+        Event::MembersChanged(_)
+        | Event::Proposed(_)
+        | Event::Applied(_)
+        | Event::Installed(_)
+        | Event::SnapshotRequested
+        | Event::Resolved { .. }
+        | Event::Registered { .. }
+        | Event::Failover(_)
+        | Event::LeadersElected(_) => {}
+    }
+}
+
+fn log_role(me: i32, Role { part, term, leader }: Role) {
+    match (part, leader) {
+        (Part::Leader, _) => info!(node_id = me, term, "became controller"),
+        (_, Some(leader)) => info!(node_id = leader, term, "discovered controller"),
+        (_, None) => debug!(term, role = ?part, "no known controller"),
+    }
+}
+
+fn log_disk(disk: DiskState) {
+    if disk.is_full || disk.is_stalled {
+        let reason = if disk.is_full { "the disk is full" } else { "the disk is stalled" };
+        warn!(reason, "moving partition leadership to other brokers where possible");
+    } else {
+        info!("the disk accepts writes again: this broker can lead partitions");
+    }
+}
+
+fn voters_fix(added: &[i32], missing: &[i32]) -> String {
+    let adding = added.iter().map(|node| format!("`ringlog cluster add-voter {node}`"));
+    let removing = missing.iter().map(|node| format!("`ringlog cluster remove-voter {node}`"));
+    let commands: Vec<String> = adding.chain(removing).collect();
+    format!("correct --voters, or change the voters with {}", commands.join(" and "))
+}
+
+fn rejection_fix(refusal: Refusal) -> &'static str {
+    if refusal == Refusal::WrongCluster {
+        "restart the peer with its original data directory, or with an empty one and --voters or --join"
+    } else {
+        "give the other process with this node id its own --node-id"
+    }
+}
+
+/// The message with which the process exits.
+pub(super) fn exit(node: &Node, exit: &Exit) -> String {
+    match exit {
+        Exit::StaleDirectory(RefusedFolder::OlderCopy { peer, remembered, count }) => format!(
+            "the data directory is a stale copy, or another process is running on a copy of it: broker {peer} has seen run \
+             counter {remembered}, and this directory has {count}; start this broker with an empty data directory"
+        ),
+        Exit::StaleDirectory(RefusedFolder::LostEntries { leader, held, last }) => format!(
+            "the data directory has lost metadata: it acknowledged the metadata log up to index {held} to broker {leader}, but \
+             its log ends at {last}; start this broker with an empty data directory"
+        ),
+        Exit::NoPeerListener => {
+            "this broker belongs to a multi-broker cluster: set --peer-listen, and --voters or --join"
+                .to_owned()
+        }
+        Exit::Replaced => format!(
+            "another process took node id {} with a data directory other than {}: give each broker its own --node-id",
+            node.node_id,
+            node.data_dir.display()
+        ),
+        Exit::Rejected(rejection) => format!("{}; nothing was changed", rejected(rejection)),
+        Exit::RegistrationRefused(error) => {
+            let fix = match error.code {
+                ErrorCode::INCONSISTENT_CLUSTER_ID => {
+                    ": start this broker with a data directory of this cluster, or an empty one"
+                }
+                _ => "",
+            };
+            format!("cannot register with the controller: {}{fix}", error.message)
+        }
+    }
+}
+
+pub(super) fn rejected(Rejection { by, address, refusal, .. }: &Rejection) -> String {
+    format!("broker {} at {address} rejected this broker: {refusal}", by.node_id)
+}

@@ -1,0 +1,95 @@
+//! Compares each image with the previous one, and reports the changes that the host or an operator needs to know.
+
+use super::context::Context;
+use super::{Effect, Event};
+use crate::machine::config::{BROKER_OPTIONS, Update};
+use crate::machine::metadata::{Cause, Delta, Image, Topic, is_internal};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use uuid::Uuid;
+
+#[derive(Default)]
+pub(super) struct Changes {
+    /// The existing topics for which [`Event::CompactionUnsupported`] was reported.
+    compacted: BTreeSet<Uuid>,
+}
+
+impl Changes {
+    pub(super) fn report(&mut self, cx: &mut Context, before: &Image) {
+        let after = Arc::clone(cx.image());
+        let delta = Delta::between(before, &after);
+        let is_reconfigured = delta.cluster_settings || delta.broker_settings.contains(&cx.node_id());
+        for topic in &delta.deleted {
+            self.compacted.remove(&topic.id);
+        }
+        if is_reconfigured {
+            self.report_compacted(cx, after.topics());
+            cx.emit(Effect::Reconfigure(Arc::clone(&after)));
+        } else {
+            let changed = delta.changed.iter().filter(|change| change.settings).map(|change| &change.topic);
+            self.report_compacted(cx, delta.created.iter().chain(changed));
+        }
+        if delta.cluster_settings {
+            report_overridden_settings(cx, before, &after);
+        }
+        // Changes from before this process registered are history that it replays.
+        if cx.loader.has_shards() {
+            report_brokers(cx, before, &after);
+            report_leaders(cx, before, &after, &delta);
+        }
+    }
+
+    fn report_compacted<'a>(&mut self, cx: &mut Context, topics: impl Iterator<Item = &'a Arc<Topic>>) {
+        for topic in topics {
+            let config = cx.image().topic_config(topic, cx.node_id(), &cx.config.settings);
+            if config.cleanup_policy.compact && !is_internal(&topic.name) && self.compacted.insert(topic.id) {
+                cx.report(Event::CompactionUnsupported(Arc::clone(&topic.name)));
+            }
+        }
+    }
+}
+
+fn report_overridden_settings(cx: &mut Context, before: &Image, after: &Image) {
+    for name in BROKER_OPTIONS.iter().filter(|def| def.update == Update::Agreed).map(|def| def.name) {
+        if let (Some(local), Some(cluster)) =
+            (cx.config.settings.get(name), after.cluster_settings().get(name))
+            && local != cluster
+            && before.cluster_settings().get(name) != Some(cluster)
+        {
+            cx.report(Event::SettingOverridden { name, local: local.clone(), cluster: cluster.clone() });
+        }
+    }
+}
+
+fn report_brokers(cx: &mut Context, before: &Image, after: &Image) {
+    let me = cx.node_id();
+    for id in after.brokers().map(|broker| broker.id).filter(|id| *id != me) {
+        match (before.is_unfenced(id), after.is_unfenced(id)) {
+            (true, false) => cx.report(Event::BrokerFenced(id)),
+            (false, true) => cx.report(Event::BrokerUnfenced(id)),
+            _ => {}
+        }
+    }
+}
+
+fn report_leaders(cx: &mut Context, before: &Image, after: &Image, delta: &Delta) {
+    let (mut causes, mut first_offline) = (Vec::new(), None);
+    for change in &delta.changed {
+        for partition in &change.partitions {
+            let Some(old) = &partition.before else { continue };
+            causes.extend(Cause::of((before, old), (after, &partition.after)));
+            if old.leader.is_some() && partition.after.leader.is_none() {
+                first_offline.get_or_insert((&change.topic.name, partition.index));
+            }
+        }
+    }
+    if !causes.is_empty() {
+        cx.report(Event::LeadersElected(causes));
+    }
+    let offline_partitions = after.leaderless_count();
+    if offline_partitions == 0 && before.leaderless_count() > 0 {
+        cx.report(Event::AllPartitionsOnline);
+    } else if let Some((topic, partition)) = first_offline {
+        cx.report(Event::PartitionOffline { topic: Arc::clone(topic), partition, offline_partitions });
+    }
+}

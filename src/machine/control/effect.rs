@@ -1,0 +1,230 @@
+//! What a [`ControlNode`](super::ControlNode) returns to its host.
+
+use super::{Call, Description, DiskState, Rejection, Request, Token};
+use crate::machine::consensus::{
+    Committed, Members, Peer, Persist, Proposed, RefusedFolder, Role, SnapshotPoint,
+};
+use crate::machine::controller::{Failover, QuorumTold};
+use crate::machine::error::ErrorCode;
+use crate::machine::metadata::{ApiError, Cause, Image, Reply};
+use crate::machine::peer::discovery::Place;
+use bytes::Bytes;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use uuid::Uuid;
+
+/// Something for the host to do. Effects are carried out in order.
+#[derive(Debug)]
+pub enum Effect {
+    /// Write this to the Raft log after all earlier writes, then call `on_persisted`.
+    Persist(Persist),
+    /// Encode the image with [`encode_snapshot`](super::encode_snapshot), then call `on_snapshot`.
+    EncodeSnapshot {
+        /// Passed back to `on_snapshot`.
+        point: SnapshotPoint,
+        /// The image at that point.
+        image: Arc<Image>,
+    },
+    /// Send a Raft frame. Drop it if there is no connection to that data directory.
+    SendRaft {
+        /// The receiver.
+        to: Peer,
+        /// The frame.
+        frame: Bytes,
+    },
+    /// Like `SendRaft`, but on the bulk connection, so that a snapshot never delays a heartbeat.
+    SendBulk {
+        /// The receiver.
+        to: Peer,
+        /// The frame.
+        frame: Bytes,
+    },
+    /// Send a request, and call `on_response` when it is answered or has failed.
+    Request {
+        /// The receiver's node id.
+        to: i32,
+        /// Passed back to `on_response`.
+        call: Call,
+        /// The request.
+        request: Request,
+    },
+    /// Finish a request that was passed to `on_request`.
+    Respond {
+        /// The request's token.
+        token: Token,
+        /// The response. `None` drops the request without one.
+        body: Option<Bytes>,
+    },
+    /// The nodes to connect to, or this node's identity, may have changed.
+    UpdatePeers(Box<PeerView>),
+    /// The image holds everything that was committed when the process started. Recover the partitions, then call
+    /// `on_recovered`.
+    Recover(Arc<Image>),
+    /// The image holds this process's registration. Start the shards with it; each calls `on_shard_applied`.
+    StartShards(Arc<Image>),
+    /// Send the image to every shard; each calls `on_shard_applied`.
+    PublishImage(Arc<Image>),
+    /// The broker's dynamic settings have changed in this image.
+    Reconfigure(Arc<Image>),
+    /// The broker is unfenced for the first time, and may accept clients.
+    Serving,
+    /// The controlled shutdown is over.
+    ShutdownComplete,
+    /// The result of `propose`. If the command was committed, every shard has applied it.
+    Complete {
+        /// The proposal's token.
+        token: Token,
+        /// The controller's reply.
+        result: Result<Reply, ErrorCode>,
+    },
+    /// The result of `read`.
+    CompleteRead {
+        /// The read's token.
+        token: Token,
+        /// Whether the image now holds everything that was committed when the read began.
+        is_current: bool,
+    },
+    /// The result of `request_quorum`.
+    CompleteQuorum {
+        /// The request's token.
+        token: Token,
+        /// The leader's response.
+        result: Result<QuorumTold, ErrorCode>,
+    },
+    /// Add the host's log and connection metrics, if it has any, and pass the description to `on_described`.
+    Describe(Box<Description>),
+    /// Log or count this. A host may ignore it.
+    Event(Event),
+    /// The node must not go on. End the process.
+    Exit(Exit),
+}
+
+/// What the connections between brokers depend on.
+#[derive(Debug)]
+pub struct PeerView {
+    /// The cluster id, once it is known.
+    pub cluster_id: Option<Uuid>,
+    /// The epoch of this broker's registration.
+    pub broker_epoch: Option<i64>,
+    /// The image.
+    pub image: Arc<Image>,
+    /// The voters, including those that are being removed.
+    pub voters: BTreeSet<i32>,
+    /// Addresses that the image lacks: of nodes that are joining, and of the voters if this node is joining.
+    pub others: Vec<Place>,
+    /// Whether the shards are running, so that followers can connect to them.
+    pub has_shards: bool,
+}
+
+/// Why the process must end.
+#[derive(Debug)]
+pub enum Exit {
+    /// The data directory is a stale copy, or has lost entries.
+    StaleDirectory(RefusedFolder),
+    /// The cluster has other voters, but this node has no peer listener.
+    NoPeerListener,
+    /// Another process has taken this node id with another data directory.
+    Replaced,
+    /// A peer rejected this node's connection.
+    Rejected(Box<Rejection>),
+    /// The controller refused the registration.
+    RegistrationRefused(ApiError),
+}
+
+/// Something that has happened, for logs, metrics and the simulator's checkers.
+#[derive(Debug)]
+pub enum Event {
+    /// Raft's role, term or leader has changed.
+    RoleChanged(Role),
+    /// Raft's members have changed.
+    MembersChanged(Box<Members>),
+    /// The controller proposed an entry. `None` if Raft refused it.
+    Proposed(Option<Proposed>),
+    /// These entries were applied to the image.
+    Applied(Vec<Committed>),
+    /// The snapshot with this index replaced the image.
+    Installed(u64),
+    /// A follower needs a newer snapshot than this node has.
+    SnapshotRequested,
+    /// A proposal has its result, and now waits only for the shards.
+    Resolved {
+        /// The proposal's token.
+        token: Token,
+        /// The sequence number of its command. `None` if it was refused before it got one.
+        sequence: Option<u64>,
+    },
+    /// The controller accepted this broker's registration.
+    Registered {
+        /// The sequence number of the command.
+        sequence: u64,
+        /// The broker epoch.
+        epoch: i64,
+    },
+    /// This broker was fenced after it had served.
+    Fenced,
+    /// This broker was unfenced again.
+    Unfenced,
+    /// This broker gives up its partition leaderships because of its disk, or can lead again.
+    DiskChanged(DiskState),
+    /// Another broker was fenced, or began a controlled shutdown.
+    BrokerFenced(i32),
+    /// Another broker was unfenced.
+    BrokerUnfenced(i32),
+    /// This node's controller fenced a broker whose session had expired.
+    Failover(Failover),
+    /// Partitions have new leaders, one cause for each.
+    LeadersElected(Vec<Cause>),
+    /// At least one partition has lost its leader.
+    PartitionOffline {
+        /// The topic of the first such partition.
+        topic: Arc<str>,
+        /// Its index.
+        partition: i32,
+        /// How many partitions have no leader now.
+        offline_partitions: usize,
+    },
+    /// Every partition has a leader again.
+    AllPartitionsOnline,
+    /// This topic has `cleanup.policy=compact`, which is not implemented. Reported once for each topic.
+    CompactionUnsupported(Arc<str>),
+    /// The cluster's value of a cluster-wide setting overrides this broker's.
+    SettingOverridden {
+        /// The setting.
+        name: &'static str,
+        /// This broker's value.
+        local: String,
+        /// The cluster's value.
+        cluster: String,
+    },
+    /// A command of this node's own controller failed.
+    ControllerCommandRejected(ApiError),
+    /// `--voters` differs from the current voters.
+    VotersDiffer {
+        /// Nodes that are listed but do not vote.
+        added: Vec<i32>,
+        /// Voters that are not listed.
+        missing: Vec<i32>,
+    },
+    /// Another process has this node id. This one waits for it, up to this many milliseconds.
+    WaitingForNodeId(u64),
+    /// A misconfigured peer rejected this registered broker, which keeps running.
+    Rejected(Box<Rejection>),
+    /// A node of another cluster rejected this broker, which tries the other voters.
+    TryingOtherVoters(Box<Rejection>),
+    /// This node sent an invalid Raft frame.
+    InvalidRaftMessage(i32),
+    /// A node that is not a member sent a request that only members may send.
+    RequestFromNonMember {
+        /// The sender.
+        peer: i32,
+        /// The request code.
+        code: u16,
+    },
+    /// A member sent a request that this version does not know.
+    UnknownRequest {
+        /// The sender.
+        peer: i32,
+        /// The request code.
+        code: u16,
+    },
+}

@@ -1,0 +1,68 @@
+//! Values that the host passes to a [`ControlNode`](super::ControlNode).
+
+use super::{IdConflict, Usage};
+use crate::machine::config::{QuorumConfig, Settings};
+use crate::machine::consensus::{Journal, Limits, Peer};
+use std::collections::BTreeSet;
+use uuid::Uuid;
+
+/// Identifies an operation that the host has started. The host chooses it, and gets it back in exactly one effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Token(pub u64);
+
+/// What is fixed for the life of a process.
+#[derive(Clone)]
+pub struct Config {
+    /// The node id and the id of its data directory.
+    pub me: Peer,
+    /// Identifies the process. It must be random: topic ids are derived from it and from `seed`.
+    pub incarnation: Uuid,
+    /// Seeds election timeouts, retry jitter and topic ids.
+    pub seed: u64,
+    /// The number of shards that follow the image.
+    pub shards: usize,
+    /// The host and port at which peers reach this node. `None` for a single node without a peer listener.
+    pub peer_address: Option<(String, u16)>,
+    /// The nodes that `--voters` names.
+    pub listed_voters: BTreeSet<i32>,
+    /// The broker's static settings.
+    pub settings: Settings,
+    /// Timeouts and snapshot thresholds.
+    pub quorum: QuorumConfig,
+    /// The longest that a controlled shutdown waits for the controller.
+    pub shutdown_timeout_ms: u64,
+    /// Raft's size limits.
+    pub limits: Limits,
+    /// Receives the log messages of raft-rs.
+    pub journal: Journal,
+    /// A wait for the node id that began during cluster formation, if any.
+    pub id_conflict: IdConflict,
+}
+
+/// What the host measures for each tick.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sample<'a> {
+    /// Milliseconds since 1970.
+    pub wall_ms: i64,
+    /// The nodes to which a request can be sent now.
+    pub connected: &'a [i32],
+    /// The size of the Raft log file.
+    pub log_bytes: u64,
+    /// Whether the Raft log has its reserved disk space.
+    pub log_has_reserve: bool,
+    /// The state of the data disk.
+    pub disk: DiskState,
+    /// Disk usage and traffic.
+    pub usage: Usage,
+}
+
+/// The state of the disk that holds the partitions. The default is a healthy disk.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DiskState {
+    /// Records are refused for lack of space.
+    pub is_full: bool,
+    /// A commit has been waiting for longer than a replica may lag.
+    pub is_stalled: bool,
+    /// A commit is late, but may not count as stalled yet.
+    pub is_slow: bool,
+}

@@ -1,0 +1,207 @@
+//! This broker's lifecycle: it catches up with the metadata log, recovers, registers, sends heartbeats and shuts down.
+//! [`Life`] holds the stages; this part connects them to the rest of the node.
+
+use super::context::Context;
+use super::controller::ActiveController;
+use super::load::LoadMeter;
+use super::proposals::{Caller, Proposals};
+use super::reads::{Reader, Reads};
+use super::rpc::{self, Purpose};
+use super::{Effect, Event, Exit, Sample};
+use crate::machine::controller::life::Action;
+use crate::machine::controller::{Beat, Beaten, Life, Stage, Timing};
+use crate::machine::metadata::{ApiError, Command, Registration, Reply};
+use std::sync::Arc;
+
+/// The timeout of one attempt to register.
+const REGISTER_TIMEOUT_MS: u64 = 5_000;
+
+pub(super) struct Lifecycle {
+    life: Life,
+    /// The output queue of `life`.
+    actions: Vec<Action>,
+    meter: LoadMeter,
+    /// What recovery found. Sent again whenever the broker has to register.
+    registration: Option<Registration>,
+    has_served: bool,
+}
+
+impl Lifecycle {
+    pub(super) fn new(cx: &Context) -> Lifecycle {
+        let timing = Timing {
+            interval_ms: cx.config.quorum.broker_heartbeat_ms,
+            session_ms: cx.config.quorum.broker_session_ms,
+            stop_ms: cx.config.shutdown_timeout_ms,
+        };
+        let mut actions = Vec::new();
+        let life = Life::new(cx.now_ms, cx.node_id(), timing, &mut actions);
+        Lifecycle { life, actions, meter: LoadMeter::default(), registration: None, has_served: false }
+    }
+
+    pub(super) fn on_leader(&mut self, cx: &Context, leader: Option<i32>) {
+        self.life.leader(cx.now_ms, leader);
+    }
+
+    pub(super) fn on_caught_up(&mut self) {
+        self.life.current(&mut self.actions);
+    }
+
+    pub(super) fn on_recovered(&mut self, registration: Registration) {
+        self.registration = Some(registration);
+        self.life.recovered(&mut self.actions);
+    }
+
+    pub(super) fn on_registered(
+        &mut self,
+        cx: &mut Context,
+        sequence: Option<u64>,
+        result: Result<Reply, ApiError>,
+    ) {
+        let result = match result {
+            Ok(Reply::Registered(result)) => result,
+            Ok(Reply::Refused(error)) | Err(error) => Err(error),
+            Ok(other) => unreachable!("unexpected reply to a registration: {other:?}"),
+        };
+        if let (Some(sequence), Ok(epoch)) = (sequence, &result) {
+            cx.report(Event::Registered { sequence, epoch: *epoch });
+        }
+        self.life.registered(cx.now_ms, result, &mut self.actions);
+    }
+
+    pub(super) fn on_heartbeat_response(&mut self, cx: &Context, number: u64, response: Option<Beaten>) {
+        self.life.answered(cx.now_ms, number, response, &mut self.actions);
+    }
+
+    pub(super) fn begin_shutdown(&mut self, cx: &mut Context) {
+        if !cx.image().has_unfenced_but(cx.node_id()) {
+            // No broker could take over.
+            return cx.emit(Effect::ShutdownComplete);
+        }
+        self.life.stop(cx.now_ms, &mut self.actions);
+        if cx.is_leader() {
+            // If the transfer fails, the others elect a leader once this one is gone.
+            let _ = cx.consensus.transfer_leader(None, &mut cx.actions);
+        }
+    }
+
+    pub(super) fn tick(&mut self, cx: &mut Context, sample: &Sample<'_>) {
+        let disk = sample.disk;
+        let has_changed = self.life.note_disk_faults(cx.now_ms, disk.is_full, disk.is_stalled);
+        if has_changed && cx.image().has_unfenced_but(cx.node_id()) {
+            cx.report(Event::DiskChanged(disk));
+        }
+        // A full disk that is merely slow is not stalled: eligible replicas can still copy from it before they lead.
+        self.life.disk_hangs(disk.is_stalled || (disk.is_slow && !disk.is_full));
+        if let Some(load) = self.meter.measure(cx.now_ms, sample.usage) {
+            self.life.carries(load);
+        }
+        self.life.tick(cx.now_ms, cx.loader.heartbeat_offset(), &mut self.actions);
+    }
+
+    /// Carries out the pending actions. Returns whether there were any.
+    pub(super) fn step(
+        &mut self,
+        cx: &mut Context,
+        reads: &mut Reads,
+        proposals: &mut Proposals,
+        controller: &mut ActiveController,
+    ) -> bool {
+        let actions = std::mem::take(&mut self.actions);
+        let has_actions = !actions.is_empty();
+        for action in actions {
+            match action {
+                // `Life` repeats this action, but `reads` retries by itself.
+                Action::CatchUp if reads.contains(Reader::CatchUp) => {}
+                Action::CatchUp => reads.begin(cx, Reader::CatchUp),
+                Action::Recover => cx.emit(Effect::Recover(Arc::clone(cx.image()))),
+                Action::Register => self.register(cx, proposals),
+                Action::Beat(beat) => self.send_heartbeat(cx, controller, &beat),
+                Action::Stage(stage) => self.on_stage(cx, stage),
+                Action::Refused(error) => cx.emit(Effect::Exit(Exit::RegistrationRefused(error))),
+            }
+        }
+        self.start_shards_if_registered(cx);
+        has_actions
+    }
+
+    fn register(&self, cx: &Context, proposals: &mut Proposals) {
+        let registration = self.registration.clone().expect("recovery comes before registration");
+        // A sole broker starts unfenced: no other could have taken over its partitions, and it is its own controller.
+        let me = cx.node_id();
+        let unfenced = cx.image().brokers().all(|broker| broker.id == me)
+            && cx.consensus.members().voters.iter().eq([&me]);
+        let registration = Registration { unfenced, start: cx.consensus.count(), ..registration };
+        let deadline_ms = cx.now_ms + REGISTER_TIMEOUT_MS;
+        proposals.submit(cx, Caller::Lifecycle, Command::RegisterBroker(registration), deadline_ms);
+    }
+
+    /// Shards may act only on an image that holds this process's registration: leaderships in an older one belong to an
+    /// earlier process.
+    fn start_shards_if_registered(&self, cx: &mut Context) {
+        if cx.loader.has_shards() {
+            return;
+        }
+        let is_registered = cx.image().broker(cx.node_id()).is_some_and(|broker| {
+            broker.incarnation == cx.config.incarnation && Some(broker.epoch) == self.life.epoch()
+        });
+        if is_registered {
+            let image = cx.loader.attach_shards(cx.config.shards);
+            cx.emit(Effect::StartShards(image));
+            cx.is_peer_view_stale = true;
+        }
+    }
+
+    fn send_heartbeat(&mut self, cx: &mut Context, controller: &mut ActiveController, beat: &Beat) {
+        let Beat { to, number, heartbeat } = *beat;
+        if to == cx.node_id() {
+            let response = controller.on_heartbeat(cx, &heartbeat);
+            self.on_heartbeat_response(cx, number, response);
+        } else {
+            let timeout_ms = cx.config.quorum.broker_session_ms;
+            cx.request(to, Purpose::Heartbeat { number }, rpc::encode(&heartbeat), timeout_ms);
+        }
+    }
+
+    fn on_stage(&mut self, cx: &mut Context, stage: Stage) {
+        cx.is_peer_view_stale = true;
+        match stage {
+            Stage::Serving if self.has_served => cx.report(Event::Unfenced),
+            Stage::Serving => {
+                self.has_served = true;
+                cx.loader.after_shards_apply(Effect::Serving);
+            }
+            Stage::Fenced if self.has_served => cx.report(Event::Fenced),
+            Stage::Stopped => cx.emit(Effect::ShutdownComplete),
+            _ => {}
+        }
+    }
+
+    pub(super) fn stage(&self) -> Stage {
+        self.life.stage()
+    }
+
+    pub(super) fn is_serving(&self) -> bool {
+        self.stage() == Stage::Serving
+    }
+
+    pub(super) fn epoch(&self) -> Option<i64> {
+        self.life.epoch()
+    }
+
+    /// Whether the controller has answered a heartbeat within the session timeout.
+    pub(super) fn is_in_touch(&self, cx: &Context) -> bool {
+        self.life.is_in_touch(cx.now_ms)
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<u64> {
+        self.life.next_deadline()
+    }
+
+    pub(super) fn check(&self) {
+        self.life.check();
+        assert!(
+            self.epoch().is_none() || self.registration.is_some(),
+            "a broker recovers before it registers"
+        );
+    }
+}

@@ -1,0 +1,56 @@
+//! One node of the control plane, as a pure machine: [`ControlNode`]. The broker's control executor and the simulators
+//! run this same code.
+//!
+//! ```text
+//!   propose ---> Proposals --(local call or RPC)--> ActiveController --> Consensus --> Loader --> PublishImage
+//!                 ^     ^                            |    ^                              |
+//!       register  |     +--- sessions, Balancer -----+    |                              +-----> Complete
+//!              Lifecycle ----------- heartbeats ----------+
+//! ```
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `node` | `ControlNode`: the inputs, and the routing between the parts |
+//! | `input`, `effect` | what the host passes in, and what it gets back |
+//! | `context` | what every part uses: the time, consensus, the image and the effect queue |
+//! | `rpc` | requests between nodes, and their encoding |
+//! | `proposals` | this node's commands: sent to the active controller, retried, completed |
+//! | `controller` | the active controller: decides commands and keeps broker sessions |
+//! | `balancer` | commands that the active controller issues by itself to spread load |
+//! | `lifecycle`, `load` | this broker's registration, heartbeats and controlled shutdown; the load that it reports |
+//! | `loader`, `changes` | the image, and which image each shard has applied; what is reported when it changes |
+//! | `lookahead` | fetches committed entries for the shards while the local disk is stalled |
+//! | `snapshots` | when to snapshot the image and start a new log file |
+//! | `reads` | linearizable reads (Raft's ReadIndex) |
+//! | `membership` | joining the Raft group, and admitting nodes that join |
+//! | `quorum` | the admin requests that describe the quorum and change its voters |
+//! | `rejections` | what to do when a peer rejects this node's connection |
+
+mod balancer;
+mod changes;
+mod context;
+mod controller;
+mod effect;
+mod input;
+mod lifecycle;
+mod load;
+mod loader;
+mod lookahead;
+mod membership;
+mod node;
+mod proposals;
+mod quorum;
+mod reads;
+mod rejections;
+pub(crate) mod rpc;
+mod snapshots;
+
+pub use effect::{Effect, Event, Exit, PeerView};
+pub use input::{Config, DiskState, Sample, Token};
+pub use load::Usage;
+pub(crate) use loader::stored_image;
+pub use loader::{encode_snapshot, founding_snapshot};
+pub use node::ControlNode;
+pub use quorum::Description;
+pub use rejections::{IdConflict, Rejection};
+pub use rpc::{Call, Request};
