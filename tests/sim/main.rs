@@ -5,6 +5,7 @@
 //! seed and the command that repeats it.
 
 mod consensus;
+mod control_host;
 mod counts;
 mod damage;
 mod damage_tests;
