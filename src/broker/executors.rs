@@ -142,7 +142,7 @@ pub(super) fn watched(node: &Arc<Node>) -> Vec<Watched> {
 /// Has this thread's new executor keep its timers in a wheel from the start. glommio-ng 0.12 makes one only once so many wait
 /// at a time, which connections of peers may bring about on any day. Then it turns the wheel through every millisecond since the
 /// executor began, and the thread stands still meanwhile: 1.1 s for each day (its wheel turned by 6 hours: 0.28 s).
-/// Shards have few timers (`shard::timeouts`) and no need of it. This can go once glommio's wheels begin at the time at which
+/// Shards have few timers (`shard::timers`) and no need of it. This can go once glommio's wheels begin at the time at which
 /// they are made.
 fn settle_timers() {
     let mut timers: Vec<Timer> = (0..WHEEL_TIMERS).map(|_| Timer::new(FAR_OFF)).collect();

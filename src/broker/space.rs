@@ -7,7 +7,7 @@ use crate::host;
 use crate::machine::disk_space::{DiskSpace, Plan, Sample, file_bytes_min};
 use crate::node::Node;
 use crate::shard::Message;
-use crate::shard::disk_share::DiskShare;
+use crate::shard::disk_share::{self, DiskShare};
 use crate::version_file;
 use ringlog_storage::disk::{Disk, Open, beside, is_full};
 use ringlog_storage::recovery::{self, Error};
@@ -199,7 +199,7 @@ pub(super) fn start_space_watch(
     let shards: Vec<Arc<DiskShare>> = (0..node.shards).map(unlimited).collect();
     space.sample(&node, &mut machine, &shards);
     for (mailbox, share) in node.mailboxes.iter().zip(shards.clone()) {
-        mailbox.send(Message::Run(Box::new(move |shard| shard.follow_disk_share(share))));
+        mailbox.send(Message::Run(Box::new(move |shard| disk_share::follow(shard, share))));
     }
     let run = move || {
         while !stopping.load(Ordering::Acquire) {

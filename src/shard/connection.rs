@@ -12,10 +12,10 @@ use crate::clock::monotonic_ms;
 use crate::machine::budget::{Class, Reservation};
 use crate::machine::connection::{CloseReason, Connection, Limits, RequestId};
 use crate::machine::latency::{Stage, Trace};
+use crate::machine::replica::RecordHandle;
 use crate::runtime::signal::Signal;
 use crate::shard::Shard;
 use crate::shard::memory::Held;
-use crate::shard::records::RecordHandle;
 use crate::shard::timing::Traced;
 use bytes::Bytes;
 use glommio::io::PollableFd;
@@ -327,5 +327,5 @@ pub async fn serve(shard: Rc<Shard>, conn: Rc<Conn>) {
     let writer = glommio::spawn_local(write::write_loop(Rc::clone(&shard), Rc::clone(&conn))).detach();
     read::read_loop(&shard, &conn).await;
     writer.await;
-    shard.connection_ended(&conn);
+    super::clients::remove(&shard, &conn);
 }

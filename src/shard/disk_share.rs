@@ -4,7 +4,7 @@ use crate::shard::Shard;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// See the module's documentation. All values are bytes.
+/// One shard's share and usage. All values are bytes.
 #[derive(Default)]
 pub(crate) struct DiskShare {
     /// Set by the watching thread: see [`Store::set_disk_share`](ringlog_storage::store::Store::set_disk_share).
@@ -18,21 +18,18 @@ pub(crate) struct DiskShare {
     pub recovery: AtomicU64,
 }
 
-impl Shard {
-    /// From now on the shard keeps to this share.
-    pub(crate) fn follow_disk_share(&self, share: Arc<DiskShare>) {
-        assert!(self.disk_share.set(share).is_ok(), "one thread watches the disk");
-        self.exchange_disk_share();
-    }
+/// Makes a shard keep to this share from now on.
+pub(crate) fn follow(shard: &Shard, share: Arc<DiskShare>) {
+    assert!(shard.replicas().host().disk_share.set(share).is_ok(), "one thread watches the disk");
+    exchange(shard);
+}
 
-    /// Applies the current share and publishes the current usage.
-    pub(super) fn exchange_disk_share(&self) {
-        let Some(shared) = self.disk_share.get() else { return };
-        let mut store = self.store.borrow_mut();
-        store.set_disk_share(shared.share.load(Ordering::Relaxed));
-        let usage = store.disk_usage();
-        shared.wal.store(usage.wal, Ordering::Relaxed);
-        shared.unwritten.store(usage.unwritten, Ordering::Relaxed);
-        shared.recovery.store(usage.recovery, Ordering::Relaxed);
-    }
+/// Applies the current share and publishes the current usage.
+pub(super) fn exchange(shard: &Shard) {
+    let Some(shared) = shard.replicas().host().disk_share.get().cloned() else { return };
+    shard.input().replicas.store_mut().set_disk_share(shared.share.load(Ordering::Relaxed));
+    let usage = shard.store().disk_usage();
+    shared.wal.store(usage.wal, Ordering::Relaxed);
+    shared.unwritten.store(usage.unwritten, Ordering::Relaxed);
+    shared.recovery.store(usage.recovery, Ordering::Relaxed);
 }

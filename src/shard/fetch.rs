@@ -1,32 +1,31 @@
-//! Fetch: a request's partitions are read in the plan's order on whatever shards they are, within one budget of
-//! bytes for the whole response; too little waits for the next append.
+//! Fetch: reads a request's partitions on their shards, in the order of its session and within one budget of bytes. With
+//! too few bytes, it waits for the next change of a high watermark.
 
 mod answer;
 mod read;
 
+use super::connection::Conn;
+use super::memory::Held;
+use super::timing::{self, Traced};
+use super::watch::{self, Signal, Watcher};
+use super::{ById, Shard, queries};
 use crate::clock::monotonic_ms;
 use crate::machine::budget::Class;
 use crate::machine::config::BrokerConfig;
 use crate::machine::connection::RequestId;
 use crate::machine::error::ErrorCode;
 use crate::machine::fetch_session::{
-    FetchParams, FetchPartition, FetchRequest as SessionRequest, INITIAL_EPOCH, NO_SESSION, PartitionResult,
-    Plan, owner_shard, session_id_candidate,
+    FetchParams, FetchPartition, FetchRequest as SessionRequest, FetchSessions, INITIAL_EPOCH, NO_SESSION,
+    PartitionResult, Plan, owner_shard, session_id_candidate,
 };
 use crate::machine::latency::Stage;
-use crate::shard::Shard;
-use crate::shard::connection::Conn;
-use crate::shard::memory::Held;
-use crate::shard::timeouts::Timed;
-use crate::shard::timing::Traced;
-use crate::shard::watch::{Signal, Watcher};
-use read::{Found, ReadPart};
+use crate::machine::replica::{Consumer, PartitionFetch, PartitionRead};
 use ringlog_net::fetch::FetchRequest;
 use ringlog_net::frame::RequestHead;
 use ringlog_net::{TopicRef, guard};
 use ringlog_storage::PartitionKey;
-use std::cell::Cell;
-use std::collections::BTreeMap;
+use ringlog_storage::random::SplitMix;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -65,334 +64,318 @@ impl TopicKey {
     }
 }
 
-/// Who reads: a consumer that says its rack may be sent to a nearer replica (KIP-392).
-#[derive(Clone, Default)]
-struct Reader {
-    /// The shard and number of its request, which may be planned more than once.
-    request: (usize, u64),
-    /// Followers answer it, too: a leader may have sent it, whatever this broker's own `replica.selector.class` says.
-    reads_followers: bool,
-    /// Its rack, where this broker sends consumers away.
-    rack: Option<Arc<str>>,
+/// The fetch state of a shard.
+pub(super) struct Fetches {
+    pub sessions: RefCell<FetchSessions<TopicKey>>,
+    /// The long polls, by the number that other shards wake them with.
+    pub polls: ById<Rc<Signal>>,
+    last_number: Cell<u64>,
+    /// Draws session ids.
+    random: RefCell<SplitMix>,
 }
 
-impl Reader {
-    /// By the rack that a request names; it is empty for none, and in versions that know nothing of followers.
-    fn of(request: (usize, u64), asked: &FetchRequest<'_>, sends_away: bool) -> Reader {
-        let has_rack = !asked.rack_id.is_empty();
-        let rack = (has_rack && sends_away).then(|| Arc::from(asked.rack_id));
-        Reader { request, reads_followers: has_rack || asked.replica_id == COMPARES_REPLICAS, rack }
+impl Fetches {
+    pub fn new(session_slots: usize) -> Fetches {
+        Fetches {
+            sessions: RefCell::new(FetchSessions::new(session_slots)),
+            polls: RefCell::default(),
+            last_number: Cell::new(0),
+            random: RefCell::new(SplitMix::new(Uuid::new_v4().as_u64_pair().0)),
+        }
+    }
+
+    fn next_number(&self) -> u64 {
+        self.last_number.update(|number| number + 1);
+        self.last_number.get()
     }
 }
 
-/// A fetch request under way.
+/// A request in flight.
 struct Fetch {
+    shard: Rc<Shard>,
     conn: Rc<Conn>,
     id: RequestId,
     version: i16,
     correlation_id: i32,
-    session: SessionRequest<TopicKey>,
     max_wait_ms: u64,
     min_bytes: usize,
     max_bytes: usize,
     read_committed: bool,
-    reader: Reader,
-    /// Partitions keep their places in its client's requests, or in the session, until they return records or an error.
-    keeps_places: bool,
-    /// None once it is answered.
+    consumer: Consumer,
+    /// Whether partitions keep their position, in the client's requests or in the session, until they return something.
+    keeps_order: bool,
+    /// `None` once the response is complete.
     traced: Cell<Option<Traced>>,
 }
 
+/// Starts a request in a task of its own. `memory` is the request's, and is held until its response is the next to leave.
+pub(super) fn start(
+    shard: &Rc<Shard>,
+    conn: &Rc<Conn>,
+    id: RequestId,
+    traced: Traced,
+    head: &RequestHead<'_>,
+    request: &FetchRequest<'_>,
+    memory: Held,
+) {
+    shard.counters().fetch_requests.increment();
+    let config = shard.config();
+    let natural = |n: i32| usize::try_from(n).unwrap_or(0);
+    let max_bytes = natural(request.max_bytes).min(response_bytes_max(&config));
+    // The rack is empty in versions that cannot read from followers.
+    let has_rack = !request.rack_id.is_empty();
+    let fetch = Fetch {
+        shard: Rc::clone(shard),
+        conn: Rc::clone(conn),
+        id,
+        version: head.api_version,
+        correlation_id: head.correlation_id,
+        max_wait_ms: u64::try_from(request.max_wait_ms).unwrap_or(0),
+        min_bytes: natural(request.min_bytes).min(max_bytes),
+        max_bytes,
+        read_committed: request.isolation_level == 1,
+        consumer: Consumer {
+            request: (shard.id, shard.requests.fetches.next_number()),
+            reads_followers: has_rack || request.replica_id == COMPARES_REPLICAS,
+            rack: (has_rack && config.reads_from_nearest).then(|| Arc::from(request.rack_id)),
+        },
+        keeps_order: request.session_epoch >= INITIAL_EPOCH,
+        traced: Cell::new(Some(traced)),
+    };
+    if request.replica_id >= 0 {
+        // Only a peer connection proves that the sender is a broker.
+        return fetch.fail(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+    }
+    let session = session_request(head.api_version, request);
+    glommio::spawn_local(async move {
+        // A client may pipeline fetches and read no response. Records read for a later one would hold memory that others
+        // need, behind the client's own long poll or an unread response.
+        fetch.conn.turn(fetch.id).await;
+        drop(memory);
+        fetch.run(session).await.unwrap_or_else(|error| fetch.fail(error));
+        fetch.shard.pulse().beat();
+    })
+    .detach();
+}
+
+fn session_request(version: i16, request: &FetchRequest<'_>) -> SessionRequest<TopicKey> {
+    let partitions = request.topics().flat_map(|topic| {
+        let key = TopicKey::of(&topic.topic);
+        topic.partitions.map(move |p| FetchPartition {
+            topic: key.clone(),
+            partition: p.partition,
+            params: FetchParams {
+                fetch_offset: p.fetch_offset,
+                max_bytes: p.partition_max_bytes,
+                current_leader_epoch: p.current_leader_epoch,
+                last_fetched_epoch: p.last_fetched_epoch,
+            },
+        })
+    });
+    let forgotten = request.forgotten_topics().flat_map(|topic| {
+        let key = TopicKey::of(&topic.topic);
+        topic.partitions.map(move |partition| (key.clone(), partition))
+    });
+    let has_sessions = version >= SESSIONS_SINCE;
+    SessionRequest {
+        session_id: if has_sessions { request.session_id } else { NO_SESSION },
+        session_epoch: if has_sessions { request.session_epoch } else { -1 },
+        uses_topic_ids: version >= TOPIC_IDS_SINCE,
+        partitions: partitions.collect(),
+        forgotten: forgotten.collect(),
+    }
+}
+
+/// The most bytes of a response, unless its first batch is larger. It is at most half of the response budget, so that
+/// smaller responses can pass one that waits for memory.
+fn response_bytes_max(config: &BrokerConfig) -> usize {
+    u64::from(config.fetch_max_bytes).min(config.budget_response_bytes / 2) as usize
+}
+
 impl Fetch {
-    /// Marks what was done for it.
-    fn mark(&self, stage: Stage, now_ns: u64) {
+    /// Attributes the time since the last mark to a stage.
+    fn mark(&self, stage: Stage) {
         if let Some(mut traced) = self.traced.take() {
-            traced.mark(stage, now_ns);
+            traced.mark(stage, self.shard.timing.read_clock());
             self.traced.set(Some(traced));
         }
     }
-}
-
-impl Shard {
-    /// Takes a fetch request; it is answered later.
-    pub fn fetch(
-        self: &Rc<Self>,
-        conn: &Rc<Conn>,
-        id: RequestId,
-        traced: Traced,
-        head: &RequestHead<'_>,
-        request: &FetchRequest<'_>,
-        memory: Held,
-    ) {
-        self.counters.fetch_requests.increment();
-        let partitions = request.topics().flat_map(|topic| {
-            let key = TopicKey::of(&topic.topic);
-            topic.partitions.map(move |p| FetchPartition {
-                topic: key.clone(),
-                partition: p.partition,
-                params: FetchParams {
-                    fetch_offset: p.fetch_offset,
-                    max_bytes: p.partition_max_bytes,
-                    current_leader_epoch: p.current_leader_epoch,
-                    last_fetched_epoch: p.last_fetched_epoch,
-                },
-            })
-        });
-        let forgotten = request.forgotten_topics().flat_map(|topic| {
-            let key = TopicKey::of(&topic.topic);
-            topic.partitions.map(move |partition| (key.clone(), partition))
-        });
-        let sessions = head.api_version >= SESSIONS_SINCE;
-        let natural = |n: i32| usize::try_from(n).unwrap_or(0);
-        let max_bytes = natural(request.max_bytes).min(answer_bytes_max(&self.config.borrow()));
-        let number = (self.id, self.next_number());
-        let fetch = Fetch {
-            conn: Rc::clone(conn),
-            id,
-            version: head.api_version,
-            correlation_id: head.correlation_id,
-            session: SessionRequest {
-                session_id: if sessions { request.session_id } else { NO_SESSION },
-                session_epoch: if sessions { request.session_epoch } else { -1 },
-                uses_topic_ids: head.api_version >= TOPIC_IDS_SINCE,
-                partitions: partitions.collect(),
-                forgotten: forgotten.collect(),
-            },
-            max_wait_ms: u64::try_from(request.max_wait_ms).unwrap_or(0),
-            // Nobody waits for more than may be sent.
-            min_bytes: natural(request.min_bytes).min(max_bytes),
-            max_bytes,
-            read_committed: request.isolation_level == 1,
-            reader: Reader::of(number, request, self.config.borrow().reads_from_nearest),
-            keeps_places: request.session_epoch >= INITIAL_EPOCH,
-            traced: Cell::new(Some(traced)),
-        };
-        let replica = request.replica_id >= 0;
-        let shard = Rc::clone(self);
-        glommio::spawn_local(async move {
-            shard.run_fetch(fetch, replica, memory).await;
-            shard.pump();
-        })
-        .detach();
-    }
-
-    /// Carries a fetch out. `memory` is what its request is charged with, until it is the connection's next.
-    async fn run_fetch(self: &Rc<Self>, mut fetch: Fetch, replica: bool, memory: Held) {
-        if replica {
-            // Only a peer connection proves who asks.
-            return self.fail_fetch(&fetch, ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
-        }
-        // A client may send many at once, and read none of the answers: what is read for one that is not the next
-        // to be answered would hold memory that others need, behind a long poll of the client's own or beside an answer
-        // that it does not take.
-        fetch.conn.turn(fetch.id).await;
-        drop(memory);
-        fetch.mark(Stage::Queue, self.read_clock());
-        let session = std::mem::replace(
-            &mut fetch.session,
-            SessionRequest {
-                session_id: NO_SESSION,
-                session_epoch: -1,
-                uses_topic_ids: false,
-                partitions: Vec::new(),
-                forgotten: Vec::new(),
-            },
-        );
-        // An incremental request belongs to the session's shard, which its id names; a full one makes a session
-        // here, and closes the one it names where that lives.
-        let owner = owner_shard(session.session_id, self.node.shards);
-        let home = if session.session_epoch > INITIAL_EPOCH { owner } else { self.id };
-        if home != owner && session.session_id != NO_SESSION {
-            let id = session.session_id;
-            self.run_on(owner, move |shard| shard.sessions.borrow_mut().close(id));
-        }
-        let now = monotonic_ms();
-        let planned = self.call(home, move |shard| shard.sessions.borrow_mut().begin(now, session)).await;
-        let plan = match planned {
-            Ok(plan) => plan,
-            Err(error) => return self.fail_fetch(&fetch, error),
-        };
-        let (parts, found, held) = self.read_until_enough(&fetch, &plan).await;
-        let results: Vec<PartitionResult> = found.iter().map(Found::for_session).collect();
-        let (shards, me) = (self.node.shards, home);
-        let candidates: Vec<i32> =
-            (0..ID_CANDIDATES).map(|_| session_id_candidate(me, shards, self.random())).collect();
-        let now = monotonic_ms();
-        let topics: Vec<(TopicKey, i32)> =
-            plan.partitions.iter().map(|p| (p.topic.clone(), p.partition)).collect();
-        let finish = self
-            .call(home, move |shard| {
-                let mut sessions = shard.sessions.borrow_mut();
-                let finish = sessions.finish(now, plan, &results, &candidates);
-                shard.counters.fetch_sessions.set(sessions.len() as u64);
-                finish
-            })
-            .await;
-        if finish.error.is_error() {
-            return self.fail_fetch(&fetch, finish.error);
-        }
-        self.count_fetched(&parts, &found);
-        fetch.mark(Stage::Read, self.read_clock());
-        let told = topics.iter().zip(&finish.include).find(|(_, is_told)| **is_told);
-        if let Some(((topic, index), _)) = told {
-            let mut traced = fetch.traced.take().expect("it is not answered yet");
-            self.name_if_slow(&mut traced, &topic.as_ref(), *index);
-            fetch.traced.set(Some(traced));
-        }
-        fetch.answer(finish.session_id, topics, found, held, &finish.include, &self.image());
-    }
 
     /// Responds with an error for the whole request.
-    fn fail_fetch(&self, fetch: &Fetch, error: ErrorCode) {
-        self.errors.count(guard::FETCH, error);
-        fetch.answer_error(error);
+    fn fail(&self, error: ErrorCode) {
+        self.shard.requests.errors.count(guard::FETCH, error);
+        self.answer_error(error);
     }
 
-    /// Counts the bytes and the errors of a response. `found` is in the order of the plan.
-    fn count_fetched(&self, parts: &[ReadPart], found: &[Found]) {
-        found.iter().for_each(|found| self.errors.count(guard::FETCH, found.error));
-        let partitions = self.partitions.borrow();
-        for part in parts.iter().filter(|part| found[part.place].bytes > 0) {
-            let bytes = found[part.place].bytes as u64;
-            self.counters.fetch_bytes.add(bytes);
-            if let Some(topic) = partitions.topic(&TopicRef::Id(part.key.topic)) {
-                topic.counters.fetched(bytes);
+    async fn run(&self, session: SessionRequest<TopicKey>) -> Result<(), ErrorCode> {
+        let (shard, shards) = (&self.shard, self.shard.node.shards);
+        self.mark(Stage::Queue);
+        // An incremental request belongs to the shard that its session id names. A full request creates a session here,
+        // and closes the one that it names.
+        let (id, owner) = (session.session_id, owner_shard(session.session_id, shards));
+        let home = if session.session_epoch > INITIAL_EPOCH { owner } else { shard.id };
+        if home != owner && id != NO_SESSION {
+            shard.send(owner, move |owner| owner.requests.fetches.sessions.borrow_mut().close(id));
+        }
+        let begin = move |home: &Rc<Shard>| {
+            home.requests.fetches.sessions.borrow_mut().begin(monotonic_ms(), session)
+        };
+        let plan = shard.compute(home, begin).await?;
+
+        let (parts, reads, held) = self.read_until_enough(&plan).await;
+
+        let results: Vec<PartitionResult> = reads.iter().map(PartitionRead::for_session).collect();
+        let draw = |_| session_id_candidate(home, shards, shard.requests.fetches.random.borrow_mut().draw());
+        let candidates: [i32; ID_CANDIDATES] = std::array::from_fn(draw);
+        let topics: Vec<(TopicKey, i32)> =
+            plan.partitions.iter().map(|p| (p.topic.clone(), p.partition)).collect();
+        let finish = move |home: &Rc<Shard>| {
+            let mut sessions = home.requests.fetches.sessions.borrow_mut();
+            let finish = sessions.finish(monotonic_ms(), plan, &results, &candidates);
+            home.counters().fetch_sessions.set(sessions.len() as u64);
+            finish
+        };
+        let finish = shard.compute(home, finish).await;
+        if finish.error.is_error() {
+            return Err(finish.error);
+        }
+        self.count(&parts, &reads);
+        self.mark(Stage::Read);
+        if let Some(((topic, partition), _)) =
+            topics.iter().zip(&finish.include).find(|(_, included)| **included)
+        {
+            let mut traced = self.traced.take().expect("there is no response yet");
+            timing::name_if_slow(shard, &mut traced, &topic.as_ref(), *partition);
+            self.traced.set(Some(traced));
+        }
+        self.answer(finish.session_id, topics, reads, held, &finish.include, &shard.image());
+        Ok(())
+    }
+
+    /// Counts the bytes and the errors of the response.
+    fn count(&self, parts: &[PartitionFetch], reads: &[PartitionRead]) {
+        reads.iter().for_each(|read| self.shard.requests.errors.count(guard::FETCH, read.error));
+        for part in parts.iter().filter(|part| reads[part.index].bytes > 0) {
+            let bytes = reads[part.index].bytes as u64;
+            self.shard.counters().fetch_bytes.add(bytes);
+            if let Some(topic) = self.shard.replicas().table().topic(part.key.topic) {
+                topic.traffic.fetched_bytes.update(|total| total + bytes);
             }
         }
     }
 
-    /// Reads the plan's partitions, again and again as records come in, until there are enough bytes, more than may be
-    /// sent, an error, or no time left.
-    /// Comes with the memory that they hold.
+    /// The long poll. Returns the partitions on this broker, the results of all partitions, and the memory that they hold.
+    /// Results are dropped before every wait, because no budget is charged for them yet.
     async fn read_until_enough(
-        self: &Rc<Self>,
-        fetch: &Fetch,
+        &self,
         plan: &Plan<TopicKey>,
-    ) -> (Vec<ReadPart>, Vec<Found>, Option<Held>) {
-        let deadline = monotonic_ms() + fetch.max_wait_ms;
-        // Whether this broker knows who leads; the controller is asked once something rests on that.
-        let mut knows_leaders = None;
+    ) -> (Vec<PartitionFetch>, Vec<PartitionRead>, Option<Held>) {
+        let deadline_ms = monotonic_ms() + self.max_wait_ms;
+        let mut is_confirmed = None;
         loop {
-            let (parts, found) = self.read_plan(fetch, plan, fetch.max_bytes).await;
-            if knows_leaders.is_none() && found.iter().any(|f| f.is_in_doubt) {
-                // Nobody is charged for it meanwhile.
-                drop(found);
-                knows_leaders = Some(self.knows_leaders().await);
+            let (parts, reads) = self.plan_reads(plan, self.max_bytes).await;
+            if is_confirmed.is_none() && reads.iter().any(|read| read.needs_confirmation) {
+                drop(reads);
+                is_confirmed = Some(queries::confirm_leadership(&self.shard).await.is_ok());
                 continue;
             }
-            let bytes: usize = found.iter().map(|f| f.bytes).sum();
-            let has_more = found.iter().any(|f| f.has_more);
-            let told = found.iter().any(Found::tells_something);
-            let is_over = fetch.conn.is_closed() || monotonic_ms() >= deadline || self.gives_way(&fetch.conn);
-            if bytes >= fetch.min_bytes || has_more || told || is_over || parts.is_empty() {
-                let mut read = self.with_memory(fetch, plan, found, bytes).await;
-                if knows_leaders != Some(true) {
-                    let in_doubt = read.0.iter_mut().filter(|f| f.is_in_doubt);
-                    in_doubt.for_each(|f| f.error = ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            let is_over = || {
+                self.conn.is_closed()
+                    || monotonic_ms() >= deadline_ms
+                    || self.shard.memory.is_held_up_by(&self.conn)
+            };
+            if PartitionRead::satisfies(&reads, self.min_bytes) || parts.is_empty() || is_over() {
+                let (mut reads, held) = self.read_with_memory(plan, reads).await;
+                if is_confirmed != Some(true) {
+                    let unconfirmed = reads.iter_mut().filter(|read| read.needs_confirmation);
+                    unconfirmed.for_each(|read| read.error = ErrorCode::NOT_LEADER_OR_FOLLOWER);
                 }
-                self.note_left_out(fetch, &parts, &read.0);
-                return (parts, read.0, read.1);
+                self.remember_starved_shard(&parts, &reads);
+                return (parts, reads, held);
             }
-            fetch.mark(Stage::Read, self.read_clock());
-            let seen = found.iter().map(|f| (f.place, f.high_watermark)).collect();
-            // Nobody is charged for it while the client waits.
-            drop(found);
-            self.wait_for_more(fetch, &parts, &seen, deadline).await;
-            fetch.mark(Stage::Wait, self.read_clock());
+            self.mark(Stage::Read);
+            let seen: Vec<i64> = reads.iter().map(|read| read.high_watermark).collect();
+            drop(reads);
+            self.wait_for_records(&parts, &seen, deadline_ms).await;
+            self.mark(Stage::Wait);
         }
     }
 
-    /// Whether a fetch of a connection waits for records no longer: others wait for memory, and requests behind it may hold
-    /// some. Nobody but the client says for how long it would wait.
-    pub(super) fn gives_way(&self, conn: &Conn) -> bool {
-        self.budget.borrow().waiting(Class::Requests) > 0 && conn.machine.borrow().in_flight() > 1
-    }
-
-    /// Charges what was found, or is to be read, to the budget, and reads it. Where the budget is spent, what was
-    /// found is let go, and planned again when there is room. Nobody needs all of it where the client has gone.
-    async fn with_memory(
-        self: &Rc<Self>,
-        fetch: &Fetch,
+    /// Charges planned reads to the budget, and then reads the files. If it has to wait for memory, it plans again.
+    async fn read_with_memory(
+        &self,
         plan: &Plan<TopicKey>,
-        mut found: Vec<Found>,
-        mut bytes: usize,
-    ) -> (Vec<Found>, Option<Held>) {
-        let memory = |found: &[Found]| found.iter().map(|f| f.memory).sum::<usize>();
-        let mut needed = memory(&found);
+        mut reads: Vec<PartitionRead>,
+    ) -> (Vec<PartitionRead>, Option<Held>) {
+        let memory = |reads: &[PartitionRead]| reads.iter().map(|read| read.memory).sum::<usize>();
+        let size = |reads: &[PartitionRead]| reads.iter().map(|read| read.bytes).sum::<usize>();
+        let (mut needed, mut bytes) = (memory(&reads), size(&reads));
         loop {
-            let asked = (needed > 0).then(|| self.response_memory(needed));
-            let mut held = match asked {
+            let mut held = match (needed > 0).then(|| self.shard.memory.acquire(Class::Responses, needed)) {
                 None => None,
                 Some(Ok(held)) => Some(held),
-                Some(Err(told)) => {
-                    drop(std::mem::take(&mut found));
-                    let held = self.awaited_memory(told).await;
-                    found = self.read_plan(fetch, plan, fetch.max_bytes.min(bytes)).await.1;
+                Some(Err(queued)) => {
+                    reads.clear();
+                    let held = self.shard.memory.granted(queued).await;
+                    reads = self.plan_reads(plan, self.max_bytes.min(bytes)).await.1;
                     Some(held)
                 }
             };
-            let room = held.as_ref().map_or(0, Held::bytes);
-            if memory(&found) <= room {
-                self.read_cold(&fetch.conn, &mut found).await;
+            let reserved = held.as_ref().map_or(0, Held::bytes);
+            if memory(&reads) <= reserved {
+                self.read_files(&mut reads).await;
             }
-            needed = memory(&found);
-            if needed <= room || fetch.conn.is_closed() {
+            needed = memory(&reads);
+            if needed <= reserved || self.conn.is_closed() {
                 held.iter_mut().for_each(|held| held.shrink(needed));
-                return (found, held);
+                return (reads, held);
             }
-            // The first batch is larger than anybody could know, or more has come: charged as it is, and again.
+            // The first batch was larger than planned, or more records have arrived.
             drop(held);
-            bytes = bytes.max(found.iter().map(|f| f.bytes).sum());
-            drop(std::mem::take(&mut found));
-            found = self.read_plan(fetch, plan, fetch.max_bytes.min(bytes)).await.1;
-            needed = needed.max(memory(&found));
+            bytes = bytes.max(size(&reads));
+            reads.clear();
+            reads = self.plan_reads(plan, self.max_bytes.min(bytes)).await.1;
+            needed = needed.max(memory(&reads));
         }
     }
 
-    /// Waits until a partition has more than was `seen`, the high watermarks by place, or the time is up.
-    async fn wait_for_more(
-        self: &Rc<Self>,
-        fetch: &Fetch,
-        parts: &[ReadPart],
-        seen: &BTreeMap<usize, i64>,
-        deadline_ms: u64,
-    ) {
+    /// Waits until a partition's high watermark differs from `seen`, which is in the order of the request.
+    async fn wait_for_records(&self, parts: &[PartitionFetch], seen: &[i64], deadline_ms: u64) {
+        let (shard, fetches) = (&self.shard, &self.shard.requests.fetches);
         let signal = Rc::new(Signal::default());
-        fetch.conn.alarm(&signal);
-        let number = self.next_number();
-        self.fetches.borrow_mut().insert(number, Rc::clone(&signal));
-        let reads_followers = fetch.reader.reads_followers;
-        let groups = self.by_shard(parts);
-        for (shard, group) in &groups {
-            let wanted: Vec<(PartitionKey, i64)> =
-                group.iter().map(|part| (part.key, seen.get(&part.place).copied().unwrap_or(-1))).collect();
-            if *shard == self.id {
-                for (key, seen) in wanted {
-                    self.watch(&key, seen, reads_followers, Watcher::Here(Rc::downgrade(&signal)));
-                }
-            } else {
-                let from = self.id;
-                self.run_on(*shard, move |shard| {
-                    for (key, seen) in wanted {
-                        let watcher = Watcher::Shard { shard: from, fetch: number };
-                        shard.watch(&key, seen, reads_followers, watcher);
-                    }
+        self.conn.alarm(&signal);
+        let (from, number, reads_followers) =
+            (shard.id, fetches.next_number(), self.consumer.reads_followers);
+        fetches.polls.borrow_mut().insert(number, Rc::clone(&signal));
+        let by_shard = self.by_shard(parts);
+        for (owner, parts) in &by_shard {
+            let watched = parts.iter().map(|part| (part.key, seen[part.index]));
+            if *owner == from {
+                let watcher = Watcher::Here(Rc::downgrade(&signal));
+                watched.for_each(|(key, seen)| {
+                    watch::watch(shard, &key, seen, reads_followers, watcher.clone())
                 });
+                continue;
             }
+            let watched: Vec<(PartitionKey, i64)> = watched.collect();
+            shard.send(*owner, move |owner| {
+                for (key, seen) in watched {
+                    watch::watch(
+                        owner,
+                        &key,
+                        seen,
+                        reads_followers,
+                        Watcher::Shard { shard: from, fetch: number },
+                    );
+                }
+            });
         }
-        self.time_until(deadline_ms, Timed::Wait(Rc::downgrade(&signal)));
+        shard.timers.set_at(deadline_ms, &signal);
         signal.wait().await;
-        self.fetches.borrow_mut().remove(&number);
-        for (shard, group) in groups.into_iter().filter(|(shard, _)| *shard != self.id) {
-            let (keys, from): (Vec<PartitionKey>, usize) =
-                (group.iter().map(|part| part.key).collect(), self.id);
-            self.run_on(shard, move |shard| shard.unwatch(&keys, from, number));
+        fetches.polls.borrow_mut().remove(&number);
+        for (owner, parts) in by_shard.into_iter().filter(|(owner, _)| *owner != from) {
+            let keys: Vec<PartitionKey> = parts.iter().map(|part| part.key).collect();
+            shard.send(owner, move |owner| watch::unwatch(owner, &keys, from, number));
         }
     }
-}
-
-/// Most bytes of an answer, but for its first batch. It takes half of the memory for answers at most: where it waits for that,
-/// there is room for smaller ones to go past it.
-fn answer_bytes_max(config: &BrokerConfig) -> usize {
-    u64::from(config.fetch_max_bytes).min(config.budget_response_bytes / 2) as usize
 }

@@ -1,39 +1,55 @@
-//! Memory of responses: what a fetch has read is charged to its class until it is with the kernel. The same for other
-//! memory that is not a frame's.
+//! The shard's memory budget, and the connections and tasks that wait for it.
 
-use crate::machine::budget::{Class, Grant, Reservation};
-use crate::shard::Shard;
-use crate::shard::connection::{Conn, Share};
+use super::ById;
+use super::connection::{Conn, Share};
+use super::decompress::OPENED_BYTES_MAX;
+use crate::host::memory::decompression_budget;
+use crate::machine::budget::{Budget, Class, Grant, Limits, Reservation};
+use crate::machine::config::BrokerConfig;
+use crate::node::Node;
+use crate::telemetry::metrics::ShardCounters;
 use futures_channel::oneshot;
+use std::cell::{Cell, Ref, RefCell};
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 
-/// Memory held by a request or a response. Goes back when it is dropped: the response was sent, or its connection is gone.
+pub(super) struct Memory {
+    budget: RefCell<Budget<u64>>,
+    /// Connections that wait for the memory of a frame, by waiter id.
+    connections: ById<Weak<Conn>>,
+    /// Tasks that wait for other memory, by waiter id.
+    pub tasks: ById<oneshot::Sender<Reservation>>,
+    last_waiter_id: Cell<u64>,
+    counters: Arc<ShardCounters>,
+}
+
+/// Memory that a request or a response holds until it is dropped.
 pub struct Held {
-    shard: Weak<Shard>,
+    memory: Weak<Memory>,
     reservation: Option<Reservation>,
     _share: Option<Share>,
 }
 
 impl Held {
-    /// Memory that no budget is charged with: only its connection is.
+    /// Memory that is charged only to a connection, and to no budget.
     pub fn by(conn: &Rc<Conn>, bytes: usize) -> Held {
-        Held { shard: Weak::new(), reservation: None, _share: Some(conn.share(bytes)) }
+        Held { memory: Weak::new(), reservation: None, _share: Some(conn.share(bytes)) }
     }
 
-    /// Bytes held.
+    /// The bytes reserved.
     pub fn bytes(&self) -> usize {
         self.reservation.as_ref().map_or(0, Reservation::bytes)
     }
 
-    /// Gives back what is reserved beyond `bytes`, if anything is.
+    /// Releases what is reserved beyond `bytes`.
     pub fn shrink(&mut self, bytes: usize) {
-        let beyond = self.reservation.as_mut().filter(|reservation| reservation.bytes() > bytes);
-        if let (Some(shard), Some(reservation)) = (self.shard.upgrade(), beyond) {
-            shard.shrink(reservation, bytes);
+        let larger = self.reservation.as_mut().filter(|reservation| reservation.bytes() > bytes);
+        if let (Some(memory), Some(reservation)) = (self.memory.upgrade(), larger) {
+            memory.shrink(reservation, bytes);
         }
     }
 
-    /// The memory itself, to be given back by hand.
+    /// The reservation, which the caller must release.
     pub fn into_reservation(mut self) -> Option<Reservation> {
         self.reservation.take()
     }
@@ -41,64 +57,159 @@ impl Held {
 
 impl Drop for Held {
     fn drop(&mut self) {
-        if let (Some(shard), Some(reservation)) = (self.shard.upgrade(), self.reservation.take()) {
-            shard.release(reservation);
+        if let (Some(memory), Some(reservation)) = (self.memory.upgrade(), self.reservation.take()) {
+            memory.release(reservation);
         }
     }
 }
 
-impl Shard {
-    /// Has a reservation go back by itself.
-    pub fn hold(self: &Rc<Self>, reservation: Reservation) -> Held {
-        Held { shard: Rc::downgrade(self), reservation: Some(reservation), _share: None }
+impl Memory {
+    pub fn new(node: &Node, shard: usize, config: &BrokerConfig) -> Rc<Memory> {
+        let bytes = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
+        let limits = Limits {
+            produce: bytes(config.budget_produce_bytes),
+            responses: bytes(config.budget_response_bytes),
+            requests: bytes(config.budget_request_bytes),
+            opened: decompression_budget(&node.file).map_or(OPENED_BYTES_MAX, bytes),
+        };
+        Rc::new(Memory {
+            budget: RefCell::new(Budget::new(limits)),
+            connections: RefCell::default(),
+            tasks: RefCell::default(),
+            last_waiter_id: Cell::new(0),
+            counters: Arc::clone(&node.counters[shard]),
+        })
     }
 
-    /// The same for memory of which one connection may have only so much.
+    pub fn budget(&self) -> Ref<'_, Budget<u64>> {
+        self.budget.borrow()
+    }
+
+    /// A new id for the budget's queues. A connection's id is one of these.
+    pub fn next_waiter_id(&self) -> u64 {
+        self.last_waiter_id.update(|id| id + 1);
+        self.last_waiter_id.get()
+    }
+
+    /// Reserves memory for a whole frame. Without room, the connection is queued and gets a [`Conn::grant`] later.
+    pub fn reserve(&self, conn: &Rc<Conn>, class: Class, bytes: usize) -> Option<Reservation> {
+        self.reserve_for(conn, |budget| budget.try_reserve(class, conn.id, bytes))
+    }
+
+    /// Like [`reserve`](Self::reserve), for a frame of `need` bytes of which only a part has arrived.
+    pub fn begin_frame(
+        &self,
+        conn: &Rc<Conn>,
+        class: Class,
+        need: usize,
+        arrived: usize,
+    ) -> Option<Reservation> {
+        self.reserve_for(conn, |budget| budget.begin_frame(class, conn.id, need, arrived))
+    }
+
+    /// Like [`reserve`](Self::reserve), for a frame that has filled its reservation.
+    pub fn grow_frame(&self, conn: &Rc<Conn>, held: &Reservation) -> Option<Reservation> {
+        self.reserve_for(conn, |budget| budget.grow_frame(conn.id, held))
+    }
+
+    fn reserve_for(
+        &self,
+        conn: &Rc<Conn>,
+        reserve: impl FnOnce(&mut Budget<u64>) -> Option<Reservation>,
+    ) -> Option<Reservation> {
+        let reservation = reserve(&mut self.budget.borrow_mut());
+        if reservation.is_none() {
+            self.counters.budget_waits.increment();
+            self.connections.borrow_mut().insert(conn.id, Rc::downgrade(conn));
+        }
+        reservation
+    }
+
+    /// Adds what [`grow_frame`](Self::grow_frame) has reserved to the frame's reservation.
+    pub fn join(&self, held: &mut Reservation, more: Reservation) {
+        self.budget.borrow_mut().join(held, more);
+    }
+
+    /// A frame has arrived completely: its memory no longer depends on its client, so other frames may begin.
+    pub fn frame_is_whole(&self, held: &mut Reservation) {
+        self.granting(|budget, grants| budget.frame_is_whole(held, grants));
+    }
+
+    pub fn release(&self, reservation: Reservation) {
+        self.granting(|budget, grants| budget.release(reservation, grants));
+    }
+
+    /// Releases all of a reservation but `bytes`.
+    pub fn shrink(&self, reservation: &mut Reservation, bytes: usize) {
+        self.granting(|budget, grants| budget.shrink(reservation, bytes, grants));
+    }
+
+    /// Removes a connection that has ended from the queues.
+    pub fn forget(&self, conn: &Conn) {
+        self.connections.borrow_mut().remove(&conn.id);
+        for class in Class::ALL {
+            self.granting(|budget, grants| budget.cancel(class, conn.id, grants));
+        }
+        if let Some(reservation) = conn.take_grant() {
+            self.release(reservation);
+        }
+    }
+
+    /// Changes the budget, and then delivers the memory that became free.
+    fn granting(&self, change: impl FnOnce(&mut Budget<u64>, &mut Vec<Grant<u64>>)) {
+        let mut grants = Vec::new();
+        change(&mut self.budget.borrow_mut(), &mut grants);
+        grants.into_iter().for_each(|grant| self.deliver(grant));
+    }
+
+    /// Gives memory to its waiter, or releases it if the waiter is gone.
+    pub fn deliver(&self, Grant { waiter, reservation, .. }: Grant<u64>) {
+        let task = self.tasks.borrow_mut().remove(&waiter);
+        let conn = self.connections.borrow().get(&waiter).and_then(Weak::upgrade);
+        match (task, conn) {
+            (Some(task), _) => task.send(reservation).unwrap_or_else(|unused| self.release(unused)),
+            (None, Some(conn)) if !conn.is_closed() => conn.grant(reservation),
+            (None, _) => self.release(reservation),
+        }
+    }
+
+    /// Makes a reservation release itself.
+    pub fn hold(self: &Rc<Self>, reservation: Reservation) -> Held {
+        Held { memory: Rc::downgrade(self), reservation: Some(reservation), _share: None }
+    }
+
+    /// Like [`hold`](Self::hold), and also charges the connection's share.
     pub fn hold_for(self: &Rc<Self>, conn: &Rc<Conn>, reservation: Reservation) -> Held {
         let share = Some(conn.share(reservation.bytes()));
-        Held { shard: Rc::downgrade(self), reservation: Some(reservation), _share: share }
+        Held { memory: Rc::downgrade(self), reservation: Some(reservation), _share: share }
     }
 
-    /// Memory for a response of so many bytes, if there is room now; else the place in line for it.
-    pub fn response_memory(self: &Rc<Self>, bytes: usize) -> Result<Held, oneshot::Receiver<Reservation>> {
-        self.memory(Class::Responses, bytes)
-    }
-
-    /// Memory of a class, if there is room now; else the place in line for it.
-    pub fn memory(
+    /// Reserves memory for a task.
+    ///
+    /// # Errors
+    /// There is no room now. The task is queued: pass the receiver to [`granted`](Self::granted).
+    pub fn acquire(
         self: &Rc<Self>,
         class: Class,
         bytes: usize,
     ) -> Result<Held, oneshot::Receiver<Reservation>> {
-        let number = self.next_number();
-        let reserved = self.budget.borrow_mut().try_reserve(class, number, bytes);
-        reserved.map(|reservation| self.hold(reservation)).ok_or_else(|| {
+        let id = self.next_waiter_id();
+        let reservation = self.budget.borrow_mut().try_reserve(class, id, bytes);
+        reservation.map(|reservation| self.hold(reservation)).ok_or_else(|| {
             self.counters.budget_waits.increment();
-            let (tell, told) = oneshot::channel();
-            self.memory_waits.borrow_mut().insert(number, tell);
-            told
+            let (sender, receiver) = oneshot::channel();
+            self.tasks.borrow_mut().insert(id, sender);
+            receiver
         })
     }
 
-    /// Waits for the memory that [`memory`](Self::memory) gave a place in line for.
-    pub async fn awaited_memory(self: &Rc<Self>, told: oneshot::Receiver<Reservation>) -> Held {
-        let reservation = told.await.expect("who waits for memory is told in the end");
-        self.hold(reservation)
+    pub async fn granted(self: &Rc<Self>, queued: oneshot::Receiver<Reservation>) -> Held {
+        self.hold(queued.await.expect("a queued task gets its memory in the end"))
     }
 
-    /// Hands memory to who waited for it, or takes it back where nobody does any more.
-    pub fn release_or_grant(&self, grant: Grant<u64>) {
-        let waiting = self.memory_waits.borrow_mut().remove(&grant.waiter);
-        if let Some(tell) = waiting {
-            if let Err(reservation) = tell.send(grant.reservation) {
-                self.release(reservation);
-            }
-            return;
-        }
-        let conn = self.connections.borrow().get(&grant.waiter).cloned();
-        match conn.filter(|conn| !conn.is_closed()) {
-            Some(conn) => conn.grant(grant.reservation),
-            None => self.release(grant.reservation),
-        }
+    /// Whether a connection's long poll must end early: others wait for request memory, and the requests behind the poll
+    /// may hold it for as long as the client likes.
+    pub fn is_held_up_by(&self, conn: &Conn) -> bool {
+        self.budget().waiting(Class::Requests) > 0 && conn.machine.borrow().in_flight() > 1
     }
 }

@@ -1,21 +1,21 @@
-//! Produce: a request's records go to their partitions' shards, and it is answered once all parts are.
+//! Produce: sends each batch of a request to its partition's shard, and responds once every partition has a result.
+//!
+//! When a batch is acknowledged is decided in `machine::replica::append`.
 
-mod append;
-mod sequences;
-
+use super::connection::{Conn, Response};
+use super::timing::{self, Traced};
+use super::{ById, Shard};
 use crate::api::leaders::Leaders;
 use crate::machine::budget::Reservation;
 use crate::machine::connection::{CloseReason, RequestId};
 use crate::machine::error::ErrorCode;
 use crate::machine::latency::Done;
 use crate::machine::metadata::{Image, is_internal};
-use crate::runtime::perturb::{Rule, undone};
-use crate::shard::Shard;
-use crate::shard::connection::{Conn, Response};
-use crate::shard::partitions::Place;
-use crate::shard::timing::Traced;
-pub(super) use append::awaits_followers;
-pub use append::{PendingAppend, Waiters};
+use crate::machine::replica::{
+    Ack, Acks, AppendError, AppendOptions, Origin, Place, Records, Time, TopicView,
+};
+use crate::runtime::perturb::{Rule, Step, pause, undone};
+use crate::runtime::task::begin_later;
 use bytes::{Bytes, BytesMut};
 use ringlog_net::frame::RequestHead;
 use ringlog_net::produce::{PartitionResult, ProduceRequest, ProduceResponseWriter};
@@ -25,7 +25,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 use uuid::Uuid;
 
-/// Versions from this one on may hold zstd batches (KIP-110).
+/// The first version that may hold zstd batches (KIP-110).
 const ZSTD_SINCE: i16 = 7;
 
 /// A topic as the response names it.
@@ -43,328 +43,355 @@ impl Label {
     }
 }
 
-/// A produce request under way, on the shard of its connection.
+/// A request in flight, on the shard of its connection.
 pub struct Produce {
-    /// Gone with its client, whatever the disk does.
+    /// Weak, so that a slow disk does not keep the connection alive.
     conn: Weak<Conn>,
     id: RequestId,
     version: i16,
     correlation_id: i32,
     acks: i16,
-    timeout_ms: i32,
     topics: Vec<(Label, usize)>,
-    /// By place; a part that is not done has a placeholder with its partition index.
+    /// In the order of the request. A partition without a result has a placeholder.
     results: RefCell<Vec<PartitionResult>>,
-    /// Parts that are not done, and one more until all have begun: a request without partitions is answered, too.
-    missing: Cell<usize>,
+    progress: Progress,
     reservation: Cell<Option<Reservation>>,
-    /// None once it is answered.
+    /// `None` once the response is complete.
     traced: Cell<Option<Traced>>,
 }
 
-/// Parts of a produce request that another shard sent here.
+/// The partitions of a request that another shard has forwarded to this one.
 pub struct RemoteProduce {
-    shard: usize,
+    from: usize,
     number: u64,
-    silent: bool,
-    timeout_ms: i32,
     results: RefCell<Vec<(usize, PartitionResult)>>,
+    progress: Progress,
+}
+
+struct Progress {
+    /// The partitions without a result.
     missing: Cell<usize>,
+    /// When the last batch had been copied into its log. The machine knows only when the copy began.
+    appended_ns: Cell<u64>,
 }
 
-/// One partition's records on their way to another shard.
-struct Part {
-    place: usize,
-    key: PartitionKey,
-    records: Bytes,
-}
-
-/// Tells the broker itself what became of an append, and when.
-pub type Tell = Box<dyn FnOnce(&Rc<Shard>, Result<i64, ErrorCode>, &Done)>;
-
-/// Who is told what became of an append.
-pub enum Waiter {
-    /// A request of this shard: the place of the partition in its response.
-    Here(Rc<Produce>, usize),
-    /// A request of another shard.
-    There(Rc<RemoteProduce>, usize),
-    /// The broker itself: the outcome is the base offset.
-    Internal(Tell),
-}
-
-impl Shard {
-    /// Takes a produce request. It has taken effect, or stands in its partitions' queues, when this returns.
-    pub fn produce(
-        self: &Rc<Self>,
-        conn: &Rc<Conn>,
-        (id, traced): (RequestId, Traced),
-        head: &RequestHead<'_>,
-        request: &ProduceRequest<'_>,
-        shared: Option<&Bytes>,
-        reservation: Reservation,
-    ) {
-        self.counters.produce_requests.increment();
-        let parts = request.partition_count as usize;
-        let produce = Rc::new(Produce {
-            conn: Rc::downgrade(conn),
-            id,
-            version: head.api_version,
-            correlation_id: head.correlation_id,
-            acks: request.acks,
-            timeout_ms: request.timeout_ms,
-            topics: self.labels(request),
-            results: RefCell::new(Vec::with_capacity(parts)),
-            missing: Cell::new(parts + 1),
-            reservation: Cell::new(Some(reservation)),
-            traced: Cell::new(Some(traced)),
-        });
-        let refused = refusal_of_request(request);
-        let mut forward: Vec<Vec<Part>> = Vec::new();
-        let mut place = 0;
-        for topic in request.topics() {
-            let view = self.partitions.borrow().topic(&topic.topic).cloned();
-            let internal = view.as_ref().is_some_and(|view| is_internal(&view.name));
-            for partition in topic.partitions {
-                produce.results.borrow_mut().push(PartitionResult::error(
-                    partition.index,
-                    ErrorCode::REQUEST_TIMED_OUT.0,
-                    None,
-                ));
-                let at = usize::try_from(partition.index).ok();
-                let found =
-                    view.as_ref().zip(at).and_then(|(view, at)| Some((view.id, view.partitions.get(at)?)));
-                let waiter = Waiter::Here(Rc::clone(&produce), place);
-                match (&refused, found, partition.records) {
-                    (Some((code, text)), _, _) => self.refuse(waiter, *code, Some((*text).into())),
-                    (None, None, records) => {
-                        self.note_refused(&text_of(&topic.topic), partition.index, records);
-                        self.refuse(waiter, unknown_topic(&topic.topic), None);
-                    }
-                    // What stands there is the state of groups: it would be believed at the next load.
-                    (None, Some(_), _) if internal => {
-                        let text = "Clients cannot append to an internal topic.".to_owned();
-                        self.refuse(waiter, ErrorCode::INVALID_TOPIC_EXCEPTION, Some(text));
-                    }
-                    (None, Some((_, Place::Elsewhere)), records) => {
-                        self.note_refused(&text_of(&topic.topic), partition.index, records);
-                        self.refuse(waiter, ErrorCode::NOT_LEADER_OR_FOLLOWER, None);
-                    }
-                    (None, Some(_), None) => {
-                        let text = "The request has no records.".to_owned();
-                        self.refuse(waiter, ErrorCode::INVALID_RECORD, Some(text));
-                    }
-                    (None, Some((_, Place::Here(here))), Some(records)) => {
-                        let zstd_allowed = head.api_version >= ZSTD_SINCE;
-                        self.submit(here, records, shared, zstd_allowed, request.acks, waiter);
-                    }
-                    (None, Some((topic, Place::Shard(shard))), Some(records)) => {
-                        forward.resize_with(forward.len().max(shard + 1), Vec::new);
-                        let key = PartitionKey { topic, partition: partition.index };
-                        forward[*shard].push(Part { place, key, records: share(records, shared) });
-                    }
-                }
-                place += 1;
-            }
-        }
-        for (shard, parts) in forward.into_iter().enumerate().filter(|(_, parts)| !parts.is_empty()) {
-            self.forward_produce(shard, parts, &produce, head.api_version);
-        }
-        self.part_done(&produce);
+impl Progress {
+    fn new(missing: usize) -> Progress {
+        Progress { missing: Cell::new(missing), appended_ns: Cell::new(0) }
     }
 
-    fn labels(&self, request: &ProduceRequest<'_>) -> Vec<(Label, usize)> {
-        let partitions = self.partitions.borrow();
-        let label = |topic: &TopicRef<'_>| match topic {
-            TopicRef::Id(id) => Label::Id(*id),
-            TopicRef::Name(name) => Label::Name(
-                partitions.topic(topic).map_or_else(|| Rc::from(*name), |view| Rc::clone(&view.name)),
-            ),
-        };
-        request.topics().map(|topic| (label(&topic.topic), topic.partitions.len())).collect()
+    /// Counts a result. Returns whether it was the last.
+    fn finish_one(&self) -> bool {
+        self.missing.update(|missing| missing - 1);
+        self.missing.get() == 0
     }
+}
 
-    fn forward_produce(self: &Rc<Self>, to: usize, parts: Vec<Part>, produce: &Rc<Produce>, version: i16) {
-        self.counters.requests_forwarded.increment();
-        let number = self.next_number();
-        self.produces.borrow_mut().insert(number, Rc::clone(produce));
-        let (from, acks, timeout_ms) = (self.id, produce.acks, produce.timeout_ms);
-        self.run_on(to, move |shard| {
-            let remote = Rc::new(RemoteProduce {
-                shard: from,
-                number,
-                silent: acks == 0,
-                timeout_ms,
-                results: RefCell::default(),
-                missing: Cell::new(parts.len()),
+/// One partition of a request, by its index there. It is the machine's token for the append.
+#[derive(Clone)]
+pub enum ProducePart {
+    Local(Rc<Produce>, usize),
+    Remote(Rc<RemoteProduce>, usize),
+}
+
+impl ProducePart {
+    fn progress(&self) -> &Progress {
+        match self {
+            ProducePart::Local(produce, _) => &produce.progress,
+            ProducePart::Remote(remote, _) => &remote.progress,
+        }
+    }
+}
+
+/// The requests that wait for another shard, by the number that it responds with.
+#[derive(Default)]
+pub(super) struct Forwarded {
+    requests: ById<Rc<Produce>>,
+    last_number: Cell<u64>,
+}
+
+/// A batch on its way to another shard, with its partition's index in the request.
+type Batch = (usize, PartitionKey, Bytes);
+
+pub(super) fn acks(value: i16) -> Acks {
+    match value {
+        0 => Acks::None,
+        1 => Acks::Leader,
+        _ => Acks::All,
+    }
+}
+
+/// Starts a request. When this returns, its place in the order of each partition is fixed.
+pub(super) fn start(
+    shard: &Rc<Shard>,
+    conn: &Rc<Conn>,
+    (id, traced): (RequestId, Traced),
+    head: &RequestHead<'_>,
+    request: &ProduceRequest<'_>,
+    frame: Option<&Bytes>,
+    reservation: Reservation,
+) {
+    shard.counters().produce_requests.increment();
+    let partitions = request.partition_count as usize;
+    let produce = Rc::new(Produce {
+        conn: Rc::downgrade(conn),
+        id,
+        version: head.api_version,
+        correlation_id: head.correlation_id,
+        acks: request.acks,
+        topics: request.topics().map(|topic| (label(shard, &topic.topic), topic.partitions.len())).collect(),
+        results: RefCell::new(Vec::with_capacity(partitions)),
+        // One more until all have begun, so that a request without partitions gets a response too.
+        progress: Progress::new(partitions + 1),
+        reservation: Cell::new(Some(reservation)),
+        traced: Cell::new(Some(traced)),
+    });
+    let options = AppendOptions {
+        acks: acks(request.acks),
+        timeout_ms: u64::try_from(request.timeout_ms).unwrap_or(0),
+        zstd_allowed: head.api_version >= ZSTD_SINCE,
+    };
+    let mut now = shard.timing.time();
+    let mut by_shard: Vec<Vec<Batch>> = Vec::new();
+    for topic in request.topics() {
+        let view = shard.topic(&topic.topic);
+        for partition in topic.partitions {
+            let index = produce.add_partition(partition.index);
+            let part = ProducePart::Local(Rc::clone(&produce), index);
+            let routed = check(request).and_then(|()| {
+                route(shard, now, (&topic.topic, view.as_deref()), partition.index, partition.records)
             });
-            for part in parts {
-                let waiter = Waiter::There(Rc::clone(&remote), part.place);
-                let partition = shard.partitions.borrow().find(&part.key);
-                match partition {
-                    Ok(partition) => {
-                        let zstd_allowed = version >= ZSTD_SINCE;
-                        shard.submit(
-                            &partition,
-                            &part.records,
-                            Some(&part.records),
-                            zstd_allowed,
-                            acks,
-                            waiter,
-                        );
-                    }
-                    Err(error) => {
-                        let PartitionKey { topic, partition } = part.key;
-                        shard.note_refused(&topic.to_string(), partition, Some(&part.records));
-                        shard.refuse(waiter, error, None);
-                    }
+            match routed {
+                Err(error) => complete(shard, part, Err(error)),
+                Ok((owner, key, bytes)) if owner == shard.id => {
+                    append(shard, &mut now, &key, Records { bytes, frame }, part, options);
+                }
+                Ok((owner, key, bytes)) => {
+                    by_shard.resize_with(by_shard.len().max(owner + 1), Vec::new);
+                    by_shard[owner].push((index, key, Records { bytes, frame }.to_bytes()));
                 }
             }
-            shard.pump();
-        });
-    }
-
-    /// Parts of a request that were done on another shard.
-    fn produce_answered(self: &Rc<Self>, number: u64, results: Vec<(usize, PartitionResult)>, done: &Done) {
-        let produce = self.produces.borrow_mut().remove(&number).expect("answered once");
-        produce.note_done(done);
-        for (place, result) in results {
-            produce.take(place, result);
-            self.part_done(&produce);
         }
     }
+    for (owner, batches) in by_shard.into_iter().enumerate().filter(|(_, batches)| !batches.is_empty()) {
+        forward(shard, owner, batches, &produce, options);
+    }
+    produce.finish_one(shard);
+}
 
-    /// Records of a request need so much of its memory no more, though their part is not done.
-    fn ease(&self, waiter: &Waiter, bytes: usize) {
-        match waiter {
-            Waiter::Here(produce, _) => self.give_back(produce, bytes),
-            Waiter::There(remote, _) => {
-                let number = remote.number;
-                self.run_on(remote.shard, move |shard| {
-                    let produce = shard.produces.borrow().get(&number).cloned();
-                    shard.give_back(&produce.expect("it waits for its parts"), bytes);
+fn label(shard: &Shard, topic: &TopicRef<'_>) -> Label {
+    match topic {
+        TopicRef::Id(id) => Label::Id(*id),
+        TopicRef::Name(name) => {
+            Label::Name(shard.topic(topic).map_or_else(|| Rc::from(*name), |view| Rc::clone(&view.name)))
+        }
+    }
+}
+
+/// Checks what concerns all partitions of a request.
+fn check(request: &ProduceRequest<'_>) -> Result<(), AppendError> {
+    if request.transactional_id.is_some() {
+        return Err(AppendError::new(ErrorCode::INVALID_TXN_STATE, "Transactions are not supported yet."));
+    }
+    if !matches!(request.acks, -1..=1) {
+        return Err(AppendError::new(ErrorCode::INVALID_REQUIRED_ACKS, "acks must be -1, 0 or 1."));
+    }
+    Ok(())
+}
+
+/// Finds the shard and the key of a batch's partition.
+fn route<'a>(
+    shard: &Shard,
+    now: Time,
+    (named, topic): (&TopicRef<'_>, Option<&TopicView>),
+    partition: i32,
+    records: Option<&'a [u8]>,
+) -> Result<(usize, PartitionKey, &'a [u8]), AppendError> {
+    let retriable = |code: ErrorCode| {
+        let name = match named {
+            TopicRef::Id(id) => id.to_string(),
+            TopicRef::Name(name) => (*name).to_owned(),
+        };
+        shard.replicas().expect_retry(now, &name, partition, records.unwrap_or_default());
+        AppendError::from(code)
+    };
+    let Some((topic, place)) = topic.and_then(|topic| Some((topic, topic.place(partition)?))) else {
+        return Err(retriable(match named {
+            TopicRef::Id(_) => ErrorCode::UNKNOWN_TOPIC_ID,
+            // Also for an illegal name: only Metadata reports that.
+            TopicRef::Name(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
+        }));
+    };
+    let owner = match place {
+        // A coordinator would replay the records as its own state.
+        _ if is_internal(&topic.name) => {
+            let message = "Clients cannot append to an internal topic.";
+            return Err(AppendError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message));
+        }
+        Place::OtherBrokers => return Err(retriable(ErrorCode::NOT_LEADER_OR_FOLLOWER)),
+        Place::Local(_) => shard.id,
+        Place::Shard(owner) => owner,
+    };
+    let records =
+        records.ok_or_else(|| AppendError::new(ErrorCode::INVALID_RECORD, "The request has no records."))?;
+    Ok((owner, PartitionKey { topic: topic.id, partition }, records))
+}
+
+/// Appends a batch on this shard, and advances `now` if that took long.
+fn append(
+    shard: &Rc<Shard>,
+    now: &mut Time,
+    key: &PartitionKey,
+    records: Records<'_>,
+    part: ProducePart,
+    options: AppendOptions,
+) {
+    if undone(Rule::AppendsQueue) && records.bytes.len() % 2 == 0 {
+        return append_late(Rc::clone(shard), *key, records.to_bytes(), part, options);
+    }
+    shard.input().replicas.append(*now, key, records, Origin::Client(part.clone()), options);
+    now.monotonic_ns = shard.timing.handled(records.bytes.len());
+    part.progress().appended_ns.set(now.monotonic_ns);
+}
+
+/// A deliberate bug for the ordering tests: later appends overtake this one.
+fn append_late(shard: Rc<Shard>, key: PartitionKey, batch: Bytes, part: ProducePart, options: AppendOptions) {
+    begin_later(async move {
+        pause(Step::Check).await;
+        let records = Records { bytes: &batch, frame: None };
+        shard.input().replicas.append(shard.timing.time(), &key, records, Origin::Client(part), options);
+    });
+}
+
+fn forward(shard: &Shard, to: usize, batches: Vec<Batch>, produce: &Rc<Produce>, options: AppendOptions) {
+    shard.counters().requests_forwarded.increment();
+    let forwarded = &shard.requests.produces;
+    forwarded.last_number.update(|number| number + 1);
+    let (from, number) = (shard.id, forwarded.last_number.get());
+    forwarded.requests.borrow_mut().insert(number, Rc::clone(produce));
+    shard.send(to, move |owner| {
+        let progress = Progress::new(batches.len());
+        let remote = Rc::new(RemoteProduce { from, number, results: RefCell::default(), progress });
+        let mut now = owner.timing.time();
+        for (index, key, batch) in batches {
+            let records = Records { bytes: &batch, frame: Some(&batch) };
+            append(owner, &mut now, &key, records, ProducePart::Remote(Rc::clone(&remote), index), options);
+        }
+    });
+}
+
+/// A partition has its result.
+pub(super) fn complete(shard: &Shard, part: ProducePart, result: Result<Ack, AppendError>) {
+    let (result, done) = match result {
+        Ok(Ack { base_offset, log_append_time_ms, log_start_offset, mut timing }) => {
+            timing.appended.appended_ns = timing.appended.appended_ns.max(part.progress().appended_ns.get());
+            let none = PartitionResult::error(0, 0, None);
+            (
+                PartitionResult { base_offset, log_append_time_ms, log_start_offset, ..none },
+                shard.timing.done(timing),
+            )
+        }
+        Err(AppendError { code, message, record_errors }) => {
+            let record_errors =
+                record_errors.into_iter().map(|(index, message)| (index, Some(message))).collect();
+            (PartitionResult { record_errors, ..PartitionResult::error(0, code.0, message) }, Done::default())
+        }
+    };
+    match part {
+        ProducePart::Local(produce, index) => produce.set_results(shard, [(index, result)], &done),
+        ProducePart::Remote(remote, index) => {
+            remote.results.borrow_mut().push((index, result));
+            if remote.progress.finish_one() {
+                let (number, results) = (remote.number, remote.results.take());
+                shard.send(remote.from, move |shard| {
+                    let produce = shard.requests.produces.requests.borrow_mut().remove(&number);
+                    produce.expect("a shard responds once").set_results(shard, results, &done);
                 });
             }
-            Waiter::Internal(_) => {}
         }
-    }
-
-    fn give_back(&self, produce: &Produce, bytes: usize) {
-        let Some(mut reservation) = produce.reservation.take() else { return };
-        // What is stored may be larger than what came.
-        let left = reservation.bytes().saturating_sub(bytes);
-        self.shrink(&mut reservation, left);
-        produce.reservation.set(Some(reservation));
-    }
-
-    /// Answers with an error.
-    pub fn refuse(self: &Rc<Self>, waiter: Waiter, code: ErrorCode, text: Option<String>) {
-        self.answer(waiter, PartitionResult::error(0, code.0, text), &Done::default());
-    }
-
-    fn answer(self: &Rc<Self>, waiter: Waiter, result: PartitionResult, done: &Done) {
-        match waiter {
-            Waiter::Here(produce, place) => {
-                produce.note_done(done);
-                produce.take(place, result);
-                self.part_done(&produce);
-            }
-            Waiter::There(remote, place) => {
-                remote.results.borrow_mut().push((place, result));
-                remote.missing.set(remote.missing.get() - 1);
-                if remote.missing.get() == 0 {
-                    let (number, results, done) = (remote.number, remote.results.take(), *done);
-                    self.run_on(remote.shard, move |shard| shard.produce_answered(number, results, &done));
-                }
-            }
-            Waiter::Internal(tell) => {
-                let code = ErrorCode(result.error_code);
-                tell(self, if code.is_error() { Err(code) } else { Ok(result.base_offset) }, done);
-            }
-        }
-    }
-
-    /// One more partition of a request is done; after the last one it is answered.
-    fn part_done(&self, produce: &Produce) {
-        produce.missing.set(produce.missing.get() - 1);
-        if produce.missing.get() > 0 {
-            return;
-        }
-        if let Some(reservation) = produce.reservation.take() {
-            self.release(reservation);
-        }
-        let Some(traced) = produce.traced.take() else { return };
-        for result in produce.results.borrow().iter() {
-            self.errors.count(guard::PRODUCE, ErrorCode(result.error_code));
-        }
-        if produce.acks != 0 {
-            return self.answer_produce(produce, traced);
-        }
-        let Some(conn) = produce.conn.upgrade() else { return };
-        self.note_answered(&conn, &traced, &mut self.counters.times.tally());
-        let failed = produce.results.borrow().iter().find(|r| r.error_code != 0).map(|r| r.error_code);
-        match failed {
-            None => conn.complete_silent(produce.id),
-            Some(_) if undone(Rule::SilentFailureCloses) => conn.complete_silent(produce.id),
-            Some(code) => {
-                let (client, error) = (conn.peer, ErrorCode(code));
-                let reason = "produce request with acks=0 failed";
-                tracing::info!(%client, reason, %error, "closing client connection");
-                conn.close(CloseReason::SilentRequestFailed);
-            }
-        }
-    }
-
-    fn answer_produce(&self, produce: &Produce, mut traced: Traced) {
-        let Some(conn) = produce.conn.upgrade() else { return };
-        if let Some((label, _)) = produce.topics.first() {
-            let index = produce.results.borrow().first().map_or(-1, |result| result.index);
-            self.name_if_slow(&mut traced, &label.as_ref(), index);
-        }
-        let response = Response::Bytes(produce.encode(&self.image.borrow()));
-        conn.complete(produce.id, response, traced);
-    }
-
-    /// Responds now, with REQUEST_TIMED_OUT for the parts that are not done, although their records may still be written.
-    /// The broker does not call this: it times out single appends. It remains because it is released API.
-    pub fn time_out(&self, produce: &Produce) {
-        let traced = produce.traced.take().expect("the request has no response yet");
-        self.answer_produce(produce, traced);
     }
 }
 
-impl Waiter {
-    /// Whether nobody is answered: `acks=0`.
-    fn is_silent(&self) -> bool {
-        match self {
-            Waiter::Here(produce, _) => produce.acks == 0,
-            Waiter::There(remote, _) => remote.silent,
-            Waiter::Internal(_) => false,
+/// A partition without a result no longer needs this much of its request's memory.
+pub(super) fn release_memory(shard: &Shard, part: &ProducePart, bytes: usize) {
+    match part {
+        ProducePart::Local(produce, _) => produce.shrink(shard, bytes),
+        ProducePart::Remote(remote, _) => {
+            let number = remote.number;
+            shard.send(remote.from, move |shard| {
+                let produce = shard.requests.produces.requests.borrow().get(&number).cloned();
+                produce.expect("the result comes after this message").shrink(shard, bytes);
+            });
         }
-    }
-
-    /// How long the append may wait for followers, in ms. The broker's own appends have no limit.
-    fn timeout_ms(&self) -> Option<u64> {
-        let timeout_ms = match self {
-            Waiter::Here(produce, _) => produce.timeout_ms,
-            Waiter::There(remote, _) => remote.timeout_ms,
-            Waiter::Internal(_) => return None,
-        };
-        Some(u64::try_from(timeout_ms).unwrap_or(0))
     }
 }
 
 impl Produce {
-    /// A part of it is done.
-    fn note_done(&self, done: &Done) {
+    /// Returns the partition's index in the request.
+    fn add_partition(&self, partition: i32) -> usize {
+        let mut results = self.results.borrow_mut();
+        results.push(PartitionResult::error(partition, ErrorCode::REQUEST_TIMED_OUT.0, None));
+        results.len() - 1
+    }
+
+    fn set_results(
+        &self,
+        shard: &Shard,
+        results: impl IntoIterator<Item = (usize, PartitionResult)>,
+        done: &Done,
+    ) {
         if let Some(mut traced) = self.traced.take() {
             traced.part_done(done);
             self.traced.set(Some(traced));
         }
+        for (index, result) in results {
+            let partition = self.results.borrow()[index].index;
+            self.results.borrow_mut()[index] = PartitionResult { index: partition, ..result };
+            self.finish_one(shard);
+        }
     }
 
-    fn take(&self, place: usize, result: PartitionResult) {
-        let slot = &mut self.results.borrow_mut()[place];
-        *slot = PartitionResult { index: slot.index, ..result };
+    fn shrink(&self, shard: &Shard, by_bytes: usize) {
+        let Some(mut reservation) = self.reservation.take() else { return };
+        // A recompressed batch may be larger than its request.
+        let left = reservation.bytes().saturating_sub(by_bytes);
+        shard.memory.shrink(&mut reservation, left);
+        self.reservation.set(Some(reservation));
+    }
+
+    fn finish_one(&self, shard: &Shard) {
+        if self.progress.finish_one() {
+            self.reservation.take().into_iter().for_each(|reservation| shard.memory.release(reservation));
+            self.respond(shard);
+        }
+    }
+
+    /// Responds with the results so far, unless that has been done.
+    pub(super) fn respond(&self, shard: &Shard) {
+        let Some(mut traced) = self.traced.take() else { return };
+        let mut error = None;
+        for result in self.results.borrow().iter() {
+            shard.requests.errors.count(guard::PRODUCE, ErrorCode(result.error_code));
+            error = error.or(Some(ErrorCode(result.error_code)).filter(|code| code.is_error()));
+        }
+        let Some(conn) = self.conn.upgrade() else { return };
+        if self.acks != 0 {
+            if let Some((label, _)) = self.topics.first() {
+                let partition = self.results.borrow().first().map_or(-1, |result| result.index);
+                timing::name_if_slow(shard, &mut traced, &label.as_ref(), partition);
+            }
+            let response = self.encode(shard.replicas().image());
+            return conn.complete(self.id, Response::Bytes(response), traced);
+        }
+        shard.timing.note_answered(&conn, &traced, &mut shard.counters().times.tally());
+        match error.filter(|_| !undone(Rule::SilentFailureCloses)) {
+            None => conn.complete_silent(self.id),
+            Some(error) => {
+                let reason = "produce request with acks=0 failed";
+                tracing::info!(client = %conn.peer, reason, %error, "closing client connection");
+                conn.close(CloseReason::SilentRequestFailed);
+            }
+        }
     }
 
     fn encode(&self, image: &Image) -> Bytes {
@@ -385,36 +412,4 @@ impl Produce {
         writer.finish(0, leaders.endpoints());
         buffer.freeze()
     }
-}
-
-/// The bytes as a handle that can be kept: without a copy where they stand in a shared buffer.
-fn share(records: &[u8], shared: Option<&Bytes>) -> Bytes {
-    shared.map_or_else(|| Bytes::copy_from_slice(records), |all| all.slice_ref(records))
-}
-
-/// Also for names that no topic can have: Metadata says that they are illegal, Produce does not look.
-fn unknown_topic(topic: &TopicRef<'_>) -> ErrorCode {
-    match topic {
-        TopicRef::Id(_) => ErrorCode::UNKNOWN_TOPIC_ID,
-        TopicRef::Name(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-    }
-}
-
-/// A topic as the client says it.
-fn text_of(topic: &TopicRef<'_>) -> String {
-    match topic {
-        TopicRef::Id(id) => id.to_string(),
-        TopicRef::Name(name) => (*name).to_owned(),
-    }
-}
-
-/// Why a request is refused as a whole, with each of its partitions.
-fn refusal_of_request(request: &ProduceRequest<'_>) -> Option<(ErrorCode, &'static str)> {
-    if request.transactional_id.is_some() {
-        return Some((ErrorCode::INVALID_TXN_STATE, "Transactions are not supported yet."));
-    }
-    if !matches!(request.acks, -1..=1) {
-        return Some((ErrorCode::INVALID_REQUIRED_ACKS, "acks must be -1, 0 or 1."));
-    }
-    None
 }

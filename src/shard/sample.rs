@@ -3,14 +3,15 @@
 
 use crate::machine::group::{CommittedOffset, NO_TOPIC_ID};
 use crate::machine::metadata::Image;
+use crate::machine::replica::TopicView;
 use crate::node::Node;
 use crate::runtime::task::begin_later;
-use crate::shard::partitions::{Partition, Place, TopicView};
 use crate::shard::{Message, Shard};
 use crate::telemetry::consumer_lag::{Commits, OffsetRange};
 use crate::telemetry::errors::ErrorCounts;
 use crate::telemetry::topics::TopicUsage;
 use ringlog_storage::PartitionKey;
+use ringlog_storage::store::PartitionIx;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
@@ -46,9 +47,9 @@ impl ShardSample {
             topics: Vec::new(),
             ranges: Vec::new(),
             commits: Vec::new(),
-            errors: shard.errors.clone(),
+            errors: shard.requests.errors.clone(),
         };
-        let coordinators = shard.groups.borrow().partitions();
+        let coordinators: Vec<_> = shard.driver.machine().groups().partitions().collect();
         for partition in coordinators {
             let mut last = None;
             while let Some(group) = sample.add_next_group(shard, partition, last.as_deref()) {
@@ -56,7 +57,7 @@ impl ShardSample {
                 glommio::yield_if_needed().await;
             }
         }
-        let topics = shard.partitions.borrow().topics();
+        let topics: Vec<_> = shard.replicas().table().topics().cloned().collect();
         for topic in topics {
             sample.add_topic(shard, &topic);
             glommio::yield_if_needed().await;
@@ -65,9 +66,14 @@ impl ShardSample {
     }
 
     /// Adds the group that follows `after` in a partition of `__consumer_offsets`, and returns its id.
-    fn add_next_group(&mut self, shard: &Shard, partition: i32, after: Option<&str>) -> Option<Arc<str>> {
-        let groups = shard.groups.borrow();
-        let coordinator = groups.coordinator(partition)?;
+    fn add_next_group(
+        &mut self,
+        shard: &Shard,
+        partition: PartitionIx,
+        after: Option<&str>,
+    ) -> Option<Arc<str>> {
+        let machine = shard.driver.machine();
+        let coordinator = machine.groups().machine(partition)?;
         let group: Arc<str> = Arc::from(coordinator.next_group(after)?);
         for (name, offsets) in coordinator.durable_offsets(&group) {
             let Some(topic) = self.image.topic_id(name) else { continue };
@@ -84,27 +90,20 @@ impl ShardSample {
     }
 
     fn add_topic(&mut self, shard: &Shard, topic: &TopicView) {
-        let mut size_bytes = None;
-        for place in &topic.partitions {
-            let Place::Here(partition) = place else { continue };
-            if partition.deleted.get() {
-                return;
-            }
-            *size_bytes.get_or_insert(0) += shard.store.borrow().bytes(partition.ix);
-            if partition.is_led.get() || self.is_in_isr(shard.node.node_id, partition) {
-                let log_start = shard.store.borrow().start_offset(partition.ix);
-                let range = OffsetRange { log_start, high_watermark: shard.high_watermark(partition) };
+        let (replicas, mut size_bytes) = (shard.replicas(), None);
+        for ix in topic.local() {
+            // The topic may have been deleted since the sample began.
+            let Some(partition) = replicas.table().get(ix) else { return };
+            *size_bytes.get_or_insert(0) += replicas.store().bytes(ix);
+            if partition.is_leader || replicas.is_in_isr(partition) {
+                let log_start = replicas.store().start_offset(ix);
+                let range = OffsetRange { log_start, high_watermark: replicas.high_watermark(partition) };
                 self.ranges.push((partition.key, range));
             }
         }
-        let usage = topic.counters.usage(size_bytes.unwrap_or(0));
+        let usage = TopicUsage::new(&topic.traffic, size_bytes.unwrap_or(0));
         if size_bytes.is_some() || usage != TopicUsage::default() {
             self.topics.push((topic.id, usage));
         }
-    }
-
-    fn is_in_isr(&self, broker: i32, partition: &Partition) -> bool {
-        let record = self.image.partition(partition.key.topic, partition.key.partition);
-        record.is_some_and(|record| record.isr.contains(&broker))
     }
 }

@@ -1,22 +1,27 @@
-//! Carries the store's I/O: commits go to the WAL's files by io_uring, jobs to the blocking pool.
+//! The store's writes: WAL commits go through io_uring, and jobs run on helper threads.
 
 mod resubmit;
 
+use super::Shard;
+use super::timing::{self, Doing};
 use crate::clock::monotonic_ms;
+use crate::machine::replica::TICK_INTERVAL_MS_MAX;
 use crate::runtime::blocking::{Lane, blocking_in};
 use crate::runtime::perturb::{Step, pause};
 use crate::runtime::signal::Signal;
-use crate::shard::Shard;
-use crate::shard::timing::Doing;
 use glommio::GlommioError;
 use glommio::io::{DmaBuffer, DmaFile, OpenOptions};
-use hashbrown::HashMap;
 use resubmit::{is_cancelled, is_written, resubmit};
-use ringlog_storage::job;
+use ringlog_storage::job::{self, Job, JobId, Output};
 use ringlog_storage::wal::writer::{CommitBuffer, Submission};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+
+/// How long a store counts as full after it found no room. It retries several times within that.
+const FULL_HOLD_MS: u64 = 1_000;
 
 /// A commit's memory: glommio's, so that the kernel may know it already.
 pub struct DmaCommit(DmaBuffer);
@@ -35,203 +40,151 @@ impl CommitBuffer for DmaCommit {
     }
 }
 
-/// The WAL's files, and the commits that wait to be written to them.
 #[derive(Default)]
-pub struct WalFiles {
-    /// By number. A file keeps its handle through all its uses, until it is removed.
-    open: HashMap<u32, Rc<DmaFile>, foldhash::fast::RandomState>,
-    /// Commits that wait for lagging segment writes. They are woken whenever a job is done.
-    held_commits: Vec<Rc<Signal>>,
+pub(super) struct StorageIo {
+    /// The WAL's files by number. A file stays open until it is removed.
+    files: RefCell<BTreeMap<u32, Rc<DmaFile>>>,
+    /// Commits that wait for lagging segment writes. Every finished job wakes them.
+    held_commits: RefCell<Vec<Rc<Signal>>>,
+    pub commits_in_flight: Cell<usize>,
+    pub jobs_in_flight: Cell<usize>,
+    /// When the disk last made progress with the commits in flight.
+    pub progress_ms: Cell<u64>,
+    last_full_ms: Cell<Option<u64>>,
 }
 
-impl Shard {
-    /// Moves the store's outputs on: commits, jobs, events. Called whenever something went in.
-    pub fn pump(self: &Rc<Self>) {
-        self.pulse.beat();
-        self.move_on();
-    }
+pub(super) fn start_commit(shard: &Rc<Shard>, commit: Submission<DmaCommit>) {
+    shard.counters().wal_commits.increment();
+    shard.timing.commit_begins(commit.last_lsn);
+    glommio::spawn_local(write_commit(Rc::clone(shard), commit)).detach();
+}
 
-    /// As [`pump`](Self::pump), but says nothing to the watchdog: looking whether there is work is none.
-    pub(super) fn move_on(self: &Rc<Self>) {
-        loop {
-            self.carry_io();
-            // Those who were told may have appended more. Followers are sent what is appended.
-            if !(self.deliver_events() | self.carry_replication()) {
-                break;
-            }
-        }
-        self.note_durable();
+async fn write_commit(
+    shard: Rc<Shard>,
+    Submission { commit, file, position, buffer, .. }: Submission<DmaCommit>,
+) {
+    let io = &shard.storage;
+    let path = || shard.store().wal_path(file);
+    let handle = match open_wal_file(&shard, file).await {
+        Ok(handle) => Some(handle),
+        Err(error) if is_cancelled(&error) => None,
+        Err(error) => return shard.node.fatal(&format!("opening {} failed: {error}", path())),
+    };
+    let buffer = Rc::new(buffer.0);
+    shard.counters().wal_bytes.add(buffer.len() as u64);
+    if io.commits_in_flight.replace(io.commits_in_flight.get() + 1) == 0 {
+        io.progress_ms.set(monotonic_ms());
     }
+    wait_for_segments(&shard).await;
+    pause(Step::Commit).await;
+    let submitted = match handle {
+        Some(handle) => is_written(handle.write_rc_at(Rc::clone(&buffer), position).await, buffer.len()),
+        None => Ok(false),
+    };
+    let written = match submitted {
+        Ok(true) => Ok(()),
+        Ok(false) => resubmit(Arc::clone(&shard.node.disk), path(), position, buffer.as_bytes()).await,
+        Err(error) => Err(error),
+    };
+    drop(buffer);
+    io.commits_in_flight.update(|count| count - 1);
+    if let Err(error) = written {
+        return shard.node.fatal(&format!("writing {} failed: {error}", path()));
+    }
+    let now = shard.timing.read_time();
+    io.progress_ms.set(now.ms());
+    shard.node.committed_ms.store(now.ms(), Ordering::Relaxed);
+    shard.input().replicas.on_commit(now, commit);
+    shard.timing.commits_end(shard.store().wal().durable());
+    shard.timing.heard_from(shard.node.node_id);
+    shard.pump();
+    timing::check_stall(&shard, Doing::Commit, now.monotonic_ns);
+}
 
-    /// Gives the disk what was appended in a turn of this thread as one commit, behind all that the turn appends. Requests of
-    /// one record took 5.5 instead of 6.2 us of CPU so, those of 64 KiB 7 % less (medians of 5 and 7 in turn with one build).
-    pub(super) async fn commit_each_turn(self: Rc<Self>) {
-        loop {
-            self.appended.wait().await;
-            while self.submit_commit() {}
-            if self.store.borrow().wal().is_stalled() {
-                // There is no room: a file is asked for.
-                self.move_on();
-            }
-        }
+/// Holds a commit back while segment writes lag too far behind the WAL. To the store this is a slow disk.
+async fn wait_for_segments(shard: &Shard) {
+    while shard.store().segments_lag() {
+        let job_done = Rc::new(Signal::default());
+        shard.storage.held_commits.borrow_mut().push(Rc::clone(&job_done));
+        job_done.wait().await;
+        // The disk makes progress, so the wait is no stall.
+        shard.storage.progress_ms.set(monotonic_ms());
     }
+}
 
-    /// Returns whether there was a commit, and room for it.
-    fn submit_commit(self: &Rc<Self>) -> bool {
-        let Some(submission) = self.store.borrow_mut().next_commit() else { return false };
-        self.counters.wal_commits.increment();
-        self.commit_begins(submission.last_lsn);
-        let shard = Rc::clone(self);
-        glommio::spawn_local(async move { shard.write_commit(submission).await }).detach();
-        true
+async fn open_wal_file(shard: &Shard, file: u32) -> Result<Rc<DmaFile>, GlommioError<()>> {
+    if let Some(handle) = shard.storage.files.borrow().get(&file) {
+        return Ok(Rc::clone(handle));
     }
+    // With O_DSYNC a commit needs no separate sync. It is one command if the device supports FUA.
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).custom_flags(libc::O_DSYNC);
+    let path = shard.node.data_dir.join(shard.store().wal_path(file));
+    let opened = options.dma_open(&path).await?;
+    Ok(Rc::clone(shard.storage.files.borrow_mut().entry(file).or_insert_with(|| Rc::new(opened))))
+}
 
-    /// Starts what the store wants to be done.
-    fn carry_io(self: &Rc<Self>) {
-        // A commit that is full waits for nothing, and none does where this turn has taken long already.
-        let is_late = || glommio::executor().need_preempt();
-        while (self.store.borrow().wal().is_stalled() || is_late()) && self.submit_commit() {}
-        if self.store.borrow().wal().has_due() {
-            self.appended.set();
-        }
-        loop {
-            let Some((id, work)) = self.store.borrow_mut().next_job() else { break };
-            let shard = Rc::clone(self);
-            let (disk, files) = (self.node.disk.clone(), self.node.files.clone());
-            let segments = self.node.segments.clone();
-            glommio::spawn_local(async move {
-                let name = work.name();
-                if let Some(file) = work.removes_wal() {
-                    shard.close_wal_file(file).await;
-                }
-                pause(Step::Job).await;
-                let lane = if work.prepares_wal() { Lane::Wal } else { Lane::Store };
-                let run = blocking_in(lane, move || {
-                    let ((removed, folder), cut) = (work.removes(), work.cuts());
-                    let output = job::run(&*disk, &files, work);
-                    removed.iter().for_each(|path| segments.forget(path));
-                    folder.iter().for_each(|dir| segments.forget_below(dir));
-                    cut.iter().for_each(|(dir, cuts)| segments.cut(dir, *cuts));
-                    output
-                });
-                shard.jobs_out.set(shard.jobs_out.get() + 1);
-                let outcome = run.await;
-                shard.jobs_out.set(shard.jobs_out.get() - 1);
-                pause(Step::Job).await;
-                match outcome {
-                    Ok(output) => {
-                        match &output {
-                            job::Output::Damaged(error) => {
-                                tracing::error!(job = name, %error, "corrupt or unreadable log data");
-                            }
-                            job::Output::Uncut(error) => {
-                                tracing::warn!(job = name, %error, "cannot truncate log");
-                            }
-                            _ => {}
-                        }
-                        shard.store.borrow_mut().job_done(id, output);
-                        let held = std::mem::take(&mut shard.wal_files.borrow_mut().held_commits);
-                        held.iter().for_each(|commit| commit.set());
-                        shard.pump();
-                    }
-                    Err(error) => shard.node.fatal(&format!("{name} failed: {error}")),
-                }
-            })
-            .detach();
-        }
+/// Closes an idle WAL file before it is removed, so that its space is freed and a new file of its number is opened anew.
+async fn close_wal_file(shard: &Shard, file: u32) {
+    let handle = shard.storage.files.borrow_mut().remove(&file);
+    if let Some(handle) = handle
+        && let Err(error) = handle.close_rc().await
+    {
+        tracing::warn!(file, %error, "cannot close WAL file");
     }
+}
 
-    /// Tells those who wait for the log itself.
-    fn note_durable(&self) {
-        let store = self.store.borrow();
-        let durable = store.wal().durable();
-        if !store.wal().is_idle() || store.wal().has_unstated() || store.is_checkpointing() {
-            self.note_activity();
-        }
-        drop(store);
-        if self.durable_seen.replace(durable) != durable {
-            for signal in self.durability.take() {
-                signal.set();
-            }
-        }
-    }
+pub(super) fn start_job(shard: &Rc<Shard>, id: JobId, job: Job) {
+    glommio::spawn_local(run_job(Rc::clone(shard), id, job)).detach();
+}
 
-    async fn write_commit(self: Rc<Self>, submission: Submission<DmaCommit>) {
-        let Submission { commit, file, position, buffer, .. } = submission;
-        let path = || self.store.borrow().wal_path(file);
-        let handle = match self.wal_file(file).await {
-            Ok(handle) => Some(handle),
-            Err(error) if is_cancelled(&error) => None,
-            Err(error) => return self.node.fatal(&format!("opening {} failed: {error}", path())),
-        };
-        let buffer = Rc::new(buffer.0);
-        self.counters.wal_bytes.add(buffer.len() as u64);
-        if self.commits_out.replace(self.commits_out.get() + 1) == 0 {
-            self.commit_moved_ms.set(monotonic_ms());
-        }
-        self.wait_for_segments().await;
-        pause(Step::Commit).await;
-        let submitted = match handle {
-            Some(handle) => is_written(handle.write_rc_at(Rc::clone(&buffer), position).await, buffer.len()),
-            None => Ok(false),
-        };
-        let written = match submitted {
-            Ok(true) => Ok(()),
-            Ok(false) => resubmit(Arc::clone(&self.node.disk), path(), position, buffer.as_bytes()).await,
-            Err(error) => Err(error),
-        };
-        drop(buffer);
-        self.commits_out.set(self.commits_out.get() - 1);
-        let now = monotonic_ms();
-        self.commit_moved_ms.set(now);
-        self.node.committed_ms.store(now, Ordering::Relaxed);
-        match written {
-            Ok(()) => {
-                self.store.borrow_mut().commit_written(commit);
-                let durable = self.store.borrow().wal().durable();
-                self.commits_end(durable);
-                self.heard_from(self.node.node_id);
-                let began_ns = self.now_ns();
-                self.pump();
-                self.did(Doing::Commit, began_ns);
-            }
-            Err(error) => self.node.fatal(&format!("writing {} failed: {error}", path())),
-        }
+async fn run_job(shard: Rc<Shard>, id: JobId, job: Job) {
+    let name = job.name();
+    if let Some(file) = job.removes_wal() {
+        close_wal_file(&shard, file).await;
     }
+    pause(Step::Job).await;
+    let lane = if job.prepares_wal() { Lane::Wal } else { Lane::Store };
+    let (disk, files, segments) =
+        (shard.node.disk.clone(), shard.node.files.clone(), shard.node.segments.clone());
+    shard.storage.jobs_in_flight.update(|count| count + 1);
+    let result = blocking_in(lane, move || {
+        let ((removed_files, removed_directory), truncated) = (job.removes(), job.cuts());
+        let output = job::run(&*disk, &files, job);
+        removed_files.iter().for_each(|path| segments.forget(path));
+        removed_directory.iter().for_each(|directory| segments.forget_below(directory));
+        truncated.iter().for_each(|(directory, truncations)| segments.cut(directory, *truncations));
+        output
+    })
+    .await;
+    shard.storage.jobs_in_flight.update(|count| count - 1);
+    pause(Step::Job).await;
+    let output = match result {
+        Ok(output) => output,
+        Err(error) => return shard.node.fatal(&format!("{name} failed: {error}")),
+    };
+    match &output {
+        Output::Damaged(error) => tracing::error!(job = name, %error, "corrupt or unreadable log data"),
+        Output::Uncut(error) => tracing::warn!(job = name, %error, "cannot truncate log"),
+        _ => {}
+    }
+    shard.pulse().beat();
+    shard.input().replicas.on_job(shard.timing.read_time(), id, output);
+    shard.storage.held_commits.take().iter().for_each(|commit| commit.set());
+}
 
-    /// Holds a commit back while segment writes lag too far behind the WAL. To the store this is a slow disk.
-    async fn wait_for_segments(&self) {
-        while self.store.borrow().segments_lag() {
-            let job_done = Rc::new(Signal::default());
-            self.wal_files.borrow_mut().held_commits.push(Rc::clone(&job_done));
-            job_done.wait().await;
-            // The disk makes progress, so the wait is no stall.
-            self.commit_moved_ms.set(monotonic_ms());
-        }
+/// Publishes whether the disk is full, slow or stuck. `since_ms` is the time since the last call.
+pub(super) fn check_disk(shard: &Shard, now_ms: u64, since_ms: u64) {
+    let io = &shard.storage;
+    if shard.store().is_full() {
+        io.last_full_ms.set(Some(now_ms));
     }
-
-    /// Lets go of a WAL file that is to be removed, so that its space is free and a later file of its number is
-    /// opened anew. Nothing is being written to it.
-    async fn close_wal_file(&self, file: u32) {
-        let handle = self.wal_files.borrow_mut().open.remove(&file);
-        if let Some(handle) = handle
-            && let Err(error) = handle.close_rc().await
-        {
-            tracing::warn!(file, %error, "cannot close WAL file");
-        }
-    }
-
-    async fn wal_file(&self, file: u32) -> Result<Rc<DmaFile>, GlommioError<()>> {
-        if let Some(handle) = self.wal_files.borrow().open.get(&file) {
-            return Ok(Rc::clone(handle));
-        }
-        // One command where the device can force unit access: a commit needs no sync of its own.
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).custom_flags(libc::O_DSYNC);
-        let path = self.node.data_dir.join(self.store.borrow().wal_path(file));
-        let opened = options.dma_open(&path).await?;
-        let handle =
-            Rc::clone(self.wal_files.borrow_mut().open.entry(file).or_insert_with(|| Rc::new(opened)));
-        Ok(handle)
-    }
+    let is_full = io.last_full_ms.get().is_some_and(|at_ms| now_ms < at_ms + FULL_HOLD_MS);
+    shard.node.stores_full[shard.id].store(is_full, Ordering::Relaxed);
+    // A pause of the whole machine does not count against the disk.
+    io.progress_ms.update(|at_ms| now_ms.min(at_ms + since_ms.saturating_sub(TICK_INTERVAL_MS_MAX)));
+    let has_waited = |ms: u64| io.commits_in_flight.get() > 0 && now_ms >= io.progress_ms.get() + ms;
+    let lag_ms = shard.config().replica_lag_time_max_ms;
+    shard.pulse().set_disk_slow(has_waited(lag_ms / 2));
+    shard.node.stores_stuck[shard.id].store(has_waited(lag_ms), Ordering::Relaxed);
 }

@@ -6,15 +6,18 @@
 use crate::api::table::{REPLICA_SLOT, slot_name};
 use crate::clock::{monotonic_ms, monotonic_ns, wall_ms};
 use crate::machine::latency::{Appended, Commits, Done, KEPT_MINUTES, Slowest, Stage, Trace};
+use crate::machine::replica::{AppendTiming, Time, Until};
 use crate::shard::Shard;
 use crate::shard::connection::Conn;
 use crate::shard::rings::Rings;
+use crate::telemetry::metrics::ShardCounters;
 use crate::telemetry::report::{SlowRequest, Stall, ticks_us};
 use crate::telemetry::requests::Tally;
 use ringlog_net::TopicRef;
 use ringlog_storage::wal::Lsn;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 /// The clock is read again after so many bytes of requests or answers.
 const READ_CLOCK_AFTER_BYTES: usize = 16 << 10;
@@ -55,7 +58,7 @@ impl Doing {
     }
 }
 
-/// See the file's documentation.
+/// The shard's cached clock, and what it has recorded about slow requests and stalls.
 #[derive(Default)]
 pub struct Timing {
     now_ns: Cell<u64>,
@@ -73,13 +76,7 @@ pub struct Timing {
     /// Major faults and preemptions so far, when they were counted last.
     disturbed: Cell<(u64, u64)>,
     rings: Option<Rings>,
-}
-
-impl Timing {
-    /// For the calling executor.
-    pub fn new() -> Timing {
-        Timing { rings: Rings::find(), ..Timing::default() }
-    }
+    counters: Arc<ShardCounters>,
 }
 
 /// What travels with a request until its answer has left.
@@ -112,18 +109,34 @@ impl Traced {
     }
 }
 
-impl Shard {
+impl Timing {
+    /// For the calling executor.
+    pub fn new(counters: Arc<ShardCounters>) -> Timing {
+        Timing { counters, rings: Rings::find(), ..Timing::default() }
+    }
+
+    /// Both clocks for the machine, with the monotonic one as it was last read.
+    pub fn time(&self) -> Time {
+        Time { monotonic_ns: self.now_ns(), wall_ms: wall_ms() }
+    }
+
+    /// Reads both clocks.
+    pub fn read_time(&self) -> Time {
+        self.read_clock();
+        self.time()
+    }
+
     /// Reads the clock, ns.
     pub fn read_clock(&self) -> u64 {
         let now_ns = monotonic_ns();
-        self.timing.now_ns.set(now_ns);
-        self.timing.handled.set(0);
+        self.now_ns.set(now_ns);
+        self.handled.set(0);
         now_ns
     }
 
     /// The time when the clock was read last, ns.
     pub fn now_ns(&self) -> u64 {
-        self.timing.now_ns.get()
+        self.now_ns.get()
     }
 
     /// The same in ms.
@@ -133,46 +146,55 @@ impl Shard {
 
     /// Says that so many bytes were handled. The time, read again if that may have taken some.
     pub fn handled(&self, bytes: usize) -> u64 {
-        let all = self.timing.handled.get() + bytes;
-        self.timing.handled.set(all);
+        let all = self.handled.get() + bytes;
+        self.handled.set(all);
         if all >= READ_CLOCK_AFTER_BYTES { self.read_clock() } else { self.now_ns() }
     }
 
     /// A commit is being written.
     pub fn commit_begins(&self, last_lsn: Lsn) {
-        self.timing.commits.borrow_mut().begins(last_lsn, self.read_clock());
+        self.commits.borrow_mut().begins(last_lsn, self.read_clock());
     }
 
     /// Everything up to this frame is on the disk.
     pub fn commits_end(&self, durable: Lsn) {
-        self.timing.commits.borrow_mut().end(durable, self.read_clock());
+        self.commits.borrow_mut().end(durable, self.read_clock());
         loop {
-            let first = self.timing.followed.borrow_mut().pop_front_if(|first| first.lsn <= durable);
+            let first = self.followed.borrow_mut().pop_front_if(|first| first.lsn <= durable);
             let Some(appended) = first else { return };
-            let done = self.done(appended, false);
+            let done = self.commits.borrow().done(appended, None);
             let mut trace = Trace::new(done.taken_ns);
             trace.mark_done(&done);
             self.counters.times.record(REPLICA_SLOT, &trace);
         }
     }
 
-    /// Records of another leader were appended, and are the last frame so far.
-    pub fn followed(&self, taken_ns: u64, bytes: usize) {
-        let lsn = self.store.borrow().wal().next_lsn() - 1;
+    /// Records of another leader were appended, up to the frame `lsn`.
+    pub fn followed(&self, lsn: Lsn, taken_ns: u64, bytes: usize) {
         let appended = Appended { lsn, taken_ns, appended_ns: self.handled(bytes) };
-        self.timing.followed.borrow_mut().push_back(appended);
+        self.followed.borrow_mut().push_back(appended);
     }
 
-    /// When an append that is answered now was written.
-    pub fn done(&self, appended: Appended, waited_for_replicas: bool) -> Done {
-        let replicated = waited_for_replicas.then(|| (self.now_ns(), self.timing.heard_from.get()));
-        self.timing.commits.borrow().done(appended, replicated)
+    /// The times of an append that is acknowledged now.
+    pub fn done(&self, AppendTiming { appended, waited_for }: AppendTiming) -> Done {
+        let replicated = match waited_for {
+            None => {
+                return Done {
+                    taken_ns: appended.taken_ns,
+                    appended_ns: appended.appended_ns,
+                    ..Done::default()
+                };
+            }
+            Some(Until::HighWatermark) => Some((self.now_ns(), self.heard_from.get())),
+            Some(Until::Durable | Until::LowWatermark) => None,
+        };
+        self.commits.borrow().done(appended, replicated)
     }
 
     /// Remembers who spoke last: another broker, or this one's own disk. What is acknowledged next had waited for that, and
     /// names it as its last replica.
     pub fn heard_from(&self, node: i32) {
-        self.timing.heard_from.set(node);
+        self.heard_from.set(node);
     }
 
     /// A request is over: its answer has left, or it has none.
@@ -198,81 +220,80 @@ impl Shard {
             total_us: ticks_us(trace.total().into()),
             stages_us: stages.filter(|(_, us)| *us > 0.0).collect(),
         };
-        self.timing.slowest.borrow_mut().add(self.now_ms(), trace.total(), slow);
-        self.timing.is_new.set(true);
+        self.slowest.borrow_mut().add(self.now_ms(), trace.total(), slow);
+        self.is_new.set(true);
     }
 
     /// Whether a request is among the slowest of this minute.
     fn is_slow(&self, trace: &Trace) -> bool {
-        self.timing.slowest.borrow().takes(self.now_ms(), trace.total())
-    }
-
-    /// Notes the first partition of a request that is slow so far.
-    pub fn name_if_slow(&self, traced: &mut Traced, topic: &TopicRef<'_>, index: i32) {
-        if !self.is_slow(&traced.trace) {
-            return;
-        }
-        let partitions = self.partitions.borrow();
-        let name = match (partitions.topic(topic), topic) {
-            (Some(view), _) => view.name.to_string(),
-            (None, TopicRef::Name(name)) => (*name).to_owned(),
-            (None, TopicRef::Id(id)) => id.to_string(),
-        };
-        traced.partition = Some(format!("{name}/{index}").into());
-    }
-
-    /// Says what the shard has done since `began_ns`: if that was long, it served nobody else meanwhile.
-    pub fn did(&self, doing: Doing, began_ns: u64) {
-        let us = self.read_clock().saturating_sub(began_ns) / 1_000;
-        let longest_us = self.config.borrow().stall_ms * 1_000;
-        if us < longest_us {
-            return;
-        }
-        self.counters.stalls.increment();
-        self.counters.stalled_us.add(us);
-        let (faults, preemptions) = disturbances();
-        let before = self.timing.disturbed.replace((faults, preemptions));
-        let stall = Stall {
-            at_ms: wall_ms(),
-            us,
-            doing: doing.name().to_owned(),
-            major_faults: faults - before.0,
-            preemptions: preemptions - before.1,
-            commits_out: self.commits_out.get(),
-            jobs_out: self.jobs_out.get(),
-            rings: self.timing.rings.as_ref().map(Rings::depths),
-        };
-        let mut stalls = self.timing.stalls.borrow_mut();
-        if stalls.len() == STALLS_KEPT {
-            stalls.pop_front();
-        }
-        stalls.push_back(stall);
-        self.timing.is_new.set(true);
-    }
-
-    /// A timer was due at this time and woke the shard. Where nothing is known to have held it up since there were so many
-    /// stalls, something else did.
-    pub fn woke(&self, due_ns: u64, stalls_then: u64) {
-        if self.counters.stalls.get() == stalls_then {
-            self.did(Doing::Late, due_ns);
-        }
+        self.slowest.borrow().takes(self.now_ms(), trace.total())
     }
 
     /// Tells other threads of the slowest requests and the stalls, if there are new ones.
-    pub(super) fn publish_times(&self) {
+    pub(super) fn publish(&self) {
         let (faults, preemptions) = disturbances();
-        self.timing.disturbed.set((faults, preemptions));
+        self.disturbed.set((faults, preemptions));
         self.counters.major_faults.set_total(faults);
         let oldest_ms = wall_ms() - KEPT_MINUTES as i64 * 60_000;
-        let mut stalls = self.timing.stalls.borrow_mut();
+        let mut stalls = self.stalls.borrow_mut();
         while stalls.pop_front_if(|stall| stall.at_ms < oldest_ms).is_some() {
-            self.timing.is_new.set(true);
+            self.is_new.set(true);
         }
-        if self.timing.is_new.take() {
-            let mut slowest = self.timing.slowest.borrow_mut();
+        if self.is_new.take() {
+            let mut slowest = self.slowest.borrow_mut();
             slowest.forget(monotonic_ms());
             self.counters.times.publish(slowest.iter().cloned().collect(), stalls.iter().cloned().collect());
         }
+    }
+}
+
+/// Notes the first partition of a request that is slow so far.
+pub(super) fn name_if_slow(shard: &Shard, traced: &mut Traced, topic: &TopicRef<'_>, index: i32) {
+    if !shard.timing.is_slow(&traced.trace) {
+        return;
+    }
+    let name = match (shard.topic(topic), topic) {
+        (Some(view), _) => view.name.to_string(),
+        (None, TopicRef::Name(name)) => (*name).to_owned(),
+        (None, TopicRef::Id(id)) => id.to_string(),
+    };
+    traced.partition = Some(format!("{name}/{index}").into());
+}
+
+/// Says what the shard has done since `began_ns`: if that was long, it served nobody else meanwhile.
+pub(super) fn check_stall(shard: &Shard, doing: Doing, began_ns: u64) {
+    let us = shard.timing.read_clock().saturating_sub(began_ns) / 1_000;
+    let longest_us = shard.config().stall_ms * 1_000;
+    if us < longest_us {
+        return;
+    }
+    shard.counters().stalls.increment();
+    shard.counters().stalled_us.add(us);
+    let (faults, preemptions) = disturbances();
+    let before = shard.timing.disturbed.replace((faults, preemptions));
+    let stall = Stall {
+        at_ms: wall_ms(),
+        us,
+        doing: doing.name().to_owned(),
+        major_faults: faults - before.0,
+        preemptions: preemptions - before.1,
+        commits_out: shard.storage.commits_in_flight.get(),
+        jobs_out: shard.storage.jobs_in_flight.get(),
+        rings: shard.timing.rings.as_ref().map(Rings::depths),
+    };
+    let mut stalls = shard.timing.stalls.borrow_mut();
+    if stalls.len() == STALLS_KEPT {
+        stalls.pop_front();
+    }
+    stalls.push_back(stall);
+    shard.timing.is_new.set(true);
+}
+
+/// A timer was due at this time and woke the shard. Where nothing is known to have held it up since there were so many
+/// stalls, something else did.
+pub(super) fn check_wake_up(shard: &Shard, due_ns: u64, stalls_then: u64) {
+    if shard.counters().stalls.get() == stalls_then {
+        check_stall(shard, Doing::Late, due_ns);
     }
 }
 

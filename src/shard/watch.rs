@@ -1,87 +1,51 @@
-//! Long polls: a fetch that found too little leaves a watcher at each of its partitions, here or on their shards,
-//! and is woken by the next append that becomes visible. Nothing polls.
+//! Long polls. A fetch that found too little leaves a watcher at each of its partitions, on their shards, and the first
+//! change of a high watermark wakes it.
 
+use super::Shard;
+use super::host::WaitToken;
 pub use crate::runtime::signal::Signal;
-use crate::shard::Shard;
-use crate::shard::partitions::Partition;
 use ringlog_storage::PartitionKey;
 use std::rc::Weak;
 
-/// Somebody who waits for records of a partition. Used up by waking.
+/// A fetch that waits for records of a partition. It is woken once.
 #[derive(Clone)]
 pub enum Watcher {
     /// A fetch of this shard.
     Here(Weak<Signal>),
-    /// A fetch of another shard, by its number there.
+    /// A fetch of another shard.
     Shard {
         /// The shard.
         shard: usize,
-        /// The fetch's number.
+        /// The fetch's number there.
         fetch: u64,
     },
 }
 
-impl Shard {
-    /// Leaves a watcher at a partition of this shard, or wakes it at once where there is already something at or
-    /// beyond what it has `seen`, or the partition is gone, or led elsewhere and it reads from no followers.
-    pub fn watch(&self, key: &PartitionKey, seen: i64, reads_followers: bool, watcher: Watcher) {
-        let is_readable = |partition: &Partition| self.check_readable(partition, reads_followers).is_ok();
-        let partition = self.partitions.borrow().here(key);
-        match partition {
-            Some(partition) if is_readable(&partition) && self.high_watermark(&partition) <= seen => {
-                let mut watchers = partition.watchers.borrow_mut();
-                // A fetch that timed out leaves its watcher behind; those of a busy partition are used up soon,
-                // those of an idle one must not gather.
-                watchers.retain(|other| !other.is_dead());
-                watchers.push(watcher);
-            }
-            _ => self.wake(watcher),
-        }
-    }
-
-    /// Wakes all who wait for records of a partition.
-    pub fn wake_watchers(&self, partition: &Partition) {
-        if partition.watchers.borrow().is_empty() {
-            return;
-        }
-        for watcher in partition.watchers.take() {
-            self.wake(watcher);
-        }
-    }
-
-    /// Takes back the watchers of a fetch of another shard.
-    pub fn unwatch(&self, keys: &[PartitionKey], from: usize, number: u64) {
-        for key in keys {
-            if let Some(partition) = self.partitions.borrow().here(key) {
-                partition.watchers.borrow_mut().retain(|watcher| {
-                    !matches!(watcher, Watcher::Shard { shard, fetch } if *shard == from && *fetch == number)
-                });
-            }
-        }
-    }
-
-    fn wake(&self, watcher: Watcher) {
-        match watcher {
-            Watcher::Here(signal) => {
-                if let Some(signal) = signal.upgrade() {
-                    signal.set();
-                }
-            }
-            Watcher::Shard { shard, fetch } => self.run_on(shard, move |shard| shard.wake_fetch(fetch)),
-        }
-    }
-
-    /// A partition on another shard has something for fetch number `fetch`.
-    fn wake_fetch(&self, fetch: u64) {
-        if let Some(signal) = self.fetches.borrow().get(&fetch) {
-            signal.set();
-        }
-    }
+/// Leaves a watcher at a partition of this shard, whose high watermark was `seen`.
+pub(super) fn watch(shard: &Shard, key: &PartitionKey, seen: i64, reads_followers: bool, watcher: Watcher) {
+    let replicas = &mut shard.input().replicas;
+    // A fetch of this shard leaves its watchers behind when it ends. They must not pile up at an idle partition.
+    replicas.cancel_polls(
+        key,
+        |token| matches!(token, WaitToken::Poll(Watcher::Here(signal)) if signal.strong_count() == 0),
+    );
+    replicas.await_records(key, seen, reads_followers, WaitToken::Poll(watcher));
 }
 
-impl Watcher {
-    /// Whether the fetch has ended: it alone held its signal.
-    fn is_dead(&self) -> bool {
-        matches!(self, Watcher::Here(signal) if signal.strong_count() == 0)
+/// Removes the watchers of a fetch of another shard.
+pub(super) fn unwatch(shard: &Shard, keys: &[PartitionKey], from: usize, number: u64) {
+    let is_of_fetch = |token: &WaitToken| matches!(token, WaitToken::Poll(Watcher::Shard { shard, fetch }) if (*shard, *fetch) == (from, number));
+    let replicas = &mut shard.input().replicas;
+    keys.iter().for_each(|key| replicas.cancel_polls(key, is_of_fetch));
+}
+
+pub(super) fn wake(shard: &Shard, watcher: Watcher) {
+    match watcher {
+        Watcher::Here(signal) => signal.upgrade().iter().for_each(|signal| signal.set()),
+        Watcher::Shard { shard: to, fetch } => shard.send(to, move |shard| {
+            if let Some(signal) = shard.requests.fetches.polls.borrow().get(&fetch) {
+                signal.set();
+            }
+        }),
     }
 }

@@ -1,8 +1,8 @@
 //! Traffic and size per topic, with a limit on the number of topics that get series of their own.
 
+use crate::machine::replica::TopicTraffic;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
-use std::cell::Cell;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::fmt;
@@ -11,35 +11,6 @@ use uuid::Uuid;
 
 /// Label value of the series that sums up everything beyond the cardinality limit. It is not a legal topic name.
 pub(super) const OTHER: &str = "(other)";
-
-/// One topic's traffic on one shard.
-#[derive(Debug, Default)]
-pub(crate) struct TopicCounters {
-    produce_bytes: Cell<u64>,
-    produce_records: Cell<u64>,
-    fetch_bytes: Cell<u64>,
-}
-
-impl TopicCounters {
-    pub(crate) fn produced(&self, bytes: u64, records: u64) {
-        self.produce_bytes.set(self.produce_bytes.get() + bytes);
-        self.produce_records.set(self.produce_records.get() + records);
-    }
-
-    pub(crate) fn fetched(&self, bytes: u64) {
-        self.fetch_bytes.set(self.fetch_bytes.get() + bytes);
-    }
-
-    /// The current totals, with the size of the topic's replicas on the same shard.
-    pub(crate) fn usage(&self, size_bytes: u64) -> TopicUsage {
-        TopicUsage {
-            produce_bytes: self.produce_bytes.get(),
-            produce_records: self.produce_records.get(),
-            fetch_bytes: self.fetch_bytes.get(),
-            size_bytes,
-        }
-    }
-}
 
 /// A topic's traffic since the process started, and its current size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -51,6 +22,16 @@ pub(crate) struct TopicUsage {
 }
 
 impl TopicUsage {
+    /// The current totals of one shard, with the size of the topic's replicas there.
+    pub(crate) fn new(traffic: &TopicTraffic, size_bytes: u64) -> TopicUsage {
+        TopicUsage {
+            produce_bytes: traffic.produced_bytes.get(),
+            produce_records: traffic.produced_records.get(),
+            fetch_bytes: traffic.fetched_bytes.get(),
+            size_bytes,
+        }
+    }
+
     pub(crate) fn add(&mut self, other: &TopicUsage) {
         self.produce_bytes += other.produce_bytes;
         self.produce_records += other.produce_records;

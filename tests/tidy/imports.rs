@@ -87,9 +87,9 @@ const RULES: &[Rule] = &[
     },
     Rule {
         folders: &["src/shard"],
-        but_not: &["src/shard/upkeep.rs"],
+        but_not: &["src/shard/housekeeping.rs"],
         forbidden: &["glommio::timer"],
-        why: "what there may be many of has no timer of its own: src/shard/timeouts.rs",
+        why: "what there may be many of has no timer of its own: src/shard/timers.rs",
     },
     Rule {
         folders: &["src/telemetry"],
@@ -115,15 +115,14 @@ const RULES: &[Rule] = &[
 /// Paths that a folder may use although a rule forbids what they lie in.
 const EXCEPTIONS: &[(&str, &str, &str)] = &[
     (
-        "src/shard/replication/throttles.rs",
+        "src/shard/host.rs",
         "std::sync::Mutex",
-        "a throttle's rate is shared by all shards, which settle it ten times a second",
+        "all shards share the throttles' quotas and the rejected batches; neither is locked for an ordinary append",
     ),
-    ("src/shard/opened.rs", "std::sync::Mutex", "only helper threads take the lock, to decompress in turn"),
     (
-        "src/shard/produce/sequences.rs",
-        "std::sync::MutexGuard",
-        "all shards know of refused batches: only those, and a producer's first one in a log, take the lock",
+        "src/shard/decompress.rs",
+        "std::sync::Mutex",
+        "only helper threads take the lock, to decompress in turn",
     ),
     (
         "tests/sim",
@@ -246,9 +245,9 @@ fn forbidden_paths_are_found() {
         ("net/src/lib.rs", "use ringlog_storage::wal;", true),
         ("src/shard/mod.rs", "use glommio::Task;", false),
         ("src/shard/mod.rs", "use std::sync::{Arc, MutexGuard};", true),
-        ("src/shard/produce/sequences.rs", "use std::sync::{MutexGuard, PoisonError};", false),
+        ("src/shard/host.rs", "use std::sync::{Mutex, PoisonError};", false),
         ("src/shard/fetch.rs", "async fn f() { glommio::timer::sleep(t).await }", true),
-        ("src/shard/upkeep.rs", "async fn f() { glommio::timer::sleep(t).await }", false),
+        ("src/shard/housekeeping.rs", "async fn f() { glommio::timer::sleep(t).await }", false),
         ("tests/sim/disk.rs", "use ringlog::shard::Mesh;", true),
         ("tests/sim/disk.rs", "use ringlog::control::run;", true),
         ("tests/sim/disk.rs", "use ringlog::control::raft_log::{self, RaftLog};", false),

@@ -4,8 +4,8 @@ use super::{Conn, SCRATCH_BYTES};
 use crate::clock::monotonic_ms;
 use crate::machine::budget::{Class, Reservation};
 use crate::machine::connection::CloseReason;
-use crate::shard::Shard;
-use crate::shard::timing::Doing;
+use crate::shard::timing::{self, Doing};
+use crate::shard::{Shard, dispatch};
 use bytes::{Buf, Bytes};
 use ringlog_net::frame::{self, FrameLimits, Scan};
 use rustix::buffer::spare_capacity;
@@ -81,12 +81,12 @@ pub(super) async fn read_loop(shard: &Rc<Shard>, conn: &Rc<Conn>) {
 async fn read_scratch(shard: &Rc<Shard>, conn: &Rc<Conn>) -> Option<Unread> {
     conn.room().await;
     let outcome = {
-        let mut scratch = shard.scratch.borrow_mut();
+        let mut scratch = shard.clients.scratch.borrow_mut();
         let most = if conn.sends_large.get() { BEGINNING_BYTES } else { SCRATCH_BYTES };
         match conn.socket.get_ref().read(&mut scratch[..most]) {
             Ok(0) => Err(Some(CloseReason::Client)),
             Ok(n) => {
-                let now_ns = shard.read_clock();
+                let now_ns = shard.timing.read_clock();
                 conn.began_ns.set(now_ns);
                 conn.came_ns.set(now_ns);
                 let received = &scratch[..n];
@@ -111,7 +111,7 @@ async fn read_scratch(shard: &Rc<Shard>, conn: &Rc<Conn>) -> Option<Unread> {
     match outcome {
         Ok(begun) => {
             shard.pump();
-            shard.did(Doing::Requests, conn.came_ns.get());
+            timing::check_stall(shard, Doing::Requests, conn.came_ns.get());
             // A client that always has more to say does not keep the others from being heard.
             glommio::yield_if_needed().await;
             match begun {
@@ -128,7 +128,7 @@ async fn read_scratch(shard: &Rc<Shard>, conn: &Rc<Conn>) -> Option<Unread> {
                 conn.close(CloseReason::Broken);
                 return None;
             }
-            shard.pulse.beat();
+            shard.pulse().beat();
             Some(Unread::None)
         }
     }
@@ -137,7 +137,7 @@ async fn read_scratch(shard: &Rc<Shard>, conn: &Rc<Conn>) -> Option<Unread> {
 /// Goes on with bytes that are held.
 async fn handle_held(shard: &Rc<Shard>, conn: &Rc<Conn>, mut bytes: Bytes) -> Option<Unread> {
     conn.room().await;
-    shard.read_clock();
+    shard.timing.read_clock();
     let (done, stop) = handle_frames(shard, conn, &bytes, Some(&bytes), None);
     shard.pump();
     bytes.advance(done);
@@ -168,7 +168,7 @@ async fn after_stop(shard: &Rc<Shard>, conn: &Rc<Conn>, mut rest: Bytes, mut sto
             }
             Stop::NoBudget => {
                 let reservation = conn.granted().await?;
-                shard.read_clock();
+                shard.timing.read_clock();
                 let (done, again) = handle_frames(shard, conn, &rest, Some(&rest), Some(reservation));
                 shard.pump();
                 (rest, stop) = (rest.slice(done..), again);
@@ -182,7 +182,7 @@ fn begin(shard: &Rc<Shard>, conn: &Rc<Conn>, arrived: &[u8], need: usize) -> Res
     let class = class_of(arrived);
     conn.machine.borrow_mut().frame_begins(monotonic_ms(), class, need, arrived.len());
     let Some(class) = class else { return Ok(Partial::new(need, arrived, None)) };
-    match shard.begin_frame(conn, class, need, arrived.len()) {
+    match shard.memory.begin_frame(conn, class, need, arrived.len()) {
         Some(reservation) => Ok(Partial::new(need, arrived, Some(reservation))),
         None => Err(Stop::NoBudgetForRest(need)),
     }
@@ -192,14 +192,14 @@ fn begin(shard: &Rc<Shard>, conn: &Rc<Conn>, arrived: &[u8], need: usize) -> Res
 async fn grow(shard: &Rc<Shard>, conn: &Rc<Conn>, partial: &mut Partial) -> bool {
     let Partial { buffer, reservation, .. } = partial;
     let held = reservation.as_mut().expect("a frame that does not know its length has all it needs");
-    let more = match shard.grow_frame(conn, held) {
+    let more = match shard.memory.grow_frame(conn, held) {
         Some(more) => more,
         None => match conn.granted().await {
             Some(more) => more,
             None => return false,
         },
     };
-    shard.budget.borrow_mut().join(held, more);
+    shard.memory.join(held, more);
     buffer.reserve_exact(held.bytes() - buffer.len());
     true
 }
@@ -213,8 +213,8 @@ async fn receive(shard: &Rc<Shard>, conn: &Rc<Conn>, partial: &mut Partial) -> R
         match rustix::io::read(conn.socket.get_ref(), spare_capacity(&mut partial.buffer)) {
             Ok(0) => return Err(CloseReason::Client),
             Ok(n) => {
-                conn.came_ns.set(shard.read_clock());
-                conn.machine.borrow_mut().received(shard.now_ms(), n);
+                conn.came_ns.set(shard.timing.read_clock());
+                conn.machine.borrow_mut().received(shard.timing.now_ms(), n);
                 glommio::yield_if_needed().await;
             }
             Err(Errno::INTR) => {}
@@ -233,23 +233,23 @@ async fn fill(shard: &Rc<Shard>, conn: &Rc<Conn>, mut partial: Partial) -> Optio
     let Partial { need, buffer, mut reservation } = partial;
     conn.sends_large.set(need > SCRATCH_BYTES);
     if let Err(reason) = received {
-        reservation.into_iter().for_each(|reservation| shard.release(reservation));
+        reservation.into_iter().for_each(|reservation| shard.memory.release(reservation));
         conn.close(reason);
         return None;
     }
     conn.machine.borrow_mut().frame_ends();
-    if let Ok(Scan::Need(need)) = frame::scan(&buffer, &shard.frame_limits()) {
+    if let Ok(Scan::Need(need)) = frame::scan(&buffer, &dispatch::frame_limits(shard)) {
         assert!(reservation.is_none(), "only where the beginning was missing is more needed");
         return Box::pin(after_stop(shard, conn, Bytes::from(buffer), Stop::Need(need))).await;
     }
     if let Some(reservation) = &mut reservation {
-        shard.frame_is_whole(reservation);
+        shard.memory.frame_is_whole(reservation);
     }
     let bytes = Bytes::from(buffer);
-    let began_ns = shard.read_clock();
+    let began_ns = shard.timing.read_clock();
     let (done, stop) = handle_frames(shard, conn, &bytes, Some(&bytes), reservation);
     shard.pump();
-    shard.did(Doing::Requests, began_ns);
+    timing::check_stall(shard, Doing::Requests, began_ns);
     after_stop(shard, conn, bytes.slice(done..), stop).await
 }
 
@@ -262,7 +262,7 @@ fn handle_frames(
     shared: Option<&Bytes>,
     mut reservation: Option<Reservation>,
 ) -> (usize, Stop) {
-    let limits: FrameLimits = shard.frame_limits();
+    let limits: FrameLimits = dispatch::frame_limits(shard);
     let mut done = 0;
     let stop = loop {
         if conn.is_closed() {
@@ -273,7 +273,7 @@ fn handle_frames(
             Ok(Scan::Frame { len }) => len,
             Ok(Scan::Need(need)) => break Stop::Need(need),
             Err(error) => {
-                shard.malformed(conn, &error);
+                dispatch::malformed(shard, conn, &error);
                 break Stop::Closed;
             }
         };
@@ -286,15 +286,15 @@ fn handle_frames(
         if !is_taken {
             break Stop::NoRoom(len);
         }
-        let Some(reserved) = reservation.take().or_else(|| shard.reserve(conn, class, len)) else {
+        let Some(reserved) = reservation.take().or_else(|| shard.memory.reserve(conn, class, len)) else {
             break Stop::NoBudget;
         };
         let request = &rest[frame::LENGTH_BYTES..len];
-        shard.take_request(conn, request, shared, reserved);
+        dispatch::take_request(shard, conn, request, shared, reserved);
         done += len;
     };
     if let Some(reservation) = reservation {
-        shard.release(reservation);
+        shard.memory.release(reservation);
     }
     (done, stop)
 }

@@ -3,10 +3,10 @@
 use super::{Answer, Conn, Response};
 use crate::machine::connection::CloseReason;
 use crate::machine::latency::Stage;
+use crate::machine::replica::RecordHandle;
 use crate::shard::Shard;
 use crate::shard::memory::Held;
-use crate::shard::records::RecordHandle;
-use crate::shard::timing::{Doing, Traced};
+use crate::shard::timing::{self, Doing, Traced};
 use ringlog_net::fetch::Part;
 use std::collections::VecDeque;
 use std::io::{ErrorKind, IoSlice, Write};
@@ -65,10 +65,10 @@ pub(super) async fn write_loop(shard: Rc<Shard>, conn: Rc<Conn>) {
         match write_some(&conn, &out, sent_of_front) {
             Ok(n) => {
                 // Before it was written: the clock was read last in `gather`.
-                let began_ns = shard.now_ns();
-                shard.did(Doing::Answers, began_ns);
+                let began_ns = shard.timing.now_ns();
+                timing::check_stall(&shard, Doing::Answers, began_ns);
                 sent_of_front = drop_sent(&shard, &conn, &mut out, sent_of_front + n);
-                conn.machine.borrow_mut().sent(shard.now_ms(), n);
+                conn.machine.borrow_mut().sent(shard.timing.now_ms(), n);
                 conn.wake_reader();
             }
             Err(e) if e.kind() == ErrorKind::Interrupted => {}
@@ -78,7 +78,7 @@ pub(super) async fn write_loop(shard: Rc<Shard>, conn: Rc<Conn>) {
                     conn.close(CloseReason::Broken);
                     return;
                 }
-                shard.pulse.beat();
+                shard.pulse().beat();
             }
             Err(_) => {
                 // EFAULT included: a mapped range could not be read. The client cannot be told in mid-response.
@@ -91,11 +91,11 @@ pub(super) async fn write_loop(shard: Rc<Shard>, conn: Rc<Conn>) {
 
 /// Takes the responses whose turn it is.
 fn gather(shard: &Shard, conn: &Conn, out: &mut VecDeque<Outgoing>) {
-    shard.read_clock();
+    shard.timing.read_clock();
     while out.len() < WRITE_SLICES_MAX {
-        let popped = conn.machine.borrow_mut().pop_ready(shard.now_ms());
+        let popped = conn.machine.borrow_mut().pop_ready(shard.timing.now_ms());
         let Some(Answer { response, mut traced }) = popped else { break };
-        traced.mark(Stage::Answer, shard.now_ns());
+        traced.mark(Stage::Answer, shard.timing.now_ns());
         let held = match response {
             Response::Bytes(bytes) => {
                 out.push_back(Outgoing { part: Part::Bytes(bytes), held: None, traced: None });
@@ -108,7 +108,7 @@ fn gather(shard: &Shard, conn: &Conn, out: &mut VecDeque<Outgoing>) {
             }
         };
         if let Some(held) = held.as_ref().filter(|held| held.bytes() > 0) {
-            conn.machine.borrow_mut().popped_holds_memory(shard.now_ms(), held.bytes());
+            conn.machine.borrow_mut().popped_holds_memory(shard.timing.now_ms(), held.bytes());
         }
         let last = out.back_mut().expect("a response has a head");
         (last.held, last.traced) = (held, Some(traced));
@@ -151,13 +151,13 @@ fn drop_sent(shard: &Shard, conn: &Conn, out: &mut VecDeque<Outgoing>, mut sent:
     for Outgoing { part, traced, .. } in &mut *out {
         let Some(rest) = sent.checked_sub(part_len(part)) else { break };
         (sent, whole) = (rest, whole + 1);
-        traced.iter_mut().for_each(|traced| traced.mark(Stage::Send, shard.now_ns()));
+        traced.iter_mut().for_each(|traced| traced.mark(Stage::Send, shard.timing.now_ns()));
     }
     assert!(sent == 0 || whole < out.len(), "no more is sent than there was");
     // Counted where they lie, after all are marked: moving a trace that was just written to cost as much as counting it.
-    let mut tally = shard.counters.times.tally();
+    let mut tally = shard.counters().times.tally();
     for traced in out.range(..whole).filter_map(|piece| piece.traced.as_ref()) {
-        shard.note_answered(conn, traced, &mut tally);
+        shard.timing.note_answered(conn, traced, &mut tally);
     }
     out.drain(..whole);
     sent

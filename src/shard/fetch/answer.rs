@@ -1,18 +1,23 @@
 //! Building a fetch's response.
 
-use super::read::Found;
 use super::{Fetch, TopicKey};
 use crate::api::leaders::Leaders;
 use crate::machine::error::ErrorCode;
 use crate::machine::fetch_session::NO_SESSION;
 use crate::machine::metadata::Image;
+use crate::machine::replica::{PartitionRead, RecordHandle};
 use crate::shard::connection::Response;
 use crate::shard::memory::Held;
-use crate::shard::records::RecordHandle;
-use ringlog_net::fetch::{FetchResponseHead, FetchResponseWriter, PartitionData};
+use ringlog_net::fetch::{FetchResponseHead, FetchResponseWriter, PartitionData, RecordSlice};
 
 /// From this version on a response says where the leaders are that it names (KIP-951).
 const ENDPOINTS_SINCE: i16 = 16;
+
+impl RecordSlice for RecordHandle {
+    fn byte_len(&self) -> usize {
+        self.as_bytes().len()
+    }
+}
 
 impl Fetch {
     fn head(&self, error: ErrorCode, session_id: i32) -> FetchResponseHead {
@@ -38,7 +43,7 @@ impl Fetch {
         &self,
         session_id: i32,
         topics: Vec<(TopicKey, i32)>,
-        found: Vec<Found>,
+        found: Vec<PartitionRead>,
         held: Option<Held>,
         include: &[bool],
         image: &Image,
@@ -72,17 +77,17 @@ impl Fetch {
         self.complete(Response::Parts(frame.into_parts(), held));
     }
 
-    fn data(&self, index: i32, found: Found) -> PartitionData<RecordHandle> {
+    fn data(&self, index: i32, found: PartitionRead) -> PartitionData<RecordHandle> {
         PartitionData {
             index,
             error_code: found.error.0,
             high_watermark: found.high_watermark,
             last_stable_offset: found.high_watermark,
-            log_start_offset: found.log_start,
-            diverging_epoch: found.diverging,
+            log_start_offset: found.log_start_offset,
+            diverging_epoch: found.diverging_epoch,
             current_leader: None,
             aborted_transactions: self.read_committed.then(Vec::new),
-            preferred_read_replica: found.nearer.unwrap_or(-1),
+            preferred_read_replica: found.preferred_replica.unwrap_or(-1),
             records: found.records,
         }
     }

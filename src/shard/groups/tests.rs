@@ -4,14 +4,14 @@ mod many;
 mod unreadable;
 
 use super::OFFSETS_TOPIC;
-use super::compact::OLD_KEPT_MS;
 use crate::clock::monotonic_ms;
 use crate::machine::config::Durability;
+use crate::machine::coordinator::SnapshotPolicy;
 use crate::machine::group::{CommitPartition, CommitRequest, CommitTopic, Request};
 use crate::machine::metadata::{Partition as PartitionRecord, Record};
 use crate::runtime::perturb::{Perturbation, Step};
 use crate::shard::Shard;
-use crate::shard::partitions::{Partition, Place};
+use crate::shard::compat::Partition;
 use crate::shard::tests::lab::{Lab, wait};
 use crate::shard::tests::leadership::{lead, publish, replicate, set_in_sync};
 use bytes::Bytes;
@@ -28,16 +28,15 @@ use kafka_protocol::messages::{
     OffsetFetchRequest, SyncGroupRequest,
 };
 use kafka_protocol::protocol::StrBytes;
-use ringlog_net::TopicRef;
 use ringlog_tests::broker::folder;
 use ringlog_tests::client::Client;
 use ringlog_tests::requests::{LONG_MS, topic};
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::rc::Rc;
 use std::sync::Arc;
 use uuid::Uuid;
 
+const OLD_KEPT_MS: u64 = SnapshotPolicy::DEFAULT.retention_ms;
 const COMMIT: i16 = 7;
 const FETCH: i16 = 6;
 const LOADING: i16 = 14;
@@ -113,31 +112,31 @@ fn fetched(client: &mut Client, id: i32) -> BTreeMap<i32, i64> {
 }
 
 /// The group's partition, on the one shard.
-fn log(shard: &Shard) -> Rc<Partition> {
-    let topic =
-        shard.partitions.borrow().topic(&TopicRef::Name(OFFSETS_TOPIC)).cloned().expect("it was made");
-    match &topic.partitions[0] {
-        Place::Here(partition) => Rc::clone(partition),
-        Place::Shard(_) | Place::Elsewhere => unreachable!("there is one shard of one broker"),
-    }
+fn log(shard: &Shard) -> Partition {
+    shard.partitions().into_iter().find(|partition| &*partition.topic == OFFSETS_TOPIC).expect("it was made")
+}
+
+/// Gives the coordinator a request whose reply is dropped.
+fn send(shard: &Shard, request: Request) {
+    shard.input().handle_group_request(shard.timing.read_time(), 0, oneshot::channel().0, request);
 }
 
 /// Where the log of the group's state starts and ends.
 fn span(lab: &Lab) -> (i64, i64) {
     lab.on(0, |shard| {
-        let store = shard.store.borrow();
+        let store = shard.store();
         (store.start_offset(log(shard).ix), store.end_offset(log(shard).ix))
     })
 }
 
 /// Requests that are held back; none if no state is about to be written.
 fn held(lab: &Lab) -> Option<usize> {
-    lab.on(0, |shard| shard.groups.borrow().hosts[&0].held.as_ref().map(Vec::len))
+    lab.on(0, |shard| shard.driver.machine().groups().held_requests())
 }
 
 /// Requests that are not answered.
 fn asked(lab: &Lab) -> usize {
-    lab.on(0, |shard| shard.groups.borrow().hosts[&0].asked.len())
+    lab.on(0, |shard| shard.driver.machine().groups().unanswered_requests())
 }
 
 /// The shard looks at what has grown, and at what is old, as if it were so much later.
@@ -148,10 +147,10 @@ fn look(lab: &Lab, later_ms: u64) {
 /// Where the log starts just before the time of what is old in it is over, and then.
 fn starts_when_due(lab: &Lab) -> [i64; 2] {
     lab.on(0, |shard| {
-        let due_ms = shard.groups.borrow().hosts[&0].old.as_ref().expect("something is old").due_ms;
+        let due_ms = shard.driver.machine().groups().deletion_due_ms().expect("something is old");
         [due_ms - 1, due_ms].map(|now_ms| {
             shard.compact_groups(now_ms);
-            shard.store.borrow().start_offset(log(shard).ix)
+            shard.store().start_offset(log(shard).ix)
         })
     })
 }
@@ -203,7 +202,7 @@ fn state_is_let_go_when_it_is_durably_written_again() {
     wait("the state is written again", || {
         let perturbation = Arc::clone(&lab.perturbation);
         lab.on(0, move |shard| {
-            let written = shard.store.borrow().end_offset(log(shard).ix) > end;
+            let written = shard.store().end_offset(log(shard).ix) > end;
             if !written {
                 perturbation.pass(Step::Commit);
             }
@@ -281,7 +280,7 @@ fn groups_go_with_the_leadership_and_are_loaded_when_it_comes_back() {
     lead(&lab, OFFSETS_TOPIC, 0, None);
     assert_eq!(committed(&mut client, late), [NOT_COORDINATOR], "before it is durable");
     assert_eq!(other.call(&fetch(), FETCH).error_code, NOT_COORDINATOR);
-    assert!(lab.on(0, |shard| shard.groups.borrow().hosts.is_empty()));
+    assert!(lab.on(0, |shard| shard.driver.machine().groups().partitions().count() == 0));
     lab.perturbation.let_go(Step::Commit);
     lead(&lab, OFFSETS_TOPIC, 0, Some(0));
     wait("it is loaded", || other.call(&fetch(), FETCH).error_code != LOADING);
@@ -319,7 +318,7 @@ fn a_commit_that_is_not_durable_in_time_is_refused() {
 }
 
 fn durability(lab: &Lab) -> Durability {
-    lab.on(0, |shard| log(shard).config.borrow().durability)
+    lab.on(0, |shard| shard.replicas().table().get(log(shard).ix).expect("it is open").config.durability)
 }
 
 /// Sends a request and gives how many are unanswered once what it appended is on its way to the disk.
@@ -498,7 +497,7 @@ fn a_commit_is_of_one_topic_not_of_all_that_had_its_name() {
     client.find_coordinator(GROUP);
     wait("it is loaded", || client.call(&fetch(), FETCH).error_code != LOADING);
     lab.on(0, |shard| {
-        shard.ask_group(0, commit_of(GROUP, [7; 16]), oneshot::channel().0);
+        send(shard, commit_of(GROUP, [7; 16]));
         shard.pump();
     });
     let all = client.send(&fetch(), FETCH);

@@ -39,7 +39,7 @@ pub(super) async fn propose(call: &Call, timeout_ms: i32, command: Command) -> R
 /// Has a command decided within so many ms, also while the control executor is busy.
 pub(super) async fn propose_for(call: &Call, limit_ms: u64, command: Command) -> Result<Reply, ErrorCode> {
     let decided = call.shard.propose_within(command, limit_ms);
-    call.shard.within(i32::try_from(limit_ms).unwrap_or(i32::MAX), decided).await?
+    call.shard.timers.within(i32::try_from(limit_ms).unwrap_or(i32::MAX), decided).await?
 }
 
 /// Creates topics that a request of another kind is the first to need. Where nobody leads the metadata it does not wait.
@@ -91,7 +91,7 @@ pub(super) async fn create_partitions(call: &Call, body: Bytes) -> Result<Bytes,
 pub(super) async fn describe_configs(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
     let request: DescribeConfigsRequest = call.decode(body)?;
     // Others of the connection begin meanwhile: what this one takes counts before it is all there.
-    let conn = call.shard.connections.borrow().get(&call.context.connection).cloned();
+    let conn = call.shard.clients.connections.borrow().get(&call.context.connection).cloned();
     let _held = conn.map(|conn| Held::by(&conn, request.resources.len() * DESCRIBED_BYTES));
     let (image, loggers) = (call.shard.image(), levels::all());
     let mut described = Vec::new();

@@ -18,7 +18,7 @@ use bytes::Bytes;
 /// Asks the coordinator of one partition; none is that of a topic that does not exist yet.
 async fn coordinator(call: &Call, partition: Option<i32>, request: Request) -> Reply {
     let Some(partition) = partition else { return request.refuse(ErrorCode::NOT_COORDINATOR) };
-    let (reply, written) = call.shard.group(partition, request).await;
+    let (reply, written) = crate::shard::groups::request(&call.shard, partition, request).await;
     call.note_written(written);
     reply
 }

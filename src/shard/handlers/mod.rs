@@ -10,6 +10,8 @@ mod offsets;
 mod partitions;
 mod producers;
 
+pub(super) use producers::ProducerIds;
+
 use crate::api::error_codes::ErrorCodes;
 use crate::api::table::Kind;
 use crate::api::{View, api_versions};
@@ -81,7 +83,7 @@ impl Call {
     }
 
     fn encode<T: Encodable + HeaderVersion + ErrorCodes>(&self, answer: &T) -> Result<Bytes, HandlerError> {
-        answer.visit_error_codes(&mut |code| self.shard.errors.count(self.context.api_key, code));
+        answer.visit_error_codes(&mut |code| self.shard.requests.errors.count(self.context.api_key, code));
         response::encode(self.version(), self.context.correlation_id, answer)
             .map_err(HandlerError::Unencodable)
     }

@@ -26,7 +26,7 @@ async fn ask<Q, A>(
         leader_epoch: about.leader_epoch,
         question: question(about.question),
     });
-    let told = call.shard.ask(asks.collect()).await;
+    let told = crate::shard::queries::ask(&call.shard, asks.collect()).await;
     let told = told.into_iter().map(|told| match told {
         Told::Error(error) => Err(error),
         told => Ok(answer(told).expect("a question is answered in its kind")),

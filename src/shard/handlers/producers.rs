@@ -7,61 +7,71 @@ use crate::machine::metadata::{Command, Reply};
 use crate::runtime::signal::Signal;
 use crate::shard::Shard;
 use bytes::Bytes;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 /// How long a request waits for a new block, ms. Its client asks again.
 const BLOCK_MS: i32 = 1_000;
 
+/// The shard's block of producer ids.
+#[derive(Default)]
+pub(in crate::shard) struct ProducerIds {
+    /// The next id, and the end of the block.
+    block: Cell<(i64, i64)>,
+    /// The requests that wait for a new block. Empty unless one has been proposed.
+    waiting: RefCell<Vec<Rc<Signal>>>,
+}
+
 pub(super) async fn init_producer_id(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
     let producer_id = match init_producer_id::plan(&call.decode(body)?) {
-        Ok(()) => call.shard.producer_id().await,
+        Ok(()) => producer_id(&call.shard).await,
         Err(error) => Err(error),
     };
     call.encode(&init_producer_id::reply(producer_id))
 }
 
-impl Shard {
-    /// The next producer id, of a block that is durably this shard's.
-    ///
-    /// # Errors
-    /// COORDINATOR_LOAD_IN_PROGRESS, whatever keeps the block from coming: as in Kafka, and many clients give up on others.
-    async fn producer_id(self: &Rc<Self>) -> Result<i64, ErrorCode> {
-        if let Some(id) = self.next_producer_id() {
-            return Ok(id);
-        }
-        // In time or not: what counts is whether there are ids now.
-        let _ = self.within(BLOCK_MS, self.new_producer_ids()).await;
-        self.next_producer_id().ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
+/// The next producer id, of a block that is durably this shard's.
+///
+/// # Errors
+/// COORDINATOR_LOAD_IN_PROGRESS, whatever keeps the block from coming: as in Kafka, and many clients give up on others.
+async fn producer_id(shard: &Rc<Shard>) -> Result<i64, ErrorCode> {
+    if let Some(id) = next_producer_id(shard) {
+        return Ok(id);
     }
+    // In time or not: what counts is whether there are ids now.
+    let _ = shard.timers.within(BLOCK_MS, new_producer_ids(shard)).await;
+    next_producer_id(shard).ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
+}
 
-    fn next_producer_id(&self) -> Option<i64> {
-        let (next, end) = self.producer_ids.get();
-        if next == end {
-            return None;
-        }
-        self.producer_ids.set((next + 1, end));
-        Some(next)
+fn next_producer_id(shard: &Shard) -> Option<i64> {
+    let (next, end) = shard.requests.producer_ids.block.get();
+    if next == end {
+        return None;
     }
+    shard.requests.producer_ids.block.set((next + 1, end));
+    Some(next)
+}
 
-    /// Waits until the controller has answered for a new block. All who wait at the same time wait for the same one.
-    async fn new_producer_ids(self: &Rc<Self>) {
-        let signal = Rc::new(Signal::default());
-        let is_asked_for = !self.producer_id_waits.borrow().is_empty();
-        self.producer_id_waits.borrow_mut().push(Rc::clone(&signal));
-        if !is_asked_for {
-            // It goes on when nobody waits any more: whoever asks again finds the block.
-            glommio::spawn_local(Rc::clone(self).ask_for_producer_ids()).detach();
-        }
-        signal.wait().await;
+/// Waits until the controller has answered for a new block. All who wait at the same time wait for the same one.
+async fn new_producer_ids(shard: &Rc<Shard>) {
+    let signal = Rc::new(Signal::default());
+    let is_asked_for = !shard.requests.producer_ids.waiting.borrow().is_empty();
+    shard.requests.producer_ids.waiting.borrow_mut().push(Rc::clone(&signal));
+    if !is_asked_for {
+        // It goes on when nobody waits any more: whoever asks again finds the block.
+        glommio::spawn_local(ask_for_producer_ids(Rc::clone(shard))).detach();
     }
+    signal.wait().await;
+}
 
-    async fn ask_for_producer_ids(self: Rc<Self>) {
-        match self.propose(Command::AllocateProducerIds).await {
-            Ok(Reply::ProducerIds(Ok((first, count)))) => self.producer_ids.set((first, first + count)),
-            refused => tracing::debug!(error = ?refused, "cannot allocate producer ids"),
+async fn ask_for_producer_ids(shard: Rc<Shard>) {
+    match shard.propose(Command::AllocateProducerIds).await {
+        Ok(Reply::ProducerIds(Ok((first, count)))) => {
+            shard.requests.producer_ids.block.set((first, first + count))
         }
-        self.producer_id_waits.take().iter().for_each(|signal| signal.set());
+        refused => tracing::debug!(error = ?refused, "cannot allocate producer ids"),
     }
+    shard.requests.producer_ids.waiting.take().iter().for_each(|signal| signal.set());
 }
 
 #[cfg(test)]

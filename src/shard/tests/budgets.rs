@@ -6,10 +6,11 @@ use super::leadership::{ME, OTHER, replicate};
 use crate::clock::{monotonic_ms, wall_ms};
 use crate::machine::budget::Class;
 use crate::machine::connection::CloseReason;
+use crate::machine::replica::Until;
 use crate::runtime::perturb::{Perturbation, Step};
 use crate::shard::connection::SHARES;
+use crate::shard::decompress::{OPENED_BYTES_MAX, STREAMING};
 use crate::shard::memory::Held;
-use crate::shard::opened::{OPENED_BYTES_MAX, STREAMING};
 use crate::shard::{COLD_READS_MAX, Shard};
 use bytes::Bytes;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -40,7 +41,7 @@ fn lab() -> Lab {
 }
 
 fn in_line(lab: &Lab, class: Class) -> usize {
-    lab.on(0, move |shard| shard.budget.borrow().waiting(class))
+    lab.on(0, move |shard| shard.memory.budget().waiting(class))
 }
 
 #[test]
@@ -77,9 +78,7 @@ fn stuck() -> (Lab, [Client; 4]) {
 
 /// Appends that wait for followers.
 fn uncommitted(lab: &Lab) -> usize {
-    let count = |shard: &Rc<Shard>| {
-        shard.partitions.borrow().all().iter().map(|p| p.uncommitted.borrow().len()).sum::<usize>()
-    };
+    let count = |shard: &Rc<Shard>| shard.waiting(Until::HighWatermark);
     lab.on_all(count).into_iter().sum()
 }
 
@@ -124,7 +123,7 @@ fn requests_that_fill_their_memory_hold_up_neither_produce_nor_fetches_under_way
         (lab.client(), lab.client(), lab.client(), lab.client());
     producer.create_topic("t", 1, &[]);
     let poll = consumer.send(&fetch(LONG_MS, 1, &[("t", 0, 0)]), FETCH);
-    wait("a fetch waits", || lab.on(0, |shard| shard.fetches.borrow().len()) == 1);
+    wait("a fetch waits", || lab.on(0, |shard| shard.requests.fetches.polls.borrow().len()) == 1);
     lab.perturbation.hold(Step::Proposal);
     // Nothing has such options; the answer says so once it is let go.
     let names: Vec<String> = (0..40).map(|n| format!("option-{n}")).collect();
@@ -136,7 +135,9 @@ fn requests_that_fill_their_memory_hold_up_neither_produce_nor_fetches_under_way
     let waits = second.send(&large, CREATE);
     wait("one waits", || in_line(&lab, Class::Requests) == 1);
     // Nobody has sent anything behind a long poll.
-    let gives_way = lab.on(0, |shard| shard.connections.borrow().values().any(|conn| shard.gives_way(conn)));
+    let gives_way = lab.on(0, |shard| {
+        shard.clients.connections.borrow().values().any(|conn| shard.memory.is_held_up_by(conn))
+    });
     assert!(!gives_way, "an ordinary consumer is answered when there are records");
     assert_eq!(producer.produce("t", 0, record(b"meanwhile")), (0, 0));
     let answer = consumer.receive::<FetchRequest>(FETCH, poll);
@@ -154,7 +155,7 @@ fn requests_that_fill_their_memory_hold_up_neither_produce_nor_fetches_under_way
 
 /// Whether a connection of the one shard is not read because of what it holds.
 fn one_has_enough(lab: &Lab) -> bool {
-    lab.on(0, |shard| shard.connections.borrow().values().any(|conn| !conn.can_read()))
+    lab.on(0, |shard| shard.clients.connections.borrow().values().any(|conn| !conn.can_read()))
 }
 
 /// Nobody but the client says for how long its first request waits, and how large those behind it are.
@@ -191,7 +192,7 @@ fn a_large_request_is_not_read_behind_one_that_waits() {
     let large = frame(&fetch(0, 1, &[("t", 0, 0); 2000]), FETCH, 2);
     assert!(large.len() > (1 << 20) / SHARES);
     greedy.send_raw(&[waits, large].concat()).expect("the broker reads");
-    wait("a fetch waits", || lab.on(0, |shard| shard.fetches.borrow().len()) == 1);
+    wait("a fetch waits", || lab.on(0, |shard| shard.requests.fetches.polls.borrow().len()) == 1);
     other.ping();
     assert_eq!(lab.used(Class::Requests), 0);
     assert_eq!(other.produce("t", 0, record(b"go")), (0, 0));
@@ -212,12 +213,12 @@ fn requests_behind_long_polls_give_way_to_others() {
     let poll = fetch(LONG_MS, 1, &[("t", 0, 0)]);
     (0..POLLS).for_each(|_| _ = greedy.send(&poll, FETCH));
     let in_flight = |shard: &Rc<Shard>| {
-        let connections = shard.connections.borrow();
+        let connections = shard.clients.connections.borrow();
         connections.values().map(|conn| conn.machine.borrow().in_flight()).sum::<usize>()
     };
     wait("all of them are taken", || lab.on(0, in_flight) == POLLS);
     // Somebody needs the whole class, and the other client stands behind that.
-    assert!(lab.on(0, |shard| shard.memory(Class::Requests, 1 << 20).is_err()));
+    assert!(lab.on(0, |shard| shard.memory.acquire(Class::Requests, 1 << 20).is_err()));
     other.ping();
 }
 
@@ -250,7 +251,7 @@ fn a_request_that_has_its_memory_is_taken_whatever_was_answered_since() {
 /// Bytes of answers that clients of the one shard have not taken.
 fn unsent(lab: &Lab) -> usize {
     lab.on(0, |shard| {
-        let connections = shard.connections.borrow();
+        let connections = shard.clients.connections.borrow();
         connections.values().map(|conn| conn.machine.borrow().unsent_bytes()).sum()
     })
 }
@@ -374,7 +375,7 @@ fn searches_that_wait_for_memory_hold_up_no_consumer() {
     for offset in 0..BATCHES {
         assert_eq!(client.produce("t", 0, record(&vec![1; 900_000])), (0, offset));
     }
-    lab.on(0, |shard| HELD.set(shard.memory(Class::Opened, OPENED_BYTES_MAX).ok()));
+    lab.on(0, |shard| HELD.set(shard.memory.acquire(Class::Opened, OPENED_BYTES_MAX).ok()));
     let search = |mut client: Client| std::thread::spawn(move || client.list_offset("t", 0, 1));
     let searches: Vec<_> = (0..COLD_READS_MAX).map(|_| search(lab.client())).collect();
     wait("they wait for memory", || in_line(&lab, Class::Opened) == COLD_READS_MAX);
@@ -399,7 +400,7 @@ fn responses_that_fill_their_memory_hold_up_fetches_alone() {
     let (mut consumer, mut other) = (lab.client(), lab.client());
     other.create_topic("t", 1, &[]);
     assert_eq!(other.produce("t", 0, record(&[1; 1000])), (0, 0));
-    lab.on(0, |shard| HELD.set(shard.response_memory(1 << 20).ok()));
+    lab.on(0, |shard| HELD.set(shard.memory.acquire(Class::Responses, 1 << 20).ok()));
     let poll = consumer.send(&fetch(0, 1, &[("t", 0, 0)]), FETCH);
     wait("a response waits for memory", || in_line(&lab, Class::Responses) == 1);
     other.ping();
@@ -423,7 +424,7 @@ fn a_response_for_which_there_is_no_room_holds_up_no_small_ones() {
     let parts = fill_topic(&mut other, PARTITIONS, &record(&[1; 200_000]));
     other.create_topic("small", 1, &[]);
     assert_eq!(other.produce("small", 0, record(b"small")), (0, 0));
-    lab.on(0, |shard| HELD.set(shard.response_memory(700_000).ok()));
+    lab.on(0, |shard| HELD.set(shard.memory.acquire(Class::Responses, 700_000).ok()));
     let large = consumer.send(&fetch(0, 1, &parts), FETCH);
     wait("a response waits for memory", || in_line(&lab, Class::Responses) == 1);
     assert!(other.fetch("small", 0, 0).records.is_some_and(|records| !records.is_empty()));
@@ -464,8 +465,8 @@ fn what_a_client_has_taken_of_an_answer_holds_no_memory() {
 fn close_slow(lab: &Lab) -> Vec<CloseReason> {
     let later = monotonic_ms() + 60_000;
     lab.on(0, move |shard| {
-        let connections: Vec<_> = shard.connections.borrow().values().cloned().collect();
-        shard.close_slow_readers(later, 1);
+        let connections: Vec<_> = shard.clients.connections.borrow().values().cloned().collect();
+        crate::shard::clients::close_slow_readers(shard, later, 1);
         connections.iter().filter_map(|conn| conn.machine.borrow().closed()).collect()
     })
 }

@@ -23,7 +23,7 @@ const CONFIGS: [(&str, &str); 2] = [("segment.bytes", "1048576"), ("retention.by
 /// Waits until something is so while work stands still, or until the log has no room left for the work that stands
 /// still to be done: then it goes on.
 fn wait_while_held(lab: &Lab, what: &str, is_so: impl Fn() -> bool) {
-    let stalled = || lab.on_all(|shard| shard.store.borrow().wal().is_stalled()).contains(&true);
+    let stalled = || lab.on_all(|shard| shard.store().wal().is_stalled()).contains(&true);
     wait(what, || is_so() || stalled());
     if stalled() {
         lab.perturbation.let_go(Step::Job);
@@ -31,8 +31,8 @@ fn wait_while_held(lab: &Lab, what: &str, is_so: impl Fn() -> bool) {
 }
 
 fn all_durable(shard: &Rc<Shard>) -> bool {
-    let store = shard.store.borrow();
-    shard.partitions.borrow().all().iter().all(|partition| store.durable_offset(partition.ix) == BATCHES)
+    let store = shard.store();
+    shard.partitions().iter().all(|partition| store.durable_offset(partition.ix) == BATCHES)
 }
 
 /// Three batches to each partition: two segments are full. Work stands still from the first one on, or not.
@@ -64,7 +64,7 @@ fn delete_and_make_again(lab: &Lab, client: &mut Client, before: i64) {
     let cut = client.send(&records, DELETE_RECORDS);
     let deleted = client.send(&named, DELETE);
     wait_while_held(lab, "the topic is gone", || {
-        lab.on_all(|shard| shard.image().topic_count() == 0 && shard.store.borrow().wal().is_idle())
+        lab.on_all(|shard| shard.image().topic_count() == 0 && shard.store().wal().is_idle())
             .iter()
             .all(|gone| *gone)
     });
@@ -103,7 +103,7 @@ fn a_topic_deleted_while_its_segments_are_at_work_and_made_again_is_empty() {
         }
         if round % 2 == 0 {
             lab.on_all(|shard| {
-                shard.store.borrow_mut().begin_checkpoint();
+                shard.input().replicas.store_mut().begin_checkpoint();
                 shard.pump();
             });
         }

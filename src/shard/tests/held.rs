@@ -3,6 +3,7 @@
 use super::lab::{Lab, wait};
 use crate::machine::budget::Class;
 use crate::machine::partition::{Head, Mark};
+use crate::machine::replica::FileRead;
 use crate::runtime::perturb::{Perturbation, Step};
 use crate::runtime::task::begin_later;
 use crate::shard::COLD_READS_MAX;
@@ -37,7 +38,7 @@ fn a_duplicate_waits_until_its_original_is_durable() {
     assert_eq!(other.produce("t", 0, record(b"before")), (0, 0));
     lab.perturbation.hold(Step::Commit);
     let request = produce(-1, &[("t", 0, batch(&[b"once"], 1, Some((id, epoch, 0))))]);
-    let requests = || lab.on(0, |shard| shard.counters.produce_requests.get());
+    let requests = || lab.on(0, |shard| shard.counters().produce_requests.get());
     let before = requests();
     let ids = [first.send(&request, PRODUCE), second.send(&request, PRODUCE)];
     wait("both are there", || requests() == before + 2);
@@ -66,8 +67,10 @@ fn cold_readers_hold_up_neither_produce_nor_those_that_read_the_tail() {
     // An idle store writes one more commit, which says that the last one is durable.
     wait("reads are beside no commits", || {
         lab.on(0, |shard| {
-            let store = shard.store.borrow();
-            store.wal().is_idle() && !store.wal().has_unstated() && !shard.is_committing()
+            let store = shard.store();
+            store.wal().is_idle()
+                && !store.wal().has_unstated()
+                && !crate::shard::file_reads::is_disk_busy(shard)
         })
     });
     lab.perturbation.hold(Step::Read);
@@ -115,7 +118,7 @@ fn hold_commit(lab: &Lab) -> (Client, i32) {
     let mut producer = lab.client();
     lab.perturbation.hold(Step::Commit);
     let append = producer.send(&produce(-1, &[("t", 0, record(b"new"))]), PRODUCE);
-    wait("a commit is at the disk", || lab.on(0, |shard| shard.commits_out.get() > 0));
+    wait("a commit is at the disk", || lab.on(0, |shard| shard.storage.commits_in_flight.get() > 0));
     (producer, append)
 }
 
@@ -132,7 +135,7 @@ fn old_records_are_read_little_by_little_and_in_turn_beside_commits() {
     let from_4 = last.send(&fetch(0, 1, &[("t", 0, 4)]), FETCH);
     // Each has memory for as much as the file holds.
     wait("both are reading", || lab.used(Class::Responses) > 1_500_000);
-    let sent = || lab.on(0, |shard| shard.counters.fetch_bytes.get());
+    let sent = || lab.on(0, |shard| shard.counters().fetch_bytes.get());
     wait("one of them has all", || {
         lab.perturbation.pass(Step::Read);
         sent() > 0
@@ -152,12 +155,13 @@ fn old_records_are_read_little_by_little_and_in_turn_beside_commits() {
 fn send_to_follower(lab: &Lab) {
     const MAX_BYTES: usize = 1 << 20;
     lab.on(0, |shard| {
-        let all = shard.partitions.borrow().all();
+        let all = shard.partitions();
         let ix = all.iter().find(|one| &*one.topic == "t").expect("the topic is there").ix;
-        let plan = shard.store.borrow().read(ix, 0, 1, MAX_BYTES);
+        let plan = shard.store().read(ix, 0, 1, MAX_BYTES);
         let ReadPlan::Cold(read) = plan else { panic!("what a start finds is in files") };
         let head = Head { slot: 0, mark: Mark { high_watermark: 0, log_start: 0 } };
-        begin_later(Rc::clone(shard).send_file(0, head, ix, read, (0, 1, MAX_BYTES)));
+        let read = FileRead { to: 0, head, ix, read, offset: 0, limit: 1, max_bytes: MAX_BYTES };
+        begin_later(crate::shard::peers::files::read(Rc::clone(shard), read));
     });
 }
 
@@ -187,7 +191,7 @@ fn what_a_follower_copies_is_read_little_by_little_beside_commits() {
     wait("the first piece is read", || pieces() == 1);
     lab.perturbation.pass(Step::Read);
     wait("the second piece is read", || pieces() == 2);
-    let sent = || lab.on(0, |shard| shard.counters.replicated_bytes.get());
+    let sent = || lab.on(0, |shard| shard.counters().replicated_bytes.get());
     assert_eq!(sent(), 0);
     lab.perturbation.let_go(Step::Read);
     wait("all of it is sent", || sent() > 400_000);
@@ -203,7 +207,7 @@ fn nothing_more_is_read_for_a_client_that_has_gone() {
     client.send(&fetch(0, 1, &[("t", 0, 0)]), FETCH);
     wait("the first piece is read", || lab.perturbation.standing(Step::Read) == 1);
     drop(client);
-    wait("it has gone", || lab.on(0, |shard| shard.connections.borrow().len()) == 1);
+    wait("it has gone", || lab.on(0, |shard| shard.clients.connections.borrow().len()) == 1);
     lab.perturbation.pass(Step::Read);
     wait("all of it is back", || lab.used(Class::Responses) == 0);
     assert_eq!(lab.perturbation.standing(Step::Read), 0);

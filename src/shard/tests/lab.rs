@@ -4,8 +4,10 @@ use crate::broker::{Broker, Options};
 use crate::clock::monotonic_ms;
 use crate::machine::budget::Class;
 use crate::machine::config::Settings;
+use crate::machine::replica::Until;
 use crate::node::Node;
 use crate::runtime::perturb::{Perturbation, Source};
+use crate::shard::compat::Partition;
 use crate::shard::{Message, Shard};
 use ringlog_tests::broker::{PATIENCE, folder};
 use ringlog_tests::client::Client;
@@ -118,7 +120,7 @@ impl Lab {
 
     /// Bytes of a class held on all shards together.
     pub fn used(&self, class: Class) -> usize {
-        self.on_all(move |shard| shard.budget.borrow().used(class)).into_iter().sum()
+        self.on_all(move |shard| shard.memory.budget().used(class)).into_iter().sum()
     }
 }
 
@@ -163,11 +165,26 @@ pub fn wait(what: &str, mut is_so: impl FnMut() -> bool) {
 impl Shard {
     /// Requests that wait for their turn, on all connections.
     pub fn waiting_requests(&self) -> usize {
-        self.connections.borrow().values().map(|conn| conn.waiting.borrow().len()).sum()
+        self.clients.connections.borrow().values().map(|conn| conn.waiting.borrow().len()).sum()
+    }
+
+    /// The open partitions.
+    pub fn partitions(&self) -> Vec<Partition> {
+        let replicas = self.replicas();
+        replicas
+            .table()
+            .partitions()
+            .map(|p| Partition { key: p.key, topic: Rc::clone(&p.topic), ix: p.ix })
+            .collect()
+    }
+
+    /// Requests that wait for an offset, on all partitions.
+    pub fn waiting(&self, until: Until) -> usize {
+        self.partitions().iter().map(|partition| self.replicas().waiting(partition.ix, until)).sum()
     }
 
     /// Watchers of all partitions.
     pub fn watchers(&self) -> usize {
-        self.partitions.borrow().all().iter().map(|partition| partition.watchers.borrow().len()).sum()
+        self.partitions().iter().map(|partition| self.replicas().polls(partition.ix)).sum()
     }
 }

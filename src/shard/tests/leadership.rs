@@ -4,9 +4,10 @@
 use super::held::is_unanswered;
 use super::lab::{Lab, wait};
 use crate::machine::metadata::{Batch, Broker, Image, Partition, Record};
+use crate::machine::replica::Until;
 use crate::runtime::perturb::{Perturbation, Step};
 use crate::shard::Shard;
-use crate::shard::watch::Watcher;
+use crate::shard::watch::{Watcher, watch};
 use bytes::Bytes;
 use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -41,8 +42,7 @@ pub fn publish(lab: &Lab, record: impl Fn(&Image) -> Record + Send + Clone + 'st
         let mut image = Image::clone(&before);
         let records = vec![record(&before)];
         image.apply_batch(&Batch { offset, base, timestamp_ms: 0, records });
-        shard.apply_image(&Arc::new(image));
-        shard.load_groups();
+        shard.install_image(&Arc::new(image));
         shard.pump();
     });
 }
@@ -114,9 +114,9 @@ fn how_far_consumers_may_read_is_noted_for_the_next_start() {
     replicate(&lab, "t", &[ME]);
     assert_eq!(client.produce("t", 0, record(b"one")), (0, 0));
     let noted = lab.on_all(|shard| {
-        shard.note_watermarks(u64::MAX);
-        let all = shard.partitions.borrow().all();
-        all.iter().map(|partition| shard.store.borrow().high_watermark(partition.ix)).collect::<Vec<_>>()
+        shard.input().replicas.checkpoint_high_watermarks();
+        let all = shard.partitions();
+        all.iter().map(|partition| shard.store().high_watermark(partition.ix)).collect::<Vec<_>>()
     });
     assert_eq!(noted, [[1]]);
 }
@@ -165,8 +165,8 @@ fn a_duplicate_waits_for_the_replicas_that_its_original_waits_for() {
     let request = produce(-1, &[("t", 0, sent(7, 0))]);
     let ids = [first.send(&request, PRODUCE), second.send(&request, PRODUCE)];
     let state = |shard: &Rc<Shard>| {
-        let partition = Rc::clone(&shard.partitions.borrow().all()[0]);
-        (shard.store.borrow().durable_offset(partition.ix), partition.uncommitted.borrow().len())
+        let partition = shard.partitions().remove(0);
+        (shard.store().durable_offset(partition.ix), shard.waiting(Until::HighWatermark))
     };
     wait("it is durable here, and both wait for the other replica", || lab.on(0, state) == (1, 2));
     assert!(is_unanswered(&first) && is_unanswered(&second));
@@ -198,9 +198,7 @@ fn what_waits_is_told_when_the_leadership_goes_and_what_was_appended_stays() {
         wait("the poll waits", || lab.on_all(|shard| shard.watchers()).iter().sum::<usize>() == 1);
         let written = writer.send(&produce(-1, &[("t", 0, record(b"one"))]), PRODUCE);
         silent.send(&produce(0, &[("t", 0, record(b"two"))]), PRODUCE);
-        let waiters = |shard: &Rc<Shard>| {
-            shard.partitions.borrow().all().iter().map(|p| p.waiters.borrow().len()).sum::<usize>()
-        };
+        let waiters = |shard: &Rc<Shard>| shard.waiting(Until::Durable);
         wait("both are appended", || lab.on_all(waiters).iter().sum::<usize>() == 2);
         assert!(is_unanswered(&writer) && is_unanswered(&reader));
         lead(&lab, "t", 0, None);
@@ -224,7 +222,7 @@ fn what_waits_is_told_when_the_leadership_goes_and_what_was_appended_stays() {
 #[test]
 fn a_leadership_goes_on_in_the_next_epoch_and_not_in_later_ones() {
     let lab = Lab::start(1, &[], Perturbation::default());
-    let is_appended = || lab.on(0, |shard| shard.partitions.borrow().all()[0].waiters.borrow().len()) == 1;
+    let is_appended = || lab.on(0, |shard| shard.waiting(Until::Durable)) == 1;
     let (mut client, mut other) = (lab.client(), lab.client());
     other.create_topic("t", 1, &[]);
     lab.perturbation.hold(Step::Commit);
@@ -259,7 +257,7 @@ fn a_check_that_ends_after_its_leadership_is_not_taken_for_another_batch() {
     let early = first.send(&produce(-1, &[("t", 0, packed(&[1; 5000]))]), PRODUCE);
     wait("the first is checked", || lab.perturbation.standing(Step::Check) == 1);
     silent.send(&produce(0, &[("t", 0, packed(&[2; 10]))]), PRODUCE);
-    let queued = |shard: &Rc<Shard>| shard.partitions.borrow().all()[0].queue.borrow().len();
+    let queued = |shard: &Rc<Shard>| shard.replicas().queued(shard.partitions()[0].ix);
     wait("another one is behind it", || lab.on(0, queued) == 2);
     lead(&lab, "t", 0, None);
     assert_eq!(produced(&first.receive::<ProduceRequest>(PRODUCE, early)), [(NOT_LEADER, -1)]);
@@ -281,7 +279,7 @@ fn a_partition_of_other_brokers_is_opened_when_it_comes_here() {
     let lab = Lab::start(2, &[], Perturbation::default());
     let mut client = lab.client();
     client.create_topic("t", 1, &[]);
-    let open = |lab: &Lab| lab.on_all(|shard| shard.partitions.borrow().count()).iter().sum::<usize>();
+    let open = |lab: &Lab| lab.on_all(|shard| shard.partitions().len()).iter().sum::<usize>();
     assert_eq!(open(&lab), 1);
     let at = |replica: i32, epoch: i32| {
         move |image: &Image| {
@@ -415,8 +413,8 @@ fn consumers_that_say_their_rack_read_what_another_broker_leads() {
     // The leadership may go between a look at the partition and the wait for more.
     let waits = |reads_followers: bool| {
         lab.on(0, move |shard| {
-            let key = shard.partitions.borrow().all()[0].key;
-            shard.watch(&key, 1, reads_followers, Watcher::Here(Weak::new()));
+            let key = shard.partitions()[0].key;
+            watch(shard, &key, 1, reads_followers, Watcher::Here(Weak::new()));
             shard.watchers() == 1
         })
     };

@@ -19,7 +19,7 @@ fn parts() -> Vec<(&'static str, i32, i64)> {
 }
 
 fn gone(lab: &Lab) -> bool {
-    lab.on_all(|shard| shard.connections.borrow().is_empty()).into_iter().all(|empty| empty)
+    lab.on_all(|shard| shard.clients.connections.borrow().is_empty()).into_iter().all(|empty| empty)
 }
 
 /// More than a connection may have in flight, none of which is answered: the one behind them is read once they are
@@ -37,7 +37,7 @@ fn silent_requests_that_end_have_the_next_ones_read() {
         client.send_raw(&all).unwrap();
         wait("the connection is full", || {
             lab.on_all(|shard| {
-                let connections = shard.connections.borrow();
+                let connections = shard.clients.connections.borrow();
                 connections.values().any(|conn| !conn.machine.borrow().can_read())
             })
             .contains(&true)
@@ -93,12 +93,12 @@ fn a_connection_is_not_kept_for_requests_whose_client_has_left() {
     producer.send(&produce(-1, &[("t", 0, record(b"x"))]), PRODUCE);
     wait("both requests wait", || {
         lab.on(0, |shard| {
-            let connections = shard.connections.borrow();
+            let connections = shard.clients.connections.borrow();
             connections.values().map(|conn| conn.machine.borrow().in_flight()).eq([1, 1])
         })
     });
     lab.on(0, |shard| {
-        FOLLOWED.set(shard.connections.borrow().values().map(std::rc::Rc::downgrade).collect());
+        FOLLOWED.set(shard.clients.connections.borrow().values().map(std::rc::Rc::downgrade).collect());
     });
     drop((member, producer));
     wait("the connections are gone", || {
@@ -114,7 +114,7 @@ fn a_place_in_line_for_memory_goes_with_its_connection() {
     holding.create_topic("gzip", 1, &[("compression.type", "gzip")]);
     lab.perturbation.hold(Step::Commit);
     lab.perturbation.hold(Step::Check);
-    let in_line = || lab.on(0, |shard| shard.budget.borrow().waiting(Class::Produce));
+    let in_line = || lab.on(0, |shard| shard.memory.budget().waiting(Class::Produce));
     let large = produce(-1, &[("t", 0, record(&[1; 800_000]))]);
     let first = holding.send(&large, PRODUCE);
     wait("it holds the memory", || lab.used(Class::Produce) > 800_000);
@@ -135,12 +135,14 @@ fn a_place_in_line_for_memory_goes_with_its_connection() {
     assert_eq!(produced(&holding.receive::<ProduceRequest>(PRODUCE, first)), [(0, 0)]);
     assert_eq!(produced(&behind.receive::<ProduceRequest>(PRODUCE, small)), [(0, 1)]);
     wait("all memory is back", || lab.used(Class::Produce) == 0);
-    lab.on(0, |shard| shard.budget.borrow().check());
+    lab.on(0, |shard| shard.memory.budget().check());
 }
 
 /// The shards' watchers, the fetches that wait on them, and which shard the one connection is on.
 fn watching(lab: &Lab) -> (Vec<usize>, usize, usize) {
-    let fetches = lab.on_all(|shard| (shard.fetches.borrow().len(), shard.connections.borrow().len()));
+    let fetches = lab.on_all(|shard| {
+        (shard.requests.fetches.polls.borrow().len(), shard.clients.connections.borrow().len())
+    });
     let home = fetches.iter().position(|(_, connections)| *connections > 0).unwrap_or(0);
     (lab.on_all(|shard| shard.watchers()), fetches.iter().map(|(n, _)| *n).sum(), home)
 }
@@ -201,7 +203,7 @@ fn memory_of_responses_that_nobody_reads_goes_back_with_their_connection() {
             reader.send(&fetch(LONG_MS, 1, &parts()), FETCH);
         }
     }
-    let waiting = |shard: &std::rc::Rc<crate::shard::Shard>| shard.memory_waits.borrow().len();
+    let waiting = |shard: &std::rc::Rc<crate::shard::Shard>| shard.memory.tasks.borrow().len();
     wait("responses wait for memory", || lab.on_all(waiting).into_iter().all(|n| n > 0));
     drop(readers);
     wait("nothing is held for them", || lab.used(Class::Responses) == 0);

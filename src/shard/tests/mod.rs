@@ -8,6 +8,7 @@
 //! | `turns` | requests that wait for their turn find what those before them left |
 //! | `budgets` | each class of memory filled, and progress |
 //! | `leadership` | partitions that come, that are led here, and that are led no longer |
+//! | `nearest` | consumers that are redirected to a follower |
 //! | `held` | what is done off the shard held still: who waits and who goes on |
 //! | `lifetimes` | what a connection holds goes back when it is done or closed |
 //! | `proposals` | proposals that come while an image is published |
@@ -21,6 +22,7 @@ mod held;
 pub mod lab;
 pub mod leadership;
 mod lifetimes;
+mod nearest;
 mod order;
 mod peer;
 mod proposals;

@@ -3,8 +3,9 @@
 
 use super::lab::{Lab, wait};
 use crate::clock::{monotonic_ms, wall_ms};
+use crate::machine::replica::FIRST_RETENTION_MS;
+use crate::machine::replica::Time;
 use crate::runtime::perturb::Perturbation;
-use crate::shard::upkeep::FIRST_RETENTION_MS;
 use ringlog_tests::broker::folder;
 use ringlog_tests::client::Client;
 use ringlog_tests::requests::batch;
@@ -21,9 +22,9 @@ fn settings() -> [(&'static str, &'static str); 1] {
 /// Log start and log end of the topic's partition.
 fn log(lab: &Lab, topic: &'static str) -> (i64, i64) {
     let found = lab.on_all(move |shard| {
-        let all = shard.partitions.borrow().all();
+        let all = shard.partitions();
         let partition = all.into_iter().find(|partition| &*partition.topic == topic)?;
-        let store = shard.store.borrow();
+        let store = shard.store();
         Some((store.start_offset(partition.ix), store.end_offset(partition.ix)))
     });
     found.into_iter().flatten().next().expect("the topic is there")
@@ -31,7 +32,7 @@ fn log(lab: &Lab, topic: &'static str) -> (i64, i64) {
 
 fn retain(lab: &Lab, now: i64) {
     lab.on_all(move |shard| {
-        shard.retain(now);
+        shard.input().replicas.apply_retention(Time { wall_ms: now, ..shard.timing.read_time() });
         shard.pump();
     });
 }
@@ -77,7 +78,7 @@ fn what_is_acknowledged_is_kept_for_as_long_as_its_topic_says() {
     let mut client = lab.client();
     assert_eq!(client.read_all("compact", 0, 0).len(), 2);
     wait("the log start is durable", || {
-        lab.on_all(|shard| shard.store.borrow().wal().is_idle()).iter().all(|idle| *idle)
+        lab.on_all(|shard| shard.store().wal().is_idle()).iter().all(|idle| *idle)
     });
     drop((client, lab));
     let lab = Lab::over(folder.path(), 2, &settings(), Perturbation::default());
@@ -95,7 +96,7 @@ fn a_start_deletes_nothing_before_the_clock_may_be_set() {
     drop((client, lab));
     let began_ms = monotonic_ms();
     let lab = Lab::over(folder.path(), 1, &[], Perturbation::default());
-    wait("a turn of its upkeep is over", || lab.on(0, |shard| shard.counters.partitions.get()) == 1);
+    wait("a turn of its upkeep is over", || lab.on(0, |shard| shard.counters().partitions.get()) == 1);
     let is_kept = log(&lab, "t") == (0, 1);
     assert!(is_kept || monotonic_ms() >= began_ms + FIRST_RETENTION_MS, "it was deleted at once");
 }
@@ -108,15 +109,15 @@ fn a_segment_of_which_nothing_can_be_read_goes_at_the_next_check() {
     (0..2).for_each(|_| append(&mut client, "t", 1));
     // Cut at its start, a log keeps what lies before that.
     let ix = lab.on(0, |shard| {
-        let all = shard.partitions.borrow().all();
+        let all = shard.partitions();
         let ix = all.iter().find(|partition| &*partition.topic == "t").expect("the topic is there").ix;
-        shard.store.borrow_mut().advance_start(ix, 1);
-        assert!(shard.store.borrow_mut().truncate(ix, 1));
+        shard.input().replicas.store_mut().advance_start(ix, 1);
+        assert!(shard.input().replicas.store_mut().truncate(ix, 1));
         shard.pump();
         ix
     });
-    wait("the log is cut", || lab.on(0, move |shard| !shard.store.borrow().is_truncating(ix)));
-    let bytes = || lab.on(0, move |shard| shard.store.borrow().bytes(ix));
+    wait("the log is cut", || lab.on(0, move |shard| !shard.store().is_truncating(ix)));
+    let bytes = || lab.on(0, move |shard| shard.store().bytes(ix));
     assert_eq!((log(&lab, "t"), bytes() > 0), ((1, 1), true));
     retain(&lab, 0);
     wait("its room is given back", || bytes() == 0);

@@ -1,6 +1,7 @@
 //! Requests that wait for their turn behind one that goes alone, and what each then finds.
 
 use super::lab::{Lab, wait};
+use crate::machine::replica::Until;
 use crate::runtime::perturb::{Perturbation, Step};
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kafka_protocol::messages::{
@@ -120,7 +121,7 @@ fn a_topic_deleted_while_its_records_are_being_deleted() {
     let append = other.send(&produce(0, &[("t", 0, record(b"goes too"))]), PRODUCE);
     let delete = other.send(&delete_records("t", 0, 1), DELETE_RECORDS);
     assert!(delete > append);
-    wait("the deletion of records waits", || lab.on(0, |shard| !shard.durability.borrow().is_empty()));
+    wait("the deletion of records waits", || lab.on(0, |shard| shard.waiting(Until::Durable) == 2));
     assert_eq!(client.delete_topic("t"), 0);
     lab.perturbation.let_go(Step::Commit);
     assert_eq!(deleted(&mut other, delete).0, 3);

@@ -2,15 +2,17 @@
 
 use super::{
     COMMIT, FETCH, GROUP, LOADING, NOT_COORDINATOR, ONE, about_to_compact, asked, commit, commit_of,
-    committed, fetch, fetched, held, look, text,
+    committed, fetch, fetched, held, look, send, text,
 };
-use crate::machine::group::{Coordinator, ListRequest, Request};
+use crate::machine::coordinator::{CoordinatorEffect, HELD_REQUESTS_MAX};
+use crate::machine::group::{ListRequest, Request};
+use crate::machine::replica::CoordinatorEvent;
 use crate::runtime::perturb::{Perturbation, Step};
-use crate::shard::groups::{HELD_MAX, settings};
+use crate::shard::groups::load;
 use crate::shard::tests::lab::{Lab, wait};
-use futures_channel::oneshot;
 use kafka_protocol::messages::DeleteGroupsRequest;
 use std::pin::pin;
+use std::rc::Rc;
 use std::task::{Context, Waker};
 
 /// Each of them appends, and each append is refused at once: none of them on the stack of another.
@@ -24,7 +26,7 @@ fn thousands_of_groups_are_deleted_in_constant_stack() {
     wait("the coordinator is loaded", || client.call(&fetch(), FETCH).error_code != LOADING);
     lab.on(0, |shard| {
         for group in 0..GROUPS {
-            shard.ask_group(0, commit_of(&group.to_string(), [0; 16]), oneshot::channel().0);
+            send(shard, commit_of(&group.to_string(), [0; 16]));
         }
         shard.pump();
     });
@@ -48,11 +50,11 @@ fn requests_are_held_back_up_to_a_number() {
     let mut client = lab.client();
     let many = about_to_compact(&lab, &mut client);
     let left = lab.on(0, |shard| {
-        for _ in 0..HELD_MAX {
-            shard.ask_group(0, Request::List(ListRequest::default()), oneshot::channel().0);
+        for _ in 0..HELD_REQUESTS_MAX {
+            send(shard, Request::List(ListRequest::default()));
         }
-        let groups = shard.groups.borrow();
-        (groups.hosts[&0].held.is_some(), groups.hosts[&0].asked.len())
+        let machine = shard.driver.machine();
+        (machine.groups().held_requests().is_some(), machine.groups().unanswered_requests())
     });
     assert_eq!(left, (false, 1), "all but the commit are answered");
     lab.perturbation.let_go(Step::Commit);
@@ -64,9 +66,9 @@ fn requests_are_held_back_for_no_longer_than_a_commit_waits() {
     let lab = Lab::start(1, &[ONE], Perturbation::default());
     let mut client = lab.client();
     let many = about_to_compact(&lab, &mut client);
-    lab.on(0, |shard| shard.ask_group(0, Request::List(ListRequest::default()), oneshot::channel().0));
+    lab.on(0, |shard| send(shard, Request::List(ListRequest::default())));
     assert_eq!((held(&lab), asked(&lab)), (Some(1), 2));
-    let limit_ms = lab.on(0, |shard| shard.config.borrow().offsets_commit_timeout_ms);
+    let limit_ms = lab.on(0, |shard| shard.config().offsets_commit_timeout_ms);
     look(&lab, limit_ms);
     assert_eq!((held(&lab), asked(&lab)), (None, 1), "all but the commit are answered");
     lab.perturbation.let_go(Step::Commit);
@@ -85,15 +87,19 @@ fn others_have_their_turns_while_a_log_is_loaded() {
         assert_eq!(committed(&mut client, one), [0]);
     }
     let turns = lab.on(0, |shard| {
-        let led = shard.groups.borrow().hosts[&0].led.clone();
-        if let Some(host) = shard.groups.borrow_mut().host_of(&led) {
-            host.coordinator = Coordinator::new(settings(&shard.config.borrow()));
-        }
+        shard.pump();
+        let (now, ix) = (shard.timing.read_time(), super::log(shard).ix);
+        let effect = shard.input().with_groups(now, |groups, replicas| {
+            groups.on_event(now, replicas, ix, CoordinatorEvent::Resigned);
+            groups.on_event(now, replicas, ix, CoordinatorEvent::Elected);
+            groups.poll()
+        });
+        let Some(CoordinatorEffect::Load(id)) = effect else { panic!("a new coordinator loads its log") };
         // Until this returns, the executor says to every task that it has run for long enough.
         while !glommio::executor().need_preempt() {
             std::thread::yield_now();
         }
-        let mut load = pin!(shard.load_coordinator(&led));
+        let mut load = pin!(load(Rc::clone(shard), id));
         let mut context = Context::from_waker(Waker::noop());
         (0..100).take_while(|_| load.as_mut().poll(&mut context).is_pending()).count()
     });

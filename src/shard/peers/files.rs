@@ -1,80 +1,36 @@
-//! Files of this shard's logs, read for followers.
+//! Reads segment files for followers.
 
-use super::frame;
-use crate::machine::partition::{Head, is_whole_at};
-use crate::runtime::blocking::blocking;
-use crate::runtime::perturb::{Step, pause};
+use crate::machine::partition::is_whole_at;
+use crate::machine::replica::{FileCheck, FileRead};
 use crate::shard::Shard;
+use crate::shard::file_reads::{self, Reader};
 use bytes::Bytes;
 use ringlog_storage::disk::is_damage;
 use ringlog_storage::reader::Reading;
-use ringlog_storage::store::{ColdRead, PartitionIx};
 use std::rc::Rc;
 
-impl Shard {
-    /// Whether what was read of a file is to be trusted: what was cut or deleted meanwhile may have been read as it was, or not
-    /// at all.
-    fn is_current(&self, ix: PartitionIx, read: &ColdRead, offset: i64) -> bool {
-        let store = self.store.borrow();
-        let is_there = self.partitions.borrow().at(ix).is_some();
-        is_there && store.is_current(ix, read) && offset >= store.start_offset(ix)
+pub(in crate::shard) async fn read(shard: Rc<Shard>, read: FileRead) {
+    let reading = Reading::new(read.read.clone(), read.offset, read.limit, read.max_bytes);
+    let result =
+        file_reads::read(&shard, reading, Reader::Follower, || true).await.expect("it is always wanted");
+    if let Err(error) = &result {
+        // The follower retries again and again, and the machine reports corruption once.
+        tracing::debug!(offset = read.offset, %error, "cannot read records for a follower");
     }
+    let result = result.map(|(records, end_offset)| (Bytes::from_owner(records), end_offset));
+    shard.pulse().beat();
+    shard.input().replicas.on_file_read(shard.timing.read_time(), &read, result);
+}
 
-    /// Reads records from a segment's file for a follower.
-    pub(in crate::shard) async fn send_file(
-        self: Rc<Self>,
-        to: u64,
-        head: Head,
-        ix: PartitionIx,
-        read: ColdRead,
-        (offset, limit, max_bytes): (i64, i64, usize),
-    ) {
-        let reading = Reading::new(read.clone(), offset, limit, max_bytes);
-        // Its turn is over before the next file is asked for below, or that would be read before what consumers wait for.
-        let found = self
-            .read_in_turn(reading, &self.copies_beside_commits, || true)
-            .await
-            .expect("it is wanted to the end");
-        let is_current = self.is_current(ix, &read, offset);
-        if let Some(error) = found.as_ref().err().filter(|error| is_current && is_damage(error)) {
-            // The follower asks again and again. What is lost is said once.
-            tracing::debug!(offset, %error, "cannot read records for a follower");
-            self.replicate(|machine, store, out| machine.file_lost(to, head, (ix, offset), store, out));
-            return self.pump();
-        }
-        let found = found.ok().filter(|_| is_current);
-        let sent = found.as_ref().map(|(records, end)| (*end, records.len() as u64));
-        // Also where the partition is gone: the next file is read when this one is done with.
-        self.replicate(|machine, store, _| machine.file_read(to, head, sent, store));
-        if let Some((records, _)) = found {
-            let bytes = records.len();
-            self.counters.replicated_bytes.add(bytes as u64);
-            self.say(to, [frame::records(head, bytes), Bytes::from_owner(records)]);
-        }
-        self.pump();
-    }
-
-    /// Looks at the batch at this offset, of this leader epoch, which a follower got damaged. The partition has lost it where it
-    /// is damaged in its file, too.
-    pub(super) async fn check_file(
-        self: &Rc<Self>,
-        ix: PartitionIx,
-        read: ColdRead,
-        (offset, epoch): (i64, Option<i32>),
-    ) {
-        let permit = self.cold_reads.acquire_permit(1).await;
-        let _permit = permit.expect("the semaphore lives as long as its shard");
-        let (disk, segments, planned) = (self.node.disk.clone(), self.node.segments.clone(), read.clone());
-        let check = move || {
-            let found = segments.read_copy(&*disk, &planned, offset, i64::MAX, 1);
-            found.map_or_else(|error| is_damage(&error), |found| !is_whole_at(&found, offset, epoch))
-        };
-        let is_damaged = blocking(check).await;
-        pause(Step::Read).await;
-        if is_damaged && self.is_current(ix, &read, offset) {
-            self.replicate(|machine, _, out| machine.note_lost(ix, offset, out));
-            self.pump();
-        }
+/// Checks whether a batch that a follower received corrupt is corrupt in its file too.
+pub(super) async fn check(shard: Rc<Shard>, check: FileCheck) {
+    let (segment, offset, epoch) = (check.read.clone(), check.offset, check.epoch);
+    let is_corrupt = file_reads::read_once(&shard, move |segments, disk| {
+        let batch = segments.read_copy(disk, &segment, offset, i64::MAX, 1);
+        batch.map_or_else(|error| is_damage(&error), |batch| !is_whole_at(&batch, offset, epoch))
+    });
+    if is_corrupt.await {
+        shard.input().replicas.on_corrupt_file(&check);
     }
 }
 
@@ -82,12 +38,12 @@ impl Shard {
 mod tests {
     use super::*;
     use crate::clock::wall_ms;
-    use crate::machine::partition::Mark;
+    use crate::machine::partition::{Head, Mark};
     use crate::runtime::perturb::Perturbation;
     use crate::runtime::task::begin_later;
     use crate::shard::tests::lab::Lab;
     use crate::shard::tests::leadership::replicate;
-    use ringlog_storage::store::ReadPlan;
+    use ringlog_storage::store::{ColdRead, PartitionIx, ReadPlan};
     use ringlog_tests::broker::{PATIENCE, folder};
     use ringlog_tests::files::{files, flip, partition_folder};
     use ringlog_tests::requests::batch;
@@ -137,14 +93,14 @@ mod tests {
     ) -> bool {
         let (tell, told) = mpsc::channel();
         lab.on(0, move |shard| {
-            let all = shard.partitions.borrow().all();
+            let all = shard.partitions();
             let ix = all.iter().find(|one| &*one.topic == name).expect("the topic is there").ix;
-            let plan = shard.store.borrow().read(ix, offset, i64::MAX, 1);
+            let plan = shard.store().read(ix, offset, i64::MAX, 1);
             let ReadPlan::Cold(read) = plan else { panic!("what a start finds is in files") };
             let (shard, looked) = (Rc::clone(shard), look(Rc::clone(shard), ix, read));
             begin_later(async move {
                 looked.await;
-                let is_lost = shard.replicas.borrow().machine.lost().any(|(lost, _)| lost == ix);
+                let is_lost = shard.replicas().replication().lost().any(|(lost, _)| lost == ix);
                 let _ = tell.send(is_lost);
             });
         });
@@ -158,8 +114,8 @@ mod tests {
         for (name, records, _) in TOPICS {
             for (offset, lost) in [(0, false), (records, false), (2 * records, true)] {
                 let is_lost = is_lost_after(&lab, (name, offset), move |shard, ix, read| async move {
-                    let epoch = shard.store.borrow().epochs(ix).epoch_at(offset);
-                    shard.check_file(ix, read, (offset, epoch)).await;
+                    let epoch = shard.store().epochs(ix).epoch_at(offset);
+                    check(shard, FileCheck { ix, read, offset, epoch }).await;
                 });
                 assert_eq!(is_lost, lost, "{name}, offset {offset}");
             }
@@ -190,7 +146,7 @@ mod tests {
         for (offset, lost) in [(1, false), (2, true)] {
             let is_lost = is_lost_after(&lab, ("end", offset), move |shard, ix, read| {
                 let head = Head { slot: 0, mark: Mark { high_watermark: 0, log_start: 0 } };
-                shard.send_file(0, head, ix, read, (offset, 3, 1))
+                super::read(shard, FileRead { to: 0, head, ix, read, offset, limit: 3, max_bytes: 1 })
             });
             assert_eq!(is_lost, lost, "offset {offset}");
         }

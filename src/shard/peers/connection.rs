@@ -4,7 +4,7 @@ use super::frame::{self, Word};
 use crate::machine::partition::Broken;
 use crate::runtime::signal::Signal;
 use crate::shard::Shard;
-use crate::shard::timing::Doing;
+use crate::shard::timing::{self, Doing};
 use bytes::Bytes;
 use glommio::io::PollableFd;
 use ringlog_net::outgoing::Outgoing;
@@ -14,7 +14,7 @@ use std::net::{Shutdown, TcpStream};
 use std::rc::Rc;
 
 /// See the file's documentation. What waits to leave is bounded by the window of the one that sends.
-pub(super) struct Line {
+pub(super) struct Connection {
     socket: PollableFd<TcpStream>,
     out: RefCell<Outgoing>,
     /// There is something to write, or nothing more ever.
@@ -22,10 +22,10 @@ pub(super) struct Line {
     is_closed: Cell<bool>,
 }
 
-impl Line {
+impl Connection {
     /// A connection that stands; starts the task that writes.
-    pub fn open(socket: TcpStream) -> Option<Rc<Line>> {
-        let line = Rc::new(Line {
+    pub fn open(socket: TcpStream) -> Option<Rc<Connection>> {
+        let line = Rc::new(Connection {
             socket: PollableFd::new(socket).ok()?,
             out: RefCell::default(),
             writer: Signal::default(),
@@ -79,14 +79,14 @@ impl Line {
     ) {
         let mut part = Part::default();
         loop {
-            let began_ns = shard.read_clock();
-            let read = part.read(self.socket.get_ref(), &mut shard.scratch.borrow_mut(), &mut hear);
+            let began_ns = shard.timing.read_clock();
+            let read = part.read(self.socket.get_ref(), &mut shard.clients.scratch.borrow_mut(), &mut hear);
             match read {
                 Ok(0) => break,
                 Ok(_) => {
-                    shard.heard_from(node);
+                    shard.timing.heard_from(node);
                     shard.pump();
-                    shard.did(Doing::Replicas, began_ns);
+                    timing::check_stall(shard, Doing::Replicas, began_ns);
                     glommio::yield_if_needed().await;
                 }
                 Err(error) if error.kind() == ErrorKind::Interrupted => {}
@@ -95,7 +95,7 @@ impl Line {
                     if self.socket.readable().await.is_err() {
                         break;
                     }
-                    shard.pulse.beat();
+                    shard.pulse().beat();
                 }
                 Err(error) => {
                     if error.kind() == ErrorKind::InvalidData {

@@ -1,10 +1,12 @@
 //! What a stop puts an end to.
 
 use super::*;
-use crate::machine::partition::Lane;
+use crate::machine::partition::{LOOK_MS, Lane, Role};
+use crate::machine::replica::Time;
 use crate::runtime::perturb::Perturbation;
 use crate::shard::tests::lab::Lab;
 use crate::shard::tests::leadership::replicate;
+use ringlog_storage::store::PartitionIx;
 use ringlog_tests::requests::record;
 
 /// A shard with two partitions that have several replicas, and a record in each.
@@ -23,8 +25,13 @@ fn lab() -> Lab {
 
 /// Those two.
 fn partitions(shard: &Shard) -> Vec<PartitionIx> {
-    let all = shard.partitions.borrow().all();
-    all.iter().filter(|partition| partition.is_replicated.get()).map(|partition| partition.ix).collect()
+    let replicas = shard.replicas();
+    replicas
+        .table()
+        .partitions()
+        .filter(|partition| partition.is_replicated)
+        .map(|partition| partition.ix)
+        .collect()
 }
 
 #[test]
@@ -33,10 +40,10 @@ fn no_connection_to_a_leader_is_wanted_at_a_stop() {
     let wanted = lab.on(0, |shard| {
         let (ix, leader) = (partitions(shard)[0], Leader { node: 7, shard: 0, lane: Lane::Tail });
         let role = Role::Follower { leader, epoch: 9, counts: true };
-        shard.replicate(|machine, store, out| machine.assign(ix, role, store, out));
+        shard.input().replicas.assign(ix, role);
         [true, false].map(|stops| {
-            shard.stopping.set(stops);
-            shard.wants(leader)
+            shard.is_stopping.set(stops);
+            is_wanted(shard, leader)
         })
     });
     assert_eq!(wanted, [false, true]);
@@ -48,14 +55,15 @@ fn no_log_is_let_go_of_once_a_stop_has_ended_the_connections() {
     let cut = lab.on(0, |shard| {
         let all = partitions(shard);
         for ix in &all {
-            shard.replicate(|machine, store, out| machine.assign(*ix, Role::Removed, store, out));
+            shard.input().replicas.assign(*ix, Role::Removed);
         }
-        let cut = || all.iter().filter(|ix| shard.store.borrow().is_truncating(**ix)).count();
-        let now_ms = shard.now_ms();
-        shard.look_at_replicas(now_ms + LOOK_MS);
+        let cut = || all.iter().filter(|ix| shard.store().is_truncating(**ix)).count();
+        let now = shard.timing.read_time();
+        let later = |ms: u64| Time { monotonic_ns: now.monotonic_ns + ms * 1_000_000, ..now };
+        shard.input().replicas.check_followers(later(LOOK_MS));
         let before = cut();
-        shard.close_lines();
-        shard.look_at_replicas(now_ms + 2 * LOOK_MS);
+        shard.input().replicas.stop();
+        shard.input().replicas.check_followers(later(2 * LOOK_MS));
         [before, cut()]
     });
     assert_eq!(cut, [1, 1]);

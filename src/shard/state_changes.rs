@@ -1,7 +1,7 @@
 //! The state-change log: leader and ISR changes of a shard's replicated partitions. A metadata update logs one message per
 //! kind of change, whether it affects one partition or thousands.
 
-use crate::machine::metadata::{Partition as PartitionRecord, PartitionDelta, Topic};
+use crate::machine::metadata::{Delta, Image, Partition as PartitionRecord, PartitionDelta, TopicDelta};
 use crate::shard::Shard;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
@@ -52,7 +52,7 @@ macro_rules! log_changes {
 
 /// The changes of one metadata update.
 #[derive(Debug, Default)]
-pub(super) struct News {
+pub(super) struct StateChanges {
     me: i32,
     taken: Changes,
     left: Changes,
@@ -66,10 +66,10 @@ pub(super) struct News {
     added: BTreeSet<i32>,
 }
 
-impl News {
+impl StateChanges {
     /// No changes yet, on the broker `me`.
-    pub fn new(me: i32) -> News {
-        News { me, ..News::default() }
+    pub fn new(me: i32) -> StateChanges {
+        StateChanges { me, ..StateChanges::default() }
     }
 
     /// Records a partition's change. Only the leader logs ISR changes.
@@ -115,7 +115,7 @@ impl News {
     }
 
     fn log(&self) {
-        let News { taken, left, shrunk, grown, .. } = self;
+        let StateChanges { taken, left, shrunk, grown, .. } = self;
         log_changes!(taken, epoch = taken.state().map(|state| state.leader_epoch), "became leader");
         log_changes!(
             left,
@@ -139,26 +139,23 @@ impl News {
     }
 }
 
-impl Shard {
-    /// Records a change to a partition, if it is replicated and belongs to this shard.
-    pub(super) fn note_news(&self, news: &mut News, topic: &Topic, partition: &PartitionDelta) {
-        let PartitionDelta { index, before, after } = partition;
-        let key = PartitionKey { topic: topic.id, partition: *index };
-        if let Some(before) = before.as_ref().filter(|_| after.replicas.len() > 1)
-            && self.node.shard_of(&key) == self.id
-        {
-            news.note((&topic.name, *index), before, after, |id| self.image().is_unfenced(id));
+/// Counts and logs the changes to the replicated partitions of this shard.
+pub(super) fn report(shard: &Shard, image: &Image, delta: &Delta) {
+    let mut changes = StateChanges::new(shard.node.node_id);
+    for TopicDelta { topic, partitions, .. } in &delta.changed {
+        for PartitionDelta { index, before, after } in partitions {
+            if let Some(before) = before.as_ref().filter(|_| after.replicas.len() > 1)
+                && shard.node.shard_of(&PartitionKey { topic: topic.id, partition: *index }) == shard.id
+            {
+                changes.note((&topic.name, *index), before, after, |id| image.is_unfenced(id));
+            }
         }
     }
-
-    /// Counts the changes and logs them.
-    pub(super) fn say_news(&self, news: &News) {
-        let [taken, shrinks, expansions] = news.counts();
-        self.counters.leaderships_taken.add(taken);
-        self.counters.isr_shrinks.add(shrinks);
-        self.counters.isr_expansions.add(expansions);
-        news.log();
-    }
+    let [leaderships, shrinks, expansions] = changes.counts();
+    shard.counters().leaderships_taken.add(leaderships);
+    shard.counters().isr_shrinks.add(shrinks);
+    shard.counters().isr_expansions.add(expansions);
+    changes.log();
 }
 
 #[cfg(test)]
@@ -178,19 +175,19 @@ mod tests {
     #[test]
     fn one_partition_is_named_and_many_are_counted() {
         let named = |index, state| Some(("t".to_owned(), index, state));
-        let mut news = News::new(1);
-        news.note(("t", 0), &record(1, &[1, 2, 3]), &record(1, &[1, 3]), |_| true);
-        news.note(("t", 1), &record(2, &[1, 2, 3]), &record(3, &[3]), |_| true);
-        assert_eq!(news.shrunk.single().cloned(), named(0, record(1, &[1, 3])), "others lead t-1");
-        assert_eq!((news.counts(), news.left.count, &news.removed), ([0, 1, 0], 0, &[2].into()));
-        news.note(("t", 2), &record(2, &[1, 2, 3]), &record(1, &[1, 3]), |_| true);
-        assert_eq!(news.taken.single().cloned(), named(2, record(1, &[1, 3])));
-        assert_eq!((news.counts(), news.shrunk.single()), ([1, 2, 0], None));
-        news.note(("t", 0), &record(1, &[1, 3]), &record(2, &[2, 3]), |_| true);
-        news.note(("t", 2), &record(1, &[1]), &record(1, &[1, 2, 3]), |_| true);
-        assert_eq!(news.left.single().cloned(), named(0, record(2, &[2, 3])));
-        assert_eq!(news.grown.single().cloned(), named(2, record(1, &[1, 2, 3])));
-        assert_eq!(news.added, [2, 3].into());
+        let mut changes = StateChanges::new(1);
+        changes.note(("t", 0), &record(1, &[1, 2, 3]), &record(1, &[1, 3]), |_| true);
+        changes.note(("t", 1), &record(2, &[1, 2, 3]), &record(3, &[3]), |_| true);
+        assert_eq!(changes.shrunk.single().cloned(), named(0, record(1, &[1, 3])), "others lead t-1");
+        assert_eq!((changes.counts(), changes.left.count, &changes.removed), ([0, 1, 0], 0, &[2].into()));
+        changes.note(("t", 2), &record(2, &[1, 2, 3]), &record(1, &[1, 3]), |_| true);
+        assert_eq!(changes.taken.single().cloned(), named(2, record(1, &[1, 3])));
+        assert_eq!((changes.counts(), changes.shrunk.single()), ([1, 2, 0], None));
+        changes.note(("t", 0), &record(1, &[1, 3]), &record(2, &[2, 3]), |_| true);
+        changes.note(("t", 2), &record(1, &[1]), &record(1, &[1, 2, 3]), |_| true);
+        assert_eq!(changes.left.single().cloned(), named(0, record(2, &[2, 3])));
+        assert_eq!(changes.grown.single().cloned(), named(2, record(1, &[1, 2, 3])));
+        assert_eq!(changes.added, [2, 3].into());
     }
 
     #[test]
@@ -200,10 +197,10 @@ mod tests {
             (vec![1, 2, 3], false, FENCED),
             (vec![1, 3], true, REASSIGNED),
         ] {
-            let mut news = News::new(1);
+            let mut changes = StateChanges::new(1);
             let after = PartitionRecord { replicas, ..record(1, &[1, 3]) };
-            news.note(("t", 0), &record(1, &[1, 2, 3]), &after, |_| is_unfenced);
-            assert_eq!(news.reasons, [reason].into());
+            changes.note(("t", 0), &record(1, &[1, 2, 3]), &after, |_| is_unfenced);
+            assert_eq!(changes.reasons, [reason].into());
         }
     }
 }

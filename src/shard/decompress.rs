@@ -1,0 +1,144 @@
+//! Batches that helper threads decompress: to validate and recompress them, and to search them by timestamp.
+//!
+//! Batches are decompressed as streams, but how much memory and work one needs is known only afterwards. So a batch gets
+//! up to three attempts, and each is charged to the memory budget before it starts:
+//!
+//! | attempt | window | output | charged |
+//! |---|---|---|---|
+//! | first | what nearly all batches stay within | the same | little, so many run at once |
+//! | streaming | 32 MiB | 4 GiB | so much that two run at once, and long work never occupies all helper threads |
+//! | largest | 256 MiB, for large zstd windows and snappy blocks | 4 GiB | more than the budget; one runs at a time in the whole process |
+
+use crate::clock::wall_ms;
+use crate::machine::budget::Class;
+use crate::machine::replica::TimestampTarget;
+use crate::runtime::blocking::blocking;
+use crate::runtime::perturb::{Step, pause};
+use crate::shard::Shard;
+use crate::shard::file_reads::SEARCHES_MAX;
+use crate::shard::memory::Held;
+use crate::shard::storage_io::DmaCommit;
+use bytes::Bytes;
+use ringlog_storage::batch::{self, Checked, Refusal, RefusalKind, Rules};
+use ringlog_storage::compression::DecodeLimits;
+use ringlog_storage::reader::Found;
+use ringlog_storage::store::{PartitionIx, Store, TimeSearch, Unsearched};
+use std::io::{self, ErrorKind};
+use std::rc::Rc;
+use std::sync::{Mutex, PoisonError};
+
+/// Memory of one shard for decompression, unless a lone batch needs more: two streaming attempts with the default of
+/// `max.message.bytes`, and some first attempts.
+pub const OPENED_BYTES_MAX: usize = 80 << 20;
+/// The limits of the streaming attempt. The window covers zstd up to level 20.
+pub const STREAMING: DecodeLimits = DecodeLimits::new(32 << 20, DecodeLimits::MAX.output_bytes);
+/// The first attempt at a produced batch allows so many times its size, and at least so much.
+const FIRST_TIMES: usize = 8;
+const FIRST_BYTES_MIN: usize = 1 << 20;
+/// What the first attempt at a search allows: its batches are not known yet.
+const SEARCH_BYTES: usize = 16 << 20;
+
+// Concurrent searches leave memory for produce.
+const _: () = assert!(SEARCH_BYTES * SEARCHES_MAX < OPENED_BYTES_MAX);
+
+/// The limits of each attempt. The first is left out if it would cost as much as the second.
+fn attempts(first_bytes: usize) -> impl Iterator<Item = DecodeLimits> {
+    let first = (first_bytes < STREAMING.window_bytes).then_some(DecodeLimits::new(first_bytes, first_bytes));
+    first.into_iter().chain([STREAMING, DecodeLimits::MAX])
+}
+
+/// Runs an attempt on a helper thread. The largest attempts of all shards take turns, because the memory total has room
+/// for only one window of that size.
+async fn run_attempt<T: Send + 'static>(
+    limits: DecodeLimits,
+    attempt: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    static LARGEST: Mutex<()> = Mutex::new(());
+    blocking(move || {
+        let _turn =
+            (limits == DecodeLimits::MAX).then(|| LARGEST.lock().unwrap_or_else(PoisonError::into_inner));
+        attempt()
+    })
+    .await
+}
+
+/// Waits for memory to decompress in.
+async fn acquire_memory(shard: &Rc<Shard>, bytes: usize) -> Held {
+    match shard.memory.acquire(Class::Opened, bytes) {
+        Ok(held) => held,
+        Err(queued) => shard.memory.granted(queued).await,
+    }
+}
+
+/// Checks a batch that must be decompressed or compressed, off the shard.
+pub(super) async fn validate(
+    shard: &Rc<Shard>,
+    records: Bytes,
+    rules: Rules,
+) -> Result<Checked<'static>, Refusal> {
+    for limits in attempts(records.len().saturating_mul(FIRST_TIMES).max(FIRST_BYTES_MIN)) {
+        // The first attempt's window is not filled, which leaves room for the batch to store.
+        let is_first = limits.output_bytes == limits.window_bytes;
+        let stored_bytes = if is_first { 0 } else { rules.max_message_bytes };
+        let held = acquire_memory(shard, limits.window_bytes + stored_bytes).await;
+        let decompressed_max_bytes = limits.output_bytes.min(rules.decompressed_max_bytes);
+        let (records, rules) = (records.clone(), Rules { decompressed_max_bytes, ..rules.clone() });
+        let check = move || {
+            batch::check_within(&records, &rules, wall_ms(), limits.window_bytes).map(Checked::into_owned)
+        };
+        let checked = run_attempt(limits, check).await;
+        pause(Step::Check).await;
+        drop(held);
+        let needs_more = checked.as_ref().is_err_and(|refusal| refusal.kind == RefusalKind::OpensTooLarge);
+        if !needs_more || limits == DecodeLimits::MAX {
+            return checked;
+        }
+    }
+    unreachable!("the last attempt has the highest limits")
+}
+
+/// Searches the records of a partition below `limit`, off the shard.
+pub(super) async fn search(
+    shard: &Rc<Shard>,
+    ix: PartitionIx,
+    target: TimestampTarget,
+    limit: i64,
+) -> Result<Option<Found>, Unsearched> {
+    if let TimestampTarget::AtOrAfter(timestamp) = target {
+        return run_search(shard, ix, |store| store.search(ix, timestamp, limit)).await;
+    }
+    let guesses = shard.store().max_timestamp_guesses(ix, limit);
+    for guess in guesses {
+        let found = run_search(shard, ix, |store| store.search_max_timestamp(ix, guess, limit)).await?;
+        if found.is_some() {
+            return Ok(found);
+        }
+    }
+    Ok(None)
+}
+
+async fn run_search(
+    shard: &Rc<Shard>,
+    ix: PartitionIx,
+    plan: impl Fn(&Store<DmaCommit>) -> TimeSearch,
+) -> Result<Option<Found>, Unsearched> {
+    for limits in attempts(SEARCH_BYTES) {
+        // Memory before the permit, so that a search that waits for memory blocks no fetch.
+        let held = acquire_memory(shard, limits.window_bytes).await;
+        let permit = shard.file_reads.thread_permit().await;
+        if shard.replicas().table().get(ix).is_none() {
+            return Err(io::Error::from(ErrorKind::NotFound).into());
+        }
+        // Planned last, because a plan keeps tail chunks in memory.
+        let plan = plan(&shard.store());
+        let (disk, segments) = (shard.node.disk.clone(), shard.node.segments.clone());
+        let found = run_attempt(limits, move || plan.run_within(&segments, &*disk, limits)).await;
+        pause(Step::Read).await;
+        drop((permit, held));
+        let needs_more = found.as_ref().is_err_and(|failed| failed.error.kind() == ErrorKind::FileTooLarge);
+        if !needs_more || limits == DecodeLimits::MAX {
+            return found;
+        }
+    }
+    unreachable!("the last attempt has the highest limits")
+}

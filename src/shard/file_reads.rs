@@ -1,0 +1,135 @@
+//! Reads of segment files. They run on helper threads, a few at a time, and in small pieces while the disk writes commits.
+
+use super::Shard;
+use crate::clock::monotonic_ms;
+use crate::machine::error::ErrorCode;
+use crate::runtime::blocking::blocking;
+use crate::runtime::perturb::{Step, pause};
+use glommio::sync::{Permit, Semaphore};
+use ringlog_storage::PartitionKey;
+use ringlog_storage::disk::{Disk, is_damage};
+use ringlog_storage::reader::{ColdRecords, Reading, Segments};
+use ringlog_storage::store::ColdRead;
+use std::io;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+
+/// The most reads of segment files that a shard runs at a time. The same threads also write.
+pub const COLD_READS_MAX: usize = 3;
+/// The most searches by timestamp at a time. Each holds memory for decompression, or waits for it.
+pub(super) const SEARCHES_MAX: usize = 3;
+/// The size of one read while commits are written: each commit waits for the read before it.
+const PIECE_BYTES: usize = 256 << 10;
+/// For this long after a commit, another one is expected.
+const COMMIT_GAP_MS: u64 = 50;
+
+/// For whom a file is read. Followers have their own turns: a consumer reads many partitions at once, and followers would
+/// wait behind all of them.
+#[derive(Clone, Copy)]
+pub(super) enum Reader {
+    Consumer,
+    Follower,
+}
+
+pub(super) struct FileReads {
+    threads: Semaphore,
+    /// By [`Reader`]: one piece at a time while commits are written.
+    turns: [Semaphore; 2],
+    searches: Semaphore,
+}
+
+async fn acquire(semaphore: &Semaphore) -> Permit<'_> {
+    semaphore.acquire_permit(1).await.expect("the semaphore lives as long as its shard")
+}
+
+impl FileReads {
+    pub fn new() -> FileReads {
+        FileReads {
+            threads: Semaphore::new(COLD_READS_MAX as u64),
+            turns: [Semaphore::new(1), Semaphore::new(1)],
+            searches: Semaphore::new(SEARCHES_MAX as u64),
+        }
+    }
+
+    pub async fn thread_permit(&self) -> Permit<'_> {
+        acquire(&self.threads).await
+    }
+
+    pub async fn search_permit(&self) -> Permit<'_> {
+        acquire(&self.searches).await
+    }
+}
+
+/// Whether this shard is writing commits, or any shard was a moment ago: they share the disk.
+pub(super) fn is_disk_busy(shard: &Shard) -> bool {
+    let until_ms = shard.node.committed_ms.load(Ordering::Relaxed) + COMMIT_GAP_MS;
+    shard.storage.commits_in_flight.get() > 0 || monotonic_ms() < until_ms
+}
+
+async fn on_thread<T: Send + 'static>(
+    shard: &Shard,
+    read: impl FnOnce(&Segments, &dyn Disk) -> T + Send + 'static,
+) -> T {
+    let (disk, segments) = (shard.node.disk.clone(), shard.node.segments.clone());
+    let result = blocking(move || read(&segments, &*disk)).await;
+    pause(Step::Read).await;
+    result
+}
+
+/// Runs a small read in one piece.
+pub(super) async fn read_once<T: Send + 'static>(
+    shard: &Shard,
+    read: impl FnOnce(&Segments, &dyn Disk) -> T + Send + 'static,
+) -> T {
+    let _permit = shard.file_reads.thread_permit().await;
+    on_thread(shard, read).await
+}
+
+/// Runs a read to its end, and returns the records and their end offset. `None` if it is no longer wanted.
+pub(super) async fn read(
+    shard: &Shard,
+    mut reading: Reading,
+    reader: Reader,
+    is_wanted: impl Fn() -> bool,
+) -> Option<io::Result<(ColdRecords, i64)>> {
+    loop {
+        let (turn, piece) = match is_disk_busy(shard) {
+            true => (Some(acquire(&shard.file_reads.turns[reader as usize]).await), PIECE_BYTES),
+            false => (None, usize::MAX),
+        };
+        let permit = shard.file_reads.thread_permit().await;
+        if !is_wanted() {
+            return None;
+        }
+        let result;
+        (result, reading) =
+            on_thread(shard, move |segments, disk| (segments.read_on(disk, &mut reading, piece), reading))
+                .await;
+        if let Some(result) = result.transpose() {
+            return Some(result);
+        }
+        drop((turn, permit));
+        // The reader that was just woken goes first.
+        futures_lite::future::yield_now().await;
+    }
+}
+
+/// Reports a failed read to the partition's shard, and returns the error for the client.
+pub(super) async fn report_error(
+    shard: &Rc<Shard>,
+    key: PartitionKey,
+    offset: i64,
+    segment: ColdRead,
+    error: &io::Error,
+) -> ErrorCode {
+    let is_corrupt = is_damage(error);
+    let report =
+        move |owner: &Rc<Shard>| owner.input().replicas.on_read_error(&key, offset, &segment, is_corrupt);
+    let code = shard.compute(shard.node.shard_of(&key), report).await;
+    if code == ErrorCode::KAFKA_STORAGE_ERROR {
+        let image = shard.image();
+        let topic = image.topic(key.topic).map(|topic| tracing::field::display(&topic.name));
+        tracing::error!(topic, partition = key.partition, offset, %error, "cannot read partition");
+    }
+    code
+}

@@ -1,0 +1,91 @@
+//! What the shard's machine needs from the process: the types of its tokens, and the state that all shards share.
+
+use super::disk_share::DiskShare;
+use super::groups::GroupResponse;
+use super::produce::ProducePart;
+use super::watch::Watcher;
+use super::{Commit, Shard};
+use crate::machine::awaited::Awaited;
+use crate::machine::error::ErrorCode;
+use crate::machine::partition::Quotas;
+use crate::machine::replica::Host;
+use crate::node::Node;
+use futures_channel::oneshot;
+use std::cell::OnceCell;
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, PoisonError};
+
+/// What waits for an [`Effect::Completed`](crate::machine::replica::Effect::Completed).
+pub enum WaitToken {
+    /// A long poll.
+    Poll(Watcher),
+    /// A task of this shard.
+    Task(oneshot::Sender<Result<i64, ErrorCode>>),
+}
+
+impl WaitToken {
+    /// Gives a token to `begin`, and waits until the machine completes it.
+    pub(super) async fn wait(begin: impl FnOnce(WaitToken)) -> Result<i64, ErrorCode> {
+        let (sender, result) = oneshot::channel();
+        begin(WaitToken::Task(sender));
+        result.await.expect("the machine completes every token")
+    }
+}
+
+pub struct ShardHost {
+    node: Arc<Node>,
+    /// Set once the broker serves.
+    pub(super) disk_share: OnceCell<Arc<DiskShare>>,
+    /// Set by shard 0. A shard locks them ten times a second, and only while it has throttled traffic.
+    quotas: OnceCell<Arc<Mutex<Quotas>>>,
+}
+
+impl ShardHost {
+    pub(super) fn new(node: &Arc<Node>) -> ShardHost {
+        ShardHost { node: Arc::clone(node), disk_share: OnceCell::new(), quotas: OnceCell::new() }
+    }
+}
+
+/// On shard 0, creates the replication quotas and sends them to all shards.
+pub(super) fn share_quotas(shard: &Shard) {
+    if shard.id != 0 {
+        return;
+    }
+    let quotas = Arc::new(Mutex::new(Quotas::default()));
+    for to in 0..shard.node.shards {
+        let quotas = Arc::clone(&quotas);
+        shard.send(to, move |shard| assert!(shard.replicas().host().quotas.set(quotas).is_ok()));
+    }
+}
+
+impl Host for ShardHost {
+    type Buffer = Commit;
+    type AppendToken = ProducePart;
+    type WaitToken = WaitToken;
+    type RequestToken = oneshot::Sender<GroupResponse>;
+
+    fn is_disk_low(&self) -> bool {
+        self.node.is_disk_low()
+    }
+
+    fn disk_headroom(&self) -> u64 {
+        self.disk_share.get().map_or(u64::MAX, |share| share.headroom.load(Ordering::Relaxed))
+    }
+
+    fn take_disk_headroom(&self, bytes: u64) {
+        if let Some(share) = self.disk_share.get() {
+            let take = |left: u64| Some(left.saturating_sub(bytes));
+            let _ = share.headroom.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
+        }
+    }
+
+    fn with_awaited<T>(&self, access: impl FnOnce(&mut Awaited) -> T) -> T {
+        access(&mut self.node.awaited.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn with_quotas(&self, access: impl FnOnce(&mut Quotas)) {
+        if let Some(quotas) = self.quotas.get() {
+            access(&mut quotas.lock().unwrap_or_else(PoisonError::into_inner));
+        }
+    }
+}

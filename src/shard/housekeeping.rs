@@ -1,0 +1,179 @@
+//! The shard's periodic work, and its shutdown.
+
+use super::timing::{self, Doing};
+use super::{Shard, clients, disk_share, effects, storage_io};
+use crate::clock::monotonic_ms;
+use crate::machine::budget::Class;
+use crate::machine::connection::CloseReason;
+use crate::machine::replica::{TICK_INTERVAL_MS_MAX, TIMEOUT_RESOLUTION_MS};
+use crate::runtime::busy_timer::BusyTimer;
+use crate::telemetry::replication::{NAMED_MAX, ReplicaLag};
+use futures_lite::FutureExt;
+use std::cmp::Reverse;
+use std::rc::Rc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// The time between two ticks of a busy shard.
+const BUSY_TICK_MS: u64 = TIMEOUT_RESOLUTION_MS;
+/// After this many ticks without activity, a shard is idle and sleeps until its next deadline.
+const BUSY_TICKS: u32 = 8;
+const SECOND_MS: u64 = 1_000;
+/// How long a shutdown waits for clients to read their last responses.
+const DRAIN_MS: u64 = 2_000;
+
+/// Ticks until the executor ends.
+pub(super) async fn run(shard: Rc<Shard>) {
+    let (mut idle_ticks, mut next_second_ms, mut last_tick_ms) = (0, 0, monotonic_ms());
+    let busy_timer = BusyTimer::new();
+    loop {
+        let began_ns = shard.timing.read_clock();
+        let now_ms = shard.timing.now_ms();
+        shard.pulse().turn();
+        disk_share::exchange(&shard);
+        effects::tick(&shard);
+        storage_io::check_disk(&shard, now_ms, now_ms - std::mem::replace(&mut last_tick_ms, now_ms));
+        shard.node.shards_copying[shard.id]
+            .store(shard.replicas().replication().is_copying(), Ordering::Relaxed);
+        shard.timers.fire(now_ms);
+        if now_ms >= next_second_ms {
+            next_second_ms = now_ms + SECOND_MS;
+            clients::check_timeouts(&shard, now_ms);
+            publish_gauges(&shard);
+            publish_lags(&shard, now_ms);
+            shard.timing.publish();
+        }
+        timing::check_stall(&shard, Doing::Upkeep, began_ns);
+
+        idle_ticks = if shard.timers.take_activity() { 0 } else { BUSY_TICKS.min(idle_ticks + 1) };
+        let is_busy = idle_ticks < BUSY_TICKS;
+        let longest_ms = if is_busy { BUSY_TICK_MS } else { TICK_INTERVAL_MS_MAX };
+        let next_timer_ms =
+            shard.timers.next_deadline().map(|at_ms| at_ms.max(now_ms + TIMEOUT_RESOLUTION_MS));
+        let deadline_ms = shard.driver.machine().next_deadline().into_iter().chain(next_timer_ms).min();
+        let sleep_ms =
+            deadline_ms.map_or(longest_ms, |at_ms| at_ms.saturating_sub(now_ms).clamp(1, longest_ms));
+        if is_busy {
+            let (due_ns, stalls) =
+                (shard.timing.now_ns() + sleep_ms * 1_000_000, shard.counters().stalls.get());
+            busy_timer.sleep(Duration::from_millis(sleep_ms)).await;
+            timing::check_wake_up(&shard, due_ns, stalls);
+        } else {
+            // The timer comes last: polled once more before it is dropped, it would leave another timer behind in glommio.
+            shard.timers.wake_up.wait().or(glommio::timer::sleep(Duration::from_millis(sleep_ms))).await;
+        }
+    }
+}
+
+fn publish_gauges(shard: &Shard) {
+    let (counters, budget, store) = (shard.counters(), shard.memory.budget(), shard.store());
+    counters.budget_produce_bytes.set(budget.used(Class::Produce) as u64);
+    counters.budget_responses_bytes.set(budget.used(Class::Responses) as u64);
+    counters.budget_requests_bytes.set(budget.used(Class::Requests) as u64);
+    counters.tail_memory_bytes.set(store.memory() as u64);
+    counters.wal_used_bytes.set(store.wal().used_bytes());
+    counters.interruptions_useful.set_total(shard.pulse().useful_interruptions());
+    counters.partitions.set(shard.replicas().table().partitions().len() as u64);
+    counters.partitions_offline.set(store.offline() as u64);
+    counters.fetch_sessions_evicted.set_total(shard.requests.fetches.sessions.borrow().evictions());
+}
+
+/// Publishes how far followers are behind.
+fn publish_lags(shard: &Shard, now_ms: u64) {
+    let counters = shard.counters();
+    for (ms, count) in shard.input().replicas.take_replication_delays() {
+        counters.replication_delay_seconds.record_many(ms * 1_000, count);
+    }
+    let (replicas, store) = (shard.replicas(), shard.store());
+    let mut lags = replicas.replication().lags(now_ms, &store);
+    counters.partitions_under_replicated.set(lags.under_replicated as u64);
+    counters.partitions_under_min_isr.set(lags.under_min_isr as u64);
+    let followers = &mut lags.followers;
+    if followers.len() > NAMED_MAX {
+        followers.select_nth_unstable_by_key(NAMED_MAX, |lag| Reverse((lag.ms, lag.records)));
+        followers.truncate(NAMED_MAX);
+    }
+    let named = followers.iter().filter_map(|lag| {
+        let from = store.end_offset(lag.ix) - i64::try_from(lag.records).ok()?;
+        Some(ReplicaLag {
+            topic: replicas.table().get(lag.ix)?.topic.to_string(),
+            partition: lag.key.partition,
+            follower: lag.follower,
+            records: lag.records,
+            bytes: store.bytes_from(lag.ix, from),
+            seconds: lag.ms as f64 / 1000.0,
+        })
+    });
+    counters.replica_lags.set(named.collect());
+}
+
+/// Shuts down cleanly: finishes the requests in flight, and writes everything into a checkpoint, so that the next start has
+/// nothing to replay. Returns whether all that was appended is written.
+pub(super) async fn stop(shard: &Rc<Shard>) -> bool {
+    let deadline_ms = monotonic_ms() + DRAIN_MS;
+    shard.clients.all().iter().for_each(|conn| conn.drain());
+    serve_while(shard, || !shard.clients.connections.borrow().is_empty() && monotonic_ms() < deadline_ms)
+        .await;
+    shard.clients.all().iter().for_each(|conn| conn.close(CloseReason::Shutdown));
+    // Clients of other shards may still need this one.
+    shard.node.stopped.fetch_add(1, Ordering::AcqRel);
+    serve_while(shard, || shard.node.stopped.load(Ordering::Acquire) < shard.node.shards).await;
+    shard.peers.disconnect_all();
+    shard.input().replicas.stop();
+
+    // Only `async` topics have acknowledged what a full disk keeps from being written.
+    while !shard.store().wal().is_idle() && !shard.store().is_full() {
+        shard.pulse().beat();
+        glommio::timer::sleep(Duration::from_millis(1)).await;
+    }
+    let is_written = shard.store().wal().is_idle();
+    while !shard.input().replicas.store_mut().write_out() {
+        if shard.store().is_full() {
+            return false;
+        }
+        shard.pulse().beat();
+        shard.input().replicas.store_mut().tick(shard.timing.read_time().ms());
+        glommio::timer::sleep(Duration::from_millis(1)).await;
+    }
+    is_written
+}
+
+async fn serve_while(shard: &Rc<Shard>, goes_on: impl Fn() -> bool) {
+    while goes_on() {
+        shard.timing.read_clock();
+        shard.pulse().beat();
+        std::iter::from_fn(|| shard.node.mailboxes[shard.id].try_receive())
+            .for_each(|message| shard.handle(message));
+        glommio::timer::sleep(Duration::from_millis(2)).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::perturb::Perturbation;
+    use crate::shard::tests::lab::Lab;
+
+    #[test]
+    fn a_disk_hangs_only_while_the_machine_does_not_stand_still() {
+        const PATIENCE_MS: u64 = 1_000;
+        let lab = Lab::start(1, &[("replica.lag.time.max.ms", "1000")], Perturbation::default());
+        let (stood_still, hangs_after_ms) = lab.on(0, |shard| {
+            let (out, mut now) = (shard.storage.commits_in_flight.get(), shard.timing.now_ms());
+            // The disk has just begun with one more.
+            shard.storage.commits_in_flight.set(out + 1);
+            shard.storage.progress_ms.set(now);
+            let mut is_stuck_after = |ms: u64| {
+                now += ms;
+                storage_io::check_disk(shard, now, ms);
+                shard.node.is_disk_stuck()
+            };
+            let stood_still = is_stuck_after(10 * PATIENCE_MS);
+            let looks = (1..=PATIENCE_MS).find(|_| is_stuck_after(BUSY_TICK_MS));
+            shard.storage.commits_in_flight.set(out);
+            (stood_still, looks.map(|looks| looks * BUSY_TICK_MS))
+        });
+        assert!(!stood_still);
+        assert_eq!(hangs_after_ms, Some(PATIENCE_MS - TICK_INTERVAL_MS_MAX));
+    }
+}

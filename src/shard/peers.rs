@@ -1,0 +1,167 @@
+//! Replication connections: those that this shard opens to leaders, and those that followers open to it.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `connection` | one connection: frames in, frames out |
+//! | `frame` | the wire format |
+//! | `files` | reads segment files for followers |
+
+mod connection;
+pub(super) mod files;
+mod frame;
+
+use super::Shard;
+use crate::machine::partition::{Broken, Leader};
+use crate::machine::peer::Identity;
+use crate::machine::replica::PeerEffect;
+use crate::node::ControlMessage;
+use crate::runtime::task::begin_later;
+use bytes::Bytes;
+use connection::Connection;
+use frame::Word;
+use futures_channel::oneshot;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::net::TcpStream;
+use std::rc::Rc;
+
+/// The first and the longest pause between two attempts to connect to a leader.
+const RECONNECT_BACKOFF_MS: (u64, u64) = (20, 1_000);
+
+#[derive(Default)]
+pub(super) struct Peers {
+    /// The leaders that have a [`follow`] task, with the connection while it is open.
+    leaders: RefCell<BTreeMap<Leader, Option<Rc<Connection>>>>,
+    followers: RefCell<BTreeMap<u64, Rc<Connection>>>,
+    last_follower: Cell<u64>,
+}
+
+impl Peers {
+    fn leader(&self, leader: Leader) -> Option<Rc<Connection>> {
+        self.leaders.borrow().get(&leader).cloned().flatten()
+    }
+
+    fn send_to_follower(&self, to: u64, pieces: impl IntoIterator<Item = Bytes>) {
+        if let Some(connection) = self.followers.borrow().get(&to) {
+            connection.push(pieces);
+        }
+    }
+
+    fn disconnect_leaders(&self) {
+        self.leaders.borrow().values().flatten().for_each(|connection| connection.close());
+    }
+
+    pub fn disconnect_all(&self) {
+        self.disconnect_leaders();
+        self.followers.borrow().values().for_each(|connection| connection.close());
+    }
+}
+
+pub(super) fn carry_out(shard: &Rc<Shard>, effect: PeerEffect) {
+    let peers = &shard.peers;
+    match effect {
+        PeerEffect::Connect(leader) => {
+            peers.leaders.borrow_mut().entry(leader).or_insert_with(|| {
+                begin_later(follow(Rc::clone(shard), leader));
+                None
+            });
+        }
+        PeerEffect::Disconnect(leader) => {
+            peers.leader(leader).iter().for_each(|connection| connection.close())
+        }
+        PeerEffect::DisconnectAll => peers.disconnect_leaders(),
+        PeerEffect::SendToLeader(leader, message) => {
+            peers.leader(leader).iter().for_each(|connection| connection.push(frame::ask(&message)));
+        }
+        PeerEffect::SendToFollower(to, message) => peers.send_to_follower(to, frame::tell(&message)),
+        PeerEffect::SendTail(to, head, slices) => {
+            let bytes = slices.iter().map(|slice| slice.len()).sum();
+            shard.counters().replicated_bytes.add(bytes as u64);
+            let records = slices.into_iter().map(Bytes::from_owner);
+            peers.send_to_follower(to, std::iter::once(frame::records(head, bytes)).chain(records));
+        }
+        PeerEffect::SendFile(to, head, records) => {
+            shard.counters().replicated_bytes.add(records.len() as u64);
+            peers.send_to_follower(to, [frame::records(head, records.len()), records]);
+        }
+        PeerEffect::ReadFile(read) => begin_later(files::read(Rc::clone(shard), *read)),
+        PeerEffect::CheckFile(check) => begin_later(files::check(Rc::clone(shard), *check)),
+    }
+}
+
+/// A stopping shard follows no leader: the shutdown would have to write out records that keep arriving.
+fn is_wanted(shard: &Shard, leader: Leader) -> bool {
+    !shard.is_stopping.get() && shard.replicas().replication().wants(leader)
+}
+
+/// Keeps a connection to a leader for as long as the shard follows a partition there.
+async fn follow(shard: Rc<Shard>, leader: Leader) {
+    let (first_ms, longest_ms) = RECONNECT_BACKOFF_MS;
+    let mut backoff_ms = first_ms;
+    while is_wanted(&shard, leader) {
+        if let Some(connection) = connect(&shard, leader).await {
+            backoff_ms = first_ms;
+            receive_from_leader(&shard, leader, connection).await;
+        }
+        shard.timers.sleep(backoff_ms).await;
+        backoff_ms = (2 * backoff_ms).min(longest_ms);
+    }
+    shard.peers.leaders.borrow_mut().remove(&leader);
+}
+
+async fn connect(shard: &Shard, leader: Leader) -> Option<Rc<Connection>> {
+    let broker_epoch = shard.replicas().broker_epoch()?;
+    let (tell, socket) = oneshot::channel();
+    shard.node.control.send(ControlMessage::Dial { leader, broker_epoch, tell });
+    let socket = socket.await.ok().flatten()?;
+    let is_current = is_wanted(shard, leader) && shard.replicas().broker_epoch() == Some(broker_epoch);
+    is_current.then(|| Connection::open(socket)).flatten()
+}
+
+async fn receive_from_leader(shard: &Rc<Shard>, leader: Leader, connection: Rc<Connection>) {
+    // Effects that were meant for an earlier connection must not reach this one.
+    shard.pump();
+    shard.peers.leaders.borrow_mut().insert(leader, Some(Rc::clone(&connection)));
+    shard.input().replicas.on_leader_connection(leader, true);
+    let receive = |message: Word<'_>| {
+        match message {
+            Word::Records(head, records) => {
+                let now = shard.timing.time();
+                shard.input().replicas.on_leader_records(now, leader, head, records);
+                shard.timing.followed(shard.store().wal().next_lsn() - 1, now.monotonic_ns, records.len());
+            }
+            Word::Tell(message) => shard.input().replicas.on_leader_message(leader, &message),
+            Word::Ask(_) => return Err(Broken),
+        }
+        Ok(())
+    };
+    connection.read(shard, leader.node, receive).await;
+    shard.peers.leaders.borrow_mut().insert(leader, None);
+    shard.input().replicas.on_leader_connection(leader, false);
+}
+
+pub(super) fn accept_follower(shard: &Rc<Shard>, socket: TcpStream, from: &Identity) {
+    let Some(connection) = Connection::open(socket) else { return };
+    if shard.is_stopping.get() {
+        return connection.close();
+    }
+    shard.peers.last_follower.update(|number| number + 1);
+    let (number, node) = (shard.peers.last_follower.get(), from.node_id);
+    shard.peers.followers.borrow_mut().insert(number, Rc::clone(&connection));
+    shard.input().replicas.on_follower_connected(number, node, from.broker_epoch.unwrap_or(-1));
+    let shard = Rc::clone(shard);
+    begin_later(async move {
+        let receive = |message: Word<'_>| match message {
+            Word::Ask(message) => {
+                shard.input().replicas.on_follower_message(shard.timing.time(), number, message)
+            }
+            Word::Tell(_) | Word::Records(..) => Err(Broken),
+        };
+        connection.read(&shard, node, receive).await;
+        shard.peers.followers.borrow_mut().remove(&number);
+        shard.input().replicas.on_follower_disconnected(shard.timing.read_time(), number);
+    });
+}
+
+#[cfg(test)]
+mod tests;

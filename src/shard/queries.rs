@@ -1,0 +1,159 @@
+//! Requests about partitions other than Produce and Fetch: sends each to its partition's shard, and collects the results.
+
+use super::ask::{Ask, Question, Told};
+use super::host::WaitToken;
+use super::{Shard, decompress, file_reads};
+use crate::api::describe_log_dirs::OnDisk;
+use crate::machine::error::ErrorCode;
+use crate::machine::replica::{OffsetLookup, TimestampTarget};
+use crate::runtime::join::all;
+use ringlog_storage::PartitionKey;
+use ringlog_storage::reader::Found;
+use ringlog_storage::store::{PartitionIx, Unsearched};
+use std::rc::Rc;
+
+/// Returns the results in the order of the queries.
+pub(super) async fn ask(shard: &Rc<Shard>, queries: Vec<Ask>) -> Vec<Told> {
+    let mut by_shard: Vec<Vec<(usize, Ask)>> = (0..shard.node.shards).map(|_| Vec::new()).collect();
+    for (index, query) in queries.into_iter().enumerate() {
+        by_shard[shard.node.shard_of(&query.key)].push((index, query));
+    }
+    let call = |(owner, queries): (usize, Vec<(usize, Ask)>)| {
+        shard.call(owner, move |owner, results| {
+            let owner = Rc::clone(owner);
+            // In a task of its own, so that a deletion goes on if the caller stops waiting.
+            glommio::spawn_local(async move {
+                let run_one = async |(index, query): (usize, Ask)| {
+                    (index, run(&owner, &query).await.unwrap_or_else(Told::Error))
+                };
+                let _ = results.send(all(queries.into_iter().map(|query| run_one(query)).collect()).await);
+                owner.pulse().beat();
+            })
+            .detach();
+        })
+    };
+    let calls = by_shard.into_iter().enumerate().filter(|(_, queries)| !queries.is_empty()).map(call);
+    let mut results: Vec<(usize, Told)> = all(calls.collect()).await.into_iter().flatten().collect();
+    results.sort_unstable_by_key(|(index, _)| *index);
+    results.into_iter().map(|(_, result)| result).collect()
+}
+
+async fn run(shard: &Rc<Shard>, query: &Ask) -> Result<Told, ErrorCode> {
+    let Ask { ref key, leader_epoch, .. } = *query;
+    match query.question {
+        Question::Offset { timestamp } => {
+            let (ix, lookup) = {
+                let replicas = shard.replicas();
+                let partition = replicas.table().find_leader(key, leader_epoch)?;
+                (partition.ix, replicas.list_offset(partition, timestamp)?)
+            };
+            match lookup {
+                OffsetLookup::Found { offset, leader_epoch } => {
+                    Ok(Told::Offset { offset, timestamp: -1, leader_epoch })
+                }
+                OffsetLookup::Search { target, limit } => search(shard, (*key, ix), target, limit).await,
+            }
+        }
+        Question::DeleteBefore { offset, timeout_ms } => {
+            let (now, timeout_ms) = (shard.timing.read_time(), u64::try_from(timeout_ms).unwrap_or(0));
+            let delete = |token| {
+                shard.input().replicas.delete_records(now, (key, leader_epoch), offset, timeout_ms, token)
+            };
+            WaitToken::wait(delete).await.map(Told::LogStart)
+        }
+        Question::EpochEnd { epoch } => {
+            // Another broker may lead in an epoch that this one does not know yet.
+            let needs_confirmation = shard
+                .replicas()
+                .table()
+                .find_leader(key, leader_epoch)
+                .map(|partition| partition.is_replicated && epoch > partition.leader_epoch)?;
+            if needs_confirmation {
+                confirm_leadership(shard).await?;
+            }
+            let replicas = shard.replicas();
+            let partition = replicas.table().find_leader(key, leader_epoch)?;
+            let (epoch, end_offset) = replicas.epoch_end(partition, epoch).unwrap_or((-1, -1));
+            Ok(Told::EpochEnd { epoch, end_offset })
+        }
+        // Followers answer these too.
+        Question::Size => {
+            let (replicas, store) = (shard.replicas(), shard.store());
+            let ix = replicas.table().find(key)?.ix;
+            Ok(Told::Size(OnDisk { bytes: store.bytes(ix), lacks: replicas.replication().lacks(ix, &store) }))
+        }
+        Question::Producers => {
+            let ix = shard.replicas().table().find(key)?.ix;
+            Ok(Told::Producers(shard.store().producers(ix).active().collect()))
+        }
+    }
+}
+
+/// Waits until every shard's image is at least as new as this call.
+///
+/// # Errors
+/// NOT_LEADER_OR_FOLLOWER: the controller cannot be reached.
+pub(super) async fn confirm_leadership(shard: &Shard) -> Result<(), ErrorCode> {
+    WaitToken::wait(|token| shard.input().replicas.confirm_leadership(shard.timing.read_time(), token))
+        .await
+        .map(drop)
+}
+
+/// Searches the records below `limit` by timestamp.
+async fn search(
+    shard: &Rc<Shard>,
+    (key, ix): (PartitionKey, PartitionIx),
+    target: TimestampTarget,
+    limit: i64,
+) -> Result<Told, ErrorCode> {
+    let _permit = shard.file_reads.search_permit().await;
+    let start_offset = || {
+        let replicas = shard.replicas();
+        replicas.table().get(ix).map(|_| replicas.store().start_offset(ix))
+    };
+    loop {
+        let topic = Rc::clone(&shard.replicas().table().leader(ix)?.topic);
+        let start = start_offset();
+        match decompress::search(shard, ix, target, limit).await {
+            Ok(Some(Found { offset, timestamp, leader_epoch })) => {
+                return Ok(Told::Offset { offset, timestamp, leader_epoch });
+            }
+            Ok(None) => return Ok(Told::Offset { offset: -1, timestamp: -1, leader_epoch: -1 }),
+            // The files of the search may have been deleted in the meantime.
+            Err(_) if start_offset() != start => {}
+            Err(Unsearched { error, read: Some(segment) }) => {
+                let offset = segment.base.max(start.unwrap_or(0));
+                return Err(file_reads::report_error(shard, key, offset, *segment, &error).await);
+            }
+            Err(Unsearched { error, read: None }) => {
+                tracing::error!(%topic, partition = key.partition, %error, "offset lookup failed");
+                return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::runtime::perturb::Perturbation;
+    use crate::shard::tests::lab::Lab;
+    use crate::shard::tests::leadership::lead;
+    use kafka_protocol::messages::DescribeProducersRequest;
+    use kafka_protocol::messages::describe_producers_request::TopicRequest;
+    use ringlog_tests::requests::{batch, topic};
+
+    #[test]
+    fn a_replica_that_does_not_lead_says_which_producers_it_knows() {
+        let lab = Lab::start(1, &[], Perturbation::default());
+        let mut client = lab.client();
+        client.create_topic("t", 1, &[]);
+        assert_eq!(client.produce("t", 0, batch(&[b"value"], 1, Some((7, 0, 0)))), (0, 0));
+        lead(&lab, "t", 0, None);
+        let asked = TopicRequest::default().with_name(topic("t")).with_partition_indexes(vec![0]);
+        let request = DescribeProducersRequest::default().with_topics(vec![asked]);
+        let response = client.call(&request, 0);
+        let found = &response.topics[0].partitions[0];
+        let known: Vec<i64> = found.active_producers.iter().map(|producer| producer.producer_id.0).collect();
+        assert_eq!((found.error_code, known), (0, vec![7]));
+    }
+}
