@@ -61,6 +61,9 @@ struct Args {
     /// Smoke test: one round without Kafka and one second per workload; the figures are meaningless
     #[arg(long)]
     quick: bool,
+    /// For the peers baseline and baseline-counted: a directory with the executables `ringlog` and `compare` of another commit
+    #[arg(long, value_name = "DIR")]
+    baseline: Option<PathBuf>,
     /// The script that runs Kafka
     #[arg(long, value_name = "FILE", default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/tools/peers/kafka/kafka"))]
     kafka: PathBuf,
@@ -179,7 +182,7 @@ fn turn(peer: &mut Peer, args: &Args, scale: &Scale, round: usize, results: &mut
         add("partitions", whole::partitions(peer, scale)?);
     }
     rows::warm(peer, scale)?;
-    if kind == PeerKind::Counted {
+    if kind.is_counted() {
         counts::run(peer, scale, &counts_file(args))?
             .into_iter()
             .for_each(|(row, figures)| add(row, figures));

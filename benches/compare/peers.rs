@@ -37,12 +37,21 @@ pub enum PeerKind {
     Bare,
     /// Ringlog with counters for allocations, copies and system calls per request
     Counted,
+    /// Another build of Ringlog; see --baseline
+    Baseline,
+    /// The same, with counters
+    BaselineCounted,
 }
 
 impl PeerKind {
     /// Whether Ringlog is compared with it.
     pub fn is_other(self) -> bool {
-        matches!(self, PeerKind::Kafka | PeerKind::KafkaSynced | PeerKind::Bare)
+        matches!(self, PeerKind::Kafka | PeerKind::KafkaSynced | PeerKind::Bare | PeerKind::Baseline)
+    }
+
+    /// Whether it reports counts instead of times.
+    pub fn is_counted(self) -> bool {
+        matches!(self, PeerKind::Counted | PeerKind::BaselineCounted)
     }
 
     /// Its name in the results.
@@ -54,6 +63,8 @@ impl PeerKind {
             PeerKind::RinglogTwo => "Ringlog, 2 shards",
             PeerKind::Bare => "bare path",
             PeerKind::Counted => "Ringlog, counted",
+            PeerKind::Baseline => "baseline",
+            PeerKind::BaselineCounted => "baseline, counted",
         }
     }
 }
@@ -74,6 +85,7 @@ pub struct Peer {
     pub dir: PathBuf,
     counts: PathBuf,
     kafka: PathBuf,
+    baseline: Option<PathBuf>,
     /// Processes that are this one's own: all but Kafka's.
     children: Vec<Child>,
     stopped: bool,
@@ -91,21 +103,20 @@ impl Peer {
             bootstrap: format!("127.0.0.1:{}", args.port),
             pids: Vec::new(),
             // Counts do not depend on it, and their file never lets the disk be quiet.
-            settles: args.bench && !args.quick && kind != PeerKind::Counted,
+            settles: args.bench && !args.quick && !kind.is_counted(),
             start_ms: None,
             dir,
             counts: counts_file(args),
             kafka: args.kafka.clone(),
+            baseline: args.baseline.clone(),
             children: Vec::new(),
             stopped: false,
         };
         match kind {
-            PeerKind::Ringlog if args.replicated => peer.start_ringlogs(args.port)?,
-            PeerKind::Ringlog | PeerKind::RinglogTwo | PeerKind::Bare | PeerKind::Counted => {
-                peer.start_ms = Some(peer.start_alone()?);
-            }
+            PeerKind::Ringlog | PeerKind::Baseline if args.replicated => peer.start_ringlogs(args.port)?,
             PeerKind::Kafka => peer.start_kafka(args, false)?,
             PeerKind::KafkaSynced => peer.start_kafka(args, true)?,
+            _ => peer.start_ms = Some(peer.start_alone()?),
         }
         Ok(peer)
     }
@@ -149,9 +160,15 @@ impl Peer {
     }
 
     fn spawn_ringlog(&mut self, options: &[String], folder: &str) -> Outcome<()> {
-        let mut command = Command::new(RINGLOG);
-        if self.kind == PeerKind::Counted {
-            command = Command::new(std::env::current_exe()?);
+        let baseline =
+            |name| self.baseline.as_ref().map(|dir| dir.join(name)).ok_or("this peer needs --baseline DIR");
+        let mut command = Command::new(match self.kind {
+            PeerKind::Counted => std::env::current_exe()?,
+            PeerKind::Baseline => baseline("ringlog")?,
+            PeerKind::BaselineCounted => baseline("compare")?,
+            _ => RINGLOG.into(),
+        });
+        if self.kind.is_counted() {
             command.env(COUNTS_FILE, &self.counts);
         }
         command.args(["start", "--http", "off", "--log", "warn"]).args(options);
