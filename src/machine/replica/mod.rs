@@ -231,10 +231,11 @@ impl<H: Host> ReplicaManager<H> {
         self.logs.replication.note_watermarks(&mut self.logs.store);
     }
 
-    /// Prepares for a shutdown. Ends the periodic replica checks, because each may start a truncation that the
-    /// shutdown would have to wait for.
+    /// Prepares for a shutdown. Ends the periodic work that writes: a replica check may start a truncation that the
+    /// shutdown would have to wait for, and a high watermark may land behind the last checkpoint.
     pub fn stop(&mut self) {
         self.schedule.isr_check_ms = u64::MAX;
+        self.schedule.high_watermarks_ms = u64::MAX;
         self.checkpoint_high_watermarks();
     }
 
