@@ -239,7 +239,8 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
                 }
                 Output::Append(id, records) => {
                     let bytes = self.append(cx, id, &records);
-                    self.snapshots.on_growth(bytes);
+                    // A full disk rejects the batch.
+                    self.snapshots.on_growth(if cx.replicas.is_read_only() { 0 } else { bytes });
                 }
             }
         }
