@@ -386,6 +386,7 @@ impl Produce {
         shard.timing.note_answered(&conn, &traced, &mut shard.counters().times.tally());
         match error.filter(|_| !undone(Rule::SilentFailureCloses)) {
             None => conn.complete_silent(self.id),
+            Some(_) if conn.is_closed() => {}
             Some(error) => {
                 let reason = "produce request with acks=0 failed";
                 tracing::info!(client = %conn.peer, reason, %error, "closing client connection");

@@ -13,7 +13,7 @@ pub(in crate::shard) async fn read(shard: Rc<Shard>, read: FileRead) {
     let reading = Reading::new(read.read.clone(), read.offset, read.limit, read.max_bytes);
     let result =
         file_reads::read(&shard, reading, Reader::Follower, || true).await.expect("it is always wanted");
-    if let Err(error) = &result {
+    if let Some(error) = result.as_ref().err().filter(|error| is_damage(error)) {
         // The follower retries again and again, and the machine reports corruption once.
         tracing::debug!(offset = read.offset, %error, "cannot read records for a follower");
     }
