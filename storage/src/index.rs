@@ -145,7 +145,7 @@ impl SegmentIndex {
     #[must_use]
     pub fn try_append(&mut self, found: &BatchInfo, interval_bytes: u32) -> bool {
         let (first, last) = (found.base_offset, found.last_offset());
-        if first != self.end_offset || !SegmentIndex::fits(self.base_offset, last) {
+        if !found.continues(self.end_offset) || !SegmentIndex::fits(self.base_offset, last) {
             return false;
         }
         self.append(first, last, self.log_bytes, found.max_timestamp, found.size, interval_bytes);

@@ -17,6 +17,7 @@ pub mod epochs;
 pub mod index;
 pub mod job;
 pub mod layout;
+mod log_state;
 #[cfg(feature = "mutants")]
 pub mod mutant;
 #[cfg(not(feature = "mutants"))]

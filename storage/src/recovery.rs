@@ -228,8 +228,8 @@ fn drain_shard(
     for_each_frame(disk, &files, &verdict, |lsn, key, frame| {
         if lsn <= end { replay.apply(lsn, key, frame, dropped.below(&key, lsn)) } else { Ok(()) }
     })?;
-    report.frames += replay.frames();
-    report.bytes += replay.bytes();
+    report.frames += replay.frames;
+    report.bytes += replay.bytes;
     for mut state in replay.finish()? {
         // The new generation says so, too: this start may end before anybody is told.
         state.in_memory |= may_lack;

@@ -142,13 +142,12 @@ impl SegmentWalk {
     /// Finds where the next batch starts.
     fn skip_damage(&mut self, from: u64, what: String) -> Damage {
         // Where only the records are damaged, the header still says where the batch ends.
-        let announced =
-            peek(self.bytes(from, HEADER_BYTES)).ok().filter(|i| i.base_offset == self.next_offset);
+        let announced = peek(self.bytes(from, HEADER_BYTES)).ok().filter(|i| i.continues(self.next_offset));
         let behind = announced.map(|info| (from + info.size as u64, info.last_offset() + 1));
         if let Some((to, next_offset)) = behind
             && to <= self.end
             && to - from <= BATCH_BYTES_MAX as u64
-            && (to == self.end || self.batch_at(to).is_ok_and(|next| next.base_offset == next_offset))
+            && (to == self.end || self.batch_at(to).is_ok_and(|next| next.continues(next_offset)))
         {
             (self.at, self.next_offset) = (to, next_offset);
             return Damage { from, to, is_zero: false, what };

@@ -21,6 +21,7 @@ use crate::wal::scan::{Found, decide, find_commits};
 use std::collections::BTreeMap;
 use std::io;
 
+use partition::Inspected;
 pub use partition::Surveyed;
 
 /// Acknowledged frames that are missing from a log.
@@ -143,9 +144,9 @@ pub fn survey(disk: &dyn Disk, generation: u64, shard: u32) -> Result<Survey, Er
     let bad = log.files.iter().zip(&log.contents).filter(|(_, file)| !file.unreadable.is_empty());
     let unreadable = bad.map(|((path, _), file)| (path.clone(), file.unreadable.clone())).collect();
     let mut survey = Survey { unreadable, ..Survey::default() };
-    for (key, state) in &checkpoints.states {
-        survey.partitions.insert(*key, Surveyed::of(state.clone()));
-    }
+    let states = checkpoints.states.iter();
+    let mut partitions: BTreeMap<_, _> =
+        states.map(|(key, state)| (*key, Inspected::new(state.clone()))).collect();
     let (replay, damage) = match decide(log.found.clone(), checkpoints.covered, checkpoints.durable) {
         Ok(verdict) => {
             survey.torn = verdict.discarded;
@@ -161,14 +162,31 @@ pub fn survey(disk: &dyn Disk, generation: u64, shard: u32) -> Result<Survey, Er
         }
     };
     let end = log.check_references(disk, &replay, &checkpoints)?;
-    let mut deleted = checkpoints.deleted;
     for commit in &replay {
-        for (lsn, key, frame) in log.frames(commit).filter(|(lsn, ..)| *lsn <= end) {
-            survey.apply(lsn, key, &frame, &mut deleted, checkpoints.covered).map_err(|what| {
-                Error::damaged(log.files[commit.file].0.clone(), Some(commit.info.position), what)
-            })?;
+        for (lsn, key, frame) in log.frames(commit) {
+            if lsn <= checkpoints.applied(&key) || lsn > end {
+                continue;
+            }
+            survey.frames += 1;
+            let partition = partitions.entry(key).or_insert_with(|| {
+                let mut fresh = Inspected::new(PartitionState::fresh(key));
+                fresh.log_segments.insert(0);
+                fresh
+            });
+            if !partition.apply(lsn, &frame) {
+                let what = format!("the frame at LSN {lsn} does not continue the log of partition {key}");
+                return Err(Error::damaged(
+                    log.files[commit.file].0.clone(),
+                    Some(commit.info.position),
+                    what,
+                ));
+            }
+            if frame == Frame::Delete {
+                partitions.remove(&key);
+            }
         }
     }
+    survey.partitions = partitions.iter().map(|(key, partition)| (*key, partition.surveyed())).collect();
     if let Some(damage) = damage {
         let (path, position) = match damage.after {
             Some(f) => (log.files[f.file].0.clone(), Some(f.info.position + f.info.disk_len())),
@@ -183,7 +201,7 @@ pub fn survey(disk: &dyn Disk, generation: u64, shard: u32) -> Result<Survey, Er
             starts: BTreeMap::new(),
             is_vague: false,
         };
-        survey.look_into(&log, &mut hole);
+        survey.look_into(&log, partitions, &mut hole);
         survey.hole = Some(hole);
     }
     Ok(survey)
@@ -201,58 +219,25 @@ impl Survey {
         Some(Touched { losses: losses.collect(), is_vague: hole.is_vague })
     }
 
-    fn apply(
-        &mut self,
-        lsn: Lsn,
-        key: PartitionKey,
-        frame: &Frame<'_>,
-        deleted: &mut BTreeMap<PartitionKey, Lsn>,
-        covered: Lsn,
-    ) -> Result<(), String> {
-        let applied = match self.partitions.get(&key) {
-            Some(partition) => partition.state.applied,
-            None => deleted.get(&key).copied().unwrap_or(covered),
-        };
-        if lsn <= applied {
-            return Ok(());
-        }
-        self.frames += 1;
-        let fresh = || {
-            let mut partition = Surveyed::of(PartitionState::fresh(key));
-            partition.log_segments.insert(0);
-            partition
-        };
-        let partition = self.partitions.entry(key).or_insert_with(fresh);
-        if !partition.follow(frame) {
-            return Err(format!("the frame at LSN {lsn} does not continue the log of partition {key}"));
-        }
-        if *frame == Frame::Delete {
-            self.partitions.remove(&key);
-            deleted.insert(key, lsn);
-        }
-        Ok(())
-    }
-
     /// Finds out which partitions lose something with the hole and what lies behind it.
-    fn look_into(&self, log: &Log, hole: &mut Hole) {
+    fn look_into(&self, log: &Log, mut ends: BTreeMap<PartitionKey, Inspected>, hole: &mut Hole) {
         let behind: Vec<&Found> =
             log.found.iter().filter(|f| f.info.frames > 0 && f.info.first_lsn > hole.first_missing).collect();
         let until = behind.first().map_or(hole.durable, |f| f.info.first_lsn - 1);
-        let mut ends = self.partitions.clone();
         let mut next = hole.first_missing;
         for commit in log.damaged() {
             if commit.info.first_lsn != next || next > until {
                 continue;
             }
             let mut walked = 0;
-            for (_, key, frame) in log.frames(&commit) {
+            for (lsn, key, frame) in log.frames(&commit) {
                 // A damaged frame may name a wrong partition: it counts only where it goes on with that one.
-                let goes_on = ends.get_mut(&key).is_some_and(|partition| partition.follow(&frame));
+                let goes_on = ends.get_mut(&key).is_some_and(|partition| partition.apply(lsn, &frame));
                 if !goes_on {
                     break;
                 }
                 walked += 1;
-                hole.touched.insert(key, ends[&key].end);
+                hole.touched.insert(key, ends[&key].log.end);
             }
             if walked == commit.info.frames {
                 next = commit.info.last_lsn() + 1;
@@ -267,17 +252,10 @@ impl Survey {
                 let end =
                     hole.touched.entry(key).or_insert_with(|| self.partitions.get(&key).map_or(0, |p| p.end));
                 match frame {
-                    Frame::Append { batch, .. } => {
-                        *end = peek(batch.0).map_or(*end, |info| (info.last_offset() + 1).max(*end));
-                    }
-                    Frame::LogStart { start } => {
-                        let known = hole.starts.entry(key).or_insert(start);
-                        *known = (*known).max(start);
-                    }
-                    Frame::Reference { header, .. } => {
+                    Frame::Append { batch: (header, _), .. } | Frame::Reference { header, .. } => {
                         *end = peek(header).map_or(*end, |info| (info.last_offset() + 1).max(*end));
                     }
-                    Frame::Restart { start } => {
+                    Frame::LogStart { start } | Frame::Restart { start } => {
                         let known = hole.starts.entry(key).or_insert(start);
                         *known = (*known).max(start);
                     }

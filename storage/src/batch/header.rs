@@ -45,7 +45,8 @@ pub(super) const PREFIX_BYTES: usize = std::mem::offset_of!(Header, leader_epoch
 pub(super) const CRC_START: usize = std::mem::offset_of!(Header, attributes);
 
 /// Base offsets above this have no room for the offsets of a batch; none is ever given out.
-const MAX_BASE_OFFSET: i64 = i64::MAX - i32::MAX as i64;
+#[doc(hidden)]
+pub const MAX_BASE_OFFSET: i64 = i64::MAX - i32::MAX as i64;
 
 impl Header {
     /// The CRC-32C that belongs to this header followed by `body`.
@@ -219,6 +220,19 @@ impl BatchInfo {
     /// Offset of the last record.
     pub fn last_offset(&self) -> i64 {
         self.base_offset + i64::from(self.last_offset_delta)
+    }
+
+    /// Whether this is the next batch of a log that ends at `end_offset`. The checksum does not cover the base offset, so
+    /// every reader of a log checks this.
+    #[doc(hidden)]
+    pub fn continues(&self, end_offset: i64) -> bool {
+        self.base_offset == end_offset
+    }
+
+    /// Whether `offset` is in the batch. This checks the first batch of a read, which may start inside it.
+    #[doc(hidden)]
+    pub fn contains(&self, offset: i64) -> bool {
+        (self.base_offset..=self.last_offset()).contains(&offset)
     }
 
     /// Sequence number of the last record; numbers go on with 0 after `i32::MAX`. [`NO_SEQUENCE`] where the

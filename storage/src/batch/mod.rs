@@ -31,6 +31,8 @@ mod stream;
 mod validate;
 
 pub use build::BatchBuilder;
+#[doc(hidden)]
+pub use header::MAX_BASE_OFFSET;
 pub use header::{
     Attributes, BatchInfo, HEADER_BYTES, HeaderError, MAGIC, NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP,
     TimestampType, crc_is_right, peek,

@@ -184,7 +184,7 @@ impl<'a> Headers<'a> {
                 return Err(search.damaged(&format!("no batch contains offset {to}")));
             }
             let info = self.at(at)?;
-            if info.base_offset != index.end_offset() {
+            if !info.continues(index.end_offset()) {
                 return Err(
                     search.damaged(&format!("unexpected base offset {} at byte {at}", info.base_offset))
                 );

@@ -78,7 +78,7 @@ impl PartitionLog {
         if let Some(front) = self.rolled.front()
             && front.written == front.bytes
         {
-            if front.end <= self.log_start {
+            if front.end <= self.state.start {
                 return Some(FlushStep::Sync { base: front.base });
             }
             return Some(FlushStep::Seal {

@@ -15,13 +15,12 @@ mod tail;
 mod truncate;
 
 use crate::PartitionKey;
-use crate::batch::{BatchInfo, Checked, HEADER_BYTES, crc_is_right};
+use crate::batch::{BatchInfo, Checked, crc_is_right};
 use crate::checkpoint::{PartitionState, SegmentState};
 use crate::disk::block_floor;
-use crate::epochs::Epochs;
 use crate::index::SegmentIndex;
+use crate::log_state::LogState;
 use crate::mutant::{self, Mutant};
-use crate::producer::Producers;
 use crate::random::SplitMix;
 use crate::wal::Lsn;
 use crate::wal::format::Frame;
@@ -84,17 +83,14 @@ pub(crate) struct Capture {
     pub producers: Vec<u8>,
 }
 
-/// See the module's documentation.
+/// The log of an open partition.
 pub(crate) struct PartitionLog {
     pub key: PartitionKey,
     pub settings: LogSettings,
-    pub log_start: i64,
+    /// The result of all logged frames. Only the expiry of producers changes it without a frame.
+    pub state: LogState,
     /// Offset after the last record whose commit is durable.
     pub durable_end: i64,
-    /// The high watermark last noted; never below the log start, nor beyond the log's end.
-    pub high_watermark: i64,
-    /// The frame from which on records may count before they are durable; none where they may not.
-    pub in_memory: Option<Lsn>,
     /// A truncation that is under way.
     pub truncation: Option<Truncation>,
     /// The next truncation is for this segment, which is damaged.
@@ -108,8 +104,6 @@ pub(crate) struct PartitionLog {
     pub rolled: VecDeque<OpenSegment>,
     pub active: OpenSegment,
     pub tail: Tail,
-    pub epochs: Epochs,
-    pub producers: Producers,
     /// For each segment's share of `segment.jitter.ms`.
     random: SplitMix,
     /// First frame that no checkpoint covers.
@@ -152,18 +146,16 @@ impl PartitionLog {
         (active.max_timestamp, active.durable_max_timestamp) = (at.max_timestamp, at.max_timestamp);
         active.take_times(at);
         active.wants_image = block_floor(at.bytes) != at.bytes;
-        let producers = state.decode_producers();
+        let log_state = LogState::new(state);
         if at.bytes == 0 {
-            active.snapshot = truncate::encoded_producers(&producers);
+            active.snapshot = truncate::encoded_producers(&log_state.producers);
         }
         let sealed = state.segments[..state.segments.len() - 1].iter().copied().collect();
         PartitionLog {
             key: state.key,
             settings,
-            log_start: state.log_start,
+            state: log_state,
             durable_end: at.end,
-            high_watermark: state.high_watermark,
-            in_memory: state.in_memory.then_some(0),
             truncation: None,
             damaged: None,
             cuts: 0,
@@ -174,8 +166,6 @@ impl PartitionLog {
             rolled: VecDeque::new(),
             active,
             tail: Tail::default(),
-            epochs: state.decode_epochs(),
-            producers,
             random,
             dirty: None,
             last_lsn: 0,
@@ -214,14 +204,22 @@ impl PartitionLog {
         self.lost_block == Some((self.active.base, self.active.bytes)) && self.needs_block()
     }
 
-    /// Notes that frame `lsn` is not covered by any checkpoint.
-    pub fn touch(&mut self, lsn: Lsn) {
+    /// Applies a frame to the state and appends it to the WAL. The caller updates the segments.
+    pub fn log_frame<B: CommitBuffer>(&mut self, wal: &mut WalWriter<B>, frame: &Frame<'_>) -> Lsn {
+        if let Err(rule) = self.state.apply(wal.next_lsn(), frame) {
+            panic!("{}: a new frame breaks the rule that {rule}", self.key);
+        }
+        if is_left_out_by_mutant(frame) {
+            return self.last_lsn;
+        }
+        let lsn = wal.append(&self.key, frame);
         assert!(lsn > self.last_lsn, "LSNs of a partition ascend");
         self.dirty.get_or_insert(lsn);
         if self.capture.is_some() {
             self.after_capture.get_or_insert(lsn);
         }
         self.last_lsn = lsn;
+        lsn
     }
 
     fn must_roll(&self, info: &BatchInfo, wall_ms: i64) -> bool {
@@ -240,18 +238,14 @@ impl PartitionLog {
     fn roll(&mut self) {
         assert!(self.active.bytes > 0, "an empty segment is not rolled");
         let mut next = OpenSegment::new(self.active.end, self.random.draw());
-        next.snapshot = truncate::encoded_producers(&self.producers);
+        next.snapshot = truncate::encoded_producers(&self.state.producers);
         self.rolled.push_back(std::mem::replace(&mut self.active, next));
     }
 
     /// Starts a new segment without an append that would tell of it: a frame of its own does.
     pub fn roll_now<B: CommitBuffer>(&mut self, wal: &mut WalWriter<B>) {
         self.roll();
-        if mutant::on(Mutant::UnloggedRoll) {
-            return;
-        }
-        let lsn = wal.append(&self.key, &Frame::Roll { segment: self.active.base });
-        self.touch(lsn);
+        self.log_frame(wal, &Frame::Roll { segment: self.active.base });
     }
 
     /// Appends a batch. Returns it and the bytes of memory newly taken.
@@ -268,8 +262,6 @@ impl PartitionLog {
         let base_offset = self.end();
         let info = batch.info.placed_at(base_offset, leader_epoch);
         let (header, body) = (batch.header(base_offset, leader_epoch), batch.body());
-        let size = (HEADER_BYTES + body.len()) as u64;
-        assert_eq!(size, info.size as u64, "a batch is as long as its header says");
         // A commit with one that is not so is none, with all that is in it.
         debug_assert!(
             crc_is_right(&[&header[..], body].concat()),
@@ -283,8 +275,7 @@ impl PartitionLog {
             self.log_block_image(wal);
         }
         let frame = Frame::Append { segment: self.active.base, position, batch: (&header, body) };
-        let lsn = wal.append(&self.key, &frame);
-        self.touch(lsn);
+        let lsn = self.log_frame(wal, &frame);
         let taken = self.tail.append(spares, self.active.base, position, &info, [&header, body]);
         let active = &mut self.active;
         active.index.append(
@@ -296,15 +287,11 @@ impl PartitionLog {
             self.settings.index_interval_bytes,
         );
         active.note_times(&info, wall_ms);
-        active.bytes += size;
+        active.bytes += info.size as u64;
         if mutant::on(Mutant::SegmentBeforeWal) {
             active.durable = active.bytes;
         }
         active.end = info.last_offset() + 1;
-        self.epochs.assign(leader_epoch, base_offset);
-        if info.has_producer_id() {
-            self.producers.apply(&info, base_offset);
-        }
         (Appended { base_offset, last_offset: info.last_offset(), lsn }, taken)
     }
 
@@ -312,9 +299,7 @@ impl PartitionLog {
     fn log_block_image<B: CommitBuffer>(&mut self, wal: &mut WalWriter<B>) {
         let (segment, end) = (self.active.base, self.active.bytes);
         let bytes = self.tail.block_before(segment, end);
-        let frame = Frame::BlockImage { segment, position: block_floor(end), bytes: &bytes };
-        let lsn = wal.append(&self.key, &frame);
-        self.touch(lsn);
+        self.log_frame(wal, &Frame::BlockImage { segment, position: block_floor(end), bytes: &bytes });
     }
 
     /// The commit of an append that ends at `end` and at byte `position` of `segment` is durable.
@@ -341,13 +326,12 @@ impl PartitionLog {
         wal: &mut WalWriter<B>,
         start: i64,
     ) -> (Lsn, Vec<i64>, usize) {
-        assert!(start > self.log_start && start <= self.end(), "the log start moves forward, within the log");
-        self.log_start = start;
-        let lsn = wal.append(&self.key, &Frame::LogStart { start });
-        self.touch(lsn);
+        assert!(
+            start > self.state.start && start <= self.end(),
+            "the log start moves forward, within the log"
+        );
+        let lsn = self.log_frame(wal, &Frame::LogStart { start });
         let gone = self.drop_below_start();
-        self.epochs.truncate_from_start(start);
-        self.high_watermark = self.high_watermark.max(start);
         let first = self.first_segment();
         let freed = self.tail.forget_before(first);
         (lsn, gone, freed)
@@ -355,7 +339,7 @@ impl PartitionLog {
 
     /// Drops the sealed segments that lie wholly below the log start. Returns their base offsets.
     pub fn drop_below_start(&mut self) -> Vec<i64> {
-        let start = self.log_start;
+        let start = self.state.start;
         let mut gone = Vec::new();
         let below = self.sealed.partition_point(|s| s.end <= start);
         for segment in self.sealed.drain(..below) {
@@ -369,18 +353,9 @@ impl PartitionLog {
 
     /// Notes that `epoch` begins at the log's end. Returns the frame that says so; none where that is known.
     pub fn start_epoch<B: CommitBuffer>(&mut self, wal: &mut WalWriter<B>, epoch: i32) -> Option<Lsn> {
-        let latest = self.epochs.latest().map_or(-1, |latest| latest.epoch);
-        assert!(epoch >= latest, "epoch {epoch} begins after {latest} has");
-        let start = self.end();
-        if !self.epochs.assign(epoch, start) {
-            return None;
-        }
-        if mutant::on(Mutant::UnloggedEpochStart) {
-            return Some(self.last_lsn);
-        }
-        let lsn = wal.append(&self.key, &Frame::EpochStart { epoch, start });
-        self.touch(lsn);
-        Some(lsn)
+        let latest = self.state.epochs.latest().map(|latest| latest.epoch);
+        assert!(Some(epoch) >= latest, "epoch {epoch} begins after {latest:?} has");
+        (Some(epoch) > latest).then(|| self.log_frame(wal, &Frame::EpochStart { epoch, start: self.end() }))
     }
 
     /// Notes the high watermark. Returns the frame that says so; none where it is not above the one noted before.
@@ -389,21 +364,7 @@ impl PartitionLog {
         wal: &mut WalWriter<B>,
         offset: i64,
     ) -> Option<Lsn> {
-        assert!(offset <= self.end(), "the high watermark lies in the log");
-        if offset <= self.high_watermark {
-            return None;
-        }
-        self.high_watermark = offset;
-        let lsn = wal.append(&self.key, &Frame::HighWatermark { offset });
-        self.touch(lsn);
-        Some(lsn)
-    }
-
-    /// Notes whether records may count before they are durable.
-    pub fn note_in_memory<B: CommitBuffer>(&mut self, wal: &mut WalWriter<B>, counts: bool) {
-        let lsn = wal.append(&self.key, &Frame::InMemory { counts });
-        self.touch(lsn);
-        self.in_memory = counts.then_some(lsn);
+        (offset > self.state.high_watermark).then(|| self.log_frame(wal, &Frame::HighWatermark { offset }))
     }
 
     /// Base offset of the oldest segment.
@@ -422,16 +383,16 @@ impl PartitionLog {
         self.active.wants_image = block_floor(self.active.bytes) != self.active.bytes;
         self.capture = Some(Capture {
             lsn: self.last_lsn,
-            log_start: self.log_start,
+            log_start: self.state.start,
             high_watermark: if mutant::on(Mutant::WatermarkNotInCheckpoint) {
-                self.log_start
+                self.state.start
             } else {
-                self.high_watermark
+                self.state.high_watermark
             },
-            in_memory: self.in_memory.is_some(),
+            in_memory: self.state.in_memory.is_some(),
             active: self.active.state(),
-            epochs: encoded(|out| self.epochs.encode(out)),
-            producers: encoded(|out| self.producers.snapshot(out)),
+            epochs: encoded(|out| self.state.epochs.encode(out)),
+            producers: encoded(|out| self.state.producers.snapshot(out)),
         });
     }
 
@@ -464,9 +425,11 @@ impl PartitionLog {
 
     /// Asserts what must always hold.
     pub fn check(&self) {
-        assert!(self.log_start <= self.end() && self.durable_end <= self.end());
+        let (state, active) = (&self.state, &self.active);
+        assert_eq!((state.segment, state.position, state.end), (active.base, active.bytes, active.end));
+        assert!(self.state.start <= self.end() && self.durable_end <= self.end());
         if !mutant::on(Mutant::WatermarkNotLowered) {
-            assert!(self.log_start <= self.high_watermark && self.high_watermark <= self.end());
+            assert!(self.state.start <= self.state.high_watermark && self.state.high_watermark <= self.end());
         }
         let mut end = None;
         let open = self.rolled.iter().chain([&self.active]).map(|s| (s.base, s.end, s.bytes));
@@ -486,7 +449,16 @@ impl PartitionLog {
     }
 }
 
-fn encoded(encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
+/// Deliberate bugs: a frame takes effect in memory but never reaches the WAL.
+fn is_left_out_by_mutant(frame: &Frame<'_>) -> bool {
+    match frame {
+        Frame::Roll { .. } => mutant::on(Mutant::UnloggedRoll),
+        Frame::EpochStart { .. } => mutant::on(Mutant::UnloggedEpochStart),
+        _ => false,
+    }
+}
+
+pub(crate) fn encoded(encode: impl FnOnce(&mut Vec<u8>)) -> Vec<u8> {
     let mut out = Vec::new();
     encode(&mut out);
     out

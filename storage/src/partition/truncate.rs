@@ -14,7 +14,6 @@ use super::{OpenSegment, PartitionLog, encoded};
 use crate::checkpoint::PRODUCERS_MAX;
 use crate::cut::{Aside, Before, CutFiles, CutPoint, Indexed, Keep, Rebuild, Search};
 use crate::disk::{BLOCK, block_ceil};
-use crate::epochs::Epochs;
 use crate::index::SegmentIndex;
 use crate::layout;
 use crate::mutant::{self, Mutant};
@@ -73,12 +72,12 @@ impl PartitionLog {
     /// What finds the place to cut at, for an offset from the log start on and below the log's end.
     pub fn search(&self, to: i64) -> Search {
         assert!(
-            to >= self.log_start && to < self.end(),
+            to >= self.state.start && to < self.end(),
             "there is something to cut, and not below the start"
         );
-        let are_cut = self.producers.has_from(to) && !mutant::on(Mutant::DisplacedForgotten);
+        let are_cut = self.state.producers.has_from(to) && !mutant::on(Mutant::DisplacedForgotten);
         let rebuild =
-            |before: Before| are_cut.then(|| Rebuild { before, remembered: self.producers.clone() });
+            |before: Before| are_cut.then(|| Rebuild { before, remembered: self.state.producers.clone() });
         let holds = |base: i64, end: i64| base <= to && to < end;
         if let Some(sealed) = self.sealed.iter().find(|s| holds(s.base, s.end)) {
             return Search {
@@ -126,18 +125,11 @@ impl PartitionLog {
         point: CutPoint,
     ) -> (Lsn, CutFiles, usize) {
         let CutPoint { segment, position, end, index, producers } = point;
-        assert!(end >= self.log_start && end < self.end(), "a cut leaves the log start in the log");
+        assert!(end >= self.state.start && end < self.end(), "a cut leaves the log start in the log");
         let max_timestamp = index.max_timestamp();
         let frame = Frame::Truncate { segment, position, end, max_timestamp, producers: &producers };
-        let lsn = wal.append(&self.key, &frame);
-        self.touch(lsn);
+        let lsn = self.log_truncation(wal, &frame);
         self.lost_block = None;
-        if !mutant::on(Mutant::ProducersNotCut) {
-            self.producers.cut(end, &producers);
-        }
-        if !mutant::on(Mutant::EpochsNotCut) {
-            self.epochs.truncate_from_end(end);
-        }
         self.cuts += 1;
         let files = self.cut_segments(segment, position, end);
         // Where some of what is left is not durable, nothing durable was cut.
@@ -150,11 +142,22 @@ impl PartitionLog {
             }
         }
         self.durable_end = self.durable_end.min(end);
-        if !mutant::on(Mutant::WatermarkNotLowered) {
-            self.high_watermark = self.high_watermark.min(end);
-        }
         let freed = self.tail.cut(segment, position);
         (lsn, files, freed)
+    }
+
+    /// Logs a truncation. Three deliberate bugs each undo a part of its effect.
+    fn log_truncation<B: CommitBuffer>(&mut self, wal: &mut WalWriter<B>, frame: &Frame<'_>) -> Lsn {
+        let bugs = [Mutant::ProducersNotCut, Mutant::EpochsNotCut, Mutant::WatermarkNotLowered];
+        let bug = bugs.into_iter().find(|bug| mutant::on(*bug)).map(|bug| (bug, self.state.clone()));
+        let lsn = self.log_frame(wal, frame);
+        match bug {
+            None => {}
+            Some((Mutant::ProducersNotCut, before)) => self.state.producers = before.producers,
+            Some((Mutant::EpochsNotCut, before)) => self.state.epochs = before.epochs,
+            Some((_, before)) => self.state.high_watermark = before.high_watermark,
+        }
+        lsn
     }
 
     /// Makes the segment the last one, `position` bytes of it left.
@@ -179,8 +182,7 @@ impl PartitionLog {
             }
         }
         if position == 0 {
-            assert_eq!(segment, end, "an empty segment starts at the log's end");
-            self.active.snapshot = encoded_producers(&self.producers);
+            self.active.snapshot = encoded_producers(&self.state.producers);
         } else if let Some(sealed) = sealed {
             self.active.base = segment;
             self.active.take_times(&sealed);
@@ -221,17 +223,14 @@ impl PartitionLog {
     /// Logs that everything is gone and the log goes on at `start`. Returns as [`cut`](Self::cut).
     pub fn restart<B: CommitBuffer>(&mut self, wal: &mut WalWriter<B>, start: i64) -> (Lsn, CutFiles, usize) {
         self.lost_block = None;
-        let lsn = wal.append(&self.key, &Frame::Restart { start });
-        self.touch(lsn);
+        let lsn = self.log_frame(wal, &Frame::Restart { start });
         // New segments may get the names of those below the log start that are not removed yet.
         let sealed = self.dropped.drain(..).chain(self.sealed.drain(..)).map(|s| s.base);
         let open = self.rolled.iter().chain([&self.active]).map(|s| s.base);
         let remove = sealed.chain(open).flat_map(|base| layout::segment_files(&self.key, base)).collect();
         self.rolled.clear();
         self.active = OpenSegment::new(start, self.random.draw());
-        self.epochs = Epochs::new();
-        self.producers = Producers::new(PRODUCERS_MAX);
-        (self.log_start, self.durable_end, self.high_watermark) = (start, start, start);
+        self.durable_end = start;
         self.cuts += 1;
         let freed = self.tail.clear();
         (lsn, self.cut_files(None, remove), freed)

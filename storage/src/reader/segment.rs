@@ -231,7 +231,7 @@ impl Segment {
 /// batch's checksum does not cover where it begins.
 pub(super) fn in_place(info: BatchInfo, offsets: Range<i64>) -> Result<BatchInfo, String> {
     let (first, last) = (info.base_offset, info.last_offset());
-    if first == offsets.start && last < offsets.end {
+    if info.continues(offsets.start) && last < offsets.end {
         return Ok(info);
     }
     let Range { start, end } = offsets;

@@ -1,15 +1,17 @@
-//! One partition while the log is replayed: its state, and what of its records is not in the segments yet.
+//! One partition during replay: brings its segment files in line with the frames.
 
-use crate::batch::{BatchInfo, peek};
-use crate::checkpoint::{PRODUCERS_MAX, PartitionState, SegmentState};
+use crate::batch::BatchInfo;
+use crate::checkpoint::{PartitionState, SegmentState};
 use crate::chunk::AlignedBuffer;
 use crate::disk::{BLOCK, Disk, Open, beside, block_ceil, block_floor, cut_to_blocks, replace_file};
-use crate::epochs::Epochs;
 use crate::job::remove_if_there;
 use crate::layout;
+use crate::log_state::{LogState, SegmentChange, Violation};
 use crate::mutant::{self, Mutant};
-use crate::producer::Producers;
+use crate::partition::encoded;
 use crate::snapshot;
+use crate::wal::Lsn;
+use crate::wal::format::Frame;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
@@ -26,14 +28,12 @@ struct Unwritten {
     bytes: Vec<u8>,
 }
 
-/// See the module's documentation.
+/// A partition that has frames to replay.
 pub(super) struct Partition {
-    pub state: PartitionState,
-    epochs: Epochs,
-    producers: Producers,
+    log: LogState,
+    /// Its segments are current. [`finish`](Self::finish) updates the other fields from `log`.
+    state: PartitionState,
     unwritten: Unwritten,
-    /// The partition changed: it is written and synced at the end.
-    pub changed: bool,
     /// Segments with a lower base offset are not written: later frames remove them.
     pub dropped_below: i64,
     /// Segments of it that were written to.
@@ -48,177 +48,104 @@ pub(super) struct Partition {
 
 impl Partition {
     pub fn new(state: PartitionState, wall_ms: i64) -> Partition {
-        let (epochs, producers) = (state.decode_epochs(), state.decode_producers());
         let unwritten = Unwritten { start: state.active().bytes, bytes: Vec::new() };
-        let mut partition = Partition {
-            epochs,
-            producers,
+        Partition {
+            log: LogState::new(&state),
             unwritten,
-            changed: false,
             dropped_below: 0,
             touched: BTreeSet::new(),
             snapshots: BTreeMap::new(),
             is_cut: false,
             wall_ms,
             state,
-        };
-        if partition.active().bytes == 0 {
-            partition.keep_snapshot();
         }
-        partition
     }
 
-    /// Remembers the producers for the snapshot of the segment that begins.
-    fn keep_snapshot(&mut self) {
-        let base = self.active().base;
-        if !self.producers.is_empty() {
-            let mut encoded = Vec::new();
-            self.producers.snapshot(&mut encoded);
-            self.snapshots.insert(base, encoded);
+    /// Applies a frame to the state. The caller carries out the change.
+    pub fn apply(&mut self, lsn: Lsn, frame: &Frame<'_>) -> Result<SegmentChange, Violation> {
+        match *frame {
+            Frame::Append { segment, position: 0, .. } | Frame::Reference { segment, position: 0, .. }
+                if !self.log.producers.is_empty() =>
+            {
+                self.snapshots.insert(segment, encoded(|out| self.log.producers.snapshot(out)));
+            }
+            Frame::BlockImage { segment, position, bytes } => self.block_image(segment, position, bytes),
+            _ => {}
         }
+        self.state.applied = lsn;
+        self.log.apply(lsn, frame)
     }
 
     fn active(&mut self) -> &mut SegmentState {
         self.state.segments.last_mut().expect("a partition has a segment")
     }
 
-    /// A batch of `size` bytes stands at `position` of `segment`.
-    pub fn append(&mut self, disk: &dyn Disk, segment: i64, position: u64, batch: &[u8]) -> io::Result<()> {
-        let info = peek(batch).expect("a commit with a right checksum holds whole batches");
-        assert_eq!(info.base_offset, self.state.end(), "{}: batches follow one another", self.state.key);
-        if segment != self.active().base {
-            self.roll(disk, segment)?;
-        }
-        assert_eq!(
-            position,
-            self.state.active().bytes,
-            "{}: batches lie one behind the other",
-            self.state.key
-        );
+    /// Appends a batch to the active segment.
+    pub fn append(&mut self, disk: &dyn Disk, info: &BatchInfo, batch: &[u8]) -> io::Result<()> {
         let at = self.unwritten.start + self.unwritten.bytes.len() as u64;
-        assert_eq!(at, position, "{}: the block before an append is known", self.state.key);
+        assert_eq!(at, self.state.active().bytes, "{}: the block before an append is known", self.state.key);
         self.unwritten.bytes.extend_from_slice(batch);
-        self.note(&info, batch.len() as u64);
+        self.touched.insert(self.log.segment);
+        let (wall_ms, bytes, end) = (self.wall_ms, self.log.position, self.log.end);
+        let active = self.active();
+        if active.bytes == 0 {
+            (active.first_timestamp, active.created_ms) = (info.max_timestamp, wall_ms);
+        }
+        (active.bytes, active.end) = (bytes, end);
+        active.max_timestamp = active.max_timestamp.max(info.max_timestamp);
+        active.appended_ms = active.appended_ms.max(wall_ms);
         if self.unwritten.bytes.len() >= WRITE_BYTES { self.write(disk) } else { Ok(()) }
     }
 
-    /// A new segment begins.
-    pub fn roll(&mut self, disk: &dyn Disk, segment: i64) -> io::Result<()> {
-        assert_eq!(segment, self.state.end(), "{}: a new segment starts at the end", self.state.key);
-        assert!(self.active().bytes > 0, "{}: an empty segment is not rolled", self.state.key);
+    /// Closes the active segment and begins the next.
+    pub fn roll(&mut self, disk: &dyn Disk) -> io::Result<()> {
         self.write(disk)?;
-        let rolled = self.active().base;
-        self.touched.insert(rolled);
-        self.state.segments.push(SegmentState::empty(segment));
-        self.unwritten = Unwritten::default();
-        self.keep_snapshot();
+        self.touched.insert(self.state.active().base);
+        self.begin_segment();
         Ok(())
     }
 
-    /// The log start moved.
-    pub fn move_start(&mut self, start: i64) {
-        self.state.log_start = start.max(self.state.log_start);
-        self.state.high_watermark = self.state.high_watermark.max(start);
-        self.epochs.truncate_from_start(start);
+    fn begin_segment(&mut self) {
+        self.state.segments.push(SegmentState::empty(self.log.segment));
+        self.unwritten = Unwritten::default();
     }
 
-    /// A leader epoch begins.
-    pub fn start_epoch(&mut self, epoch: i32, start: i64) {
-        assert_eq!(start, self.state.end(), "{}: an epoch begins at the log's end", self.state.key);
-        self.epochs.assign(epoch, start);
-    }
-
-    /// The high watermark moved.
-    pub fn move_watermark(&mut self, offset: i64) {
-        assert!(offset <= self.state.end(), "{}: the high watermark lies in the log", self.state.key);
-        self.state.high_watermark = offset.max(self.state.high_watermark);
-    }
-
-    /// Records may count before they are durable from here on, or not any more.
-    pub fn note_in_memory(&mut self, counts: bool) {
-        self.state.in_memory = counts;
-    }
-
-    /// The log was cut. What this replay, or the former process, has in files beyond the place goes.
-    pub fn truncate(
-        &mut self,
-        disk: &dyn Disk,
-        (segment, position): (i64, u64),
-        end: i64,
-        max_timestamp: i64,
-        producers: &[u8],
-    ) -> io::Result<()> {
-        let key = self.state.key;
-        assert!(end <= self.state.end() && end >= self.state.log_start, "{key}: a cut is within the log");
-        let was_active = self.active().base;
-        let goes = |base: i64| base > segment || (base == segment && position == 0);
-        self.remove_segments(disk, goes)?;
-        self.producers.cut(end, producers);
-        self.epochs.truncate_from_end(end);
-        self.state.high_watermark = self.state.high_watermark.min(end);
+    /// Removes what this replay, or the former process, wrote beyond the new log end.
+    pub fn truncate(&mut self, disk: &dyn Disk, remove_from: i64, max_timestamp: i64) -> io::Result<()> {
+        let (key, was_active) = (self.state.key, self.active().base);
+        let LogState { segment, position, end, .. } = self.log;
+        for removed in self.state.segments.extract_if(.., |s| s.base >= remove_from) {
+            layout::segment_files(&key, removed.base)
+                .iter()
+                .try_for_each(|path| remove_if_there(disk, path))?;
+        }
+        self.touched.retain(|base| *base < remove_from);
+        self.snapshots.retain(|base, _| *base < remove_from);
+        self.is_cut = true;
         if position == 0 {
-            assert_eq!(segment, end, "{key}: an empty segment starts at the log's end");
-            self.state.segments.push(SegmentState::empty(end));
-            self.unwritten = Unwritten::default();
-            self.keep_snapshot();
+            self.begin_segment();
             return Ok(());
         }
-        // The index tells of batches that are no more; the copy of a sealed segment may never have been put in place.
+        // The index lists truncated batches, and the copy of a sealed segment may never have been renamed into place.
         remove_if_there(disk, &layout::index_file(&key, segment))?;
         remove_if_there(disk, &beside(&layout::segment_file(&key, segment)))?;
         let active = self.active();
-        assert!(active.base == segment && active.bytes >= position, "{key}: a cut is within the log");
+        assert!(
+            active.base == segment && active.bytes >= position,
+            "{key}: a truncation is within a segment"
+        );
         (active.bytes, active.end, active.max_timestamp) = (position, end, max_timestamp);
         if segment == was_active && position > self.unwritten.start {
             self.unwritten.bytes.truncate((position - self.unwritten.start) as usize);
         } else {
-            // The next append shows the bytes of the block that it shares with what is left.
+            // A block image precedes the next append.
             self.unwritten = Unwritten { start: position, bytes: Vec::new() };
         }
         Ok(())
     }
 
-    /// Everything is gone: the log goes on at `start`.
-    pub fn restart(&mut self, disk: &dyn Disk, start: i64) -> io::Result<()> {
-        self.remove_segments(disk, |_| true)?;
-        self.state.segments.push(SegmentState::empty(start));
-        (self.state.log_start, self.state.high_watermark) = (start, start);
-        (self.epochs, self.producers) = (Epochs::new(), Producers::new(PRODUCERS_MAX));
-        self.unwritten = Unwritten::default();
-        Ok(())
-    }
-
-    fn remove_segments(&mut self, disk: &dyn Disk, goes: impl Fn(i64) -> bool) -> io::Result<()> {
-        for segment in self.state.segments.iter().filter(|s| goes(s.base)) {
-            for path in layout::segment_files(&self.state.key, segment.base) {
-                remove_if_there(disk, &path)?;
-            }
-        }
-        self.state.segments.retain(|s| !goes(s.base));
-        self.touched.retain(|base| !goes(*base));
-        self.snapshots.retain(|base, _| !goes(*base));
-        self.is_cut = true;
-        Ok(())
-    }
-
-    fn note(&mut self, info: &BatchInfo, size: u64) {
-        self.epochs.assign(info.leader_epoch, info.base_offset);
-        self.producers.apply(info, info.base_offset);
-        let wall_ms = self.wall_ms;
-        let active = self.active();
-        if active.bytes == 0 {
-            (active.first_timestamp, active.created_ms) = (info.max_timestamp, wall_ms);
-        }
-        active.bytes += size;
-        active.end = info.last_offset() + 1;
-        active.max_timestamp = active.max_timestamp.max(info.max_timestamp);
-        active.appended_ms = active.appended_ms.max(wall_ms);
-        let base = active.base;
-        self.touched.insert(base);
-    }
-
     /// The bytes of the block that the next append shares with what is already there.
-    pub fn block_image(&mut self, segment: i64, position: u64, bytes: &[u8]) {
+    fn block_image(&mut self, segment: i64, position: u64, bytes: &[u8]) {
         if segment != self.active().base {
             return;
         }
@@ -303,11 +230,14 @@ impl Partition {
                 layout::TOPICS.to_owned(),
             ]);
         }
-        self.state.epochs.clear();
-        self.epochs.encode(&mut self.state.epochs);
-        self.state.producers.clear();
-        self.producers.snapshot(&mut self.state.producers);
-        Ok(self.state)
+        Ok(PartitionState {
+            log_start: self.log.start,
+            high_watermark: self.log.high_watermark,
+            in_memory: self.log.in_memory.is_some(),
+            epochs: encoded(|out| self.log.epochs.encode(out)),
+            producers: encoded(|out| self.log.producers.snapshot(out)),
+            ..self.state
+        })
     }
 
     /// Cuts what a former process wrote behind the place where the last segment was cut. Nothing would ever read it,

@@ -19,6 +19,7 @@ use crate::disk::{Disk, Open, block_ceil, block_floor};
 use crate::layout;
 use crate::wal::Lsn;
 use crate::wal::format::Frame;
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
@@ -81,6 +82,28 @@ impl References {
         }
     }
 
+    /// The batch that a frame appends. For a reference it is read from the segment, or is zeros if it is removed later.
+    pub(super) fn batch<'a>(
+        &self,
+        disk: &dyn Disk,
+        lsn: Lsn,
+        key: &PartitionKey,
+        frame: &Frame<'a>,
+    ) -> io::Result<Cow<'a, [u8]>> {
+        let (segment, position, header) = match *frame {
+            Frame::Append { batch: (whole, []), .. } => return Ok(Cow::Borrowed(whole)),
+            Frame::Reference { segment, position, header, .. } => (segment, position, header),
+            _ => unreachable!("only decoded appends and references hold a batch"),
+        };
+        let size = peek(header).expect("a commit with a right checksum holds whole headers").size;
+        if self.whole.contains(&lsn) {
+            return read(disk, &layout::segment_file(key, segment), position, size).map(Cow::Owned);
+        }
+        let mut batch = vec![0; size];
+        batch[..header.len()].copy_from_slice(header);
+        Ok(Cow::Owned(batch))
+    }
+
     /// The first reference up to `end` that must be whole and is not.
     fn first_bad(&mut self, disk: &dyn Disk, end: Lsn) -> Result<Option<(Lsn, Error)>, Error> {
         let (mut cut, mut starts) = (BTreeMap::new(), BTreeMap::new());
@@ -122,24 +145,6 @@ fn damaged(path: String, position: u64, info: &BatchInfo) -> Error {
         info.last_offset()
     );
     Error::damaged(path, Some(position), what)
-}
-
-/// The bytes of a reference to replay: those in the segment, or zeros for one that goes again.
-pub(super) fn bytes(
-    disk: &dyn Disk,
-    references: &References,
-    lsn: Lsn,
-    key: &PartitionKey,
-    (segment, position): (i64, u64),
-    header: &[u8],
-) -> io::Result<Vec<u8>> {
-    let size = peek(header).expect("a commit with a right checksum holds whole headers").size;
-    if references.whole.contains(&lsn) {
-        return read(disk, &layout::segment_file(key, segment), position, size);
-    }
-    let mut batch = vec![0; size];
-    batch[..header.len()].copy_from_slice(header);
-    Ok(batch)
 }
 
 /// Reads bytes of a segment; fewer where the file ends before.

@@ -142,9 +142,9 @@ impl<B: CommitBuffer> Store<B> {
         let mut silent_ms = expiration_ms;
         loop {
             for log in self.partitions.iter_mut().flatten() {
-                log.producers.expire(self.now_ms, silent_ms);
+                log.state.producers.expire(self.now_ms, silent_ms);
             }
-            let left: usize = self.partitions.iter().flatten().map(|log| log.producers.len()).sum();
+            let left: usize = self.partitions.iter().flatten().map(|log| log.state.producers.len()).sum();
             if left <= PRODUCERS_TOGETHER_MAX || silent_ms <= PRODUCERS_KEPT_MS {
                 return;
             }

@@ -148,7 +148,7 @@ fn of_too_many_producers_only_those_stay_that_wrote_lately() {
         store.tick(PRODUCERS_KEPT_MS - 1);
         store.expire_producers(DAY_MS);
         assert_eq!(sum(&store), all, "a client may still send again what it sent");
-        store.log_mut(parts[0]).producers.apply(&sent(7), i64::from(PRODUCERS_MAX));
+        store.log_mut(parts[0]).state.producers.apply(&sent(7), i64::from(PRODUCERS_MAX));
         store.tick(PRODUCERS_KEPT_MS);
         store.expire_producers(DAY_MS);
         assert_eq!((sum(&store), store.producers(parts[0]).knows(7)), (left, true));
@@ -165,11 +165,11 @@ fn of_too_many_producers_those_go_first_that_were_silent_for_longest() {
     let mut store = store();
     let parts: Vec<_> = (0..6).map(|at| open(&mut store, at, LogSettings::default())).collect();
     for ix in &parts {
-        (0..i64::from(PRODUCERS_MAX)).for_each(|id| store.log_mut(*ix).producers.apply(&sent(id), id));
+        (0..i64::from(PRODUCERS_MAX)).for_each(|id| store.log_mut(*ix).state.producers.apply(&sent(id), id));
     }
     store.expire_producers(24 * HOUR_MS);
-    store.log_mut(parts[0]).producers.apply(&sent(NEW), i64::from(PRODUCERS_MAX));
-    store.log_mut(parts[0]).producers.expire(5 * HOUR_MS, 24 * HOUR_MS);
+    store.log_mut(parts[0]).state.producers.apply(&sent(NEW), i64::from(PRODUCERS_MAX));
+    store.log_mut(parts[0]).state.producers.expire(5 * HOUR_MS, 24 * HOUR_MS);
     store.tick(5 * HOUR_MS + 2 * PRODUCERS_KEPT_MS);
     store.expire_producers(24 * HOUR_MS);
     let left: usize = parts.iter().map(|ix| store.producers(*ix).len()).sum();

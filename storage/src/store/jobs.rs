@@ -268,7 +268,7 @@ impl<B: CommitBuffer> Store<B> {
         };
         // Rolled meanwhile, the log goes on in another segment.
         let is_lost = log.active.base == base && log.needs_block();
-        if is_lost && log.log_start == log.end() {
+        if is_lost && log.state.start == log.end() {
             self.roll(ix);
             self.events.push_back(Event::BlockLoaded(ix));
         } else if is_lost {

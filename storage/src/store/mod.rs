@@ -248,7 +248,7 @@ impl<B: CommitBuffer> Store<B> {
     /// First offset that may be read.
     #[must_use]
     pub fn start_offset(&self, ix: PartitionIx) -> i64 {
-        self.log(ix).log_start
+        self.log(ix).state.start
     }
 
     /// The first offset of the segment that holds an offset.
@@ -275,13 +275,13 @@ impl<B: CommitBuffer> Store<B> {
     /// The high watermark last noted, which survives restarts. Never below the log start.
     #[must_use]
     pub fn high_watermark(&self, ix: PartitionIx) -> i64 {
-        self.log(ix).high_watermark
+        self.log(ix).state.high_watermark
     }
 
     /// The frame from which on records may count before they are durable, once it is itself; none where they may not.
     #[must_use]
     pub fn in_memory_since(&self, ix: PartitionIx) -> Option<Lsn> {
-        self.log(ix).in_memory
+        self.log(ix).state.in_memory
     }
 
     /// Bytes of the partition's segments.
@@ -293,19 +293,19 @@ impl<B: CommitBuffer> Store<B> {
     /// The partition's leader epoch history.
     #[must_use]
     pub fn epochs(&self, ix: PartitionIx) -> &crate::epochs::Epochs {
-        &self.log(ix).epochs
+        &self.log(ix).state.epochs
     }
 
     /// The partition's idempotent producers.
     #[must_use]
     pub fn producers(&self, ix: PartitionIx) -> &producer::Producers {
-        &self.log(ix).producers
+        &self.log(ix).state.producers
     }
 
     /// What an idempotent producer's batch is: next in order, a duplicate, or wrong.
     #[must_use]
     pub fn judge(&self, ix: PartitionIx, info: &BatchInfo) -> producer::Verdict {
-        self.log(ix).producers.check(info)
+        self.log(ix).state.producers.check(info)
     }
 
     /// The WAL's machine, for its figures.
@@ -429,8 +429,8 @@ impl<B: CommitBuffer> Store<B> {
     /// being cut.
     pub fn note_in_memory(&mut self, ix: PartitionIx, counts: bool) {
         let log = self.partitions[ix.0 as usize].as_mut().expect("the handle of a partition that is there");
-        if log.in_memory.is_some() != counts && log.truncation.is_none() {
-            log.note_in_memory(&mut self.wal, counts);
+        if log.state.in_memory.is_some() != counts && log.truncation.is_none() {
+            log.log_frame(&mut self.wal, &Frame::InMemory { counts });
             self.cycle.note_dirty(ix, log);
         }
     }
@@ -466,8 +466,7 @@ impl<B: CommitBuffer> Store<B> {
     /// Deletes a partition: logged first, removed once that is durable. The handle is dead from now on.
     pub fn delete(&mut self, ix: PartitionIx) -> Lsn {
         let log = self.partitions[ix.0 as usize].as_mut().expect("the handle of a partition that is there");
-        let lsn = self.wal.append(&log.key, &Frame::Delete);
-        log.touch(lsn);
+        let lsn = log.log_frame(&mut self.wal, &Frame::Delete);
         self.space.settled(log.pending_bytes());
         log.deleted = Some(lsn);
         self.memory -= log.tail.clear();

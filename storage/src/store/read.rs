@@ -67,7 +67,7 @@ impl<B: CommitBuffer> Store<B> {
     #[must_use]
     pub fn read(&self, ix: PartitionIx, offset: i64, limit: i64, max_bytes: usize) -> ReadPlan {
         let log = self.log(ix);
-        if offset < log.log_start || offset > log.end() {
+        if offset < log.state.start || offset > log.end() {
             return ReadPlan::OutOfRange;
         }
         if offset >= limit {

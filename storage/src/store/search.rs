@@ -95,7 +95,7 @@ impl<B: CommitBuffer> Store<B> {
     #[must_use]
     pub fn search(&self, ix: PartitionIx, timestamp: i64, limit: i64) -> TimeSearch {
         let log = self.log(ix);
-        let (start, end) = (log.log_start, log.end());
+        let (start, end) = (log.state.start, log.end());
         let open_from = log.rolled.front().unwrap_or(&log.active).base;
         let tail_from = log.tail.first_offset().map_or(end, |first| first.max(open_from));
         // In the open segments, no batch that this process wrote before this offset is new enough.
@@ -127,14 +127,14 @@ impl<B: CommitBuffer> Store<B> {
     #[must_use]
     pub fn max_timestamp_guesses(&self, ix: PartitionIx, limit: i64) -> Vec<i64> {
         let log = self.log(ix);
-        if log.log_start >= limit {
+        if log.state.start >= limit {
             return Vec::new();
         }
         let below_limit = || self.segment_spans(ix, limit).filter(|(offsets, _)| offsets.end <= limit);
         let at_limit = log.rolled.iter().chain([&log.active]).find(|s| (s.base..s.end).contains(&limit));
         let indexed = at_limit.and_then(|segment| segment.index.max_timestamp_before(limit));
         let unless_deleted = below_limit().map(|(_, max_timestamp)| max_timestamp).chain(indexed).max();
-        let whole = below_limit().filter(|(offsets, _)| offsets.start >= log.log_start);
+        let whole = below_limit().filter(|(offsets, _)| offsets.start >= log.state.start);
         let of_whole_segments = whole.map(|(_, max_timestamp)| max_timestamp).max();
         let mut guesses: Vec<i64> =
             unless_deleted.into_iter().chain(of_whole_segments).chain([i64::MIN]).collect();
@@ -149,7 +149,7 @@ impl<B: CommitBuffer> Store<B> {
         let open = log.rolled.iter().chain([&log.active]).map(|s| (s.base..s.end, s.max_timestamp));
         sealed
             .chain(open)
-            .filter(move |(offsets, _)| offsets.start.max(log.log_start) < offsets.end.min(limit))
+            .filter(move |(offsets, _)| offsets.start.max(log.state.start) < offsets.end.min(limit))
     }
 
     /// The largest timestamp of all records that are durable; -1 where there is none.

@@ -21,7 +21,7 @@ impl<B: CommitBuffer> Store<B> {
     /// # Panics
     /// When another truncation of the partition is under way.
     pub fn truncate(&mut self, ix: PartitionIx, to: i64) -> bool {
-        assert!(to >= self.log(ix).log_start, "nothing below the log start is cut: it restarts there");
+        assert!(to >= self.log(ix).state.start, "nothing below the log start is cut: it restarts there");
         if to >= self.log(ix).end() {
             return false;
         }
@@ -98,7 +98,7 @@ impl<B: CommitBuffer> Store<B> {
         match target {
             Target::Restart(start) => self.log_restart(ix, start),
             // The log start may have moved meanwhile.
-            Target::Below(to) if to < log.log_start => self.log_restart(ix, log.log_start),
+            Target::Below(to) if to < log.state.start => self.log_restart(ix, log.state.start),
             Target::Below(_) if self.flushes_out >= FLUSHES_MAX => {}
             Target::Below(to) => {
                 let work = Work::FindCut(log.search(to));
@@ -137,8 +137,8 @@ impl<B: CommitBuffer> Store<B> {
             }
             output => unreachable!("a search gives a place, not {output:?}"),
         };
-        if point.end < log.log_start {
-            let start = log.log_start;
+        if point.end < log.state.start {
+            let start = log.state.start;
             return self.log_restart(ix, start);
         }
         let end = point.end;

@@ -1,0 +1,209 @@
+//! What a WAL frame does to a partition. The live log, recovery and offline inspection all call [`LogState::apply`].
+//!
+//! To add a frame kind, give it an encoding in `wal/frame.rs` and an arm in `apply`. If it
+//! changes segment files in a new way, add a [`SegmentChange`] too: the compiler then finds the code that handles files.
+
+use crate::batch::{BatchInfo, peek};
+use crate::checkpoint::{PRODUCERS_MAX, PartitionState};
+use crate::epochs::Epochs;
+use crate::producer::Producers;
+use crate::wal::Lsn;
+use crate::wal::format::Frame;
+
+/// The state of a partition's log as of a frame, without its files.
+#[derive(Clone)]
+pub(crate) struct LogState {
+    /// The log start offset.
+    pub start: i64,
+    /// The log end offset.
+    pub end: i64,
+    /// Base offset of the active segment.
+    pub segment: i64,
+    /// Size of the active segment: the position of the next batch.
+    pub position: u64,
+    /// The last logged high watermark.
+    pub high_watermark: i64,
+    /// The frame since which records may be acknowledged before they are durable, if they may.
+    pub in_memory: Option<Lsn>,
+    pub epochs: Epochs,
+    pub producers: Producers,
+}
+
+/// What a frame does to the partition's segments.
+pub(crate) enum SegmentChange {
+    None,
+    /// An empty segment begins at the log end.
+    Roll,
+    /// A batch is appended, to a new segment if `rolls`.
+    Append {
+        info: BatchInfo,
+        rolls: bool,
+    },
+    /// Segments with a base offset of at least `remove_from` are removed. The log then ends at byte
+    /// [`position`](LogState::position) of [`segment`](LogState::segment), which is a new segment if the position is 0.
+    Truncate {
+        remove_from: i64,
+        max_timestamp: i64,
+    },
+    /// All files of the partition are removed.
+    Delete,
+}
+
+/// The rule that a frame breaks. In a commit with a valid checksum this is a bug.
+pub(crate) type Violation = &'static str;
+
+impl LogState {
+    pub fn new(state: &PartitionState) -> LogState {
+        LogState {
+            start: state.log_start,
+            end: state.end(),
+            segment: state.active().base,
+            position: state.active().bytes,
+            high_watermark: state.high_watermark,
+            in_memory: state.in_memory.then_some(0),
+            epochs: state.decode_epochs(),
+            producers: state.decode_producers(),
+        }
+    }
+
+    /// Applies frame `lsn`. A frame that does not continue the log changes nothing. No frame causes a panic, because
+    /// inspection also applies the frames of corrupt commits.
+    pub fn apply(&mut self, lsn: Lsn, frame: &Frame<'_>) -> Result<SegmentChange, Violation> {
+        match *frame {
+            Frame::Append { segment, position, batch: (head, rest) } => {
+                let info = peek(head).ok().filter(|info| info.size == head.len() + rest.len());
+                return self.append(segment, position, info.ok_or("an append holds one batch")?);
+            }
+            Frame::Reference { segment, position, header, .. } => {
+                return self.append(segment, position, peek(header).or(Err("a reference holds a header"))?);
+            }
+            Frame::Roll { segment } => {
+                require(self.can_roll_to(segment), "a roll closes a non-empty segment at the log end")?;
+                (self.segment, self.position) = (segment, 0);
+                return Ok(SegmentChange::Roll);
+            }
+            Frame::Truncate { segment, position, end, max_timestamp, producers } => {
+                self.truncate(segment, position, end, producers)?;
+                return Ok(SegmentChange::Truncate {
+                    remove_from: segment + i64::from(position > 0),
+                    max_timestamp,
+                });
+            }
+            Frame::Restart { start } => {
+                require(start >= 0, "offsets are not negative")?;
+                (self.start, self.end, self.high_watermark) = (start, start, start);
+                (self.segment, self.position) = (start, 0);
+                (self.epochs, self.producers) = (Epochs::new(), Producers::new(PRODUCERS_MAX));
+                return Ok(SegmentChange::Truncate { remove_from: i64::MIN, max_timestamp: -1 });
+            }
+            Frame::Delete => return Ok(SegmentChange::Delete),
+            Frame::LogStart { start } => {
+                self.start = self.start.max(start);
+                self.high_watermark = self.high_watermark.max(start);
+                self.epochs.truncate_from_start(start);
+            }
+            Frame::EpochStart { epoch, start } => {
+                require(epoch >= 0 && start == self.end, "a valid epoch begins at the log end")?;
+                self.epochs.assign(epoch, start);
+            }
+            Frame::HighWatermark { offset } => {
+                require(offset <= self.end, "the high watermark is within the log")?;
+                self.high_watermark = self.high_watermark.max(offset);
+            }
+            Frame::InMemory { counts } => self.in_memory = counts.then_some(lsn),
+            // It repeats bytes that the segment already has.
+            Frame::BlockImage { .. } => {}
+        }
+        Ok(SegmentChange::None)
+    }
+
+    fn can_roll_to(&self, segment: i64) -> bool {
+        segment == self.end && self.position > 0
+    }
+
+    fn append(&mut self, segment: i64, position: u64, info: BatchInfo) -> Result<SegmentChange, Violation> {
+        require(info.continues(self.end), "batches follow one another")?;
+        require(info.leader_epoch >= 0, "a batch has a leader epoch")?;
+        let rolls = segment != self.segment;
+        let is_next =
+            if rolls { position == 0 && self.can_roll_to(segment) } else { position == self.position };
+        require(is_next, "batches are contiguous in their segments")?;
+        (self.segment, self.position) = (segment, position + info.size as u64);
+        self.end = info.last_offset().saturating_add(1);
+        self.epochs.assign(info.leader_epoch, info.base_offset);
+        self.producers.apply(&info, info.base_offset);
+        Ok(SegmentChange::Append { info, rolls })
+    }
+
+    fn truncate(&mut self, segment: i64, position: u64, end: i64, producers: &[u8]) -> Result<(), Violation> {
+        let is_within =
+            (self.start..=self.end).contains(&end) && (segment, position) <= (self.segment, self.position);
+        require(is_within, "a truncation is within the log")?;
+        require(
+            if position == 0 { segment == end } else { segment < end },
+            "a segment ends with its last batch",
+        )?;
+        if producers.is_empty() {
+            self.producers.truncate(end);
+        } else {
+            self.producers =
+                Producers::restore(producers, PRODUCERS_MAX).or(Err("producer snapshots are valid"))?;
+        }
+        (self.segment, self.position, self.end) = (segment, position, end);
+        self.high_watermark = self.high_watermark.min(end);
+        self.epochs.truncate_from_end(end);
+        Ok(())
+    }
+}
+
+fn require(holds: bool, rule: Violation) -> Result<(), Violation> {
+    if holds { Ok(()) } else { Err(rule) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::PartitionKey;
+    use crate::batch::BatchBuilder;
+    use crate::compression::Codec;
+
+    #[test]
+    fn a_frame_that_does_not_continue_the_log_is_rejected_and_changes_nothing() {
+        let [first, next, gap, no_epoch] = [(0, 1), (1, 1), (2, 1), (1, -1)].map(|(offset, epoch)| {
+            let mut builder = BatchBuilder::new(Codec::None);
+            builder.push(1, None, Some(b"value"), &[]);
+            builder.build(offset, epoch)
+        });
+        let size = first.len() as u64;
+        let append = |segment, position, batch| Frame::Append { segment, position, batch: (batch, &[]) };
+        let truncate = |segment, position, end, producers| Frame::Truncate {
+            segment,
+            position,
+            end,
+            max_timestamp: 1,
+            producers,
+        };
+        let mut log =
+            LogState::new(&PartitionState::fresh(PartitionKey { topic: uuid::Uuid::nil(), partition: 0 }));
+        assert!(log.apply(1, &append(0, 0, &first)).is_ok());
+        for frame in [
+            append(0, size, &gap),
+            append(0, size, &no_epoch),
+            append(0, size, &next[..next.len() - 1]),
+            append(0, size + 1, &next),
+            append(1, size, &next),
+            Frame::Roll { segment: 2 },
+            truncate(0, size, 2, &[]),
+            truncate(0, size + 1, 1, &[]),
+            truncate(0, 0, 1, &[]),
+            truncate(0, 0, 0, b"corrupt"),
+            Frame::Restart { start: -1 },
+            Frame::EpochStart { epoch: 2, start: 0 },
+            Frame::EpochStart { epoch: -1, start: 1 },
+            Frame::HighWatermark { offset: 2 },
+        ] {
+            assert!(log.apply(2, &frame).is_err(), "{frame:?}");
+            assert_eq!((log.end, log.segment, log.position, log.epochs.entries().len()), (1, 0, size, 1));
+        }
+    }
+}
