@@ -16,7 +16,7 @@ mod replay;
 pub mod space;
 
 use crate::checkpoint::{Bad, Checkpoint, Entry, Kind, PartitionState};
-use crate::disk::{Disk, block_floor, make_dirs_durably, read_file, remove_tree, replace_file};
+use crate::disk::{Disk, Open, block_floor, make_dirs_durably, read_file, remove_tree, replace_file};
 use crate::job::{prepare_wal, use_id};
 use crate::layout::{self, Current};
 use crate::mutant::{self, Mutant};
@@ -166,6 +166,7 @@ fn read_current(disk: &dyn Disk) -> Result<Option<Current>, Error> {
 
 /// What a shard's checkpoints and WAL files hold.
 struct ShardLog {
+    checkpoint_dir: String,
     checkpoints: Checkpoints,
     files: Vec<(String, FileUse)>,
     /// For each file, the end of its last commit that no checkpoint covers; 0 if it has none.
@@ -197,7 +198,18 @@ fn read_log(disk: &dyn Disk, generation: u64, shard: u32) -> Result<ShardLog, Er
     }
     let verdict = decide(found, covered, checkpoints.durable)
         .map_err(|damage| describe(disk, &damage, &files, (generation, shard)))?;
-    Ok(ShardLog { checkpoints, files, needed_bytes, unreadable, has_references, verdict })
+    let checkpoint_dir = layout::checkpoint_dir(generation, shard);
+    Ok(ShardLog { checkpoint_dir, checkpoints, files, needed_bytes, unreadable, has_references, verdict })
+}
+
+/// Makes what [`read_log`] found durable. A killed process can leave its last checkpoint and its last commits readable but
+/// not synced. Replay deletes segments because of them, and a power loss must not undo the reason and keep the deletion.
+fn sync_log(disk: &dyn Disk, log: &ShardLog) -> io::Result<()> {
+    disk.sync_dir(&log.checkpoint_dir)?;
+    for ((path, _), _) in log.files.iter().zip(&log.needed_bytes).filter(|(_, needed)| **needed > 0) {
+        disk.open(path, Open::ReadDirect)?.sync()?;
+    }
+    Ok(())
 }
 
 /// Replays one shard's log over its checkpoints and adds its partitions. Returns the last LSN of the log.
@@ -209,6 +221,7 @@ fn drain_shard(
     partitions: &mut BTreeMap<PartitionKey, PartitionState>,
     report: &mut Report,
 ) -> Result<Lsn, Error> {
+    sync_log(disk, &log)?;
     let ShardLog { checkpoints, files, unreadable, has_references, verdict, .. } = log;
     let may_lack = report.note_unreadable(&files, unreadable, &verdict);
     let mut references = References::default();

@@ -6,9 +6,12 @@
 //! WAL (direct, data-synced writes) are in flight between their submission and their completion: until then any
 //! subset of their pieces may be on the disk, from then on all are.
 //!
+//! All of that describes a power loss. A killed process loses nothing and syncs nothing: its unsynced changes stay visible,
+//! and a later power loss can still undo them.
+//!
 //! A crash may come at the n-th operation: from there on every operation fails until [`SimDisk::power_on`].
 
-use crate::inode::{Dir, File, Node};
+use crate::inode::{Dir, File, Node, PIECE};
 use crate::rng::Rng;
 use crate::trace::Trace;
 use ringlog_storage::disk::{self, Entry, Open, Shared};
@@ -21,7 +24,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 pub enum Survives {
     /// Power was lost: each piece with this chance in a hundred.
     Percent(u64),
-    /// Only the process died: all that was written, some of what was in flight.
+    /// Only the process died: all that was written and some of what was in flight stays visible, but is not synced.
     Written,
 }
 
@@ -177,21 +180,25 @@ impl State {
         }
     }
 
-    fn crash(&mut self, survives: Survives) {
+    fn kill(&mut self) {
         for flight in std::mem::take(&mut self.in_flight).into_values() {
-            let percent = match survives {
-                Survives::Percent(percent) => percent,
-                Survives::Written => 50,
-            };
+            let mut rng = self.rng.fork();
+            // A data-synced write is durable only once it completes: until then it may be in the drive's cache.
+            for (piece, at) in flight.bytes.chunks(PIECE).zip((flight.position..).step_by(PIECE)) {
+                if rng.percent(50) {
+                    self.file(flight.node).write(at, piece);
+                }
+            }
+        }
+    }
+
+    fn lose_power(&mut self, percent: u64) {
+        for flight in std::mem::take(&mut self.in_flight).into_values() {
             let mut rng = self.rng.fork();
             self.file(flight.node).land(flight.position, &flight.bytes, || rng.percent(percent));
         }
         for change in std::mem::take(&mut self.changes) {
-            let kept = match survives {
-                Survives::Percent(percent) => self.rng.percent(percent),
-                Survives::Written => true,
-            };
-            if kept {
+            if self.rng.percent(percent) {
                 self.commit(&change);
             }
         }
@@ -199,13 +206,7 @@ impl State {
         for node in &mut self.nodes {
             match node {
                 Node::Dir(dir) => dir.now = dir.durable.clone(),
-                Node::File(file) => {
-                    file.is_shared = false;
-                    match survives {
-                        Survives::Percent(percent) => file.crash(&mut rng, percent),
-                        Survives::Written => file.sync(),
-                    }
-                }
+                Node::File(file) => file.crash(&mut rng, percent),
             }
         }
         self.forget_unreachable();
@@ -283,7 +284,11 @@ impl SimDisk {
     pub fn power_on(&self, survives: Survives) {
         let mut state = self.state();
         state.trace.note("crash", "", 0);
-        state.crash(survives);
+        match survives {
+            Survives::Percent(percent) => state.lose_power(percent),
+            Survives::Written => state.kill(),
+        }
+        state.nodes.iter_mut().filter_map(Node::file).for_each(|file| file.is_shared = false);
         (state.crashed, state.crash_in, state.full) = (false, None, false);
     }
 

@@ -11,6 +11,7 @@ mod damage;
 mod damage_tests;
 mod disk;
 mod inode;
+mod kill_tests;
 mod model;
 mod mutants;
 mod reference_tests;

@@ -90,7 +90,8 @@ fn folder_of_two(frames: &[(PartitionKey, Frame<'_>)], durable: usize, segment: 
             .write_at(0, &blocks)
             .expect("no crash is set");
     }
-    disk.power_on(Survives::Written);
+    // All of it is durable, as a direct append is before the commit that refers to it.
+    disk.power_on(Survives::Percent(100));
     disk
 }
 

@@ -86,6 +86,8 @@ pub struct World {
     /// Use ids of former lives' files, as a client might have learnt them.
     leaked: Vec<FileUse>,
     topics: u128,
+    /// A process was killed since the last power loss, so the disk may hold its unsynced changes.
+    was_killed: bool,
 }
 
 impl World {
@@ -107,6 +109,7 @@ impl World {
             now_ms: 0,
             leaked: Vec::new(),
             topics: 0,
+            was_killed: false,
             rng,
         };
         for _ in 0..world.style.lives {
@@ -132,6 +135,14 @@ impl World {
             .add("crashes with commits in flight", u64::from(self.shards.iter().any(Shard::has_flights)));
         self.counts.add("WAL files recycled", self.shards.iter().map(|shard| shard.recycled).sum());
         self.shards.clear();
+        self.power_on(survives, "power losses after a kill and a restart");
+    }
+
+    /// Ends a crash. A power loss that follows a kill is counted as `after_kill`.
+    fn power_on(&mut self, survives: Survives, after_kill: &'static str) {
+        let is_kill = survives == Survives::Written;
+        self.counts.add(after_kill, u64::from(self.was_killed && !is_kill));
+        self.was_killed = is_kill;
         self.disk.power_on(survives);
     }
 
@@ -146,7 +157,7 @@ impl World {
             self.counts.note("clean restarts");
             return Survives::Written;
         }
-        if self.rng.percent(20) {
+        if self.rng.percent(35) {
             self.counts.note("process crashes");
             return Survives::Written;
         }
@@ -163,7 +174,7 @@ impl World {
             self.counts.add("shard count changes", u64::from(before != self.shard_count && self.life > 1));
         }
         for _ in 0..3 {
-            if self.rng.percent(70) {
+            if self.rng.percent(if self.was_killed { 40 } else { 70 }) {
                 break;
             }
             let most = self.rng.pick(&[3, 30, 150]);
@@ -173,7 +184,13 @@ impl World {
                 Err(e) => panic!("recovery: {e}"),
                 Ok(_) => {}
             }
-            self.disk.power_on(Survives::Percent(self.rng.pick(&[0, 20, 50, 100])));
+            let is_kill = self.rng.percent(30);
+            self.counts.add("kills in recovery", u64::from(is_kill && self.disk.has_crashed()));
+            let power_loss = Survives::Percent(self.rng.pick(&[0, 20, 50, 100]));
+            self.power_on(
+                if is_kill { Survives::Written } else { power_loss },
+                "power losses in recovery after a kill",
+            );
         }
         self.disk.crash_in(None);
         let surveyed = surveyed(&self.disk);
