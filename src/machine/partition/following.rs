@@ -35,6 +35,8 @@ pub(super) struct Following {
     pub stage: Stage,
     /// The log begins anew with the batch that holds this offset, once it has come.
     anew: Option<i64>,
+    /// The truncation that the store is carrying out, kept to check its result. The next fetch clears it.
+    planned: Option<Step>,
     /// The log is empty, and the leader had all that was deleted of it, too.
     is_compared: bool,
     /// What the leader told last: the log may not reach that far yet.
@@ -55,6 +57,7 @@ impl Following {
             counts,
             stage: Stage::Waits,
             anew: None,
+            planned: None,
             is_compared: false,
             mark: Mark { high_watermark: 0, log_start: 0 },
             has_mark: false,
@@ -121,7 +124,7 @@ impl Replication {
             following.stage = Stage::Cuts;
             return;
         }
-        following.stage = Stage::Waits;
+        (following.stage, following.planned) = (Stage::Waits, None);
         // What came for a log that takes nothing would be held. A leader sends only so much ahead of what is taken: in the end
         // nothing for any partition.
         if !link.is_up || (store.is_offline(ix) && following.anew.is_none()) {
@@ -258,6 +261,7 @@ impl Replication {
             let size = batch.info.size;
             // An empty log may begin anew, too: a cut leaves one where the log start lay inside a batch that went.
             if following.anew.take().is_some() || batch.info.base_offset < end {
+                assert!(begins, "a fetched batch replaces only a log that is empty or was given up");
                 self.lost.remove(&ix);
                 // The log starts where it was asked for, also within the batch. Where it did before may be another history's.
                 let log_start = if mutant::on(Mutant::OldStartStays) { start } else { next };
@@ -266,8 +270,12 @@ impl Replication {
                 store.restart_at(ix, batch.info.base_offset);
                 break;
             }
-            let lsn = store.append(ix, &batch, batch.info.leader_epoch, wall_ms).lsn;
-            self.intake.note_append(lsn, following.leader.lane, size as u64);
+            let stored = store.append(ix, &batch, batch.info.leader_epoch, wall_ms);
+            assert_eq!(
+                stored.base_offset, batch.info.base_offset,
+                "a replica stores a batch at the leader's offset"
+            );
+            self.intake.note_append(stored.lsn, following.leader.lane, size as u64);
             appended += size;
             link.taken += size as u64;
             if early {
@@ -300,6 +308,12 @@ impl Replication {
                     self.set_stage(ix, Stage::Later);
                 }
             }
+            // No log has this range, so the response is corrupt. The follower keeps its log and fetches again later.
+            Tell::Parted { slot, log: (start, end), .. } | Tell::OutOfRange { slot, start, end }
+                if !parting::is_valid_range(*start, *end) =>
+            {
+                self.take_told(leader, &Tell::Refused { slot: *slot }, store, out);
+            }
             Tell::Parted { slot, epoch, end, log: leaders } => {
                 let Some(ix) = at(slot) else { return };
                 let step = parting::parted(log(store, ix), *epoch, *end, *leaders);
@@ -325,42 +339,42 @@ impl Replication {
             return self.set_stage(ix, Stage::Cuts);
         }
         let Some(replica) = self.replicas.get_mut(&ix) else { return };
-        let stage = match step {
+        let Place::Following(following) = &mut replica.place else {
+            unreachable!("only a follower truncates its log")
+        };
+        let (start, end) = (store.start_offset(ix), store.end_offset(ix));
+        match step {
             Step::Cut(to) => {
+                assert!((start..end).contains(&to), "a truncation to {to} is within the log {start}..{end}");
                 replica.high_watermark = replica.high_watermark.min(to);
-                if store.truncate(ix, to) { Stage::Cuts } else { Stage::Later }
+                store.truncate(ix, to);
             }
             Step::Restart(at) => {
                 self.lost.remove(&ix);
                 replica.high_watermark = replica.high_watermark.min(at);
-                if let Place::Following(following) = &mut replica.place
-                    && !mutant::on(Mutant::AnewForEver)
-                {
+                if !mutant::on(Mutant::AnewForEver) {
                     following.anew = None;
                 }
                 store.restart_at(ix, at);
-                Stage::Cuts
             }
             Step::Anew(at) => {
-                if let Place::Following(following) = &mut replica.place {
-                    following.anew = Some(at);
-                }
-                let end = store.end_offset(ix);
-                if at >= end && store.start_offset(ix) < end {
+                following.anew = Some(at);
+                if at >= end && start < end {
                     // All of it lies below the leader's log start: nobody misses it, and it may be what fills the disk.
                     replica.start_lsn = store.advance_start(ix, end);
                 }
                 return self.ask_for(ix, store);
             }
             Step::GoOn => {
-                if let Place::Following(following) = &mut replica.place {
-                    following.is_compared = true;
-                }
+                assert_eq!(start, end, "only an empty log skips the comparison of epochs");
+                following.is_compared = true;
                 return self.ask_for(ix, store);
             }
-            Step::Wait => Stage::Later,
-        };
-        self.set_stage(ix, stage);
+            Step::Wait => return self.set_stage(ix, Stage::Later),
+        }
+        assert!(store.is_truncating(ix), "the store accepted {step:?}");
+        following.planned = Some(step);
+        self.set_stage(ix, Stage::Cuts);
     }
 
     /// A log was cut: it is asked for, or goes on with the batch with which it begins anew.
@@ -371,6 +385,18 @@ impl Replication {
         wall_ms: i64,
         out: &mut Actions,
     ) {
+        // The event may be of an earlier truncation, while the planned one is still running.
+        if let Some(following) = self.following(ix).filter(|_| !store.is_truncating(ix)) {
+            let (start, end) = (store.start_offset(ix), store.end_offset(ix));
+            match following.planned.take() {
+                // Whole batches are removed, so the log may end earlier. It is empty if its start passed `to` meanwhile.
+                Some(Step::Cut(to)) => {
+                    assert!(end <= to || start == end, "the log {start}..{end} was truncated to {to}")
+                }
+                Some(Step::Restart(at)) => assert_eq!((start, end), (at, at), "the log was fully truncated"),
+                _ => {}
+            }
+        }
         match self.replicas.get(&ix).map(|replica| &replica.place) {
             Some(Place::Following(following)) if matches!(following.stage, Stage::Follows(_)) => {
                 self.go_on(ix, store, wall_ms, out);
@@ -473,8 +499,8 @@ fn log<B: CommitBuffer>(store: &Store<B>, ix: PartitionIx) -> Log<'_> {
 /// Whether a batch is the next one of a log that goes on at this offset, or `begins` with whatever batch holds it. The checksum
 /// covers neither where a batch is nor its epoch, which is neither below 0 nor one that is still to come.
 fn comes_next(info: &BatchInfo, offset: i64, begins: bool, epoch: i32) -> bool {
-    let holds = (info.base_offset..=info.last_offset()).contains(&offset);
-    holds && (begins || info.base_offset == offset) && (0..=epoch).contains(&info.leader_epoch)
+    let is_in_place = if begins { info.contains(offset) } else { info.continues(offset) };
+    is_in_place && (0..=epoch).contains(&info.leader_epoch)
 }
 
 #[cfg(test)]

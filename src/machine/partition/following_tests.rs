@@ -1,8 +1,10 @@
 //! What a follower makes of a leader that has another history than its own log, from which records were deleted.
 
-use super::super::{Lane, Role, fixture};
+use super::super::{Lane, Role, Settings, fixture};
 use super::*;
+use crate::machine::metadata::Partition as PartitionRecord;
 use ringlog_storage::batch::BatchBuilder;
+use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::compression::Codec;
 use ringlog_storage::job::Output;
 
@@ -106,4 +108,96 @@ fn an_empty_log_that_knows_no_epoch_is_compared_too() {
     let told = Tell::Parted { slot: 0, epoch: 0, end: 30, log: (0, 300) };
     replication.take_told(LEADER, &told, &mut store, &mut Actions::new());
     assert_eq!(asked(&mut replication, &store), Some((0, -1, true)));
+}
+
+#[test]
+fn a_response_with_an_impossible_log_range_changes_nothing() {
+    for (start, end) in [(300, 260), (-5, -5), (-5, 10), (i64::MAX, i64::MAX)] {
+        let diverged = Tell::Parted { slot: 0, epoch: 1, end: 30, log: (start, end) };
+        for response in [diverged, Tell::OutOfRange { slot: 0, start, end }] {
+            let (mut replication, mut store, ix) = broker(50);
+            let fetch = follow(&mut replication, &mut store, ix, true);
+            replication.take_told(LEADER, &response, &mut store, &mut Actions::new());
+            assert_eq!((store.start_offset(ix), store.is_truncating(ix)), (50, false), "{response:?}");
+            replication.look(0, |_| None, &mut store, &mut Actions::new());
+            assert_eq!(asked(&mut replication, &store), fetch, "{response:?}");
+        }
+    }
+}
+
+type Broker = (Replication, Store<Vec<u8>>);
+
+/// Delivers the follower's requests to the leader, then the leader's responses to the follower.
+fn exchange((follower, log): &mut Broker, (leader, leaders_log): &mut Broker, ix: PartitionIx) {
+    let (mut requests, mut responses) = (Actions::new(), Actions::new());
+    follower.flush(log, &mut requests);
+    for request in requests {
+        if let Action::Ask(_, ask) = request {
+            leader.take_asked((0, 1), ask, |_| Some(ix), leaders_log, &mut responses).unwrap();
+        }
+    }
+    leader.flush(leaders_log, &mut responses);
+    for response in responses {
+        match response {
+            Action::Tell(_, tell) => follower.take_told(LEADER, &tell, log, &mut Actions::new()),
+            Action::Records { head, slices, .. } => {
+                let records = slices.iter().map(ChunkSlice::as_bytes).collect::<Vec<_>>().concat();
+                follower.take_records(LEADER, head, &records, (log, 1), &mut Actions::new());
+            }
+            _ => {}
+        }
+    }
+}
+
+/// The history behind the truncation row "the leader has all that the follower has".
+#[test]
+fn the_leaders_log_start_passes_a_follower_that_is_replacing_its_log() {
+    // The leader has offsets 240 to 259 in epoch 5, and sends a window of one batch.
+    let (replication, store, ix) = broker(50);
+    let mut leader = (replication, store);
+    leader.0.me = LEADER.node;
+    leader.0.settings = Settings { window_bytes: 1, read_bytes: 1, ..leader.0.settings };
+    leader.1.restart_at(ix, 240);
+    finish_cut(&mut leader.0, &mut leader.1);
+    let record = PartitionRecord {
+        replicas: vec![1, 2],
+        isr: vec![2],
+        leader: Some(2),
+        leader_epoch: 5,
+        ..PartitionRecord::default()
+    };
+    leader.0.assign(ix, Role::Leader { record: &record, min_isr: 1 }, &mut leader.1, &mut Actions::new());
+    for _ in 0..20 {
+        leader.1.append(ix, &batch::stored(&fixture::batch(0, 10)).unwrap(), 5, 1);
+    }
+    leader.0.note_append(ix, &leader.1, &mut Actions::new());
+    leader.0.accepted(1, 1, 10);
+
+    // The follower's log ends at 251 in epoch 1, of which the leader has nothing. It refetches from 240.
+    let (replication, store, _) = broker(50);
+    let mut follower = (replication, store);
+    follower.1.append(ix, &batch::stored(&fixture::batch(0, 10)).unwrap(), 1, 1);
+    let role = Role::Follower { leader: LEADER, epoch: 5, counts: false };
+    follower.0.assign(ix, role, &mut follower.1, &mut Actions::new());
+    follower.0.connected(LEADER, true, &follower.1);
+    (0..2).for_each(|_| exchange(&mut follower, &mut leader, ix));
+    assert_eq!(
+        (follower.1.is_truncating(ix), follower.1.end_offset(ix)),
+        (true, 251),
+        "the old log is still there"
+    );
+
+    // Retention passes the fetch position, 241, but not the end of the old log.
+    leader.1.advance_start(ix, 245);
+    leader.0.settings.window_bytes = 1 << 20;
+    leader.0.note_start(ix, &leader.1, &mut Actions::new());
+    exchange(&mut follower, &mut leader, ix);
+    assert_eq!(follower.0.following(ix).unwrap().stage, Stage::Cuts, "`OutOfRange` arrived");
+    assert_eq!(parting::out_of_range(log(&follower.1, ix), 245, 260), Step::Wait);
+
+    for _ in 0..3 {
+        finish_cut(&mut follower.0, &mut follower.1);
+        (0..2).for_each(|_| exchange(&mut follower, &mut leader, ix));
+    }
+    assert_eq!((follower.1.start_offset(ix), follower.1.end_offset(ix)), (245, 260));
 }

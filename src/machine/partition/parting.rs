@@ -10,6 +10,7 @@
 
 use super::mutant::{self, Mutant};
 use crate::machine::rows;
+use ringlog_storage::batch::MAX_BASE_OFFSET;
 use ringlog_storage::epochs::Epochs;
 
 /// What a follower does to its log.
@@ -88,6 +89,10 @@ const CASES: [Case; 6] = [
         when: |facts| !has_nothing(facts) && !facts.has_parted && is_empty_at_common(facts),
         then: |facts| Step::Restart(facts.common),
     },
+    // A correct leader reaches this row in one history. The follower gave up its log and received the first batch of the
+    // new one, but the store has not logged the restart yet. The leader's log start then passes the fetch position, and
+    // the leader sends `OutOfRange`. The follower compares that range with its old log, whose end may lie inside it.
+    // Waiting is right: the follower fetches again once the restart is done.
     Case {
         label: "the leader has all that the follower has",
         when: |facts| {
@@ -117,12 +122,35 @@ fn is_empty_at_common(facts: &Facts) -> bool {
     facts.start == facts.end && facts.end == facts.common
 }
 
+/// Whether a log can have this start and end offset. Check a leader's response with this first: the table requires it.
+pub(super) fn is_valid_range(start: i64, end: i64) -> bool {
+    0 <= start && start <= end && end <= MAX_BASE_OFFSET
+}
+
 fn step(facts: &Facts) -> Step {
+    assert!(facts.start <= facts.end, "{facts:?}: the follower's log is valid");
+    assert!(is_valid_range(facts.leaders_start, facts.leaders_end), "{facts:?}: the leader's log is valid");
     let mut met = CASES.iter().filter(|case| (case.when)(facts));
     let case = met.next().expect("every situation meets a case");
     assert!(met.next().is_none(), "{facts:?} meets more than \"{}\"", case.label);
     rows::met(("truncation", case.label));
-    (case.then)(facts)
+    let step = (case.then)(facts);
+    assert!(is_safe(step, facts), "{step:?} is not safe for {facts:?}");
+    step
+}
+
+/// The postcondition of the table. It holds for any epoch and offset that a leader sends.
+fn is_safe(step: Step, facts: &Facts) -> bool {
+    let Facts { start, end, leaders_start, leaders_end, common, is_gone, .. } = *facts;
+    let loses_nothing = start == end || common < start || is_gone;
+    match step {
+        // It removes exactly the divergent suffix, and never goes below the log start.
+        Step::Cut(to) => to == common && (start..end).contains(&to),
+        Step::Anew(at) => loses_nothing && at == leaders_start && at < leaders_end,
+        Step::Restart(at) => loses_nothing && (at == common || (at, at) == (leaders_start, leaders_end)),
+        Step::GoOn => start == end && end <= common,
+        Step::Wait => end <= common && !is_gone,
+    }
 }
 
 /// The leader has another history behind the end of `epoch`, in a log with this start and end.
@@ -195,15 +223,7 @@ mod tests {
                 let cases: Vec<_> = cases.map(|(at, case)| (at, case.label)).collect();
                 assert_eq!(cases.len(), 1, "{facts:?} meets {cases:?}");
                 met[cases[0].0] += 1;
-                match step(&facts) {
-                    Step::Cut(to) => {
-                        assert!(start <= to && to < end, "{facts:?}: something stays, something goes")
-                    }
-                    Step::Anew(at) => assert!(at == leaders_start),
-                    Step::Restart(at) => assert!(at == leaders_start || at == leaders_end || at == common),
-                    Step::GoOn => assert!(start == end && common >= end),
-                    Step::Wait => assert!(!is_gone),
-                }
+                assert!(is_safe(step(&facts), &facts));
             }
         }
         assert!(met.iter().all(|count| *count > 0), "{met:?}");

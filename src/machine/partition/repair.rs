@@ -41,8 +41,7 @@ pub(super) struct Lost {
 #[must_use]
 pub fn is_whole_at(batches: &[u8], offset: i64, epoch: Option<i32>) -> bool {
     batch::stored(batches).is_ok_and(|batch| {
-        let holds = (batch.info.base_offset..=batch.info.last_offset()).contains(&offset);
-        holds && epoch.is_none_or(|epoch| epoch == batch.info.leader_epoch)
+        batch.info.contains(offset) && epoch.is_none_or(|epoch| epoch == batch.info.leader_epoch)
     })
 }
 
@@ -120,9 +119,13 @@ impl Replication {
         }
         let offset = lost.offset;
         let (start, segment) = (store.start_offset(ix), store.segment_start(ix, offset));
+        assert!(offset.max(start) < store.end_offset(ix), "a repair removes records that the log has");
+        assert!(segment <= offset.max(start), "a repair removes the damaged offset");
         store.keep_damaged(ix, offset);
         // The leader says where its log starts. What was deleted here may have been another history's.
         self.part(ix, if segment <= start { Step::Anew(0) } else { Step::Cut(segment) }, store);
+        let is_given_up = self.following(ix).is_some_and(|following| following.begins_anew());
+        assert!(is_given_up || store.is_truncating(ix), "the damaged log is truncated or will be replaced");
         true
     }
 
