@@ -54,6 +54,9 @@ struct World<'a> {
     stated: usize,
     /// What follows the last, where a crash came before it was acknowledged: any first part of it may be there.
     in_flight: Vec<Stored>,
+    /// How many writes at the end of `history` a start read after a kill. A power loss can undo them until a new log begins.
+    unsynced: usize,
+    was_killed: bool,
 }
 
 fn record(kind: u8, payload: &[u8]) -> Vec<u8> {
@@ -95,7 +98,16 @@ impl World<'_> {
         let mut rng = Rng::new(seed);
         let disk = SimDisk::new(rng.fork());
         let history = vec![Stored::new(None)];
-        let mut world = World { rng, disk, counts, history, stated: 1, in_flight: Vec::new() };
+        let mut world = World {
+            rng,
+            disk,
+            counts,
+            history,
+            stated: 1,
+            in_flight: Vec::new(),
+            unsynced: 0,
+            was_killed: false,
+        };
         for _ in 0..LIVES {
             let read = world.read();
             world.damage();
@@ -115,7 +127,8 @@ impl World<'_> {
     /// What a start finds: all that was acknowledged, and of what was in flight a first part.
     fn read(&mut self) -> Read {
         let read = raft_log::read(&self.disk).expect("nothing is damaged");
-        let in_flight = std::mem::take(&mut self.in_flight);
+        let mut in_flight = self.history.split_off(self.history.len() - self.unsynced);
+        in_flight.append(&mut self.in_flight);
         let known = [self.last().clone()].into_iter().chain(in_flight.iter().cloned());
         let found = known.into_iter().position(|stored| stored == read.stored);
         let found = found.unwrap_or_else(|| {
@@ -127,6 +140,7 @@ impl World<'_> {
             self.note(if found > 0 { "writes in flight kept" } else { "writes in flight lost" });
         }
         self.history.extend(in_flight.into_iter().take(found));
+        self.unsynced = if self.was_killed { found } else { 0 };
         read
     }
 
@@ -242,6 +256,7 @@ impl World<'_> {
             0 => Survives::Written,
             _ => Survives::Percent(self.rng.pick(&[0, 30, 70, 100])),
         };
+        self.was_killed = survives == Survives::Written;
         self.disk.power_on(survives);
     }
 
@@ -266,7 +281,7 @@ impl World<'_> {
     /// A new log file counts: what it begins with is durable.
     fn begun(&mut self) {
         self.history = std::mem::take(&mut self.in_flight);
-        self.stated = self.history.len();
+        (self.stated, self.unsynced) = (self.history.len(), 0);
     }
 
     /// Works until the crash, or for a while.
