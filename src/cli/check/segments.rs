@@ -154,7 +154,7 @@ fn check_segment(
                 report.batches += 1;
                 if let Some(at) = is_open.take() {
                     wrongs[at].to = info.base_offset.clamp(expected, segment.end.max(expected));
-                } else if info.base_offset != expected {
+                } else if !info.continues(expected) {
                     let what =
                         format!("the batch starts at offset {}, expected {expected}", info.base_offset);
                     let to = info.base_offset.clamp(expected, segment.end.max(expected));

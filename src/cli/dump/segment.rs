@@ -19,7 +19,7 @@ pub fn dump(source: &Source, with_records: bool, out: &mut Lines) -> Result<(), 
         match part {
             Part::Batch { position, info, bytes } => {
                 batches += 1;
-                if info.base_offset != expected && !std::mem::take(&mut behind_damage) {
+                if !info.continues(expected) && !std::mem::take(&mut behind_damage) {
                     let found = info.base_offset;
                     out.line(
                         || format!("{position:>12}  OFFSET GAP: found offset {found}, expected {expected}"),

@@ -121,7 +121,7 @@ impl Loader {
         machine: &mut M,
     ) -> io::Result<BatchInfo> {
         let info = batch::peek(&self.buffer).map_err(corrupt)?;
-        if !(info.base_offset..=info.last_offset()).contains(&self.next_offset) {
+        if !info.contains(self.next_offset) {
             // No checksum covers the base offset. A wrong one would skip or repeat records.
             return Err(corrupt(format!(
                 "record batch does not contain the expected offset {}",
