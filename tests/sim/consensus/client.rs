@@ -1,9 +1,10 @@
 //! Who uses the cluster: clients that create, change and delete topics, and read. Of each topic name one thing is asked
 //! at a time, so that what the cluster must answer is known; a name of which it is not is not used any more.
 
-use super::control::Purpose;
-use super::node::Reading;
+use super::check::acknowledged::Acknowledged;
 use super::world::{World, running};
+use ringlog::machine::control::Token;
+use ringlog::machine::controller::{QuorumAsk, QuorumTold};
 use ringlog::machine::error::ErrorCode;
 use ringlog::machine::metadata::{
     AlterOp, ApiError, Command, ConfigResource, MorePartitions, NewTopic, Reply, SettingChange, TopicRef,
@@ -37,8 +38,23 @@ pub enum Wish {
     Set,
 }
 
+/// Why an operation was started on a node.
+#[derive(Clone, Debug)]
+pub enum Purpose {
+    Client {
+        name: String,
+        wish: Wish,
+    },
+    Ids,
+    /// A read, or a description of the quorum, that must include this entry.
+    Read {
+        before: u64,
+    },
+    AddVoter,
+}
+
 impl World {
-    fn serving(&self) -> Vec<usize> {
+    pub fn serving(&self) -> Vec<usize> {
         (0..self.nodes.len())
             .filter(|at| self.nodes[*at].process.as_ref().is_some_and(|process| self.serves(process)))
             .collect()
@@ -51,7 +67,11 @@ impl World {
         }
         if self.rng.percent(15) {
             let at = self.rng.pick(&up);
-            return self.read(at);
+            if self.rng.percent(85) {
+                return self.read(at);
+            }
+            let before = self.acknowledged.newest();
+            return self.request_quorum(at, QuorumAsk::Describe, Purpose::Read { before });
         }
         // Commands come in anywhere, many of them where they are decided.
         let leaders: Vec<usize> = up.iter().copied().filter(|at| self.leads(*at)).collect();
@@ -68,12 +88,77 @@ impl World {
 
     /// Begins a read that must see all that is acknowledged by now.
     pub fn read(&mut self, at: usize) {
-        let before = self.acknowledged.newest();
-        let process = running(&mut self.nodes[at]);
-        if let Ok(read) = process.machine.read(&mut process.out) {
-            process.reads.insert(read, Reading::Client { before });
-        }
+        let token = self.open(at, Purpose::Read { before: self.acknowledged.newest() });
+        let (node, now_ms) = running(&mut self.nodes[at]).input(self.now_us);
+        node.read(now_ms, token);
         self.act(at);
+    }
+
+    pub fn request_quorum(&mut self, at: usize, request: QuorumAsk, purpose: Purpose) {
+        let token = self.open(at, purpose);
+        let (node, now_ms) = running(&mut self.nodes[at]).input(self.now_us);
+        node.request_quorum(now_ms, token, request, now_ms + 1_000);
+        self.act(at);
+    }
+
+    fn submit(&mut self, at: usize, command: Command, purpose: Purpose) {
+        let (token, timeout_ms) = (self.open(at, purpose), self.rng.pick(&[100, 1_000, 8_000]));
+        let process = running(&mut self.nodes[at]);
+        let deadline_ms = process.latest_ms + timeout_ms;
+        let (node, now_ms) = process.input(self.now_us);
+        node.propose(now_ms, token, command, deadline_ms);
+    }
+
+    fn open(&mut self, at: usize, purpose: Purpose) -> Token {
+        self.last_token += 1;
+        running(&mut self.nodes[at]).pending.insert(Token(self.last_token), purpose);
+        Token(self.last_token)
+    }
+
+    fn close(&mut self, at: usize, token: Token) -> Purpose {
+        running(&mut self.nodes[at]).pending.remove(&token).expect("a token comes back once")
+    }
+
+    pub fn read_completed(&mut self, at: usize, token: Token, is_current: bool) {
+        let Purpose::Read { before } = self.close(at, token) else { panic!("{token:?} is not a read") };
+        if is_current {
+            Acknowledged::read(before, running(&mut self.nodes[at]).control().applied_index());
+        }
+        self.counts.note(if is_current { "reads answered" } else { "reads lost" });
+    }
+
+    pub fn quorum_completed(&mut self, at: usize, token: Token, result: Result<QuorumTold, ErrorCode>) {
+        match (self.close(at, token), result) {
+            (Purpose::Read { before }, Ok(QuorumTold::Described(state))) => {
+                Acknowledged::read(before, state.commit);
+                self.counts.note("quorums described");
+            }
+            (Purpose::AddVoter, Ok(QuorumTold::Changed(result))) => {
+                self.counts.add("voters added by request", u64::from(result.is_ok()));
+            }
+            (_, Err(ErrorCode::REQUEST_TIMED_OUT)) => {}
+            (purpose, result) => panic!("{purpose:?} ends in {result:?}"),
+        }
+    }
+
+    pub fn command_completed(&mut self, at: usize, token: Token, result: Result<Reply, ErrorCode>) {
+        let purpose = self.close(at, token);
+        let process = running(&mut self.nodes[at]);
+        let (sequence, had_shards) = process.resolved.remove(&token).expect("it was resolved first");
+        match &result {
+            Ok(_) if matches!(purpose, Purpose::Client { wish: Wish::Probe, .. }) => {}
+            Ok(reply) => {
+                let incarnation = process.endpoint.config.incarnation;
+                let index = self.acknowledged.command(process.me.node, incarnation, sequence, reply);
+                let is_visible = process.shards.iter().all(|image| image.offset() >= Some(index as i64));
+                assert!(is_visible || !had_shards, "entry {index} is acknowledged before every shard has it");
+                self.counts.note("commands acknowledged");
+            }
+            Err(code) => assert_eq!(*code, ErrorCode::REQUEST_TIMED_OUT, "{purpose:?} fails"),
+        }
+        if let Purpose::Client { name, wish } = purpose {
+            self.client_hears(&name, wish, result.as_ref().ok());
+        }
     }
 
     /// Asks questions whose answers are known, and changes nothing.
@@ -88,7 +173,7 @@ impl World {
 
     fn ask_something(&mut self, at: usize) {
         let process = running(&mut self.nodes[at]);
-        if process.control.requester.in_flight() >= IN_FLIGHT_MAX {
+        if process.pending.len() >= IN_FLIGHT_MAX {
             return;
         }
         if self.rng.percent(20) {
@@ -148,10 +233,10 @@ impl World {
     }
 
     /// What came of a client's command.
-    pub fn client_hears(&mut self, name: &str, wish: Wish, result: Result<&Reply, &ApiError>) {
+    fn client_hears(&mut self, name: &str, wish: Wish, reply: Option<&Reply>) {
         let Some(which) = self.names.iter().position(|known| known.name == name) else { return };
         self.names[which].is_busy = false;
-        let Ok(reply) = result else {
+        let Some(reply) = reply else {
             self.counts.note("commands given up");
             // Whether it took effect, or still will, is not known. A probe takes none.
             if !matches!(wish, Wish::Probe) {

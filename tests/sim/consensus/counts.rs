@@ -44,6 +44,8 @@ pub const EXPECTED: &[&str] = &[
     "leadership handed over",
     "founders followed",
     "torn tails or lost writes",
-    "entries told to who lacks them",
+    "images published ahead of the log",
+    "quorums described",
+    "voters added by request",
     "connections broken",
 ];

@@ -22,7 +22,7 @@ const TICK_US: u64 = 10_000;
 /// Between two looks at images and at who is connected.
 const LOOK_US: u64 = 100_000;
 const LATENCY_US: u64 = 2_000;
-const PORT: u16 = 9093;
+pub const PORT: u16 = 9093;
 
 /// Where a node listens for the others.
 pub fn host(node: i32) -> String {
@@ -78,15 +78,7 @@ pub struct Dials {
 /// The process of a node that takes part, with who it is.
 fn identity(node: &Node) -> Option<(&Process, Identity)> {
     let process = node.process.as_ref().filter(|process| !process.refused)?;
-    let cluster = process.machine.members().cluster;
-    let identity = Identity {
-        node_id: node.id,
-        cluster_id: (!cluster.is_nil()).then_some(cluster),
-        directory: process.me.directory,
-        incarnation: process.control.incarnation,
-        broker_epoch: process.control.life.epoch(),
-    };
-    Some((process, identity))
+    Some((process, process.endpoint.identity()))
 }
 
 fn reaches(net: &Net, a: usize, b: usize) -> bool {
@@ -193,7 +185,7 @@ impl Dials {
         else {
             return;
         };
-        let image = &process.app.image;
+        let image = &**process.image();
         let listed: Vec<Place> = listed.iter().map(|id| Place::of(*id, &host(*id), PORT)).collect();
         let places = plan::places(node.id, image, &listed, &[]);
         side.discovery.set_places(now_us / 1_000, places, &mut Vec::new());
@@ -201,7 +193,7 @@ impl Dials {
         let situation = Situation {
             me: node.id,
             image,
-            voters: &voters(process.machine.members()),
+            voters: &voters(process.consensus().members()),
             others: &none,
             leaders: &none,
             snapshots: &none,
@@ -307,7 +299,7 @@ impl Dials {
         let members: Vec<(&Process, Identity)> = nodes.iter().filter_map(identity).collect();
         let mut lacks = BTreeMap::new();
         for (process, me) in &members {
-            let known = process.machine.members();
+            let known = process.consensus().members();
             for (other, peer) in members.iter().filter(|(other, _)| other.me != process.me) {
                 let is_needed = [process.me, other.me].iter().any(|one| voters(known).contains(&one.node));
                 if !is_needed || !known.knows(process.me) || !known.knows(other.me) {

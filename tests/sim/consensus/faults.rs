@@ -31,7 +31,7 @@ impl World {
                 self.counts.note("slow disks");
             }
             52..58 => {
-                self.nodes[at].stalled_until_us = self.now_us + 500_000;
+                self.nodes[at].stalled_until_us = self.now_us + self.rng.pick(&[500_000, 1_200_000]);
                 self.counts.note("stalled disks");
             }
             58..62 => {
@@ -53,7 +53,8 @@ impl World {
     /// The broker of a node is to stop, as it should.
     fn stop_in_order(&mut self, at: usize) {
         let Some(process) = &mut self.nodes[at].process else { return };
-        process.control.stop();
+        let (node, now_ms) = process.input(self.now_us);
+        node.begin_shutdown(now_ms);
         self.act(at);
     }
 
@@ -140,14 +141,14 @@ impl World {
         let Some(process) = &node.process else { return };
         // One of when the node was the only voter would have nobody to ask, and go on by itself.
         let is_alone = |members: &Members| members.voting().eq([process.me]);
-        if node.disk.has_crashed() || process.refused || !process.machine.takes_part() {
+        if node.disk.has_crashed() || process.refused || !process.consensus().takes_part() {
             return;
         }
         let copy = node.disk.copy(rng);
         // The disk may not know yet of whom the node knows.
         let kept = raft_log::read(&copy).ok().and_then(|read| read.stored.snapshot().cloned());
-        if !is_alone(process.machine.members()) && !kept.is_some_and(|kept| is_alone(&kept.members)) {
-            node.copy = Some((copy, process.machine.count()));
+        if !is_alone(process.consensus().members()) && !kept.is_some_and(|kept| is_alone(&kept.members)) {
+            node.copy = Some((copy, process.consensus().count()));
         }
     }
 
@@ -156,9 +157,9 @@ impl World {
         // One that was told that it is the only voter would found a cluster of its own.
         let is_alone = self.style.voters == 1 || self.listed.len() == 1 && at == 0;
         let leader = self.leader().and_then(|leader| self.nodes[leader].process.as_ref());
-        let has_grown = leader.is_some_and(|leader| leader.machine.members().voters.len() >= 3);
+        let has_grown = leader.is_some_and(|leader| leader.consensus().members().voters.len() >= 3);
         let all_up =
-            self.nodes.iter().all(|node| node.process.as_ref().is_some_and(|p| p.machine.takes_part()));
+            self.nodes.iter().all(|node| node.process.as_ref().is_some_and(|p| p.consensus().takes_part()));
         let is_due = self.replaced.is_none() && self.wishes.is_empty() && all_up;
         is_due && !is_alone && (self.listed.len() > 1 || has_grown)
     }
@@ -175,7 +176,7 @@ impl World {
         let me = running(&mut self.nodes[at]).me;
         let count = self.nodes[at].copy.as_ref().map_or(0, |(_, count)| *count);
         // The copy's last word must be one that every voter has heard passed.
-        let known = |other: &super::node::Process| other.machine.remembers(me);
+        let known = |other: &super::node::Process| other.consensus().remembers(me);
         let mut others = self.nodes.iter().filter(|node| node.id != me.node && node.id < self.style.voters);
         let is_known = others.all(|node| node.process.as_ref().is_some_and(|process| known(process) > count));
         if !is_known {
@@ -199,7 +200,7 @@ impl World {
 
     /// Whether all but a newcomer take part, and nobody else is to change.
     fn may_lose_a_newcomer(&self, node: i32) -> bool {
-        let takes_part = |process: &super::node::Process| process.machine.takes_part();
+        let takes_part = |process: &super::node::Process| process.consensus().takes_part();
         let mut others = self.nodes.iter().filter(|other| other.id != node);
         let is_its = |wish: &Change| !matches!(wish, Change::Remove(_)) && wish.node() == node;
         self.nodes[node as usize].process.is_some()
@@ -231,7 +232,7 @@ impl World {
         let rng = self.rng.fork();
         let node = &mut self.nodes[at];
         (node.disk, node.copy) = (SimDisk::new(rng), None);
-        node.start_at_us = Some(self.now_us + 20_000);
+        node.start_at_us = Some(self.now_us + self.rng.pick(&[20_000, 200_000]));
         self.replaced = Some(at as i32);
         self.newcomer = self.replaced.filter(|node| !self.wishes.contains(&Change::Remove(*node)));
         self.counts.note("disks replaced");
@@ -246,8 +247,8 @@ impl World {
 
     fn hand_over(&mut self) {
         let Some(at) = self.leader() else { return };
-        let process = running(&mut self.nodes[at]);
-        if process.machine.transfer_leader(None, &mut process.out).is_ok() {
+        let (consensus, out) = running(&mut self.nodes[at]).endpoint.node.consensus_mut();
+        if consensus.transfer_leader(None, out).is_ok() {
             self.counts.note("leadership handed over");
         }
         self.act(at);
@@ -264,7 +265,8 @@ impl World {
                 && process.stopped_until_us <= self.now_us
                 && !cut
             {
-                process.machine.leader_process_gone(leader as i32, &mut process.out);
+                let (node, now_ms) = process.input(self.now_us);
+                node.on_process_gone(now_ms, leader as i32, None);
                 self.counts.note("elections by proof");
                 self.act(at);
             }
@@ -278,7 +280,7 @@ impl World {
         }
         let Some(process) = &self.nodes[at].process else { return };
         let me = process.me;
-        if !process.machine.members().knows(me) {
+        if !process.consensus().members().knows(me) {
             return;
         }
         self.wishes.push(Change::Remove(me.node));
@@ -299,7 +301,7 @@ impl World {
             if let Some(process) = &mut node.process {
                 process.stopped_until_us = 0;
                 // A clock that was set back stands still for a machine until it has caught up.
-                process.offset_ms += process.control.clock_ms.saturating_sub(process.clock_ms(self.now_us));
+                process.offset_ms += process.latest_ms.saturating_sub(process.clock_ms(self.now_us));
             } else {
                 node.start_at_us = Some(self.now_us + 1_000);
             }

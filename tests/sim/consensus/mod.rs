@@ -1,14 +1,12 @@
-//! The simulator of the control plane (consensus, the controller, brokers that register and live, and the metadata that
-//! they agree on): clusters of 1 to 100 nodes from a seed, over a network and disks that fail.
+//! The simulator of the control plane: clusters of 1 to 100 real `ControlNode`s from a seed, with the real Raft log files, over
+//! a network and disks that fail.
 //!
 //! `RINGLOG_SIM_SEEDS` says how many seeds to run, `RINGLOG_SIM_SEED` with which to start; with `RINGLOG_SIM_TRACE`
 //! set, everything that happens is printed.
 
-mod app;
 mod carried_over;
 mod check;
 mod client;
-mod control;
 mod counts;
 mod dials;
 mod faults;

@@ -1,31 +1,12 @@
 //! A network that loses, delays, doubles and reorders, and whose links break one way or both.
 
-use super::control::Word;
+use crate::control_host::Message;
 use crate::rng::Rng;
-use bytes::Bytes;
-use ringlog::machine::consensus::Peer;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What travels.
-#[derive(Clone)]
-pub enum Load {
-    /// A frame of consensus.
-    Frame(Bytes),
-    /// Something between the machines above it.
-    Word(Word),
-}
-
-/// Something that arrives.
-pub struct Arrival {
-    pub from: Peer,
-    pub to: Peer,
-    pub load: Load,
-}
-
-/// See the module's documentation.
 pub struct Net {
     rng: Rng,
-    under_way: BTreeMap<(u64, u64), Arrival>,
+    under_way: BTreeMap<(u64, u64), Message>,
     next: u64,
     /// When the last bulk frame of a link arrives.
     bulk_at: BTreeMap<(i32, i32), u64>,
@@ -54,18 +35,20 @@ impl Net {
     }
 
     /// Sends on the connection for bulk, on which nothing overtakes: it may be lost when the connection breaks.
-    pub fn send_bulk(&mut self, now_us: u64, from: Peer, to: Peer, frame: &Bytes) {
-        if self.is_cut(from.node, to.node) || self.rng.percent(self.loss_percent) {
+    pub fn send_bulk(&mut self, now_us: u64, message: Message) {
+        let (from, to) = (message.from.node_id, message.to);
+        if self.is_cut(from, to) || self.rng.percent(self.loss_percent) {
             return;
         }
-        let last = self.bulk_at.entry((from.node, to.node)).or_default();
+        let last = self.bulk_at.entry((from, to)).or_default();
         *last = (now_us + 100 + self.rng.below(self.delay_us)).max(*last + 1);
         self.next += 1;
-        self.under_way.insert((*last, self.next), Arrival { from, to, load: Load::Frame(frame.clone()) });
+        self.under_way.insert((*last, self.next), message);
     }
 
-    pub fn send(&mut self, now_us: u64, from: Peer, to: Peer, load: &Load) {
-        if self.is_cut(from.node, to.node) || self.rng.percent(self.loss_percent) {
+    pub fn send(&mut self, now_us: u64, message: Message) {
+        let (from, to) = (message.from.node_id, message.to);
+        if self.is_cut(from, to) || self.rng.percent(self.loss_percent) {
             return;
         }
         let times = 1 + u64::from(self.rng.percent(self.double_percent));
@@ -73,7 +56,7 @@ impl Net {
             let late = if self.rng.percent(self.late_percent) { 200_000 } else { 0 };
             let at = now_us + 100 + self.rng.below(self.delay_us) + self.rng.below(late + 1);
             self.next += 1;
-            self.under_way.insert((at, self.next), Arrival { from, to, load: load.clone() });
+            self.under_way.insert((at, self.next), message.clone());
         }
     }
 
@@ -82,13 +65,13 @@ impl Net {
         self.under_way.first_key_value().map(|((at, _), _)| *at)
     }
 
-    pub fn take(&mut self, now_us: u64) -> Option<Arrival> {
+    pub fn take(&mut self, now_us: u64) -> Option<Message> {
         let first = self.under_way.first_entry()?;
         if first.key().0 > now_us {
             return None;
         }
-        let arrival = first.remove();
-        (!self.is_cut(arrival.from.node, arrival.to.node)).then_some(arrival)
+        let message = first.remove();
+        (!self.is_cut(message.from.node_id, message.to)).then_some(message)
     }
 
     pub fn is_cut(&self, from: i32, to: i32) -> bool {

@@ -1,17 +1,20 @@
-//! A node: its disk, and the process that runs on it while it does. The process' shell is what a broker's is: it
-//! carries the machine's actions out, in order, over the real files.
+//! A node: its disk with the real Raft log files, and the process that runs on it.
 
-use super::app::App;
 use super::check::promises::Durable;
-use super::control::Control;
+use super::client::Purpose;
+use super::dials;
+use crate::control_host::{self, Endpoint};
 use crate::disk::SimDisk;
 use crate::rng::Rng;
 use ringlog::control::raft_log::{self, RaftLog};
+use ringlog::machine::config::QuorumConfig;
 use ringlog::machine::consensus::formation::{self, Answer, Folder, Verdict};
 use ringlog::machine::consensus::log::Stored;
 use ringlog::machine::consensus::{
-    Actions, Consensus, Journal, Level, Limits, Members, Peer, Persist, Profile, ReadId, Settings, Timing,
+    Consensus, Journal, Level, Limits, Members, Peer, Persist, Profile, SnapshotPoint, Timing,
 };
+use ringlog::machine::control::{Config, ControlNode, Token, founding_snapshot};
+use ringlog::machine::metadata::Image;
 use ringlog_storage::disk::{is_full, read_file, replace_file};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -49,53 +52,70 @@ const LIMITS: Limits = Limits {
     snapshot_bytes: 1 << 20,
 };
 
-/// What a read is for.
-#[derive(Clone, Copy, Debug)]
-pub enum Reading {
-    /// A client's, which must see the entry.
-    Client { before: u64 },
-    /// A broker that starts asks what is committed.
-    Life,
-    /// The controller asks whether it still is.
-    Confirm { number: u64 },
+/// Work that a real broker does on other threads.
+pub enum Job {
+    Recover,
+    Snapshot(SnapshotPoint, Arc<Image>),
+    /// A shard applies an image.
+    Apply(usize, Arc<Image>),
 }
 
 /// A process.
 pub struct Process {
     pub me: Peer,
-    pub machine: Consensus,
+    pub endpoint: Endpoint,
     pub log: RaftLog,
-    pub app: App,
     pub durable: Durable,
     pub writes: VecDeque<Persist>,
     /// When the disk has done the first so many of `writes`.
     pub disk_busy: Option<(u64, usize)>,
     pub is_full: bool,
-    pub control: Control,
-    pub reads: BTreeMap<ReadId, Reading>,
-    /// Reads that wait for this index to be applied.
-    pub ready: Vec<(u64, Reading)>,
-    pub out: Actions,
+    /// Jobs in progress, each with the time at which it ends.
+    pub jobs: Vec<(u64, Job)>,
+    /// The image that each shard has applied. Empty until the shards start.
+    pub shards: Vec<Arc<Image>>,
+    /// What clients and the operator are waiting for.
+    pub pending: BTreeMap<Token, Purpose>,
+    /// For each command that has its result: its sequence number, and whether the shards were running by then.
+    pub resolved: BTreeMap<Token, (u64, bool)>,
+    /// The role and the members, as of the node's last events.
+    pub is_leader: bool,
+    pub members: Members,
     pub refused: bool,
-    /// The folder was a member's when the process started.
-    pub was_member: bool,
     pub next_tick_us: u64,
     /// The process is stopped (SIGSTOP) until then.
     pub stopped_until_us: u64,
     /// Of the process' clock in parts per thousand of true time.
     pub rate: u64,
     pub offset_ms: u64,
-    /// Bytes of the log at which the next snapshot is due.
-    pub snapshot_after: u64,
+    /// The latest time that the clock has shown at a tick.
+    pub latest_ms: u64,
 }
 
 impl Process {
     pub fn clock_ms(&self, now_us: u64) -> u64 {
         now_us * self.rate / 1_000_000 + self.offset_ms
     }
+
+    /// The node and its clock, for an input.
+    pub fn input(&mut self, now_us: u64) -> (&mut ControlNode, u64) {
+        let now_ms = self.clock_ms(now_us);
+        (&mut self.endpoint.node, now_ms)
+    }
+
+    pub fn control(&self) -> &ControlNode {
+        &self.endpoint.node
+    }
+
+    pub fn consensus(&self) -> &Consensus {
+        self.control().consensus()
+    }
+
+    pub fn image(&self) -> &Arc<Image> {
+        self.control().image()
+    }
 }
 
-/// See the module's documentation.
 pub struct Node {
     pub id: i32,
     pub disk: SimDisk,
@@ -158,7 +178,7 @@ impl Node {
     /// What this node answers when it is asked what it is; nothing where it is down.
     pub fn answer(&self, listed: &BTreeSet<i32>) -> Option<Answer> {
         match &self.process {
-            Some(process) => Answer::of(process.machine.members()),
+            Some(process) => Answer::of(process.consensus().members()),
             None => {
                 self.start_at_us?;
                 let directory = Uuid::from_slice(&read_file(&self.disk, DIRECTORY).ok()?).ok()?;
@@ -189,10 +209,10 @@ impl Node {
             Verdict::Start => read.stored.clone(),
             Verdict::Found(voters) => {
                 let cluster = Uuid::from_u64_pair(around.rng.next(), 1);
-                Stored::founding(Members::founding(cluster, &voters), App::default().snapshot())
+                Stored::founding(Members::founding(cluster, &voters), founding_snapshot(cluster))
             }
             Verdict::Adopt { cluster, founders } => {
-                Stored::founding(Members::founding(cluster, &founders), App::default().snapshot())
+                Stored::founding(Members::founding(cluster, &founders), founding_snapshot(cluster))
             }
             Verdict::Join { .. } => read.stored.clone(),
             Verdict::Wait(_) => return Ok(Started::Later),
@@ -215,38 +235,44 @@ impl Node {
         let mut draws = around.rng.fork();
         let log = RaftLog::open(Arc::new(self.disk.clone()), read, &stored, Box::new(move || draws.next()))?;
         let durable = Durable { hard: stored.hard_state(), last: stored.last_index() };
-        let settings = Settings {
-            me,
-            incarnation: around.rng.next(),
+        let defaults = control_host::config(me, around.rng.between(1, 2) as usize);
+        let config = Config {
+            incarnation: Uuid::from_u64_pair(around.rng.next(), around.rng.next()),
             seed: around.rng.next(),
-            timing: timing(),
+            peer_address: Some((dials::host(me.node), dials::PORT)),
+            listed_voters: around.listed.clone(),
+            quorum: QuorumConfig {
+                timing: timing(),
+                snapshot_bytes: 4096 * around.rng.between(5, 60),
+                snapshot_interval_ms: around.rng.pick(&[None, Some(700)]),
+                ..defaults.quorum
+            },
             limits: LIMITS,
             journal: JOURNAL,
+            ..defaults
         };
         let (rate, offset_ms) = (around.rng.between(900, 1_100), around.rng.below(100_000));
-        let was_member = stored.snapshot().is_some();
-        let mut out = Vec::new();
         let clock_ms = around.now_us * rate / 1_000_000 + offset_ms;
-        let machine = Consensus::new(settings, stored, clock_ms, &mut out);
+        let endpoint = Endpoint::new(clock_ms, config, stored, log.bytes());
         Ok(Process {
             me,
-            machine,
-            app: App::default(),
+            members: endpoint.node.consensus().members().clone(),
+            endpoint,
             durable,
             writes: VecDeque::new(),
             disk_busy: None,
             is_full: false,
-            control: Control::new(me, self.runs, LIMITS.proposal_bytes, clock_ms, around.rng),
-            reads: BTreeMap::new(),
-            ready: Vec::new(),
-            out,
+            jobs: Vec::new(),
+            shards: Vec::new(),
+            pending: BTreeMap::new(),
+            resolved: BTreeMap::new(),
+            is_leader: false,
             refused: false,
-            was_member,
             stopped_until_us: 0,
             next_tick_us: around.now_us + around.rng.below(10_000),
             rate,
             offset_ms,
-            snapshot_after: log.bytes() + 4096 * around.rng.between(5, 60),
+            latest_ms: clock_ms,
             log,
         })
     }

@@ -1,12 +1,15 @@
-//! The operator, who changes the cluster's members.
+//! The operator, who wants certain members. Nodes join by themselves, and so take the place of their previous directory. The
+//! operator promotes learners through the admin API, and removes running members, which that API cannot do, through consensus.
 
+use super::client::Purpose;
 use super::node::Node;
 use super::world::{World, running};
-use ringlog::machine::consensus::membership::{Change, Refused, Step, WhenReplaced, wanted, when_replaced};
+use ringlog::machine::consensus::membership::{Change, Step};
 use ringlog::machine::consensus::{Peer, Refusal};
+use ringlog::machine::controller::{QuorumAsk, VoterChange};
 
 impl World {
-    /// Who was removed is wanted after all, on the folder that it runs on by now.
+    /// The removed node is wanted after all, with the directory that it has now.
     pub fn take_back(&mut self) {
         if let Some(peer) = self.returns.take() {
             let process = self.nodes[peer.node as usize].process.as_ref();
@@ -14,34 +17,21 @@ impl World {
         }
     }
 
-    /// Whether a node that was to be a member again is one, on the folder that it runs on.
+    /// Whether a node that was to be a member again is one, with the directory that it runs on.
     fn is_back(&self, wish: Change) -> bool {
         let (Change::Voter(peer) | Change::Learner(peer)) = wish else { return true };
         let process = self.nodes[peer.node as usize].process.as_ref();
         self.replaced != Some(peer.node)
             || process.is_some_and(|process| {
-                let machine = &process.machine;
+                let consensus = process.consensus();
                 !self.promises.is_restored(peer)
                     && process.me == peer
-                    && machine.takes_part()
-                    && machine.members().knows(peer)
+                    && consensus.takes_part()
+                    && consensus.members().knows(peer)
             })
     }
 
-    /// What is asked of the leader for a wish. A newcomer asks for itself, and remembers nothing but whether its folder was a
-    /// member's when it started.
-    fn asked(&self, leader: usize, wish: Change) -> Option<Change> {
-        let (Change::Voter(peer) | Change::Learner(peer)) = wish else { return Some(wish) };
-        if self.newcomer != Some(peer.node) {
-            return Some(wish);
-        }
-        let process = self.nodes[peer.node as usize].process.as_ref().filter(|process| process.me == peer)?;
-        let members = self.nodes[leader].process.as_ref()?.machine.members();
-        Some(wanted(members, peer, process.was_member))
-    }
-
-    /// The operator asks the leader for the next step of every wish.
-    /// A node whose folder is refused gets an empty disk, sooner or later.
+    /// Works on the first wish. A node whose directory was refused gets an empty disk, sooner or later.
     pub fn operator(&mut self) {
         let is_refused = |node: &Node| node.process.as_ref().is_some_and(|process| process.refused);
         if let Some(at) = self.nodes.iter().position(is_refused)
@@ -49,48 +39,56 @@ impl World {
         {
             self.wipe(at);
         }
-        let Some(at) = self.leader() else { return };
-        let Some(wish) = self.wishes.first().copied() else { return };
-        let Some(change) = self.asked(at, wish) else { return self.wishes.rotate_left(1) };
-        let process = running(&mut self.nodes[at]);
-        let answer = process.machine.change_surely(change, &mut process.out);
-        self.say(|| format!("operator at node {at}: {wish:?} as {change:?}: {answer:?}"));
-        match answer {
-            // A folder restored from a copy of before it joined is a member's, and not back.
-            Ok(Step::Done) if !self.is_back(wish) => self.wishes.rotate_left(1),
-            Ok(Step::Done) => {
-                self.wishes.remove(0);
-                if let Change::Voter(Peer { node, .. }) | Change::Learner(Peer { node, .. }) = wish
-                    && self.replaced == Some(node)
-                {
-                    self.replaced = None;
-                }
-                if matches!(wish, Change::Remove(_)) {
-                    self.take_back();
-                }
+        let (Some(at), Some(wish)) = (self.leader(), self.wishes.first().copied()) else { return };
+        let members = running(&mut self.nodes[at]).consensus().members();
+        let is_done = match wish {
+            Change::Voter(peer) | Change::Learner(peer) if !members.knows(peer) || members.is_joint() => {
+                false
             }
-            Ok(Step::AddLearner(_)) => self.counts.note("members added"),
-            Ok(Step::Promote(_)) => self.counts.note("voters promoted"),
-            Ok(Step::Demote(_)) => self.counts.note("voters removed"),
-            Ok(Step::WaitForVoters(_)) => {
-                self.counts.note("changes that waited for voters");
-                self.wishes.rotate_left(1);
+            Change::Voter(peer) if !members.is_voter(peer.node) => {
+                self.promote(peer);
+                false
             }
-            Ok(Step::Refuse(Refused::Replaced)) => {
-                let process = running(&mut self.nodes[wish.node() as usize]);
-                match when_replaced(process.control.life.epoch().is_some(), process.machine.takes_part()) {
-                    WhenReplaced::Wait => self.wishes.rotate_left(1),
-                    WhenReplaced::Rejoin => process.was_member = false,
-                    WhenReplaced::Exit => panic!("node {} is replaced while it runs", wish.node()),
-                }
-            }
-            Ok(Step::Refuse(why)) => panic!("the wish {wish:?} is refused: {why:?}"),
-            Ok(_) | Err(Refusal::NotLeader { .. } | Refusal::HandingOver | Refusal::Busy) => {
-                // Another wish may be nearer: a learner that is down catches up with nobody.
-                self.wishes.rotate_left(1);
-            }
-            Err(other) => panic!("the wish {wish:?}: {other:?}"),
+            // For anything but a removal this only confirms that the leader's members are current.
+            _ => self.step_towards(at, wish),
+        };
+        // A directory restored from a copy of before it joined is a member, but is not back.
+        if !is_done || !self.is_back(wish) {
+            // Another wish may be nearer: a learner that is down cannot catch up.
+            return self.wishes.rotate_left(1);
         }
+        self.wishes.remove(0);
+        if matches!(wish, Change::Remove(_)) {
+            self.take_back();
+        } else if self.replaced == Some(wish.node()) {
+            self.replaced = None;
+        }
+    }
+
+    /// Sends AddVoter to any node, unless one is in flight. A node that replaces a voter must get its vote without help.
+    fn promote(&mut self, peer: Peer) {
+        let mut processes = self.nodes.iter().filter_map(|node| node.process.as_ref());
+        let is_in_flight = processes.any(|it| it.pending.values().any(|it| matches!(it, Purpose::AddVoter)));
+        if self.newcomer != Some(peer.node) && !is_in_flight {
+            let at = self.rng.pick(&self.serving());
+            let request = QuorumAsk::Change { change: VoterChange::Add(peer), is_again: false };
+            self.request_quorum(at, request, Purpose::AddVoter);
+        }
+    }
+
+    /// Has the leader take the next step of a change. Returns whether the change is done.
+    fn step_towards(&mut self, at: usize, change: Change) -> bool {
+        let (consensus, out) = running(&mut self.nodes[at]).endpoint.node.consensus_mut();
+        let step = consensus.change_surely(change, out);
+        self.say(|| format!("operator at node {at}: {change:?}: {step:?}"));
         self.act(at);
+        match step {
+            Ok(Step::WaitForVoters(_)) => self.counts.note("changes that waited for voters"),
+            Ok(Step::Refuse(_)) | Err(Refusal::Size | Refusal::NoPart | Refusal::NoRoom) => {
+                panic!("{change:?} is refused: {step:?}")
+            }
+            _ => {}
+        }
+        step == Ok(Step::Done)
     }
 }

@@ -61,6 +61,8 @@ fn a_disk_is_lost_and_another_voter_to_go() {
     let [lost, other] = [1, 2].map(|after| (leader + after) % 3);
     world.remove_and_add(other);
     world.wipe(lost);
+    // The operator acts before the empty disk can ask to replace the lost one.
+    world.nodes[lost].start_at_us = Some(world.now_us + 200_000);
     assert!(become_well(&mut world), "the cluster stands still");
     assert!(world.counts.get("changes that waited for voters") > 0, "the operator is told");
     assert!(world.counts.get("voters removed") > 0);
@@ -81,7 +83,7 @@ fn a_copy_of_before_it_joined_comes_back() {
     let mut world = quiet(8, true);
     let is_outside = |node: &Node| {
         let process = node.process.as_ref();
-        process.is_some_and(|process| process.machine.members().directories.is_empty())
+        process.is_some_and(|process| process.consensus().members().directories.is_empty())
     };
     let deadline = world.now_us + CALM_US;
     assert!(world.until(deadline, |world| is_outside(&world.nodes[2])), "it starts outside");
@@ -115,7 +117,7 @@ fn a_voter_that_was_cut_off_comes_back() {
     let mut world = quiet(3, false);
     assert!(become_well(&mut world), "the cluster forms");
     let leader = world.leader().expect("it is well");
-    let term = |world: &World| world.nodes[leader].process.as_ref().map(|p| p.machine.role().term);
+    let term = |world: &World| world.nodes[leader].process.as_ref().map(|p| p.consensus().role().term);
     let before = term(&world);
     let alone = (leader + 1) % 3;
     for other in (0..3).filter(|other| *other != alone) {
@@ -143,7 +145,7 @@ fn led_anew_after_its_end(seed: u64, is_controller: bool) -> u64 {
     let leader = world.leader().expect("it is well");
     let gone = if is_controller { leader } else { (leader + 1) % 3 };
     let names = |world: &World| {
-        let images = world.nodes.iter().filter_map(|node| node.process.as_ref()).map(|p| &p.app.image);
+        let images = world.nodes.iter().filter_map(|node| node.process.as_ref()).map(|p| p.image());
         images.map(|image| image.load(gone as i32).leaders).sum::<u64>() > 0
     };
     // Where it alone was in sync nobody else can lead.
@@ -152,7 +154,7 @@ fn led_anew_after_its_end(seed: u64, is_controller: bool) -> u64 {
         partition.leader.is_none() && eligible.into_iter().any(|id| *id != gone as i32)
     };
     let is_leaderless = |world: &World| {
-        let images = world.nodes.iter().filter_map(|node| node.process.as_ref()).map(|p| &p.app.image);
+        let images = world.nodes.iter().filter_map(|node| node.process.as_ref()).map(|p| p.image());
         let mut partitions = images.flat_map(|image| image.topics()).flat_map(|topic| &topic.partitions);
         partitions.any(|partition| can_be_led(partition))
     };

@@ -1,61 +1,178 @@
-//! The shell of a process: the machine's actions are carried out in order, over the simulated disk and network.
+//! The shell of a simulated process: carries out the effects of its `ControlNode` over the simulated disk and network, and
+//! shows its events to the checkers.
 
-use super::app::App;
-use super::check::acknowledged::Acknowledged;
+use super::check::controllers::Controllers;
 use super::check::images::Images;
 use super::check::logs::Logs;
 use super::check::promises::Durable;
-use super::net::Load;
-use super::node::Reading;
+use super::node::Job;
 use super::world::{World, running};
+use crate::control_host::{Body, Message, Output, registration};
 use crate::disk::Survives;
 use crate::seeds::is_repeated;
-use ringlog::machine::consensus::{Action, Committed, Part, Role, Write};
-use ringlog::machine::metadata::{Batch, BrokerState, Record};
+use ringlog::machine::consensus::{Committed, Members, Part, Role};
+use ringlog::machine::control::{DiskState, Effect, Event, Exit, Sample, Usage, encode_snapshot};
+use ringlog::machine::metadata::{Batch, BrokerState, Image, Record, Reply};
+use std::sync::Arc;
 
 impl World {
-    /// Carries out what a node's machine asks for.
+    /// Carries out all effects of a node.
     pub fn act(&mut self, at: usize) {
         loop {
             let Some(process) = &mut self.nodes[at].process else { return };
-            let actions = std::mem::take(&mut process.out);
-            if actions.is_empty() && !self.act_control(at) {
-                let Some(process) = &self.nodes[at].process else { return };
-                if !is_repeated() {
-                    process.machine.check();
-                }
-                break;
+            match process.endpoint.poll(process.clock_ms(self.now_us)) {
+                Some(Output::Send(message)) => self.send(at, message),
+                Some(Output::Effect(effect)) => self.carry_out(at, effect),
+                None => break,
             }
-            for action in actions {
-                self.carry_out(at, action);
-            }
+        }
+        let process = running(&mut self.nodes[at]);
+        if let Some(term) = process.control().active_term() {
+            self.controllers.is_active(term, process.me);
+        }
+        if !is_repeated() {
+            process.control().check();
         }
         self.begin_write(at);
     }
 
-    fn carry_out(&mut self, at: usize, action: Action) {
+    /// Finishes the jobs that are due, and ticks the node.
+    pub fn tick(&mut self, at: usize) {
         let now = self.now_us;
+        let jobs = &mut running(&mut self.nodes[at]).jobs;
+        for (_, job) in jobs.extract_if(.., |(due_us, _)| *due_us <= now).collect::<Vec<_>>() {
+            self.finish(at, job);
+        }
+        let is_connected = |other: &i32| *other != at as i32 && self.reaches(at, *other);
+        let connected: Vec<i32> = (0..self.style.voters).filter(is_connected).collect();
         let process = running(&mut self.nodes[at]);
-        match action {
-            Action::Persist(write) => process.writes.push_back(write),
-            Action::SendBulk { to, frame } => {
-                let me = process.me;
+        let now_ms = process.clock_ms(now);
+        process.latest_ms = process.latest_ms.max(now_ms);
+        let sample = Sample {
+            wall_ms: now_ms as i64,
+            connected: &connected,
+            log_bytes: process.log.bytes(),
+            log_has_reserve: true,
+            disk: DiskState::default(),
+            usage: Usage::default(),
+        };
+        process.endpoint.node.tick(now_ms, &sample);
+        self.act(at);
+    }
+
+    fn reaches(&self, at: usize, other: i32) -> bool {
+        self.nodes[other as usize].process.is_some() && !self.net.is_cut(at as i32, other)
+    }
+
+    fn send(&mut self, at: usize, message: Message) {
+        let is_reachable = self.reaches(at, message.to);
+        let process = running(&mut self.nodes[at]);
+        match &message.body {
+            Body::Raft { frame, is_bulk: true, .. } => {
                 self.trace.note("bulk", "", (frame.len() as u64) << 8 | at as u64);
-                self.net.send_bulk(now, me, to, &frame);
+                return self.net.send_bulk(self.now_us, message);
             }
-            Action::Send { to, frame } => {
-                let (me, durable) = (process.me, process.durable);
-                let is_member = process.machine.members().knows(me);
-                self.promises.sends(me, is_member, &frame, &durable);
+            Body::Raft { frame, .. } => {
+                let is_member = process.consensus().members().knows(process.me);
+                self.promises.sends(process.me, is_member, frame, &process.durable);
                 self.trace.note("send", "", (frame.len() as u64) << 8 | at as u64);
-                self.net.send(now, me, to, &Load::Frame(frame));
             }
-            Action::Install(snapshot) => {
-                process.app = App::restore(snapshot.index, &snapshot.data);
-                self.images.holds(&mut process.app.image);
-                process.control.installed(snapshot.index);
-                process.machine.applied(snapshot.index, &mut process.out);
-                let is_leaders = snapshot.index > 1;
+            Body::Request { call, request } => {
+                if let Some(asked) = request.command() {
+                    Controllers::asks_another(&asked.command);
+                }
+                // The sender may know that it has no connection.
+                if !is_reachable && self.rng.percent(50) {
+                    let (node, now_ms) = process.input(self.now_us);
+                    return node.on_response(now_ms, *call, None);
+                }
+            }
+            Body::Response { .. } => {}
+        }
+        self.net.send(self.now_us, message);
+    }
+
+    fn carry_out(&mut self, at: usize, effect: Effect) {
+        let process = running(&mut self.nodes[at]);
+        match effect {
+            Effect::Persist(write) => process.writes.push_back(write),
+            Effect::EncodeSnapshot { point, image } => {
+                self.counts.note("snapshots taken");
+                self.begin(at, Job::Snapshot(point, image), &[0, 0, 10, 50]);
+            }
+            Effect::Recover(_) => self.begin(at, Job::Recover, &[0, 20, 200]),
+            Effect::StartShards(image) => {
+                process.shards = vec![Arc::default(); process.endpoint.config.shards];
+                self.publish(at, &image, &[0, 20, 200]);
+            }
+            Effect::PublishImage(image) => {
+                if image.offset() > process.image().offset() {
+                    self.counts.note("images published ahead of the log");
+                    self.images.holds(&image);
+                }
+                self.publish(at, &image, &[0, 0, 0, 0, 0, 10]);
+            }
+            Effect::Serving => self.counts.note("brokers taken into service"),
+            Effect::ShutdownComplete => {
+                self.counts.note("brokers stopped in order");
+                self.crash(at, Survives::Written);
+            }
+            Effect::Complete { token, result } => self.command_completed(at, token, result),
+            Effect::CompleteRead { token, is_current } => self.read_completed(at, token, is_current),
+            Effect::CompleteQuorum { token, result } => self.quorum_completed(at, token, result),
+            Effect::Event(event) => self.observe(at, event),
+            Effect::Exit(Exit::StaleDirectory(why)) => {
+                process.refused = true;
+                self.say(|| format!("node {at}: refused: {why:?}"));
+                self.counts.note("older copies refused");
+                assert_eq!(self.replaced, Some(at as i32), "only an older copy is refused: {why:?}");
+            }
+            Effect::Exit(why) => panic!("node {at} exits: {why:?}"),
+            Effect::UpdatePeers(_) | Effect::Reconfigure(_) => {}
+            other => unreachable!("the endpoint handles {other:?}"),
+        }
+    }
+
+    fn publish(&mut self, at: usize, image: &Arc<Image>, delays_ms: &[u64]) {
+        for shard in 0..running(&mut self.nodes[at]).shards.len() {
+            self.begin(at, Job::Apply(shard, Arc::clone(image)), delays_ms);
+        }
+    }
+
+    /// Begins a job that takes one of these times.
+    fn begin(&mut self, at: usize, job: Job, delays_ms: &[u64]) {
+        match self.rng.pick(delays_ms) {
+            0 => self.finish(at, job),
+            delay_ms => running(&mut self.nodes[at]).jobs.push((self.now_us + delay_ms * 1_000, job)),
+        }
+    }
+
+    fn finish(&mut self, at: usize, job: Job) {
+        let process = running(&mut self.nodes[at]);
+        let (now_ms, endpoint) = (process.clock_ms(self.now_us), &mut process.endpoint);
+        match job {
+            Job::Recover => endpoint.node.on_recovered(now_ms, registration(&endpoint.config)),
+            Job::Snapshot(point, image) => endpoint.node.on_snapshot(now_ms, point, encode_snapshot(&image)),
+            Job::Apply(shard, image) => {
+                assert!(image.offset() > process.shards[shard].offset(), "a shard gets ever newer images");
+                endpoint.node.on_shard_applied(now_ms, shard, image.offset());
+                process.shards[shard] = image;
+            }
+        }
+    }
+
+    fn observe(&mut self, at: usize, event: Event) {
+        let process = running(&mut self.nodes[at]);
+        match event {
+            Event::RoleChanged(role) => self.has_role(at, role),
+            Event::MembersChanged(members) => self.has_members(at, *members),
+            Event::Proposed(proposed) => {
+                self.trace.note("propose", "", proposed.map_or(0, |entry| entry.index) << 8 | at as u64);
+            }
+            Event::Applied(entries) => self.applied(at, &entries),
+            Event::Installed(index) => {
+                self.images.installs(process.image());
+                let is_leaders = index > 1;
                 self.counts.add("snapshots installed", u64::from(is_leaders));
                 if is_leaders && !self.is_calm && self.rng.percent(10) {
                     // The moment at which a hard state that was forgotten would show.
@@ -63,135 +180,85 @@ impl World {
                     self.nodes[at].disk.crash_in(Some(operations));
                 }
             }
-            Action::Apply(entries) => self.apply(at, &entries),
-            Action::TakeSnapshot => {
-                self.counts.note("snapshots asked for");
-                self.take_snapshot(at);
+            Event::SnapshotRequested => self.counts.note("snapshots asked for"),
+            Event::Resolved { token, sequence } => {
+                let sequence = sequence.expect("few commands are in flight");
+                process.resolved.insert(token, (sequence, !process.shards.is_empty()));
             }
-            Action::ReadReady { read, index } => {
-                if let Some(reading) = process.reads.remove(&read) {
-                    process.ready.push((index, reading));
-                }
-                self.answer_reads(at);
+            Event::Registered { sequence, epoch } => {
+                let incarnation = process.endpoint.config.incarnation;
+                self.acknowledged.command(
+                    process.me.node,
+                    incarnation,
+                    sequence,
+                    &Reply::Registered(Ok(epoch)),
+                );
+                self.counts.note("registrations");
             }
-            Action::ReadLost { read } => {
-                if let Some(Reading::Confirm { number }) = process.reads.remove(&read) {
-                    process.control.is_confirmed(number, false);
-                }
-                self.counts.note("reads lost");
-            }
-            Action::Role(role) => self.has_role(at, role),
-            Action::Members(members) => {
-                self.counts.add("joint configurations", u64::from(members.is_joint()));
-                self.say(|| format!("node {at}: {members:?}"));
-            }
-            Action::Refused(why) => {
-                process.refused = true;
-                self.say(|| format!("node {at}: refused: {why:?}"));
-                self.counts.note("older copies refused");
-                assert_eq!(self.replaced, Some(at as i32), "only an older copy is refused: {why:?}");
-            }
+            Event::InvalidRaftMessage(_) | Event::UnknownRequest { .. } => panic!("node {at}: {event:?}"),
+            event => self.say(|| format!("node {at}: {event:?}")),
         }
     }
 
-    /// Role, term or leader have changed.
     fn has_role(&mut self, at: usize, role: Role) {
         let process = running(&mut self.nodes[at]);
-        let me = process.me;
         self.trace.note("role", "", role.term << 8 | role.part as u64);
-        if role.part == Part::Leader {
-            Logs::leads(&process.machine, &self.history);
-            let is_new = self.elections.leads(role.term, me);
+        let was_leader = std::mem::replace(&mut process.is_leader, role.part == Part::Leader);
+        if process.is_leader {
+            Logs::leads(process.consensus(), &self.history);
+            let is_new = self.elections.leads(role.term, process.me);
             self.counts.add("elections won", u64::from(is_new));
         } else {
-            let led = process.control.controller.active_term().is_some();
-            self.counts.add("leaders that stepped down", u64::from(led));
+            self.counts.add("leaders that stepped down", u64::from(was_leader));
         }
-        process.control.has_role(role);
         self.say(|| format!("node {at}: {role:?}"));
     }
 
-    fn apply(&mut self, at: usize, entries: &[Committed]) {
+    fn has_members(&mut self, at: usize, members: Members) {
+        self.say(|| format!("node {at}: {members:?}"));
+        self.counts.add("joint configurations", u64::from(members.is_joint()));
+        let process = running(&mut self.nodes[at]);
+        let (before, after) = (std::mem::replace(&mut process.members, members), &process.members);
+        if process.is_leader {
+            self.counts
+                .add("members added", after.peers().filter(|peer| !before.knows(*peer)).count() as u64);
+            self.counts.add("voters promoted", after.voters.difference(&before.voters).count() as u64);
+            self.counts.add("voters removed", before.voters.difference(&after.voters).count() as u64);
+        }
+    }
+
+    fn applied(&mut self, at: usize, entries: &[Committed]) {
         for entry in entries {
-            let process = running(&mut self.nodes[at]);
-            let is_first = self.history.applies(entry.index, entry.term, &entry.data);
-            let batch = process.app.apply(entry.index, &entry.data);
-            if let Some(batch) = &batch {
-                self.images.holds(&mut process.app.image);
-                if is_first {
-                    self.acknowledged.takes_effect(batch, entry.index);
-                    Images::places(batch, &process.app.image);
-                    let fenced = |record: &&Record| matches!(record, Record::Broker(broker) if broker.state == BrokerState::Fenced);
-                    let number = batch.records.iter().filter(fenced).count();
-                    self.counts.add("brokers fenced", number as u64);
-                }
-            }
-            process.control.applied(entry.index, entry.term);
-            if let Some(batch) = batch.filter(|_| is_first) {
-                self.knows_of_itself(&batch);
-            }
             self.trace.note("apply", "", entry.index << 8 | at as u64);
+            if self.history.applies(entry.index, entry.term, &entry.data) && !entry.data.is_empty() {
+                let batch = self.images.applies(entry.index, &entry.data);
+                self.acknowledged.takes_effect(&batch, entry.index);
+                Images::places(&batch, self.images.latest());
+                self.check_broker_records(&batch);
+            }
         }
-        let process = running(&mut self.nodes[at]);
-        let last = entries.last().map_or(0, |entry| entry.index);
-        process.machine.applied(last, &mut process.out);
-        self.answer_reads(at);
-        self.bound_log(at);
-    }
-
-    /// Begins a node's log anew where its file has grown: behind a new snapshot, or the last one if that holds all.
-    pub fn bound_log(&mut self, at: usize) {
-        let process = running(&mut self.nodes[at]);
-        if process.is_full || process.log.bytes() <= process.snapshot_after {
-            return;
-        }
-        if process.machine.renew_log(&mut process.out) {
-            process.snapshot_after = u64::MAX;
-        } else {
-            self.take_snapshot(at);
+        if entries.iter().any(|entry| !entry.data.is_empty()) {
+            self.images.holds(running(&mut self.nodes[at]).image());
         }
     }
 
-    /// Who goes into service holds its own registration.
-    fn knows_of_itself(&self, batch: &Batch) {
+    /// A broker is unfenced only after all of its shards have applied its registration.
+    fn check_broker_records(&mut self, batch: &Batch) {
         for record in &batch.records {
             let Record::Broker(broker) = record else { continue };
+            self.counts.add("brokers fenced", u64::from(broker.state == BrokerState::Fenced));
             let process = self.nodes[broker.id as usize].process.as_ref();
-            let Some(process) = process.filter(|process| process.control.life.epoch() == Some(broker.epoch))
-            else {
+            let Some(process) = process.filter(|it| it.control().broker_epoch() == Some(broker.epoch)) else {
                 continue;
             };
-            let known = process.app.image.broker(broker.id).map(|known| known.epoch);
+            let knows =
+                |image: &Arc<Image>| image.broker(broker.id).is_some_and(|it| it.epoch == broker.epoch);
             assert!(
-                broker.state != BrokerState::Unfenced || known == Some(broker.epoch),
+                broker.state != BrokerState::Unfenced
+                    || process.shards.iter().chain([process.image()]).all(knows),
                 "node {} goes into service and knows nothing of its registration",
                 broker.id
             );
-        }
-    }
-
-    fn take_snapshot(&mut self, at: usize) {
-        let process = running(&mut self.nodes[at]);
-        if let Some(point) = process.machine.snapshot_point() {
-            assert_eq!(point.index, process.app.index);
-            process.machine.compact(point, process.app.snapshot(), &mut process.out);
-            process.snapshot_after = u64::MAX;
-            self.counts.note("snapshots taken");
-        }
-    }
-
-    fn answer_reads(&mut self, at: usize) {
-        let process = running(&mut self.nodes[at]);
-        let applied = process.app.index;
-        for (_, reading) in process.ready.extract_if(.., |(index, _)| *index <= applied) {
-            match reading {
-                Reading::Client { before } => {
-                    Acknowledged::read(before, &process.app);
-                    self.counts.note("reads answered");
-                }
-                Reading::Life => process.control.is_current(),
-                Reading::Confirm { number } => process.control.is_confirmed(number, true),
-            }
         }
     }
 
@@ -233,15 +300,12 @@ impl World {
             process.writes.pop_front();
             process.durable = Durable { hard: write.hard, last: write.last };
             self.promises.holds(process.me, write.hard);
-            if matches!(write.write, Write::Switch { .. }) {
-                process.snapshot_after = process.log.bytes() + 4096 * self.rng.between(5, 60);
-            }
         }
         let is_full = done < writes.len();
         assert!(!(is_full && is_calm), "there is room in calm times");
         if is_full != process.is_full {
             process.is_full = is_full;
-            process.machine.set_room(!is_full);
+            process.endpoint.node.set_log_full(is_full);
         }
         if is_full {
             self.counts.note("writes refused for want of room");
@@ -257,7 +321,9 @@ impl World {
         }
         let process = running(&mut self.nodes[at]);
         if let Some(last) = writes[..done].last() {
-            process.machine.persisted(last.number, &mut process.out);
+            let log_bytes = process.log.bytes();
+            let (node, now_ms) = process.input(now);
+            node.on_persisted(now_ms, last.number, log_bytes);
         }
         self.act(at);
     }
@@ -268,7 +334,13 @@ impl World {
         let lost = self.nodes[at].process.as_ref().is_some_and(|process| !process.writes.is_empty());
         self.counts.add("torn tails or lost writes", u64::from(lost));
         self.kill(at, survives);
-        self.connections_break(at);
+        // Some of the others notice that its connections have closed.
+        for process in self.nodes.iter_mut().filter_map(|node| node.process.as_mut()) {
+            if self.rng.percent(50) {
+                let (node, now_ms) = process.input(self.now_us);
+                node.on_disconnected(now_ms, at as i32);
+            }
+        }
         let after = self.rng.pick(&[10, 50, 300, 1_500]) * 1_000;
         self.nodes[at].start_at_us = Some(self.now_us + after);
     }

@@ -11,8 +11,9 @@ use super::check::promises::Promises;
 use super::client::Name;
 use super::counts::EXPECTED;
 use super::dials::Dials;
-use super::net::{Load, Net};
+use super::net::Net;
 use super::node::{Node, Process, Started, Surroundings, timing, traces};
+use crate::control_host::Body;
 use crate::counts::Counts;
 use crate::disk::Survives;
 use crate::rng::Rng;
@@ -21,7 +22,7 @@ use ringlog::machine::consensus::membership::Change;
 use ringlog::machine::consensus::mutant::{self, Mutant};
 use ringlog::machine::consensus::{Part, Peer};
 use ringlog::machine::controller::Stage;
-use ringlog::machine::metadata::BrokerState;
+use ringlog::machine::metadata::{BrokerState, Standing};
 use std::collections::BTreeSet;
 
 /// Time that the cluster has, after the last fault, to do all that it should.
@@ -106,6 +107,7 @@ pub struct World {
     /// The faults are over.
     pub is_calm: bool,
     pub next_id: u64,
+    pub last_token: u64,
     /// Topics that clients know of.
     pub names: Vec<Name>,
     /// A node whose disk was lost or refused, until it is a member again.
@@ -153,6 +155,7 @@ impl World {
             returns: None,
             is_calm: false,
             next_id: 1,
+            last_token: 0,
             names: Vec::new(),
             replaced: None,
             newcomer: None,
@@ -259,25 +262,25 @@ impl World {
     }
 
     fn deliver(&mut self) {
-        let Some(arrival) = self.net.take(self.now_us) else { return };
-        let at = arrival.to.node as usize;
+        let Some(mut message) = self.net.take(self.now_us) else { return };
+        let at = message.to as usize;
         let Some(process) = &mut self.nodes[at].process else { return };
-        if process.stopped_until_us > self.now_us {
+        if process.refused || process.stopped_until_us > self.now_us {
             return;
         }
-        // A connection is to a folder, as its handshake proved.
-        if process.refused || (process.me != arrival.to && !mutant::on(Mutant::WipedVotes)) {
-            return;
-        }
-        match arrival.load {
-            Load::Frame(frame) => {
-                let mut out = std::mem::take(&mut process.out);
-                process.machine.step(arrival.from, &frame, &mut out).expect("nodes send what nodes take");
-                process.out = out;
-                process.control.sessions.heard(process.control.clock_ms, arrival.from.node);
+        match &mut message.body {
+            // With this bug a connection is to a node, whatever directory it runs on.
+            Body::Raft { directory, .. } if mutant::on(Mutant::WipedVotes) => {
+                *directory = process.me.directory
             }
-            Load::Word(word) => self.hears(at, arrival.from.node, word),
+            Body::Request { request, .. } => {
+                let standing = request.command().map(|asked| process.image().standing(&asked.origin));
+                let is_known = matches!(standing, Some(Standing::Done(_)));
+                self.counts.add("commands asked again and answered from the image", u64::from(is_known));
+            }
+            _ => {}
         }
+        process.endpoint.receive(process.clock_ms(self.now_us), message);
         self.act(at);
     }
 
@@ -299,15 +302,8 @@ impl World {
                 self.read(at);
                 self.probe(at);
             }
-            let Some(process) = &mut self.nodes[at].process else { return };
-            if !process.refused {
-                let clock_ms = process.clock_ms(now);
-                let mut out = std::mem::take(&mut process.out);
-                process.machine.tick(clock_ms, &mut out);
-                process.out = out;
-                self.tick_control(at, clock_ms);
-                self.bound_log(at);
-                self.act(at);
+            if self.nodes[at].process.as_ref().is_some_and(|process| !process.refused) {
+                self.tick(at);
             }
         }
         if let Some(process) = &self.nodes[at].process
@@ -345,14 +341,14 @@ impl World {
                 return;
             }
         };
-        self.say(|| format!("node {at} starts, outside: {is_outside}, {:?}", process.machine.role()));
+        self.say(|| format!("node {at} starts, outside: {is_outside}, {:?}", process.consensus().role()));
         self.trace.note("start", "", at as u64);
         self.promises.starts(process.me, &process.durable);
         self.counts.add("restarts", u64::from(is_again));
         if is_outside {
             self.wish_for(process.me);
-        } else if self.nodes[at].runs == 1 && !is_again && process.machine.members().founders.len() > 1 {
-            let is_founder = process.machine.members().founders[0] == process.me;
+        } else if self.nodes[at].runs == 1 && !is_again && process.consensus().members().founders.len() > 1 {
+            let is_founder = process.consensus().members().founders[0] == process.me;
             self.counts.add("founders followed", u64::from(!is_founder));
         }
         let node = &mut self.nodes[at];
@@ -378,13 +374,13 @@ impl World {
         let node = &mut self.nodes[at];
         let Some(process) = node.process.take() else { return };
         node.disk.power_on(survives);
-        self.forget(process.control.purposes());
+        self.forget(process.pending.into_values());
     }
 
     /// Whether the node leads, in its own eyes.
     pub fn leads(&self, at: usize) -> bool {
         let process = self.nodes[at].process.as_ref();
-        process.is_some_and(|process| self.serves(process) && process.machine.role().part == Part::Leader)
+        process.is_some_and(|process| self.serves(process) && process.consensus().role().part == Part::Leader)
     }
 
     /// Whether clients get an answer from a process.
@@ -396,30 +392,15 @@ impl World {
     pub fn leader(&self) -> Option<usize> {
         (0..self.nodes.len())
             .filter(|at| self.leads(*at))
-            .max_by_key(|at| self.nodes[*at].process.as_ref().map(|process| process.machine.role().term))
+            .max_by_key(|at| self.nodes[*at].process.as_ref().map(|process| process.consensus().role().term))
     }
 
     fn check_logs(&mut self) {
         for node in &self.nodes {
             if let Some(process) = &node.process {
-                self.logs.check(&process.machine, process.durable.hard.term);
+                self.logs.check(process.consensus(), process.durable.hard.term);
             }
         }
-        self.learn();
-    }
-
-    /// One node after the other is told by the leader what it lacks, as one is whose disk hangs: that must be what it would
-    /// have come to by itself.
-    fn learn(&mut self) {
-        let at = (self.now_us / LOGS_US) as usize % self.nodes.len();
-        let told = self.leader().and_then(|leader| self.nodes[leader].process.as_ref());
-        let Some((teller, process)) = told.zip(self.nodes[at].process.as_ref()) else { return };
-        let mut app = process.app.clone();
-        for (index, data) in teller.machine.applied_after(app.index, 1 << 20) {
-            app.apply(index, &data);
-        }
-        self.counts.add("entries told to who lacks them", app.index - process.app.index);
-        self.images.holds(&mut app.image);
     }
 
     /// Whether all that should be is: one leader that all follow, every wish fulfilled, new commands acknowledged,
@@ -431,33 +412,39 @@ impl World {
     fn complaint(&self, acknowledged_before: usize) -> String {
         let Some(leader) = self.leader() else { return "no leader".to_owned() };
         if !self.wishes.is_empty() {
-            let leader =
-                self.nodes[leader].process.as_ref().map(|p| (p.me, p.machine.status(), p.machine.members()));
+            let leader = self.nodes[leader]
+                .process
+                .as_ref()
+                .map(|p| (p.me, p.consensus().status(), p.consensus().members()));
             return format!("wishes {:?} under {leader:?}", self.wishes);
         }
         if self.acknowledged.number() < acknowledged_before + 5 {
             return "no new commands are acknowledged".to_owned();
         }
         let Some(first) = &self.nodes[leader].process else { return "the leader is gone".to_owned() };
-        let role = first.machine.role();
-        let members = first.machine.members();
+        let role = first.consensus().role();
+        let members = first.consensus().members();
         if members.is_joint() || members.voters != (0..self.style.voters).collect() {
             return format!("the voters are {:?}", members.voters);
         }
         for node in &self.nodes {
             let Some(process) = &node.process else { return format!("node {} is down", node.id) };
-            let their = process.machine.role();
+            let their = process.consensus().role();
             if (their.term, their.leader) != (role.term, role.leader) {
                 return format!("node {} is at {their:?}, the leader at {role:?}", node.id);
             }
-            if process.app.index + 30 < first.app.index || !members.knows(process.me) {
-                let status = process.machine.status();
-                return format!("node {} lags: {status:?}; {:?}", node.id, first.machine.status());
+            if process.control().applied_index() + 30 < first.control().applied_index()
+                || !members.knows(process.me)
+            {
+                let status = process.consensus().status();
+                return format!("node {} lags: {status:?}; {:?}", node.id, first.consensus().status());
             }
-            let known = first.app.image.broker(node.id).map(|broker| (broker.state, Some(broker.epoch)));
-            let life = &process.control.life;
-            if life.stage() != Stage::Serving || known != Some((BrokerState::Unfenced, life.epoch())) {
-                return format!("broker {} is {:?} and known as {known:?}", node.id, life.stage());
+            let known = first.image().broker(node.id).map(|broker| (broker.state, Some(broker.epoch)));
+            let control = process.control();
+            if control.stage() != Stage::Serving
+                || known != Some((BrokerState::Unfenced, control.broker_epoch()))
+            {
+                return format!("broker {} is {:?} and known as {known:?}", node.id, control.stage());
             }
         }
         if self.dials.lacks_any() {
@@ -472,10 +459,9 @@ impl World {
         assert!(timing.check().is_ok());
         let leader = self.leader().expect("the cluster is well");
         let process = self.nodes[leader].process.as_ref().expect("it leads");
-        self.acknowledged.all_in(&process.app);
-        for node in &mut self.nodes {
-            let other = node.process.as_mut().expect("all are up");
-            self.images.holds(&mut other.app.image);
+        self.acknowledged.all_in(process.control().applied_index());
+        for node in &self.nodes {
+            self.images.holds(node.process.as_ref().expect("all are up").image());
         }
     }
 }

@@ -1,7 +1,6 @@
 //! Every command takes effect once at most; one that is acknowledged did, by that very answer, and stays; a read sees
 //! all that was acknowledged before it.
 
-use super::super::app::App;
 use bytes::Bytes;
 use ringlog::machine::metadata::{Batch, Origin, Record, Reply};
 use std::collections::BTreeMap;
@@ -41,8 +40,8 @@ impl Acknowledged {
         }
     }
 
-    /// A command that changes something was answered.
-    pub fn command(&mut self, node: i32, incarnation: Uuid, sequence: u64, reply: &Reply) {
+    /// A command that changes something was answered. Returns the index of its entry.
+    pub fn command(&mut self, node: i32, incarnation: Uuid, sequence: u64, reply: &Reply) -> u64 {
         self.number += 1;
         if let Reply::ProducerIds(Ok((first, count))) = reply {
             let before = self.blocks.range(..first + count).next_back();
@@ -62,6 +61,7 @@ impl Acknowledged {
             "command {sequence} of node {node} has another answer: {reply:?}"
         );
         self.newest = self.newest.max(*index);
+        *index
     }
 
     pub fn number(&self) -> usize {
@@ -73,17 +73,13 @@ impl Acknowledged {
         self.newest
     }
 
-    /// A read that began when entry `before` was the newest with an acknowledged command is answered from this state.
-    pub fn read(before: u64, app: &App) {
-        assert!(
-            app.index >= before,
-            "a read at entry {} misses the acknowledged command of entry {before}",
-            app.index
-        );
+    /// A read that began when entry `before` was the newest with an acknowledged command is answered at this index.
+    pub fn read(before: u64, index: u64) {
+        assert!(index >= before, "a read at entry {index} misses the acknowledged command of entry {before}");
     }
 
     /// At the end, everything is in the state.
-    pub fn all_in(&self, app: &App) {
-        assert!(app.index >= self.newest, "the acknowledged command of entry {} is lost", self.newest);
+    pub fn all_in(&self, index: u64) {
+        assert!(index >= self.newest, "the acknowledged command of entry {} is lost", self.newest);
     }
 }

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 pub struct Controllers(BTreeMap<u64, Peer>);
 
 impl Controllers {
-    /// A node's controller has decided something.
-    pub fn decides(&mut self, term: u64, who: Peer) {
+    /// A node is the active controller.
+    pub fn is_active(&mut self, term: u64, who: Peer) {
         let known = *self.0.entry(term).or_insert(who);
         assert_eq!(known, who, "two controllers decide in term {term}");
     }

@@ -2,28 +2,56 @@
 //! whichever node. And every new topic is spread evenly over the brokers in service.
 
 use crate::seeds::is_repeated;
+use bytes::Bytes;
 use ringlog::machine::metadata::{Batch, Image, Record, Topic};
 use std::collections::BTreeMap;
 
-/// Images as they were first seen, by offset. Copies share what does not change.
+/// The reference: one image that applies each entry once and is never restored from a snapshot.
 #[derive(Default)]
-pub struct Images(BTreeMap<i64, Image>);
+pub struct Images {
+    latest: Image,
+    /// Its earlier states, by offset. They share what does not change.
+    by_offset: BTreeMap<Option<i64>, Image>,
+}
 
 impl Images {
-    /// A node holds this image. It is given the equal one that is known already, so that the next comparison passes over
-    /// all that both share.
-    pub fn holds(&mut self, image: &mut Image) {
-        let Some(offset) = image.offset().filter(|_| !is_repeated()) else { return };
-        match self.0.get(&offset) {
-            Some(known) => {
-                assert!(known == image, "two images at offset {offset} differ");
-                *image = known.clone();
-            }
-            None => {
-                image.check();
-                self.0.insert(offset, image.clone());
-            }
+    /// An entry is applied for the first time on any node. Returns its batch.
+    pub fn applies(&mut self, index: u64, data: &Bytes) -> Batch {
+        let batch =
+            Batch { offset: index as i64, ..Batch::decode(data).expect("the controller proposes batches") };
+        self.latest.apply_batch(&batch);
+        self.remember();
+        batch
+    }
+
+    /// A node has installed a snapshot. The first one is the cluster's founding snapshot.
+    pub fn installs(&mut self, image: &Image) {
+        if self.latest.offset().is_none() {
+            self.latest = image.clone();
+            self.remember();
         }
+        self.holds(image);
+        image.check();
+    }
+
+    fn remember(&mut self) {
+        if !is_repeated() {
+            self.latest.check();
+            self.by_offset.insert(self.latest.offset(), self.latest.clone());
+        }
+    }
+
+    pub fn latest(&self) -> &Image {
+        &self.latest
+    }
+
+    /// A node holds this image.
+    pub fn holds(&self, image: &Image) {
+        let offset = image.offset();
+        assert!(
+            is_repeated() || self.by_offset.get(&offset) == Some(image),
+            "two images at {offset:?} differ"
+        );
     }
 
     /// A batch is applied for the first time; `after` holds it. Batches of several commands are passed over: what
