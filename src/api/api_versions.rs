@@ -7,7 +7,7 @@
 //! first one: without it, it shows "Unknown"; with it, it would offer what is not served here, such as quotas.
 
 use crate::api::View;
-use crate::api::table::APIS;
+use crate::api::table::{ApiId, ApiSpec, SPECS};
 use crate::api::wire::text;
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::features::FOUNDER_LEVEL;
@@ -25,7 +25,7 @@ pub fn reply(version: i16, request: &ApiVersionsRequest, view: View<'_>) -> ApiV
     if version >= 3 && !named {
         return ApiVersionsResponse::default().with_error_code(ErrorCode::INVALID_REQUEST.0);
     }
-    let response = ApiVersionsResponse::default().with_api_keys(APIS.iter().map(range).collect());
+    let response = ApiVersionsResponse::default().with_api_keys(SPECS.iter().map(range).collect());
     if version < 3 {
         return response;
     }
@@ -52,17 +52,13 @@ pub fn reply(version: i16, request: &ApiVersionsRequest, view: View<'_>) -> ApiV
 /// and the versions of ApiVersions alone (KIP-511).
 #[must_use]
 pub fn unsupported_version() -> ApiVersionsResponse {
-    let own = APIS.iter().filter(|api| api.kind == crate::api::table::Kind::ApiVersions);
     ApiVersionsResponse::default()
         .with_error_code(ErrorCode::UNSUPPORTED_VERSION.0)
-        .with_api_keys(own.map(range).collect())
+        .with_api_keys(vec![range(ApiId::ApiVersions.spec())])
 }
 
-fn range(api: &crate::api::table::Api) -> ApiVersion {
-    ApiVersion::default()
-        .with_api_key(api.key)
-        .with_min_version(api.advertised_min())
-        .with_max_version(api.max)
+fn range(api: &ApiSpec) -> ApiVersion {
+    ApiVersion::default().with_api_key(api.key).with_min_version(api.advertised_min).with_max_version(api.max)
 }
 
 /// Kafka's rule for the name and version of a client's software: letters, digits, dots and dashes, beginning and
@@ -91,7 +87,7 @@ mod tests {
         let fixture = Fixture::new();
         for version in 0..=4 {
             let response = reply(version, &request(), fixture.view());
-            assert_eq!((response.error_code, response.api_keys.len()), (0, APIS.len()));
+            assert_eq!((response.error_code, response.api_keys.len()), (0, SPECS.len()));
             let produce = &response.api_keys[0];
             assert_eq!((produce.api_key, produce.min_version, produce.max_version), (0, 0, 13));
             let join = response.api_keys.iter().find(|api| api.api_key == 11).unwrap();

@@ -17,11 +17,11 @@ use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 
 /// Kafka's numbers for what is coordinated.
-const GROUP: i8 = 0;
-const TRANSACTION: i8 = 1;
+pub(super) const GROUP: i8 = 0;
+pub(super) const TRANSACTION: i8 = 1;
 
 /// The first version that asks for several keys.
-const KEYS_SINCE: i16 = 4;
+pub(super) const KEYS_SINCE: i16 = 4;
 
 /// Where a coordinator is.
 struct Found {

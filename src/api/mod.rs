@@ -3,13 +3,16 @@
 //!
 //! Everything is pure. `plan` turns a decoded request into questions and commands and refuses what can be refused
 //! at once; `reply` turns the answers into the response of the version that was asked for. Between the two the
-//! handlers in `shard` wait. [`table`] lists every API that is served.
+//! handlers in `shard` wait. [`table`] lists every API that is served. `context`, `access` and `quota` hold what all
+//! APIs share: the sender of a request, its authorization and its throttle.
 
+pub(crate) mod access;
 pub mod add_raft_voter;
 pub mod alter_configs;
 pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
 pub mod api_versions;
+pub(crate) mod context;
 pub mod create_acls;
 pub mod create_partitions;
 pub mod create_topics;
@@ -45,6 +48,7 @@ pub mod offset_delete;
 pub mod offset_fetch;
 pub mod offset_for_leader_epoch;
 pub mod partitions;
+pub(crate) mod quota;
 pub mod remove_raft_voter;
 pub mod sync_group;
 pub mod table;

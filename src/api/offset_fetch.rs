@@ -17,7 +17,7 @@ use std::collections::{HashMap, HashSet};
 /// The first version with an error for the group as a whole.
 const GROUP_ERROR_SINCE: i16 = 2;
 /// The first version that asks for several groups.
-const GROUPS_SINCE: i16 = 8;
+pub(super) const GROUPS_SINCE: i16 = 8;
 
 /// The groups, each once, to be dealt out to their coordinators.
 #[must_use]

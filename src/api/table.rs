@@ -1,229 +1,255 @@
 //! The table of the APIs that Ringlog serves. ApiVersions, dispatch and the table in `docs/protocol.md` come from it.
+//!
+//! A row names the API's request and response types. It compiles only if the request type has an access rule.
 
+mod compat;
+
+pub use compat::{APIS, Api, Kind, find};
+
+use crate::api::access::{AccessRule, Permission};
 use crate::machine::connection::Access;
+use bytes::Bytes;
+use kafka_protocol::messages::*;
+use ringlog_net::fetch::{FetchRequest, FetchResponseWriter};
+use ringlog_net::produce::{ProduceRequest, ProduceResponseWriter};
 use std::fmt::Write;
 
-/// Names an API, so that dispatch is an exhaustive match.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[allow(missing_docs)]
-pub enum Kind {
-    Produce,
-    Fetch,
-    ListOffsets,
-    Metadata,
-    OffsetCommit,
-    OffsetFetch,
-    FindCoordinator,
-    JoinGroup,
-    Heartbeat,
-    LeaveGroup,
-    SyncGroup,
-    DescribeGroups,
-    ListGroups,
-    ApiVersions,
-    CreateTopics,
-    DeleteTopics,
-    DeleteRecords,
-    InitProducerId,
-    OffsetForLeaderEpoch,
-    DescribeAcls,
-    CreateAcls,
-    DeleteAcls,
-    DescribeConfigs,
-    AlterConfigs,
-    AlterReplicaLogDirs,
-    DescribeLogDirs,
-    CreatePartitions,
-    DeleteGroups,
-    ElectLeaders,
-    IncrementalAlterConfigs,
-    AlterPartitionReassignments,
-    ListPartitionReassignments,
-    OffsetDelete,
-    DescribeQuorum,
-    UpdateFeatures,
-    DescribeCluster,
-    DescribeProducers,
-    UnregisterBroker,
-    ListConfigResources,
-    DescribeTopicPartitions,
-    AddRaftVoter,
-    RemoveRaftVoter,
+/// The decoded request of a served API.
+pub(crate) trait ApiRequest: AccessRule {
+    /// The API's row.
+    const API: ApiId;
+    /// What the API's handler responds with.
+    type Response;
 }
 
-/// One API.
+/// One row of the table.
 #[derive(Clone, Copy, Debug)]
-pub struct Api {
-    /// Kafka's number of it.
+pub(crate) struct ApiSpec {
+    /// Kafka's API key.
     pub key: i16,
-    /// Kafka's name of it.
+    /// Kafka's name of the API.
     pub name: &'static str,
-    /// Which one it is, for dispatch.
-    pub kind: Kind,
-    /// The lowest version that is served.
+    /// The lowest served version.
     pub min: i16,
-    /// The highest version that is served.
+    /// The highest served version.
     pub max: i16,
+    /// The lowest version that ApiVersions lists.
+    pub advertised_min: i16,
     /// The highest version of Kafka 4.4.
     pub kafka_max: i16,
-    /// The first version in the flexible format (KIP-482); none if there is none yet.
+    /// The first version in the flexible format (KIP-482), if there is one.
     pub flexible_since: Option<i16>,
-    /// How it is kept in order.
-    pub access: Access,
-    /// What it is for.
+    /// Whether a request runs alone on its connection.
+    pub ordering: Access,
+    /// The permissions that a request can need. Empty for an API that is open to every client.
+    #[cfg_attr(not(test), expect(dead_code, reason = "tests audit the table with it"))]
+    pub permissions: &'static [Permission],
+    /// The description in `docs/protocol.md`.
     pub purpose: &'static str,
 }
 
-impl Api {
-    /// The lowest version that ApiVersions names. As Kafka does, Produce is advertised from version 0 though it is
-    /// served from 3: older librdkafka takes a broker without version 0 for one that knows no batches (KAFKA-18659).
-    #[must_use]
-    pub fn advertised_min(&self) -> i16 {
-        if self.kind == Kind::Produce { 0 } else { self.min }
+/// Starts a row with the versions of Kafka 4.4.
+const fn versions(min: i16, max: i16) -> ApiSpec {
+    ApiSpec {
+        key: -1,
+        name: "",
+        min,
+        max,
+        advertised_min: min,
+        kafka_max: max,
+        flexible_since: None,
+        ordering: Access::Shared,
+        permissions: &[],
+        purpose: "",
     }
+}
 
-    /// Whether a version is served.
-    #[must_use]
-    pub fn serves(&self, version: i16) -> bool {
+impl ApiSpec {
+    /// Whether `version` is served.
+    pub(crate) fn serves(&self, version: i16) -> bool {
         (self.min..=self.max).contains(&version)
     }
 
-    /// The highest version is `kafka_max` unless [`Api::until`] says otherwise.
-    const fn new(kind: Kind, key: i16, name: &'static str, min: i16, max: i16, flexible: i16) -> Api {
-        let flexible_since = Some(flexible);
-        Api { key, name, kind, min, max, kafka_max: max, flexible_since, access: Access::Shared, purpose: "" }
-    }
-
-    /// `kafka-protocol` ends here.
-    const fn until(mut self, max: i16) -> Api {
+    /// For an API whose later versions `kafka-protocol` does not have.
+    const fn served_up_to(self, max: i16) -> ApiSpec {
         assert!(max < self.kafka_max);
-        self.max = max;
-        self
+        ApiSpec { max, ..self }
     }
 
-    const fn never_flexible(mut self) -> Api {
-        self.flexible_since = None;
-        self
+    const fn advertised_from(self, advertised_min: i16) -> ApiSpec {
+        ApiSpec { advertised_min, ..self }
     }
 
-    const fn exclusive(mut self) -> Api {
-        self.access = Access::Exclusive;
-        self
+    const fn flexible_since(self, version: i16) -> ApiSpec {
+        ApiSpec { flexible_since: Some(version), ..self }
     }
 
-    const fn for_(mut self, purpose: &'static str) -> Api {
-        self.purpose = purpose;
-        self
+    /// For an API that changes what later requests on the connection must see.
+    const fn exclusive(self) -> ApiSpec {
+        ApiSpec { ordering: Access::Exclusive, ..self }
     }
 }
 
-/// Every API that is served, by ascending key. The versions are those of Kafka 4.4, as far as `kafka-protocol` has
-/// them.
-pub const APIS: &[Api] = &[
-    Api::new(Kind::Produce, 0, "Produce", 3, 13, 9).for_("append records"),
-    Api::new(Kind::Fetch, 1, "Fetch", 4, 18, 12).for_("read records, waiting for new ones"),
-    Api::new(Kind::ListOffsets, 2, "ListOffsets", 1, 11, 6)
-        .until(10)
-        .for_("first, last and timestamped offsets"),
-    Api::new(Kind::Metadata, 3, "Metadata", 0, 13, 9)
-        .exclusive()
-        .for_("brokers, topics and leaders; creates topics"),
-    Api::new(Kind::OffsetCommit, 8, "OffsetCommit", 2, 10, 8).until(9).for_("store a group's offsets"),
-    Api::new(Kind::OffsetFetch, 9, "OffsetFetch", 1, 10, 6).until(9).for_("read groups' offsets"),
-    Api::new(Kind::FindCoordinator, 10, "FindCoordinator", 0, 6, 3)
-        .exclusive()
-        .for_("which broker coordinates a group"),
-    Api::new(Kind::JoinGroup, 11, "JoinGroup", 0, 9, 6).for_("become a member of a group"),
-    Api::new(Kind::Heartbeat, 12, "Heartbeat", 0, 4, 4).for_("stay a member"),
-    Api::new(Kind::LeaveGroup, 13, "LeaveGroup", 0, 5, 4).for_("leave a group, or remove its members"),
-    Api::new(Kind::SyncGroup, 14, "SyncGroup", 0, 5, 4).for_("distribute partition assignments"),
-    Api::new(Kind::DescribeGroups, 15, "DescribeGroups", 0, 6, 5).for_("state and members of groups"),
-    Api::new(Kind::ListGroups, 16, "ListGroups", 0, 5, 3).for_("all groups, by state and type"),
-    Api::new(Kind::ApiVersions, 18, "ApiVersions", 0, 5, 3).until(4).for_("this table"),
-    Api::new(Kind::CreateTopics, 19, "CreateTopics", 2, 7, 5).exclusive().for_("create topics"),
-    Api::new(Kind::DeleteTopics, 20, "DeleteTopics", 1, 6, 4)
-        .exclusive()
-        .for_("delete topics, by name or id"),
-    Api::new(Kind::DeleteRecords, 21, "DeleteRecords", 0, 2, 2)
-        .exclusive()
-        .for_("delete records below an offset"),
-    Api::new(Kind::InitProducerId, 22, "InitProducerId", 0, 5, 2).for_("an id for an idempotent producer"),
-    Api::new(Kind::OffsetForLeaderEpoch, 23, "OffsetForLeaderEpoch", 2, 4, 4)
-        .for_("where a leader epoch ends"),
-    Api::new(Kind::DescribeAcls, 29, "DescribeAcls", 1, 3, 2).for_("list ACLs: SECURITY_DISABLED"),
-    Api::new(Kind::CreateAcls, 30, "CreateAcls", 1, 3, 2).for_("create ACLs: SECURITY_DISABLED"),
-    Api::new(Kind::DeleteAcls, 31, "DeleteAcls", 1, 3, 2).for_("delete ACLs: SECURITY_DISABLED"),
-    Api::new(Kind::DescribeConfigs, 32, "DescribeConfigs", 1, 4, 4).for_("settings of topics and brokers"),
-    Api::new(Kind::AlterConfigs, 33, "AlterConfigs", 0, 2, 2).exclusive().for_("replace settings"),
-    Api::new(Kind::AlterReplicaLogDirs, 34, "AlterReplicaLogDirs", 1, 2, 2)
-        .for_("move replicas between log directories (a broker has only one)"),
-    Api::new(Kind::DescribeLogDirs, 35, "DescribeLogDirs", 1, 5, 2)
-        .until(4)
-        .for_("log directory and partition sizes"),
-    Api::new(Kind::CreatePartitions, 37, "CreatePartitions", 0, 3, 2)
-        .exclusive()
-        .for_("give topics more partitions"),
-    Api::new(Kind::DeleteGroups, 42, "DeleteGroups", 0, 3, 2).until(2).for_("delete empty groups"),
-    Api::new(Kind::ElectLeaders, 43, "ElectLeaders", 0, 2, 2).exclusive().for_("elect partitions' leaders"),
-    Api::new(Kind::IncrementalAlterConfigs, 44, "IncrementalAlterConfigs", 0, 1, 1)
-        .exclusive()
-        .for_("change single settings"),
-    Api::new(Kind::AlterPartitionReassignments, 45, "AlterPartitionReassignments", 0, 1, 0)
-        .exclusive()
-        .for_("move partitions, and change how many replicas they have"),
-    Api::new(Kind::ListPartitionReassignments, 46, "ListPartitionReassignments", 0, 0, 0)
-        .for_("partitions that are being moved"),
-    Api::new(Kind::OffsetDelete, 47, "OffsetDelete", 0, 0, 0)
-        .never_flexible()
-        .for_("delete a group's offsets"),
-    Api::new(Kind::DescribeQuorum, 55, "DescribeQuorum", 0, 2, 0)
-        .for_("the metadata log's leader and voters"),
-    Api::new(Kind::UpdateFeatures, 57, "UpdateFeatures", 0, 2, 0)
-        .exclusive()
-        .for_("change cluster feature levels"),
-    Api::new(Kind::DescribeCluster, 60, "DescribeCluster", 0, 2, 0).for_("brokers and cluster id"),
-    Api::new(Kind::DescribeProducers, 61, "DescribeProducers", 0, 0, 0)
-        .for_("idempotent producers of partitions"),
-    Api::new(Kind::UnregisterBroker, 64, "UnregisterBroker", 0, 0, 0)
-        .exclusive()
-        .for_("remove a broker's registration"),
-    Api::new(Kind::ListConfigResources, 74, "ListConfigResources", 0, 1, 0)
-        .for_("list configurable resources"),
-    Api::new(Kind::DescribeTopicPartitions, 75, "DescribeTopicPartitions", 0, 0, 0)
-        .for_("topics and partitions, page by page"),
-    Api::new(Kind::AddRaftVoter, 80, "AddRaftVoter", 0, 1, 0)
-        .until(0)
-        .for_("make a learner of the metadata log a voter"),
-    Api::new(Kind::RemoveRaftVoter, 81, "RemoveRaftVoter", 0, 0, 0).for_("make a voter a learner"),
-];
+/// Defines [`ApiId`], [`SPECS`] and each [`ApiRequest`] from rows of the form
+/// `key Name(Request => Response): versions, purpose;`.
+macro_rules! apis {
+    ($($key:literal $name:ident($request:ty => $response:ty): $versions:expr, $purpose:literal;)*) => {
+        /// Names a served API. The discriminant is its slot: its index in [`SPECS`].
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub(crate) enum ApiId {
+            $($name,)*
+        }
 
-/// The API with this key, if it is served.
-#[must_use]
-pub fn find(key: i16) -> Option<&'static Api> {
-    slot_of(key).map(|slot| &APIS[slot])
+        impl ApiId {
+            /// The API with this key, if it is served.
+            pub(crate) fn from_key(key: i16) -> Option<ApiId> {
+                match key {
+                    $($key => Some(ApiId::$name),)*
+                    _ => None,
+                }
+            }
+
+            /// The API's row.
+            pub(crate) const fn spec(self) -> &'static ApiSpec {
+                &SPECS[self as usize]
+            }
+        }
+
+        /// Every served API.
+        pub(crate) const SPECS: &[ApiSpec] = &[$(ApiSpec {
+            key: $key,
+            name: stringify!($name),
+            permissions: <$request as AccessRule>::PERMISSIONS,
+            purpose: $purpose,
+            ..$versions
+        },)*];
+
+        $(impl ApiRequest for $request {
+            const API: ApiId = ApiId::$name;
+            type Response = $response;
+        })*
+    };
 }
 
-/// The place of the API with this key in the table, if it is served.
+// Add new rows at the end, whatever their key, so that the slots of `APIS` stay.
+// Produce and Fetch use the codecs of `ringlog_net`, which borrow the request and write the response in place.
+apis! {
+    // As in Kafka: older librdkafka takes a broker without version 0 for one without batches (KAFKA-18659).
+    0 Produce(ProduceRequest<'_> => ProduceResponseWriter<'static>):
+        versions(3, 13).advertised_from(0).flexible_since(9), "append records";
+    1 Fetch(FetchRequest<'_> => FetchResponseWriter<Bytes>):
+        versions(4, 18).flexible_since(12), "read records, waiting for new ones";
+    2 ListOffsets(ListOffsetsRequest => ListOffsetsResponse):
+        versions(1, 11).flexible_since(6).served_up_to(10), "first, last and timestamped offsets";
+    3 Metadata(MetadataRequest => MetadataResponse):
+        versions(0, 13).flexible_since(9).exclusive(), "brokers, topics and leaders; creates topics";
+    8 OffsetCommit(OffsetCommitRequest => OffsetCommitResponse):
+        versions(2, 10).flexible_since(8).served_up_to(9), "store a group's offsets";
+    9 OffsetFetch(OffsetFetchRequest => OffsetFetchResponse):
+        versions(1, 10).flexible_since(6).served_up_to(9), "read groups' offsets";
+    10 FindCoordinator(FindCoordinatorRequest => FindCoordinatorResponse):
+        versions(0, 6).flexible_since(3).exclusive(), "which broker coordinates a group";
+    11 JoinGroup(JoinGroupRequest => JoinGroupResponse):
+        versions(0, 9).flexible_since(6), "become a member of a group";
+    12 Heartbeat(HeartbeatRequest => HeartbeatResponse):
+        versions(0, 4).flexible_since(4), "stay a member";
+    13 LeaveGroup(LeaveGroupRequest => LeaveGroupResponse):
+        versions(0, 5).flexible_since(4), "leave a group, or remove its members";
+    14 SyncGroup(SyncGroupRequest => SyncGroupResponse):
+        versions(0, 5).flexible_since(4), "distribute partition assignments";
+    15 DescribeGroups(DescribeGroupsRequest => DescribeGroupsResponse):
+        versions(0, 6).flexible_since(5), "state and members of groups";
+    16 ListGroups(ListGroupsRequest => ListGroupsResponse):
+        versions(0, 5).flexible_since(3), "all groups, by state and type";
+    18 ApiVersions(ApiVersionsRequest => ApiVersionsResponse):
+        versions(0, 5).flexible_since(3).served_up_to(4), "this table";
+    19 CreateTopics(CreateTopicsRequest => CreateTopicsResponse):
+        versions(2, 7).flexible_since(5).exclusive(), "create topics";
+    20 DeleteTopics(DeleteTopicsRequest => DeleteTopicsResponse):
+        versions(1, 6).flexible_since(4).exclusive(), "delete topics, by name or id";
+    21 DeleteRecords(DeleteRecordsRequest => DeleteRecordsResponse):
+        versions(0, 2).flexible_since(2).exclusive(), "delete records below an offset";
+    22 InitProducerId(InitProducerIdRequest => InitProducerIdResponse):
+        versions(0, 5).flexible_since(2), "an id for an idempotent producer";
+    23 OffsetForLeaderEpoch(OffsetForLeaderEpochRequest => OffsetForLeaderEpochResponse):
+        versions(2, 4).flexible_since(4), "where a leader epoch ends";
+    29 DescribeAcls(DescribeAclsRequest => DescribeAclsResponse):
+        versions(1, 3).flexible_since(2), "list ACLs: SECURITY_DISABLED";
+    30 CreateAcls(CreateAclsRequest => CreateAclsResponse):
+        versions(1, 3).flexible_since(2), "create ACLs: SECURITY_DISABLED";
+    31 DeleteAcls(DeleteAclsRequest => DeleteAclsResponse):
+        versions(1, 3).flexible_since(2), "delete ACLs: SECURITY_DISABLED";
+    32 DescribeConfigs(DescribeConfigsRequest => DescribeConfigsResponse):
+        versions(1, 4).flexible_since(4), "settings of topics and brokers";
+    33 AlterConfigs(AlterConfigsRequest => AlterConfigsResponse):
+        versions(0, 2).flexible_since(2).exclusive(), "replace settings";
+    34 AlterReplicaLogDirs(AlterReplicaLogDirsRequest => AlterReplicaLogDirsResponse):
+        versions(1, 2).flexible_since(2), "move replicas between log directories (a broker has only one)";
+    35 DescribeLogDirs(DescribeLogDirsRequest => DescribeLogDirsResponse):
+        versions(1, 5).flexible_since(2).served_up_to(4), "log directory and partition sizes";
+    37 CreatePartitions(CreatePartitionsRequest => CreatePartitionsResponse):
+        versions(0, 3).flexible_since(2).exclusive(), "give topics more partitions";
+    42 DeleteGroups(DeleteGroupsRequest => DeleteGroupsResponse):
+        versions(0, 3).flexible_since(2).served_up_to(2), "delete empty groups";
+    43 ElectLeaders(ElectLeadersRequest => ElectLeadersResponse):
+        versions(0, 2).flexible_since(2).exclusive(), "elect partitions' leaders";
+    44 IncrementalAlterConfigs(IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse):
+        versions(0, 1).flexible_since(1).exclusive(), "change single settings";
+    45 AlterPartitionReassignments(AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse):
+        versions(0, 1).flexible_since(0).exclusive(),
+        "move partitions, and change how many replicas they have";
+    46 ListPartitionReassignments(ListPartitionReassignmentsRequest => ListPartitionReassignmentsResponse):
+        versions(0, 0).flexible_since(0), "partitions that are being moved";
+    47 OffsetDelete(OffsetDeleteRequest => OffsetDeleteResponse):
+        versions(0, 0), "delete a group's offsets";
+    55 DescribeQuorum(DescribeQuorumRequest => DescribeQuorumResponse):
+        versions(0, 2).flexible_since(0), "the metadata log's leader and voters";
+    57 UpdateFeatures(UpdateFeaturesRequest => UpdateFeaturesResponse):
+        versions(0, 2).flexible_since(0).exclusive(), "change cluster feature levels";
+    60 DescribeCluster(DescribeClusterRequest => DescribeClusterResponse):
+        versions(0, 2).flexible_since(0), "brokers and cluster id";
+    61 DescribeProducers(DescribeProducersRequest => DescribeProducersResponse):
+        versions(0, 0).flexible_since(0), "idempotent producers of partitions";
+    64 UnregisterBroker(UnregisterBrokerRequest => UnregisterBrokerResponse):
+        versions(0, 0).flexible_since(0).exclusive(), "remove a broker's registration";
+    74 ListConfigResources(ListConfigResourcesRequest => ListConfigResourcesResponse):
+        versions(0, 1).flexible_since(0), "list configurable resources";
+    75 DescribeTopicPartitions(DescribeTopicPartitionsRequest => DescribeTopicPartitionsResponse):
+        versions(0, 0).flexible_since(0), "topics and partitions, page by page";
+    80 AddRaftVoter(AddRaftVoterRequest => AddRaftVoterResponse):
+        versions(0, 1).flexible_since(0).served_up_to(0), "make a learner of the metadata log a voter";
+    81 RemoveRaftVoter(RemoveRaftVoterRequest => RemoveRaftVoterResponse):
+        versions(0, 0).flexible_since(0), "make a voter a learner";
+}
+
+/// The slot of the API with this key, if it is served.
 #[must_use]
 pub fn slot_of(key: i16) -> Option<usize> {
-    APIS.binary_search_by_key(&key, |api| api.key).ok()
+    ApiId::from_key(key).map(|api| api as usize)
 }
 
-/// What is not asked for by a client and is timed all the same, behind the APIs.
-const INNER_WORK: [&str; 4] = ["(replica)", "(metadata)", "(raft)", "(failover)"];
-/// The place of records that another broker's leader sends.
-pub const REPLICA_SLOT: usize = APIS.len();
-/// The place of changes of the metadata that clients of this broker ask for.
-pub const METADATA_SLOT: usize = APIS.len() + 1;
-/// The place of entries of the metadata log that this broker proposes as the controller.
-pub const RAFT_SLOT: usize = APIS.len() + 2;
-/// The place of brokers that this one, as the controller, takes out of service because they are not heard of.
-pub const FAILOVER_SLOT: usize = APIS.len() + 3;
+/// Work that is timed like a request although no client sends it. Its slots follow those of the APIs.
+const INTERNAL_WORK: [&str; 4] = ["(replica)", "(metadata)", "(raft)", "(failover)"];
+/// The slot of records that a leader sends to this broker.
+pub const REPLICA_SLOT: usize = SPECS.len();
+/// The slot of metadata changes that this broker's clients request.
+pub const METADATA_SLOT: usize = SPECS.len() + 1;
+/// The slot of metadata log entries that this broker proposes as the controller.
+pub const RAFT_SLOT: usize = SPECS.len() + 2;
+/// The slot of failovers: this broker, as the controller, fences a broker whose heartbeats have stopped.
+pub const FAILOVER_SLOT: usize = SPECS.len() + 3;
 
-/// The name of what has this place in the table.
+/// The name of the API or the internal work in this slot.
 #[must_use]
 pub fn slot_name(slot: usize) -> &'static str {
-    APIS.get(slot).map_or_else(|| INNER_WORK[slot - APIS.len()], |api| api.name)
+    SPECS.get(slot).map_or_else(|| INTERNAL_WORK[slot - SPECS.len()], |api| api.name)
+}
+
+/// The rows by ascending key.
+fn by_key() -> Vec<&'static ApiSpec> {
+    let mut apis: Vec<_> = SPECS.iter().collect();
+    apis.sort_by_key(|api| api.key);
+    apis
 }
 
 /// The table as `docs/protocol.md` shows it.
@@ -232,11 +258,11 @@ pub fn markdown() -> String {
     let mut text = String::from(
         "| Key | API | Versions | Kafka 4.4 | Flexible from | For |\n| --- | --- | --- | --- | --- | --- |\n",
     );
-    for api in APIS {
-        let versions = if api.advertised_min() == api.min {
+    for api in by_key() {
+        let versions = if api.advertised_min == api.min {
             format!("{}–{}", api.min, api.max)
         } else {
-            format!("{}–{} (advertised from {})", api.min, api.max, api.advertised_min())
+            format!("{}–{} (advertised from {})", api.min, api.max, api.advertised_min)
         };
         let kafka =
             if api.kafka_max == api.max { "same".to_owned() } else { format!("–{}", api.kafka_max) };
@@ -255,14 +281,13 @@ pub fn markdown() -> String {
 mod tests {
     use super::*;
     use ringlog_net::guard;
-    use std::collections::BTreeSet;
 
     #[test]
     fn the_guard_serves_the_same() {
-        let here: Vec<_> = APIS.iter().map(|api| (api.key, api.name, api.min, api.max)).collect();
+        let here: Vec<_> = by_key().iter().map(|api| (api.key, api.name, api.min, api.max)).collect();
         let there: Vec<_> = guard::served().map(|api| (api.key, api.name, api.min, api.max)).collect();
         assert_eq!(here, there);
-        for api in APIS {
+        for api in SPECS {
             for version in api.min..=api.max {
                 let flexible = api.flexible_since.is_some_and(|since| version >= since);
                 assert_eq!(guard::is_flexible(api.key, version), flexible, "{} {version}", api.name);
@@ -271,19 +296,16 @@ mod tests {
     }
 
     #[test]
-    fn keys_ascend_and_kinds_differ() {
-        assert!(APIS.windows(2).all(|pair| pair[0].key < pair[1].key));
-        let kinds: BTreeSet<String> = APIS.iter().map(|api| format!("{:?}", api.kind)).collect();
-        let names: BTreeSet<String> = APIS.iter().map(|api| api.name.to_owned()).collect();
-        assert_eq!(kinds, names, "a kind is the API's name");
-        assert_eq!(find(18).unwrap().kind, Kind::ApiVersions);
-        assert!(find(4).is_none() && find(17).is_none() && find(-1).is_none());
+    fn every_api_declares_an_access_rule() {
+        let open: Vec<&str> =
+            SPECS.iter().filter(|api| api.permissions.is_empty()).map(|api| api.name).collect();
+        assert_eq!(open, ["ApiVersions", "DescribeCluster"], "only these need no permission in Kafka");
     }
 
     #[test]
     fn what_changes_metadata_is_exclusive() {
         let exclusive: Vec<i16> =
-            APIS.iter().filter(|api| api.access == Access::Exclusive).map(|api| api.key).collect();
+            by_key().iter().filter(|api| api.ordering == Access::Exclusive).map(|api| api.key).collect();
         assert_eq!(exclusive, [3, 10, 19, 20, 21, 33, 37, 43, 44, 45, 57, 64]);
     }
 

@@ -2,7 +2,7 @@
 //! the same bytes. So nothing is set that the version cannot say, apart from what Kafka's schemas call ignorable.
 
 use crate::api::fixture::Fixture;
-use crate::api::table::{APIS, Kind};
+use crate::api::table::{ApiId, SPECS};
 use crate::api::wire::{group_id, text, topic_name};
 use crate::api::*;
 use crate::machine::controller::{LogFigures, MemberFigures, QuorumReplica, QuorumState};
@@ -22,11 +22,11 @@ use uuid::Uuid;
 struct Tried(BTreeSet<i16>);
 
 impl Tried {
-    fn every_version<T>(&mut self, kind: Kind, build: impl Fn(i16) -> T)
+    fn every_version<T>(&mut self, api: ApiId, build: impl Fn(i16) -> T)
     where
         T: Encodable + Decodable + HeaderVersion,
     {
-        let api = APIS.iter().find(|api| api.kind == kind).unwrap();
+        let api = api.spec();
         for version in api.min..=api.max {
             let answer = build(version);
             let frame = response::encode(version, 7, &answer)
@@ -56,8 +56,8 @@ fn every_version_of_every_response_encodes() {
     quorum_apis(&mut tried);
     config_apis(&mut tried);
     acl_apis(&mut tried);
-    let hot = |kind| matches!(kind, Kind::Produce | Kind::Fetch);
-    let all = APIS.iter().filter(|api| !hot(api.kind)).map(|api| api.key).collect();
+    let hot = |key| matches!(ApiId::from_key(key), Some(ApiId::Produce | ApiId::Fetch));
+    let all = SPECS.iter().filter(|api| !hot(api.key)).map(|api| api.key).collect();
     assert_eq!(tried.0, all, "every API with a handler is tried");
 }
 
@@ -66,8 +66,8 @@ fn metadata_apis(tried: &mut Tried) {
     let named = m::ApiVersionsRequest::default()
         .with_client_software_name(text("a"))
         .with_client_software_version(text("1"));
-    tried.every_version(Kind::ApiVersions, |v| api_versions::reply(v, &named, fixture.view()));
-    tried.every_version(Kind::ApiVersions, |_| api_versions::unsupported_version());
+    tried.every_version(ApiId::ApiVersions, |v| api_versions::reply(v, &named, fixture.view()));
+    tried.every_version(ApiId::ApiVersions, |_| api_versions::unsupported_version());
     let all = m::MetadataRequest::default()
         .with_topics(None)
         .with_include_topic_authorized_operations(true)
@@ -75,7 +75,7 @@ fn metadata_apis(tried: &mut Tried) {
     let named = m::metadata_request::MetadataRequestTopic::default().with_name(Some(topic_name("none")));
     let unknown = all.clone().with_topics(Some(vec![named]));
     for request in [&all, &unknown] {
-        tried.every_version(Kind::Metadata, |v| {
+        tried.every_version(ApiId::Metadata, |v| {
             let wanted = metadata::plan(v, request).unwrap();
             metadata::reply(v, &wanted, request, fixture.view())
         });
@@ -83,22 +83,22 @@ fn metadata_apis(tried: &mut Tried) {
     let nameless =
         m::metadata_request::MetadataRequestTopic::default().with_name(None).with_topic_id(Uuid::nil());
     let nameless = all.with_topics(Some(vec![nameless]));
-    tried.every_version(Kind::Metadata, |v| metadata::plan(v, &nameless).unwrap_err());
+    tried.every_version(ApiId::Metadata, |v| metadata::plan(v, &nameless).unwrap_err());
     for kind in [1, 2] {
         let cluster = m::DescribeClusterRequest::default()
             .with_endpoint_type(kind)
             .with_include_fenced_brokers(true)
             .with_include_cluster_authorized_operations(true);
-        tried.every_version(Kind::DescribeCluster, |v| describe_cluster::reply(v, &cluster, fixture.view()));
+        tried.every_version(ApiId::DescribeCluster, |v| describe_cluster::reply(v, &cluster, fixture.view()));
     }
     let page = m::DescribeTopicPartitionsRequest::default().with_response_partition_limit(2);
-    tried.every_version(Kind::DescribeTopicPartitions, |_| {
+    tried.every_version(ApiId::DescribeTopicPartitions, |_| {
         describe_topic_partitions::reply(&page, fixture.view())
     });
     for key_type in [0, 1] {
         let find = m::FindCoordinatorRequest::default().with_key(text("g")).with_key_type(key_type);
         let several = find.clone().with_coordinator_keys(vec![text("g")]);
-        tried.every_version(Kind::FindCoordinator, |v| {
+        tried.every_version(ApiId::FindCoordinator, |v| {
             find_coordinator::reply(v, if v >= 4 { &several } else { &find }, fixture.view())
         });
     }
@@ -114,7 +114,7 @@ fn partition_apis(tried: &mut Tried) {
         let topic = ListOffsetsTopic::default().with_name(topic()).with_partitions(vec![at(0), at(9)]);
         m::ListOffsetsRequest::default().with_topics(vec![topic])
     };
-    tried.every_version(Kind::ListOffsets, |v| {
+    tried.every_version(ApiId::ListOffsets, |v| {
         let mut plan = list_offsets::plan(v, &list, image);
         plan.take_questions();
         let found = list_offsets::Found { offset: 1, timestamp: 2, leader_epoch: 3 };
@@ -126,7 +126,7 @@ fn partition_apis(tried: &mut Tried) {
         let topic = DeleteRecordsTopic::default().with_name(topic()).with_partitions(partitions);
         m::DeleteRecordsRequest::default().with_topics(vec![topic])
     };
-    tried.every_version(Kind::DeleteRecords, |_| {
+    tried.every_version(ApiId::DeleteRecords, |_| {
         let mut plan = delete_records::plan(&delete, fixture.view());
         plan.take_questions();
         delete_records::reply(plan, vec![Ok(5)])
@@ -137,14 +137,14 @@ fn partition_apis(tried: &mut Tried) {
         let topic = OffsetForLeaderTopic::default().with_topic(topic()).with_partitions(partitions);
         m::OffsetForLeaderEpochRequest::default().with_topics(vec![topic])
     };
-    tried.every_version(Kind::OffsetForLeaderEpoch, |_| {
+    tried.every_version(ApiId::OffsetForLeaderEpoch, |_| {
         let mut plan = offset_for_leader_epoch::plan(&epoch, image);
         plan.take_questions();
         let end = offset_for_leader_epoch::EpochEnd { epoch: 4, end_offset: 9 };
         offset_for_leader_epoch::reply(plan, vec![Ok(end)])
     });
     let dirs = m::DescribeLogDirsRequest::default().with_topics(None);
-    tried.every_version(Kind::DescribeLogDirs, |v| {
+    tried.every_version(ApiId::DescribeLogDirs, |v| {
         let mut plan = describe_log_dirs::plan(&dirs, fixture.view());
         let size = describe_log_dirs::OnDisk { bytes: 5, lacks: 1 };
         let sizes = plan.take_questions().iter().map(|_| Ok(size)).collect();
@@ -157,21 +157,21 @@ fn partition_apis(tried: &mut Tried) {
         let dir = AlterReplicaLogDir::default().with_path(text("/d")).with_topics(vec![topic]);
         m::AlterReplicaLogDirsRequest::default().with_dirs(vec![dir])
     };
-    tried.every_version(Kind::AlterReplicaLogDirs, |_| {
+    tried.every_version(ApiId::AlterReplicaLogDirs, |_| {
         alter_replica_log_dirs::reply(&move_dirs, fixture.view(), "/d")
     });
     let producers = {
         let topic = m::describe_producers_request::TopicRequest::default().with_name(topic());
         m::DescribeProducersRequest::default().with_topics(vec![topic.with_partition_indexes(vec![0, 9])])
     };
-    tried.every_version(Kind::DescribeProducers, |_| {
+    tried.every_version(ApiId::DescribeProducers, |_| {
         let mut plan = describe_producers::plan(&producers, fixture.view());
         plan.take_questions();
         let producer = ActiveProducer { producer_id: 1, epoch: 2, last_sequence: 3, last_timestamp: 4 };
         describe_producers::reply(plan, vec![Ok(vec![producer])])
     });
     for outcome in [Ok(5), Err(ErrorCode::REQUEST_TIMED_OUT)] {
-        tried.every_version(Kind::InitProducerId, |_| init_producer_id::reply(outcome));
+        tried.every_version(ApiId::InitProducerId, |_| init_producer_id::reply(outcome));
     }
 }
 
@@ -191,23 +191,23 @@ fn member_apis(tried: &mut Tried) {
         member_id: "m".into(),
         members: vec![member],
     };
-    tried.every_version(Kind::JoinGroup, |v| join_group::reply(v, &join));
+    tried.every_version(ApiId::JoinGroup, |v| join_group::reply(v, &join));
     let sync = g::SyncReply {
         error: ErrorCode::REBALANCE_IN_PROGRESS,
         protocol_type: Some("consumer".into()),
         protocol: Some("range".into()),
         assignment: Bytes::from_static(b"x"),
     };
-    tried.every_version(Kind::SyncGroup, |v| sync_group::reply(v, &sync));
-    tried.every_version(Kind::SyncGroup, |_| sync_group::refuse(ErrorCode::INCONSISTENT_GROUP_PROTOCOL));
-    tried.every_version(Kind::Heartbeat, |_| heartbeat::reply(ErrorCode::ILLEGAL_GENERATION));
+    tried.every_version(ApiId::SyncGroup, |v| sync_group::reply(v, &sync));
+    tried.every_version(ApiId::SyncGroup, |_| sync_group::refuse(ErrorCode::INCONSISTENT_GROUP_PROTOCOL));
+    tried.every_version(ApiId::Heartbeat, |_| heartbeat::reply(ErrorCode::ILLEGAL_GENERATION));
     let left = g::LeftMember {
         member_id: "m".into(),
         instance_id: Some("i".into()),
         error: ErrorCode::UNKNOWN_MEMBER_ID,
     };
     let leave = g::LeaveReply { error: ErrorCode::NONE, members: vec![left] };
-    tried.every_version(Kind::LeaveGroup, |v| leave_group::reply(v, &leave));
+    tried.every_version(ApiId::LeaveGroup, |v| leave_group::reply(v, &leave));
 }
 
 fn group_apis(tried: &mut Tried) {
@@ -229,7 +229,7 @@ fn group_apis(tried: &mut Tried) {
         members: vec![member],
     };
     let describe = m::DescribeGroupsRequest::default().with_include_authorized_operations(true);
-    tried.every_version(Kind::DescribeGroups, |v| {
+    tried.every_version(ApiId::DescribeGroups, |v| {
         describe_groups::reply(v, &describe, std::slice::from_ref(&group))
     });
     let listed = g::ListedGroup {
@@ -239,9 +239,9 @@ fn group_apis(tried: &mut Tried) {
         group_type: "classic",
     };
     let list = [g::ListReply { error: ErrorCode::NONE, groups: vec![listed] }];
-    tried.every_version(Kind::ListGroups, |v| list_groups::reply(v, &list));
+    tried.every_version(ApiId::ListGroups, |v| list_groups::reply(v, &list));
     let deleted = [("g".to_owned(), ErrorCode::NON_EMPTY_GROUP)];
-    tried.every_version(Kind::DeleteGroups, |_| delete_groups::reply(&deleted));
+    tried.every_version(ApiId::DeleteGroups, |_| delete_groups::reply(&deleted));
     offset_apis(tried);
 }
 
@@ -256,7 +256,7 @@ fn offset_apis(tried: &mut Tried) {
         .with_partition_indexes(vec![2]);
     let request = m::OffsetFetchRequest::default().with_topics(Some(vec![asked]));
     for error in [ErrorCode::NONE, ErrorCode::NOT_COORDINATOR] {
-        tried.every_version(Kind::OffsetFetch, |v| offset_fetch::reply(v, &request, &[fetched(error)]));
+        tried.every_version(ApiId::OffsetFetch, |v| offset_fetch::reply(v, &request, &[fetched(error)]));
     }
     let commit = {
         use m::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
@@ -265,12 +265,12 @@ fn offset_apis(tried: &mut Tried) {
             OffsetCommitRequestTopic::default().with_name(topic_name("orders")).with_partitions(partitions);
         m::OffsetCommitRequest::default().with_topics(vec![topic])
     };
-    tried.every_version(Kind::OffsetCommit, |v| {
+    tried.every_version(ApiId::OffsetCommit, |v| {
         let (commit, plan) = offset_commit::plan(v, &commit, &fixture.image);
         offset_commit::reply(plan, Some(&commit.unwrap().refuse(ErrorCode::ILLEGAL_GENERATION)))
     });
     let delete = m::OffsetDeleteRequest::default().with_group_id(group_id("g"));
-    tried.every_version(Kind::OffsetDelete, |_| {
+    tried.every_version(ApiId::OffsetDelete, |_| {
         let refused = g::OffsetDeleteReply { error: ErrorCode::NON_EMPTY_GROUP, topics: vec![] };
         offset_delete::reply(offset_delete::plan(&delete, &fixture.image).1, Some(&refused))
     });
@@ -286,20 +286,20 @@ fn topic_apis(tried: &mut Tried) {
     };
     let results = vec![("a".to_owned(), Ok(created)), ("b".to_owned(), Err(error()))];
     let create = m::CreateTopicsRequest::default();
-    tried.every_version(Kind::CreateTopics, |v| {
+    tried.every_version(ApiId::CreateTopics, |v| {
         create_topics::reply(v, &create, Ok(results.clone()), fixture.view())
     });
     let delete = m::DeleteTopicsRequest::default();
     let id = Some(Uuid::from_u128(9));
     let by_name = DeletedTopic { name: Some("a".into()), id, result: Err(error()) };
     let by_id = DeletedTopic { name: None, ..by_name.clone() };
-    tried.every_version(Kind::DeleteTopics, |v| {
+    tried.every_version(ApiId::DeleteTopics, |v| {
         let mut results = vec![by_name.clone()];
         results.extend((v >= 6).then(|| by_id.clone()));
         delete_topics::reply(v, &delete, Ok(results))
     });
     let more = m::CreatePartitionsRequest::default();
-    tried.every_version(Kind::CreatePartitions, |_| {
+    tried.every_version(ApiId::CreatePartitions, |_| {
         create_partitions::reply(&more, Ok(vec![("a".to_owned(), Err(error()))]))
     });
 }
@@ -318,14 +318,14 @@ fn quorum_apis(tried: &mut Tried) {
     let (places, figures) = (vec![(1, "h".to_owned(), 7)], LogFigures::default());
     let state = QuorumState { leader: 1, term: 3, commit: 5, replicas, places, figures };
     for state in [Ok(state), Err(ErrorCode::REQUEST_TIMED_OUT)] {
-        tried.every_version(Kind::DescribeQuorum, |v| describe_quorum::reply(v, state.clone()));
+        tried.every_version(ApiId::DescribeQuorum, |v| describe_quorum::reply(v, state.clone()));
     }
     let other = {
         use m::describe_quorum_request::{PartitionData, TopicData};
         let topic = TopicData::default().with_partitions(vec![PartitionData::default()]);
         m::DescribeQuorumRequest::default().with_topics(vec![topic])
     };
-    tried.every_version(Kind::DescribeQuorum, |v| describe_quorum::plan(v, &other).unwrap_err());
+    tried.every_version(ApiId::DescribeQuorum, |v| describe_quorum::plan(v, &other).unwrap_err());
     let features = {
         let key = m::update_features_request::FeatureUpdateKey::default();
         m::UpdateFeaturesRequest::default().with_feature_updates(vec![key])
@@ -335,25 +335,25 @@ fn quorum_apis(tried: &mut Tried) {
         m::ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic.with_partitions(vec![1])]))
     };
     for result in [Ok(()), Err(error())] {
-        tried.every_version(Kind::AddRaftVoter, |_| add_raft_voter::reply(&result));
-        tried.every_version(Kind::RemoveRaftVoter, |_| remove_raft_voter::reply(&result));
-        tried.every_version(Kind::UnregisterBroker, |_| unregister_broker::reply(&result));
-        tried.every_version(Kind::UpdateFeatures, |v| update_features::reply(v, &features, result.clone()));
+        tried.every_version(ApiId::AddRaftVoter, |_| add_raft_voter::reply(&result));
+        tried.every_version(ApiId::RemoveRaftVoter, |_| remove_raft_voter::reply(&result));
+        tried.every_version(ApiId::UnregisterBroker, |_| unregister_broker::reply(&result));
+        tried.every_version(ApiId::UpdateFeatures, |v| update_features::reply(v, &features, result.clone()));
         let moved = PartitionResult { topic: "t".to_owned(), index: 1, result: result.clone() };
-        tried.every_version(Kind::AlterPartitionReassignments, |_| {
+        tried.every_version(ApiId::AlterPartitionReassignments, |_| {
             alter_partition_reassignments::reply(Ok(vec![moved.clone()]))
         });
         let elected = PartitionResult { topic: "t".to_owned(), index: 1, result };
-        tried.every_version(Kind::ElectLeaders, |v| {
+        tried.every_version(ApiId::ElectLeaders, |v| {
             elect_leaders::reply(v, &elect, Ok(vec![elected.clone()]))
         });
     }
     let fixture = Fixture::of_three().reassigning("spread", 1, &[2, 1]);
     let list = m::ListPartitionReassignmentsRequest::default().with_topics(None);
-    tried.every_version(Kind::ListPartitionReassignments, |_| {
+    tried.every_version(ApiId::ListPartitionReassignments, |_| {
         list_partition_reassignments::reply(&list, fixture.view())
     });
-    tried.every_version(Kind::ElectLeaders, |v| {
+    tried.every_version(ApiId::ElectLeaders, |v| {
         elect_leaders::reply(v, &elect, Err(ApiError::bare(ErrorCode::REQUEST_TIMED_OUT)))
     });
 }
@@ -378,28 +378,30 @@ fn config_apis(tried: &mut Tried) {
             ])
     };
     let loggers = [("root".to_owned(), "INFO")];
-    tried.every_version(Kind::DescribeConfigs, |v| {
+    tried.every_version(ApiId::DescribeConfigs, |v| {
         describe_configs::reply(describe_configs::results(v, &describe, fixture.view(), &loggers).collect())
     });
     let alter = {
         let resource = m::alter_configs_request::AlterConfigsResource::default().with_resource_type(9);
         m::AlterConfigsRequest::default().with_resources(vec![resource])
     };
-    tried
-        .every_version(Kind::AlterConfigs, |_| alter_configs::reply(alter_configs::plan(&alter), Ok(vec![])));
+    tried.every_version(ApiId::AlterConfigs, |_| {
+        alter_configs::reply(alter_configs::plan(&alter), Ok(vec![]))
+    });
     let incremental = {
         let resource = m::incremental_alter_configs_request::AlterConfigsResource::default();
         m::IncrementalAlterConfigsRequest::default().with_resources(vec![resource.with_resource_type(9)])
     };
-    tried.every_version(Kind::IncrementalAlterConfigs, |_| {
+    tried.every_version(ApiId::IncrementalAlterConfigs, |_| {
         incremental_alter_configs::reply(
             incremental_alter_configs::plan(&incremental, 1, |_| Ok(())),
             Ok(vec![]),
         )
     });
     let list = m::ListConfigResourcesRequest::default();
-    tried
-        .every_version(Kind::ListConfigResources, |v| list_config_resources::reply(v, &list, fixture.view()));
+    tried.every_version(ApiId::ListConfigResources, |v| {
+        list_config_resources::reply(v, &list, fixture.view())
+    });
 }
 
 fn acl_apis(tried: &mut Tried) {
@@ -411,9 +413,9 @@ fn acl_apis(tried: &mut Tried) {
         let filter = m::delete_acls_request::DeleteAclsFilter::default();
         m::DeleteAclsRequest::default().with_filters(vec![filter])
     };
-    tried.every_version(Kind::DescribeAcls, |_| describe_acls::reply());
-    tried.every_version(Kind::CreateAcls, |_| create_acls::reply(&create));
-    tried.every_version(Kind::DeleteAcls, |_| delete_acls::reply(&delete));
+    tried.every_version(ApiId::DescribeAcls, |_| describe_acls::reply());
+    tried.every_version(ApiId::CreateAcls, |_| create_acls::reply(&create));
+    tried.every_version(ApiId::DeleteAcls, |_| delete_acls::reply(&delete));
 }
 
 /// What a handler gets of a request of this version.

@@ -119,7 +119,7 @@ impl Collector for Sampler {
             family.encode_family(&[("kind", kind)])?.encode_gauge(&count)?;
         }
 
-        let api_name = |key| table::find(key).expect("only served APIs have responses").name;
+        let api_name = |key| table::slot_name(table::slot_of(key).expect("only served APIs have responses"));
         errors::encode(&mut encoder, samples.iter().map(|sample| &sample.errors), api_name)?;
         self.encode_disk(&mut encoder)
     }
