@@ -19,4 +19,5 @@ mod runtime;
 pub mod shard;
 pub mod telemetry;
 mod text;
+mod transport;
 mod version_file;

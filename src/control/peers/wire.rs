@@ -1,61 +1,47 @@
-//! One connection between brokers: frames wait in a bounded queue for the task that writes them, and are read one by
-//! one.
+//! One control connection between brokers: a bounded queue of outgoing messages, and a reader of incoming ones.
 //!
-//! Nobody who sends ever waits. What does not fit the queue is refused, and the sender decides what that means. An
-//! idle connection holds no buffer: bytes are read into a scratch that all connections share.
+//! A sender never waits. A message that does not fit the queue is refused, and the sender decides what that means. An
+//! idle connection holds no buffer: all connections read into one scratch buffer.
 
 use super::book::{Book, Pings};
 use super::socket::{failure_of_connection, set_up};
 use crate::machine::peer::line::Failure;
 use crate::runtime::signal::Signal;
 use crate::runtime::watchdog::Pulse;
+use crate::transport::{IoError, QueuedTransport, Transport};
 use bytes::Bytes;
 use glommio::io::PollableFd;
-use ringlog_net::outgoing::Outgoing;
 use ringlog_net::peer::{Decoder, Expect, Frame, FrameError, Message, VERSION_HIGHEST};
 use std::cell::{Cell, RefCell};
-use std::io::{self, ErrorKind, Read};
-use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::io;
+use std::net::{SocketAddr, TcpStream};
 use std::rc::Rc;
 use std::sync::Arc;
 
 /// Bytes read at a time.
 pub(super) const SCRATCH_BYTES: usize = 64 << 10;
 
-/// What all connections share to read into.
+/// The read buffer that all connections share.
 pub(super) type Scratch = Rc<RefCell<Box<[u8]>>>;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
-    Open,
-    /// What is queued still leaves, then it closes.
-    Finishing,
-    Closed,
-}
-
-/// See the module's documentation.
+/// An established control connection and its sending half.
 pub(super) struct Wire {
-    /// Where the other side is.
+    /// The peer's address.
     pub address: SocketAddr,
-    socket: PollableFd<TcpStream>,
+    link: QueuedTransport,
     book: RefCell<Rc<Book>>,
-    /// Version of the format that frames carry.
+    /// The protocol version of outgoing frames.
     version: Cell<u16>,
-    out: RefCell<Outgoing>,
-    state: Cell<State>,
-    /// Why it ended, where that was found out by writing.
-    failure: Cell<Option<Failure>>,
-    /// Bytes came since that was last asked.
-    heard: Cell<bool>,
-    /// There is something to write, or nothing more ever.
-    writer: Signal,
-    /// Bytes have left, what came was taken, or it is closed.
+    /// Why the connection ended, if a write failed.
+    write_failure: Cell<Option<Failure>>,
+    /// Bytes have arrived since the last [`Wire::take_heard`].
+    has_received: Cell<bool>,
+    /// Set when bytes were written, a received message was consumed, or the connection closed.
     pub room: Signal,
-    pulse: Arc<Pulse>,
 }
 
 impl Wire {
-    /// A connection that stands; starts the task that writes.
+    /// Wraps a connected socket and starts the task that writes to it.
     pub(super) fn open(
         socket: PollableFd<TcpStream>,
         address: SocketAddr,
@@ -64,22 +50,18 @@ impl Wire {
     ) -> Rc<Wire> {
         let wire = Rc::new(Wire {
             address,
-            socket,
+            link: QueuedTransport::new(Transport::new(socket)),
             book: RefCell::new(book),
             version: Cell::new(VERSION_HIGHEST),
-            out: RefCell::default(),
-            state: Cell::new(State::Open),
-            failure: Cell::new(None),
-            heard: Cell::new(false),
-            writer: Signal::default(),
+            write_failure: Cell::new(None),
+            has_received: Cell::new(false),
             room: Signal::default(),
-            pulse,
         });
-        glommio::spawn_local(write_loop(Rc::clone(&wire))).detach();
+        glommio::spawn_local(Rc::clone(&wire).write(pulse)).detach();
         wire
     }
 
-    /// The handshake agreed on a version, and it is known for whom to count.
+    /// Completes the handshake: sets the version, and moves the byte counts to the counters of the identified peer.
     pub(super) fn agreed(&self, version: u16, book: Rc<Book>) {
         self.version.set(version);
         book.add_sent(self.book.borrow().sent());
@@ -87,143 +69,101 @@ impl Wire {
         *self.book.borrow_mut() = book;
     }
 
-    /// Both sides are voters.
+    /// Sets the socket options of a connection between two voters.
     pub(super) fn is_between_voters(&self) {
-        if let Err(error) = set_up(self.socket.get_ref(), true) {
+        if let Err(error) = set_up(self.link.transport().socket(), true) {
             tracing::debug!(address = %self.address, %error, "cannot set peer socket options");
         }
     }
 
-    /// The counters of its peer and stream.
+    /// The counters of this peer and stream.
     pub(super) fn book(&self) -> Rc<Book> {
         Rc::clone(&self.book.borrow())
     }
 
-    /// A pong came.
+    /// Records the round trip of the ping that a pong answers.
     pub(super) fn ponged(&self, pings: &Pings, number: u64) {
         if let Some(round_trip_us) = pings.answered(number) {
             self.book.borrow().answered_us(round_trip_us);
         }
     }
 
-    /// Queues a message. Not where the connection ends, or `bytes_max` bytes and more wait already: so at most that
-    /// and one message are held.
+    /// Queues a message. Returns false if the connection is ending or `bytes_max` bytes are already queued, so the queue
+    /// exceeds that limit by at most one message.
     pub(super) fn push(&self, message: &Message, bytes_max: usize) -> bool {
-        if self.state.get() != State::Open || self.queued() >= bytes_max {
+        if !self.link.is_open() || self.queued() >= bytes_max {
             return false;
         }
         let encoded = message.encode(self.version.get());
-        let mut out = self.out.borrow_mut();
-        out.push(Bytes::from(encoded.head));
-        out.push(encoded.body);
-        drop(out);
-        self.writer.set();
+        self.link.send([Bytes::from(encoded.head), encoded.body]);
         true
     }
 
-    /// Bytes that wait to leave.
+    /// Bytes that are queued and not yet written.
     pub(super) fn queued(&self) -> usize {
-        self.out.borrow().bytes()
+        self.link.queued_bytes()
     }
 
-    /// Whether bytes came since this was last asked.
+    /// Whether bytes have arrived since the last call.
     pub(super) fn take_heard(&self) -> bool {
-        self.heard.take()
+        self.has_received.take()
     }
 
-    /// Lets what is queued leave, then closes.
+    /// Closes the connection once the queue is written.
     pub(super) fn finish(&self) {
-        if self.state.get() == State::Open {
-            self.state.set(State::Finishing);
-            self.writer.set();
-        }
+        self.link.finish();
     }
 
-    /// Ends it now. Whoever reads or writes hears of it.
+    /// Closes the connection now, and wakes its tasks.
     pub(super) fn close(&self) {
-        if self.state.replace(State::Closed) == State::Closed {
-            return;
-        }
-        let _ = self.socket.get_ref().shutdown(Shutdown::Both);
-        drop(self.out.take());
-        self.writer.set();
+        self.link.close();
         self.room.set();
     }
 
-    /// Waits until all that was queued has left, or never will.
+    /// Waits until the queue is written or the connection is closed.
     pub(super) async fn flushed(&self) {
         while self.queued() > 0 && !self.is_closed() {
             self.room.wait().await;
         }
     }
 
-    /// Gives the socket away: nothing more is read or written here.
+    /// Returns the socket for a shard to use. Nothing more is read or written here.
     pub(super) fn hand_over(&self) -> io::Result<TcpStream> {
-        let socket = self.socket.get_ref().try_clone()?;
-        self.state.set(State::Closed);
-        self.writer.set();
-        self.room.set();
-        Ok(socket)
+        self.link.hand_over().inspect(|_| self.room.set())
     }
 
     pub(super) fn is_closed(&self) -> bool {
-        self.state.get() == State::Closed
+        self.link.is_closed()
     }
 
-    /// Writes what it can in one call. Whether all has left.
-    fn write_some(&self) -> io::Result<bool> {
-        let mut out = self.out.borrow_mut();
-        let sent = out.write_to(self.socket.get_ref())?;
-        if sent > 0 {
-            self.book.borrow().add_sent(sent as u64);
+    async fn write(self: Rc<Self>, pulse: Arc<Pulse>) {
+        let on_sent = |count: usize| {
+            self.book.borrow().add_sent(count as u64);
             self.room.set();
+        };
+        if let Err(error) = self.link.write_loop(&pulse, on_sent).await {
+            self.write_failure.set(Some(failure_of_connection(&error)));
         }
-        Ok(out.bytes() == 0)
+        self.close();
     }
 }
 
-async fn write_loop(wire: Rc<Wire>) {
-    loop {
-        if wire.is_closed() {
-            return;
-        }
-        match wire.write_some() {
-            Ok(true) if wire.state.get() == State::Finishing => return wire.close(),
-            Ok(true) => wire.writer.wait().await,
-            // One connection that takes all it is given does not keep the others waiting.
-            Ok(false) => glommio::yield_if_needed().await,
-            Err(error) if error.kind() == ErrorKind::Interrupted => {}
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                if wire.socket.writable().await.is_err() {
-                    wire.failure.set(Some(Failure::Reset));
-                    return wire.close();
-                }
-                wire.pulse.beat();
-            }
-            Err(error) => {
-                wire.failure.set(Some(failure_of_connection(&error)));
-                return wire.close();
-            }
-        }
-    }
-}
-
-/// Why nothing more is read.
+/// Why a connection has no more messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum End {
     /// This broker closed it.
     Ours,
-    /// The other side or the network ended it.
+    /// The peer or the network ended it.
     Failed(Failure),
-    /// What came is no frame that may be here.
+    /// The peer sent a frame that is malformed or not allowed here.
     Malformed(FrameError),
 }
 
-/// The reading half of a connection.
+/// The receiving half of a connection.
 pub(super) struct Reader {
     wire: Rc<Wire>,
     decoder: Decoder,
-    /// What was read behind the last frame, from `at` on.
+    /// `rest[at..]` was read after the last frame and is not decoded yet.
     rest: Vec<u8>,
     at: usize,
     scratch: Scratch,
@@ -240,68 +180,64 @@ impl Reader {
         }
     }
 
-    /// See [`Decoder::expect`].
+    /// Sets which frames are allowed from now on.
     pub(super) fn expect(&mut self, expect: Expect) {
         self.decoder.expect(expect);
     }
 
-    /// Waits for the next message. `heard` is called whenever bytes came.
-    pub(super) async fn next(&mut self, heard: impl Fn()) -> Result<Message, End> {
+    /// Waits for the next message. Calls `on_bytes` after each read that returns data.
+    pub(super) async fn next(&mut self, on_bytes: impl Fn()) -> Result<Message, End> {
         loop {
             if self.wire.is_closed() {
-                return Err(self.wire.failure.get().map_or(End::Ours, End::Failed));
+                return Err(self.wire.write_failure.get().map_or(End::Ours, End::Failed));
             }
-            let frame = if self.at < self.rest.len() { self.feed_rest()? } else { self.read(&heard).await? };
+            let frame =
+                if self.at < self.rest.len() { self.decode_rest()? } else { self.read(&on_bytes).await? };
             if let Some(frame) = frame {
                 return Message::open(frame).map_err(End::Malformed);
             }
         }
     }
 
-    fn feed_rest(&mut self) -> Result<Option<Frame>, End> {
+    fn decode_rest(&mut self) -> Result<Option<Frame>, End> {
         let mut input = &self.rest[self.at..];
-        let fed = self.decoder.feed(&mut input);
+        let decoded = self.decoder.feed(&mut input);
         self.at = self.rest.len() - input.len();
         if self.at == self.rest.len() {
             (self.rest, self.at) = (Vec::new(), 0);
         }
-        fed.map_err(End::Malformed)
+        decoded.map_err(End::Malformed)
     }
 
-    /// Reads once, or waits until that is worth another try.
-    async fn read(&mut self, heard: &impl Fn()) -> Result<Option<Frame>, End> {
-        match self.read_scratch() {
-            Ok((0, _)) => Err(End::Failed(Failure::Closed)),
-            Ok((_, fed)) => {
-                heard();
-                let fed = fed.map_err(End::Malformed)?;
-                // A peer that always has more to say does not keep the others from being heard.
+    /// Reads once, or waits until the socket is readable.
+    async fn read(&mut self, on_bytes: &impl Fn()) -> Result<Option<Frame>, End> {
+        match self.read_and_decode() {
+            Ok(decoded) => {
+                on_bytes();
+                let frame = decoded.map_err(End::Malformed)?;
+                // A peer that sends without pause must not starve the other connections.
                 glommio::yield_if_needed().await;
-                Ok(fed)
+                Ok(frame)
             }
-            Err(error) if error.kind() == ErrorKind::Interrupted => Ok(None),
-            // Whoever takes what comes tells the watchdog, if it was work.
-            Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                let ready = self.wire.socket.readable().await;
+            Err(IoError::WouldBlock) => {
+                // The consumer of a message reports to the watchdog, if the message was work.
+                let ready = self.wire.link.transport().readable_quietly().await;
                 ready.map(|()| None).map_err(|_| End::Failed(Failure::Reset))
             }
-            Err(error) => Err(End::Failed(failure_of_connection(&error))),
+            Err(IoError::Closed) => Err(End::Failed(Failure::Closed)),
+            Err(IoError::Failed(error)) => Err(End::Failed(failure_of_connection(&error))),
         }
     }
 
-    /// Reads once, and says how many bytes came and what they made of the frame that they belong to.
-    fn read_scratch(&mut self) -> io::Result<(usize, Result<Option<Frame>, FrameError>)> {
+    /// Reads into the scratch buffer and decodes up to the end of one frame. Keeps the remainder in `rest`.
+    fn read_and_decode(&mut self) -> Result<Result<Option<Frame>, FrameError>, IoError> {
         let mut scratch = self.scratch.borrow_mut();
-        let count = self.wire.socket.get_ref().read(&mut scratch[..])?;
-        if count == 0 {
-            return Ok((0, Ok(None)));
-        }
-        self.wire.heard.set(true);
+        let count = self.wire.link.transport().read(&mut scratch)?;
+        self.wire.has_received.set(true);
         self.wire.book.borrow().add_received(count as u64);
         let mut input = &scratch[..count];
-        let fed = self.decoder.feed(&mut input);
-        self.rest = input.to_vec();
-        self.at = 0;
-        Ok((count, fed))
+        let decoded = self.decoder.feed(&mut input);
+        (self.rest, self.at) = (input.to_vec(), 0);
+        Ok(decoded)
     }
 }

@@ -1,0 +1,166 @@
+//! Non-blocking socket I/O for client, replication and control connections.
+//!
+//! Every byte of those connections passes through [`Transport`], so it is the one place where a stream can be
+//! encrypted. Framing and memory budgets differ between the protocols and stay with the callers.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `queued` | a transport with a send queue and the loop that drains it |
+
+mod queued;
+
+pub(crate) use queued::QueuedTransport;
+
+use crate::runtime::watchdog::Pulse;
+use glommio::io::PollableFd;
+use ringlog_net::outgoing::Outgoing;
+use rustix::buffer::spare_capacity;
+use std::io::{self, ErrorKind, IoSlice, Read, Write};
+use std::net::{Shutdown, TcpStream};
+
+/// Why a read or a write transferred no bytes.
+#[derive(Debug)]
+pub(crate) enum IoError {
+    /// The socket is not ready. Wait for [`Transport::readable`] or [`Transport::writable`], then try again.
+    WouldBlock,
+    /// The peer has closed the connection.
+    Closed,
+    /// The connection is broken.
+    Failed(io::Error),
+}
+
+/// A connected, non-blocking byte stream on the current executor.
+///
+/// Reads and writes never wait, and transfer at least one byte if they succeed. Waiting is a separate call, so a caller
+/// can read into a shared buffer without borrowing it across an await.
+pub(crate) struct Transport {
+    socket: PollableFd<TcpStream>,
+}
+
+impl Transport {
+    /// Wraps a connected socket, which must be non-blocking.
+    pub(crate) fn new(socket: PollableFd<TcpStream>) -> Transport {
+        Transport { socket }
+    }
+
+    /// Reads into `buffer`, which must not be empty.
+    pub(crate) fn read(&self, buffer: &mut [u8]) -> Result<usize, IoError> {
+        transfer(|| self.socket().read(buffer))
+    }
+
+    /// Appends to `buffer` with one read into its spare capacity, which must not be zero and is not cleared first.
+    pub(crate) fn read_spare(&self, buffer: &mut Vec<u8>) -> Result<usize, IoError> {
+        transfer(|| Ok(rustix::io::read(self.socket(), spare_capacity(buffer))?))
+    }
+
+    /// Appends to `buffer` until it has grown by `limit` bytes, which must not be zero, or the socket has no more.
+    pub(crate) fn read_up_to(&self, buffer: &mut Vec<u8>, limit: usize) -> Result<usize, IoError> {
+        let before = buffer.len();
+        buffer.reserve(limit);
+        transfer(|| {
+            let result = self.socket().take(limit as u64).read_to_end(buffer);
+            // Bytes that arrived before an error count. The next read meets the error or the end of the stream.
+            if buffer.len() > before { Ok(buffer.len() - before) } else { result }
+        })
+    }
+
+    /// Writes a prefix of `slices`, which must not all be empty, with one system call.
+    pub(crate) fn write_vectored(&self, slices: &[IoSlice<'_>]) -> Result<usize, IoError> {
+        transfer(|| self.socket().write_vectored(slices))
+    }
+
+    /// Writes and removes a prefix of `queue`, which must not be empty, with one system call.
+    fn write_queue(&self, queue: &mut Outgoing) -> Result<usize, IoError> {
+        transfer(|| queue.write_to(self.socket()))
+    }
+
+    /// Waits until a read can make progress, and reports the wake-up to the watchdog as work.
+    pub(crate) async fn readable(&self, pulse: &Pulse) -> io::Result<()> {
+        self.readable_quietly().await.inspect(|()| pulse.beat())
+    }
+
+    /// Waits until a read can make progress. For connections whose keep-alive traffic must not make an idle executor
+    /// look busy to the watchdog.
+    pub(crate) async fn readable_quietly(&self) -> io::Result<()> {
+        Ok(self.socket.readable().await?)
+    }
+
+    /// Waits until a write can make progress, and reports the wake-up to the watchdog as work.
+    pub(crate) async fn writable(&self, pulse: &Pulse) -> io::Result<()> {
+        self.socket.writable().await?;
+        pulse.beat();
+        Ok(())
+    }
+
+    /// Shuts down both directions, which wakes the tasks that wait for the socket.
+    pub(crate) fn shutdown(&self) {
+        // This fails only if the connection has already ended.
+        let _ = self.socket().shutdown(Shutdown::Both);
+    }
+
+    /// The socket, for setting its options and handing it over. Callers must not read or write it.
+    pub(crate) fn socket(&self) -> &TcpStream {
+        self.socket.get_ref()
+    }
+}
+
+/// Runs a read or a write, again if a signal interrupts it, and classifies the result.
+fn transfer(mut call: impl FnMut() -> io::Result<usize>) -> Result<usize, IoError> {
+    loop {
+        return match call() {
+            Ok(0) => Err(IoError::Closed),
+            Ok(count) => Ok(count),
+            Err(error) => match error.kind() {
+                ErrorKind::Interrupted => continue,
+                ErrorKind::WouldBlock => Err(IoError::WouldBlock),
+                _ => Err(IoError::Failed(error)),
+            },
+        };
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+    use std::net::TcpListener;
+
+    /// Runs a future on an executor of its own.
+    pub(crate) fn run(test: impl Future<Output = ()>) {
+        glommio::LocalExecutor::default().run(test);
+    }
+
+    /// A transport and the blocking socket at its other end.
+    pub(crate) fn pair() -> (Transport, TcpStream) {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let peer = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (socket, _) = listener.accept().unwrap();
+        socket.set_nonblocking(true).unwrap();
+        (Transport::new(PollableFd::new(socket).unwrap()), peer)
+    }
+
+    #[test]
+    fn an_interrupted_call_is_repeated() {
+        let mut results = [Err(ErrorKind::Interrupted.into()), Ok(3)].into_iter();
+        assert!(matches!(transfer(|| results.next().unwrap()), Ok(3)));
+        assert!(matches!(transfer(|| Err(ErrorKind::BrokenPipe.into())), Err(IoError::Failed(_))));
+    }
+
+    #[test]
+    fn reads_tell_an_empty_socket_from_a_closed_one() {
+        run(async {
+            let ((transport, mut peer), pulse) = (pair(), Pulse::default());
+            assert!(matches!(transport.read(&mut [0; 4]), Err(IoError::WouldBlock)));
+            peer.write_all(b"abcdef").unwrap();
+            transport.readable(&pulse).await.unwrap();
+            let mut buffer = Vec::with_capacity(2);
+            assert_eq!(transport.read_spare(&mut buffer).unwrap(), 2);
+            assert_eq!(transport.read_up_to(&mut buffer, 1).unwrap(), 1);
+            assert_eq!(transport.read_up_to(&mut buffer, 100).unwrap(), 3);
+            assert_eq!(buffer, b"abcdef");
+            assert!(matches!(transport.read_up_to(&mut buffer, 1), Err(IoError::WouldBlock)));
+            drop(peer);
+            transport.readable(&pulse).await.unwrap();
+            assert!(matches!(transport.read(&mut [0; 4]), Err(IoError::Closed)));
+        });
+    }
+}
