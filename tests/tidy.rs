@@ -1,4 +1,4 @@
-//! Rules of the house that no compiler checks: layout, imports, clocks, unsafe code, sizes, dependencies, links.
+//! Rules of the house that no compiler checks: layout, imports, cycles, clocks, unsafe code, sizes, dependencies, links.
 //!
 //! Every test lists all it found, with file and line. Sizes that are only near their limit are printed and do
 //! not fail: run with `-- --show-output` to see them.
@@ -13,5 +13,6 @@ mod tidy {
     pub mod operating;
     pub mod rust;
     pub mod sizes;
+    pub mod structure;
     pub mod unsafe_code;
 }

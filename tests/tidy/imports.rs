@@ -36,6 +36,7 @@ const RULES: &[Rule] = &[
             "crate::runtime",
             "crate::shard",
             "crate::telemetry",
+            "crate::transport",
             "ringlog_net",
             "glommio",
             "futures_lite",
@@ -70,12 +71,27 @@ const RULES: &[Rule] = &[
     Rule {
         folders: &["src/api"],
         but_not: &[],
-        forbidden: &["crate::shard", "crate::control", "crate::cli", "crate::telemetry", "glommio"],
+        forbidden: &[
+            "crate::shard",
+            "crate::control",
+            "crate::cli",
+            "crate::runtime",
+            "crate::telemetry",
+            "crate::transport",
+            "glommio",
+        ],
         why: "an API is check, plan and reply; the shell waits",
     },
     Rule {
         folders: &["src"],
-        but_not: &["src/shard", "src/control", "src/runtime", "src/broker.rs", "src/broker/executors.rs"],
+        but_not: &[
+            "src/shard",
+            "src/control",
+            "src/runtime",
+            "src/transport",
+            "src/broker.rs",
+            "src/broker/executors.rs",
+        ],
         forbidden: &["glommio"],
         why: "only the shells await; broker/ starts their executors",
     },
@@ -90,6 +106,22 @@ const RULES: &[Rule] = &[
         but_not: &["src/shard/housekeeping.rs"],
         forbidden: &["glommio::timer"],
         why: "what there may be many of has no timer of its own: src/shard/timers.rs",
+    },
+    Rule {
+        folders: &["src/runtime", "src/transport"],
+        but_not: &[],
+        forbidden: &[
+            "crate::api",
+            "crate::broker",
+            "crate::cli",
+            "crate::control",
+            "crate::machine",
+            "crate::node",
+            "crate::shard",
+            "kafka_protocol",
+            "ringlog_storage",
+        ],
+        why: "the runtime and the transport know nothing about requests, partitions or metadata",
     },
     Rule {
         folders: &["src/telemetry"],
@@ -138,14 +170,15 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
 /// The one file that reads clocks.
 const CLOCK: &str = "src/clock.rs";
 
-fn module_path(file: &str) -> Vec<&str> {
+/// The modules from the crate root down to a file of `src/`.
+pub fn module_path(file: &str) -> Vec<&str> {
     let Some(inside) = file.strip_prefix("src/") else { return Vec::new() };
     let inside = inside.trim_end_matches(".rs").trim_end_matches("/mod");
     if matches!(inside, "lib" | "main") { Vec::new() } else { inside.split('/').collect() }
 }
 
 /// The path with `self` and `super` at its start resolved, seen from the file's top module.
-fn resolved(file: &str, path: &str) -> String {
+pub fn resolved(file: &str, path: &str) -> String {
     let mut module = module_path(file);
     let mut rest = path;
     let mut relative = false;
@@ -248,6 +281,9 @@ fn forbidden_paths_are_found() {
         ("src/shard/host.rs", "use std::sync::{Mutex, PoisonError};", false),
         ("src/shard/fetch.rs", "async fn f() { glommio::timer::sleep(t).await }", true),
         ("src/shard/housekeeping.rs", "async fn f() { glommio::timer::sleep(t).await }", false),
+        ("src/runtime/task.rs", "use crate::machine::metadata::Image;", true),
+        ("src/transport/mod.rs", "use ringlog_storage::PartitionKey;", true),
+        ("src/transport/mod.rs", "use {crate::runtime::signal::Signal, glommio::Task};", false),
         ("tests/sim/disk.rs", "use ringlog::shard::Mesh;", true),
         ("tests/sim/disk.rs", "use ringlog::control::run;", true),
         ("tests/sim/disk.rs", "use ringlog::control::raft_log::{self, RaftLog};", false),

@@ -43,6 +43,7 @@ const SRC: &[&str] = &[
     "shard",
     "telemetry",
     "text.rs",
+    "transport",
     "version_file.rs",
 ];
 /// What may lie in `tests/`.
