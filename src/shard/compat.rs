@@ -11,7 +11,8 @@ use super::memory::Held;
 use super::produce::{Produce, ProducePart};
 use super::timing::{Doing, Traced};
 use super::watch::Watcher;
-use super::{Shard, dispatch, fetch, groups, produce, queries, timing, watch};
+use super::{Shard, dispatch, groups, produce, queries, timing, watch};
+use crate::api::table::ApiId;
 use crate::machine::budget::{Class, Grant, Reservation};
 use crate::machine::connection::RequestId;
 use crate::machine::error::ErrorCode;
@@ -116,7 +117,8 @@ impl Shard {
         shared: Option<&Bytes>,
         reservation: Reservation,
     ) {
-        produce::start(self, conn, id, head, request, shared, reservation);
+        let (context, memory) = (conn.context(ApiId::Produce, head), self.memory.hold(reservation));
+        dispatch::start_produce(self, conn, id, &context, request, shared, memory);
     }
     pub fn fetch(
         self: &Rc<Self>,
@@ -127,7 +129,7 @@ impl Shard {
         request: &FetchRequest<'_>,
         memory: Held,
     ) {
-        fetch::start(self, conn, id, traced, head, request, memory);
+        dispatch::start_fetch(self, conn, (id, traced), &conn.context(ApiId::Fetch, head), request, memory);
     }
     pub fn refuse(self: &Rc<Self>, part: ProducePart, code: ErrorCode, message: Option<String>) {
         produce::complete(self, part, Err(AppendError { message, ..code.into() }));

@@ -1,13 +1,14 @@
-//! One client connection: frames are read and dispatched, responses are written in the order of the requests.
+//! One client connection: a task that reads and dispatches frames, and a task that writes the responses in request order.
 //!
-//! An idle connection holds no buffer. Bytes are read into the shard's scratch; frames that are whole there are
-//! handled in place. One that is not gets a buffer of its own, once the budget of its class has room: of its exact,
-//! bounded size, or where memory is short of a size that follows what has come of it. Until then the socket is not
-//! read, and TCP pushes back.
+//! An idle connection holds no buffer. Bytes are read into the shard's scratch buffer, and complete frames are handled in
+//! place. An incomplete frame gets its own buffer once the budget of its class has room. That buffer has the frame's
+//! size, or grows with the received bytes if memory is short. Until then the socket is not read, and TCP pushes back.
 
 mod read;
 mod write;
 
+use crate::api::context::{RequestContext, Session};
+use crate::api::table::ApiId;
 use crate::clock::monotonic_ms;
 use crate::machine::budget::{Class, Reservation};
 use crate::machine::connection::{CloseReason, Connection, Limits, RequestId};
@@ -17,49 +18,51 @@ use crate::runtime::signal::Signal;
 use crate::shard::Shard;
 use crate::shard::memory::Held;
 use crate::shard::timing::Traced;
+use crate::transport::Transport;
 use bytes::Bytes;
 use glommio::io::PollableFd;
 use ringlog_net::fetch::Part;
+use ringlog_net::frame::RequestHead;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::net::{SocketAddr, TcpStream};
 use std::rc::{Rc, Weak};
 use std::task::{Poll, Waker};
 
-/// Bytes read at a time into the shard's scratch.
+/// The size of the shard's scratch buffer.
 pub const SCRATCH_BYTES: usize = 256 << 10;
-/// One connection may have this part of the memory for requests: others need it, too, and a client chooses itself for how
-/// long its requests wait.
+/// One connection may hold the request budget divided by this. A client chooses how long its requests wait, so without a
+/// limit it could starve the others.
 pub const SHARES: usize = 32;
 
 /// A response ready to be sent.
 pub enum Response {
     /// One piece.
     Bytes(Bytes),
-    /// Several, records among them, and the memory that they hold.
+    /// Several pieces, which may be records, and the memory that they hold.
     Parts(Vec<Part<RecordHandle>>, Option<Held>),
 }
 
-/// A response, and where the time of its request went so far.
+/// A response and the latency trace of its request.
 pub struct Answer {
-    /// What is sent.
+    /// The response.
     pub response: Response,
-    /// The request.
+    /// The trace.
     pub traced: Traced,
 }
 
-/// A request that waits for its turn.
+/// A request that waits for an earlier one to settle.
 pub struct Waiting {
-    /// Where its time went.
+    /// Its latency trace.
     pub trace: Trace,
-    /// The whole frame, without its length.
+    /// The whole frame, without its length prefix.
     pub frame: Bytes,
     /// Its memory.
     pub memory: Held,
 }
 
-/// What a connection holds of the memory of all: requests other than produce, and answers to them that are not sent. With
-/// too much of it no more is read from its client.
+/// Memory that is charged to a connection: a request other than Produce, or an unsent response to one. A connection that
+/// holds too much is not read.
 pub struct Share {
     conn: Weak<Conn>,
     bytes: usize,
@@ -74,45 +77,61 @@ impl Drop for Share {
     }
 }
 
-/// See the module's documentation.
+/// Keeps a connection from being read until it is dropped.
+pub(super) struct Muted(Weak<Conn>);
+
+impl Drop for Muted {
+    fn drop(&mut self) {
+        if let Some(conn) = self.0.upgrade() {
+            conn.mutes.update(|count| count - 1);
+            conn.wake_reader();
+        }
+    }
+}
+
+/// The state of a client connection, shared by its reader, its writer and its requests.
 pub struct Conn {
     /// Unique on its shard.
     pub id: u64,
-    /// The client.
+    /// The client's address.
     pub peer: SocketAddr,
-    socket: PollableFd<TcpStream>,
-    /// Order, slots and caps.
+    transport: Transport,
+    /// The listener and the principal. A handler's task shares it, because that task may outlive the connection.
+    pub(super) session: Rc<Session>,
+    /// The order of requests and responses, and the limits on both.
     pub machine: RefCell<Connection<Answer>>,
-    /// What the client calls itself.
+    /// The client id of the latest request.
     pub client_id: RefCell<Rc<str>>,
-    /// When the first byte came of what is not handled yet, ns.
-    began_ns: Cell<u64>,
-    /// When the last of them did.
-    came_ns: Cell<u64>,
-    /// Its last request was larger than the scratch.
+    /// When the first of the unhandled bytes arrived.
+    first_byte_ns: Cell<u64>,
+    /// When the last of them arrived.
+    last_byte_ns: Cell<u64>,
+    /// The last request was larger than the scratch buffer.
     sends_large: Cell<bool>,
-    /// Requests opened that may not start yet.
+    /// Requests that may not start yet.
     pub waiting: RefCell<VecDeque<(RequestId, Waiting)>>,
-    /// Those of them that may start now, while one is being started.
+    /// Waiting requests that may start now. `Some` while one of them is being started.
     pub starting: RefCell<Option<VecDeque<RequestId>>>,
     /// Bytes of all its [`Share`]s.
     shared_bytes: Cell<usize>,
-    /// So many of them are enough.
+    /// Reading stops at this many.
     shared_bytes_max: usize,
-    /// The shard whose partitions its next fetch reads first: there was no room for what one of them had.
+    /// The number of live [`Muted`] guards.
+    mutes: Cell<u32>,
+    /// The shard that the next fetch reads first, because the last response had no room for its records.
     pub left_out: Cell<Option<usize>>,
-    /// Reservation granted after waiting for it.
+    /// The reservation that the reader has waited for.
     granted: RefCell<Option<Reservation>>,
-    /// Set when the connection is closed, or has somebody look again.
+    /// Set when the connection closes, or by [`Conn::ring_alarms`].
     alarms: RefCell<Vec<Weak<Signal>>>,
-    /// Requests that wait until theirs is the next response to leave and those before it are sent, ascending.
+    /// Requests that wait in [`Conn::turn`], by ascending id.
     turns: RefCell<VecDeque<(RequestId, Rc<Signal>)>>,
     reader: Cell<Option<Waker>>,
     writer: Cell<Option<Waker>>,
 }
 
 impl Conn {
-    /// A connection just accepted, its socket non-blocking.
+    /// A newly accepted connection. The socket must be non-blocking.
     pub fn new(
         id: u64,
         peer: SocketAddr,
@@ -123,16 +142,18 @@ impl Conn {
         Conn {
             id,
             peer,
-            socket,
+            transport: Transport::new(socket),
+            session: Rc::new(Session::PLAINTEXT),
             machine: RefCell::new(Connection::new(monotonic_ms(), limits)),
             client_id: RefCell::new("".into()),
-            began_ns: Cell::new(0),
-            came_ns: Cell::new(0),
+            first_byte_ns: Cell::new(0),
+            last_byte_ns: Cell::new(0),
             sends_large: Cell::new(false),
             waiting: RefCell::default(),
             starting: RefCell::default(),
             shared_bytes: Cell::new(0),
             shared_bytes_max,
+            mutes: Cell::new(0),
             left_out: Cell::new(None),
             granted: RefCell::default(),
             alarms: RefCell::default(),
@@ -142,57 +163,74 @@ impl Conn {
         }
     }
 
-    /// Takes a response; it leaves in its turn.
+    /// The context of a request on this connection.
+    pub(super) fn context<'a>(&'a self, api: ApiId, head: &RequestHead<'a>) -> RequestContext<'a> {
+        RequestContext {
+            api,
+            version: head.api_version,
+            correlation_id: head.correlation_id,
+            client_id: head.client_id,
+            client_address: self.peer.ip(),
+            session: &self.session,
+        }
+    }
+
+    /// Stops reading requests until the guard is dropped. Responses are still written.
+    pub(super) fn mute(self: &Rc<Self>) -> Muted {
+        self.mutes.update(|count| count + 1);
+        Muted(Rc::downgrade(self))
+    }
+
+    /// Completes a request. Its response is sent after those of all earlier requests.
     pub fn complete(&self, id: RequestId, response: Response, traced: Traced) {
         let bytes = match &response {
             Response::Bytes(bytes) => bytes.len(),
-            Response::Parts(parts, _) => parts.iter().map(write::part_len).sum(),
+            Response::Parts(parts, _) => parts.iter().map(|part| write::part_bytes(part).len()).sum(),
         };
         self.machine.borrow_mut().complete(id, Answer { response, traced }, bytes);
         self.wake_writer();
     }
 
-    /// Charges the connection with memory, until that is dropped.
+    /// Charges memory to the connection until the share is dropped.
     pub fn share(self: &Rc<Self>, bytes: usize) -> Share {
         self.shared_bytes.set(self.shared_bytes.get() + bytes);
         Share { conn: Rc::downgrade(self), bytes }
     }
 
-    /// A request that was received as a whole begins.
+    /// Starts the trace of the request that has just been received.
     pub fn trace(&self) -> Trace {
-        let mut trace = Trace::new(self.began_ns.get());
-        trace.mark(Stage::Receive, self.came_ns.get());
+        let mut trace = Trace::new(self.first_byte_ns.get());
+        trace.mark(Stage::Receive, self.last_byte_ns.get());
         trace
     }
 
-    /// Takes over what the client calls itself.
+    /// Records the client id of a request.
     pub fn note_client(&self, client_id: &str) {
         if **self.client_id.borrow() != *client_id {
             *self.client_id.borrow_mut() = client_id.into();
         }
     }
 
-    /// Ends a request that has no response.
+    /// Completes a request that has no response.
     pub fn complete_silent(&self, id: RequestId) {
         self.machine.borrow_mut().complete_silent(id);
-        // There is room for another request, and nothing is written that would say so. A drained connection may
-        // be done.
+        // No write will wake the reader, which has room for another request now. A draining connection may be done.
         self.wake_reader();
         self.wake_writer();
     }
 
-    /// Has a signal set when the connection is closed, or at the next [`ring_alarms`](Self::ring_alarms), so that who waits for
-    /// something else on its behalf looks whether it still may.
+    /// Sets `signal` when the connection closes, or at the next [`ring_alarms`](Self::ring_alarms). A request that waits
+    /// for something else uses this to check whether it may keep waiting.
     pub fn alarm(&self, signal: &Rc<Signal>) {
         let mut alarms = self.alarms.borrow_mut();
         alarms.retain(|other| other.strong_count() > 0);
         alarms.push(Rc::downgrade(signal));
     }
 
-    /// Waits until a request's response is the next to leave and those before it are sent, or the connection is closed.
+    /// Waits until all earlier responses are sent, or the connection is closed.
     pub async fn turn(&self, id: RequestId) {
-        let comes = |conn: &Conn| conn.is_closed() || conn.machine.borrow().next() == Some(id);
-        if comes(self) {
+        let is_turn = |conn: &Conn| conn.is_closed() || conn.machine.borrow().next() == Some(id);
+        if is_turn(self) {
             return;
         }
         let signal = Rc::new(Signal::default());
@@ -202,11 +240,11 @@ impl Conn {
             turns.insert(at, (id, Rc::clone(&signal)));
         }
         signal.wait().await;
-        assert!(comes(self), "woken only in its turn");
+        assert!(is_turn(self), "woken only in its turn");
     }
 
-    /// Responses were sent: the next one may have waited for its turn.
-    fn next_turn(&self) {
+    /// Wakes the request whose response is next, if it waits in [`turn`](Self::turn).
+    fn wake_next_turn(&self) {
         let next = self.machine.borrow().next();
         let mut turns = self.turns.borrow_mut();
         if next.is_some()
@@ -217,20 +255,20 @@ impl Conn {
         }
     }
 
-    /// Closes the connection; what is late is dropped.
+    /// Closes the connection. Responses that complete later are dropped.
     pub fn close(&self, reason: CloseReason) {
         self.machine.borrow_mut().close(reason);
-        // Dropped with nothing borrowed: their memory goes to others, who may look at this connection.
+        // Drop them with nothing borrowed: releasing their memory runs code that may access this connection.
         let waiting = self.waiting.take();
         drop(waiting);
         self.ring_alarms();
         self.turns.take().into_iter().for_each(|(_, signal)| signal.set());
-        let _ = self.socket.get_ref().shutdown(std::net::Shutdown::Both);
+        self.transport.shutdown();
         self.wake_writer();
         self.wake_reader();
     }
 
-    /// Has those look again who wait for something on its behalf.
+    /// Sets every signal that was passed to [`alarm`](Self::alarm).
     pub fn ring_alarms(&self) {
         for alarm in self.alarms.take() {
             if let Some(signal) = alarm.upgrade() {
@@ -239,25 +277,25 @@ impl Conn {
         }
     }
 
-    /// Reads nothing more; what is in flight is answered, then it closes.
+    /// Stops reading, and closes the connection after the responses to all requests in flight.
     pub fn drain(&self) {
         self.machine.borrow_mut().drain();
         self.wake_writer();
         self.wake_reader();
     }
 
-    /// Whether it was closed.
+    /// Whether the connection is closed.
     pub fn is_closed(&self) -> bool {
         self.machine.borrow().closed().is_some()
     }
 
-    /// Gives the reservation that it waited for.
+    /// Delivers the reservation that the reader waits for.
     pub fn grant(&self, reservation: Reservation) {
         *self.granted.borrow_mut() = Some(reservation);
         self.wake_reader();
     }
 
-    /// A grant that came too late to be used.
+    /// Takes back a reservation that was delivered too late to be used.
     pub fn take_grant(&self) -> Option<Reservation> {
         self.granted.take()
     }
@@ -274,27 +312,29 @@ impl Conn {
         }
     }
 
-    /// Whether another request may be taken.
+    /// Whether another request may be read.
     pub fn can_read(&self) -> bool {
-        self.shared_bytes.get() < self.shared_bytes_max && self.machine.borrow().can_read()
+        self.mutes.get() == 0
+            && self.shared_bytes.get() < self.shared_bytes_max
+            && self.machine.borrow().can_read()
     }
 
-    /// Whether one of so many bytes may be taken. One that is larger than the connection's part of the memory goes alone: behind
-    /// a fetch it would hold that memory for as long as the client has the fetch wait.
-    fn can_take(&self, class: Option<Class>, bytes: usize) -> bool {
-        let goes_alone = class == Some(Class::Requests) && bytes > self.shared_bytes_max;
-        self.can_read() && (!goes_alone || self.machine.borrow().is_quiet())
+    /// Whether a request of this class and size may be read. One that exceeds the connection's share must run alone:
+    /// behind a fetch, it would hold its memory for as long as the client lets that fetch wait.
+    fn can_accept(&self, class: Option<Class>, bytes: usize) -> bool {
+        let runs_alone = class == Some(Class::Requests) && bytes > self.shared_bytes_max;
+        self.can_read() && (!runs_alone || self.machine.borrow().is_quiet())
     }
 
-    /// Waits until another request may be taken, or the connection is closed.
-    async fn room(&self) {
-        self.room_for(None, 0).await;
+    /// Waits until another request may be read, or the connection is closed.
+    async fn wait_to_read(&self) {
+        self.wait_to_accept(None, 0).await;
     }
 
-    /// The same for one of so many bytes.
-    async fn room_for(&self, class: Option<Class>, bytes: usize) {
+    /// Waits until a request of this class and size may be read, or the connection is closed.
+    async fn wait_to_accept(&self, class: Option<Class>, bytes: usize) {
         std::future::poll_fn(|cx| {
-            if self.can_take(class, bytes) || self.is_closed() {
+            if self.can_accept(class, bytes) || self.is_closed() {
                 return Poll::Ready(());
             }
             self.reader.set(Some(cx.waker().clone()));
@@ -303,8 +343,8 @@ impl Conn {
         .await;
     }
 
-    /// Waits for the reservation that was asked for; `None` when the connection is closed.
-    async fn granted(&self) -> Option<Reservation> {
+    /// Waits for the reservation that the budget has queued. Returns `None` if the connection closes first.
+    async fn wait_for_grant(&self) -> Option<Reservation> {
         self.machine.borrow_mut().awaits_memory(monotonic_ms());
         let granted = std::future::poll_fn(|cx| {
             if let Some(reservation) = self.granted.take() {

@@ -1,16 +1,33 @@
-//! A frame becomes a request that takes effect in its turn.
+//! The request pipeline. Every request passes the same steps:
+//!
+//! ```text
+//! frame -> order -> decode -> RequestContext -> authorize -> handle -> throttle
+//! ```
+//!
+//! Requests of one connection take effect in the order sent. A request is *settled* once its place in that order is
+//! fixed: an exclusive request when its handler has finished, any other when it starts. A request that must wait for an
+//! earlier one to settle is queued in `Conn::waiting`.
+//!
+//! Produce and Fetch are decoded in place and borrow their frame. Every other API runs in a task: see `handlers`.
 
-use crate::api::table::{self, Api, Kind};
+#[cfg(test)]
+mod tests;
+
+use super::connection::{Conn, Response, Waiting};
+use super::handlers::{self, Call, HandlerError};
+use super::memory::Held;
+use super::timing::Traced;
+use super::{Shard, fetch, produce};
+use crate::api::access::{self, AccessRule, Authorized, Denied};
+use crate::api::context::RequestContext;
+use crate::api::quota::Quotas;
+use crate::api::table::ApiId;
+#[cfg(not(test))]
+use crate::api::{access::AllowAll as AUTHORIZER, quota::Unlimited as QUOTAS};
 use crate::machine::budget::Reservation;
-use crate::machine::connection::{Access, CloseReason, RequestId, Response as Answered};
-use crate::machine::error::ErrorCode;
-use crate::machine::latency::{Done, Stage, Trace};
+use crate::machine::connection::{self as machine, Access, CloseReason, RequestId};
+use crate::machine::latency::{Stage, Trace};
 use crate::runtime::perturb::{Rule, Step, pause, undone};
-use crate::shard::connection::{Conn, Response, Waiting};
-use crate::shard::handlers;
-use crate::shard::memory::Held;
-use crate::shard::timing::Traced;
-use crate::shard::{Context, Shard, fetch, produce};
 use bytes::Bytes;
 use ringlog_net::fetch::{FetchRequest, Part};
 use ringlog_net::frame::{self, FrameLimits, RequestHead};
@@ -20,15 +37,53 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::fmt::Display;
 use std::rc::Rc;
+#[cfg(test)]
+use tests::{TestPolicy as AUTHORIZER, TestPolicy as QUOTAS};
 
-/// A request whose turn has come.
-struct Started {
-    id: RequestId,
-    trace: Trace,
-    memory: Held,
+/// Why a request gets no response. Its connection is closed.
+#[derive(Debug)]
+pub(super) enum RequestError {
+    /// The request cannot be decoded, or its response cannot be encoded.
+    Codec(HandlerError),
+    /// The client lacks a permission.
+    Denied(Denied),
 }
 
-/// How long frames may be.
+/// A request frame, without its length prefix, whose header names a served API.
+struct Frame<'a> {
+    api: ApiId,
+    head: RequestHead<'a>,
+    bytes: &'a [u8],
+    /// The buffer that contains `bytes`, if it can be kept without a copy.
+    buffer: Option<&'a Bytes>,
+    /// The decoded body of a Produce request. Its `acks` decides whether there is a response, so it is decoded before
+    /// the request is ordered.
+    produce: Option<ProduceRequest<'a>>,
+}
+
+impl<'a> Frame<'a> {
+    fn new(
+        api: ApiId,
+        head: RequestHead<'a>,
+        bytes: &'a [u8],
+        buffer: Option<&'a Bytes>,
+    ) -> Result<Frame<'a>, GuardError> {
+        let decode = || ProduceRequest::decode(head.api_version, &bytes[head.body_at..]);
+        let produce = (api == ApiId::Produce).then(decode).transpose()?;
+        Ok(Frame { api, head, bytes, buffer, produce })
+    }
+
+    fn body(&self) -> &'a [u8] {
+        &self.bytes[self.head.body_at..]
+    }
+
+    /// An owned handle to a part of the frame. It is a copy only if the frame lies in the scratch buffer.
+    fn keep(&self, part: &[u8]) -> Bytes {
+        self.buffer.map_or_else(|| Bytes::copy_from_slice(part), |buffer| buffer.slice_ref(part))
+    }
+}
+
+/// The largest frames that a client may send.
 pub(super) fn frame_limits(shard: &Shard) -> FrameLimits {
     let config = shard.config();
     FrameLimits {
@@ -37,176 +92,183 @@ pub(super) fn frame_limits(shard: &Shard) -> FrameLimits {
     }
 }
 
-/// Closes a connection whose bytes make no sense, with one line that says whose and why.
-pub(super) fn malformed(shard: &Shard, conn: &Conn, cause: &dyn Display) {
-    shard.counters().malformed_frames.increment();
-    tracing::warn!(client = %conn.peer, reason = cause.to_string(), "closing client connection");
-    conn.close(CloseReason::Malformed);
-}
-
-/// Takes a whole request: it starts now, or when those before it that it waits for are settled.
+/// Accepts a whole frame. `buffer` contains `bytes` if they can be kept without a copy, and `reservation` is their memory.
 pub(super) fn take_request(
     shard: &Rc<Shard>,
     conn: &Rc<Conn>,
-    request: &[u8],
-    shared: Option<&Bytes>,
+    bytes: &[u8],
+    buffer: Option<&Bytes>,
     reservation: Reservation,
 ) {
     shard.counters().requests.increment();
-    let head = match RequestHead::parse(request) {
-        Ok(head) => head,
-        Err(error) => {
-            malformed(shard, conn, &error);
-            return shard.memory.release(reservation);
+    let mut repaired = None;
+    match parse(bytes, buffer, &mut repaired) {
+        Ok(frame) => order(shard, conn, &frame, reservation),
+        Err(reason) => {
+            malformed(shard, conn, &reason);
+            shard.memory.release(reservation);
         }
+    }
+}
+
+/// Parses a frame, or returns why it is malformed. A Produce request with a string that is not UTF-8 is parsed from a
+/// copy in `repaired`.
+fn parse<'a>(
+    bytes: &'a [u8],
+    buffer: Option<&'a Bytes>,
+    repaired: &'a mut Option<Bytes>,
+) -> Result<Frame<'a>, String> {
+    let head = RequestHead::parse(bytes).map_err(|error| error.to_string())?;
+    let (key, version) = (head.api_key, head.api_version);
+    // Every version of ApiVersions gets a response: that is how a client learns which versions are served.
+    let api = ApiId::from_key(key).filter(|api| *api == ApiId::ApiVersions || api.spec().serves(version));
+    let api = api.ok_or_else(|| format!("unsupported API key {key} version {version}"))?;
+    let frame = match Frame::new(api, head, bytes, buffer) {
+        Err(GuardError { cause: Cause::NotUtf8, .. }) => repair_strings(&head, bytes).and_then(|copy| {
+            let copy: &Bytes = repaired.insert(copy);
+            Frame::new(api, head, copy, Some(copy))
+        }),
+        frame => frame,
     };
-    let Some(api) = table::find(head.api_key).filter(|api| is_served(api, head.api_version)) else {
-        let (key, version) = (head.api_key, head.api_version);
-        malformed(shard, conn, &format_args!("unsupported API key {key} version {version}"));
-        return shard.memory.release(reservation);
+    frame.map_err(|error| error.to_string())
+}
+
+/// Gives a request its place in the connection's order, and starts or queues it.
+fn order(shard: &Rc<Shard>, conn: &Rc<Conn>, frame: &Frame<'_>, reservation: Reservation) {
+    conn.note_client(frame.head.client_id.unwrap_or_default());
+    let response = match &frame.produce {
+        Some(produce) if produce.acks == 0 => machine::Response::Never,
+        _ => machine::Response::InTurn,
     };
-    let repaired;
-    let (request, shared, produce) = match decode_produce(api.kind, &head, request) {
-        Err(GuardError { cause: Cause::NotUtf8, .. }) => match repair_strings(&head, request) {
-            Ok(copy) => {
-                repaired = copy;
-                (&repaired[..], Some(&repaired), decode_produce(api.kind, &head, &repaired))
-            }
-            Err(error) => (request, shared, Err(error)),
-        },
-        decoded => (request, shared, decoded),
-    };
-    let produce = match produce {
-        Ok(produce) => produce,
-        Err(error) => {
-            malformed(shard, conn, &error);
-            return shard.memory.release(reservation);
-        }
-    };
-    conn.note_client(head.client_id.unwrap_or_default());
-    let now_ms = shard.timing.now_ms();
-    let is_silent = produce.as_ref().is_some_and(|p| p.acks == 0);
-    let answered = if is_silent { Answered::Never } else { Answered::InTurn };
-    let opened = conn.machine.borrow_mut().open(now_ms, answered, api.access);
+    let opened = conn.machine.borrow_mut().open(shard.timing.now_ms(), response, frame.api.spec().ordering);
     let trace = conn.trace();
-    let memory = match api.kind {
-        Kind::Produce => shard.memory.hold(reservation),
+    let memory = match frame.api {
+        ApiId::Produce => shard.memory.hold(reservation),
         _ => shard.memory.hold_for(conn, reservation),
     };
     if opened.ready {
-        let started = Started { id: opened.id, trace, memory };
-        start_request(shard, conn, started, &head, produce, request, shared);
+        start(shard, conn, opened.id, trace, frame, memory);
     } else {
-        let frame = shared.map_or_else(|| Bytes::copy_from_slice(request), |all| all.slice_ref(request));
-        let waiting = Waiting { trace, frame, memory };
+        let waiting = Waiting { trace, frame: frame.keep(frame.bytes), memory };
         conn.waiting.borrow_mut().push_back((opened.id, waiting));
     }
 }
 
-fn start_request(
-    shard: &Rc<Shard>,
-    conn: &Rc<Conn>,
-    started: Started,
-    head: &RequestHead<'_>,
-    produce: Option<ProduceRequest<'_>>,
-    request: &[u8],
-    shared: Option<&Bytes>,
-) {
-    let Started { id, mut trace, memory } = started;
-    trace.mark(Stage::Queue, shard.timing.now_ns());
-    let slot = table::slot_of(head.api_key).expect("only what is in the table is started");
-    let traced = Traced {
-        slot: slot as u8,
-        trace,
-        bytes: u32::try_from(request.len()).unwrap_or(u32::MAX),
-        last_replica: 0,
-        partition: None,
-    };
-    let body = &request[head.body_at..];
-    match table::APIS[slot].kind {
-        Kind::Produce => {
-            let produce = produce.expect("a produce request is decoded before it is started");
-            let reservation = memory.into_reservation().expect("it is taken out once");
-            settle(shard, conn, id);
-            produce::start(shard, conn, (id, traced), head, &produce, shared, reservation);
-        }
-        Kind::Fetch => {
-            let mut repaired = Vec::new();
-            match decode_fetch(head.api_version, body, &mut repaired) {
-                Ok(fetch) => {
-                    settle(shard, conn, id);
-                    fetch::start(shard, conn, id, traced, head, &fetch, memory);
-                }
-                Err(error) => malformed(shard, conn, &error),
-            }
-        }
-        _ => {
-            let body = shared.map_or_else(|| Bytes::copy_from_slice(body), |all| all.slice_ref(body));
-            let context = Context {
-                api_key: head.api_key,
-                api_version: head.api_version,
-                correlation_id: head.correlation_id,
-                client_id: frame::client_id(request).map(Cow::into_owned),
-                client_host: format!("/{}", conn.peer.ip()),
-                connection: conn.id,
-            };
-            start_handler(shard, conn, id, traced, context, body, memory);
-        }
-    }
-}
-
-/// Starts a request that has a handler of its own. Those that go alone settle when they are done; the others
-/// start in order among themselves, and nothing that comes after them undoes what they read.
-fn start_handler(
+/// Runs the pipeline for a request whose turn has come.
+fn start(
     shard: &Rc<Shard>,
     conn: &Rc<Conn>,
     id: RequestId,
-    mut traced: Traced,
-    context: Context,
-    body: Bytes,
+    mut trace: Trace,
+    frame: &Frame<'_>,
     memory: Held,
 ) {
-    let api = &table::APIS[usize::from(traced.slot)];
-    let kind = api.kind;
-    let (exclusive, served) =
-        (api.access == Access::Exclusive && !undone(Rule::MetadataAlone), api.serves(context.api_version));
-    if !exclusive {
+    trace.mark(Stage::Queue, shard.timing.now_ns());
+    let bytes = u32::try_from(frame.bytes.len()).unwrap_or(u32::MAX);
+    let traced = Traced { slot: frame.api as u8, trace, bytes, last_replica: 0, partition: None };
+    // Requests that are not exclusive start in order, and no later request undoes what they read.
+    if !is_exclusive(frame.api) {
         settle(shard, conn, id);
     }
-    // These wait for minutes, for other members; what they hold meanwhile is the group's, not the frame.
-    let (memory, stage) = match kind {
-        Kind::JoinGroup | Kind::SyncGroup => {
-            drop(memory);
-            (None, Stage::Wait)
+    let context = conn.context(frame.api, &frame.head);
+    match (&frame.produce, frame.api) {
+        (Some(request), _) => {
+            start_produce(shard, conn, (id, traced), &context, request, frame.buffer, memory)
         }
-        _ => (Some(memory), Stage::Work),
+        (None, ApiId::Fetch) => match decode_fetch(context.version, frame.body(), &mut Vec::new()) {
+            Ok(request) => start_fetch(shard, conn, (id, traced), &context, &request, memory),
+            Err(error) => malformed(shard, conn, &error),
+        },
+        (None, _) => start_handler(shard, conn, (id, traced), &context, frame, memory),
+    }
+    throttle(shard, conn, &context, frame.bytes.len());
+}
+
+fn is_exclusive(api: ApiId) -> bool {
+    api.spec().ordering == Access::Exclusive && !undone(Rule::MetadataAlone)
+}
+
+/// Authorizes a Produce request and starts its appends.
+pub(super) fn start_produce(
+    shard: &Rc<Shard>,
+    conn: &Rc<Conn>,
+    traced: (RequestId, Traced),
+    context: &RequestContext<'_>,
+    request: &ProduceRequest<'_>,
+    buffer: Option<&Bytes>,
+    memory: Held,
+) {
+    match authorize(context, *request) {
+        Ok(request) => {
+            let reservation = memory.into_reservation().expect("a frame has a reservation");
+            produce::start(shard, conn, traced, context, &request, buffer, reservation);
+        }
+        Err(error) => reject(shard, conn, context, &error),
+    }
+}
+
+/// Authorizes a Fetch request and starts its reads.
+pub(super) fn start_fetch(
+    shard: &Rc<Shard>,
+    conn: &Rc<Conn>,
+    (id, traced): (RequestId, Traced),
+    context: &RequestContext<'_>,
+    request: &FetchRequest<'_>,
+    memory: Held,
+) {
+    match authorize(context, *request) {
+        Ok(request) => fetch::start(shard, conn, id, traced, context, &request, memory),
+        Err(error) => reject(shard, conn, context, &error),
+    }
+}
+
+/// Spawns the task that decodes, authorizes and handles any other request.
+fn start_handler(
+    shard: &Rc<Shard>,
+    conn: &Rc<Conn>,
+    (id, mut traced): (RequestId, Traced),
+    context: &RequestContext<'_>,
+    frame: &Frame<'_>,
+    memory: Held,
+) {
+    let (api, body) = (context.api, frame.keep(frame.body()));
+    let call = Call {
+        shard: Rc::clone(shard),
+        connection: conn.id,
+        session: Rc::clone(&conn.session),
+        api,
+        version: context.version,
+        correlation_id: context.correlation_id,
+        client_id: frame::client_id(frame.bytes).map(Cow::into_owned),
+        client_address: context.client_address,
+        written: Default::default(),
     };
-    // Nor do they keep the socket of a client that has left.
-    let (shard, conn) = (Rc::clone(shard), Rc::downgrade(conn));
+    // These two wait for other members, possibly for minutes. What they hold meanwhile is charged to the group.
+    let waits_for_group = matches!(api, ApiId::JoinGroup | ApiId::SyncGroup);
+    let stage = if waits_for_group { Stage::Wait } else { Stage::Work };
+    let memory = (!waits_for_group).then_some(memory);
+    // A waiting handler must not keep the socket of a client that has left.
+    let conn = Rc::downgrade(conn);
     glommio::spawn_local(async move {
         if undone(Rule::HandlersInOrder) {
             pause(Step::Answer).await;
         }
-        let (answer, written) = if kind == Kind::ApiVersions && !served {
-            shard.requests.errors.count(context.api_key, ErrorCode::UNSUPPORTED_VERSION);
-            (handlers::unsupported_api_versions(context.correlation_id), Done::default())
-        } else {
-            handlers::handle(Rc::clone(&shard), context, kind, body).await
-        };
+        let (shard, response) = (&call.shard, handlers::route(&call, body).await);
         drop(memory);
         if let Some(conn) = conn.upgrade() {
-            if exclusive {
-                settle(&shard, &conn, id);
+            if is_exclusive(api) {
+                settle(shard, &conn, id);
             }
+            let written = call.written.get();
             traced.mark(stage, written.taken_ns);
             traced.part_done(&written);
             traced.mark(stage, shard.timing.read_clock());
-            match answer {
+            match response {
                 Ok(frame) => {
                     let held = Held::by(&conn, frame.len());
                     conn.complete(id, Response::Parts(vec![Part::Bytes(frame)], Some(held)), traced);
                 }
-                Err(error) => malformed(&shard, &conn, &error),
+                Err(error) => reject(shard, &conn, &call.context(), &error),
             }
         }
         shard.pulse().beat();
@@ -214,9 +276,59 @@ fn start_handler(
     .detach();
 }
 
-/// The order of a request's effect is fixed: those behind it may start. Where this is called while another one of
-/// those that waited is being started, they start when that is done: a request settles before it takes effect,
-/// and the first step of a task is taken as it is spawned.
+/// The authorize step, with the broker's authorizer.
+pub(super) fn authorize<R: AccessRule>(
+    context: &RequestContext<'_>,
+    request: R,
+) -> Result<Authorized<R>, RequestError> {
+    access::authorize(&AUTHORIZER, context, request).map_err(RequestError::Denied)
+}
+
+/// The throttle step: stops reading from a client that has exceeded its quota.
+fn throttle(shard: &Rc<Shard>, conn: &Rc<Conn>, context: &RequestContext<'_>, request_bytes: usize) {
+    let throttle_ms = QUOTAS.throttle_ms(context, request_bytes);
+    if throttle_ms > 0 {
+        let (shard, muted) = (Rc::clone(shard), conn.mute());
+        glommio::spawn_local(async move {
+            shard.timers.sleep(throttle_ms.into()).await;
+            drop(muted);
+        })
+        .detach();
+    }
+}
+
+/// Closes the connection of a request that gets no response. Every denial ends here.
+#[cold]
+fn reject(shard: &Shard, conn: &Conn, context: &RequestContext<'_>, error: &RequestError) {
+    match error {
+        RequestError::Codec(error) => malformed(shard, conn, error),
+        RequestError::Denied(Denied(action)) => {
+            // The client chooses its id and the resource names. String fields are escaped; `%` fields are not.
+            tracing::warn!(
+                client = %conn.peer,
+                client_id = context.client_id,
+                principal = context.session.principal.to_string(),
+                listener = &*context.session.listener,
+                api = context.api.spec().name,
+                action,
+                "closing client connection: request is not authorized"
+            );
+            conn.close(CloseReason::Malformed);
+        }
+    }
+}
+
+/// Closes a connection that sent invalid bytes, and logs the client and the cause.
+pub(super) fn malformed(shard: &Shard, conn: &Conn, cause: &dyn Display) {
+    shard.counters().malformed_frames.increment();
+    tracing::warn!(client = %conn.peer, reason = cause.to_string(), "closing client connection");
+    conn.close(CloseReason::Malformed);
+}
+
+/// Settles a request and starts those that waited for it.
+///
+/// A request settles before it takes effect, and a task runs its first step as it is spawned. So a nested call only
+/// appends to `Conn::starting`, and the outermost call starts each request after the previous one has taken effect.
 fn settle(shard: &Rc<Shard>, conn: &Rc<Conn>, id: RequestId) {
     let mut ready = Vec::new();
     conn.machine.borrow_mut().settle(id, &mut ready);
@@ -235,36 +347,29 @@ fn settle(shard: &Rc<Shard>, conn: &Rc<Conn>, id: RequestId) {
     *conn.starting.borrow_mut() = None;
 }
 
-/// Starts a request that waited for its turn. It is gone where its connection was closed.
+/// Starts a queued request, unless closing the connection has dropped it.
 fn start_waiting(shard: &Rc<Shard>, conn: &Rc<Conn>, id: RequestId) {
     let waiting = {
         let mut waiting = conn.waiting.borrow_mut();
         let at = waiting.iter().position(|(other, _)| *other == id);
         at.and_then(|at| waiting.remove(at))
     };
-    let Some((id, Waiting { trace, frame, memory })) = waiting else { return };
-    let head = RequestHead::parse(&frame).expect("it was parsed when it came");
-    let api = table::find(head.api_key).expect("it was found when it came");
-    let produce = decode_produce(api.kind, &head, &frame).expect("it was decoded when it came");
-    let started = Started { id, trace, memory };
-    start_request(shard, conn, started, &head, produce, &frame, Some(&frame));
+    let Some((id, Waiting { trace, frame: bytes, memory })) = waiting else { return };
+    let mut repaired = None;
+    let frame = parse(&bytes, Some(&bytes), &mut repaired).expect("it was parsed before it was queued");
+    start(shard, conn, id, trace, &frame, memory);
 }
 
-/// Whether a request is answered: any version of ApiVersions is, the others only if they are served.
-fn is_served(api: &Api, version: i16) -> bool {
-    api.kind == Kind::ApiVersions || api.serves(version)
-}
-
-/// A copy of a request, header included, in which the strings of the body are UTF-8.
-fn repair_strings(head: &RequestHead<'_>, request: &[u8]) -> Result<Bytes, GuardError> {
-    let (header, body) = request.split_at(head.body_at);
+/// A copy of a frame, header included, in which the strings of the body are UTF-8.
+fn repair_strings(head: &RequestHead<'_>, frame: &[u8]) -> Result<Bytes, GuardError> {
+    let (header, body) = frame.split_at(head.body_at);
     let mut copy = guard::repair_strings(head.api_key, head.api_version, body)?;
     copy.reserve_exact(header.len());
     copy.splice(..0, header.iter().copied());
     Ok(copy.into())
 }
 
-/// Decodes a fetch request: from a copy in `repaired` if one of its strings is not UTF-8.
+/// Decodes a Fetch request, from a copy in `repaired` if one of its strings is not UTF-8.
 fn decode_fetch<'a>(
     version: i16,
     body: &'a [u8],
@@ -277,16 +382,4 @@ fn decode_fetch<'a>(
         }
         decoded => decoded,
     }
-}
-
-/// A produce request, decoded; none where it is another one.
-fn decode_produce<'a>(
-    kind: Kind,
-    head: &RequestHead<'_>,
-    request: &'a [u8],
-) -> Result<Option<ProduceRequest<'a>>, GuardError> {
-    if kind != Kind::Produce {
-        return Ok(None);
-    }
-    ProduceRequest::decode(head.api_version, &request[head.body_at..]).map(Some)
 }

@@ -9,6 +9,8 @@ use super::memory::Held;
 use super::timing::{self, Traced};
 use super::watch::{self, Signal, Watcher};
 use super::{ById, Shard, queries};
+use crate::api::access::Authorized;
+use crate::api::context::RequestContext;
 use crate::clock::monotonic_ms;
 use crate::machine::budget::Class;
 use crate::machine::config::BrokerConfig;
@@ -21,7 +23,6 @@ use crate::machine::fetch_session::{
 use crate::machine::latency::Stage;
 use crate::machine::replica::{Consumer, PartitionFetch, PartitionRead};
 use ringlog_net::fetch::FetchRequest;
-use ringlog_net::frame::RequestHead;
 use ringlog_net::{TopicRef, guard};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::random::SplitMix;
@@ -114,8 +115,8 @@ pub(super) fn start(
     conn: &Rc<Conn>,
     id: RequestId,
     traced: Traced,
-    head: &RequestHead<'_>,
-    request: &FetchRequest<'_>,
+    context: &RequestContext<'_>,
+    request: &Authorized<FetchRequest<'_>>,
     memory: Held,
 ) {
     shard.counters().fetch_requests.increment();
@@ -128,8 +129,8 @@ pub(super) fn start(
         shard: Rc::clone(shard),
         conn: Rc::clone(conn),
         id,
-        version: head.api_version,
-        correlation_id: head.correlation_id,
+        version: context.version,
+        correlation_id: context.correlation_id,
         max_wait_ms: u64::try_from(request.max_wait_ms).unwrap_or(0),
         min_bytes: natural(request.min_bytes).min(max_bytes),
         max_bytes,
@@ -146,7 +147,7 @@ pub(super) fn start(
         // Only a peer connection proves that the sender is a broker.
         return fetch.fail(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
     }
-    let session = session_request(head.api_version, request);
+    let session = session_request(context.version, request);
     glommio::spawn_local(async move {
         // A client may pipeline fetches and read no response. Records read for a later one would hold memory that others
         // need, behind the client's own long poll or an unread response.

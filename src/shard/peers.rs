@@ -115,7 +115,7 @@ async fn connect(shard: &Shard, leader: Leader) -> Option<Rc<Connection>> {
     shard.node.control.send(ControlMessage::Dial { leader, broker_epoch, tell });
     let socket = socket.await.ok().flatten()?;
     let is_current = is_wanted(shard, leader) && shard.replicas().broker_epoch() == Some(broker_epoch);
-    is_current.then(|| Connection::open(socket)).flatten()
+    is_current.then(|| Connection::open(shard, socket)).flatten()
 }
 
 async fn receive_from_leader(shard: &Rc<Shard>, leader: Leader, connection: Rc<Connection>) {
@@ -141,7 +141,7 @@ async fn receive_from_leader(shard: &Rc<Shard>, leader: Leader, connection: Rc<C
 }
 
 pub(super) fn accept_follower(shard: &Rc<Shard>, socket: TcpStream, from: &Identity) {
-    let Some(connection) = Connection::open(socket) else { return };
+    let Some(connection) = Connection::open(shard, socket) else { return };
     if shard.is_stopping.get() {
         return connection.close();
     }

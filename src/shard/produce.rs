@@ -5,6 +5,8 @@
 use super::connection::{Conn, Response};
 use super::timing::{self, Traced};
 use super::{ById, Shard};
+use crate::api::access::Authorized;
+use crate::api::context::RequestContext;
 use crate::api::leaders::Leaders;
 use crate::machine::budget::Reservation;
 use crate::machine::connection::{CloseReason, RequestId};
@@ -17,7 +19,6 @@ use crate::machine::replica::{
 use crate::runtime::perturb::{Rule, Step, pause, undone};
 use crate::runtime::task::begin_later;
 use bytes::{Bytes, BytesMut};
-use ringlog_net::frame::RequestHead;
 use ringlog_net::produce::{PartitionResult, ProduceRequest, ProduceResponseWriter};
 use ringlog_net::{TopicRef, guard};
 use ringlog_storage::PartitionKey;
@@ -126,8 +127,8 @@ pub(super) fn start(
     shard: &Rc<Shard>,
     conn: &Rc<Conn>,
     (id, traced): (RequestId, Traced),
-    head: &RequestHead<'_>,
-    request: &ProduceRequest<'_>,
+    context: &RequestContext<'_>,
+    request: &Authorized<ProduceRequest<'_>>,
     frame: Option<&Bytes>,
     reservation: Reservation,
 ) {
@@ -136,8 +137,8 @@ pub(super) fn start(
     let produce = Rc::new(Produce {
         conn: Rc::downgrade(conn),
         id,
-        version: head.api_version,
-        correlation_id: head.correlation_id,
+        version: context.version,
+        correlation_id: context.correlation_id,
         acks: request.acks,
         topics: request.topics().map(|topic| (label(shard, &topic.topic), topic.partitions.len())).collect(),
         results: RefCell::new(Vec::with_capacity(partitions)),
@@ -149,7 +150,7 @@ pub(super) fn start(
     let options = AppendOptions {
         acks: acks(request.acks),
         timeout_ms: u64::try_from(request.timeout_ms).unwrap_or(0),
-        zstd_allowed: head.api_version >= ZSTD_SINCE,
+        zstd_allowed: context.version >= ZSTD_SINCE,
     };
     let mut now = shard.timing.time();
     let mut by_shard: Vec<Vec<Batch>> = Vec::new();

@@ -1,4 +1,5 @@
-//! The reading half: bytes become frames, frames are charged to the budget of their class and dispatched.
+//! The reader of a client connection: it splits bytes into frames, charges each to the budget of its class, and
+//! dispatches it.
 
 use super::{Conn, SCRATCH_BYTES};
 use crate::clock::monotonic_ms;
@@ -6,32 +7,30 @@ use crate::machine::budget::{Class, Reservation};
 use crate::machine::connection::CloseReason;
 use crate::shard::timing::{self, Doing};
 use crate::shard::{Shard, dispatch};
+use crate::transport::IoError;
 use bytes::{Buf, Bytes};
-use ringlog_net::frame::{self, FrameLimits, Scan};
-use rustix::buffer::spare_capacity;
-use rustix::io::Errno;
-use std::io::{ErrorKind, Read};
+use ringlog_net::frame::{self, Scan};
 use std::rc::Rc;
 
-/// Of a client whose requests have buffers of their own, only so much is read into the scratch: what stands there of such a
-/// request is copied.
-const BEGINNING_BYTES: usize = 16 << 10;
+/// The most bytes read into the scratch buffer after a large request. The next one is probably large too, and the part of
+/// it that lands in the scratch buffer must be copied.
+const PREFIX_BYTES: usize = 16 << 10;
 
-/// What of the received bytes is not handled yet.
+/// The received bytes that are not dispatched yet.
 enum Unread {
-    /// Nothing.
     None,
-    /// Bytes that stand where they were received; the front is a frame that may not be whole.
-    Held(Bytes),
-    /// A frame that is being received into a buffer of its own.
+    /// Bytes that start with a frame, which may be incomplete.
+    Buffered(Bytes),
     Partial(Partial),
 }
 
-/// A frame of `need` bytes, and what has come of it. Its buffer is as large as what is reserved for it, which may be a part.
-/// Of one whose beginning has not come it is not known what to charge: a few bytes, and nothing reserved.
+/// A frame that is being received into its own buffer.
 struct Partial {
+    /// The frame's size or, until its API key has arrived, the few bytes that are needed to learn it.
     need: usize,
+    /// Its capacity is the reservation, which may be less than `need`.
     buffer: Vec<u8>,
+    /// `None` until the API key has arrived, because the key selects the budget class.
     reservation: Option<Reservation>,
 }
 
@@ -43,133 +42,122 @@ impl Partial {
     }
 }
 
-/// Why handling stopped before the bytes ended.
+/// Why dispatching stopped at a frame.
 enum Stop {
-    /// The front frame needs this many bytes in all.
+    /// The frame is incomplete, and needs this many bytes in total.
     Need(usize),
-    /// The front frame, of so many bytes, may not be taken now.
+    /// The connection has no room for the frame, which has this size.
     NoRoom(usize),
-    /// The budget is spent; the front frame waits in line.
+    /// The frame is complete and queued for memory.
     NoBudget,
-    /// The same, and of its bytes, this many, not all have come.
+    /// The frame, which has this size, is incomplete and queued for memory.
     NoBudgetForRest(usize),
     /// The connection is closed.
     Closed,
 }
 
+/// Reads and dispatches requests until the connection ends. Each step returns what is left, or `None` at the end.
 pub(super) async fn read_loop(shard: &Rc<Shard>, conn: &Rc<Conn>) {
-    let mut unread = Unread::None;
-    loop {
-        unread = match unread {
-            Unread::Partial(partial) => match fill(shard, conn, partial).await {
-                Some(unread) => unread,
-                None => return,
-            },
-            Unread::Held(bytes) => match handle_held(shard, conn, bytes).await {
-                Some(unread) => unread,
-                None => return,
-            },
-            Unread::None => match read_scratch(shard, conn).await {
-                Some(unread) => unread,
-                None => return,
-            },
+    let mut next = Some(Unread::None);
+    while let Some(unread) = next {
+        next = match unread {
+            Unread::None => read_scratch(shard, conn).await,
+            Unread::Buffered(bytes) => dispatch_buffered(shard, conn, bytes).await,
+            Unread::Partial(partial) => finish_frame(shard, conn, partial).await,
         };
     }
 }
 
-/// Reads once and handles what came. `None` when the connection ended.
+/// Reads once into the scratch buffer and dispatches the frames in it, or waits until the socket is readable.
 async fn read_scratch(shard: &Rc<Shard>, conn: &Rc<Conn>) -> Option<Unread> {
-    conn.room().await;
-    let outcome = {
+    conn.wait_to_read().await;
+    let read = {
         let mut scratch = shard.clients.scratch.borrow_mut();
-        let most = if conn.sends_large.get() { BEGINNING_BYTES } else { SCRATCH_BYTES };
-        match conn.socket.get_ref().read(&mut scratch[..most]) {
-            Ok(0) => Err(Some(CloseReason::Client)),
-            Ok(n) => {
-                let now_ns = shard.timing.read_clock();
-                conn.began_ns.set(now_ns);
-                conn.came_ns.set(now_ns);
-                let received = &scratch[..n];
-                let (done, stop) = handle_frames(shard, conn, received, None, None);
-                if done > 0 {
-                    conn.sends_large.set(false);
-                }
-                let rest = &received[done..];
-                let begun = match stop {
-                    Stop::Need(need) if !rest.is_empty() && conn.can_take(class_of(rest), need) => {
-                        begin(shard, conn, rest, need)
-                    }
-                    stop => Err(stop),
-                };
-                Ok(begun.map_err(|stop| (Bytes::copy_from_slice(rest), stop)))
-            }
-            Err(e) if e.kind() == ErrorKind::WouldBlock => Err(None),
-            Err(e) if e.kind() == ErrorKind::Interrupted => return Some(Unread::None),
-            Err(_) => Err(Some(CloseReason::Broken)),
-        }
+        let limit = if conn.sends_large.get() { PREFIX_BYTES } else { SCRATCH_BYTES };
+        conn.transport
+            .read(&mut scratch[..limit])
+            .map(|count| dispatch_scratch(shard, conn, &scratch[..count]))
     };
-    match outcome {
-        Ok(begun) => {
+    let reason = match read {
+        Ok(rest) => {
             shard.pump();
-            timing::check_stall(shard, Doing::Requests, conn.came_ns.get());
-            // A client that always has more to say does not keep the others from being heard.
+            timing::check_stall(shard, Doing::Requests, conn.last_byte_ns.get());
+            // A client that sends without pause must not starve the others.
             glommio::yield_if_needed().await;
-            match begun {
+            return match rest {
                 Ok(partial) => Some(Unread::Partial(partial)),
-                Err((rest, stop)) => after_stop(shard, conn, rest, stop).await,
-            }
+                Err((rest, stop)) => resume(shard, conn, rest, stop).await,
+            };
         }
-        Err(Some(reason)) => {
-            conn.close(reason);
-            None
-        }
-        Err(None) => {
-            if conn.is_closed() || conn.socket.readable().await.is_err() {
-                conn.close(CloseReason::Broken);
-                return None;
-            }
-            shard.pulse().beat();
-            Some(Unread::None)
-        }
-    }
+        Err(IoError::WouldBlock) if wait_readable(shard, conn).await => return Some(Unread::None),
+        Err(IoError::Closed) => CloseReason::Client,
+        Err(IoError::WouldBlock | IoError::Failed(_)) => CloseReason::Broken,
+    };
+    conn.close(reason);
+    None
 }
 
-/// Goes on with bytes that are held.
-async fn handle_held(shard: &Rc<Shard>, conn: &Rc<Conn>, mut bytes: Bytes) -> Option<Unread> {
-    conn.room().await;
+/// Waits until the socket is readable. Returns false if the connection has ended.
+async fn wait_readable(shard: &Shard, conn: &Conn) -> bool {
+    !conn.is_closed() && conn.transport.readable(shard.pulse()).await.is_ok()
+}
+
+/// Dispatches the frames in the scratch buffer, and copies the rest out of it: into the buffer of an incomplete frame if
+/// there is memory for that frame now.
+fn dispatch_scratch(shard: &Rc<Shard>, conn: &Rc<Conn>, received: &[u8]) -> Result<Partial, (Bytes, Stop)> {
+    let now_ns = shard.timing.read_clock();
+    conn.first_byte_ns.set(now_ns);
+    conn.last_byte_ns.set(now_ns);
+    let (done, stop) = dispatch_frames(shard, conn, received, None, None);
+    if done > 0 {
+        conn.sends_large.set(false);
+    }
+    let rest = &received[done..];
+    let partial = match stop {
+        Stop::Need(need) if !rest.is_empty() && conn.can_accept(class_of(rest), need) => {
+            begin_frame(shard, conn, rest, need)
+        }
+        stop => Err(stop),
+    };
+    partial.map_err(|stop| (Bytes::copy_from_slice(rest), stop))
+}
+
+/// Dispatches frames for which the connection had no room when they arrived.
+async fn dispatch_buffered(shard: &Rc<Shard>, conn: &Rc<Conn>, mut bytes: Bytes) -> Option<Unread> {
+    conn.wait_to_read().await;
     shard.timing.read_clock();
-    let (done, stop) = handle_frames(shard, conn, &bytes, Some(&bytes), None);
+    let (done, stop) = dispatch_frames(shard, conn, &bytes, Some(&bytes), None);
     shard.pump();
     bytes.advance(done);
-    after_stop(shard, conn, bytes, stop).await
+    resume(shard, conn, bytes, stop).await
 }
 
-/// What to do next, after handling stopped with `rest` left over.
-async fn after_stop(shard: &Rc<Shard>, conn: &Rc<Conn>, mut rest: Bytes, mut stop: Stop) -> Option<Unread> {
+/// Waits for the room or the memory that the first frame of `rest` lacks.
+async fn resume(shard: &Rc<Shard>, conn: &Rc<Conn>, mut rest: Bytes, mut stop: Stop) -> Option<Unread> {
     loop {
         match stop {
             Stop::Closed => return None,
             Stop::Need(_) if rest.is_empty() => return Some(Unread::None),
             Stop::Need(need) => {
-                // What is received must also be taken: else it would hold memory for as long as the requests before it take.
-                conn.room_for(class_of(&rest), need).await;
-                match begin(shard, conn, &rest, need) {
+                // Receive only a frame that can be dispatched. Otherwise it holds memory until the earlier requests end.
+                conn.wait_to_accept(class_of(&rest), need).await;
+                match begin_frame(shard, conn, &rest, need) {
                     Ok(partial) => return Some(Unread::Partial(partial)),
                     Err(again) => stop = again,
                 }
             }
             Stop::NoBudgetForRest(need) => {
-                let reservation = conn.granted().await?;
+                let reservation = conn.wait_for_grant().await?;
                 return Some(Unread::Partial(Partial::new(need, &rest, Some(reservation))));
             }
             Stop::NoRoom(len) => {
-                conn.room_for(class_of(&rest), len).await;
-                return Some(Unread::Held(rest));
+                conn.wait_to_accept(class_of(&rest), len).await;
+                return Some(Unread::Buffered(rest));
             }
             Stop::NoBudget => {
-                let reservation = conn.granted().await?;
+                let reservation = conn.wait_for_grant().await?;
                 shard.timing.read_clock();
-                let (done, again) = handle_frames(shard, conn, &rest, Some(&rest), Some(reservation));
+                let (done, again) = dispatch_frames(shard, conn, &rest, Some(&rest), Some(reservation));
                 shard.pump();
                 (rest, stop) = (rest.slice(done..), again);
             }
@@ -177,8 +165,8 @@ async fn after_stop(shard: &Rc<Shard>, conn: &Rc<Conn>, mut rest: Bytes, mut sto
     }
 }
 
-/// Makes room for a frame of `need` bytes that begins with `arrived`, or puts it in line for that.
-fn begin(shard: &Rc<Shard>, conn: &Rc<Conn>, arrived: &[u8], need: usize) -> Result<Partial, Stop> {
+/// Allocates the buffer of a frame of `need` bytes that starts with `arrived`, or queues the frame for memory.
+fn begin_frame(shard: &Shard, conn: &Rc<Conn>, arrived: &[u8], need: usize) -> Result<Partial, Stop> {
     let class = class_of(arrived);
     conn.machine.borrow_mut().frame_begins(monotonic_ms(), class, need, arrived.len());
     let Some(class) = class else { return Ok(Partial::new(need, arrived, None)) };
@@ -188,47 +176,40 @@ fn begin(shard: &Rc<Shard>, conn: &Rc<Conn>, arrived: &[u8], need: usize) -> Res
     }
 }
 
-/// Makes more room for a frame that filled what it has. Whether there is: not when the connection was closed.
-async fn grow(shard: &Rc<Shard>, conn: &Rc<Conn>, partial: &mut Partial) -> bool {
-    let Partial { buffer, reservation, .. } = partial;
-    let held = reservation.as_mut().expect("a frame that does not know its length has all it needs");
+/// Grows the full buffer of a frame. Returns `None` if the connection closes while it waits for memory.
+async fn grow(shard: &Shard, conn: &Rc<Conn>, partial: &mut Partial) -> Option<()> {
+    let held = partial.reservation.as_mut().expect("a buffer without a reservation holds all that it needs");
     let more = match shard.memory.grow_frame(conn, held) {
         Some(more) => more,
-        None => match conn.granted().await {
-            Some(more) => more,
-            None => return false,
-        },
+        None => conn.wait_for_grant().await?,
     };
     shard.memory.join(held, more);
-    buffer.reserve_exact(held.bytes() - buffer.len());
-    true
+    partial.buffer.reserve_exact(held.bytes() - partial.buffer.len());
+    Some(())
 }
 
-/// Receives the rest of a frame. `Err` says why the connection ends.
-async fn receive(shard: &Rc<Shard>, conn: &Rc<Conn>, partial: &mut Partial) -> Result<(), CloseReason> {
+/// Receives the rest of a frame, or returns why the connection ends.
+async fn receive(shard: &Shard, conn: &Rc<Conn>, partial: &mut Partial) -> Result<(), CloseReason> {
     while partial.buffer.len() < partial.need {
-        if partial.buffer.len() == partial.buffer.capacity() && !grow(shard, conn, partial).await {
-            return Err(CloseReason::Broken);
+        if partial.buffer.len() == partial.buffer.capacity() {
+            grow(shard, conn, partial).await.ok_or(CloseReason::Broken)?;
         }
-        match rustix::io::read(conn.socket.get_ref(), spare_capacity(&mut partial.buffer)) {
-            Ok(0) => return Err(CloseReason::Client),
-            Ok(n) => {
-                conn.came_ns.set(shard.timing.read_clock());
-                conn.machine.borrow_mut().received(shard.timing.now_ms(), n);
+        match conn.transport.read_spare(&mut partial.buffer) {
+            Ok(count) => {
+                conn.last_byte_ns.set(shard.timing.read_clock());
+                conn.machine.borrow_mut().received(shard.timing.now_ms(), count);
                 glommio::yield_if_needed().await;
             }
-            Err(Errno::INTR) => {}
-            Err(Errno::AGAIN) if !conn.is_closed() => {
-                conn.socket.readable().await.map_err(|_| CloseReason::Broken)?;
-            }
-            Err(_) => return Err(CloseReason::Broken),
+            Err(IoError::WouldBlock) if wait_readable(shard, conn).await => {}
+            Err(IoError::Closed) => return Err(CloseReason::Client),
+            Err(IoError::WouldBlock | IoError::Failed(_)) => return Err(CloseReason::Broken),
         }
     }
     Ok(())
 }
 
-/// Receives the rest of a frame that has a buffer of its own, and handles it.
-async fn fill(shard: &Rc<Shard>, conn: &Rc<Conn>, mut partial: Partial) -> Option<Unread> {
+/// Receives the rest of a frame that has its own buffer, and dispatches it.
+async fn finish_frame(shard: &Rc<Shard>, conn: &Rc<Conn>, mut partial: Partial) -> Option<Unread> {
     let received = receive(shard, conn, &mut partial).await;
     let Partial { need, buffer, mut reservation } = partial;
     conn.sends_large.set(need > SCRATCH_BYTES);
@@ -239,30 +220,31 @@ async fn fill(shard: &Rc<Shard>, conn: &Rc<Conn>, mut partial: Partial) -> Optio
     }
     conn.machine.borrow_mut().frame_ends();
     if let Ok(Scan::Need(need)) = frame::scan(&buffer, &dispatch::frame_limits(shard)) {
-        assert!(reservation.is_none(), "only where the beginning was missing is more needed");
-        return Box::pin(after_stop(shard, conn, Bytes::from(buffer), Stop::Need(need))).await;
+        assert!(reservation.is_none(), "only a frame whose API key was missing can need more");
+        return Box::pin(resume(shard, conn, Bytes::from(buffer), Stop::Need(need))).await;
     }
     if let Some(reservation) = &mut reservation {
         shard.memory.frame_is_whole(reservation);
     }
     let bytes = Bytes::from(buffer);
     let began_ns = shard.timing.read_clock();
-    let (done, stop) = handle_frames(shard, conn, &bytes, Some(&bytes), reservation);
+    let (done, stop) = dispatch_frames(shard, conn, &bytes, Some(&bytes), reservation);
     shard.pump();
     timing::check_stall(shard, Doing::Requests, began_ns);
-    after_stop(shard, conn, bytes.slice(done..), stop).await
+    resume(shard, conn, bytes.slice(done..), stop).await
 }
 
-/// Handles whole frames from the front of `received` and says how many bytes that were and why it stopped.
-/// `shared` is the same bytes where they can be kept without a copy; `reservation` is the front frame's.
-fn handle_frames(
+/// Dispatches the complete frames at the start of `received`. Returns their total size, and why it stopped.
+///
+/// `buffer` is the same bytes if they can be kept without a copy. `reservation` belongs to the first frame.
+fn dispatch_frames(
     shard: &Rc<Shard>,
     conn: &Rc<Conn>,
     received: &[u8],
-    shared: Option<&Bytes>,
+    buffer: Option<&Bytes>,
     mut reservation: Option<Reservation>,
 ) -> (usize, Stop) {
-    let limits: FrameLimits = dispatch::frame_limits(shard);
+    let limits = dispatch::frame_limits(shard);
     let mut done = 0;
     let stop = loop {
         if conn.is_closed() {
@@ -277,20 +259,19 @@ fn handle_frames(
                 break Stop::Closed;
             }
         };
-        let class = class_of(rest).expect("a whole frame has a header");
-        // One that has its memory does not wait with it, whatever was answered since it began.
-        let is_taken = match reservation {
+        let class = class_of(rest).expect("a complete frame has a header");
+        // A frame that has its memory must not wait while holding it, whatever responses were queued since it began.
+        let has_room = match reservation {
             Some(_) => conn.machine.borrow().can_open(),
-            None => conn.can_take(Some(class), len),
+            None => conn.can_accept(Some(class), len),
         };
-        if !is_taken {
+        if !has_room {
             break Stop::NoRoom(len);
         }
         let Some(reserved) = reservation.take().or_else(|| shard.memory.reserve(conn, class, len)) else {
             break Stop::NoBudget;
         };
-        let request = &rest[frame::LENGTH_BYTES..len];
-        dispatch::take_request(shard, conn, request, shared, reserved);
+        dispatch::take_request(shard, conn, &rest[frame::LENGTH_BYTES..len], buffer, reserved);
         done += len;
     };
     if let Some(reservation) = reservation {
@@ -299,7 +280,7 @@ fn handle_frames(
     (done, stop)
 }
 
-/// The budget class of the frame at the front, by its API key; `None` where that has not come.
+/// The budget class of the first frame, or `None` if its API key has not arrived.
 fn class_of(frame: &[u8]) -> Option<Class> {
     let key = frame.get(frame::LENGTH_BYTES..frame::LENGTH_BYTES + 2)?;
     Some(if key == [0, 0] { Class::Produce } else { Class::Requests })

@@ -1,4 +1,4 @@
-//! The writing half: responses whose turn it is leave in vectored writes.
+//! The writer of a client connection: it sends responses in request order, with vectored writes.
 
 use super::{Answer, Conn, Response};
 use crate::machine::connection::CloseReason;
@@ -7,158 +7,149 @@ use crate::machine::replica::RecordHandle;
 use crate::shard::Shard;
 use crate::shard::memory::Held;
 use crate::shard::timing::{self, Doing, Traced};
+use crate::transport::IoError;
 use ringlog_net::fetch::Part;
 use std::collections::VecDeque;
-use std::io::{ErrorKind, IoSlice, Write};
+use std::io::IoSlice;
 use std::rc::Rc;
 use std::task::Poll;
 
-/// Slices handed to one vectored write (Linux: at most 1,024).
+/// The most slices in one vectored write. Linux allows 1,024.
 const WRITE_SLICES_MAX: usize = 256;
 
-pub(super) fn part_len(part: &Part<RecordHandle>) -> usize {
-    match part {
-        Part::Bytes(bytes) => bytes.len(),
-        Part::Records(records) => records.as_bytes().len(),
-    }
-}
-
-fn part_bytes(part: &Part<RecordHandle>) -> &[u8] {
+pub(super) fn part_bytes(part: &Part<RecordHandle>) -> &[u8] {
     match part {
         Part::Bytes(bytes) => bytes,
         Part::Records(records) => records.as_bytes(),
     }
 }
 
-/// A piece on its way to the socket. The last one of a response has its memory.
-struct Outgoing {
+/// An unsent piece of a response. The last piece carries the response's memory and trace.
+struct Piece {
     part: Part<RecordHandle>,
     held: Option<Held>,
     traced: Option<Traced>,
 }
 
+impl Piece {
+    fn new(part: Part<RecordHandle>) -> Piece {
+        Piece { part, held: None, traced: None }
+    }
+}
+
+/// Writes responses until the connection is closed or drained.
 pub(super) async fn write_loop(shard: Rc<Shard>, conn: Rc<Conn>) {
-    let mut out: VecDeque<Outgoing> = VecDeque::new();
-    let mut sent_of_front = 0;
+    let mut pieces = VecDeque::new();
+    let mut sent_of_first = 0;
     loop {
-        gather(&shard, &conn, &mut out);
-        if out.is_empty() {
-            let over = std::future::poll_fn(|cx| {
-                let machine = conn.machine.borrow();
-                if machine.closed().is_some() || machine.is_drained() {
-                    return Poll::Ready(true);
-                }
-                if machine.has_ready() {
-                    return Poll::Ready(false);
-                }
-                conn.writer.set(Some(cx.waker().clone()));
-                Poll::Pending
-            })
-            .await;
-            if over {
-                let _ = conn.socket.get_ref().shutdown(std::net::Shutdown::Both);
-                conn.close(CloseReason::Shutdown);
-                return;
+        gather(&shard, &conn, &mut pieces);
+        if pieces.is_empty() {
+            if wait_for_response(&conn).await {
+                continue;
             }
-            continue;
+            return conn.close(CloseReason::Shutdown);
         }
-        match write_some(&conn, &out, sent_of_front) {
-            Ok(n) => {
-                // Before it was written: the clock was read last in `gather`.
-                let began_ns = shard.timing.now_ns();
-                timing::check_stall(&shard, Doing::Answers, began_ns);
-                sent_of_front = drop_sent(&shard, &conn, &mut out, sent_of_front + n);
-                conn.machine.borrow_mut().sent(shard.timing.now_ms(), n);
+        match write(&conn, &pieces, sent_of_first) {
+            Ok(count) => {
+                // The cached time is from before the write: `gather` read the clock last.
+                timing::check_stall(&shard, Doing::Answers, shard.timing.now_ns());
+                sent_of_first = remove_sent(&shard, &conn, &mut pieces, sent_of_first + count);
+                conn.machine.borrow_mut().sent(shard.timing.now_ms(), count);
                 conn.wake_reader();
             }
-            Err(e) if e.kind() == ErrorKind::Interrupted => {}
-            Err(e) if e.kind() == ErrorKind::WouldBlock => {
-                give_sent_back(&conn, &mut out);
-                if conn.is_closed() || conn.socket.writable().await.is_err() {
-                    conn.close(CloseReason::Broken);
-                    return;
+            Err(IoError::WouldBlock) => {
+                release_sent_memory(&conn, &mut pieces);
+                if conn.is_closed() || conn.transport.writable(shard.pulse()).await.is_err() {
+                    return conn.close(CloseReason::Broken);
                 }
-                shard.pulse().beat();
             }
-            Err(_) => {
-                // EFAULT included: a mapped range could not be read. The client cannot be told in mid-response.
-                conn.close(CloseReason::Broken);
-                return;
-            }
+            // This includes EFAULT for a mapped range that cannot be read: a response cannot turn into an error midway.
+            Err(IoError::Closed | IoError::Failed(_)) => return conn.close(CloseReason::Broken),
         }
     }
 }
 
-/// Takes the responses whose turn it is.
-fn gather(shard: &Shard, conn: &Conn, out: &mut VecDeque<Outgoing>) {
+/// Waits until the next response is ready. Returns false if the connection is closed or drained instead.
+async fn wait_for_response(conn: &Conn) -> bool {
+    std::future::poll_fn(|cx| {
+        let machine = conn.machine.borrow();
+        if machine.closed().is_some() || machine.is_drained() {
+            return Poll::Ready(false);
+        }
+        if machine.has_ready() {
+            return Poll::Ready(true);
+        }
+        conn.writer.set(Some(cx.waker().clone()));
+        Poll::Pending
+    })
+    .await
+}
+
+/// Appends the responses that are ready, in request order.
+fn gather(shard: &Shard, conn: &Conn, pieces: &mut VecDeque<Piece>) {
     shard.timing.read_clock();
-    while out.len() < WRITE_SLICES_MAX {
+    while pieces.len() < WRITE_SLICES_MAX {
         let popped = conn.machine.borrow_mut().pop_ready(shard.timing.now_ms());
         let Some(Answer { response, mut traced }) = popped else { break };
         traced.mark(Stage::Answer, shard.timing.now_ns());
         let held = match response {
             Response::Bytes(bytes) => {
-                out.push_back(Outgoing { part: Part::Bytes(bytes), held: None, traced: None });
+                pieces.push_back(Piece::new(Part::Bytes(bytes)));
                 None
             }
             Response::Parts(parts, held) => {
-                let full = parts.into_iter().filter(|part| part_len(part) > 0);
-                out.extend(full.map(|part| Outgoing { part, held: None, traced: None }));
+                pieces.extend(parts.into_iter().filter(|part| !part_bytes(part).is_empty()).map(Piece::new));
                 held
             }
         };
         if let Some(held) = held.as_ref().filter(|held| held.bytes() > 0) {
             conn.machine.borrow_mut().popped_holds_memory(shard.timing.now_ms(), held.bytes());
         }
-        let last = out.back_mut().expect("a response has a head");
+        let last = pieces.back_mut().expect("a response has a header");
         (last.held, last.traced) = (held, Some(traced));
     }
-    conn.next_turn();
+    conn.wake_next_turn();
 }
 
-fn write_some(conn: &Conn, out: &VecDeque<Outgoing>, skip: usize) -> std::io::Result<usize> {
+/// Writes once, starting `skip` bytes into the first piece.
+fn write(conn: &Conn, pieces: &VecDeque<Piece>, skip: usize) -> Result<usize, IoError> {
     let mut slices = [IoSlice::new(&[]); WRITE_SLICES_MAX];
-    let mut count = 0;
-    for (slot, outgoing) in slices.iter_mut().zip(out) {
-        let bytes = part_bytes(&outgoing.part);
-        *slot = IoSlice::new(if count == 0 { &bytes[skip..] } else { bytes });
-        count += 1;
+    for (slice, piece) in slices.iter_mut().zip(pieces) {
+        *slice = IoSlice::new(part_bytes(&piece.part));
     }
-    match conn.socket.get_ref().write_vectored(&slices[..count]) {
-        Ok(0) => Err(ErrorKind::WriteZero.into()),
-        other => other,
-    }
+    slices[0].advance(skip);
+    conn.transport.write_vectored(&slices[..pieces.len().min(WRITE_SLICES_MAX)])
 }
 
-/// Gives back the memory of what is sent of the first response that holds some: its client takes its time over the rest.
-fn give_sent_back(conn: &Conn, out: &mut VecDeque<Outgoing>) {
-    let mut memory = 0;
-    for Outgoing { part, held, .. } in out {
+/// Shrinks the first response that holds memory to its unsent records, because the client is slow to read the rest.
+fn release_sent_memory(conn: &Conn, pieces: &mut VecDeque<Piece>) {
+    let mut unsent = 0;
+    for Piece { part, held, .. } in pieces {
         if let Part::Records(records) = part {
-            memory += records.memory();
+            unsent += records.memory();
         }
         if let Some(held) = held {
-            held.shrink(memory);
+            held.shrink(unsent);
             conn.machine.borrow_mut().still_holds_memory(held.bytes());
             return;
         }
     }
 }
 
-/// Drops what was sent and returns how much of the new front was.
-fn drop_sent(shard: &Shard, conn: &Conn, out: &mut VecDeque<Outgoing>, mut sent: usize) -> usize {
+/// Removes the pieces that `sent` bytes cover, and returns how much of the next piece they cover.
+fn remove_sent(shard: &Shard, conn: &Conn, pieces: &mut VecDeque<Piece>, mut sent: usize) -> usize {
     let mut whole = 0;
-    for Outgoing { part, traced, .. } in &mut *out {
-        let Some(rest) = sent.checked_sub(part_len(part)) else { break };
+    for Piece { part, traced, .. } in &mut *pieces {
+        let Some(rest) = sent.checked_sub(part_bytes(part).len()) else { break };
         (sent, whole) = (rest, whole + 1);
         traced.iter_mut().for_each(|traced| traced.mark(Stage::Send, shard.timing.now_ns()));
     }
-    assert!(sent == 0 || whole < out.len(), "no more is sent than there was");
-    // Counted where they lie, after all are marked: moving a trace that was just written to cost as much as counting it.
+    assert!(sent == 0 || whole < pieces.len(), "no more is sent than was queued");
+    // Count the traces in place, after all are marked: moving a trace that was just written costs as much as counting it.
     let mut tally = shard.counters().times.tally();
-    for traced in out.range(..whole).filter_map(|piece| piece.traced.as_ref()) {
+    for traced in pieces.range(..whole).filter_map(|piece| piece.traced.as_ref()) {
         shard.timing.note_answered(conn, traced, &mut tally);
     }
-    out.drain(..whole);
+    pieces.drain(..whole);
     sent
 }

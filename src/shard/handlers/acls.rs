@@ -1,19 +1,18 @@
-//! ACLs: there is no authorizer, and whoever asks for them or would change them hears so.
+//! The ACL APIs. The broker stores no ACLs, so they all respond with SECURITY_DISABLED.
 
-use super::{Call, HandlerError};
+use super::Call;
+use crate::api::access::Authorized;
 use crate::api::{create_acls, delete_acls, describe_acls};
-use bytes::Bytes;
-use kafka_protocol::messages::DescribeAclsRequest;
+use kafka_protocol::messages::*;
 
-pub(super) fn describe_acls(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    call.decode::<DescribeAclsRequest>(body)?;
-    call.encode(&describe_acls::reply())
+pub(super) async fn describe_acls(_: &Call, _: Authorized<DescribeAclsRequest>) -> DescribeAclsResponse {
+    describe_acls::reply()
 }
 
-pub(super) fn create_acls(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    call.encode(&create_acls::reply(&call.decode(body)?))
+pub(super) async fn create_acls(_: &Call, request: Authorized<CreateAclsRequest>) -> CreateAclsResponse {
+    create_acls::reply(&request)
 }
 
-pub(super) fn delete_acls(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    call.encode(&delete_acls::reply(&call.decode(body)?))
+pub(super) async fn delete_acls(_: &Call, request: Authorized<DeleteAclsRequest>) -> DeleteAclsResponse {
+    delete_acls::reply(&request)
 }

@@ -1,6 +1,7 @@
-//! Topics and settings: commands to the metadata machine, answered once every shard has applied them.
+//! Topics and settings. A change is a metadata command, and its response waits until every shard has applied it.
 
-use super::{Call, HandlerError};
+use super::{Call, MISMATCH};
+use crate::api::access::Authorized;
 use crate::api::{
     Outcomes, alter_configs, create_partitions, create_topics, delete_topics, describe_configs,
     incremental_alter_configs, list_config_resources,
@@ -9,17 +10,16 @@ use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{Command, ConfigResource, CreatedTopic, NewTopic, Reply};
 use crate::shard::memory::Held;
 use crate::telemetry::levels;
-use bytes::Bytes;
-use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
+use kafka_protocol::messages::*;
 
 /// The least time that a metadata change gets, in ms: a client that sends a timeout of 0 still wants the change made.
 const CHANGE_MS_MIN: u64 = 1_000;
 /// The time that a metadata change gets on a single broker, in ms: the longest timeout that a request can have.
 const CHANGE_MS_MAX: u64 = i32::MAX as u64;
-/// How long a request waits for topics that are made on its way, ms: its client asks again, and would else go without all
-/// the rest that it asked for.
-const ON_THE_WAY_MS: u64 = 1_000;
-/// What the description of a topic's settings takes, about.
+/// How long a request waits for auto-created topics, in ms. The client retries for them, and a longer wait would delay the
+/// rest of the response.
+const AUTO_CREATE_MS: u64 = 1_000;
+/// The approximate memory of one topic's described settings.
 const DESCRIBED_BYTES: usize = 8 << 10;
 
 /// How long a metadata change may take, in ms. The request's timeout bounds the wait for other brokers, so a single
@@ -31,91 +31,104 @@ pub(super) fn change_ms(call: &Call, timeout_ms: i32) -> u64 {
     u64::try_from(timeout_ms).unwrap_or(0).max(CHANGE_MS_MIN)
 }
 
-/// Has a command decided, within [`change_ms`].
+/// Proposes a command, and waits for at most [`change_ms`].
 pub(super) async fn propose(call: &Call, timeout_ms: i32, command: Command) -> Result<Reply, ErrorCode> {
     propose_for(call, change_ms(call, timeout_ms), command).await
 }
 
-/// Has a command decided within so many ms, also while the control executor is busy.
+/// Proposes a command, and waits for at most `limit_ms`, even if the control executor is busy.
 pub(super) async fn propose_for(call: &Call, limit_ms: u64, command: Command) -> Result<Reply, ErrorCode> {
     let decided = call.shard.propose_within(command, limit_ms);
     call.shard.timers.within(i32::try_from(limit_ms).unwrap_or(i32::MAX), decided).await?
 }
 
-/// Creates topics that a request of another kind is the first to need. Where nobody leads the metadata it does not wait.
-pub(super) async fn create_on_the_way(call: &Call, topics: Vec<NewTopic>) -> Outcomes<String, CreatedTopic> {
+/// Creates topics that a request of another API needs. Fails at once if there is no controller.
+pub(super) async fn auto_create(call: &Call, topics: Vec<NewTopic>) -> Outcomes<String, CreatedTopic> {
     if call.view(&call.shard.image()).controller.is_none() {
         return Err(ErrorCode::BROKER_NOT_AVAILABLE);
     }
     let command = Command::CreateTopics { topics, validate_only: false };
-    match propose_for(call, ON_THE_WAY_MS, command).await? {
+    match propose_for(call, AUTO_CREATE_MS, command).await? {
         Reply::Created(created) => Ok(created),
-        _ => unreachable!("CreateTopics is answered by what was created"),
+        _ => unreachable!("{MISMATCH}"),
     }
 }
 
-pub(super) async fn create_topics(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let request = call.decode(body)?;
+pub(super) async fn create_topics(
+    call: &Call,
+    request: Authorized<CreateTopicsRequest>,
+) -> CreateTopicsResponse {
     let command = create_topics::plan(&request);
     let decided = propose(call, request.timeout_ms, command).await;
     let created = decided.map(|reply| match reply {
         Reply::Created(created) => created,
-        _ => unreachable!("CreateTopics is answered by what was created"),
+        _ => unreachable!("{MISMATCH}"),
     });
     let image = call.shard.image();
-    call.encode(&create_topics::reply(call.version(), &request, created, call.view(&image)))
+    create_topics::reply(call.version, &request, created, call.view(&image))
 }
 
-pub(super) async fn delete_topics(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let (version, request) = (call.version(), call.decode(body)?);
+pub(super) async fn delete_topics(
+    call: &Call,
+    request: Authorized<DeleteTopicsRequest>,
+) -> DeleteTopicsResponse {
+    let version = call.version;
     let command = delete_topics::plan(version, &request);
     let decided = propose(call, request.timeout_ms, command).await;
     let deleted = decided.map(|reply| match reply {
         Reply::Deleted(deleted) => deleted,
-        _ => unreachable!("DeleteTopics is answered by what was deleted"),
+        _ => unreachable!("{MISMATCH}"),
     });
-    call.encode(&delete_topics::reply(version, &request, deleted))
+    delete_topics::reply(version, &request, deleted)
 }
 
-pub(super) async fn create_partitions(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let request = call.decode(body)?;
+pub(super) async fn create_partitions(
+    call: &Call,
+    request: Authorized<CreatePartitionsRequest>,
+) -> CreatePartitionsResponse {
     let command = create_partitions::plan(&request);
     let decided = propose(call, request.timeout_ms, command).await;
     let results = decided.map(|reply| match reply {
         Reply::Partitions(results) => results,
-        _ => unreachable!("CreatePartitions is answered by topics"),
+        _ => unreachable!("{MISMATCH}"),
     });
-    call.encode(&create_partitions::reply(&request, results))
+    create_partitions::reply(&request, results)
 }
 
-pub(super) async fn describe_configs(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let request: DescribeConfigsRequest = call.decode(body)?;
-    // Others of the connection begin meanwhile: what this one takes counts before it is all there.
-    let conn = call.shard.clients.connections.borrow().get(&call.context.connection).cloned();
+pub(super) async fn describe_configs(
+    call: &Call,
+    request: Authorized<DescribeConfigsRequest>,
+) -> DescribeConfigsResponse {
+    // Later requests of the connection start while this one yields, so its memory is charged in advance.
+    let conn = call.shard.clients.connections.borrow().get(&call.connection).cloned();
     let _held = conn.map(|conn| Held::by(&conn, request.resources.len() * DESCRIBED_BYTES));
     let (image, loggers) = (call.shard.image(), levels::all());
     let mut described = Vec::new();
-    for result in describe_configs::results(call.version(), &request, call.view(&image), &loggers) {
-        // There may be thousands of them. Who asks for one alone is answered at once.
+    for result in describe_configs::results(call.version, &request, call.view(&image), &loggers) {
+        // A request may name thousands of resources. One that names a single resource never yields.
         if !described.is_empty() {
             glommio::yield_if_needed().await;
         }
         described.push(result);
     }
-    call.encode(&describe_configs::reply(described))
+    describe_configs::reply(described)
 }
 
-pub(super) async fn alter_configs(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let request = call.decode(body)?;
+pub(super) async fn alter_configs(
+    call: &Call,
+    request: Authorized<AlterConfigsRequest>,
+) -> AlterConfigsResponse {
     let mut changes = alter_configs::plan(&request);
     alter_configs::check_cordoned(&mut changes, (call.shard.node.node_id, &call.shard.node.data_dir));
     let command = alter_configs::command(&request, &mut changes);
     let results = alter(call, command).await;
-    call.encode(&alter_configs::reply(changes, results))
+    alter_configs::reply(changes, results)
 }
 
-pub(super) async fn incremental_alter_configs(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let request: IncrementalAlterConfigsRequest = call.decode(body)?;
+pub(super) async fn incremental_alter_configs(
+    call: &Call,
+    request: Authorized<IncrementalAlterConfigsRequest>,
+) -> IncrementalAlterConfigsResponse {
     let mut changes = incremental_alter_configs::plan(&request, call.shard.node.node_id, |changes| {
         levels::alter(changes, request.validate_only)
     });
@@ -125,32 +138,34 @@ pub(super) async fn incremental_alter_configs(call: &Call, body: Bytes) -> Resul
     );
     let command = incremental_alter_configs::command(&request, &mut changes);
     let results = alter(call, command).await;
-    call.encode(&incremental_alter_configs::reply(changes, results))
+    incremental_alter_configs::reply(changes, results)
 }
 
-/// Each resource of the command with its result; none where everything was refused before.
+/// The result for each resource of the command. There is no command if planning refused every resource.
 async fn alter(call: &Call, command: Option<Command>) -> Outcomes<ConfigResource, ()> {
     let Some(command) = command else { return Ok(Vec::new()) };
     match call.shard.propose(command).await? {
         Reply::Altered(results) => Ok(results),
-        _ => unreachable!("settings are answered by resources"),
+        _ => unreachable!("{MISMATCH}"),
     }
 }
 
-pub(super) fn list_config_resources(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let request = call.decode(body)?;
+pub(super) async fn list_config_resources(
+    call: &Call,
+    request: Authorized<ListConfigResourcesRequest>,
+) -> ListConfigResourcesResponse {
     let image = call.shard.image();
-    call.encode(&list_config_resources::reply(call.version(), &request, call.view(&image)))
+    list_config_resources::reply(call.version, &request, call.view(&image))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::api::table::Kind;
     use crate::runtime::perturb::Perturbation;
-    use crate::shard::Context;
     use crate::shard::tests::lab::Lab;
+    use crate::shard::{Context, handlers};
     use bytes::BytesMut;
-    use kafka_protocol::messages::DescribeConfigsRequest;
     use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
     use kafka_protocol::protocol::{Encodable, StrBytes};
     use ringlog_tests::requests::Resource;
@@ -179,12 +194,12 @@ mod tests {
                 client_host: "/127.0.0.1".to_owned(),
                 connection: 0,
             };
-            let call = Call::new(Rc::clone(shard), context);
             // Until this returns, the executor says to every task that it has run for long enough.
             while !glommio::executor().need_preempt() {
                 std::thread::yield_now();
             }
-            let mut described = pin!(describe_configs(&call, body.freeze()));
+            let mut described =
+                pin!(handlers::handle(Rc::clone(shard), context, Kind::DescribeConfigs, body.freeze()));
             let mut context = task::Context::from_waker(Waker::noop());
             (0..100).take_while(|_| described.as_mut().poll(&mut context).is_pending()).count()
         });

@@ -1,10 +1,10 @@
-//! Consumer groups: requests go to the coordinator of the group's partition of `__consumer_offsets`. Before that
-//! topic is there every group is somebody else's: NOT_COORDINATOR makes clients look for the coordinator, which
-//! creates it.
+//! Consumer groups. A request goes to the coordinator of the group's partition of `__consumer_offsets`. Until that topic
+//! exists the response is NOT_COORDINATOR, which makes the client send FindCoordinator, which creates the topic.
 
-use super::admin::create_on_the_way;
-use super::metadata::note_refused;
-use super::{Call, HandlerError};
+use super::admin::auto_create;
+use super::metadata::log_not_created;
+use super::{Call, MISMATCH};
+use crate::api::access::Authorized;
 use crate::api::groups::{Part, join, split};
 use crate::api::{
     Client, delete_groups, describe_groups, find_coordinator, heartbeat, join_group, leave_group,
@@ -13,37 +13,36 @@ use crate::api::{
 use crate::machine::error::ErrorCode;
 use crate::machine::group::{ListReply, Reply, Request};
 use crate::runtime::join::all;
-use bytes::Bytes;
+use kafka_protocol::messages::*;
 
-/// Asks the coordinator of one partition; none is that of a topic that does not exist yet.
+/// Calls the coordinator of a partition. There is no partition before the topic exists.
 async fn coordinator(call: &Call, partition: Option<i32>, request: Request) -> Reply {
     let Some(partition) = partition else { return request.refuse(ErrorCode::NOT_COORDINATOR) };
     let (reply, written) = crate::shard::groups::request(&call.shard, partition, request).await;
-    call.note_written(written);
+    call.record_write(written);
     reply
 }
 
-/// Asks the coordinator of a group.
-pub(super) async fn ask(call: &Call, group: &str, request: Request) -> Reply {
+/// Calls the coordinator of a group.
+pub(super) async fn call_group(call: &Call, group: &str, request: Request) -> Reply {
     let partition = find_coordinator::offsets_partition(&call.shard.image(), group);
     coordinator(call, partition, request).await
 }
 
-/// Says that a client was turned away: it does not come back by itself.
-fn note_full(call: &Call, group: &str, error: ErrorCode) {
+/// Logs a member that a full group rejected: the client does not retry.
+fn log_if_full(call: &Call, group: &str, error: ErrorCode) {
     if error == ErrorCode::GROUP_MAX_SIZE_REACHED {
-        let client = call.context.client_host.trim_start_matches('/');
         // The client chooses `group`. A string field is escaped; a `%` field or the message is not.
         tracing::warn!(
             group,
-            %client,
+            client = %call.client_address,
             "rejecting group member: the group has reached group.max.size, or the memory for group members is full"
         );
     }
 }
 
-/// Asks the coordinators of several groups at the same time; answers in the order asked.
-pub(super) async fn ask_each<T, R>(
+/// Calls the coordinators of several groups concurrently. Returns their results in the order of `items`.
+pub(super) async fn call_groups<T, R>(
     call: &Call,
     items: Vec<T>,
     group: impl Fn(&T) -> &str,
@@ -60,82 +59,88 @@ pub(super) async fn ask_each<T, R>(
     join(places.into_iter().zip(replies))
 }
 
-pub(super) async fn find_coordinator(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let request = call.decode(body)?;
+pub(super) async fn find_coordinator(
+    call: &Call,
+    request: Authorized<FindCoordinatorRequest>,
+) -> FindCoordinatorResponse {
     let topic = find_coordinator::to_create(&request, call.view(&call.shard.image()));
     if let Some(topic) = topic {
-        // If it fails, or somebody else was first, the image says what there is.
-        let created = create_on_the_way(call, vec![topic]).await;
-        note_refused(&created);
+        // Whether this fails or another request creates the topic first, the response comes from the image.
+        let created = auto_create(call, vec![topic]).await;
+        log_not_created(&created);
         if let Err(error) = created {
-            // Every client asks again and again, and what keeps the controller from it is told elsewhere.
+            // Every client retries, and the controller's problem is logged elsewhere.
             tracing::debug!(%error, "cannot create __consumer_offsets");
         }
     }
     let image = call.shard.image();
-    call.encode(&find_coordinator::reply(call.version(), &request, call.view(&image)))
+    find_coordinator::reply(call.version, &request, call.view(&image))
 }
 
-pub(super) async fn join_group(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let client = Client { id: call.context.client_id.as_deref(), host: &call.context.client_host };
-    let request = join_group::plan(call.version(), &call.decode(body)?, client, call.shard.random_uuid());
+pub(super) async fn join_group(call: &Call, request: Authorized<JoinGroupRequest>) -> JoinGroupResponse {
+    let host = format!("/{}", call.client_address);
+    let client = Client { id: call.client_id.as_deref(), host: &host };
+    let request = join_group::plan(call.version, &request.into_inner(), client, call.shard.random_uuid());
     let group = request.group.clone();
-    let Reply::Join(reply) = ask(call, &group, Request::Join(request)).await else {
-        unreachable!("a join is answered by a join")
+    let Reply::Join(reply) = call_group(call, &group, Request::Join(request)).await else {
+        unreachable!("{MISMATCH}")
     };
-    note_full(call, &group, reply.error);
-    call.encode(&join_group::reply(call.version(), &reply))
+    log_if_full(call, &group, reply.error);
+    join_group::reply(call.version, &reply)
 }
 
-pub(super) async fn heartbeat(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let request = heartbeat::plan(&call.decode(body)?);
+pub(super) async fn heartbeat(call: &Call, request: Authorized<HeartbeatRequest>) -> HeartbeatResponse {
+    let request = heartbeat::plan(&request.into_inner());
     let group = request.group.clone();
-    let Reply::Heartbeat(error) = ask(call, &group, Request::Heartbeat(request)).await else {
-        unreachable!("a heartbeat is answered by a heartbeat")
+    let Reply::Heartbeat(error) = call_group(call, &group, Request::Heartbeat(request)).await else {
+        unreachable!("{MISMATCH}")
     };
-    call.encode(&heartbeat::reply(error))
+    heartbeat::reply(error)
 }
 
-pub(super) async fn leave_group(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let request = leave_group::plan(call.version(), &call.decode(body)?);
+pub(super) async fn leave_group(call: &Call, request: Authorized<LeaveGroupRequest>) -> LeaveGroupResponse {
+    let request = leave_group::plan(call.version, &request.into_inner());
     let group = request.group.clone();
-    let Reply::Leave(reply) = ask(call, &group, Request::Leave(request)).await else {
-        unreachable!("a leave is answered by a leave")
+    let Reply::Leave(reply) = call_group(call, &group, Request::Leave(request)).await else {
+        unreachable!("{MISMATCH}")
     };
-    call.encode(&leave_group::reply(call.version(), &reply))
+    leave_group::reply(call.version, &reply)
 }
 
-pub(super) async fn sync_group(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let request = match sync_group::plan(call.version(), &call.decode(body)?) {
+pub(super) async fn sync_group(call: &Call, request: Authorized<SyncGroupRequest>) -> SyncGroupResponse {
+    let request = match sync_group::plan(call.version, &request.into_inner()) {
         Ok(request) => request,
-        Err(error) => return call.encode(&sync_group::refuse(error)),
+        Err(error) => return sync_group::refuse(error),
     };
     let group = request.group.clone();
-    let Reply::Sync(reply) = ask(call, &group, Request::Sync(request)).await else {
-        unreachable!("a sync is answered by a sync")
+    let Reply::Sync(reply) = call_group(call, &group, Request::Sync(request)).await else {
+        unreachable!("{MISMATCH}")
     };
-    note_full(call, &group, reply.error);
-    call.encode(&sync_group::reply(call.version(), &reply))
+    log_if_full(call, &group, reply.error);
+    sync_group::reply(call.version, &reply)
 }
 
-pub(super) async fn describe_groups(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let (version, request) = (call.version(), call.decode(body)?);
-    let described = ask_each(
+pub(super) async fn describe_groups(
+    call: &Call,
+    request: Authorized<DescribeGroupsRequest>,
+) -> DescribeGroupsResponse {
+    let version = call.version;
+    let described = call_groups(
         call,
         describe_groups::groups(&request),
         |group| group,
         |groups| Request::Describe(describe_groups::plan(version, groups)),
         |reply| match reply {
             Reply::Describe(groups) => groups,
-            _ => unreachable!("groups are described by descriptions"),
+            _ => unreachable!("{MISMATCH}"),
         },
     );
     let described = described.await;
-    call.encode(&describe_groups::reply(version, &request, &described))
+    describe_groups::reply(version, &request, &described)
 }
 
-pub(super) async fn list_groups(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let list = list_groups::plan(&call.decode(body)?);
+pub(super) async fn list_groups(call: &Call, request: Authorized<ListGroupsRequest>) -> ListGroupsResponse {
+    let list = list_groups::plan(&request.into_inner());
     let partitions = find_coordinator::offsets_partitions(&call.shard.image()).unwrap_or(0);
     let ask = |partition| coordinator(call, Some(partition), Request::List(list.clone()));
     let replies = all((0..partitions).map(ask).collect()).await;
@@ -143,24 +148,27 @@ pub(super) async fn list_groups(call: &Call, body: Bytes) -> Result<Bytes, Handl
         .into_iter()
         .map(|reply| match reply {
             Reply::List(list) => list,
-            _ => unreachable!("a list is answered by a list"),
+            _ => unreachable!("{MISMATCH}"),
         })
         .collect();
-    call.encode(&list_groups::reply(call.version(), &lists))
+    list_groups::reply(call.version, &lists)
 }
 
-pub(super) async fn delete_groups(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let groups = delete_groups::groups(&call.decode(body)?);
-    let deleted = ask_each(
+pub(super) async fn delete_groups(
+    call: &Call,
+    request: Authorized<DeleteGroupsRequest>,
+) -> DeleteGroupsResponse {
+    let groups = delete_groups::groups(&request.into_inner());
+    let deleted = call_groups(
         call,
         groups,
         |group| group,
         Request::Delete,
         |reply| match reply {
             Reply::Delete(results) => results,
-            _ => unreachable!("a deletion is answered by a deletion"),
+            _ => unreachable!("{MISMATCH}"),
         },
     );
     let deleted = deleted.await;
-    call.encode(&delete_groups::reply(&deleted))
+    delete_groups::reply(&deleted)
 }

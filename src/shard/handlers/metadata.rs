@@ -1,41 +1,48 @@
-//! What the metadata image alone answers, and topics that Metadata creates on the way.
+//! APIs that are served from the metadata image, and the topics that Metadata auto-creates.
 
-use super::admin::create_on_the_way;
-use super::{Call, HandlerError};
+use super::Call;
+use super::admin::auto_create;
+use crate::api::access::{Authorized, AutoCreate};
 use crate::api::{Outcomes, api_versions, describe_cluster, describe_topic_partitions, metadata};
 use crate::clock::monotonic_ms;
 use crate::machine::error::ErrorCode;
-use bytes::Bytes;
+use crate::shard::dispatch;
+use kafka_protocol::messages::*;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The log has at most one warning in so long about topics that were not created, ms.
+/// The least time between two warnings about topics that were not created, in ms.
 const WARN_EVERY_MS: u64 = 60_000;
 
-pub(super) fn api_versions(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let request = call.decode(body)?;
+pub(super) async fn api_versions(
+    call: &Call,
+    request: Authorized<ApiVersionsRequest>,
+) -> ApiVersionsResponse {
     let image = call.shard.image();
-    call.encode(&api_versions::reply(call.version(), &request, call.view(&image)))
+    api_versions::reply(call.version, &request, call.view(&image))
 }
 
-pub(super) async fn metadata(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let (version, request) = (call.version(), call.decode(body)?);
+pub(super) async fn metadata(call: &Call, request: Authorized<MetadataRequest>) -> MetadataResponse {
+    let version = call.version;
     let wanted = match metadata::plan(version, &request) {
         Ok(wanted) => wanted,
-        Err(refused) => return call.encode(&refused),
+        Err(refused) => return refused,
     };
     let topics = metadata::to_create(&wanted, &request, call.view(&call.shard.image()));
-    if !topics.is_empty() {
-        note_refused(&create_on_the_way(call, topics).await);
+    // Without permission to create them, the topics are reported as unknown.
+    if !topics.is_empty()
+        && let Ok(topics) = dispatch::authorize(&call.context(), AutoCreate(topics))
+    {
+        log_not_created(&auto_create(call, topics.into_inner().0).await);
     }
     let image = call.shard.image();
-    call.encode(&metadata::reply(version, &wanted, &request, call.view(&image)))
+    metadata::reply(version, &wanted, &request, call.view(&image))
 }
 
-/// Says why a topic was not created: clients are told only that it is not there, and ask again and again.
-pub(super) fn note_refused<T>(created: &Outcomes<String, T>) {
+/// Logs why a topic was not created: a client learns only that it is unknown, and keeps retrying.
+pub(super) fn log_not_created<T>(created: &Outcomes<String, T>) {
     static DUE_MS: AtomicU64 = AtomicU64::new(0);
     let refused = created.iter().flatten().find_map(|(name, result)| {
-        // Where another client was faster the topic is there.
+        // If another client was faster, the topic exists.
         let error = result.as_ref().err().filter(|error| error.code != ErrorCode::TOPIC_ALREADY_EXISTS)?;
         Some((name, &error.message))
     });
@@ -48,22 +55,26 @@ pub(super) fn note_refused<T>(created: &Outcomes<String, T>) {
     }
 }
 
-/// Whether the next warning is due. If so, the one behind it is only after a while.
+/// Whether a warning is due. If so, the next one is due after [`WARN_EVERY_MS`].
 fn is_due(due_ms: &AtomicU64, now_ms: u64) -> bool {
     let next = |due_ms: u64| (now_ms >= due_ms).then_some(now_ms + WARN_EVERY_MS);
     due_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
 }
 
-pub(super) fn describe_cluster(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let request = call.decode(body)?;
+pub(super) async fn describe_cluster(
+    call: &Call,
+    request: Authorized<DescribeClusterRequest>,
+) -> DescribeClusterResponse {
     let image = call.shard.image();
-    call.encode(&describe_cluster::reply(call.version(), &request, call.view(&image)))
+    describe_cluster::reply(call.version, &request, call.view(&image))
 }
 
-pub(super) fn describe_topic_partitions(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let request = call.decode(body)?;
+pub(super) async fn describe_topic_partitions(
+    call: &Call,
+    request: Authorized<DescribeTopicPartitionsRequest>,
+) -> DescribeTopicPartitionsResponse {
     let image = call.shard.image();
-    call.encode(&describe_topic_partitions::reply(&request, call.view(&image)))
+    describe_topic_partitions::reply(&request, call.view(&image))
 }
 
 #[cfg(test)]
@@ -71,7 +82,6 @@ mod tests {
     use super::*;
     use crate::runtime::perturb::Perturbation;
     use crate::shard::tests::lab::Lab;
-    use kafka_protocol::messages::MetadataRequest;
     use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
     use ringlog_tests::requests::topic;
 

@@ -1,5 +1,7 @@
-//! The APIs that are not hot: decode, plan, wait, reply, encode. What is decided is decided in `api` and in the
-//! machines; a handler only carries it between them.
+//! The handlers of all APIs except Produce and Fetch.
+//!
+//! A handler is an `async fn(&Call, Authorized<Request>) -> Response`. It plans with its file in `api`, waits for the
+//! machines, and builds the response with the same file. It makes no decisions of its own.
 
 mod acls;
 mod admin;
@@ -12,27 +14,35 @@ mod producers;
 
 pub(super) use producers::ProducerIds;
 
+use super::dispatch::{self, RequestError};
+use super::{Context, Shard};
+use crate::api::access::Authorized;
+use crate::api::context::{RequestContext, Session};
 use crate::api::error_codes::ErrorCodes;
-use crate::api::table::Kind;
+use crate::api::table::{ApiId, ApiRequest, Kind};
 use crate::api::{View, api_versions};
+use crate::machine::error::ErrorCode;
 use crate::machine::latency::Done;
 use crate::machine::metadata::Image;
 use crate::node::NOBODY;
-use crate::shard::{Context, Shard};
 use bytes::Bytes;
 use kafka_protocol::protocol::{Encodable, HeaderVersion, Request};
 use ringlog_net::{Cause, GuardError, guard, response};
 use std::cell::Cell;
 use std::fmt;
+use std::net::{IpAddr, Ipv4Addr};
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
 
-/// Why a request has no answer: its connection is closed, with one logged line.
+/// The panic message for a machine whose reply is of another kind than the request.
+const MISMATCH: &str = "the reply does not match the request";
+
+/// Why a request has no response. Its connection is closed, and the reason is logged.
 #[derive(Debug)]
 pub enum HandlerError {
-    /// The bytes are not what the API and version say.
+    /// The body is not a request of the API and version in its header.
     Malformed(GuardError),
-    /// The answer is too large, or cannot be expressed in the version, which is a bug of this broker's.
+    /// The response is too large, or cannot be expressed in the version, which is a bug in the broker.
     Unencodable(response::EncodeError),
 }
 
@@ -47,45 +57,55 @@ impl fmt::Display for HandlerError {
 
 impl std::error::Error for HandlerError {}
 
-/// A request on its way. Its body is not part of it: a group's member may wait for minutes, without the frame.
-struct Call {
-    shard: Rc<Shard>,
-    context: Context,
-    /// What became of the records that it waited for, the last of them if there were several.
-    written: Cell<Done>,
+/// A request in its handler: the shard, and an owned [`RequestContext`]. It does not hold the body, so that a group member
+/// can wait for minutes without its frame.
+pub(super) struct Call {
+    pub shard: Rc<Shard>,
+    /// The connection's id on the shard.
+    pub connection: u64,
+    pub session: Rc<Session>,
+    pub api: ApiId,
+    pub version: i16,
+    pub correlation_id: i32,
+    pub client_id: Option<String>,
+    pub client_address: IpAddr,
+    /// The timing of the coordinator write that the request waited for; of the last to finish, if there were several.
+    pub written: Cell<Done>,
 }
 
 impl Call {
-    fn new(shard: Rc<Shard>, context: Context) -> Call {
-        Call { shard, context, written: Cell::default() }
-    }
-
-    /// Records that it waited for were written.
-    fn note_written(&self, written: Done) {
-        let ended = |done: &Done| done.durable_ns.max(done.replicated_ns);
-        if ended(&written) > ended(&self.written.get()) {
-            self.written.set(written);
+    /// A call by an anonymous client.
+    fn anonymous(shard: Rc<Shard>, api: ApiId, context: Context) -> Call {
+        let address = context.client_host.trim_start_matches('/').parse();
+        Call {
+            shard,
+            connection: context.connection,
+            session: Rc::new(Session::PLAINTEXT),
+            api,
+            version: context.api_version,
+            correlation_id: context.correlation_id,
+            client_id: context.client_id,
+            client_address: address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
+            written: Cell::default(),
         }
     }
 
-    fn version(&self) -> i16 {
-        self.context.api_version
+    pub(super) fn context(&self) -> RequestContext<'_> {
+        RequestContext {
+            api: self.api,
+            version: self.version,
+            correlation_id: self.correlation_id,
+            client_id: self.client_id.as_deref(),
+            client_address: self.client_address,
+            session: &self.session,
+        }
     }
 
-    fn decode<T: Request>(&self, body: Bytes) -> Result<T, HandlerError> {
-        let version = self.version();
-        let decoded = match guard::decode(version, body.clone()) {
-            Err(GuardError { cause: Cause::NotUtf8, .. }) => guard::repair_strings(T::KEY, version, &body)
-                .and_then(|body| guard::decode(version, body.into())),
-            decoded => decoded,
-        };
-        decoded.map_err(HandlerError::Malformed)
-    }
-
-    fn encode<T: Encodable + HeaderVersion + ErrorCodes>(&self, answer: &T) -> Result<Bytes, HandlerError> {
-        answer.visit_error_codes(&mut |code| self.shard.requests.errors.count(self.context.api_key, code));
-        response::encode(self.version(), self.context.correlation_id, answer)
-            .map_err(HandlerError::Unencodable)
+    fn record_write(&self, written: Done) {
+        let end_ns = |done: &Done| done.durable_ns.max(done.replicated_ns);
+        if end_ns(&written) > end_ns(&self.written.get()) {
+            self.written.set(written);
+        }
     }
 
     /// The metadata in `image` as this broker sees it.
@@ -95,73 +115,117 @@ impl Call {
         let controller = (leader != NOBODY).then_some(leader);
         View { node_id: node.node_id, controller, file: &node.file, image }
     }
+
+    fn count_error(&self, code: ErrorCode) {
+        self.shard.requests.errors.count(self.api.spec().key, code);
+    }
 }
 
-/// Answers one request: the whole response frame, length included, and what became of the records of a group that it waited for.
+/// Serves a request with the handler of its API. Returns the response frame, length prefix included.
+pub(super) async fn route(call: &Call, body: Bytes) -> Result<Bytes, RequestError> {
+    match call.api {
+        ApiId::Produce | ApiId::Fetch => unreachable!("`dispatch` starts Produce and Fetch itself"),
+        ApiId::ApiVersions if !call.api.spec().serves(call.version) => {
+            call.count_error(ErrorCode::UNSUPPORTED_VERSION);
+            unsupported_api_versions(call.correlation_id).map_err(RequestError::Codec)
+        }
+        ApiId::ApiVersions => serve(call, body, metadata::api_versions).await,
+        ApiId::Metadata => serve(call, body, metadata::metadata).await,
+        ApiId::DescribeCluster => serve(call, body, metadata::describe_cluster).await,
+        ApiId::DescribeTopicPartitions => serve(call, body, metadata::describe_topic_partitions).await,
+        ApiId::ListOffsets => serve(call, body, partitions::list_offsets).await,
+        ApiId::DeleteRecords => serve(call, body, partitions::delete_records).await,
+        ApiId::OffsetForLeaderEpoch => serve(call, body, partitions::offset_for_leader_epoch).await,
+        ApiId::DescribeLogDirs => serve(call, body, partitions::describe_log_dirs).await,
+        ApiId::AlterReplicaLogDirs => serve(call, body, partitions::alter_replica_log_dirs).await,
+        ApiId::DescribeProducers => serve(call, body, partitions::describe_producers).await,
+        ApiId::FindCoordinator => serve(call, body, groups::find_coordinator).await,
+        ApiId::JoinGroup => serve(call, body, groups::join_group).await,
+        ApiId::Heartbeat => serve(call, body, groups::heartbeat).await,
+        ApiId::LeaveGroup => serve(call, body, groups::leave_group).await,
+        ApiId::SyncGroup => serve(call, body, groups::sync_group).await,
+        ApiId::DescribeGroups => serve(call, body, groups::describe_groups).await,
+        ApiId::ListGroups => serve(call, body, groups::list_groups).await,
+        ApiId::DeleteGroups => serve(call, body, groups::delete_groups).await,
+        ApiId::OffsetCommit => serve(call, body, offsets::offset_commit).await,
+        ApiId::OffsetFetch => serve(call, body, offsets::offset_fetch).await,
+        ApiId::OffsetDelete => serve(call, body, offsets::offset_delete).await,
+        ApiId::InitProducerId => serve(call, body, producers::init_producer_id).await,
+        ApiId::CreateTopics => serve(call, body, admin::create_topics).await,
+        ApiId::DeleteTopics => serve(call, body, admin::delete_topics).await,
+        ApiId::CreatePartitions => serve(call, body, admin::create_partitions).await,
+        ApiId::DescribeConfigs => serve(call, body, admin::describe_configs).await,
+        ApiId::AlterConfigs => serve(call, body, admin::alter_configs).await,
+        ApiId::IncrementalAlterConfigs => serve(call, body, admin::incremental_alter_configs).await,
+        ApiId::DescribeAcls => serve(call, body, acls::describe_acls).await,
+        ApiId::CreateAcls => serve(call, body, acls::create_acls).await,
+        ApiId::DeleteAcls => serve(call, body, acls::delete_acls).await,
+        ApiId::DescribeQuorum => serve(call, body, cluster::describe_quorum).await,
+        ApiId::AddRaftVoter => serve(call, body, cluster::add_raft_voter).await,
+        ApiId::RemoveRaftVoter => serve(call, body, cluster::remove_raft_voter).await,
+        ApiId::UnregisterBroker => serve(call, body, cluster::unregister_broker).await,
+        ApiId::UpdateFeatures => serve(call, body, cluster::update_features).await,
+        ApiId::AlterPartitionReassignments => serve(call, body, cluster::alter_partition_reassignments).await,
+        ApiId::ListPartitionReassignments => serve(call, body, cluster::list_partition_reassignments).await,
+        ApiId::ElectLeaders => serve(call, body, cluster::elect_leaders).await,
+        ApiId::ListConfigResources => serve(call, body, admin::list_config_resources).await,
+    }
+}
+
+/// Decodes, authorizes and handles a request, and encodes its response.
+async fn serve<R, T>(
+    call: &Call,
+    body: Bytes,
+    handler: impl AsyncFnOnce(&Call, Authorized<R>) -> T,
+) -> Result<Bytes, RequestError>
+where
+    R: ApiRequest<Response = T> + Request,
+    T: Encodable + HeaderVersion + ErrorCodes,
+{
+    assert_eq!(R::API, call.api, "the route leads to the handler of another API");
+    let request = decode(call.version, body).map_err(HandlerError::Malformed).map_err(RequestError::Codec)?;
+    let request = dispatch::authorize(&call.context(), request)?;
+    let response = handler(call, request).await;
+    response.visit_error_codes(&mut |code| call.count_error(code));
+    let frame = response::encode(call.version, call.correlation_id, &response);
+    frame.map_err(HandlerError::Unencodable).map_err(RequestError::Codec)
+}
+
+/// Decodes a request, from a repaired copy if one of its strings is not UTF-8.
+fn decode<R: Request>(version: i16, body: Bytes) -> Result<R, GuardError> {
+    match guard::decode(version, body.clone()) {
+        Err(GuardError { cause: Cause::NotUtf8, .. }) => {
+            guard::decode(version, guard::repair_strings(R::KEY, version, &body)?.into())
+        }
+        decoded => decoded,
+    }
+}
+
+/// Serves one request of an anonymous client, outside any connection's order. Returns the response frame, length prefix
+/// included, and the timing of the coordinator write that the request waited for.
 ///
 /// # Errors
-/// [`HandlerError`]: the connection is to be closed.
+/// [`HandlerError`]: the caller must close the connection.
 ///
 /// # Panics
-/// For Produce and Fetch, which have a path of their own.
+/// For Produce and Fetch.
 pub async fn handle(
     shard: Rc<Shard>,
     context: Context,
     kind: Kind,
     body: Bytes,
 ) -> (Result<Bytes, HandlerError>, Done) {
-    let call = Call::new(shard, context);
-    let answer = answer(&call, kind, body).await;
-    (answer, call.written.get())
+    let call = Call::anonymous(shard, kind.into(), context);
+    let response = route(&call, body).await.map_err(|error| match error {
+        RequestError::Codec(error) => error,
+        RequestError::Denied(_) => {
+            HandlerError::Malformed(GuardError { field: "principal", cause: Cause::NotServed })
+        }
+    });
+    (response, call.written.get())
 }
 
-async fn answer(call: &Call, kind: Kind, body: Bytes) -> Result<Bytes, HandlerError> {
-    match kind {
-        Kind::Produce | Kind::Fetch => unreachable!("the hot path has no handler"),
-        Kind::ApiVersions => metadata::api_versions(call, body),
-        Kind::Metadata => metadata::metadata(call, body).await,
-        Kind::DescribeCluster => metadata::describe_cluster(call, body),
-        Kind::DescribeTopicPartitions => metadata::describe_topic_partitions(call, body),
-        Kind::ListOffsets => partitions::list_offsets(call, body).await,
-        Kind::DeleteRecords => partitions::delete_records(call, body).await,
-        Kind::OffsetForLeaderEpoch => partitions::offset_for_leader_epoch(call, body).await,
-        Kind::DescribeLogDirs => partitions::describe_log_dirs(call, body).await,
-        Kind::AlterReplicaLogDirs => partitions::alter_replica_log_dirs(call, body),
-        Kind::DescribeProducers => partitions::describe_producers(call, body).await,
-        Kind::FindCoordinator => groups::find_coordinator(call, body).await,
-        Kind::JoinGroup => groups::join_group(call, body).await,
-        Kind::Heartbeat => groups::heartbeat(call, body).await,
-        Kind::LeaveGroup => groups::leave_group(call, body).await,
-        Kind::SyncGroup => groups::sync_group(call, body).await,
-        Kind::DescribeGroups => groups::describe_groups(call, body).await,
-        Kind::ListGroups => groups::list_groups(call, body).await,
-        Kind::DeleteGroups => groups::delete_groups(call, body).await,
-        Kind::OffsetCommit => offsets::offset_commit(call, body).await,
-        Kind::OffsetFetch => offsets::offset_fetch(call, body).await,
-        Kind::OffsetDelete => offsets::offset_delete(call, body).await,
-        Kind::InitProducerId => producers::init_producer_id(call, body).await,
-        Kind::CreateTopics => admin::create_topics(call, body).await,
-        Kind::DeleteTopics => admin::delete_topics(call, body).await,
-        Kind::CreatePartitions => admin::create_partitions(call, body).await,
-        Kind::DescribeConfigs => admin::describe_configs(call, body).await,
-        Kind::AlterConfigs => admin::alter_configs(call, body).await,
-        Kind::IncrementalAlterConfigs => admin::incremental_alter_configs(call, body).await,
-        Kind::DescribeAcls => acls::describe_acls(call, body),
-        Kind::CreateAcls => acls::create_acls(call, body),
-        Kind::DeleteAcls => acls::delete_acls(call, body),
-        Kind::DescribeQuorum => cluster::describe_quorum(call, body).await,
-        Kind::AddRaftVoter => cluster::add_raft_voter(call, body).await,
-        Kind::RemoveRaftVoter => cluster::remove_raft_voter(call, body).await,
-        Kind::UnregisterBroker => cluster::unregister_broker(call, body).await,
-        Kind::UpdateFeatures => cluster::update_features(call, body).await,
-        Kind::AlterPartitionReassignments => cluster::alter_partition_reassignments(call, body).await,
-        Kind::ListPartitionReassignments => cluster::list_partition_reassignments(call, body),
-        Kind::ElectLeaders => cluster::elect_leaders(call, body).await,
-        Kind::ListConfigResources => admin::list_config_resources(call, body),
-    }
-}
-
-/// The answer to an ApiVersions request of a version that is not served: a whole frame, as version 0.
+/// The response frame, in version 0, to an ApiVersions request of a version that is not served.
 ///
 /// # Errors
 /// [`HandlerError::Unencodable`].

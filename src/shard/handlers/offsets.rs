@@ -1,52 +1,62 @@
 //! Offsets of groups: committed, fetched and deleted by the groups' coordinators.
 
-use super::groups::{ask, ask_each};
-use super::{Call, HandlerError};
+use super::groups::{call_group, call_groups};
+use super::{Call, MISMATCH};
+use crate::api::access::Authorized;
 use crate::api::{offset_commit, offset_delete, offset_fetch};
 use crate::machine::group::{FetchRequest, Reply, Request};
-use bytes::Bytes;
+use kafka_protocol::messages::*;
 
-pub(super) async fn offset_commit(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let (commit, plan) = offset_commit::plan(call.version(), &call.decode(body)?, &call.shard.image());
-    let Some(commit) = commit else { return call.encode(&offset_commit::reply(plan, None)) };
+pub(super) async fn offset_commit(
+    call: &Call,
+    request: Authorized<OffsetCommitRequest>,
+) -> OffsetCommitResponse {
+    let (commit, plan) = offset_commit::plan(call.version, &request.into_inner(), &call.shard.image());
+    let Some(commit) = commit else { return offset_commit::reply(plan, None) };
     let group = commit.group.clone();
-    let Reply::Commit(reply) = ask(call, &group, Request::Commit(commit)).await else {
-        unreachable!("a commit is answered by a commit")
+    let Reply::Commit(reply) = call_group(call, &group, Request::Commit(commit)).await else {
+        unreachable!("{MISMATCH}")
     };
-    call.encode(&offset_commit::reply(plan, Some(&reply)))
+    offset_commit::reply(plan, Some(&reply))
 }
 
-pub(super) async fn offset_fetch(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let (version, request) = (call.version(), call.decode(body)?);
+pub(super) async fn offset_fetch(
+    call: &Call,
+    request: Authorized<OffsetFetchRequest>,
+) -> OffsetFetchResponse {
+    let version = call.version;
     let mut groups = offset_fetch::groups(version, &request);
     offset_fetch::name_topics(&mut groups, &call.shard.image());
     let are_all: Vec<bool> = groups.iter().map(|group| group.topics.is_none()).collect();
-    let fetched = ask_each(
+    let fetched = call_groups(
         call,
         groups,
         |group| &group.group,
         |groups| {
-            // What this connection committed before may still be on its way to the log: it is waited for, also where
-            // the client does not ask for that.
+            // An earlier commit of this connection may not be in the log yet. Wait for it, even if the client did not
+            // set `require_stable`.
             let fetch = offset_fetch::plan(version, &request, groups);
             Request::Fetch(FetchRequest { require_stable: true, ..fetch })
         },
         |reply| match reply {
             Reply::Fetch(reply) => reply.groups,
-            _ => unreachable!("a fetch is answered by a fetch"),
+            _ => unreachable!("{MISMATCH}"),
         },
     );
     let mut fetched = fetched.await;
     offset_fetch::leave_out_gone(&mut fetched, &are_all, &call.shard.image());
-    call.encode(&offset_fetch::reply(version, &request, &fetched))
+    offset_fetch::reply(version, &request, &fetched)
 }
 
-pub(super) async fn offset_delete(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let (delete, plan) = offset_delete::plan(&call.decode(body)?, &call.shard.image());
-    let Some(delete) = delete else { return call.encode(&offset_delete::reply(plan, None)) };
+pub(super) async fn offset_delete(
+    call: &Call,
+    request: Authorized<OffsetDeleteRequest>,
+) -> OffsetDeleteResponse {
+    let (delete, plan) = offset_delete::plan(&request.into_inner(), &call.shard.image());
+    let Some(delete) = delete else { return offset_delete::reply(plan, None) };
     let group = delete.group.clone();
-    let Reply::OffsetDelete(reply) = ask(call, &group, Request::OffsetDelete(delete)).await else {
-        unreachable!("a deletion of offsets is answered by one")
+    let Reply::OffsetDelete(reply) = call_group(call, &group, Request::OffsetDelete(delete)).await else {
+        unreachable!("{MISMATCH}")
     };
-    call.encode(&offset_delete::reply(plan, Some(&reply)))
+    offset_delete::reply(plan, Some(&reply))
 }

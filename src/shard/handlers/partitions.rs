@@ -1,6 +1,7 @@
-//! Questions to partitions, on whatever shards they are.
+//! APIs that query partitions, on whichever shards they live.
 
-use super::{Call, HandlerError};
+use super::Call;
+use crate::api::access::Authorized;
 use crate::api::partitions::About;
 use crate::api::{
     alter_replica_log_dirs, delete_records, describe_log_dirs, describe_producers, list_offsets,
@@ -11,10 +12,10 @@ use crate::machine::error::ErrorCode;
 use crate::runtime::blocking::blocking;
 use crate::runtime::join::all;
 use crate::shard::ask::{Ask, Question, Told};
-use bytes::Bytes;
+use kafka_protocol::messages::*;
 use std::sync::Arc;
 
-/// Asks, and takes each answer apart; none from `answer` means that it is not of the question's kind.
+/// Queries partitions. `answer` unpacks each result, and returns `None` for one that does not match its question.
 async fn ask<Q, A>(
     call: &Call,
     questions: Vec<About<Q>>,
@@ -34,9 +35,11 @@ async fn ask<Q, A>(
     told.collect()
 }
 
-pub(super) async fn list_offsets(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let request = call.decode(body)?;
-    let mut plan = list_offsets::plan(call.version(), &request, &call.shard.image());
+pub(super) async fn list_offsets(
+    call: &Call,
+    request: Authorized<ListOffsetsRequest>,
+) -> ListOffsetsResponse {
+    let mut plan = list_offsets::plan(call.version, &request, &call.shard.image());
     let question = |timestamp| Question::Offset { timestamp };
     let answers = ask(call, plan.take_questions(), question, |told| match told {
         Told::Offset { offset, timestamp, leader_epoch } => {
@@ -45,11 +48,13 @@ pub(super) async fn list_offsets(call: &Call, body: Bytes) -> Result<Bytes, Hand
         _ => None,
     });
     let answers = answers.await;
-    call.encode(&list_offsets::reply(call.version(), plan, answers))
+    list_offsets::reply(call.version, plan, answers)
 }
 
-pub(super) async fn delete_records(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let request = call.decode(body)?;
+pub(super) async fn delete_records(
+    call: &Call,
+    request: Authorized<DeleteRecordsRequest>,
+) -> DeleteRecordsResponse {
     let mut plan = delete_records::plan(&request, call.view(&call.shard.image()));
     let timeout_ms = request.timeout_ms;
     let question = |offset| Question::DeleteBefore { offset, timeout_ms };
@@ -57,14 +62,16 @@ pub(super) async fn delete_records(call: &Call, body: Bytes) -> Result<Bytes, Ha
         Told::LogStart(offset) => Some(offset),
         _ => None,
     };
-    // Each by itself: one that has to wait does not hold up the others.
+    // One query per partition, so that a partition that must wait does not delay the others.
     let delete = |about| async move { ask(call, vec![about], question, answer).await.remove(0) };
     let answers = all(plan.take_questions().into_iter().map(delete).collect()).await;
-    call.encode(&delete_records::reply(plan, answers))
+    delete_records::reply(plan, answers)
 }
 
-pub(super) async fn offset_for_leader_epoch(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let request = call.decode(body)?;
+pub(super) async fn offset_for_leader_epoch(
+    call: &Call,
+    request: Authorized<OffsetForLeaderEpochRequest>,
+) -> OffsetForLeaderEpochResponse {
     let mut plan = offset_for_leader_epoch::plan(&request, &call.shard.image());
     let question = |epoch| Question::EpochEnd { epoch };
     let answers = ask(call, plan.take_questions(), question, |told| match told {
@@ -72,11 +79,13 @@ pub(super) async fn offset_for_leader_epoch(call: &Call, body: Bytes) -> Result<
         _ => None,
     });
     let answers = answers.await;
-    call.encode(&offset_for_leader_epoch::reply(plan, answers))
+    offset_for_leader_epoch::reply(plan, answers)
 }
 
-pub(super) async fn describe_log_dirs(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let request = call.decode(body)?;
+pub(super) async fn describe_log_dirs(
+    call: &Call,
+    request: Authorized<DescribeLogDirsRequest>,
+) -> DescribeLogDirsResponse {
     let mut plan = describe_log_dirs::plan(&request, call.view(&call.shard.image()));
     let answers = ask(
         call,
@@ -89,23 +98,28 @@ pub(super) async fn describe_log_dirs(call: &Call, body: Bytes) -> Result<Bytes,
     );
     let answers = answers.await;
     let disk = Arc::clone(&call.shard.node.disk);
-    // Asking the file system may block.
+    // The file system call may block.
     let dir = call.shard.node.data_dir.clone();
-    let look = move || (host::file_system_bytes(&dir), disk.free_bytes().ok());
-    let (total_bytes, usable_bytes) = blocking(look).await;
+    let space = move || (host::file_system_bytes(&dir), disk.free_bytes().ok());
+    let (total_bytes, usable_bytes) = blocking(space).await;
     let path = call.shard.node.data_dir.to_string_lossy();
     let log_dir = describe_log_dirs::LogDir { path: &path, total_bytes, usable_bytes };
-    call.encode(&describe_log_dirs::reply(call.version(), plan, answers, log_dir))
+    describe_log_dirs::reply(call.version, plan, answers, log_dir)
 }
 
-pub(super) fn alter_replica_log_dirs(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let (request, image) = (call.decode(body)?, call.shard.image());
+pub(super) async fn alter_replica_log_dirs(
+    call: &Call,
+    request: Authorized<AlterReplicaLogDirsRequest>,
+) -> AlterReplicaLogDirsResponse {
+    let image = call.shard.image();
     let log_dir = call.shard.node.data_dir.to_string_lossy();
-    call.encode(&alter_replica_log_dirs::reply(&request, call.view(&image), &log_dir))
+    alter_replica_log_dirs::reply(&request, call.view(&image), &log_dir)
 }
 
-pub(super) async fn describe_producers(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let request = call.decode(body)?;
+pub(super) async fn describe_producers(
+    call: &Call,
+    request: Authorized<DescribeProducersRequest>,
+) -> DescribeProducersResponse {
     let mut plan = describe_producers::plan(&request, call.view(&call.shard.image()));
     let answers = ask(
         call,
@@ -117,5 +131,5 @@ pub(super) async fn describe_producers(call: &Call, body: Bytes) -> Result<Bytes
         },
     );
     let answers = answers.await;
-    call.encode(&describe_producers::reply(plan, answers))
+    describe_producers::reply(plan, answers)
 }

@@ -1,16 +1,17 @@
 //! Ids of idempotent producers: the controller gives each shard blocks of them.
 
-use super::{Call, HandlerError};
+use super::Call;
+use crate::api::access::Authorized;
 use crate::api::init_producer_id;
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{Command, Reply};
 use crate::runtime::signal::Signal;
 use crate::shard::Shard;
-use bytes::Bytes;
+use kafka_protocol::messages::*;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-/// How long a request waits for a new block, ms. Its client asks again.
+/// How long a request waits for a new block, ms. The client retries.
 const BLOCK_MS: i32 = 1_000;
 
 /// The shard's block of producer ids.
@@ -22,23 +23,26 @@ pub(in crate::shard) struct ProducerIds {
     waiting: RefCell<Vec<Rc<Signal>>>,
 }
 
-pub(super) async fn init_producer_id(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
-    let producer_id = match init_producer_id::plan(&call.decode(body)?) {
+pub(super) async fn init_producer_id(
+    call: &Call,
+    request: Authorized<InitProducerIdRequest>,
+) -> InitProducerIdResponse {
+    let producer_id = match init_producer_id::plan(&request) {
         Ok(()) => producer_id(&call.shard).await,
         Err(error) => Err(error),
     };
-    call.encode(&init_producer_id::reply(producer_id))
+    init_producer_id::reply(producer_id)
 }
 
 /// The next producer id, of a block that is durably this shard's.
 ///
 /// # Errors
-/// COORDINATOR_LOAD_IN_PROGRESS, whatever keeps the block from coming: as in Kafka, and many clients give up on others.
+/// COORDINATOR_LOAD_IN_PROGRESS, whatever the cause, as in Kafka: many clients do not retry after other errors.
 async fn producer_id(shard: &Rc<Shard>) -> Result<i64, ErrorCode> {
     if let Some(id) = next_producer_id(shard) {
         return Ok(id);
     }
-    // In time or not: what counts is whether there are ids now.
+    // A timeout does not matter if the shard has ids by now.
     let _ = shard.timers.within(BLOCK_MS, new_producer_ids(shard)).await;
     next_producer_id(shard).ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
 }
@@ -52,19 +56,19 @@ fn next_producer_id(shard: &Shard) -> Option<i64> {
     Some(next)
 }
 
-/// Waits until the controller has answered for a new block. All who wait at the same time wait for the same one.
+/// Waits for the result of allocating a new block. Concurrent requests share one allocation.
 async fn new_producer_ids(shard: &Rc<Shard>) {
     let signal = Rc::new(Signal::default());
-    let is_asked_for = !shard.requests.producer_ids.waiting.borrow().is_empty();
+    let is_proposed = !shard.requests.producer_ids.waiting.borrow().is_empty();
     shard.requests.producer_ids.waiting.borrow_mut().push(Rc::clone(&signal));
-    if !is_asked_for {
-        // It goes on when nobody waits any more: whoever asks again finds the block.
-        glommio::spawn_local(ask_for_producer_ids(Rc::clone(shard))).detach();
+    if !is_proposed {
+        // The task outlives the requests that time out, so that their retries find the block.
+        glommio::spawn_local(allocate_producer_ids(Rc::clone(shard))).detach();
     }
     signal.wait().await;
 }
 
-async fn ask_for_producer_ids(shard: Rc<Shard>) {
+async fn allocate_producer_ids(shard: Rc<Shard>) {
     match shard.propose(Command::AllocateProducerIds).await {
         Ok(Reply::ProducerIds(Ok((first, count)))) => {
             shard.requests.producer_ids.block.set((first, first + count))

@@ -1,110 +1,73 @@
-//! A connection between two shards: what is said leaves in order, what comes is handed on word by word.
+//! A replication connection between a leader's shard and a follower's shard.
 
 use super::frame::{self, Word};
 use crate::machine::partition::Broken;
-use crate::runtime::signal::Signal;
 use crate::shard::Shard;
 use crate::shard::timing::{self, Doing};
+use crate::transport::{IoError, QueuedTransport, Transport};
 use bytes::Bytes;
 use glommio::io::PollableFd;
-use ringlog_net::outgoing::Outgoing;
-use std::cell::{Cell, RefCell};
-use std::io::{self, ErrorKind, Read};
-use std::net::{Shutdown, TcpStream};
+use std::net::TcpStream;
 use std::rc::Rc;
+use std::sync::Arc;
 
-/// See the file's documentation. What waits to leave is bounded by the window of the one that sends.
+/// Sends frames in order, and passes received messages to a callback. The sender's window bounds the send queue.
 pub(super) struct Connection {
-    socket: PollableFd<TcpStream>,
-    out: RefCell<Outgoing>,
-    /// There is something to write, or nothing more ever.
-    writer: Signal,
-    is_closed: Cell<bool>,
+    link: QueuedTransport,
 }
 
 impl Connection {
-    /// A connection that stands; starts the task that writes.
-    pub fn open(socket: TcpStream) -> Option<Rc<Connection>> {
-        let line = Rc::new(Connection {
-            socket: PollableFd::new(socket).ok()?,
-            out: RefCell::default(),
-            writer: Signal::default(),
-            is_closed: Cell::new(false),
-        });
-        glommio::spawn_local(Rc::clone(&line).write()).detach();
-        Some(line)
+    /// Wraps a connected socket and starts the task that writes to it.
+    pub fn open(shard: &Shard, socket: TcpStream) -> Option<Rc<Connection>> {
+        let link = QueuedTransport::new(Transport::new(PollableFd::new(socket).ok()?));
+        let connection = Rc::new(Connection { link });
+        let (writer, pulse) = (Rc::clone(&connection), Arc::clone(&shard.node.pulses[shard.id]));
+        glommio::spawn_local(async move {
+            // Closing ends the reader, whose caller handles the loss of the connection whatever its cause.
+            let _ = writer.link.write_loop(&pulse, |_| {}).await;
+            writer.close();
+        })
+        .detach();
+        Some(connection)
     }
 
-    /// Says something.
+    /// Queues the pieces of a frame.
     pub fn push(&self, pieces: impl IntoIterator<Item = Bytes>) {
-        if !self.is_closed.get() {
-            pieces.into_iter().for_each(|piece| self.out.borrow_mut().push(piece));
-            self.writer.set();
-        }
+        self.link.send(pieces);
     }
 
-    /// Ends it: who reads or writes hears of it.
+    /// Closes the connection, which ends its reader and its writer.
     pub fn close(&self) {
-        if !self.is_closed.replace(true) {
-            let _ = self.socket.get_ref().shutdown(Shutdown::Both);
-            drop(self.out.take());
-            self.writer.set();
-        }
+        self.link.close();
     }
 
-    async fn write(self: Rc<Self>) {
-        while !self.is_closed.get() {
-            let written = self.out.borrow_mut().write_to(self.socket.get_ref());
-            match written {
-                Ok(0) => self.writer.wait().await,
-                // One that takes all it is given does not keep the others waiting.
-                Ok(_) => glommio::yield_if_needed().await,
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == ErrorKind::WouldBlock => {
-                    if self.socket.writable().await.is_err() {
-                        return self.close();
-                    }
-                }
-                Err(_) => return self.close(),
-            }
-        }
-    }
-
-    /// Reads what this broker sends, until the connection ends, or something comes that is not to come.
+    /// Passes each message from broker `node` to `on_message`, until the connection ends or a message is invalid.
     pub async fn read(
         &self,
         shard: &Rc<Shard>,
         node: i32,
-        mut hear: impl FnMut(Word<'_>) -> Result<(), Broken>,
+        mut on_message: impl FnMut(Word<'_>) -> Result<(), Broken>,
     ) {
-        let mut part = Part::default();
+        let (transport, mut reader) = (self.link.transport(), FrameReader::default());
         loop {
             let began_ns = shard.timing.read_clock();
-            let read = part.read(self.socket.get_ref(), &mut shard.clients.scratch.borrow_mut(), &mut hear);
+            let read = reader.read(transport, &mut shard.clients.scratch.borrow_mut(), &mut on_message);
             match read {
-                Ok(0) => break,
-                Ok(_) => {
+                Ok(()) => {
                     shard.timing.heard_from(node);
                     shard.pump();
                     timing::check_stall(shard, Doing::Replicas, began_ns);
                     glommio::yield_if_needed().await;
                 }
-                Err(error) if error.kind() == ErrorKind::Interrupted => {}
-                Err(error) if error.kind() == ErrorKind::WouldBlock && !self.is_closed.get() => {
-                    part.rest();
-                    if self.socket.readable().await.is_err() {
+                Err(ReadError::Io(IoError::WouldBlock)) if !self.link.is_closed() => {
+                    reader.release_buffer();
+                    if transport.readable(shard.pulse()).await.is_err() {
                         break;
                     }
-                    shard.pulse().beat();
                 }
-                Err(error) => {
-                    if error.kind() == ErrorKind::InvalidData {
-                        tracing::warn!(
-                            peer = node,
-                            reason = error.to_string(),
-                            "closing replication connection"
-                        );
-                    }
+                Err(ReadError::Io(_)) => break,
+                Err(ReadError::Invalid(reason)) => {
+                    tracing::warn!(peer = node, reason, "closing replication connection");
                     break;
                 }
             }
@@ -113,69 +76,68 @@ impl Connection {
     }
 }
 
-/// A frame that has not come whole. All others are heard where they were received, and their records copied into the log
-/// alone.
+#[derive(Debug)]
+enum ReadError {
+    Io(IoError),
+    /// The peer broke the protocol, for this reason.
+    Invalid(&'static str),
+}
+
+/// Splits a stream into frames. Only an incomplete frame is buffered. The others are decoded in the scratch buffer, so
+/// their records are copied once, into the log.
 #[derive(Default)]
-struct Part {
-    bytes: Vec<u8>,
-    /// Bytes of the frame, as far as is known.
+struct FrameReader {
+    /// The start of an incomplete frame.
+    partial: Vec<u8>,
+    /// The size of that frame, as far as it is known.
     size: usize,
 }
 
-impl Part {
-    /// Reads what is there, and has whole frames heard. Returns how much it was, 0 at the end of the connection.
+impl FrameReader {
+    /// Reads what is available, and passes on the message of each frame that this completes.
     fn read(
         &mut self,
-        mut socket: &TcpStream,
+        transport: &Transport,
         scratch: &mut [u8],
-        hear: &mut impl FnMut(Word<'_>) -> Result<(), Broken>,
-    ) -> io::Result<usize> {
-        if self.bytes.is_empty() {
-            let count = socket.read(scratch)?;
-            let (heard, size) = hear_all(&scratch[..count], hear)?;
-            self.bytes.extend_from_slice(&scratch[heard..count]);
+        on_message: &mut impl FnMut(Word<'_>) -> Result<(), Broken>,
+    ) -> Result<(), ReadError> {
+        if self.partial.is_empty() {
+            let count = transport.read(scratch).map_err(ReadError::Io)?;
+            let (decoded, size) = decode_frames(&scratch[..count], on_message)?;
+            self.partial.extend_from_slice(&scratch[decoded..count]);
             self.size = size;
-            return Ok(count);
+            return Ok(());
         }
-        let (before, missing) = (self.bytes.len(), self.size - self.bytes.len());
-        self.bytes.reserve(missing);
-        // What has come is there also where more is waited for.
-        let read = socket.take(missing as u64).read_to_end(&mut self.bytes);
-        let count = self.bytes.len() - before;
-        if count == 0 {
-            return read;
-        }
-        if count == missing {
-            let (heard, size) = hear_all(&self.bytes, hear)?;
-            self.bytes.drain(..heard);
+        let missing = self.size - self.partial.len();
+        if transport.read_up_to(&mut self.partial, missing).map_err(ReadError::Io)? == missing {
+            let (decoded, size) = decode_frames(&self.partial, on_message)?;
+            self.partial.drain(..decoded);
             self.size = size;
         }
-        Ok(count)
+        Ok(())
     }
 
-    /// Nothing more is there: a connection that waits between two frames has no memory.
-    fn rest(&mut self) {
-        if self.bytes.is_empty() {
-            self.bytes = Vec::new();
+    /// Frees the buffer between frames, so that an idle connection holds no memory.
+    fn release_buffer(&mut self) {
+        if self.partial.is_empty() {
+            self.partial = Vec::new();
         }
     }
 }
 
-/// Has the frames at the front heard that are whole. Returns how many bytes they were, and how many the next one has.
-fn hear_all(
+/// Passes on the complete frames at the start of `bytes`. Returns their total size, and the size of the next frame.
+fn decode_frames(
     bytes: &[u8],
-    hear: &mut impl FnMut(Word<'_>) -> Result<(), Broken>,
-) -> io::Result<(usize, usize)> {
-    let malformed = |Broken| io::Error::new(ErrorKind::InvalidData, "malformed frame");
-    let rejected = |Broken| io::Error::new(ErrorKind::InvalidData, "unexpected message");
-    let mut heard = 0;
+    on_message: &mut impl FnMut(Word<'_>) -> Result<(), Broken>,
+) -> Result<(usize, usize), ReadError> {
+    let mut decoded = 0;
     loop {
-        match frame::next(&bytes[heard..]).map_err(malformed)? {
-            Ok((word, size)) => {
-                hear(word).map_err(rejected)?;
-                heard += size;
+        match frame::next(&bytes[decoded..]).map_err(|Broken| ReadError::Invalid("malformed frame"))? {
+            Ok((message, size)) => {
+                on_message(message).map_err(|Broken| ReadError::Invalid("unexpected message"))?;
+                decoded += size;
             }
-            Err(size) => return Ok((heard, size)),
+            Err(size) => return Ok((decoded, size)),
         }
     }
 }
@@ -185,35 +147,42 @@ mod tests {
     use super::super::frame::ask;
     use super::*;
     use crate::machine::partition::Ask;
+    use crate::transport::tests::{pair, run};
     use std::io::Write;
-    use std::net::TcpListener;
 
-    /// However a stream is cut into pieces, the same is heard.
     #[test]
-    fn frames_are_heard_whole_however_they_come() {
-        let words: Vec<Ask> = (1..40).map(|n| Ask::Leave((0..n * 7).collect())).collect();
-        let bytes: Vec<u8> = words.iter().flat_map(ask).flatten().collect();
-        for (piece, scratch) in [(1, 64), (11, 5), (100, 64), (4_000, 300), (bytes.len(), 1 << 20)] {
-            let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-            let mut sender = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-            let (socket, _) = listener.accept().unwrap();
-            socket.set_nonblocking(true).unwrap();
-            let (mut part, mut scratch, mut heard) = (Part::default(), vec![0; scratch], Vec::new());
-            let mut hear = |word: Word<'_>| {
-                let Word::Ask(ask) = word else { return Err(Broken) };
-                heard.push(ask);
-                Ok(())
-            };
-            for piece in bytes.chunks(piece) {
-                sender.write_all(piece).unwrap();
-                // Some of it may still be on its way: it is read with the next one.
-                while part.read(&socket, &mut scratch, &mut hear).is_ok() {}
+    fn messages_are_the_same_however_the_stream_is_split() {
+        let sent: Vec<Ask> = (1..40).map(|n| Ask::Leave((0..n * 7).collect())).collect();
+        let bytes: Vec<u8> = sent.iter().flat_map(ask).flatten().collect();
+        run(async {
+            for (piece, scratch) in [(1, 64), (11, 5), (100, 64), (4_000, 300), (bytes.len(), 1 << 20)] {
+                let (transport, mut sender) = pair();
+                let (mut reader, mut scratch, mut received) =
+                    (FrameReader::default(), vec![0; scratch], Vec::new());
+                let mut on_message = |message: Word<'_>| {
+                    let Word::Ask(ask) = message else { return Err(Broken) };
+                    received.push(ask);
+                    Ok(())
+                };
+                for piece in bytes.chunks(piece) {
+                    sender.write_all(piece).unwrap();
+                    // Bytes that are still in transit are read with the next piece.
+                    while reader.read(&transport, &mut scratch, &mut on_message).is_ok() {}
+                }
+                drop(sender);
+                loop {
+                    match reader.read(&transport, &mut scratch, &mut on_message) {
+                        Ok(()) => {}
+                        Err(ReadError::Io(IoError::WouldBlock)) => {
+                            transport.readable_quietly().await.unwrap()
+                        }
+                        Err(ReadError::Io(IoError::Closed)) => break,
+                        Err(error) => panic!("{error:?}"),
+                    }
+                }
+                assert!(reader.partial.is_empty());
+                assert!(received == sent, "{piece} bytes at a time");
             }
-            drop(sender);
-            socket.set_nonblocking(false).unwrap();
-            while part.read(&socket, &mut scratch, &mut hear).unwrap() > 0 {}
-            assert!(part.bytes.is_empty());
-            assert!(heard == words, "{piece} bytes at a time");
-        }
+        });
     }
 }
