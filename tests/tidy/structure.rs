@@ -115,10 +115,11 @@ fn no_import_cycle_crosses_the_shells() {
 
 #[test]
 fn shard_stays_small() {
-    let sources = files::rust().into_iter().filter(|file| file.is_in("src"));
+    // A machine cannot import the shell, so a `Shard` there is another type.
+    let sources = files::rust().into_iter().filter(|file| file.is_in("src") && !file.is_in("src/machine"));
     let sources: Vec<(String, String)> = sources.map(|file| (code_only(&file.text), file.path)).collect();
-    let in_shard = sources.iter().filter(|(_, path)| path.starts_with("src/shard/"));
-    let fields = in_shard.filter_map(|(code, _)| shard_fields(code)).max().expect("src/shard defines Shard");
+    let fields =
+        sources.iter().filter_map(|(code, _)| shard_fields(code)).max().expect("src/shard defines Shard");
     assert!(fields <= SHARD_FIELDS_MAX, "Shard has {fields} fields: give the new state a type of its own");
     let impls: Vec<&String> =
         sources.iter().filter(|(code, _)| implements_shard(code)).map(|(_, path)| path).collect();
