@@ -1,9 +1,10 @@
 //! The deterministic simulators, each from a seed: of storage over a disk that loses what a crash may lose (`world`, with
-//! the files beside it), of whole brokers that replicate (`replication`), and of the control plane (`consensus`).
+//! the files beside it), of whole clusters (`cluster`), and of the control plane (`consensus`).
 //!
 //! `RINGLOG_SIM_SEEDS` says how many seeds to run, `RINGLOG_SIM_SEED` with which to start. A failure names its
 //! seed and the command that repeats it.
 
+mod cluster;
 mod consensus;
 mod control_host;
 mod counts;
@@ -15,7 +16,6 @@ mod kill_tests;
 mod model;
 mod mutants;
 mod reference_tests;
-mod replication;
 mod rng;
 mod seeds;
 mod shard;

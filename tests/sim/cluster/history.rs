@@ -57,7 +57,9 @@ pub struct History {
     leaders: BTreeMap<(PartitionKey, i32), Uuid>,
     /// What a client was told last of where a log ends, and in which epoch.
     ends: BTreeMap<PartitionKey, (i32, i64)>,
-    /// Records below were deleted by a user.
+    /// Records below may be deleted: by DeleteRecords, retention or a snapshot.
+    deletable: BTreeMap<PartitionKey, i64>,
+    /// Records below were deleted by a leader.
     starts: BTreeMap<PartitionKey, i64>,
     /// The same, where the user was told that they are, and by the leader of which epoch.
     deleted: BTreeMap<PartitionKey, Vec<(i64, i32)>>,
@@ -114,7 +116,14 @@ impl History {
         }
     }
 
+    pub fn may_delete(&mut self, key: PartitionKey, before: i64) {
+        let known = self.deletable.entry(key).or_default();
+        *known = before.max(*known);
+    }
+
     pub fn moves_start(&mut self, key: PartitionKey, start: i64) {
+        let deletable = self.deletable.get(&key).copied().unwrap_or(0);
+        assert!(start <= deletable, "{key}: a leader deletes below {start}, but may only below {deletable}");
         let known = self.starts.entry(key).or_default();
         *known = start.max(*known);
     }
@@ -184,6 +193,7 @@ fn what_a_new_leader_lacks_is_given_up_and_nothing_else() {
     for (deleted, kept) in [(7, vec![batch(5)]), (12, Vec::new())] {
         let mut history = History::default();
         [0, 5, 10].map(batch).into_iter().for_each(|batch| history.acknowledges(key, batch, 1));
+        history.may_delete(key, deleted);
         history.moves_start(key, deleted);
         history.deletes(key, deleted, 1);
         history.gives_up(key, &[0, 5].map(batch), 0);

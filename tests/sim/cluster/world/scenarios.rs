@@ -1,53 +1,65 @@
 //! What seeds seldom meet, told step by step.
 
-use super::{CALM_US, Promise, What, World};
+use super::wires::pair;
+use super::{CALM_US, Event, Promise, World};
 use crate::counts::Counts;
 use crate::disk::Survives;
-use ringlog::machine::metadata::{Command, Partition};
+use crate::rng::Rng;
+use ringlog::machine::metadata::{Command, NewTopic};
 use ringlog_storage::PartitionKey;
 
 /// Until something is noticed, decided and heard of.
-const NOTICED_US: u64 = 5_000_000;
+pub(super) const NOTICED_US: u64 = 5_000_000;
 
 impl World {
-    /// One where nothing has gone wrong yet: each partition has three replicas, and a record.
-    fn untroubled(seed: u64) -> World {
-        let mut world = World::new(seed).promising(Promise::Copies);
+    /// A healthy cluster with one record in each partition. Brokers 0 to 2 are the replicas and 3 to 5 the voters, so a
+    /// scenario can stop any replica without losing the quorum.
+    pub(super) fn untroubled(seed: u64) -> World {
+        let mut world = World::with_nodes(Rng::new(seed), 6, 3..6).promising(Promise::Copies);
         world.form();
-        world.create_topic();
+        world.create_on_first_three("topic", 3);
         world.write_everywhere();
-        let is_well = world.until(CALM_US, |world| world.is_all_told() && world.is_well());
+        let is_well = world.until(CALM_US, |world| world.is_all_answered() && world.is_well());
         assert!(is_well, "{}", world.ails());
         world
     }
 
-    fn record_of(&self, key: &PartitionKey) -> &Partition {
-        self.controller.image().partition(key.topic, key.partition).expect("it is there")
+    pub(super) fn create_on_first_three(&mut self, name: &str, partitions: i32) {
+        let assignments =
+            (0..partitions).map(|first| (first, (0..3).map(|n| (first + n) % 3).collect())).collect();
+        let name = name.to_owned();
+        self.create(NewTopic {
+            name,
+            partitions: -1,
+            replication_factor: -1,
+            assignments,
+            settings: Vec::new(),
+        });
+        self.await_commands();
+    }
+
+    /// Deletes records at the leader, once that knows of its leadership.
+    pub(super) fn delete_at_leader(&mut self, key: &PartitionKey, most: i64) {
+        assert!(self.until(NOTICED_US, |world| world.leader(key).is_some()), "{key} has no leader");
+        self.delete_records(self.leader(key).expect("it was just found"), *key, most);
     }
 
     /// Waits until the controller has a broker lead a partition, with so many in sync.
-    fn until_led(&mut self, key: &PartitionKey, at: usize, in_sync: usize) {
+    pub(super) fn until_led(&mut self, key: &PartitionKey, at: usize, in_sync: usize) {
         let is_so = |world: &World| {
-            let record = world.record_of(key);
+            let record = world.record(key);
             record.leader == Some(at as i32) && record.isr.len() == in_sync
         };
         let is_led = self.until(NOTICED_US, is_so);
-        assert!(is_led, "{key} is not led by broker {at}: {:?}", self.record_of(key));
-    }
-
-    /// Waits until all replicas are in sync and the same.
-    fn until_well(&mut self) {
-        let is_well = self.until(CALM_US, World::is_well);
-        assert!(is_well, "the cluster is not well: {}", self.ails());
+        assert!(is_led, "{key} is not led by broker {at}: {:?}", self.record(key));
     }
 
     /// So many batches are written to a partition one after the other, and acknowledged.
-    fn write_batches(&mut self, key: &PartitionKey, count: u64) {
+    pub(super) fn write_batches(&mut self, key: &PartitionKey, count: u64) {
         for _ in 0..count {
-            self.unwritten.insert(*key);
             self.write(*key);
-            let is_told = self.until(NOTICED_US, World::is_all_told);
-            assert!(is_told, "{key}: a record is not acknowledged: {:?}", self.record_of(key));
+            let is_told = self.until(NOTICED_US, World::is_all_answered);
+            assert!(is_told, "{key}: a record is not acknowledged: {:?}", self.record(key));
         }
     }
 
@@ -55,56 +67,44 @@ impl World {
     fn go_on_without(&mut self, key: &PartitionKey, away: usize) {
         self.crash(away, Survives::Written);
         let is_out = |world: &World| {
-            let record = world.record_of(key);
+            let record = world.record(key);
             record.leader.is_some() && !record.isr.contains(&(away as i32))
         };
-        assert!(self.until(NOTICED_US, is_out), "{key} waits for broker {away}: {:?}", self.record_of(key));
+        assert!(self.until(NOTICED_US, is_out), "{key} waits for broker {away}: {:?}", self.record(key));
         let count = self.rng.between(1, 8);
         self.write_batches(key, count);
-        let leader = self.record_of(key).leader.expect("it has just acknowledged") as usize;
+        let leader = self.record(key).leader.expect("it has just acknowledged") as usize;
         let end = self.nodes[leader].end(key);
         let most = 1 + self.rng.below(end as u64) as i64;
-        self.delete_records(leader, *key, most);
-        self.pump(leader);
+        self.delete_at_leader(key, most);
         let pause = self.rng.below(500_000);
         self.until(pause, |_| false);
     }
 
     /// A follower goes, too, and comes back when all that there was is deleted: its log is empty then, and knows no epoch.
     fn empties_a_follower(&mut self, key: &PartitionKey, away: usize) {
-        let leader = self.record_of(key).leader.expect("two are there") as usize;
-        let isr = self.record_of(key).isr.clone();
+        let leader = self.record(key).leader.expect("two are there") as usize;
+        let isr = self.record(key).isr.clone();
         let follower = isr.iter().map(|id| *id as usize).find(|at| *at != leader).expect("two are there");
         assert_ne!(follower, away);
         self.go_on_without(key, follower);
-        self.delete_records(leader, *key, i64::MAX);
-        self.pump(leader);
+        self.delete_at_leader(key, i64::MAX);
         self.start(follower);
-        let is_back = |world: &World| world.record_of(key).isr.contains(&(follower as i32));
-        assert!(
-            self.until(CALM_US, is_back),
-            "{key}: broker {follower} stays out: {:?}",
-            self.record_of(key)
-        );
+        let is_back = |world: &World| world.record(key).isr.contains(&(follower as i32));
+        assert!(self.until(CALM_US, is_back), "{key}: broker {follower} stays out: {:?}", self.record(key));
     }
 
     /// The administrator has a broker lead a partition that nobody leads, whatever it lacks.
     fn elect_uncleanly(&mut self, key: &PartitionKey, at: usize) {
-        let is_there = |world: &World| {
-            world.record_of(key).leader.is_none() && world.controller.image().is_unfenced(at as i32)
-        };
-        assert!(self.until(NOTICED_US, is_there), "{key} is led: {:?}", self.record_of(key));
-        let process = self.process(at);
-        let (log, start) = (process.log(key), process.store.start_offset(process.parts[key]));
-        self.history.gives_up(*key, &log, start);
-        let topic = self.topic_of(key);
+        let is_there =
+            |world: &World| world.record(key).leader.is_none() && world.image.is_unfenced(at as i32);
+        assert!(self.until(NOTICED_US, is_there), "{key} is led: {:?}", self.record(key));
+        let replica = self.nodes[at].replica(key).expect("an unfenced broker has opened its partitions");
+        self.history.gives_up(*key, &replica.log(), replica.start());
+        let topic = self.topic_name(key);
         let partitions = Some(vec![(topic, vec![key.partition])]);
-        self.controller.run(&Command::ElectLeaders { unclean: true, partitions });
+        self.command(Command::ElectLeaders { unclean: true, partitions });
         self.until_led(key, at, 1);
-    }
-
-    fn topic_of(&self, key: &PartitionKey) -> String {
-        self.controller.image().topic(key.topic).expect("it is there").name.to_string()
     }
 }
 
@@ -112,9 +112,9 @@ impl World {
 /// then restarts.
 fn a_successor_restarts_while_a_disk_hangs(seed: u64) {
     let mut world = World::untroubled(seed);
-    let key = world.partitions()[0];
-    let mut others: Vec<usize> = world.record_of(&key).replicas.iter().map(|id| *id as usize).collect();
-    let hung = world.record_of(&key).leader.expect("all is well") as usize;
+    let key = world.keys[0];
+    let mut others: Vec<usize> = world.record(&key).replicas.iter().map(|id| *id as usize).collect();
+    let hung = world.record(&key).leader.expect("all is well") as usize;
     others.retain(|at| *at != hung);
     let (successor, away) = (others[0], others[1]);
     world.crash(away, Survives::Written);
@@ -122,21 +122,19 @@ fn a_successor_restarts_while_a_disk_hangs(seed: u64) {
     world.nodes[hung].slow_us = world.now_us..u64::MAX;
     // Just before others are to lead, so that nobody has fallen out of sync by then.
     world.until(900_000, |_| false);
-    world.cut.insert((hung.min(successor), hung.max(successor)));
+    world.cut.insert(pair(hung, successor));
     world.write(key);
     world.until_led(&key, successor, 1);
     world.cut.clear();
-    let is_to_cut = |world: &World| {
-        let process = world.nodes[hung].process.as_ref().expect("it runs");
-        process.store.is_truncating(process.parts[&key])
-    };
+    let is_to_cut =
+        |world: &World| world.nodes[hung].replica(&key).is_some_and(|it| it.store.is_truncating(it.ix));
     assert!(world.until(NOTICED_US, is_to_cut), "{key}: the logs have not parted");
     world.crash(successor, Survives::Written);
     // It has everything, and cannot lead before its disk answers.
     world.until_led(&key, hung, 1);
     world.start(successor);
-    let is_led = world.until(NOTICED_US, |world| world.leadership(successor, &key).is_some());
-    assert!(is_led, "{key} is led by nobody: {:?}", world.record_of(&key));
+    let is_led = world.until(NOTICED_US, |world| world.leader(&key).is_some_and(|id| id.at == successor));
+    assert!(is_led, "{key} is led by nobody: {:?}", world.record(&key));
 }
 
 #[test]
@@ -147,22 +145,19 @@ fn who_is_eligible_leads_while_a_disk_hangs() {
 /// A replica has lost its first records, and is to copy all again. Before it reaches its leader, everything is deleted there.
 pub fn a_leader_is_emptied_before_a_log_begins_anew(seed: u64) {
     let mut world = World::untroubled(seed);
-    let key = world.partitions()[0];
-    let record = world.record_of(&key);
+    let key = world.keys[0];
+    let record = world.record(&key);
     let leader = record.leader.expect("all is well") as usize;
     let follower = record.replicas.iter().map(|id| *id as usize).find(|at| *at != leader);
     let follower = follower.expect("there are three");
-    world.cut.insert((leader.min(follower), leader.max(follower)));
-    let process = world.process(follower);
-    let ix = process.parts[&key];
-    process.replication.note_lost(ix, 0, &mut process.out);
+    world.cut.insert(pair(leader, follower));
+    world.corrupt(follower, key, 0);
     let is_out = |world: &World| {
-        let process = world.nodes[follower].process.as_ref().expect("it runs");
-        world.record_of(&key).isr.len() == 2 && process.replication.lost().next().is_none()
+        world.record(&key).isr.len() == 2
+            && world.nodes[follower].replica(&key).is_some_and(|it| !it.is_corrupt())
     };
     assert!(world.until(NOTICED_US, is_out), "{key}: the others do not go on without broker {follower}");
-    world.delete_records(leader, key, i64::MAX);
-    world.pump(leader);
+    world.delete_at_leader(&key, i64::MAX);
     world.cut.clear();
     world.until_well();
 }
@@ -177,10 +172,11 @@ fn a_log_begins_anew_where_its_leaders_is_empty() {
 pub fn an_unclean_election(seed: u64, counts: &mut Counts) -> u64 {
     // What the new leader has alone is acknowledged: no disk may be lost.
     let mut world = World::untroubled(seed).promising(Promise::Disks);
-    let key = world.partitions()[0];
-    let topic = world.topic_of(&key);
+    let key = world.keys[0];
+    let topic = world.topic_name(&key);
     world.set_option(&topic, "min.insync.replicas", "1");
-    let replicas: Vec<usize> = world.record_of(&key).replicas.iter().map(|id| *id as usize).collect();
+    world.await_commands();
+    let replicas: Vec<usize> = world.record(&key).replicas.iter().map(|id| *id as usize).collect();
     let (late, shared, alone) = (world.rng.pick(&replicas), world.rng.below(4), world.rng.below(9));
     world.write_batches(&key, shared);
     world.go_on_without(&key, late);
@@ -204,39 +200,38 @@ pub fn an_unclean_election(seed: u64, counts: &mut Counts) -> u64 {
     world.start(at);
     world.until_well();
     world.compare();
-    let leader = world.record_of(&key).leader.expect("all is well") as usize;
+    let leader = world.record(&key).leader.expect("all is well") as usize;
     world.crash(leader, Survives::Written);
-    let is_led = |world: &World| world.record_of(&key).leader.is_some_and(|id| id as usize != leader);
-    assert!(world.until(NOTICED_US, is_led), "{key} is led by nobody: {:?}", world.record_of(&key));
+    let is_led = |world: &World| world.record(&key).leader.is_some_and(|id| id as usize != leader);
+    assert!(world.until(NOTICED_US, is_led), "{key} is led by nobody: {:?}", world.record(&key));
     world.write_batches(&key, 1);
     world.start(leader);
     world.until_well();
     world.compare();
     world.consume_everything();
-    counts.merge(&world.counts);
-    world.trace.value()
+    world.finish(counts)
 }
 
 /// All replicas lose power while records count in their memory, which those do not outlive. Who led last leads again once nobody
 /// else can have more. What all disks had is there, and so is all that is acknowledged from then on.
 pub fn all_lose_their_memory(seed: u64, counts: &mut Counts) -> u64 {
     let mut world = World::untroubled(seed).promising(Promise::Memory);
-    let key = world.partitions()[0];
-    let topic = world.topic_of(&key);
+    let key = world.keys[0];
+    let topic = world.topic_name(&key);
     world.set_option(&topic, "ringlog.durability", "async");
     world.until(NOTICED_US / 10, |_| false);
     let count = world.rng.between(1, 9);
     world.write_batches(&key, count);
-    let replicas: Vec<usize> = world.record_of(&key).replicas.iter().map(|id| *id as usize).collect();
+    let replicas: Vec<usize> = world.record(&key).replicas.iter().map(|id| *id as usize).collect();
     let durable =
         replicas.iter().map(|at| world.nodes[*at].durable_end(&key)).min().expect("there are three");
-    let mut kept = world.process(replicas[0]).log(&key);
+    let mut kept = world.nodes[replicas[0]].replica(&key).expect("it is a replica").log();
     kept.retain(|batch| batch.end <= durable);
     world.history.gives_up(key, &kept, 0);
     for at in replicas {
         let (survives, back) = (world.rng.pick(&[0, 50]), world.rng.pick(&[10_000, 300_000, 2_000_000]));
         world.crash(at, Survives::Percent(survives));
-        world.after(back, What::Start(at));
+        world.after(back, Event::Start(at));
     }
     world.until(NOTICED_US, |_| false);
     world.until_well();
@@ -244,6 +239,5 @@ pub fn all_lose_their_memory(seed: u64, counts: &mut Counts) -> u64 {
     world.until_well();
     world.compare();
     world.consume_everything();
-    counts.merge(&world.counts);
-    world.trace.value()
+    world.finish(counts)
 }

@@ -1,10 +1,10 @@
-//! The simulator of replication: whole brokers with their storage, over disks that forget, a network that breaks and a
-//! controller that decides on the real metadata, from a seed. Producers write, and consumers read, all the time.
+//! The whole-cluster simulator. Each broker runs the real control node and one to four real shard machines, over a disk
+//! that loses unsynced writes and a network that breaks. The simulator only carries their effects, injects faults, plays the
+//! clients and checks.
 //!
 //! `RINGLOG_SIM_TRACE=1` prints all that happens in a seed.
 
 mod broker;
-mod controller;
 mod history;
 mod mutants;
 mod world;
@@ -32,7 +32,7 @@ const EXPECTED: &[&str] = &[
     "logs begun anew",
     "replicas asked out",
     "replicas asked in",
-    "replicas asked for by who had ended",
+    "ISR changes whose leader crashed",
     "power losses",
     "process crashes",
     "power losses of all",
@@ -41,14 +41,15 @@ const EXPECTED: &[&str] = &[
     "preferred leaders restored",
     "disks replaced",
     "disks replaced while others lacked something",
-    "folders restored",
+    "directories restored",
     "batches sent again and found",
     "records lost",
     "records damaged",
     "connections lost at once",
     "links cut",
     "links cut one way",
-    "brokers frozen",
+    "voters frozen",
+    "learners frozen",
     "controllers changed",
     "offsets committed",
     "committed offsets read",
@@ -57,7 +58,8 @@ const EXPECTED: &[&str] = &[
     "full disks",
     "slow disks",
     "brokers that rested",
-    "brokers cut off from the controller",
+    "voters cut off",
+    "learners cut off",
     "ends of logs not told yet",
     "reads of files that met damage",
     "topics deleted",
@@ -65,6 +67,7 @@ const EXPECTED: &[&str] = &[
     "log starts moved",
     "deletions acknowledged",
     "links that stayed cut",
+    "connections that went silent",
     "disks that went on hanging",
     "brokers that stayed away",
     "partitions moved",
@@ -75,6 +78,22 @@ const EXPECTED: &[&str] = &[
     "files read for followers",
     "batches consumed",
     "reads from followers",
+    "records written with acks=0",
+    "records acknowledged with acks=1",
+    "appends that timed out",
+    "appends failed by a shrinking ISR",
+    "appends failed by a change of leader",
+    "batches validated off the shard",
+    "long polls woken by records",
+    "long polls that timed out",
+    "segments deleted by size",
+    "segments deleted by age",
+    "loads of groups that failed",
+    "controllers crashed",
+    "metadata snapshots installed",
+    "connections between unequal shards",
+    "restarts with another shard count",
+    "kills, then restarts, then power losses",
 ];
 
 /// Rows of the decision tables that it meets. The stories below meet the other elections; what else is missing here is so rare that
@@ -105,8 +124,7 @@ impl Simulated for World {
     const ENOUGH: u64 = 200;
     const EXPECTED: &'static [&'static str] = EXPECTED;
     const ROWS: &'static [Row] = ROWS;
-    const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim replication::seeds";
+    const REPEAT: &'static str = "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim cluster::seeds";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         World::new(seed).run(counts)
@@ -126,7 +144,7 @@ macro_rules! only {
                 const ENOUGH: u64 = 20;
                 const EXPECTED: &'static [&'static str] = &$met;
                 const REPEAT: &'static str = concat!(
-                    "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim replication::",
+                    "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim cluster::",
                     stringify!($test)
                 );
 
@@ -164,7 +182,7 @@ impl Simulated for Throttled {
         ("throttle", "the leader waits for credit"),
     ];
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim replication::seeds_with_throttles";
+        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim cluster::seeds_with_throttles";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         World::new(seed).throttled().run(counts)
@@ -185,7 +203,7 @@ impl Simulated for OnlyUnclean {
     const EXPECTED: &'static [&'static str] = &["records acknowledged", "logs cut", "log starts moved"];
     const ROWS: &'static [Row] = &[("election", "any")];
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim replication::unclean_elections";
+        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim cluster::unclean_elections";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         an_unclean_election(seed, counts)
@@ -206,7 +224,7 @@ impl Simulated for OnlyUnsynced {
     const EXPECTED: &'static [&'static str] = &["records acknowledged in memory"];
     const ROWS: &'static [Row] = &[("election", "last known")];
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim replication::memory_lost_everywhere";
+        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim cluster::memory_lost_everywhere";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         all_lose_their_memory(seed, counts)

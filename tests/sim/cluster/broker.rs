@@ -1,0 +1,261 @@
+//! A broker process: its shards, each with a real [`ShardMachine`], and read-only views for the checkers.
+
+use super::history::{Batch, batches};
+use super::world::{Proposer, Request};
+use crate::disk::SimDisk;
+use ringlog::machine::awaited::Awaited;
+use ringlog::machine::control::Token;
+use ringlog::machine::coordinator::SnapshotPolicy;
+use ringlog::machine::latency::Commits;
+use ringlog::machine::partition::{Leader, Leadership, Quotas, Settings};
+use ringlog::machine::replica::{Host, Partition, ReplicaManager};
+use ringlog::machine::shard::ShardMachine;
+use ringlog_storage::PartitionKey;
+use ringlog_storage::job::Files;
+use ringlog_storage::reader::Segments;
+use ringlog_storage::store::{
+    ColdRead, LogSettings, PartitionIx, ReadPlan, Store, StoreSettings, StoreState,
+};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use uuid::Uuid;
+
+/// The sizes that a seed chooses for all brokers.
+#[derive(Clone, Copy)]
+pub struct Sizes {
+    pub store: StoreSettings,
+    pub log: LogSettings,
+    pub replication: Settings,
+    pub snapshots: SnapshotPolicy,
+}
+
+/// What the shards of one process share.
+#[derive(Clone)]
+pub struct SimHost {
+    sizes: Sizes,
+    awaited: Rc<RefCell<Awaited>>,
+    quotas: Rc<RefCell<Quotas>>,
+}
+
+impl SimHost {
+    pub fn new(sizes: Sizes) -> SimHost {
+        SimHost { sizes, awaited: Rc::default(), quotas: Rc::default() }
+    }
+}
+
+impl Host for SimHost {
+    type Buffer = Vec<u8>;
+    type AppendToken = u64;
+    type WaitToken = u64;
+    type RequestToken = u64;
+
+    // A simulated disk fills up without warning, and the store finds out.
+    fn is_disk_low(&self) -> bool {
+        false
+    }
+
+    fn disk_headroom(&self) -> u64 {
+        u64::MAX
+    }
+
+    fn take_disk_headroom(&self, _: u64) {}
+
+    fn with_awaited<T>(&self, access: impl FnOnce(&mut Awaited) -> T) -> T {
+        access(&mut self.awaited.borrow_mut())
+    }
+
+    fn with_quotas(&self, access: impl FnOnce(&mut Quotas)) {
+        access(&mut self.quotas.borrow_mut());
+    }
+
+    fn tune_replication(&self, _: Settings) -> Settings {
+        self.sizes.replication
+    }
+
+    fn tune_log(&self, _: LogSettings) -> LogSettings {
+        self.sizes.log
+    }
+}
+
+/// The state of a running broker, except for its control node.
+#[derive(Default)]
+pub struct Process {
+    pub incarnation: Uuid,
+    /// The result of recovery, until the shards start.
+    pub recovered: Vec<StoreState>,
+    /// Empty until the broker is registered.
+    pub shards: Vec<Shard>,
+    /// The commands that the control node has not completed.
+    pub proposals: BTreeMap<Token, Proposer>,
+    /// When the control node ticks next.
+    pub tick_us: Option<u64>,
+    /// Set during a controlled shutdown: how long the broker stays down afterwards.
+    pub downtime_us: Option<u64>,
+}
+
+/// A shard's machine, and the state that a real shard keeps around it.
+pub struct Shard {
+    pub machine: ShardMachine<SimHost>,
+    pub disk: SimDisk,
+    pub files: Files,
+    pub segments: Segments,
+    pub commits: Commits,
+    pub tick_us: Option<u64>,
+    /// The open connections to leaders.
+    pub links: BTreeMap<Leader, u64>,
+    /// The requests that have no result yet, by token.
+    pub requests: BTreeMap<u64, Request>,
+    /// Each partition as it was after the previous input.
+    pub observed: BTreeMap<PartitionKey, Observed>,
+    /// The segments in which corruption was injected.
+    pub corrupt: BTreeMap<PartitionKey, ColdRead>,
+}
+
+/// What the checkers remember of a replica, to notice when it changes.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub struct Observed {
+    pub led_epoch: Option<i32>,
+    pub start: i64,
+    pub end: i64,
+    pub durable: i64,
+    pub is_truncating: bool,
+    pub is_replicated: bool,
+    /// Records in memory have counted. They go on counting until they are durable, whatever the topic's setting is.
+    pub was_async: bool,
+}
+
+impl Shard {
+    pub fn new(machine: ShardMachine<SimHost>, disk: SimDisk) -> Shard {
+        Shard {
+            machine,
+            disk,
+            files: Files::new(4),
+            segments: Segments::new(4),
+            commits: Commits::default(),
+            tick_us: None,
+            links: BTreeMap::new(),
+            requests: BTreeMap::new(),
+            observed: BTreeMap::new(),
+            corrupt: BTreeMap::new(),
+        }
+    }
+
+    pub fn manager(&self) -> &ReplicaManager<SimHost> {
+        &self.machine.replicas
+    }
+
+    pub fn replica(&self, key: &PartitionKey) -> Option<Replica<'_>> {
+        Some(self.view(self.manager().table().find(key).ok()?))
+    }
+
+    pub fn replicas(&self) -> impl Iterator<Item = Replica<'_>> {
+        self.manager().table().partitions().map(|partition| self.view(partition))
+    }
+
+    fn view<'a>(&'a self, partition: &'a Partition) -> Replica<'a> {
+        Replica { shard: self, partition, store: self.manager().store(), ix: partition.ix }
+    }
+
+    /// The partition that a file read was planned for, unless it was truncated or deleted since.
+    pub fn current_key(&self, ix: PartitionIx, read: &ColdRead, offset: i64) -> Option<PartitionKey> {
+        let (key, store) = (self.manager().table().get(ix)?.key, self.manager().store());
+        (store.is_current(ix, read) && offset >= store.start_offset(ix)).then_some(key)
+    }
+}
+
+/// One broker's copy of a partition.
+#[derive(Clone, Copy)]
+pub struct Replica<'a> {
+    pub shard: &'a Shard,
+    pub partition: &'a Partition,
+    pub store: &'a Store<Vec<u8>>,
+    pub ix: PartitionIx,
+}
+
+impl<'a> Replica<'a> {
+    pub fn start(self) -> i64 {
+        self.store.start_offset(self.ix)
+    }
+
+    pub fn end(self) -> i64 {
+        self.store.end_offset(self.ix)
+    }
+
+    pub fn durable(self) -> i64 {
+        self.store.durable_offset(self.ix)
+    }
+
+    pub fn high_watermark(self) -> i64 {
+        self.shard.manager().high_watermark(self.partition)
+    }
+
+    pub fn low_watermark(self) -> i64 {
+        self.leadership().map_or_else(|| self.start(), Leadership::low_watermark)
+    }
+
+    fn was_async(self) -> bool {
+        let observed = self.shard.observed.get(&self.partition.key);
+        self.partition.is_async() || observed.is_some_and(|observed| observed.was_async)
+    }
+
+    /// The end of the records that count towards an acknowledgement.
+    pub fn counted_end(self) -> i64 {
+        if self.was_async() { self.end() } else { self.durable() }
+    }
+
+    /// The epoch in which the broker believes that it leads.
+    pub fn led_epoch(self) -> Option<i32> {
+        self.partition.is_leader.then_some(self.partition.leader_epoch)
+    }
+
+    pub fn leadership(self) -> Option<&'a Leadership> {
+        self.shard.manager().replication().leadership(self.ix)
+    }
+
+    /// Whether the broker knows that it cannot read some of the records.
+    pub fn is_corrupt(self) -> bool {
+        self.shard.manager().replication().lost().any(|(ix, _)| ix == self.ix)
+    }
+
+    pub fn observe(self) -> Observed {
+        Observed {
+            led_epoch: self.led_epoch(),
+            start: self.start(),
+            end: self.end(),
+            durable: self.durable(),
+            is_truncating: self.store.is_truncating(self.ix),
+            is_replicated: self.partition.is_replicated,
+            was_async: self.was_async(),
+        }
+    }
+
+    /// All batches of the log.
+    pub fn log(self) -> Vec<Batch> {
+        self.log_from(self.start())
+    }
+
+    pub fn log_from(self, mut offset: i64) -> Vec<Batch> {
+        let mut all = Vec::new();
+        while offset < self.end() {
+            let found = self.read(offset, 1 << 20);
+            offset = found.last().expect("there are records below the end").end;
+            all.extend(found);
+        }
+        all
+    }
+
+    /// Batches from an offset on, committed or not.
+    pub fn read(self, offset: i64, max_bytes: usize) -> Vec<Batch> {
+        match self.store.read(self.ix, offset, self.end(), max_bytes) {
+            ReadPlan::Tail(read) => {
+                batches(&read.slices.iter().map(|slice| slice.as_bytes()).collect::<Vec<_>>().concat())
+            }
+            ReadPlan::Cold(read) => {
+                let read = self.shard.segments.read(&self.shard.disk, &read, offset, self.end(), max_bytes);
+                batches(read.expect("the disk works").0.as_bytes())
+            }
+            ReadPlan::Empty | ReadPlan::OutOfRange => Vec::new(),
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Deliberate bugs in replication and the coordinators, each with the check that the simulator catches it by.
+
+use super::world::{World, a_leader_is_emptied_before_a_log_begins_anew, directed};
+use super::{OnlyLosses, OnlyUnclean};
+use crate::counts::Counts;
+use crate::seeds::{Simulated, must_be_caught};
+use ringlog::machine::coordinator::mutant as coordinator;
+use ringlog::machine::metadata::mutant as metadata;
+use ringlog::machine::partition::mutant as partition;
+use ringlog_storage::mutant as storage;
+
+macro_rules! bugs {
+    ($world:ident: $($name:ident: $machine:ident $bug:ident, $check:literal $(, from $seed:literal)?;)*) => {
+        $(
+            #[test]
+            fn $name() {
+                let first = 1_u64 $(.max($seed))?;
+                must_be_caught::<$world, $machine::Mutant>($machine::Mutant::$bug, $machine::set, $check, first);
+            }
+        )*
+    };
+}
+
+bugs! { World:
+    watermark_of_leader_alone: partition WatermarkOfLeaderAlone, "is acknowledged and durable on";
+    ends_before_durable: partition EndsBeforeDurable, "is acknowledged and durable on";
+    joins_too_early: partition JoinsTooEarly, "is in sync without what was acknowledged";
+    cuts_at_watermark: partition CutsAtWatermark, "is in sync without what was acknowledged";
+    asked_ignored: partition AskedIgnored, "is in sync without what was acknowledged";
+    acts_on_what_it_asks: partition ActsOnWhatItAsks, "is in sync without what was acknowledged";
+    ends_told_early: partition EndsToldEarly, "the end went back for a client";
+    new_disk_trusted: metadata NewDiskTrusted, "is in sync without what was acknowledged";
+    eligible_for_ever: metadata EligibleForEver, "is in sync without what was acknowledged";
+    restarts_at_end: partition RestartsAtEnd, "leads without what was acknowledged";
+    deleted_alone: partition DeletedAlone, "may lead with deleted records";
+    follower_believed: partition FollowerBelieved, "gives up records that only a follower got damaged";
+    late_stays: partition LateStays, "does nothing, 5 s after";
+    stopping_leads: metadata StoppingLeads, "does nothing, 5 s after", from 10;
+    state_goes_too: coordinator StateGoesToo, "is committed where";
+    truncation_forgotten: storage TruncationForgotten, "batches follow one another";
+}
+
+bugs! { OnlyLosses:
+    cuts_what_counts: partition CutsWhatCounts, "without what was acknowledged";
+    copies_given_up: metadata CopiesGivenUp, "are left with";
+    reads_for_gone: partition ReadsForGone, "the cluster is not well", from 10;
+}
+
+/// A log begins anew, and its leader's is empty.
+struct OnlyAnew;
+
+impl Simulated for OnlyAnew {
+    const EXPECTED: &'static [&'static str] = World::EXPECTED;
+    const REPEAT: &'static str = World::REPEAT;
+
+    fn run(seed: u64, _: &mut Counts) -> u64 {
+        a_leader_is_emptied_before_a_log_begins_anew(seed);
+        0
+    }
+}
+
+bugs! { OnlyAnew:
+    anew_for_ever: partition AnewForEver, "the cluster is not well";
+}
+
+bugs! { OnlyUnclean:
+    copies_from_own_start: partition CopiesFromOwnStart, "leads without what was acknowledged", from 8;
+    old_start_stays: partition OldStartStays, "leads without what was acknowledged";
+}
+
+/// Bugs that need one of the histories in [`directed`]. Each history becomes a module of tests.
+macro_rules! directed {
+    ($($history:ident { $($bugs:tt)* })*) => {
+        $(
+            mod $history {
+                use super::*;
+
+                struct History;
+
+                impl Simulated for History {
+                    const EXPECTED: &'static [&'static str] = World::EXPECTED;
+                    const REPEAT: &'static str = World::REPEAT;
+
+                    fn run(seed: u64, _: &mut Counts) -> u64 {
+                        directed::run(seed, directed::$history);
+                        0
+                    }
+                }
+
+                bugs! { History: $($bugs)* }
+            }
+        )*
+    };
+}
+
+directed! {
+    a_follower_misses_two_elections {
+        any_epoch_follows: partition AnyEpochFollows, "leaders send what followers take";
+    }
+    the_isr_dies_one_by_one {
+        any_replica_leads: metadata AnyReplicaLeads, "is in sync without what was acknowledged";
+        same_epoch_again: metadata SameEpochAgain, "two processes lead in epoch";
+        min_isr_ignored: partition MinIsrIgnored, "is acknowledged and durable on";
+    }
+    an_uncommitted_tail_is_lost {
+        disk_trusted: partition DiskTrusted, "leads without what was seen";
+        follower_shows_all: partition FollowerShowsAll, "leads without what was seen";
+        serves_early: coordinator ServesEarly, "is committed where";
+    }
+    a_former_leader_returns_with_a_tail {
+        never_parts: partition NeverParts, "is in sync without what was acknowledged";
+    }
+    a_follower_has_an_epoch_that_its_leader_lacks {
+        own_epochs_ignored: partition OwnEpochsIgnored, "the cluster is not well";
+    }
+    followers_lose_power_during_a_deletion {
+        deleted_before_durable: partition DeletedBeforeDurable, "deleted records are back";
+    }
+    a_fetch_arrives_after_its_successor {
+        late_words_count: partition LateWordsCount, "the cluster is not well";
+    }
+    an_eligible_replica_loses_its_memory {
+        memory_forgotten: partition MemoryForgotten, "is in sync without what was acknowledged";
+    }
+    a_joining_replica_loses_its_memory {
+        stale_replica_joins: metadata StaleReplicaJoins, "is in sync without what was acknowledged";
+    }
+}

@@ -1,0 +1,220 @@
+//! The mix of client requests; consumers; DeleteRecords.
+
+use super::groups::Commit;
+use super::producers::Produce;
+use super::{Event, ShardEvent, ShardId, World};
+use crate::cluster::history::batches;
+use ringlog::machine::error::ErrorCode;
+use ringlog::machine::fetch_session::FetchParams;
+use ringlog::machine::replica::{Consumer, FetchBudget, OffsetLookup, PartitionFetch, RecordHandle};
+use ringlog_storage::PartitionKey;
+
+const FETCH_BYTES: usize = 16 << 10;
+
+/// A request that a shard has not completed. Each completes exactly once, or ends with its process.
+#[derive(Debug)]
+pub enum Request {
+    Produce(Produce),
+    /// A long poll that has seen this high watermark.
+    Poll(PartitionKey, i64),
+    DeleteRecords(PartitionKey, i64),
+    CommitOffset(Commit),
+    FetchOffsets(PartitionKey),
+}
+
+impl World {
+    pub(super) fn client(&mut self) {
+        if self.is_calm {
+            return;
+        }
+        // Now and then the clients pause for longer than a restart takes.
+        let is_quiet = self.rng.below(1_000) == 0;
+        let pause = if is_quiet { 2_000_000 } else { self.rng.pick(&[200, 1_000, 5_000]) };
+        self.after(pause, Event::Client);
+        let key = self.rng.pick(&self.keys);
+        let leaders = self.leaders(&key);
+        let Some(id) = (!leaders.is_empty()).then(|| self.rng.pick(&leaders)) else { return };
+        if self.is_offsets(&key) {
+            return self.group_request(id, key);
+        }
+        let at = self.rng.index(self.nodes.len());
+        let any = self.shard_with(at, &key).filter(|_| self.is_awake(at)).unwrap_or(id);
+        match self.rng.below(1000) {
+            0..770 => self.produce(id, key),
+            770..780 => self.produce_once(any, key),
+            780..860 => {
+                self.list_end_offset(id, key);
+                self.consume(id, key);
+            }
+            860..940 => self.consume(any, key),
+            940..985 => self.long_poll(any, key),
+            985..996 => {
+                let most = if self.rng.percent(30) { i64::MAX } else { 1 + self.rng.below(500) as i64 };
+                self.delete_records(id, key, most);
+            }
+            _ => self.administer(key),
+        }
+    }
+
+    /// The shards that believe that they lead, rightly or not.
+    pub(super) fn leaders(&self, key: &PartitionKey) -> Vec<ShardId> {
+        let leads = |at: &usize| {
+            self.is_awake(*at) && self.nodes[*at].replica(key).is_some_and(|it| it.partition.is_leader)
+        };
+        (0..self.nodes.len()).filter(leads).filter_map(|at| self.shard_with(at, key)).collect()
+    }
+
+    /// Returns the request's token.
+    pub(super) fn begin(&mut self, id: ShardId, request: Request) -> u64 {
+        let token = self.next_id();
+        self.shard_mut(id).requests.insert(token, request);
+        token
+    }
+
+    pub(super) fn end(&mut self, id: ShardId, token: u64) -> Request {
+        self.shard_mut(id).requests.remove(&token).expect("a token completes once")
+    }
+
+    pub(super) fn is_all_answered(&self) -> bool {
+        let mut shards = self.nodes.iter().flat_map(|node| node.shards());
+        self.unwritten.is_empty() && shards.all(|shard| shard.requests.is_empty())
+    }
+
+    pub(super) fn on_completed(&mut self, id: ShardId, token: u64, result: Result<i64, ErrorCode>) {
+        match (self.end(id, token), result) {
+            (Request::Poll(key, seen), _) => {
+                let is_served = self.fetch(id, key, seen).is_some_and(|next| next > seen);
+                self.counts.add("long polls woken by records", u64::from(is_served));
+            }
+            (Request::DeleteRecords(key, offset), Ok(low_watermark)) => {
+                assert!(low_watermark >= offset, "{key}: deleted below {low_watermark}, not {offset}");
+                let epoch = self.shard(id).replica(&key).expect("the leader has it").partition.leader_epoch;
+                self.history.deletes(key, offset, epoch);
+                self.check_deleted(key, offset);
+                self.counts.note("deletions acknowledged");
+            }
+            (Request::DeleteRecords(..), Err(_)) => {}
+            (request, _) => unreachable!("{request:?} is not a wait"),
+        }
+    }
+
+    /// Deletes up to `most` committed records at the start of a log.
+    pub(super) fn delete_records(&mut self, id: ShardId, key: PartitionKey, most: i64) {
+        let replica = self.shard(id).replica(&key).expect("the leader has it");
+        let offset = replica.high_watermark().min(replica.start().saturating_add(most));
+        if offset > replica.start() {
+            self.log(|| format!("{id:?} is asked to delete {key} below {offset}"));
+            self.history.may_delete(key, offset);
+            let (now, token) = (self.time(id.at), self.begin(id, Request::DeleteRecords(key, offset)));
+            self.shard_mut(id).machine.replicas.delete_records(now, (&key, -1), offset, 2_000, token);
+            self.pump(id);
+        }
+    }
+
+    fn list_end_offset(&mut self, id: ShardId, key: PartitionKey) {
+        let replica = self.shard(id).replica(&key).expect("the leader has it");
+        match replica.shard.manager().list_offset(replica.partition, -1) {
+            Ok(OffsetLookup::Found { offset, leader_epoch }) => self.history.ends(key, leader_epoch, offset),
+            Err(ErrorCode::OFFSET_NOT_AVAILABLE) => self.counts.note("ends of logs not told yet"),
+            other => panic!("{key}: the end offset is {other:?}"),
+        }
+    }
+
+    /// Fetches from a random committed offset, at a leader or at a follower (KIP-392).
+    fn consume(&mut self, id: ShardId, key: PartitionKey) {
+        let replica = self.shard(id).replica(&key).expect("the shard has it");
+        let (start, high_watermark) = (replica.start(), replica.high_watermark());
+        if start < high_watermark {
+            let from = start + self.rng.below((high_watermark - start) as u64) as i64;
+            self.fetch(id, key, from);
+        }
+    }
+
+    /// Returns the next fetch offset, or `None` if the replica does not serve this one.
+    fn fetch(&mut self, id: ShardId, key: PartitionKey, from: i64) -> Option<i64> {
+        let replica = self.nodes[id.at].replica(&key).filter(|it| !it.store.is_truncating(it.ix))?;
+        let params = FetchParams {
+            fetch_offset: from,
+            max_bytes: i32::MAX,
+            current_leader_epoch: -1,
+            last_fetched_epoch: -1,
+        };
+        let (shard, consumer) = (replica.shard, Consumer { reads_followers: true, ..Consumer::default() });
+        let fetch = PartitionFetch { index: 0, key, params };
+        let read = shard.manager().read(&fetch, &consumer, FetchBudget::new(FETCH_BYTES), || false);
+        if read.error.is_error() || from >= read.high_watermark {
+            return None;
+        }
+        let found = match &read.from_file {
+            Some(file) => {
+                let read =
+                    shard.segments.read(&shard.disk, &file.segment, file.offset, file.limit, file.max_bytes);
+                batches(read.expect("the disk works").0.as_bytes())
+            }
+            None => batches(&read.records.iter().map(RecordHandle::as_bytes).collect::<Vec<_>>().concat()),
+        };
+        // An empty log may have ended inside a batch. The high watermark is there then, and the batch is not served yet.
+        let uncommitted =
+            || replica.read(from, 1).first().copied().filter(|batch| batch.end > read.high_watermark);
+        let first = found.first().copied().or_else(uncommitted);
+        assert!(
+            first.is_some_and(|batch| (batch.base..batch.end).contains(&from)),
+            "{key}: a fetch from {from} gets {first:?}, below {}",
+            read.high_watermark
+        );
+        for batch in &found {
+            assert!(batch.end <= read.high_watermark, "{key}: read beyond the high watermark");
+            self.history.consumes(key, *batch, replica.partition.leader_epoch);
+        }
+        self.counts.add("batches consumed", found.len() as u64);
+        self.counts.add("reads from followers", u64::from(!replica.partition.is_leader));
+        Some(found.last().map_or(from, |batch| batch.end))
+    }
+
+    /// In a converged cluster, a consumer gets every record.
+    pub(super) fn consume_everything(&mut self) {
+        for key in self.keys.clone() {
+            self.consume_all(self.leader(&key).expect("the cluster has converged"), key);
+        }
+    }
+
+    pub(super) fn consume_all(&mut self, id: ShardId, key: PartitionKey) {
+        let replica = self.shard(id).replica(&key).expect("the shard has it");
+        let (mut next, end) = (replica.start(), replica.high_watermark());
+        while next < end {
+            let from = next;
+            next = self.fetch(id, key, from).expect("a replica in the ISR serves its committed records");
+            assert!(next > from, "{key}: a consumer is stuck at {from}");
+        }
+    }
+
+    fn long_poll(&mut self, id: ShardId, key: PartitionKey) {
+        let seen = self.shard(id).replica(&key).expect("the shard has it").high_watermark();
+        let token = self.begin(id, Request::Poll(key, seen));
+        self.shard_mut(id).machine.replicas.await_records(&key, seen, true, token);
+        self.on_shard(id, 500_000, ShardEvent::CancelPoll(token));
+        self.pump(id);
+    }
+
+    pub(super) fn cancel_poll(&mut self, id: ShardId, token: u64) {
+        let shard = self.shard_mut(id);
+        if let Some(Request::Poll(key, _)) = shard.requests.remove(&token) {
+            shard.machine.replicas.cancel_polls(&key, |other| *other == token);
+            self.counts.note("long polls that timed out");
+        }
+    }
+
+    /// No long poll sleeps through new records, or through the deletion of its topic.
+    pub(super) fn check_polls(&self, id: ShardId) {
+        let shard = self.shard(id);
+        for request in shard.requests.values() {
+            if let Request::Poll(key, seen) = request {
+                let high_watermark = shard.replica(key).map(|replica| replica.high_watermark());
+                assert!(
+                    high_watermark.is_some_and(|offset| offset <= *seen),
+                    "{key}: a long poll at {seen} sleeps on {id:?}, whose high watermark is {high_watermark:?}"
+                );
+            }
+        }
+    }
+}

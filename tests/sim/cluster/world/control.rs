@@ -1,0 +1,311 @@
+//! Starts and ends processes, and carries the effects of their control nodes.
+
+use super::node::{random_id, shard_count};
+use super::{Event, Promise, ShardEvent, ShardId, World};
+use crate::cluster::broker::{Process, Shard, SimHost};
+use crate::control_host::{Body, Message, Output, registration};
+use crate::disk::Survives;
+use crate::seeds::is_repeated;
+use ringlog::machine::control::{self, DiskState, Effect, Token};
+use ringlog::machine::error::ErrorCode;
+use ringlog::machine::metadata::{Capacity, Command, Image, Registration, Reply};
+use ringlog::machine::partition::shard_of;
+use ringlog::machine::replica::{ReplicaManager, ShardIdentity};
+use ringlog::machine::shard::ShardMachine;
+use ringlog_storage::recovery::{Plan, recover};
+use ringlog_storage::store::Store;
+use std::sync::Arc;
+use uuid::Uuid;
+
+/// A disk that has been slow for this long is reported as stalled. After half of it, it is reported as slow.
+const STALLED_US: u64 = 1_000_000;
+/// A control node's invariants are checked after one in this many inputs.
+const CHECK_EVERY: u64 = 8;
+
+/// An input of a control node.
+pub(super) enum ControlEvent {
+    Tick,
+    Message(Box<Message>),
+    Propose(Proposer, Box<Command>, u64),
+    ShardApplied(usize, Option<i64>),
+    /// The connection to a killed process was reset.
+    PeerKilled(i32, Uuid),
+    /// A controlled shutdown is over.
+    Exit,
+}
+
+/// Where the result of a command goes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Proposer {
+    Admin,
+    /// `expands_isr` is set for an ISR change.
+    Shard {
+        shard: usize,
+        id: u64,
+        expands_isr: Option<bool>,
+    },
+}
+
+impl World {
+    pub(super) fn start(&mut self, at: usize) {
+        let (node, rng) = (&mut self.nodes[at], &mut self.rng);
+        if node.process.is_some() {
+            return;
+        }
+        match &node.backup {
+            // Each start raises the run counter, which must not catch up with the registered one.
+            Some((_, stored)) if node.is_restored => node.control.stored = stored.clone(),
+            None if rng.percent(30) => {
+                node.backup = Some((node.disk.copy(rng.fork()), node.control.stored.clone()));
+            }
+            _ => {}
+        }
+        let (before, incarnation) = (node.control.config.shards, random_id(rng));
+        let shards = if rng.percent(30) { shard_count(rng) } else { before };
+        self.counts.add("restarts with another shard count", u64::from(shards != before && node.run > 0));
+        (node.control.config.shards, node.control.config.settings) = (shards, self.settings.clone());
+        node.control.start(node.time(self.now_us).ms(), incarnation);
+        node.process = Some(Process { incarnation, ..Process::default() });
+        node.run += 1;
+        self.log(|| format!("broker {at} starts with {shards} shards"));
+        self.pump_control(at);
+    }
+
+    /// Ends a process. A power loss also affects the disk of a node that is already down.
+    pub(super) fn crash(&mut self, at: usize, survives: Survives) {
+        let (node, is_kill) = (&mut self.nodes[at], survives == Survives::Written);
+        if node.process.is_some() || !is_kill {
+            let has_restarted = node.was_killed && !node.shards().is_empty();
+            self.counts.add("kills, then restarts, then power losses", u64::from(has_restarted && !is_kill));
+            node.was_killed = is_kill;
+            node.disk.power_on(survives);
+        }
+        let ends: Vec<_> =
+            node.replicas().map(|it| (it.partition.key, it.durable(), it.counted_end())).collect();
+        for (key, durable, counted) in ends {
+            node.durable.insert(key, durable);
+            if self.promise == Promise::Memory {
+                node.note_gone(key, counted);
+            }
+        }
+        let Some(process) = node.process.take() else { return };
+        let was_controller = node.control.node().active_term().is_some();
+        node.control.crash(self.rng.index(3));
+        node.run += 1;
+        self.counts.add("controllers crashed", u64::from(was_controller));
+        for proposer in process.proposals.values() {
+            match proposer {
+                Proposer::Admin => self.after(10_000, Event::Admin),
+                Proposer::Shard { expands_isr, .. } => {
+                    self.counts.add("ISR changes whose leader crashed", u64::from(expands_isr.is_some()));
+                }
+            }
+        }
+        self.break_wires_of(at);
+        if is_kill && self.rng.percent(50) {
+            for peer in (0..self.nodes.len()).filter(|peer| *peer != at) {
+                if self.is_reachable(at, peer) {
+                    self.on_control(peer, 2_000, ControlEvent::PeerKilled(at as i32, process.incarnation));
+                }
+            }
+        }
+        self.log(|| format!("broker {at} crashes: {survives:?}"));
+    }
+
+    fn is_reachable(&self, from: usize, to: usize) -> bool {
+        !self.nodes[from].is_cut_off && !self.nodes[to].is_cut_off && !self.cut_control.contains(&(from, to))
+    }
+
+    pub(super) fn control_event(&mut self, at: usize, event: ControlEvent) {
+        let (now_us, now_ms) = (self.now_us, self.time(at).ms());
+        match event {
+            ControlEvent::Tick => {
+                if self.process(at).tick_us.take_if(|due_us| *due_us <= now_us).is_none() {
+                    return;
+                }
+                self.nodes[at].control.disk = self.disk_state(at);
+                self.nodes[at].control.tick(now_ms);
+            }
+            ControlEvent::Message(message) => self.nodes[at].control.receive(now_ms, *message),
+            ControlEvent::Propose(proposer, command, timeout_ms) => {
+                // While the controller counts on a disk that is gone, a corrupt replica may be the only complete one.
+                if matches!(*command, Command::LoseRecords { .. }) && !self.are_disks_known() {
+                    return self.on_control(
+                        at,
+                        100_000,
+                        ControlEvent::Propose(proposer, command, timeout_ms),
+                    );
+                }
+                self.propose(at, proposer, *command, timeout_ms);
+            }
+            ControlEvent::ShardApplied(shard, offset) => {
+                self.nodes[at].control.node().on_shard_applied(now_ms, shard, offset);
+            }
+            ControlEvent::PeerKilled(peer, incarnation) => {
+                self.nodes[at].control.node().on_disconnected(now_ms, peer);
+                self.nodes[at].control.node().on_process_gone(now_ms, peer, Some(incarnation));
+            }
+            ControlEvent::Exit => {
+                let downtime_us = self.process(at).downtime_us.expect("the shutdown was requested");
+                self.counts.note("brokers stopped in order");
+                self.after(downtime_us, Event::Start(at));
+                return self.crash(at, Survives::Written);
+            }
+        }
+        self.pump_control(at);
+    }
+
+    pub(super) fn propose(&mut self, at: usize, proposer: Proposer, command: Command, timeout_ms: u64) {
+        self.log(|| format!("broker {at} proposes {command:?}"));
+        let (token, now_ms) = (Token(self.next_id()), self.time(at).ms());
+        self.process(at).proposals.insert(token, proposer);
+        self.nodes[at].control.node().propose(now_ms, token, command, now_ms + timeout_ms);
+    }
+
+    fn disk_state(&self, at: usize) -> DiskState {
+        let node = &self.nodes[at];
+        let is_slow_for = |us: u64| (node.slow_us.start + us..node.slow_us.end).contains(&self.now_us);
+        DiskState {
+            is_full: node.shards().iter().any(|shard| shard.manager().is_read_only()),
+            is_stalled: is_slow_for(STALLED_US),
+            is_slow: is_slow_for(STALLED_US / 2),
+        }
+    }
+
+    /// Carries out a control node's effects until it has none, and schedules its next tick.
+    pub(super) fn pump_control(&mut self, at: usize) {
+        let now_ms = self.time(at).ms();
+        while let Some(output) = self.nodes[at].control.poll(now_ms) {
+            // The checkers must know an image before any shard acts on it.
+            let image = self.nodes[at].control.node().image();
+            if image.offset() > self.image.offset() {
+                let image = Arc::clone(image);
+                self.on_committed(image);
+            }
+            match output {
+                Output::Send(message) => self.send_message(at, message),
+                Output::Effect(effect) => self.carry_out_control(at, effect),
+            }
+        }
+        let node = &mut self.nodes[at];
+        let Some(due_ms) = node.control.next_deadline() else { return };
+        let due_us = node.world_us(due_ms).max(self.now_us);
+        if self.last_id.is_multiple_of(CHECK_EVERY) && !is_repeated() {
+            node.control.node().check();
+        }
+        if let Some(term) = node.control.node().active_term() {
+            self.on_active_controller(at, term);
+        }
+        if self.process(at).tick_us.is_none_or(|tick_us| due_us < tick_us) {
+            self.process(at).tick_us = Some(due_us);
+            self.on_control(at, due_us - self.now_us, ControlEvent::Tick);
+        }
+    }
+
+    /// Messages overtake each other, except for the chunks of a snapshot.
+    fn send_message(&mut self, from: usize, message: Message) {
+        let to = message.to as usize;
+        if self.is_reachable(from, to) {
+            let is_bulk = matches!(message.body, Body::Raft { is_bulk: true, .. });
+            let delay_us = if is_bulk { 1_000 } else { 100 + self.rng.below(1_000) };
+            self.on_control(to, delay_us, ControlEvent::Message(Box::new(message)));
+        }
+    }
+
+    fn carry_out_control(&mut self, at: usize, effect: Effect) {
+        match effect {
+            Effect::Recover(image) => self.recover(at, &image),
+            Effect::StartShards(image) => self.start_shards(at, &image),
+            Effect::PublishImage(image) => {
+                for shard in 0..self.nodes[at].shards().len() {
+                    let most_us = self.rng.pick(&[500, 5_000, 30_000]);
+                    let delay_us = self.rng.below(most_us);
+                    self.on_shard(ShardId { at, shard }, delay_us, ShardEvent::Image(Arc::clone(&image)));
+                }
+            }
+            Effect::Complete { token, result } => self.complete_proposal(at, token, result),
+            Effect::ShutdownComplete => {
+                for shard in 0..self.nodes[at].shards().len() {
+                    self.on_shard(ShardId { at, shard }, 0, ShardEvent::Stop);
+                }
+                let delay_us = self.rng.below(20_000);
+                self.on_control(at, delay_us, ControlEvent::Exit);
+            }
+            Effect::Exit(why) => {
+                assert!(self.nodes[at].is_restored, "broker {at} exits: {why:?}");
+                self.put_empty_disk(at);
+            }
+            Effect::Event(control::Event::Installed(2..)) => {
+                self.counts.note("metadata snapshots installed");
+            }
+            Effect::Event(control::Event::RoleChanged(role)) => self.log(|| format!("broker {at}: {role:?}")),
+            _ => {}
+        }
+    }
+
+    fn recover(&mut self, at: usize, image: &Image) {
+        let (now, mut rng) = (self.time(at), self.rng.fork());
+        let node = &mut self.nodes[at];
+        let shards = node.control.config.shards;
+        let mut plan = Plan {
+            shards: shards as u32,
+            shard_of: &|key| shard_of(key, shards) as u32,
+            knows: &|topic| image.topic(topic).is_some(),
+            expects_data: false,
+            random: &mut || rng.next(),
+            first_file_bytes: 64 << 10,
+            wall_ms: now.wall_ms,
+        };
+        // On a full disk, recovery uses the reserve.
+        node.disk.set_full(false);
+        let recovered = recover(&node.disk, &mut plan).unwrap_or_else(|e| panic!("recovery: {e}"));
+        node.disk.take_segment_writes();
+        let unsynced: Vec<_> = recovered.may_lack().map(|key| (key.topic, key.partition)).collect();
+        let registration = Registration {
+            capacity: Capacity { cores: shards as u32, ..Capacity::default() },
+            clean: unsynced.is_empty(),
+            unsynced,
+            ..registration(&node.control.config)
+        };
+        node.control.node().on_recovered(now.ms(), registration);
+        self.process(at).recovered = recovered.shards;
+    }
+
+    fn start_shards(&mut self, at: usize, image: &Arc<Image>) {
+        assert!(!self.nodes[at].is_restored, "broker {at} is registered with an older copy of its directory");
+        let (now, host, node_id) = (self.time(at), SimHost::new(self.sizes), at as i32);
+        let (states, incarnation) =
+            (std::mem::take(&mut self.process(at).recovered), self.process(at).incarnation);
+        let shards = states.len();
+        for (shard, state) in states.into_iter().enumerate() {
+            let static_settings = self.settings.clone();
+            let identity = ShardIdentity { node_id, incarnation, shard, shards, static_settings };
+            let config = image.broker_config(node_id, &self.settings);
+            let store = Store::new(self.sizes.store, state, self.rng.next());
+            let replicas = ReplicaManager::new(now, host.clone(), identity, config, store);
+            let started =
+                Shard::new(ShardMachine::new(replicas, self.sizes.snapshots), self.nodes[at].disk.clone());
+            self.process(at).shards.push(started);
+        }
+        for shard in 0..shards {
+            self.shard_event(ShardId { at, shard }, ShardEvent::Image(Arc::clone(image)));
+        }
+    }
+
+    fn complete_proposal(&mut self, at: usize, token: Token, result: Result<Reply, ErrorCode>) {
+        self.log(|| format!("broker {at} gets {result:?}"));
+        match self.process(at).proposals.remove(&token).expect("a proposal completes once") {
+            Proposer::Admin => self.on_command_result(result),
+            Proposer::Shard { shard, id, expands_isr } => {
+                if matches!(&result, Ok(Reply::IsrChanged(Ok(results))) if results[0].is_ok()) {
+                    self.counts.note(if expands_isr == Some(true) {
+                        "replicas asked in"
+                    } else {
+                        "replicas asked out"
+                    });
+                }
+                self.on_shard(ShardId { at, shard }, 100, ShardEvent::Proposed(id, Box::new(result)));
+            }
+        }
+    }
+}

@@ -1,0 +1,351 @@
+//! Carries the effects of shards: the part that the broker's shell plays.
+
+use super::wires::Frame;
+use super::{ControlEvent, Fault, Promise, Proposer, ShardId, World};
+use crate::cluster::broker::{Replica, SimHost};
+use crate::seeds::is_repeated;
+use crate::trace::Trace;
+use bytes::Bytes;
+use ringlog::machine::coordinator::{CoordinatorEffect, LoadId, LoadStep};
+use ringlog::machine::error::ErrorCode;
+use ringlog::machine::metadata::{Command, Image, IsrChange, Reply};
+use ringlog::machine::partition::Leader;
+use ringlog::machine::replica::{
+    Effect, FileCheck, FileRead, LogEvent, PeerEffect, SegmentRead, TICK_INTERVAL_MS_MAX, Validation,
+};
+use ringlog::machine::shard::ShardEffect;
+use ringlog_storage::PartitionKey;
+use ringlog_storage::batch::{self, Checked};
+use ringlog_storage::job::{self, Job, JobId, Output};
+use ringlog_storage::store::{ColdRead, PartitionIx};
+use std::io;
+use std::sync::Arc;
+
+/// The longest commit on a slow disk. Other brokers may lead by then.
+const SLOW_US: u64 = 1_500_000;
+/// A commit on a disk that hangs for good.
+const NEVER_US: u64 = 1 << 50;
+/// A shard's invariants are checked after one in this many inputs.
+const CHECK_EVERY: u64 = 4;
+
+/// An input of a shard.
+pub(super) enum ShardEvent {
+    Tick,
+    Image(Arc<Image>),
+    Commit {
+        commit: u64,
+        write: u64,
+    },
+    Job(JobId, Box<Job>),
+    Validate(Box<Validation>),
+    Proposed(u64, Box<Result<Reply, ErrorCode>>),
+    ReadFile(Box<FileRead>),
+    CheckFile(Box<FileCheck>),
+    /// The next steps of loading a coordinator, after a file read if one is needed.
+    Load(LoadId, Option<Box<SegmentRead>>),
+    Connect(Leader),
+    /// A follower's connection has closed.
+    Disconnected(u64),
+    /// The long poll with this token times out.
+    CancelPoll(u64),
+    Stop,
+}
+
+impl World {
+    pub(super) fn shard_event(&mut self, id: ShardId, event: ShardEvent) {
+        let (now, now_us) = (self.time(id.at), self.now_us);
+        let shard = self.shard_mut(id);
+        let replicas = &mut shard.machine.replicas;
+        match event {
+            ShardEvent::Tick if shard.tick_us.take_if(|due_us| *due_us <= now_us).is_none() => return,
+            ShardEvent::Tick => shard.machine.tick(now),
+            ShardEvent::Image(image) => {
+                self.before_image(id, &image);
+                self.shard_mut(id).machine.apply_image(now, &image);
+                self.on_control(id.at, 0, ControlEvent::ShardApplied(id.shard, image.offset()));
+            }
+            ShardEvent::Commit { commit, write } => {
+                shard.disk.complete(write).expect("the disk works");
+                replicas.on_commit(now, commit);
+                shard.commits.end(replicas.store().wal().durable(), now.monotonic_ns);
+            }
+            ShardEvent::Job(job_id, job) => self.run_job(id, job_id, *job),
+            ShardEvent::Validate(validation) => {
+                let result = batch::check(&validation.records, &validation.rules, now.wall_ms);
+                replicas.on_validated(now, validation.ix, validation.id, result.map(Checked::into_owned));
+                self.counts.note("batches validated off the shard");
+            }
+            ShardEvent::Proposed(proposal, result) => replicas.on_proposal(now, proposal, *result),
+            ShardEvent::ReadFile(read) => self.read_file(id, &read),
+            ShardEvent::CheckFile(check) => {
+                if self.meets_corruption(id, (check.ix, &check.read, check.offset), 2) {
+                    self.shard_mut(id).machine.replicas.on_corrupt_file(&check);
+                }
+            }
+            ShardEvent::Load(load, read) => self.load(id, load, read.as_deref()),
+            ShardEvent::Connect(leader) => self.connect(id, leader),
+            ShardEvent::Disconnected(number) => {
+                replicas.on_follower_disconnected(now, number);
+                self.wires.remove(&number);
+            }
+            ShardEvent::CancelPoll(token) => return self.cancel_poll(id, token),
+            ShardEvent::Stop => replicas.stop(),
+        }
+        self.pump(id);
+    }
+
+    /// Carries out a shard's effects until it has none, runs the checkers, and schedules its next tick.
+    pub(super) fn pump(&mut self, id: ShardId) {
+        self.drain_effects(id);
+        while self.submit_commits(id) | self.drain_effects(id) {}
+        self.observe(id);
+        if self.last_id.is_multiple_of(CHECK_EVERY) && !is_repeated() {
+            self.shard(id).machine.check();
+        }
+        let now_ms = self.time(id.at).ms();
+        let due_ms = self.shard(id).machine.next_deadline().unwrap_or(u64::MAX);
+        let due_us = self.nodes[id.at].world_us(due_ms.clamp(now_ms + 1, now_ms + TICK_INTERVAL_MS_MAX));
+        if self.shard(id).tick_us.is_none_or(|tick_us| due_us < tick_us) {
+            self.shard_mut(id).tick_us = Some(due_us);
+            self.on_shard(id, due_us - self.now_us, ShardEvent::Tick);
+        }
+    }
+
+    /// Returns whether there were any.
+    fn drain_effects(&mut self, id: ShardId) -> bool {
+        let (now, mut any) = (self.time(id.at), false);
+        while let Some(effect) = self.shard_mut(id).machine.poll(now) {
+            any = true;
+            match effect {
+                ShardEffect::Replica(effect) => self.carry_out(id, effect),
+                ShardEffect::Group(CoordinatorEffect::Reply(token, reply, _)) => {
+                    self.on_group_reply(id, token, &reply)
+                }
+                ShardEffect::Group(CoordinatorEffect::Load(load)) => {
+                    self.on_shard(id, 100, ShardEvent::Load(load, None))
+                }
+                ShardEffect::Group(CoordinatorEffect::Loaded { .. }) => {}
+                ShardEffect::Group(CoordinatorEffect::LoadFailed { .. }) => {
+                    self.counts.note("loads of groups that failed")
+                }
+                ShardEffect::Group(CoordinatorEffect::InvalidRecord { error, .. }) => {
+                    panic!("a coordinator wrote {error}")
+                }
+            }
+        }
+        any
+    }
+
+    /// Returns whether there were any.
+    fn submit_commits(&mut self, id: ShardId) -> bool {
+        let (now, slow_us, mut any) = (self.time(id.at), self.nodes[id.at].slow_us.clone(), false);
+        while let Some(submission) = self.shard_mut(id).machine.replicas.next_commit() {
+            any = true;
+            let shard = self.shard_mut(id);
+            let path = shard.manager().store().wal_path(submission.file);
+            let write =
+                shard.disk.submit(&path, submission.position, &submission.buffer).expect("the disk works");
+            shard.commits.begins(submission.last_lsn, now.monotonic_ns);
+            let delay_us = match slow_us.contains(&self.now_us) {
+                true if slow_us.end == u64::MAX => NEVER_US,
+                true => self.rng.below(SLOW_US),
+                // Slower commits keep acknowledged records in memory for longer.
+                false if self.promise == Promise::Memory => self.rng.below(20_000),
+                false => self.rng.below(2_000),
+            };
+            self.on_shard(id, 100 + delay_us, ShardEvent::Commit { commit: submission.commit, write });
+        }
+        any
+    }
+
+    fn carry_out(&mut self, id: ShardId, effect: Effect<SimHost>) {
+        match effect {
+            Effect::Appended(token, result) => self.on_appended(id, token, result),
+            Effect::ReleaseMemory(token, _) => {
+                assert!(self.shard(id).requests.contains_key(&token), "only a pending request holds memory");
+            }
+            Effect::Completed(token, result) => self.on_completed(id, token, result),
+            Effect::Validate(validation) => self.on_pool(id, ShardEvent::Validate(Box::new(validation))),
+            Effect::Job(job_id, job) => self.on_pool(id, ShardEvent::Job(job_id, Box::new(job))),
+            Effect::Propose { id: proposal, command, timeout_ms } => {
+                let (mut expands_isr, mut delay_us) = (None, 500 + self.rng.below(20_000));
+                if let Command::ChangeIsr { changes, .. } = &command {
+                    let joining = self.joining(id.at, &changes[0]);
+                    expands_isr = Some(joining.is_some());
+                    if joining.is_some_and(|follower| self.lose_joining(id.at, follower)) {
+                        // Long enough for the follower to register again.
+                        delay_us += 400_000;
+                    }
+                }
+                let proposer = Proposer::Shard { shard: id.shard, id: proposal, expands_isr };
+                self.on_control(
+                    id.at,
+                    delay_us,
+                    ControlEvent::Propose(proposer, Box::new(command), timeout_ms),
+                );
+            }
+            Effect::Peer(effect) => self.carry_out_peer(id, effect),
+            // `pump` always does.
+            Effect::Reschedule => {}
+            Effect::Log(LogEvent::Retention { topic, partition, log_start_offset }) => {
+                self.on_retention(id, self.key_by_name(id, &topic, partition), log_start_offset);
+            }
+            Effect::Log(LogEvent::CorruptReplica { topic, partition, .. }) => {
+                self.counts.note("records lost");
+                self.note_gone(id, self.key_by_name(id, &topic, partition));
+            }
+        }
+    }
+
+    fn key_by_name(&self, id: ShardId, topic: &str, partition: i32) -> PartitionKey {
+        let topic = self.shard(id).manager().image().topic_id(topic).expect("the shard knows the topic");
+        PartitionKey { topic, partition }
+    }
+
+    /// A follower that an ISR change adds.
+    fn joining(&self, leader: usize, change: &IsrChange) -> Option<usize> {
+        let isr = &self.image.partition(change.topic, change.index)?.isr;
+        // A former leader may ask for itself.
+        change.isr.iter().map(|(id, _)| *id as usize).find(|at| *at != leader && !isr.contains(&(*at as i32)))
+    }
+
+    fn carry_out_peer(&mut self, id: ShardId, effect: PeerEffect) {
+        match effect {
+            PeerEffect::Connect(leader) => self.on_shard(id, 1_000, ShardEvent::Connect(leader)),
+            PeerEffect::Disconnect(leader) => {
+                self.shard(id)
+                    .links
+                    .get(&leader)
+                    .copied()
+                    .into_iter()
+                    .for_each(|number| self.break_wire(number));
+            }
+            PeerEffect::DisconnectAll => {
+                self.shard(id).links.clone().into_values().for_each(|number| self.break_wire(number))
+            }
+            PeerEffect::SendToLeader(leader, message) => self.send_to_leader(id, leader, message),
+            PeerEffect::SendToFollower(to, message) => self.send(to, Frame::ToFollower(message)),
+            PeerEffect::SendTail(to, head, slices) => {
+                let bytes = slices.iter().map(|slice| slice.as_bytes()).collect::<Vec<_>>().concat();
+                self.trace.note("records", "", Trace::of(&bytes));
+                self.send(to, Frame::Records(head, bytes));
+            }
+            PeerEffect::SendFile(to, head, bytes) => self.send(to, Frame::Records(head, bytes.into())),
+            PeerEffect::ReadFile(read) => {
+                self.counts.note("files read for followers");
+                self.after_read(id, ShardEvent::ReadFile(read));
+            }
+            PeerEffect::CheckFile(check) => self.after_read(id, ShardEvent::CheckFile(check)),
+        }
+    }
+
+    /// Runs work on the blocking pool.
+    fn on_pool(&mut self, id: ShardId, event: ShardEvent) {
+        let delay_us = 100 + self.rng.below(5_000);
+        self.on_shard(id, delay_us, event);
+    }
+
+    /// Reads a file, which is slow now and then.
+    fn after_read(&mut self, id: ShardId, event: ShardEvent) {
+        let most_us = if self.rng.percent(10) { 300_000 } else { 5_000 };
+        let delay_us = 200 + self.rng.below(most_us);
+        self.on_shard(id, delay_us, event);
+    }
+
+    fn run_job(&mut self, id: ShardId, job_id: JobId, job: Job) {
+        let (now, is_corrupt, cuts) = (self.time(id.at), self.job_meets_corruption(job.name()), job.cuts());
+        let shard = self.shard_mut(id);
+        let output = match is_corrupt {
+            true => Output::Damaged("a block of the log".to_owned()),
+            false => job::run(&shard.disk, &shard.files, job).expect("the disk works"),
+        };
+        shard.disk.take_segment_writes();
+        cuts.iter().for_each(|(dir, cuts)| shard.segments.cut(dir, *cuts));
+        shard.machine.replicas.on_job(now, job_id, output);
+    }
+
+    /// Whether a job cannot read its log. That happens to one log at a time: a leader that cannot append hands its
+    /// leadership on, and several such replicas would pass it round for ever.
+    fn job_meets_corruption(&mut self, job: &str) -> bool {
+        let (one_in, count) = match job {
+            "find where to truncate" => (2, "logs that could not be cut"),
+            "read block" => (50, "logs that took no more records"),
+            _ => return false,
+        };
+        let is_intact = |replica: Replica<'_>| replica.store.offline() == 0 && !replica.is_corrupt();
+        let is_met = self.faults.contains(&Fault::LoseRecords)
+            && self.rng.below(one_in) == 0
+            && self.may_corrupt()
+            && self.nodes.iter().all(|node| node.replicas().all(is_intact));
+        self.counts.add(count, u64::from(is_met));
+        is_met
+    }
+
+    /// Whether a file read meets corruption: known corruption, or new corruption once in `one_in` reads. After the last
+    /// fault everything is readable again, because this broker may hold the only copy.
+    fn meets_corruption(
+        &mut self,
+        id: ShardId,
+        (ix, read, offset): (PartitionIx, &ColdRead, i64),
+        one_in: u64,
+    ) -> bool {
+        let Some(key) = self.shard(id).current_key(ix, read, offset).filter(|_| self.may_corrupt()) else {
+            return false;
+        };
+        if self.rng.below(one_in) == 0 {
+            self.shard_mut(id).corrupt.insert(key, read.clone());
+        }
+        let shard = self.shard(id);
+        let is_same =
+            |known: &ColdRead| known.log == read.log && shard.manager().store().is_current(ix, known);
+        let is_met = shard.corrupt.get(&key).is_some_and(is_same);
+        if is_met {
+            self.counts.note("reads of files that met damage");
+            self.note_gone(id, key);
+        }
+        is_met
+    }
+
+    fn read_file(&mut self, id: ShardId, file: &FileRead) {
+        let FileRead { ix, ref read, offset, limit, max_bytes, .. } = *file;
+        let (now, is_corrupt) = (self.time(id.at), self.meets_corruption(id, (ix, read, offset), 500));
+        let shard = self.shard_mut(id);
+        let result = match shard.current_key(ix, read, offset) {
+            None => Err(io::ErrorKind::NotFound.into()),
+            Some(_) if is_corrupt => Err(io::ErrorKind::InvalidData.into()),
+            Some(_) => {
+                let found = shard.segments.read(&shard.disk, read, offset, limit, max_bytes);
+                let (records, end) = found.expect("what was neither truncated nor deleted can be read");
+                Ok((Bytes::copy_from_slice(records.as_bytes()), end))
+            }
+        };
+        shard.machine.replicas.on_file_read(now, file, result);
+    }
+
+    /// Loads a few batches into a coordinator. Now and then a read fails, and the load starts again later.
+    fn load(&mut self, id: ShardId, load: LoadId, read: Option<&SegmentRead>) {
+        let (now, fails) = (self.time(id.at), !self.is_calm && self.rng.percent(10));
+        let shard = self.shard_mut(id);
+        if let Some(read @ SegmentRead { key, segment, offset, limit, max_bytes, .. }) = read {
+            let current =
+                shard.replica(key).and_then(|replica| shard.current_key(replica.ix, segment, *offset));
+            let result = match current {
+                Some(_) if !fails => {
+                    shard.segments.read_copy(&shard.disk, segment, *offset, *limit, *max_bytes)
+                }
+                _ => Err(io::ErrorKind::Interrupted.into()),
+            };
+            shard.machine.on_groups_read(now, load, read, result);
+        }
+        for _ in 0..16 {
+            match self.shard_mut(id).machine.load_groups(now, load) {
+                LoadStep::Continue => {}
+                LoadStep::Read(read) => {
+                    return self.on_pool(id, ShardEvent::Load(load, Some(Box::new(read))));
+                }
+                LoadStep::Done => return,
+            }
+        }
+        self.on_shard(id, 500, ShardEvent::Load(load, None));
+    }
+}

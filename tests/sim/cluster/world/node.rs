@@ -1,0 +1,181 @@
+//! The hosts of the brokers, and what their disks promise.
+
+use crate::cluster::broker::{Process, Replica, Shard};
+use crate::cluster::history::Batch;
+use crate::control_host::{self, ControlHost};
+use crate::disk::SimDisk;
+use crate::rng::Rng;
+use ringlog::machine::consensus::Peer;
+use ringlog::machine::consensus::log::Stored;
+use ringlog::machine::partition::shard_of;
+use ringlog::machine::replica::Time;
+use ringlog_storage::PartitionKey;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use uuid::Uuid;
+
+/// The wall clock at the start of a seed.
+const EPOCH_MS: i64 = 1_700_000_000_000;
+
+/// A host, and what the checkers know about it.
+pub struct Node {
+    pub disk: SimDisk,
+    /// The control node and its Raft log.
+    pub control: ControlHost,
+    /// An older copy of the data directory.
+    pub backup: Option<(SimDisk, Stored)>,
+    /// The data directory was restored from `backup`.
+    pub is_restored: bool,
+    pub process: Option<Process>,
+    /// Changes whenever a process starts or ends.
+    pub run: u64,
+    /// The last process was killed, so the disk may have writes that are not synced.
+    pub was_killed: bool,
+    /// The speed of its clock, in thousandths.
+    pace: u64,
+    pub frozen_until_us: u64,
+    /// While its disk takes long for each commit.
+    pub slow_us: Range<u64>,
+    /// It can neither send nor receive control messages.
+    pub is_cut_off: bool,
+    /// What was durable when its last process ended.
+    pub durable: BTreeMap<PartitionKey, i64>,
+    /// What counted on a previous disk, in memory, or in a log that was truncated or removed. A leader may have been told of
+    /// it, and cannot know that it is gone.
+    gone: BTreeMap<PartitionKey, i64>,
+}
+
+pub fn random_id(rng: &mut Rng) -> Uuid {
+    Uuid::from_u64_pair(rng.next(), rng.next())
+}
+
+pub fn shard_count(rng: &mut Rng) -> usize {
+    rng.pick(&[1, 1, 2, 2, 3, 4])
+}
+
+impl Node {
+    /// Stopped nodes with empty disks. The voters have founded a cluster, and the others will join it.
+    pub fn cluster(rng: &mut Rng, count: usize, voters: Range<usize>) -> Vec<Node> {
+        let peers: Vec<Peer> =
+            (0..count as i32).map(|node| Peer { node, directory: random_id(rng) }).collect();
+        let (cluster, snapshot_bytes) = (random_id(rng), rng.pick(&[4 << 10, 64 << 10]));
+        let node = |me: &Peer| {
+            let mut config = control_host::config(*me, shard_count(rng));
+            config.quorum.snapshot_bytes = snapshot_bytes;
+            let connected = (0..count as i32).filter(|other| *other != me.node).collect();
+            let mut control = match voters.contains(&(me.node as usize)) {
+                true => ControlHost::founder(config, cluster, &peers[voters.clone()]),
+                false => ControlHost::joiner(config, Vec::new()),
+            };
+            (control.connected, control.wall_offset_ms) = (connected, EPOCH_MS);
+            Node {
+                disk: SimDisk::new(rng.fork()),
+                control,
+                backup: None,
+                is_restored: false,
+                process: None,
+                run: 0,
+                was_killed: false,
+                pace: rng.between(900, 1_100),
+                frozen_until_us: 0,
+                slow_us: 0..0,
+                is_cut_off: false,
+                durable: BTreeMap::new(),
+                gone: BTreeMap::new(),
+            }
+        };
+        peers.iter().map(node).collect()
+    }
+
+    /// Gives a stopped node an empty disk.
+    pub fn replace_disk(&mut self, rng: &mut Rng) {
+        let mut config = self.control.config.clone();
+        config.me.directory = random_id(rng);
+        self.control = ControlHost::joiner(config, std::mem::take(&mut self.control.connected));
+        self.control.wall_offset_ms = EPOCH_MS;
+        (self.disk, self.backup, self.is_restored) = (SimDisk::new(rng.fork()), None, false);
+        self.note_all_gone();
+    }
+
+    pub fn is_run(&self, run: u64) -> bool {
+        self.run == run && self.process.is_some()
+    }
+
+    pub fn is_stopping(&self) -> bool {
+        self.process.as_ref().is_some_and(|process| process.downtime_us.is_some())
+    }
+
+    pub fn time(&self, now_us: u64) -> Time {
+        let monotonic_ns = now_us * self.pace;
+        Time { monotonic_ns, wall_ms: EPOCH_MS + (monotonic_ns / 1_000_000) as i64 }
+    }
+
+    /// The world's time at which this node's clock shows `ms`.
+    pub fn world_us(&self, ms: u64) -> u64 {
+        ms.saturating_mul(1_000_000).div_ceil(self.pace)
+    }
+
+    /// Empty unless a registered process is running.
+    pub fn shards(&self) -> &[Shard] {
+        self.process.as_ref().map_or(&[], |process| &process.shards)
+    }
+
+    pub fn shard_of(&self, key: &PartitionKey) -> usize {
+        shard_of(key, self.control.config.shards)
+    }
+
+    pub fn replica(&self, key: &PartitionKey) -> Option<Replica<'_>> {
+        self.shards().get(self.shard_of(key))?.replica(key)
+    }
+
+    pub fn replicas(&self) -> impl Iterator<Item = Replica<'_>> {
+        self.shards().iter().flat_map(Shard::replicas)
+    }
+
+    /// The end of the records that count. Until a process opens the partition, that is what the previous one left.
+    pub fn end(&self, key: &PartitionKey) -> i64 {
+        let end = self.replica(key).map(Replica::counted_end);
+        end.or_else(|| self.durable.get(key).copied()).unwrap_or(0)
+    }
+
+    /// Whether it has a batch, and no other one in its place. A batch below the log start offset counts as present.
+    pub fn has(&self, key: &PartitionKey, batch: &Batch) -> bool {
+        let Some(replica) = self.replica(key) else { return self.end(key) >= batch.end };
+        let is_unknown = batch.epoch < 0 || batch.end <= replica.start();
+        let epoch = || replica.store.epochs(replica.ix).epoch_at(batch.end - 1);
+        (is_unknown || epoch() == Some(batch.epoch)) && replica.counted_end() >= batch.end
+    }
+
+    /// Whether it has a batch, or may have reported it before it was lost.
+    pub fn has_told(&self, key: &PartitionKey, batch: &Batch) -> bool {
+        self.has(key, batch) || self.gone.get(key).is_some_and(|end| *end >= batch.end)
+    }
+
+    /// The records of a partition below `end` counted, and may be gone now.
+    pub fn note_gone(&mut self, key: PartitionKey, end: i64) {
+        let gone = self.gone.entry(key).or_default();
+        *gone = end.max(*gone);
+    }
+
+    pub fn note_all_gone(&mut self) {
+        for (key, end) in std::mem::take(&mut self.durable) {
+            self.note_gone(key, end);
+        }
+    }
+
+    /// The durable end offset of a running process.
+    pub fn durable_end(&self, key: &PartitionKey) -> i64 {
+        self.replica(key).map_or(0, Replica::durable)
+    }
+}
+
+/// What an acknowledged record outlives, by what its topic asks for.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Promise {
+    /// At least two disks hold it: a disk may lose what was durable.
+    Copies,
+    /// One disk may be the only one that holds it: power losses of any number of brokers.
+    Disks,
+    /// It may be in memory only (`ringlog.durability=async`): the loss of one broker.
+    Memory,
+}
