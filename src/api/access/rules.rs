@@ -81,7 +81,7 @@ access_rules! {
     }
     CreateTopicsRequest, |r, _| { Create on Topic or Create: r.topics.iter().map(|t| Literal(&t.name)); }
     CreatePartitionsRequest, |r, _| { Alter on Topic: r.topics.iter().map(|t| Literal(&t.name)); }
-    DeleteTopicsRequest, |r, _| { Delete on Topic: deleted_topics(r); }
+    DeleteTopicsRequest, |r, _| { Delete on Topic or Delete: deleted_topics(r); }
 
     // Groups.
     FindCoordinatorRequest, |r, version| {
