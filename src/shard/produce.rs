@@ -247,7 +247,7 @@ fn append(
     part: ProducePart,
     options: AppendOptions,
 ) {
-    if undone(Rule::AppendsQueue) && records.bytes.len() % 2 == 0 {
+    if undone(Rule::AppendsQueue) && records.bytes.len().is_multiple_of(2) {
         return append_late(Rc::clone(shard), *key, records.to_bytes(), part, options);
     }
     shard.input().replicas.append(*now, key, records, Origin::Client(part.clone()), options);

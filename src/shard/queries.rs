@@ -26,7 +26,7 @@ pub(super) async fn ask(shard: &Rc<Shard>, queries: Vec<Ask>) -> Vec<Told> {
                 let run_one = async |(index, query): (usize, Ask)| {
                     (index, run(&owner, &query).await.unwrap_or_else(Told::Error))
                 };
-                let _ = results.send(all(queries.into_iter().map(|query| run_one(query)).collect()).await);
+                let _ = results.send(all(queries.into_iter().map(&run_one).collect()).await);
                 owner.pulse().beat();
             })
             .detach();
