@@ -1,4 +1,4 @@
-//! What is said to a shard, by other shards, the control executor and plain threads.
+//! Messages to a shard from other shards, the control executor and plain threads.
 
 use crate::machine::metadata::Image;
 use crate::shard::Shard;
@@ -13,10 +13,10 @@ pub type Work = Box<dyn FnOnce(&Rc<Shard>) + Send>;
 pub enum Message {
     /// Serve this connection.
     Connection(TcpStream, SocketAddr),
-    /// The metadata are like this now. Control is told when they are taken over.
+    /// Apply this metadata image, and confirm that to the control executor.
     Image(Arc<Image>),
     /// Do this on the shard's thread, at once.
     Run(Work),
-    /// Read no more requests, answer what is in flight, write everything out, end.
+    /// Stop reading requests, finish those in flight, write everything out, and end.
     Stop,
 }

@@ -18,7 +18,7 @@ use crate::node::ControlMessage;
 use crate::runtime::task::begin_later;
 use bytes::Bytes;
 use connection::Connection;
-use frame::Word;
+use frame::Message;
 use futures_channel::oneshot;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -123,15 +123,15 @@ async fn receive_from_leader(shard: &Rc<Shard>, leader: Leader, connection: Rc<C
     shard.pump();
     shard.peers.leaders.borrow_mut().insert(leader, Some(Rc::clone(&connection)));
     shard.input().replicas.on_leader_connection(leader, true);
-    let receive = |message: Word<'_>| {
+    let receive = |message: Message<'_>| {
         match message {
-            Word::Records(head, records) => {
+            Message::Records(head, records) => {
                 let now = shard.timing.time();
                 shard.input().replicas.on_leader_records(now, leader, head, records);
                 shard.timing.followed(shard.store().wal().next_lsn() - 1, now.monotonic_ns, records.len());
             }
-            Word::Tell(message) => shard.input().replicas.on_leader_message(leader, &message),
-            Word::Ask(_) => return Err(Broken),
+            Message::Tell(message) => shard.input().replicas.on_leader_message(leader, &message),
+            Message::Ask(_) => return Err(Broken),
         }
         Ok(())
     };
@@ -151,11 +151,11 @@ pub(super) fn accept_follower(shard: &Rc<Shard>, socket: TcpStream, from: &Ident
     shard.input().replicas.on_follower_connected(number, node, from.broker_epoch.unwrap_or(-1));
     let shard = Rc::clone(shard);
     begin_later(async move {
-        let receive = |message: Word<'_>| match message {
-            Word::Ask(message) => {
+        let receive = |message: Message<'_>| match message {
+            Message::Ask(message) => {
                 shard.input().replicas.on_follower_message(shard.timing.time(), number, message)
             }
-            Word::Tell(_) | Word::Records(..) => Err(Broken),
+            Message::Tell(_) | Message::Records(..) => Err(Broken),
         };
         connection.read(&shard, node, receive).await;
         shard.peers.followers.borrow_mut().remove(&number);

@@ -1,7 +1,7 @@
-//! When things happen on a shard, for the latencies of requests and to know its stalls.
+//! The shard's clock, the latencies of its requests, and its stalls.
 //!
-//! Reading the clock costs as much as some small requests. So it is read where something came from outside, and again only
-//! after work worth it: many small requests share a reading, a large one has its own.
+//! Reading the clock costs as much as some small requests, so the reading is cached. It is refreshed when input arrives,
+//! and after enough work: many small requests share one reading, and a large one gets its own.
 
 use crate::api::table::{REPLICA_SLOT, slot_name};
 use crate::clock::{monotonic_ms, monotonic_ns, wall_ms};
@@ -19,28 +19,27 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-/// The clock is read again after so many bytes of requests or answers.
+/// The clock is read again after this many bytes of requests or responses.
 const READ_CLOCK_AFTER_BYTES: usize = 16 << 10;
-/// Stalls that are remembered.
+/// The most stalls that are kept.
 const STALLS_KEPT: usize = 128;
 
-/// What a shard does at a stretch.
+/// The work that a stall is attributed to.
 #[derive(Clone, Copy, Debug)]
 pub enum Doing {
-    /// Requests of one connection.
+    /// Handling the requests of one connection.
     Requests,
-    /// Answers to one connection.
+    /// Sending the responses of one connection.
     Answers,
-    /// What follows from a commit that the disk has.
+    /// Completing a WAL commit.
     Commit,
-    /// What other shards and the control executor asked for.
+    /// Handling messages from other executors.
     Messages,
-    /// What its leaders and followers sent.
+    /// Handling input from a leader or a follower.
     Replicas,
-    /// What time brings.
+    /// Housekeeping.
     Upkeep,
-    /// It did not look at its timers, sockets and disk when it was to: many tasks one after the other, the kernel, or another
-    /// thread on its core.
+    /// A timer fired late, because of a long run of tasks, the kernel, or another thread on the core.
     Late,
 }
 
@@ -65,42 +64,42 @@ pub struct Timing {
     /// Bytes handled since the clock was read.
     handled: Cell<usize>,
     commits: RefCell<Commits>,
-    /// Records of other leaders that are not durable yet.
+    /// Appends as follower that are not durable yet.
     followed: RefCell<VecDeque<Appended>>,
-    /// The broker whose word came last.
+    /// The broker that made progress last.
     heard_from: Cell<i32>,
     slowest: RefCell<Slowest<SlowRequest>>,
     stalls: RefCell<VecDeque<Stall>>,
-    /// There is something new among these two.
+    /// Whether `slowest` or `stalls` has changed since it was published.
     is_new: Cell<bool>,
-    /// Major faults and preemptions so far, when they were counted last.
+    /// The thread's major faults and preemptions when they were last counted.
     disturbed: Cell<(u64, u64)>,
     rings: Option<Rings>,
     counters: Arc<ShardCounters>,
 }
 
-/// What travels with a request until its answer has left.
+/// The latency trace of a request. It travels with the request until the response is sent.
 #[derive(Debug)]
 pub struct Traced {
-    /// Place of its API in the table.
+    /// The index of its API in the table.
     pub slot: u8,
-    /// Where its time went.
+    /// The time spent in each stage.
     pub trace: Trace,
-    /// Its size.
+    /// The size of the request.
     pub bytes: u32,
-    /// The replica whose disk was the last to have its records; 0 for none.
+    /// The last replica to make its records durable, or 0.
     pub last_replica: i32,
-    /// The first partition that it names, where it is slow.
+    /// Its first partition, if the request is slow.
     pub partition: Option<Box<str>>,
 }
 
 impl Traced {
-    /// Marks what was done for it; see [`Trace::mark`].
+    /// Attributes the time since the last mark to a stage.
     pub fn mark(&mut self, stage: Stage, now_ns: u64) {
         self.trace.mark(stage, now_ns);
     }
 
-    /// One of its parts is done.
+    /// Adds the times of an append that the request has waited for.
     pub fn part_done(&mut self, done: &Done) {
         self.trace.mark_done(done);
         if done.replicated_ns > 0 {
@@ -110,7 +109,7 @@ impl Traced {
 }
 
 impl Timing {
-    /// For the calling executor.
+    /// Must be called on the shard's executor.
     pub fn new(counters: Arc<ShardCounters>) -> Timing {
         Timing { counters, rings: Rings::find(), ..Timing::default() }
     }
@@ -126,7 +125,7 @@ impl Timing {
         self.time()
     }
 
-    /// Reads the clock, ns.
+    /// Reads the monotonic clock, in ns.
     pub fn read_clock(&self) -> u64 {
         let now_ns = monotonic_ns();
         self.now_ns.set(now_ns);
@@ -134,29 +133,29 @@ impl Timing {
         now_ns
     }
 
-    /// The time when the clock was read last, ns.
+    /// The cached reading, in ns.
     pub fn now_ns(&self) -> u64 {
         self.now_ns.get()
     }
 
-    /// The same in ms.
+    /// The cached reading, in ms.
     pub fn now_ms(&self) -> u64 {
         self.now_ns() / 1_000_000
     }
 
-    /// Says that so many bytes were handled. The time, read again if that may have taken some.
+    /// Counts bytes of work, and returns the time in ns. The clock is read again after enough of them.
     pub fn handled(&self, bytes: usize) -> u64 {
         let all = self.handled.get() + bytes;
         self.handled.set(all);
         if all >= READ_CLOCK_AFTER_BYTES { self.read_clock() } else { self.now_ns() }
     }
 
-    /// A commit is being written.
+    /// A commit was submitted.
     pub fn commit_begins(&self, last_lsn: Lsn) {
         self.commits.borrow_mut().begins(last_lsn, self.read_clock());
     }
 
-    /// Everything up to this frame is on the disk.
+    /// The WAL is durable up to this frame.
     pub fn commits_end(&self, durable: Lsn) {
         self.commits.borrow_mut().end(durable, self.read_clock());
         loop {
@@ -169,7 +168,7 @@ impl Timing {
         }
     }
 
-    /// Records of another leader were appended, up to the frame `lsn`.
+    /// Records from a leader were appended, up to the frame `lsn`.
     pub fn followed(&self, lsn: Lsn, taken_ns: u64, bytes: usize) {
         let appended = Appended { lsn, taken_ns, appended_ns: self.handled(bytes) };
         self.followed.borrow_mut().push_back(appended);
@@ -191,13 +190,13 @@ impl Timing {
         self.commits.borrow().done(appended, replicated)
     }
 
-    /// Remembers who spoke last: another broker, or this one's own disk. What is acknowledged next had waited for that, and
-    /// names it as its last replica.
+    /// Records which broker has just made progress: a follower, or this one's disk. The acknowledgements that follow name
+    /// it as their last replica.
     pub fn heard_from(&self, node: i32) {
         self.heard_from.set(node);
     }
 
-    /// A request is over: its answer has left, or it has none.
+    /// Records the latency of a finished request.
     pub fn note_answered(&self, conn: &Conn, traced: &Traced, tally: &mut Tally<'_>) {
         tally.record(traced.slot.into(), &traced.trace);
         if self.is_slow(&traced.trace) {
@@ -229,7 +228,7 @@ impl Timing {
         self.slowest.borrow().takes(self.now_ms(), trace.total())
     }
 
-    /// Tells other threads of the slowest requests and the stalls, if there are new ones.
+    /// Publishes the slowest requests and the stalls, if they have changed.
     pub(super) fn publish(&self) {
         let (faults, preemptions) = disturbances();
         self.disturbed.set((faults, preemptions));
@@ -247,7 +246,7 @@ impl Timing {
     }
 }
 
-/// Notes the first partition of a request that is slow so far.
+/// Adds a request's first partition to its trace, if the request is slow so far.
 pub(super) fn name_if_slow(shard: &Shard, traced: &mut Traced, topic: &TopicRef<'_>, index: i32) {
     if !shard.timing.is_slow(&traced.trace) {
         return;
@@ -260,7 +259,7 @@ pub(super) fn name_if_slow(shard: &Shard, traced: &mut Traced, topic: &TopicRef<
     traced.partition = Some(format!("{name}/{index}").into());
 }
 
-/// Says what the shard has done since `began_ns`: if that was long, it served nobody else meanwhile.
+/// Records a stall if the shard has served nothing else for too long since `began_ns`.
 pub(super) fn check_stall(shard: &Shard, doing: Doing, began_ns: u64) {
     let us = shard.timing.read_clock().saturating_sub(began_ns) / 1_000;
     let longest_us = shard.config().stall_ms * 1_000;
@@ -289,15 +288,14 @@ pub(super) fn check_stall(shard: &Shard, doing: Doing, began_ns: u64) {
     shard.timing.is_new.set(true);
 }
 
-/// A timer was due at this time and woke the shard. Where nothing is known to have held it up since there were so many
-/// stalls, something else did.
+/// Records a stall if a timer fired late, unless a stall recorded since `stalls_then` already explains that.
 pub(super) fn check_wake_up(shard: &Shard, due_ns: u64, stalls_then: u64) {
     if shard.counters().stalls.get() == stalls_then {
         check_stall(shard, Doing::Late, due_ns);
     }
 }
 
-/// How often this thread waited for a page from a disk, and how often another one was given its core, so far.
+/// The calling thread's major page faults and preemptions so far.
 fn disturbances() -> (u64, u64) {
     use nix::sys::resource::{UsageWho, getrusage};
     let count = |n: libc::c_long| u64::try_from(n).unwrap_or(0);

@@ -1,4 +1,4 @@
-//! Building a fetch's response.
+//! Builds the response to a fetch.
 
 use super::{Fetch, TopicKey};
 use crate::api::leaders::Leaders;
@@ -10,7 +10,7 @@ use crate::shard::connection::Response;
 use crate::shard::memory::Held;
 use ringlog_net::fetch::{FetchResponseHead, FetchResponseWriter, PartitionData, RecordSlice};
 
-/// From this version on a response says where the leaders are that it names (KIP-951).
+/// From this version on, a response has the addresses of the leaders that it names (KIP-951).
 const ENDPOINTS_SINCE: i16 = 16;
 
 impl RecordSlice for RecordHandle {
@@ -60,7 +60,7 @@ impl Fetch {
                     order.push(topic.clone());
                     Vec::new()
                 });
-                // A client that asked for no endpoints could not reach whom this names.
+                // Without its address, the client could not reach the leader.
                 let names_leaders = self.version >= ENDPOINTS_SINCE;
                 let leader = names_leaders.then(|| leaders.of(&key.as_ref(), index, found.error)).flatten();
                 group.push(PartitionData { current_leader: leader, ..self.data(index, found) });

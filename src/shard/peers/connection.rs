@@ -1,6 +1,6 @@
 //! A replication connection between a leader's shard and a follower's shard.
 
-use super::frame::{self, Word};
+use super::frame::{self, Message};
 use crate::machine::partition::Broken;
 use crate::shard::Shard;
 use crate::shard::timing::{self, Doing};
@@ -46,7 +46,7 @@ impl Connection {
         &self,
         shard: &Rc<Shard>,
         node: i32,
-        mut on_message: impl FnMut(Word<'_>) -> Result<(), Broken>,
+        mut on_message: impl FnMut(Message<'_>) -> Result<(), Broken>,
     ) {
         let (transport, mut reader) = (self.link.transport(), FrameReader::default());
         loop {
@@ -99,7 +99,7 @@ impl FrameReader {
         &mut self,
         transport: &Transport,
         scratch: &mut [u8],
-        on_message: &mut impl FnMut(Word<'_>) -> Result<(), Broken>,
+        on_message: &mut impl FnMut(Message<'_>) -> Result<(), Broken>,
     ) -> Result<(), ReadError> {
         if self.partial.is_empty() {
             let count = transport.read(scratch).map_err(ReadError::Io)?;
@@ -128,7 +128,7 @@ impl FrameReader {
 /// Passes on the complete frames at the start of `bytes`. Returns their total size, and the size of the next frame.
 fn decode_frames(
     bytes: &[u8],
-    on_message: &mut impl FnMut(Word<'_>) -> Result<(), Broken>,
+    on_message: &mut impl FnMut(Message<'_>) -> Result<(), Broken>,
 ) -> Result<(usize, usize), ReadError> {
     let mut decoded = 0;
     loop {
@@ -159,8 +159,8 @@ mod tests {
                 let (transport, mut sender) = pair();
                 let (mut reader, mut scratch, mut received) =
                     (FrameReader::default(), vec![0; scratch], Vec::new());
-                let mut on_message = |message: Word<'_>| {
-                    let Word::Ask(ask) = message else { return Err(Broken) };
+                let mut on_message = |message: Message<'_>| {
+                    let Message::Ask(ask) = message else { return Err(Broken) };
                     received.push(ask);
                     Ok(())
                 };

@@ -1,4 +1,4 @@
-//! What two shards say to each other on a connection for replication, byte by byte. All numbers are little-endian.
+//! The frames of a replication connection. All numbers are little-endian.
 //!
 //! ```text
 //! frame                                                  entries, by kind
@@ -26,9 +26,9 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// Bytes before the entries.
 const HEAD_BYTES: usize = 12;
-/// Entries of one frame. What has more is said in several.
+/// The most entries in one frame. A longer message is split.
 const ENTRIES_MAX: usize = 10_000;
-/// Largest frame behind its head: records of one batch, or of as many as are sent at a time.
+/// The largest frame body: one batch of the largest size, or one read of smaller batches.
 const LENGTH_MAX: usize = MESSAGE_BYTES_MAX as usize + (1 << 20);
 
 const _: () = assert!(size_of::<Fetch>() * ENTRIES_MAX < LENGTH_MAX);
@@ -69,14 +69,14 @@ enum Kind {
     Starts = 10,
 }
 
-/// What a frame says.
+/// The content of a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Word<'a> {
-    /// A follower's.
+pub(super) enum Message<'a> {
+    /// From a follower.
     Ask(Ask),
-    /// A leader's.
+    /// From a leader.
     Tell(Tell),
-    /// A leader's: whole batches.
+    /// From a leader: whole batches.
     Records(Head, &'a [u8]),
 }
 
@@ -98,7 +98,7 @@ fn frame(kind: Kind, entries: &[u8], more: usize) -> Bytes {
     all.into()
 }
 
-/// The frames of what a follower says.
+/// Encodes a follower's message.
 pub(super) fn ask(ask: &Ask) -> Vec<Bytes> {
     match ask {
         Ask::Fetch(fetches) => {
@@ -145,7 +145,7 @@ fn marked(slot: u64, mark: Mark) -> Marked {
     Marked { slot: slot.into(), high_watermark: mark.high_watermark.into(), log_start: mark.log_start.into() }
 }
 
-/// The frames of what a leader says.
+/// Encodes a leader's message.
 pub(super) fn tell(tell: &Tell) -> Vec<Bytes> {
     match tell {
         Tell::Marks(marks) => {
@@ -170,13 +170,13 @@ pub(super) fn tell(tell: &Tell) -> Vec<Bytes> {
     }
 }
 
-/// What stands before so many bytes of records.
+/// Encodes the header of a frame with this many bytes of records.
 pub(super) fn records(head: Head, bytes: usize) -> Bytes {
     frame(Kind::Records, marked(head.slot, head.mark).as_bytes(), bytes)
 }
 
-/// What the first frame says, and its size; where it is not whole, how many bytes it needs in all.
-pub(super) fn next(bytes: &[u8]) -> Result<Result<(Word<'_>, usize), usize>, Broken> {
+/// Decodes the first frame and returns its size too. If the frame is incomplete, returns the size that it needs.
+pub(super) fn next(bytes: &[u8]) -> Result<Result<(Message<'_>, usize), usize>, Broken> {
     let Some(head) = bytes.get(..HEAD_BYTES) else { return Ok(Err(HEAD_BYTES)) };
     let word = |at: usize| u32::from_le_bytes(head[at..at + 4].try_into().expect("four bytes"));
     let (length, kind, sum) = (word(0) as usize, word(4), word(8));
@@ -207,7 +207,7 @@ fn mark(entry: &Marked) -> Mark {
     Mark { high_watermark: entry.high_watermark.get(), log_start: entry.log_start.get() }
 }
 
-fn open(kind: u32, body: &[u8]) -> Result<Word<'_>, Broken> {
+fn open(kind: u32, body: &[u8]) -> Result<Message<'_>, Broken> {
     Ok(match kind {
         1 => {
             let fetch = |entry: &Fetch| FetchFrom {
@@ -218,22 +218,22 @@ fn open(kind: u32, body: &[u8]) -> Result<Word<'_>, Broken> {
                 last_epoch: entry.last_epoch.get(),
                 durable_end: entry.durable_end.get(),
             };
-            Word::Ask(Ask::Fetch(all::<Fetch>(body)?.iter().map(fetch).collect()))
+            Message::Ask(Ask::Fetch(all::<Fetch>(body)?.iter().map(fetch).collect()))
         }
-        2 => Word::Ask(Ask::Leave(all::<U64>(body)?.iter().map(|slot| slot.get()).collect())),
+        2 => Message::Ask(Ask::Leave(all::<U64>(body)?.iter().map(|slot| slot.get()).collect())),
         3 => {
             let (taken, ends) = body.split_at_checked(size_of::<U64>()).ok_or(Broken)?;
             let end = |entry: &End| DurableEnd { slot: entry.slot.get(), end: entry.end.get() };
             let ends = all::<End>(ends)?.iter().map(end).collect();
-            Word::Ask(Ask::Ends { taken: one::<U64>(taken)?.get(), ends })
+            Message::Ask(Ask::Ends { taken: one::<U64>(taken)?.get(), ends })
         }
         4 => {
             let marks = all::<Marked>(body)?.iter().map(|entry| (entry.slot.get(), mark(entry)));
-            Word::Tell(Tell::Marks(marks.collect()))
+            Message::Tell(Tell::Marks(marks.collect()))
         }
         5 => {
             let entry = one::<Parted>(body)?;
-            Word::Tell(Tell::Parted {
+            Message::Tell(Tell::Parted {
                 slot: entry.slot.get(),
                 epoch: entry.epoch.get(),
                 end: entry.end.get(),
@@ -243,24 +243,24 @@ fn open(kind: u32, body: &[u8]) -> Result<Word<'_>, Broken> {
         6 => {
             let entry = one::<Range>(body)?;
             let (start, end) = (entry.start.get(), entry.end.get());
-            Word::Tell(Tell::OutOfRange { slot: entry.slot.get(), start, end })
+            Message::Tell(Tell::OutOfRange { slot: entry.slot.get(), start, end })
         }
-        7 => Word::Tell(Tell::Refused { slot: one::<U64>(body)?.get() }),
+        7 => Message::Tell(Tell::Refused { slot: one::<U64>(body)?.get() }),
         8 => {
             let (entry, records) = body.split_at_checked(size_of::<Marked>()).ok_or(Broken)?;
             if records.is_empty() {
                 return Err(Broken);
             }
             let entry = one::<Marked>(entry)?;
-            Word::Records(Head { slot: entry.slot.get(), mark: mark(entry) }, records)
+            Message::Records(Head { slot: entry.slot.get(), mark: mark(entry) }, records)
         }
         9 => {
             let entry = one::<End>(body)?;
-            Word::Ask(Ask::Damaged { slot: entry.slot.get(), offset: entry.end.get() })
+            Message::Ask(Ask::Damaged { slot: entry.slot.get(), offset: entry.end.get() })
         }
         10 => {
             let start = |entry: &End| (entry.slot.get(), entry.end.get());
-            Word::Ask(Ask::Starts(all::<End>(body)?.iter().map(start).collect()))
+            Message::Ask(Ask::Starts(all::<End>(body)?.iter().map(start).collect()))
         }
         _ => return Err(Broken),
     })
@@ -273,7 +273,7 @@ mod tests {
 
     const BATCHES: &[u8] = b"batches";
 
-    fn words() -> Vec<(Vec<Bytes>, Word<'static>)> {
+    fn words() -> Vec<(Vec<Bytes>, Message<'static>)> {
         let key = PartitionKey { topic: Uuid::from_u128(7), partition: 3 };
         let fetch =
             FetchFrom { slot: 1, key, leader_epoch: 4, offset: 1 << 40, last_epoch: -1, durable_end: -1 };
@@ -294,9 +294,9 @@ mod tests {
         ];
         let head = Head { slot: 6, mark };
         let sent = vec![records(head, BATCHES.len()), Bytes::from_static(BATCHES)];
-        let asks = asks.into_iter().map(|word| (ask(&word), Word::Ask(word)));
-        let tells = tells.into_iter().map(|word| (tell(&word), Word::Tell(word)));
-        asks.chain(tells).chain([(sent, Word::Records(head, BATCHES))]).collect()
+        let asks = asks.into_iter().map(|word| (ask(&word), Message::Ask(word)));
+        let tells = tells.into_iter().map(|word| (tell(&word), Message::Tell(word)));
+        asks.chain(tells).chain([(sent, Message::Records(head, BATCHES))]).collect()
     }
 
     #[test]
@@ -317,7 +317,7 @@ mod tests {
         let frames = ask(&Ask::Leave(slots.clone()));
         assert_eq!(frames.len(), 3);
         let (bytes, mut at, mut heard) = (frames.concat(), 0, Vec::new());
-        while let Ok((Word::Ask(Ask::Leave(some)), size)) = next(&bytes[at..]).unwrap() {
+        while let Ok((Message::Ask(Ask::Leave(some)), size)) = next(&bytes[at..]).unwrap() {
             heard.extend(some);
             at += size;
         }
