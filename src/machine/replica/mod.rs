@@ -186,6 +186,7 @@ impl<H: Host> ReplicaManager<H> {
                     // A replica does not become leader while it is being truncated.
                     self.update_role(now, ix);
                     self.resume_queue(now, ix);
+                    self.complete_waits(now, ix);
                 }
             }
         }

@@ -31,6 +31,13 @@ impl<H: Host> ReplicaManager<H> {
     /// A leader has sent a message.
     pub fn on_leader_message(&mut self, leader: Leader, message: &Tell) {
         let Logs { store, replication, actions } = &mut self.logs;
+        if let Tell::Parted { slot, .. } | Tell::OutOfRange { slot, .. } = message
+            && let Some(partition) =
+                replication.followed(leader, *slot).and_then(|key| self.table.find(&key).ok())
+        {
+            // The log may be emptied, which moves its high watermark under the long polls.
+            actions.push(Action::Watermark(partition.ix));
+        }
         replication.take_told(leader, message, store, actions);
     }
 

@@ -204,15 +204,17 @@ impl World {
         }
     }
 
-    /// No long poll sleeps through new records, or through the deletion of its topic.
+    /// No long poll sleeps through a rise of the high watermark, or through the deletion of its topic. During a truncation,
+    /// it may sleep until that ends.
     pub(super) fn check_polls(&self, id: ShardId) {
         let shard = self.shard(id);
         for request in shard.requests.values() {
             if let Request::Poll(key, seen) = request {
-                let high_watermark = shard.replica(key).map(|replica| replica.high_watermark());
+                let replica = shard.replica(key).expect("deleting a topic wakes its long polls");
+                let offset = replica.high_watermark();
                 assert!(
-                    high_watermark.is_some_and(|offset| offset <= *seen),
-                    "{key}: a long poll at {seen} sleeps on {id:?}, whose high watermark is {high_watermark:?}"
+                    offset <= *seen || replica.store.is_truncating(replica.ix),
+                    "{key}: a long poll at {seen} sleeps on {id:?}, whose high watermark is {offset}"
                 );
             }
         }
