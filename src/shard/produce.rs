@@ -36,6 +36,15 @@ enum Label {
 }
 
 impl Label {
+    fn new(named: &TopicRef<'_>, topic: Option<&TopicView>) -> Label {
+        match named {
+            TopicRef::Id(id) => Label::Id(*id),
+            TopicRef::Name(name) => {
+                Label::Name(topic.map_or_else(|| Rc::from(*name), |topic| Rc::clone(&topic.name)))
+            }
+        }
+    }
+
     fn as_ref(&self) -> TopicRef<'_> {
         match self {
             Label::Name(name) => TopicRef::Name(name),
@@ -52,13 +61,14 @@ pub struct Produce {
     version: i16,
     correlation_id: i32,
     acks: i16,
-    topics: Vec<(Label, usize)>,
+    /// Each topic, with its number of partitions.
+    topics: RefCell<Vec<(Label, usize)>>,
     /// In the order of the request. A partition without a result has a placeholder.
     results: RefCell<Vec<PartitionResult>>,
     progress: Progress,
     reservation: Cell<Option<Reservation>>,
     /// `None` once the response is complete.
-    traced: Cell<Option<Traced>>,
+    traced: RefCell<Option<Traced>>,
 }
 
 /// The partitions of a request that another shard has forwarded to this one.
@@ -140,12 +150,12 @@ pub(super) fn start(
         version: context.version,
         correlation_id: context.correlation_id,
         acks: request.acks,
-        topics: request.topics().map(|topic| (label(shard, &topic.topic), topic.partitions.len())).collect(),
+        topics: RefCell::new(Vec::with_capacity(request.topics().len())),
         results: RefCell::new(Vec::with_capacity(partitions)),
         // One more until all have begun, so that a request without partitions gets a response too.
         progress: Progress::new(partitions + 1),
         reservation: Cell::new(Some(reservation)),
-        traced: Cell::new(Some(traced)),
+        traced: RefCell::new(Some(traced)),
     });
     let options = AppendOptions {
         acks: acks(request.acks),
@@ -156,6 +166,7 @@ pub(super) fn start(
     let mut by_shard: Vec<Vec<Batch>> = Vec::new();
     for topic in request.topics() {
         let view = shard.topic(&topic.topic);
+        produce.topics.borrow_mut().push((Label::new(&topic.topic, view.as_deref()), topic.partitions.len()));
         for partition in topic.partitions {
             let index = produce.add_partition(partition.index);
             let part = ProducePart::Local(Rc::clone(&produce), index);
@@ -178,15 +189,6 @@ pub(super) fn start(
         forward(shard, owner, batches, &produce, options);
     }
     produce.finish_one(shard);
-}
-
-fn label(shard: &Shard, topic: &TopicRef<'_>) -> Label {
-    match topic {
-        TopicRef::Id(id) => Label::Id(*id),
-        TopicRef::Name(name) => {
-            Label::Name(shard.topic(topic).map_or_else(|| Rc::from(*name), |view| Rc::clone(&view.name)))
-        }
-    }
 }
 
 /// Checks what concerns all partitions of a request.
@@ -341,9 +343,8 @@ impl Produce {
         results: impl IntoIterator<Item = (usize, PartitionResult)>,
         done: &Done,
     ) {
-        if let Some(mut traced) = self.traced.take() {
+        if let Some(traced) = &mut *self.traced.borrow_mut() {
             traced.part_done(done);
-            self.traced.set(Some(traced));
         }
         for (index, result) in results {
             let partition = self.results.borrow()[index].index;
@@ -377,7 +378,7 @@ impl Produce {
         }
         let Some(conn) = self.conn.upgrade() else { return };
         if self.acks != 0 {
-            if let Some((label, _)) = self.topics.first() {
+            if let Some((label, _)) = self.topics.borrow().first() {
                 let partition = self.results.borrow().first().map_or(-1, |result| result.index);
                 timing::name_if_slow(shard, &mut traced, &label.as_ref(), partition);
             }
@@ -398,12 +399,12 @@ impl Produce {
 
     fn encode(&self, image: &Image) -> Bytes {
         let mut leaders = Leaders::new(image);
-        let mut results = self.results.borrow_mut();
-        let mut buffer = BytesMut::with_capacity(64 + self.topics.len() * 40 + results.len() * 40);
+        let (topics, mut results) = (self.topics.borrow(), self.results.borrow_mut());
+        let mut buffer = BytesMut::with_capacity(64 + topics.len() * 40 + results.len() * 40);
         let mut writer =
-            ProduceResponseWriter::new(&mut buffer, self.version, self.correlation_id, self.topics.len());
+            ProduceResponseWriter::new(&mut buffer, self.version, self.correlation_id, topics.len());
         let mut rest = results.iter_mut();
-        for (label, partitions) in &self.topics {
+        for (label, partitions) in topics.iter() {
             let topic = label.as_ref();
             writer.topic(topic, *partitions);
             for result in rest.by_ref().take(*partitions) {
