@@ -274,7 +274,11 @@ impl<R> Connection<R> {
             return;
         }
         assert!(!self.order.is_unsettled(id), "a request is settled before it is answered");
-        let at = self.slots.partition_point(|slot| slot.id < id);
+        // Ids are consecutive unless requests without a response came in between.
+        let distance =
+            self.slots.front().and_then(|first| usize::try_from(id.0.checked_sub(first.id.0)?).ok());
+        let at = distance.filter(|at| self.slots.get(*at).is_some_and(|slot| slot.id == id));
+        let at = at.unwrap_or_else(|| self.slots.partition_point(|slot| slot.id < id));
         let slot = self.slots.get_mut(at).filter(|slot| slot.id == id).expect("an open slot is completed");
         assert!(slot.response.is_none(), "a request is answered once");
         slot.response = Some((response, bytes));

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 /// Names a request of a connection; ascending in the order sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct RequestId(u64);
+pub struct RequestId(pub(super) u64);
 
 /// How a request goes beside others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
