@@ -23,6 +23,8 @@ def free_ports(count):
     found = []
     while len(found) < count:
         port = random.randrange(20_000, 32_000)
+        if port in found:
+            continue
         with socket.socket() as s:
             try:
                 s.bind(("127.0.0.1", port))
