@@ -124,7 +124,7 @@ async fn open_wal_file(shard: &Shard, file: u32) -> Result<Rc<DmaFile>, GlommioE
     Ok(Rc::clone(shard.storage.files.borrow_mut().entry(file).or_insert_with(|| Rc::new(opened))))
 }
 
-/// Closes an idle WAL file before it is removed, so that its space is freed and a new file of its number is opened anew.
+/// Closes an idle WAL file before it is removed, so that its space is freed and a later file with its number gets a new handle.
 async fn close_wal_file(shard: &Shard, file: u32) {
     let handle = shard.storage.files.borrow_mut().remove(&file);
     if let Some(handle) = handle
