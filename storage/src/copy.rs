@@ -1,8 +1,8 @@
 //! Copies into memory that only the disk reads.
 //!
-//! A usual copy first brings its target into the caches. The buffers of commits were last read by a device, or by the host
-//! of a virtual machine: copying into them took three times as long as into other memory. Written past the caches, a
-//! produced GB took 1.65 CPU seconds instead of 1.94 (requests of 64 KiB, medians of 5 in turn with one build).
+//! A plain copy first loads its target into the CPU's caches, which is slow for memory that a device has just read.
+//! Non-temporal stores avoid that, but whether they pay depends on the processor. With requests of 64 KiB, a produced GB
+//! cost 1.65 CPU seconds instead of 1.94 on an AMD EPYC, and 1.90 instead of 1.44 on an Intel Xeon (medians of five).
 
 /// Shorter copies are cheaper the usual way.
 const PAST_FROM: usize = 4 << 10;
@@ -15,9 +15,17 @@ const PAST_TO: usize = 512 << 10;
 /// Where it has another one.
 pub(crate) fn copy(from: &[u8], to: &mut [u8]) {
     match from.len() {
-        PAST_FROM..=PAST_TO => copy_past_caches(from, to),
+        PAST_FROM..=PAST_TO if is_amd() => copy_past_caches(from, to),
         _ => to.copy_from_slice(from),
     }
+}
+
+/// Only AMD's processors have SSE4a.
+fn is_amd() -> bool {
+    #[cfg(target_arch = "x86_64")]
+    return is_x86_feature_detected!("sse4a");
+    #[cfg(not(target_arch = "x86_64"))]
+    false
 }
 
 #[cfg(target_arch = "x86_64")]
@@ -65,7 +73,7 @@ mod tests {
         for len in [0, 1, PAST_FROM - 1, PAST_FROM, PAST_FROM + 77, 65_140, PAST_TO, PAST_TO + 1] {
             for (at, source) in [(0, 0), (1, 0), (63, 7), (64, 1), (100, 100)] {
                 let mut to = vec![255; len + 200];
-                copy(&from[source..source + len], &mut to[at..at + len]);
+                copy_past_caches(&from[source..source + len], &mut to[at..at + len]);
                 assert!(to[at..at + len] == from[source..source + len], "{len} bytes to {at}");
                 assert!(
                     to[..at].iter().chain(&to[at + len..]).all(|byte| *byte == 255),
