@@ -28,6 +28,9 @@ use crate::wal::mutant::{self, Mutant};
 
 /// Smaller batches are always logged: a direct frame holds half a block on average.
 pub(crate) const DIRECT_BATCH_BYTES_MIN: u64 = 2 * BLOCK as u64;
+/// The bytes that wait are averaged over this many runs' worth of batches. The queue behind one slow commit must not
+/// start direct writes: their syncs would lengthen the stall.
+const AVERAGED_RUNS: u64 = 16;
 /// A segment is allocated this many runs ahead at least, so that one allocation is done before the last is used up.
 const RUNS_AHEAD: u64 = 16;
 /// A segment is allocated this far ahead at most.
@@ -107,7 +110,10 @@ impl PartitionLog {
     /// The first batch of a run is appended before the run's size is known, so the recent past decides.
     pub fn has_large_runs(&mut self, size: u64, run_bytes: u64) -> bool {
         let waiting = (self.active.bytes - self.active.durable + size).min(4 * run_bytes);
-        self.direct.waiting_bytes = (7 * self.direct.waiting_bytes + waiting) / 8;
+        let window = AVERAGED_RUNS * run_bytes;
+        let weight = size.min(window);
+        self.direct.waiting_bytes =
+            ((window - weight) * self.direct.waiting_bytes + weight * waiting) / window;
         size.max(self.direct.waiting_bytes) >= run_bytes
     }
 

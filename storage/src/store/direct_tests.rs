@@ -71,6 +71,21 @@ fn large_batches_are_written_once_and_small_ones_are_logged() {
 }
 
 #[test]
+fn a_deep_queue_goes_direct_only_if_it_lasts() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = FaultyDisk::new(directory.path());
+    let (mut life, ix) = streaming(&disk);
+    let mut burst_goes_direct = |batches: usize| {
+        let before = life.store.direct_bytes();
+        assert!((1..batches).all(|_| life.append(ix, 64 << 10)));
+        produce(&mut life, ix, 64 << 10);
+        life.store.direct_bytes() > before
+    };
+    assert!(!burst_goes_direct(12), "the queue behind one slow commit");
+    assert!((0..8).any(|_| burst_goes_direct(12)));
+}
+
+#[test]
 fn nothing_goes_direct_before_the_format_allows_it() {
     let directory = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(directory.path());
