@@ -89,7 +89,10 @@ async fn write_commit(
     };
     let written = match submitted {
         Ok(true) => Ok(()),
-        Ok(false) => resubmit(Arc::clone(&shard.node.disk), path(), position, buffer.as_bytes()).await,
+        // Boxed, like the open: rare branches must not enlarge the future that every commit spawns.
+        Ok(false) => {
+            Box::pin(resubmit(Arc::clone(&shard.node.disk), path(), position, buffer.as_bytes())).await
+        }
         Err(error) => Err(error),
     };
     drop(buffer);
