@@ -181,6 +181,9 @@ impl Run {
             let result = result.unwrap_or_else(|_| panic!("the run broke off ({context})"));
             return result.map_err(|error| format!("{error} ({context})"));
         }
+        if self.binary.mutant.is_none() && self.cuts >= CUTS_PER_DISK {
+            assert!(stats.has_lost_sectors_and_direct_writes(), "the run proves too little: {stats}");
+        }
         let seconds = (monotonic_ms() - started_ms) / 1000;
         report(&format!("{} passed in {seconds} s, RINGLOG_SEED={}: {stats}", self.label(), self.seed));
         Ok(())

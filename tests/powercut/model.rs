@@ -190,7 +190,7 @@ impl Log {
             return Err(format!("acknowledged offsets {} to {} are lost", served.end, self.end() - 1));
         }
         self.required = self.required.split_off(&served.start);
-        let retained: usize = self.required.values().chain(&self.optional).map(Bytes::len).sum();
+        let retained: usize = served.batches.iter().map(Bytes::len).sum();
         if served.start > self.start && retained < retention_bytes {
             return Err(format!(
                 "offsets below {} are lost: retention cannot have deleted them",

@@ -51,6 +51,13 @@ pub struct Stats {
     direct_bytes: Option<f64>,
 }
 
+impl Stats {
+    /// Whether the run included the cases that it exists for.
+    pub fn has_lost_sectors_and_direct_writes(&self) -> bool {
+        self.lossy_cuts > 0 && self.direct_bytes.is_some_and(|bytes| bytes > 0.0)
+    }
+}
+
 impl fmt::Display for Stats {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Stats { cuts, lossy_cuts, recovery_cuts, kills, acknowledged_records, deleted_records, .. } =
