@@ -12,6 +12,8 @@ use super::{Outcome, disk, warm};
 
 /// How often the page cache is dropped while the backlog is read from the disk.
 const EVICTION_INTERVAL: Duration = Duration::from_millis(250);
+/// The tail's latency is measured this many times as long as other loads, so that one stall does not set its p99.
+const TAIL_DURATION_FACTOR: u64 = 2;
 /// CPU time has a resolution of 10 ms, so a small topic is read many times.
 const IN_MEMORY_PASSES: usize = 16;
 
@@ -69,15 +71,21 @@ pub fn cold_reader(turn: &mut Turn, server: &mut Server) -> Outcome<()> {
         warm::up(server, scale)?;
         server.await_idle()?;
     }
+    // The first eviction frees gigabytes, which must not fall into a measurement.
+    let segments = disk::segments(&server.dir);
+    disk::evict(&segments);
     let tail = Topic::new(server, "tail");
-    let p99 = || number(&tail.run(&format!("e2e --rate {} {}", scale.low_rate, scale.timing()))?, "p99_us");
+    warm::fill_memory(server, &tail, 4, scale)?;
+    let seconds = if scale.is_full { TAIL_DURATION_FACTOR * scale.seconds } else { scale.seconds };
+    let load = format!("e2e --rate {} --duration {seconds}s --warmup {}ms", scale.low_rate, scale.warmup_ms);
+    let p99 = || number(&tail.run(&load)?, "p99_us");
     let alone = p99()?;
-    let (is_over, dir) = (AtomicBool::new(false), &server.dir);
-    let reader = Topic::existing(server, &name).spawn("consume --passes 1000")?;
+    let is_over = AtomicBool::new(false);
+    let mut reader = Topic::existing(server, &name).spawn("consume --passes 1000000")?;
     let beside = thread::scope(|scope| {
         scope.spawn(|| {
             while !is_over.load(Ordering::Relaxed) {
-                disk::evict_segments(dir);
+                disk::evict(&segments);
                 thread::sleep(EVICTION_INTERVAL);
             }
         });
@@ -85,10 +93,12 @@ pub fn cold_reader(turn: &mut Turn, server: &mut Server) -> Outcome<()> {
         is_over.store(true, Ordering::Relaxed);
         beside
     })?;
+    if !reader.is_running()? {
+        return Err("the backlog reader ended early".into());
+    }
     drop(reader);
     turn.record("cold-reader", "p99_us", alone);
     turn.record("cold-reader", "p99_beside_us", beside);
-    turn.record("cold-reader", "ratio", beside / alone);
     tail.delete()
 }
 

@@ -28,8 +28,9 @@ const STREAM_WRITE_BYTES: usize = 4 << 20;
 /// A stream's file is allocated in steps of this size.
 const STREAM_EXTENT_BYTES: u64 = 256 << 20;
 
-/// Fields of `/sys/dev/block/*/stat`, in sectors of 512 bytes.
+/// Fields of `/sys/dev/block/*/stat`. A sector has 512 bytes.
 const SECTORS_WRITTEN: usize = 6;
+const REQUESTS_IN_FLIGHT: usize = 8;
 const SECTORS_DISCARDED: usize = 13;
 
 /// The sysfs directory of the block device under `dir`. It does not exist for file systems without one, such as btrfs.
@@ -43,9 +44,13 @@ pub fn written_bytes(dir: &Path) -> Option<u64> {
     counter(dir, SECTORS_WRITTEN)
 }
 
-fn counter(dir: &Path, field: usize) -> Option<u64> {
+fn counter(dir: &Path, sectors: usize) -> Option<u64> {
+    Some(field(dir, sectors)? * 512)
+}
+
+fn field(dir: &Path, index: usize) -> Option<u64> {
     let counters = fs::read_to_string(device(dir).ok()?.join("stat")).ok()?;
-    Some(counters.split_whitespace().nth(field)?.parse::<u64>().ok()? * 512)
+    counters.split_whitespace().nth(index)?.parse().ok()
 }
 
 /// Writes back the page cache, and waits until background writes and discards have ended.
@@ -55,7 +60,8 @@ pub fn settle(dir: &Path) -> Outcome<()> {
     for _ in 0..QUIET_INTERVALS_MAX {
         let before = traffic();
         thread::sleep(QUIET_INTERVAL);
-        if traffic() < before + QUIET_BYTES {
+        // One long discard moves no counter until it ends.
+        if traffic() < before + QUIET_BYTES && field(dir, REQUESTS_IN_FLIGHT).unwrap_or(0) == 0 {
             break;
         }
     }
@@ -73,10 +79,14 @@ pub fn used_bytes(dir: &Path) -> u64 {
     files(dir).iter().filter_map(|file| fs::metadata(file).ok()).map(|file| file.blocks() * 512).sum()
 }
 
-/// Drops the segments of a directory from the page cache, except those in use by a mapping or not yet written.
-pub fn evict_segments(dir: &Path) {
-    let segments = files(dir).into_iter().filter(|file| file.extension().is_some_and(|end| end == "log"));
-    for file in segments.filter_map(|file| File::open(file).ok()) {
+/// The segment files below a directory.
+pub fn segments(dir: &Path) -> Vec<PathBuf> {
+    files(dir).into_iter().filter(|file| file.extension().is_some_and(|end| end == "log")).collect()
+}
+
+/// Drops files from the page cache, except the pages that a mapping uses or that are not yet written.
+pub fn evict(files: &[PathBuf]) {
+    for file in files.iter().filter_map(|file| File::open(file).ok()) {
         // It is only advice.
         let _ = fadvise(&file, 0, None, Advice::DontNeed);
     }

@@ -57,7 +57,6 @@ const METRICS: &[(&str, &str, f64)] = &[
     ("p999_us", "p99.9, ms", 1e-3),
     ("max_us", "maximum, ms", 1e-3),
     ("p99_beside_us", "p99 with the backlog reader, ms", 1e-3),
-    ("ratio", "ratio to without it", 1.0),
     ("first_pass_broker_cpu_s_per_gb", "first pass: CPU, s/GB", 1.0),
     ("first_pass_mb_per_s", "first pass: MB/s", 1.0),
     ("start_ms", "start, ms", 1.0),

@@ -6,7 +6,7 @@ use super::results::latency_log;
 use super::run::{Setup, Turn};
 use super::server::Server;
 use super::throttle::Throttle;
-use super::{Outcome, disk};
+use super::{Outcome, disk, warm};
 
 /// Rows at a fixed rate, in which a broker may fall behind.
 pub const FIXED_RATE: [&str; 3] = ["produce-open-loop", "produce-open-loop-half", "end-to-end"];
@@ -71,6 +71,13 @@ pub fn run(turn: &mut Turn, server: &mut Server) -> Outcome<()> {
     let (row, scale) = (turn.step, &turn.setup.scale);
     let Shape { connections, partitions, options, metrics } = shape(row, turn.setup).ok_or("no such load")?;
     let options = format!("{options} --connections {connections} --partitions {partitions}");
+    let topic = Topic::new(server, row);
+    if turn.peer == Peer::KafkaSynced {
+        topic.create(partitions, &["flush.messages=1"])?;
+    }
+    if !matches!(row, LIMITED | WIDE | "produce-one-in-flight") {
+        warm::fill_memory(server, &topic, partitions, scale)?;
+    }
     let limit = scale.device_limit_mb_per_s;
     let apply = || Throttle::apply(server.pids[0], &server.dir, limit * 1_000_000);
     let throttle = match (row == LIMITED).then(apply).transpose() {
@@ -80,10 +87,6 @@ pub fn run(turn: &mut Turn, server: &mut Server) -> Outcome<()> {
             return Ok(());
         }
     };
-    let topic = Topic::new(server, row);
-    if turn.peer == Peer::KafkaSynced {
-        topic.create(partitions, &["flush.messages=1"])?;
-    }
     // Kafka's page cache is written back at a time of the kernel's choosing.
     let counts_bytes = WITH_DEVICE_BYTES.contains(&row) && !turn.peer.is_kafka();
     let warmup_ms = match row {

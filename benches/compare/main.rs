@@ -170,6 +170,11 @@ fn measure(setup: &Setup) -> Outcome<()> {
     let args = &setup.args;
     let is_continued = args.add || args.sustained.is_some();
     let results = if is_continued { Results::load(&args.out)? } else { Results::start_over(&args.out)? };
+    if args.sustained.is_some() && args.report.is_some() && results.figures.is_empty() {
+        return Err(
+            "--report would drop the figures of the rounds: run them first, with the same --out".into()
+        );
+    }
     let mut runner = Runner::new(setup, results)?;
     if args.sustained.is_none() {
         runner.rounds()?;

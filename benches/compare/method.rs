@@ -80,10 +80,11 @@ pub fn section(setup: &Setup, results: &Results) -> String {
 const RINGLOG: &str = "**Ringlog** starts with fresh data in each round. It writes a large run of a partition's records once, \
     straight to the segment, and a small one twice: to the WAL, and later to the segment ([direct writes](record.md#direct-writes)). A \
     new cluster enables direct writes by itself within about a second. Measurement starts after that, and after the WAL \
-    has grown to its working size. A turn ends when the broker and the disk are idle again, so memory that the broker \
+    has grown to its working size. A load's topic first fills the memory for recent records. A turn ends when the broker and the disk are idle again, so memory that the broker \
     takes for its cache while idle is not charged to a load.";
 const KAFKA: &str = "**Kafka** starts once, with a heap of 1 GiB, and is warmed up until its CPU time per request stops \
-    falling. It removes deleted files after 100 ms instead of a minute, and both brokers check retention every 2 s.";
+    falling. It removes deleted files after 100 ms instead of a minute, and both brokers check retention every 2 s. \
+    CPU times are those of the broker's process, so they leave out the kernel's writeback of Kafka's page cache.";
 const PAUSES: &str = "**Between its turns** Kafka is stopped with SIGSTOP, after its page cache has been written back; its \
     broker session timeout is raised to allow that, except for the restart after `kill -9`, which includes the wait \
     for the old session to expire. The other brokers stay idle. *Kafka, synced* is the same broker on a \
@@ -102,14 +103,15 @@ const LIMITED: &str =
 const BACKLOG: &str = "**The backlog** is written in batches of 64 KiB to 4 partitions directly before it is read. Kafka \
     serves it from the page cache. Ringlog serves what fits from its [backlog cache](configuration.md#the-backlog-cache), \
     which has grown during the earlier loads of the round, and the rest from the disk. The target uses the second pass. For the reader from disk, Ringlog is restarted first, and the \
-    segments are dropped from the page cache four times a second.";
+    backlog's segments are dropped from the page cache four times a second.";
 const CLIENTS: &str = "**Stock clients** send as fast as they can to 4 partitions, from one producer, and their MB/s count \
     only record values. They use much more CPU than `ringlog bench`, so on a small machine the client limits the \
     throughput. ProducerPerformance's rate leaves out its first 100,000 records.";
 const BARE: &str = "**The bare path** is a minimal durable server: it receives, checks, copies, writes and responds. It \
     keeps no partitions, and writes each record once, to a circular log.";
 const COPIED: &str = "**Copied bytes** are those that the broker passed to `memcpy` and `memmove` in pieces of 1 KiB or \
-    more. They exclude the kernel's socket copies, and the non-temporal copy of batches of 4 to 512 KiB into a WAL commit.";
+    more. They exclude the kernel's socket copies, and non-temporal copies of batches of 4 to 512 KiB into a WAL commit, \
+    which Ringlog uses on AMD processors only, and release 0.1.0 on all.";
 
 fn has(results: &Results, peer: Peer) -> bool {
     results.figures.iter().any(|figure| figure.peer == peer)

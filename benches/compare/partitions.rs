@@ -79,7 +79,11 @@ pub fn active(turn: &mut Turn) -> Outcome<()> {
         warm::up(&server, scale)?;
         let seconds = if scale.is_full { ACTIVE_DURATION_FACTOR * scale.seconds } else { scale.seconds };
         let warmup_ms = if partitions > 4 { ACTIVE_WARMUP_FACTOR * scale.warmup_ms } else { scale.warmup_ms };
-        let report = Topic::new(&server, row).run(&format!(
+        let topic = Topic::new(&server, row);
+        if partitions == 4 {
+            warm::fill_memory(&server, &topic, partitions, scale)?;
+        }
+        let report = topic.run(&format!(
             "produce --partitions {partitions} --connections 1 --partitions-per-request 4 --records-per-request 1 \
              --in-flight 64 --duration {seconds}s --warmup {warmup_ms}ms"
         ))?;

@@ -68,13 +68,18 @@ fn start(turn: &Turn, shards: usize) -> Outcome<Server> {
 /// The generator deals partitions to connections in turn. With a connection count that is coprime to the shard count,
 /// each connection's partitions are on different shards.
 fn spread_over(shards: usize) -> String {
-    let connections = 2 * shards + 1;
-    format!("--connections {connections} --partitions {}", 4 * connections)
+    format!("--connections {} --partitions {}", 2 * shards + 1, partitions(shards))
+}
+
+/// Four for each connection.
+fn partitions(shards: usize) -> i32 {
+    4 * (2 * shards as i32 + 1)
 }
 
 fn full_load(turn: &mut Turn, server: &Server) -> Outcome<()> {
     let (spread, timing) = (spread_over(server.shards), turn.setup.scale.timing());
     let topic = Topic::new(server, "scaling");
+    warm::fill_memory(server, &topic, partitions(server.shards), &turn.setup.scale)?;
     let report = topic.run(&format!("produce {spread} --batch-bytes 64KiB --in-flight 4 {timing}"))?;
     let row = scaling_row(server.shards);
     for metric in ["mb_per_s", "broker_cpu_s_per_gb", "p99_us"] {
@@ -88,7 +93,9 @@ fn full_load(turn: &mut Turn, server: &Server) -> Outcome<()> {
 /// The same load for one shard and for two.
 fn cross_shard_load(turn: &mut Turn, server: &Server) -> Outcome<()> {
     let scale = &turn.setup.scale;
-    let report = Topic::new(server, "crossing").run(&format!(
+    let topic = Topic::new(server, "crossing");
+    warm::fill_memory(server, &topic, partitions(1), scale)?;
+    let report = topic.run(&format!(
         "produce {} --partitions-per-request 4 --batch-bytes 16KiB --rate {} {}",
         spread_over(1),
         scale.cross_shard_rate,

@@ -66,7 +66,7 @@ pub const SINGLE: &[Step] = &[
     Step::new("produce-900k", LOAD).every(BUILDS).odd(&[Kafka]).once(&[KafkaSynced, Bare]),
     Step::new("produce-900k-disk", Own(disk::stream)).every(&[Disk]),
     Step::new("produce-900k-limited", LOAD).every(&[Ringlog]).once(&[Baseline]),
-    Step::new("produce-64k-deep", LOAD).every(&[Ringlog]).once(&[Baseline]),
+    Step::new("produce-64k-deep", LOAD).every(&[Ringlog]).odd(&[Baseline]),
     Step::new("produce-one-record", LOAD).every(BUILDS).odd(&[Kafka]).once(&[KafkaSynced, Bare]),
     Step::new("produce-one-in-flight", LOAD)
         .every(&[Bare, Ringlog, Baseline])
@@ -74,7 +74,7 @@ pub const SINGLE: &[Step] = &[
         .once(&[KafkaSynced]),
     Step::new("produce-open-loop", LOAD).every(BUILDS).odd(&[Kafka]).once(&[KafkaSynced, Bare]),
     Step::new("produce-open-loop-half", LOAD).odd(BUILDS).once(&[Kafka, Bare]),
-    Step::new("end-to-end", LOAD).odd(BROKERS),
+    Step::new("end-to-end", LOAD).every(BUILDS).odd(&[Kafka]),
     Step::new("client-java", Shared(clients::java)).odd(&[Ringlog, Kafka]),
     Step::new("client-librdkafka", Shared(clients::librdkafka)).odd(&[Ringlog, Kafka]),
     Step::new("generator", Shared(clients::generator_check)).once(&[Kafka]),

@@ -78,8 +78,11 @@ pub fn run(setup: &Setup, peer: Peer, is_interrupted: &dyn Fn() -> bool) -> Outc
         disk_mb_per_s: Vec::new(),
         stored_gb: Vec::new(),
     };
+    // If this run fails, the report must not show an earlier one.
+    let _ = fs::remove_file(file(&args.out, peer, "json"));
     let server = Server::start(setup, peer, Layout::Default)?;
     warm::up(&server, scale)?;
+    server.await_idle()?;
     let topic = Topic::new(&server, "sustained");
     let retention = format!("retention.bytes={}", result.retention_bytes);
     topic.create(partitions as i32, &[&retention, &format!("segment.bytes={}", result.segment_bytes)])?;

@@ -8,6 +8,8 @@ use super::{Outcome, disk};
 
 /// Ringlog's WAL is at its working size long before this many passes.
 const WAL_PASSES_MAX: usize = 20;
+/// A shard's memory for recent records, at its largest default.
+const RECENT_BYTES: f64 = (256 << 20) as f64;
 /// Passes per JVM.
 const JVM_PASSES_MAX: usize = 10;
 /// A JVM is warm after this many passes in a row that are not cheaper than [`STEADY_RATIO`] of the cheapest before.
@@ -26,6 +28,20 @@ pub fn up(server: &Server, scale: &Scale) -> Outcome<()> {
         grow_wal(server)?
     }
     server.settle()
+}
+
+/// Writes to a new topic until Ringlog's memory for recent records is full, as it is on a broker in use. A deleted
+/// topic frees that memory, and a short load would mostly measure the page faults of allocating it again.
+pub fn fill_memory(server: &Server, topic: &Topic, partitions: i32, scale: &Scale) -> Outcome<()> {
+    if !scale.is_full || !matches!(server.peer, Peer::Ringlog | Peer::Baseline) {
+        return Ok(());
+    }
+    let load = format!("produce --partitions {partitions} --batch-bytes 64KiB --warmup 0s --duration 400ms");
+    let mut written = 0.0;
+    while written < RECENT_BYTES * server.shards as f64 {
+        written += number(&topic.run(&load)?, "bytes")?;
+    }
+    server.await_idle()
 }
 
 /// Ringlog fills each new WAL file with zeros and recycles it afterwards, so it is warm once the WAL stops growing.
