@@ -81,7 +81,7 @@ pub fn cold_reader(turn: &mut Turn, server: &mut Server) -> Outcome<()> {
     let p99 = || number(&tail.run(&load)?, "p99_us");
     let alone = p99()?;
     let is_over = AtomicBool::new(false);
-    let mut reader = Topic::existing(server, &name).spawn("consume --passes 1000000")?;
+    let mut reader = Topic::existing(server, &name).spawn("consume --passes 1000")?;
     let beside = thread::scope(|scope| {
         scope.spawn(|| {
             while !is_over.load(Ordering::Relaxed) {
