@@ -5,6 +5,9 @@
 //! and a broker that joined empty does not get every partition of the next topic. What brokers carry besides breaks
 //! ties, so that small topics that come one by one fill up what earlier ones left.
 //!
+//! Each leader's followers vary, in who they are and in their order, so that the leaderships of a failed broker spread
+//! over all others.
+//!
 //! Where brokers differ in capacity, even means in proportion to it: shares are those of Webster's method of giving out
 //! seats, one partition at a time, which for equal capacities is the same as the least loaded first.
 
@@ -38,7 +41,7 @@ const EQUAL_PART: u64 = WEIGHT_MAX * 15 / 16;
 
 /// The weight of each candidate, 1 to [`WEIGHT_MAX`]: by what it is shortest of, compared to who has most of it. What
 /// is not known of all of them does not count.
-fn weights(candidates: &[Candidate]) -> Vec<u64> {
+pub(crate) fn weights(candidates: &[Candidate]) -> Vec<u64> {
     let offers = |c: &Capacity| [u64::from(c.cores), c.disk_bytes, c.network_bytes_per_s];
     let mut weights = vec![WEIGHT_MAX; candidates.len()];
     for kind in 0..3 {
@@ -63,10 +66,12 @@ fn share(count: u64, weight: u64) -> u64 {
 }
 
 /// What a broker was given by this placement.
-#[derive(Clone, Copy, Default)]
+#[derive(Clone, Default)]
 struct Given {
     replicas: u64,
     leaders: u64,
+    /// For each other broker, how many of this one's partitions it follows, and for how many it is the second replica.
+    followers: Vec<(u32, u32)>,
 }
 
 /// Places `partitions` partitions of `factor` replicas. The first replica of each is its preferred leader.
@@ -84,7 +89,7 @@ pub fn place(mut candidates: Vec<Candidate>, partitions: usize, factor: usize) -
 }
 
 /// A number for each candidate's rack.
-fn rack_numbers(candidates: &[Candidate]) -> Vec<usize> {
+pub(crate) fn rack_numbers(candidates: &[Candidate]) -> Vec<usize> {
     let same_rack = |a: &Candidate, b: &Candidate| a.rack.is_some() && a.rack == b.rack;
     candidates
         .iter()
@@ -109,15 +114,31 @@ fn place_one(
     let leader = (0..candidates.len())
         .min_by_key(|at| (leaders(*at), replicas(*at), load(*at), *at))
         .expect("there are as many brokers as replicas");
+    let followed = |at: usize| given[leader].followers.get(at).copied().unwrap_or_default();
+    // Small topics have no pairs of their own to go by, so ties rotate with all that the leader leads.
+    let turn = (candidates[leader].leaders + given[leader].leaders) as usize;
+    let rotated = |at: usize| (at + turn) % candidates.len();
     let mut chosen = vec![leader];
     for _ in 1..factor {
         let in_rack = |at: usize| chosen.iter().filter(|other| racks[**other] == racks[at]).count();
         // Whoever led more than others follows first, so that who led less stays free to lead the next.
-        let order = |at: &usize| (in_rack(*at), replicas(*at), Reverse(leaders(*at)), load(*at).1, *at);
+        let order = |&at: &usize| {
+            (in_rack(at), replicas(at), Reverse(leaders(at)), followed(at).0, load(at).1, rotated(at))
+        };
         let next = (0..candidates.len()).filter(|at| !chosen.contains(at)).min_by_key(order);
         chosen.push(next.expect("fewer are chosen than there are"));
     }
+    if factor > 2 {
+        chosen[1..].sort_unstable();
+        chosen[1..].rotate_left(turn % (factor - 1));
+        chosen[1..].sort_by_key(|at| followed(*at).1);
+    }
     given[leader].leaders += 1;
+    given[leader].followers.resize(candidates.len(), (0, 0));
+    for (rank, at) in chosen.iter().enumerate().skip(1) {
+        let (follows, is_second) = &mut given[leader].followers[*at];
+        (*follows, *is_second) = (*follows + 1, *is_second + u32::from(rank == 1));
+    }
     for at in &chosen {
         given[*at].replicas += 1;
     }
@@ -236,6 +257,25 @@ mod tests {
             "nothing is known of both but the cores"
         );
         assert_eq!(weighted(&[(0, u64::MAX, 0), (0, 1, 0)]), [1024, 1]);
+    }
+
+    /// The leaderships that each other broker takes over from broker 1.
+    fn heirs(placed: &[Vec<i32>], count: i32) -> Vec<usize> {
+        (2..=count).map(|id| placed.iter().filter(|replicas| replicas[..2] == [1, id]).count()).collect()
+    }
+
+    #[test]
+    fn the_leaderships_of_a_failed_broker_spread_over_the_others() {
+        assert_eq!(heirs(&place(brokers(3, |_| None), 60, 3), 3), [10, 10]);
+        let six = heirs(&place(brokers(6, |_| None), 120, 3), 6);
+        assert!(six.iter().all(|count| (3..=5).contains(count)), "{six:?}");
+
+        let (mut candidates, mut placed) = (brokers(3, |_| None), Vec::new());
+        for _ in 0..60 {
+            placed.extend(place(candidates.clone(), 1, 3));
+            candidates[placed.last().unwrap()[0] as usize - 1].leaders += 1;
+        }
+        assert_eq!(heirs(&placed, 3), [10, 10], "topics of one partition");
     }
 
     #[test]
