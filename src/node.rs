@@ -15,6 +15,7 @@ use crate::telemetry::cluster::ClusterCounters;
 use crate::telemetry::metrics::{DiskRoom, ShardCounters};
 use crate::telemetry::peers::PeerMetrics;
 use crate::telemetry::stderr;
+pub(crate) use control_message::BalanceCall;
 #[doc(hidden)]
 pub use control_message::ControlMessage;
 use ringlog_storage::PartitionKey;

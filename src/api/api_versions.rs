@@ -7,7 +7,7 @@
 //! first one: without it, it shows "Unknown"; with it, it would offer what is not served here, such as quotas.
 
 use crate::api::View;
-use crate::api::table::{ApiId, ApiSpec, SPECS};
+use crate::api::table::{ApiId, ApiSpec, kafka_specs};
 use crate::api::wire::text;
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::features::{FOUNDER_LEVEL, HASH_BASE};
@@ -25,7 +25,7 @@ pub fn reply(version: i16, request: &ApiVersionsRequest, view: View<'_>) -> ApiV
     if version >= 3 && !named {
         return ApiVersionsResponse::default().with_error_code(ErrorCode::INVALID_REQUEST.0);
     }
-    let response = ApiVersionsResponse::default().with_api_keys(SPECS.iter().map(range).collect());
+    let response = ApiVersionsResponse::default().with_api_keys(kafka_specs().map(range).collect());
     if version < 3 {
         return response;
     }
@@ -87,7 +87,7 @@ mod tests {
         let fixture = Fixture::new();
         for version in 0..=4 {
             let response = reply(version, &request(), fixture.view());
-            assert_eq!((response.error_code, response.api_keys.len()), (0, SPECS.len()));
+            assert_eq!((response.error_code, response.api_keys.len()), (0, kafka_specs().count()));
             let produce = &response.api_keys[0];
             assert_eq!((produce.api_key, produce.min_version, produce.max_version), (0, 0, 13));
             let join = response.api_keys.iter().find(|api| api.api_key == 11).unwrap();

@@ -86,7 +86,8 @@ fn entries<'a>(asked: &DescribeConfigsResource, view: View<'a>) -> Result<Vec<En
         resource::BROKER if name.is_empty() => Ok(describe::cluster(view.image.cluster_settings(), keys)),
         resource::BROKER => {
             this_broker(name, view, " or empty string")?;
-            let mut entries = describe::broker(layers, keys);
+            let mut entries =
+                describe::broker_with_factor(layers, view.image.automatic_replication_factor(0), keys);
             let factor = entries.iter_mut().find(|entry| entry.name == "offsets.topic.replication.factor");
             if let Some(entry) = factor.filter(|entry| entry.value.is_none()) {
                 entry.value = Some(offsets_replicas(view));

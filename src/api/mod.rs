@@ -12,6 +12,7 @@ pub mod alter_configs;
 pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
 pub mod api_versions;
+pub(crate) mod balance;
 pub(crate) mod context;
 pub mod create_acls;
 pub mod create_partitions;

@@ -7,6 +7,7 @@ mod compat;
 pub use compat::{APIS, Api, Kind, find};
 
 use crate::api::access::{AccessRule, Permission};
+use crate::api::balance::{AlterBalanceRequest, BalanceResponse, DescribeBalanceRequest};
 use crate::machine::connection::Access;
 use bytes::Bytes;
 use kafka_protocol::messages::*;
@@ -68,6 +69,11 @@ impl ApiSpec {
     /// Whether `version` is served.
     pub(crate) fn serves(&self, version: i16) -> bool {
         (self.min..=self.max).contains(&version)
+    }
+
+    /// Whether Kafka defines it. Ringlog's own APIs have keys from 20,000 on, and ApiVersions does not list them.
+    pub(crate) fn is_kafkas(&self) -> bool {
+        self.key < 20_000
     }
 
     /// For an API whose later versions `kafka-protocol` does not have.
@@ -220,6 +226,10 @@ apis! {
         versions(0, 1).flexible_since(0).served_up_to(0), "make a learner of the metadata log a voter";
     81 RemoveRaftVoter(RemoveRaftVoterRequest => RemoveRaftVoterResponse):
         versions(0, 0).flexible_since(0), "make a voter a learner";
+    20_000 DescribeBalance(DescribeBalanceRequest => BalanceResponse):
+        versions(0, 0).exclusive(), "the balancer's moves and plans";
+    20_001 AlterBalance(AlterBalanceRequest => BalanceResponse):
+        versions(0, 0).exclusive(), "rebalance, decommission, maintenance, moves and replication factors";
 }
 
 /// The slot of the API with this key, if it is served.
@@ -245,9 +255,14 @@ pub fn slot_name(slot: usize) -> &'static str {
     SPECS.get(slot).map_or_else(|| INTERNAL_WORK[slot - SPECS.len()], |api| api.name)
 }
 
-/// The rows by ascending key.
+/// The rows of Kafka's APIs.
+pub(crate) fn kafka_specs() -> impl Iterator<Item = &'static ApiSpec> {
+    SPECS.iter().filter(|api| api.is_kafkas())
+}
+
+/// The same by ascending key.
 fn by_key() -> Vec<&'static ApiSpec> {
-    let mut apis: Vec<_> = SPECS.iter().collect();
+    let mut apis: Vec<_> = kafka_specs().collect();
     apis.sort_by_key(|api| api.key);
     apis
 }

@@ -2,7 +2,7 @@
 //! the same bytes. So nothing is set that the version cannot say, apart from what Kafka's schemas call ignorable.
 
 use crate::api::fixture::Fixture;
-use crate::api::table::{ApiId, SPECS};
+use crate::api::table::{ApiId, kafka_specs};
 use crate::api::wire::{group_id, text, topic_name};
 use crate::api::*;
 use crate::machine::controller::{LogFigures, MemberFigures, QuorumReplica, QuorumState};
@@ -57,7 +57,7 @@ fn every_version_of_every_response_encodes() {
     config_apis(&mut tried);
     acl_apis(&mut tried);
     let hot = |key| matches!(ApiId::from_key(key), Some(ApiId::Produce | ApiId::Fetch));
-    let all = SPECS.iter().filter(|api| !hot(api.key)).map(|api| api.key).collect();
+    let all = kafka_specs().filter(|api| !hot(api.key)).map(|api| api.key).collect();
     assert_eq!(tried.0, all, "every API with a handler is tried");
 }
 

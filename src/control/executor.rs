@@ -7,6 +7,7 @@ use super::start::{self, Started};
 use super::writer::{Writer, Written};
 use super::{ControlMessage, Milestones, messages, wire_request, wire_response};
 use crate::clock::{monotonic_ms, wall_ms};
+use crate::machine::balance::{self, LogSample, PlanJob, Planned};
 use crate::machine::consensus::{Peer, SnapshotPoint};
 use crate::machine::control::rpc::Code;
 use crate::machine::control::{
@@ -15,13 +16,14 @@ use crate::machine::control::{
 };
 use crate::machine::controller::QuorumTold;
 use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{Image, Reply};
+use crate::machine::metadata::{ApiError, Image, Reply};
 use crate::machine::peer::action::Hint;
-use crate::node::{NOBODY, Node};
+use crate::node::{BalanceCall, NOBODY, Node};
 use crate::runtime::blocking::blocking;
+use crate::runtime::mailbox::Mailbox;
 use crate::runtime::perturb::{Step, pause};
 use crate::runtime::watchdog::Pulse;
-use crate::shard::{Message, Shard};
+use crate::shard::{self, Message, Shard};
 use bytes::Bytes;
 use futures_channel::oneshot::Sender;
 use futures_lite::FutureExt;
@@ -43,6 +45,9 @@ enum Input {
     Response(Call, Option<Bytes>),
     /// A snapshot was encoded.
     Snapshot(SnapshotPoint, Bytes),
+    Balance(BalanceCall),
+    Planned(Planned),
+    LoadSampled(Vec<LogSample>),
 }
 
 /// The channels on which results are awaited.
@@ -51,6 +56,7 @@ struct Waiters {
     last_token: u64,
     proposals: BTreeMap<Token, Sender<Result<Reply, ErrorCode>>>,
     quorum: BTreeMap<Token, Sender<Result<QuorumTold, ErrorCode>>>,
+    balance: BTreeMap<Token, Sender<Result<balance::Response, ApiError>>>,
     requests: BTreeMap<Token, Responder>,
     current: Option<Sender<Result<Arc<Image>, String>>>,
     registered: Option<Sender<Result<Arc<Image>, String>>>,
@@ -82,6 +88,7 @@ pub(super) struct Executor {
     written: Rc<Inbox<Written>>,
     /// The results of the tasks that effects have spawned.
     finished: Rc<Inbox<Input>>,
+    balance_calls: Arc<Mailbox<BalanceCall>>,
     waiters: Waiters,
     metrics: Metrics,
     /// Whether this turn has done more than keep the cluster alive. The watchdog sleeps while no executor has.
@@ -101,6 +108,7 @@ impl Executor {
             writer: Writer::new(log, Rc::clone(&written)),
             written,
             finished: Rc::default(),
+            balance_calls: Arc::default(),
             waiters: Waiters {
                 current: Some(current),
                 registered: Some(registered),
@@ -164,11 +172,12 @@ impl Executor {
             }
         };
         let message = async { Input::Message(self.node.control.receive().await) };
+        let balance = async { Input::Balance(self.balance_calls.receive().await) };
         let tick = async {
             glommio::timer::sleep(Duration::from_millis(until_tick_ms)).await;
             Input::Tick
         };
-        written.or(self.finished.next()).or(peer).or(message).or(tick).await
+        written.or(self.finished.next()).or(peer).or(message).or(balance).or(tick).await
     }
 
     fn handle(&mut self, input: Input) {
@@ -184,6 +193,13 @@ impl Executor {
                 self.metrics.on_snapshot_encoded(data.len());
                 self.machine.on_snapshot(now_ms, point, data);
             }
+            Input::Balance(BalanceCall { request, deadline_ms, reply }) => {
+                let token = self.waiters.next_token();
+                self.waiters.balance.insert(token, reply);
+                self.machine.request_balance(now_ms, token, request, deadline_ms);
+            }
+            Input::Planned(planned) => self.machine.on_planned(now_ms, planned),
+            Input::LoadSampled(samples) => self.machine.on_load_sampled(now_ms, samples),
         }
     }
 
@@ -316,7 +332,10 @@ impl Executor {
                 }
                 Effect::UpdatePeers(view) => self.update_peers(*view),
                 Effect::Recover(image) => notify(self.waiters.current.take(), Ok(image)),
-                Effect::StartShards(image) => notify(self.waiters.registered.take(), Ok(image)),
+                Effect::StartShards(image) => {
+                    shard::balancer::connect(&self.node, &self.balance_calls);
+                    notify(self.waiters.registered.take(), Ok(image));
+                }
                 Effect::PublishImage(image) => {
                     for mailbox in &self.node.mailboxes {
                         mailbox.send(Message::Image(Arc::clone(&image)));
@@ -333,6 +352,11 @@ impl Executor {
                 Effect::CompleteQuorum { token, result } => {
                     notify(self.waiters.quorum.remove(&token), result)
                 }
+                Effect::CompleteBalance { token, result } => {
+                    notify(self.waiters.balance.remove(&token), result)
+                }
+                Effect::Plan(job) => self.spawn_plan(*job),
+                Effect::SampleLoad { only_moving } => self.spawn_load_sample(only_moving),
                 Effect::Describe(description) => self.describe(*description),
                 Effect::Event(event) => self.report(&event),
                 Effect::Exit(exit) => self.exit(&exit),
@@ -348,6 +372,20 @@ impl Executor {
             pause(Step::Snapshot).await;
             let data = blocking(move || encode_snapshot(&image)).await;
             finished.push(Input::Snapshot(point, data));
+        })
+        .detach();
+    }
+
+    fn spawn_plan(&self, job: PlanJob) {
+        let finished = Rc::clone(&self.finished);
+        glommio::spawn_local(async move { finished.push(Input::Planned(blocking(move || job.run()).await)) })
+            .detach();
+    }
+
+    fn spawn_load_sample(&self, only_moving: bool) {
+        let (node, finished) = (Arc::clone(&self.node), Rc::clone(&self.finished));
+        glommio::spawn_local(async move {
+            finished.push(Input::LoadSampled(shard::balancer::sample_logs(&node, only_moving).await));
         })
         .detach();
     }

@@ -1,5 +1,6 @@
 //! The text of the control plane's log and exit messages.
 
+use crate::machine::balance;
 use crate::machine::consensus::{Part, RefusedFolder, Role};
 use crate::machine::control::{DiskState, Event, Exit, Rejection};
 use crate::machine::error::ErrorCode;
@@ -54,6 +55,7 @@ pub(super) fn log(me: i32, event: &Event) {
             debug!(peer, code, "ignoring request from a non-member")
         }
         Event::UnknownRequest { peer, code } => debug!(peer, code, "ignoring unknown peer request"),
+        Event::Balance(event) => log_balance(event),
         Event::MembersChanged(_)
         | Event::Proposed(_)
         | Event::Applied(_)
@@ -63,6 +65,22 @@ pub(super) fn log(me: i32, event: &Event) {
         | Event::Registered { .. }
         | Event::Failover(_)
         | Event::LeadersElected(_) => {}
+    }
+}
+
+fn log_balance(event: &balance::Event) {
+    match event {
+        balance::Event::Changed(change) => info!(?change, "balancer request applied"),
+        balance::Event::Started(step) => {
+            let balance::Step { topic, partition, from, to, leader, bytes, .. } = step;
+            info!(%topic, partition, reason = step.reason.name(), ?from, ?to, leader, bytes, "moving partition");
+        }
+        balance::Event::Blocked(causes) if causes.is_empty() => info!("the balancer is no longer blocked"),
+        balance::Event::Blocked(causes) => {
+            causes.iter().for_each(|cause| warn!(cause, "the balancer is blocked"))
+        }
+        // The state-change log has the end of each move.
+        balance::Event::Completed(_) | balance::Event::Cancelled(_) | balance::Event::Gauges(_) => {}
     }
 }
 

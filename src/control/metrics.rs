@@ -59,6 +59,7 @@ impl Metrics {
                     trace.mark(Stage::Replicate, monotonic_ns());
                 }
             }
+            Event::Balance(event) => self.counters.balance.on_event(event),
             Event::Failover(failover) => self.on_failover(*failover),
             Event::LeadersElected(causes) => causes.iter().for_each(|cause| self.counters.elected(*cause)),
             _ => {}

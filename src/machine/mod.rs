@@ -2,6 +2,8 @@
 //! randomness or `async`; the simulator runs exactly this code.
 
 pub mod awaited;
+#[doc(hidden)]
+pub mod balance;
 pub mod budget;
 pub mod config;
 pub mod connection;

@@ -1,8 +1,9 @@
 //! Messages to the control executor. They are defined here so that shards do not depend on `control`.
 
+use crate::machine::balance;
 use crate::machine::controller::{QuorumAsk, QuorumTold};
 use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{Command, Registration, Reply};
+use crate::machine::metadata::{ApiError, Command, Registration, Reply};
 use crate::machine::partition::Leader;
 use futures_channel::oneshot;
 use std::net::TcpStream;
@@ -52,4 +53,12 @@ pub enum ControlMessage {
     },
     /// End the executor.
     Stop,
+}
+
+/// A request to the balancer. It has a mailbox of its own, because the released [`ControlMessage`] cannot gain variants.
+pub(crate) struct BalanceCall {
+    pub request: balance::Request,
+    /// In ms of the monotonic clock.
+    pub deadline_ms: u64,
+    pub reply: oneshot::Sender<Result<balance::Response, ApiError>>,
 }

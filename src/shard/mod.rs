@@ -15,6 +15,7 @@
 //! | `produce`, `fetch`, `watch` | spread a request over the shards of its partitions, and collect the results |
 //! | `ask`, `queries` | the same for other requests about partitions |
 //! | `groups` | sends requests to group coordinators, and reads their logs |
+//! | `balancer` | sends requests to the balancer, and samples the logs for it |
 //! | `peers` | replication connections |
 //! | `storage_io`, `file_reads`, `decompress` | WAL commits and store jobs; segment reads; work on compressed batches |
 //! | `memory`, `backlog_cache`, `disk_share` | the memory budget; resizes the backlog cache; the shard's share of the free disk space |
@@ -24,6 +25,7 @@
 
 pub mod ask;
 mod backlog_cache;
+pub(crate) mod balancer;
 mod clients;
 mod compat;
 pub mod connection;
@@ -126,6 +128,8 @@ struct Requests {
     fetches: fetch::Fetches,
     producer_ids: handlers::ProducerIds,
     errors: ErrorCounts,
+    /// The control executor sets it before the shard starts.
+    balancer: std::cell::OnceCell<Arc<crate::runtime::mailbox::Mailbox<crate::node::BalanceCall>>>,
 }
 
 /// What a handler knows of a request besides its body.
@@ -218,6 +222,7 @@ impl Shard {
             fetches: fetch::Fetches::new((config.fetch_session_slots as usize).div_ceil(node.shards)),
             producer_ids: handlers::ProducerIds::default(),
             errors: ErrorCounts::default(),
+            balancer: Default::default(),
         };
         let identity = ShardIdentity {
             node_id: node.node_id,

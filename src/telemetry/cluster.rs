@@ -7,6 +7,7 @@ use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
 
+use super::balance::BalanceMetrics;
 use super::latency::Latency;
 use super::metrics::{Counter, Gauge};
 use super::requests::RequestTimes;
@@ -28,6 +29,7 @@ macro_rules! cluster_counters {
             pub times: RequestTimes,
             /// Entries of the metadata log that each peer lacks; none where this broker does not lead.
             lags: Mutex<Vec<(i32, u64)>>,
+            pub(crate) balance: BalanceMetrics,
         }
 
         impl ClusterCounters {
@@ -128,6 +130,7 @@ impl Collector for Cluster {
             MetricType::Gauge,
         )?;
         snapshot.encode_gauge(&(counters.raft_snapshot_us.get() as f64 / 1e6))?;
+        counters.balance.encode(&mut encoder)?;
         counters.encode_lags(&mut encoder)
     }
 }

@@ -2,6 +2,7 @@
 
 use super::ResourceName::{self, All, Any, Literal, TopicId};
 use super::{AccessRule, Operation, Permission, ResourceType};
+use crate::api::balance::{AlterBalanceRequest, DescribeBalanceRequest};
 use crate::api::{find_coordinator, offset_fetch, resource};
 use crate::machine::metadata::NewTopic;
 use kafka_protocol::messages::*;
@@ -131,6 +132,8 @@ access_rules! {
     DescribeLogDirsRequest, |_, _| { Describe on Cluster: CLUSTER; }
     DescribeQuorumRequest, |_, _| { Describe on Cluster: CLUSTER; }
     ListPartitionReassignmentsRequest, |_, _| { Describe on Cluster: CLUSTER; }
+    DescribeBalanceRequest, |_, _| { Describe on Cluster: CLUSTER; }
+    AlterBalanceRequest, |_, _| { Alter on Cluster: CLUSTER; }
     CreateAclsRequest, |_, _| { Alter on Cluster: CLUSTER; }
     DeleteAclsRequest, |_, _| { Alter on Cluster: CLUSTER; }
     AlterReplicaLogDirsRequest, |_, _| { Alter on Cluster: CLUSTER; }

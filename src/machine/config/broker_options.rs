@@ -150,7 +150,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "default.replication.factor",
         Int,
         "1",
-        "Default replication factor of new topics.",
+        "Default replication factor of new topics. If unset, it is 3 in a cluster of three or more brokers.",
     )
     .check(Check::Between(1, 32_767)),
     new(
@@ -420,6 +420,53 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "Interval of the check for preferred leader elections.",
     )
     .at_least(1),
+    // The balancer.
+    new(
+        "ringlog.balance.mode",
+        String,
+        "",
+        "What the controller does by itself: repair moves replicas off dead brokers and full disks and across racks, and \
+         full also evens out the load. Defaults to full in a new cluster, and to off in an upgraded one.",
+    )
+    .null()
+    .one_of(&["off", "repair", "full"])
+    .dynamic(),
+    new(
+        "ringlog.balance.delay.ms",
+        Long,
+        "30000",
+        "How long a broker must have served before it gets its share, and how long a move waits for a fenced target.",
+    )
+    .unit(Milliseconds)
+    .at_least(0)
+    .dynamic(),
+    new(
+        "ringlog.balance.dead.timeout.ms",
+        Long,
+        "900000",
+        "How long a broker may be fenced before its replicas are copied to other brokers.",
+    )
+    .unit(Milliseconds)
+    .at_least(0)
+    .dynamic(),
+    new(
+        "ringlog.balance.disk.max.percent",
+        Int,
+        "80",
+        "Replicas are moved off a disk that is fuller than this, until it is 10 points lower.",
+    )
+    .between(20, 100)
+    .dynamic(),
+    new(
+        "ringlog.balance.rest.ms",
+        Long,
+        "1800000",
+        "How long a moved partition is not moved again for bytes or traffic, and a cancelled one not at all. Traffic is \
+         averaged over a sixth of this time.",
+    )
+    .unit(Milliseconds)
+    .at_least(0)
+    .dynamic(),
     // Memory and the write-ahead log of each shard.
     new(
         "ringlog.memory.total.bytes",
@@ -544,7 +591,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "offsets.topic.replication.factor",
         Int,
         "",
-        "Replication factor of __consumer_offsets; defaults to the number of voters, at most 3.",
+        "Replication factor of __consumer_offsets; defaults to the number of voters, at most 3, and the balancer grows it to 3 as brokers join.",
     )
     .null()
     .check(Check::Between(1, 32_767)),

@@ -88,12 +88,24 @@ fn with_default_for(replicas: usize, mut entry: Entry<'_>) -> Entry<'_> {
 /// `default.replication.factor` replicas.
 #[must_use]
 pub fn broker<'a>(layers: Layers<'a>, keys: Option<&[String]>) -> Vec<Entry<'a>> {
+    broker_with_factor(layers, 1, keys)
+}
+
+/// Like [`broker`], in a cluster whose new topics get `automatic_factor` replicas if nothing sets their number.
+pub(crate) fn broker_with_factor<'a>(
+    layers: Layers<'a>,
+    automatic_factor: i16,
+    keys: Option<&[String]>,
+) -> Vec<Entry<'a>> {
+    const FACTOR: &str = "default.replication.factor";
     let quorum = QuorumConfig::resolve(layers);
-    let replicas = usize::try_from(layers.number("default.replication.factor")).expect("it is at least 1");
+    let replicas = if layers.is_set(FACTOR) { layers.number(FACTOR) } else { automatic_factor.into() };
+    let replicas = usize::try_from(replicas).expect("it is at least 1");
     selected(broker_options(), keys)
         .map(|def| {
             let synonyms = broker_synonyms(def.name, layers);
             let value = layers.text(def.name).map(str::to_owned);
+            let value = if def.name == FACTOR { Some(replicas.to_string()) } else { value };
             let value = value.or_else(|| quorum.value(def.name).map(|ms| ms.to_string()));
             with_default_for(replicas, entry(def, value, synonyms, def.update == Update::ReadOnly))
         })
@@ -217,6 +229,7 @@ mod tests {
             "log.roll.jitter.ms",
             "log.roll.ms",
             "replica.selector.class",
+            "ringlog.balance.mode",
             "offsets.topic.replication.factor",
         ];
         assert_eq!(nulls.collect::<Vec<_>>(), kafkas);

@@ -56,6 +56,11 @@ impl<'a> Layers<'a> {
         [broker, cluster, file].into_iter().find_map(|layer| valid(layer, def))
     }
 
+    /// Whether any layer sets this option.
+    pub(crate) fn is_set(&self, name: &str) -> bool {
+        self.set(name).is_some()
+    }
+
     /// The option's value: what a layer sets, else the default.
     pub(super) fn text(&self, name: &str) -> Option<&'a str> {
         let def = broker_option(name).expect("only options of the table are asked for");

@@ -5,6 +5,7 @@
 //! CreateTopics or AlterConfigs request), and parsed when a typed view is resolved.
 
 mod aliases;
+mod balance;
 mod broker;
 mod broker_options;
 pub mod describe;
@@ -21,6 +22,9 @@ mod topic_options;
 mod unsupported;
 mod validate;
 
+#[doc(hidden)]
+pub use balance::BalanceMode;
+pub(crate) use balance::{BalanceConfig, is_balance_option};
 pub use broker::BrokerConfig;
 pub use broker_options::BROKER_OPTIONS;
 pub use layers::{Layers, Settings};

@@ -105,13 +105,13 @@ mod tests {
     use super::*;
     use crate::machine::config::lookup::broker_options;
     use crate::machine::config::{
-        BrokerConfig, Check, Layers, Settings, TOPIC_OPTIONS, TopicConfig, Update, min_insync,
+        BalanceConfig, BrokerConfig, Check, Layers, Settings, TOPIC_OPTIONS, TopicConfig, Update, min_insync,
     };
 
     /// A valid value that is not the default.
     fn other_value(def: &OptionDef) -> &'static str {
         let words = if let Check::OneOf(words) | Check::EachOf(words) = def.check { words } else { &[] };
-        let mut values = words.iter().copied().chain(["2000000", "5", "0.25", "true", "false"]);
+        let mut values = words.iter().copied().chain(["2000000", "5", "50", "0.25", "true", "false"]);
         values.find(|value| def.validate(value).is_ok() && Some(*value) != def.default).unwrap()
     }
 
@@ -124,6 +124,7 @@ mod tests {
                 BrokerConfig::resolve(layers),
                 TopicConfig::resolve(topic, layers),
                 min_insync(topic, cluster, 3),
+                BalanceConfig::resolve(layers, true),
             )
         };
         let topic = TOPIC_OPTIONS.iter().chain(UNLISTED_TOPIC_OPTIONS).map(|def| (def, true));

@@ -103,7 +103,9 @@ pub(crate) fn check_static_setting(name: &str, value: &str) -> Result<(), String
         return Err(format!("{name}: set it with {flag}"));
     }
     if def.update == Update::PerBroker {
-        return Err(format!("{name} can only be set while the broker runs: use kafka-configs.sh"));
+        return Err(format!(
+            "{name} can only be set while the broker runs: use `ringlog cluster config set`"
+        ));
     }
     check_broker_value(def, value)
 }

@@ -1,14 +1,16 @@
 //! The controller. It is active on the Raft leader, where it decides the commands of all nodes, keeps the brokers'
 //! sessions and runs the balancer.
 
-use super::balancer::Balancer;
+use super::balance_requests::{BalanceResult, Sender, not_controller};
+use super::balancer::{self, Balancer};
 use super::context::Context;
 use super::reads::{Reader, Reads};
 use super::rpc::CommandResponse;
-use super::{Event, Token};
+use super::{Event, Planned, Token};
+use crate::machine::balance::{self, LogSample};
 use crate::machine::consensus::{Committed, Role};
 use crate::machine::controller::decider::Action;
-use crate::machine::controller::{Beaten, BrokerLoad, Controller, Heartbeat, Refused, Sessions};
+use crate::machine::controller::{Beaten, BrokerLoad, Controller, Heartbeat, Refused, Sessions, VoterChange};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{self, ApiError, Asked, Command, Origin, Reply, is_usable_id};
 use bytes::Bytes;
@@ -20,6 +22,10 @@ pub(super) enum Output {
     Submit(Vec<Command>),
     /// The result of a command from this node.
     Result(Origin, Result<Reply, Refused>),
+    /// The response to a request to the balancer.
+    Respond(Sender, BalanceResult),
+    /// The balancer wants this change of the quorum.
+    ChangeVoters(VoterChange),
 }
 
 pub(super) struct ActiveController {
@@ -29,7 +35,11 @@ pub(super) struct ActiveController {
     sessions: Sessions,
     /// Exists only while the controller is active.
     balancer: Option<Balancer>,
-    /// Commands of `sessions` and `balancer` that are not submitted yet.
+    /// Outputs of the balancer that are not collected yet.
+    balancer_outputs: VecDeque<balancer::Output>,
+    /// Whether the last batch was the balancer's. It takes turns with the commands.
+    was_balancers_turn: bool,
+    /// Commands of `sessions` that are not submitted yet.
     commands: Vec<Command>,
     /// The open request of each remote command. A retried command is answered on its latest request.
     requests: BTreeMap<(i32, Uuid, u64), Token>,
@@ -50,6 +60,8 @@ impl ActiveController {
             actions: Vec::new(),
             sessions: Sessions::new(cx.config.quorum.broker_session_ms),
             balancer: None,
+            balancer_outputs: VecDeque::new(),
+            was_balancers_turn: false,
             commands: Vec::new(),
             requests: BTreeMap::new(),
             results: VecDeque::new(),
@@ -57,12 +69,12 @@ impl ActiveController {
         }
     }
 
-    pub(super) fn on_role(&mut self, cx: &Context, role: Role) {
+    pub(super) fn on_role(&mut self, cx: &mut Context, role: Role) {
         self.decider.on_role(role, &mut self.actions);
         self.activate_or_resign(cx);
     }
 
-    pub(super) fn on_applied(&mut self, cx: &Context, entries: &[Committed]) {
+    pub(super) fn on_applied(&mut self, cx: &mut Context, entries: &[Committed]) {
         for entry in entries {
             self.decider.applied(entry.index, entry.term, &mut self.actions);
         }
@@ -73,17 +85,19 @@ impl ActiveController {
         self.decider.installed(index, &mut self.actions);
     }
 
-    fn activate_or_resign(&mut self, cx: &Context) {
-        match (self.balancer.is_some(), self.active_term().is_some()) {
-            (false, true) => {
+    fn activate_or_resign(&mut self, cx: &mut Context) {
+        match self.active_term() {
+            Some(term) if self.balancer.is_none() => {
                 self.sessions.lead(cx.now_ms, cx.image());
-                self.balancer = Some(Balancer::new(cx));
+                self.balancer = Some(Balancer::new(cx, term));
             }
-            (true, false) => {
-                self.sessions.resign();
-                self.balancer = None;
+            Some(_) => {}
+            None => {
+                if let Some(balancer) = self.balancer.take() {
+                    self.sessions.resign();
+                    self.balancer_outputs.extend(balancer.resign(cx));
+                }
             }
-            _ => {}
         }
     }
 
@@ -92,6 +106,25 @@ impl ActiveController {
         for failover in self.sessions.take_failovers() {
             cx.report(Event::Failover(failover));
         }
+        if let Some(balancer) = &mut self.balancer {
+            balancer.on_image(cx);
+        }
+    }
+
+    pub(super) fn on_balance_request(&mut self, cx: &mut Context, sender: Sender, request: balance::Request) {
+        match &mut self.balancer {
+            Some(balancer) => balancer.on_request(cx, &self.sessions, sender, request),
+            None => self.balancer_outputs.push_back(balancer::Output::Respond(sender, not_controller())),
+        }
+    }
+
+    /// Returns whether the controller is active, and has taken the report.
+    pub(super) fn on_load_report(&mut self, cx: &Context, from: i32, samples: &[LogSample]) -> bool {
+        self.balancer.as_mut().map(|balancer| balancer.on_load_report(cx, from, samples)).is_some()
+    }
+
+    pub(super) fn on_planned(&mut self, cx: &mut Context, planned: Planned) {
+        self.balancer_outputs.extend(Balancer::on_planned(self.balancer.as_mut(), cx, planned));
     }
 
     /// The outcome of the read that the controller began to confirm its leadership.
@@ -123,7 +156,7 @@ impl ActiveController {
                     cx.report(Event::ControllerCommandRejected(error));
                 }
             }
-            Ok(reply) => self.commands.extend(self.balancer.as_mut().and_then(|it| it.on_reply(&reply))),
+            Ok(reply) => self.balancer.iter_mut().for_each(|balancer| balancer.on_reply(&reply)),
         }
     }
 
@@ -144,11 +177,11 @@ impl ActiveController {
         self.sessions.gone(cx.now_ms, node, epoch, cx.image(), &mut self.commands);
     }
 
-    pub(super) fn tick(&mut self, cx: &Context) {
+    pub(super) fn tick(&mut self, cx: &mut Context) {
         self.decider.tick(cx.now_ms, &mut self.actions);
         self.sessions.tick(cx.now_ms, cx.image(), &mut self.commands);
         if let Some(balancer) = &mut self.balancer {
-            self.commands.extend(balancer.tick(cx, &self.sessions));
+            balancer.tick(cx, &self.sessions);
         }
     }
 
@@ -157,17 +190,28 @@ impl ActiveController {
         if !self.commands.is_empty() {
             return Some(Output::Submit(std::mem::take(&mut self.commands)));
         }
+        self.balancer_outputs.extend(self.balancer.iter_mut().flat_map(Balancer::take_outputs));
+        if let Some(output) = self.balancer_outputs.pop_front() {
+            return Some(match output {
+                balancer::Output::Submit(command) => Output::Submit(vec![command]),
+                balancer::Output::ChangeVoters(change) => Output::ChangeVoters(change),
+                balancer::Output::Respond(sender, result) => Output::Respond(sender, result),
+            });
+        }
         self.results.pop_front().map(|(origin, result)| Output::Result(origin, result))
     }
 
     /// Decides the next batch if one is due, and carries out the decider's actions. Returns whether there were any. Every
     /// committed entry that consensus has handed out must be applied first.
     pub(super) fn step(&mut self, cx: &mut Context, reads: &mut Reads) -> bool {
-        if self.decider.can_decide() {
-            self.decide(cx);
+        if let (Some(is_applied), Some(balancer)) = (self.decider.take_records_outcome(), &mut self.balancer)
+        {
+            balancer.on_outcome(cx, is_applied);
+            return true;
         }
+        let has_decided = self.decide(cx);
         let actions = std::mem::take(&mut self.actions);
-        let has_actions = !actions.is_empty();
+        let has_actions = has_decided || !actions.is_empty();
         for action in actions {
             match action {
                 Action::Propose(entry) => self.propose(cx, entry),
@@ -186,7 +230,15 @@ impl ActiveController {
         has_actions
     }
 
-    fn decide(&mut self, cx: &Context) {
+    /// Returns whether anything was due.
+    fn decide(&mut self, cx: &Context) -> bool {
+        let has_commands = self.decider.can_decide();
+        let is_balancers_turn = self.decider.is_free() && !(has_commands && self.was_balancers_turn);
+        let balancer = self.balancer.as_mut().filter(|balancer| is_balancers_turn && balancer.has_work());
+        if balancer.is_none() && !has_commands {
+            return false;
+        }
+        self.was_balancers_turn = balancer.is_some();
         let mut context = metadata::Context {
             node_id: cx.node_id(),
             settings: &cx.config.settings,
@@ -194,7 +246,15 @@ impl ActiveController {
             voters: &cx.consensus.members().voting().map(|peer| peer.node).collect(),
             new_id: &mut || self.topic_ids.next(),
         };
-        self.decider.decide(cx.now_ms, cx.image(), &mut context, cx.wall_ms(), &mut self.actions);
+        let (now_ms, image) = (cx.now_ms, cx.image());
+        match balancer.map(|balancer| balancer.decide(now_ms, image, &context)) {
+            Some(records) if records.is_empty() => {}
+            Some(records) => {
+                self.decider.propose_records(now_ms, image, cx.wall_ms(), records, &mut self.actions)
+            }
+            None => self.decider.decide(now_ms, image, &mut context, cx.wall_ms(), &mut self.actions),
+        }
+        true
     }
 
     fn propose(&mut self, cx: &mut Context, entry: Bytes) {

@@ -1,6 +1,7 @@
 //! What a [`ControlNode`](super::ControlNode) returns to its host.
 
-use super::{Call, Description, DiskState, Rejection, Request, Token};
+use super::{Call, Description, DiskState, PlanJob, Rejection, Request, Token};
+use crate::machine::balance;
 use crate::machine::consensus::{
     Committed, Members, Peer, Persist, Proposed, RefusedFolder, Role, SnapshotPoint,
 };
@@ -90,6 +91,20 @@ pub enum Effect {
         token: Token,
         /// The leader's response.
         result: Result<QuorumTold, ErrorCode>,
+    },
+    /// The result of `request_balance`.
+    CompleteBalance {
+        /// The request's token.
+        token: Token,
+        /// The controller's response.
+        result: Result<balance::Response, ApiError>,
+    },
+    /// Run the job on a worker thread, then call `on_planned`.
+    Plan(Box<PlanJob>),
+    /// Sample the logs that this broker leads or is adding, then call `on_load_sampled`.
+    SampleLoad {
+        /// Leave out the partitions that are not being reassigned.
+        only_moving: bool,
     },
     /// Add the host's log and connection metrics, if it has any, and pass the description to `on_described`.
     Describe(Box<Description>),
@@ -196,6 +211,8 @@ pub enum Event {
         /// The cluster's value.
         cluster: String,
     },
+    /// This node's balancer has done something.
+    Balance(balance::Event),
     /// A command of this node's own controller failed.
     ControllerCommandRejected(ApiError),
     /// `--voters` differs from the current voters.

@@ -16,7 +16,8 @@
 //! | `rpc` | requests between nodes, and their encoding |
 //! | `proposals` | this node's commands: sent to the active controller, retried, completed |
 //! | `controller` | the active controller: decides commands and keeps broker sessions |
-//! | `balancer` | commands that the active controller issues by itself to spread load |
+//! | `balancer`, `planning`, `preferred` | on the active controller: runs the balancer; when it plans; preferred leader elections |
+//! | `balance_requests`, `load_reports` | on every node: the operator's requests to the balancer; the reports of log sizes |
 //! | `lifecycle`, `load` | this broker's registration, heartbeats and controlled shutdown; the load that it reports |
 //! | `loader`, `changes` | the image, and which image each shard has applied; what is reported when it changes |
 //! | `lookahead` | fetches committed entries for the shards while the local disk is stalled |
@@ -26,6 +27,7 @@
 //! | `quorum` | the admin requests that describe the quorum and change its voters |
 //! | `rejections` | what to do when a peer rejects this node's connection |
 
+mod balance_requests;
 mod balancer;
 mod changes;
 mod context;
@@ -34,10 +36,13 @@ mod effect;
 mod input;
 mod lifecycle;
 mod load;
+mod load_reports;
 mod loader;
 mod lookahead;
 mod membership;
 mod node;
+mod planning;
+mod preferred;
 mod proposals;
 mod quorum;
 mod reads;
@@ -51,6 +56,7 @@ pub use load::Usage;
 pub(crate) use loader::stored_image;
 pub use loader::{encode_snapshot, founding_snapshot};
 pub use node::ControlNode;
+pub use planning::{PlanJob, Planned};
 pub use quorum::Description;
 pub use rejections::{IdConflict, Rejection};
 pub use rpc::{Call, Request};

@@ -1,9 +1,11 @@
 //! The node: its inputs, and the routing between its parts.
 
+use super::balance_requests::{BalanceRequests, Sender, not_controller};
 use super::changes::Changes;
 use super::context::Context;
 use super::controller::{self, ActiveController};
 use super::lifecycle::Lifecycle;
+use super::load_reports::{LoadReports, REPORT_TIMEOUT_MS};
 use super::lookahead::{self, Lookahead};
 use super::membership::Membership;
 use super::proposals::{self, Caller, Proposals};
@@ -12,7 +14,8 @@ use super::reads::{Reader, Reads};
 use super::rejections::Rejections;
 use super::rpc::{self, Code, Entries, JoinRequest, Purpose};
 use super::snapshots::Snapshots;
-use super::{Call, Config, Description, Effect, Event, Exit, Rejection, Request, Sample, Token};
+use super::{Call, Config, Description, Effect, Event, Exit, Planned, Rejection, Request, Sample, Token};
+use crate::machine::balance::{self, LogSample};
 use crate::machine::consensus::formation::Answer;
 use crate::machine::consensus::log::{Snapshot, Stored};
 use crate::machine::consensus::{Action, Actions, Committed, Consensus, Peer, Role, SnapshotPoint, TICK_MS};
@@ -56,6 +59,8 @@ pub struct ControlNode {
     snapshots: Snapshots,
     membership: Membership,
     quorum: QuorumAdmin,
+    balance_requests: BalanceRequests,
+    load_reports: LoadReports,
     rejections: Rejections,
     next_tick_ms: u64,
 }
@@ -77,6 +82,8 @@ impl ControlNode {
             snapshots: Snapshots::new(&cx, log_bytes),
             membership: Membership::new(&cx),
             quorum: QuorumAdmin::default(),
+            balance_requests: BalanceRequests::default(),
+            load_reports: LoadReports::default(),
             rejections: Rejections::new(&cx),
             next_tick_ms: now_ms,
             cx,
@@ -103,6 +110,38 @@ impl ControlNode {
         // An idle single node would not tick for up to a second.
         self.next_tick_ms = self.next_tick_ms.min(self.cx.now_ms + TICK_MS);
         self.quorum.submit(&mut self.cx, &mut self.reads, token, request, deadline_ms);
+    }
+
+    /// Makes one attempt at a request to the balancer. Ends in [`Effect::CompleteBalance`].
+    pub fn request_balance(
+        &mut self,
+        now_ms: u64,
+        token: Token,
+        request: balance::Request,
+        deadline_ms: u64,
+    ) {
+        self.cx.advance(now_ms);
+        if let Some(request) = self.balance_requests.submit(&mut self.cx, token, request, deadline_ms) {
+            self.controller.on_balance_request(&mut self.cx, Sender::Local(token), request);
+        }
+    }
+
+    /// Completes [`Effect::Plan`].
+    pub fn on_planned(&mut self, now_ms: u64, planned: Planned) {
+        self.cx.advance(now_ms);
+        self.controller.on_planned(&mut self.cx, planned);
+    }
+
+    /// Completes [`Effect::SampleLoad`].
+    pub fn on_load_sampled(&mut self, now_ms: u64, samples: Vec<LogSample>) {
+        let cx = &mut self.cx;
+        cx.advance(now_ms);
+        match cx.consensus.role().leader.filter(|leader| *leader != cx.node_id()) {
+            Some(leader) => cx.request(leader, Purpose::LoadReport, rpc::encode(&samples), REPORT_TIMEOUT_MS),
+            None => {
+                self.load_reports.on_response(cx, self.controller.on_load_report(cx, cx.node_id(), &samples))
+            }
+        }
     }
 
     /// Completes [`Effect::Describe`].
@@ -207,6 +246,14 @@ impl ControlNode {
                 self.quorum.serve(cx, &mut self.reads, reply_to, rpc::decode(body)?, request.timeout_ms);
             }
             Some(Code::Fetch) => lookahead::serve(cx, token, rpc::decode(body)?),
+            Some(Code::Balance) => {
+                self.controller.on_balance_request(cx, Sender::Remote(token), rpc::decode(body)?)
+            }
+            Some(Code::LoadReport) => {
+                let is_taken =
+                    self.controller.on_load_report(cx, sender.node, &rpc::decode::<Vec<LogSample>>(body)?);
+                cx.respond(token, &is_taken);
+            }
             None => {
                 cx.report(Event::UnknownRequest { peer: sender.node, code: request.code });
                 return None;
@@ -231,6 +278,13 @@ impl ControlNode {
                 if let Some(response) = body.and_then(rpc::decode) {
                     self.membership.on_join_response(cx, response);
                 }
+            }
+            Purpose::Balance(token) => {
+                let result = body.and_then(rpc::decode).unwrap_or_else(not_controller);
+                self.balance_requests.respond(cx, Sender::Local(token), result);
+            }
+            Purpose::LoadReport => {
+                self.load_reports.on_response(cx, body.and_then(rpc::decode) == Some(true))
             }
             Purpose::Fetch => {
                 cx.loader.look_ahead(&body.and_then(rpc::decode::<Entries>).unwrap_or_default())
@@ -281,6 +335,8 @@ impl ControlNode {
         self.membership.tick(cx, &self.lifecycle, sample.connected);
         self.lookahead.tick(cx, sample);
         self.quorum.tick(cx, &mut self.reads);
+        self.balance_requests.tick(cx);
+        self.load_reports.tick(cx);
         self.snapshots.tick(cx, sample.log_bytes);
         self.plan_tick();
     }
@@ -453,8 +509,10 @@ impl ControlNode {
     }
 
     fn on_controller(&mut self, output: controller::Output) {
-        let cx = &self.cx;
+        let cx = &mut self.cx;
         match output {
+            controller::Output::Respond(sender, result) => self.balance_requests.respond(cx, sender, result),
+            controller::Output::ChangeVoters(change) => self.quorum.begin_own_change(cx, change),
             controller::Output::Submit(commands) => {
                 commands.into_iter().for_each(|command| self.proposals.submit_own(cx, command));
             }

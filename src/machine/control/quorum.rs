@@ -16,6 +16,8 @@ use std::collections::BTreeMap;
 /// The most requests of this node that wait for the leader. Any more time out at once.
 const PENDING_MAX: usize = 1_024;
 const RETRY_MS: u64 = 50;
+/// How long a change for the balancer may hold up those of operators.
+const OWN_CHANGE_MS: u64 = 3_000;
 
 /// Where the leader's response goes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +26,8 @@ pub(super) enum ReplyTo {
     Local(u64),
     /// A peer's request.
     Remote(Token),
+    /// The balancer, which needs no response: it checks the members again.
+    Balancer,
 }
 
 /// The state of the quorum, on its way through the host, which adds its metrics.
@@ -164,6 +168,13 @@ impl QuorumAdmin {
         }
     }
 
+    /// Begins a change for the balancer, unless another one is in progress.
+    pub(super) fn begin_own_change(&mut self, cx: &mut Context, change: VoterChange) {
+        if cx.is_leader() && self.changes.is_empty() {
+            self.begin_change(cx, ReplyTo::Balancer, change, true, cx.now_ms + OWN_CHANGE_MS);
+        }
+    }
+
     fn begin_change(
         &mut self,
         cx: &mut Context,
@@ -225,6 +236,7 @@ impl QuorumAdmin {
         match reply_to {
             ReplyTo::Local(number) => self.on_response(cx, number, Some(response)),
             ReplyTo::Remote(token) => cx.respond(token, &response),
+            ReplyTo::Balancer => {}
         }
     }
 

@@ -1,6 +1,7 @@
 //! Requests between nodes. Bodies are MessagePack, with structs as maps by field name so that fields can be added. Field
 //! names are therefore part of the wire format.
 
+use super::Token;
 use crate::machine::consensus::Peer;
 use crate::machine::controller::Refused;
 use crate::machine::metadata::{Asked, Origin, Reply};
@@ -25,12 +26,17 @@ pub(crate) enum Code {
     Quorum = 5,
     /// An index, answered by any node with the committed [`Entries`] after it.
     Fetch = 6,
+    /// A `balance::Request`, answered with a `Result<balance::Response, ApiError>`.
+    Balance = 7,
+    /// A list of `LogSample`, answered with whether the receiver is the active controller.
+    LoadReport = 8,
 }
 
 impl Code {
     /// `None` if this version does not know the code.
     pub(crate) fn of(number: u16) -> Option<Code> {
-        let all = [Code::Identify, Code::Command, Code::Heartbeat, Code::Join, Code::Quorum, Code::Fetch];
+        use Code::*;
+        let all = [Identify, Command, Heartbeat, Join, Quorum, Fetch, Balance, LoadReport];
         all.into_iter().find(|code| *code as u16 == number)
     }
 }
@@ -75,6 +81,8 @@ pub(super) enum Purpose {
     Join,
     Quorum { number: u64 },
     Fetch,
+    Balance(Token),
+    LoadReport,
 }
 
 impl Purpose {
@@ -85,6 +93,8 @@ impl Purpose {
             Purpose::Join => Code::Join,
             Purpose::Quorum { .. } => Code::Quorum,
             Purpose::Fetch => Code::Fetch,
+            Purpose::Balance(_) => Code::Balance,
+            Purpose::LoadReport => Code::LoadReport,
         }
     }
 }

@@ -4,7 +4,7 @@
 
 use super::{Mutant, Refused, mutant};
 use crate::machine::consensus::{Part, Proposed, Refusal, Role};
-use crate::machine::metadata::{self, Asked, Context, Image, Origin, Reply};
+use crate::machine::metadata::{self, Asked, Context, Image, Origin, Record, Reply};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use uuid::Uuid;
@@ -95,6 +95,8 @@ pub struct Controller {
     /// Everything up to here is applied.
     applied: u64,
     confirms: u64,
+    /// Whether the last batch of [`propose_records`](Controller::propose_records) was applied, once that is known.
+    records_outcome: Option<bool>,
 }
 
 impl Controller {
@@ -110,6 +112,7 @@ impl Controller {
             batches: VecDeque::new(),
             applied: 0,
             confirms: 0,
+            records_outcome: None,
         }
     }
 
@@ -153,6 +156,9 @@ impl Controller {
     }
 
     fn refuse(&mut self, batch: Batch, why: Refused, out: &mut Vec<Action>) {
+        if batch.decided.is_empty() {
+            self.records_outcome = Some(false);
+        }
         for (origin, _) in batch.decided {
             self.answer(&origin, Err(why), out);
         }
@@ -218,6 +224,33 @@ impl Controller {
             self.answer(&origins[0], Err(Refused::TooLarge), out);
             number = self.queue.len().min(BATCH_MAX);
         }
+    }
+
+    /// Whether it is active and has no batch in the log, so that the newest image is the one to decide on.
+    pub(crate) fn is_free(&self) -> bool {
+        self.active_term().is_some() && self.batches.is_empty()
+    }
+
+    /// Proposes records that the controller has decided by itself on the newest image. They belong to no command, and are
+    /// not retried.
+    pub(crate) fn propose_records(
+        &mut self,
+        now_ms: u64,
+        image: &Image,
+        timestamp_ms: i64,
+        records: Vec<Record>,
+        out: &mut Vec<Action>,
+    ) {
+        assert!(self.is_free(), "one batch at a time");
+        let (base, timestamp_ms) = (image.offset(), timestamp_ms.max(image.timestamp_ms()));
+        let batch = metadata::Batch { offset: base.map_or(0, |base| base + 1), base, timestamp_ms, records };
+        self.records_outcome = None;
+        self.send(now_ms, Some(batch.encode().into()), Vec::new(), out);
+    }
+
+    /// Returns once whether the proposed records were applied. If not, they may still be.
+    pub(crate) fn take_records_outcome(&mut self) -> Option<bool> {
+        self.records_outcome.take()
     }
 
     fn send(
@@ -301,6 +334,9 @@ impl Controller {
         while self.batches.front().is_some_and(is_over) {
             let batch = self.batches.pop_front().expect("it was just seen");
             if batch.stage == Stage::Proposed(Proposed { index, term }) {
+                if batch.decided.is_empty() {
+                    self.records_outcome = Some(true);
+                }
                 for (origin, reply) in batch.decided {
                     self.answer(&origin, Ok(reply), out);
                 }

@@ -5,8 +5,9 @@
 
 use super::life::REST_MS;
 use super::{Beaten, BrokerLoad, Heartbeat, Mutant, Wants, mutant};
+use crate::machine::metadata::balancing::StoredMode;
 use crate::machine::metadata::{Broker, BrokerState, Command, Image, Partition, Reports};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// A broker that is further behind than this (entries of the metadata log) does not go into service yet; one that is in
 /// service is not made a leader where another can be.
@@ -197,9 +198,15 @@ impl Sessions {
             self.sessions.iter().filter(|(_, session)| are(session)).map(|(id, _)| *id).collect()
         };
         let hangs = |session: &Session| self.hangs(session, now_ms);
+        let mut behind: BTreeSet<i32> =
+            those(&|session| (session.offset >= 0 && session.lags(image)) || hangs(session));
+        // A broker in maintenance, too, leads only as a last resort.
+        let in_maintenance =
+            image.stored_modes().iter().filter(|(_, mode)| **mode == StoredMode::Maintenance);
+        behind.extend(in_maintenance.map(|(id, _)| *id));
         Reports {
             alive: those(&|session| session.ends_ms > now_ms),
-            behind: those(&|session| (session.offset >= 0 && session.lags(image)) || hangs(session)),
+            behind,
             crowded: those(&|session| session.load.is_some_and(|load| load.is_crowded())),
             hanging: those(&hangs),
         }

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::balancing::is_reserved;
 use super::batch::Batch;
 use super::image::Image;
 use super::names::fold;
@@ -78,6 +79,14 @@ impl Image {
             Record::TopicSetting { topic, name, value } if name == keys::SETTING => {
                 self.apply_shard_keys(*topic, value.as_deref());
             }
+            Record::TopicSetting { topic, name, value } if is_reserved(name) => {
+                let applied = self.balancing.set_for_topic(*topic, name, value.as_deref());
+                applied.expect("the controller writes valid balancer state");
+            }
+            Record::BrokerSetting { broker, name, value } if is_reserved(name) => {
+                let applied = self.balancing.set_for_broker(*broker, name, value.as_deref());
+                applied.expect("the controller writes valid balancer state");
+            }
             Record::TopicSetting { topic, name, value } => {
                 let topic = self.topics.get_mut(topic).expect("settings follow their topic");
                 set(&mut Arc::make_mut(topic).settings, name, value.as_deref());
@@ -150,6 +159,7 @@ impl Image {
             self.count(&before, -1);
         }
         self.count(partition, 1);
+        self.balancing.on_partition((id, index), partition);
         self.note_copied((id, index), &partition.isr);
     }
 
@@ -174,6 +184,7 @@ impl Image {
             self.count_on_shards(&PartitionKey { topic: id, partition: index }, &partition.replicas, -1);
         }
         self.shard_keys.remove(&id);
+        self.balancing.on_topic_deleted(id);
     }
 
     /// Adds a partition to what its brokers carry, or takes it away.

@@ -15,6 +15,7 @@ pub fn restore_preferred_leaders(image: &Image, behind: &BTreeSet<i32>) -> Vec<C
     let may_go_back = |partition: &Partition| {
         let preferred = partition.replicas[0];
         partition.leader.is_some_and(|leader| leader != preferred)
+            && partition.adding.is_empty()
             && partition.isr.contains(&preferred)
             && image.is_unfenced(preferred)
             && !behind.contains(&preferred)

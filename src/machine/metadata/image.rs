@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use uuid::Uuid;
 
+use super::balancing::{Balancing, BrokerMode};
 use super::cow::CowMap;
 use super::names::is_internal;
 use super::origin::{Origin, Standing, Window};
@@ -16,7 +17,7 @@ use super::replaced::Claims;
 use super::sharding::keys::TopicKeys;
 use super::sharding::loads::ShardLoads;
 use crate::machine::config::{
-    BrokerConfig, Durability, Layers, Settings, TopicConfig, min_insync, split_list,
+    BalanceConfig, BrokerConfig, Durability, Layers, Settings, TopicConfig, min_insync, split_list,
 };
 
 static NO_SETTINGS: Settings = Settings::new();
@@ -49,6 +50,7 @@ pub struct Image {
     pub(super) broker_settings: BTreeMap<i32, Arc<Settings>>,
     /// By node and directory id.
     pub(super) replaced: BTreeMap<(i32, Uuid), Arc<Claims>>,
+    pub(super) balancing: Balancing,
     pub(super) next_producer_id: i64,
     pub(super) windows: BTreeMap<i32, Arc<Window>>,
     // Derived from the above, kept so that nothing has to walk all topics.
@@ -113,12 +115,12 @@ impl Image {
         self.broker(id).is_some_and(|broker| broker.state != BrokerState::Fenced)
     }
 
-    /// Whether this broker gets no new replicas; it keeps those that it has.
+    /// Whether this broker gets no new replicas: it is cordoned or draining.
     #[must_use]
     pub fn is_cordoned(&self, id: i32) -> bool {
-        self.broker_settings(id)
-            .get(CORDONED)
-            .is_some_and(|directories| split_list(directories).next().is_some())
+        let directories = self.broker_settings(id).get(CORDONED);
+        directories.is_some_and(|directories| split_list(directories).next().is_some())
+            || self.broker_mode(id) == BrokerMode::Draining
     }
 
     /// All partitions: (topic, index, partition), in the order of [`Image::topics`].
@@ -231,6 +233,19 @@ impl Image {
     #[must_use]
     pub fn broker_config(&self, broker: i32, file: &Settings) -> BrokerConfig {
         BrokerConfig::resolve(self.layers(broker, file))
+    }
+
+    /// The balancer's options as they are now on this broker.
+    pub(crate) fn balance_config(&self, broker: i32, file: &Settings) -> BalanceConfig {
+        BalanceConfig::resolve(self.layers(broker, file), self.is_founded_with_balancer())
+    }
+
+    /// The replication factor of a new topic where `default.replication.factor` is not set: 3 in a cluster of three or
+    /// more, as far as cordoned brokers allow. Voters count before they have registered.
+    pub(crate) fn automatic_replication_factor(&self, voters: usize) -> i16 {
+        let brokers = self.brokers.len().max(voters);
+        let cordoned = self.brokers.keys().filter(|id| self.is_cordoned(**id)).count();
+        if brokers >= 3 { (brokers - cordoned).clamp(1, 3) as i16 } else { 1 }
     }
 
     /// A topic's options as they are now on this broker. What the broker's own topics hold is durable before anybody is

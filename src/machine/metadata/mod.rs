@@ -12,6 +12,8 @@
 
 mod apply;
 mod balance;
+#[doc(hidden)]
+pub mod balancing;
 mod batch;
 mod cause;
 mod check;
@@ -52,7 +54,10 @@ pub use command::{
     TopicRef, UpgradeType,
 };
 pub use cow::CowMap;
+#[cfg(test)]
+pub(crate) use decide::fixture;
 pub use decide::{Context, Decided, Decision, Reports, decide, decide_all};
+pub(crate) use decide::{move_leader, reassign_one};
 pub use delta::{Delta, PartitionDelta, TopicDelta};
 pub use features::{LEVEL_MAX, LEVEL_MIN, METADATA_LEVEL, supported_features};
 pub use ids::{id_text, is_usable_id};

@@ -33,6 +33,7 @@ impl Image {
         for topic in self.topics_by_name() {
             topic_records(self, topic, &mut records);
         }
+        self.balancing.snapshot(&mut records);
         for (node, window) in self.windows.iter().filter(|_| !mutant::on(Mutant::WindowNotInSnapshot)) {
             records.extend(window.records(*node));
         }

@@ -3,15 +3,17 @@
 use super::admin::{change_ms, propose, propose_for};
 use super::{Call, MISMATCH};
 use crate::api::access::Authorized;
+use crate::api::balance::{AlterBalanceRequest, BalanceResponse, DescribeBalanceRequest};
 use crate::api::{
     add_raft_voter, alter_partition_reassignments, describe_quorum, elect_leaders,
     list_partition_reassignments, remove_raft_voter, unregister_broker, update_features,
 };
 use crate::clock::monotonic_ms;
+use crate::machine::balance;
 use crate::machine::controller::{QuorumAsk, QuorumTold, VoterChange};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{ApiError, Command, PartitionResult, Reply};
-use crate::shard::PROPOSAL_MS;
+use crate::shard::{PROPOSAL_MS, balancer};
 use kafka_protocol::messages::*;
 
 /// The timeout of a request to the quorum's leader that carries none, in ms: half as long as Kafka's clients wait.
@@ -117,6 +119,18 @@ pub(super) async fn list_partition_reassignments(
 ) -> ListPartitionReassignmentsResponse {
     let image = call.shard.image();
     list_partition_reassignments::reply(&request, call.view(&image))
+}
+
+pub(super) async fn describe_balance(
+    call: &Call,
+    request: Authorized<DescribeBalanceRequest>,
+) -> BalanceResponse {
+    BalanceResponse(balancer::request(&call.shard, request.plan()).await)
+}
+
+pub(super) async fn alter_balance(call: &Call, request: Authorized<AlterBalanceRequest>) -> BalanceResponse {
+    let AlterBalanceRequest(change) = &*request;
+    BalanceResponse(balancer::request(&call.shard, balance::Request::Change(change.clone())).await)
 }
 
 pub(super) async fn elect_leaders(

@@ -20,7 +20,7 @@ use crate::api::access::Authorized;
 use crate::api::context::{RequestContext, Session};
 use crate::api::error_codes::ErrorCodes;
 use crate::api::table::{ApiId, ApiRequest, Kind};
-use crate::api::{View, api_versions};
+use crate::api::{View, api_versions, balance};
 use crate::machine::error::ErrorCode;
 use crate::machine::latency::Done;
 use crate::machine::metadata::Image;
@@ -169,6 +169,8 @@ pub(super) async fn route(call: &Call, body: Bytes) -> Result<Bytes, RequestErro
         ApiId::ListPartitionReassignments => serve(call, body, cluster::list_partition_reassignments).await,
         ApiId::ElectLeaders => serve(call, body, cluster::elect_leaders).await,
         ApiId::ListConfigResources => serve(call, body, admin::list_config_resources).await,
+        ApiId::DescribeBalance => serve(call, body, cluster::describe_balance).await,
+        ApiId::AlterBalance => serve(call, body, cluster::alter_balance).await,
     }
 }
 
@@ -192,7 +194,12 @@ where
 }
 
 /// Decodes a request, from a repaired copy if one of its strings is not UTF-8.
-fn decode<R: Request>(version: i16, body: Bytes) -> Result<R, GuardError> {
+fn decode<R: ApiRequest + Request>(version: i16, mut body: Bytes) -> Result<R, GuardError> {
+    if !R::API.spec().is_kafkas() {
+        // JSON reserves no memory for announced lengths, so a limit on its size replaces the guard.
+        let request = (body.len() <= balance::REQUEST_BYTES_MAX).then(|| R::decode(&mut body, version).ok());
+        return request.flatten().ok_or(GuardError { field: "body", cause: Cause::Library });
+    }
     match guard::decode(version, body.clone()) {
         Err(GuardError { cause: Cause::NotUtf8, .. }) => {
             guard::decode(version, guard::repair_strings(R::KEY, version, &body)?.into())

@@ -12,8 +12,10 @@ use super::reassign::complete;
 use super::settings::agree;
 use crate::machine::config::Durability;
 use crate::machine::error::ErrorCode;
+use crate::machine::metadata::balancing::{StoredMode, founded_record, mode_record};
 use crate::machine::metadata::command::{ApiError, Registration};
 use crate::machine::metadata::election::{Departure, depart, elect};
+use crate::machine::metadata::features::LEVEL_5;
 use crate::machine::metadata::id_text;
 use crate::machine::metadata::image::Image;
 use crate::machine::metadata::mutant::{self, Mutant};
@@ -84,7 +86,14 @@ pub(super) fn register(
     records.extend(directories::update(image, registration, &partitions));
     records.append(&mut partitions);
     agree(image, context, records);
-    records.extend(raise_for_founders(image, context, registration));
+    if let Some(StoredMode::Removed { directory }) = image.stored_modes().get(&id) {
+        // A decommissioned broker that is restarted by mistake must not get replicas again.
+        let is_same = *directory == registration.directory;
+        records.push(mode_record(id, is_same.then_some(StoredMode::Draining { voters: 0 })));
+    }
+    let raised = raise_for_founders(image, context, registration);
+    let has_balancer = matches!(raised, Some(Record::Feature { level, .. }) if level >= LEVEL_5);
+    records.extend(raised.into_iter().chain(has_balancer.then(founded_record)));
     Ok(epoch)
 }
 

@@ -9,6 +9,7 @@ use super::{Context, partitions, repeated};
 use crate::limits::{PARTITIONS_PER_COMMAND_MAX, PARTITIONS_PER_TOPIC_MAX};
 use crate::machine::config::{BrokerConfig, Settings, canonical, check_topic_settings, topic_option};
 use crate::machine::error::ErrorCode;
+use crate::machine::metadata::balancing::manual_record;
 use crate::machine::metadata::command::{ApiError, CreatedTopic, NewTopic};
 use crate::machine::metadata::image::Image;
 use crate::machine::metadata::names::{OFFSETS_TOPIC, check_topic_name, fold};
@@ -83,6 +84,9 @@ fn create_topic(
         value: Some(value.clone()),
     }));
     records.extend(progress.keys.record(id, &replicas));
+    if !topic.assignments.is_empty() && image.has_balancer() {
+        records.push(manual_record(id, 0..created.partitions));
+    }
     records.extend((0..).zip(replicas).map(|(index, replicas)| {
         let partition = new_partition(image, context, replicas);
         Record::Partition { topic: id, index, partition }
@@ -165,7 +169,10 @@ fn place(
     let factor = match topic.replication_factor {
         // As many as the cluster was formed with, whoever of them is late.
         -1 if topic.name == OFFSETS_TOPIC => progress.defaults.offsets_replicas(context.voters.len()),
-        -1 => progress.defaults.default_replication_factor,
+        -1 if image.layers(context.node_id, context.settings).is_set("default.replication.factor") => {
+            progress.defaults.default_replication_factor
+        }
+        -1 => image.automatic_replication_factor(context.voters.len()),
         factor if factor <= 0 => {
             let message = "Replication factor must be larger than 0, or -1 to use the default value.";
             return Err(ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, message));

@@ -38,6 +38,28 @@ pub(super) fn elect_leaders(
     results.collect()
 }
 
+/// Gives a partition another leader from its ISR, and its replicas another order.
+pub(crate) fn move_leader(
+    image: &Image,
+    context: &Context<'_>,
+    (name, index): (&str, i32),
+    order: &[i32],
+    leader: i32,
+    records: &mut Vec<Record>,
+) -> Result<(), ApiError> {
+    let (topic, partition) = find(image, name, index)?;
+    let is_permutation =
+        order.len() == partition.replicas.len() && order.iter().all(|id| partition.replicas.contains(id));
+    assert!(is_permutation && !partition.is_reassigning(), "a leader move copies no replica");
+    let may_lead = image.is_unfenced(leader) && !context.reports.behind.contains(&leader);
+    if !(may_lead && partition.leader.is_some() && partition.isr.contains(&leader)) {
+        return Err(ApiError::bare(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE));
+    }
+    let after = Partition { replicas: order.to_vec(), leader: Some(leader), ..partition.clone() };
+    records.extend(partition_record(image, (topic, index), partition, after, false));
+    Ok(())
+}
+
 /// A partition by its topic's name.
 pub(super) fn find<'a>(
     image: &'a Image,

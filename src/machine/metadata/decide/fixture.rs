@@ -72,6 +72,17 @@ impl Cluster {
         reply
     }
 
+    /// Applies records that no command has made, and checks.
+    pub(crate) fn record(
+        &mut self,
+        decide: impl FnOnce(&Image, &Context<'_>) -> Result<Vec<Record>, ApiError>,
+    ) -> Result<(), ApiError> {
+        let records = self.with_context(|image, context| decide(image, context))?;
+        let (offset, base) = (self.log.len() as i64, self.image.offset());
+        self.append(Batch { offset, base, timestamp_ms: 10 * offset, records });
+        Ok(())
+    }
+
     fn append(&mut self, batch: Batch) {
         self.image.apply_batch(&batch);
         self.image.check();

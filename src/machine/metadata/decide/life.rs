@@ -3,6 +3,7 @@
 use super::Context;
 use super::held::each_held;
 use crate::machine::error::ErrorCode;
+use crate::machine::metadata::balancing::{BrokerMode, StoredMode, mode_record};
 use crate::machine::metadata::command::ApiError;
 use crate::machine::metadata::election::{Departure, depart, elect};
 use crate::machine::metadata::image::{CORDONED, Image};
@@ -119,6 +120,13 @@ pub(super) fn unregister(
         return invalid(format!("Broker {id} still holds {replicas} replica(s): reassign them first."));
     }
     records.push(Record::BrokerUnregistered { id });
+    match image.broker_mode(id) {
+        BrokerMode::Active => {}
+        BrokerMode::Maintenance => records.push(mode_record(id, None)),
+        BrokerMode::Draining => {
+            records.push(mode_record(id, Some(StoredMode::Removed { directory: broker.directory })));
+        }
+    }
     if image.is_cordoned(id) {
         // Whoever joins with this id later is to get partitions.
         records.push(Record::BrokerSetting { broker: Some(id), name: CORDONED.to_owned(), value: None });

@@ -30,6 +30,8 @@ use crate::machine::config::{Settings, TopicConfig};
 use crate::machine::error::ErrorCode;
 
 pub use all::{Decided, decide_all};
+pub(crate) use elect::move_leader;
+pub(crate) use reassign::reassign_one;
 
 /// So many partitions are looked at in the time that a record takes, as an estimate.
 const LOOKS_PER_RECORD: usize = 32;

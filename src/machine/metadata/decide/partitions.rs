@@ -7,6 +7,7 @@ use super::shard_keys::KeyChooser;
 use super::{Context, repeated};
 use crate::limits::{PARTITIONS_PER_COMMAND_MAX, PARTITIONS_PER_TOPIC_MAX};
 use crate::machine::error::ErrorCode;
+use crate::machine::metadata::balancing::manual_record;
 use crate::machine::metadata::command::{ApiError, MorePartitions};
 use crate::machine::metadata::image::Image;
 use crate::machine::metadata::names::is_internal;
@@ -206,6 +207,9 @@ fn add_partitions(
     *left -= added;
     charge(candidates, &placed);
     records.extend(keys.record(topic.id, &placed));
+    if more.assignments.is_some() && image.has_balancer() {
+        records.push(manual_record(topic.id, (0..more.count).skip(have)));
+    }
     records.extend((have..).zip(placed).map(|(index, replicas)| Record::Partition {
         topic: topic.id,
         index: i32::try_from(index).expect("bounded by the limit of a topic"),

@@ -10,7 +10,9 @@ use super::elect::find;
 use super::held::partition_record;
 use super::partitions::check_cordoned;
 use super::repeated;
+use crate::machine::balance::mutant::{self, Mutant};
 use crate::machine::error::ErrorCode;
+use crate::machine::metadata::balancing::{Move, Reason, manual_record, move_record};
 use crate::machine::metadata::command::{ApiError, PartitionResult, Reassign};
 use crate::machine::metadata::election::elect;
 use crate::machine::metadata::image::Image;
@@ -31,21 +33,25 @@ pub(super) fn reassign(
             let message = "Each partition must appear at most once.";
             Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
         } else {
-            reassign_one(image, context, one, allow_factor_change, records)
+            reassign_one(image, context, one, allow_factor_change, Reason::Manual, records)
         };
         PartitionResult { topic: one.topic.clone(), index: one.index, result }
     });
     results.collect()
 }
 
-fn reassign_one(
+/// Starts, changes or cancels one reassignment. A cancel restores the original order of the replicas.
+pub(crate) fn reassign_one(
     image: &Image,
     context: &Context<'_>,
     one: &Reassign,
     allow_factor_change: bool,
+    reason: Reason,
     records: &mut Vec<Record>,
 ) -> Result<(), ApiError> {
     let (topic, partition) = find(image, &one.topic, one.index)?;
+    let original =
+        image.move_of(topic.id, one.index).map_or_else(|| partition.replicas.clone(), |it| it.original);
     let target = match &one.replicas {
         Some(target) => {
             check_target(image, partition, target, allow_factor_change)?;
@@ -55,7 +61,7 @@ fn reassign_one(
             let message = "No partition reassignment is in progress.";
             return Err(ApiError::new(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS, message));
         }
-        None => original(partition),
+        None => original.clone(),
     };
     let mut after = towards(partition, &target);
     let copies = image.copies(topic, &after);
@@ -79,7 +85,14 @@ fn reassign_one(
         return Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
     }
     complete(&mut after, copies, &context.reports.behind, |id| image.is_unfenced(id));
+    let is_moving = after.is_reassigning();
     records.extend(partition_record(image, (topic, one.index), partition, after, false));
+    if image.has_balancer() && one.replicas.is_some() {
+        records.extend(is_moving.then(|| move_record((topic.id, one.index), &Move { reason, original })));
+        if reason == Reason::Manual && !image.is_manual(topic.id, one.index) {
+            records.push(manual_record(topic.id, [one.index].into_iter()));
+        }
+    }
     Ok(())
 }
 
@@ -137,8 +150,10 @@ pub(super) fn complete(
 ) {
     let stays = |id: &&i32| partition.isr.contains(id) && !partition.removing.contains(id);
     let can_lead = partition.replicas.iter().any(|id| stays(&id) && usable(*id));
-    let has_copies = partition.replicas.iter().filter(stays).count() >= copies;
-    let are_added = partition.adding.iter().all(|id| stays(&id));
+    let has_copies =
+        partition.replicas.iter().filter(stays).count() >= copies || mutant::on(Mutant::CompletesUnderMinIsr);
+    let are_added =
+        partition.adding.iter().all(|id| stays(&id)) || mutant::on(Mutant::CompletesBeforeCatchUp);
     if partition.is_reassigning() && can_lead && has_copies && are_added {
         let removing = std::mem::take(&mut partition.removing);
         partition.adding.clear();

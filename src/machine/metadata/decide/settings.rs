@@ -4,11 +4,12 @@ use super::held::each_where;
 use super::{Context, repeated};
 use crate::machine::config::{
     BROKER_OPTIONS, Kind, OptionDef, Settings, Update, broker_option, broker_setting, canonical,
-    check_broker_settings, check_scope, check_topic_settings, needs_level_3, split_list, topic_option,
+    check_broker_settings, check_scope, check_topic_settings, is_balance_option, needs_level_3, split_list,
+    topic_option,
 };
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::command::{AlterOp, ApiError, ConfigResource, GivenSettings, SettingChange};
-use crate::machine::metadata::features::{LEVEL_3, METADATA_LEVEL};
+use crate::machine::metadata::features::{LEVEL_3, LEVEL_5, LEVEL_MIN, METADATA_LEVEL};
 use crate::machine::metadata::image::Image;
 use crate::machine::metadata::record::{Partition, Record, Topic};
 use std::collections::BTreeSet;
@@ -213,13 +214,18 @@ pub(super) fn check_level<'a>(
     mut settings: impl Iterator<Item = (&'a String, &'a String)>,
 ) -> Result<(), ApiError> {
     let level = image.metadata_level();
-    let Some((name, value)) = settings.find(|(name, value)| level < LEVEL_3 && needs_level_3(name, value))
-    else {
+    let needed = |name: &str, value: &str| match () {
+        () if is_balance_option(name) => LEVEL_5,
+        () if needs_level_3(name, value) => LEVEL_3,
+        () => LEVEL_MIN,
+    };
+    let Some((name, value)) = settings.find(|(name, value)| level < needed(name, value)) else {
         return Ok(());
     };
+    let needed = needed(name, value);
     let message = format!(
-        "{name}={value} needs {METADATA_LEVEL} {LEVEL_3}, but the cluster is at level {level}. Upgrade all brokers, then \
-         run `ringlog cluster features --set {METADATA_LEVEL}={LEVEL_3}`; after that the cluster cannot be rolled back."
+        "{name}={value} needs {METADATA_LEVEL} {needed}, but the cluster is at level {level}. Upgrade all brokers, then \
+         run `ringlog cluster features --set {METADATA_LEVEL}={needed}`; after that the cluster cannot be rolled back."
     );
     Err(ApiError::new(ErrorCode::INVALID_CONFIG, message))
 }

@@ -1,0 +1,90 @@
+//! DescribeBalance (20000) and AlterBalance (20001): Ringlog's own APIs for the balancer. ApiVersions does not list them; a
+//! broker serves them if it supports metadata level 5.
+//!
+//! The headers are Kafka's, without tagged fields. A body is one JSON document.
+
+use crate::machine::balance::{Change, Request as BalanceRequest, Response};
+use crate::machine::error::ErrorCode;
+use crate::machine::metadata::ApiError;
+use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
+use serde::{Deserialize, Serialize};
+
+/// The largest request body.
+pub(crate) const REQUEST_BYTES_MAX: usize = 64 << 10;
+
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct DescribeBalanceRequest {
+    /// Asks for the plan of a rebalance instead of the status.
+    pub dry_run: bool,
+    pub include_manual: bool,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct AlterBalanceRequest(pub Change);
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct BalanceResponse(pub Result<Response, ApiError>);
+
+impl DescribeBalanceRequest {
+    pub fn plan(self) -> BalanceRequest {
+        let DescribeBalanceRequest { dry_run, include_manual } = self;
+        if dry_run { BalanceRequest::DryRun { include_manual } } else { BalanceRequest::Describe }
+    }
+}
+
+impl super::error_codes::ErrorCodes for BalanceResponse {
+    fn visit_error_codes(&self, visit: &mut impl FnMut(ErrorCode)) {
+        visit(self.0.as_ref().map_or_else(|error| error.code, |_| ErrorCode::NONE));
+    }
+}
+
+/// Implements the wire traits for types with their header versions.
+macro_rules! json_messages {
+    ($($message:ty: $header_version:literal;)*) => {$(
+        impl Message for $message {
+            const VERSIONS: VersionRange = VersionRange { min: 0, max: 0 };
+            const DEPRECATED_VERSIONS: Option<VersionRange> = None;
+        }
+
+        impl HeaderVersion for $message {
+            fn header_version(_: i16) -> i16 {
+                $header_version
+            }
+        }
+
+        impl Encodable for $message {
+            fn encode<B: ByteBufMut>(&self, buf: &mut B, _: i16) -> anyhow::Result<()> {
+                buf.put_slice(&serde_json::to_vec(self)?);
+                Ok(())
+            }
+
+            fn compute_size(&self, _: i16) -> anyhow::Result<usize> {
+                Ok(serde_json::to_vec(self)?.len())
+            }
+        }
+
+        impl Decodable for $message {
+            fn decode<B: ByteBuf>(buf: &mut B, _: i16) -> anyhow::Result<Self> {
+                Ok(serde_json::from_slice(&buf.copy_to_bytes(buf.remaining()))?)
+            }
+        }
+    )*};
+}
+
+json_messages! {
+    DescribeBalanceRequest: 1;
+    AlterBalanceRequest: 1;
+    BalanceResponse: 0;
+}
+
+impl Request for DescribeBalanceRequest {
+    const KEY: i16 = 20_000;
+    type Response = BalanceResponse;
+}
+
+impl Request for AlterBalanceRequest {
+    const KEY: i16 = 20_001;
+    type Response = BalanceResponse;
+}

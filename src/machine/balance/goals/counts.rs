@@ -1,0 +1,86 @@
+//! The replica count goal. Each step moves a replica from the most loaded broker that can give one to the least loaded, so
+//! a broker that joins gets its share and nothing else moves. The choice of the replica evens out each topic.
+
+use super::lowest;
+use crate::machine::balance::Reason;
+use crate::machine::balance::model::{Freedom, LEADERS, Model, REPLICAS};
+use crate::machine::balance::mutant::{self, Mutant};
+
+/// How many movable replicas are compared for one step.
+const SAMPLE: usize = 32;
+
+enum Search {
+    Found(usize),
+    /// A replica could move once its partition has finished another move. Taking one from a less loaded broker instead
+    /// would cost an extra step.
+    Later,
+    Nothing,
+}
+
+pub(in crate::machine::balance) fn even_out(model: &mut Model<'_>) {
+    let nodes = model.targets();
+    let mut targets = nodes.clone();
+    if mutant::on(Mutant::SkipsEmptyBrokers) {
+        targets.retain(|node| model.nodes[*node].counts[REPLICAS] > 0);
+    }
+    // For each target, the sources that have nothing to give it.
+    let mut exhausted = vec![vec![false; model.nodes.len()]; model.nodes.len()];
+    let mut cursors = vec![None; model.nodes.len()];
+    while let Some(to) = lowest(targets.iter().copied(), |&node| model.nodes[node].level_above(REPLICAS)) {
+        let sources = nodes.iter().copied().filter(|from| !exhausted[to][*from]);
+        let from = lowest(sources, |&node| -model.nodes[node].level_below(REPLICAS));
+        let pays = |from: &usize| {
+            let gain = model.nodes[*from].level_below(REPLICAS) - model.nodes[to].level_above(REPLICAS);
+            gain > 0.0 || (gain == 0.0 && mutant::on(Mutant::MovesWithoutGain))
+        };
+        let Some(from) = from.filter(pays) else {
+            targets.retain(|node| *node != to);
+            continue;
+        };
+        let cursor = cursors[from].get_or_insert_with(|| {
+            // A sample should span many topics.
+            model.nodes[from]
+                .held
+                .sort_unstable_by_key(|part| (*part as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+            0
+        });
+        match search(model, from, to, cursor) {
+            Search::Found(part) => model.replace(part, from, to, Reason::Replicas),
+            Search::Later => targets.retain(|node| *node != to),
+            Search::Nothing => exhausted[to][from] = true,
+        }
+    }
+}
+
+/// Looks for the best replica to move, from `cursor` on in the source's list, and removes it from the list.
+fn search(model: &mut Model<'_>, from: usize, to: usize, cursor: &mut usize) -> Search {
+    let held = &model.nodes[from].held;
+    let (mut sample, mut is_any_moving) = (Vec::with_capacity(SAMPLE), false);
+    for _ in 0..held.len() {
+        *cursor = (*cursor + 1) % held.len();
+        let part = held[*cursor];
+        let state = &model.parts[part];
+        let is_possible = model.can_take(part, from, to)
+            && state.replicas.contains(&from)
+            && model.has_room_for_balance(from, to, state.bytes);
+        is_any_moving |= is_possible && state.freedom == Freedom::Evacuation;
+        if is_possible && state.freedom >= Freedom::Counts {
+            sample.push((*cursor, part));
+        }
+        if sample.len() == SAMPLE {
+            break;
+        }
+    }
+    // A preferred leader moves with its replica, which can save a step of the leader goal.
+    let wants_leader = model.nodes[from].level_below(LEADERS) > model.nodes[to].level_above(LEADERS);
+    let best = lowest(sample, |&(_, part)| {
+        let topic_gap = model.topic_level(part, from, REPLICAS) - model.topic_level(part, to, REPLICAS);
+        let state = &model.parts[part];
+        (-topic_gap, (state.replicas[0] == from) != wants_leader, state.freedom != Freedom::Any)
+    });
+    match best {
+        Some((at, _)) => Search::Found(model.nodes[from].held.swap_remove(at)),
+        None if is_any_moving => Search::Later,
+        None => Search::Nothing,
+    }
+}

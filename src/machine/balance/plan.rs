@@ -1,0 +1,300 @@
+//! The planner. It is greedy, and pursues its goals in the order of their rank. No step harms a higher goal.
+//!
+//! | rank | goal | pursued |
+//! |---|---|---|
+//! | 1 | no replicas on draining brokers, no leaders in maintenance, requested replication factors | always |
+//! | 1 | no replicas on dead brokers, three replicas of internal topics | in the modes repair and full |
+//! | 2 | replicas on as many racks as possible | the same |
+//! | 3 | no disk over its limit | the same |
+//! | 4 | replica counts, then leader counts, in proportion to capacity | in the mode full, while no broker comes or goes |
+//! | 5 | even bytes and traffic | the same, when nothing else moves |
+//!
+//! An operator's rebalance pursues them all. Every step of goals 4 and 5 strictly reduces an imbalance, so under constant
+//! load the plan ends empty.
+
+use super::goals::{counts, disk, leaders, load, repair};
+use super::loads::Loads;
+use super::model::Model;
+use super::moves::Rest;
+use super::presence::Presence;
+use super::{BalanceMode, PartitionId, PlanSummary, Reason};
+use crate::machine::config::{BalanceConfig, Settings};
+use crate::machine::metadata::Image;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use uuid::Uuid;
+
+/// A replica above this size is large.
+const LARGE_BYTES: u64 = 64 << 20;
+/// The most large replicas that one broker copies at once.
+const LARGE_COPIES_MAX: usize = 4;
+/// The most replicas of any size that one broker copies at once.
+const COPIES_MAX: usize = 32;
+/// The most steps that start together. They are one entry of the metadata log.
+const STARTED_MAX: usize = 500;
+/// The most steps that a dry run lists.
+const LISTED_MAX: usize = 10_000;
+
+/// Brokers that have passed the limit of a goal, and are not yet back at its lower mark.
+pub(crate) type Overloaded = BTreeSet<(Reason, i32)>;
+
+/// What the controller knows of a broker besides the image.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BrokerView {
+    pub presence: Presence,
+    /// Whether it leads only as a last resort.
+    pub is_behind: bool,
+    /// The size of its disk, or 0 if that is unknown.
+    pub disk_bytes: u64,
+    pub disk_used_bytes: u64,
+    /// The part of that which may belong to removed replicas.
+    pub deleting_bytes: u64,
+}
+
+/// Everything that a plan depends on.
+#[derive(Clone, Debug)]
+pub struct Situation {
+    pub(crate) image: Arc<Image>,
+    pub(crate) config: BalanceConfig,
+    /// Every registered broker.
+    pub(crate) brokers: BTreeMap<i32, BrokerView>,
+    pub(crate) loads: Arc<Loads>,
+    pub(crate) rests: BTreeMap<PartitionId, Rest>,
+    /// From the last plan.
+    pub(crate) overloaded: Overloaded,
+    /// Whether an operator has requested a rebalance.
+    pub(crate) is_requested: bool,
+    pub(crate) include_manual: bool,
+    /// Whether traffic has been measured for a whole window.
+    pub(crate) knows_traffic: bool,
+}
+
+impl Situation {
+    /// A requested rebalance of a cluster without data, whose fenced brokers are dead.
+    #[must_use]
+    pub fn of(image: Arc<Image>) -> Situation {
+        let view = |id: i32| BrokerView {
+            presence: if image.is_active(id) { Presence::Serving } else { Presence::Dead },
+            is_behind: false,
+            disk_bytes: 0,
+            disk_used_bytes: 0,
+            deleting_bytes: 0,
+        };
+        Situation {
+            config: image.balance_config(0, &Settings::new()),
+            brokers: image.brokers().map(|broker| (broker.id, view(broker.id))).collect(),
+            loads: Arc::default(),
+            rests: BTreeMap::new(),
+            overloaded: Overloaded::new(),
+            is_requested: true,
+            include_manual: false,
+            knows_traffic: true,
+            image,
+        }
+    }
+
+    /// The situation once an operator has requested a rebalance.
+    pub(crate) fn into_requested(self, include_manual: bool) -> Situation {
+        Situation { is_requested: true, include_manual, rests: BTreeMap::new(), ..self }
+    }
+
+    pub(super) fn repairs(&self) -> bool {
+        self.is_requested || self.config.mode >= BalanceMode::Repair
+    }
+
+    /// A cancel of a move for goals 4 or 5 pauses both: otherwise other partitions would move in its place.
+    fn is_paused(&self) -> bool {
+        let is_cancelled =
+            |rest: &Rest| matches!(rest, Rest::Cancelled(reason) if *reason >= Reason::Replicas);
+        !self.is_requested && self.config.mode == BalanceMode::Full && self.rests.values().any(is_cancelled)
+    }
+
+    fn optimizes(&self, model: &Model<'_>) -> bool {
+        self.is_requested || (self.config.mode == BalanceMode::Full && model.is_steady() && !self.is_paused())
+    }
+}
+
+/// One change of one partition.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Step {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// The goal that it serves.
+    pub reason: Reason,
+    /// The replicas before it.
+    pub from: Vec<i32>,
+    /// The replicas after it, the preferred leader first.
+    pub to: Vec<i32>,
+    /// The new leader, if the step moves only the leadership.
+    pub leader: Option<i32>,
+    /// The bytes that it copies.
+    pub bytes: u64,
+    /// The step is dropped if the topic id or the partition epoch has changed.
+    #[serde(skip)]
+    pub(crate) topic_id: Uuid,
+    #[serde(skip)]
+    pub(crate) partition_epoch: i32,
+}
+
+impl Step {
+    /// The brokers that get a replica.
+    pub fn added(&self) -> impl Iterator<Item = i32> + Clone {
+        self.to.iter().copied().filter(|id| !self.from.contains(id))
+    }
+}
+
+/// What keeps the balancer from its goals.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Blocked {
+    pub(super) leaderless: u64,
+    pub(super) cancelled: u64,
+    pub(super) without_target: u64,
+    /// Only counted in a requested rebalance, which waits for them.
+    pub(super) catching_up: u64,
+    pub(super) is_paused: bool,
+    pub(super) full_disks: Vec<i32>,
+    pub(crate) is_repair_suspended: bool,
+}
+
+impl Blocked {
+    pub(crate) fn partitions(&self) -> u64 {
+        self.leaderless + self.cancelled + self.without_target
+    }
+
+    /// One message for each cause, with its fix.
+    #[must_use]
+    pub fn messages(&self) -> Vec<String> {
+        let partitions = [
+            (self.leaderless, "they have no leader; start a broker that holds them"),
+            (self.cancelled, "their moves were cancelled; run `ringlog cluster rebalance` to resume"),
+            (self.without_target, "no other broker in service has room for a replica; add or start a broker"),
+            (self.catching_up, "a replica has to catch up first"),
+        ];
+        let partitions = partitions.into_iter().filter(|(count, _)| *count > 0);
+        let partitions =
+            partitions.map(|(count, why)| format!("{count} partition(s) cannot be moved: {why}"));
+        let disks = self.full_disks.iter().map(|node| {
+            format!("the disk of broker {node} is over its limit and no move can relieve it; add a broker or free space")
+        });
+        let suspended = self.is_repair_suspended.then(|| {
+            "a third or more of the brokers are down, so none is replaced; start them or decommission them".to_owned()
+        });
+        let paused = self.is_paused.then(|| {
+            "balancing is paused after a cancel; run `ringlog cluster rebalance` to resume".to_owned()
+        });
+        partitions.chain(disks).chain(suspended).chain(paused).collect()
+    }
+}
+
+/// All steps from a situation to a balanced cluster.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Plan {
+    /// The steps that may start now.
+    pub ready: Vec<Step>,
+    /// The others.
+    pub queued: Vec<Step>,
+    /// What is left undone.
+    pub blocked: Blocked,
+    /// Whether moves of the balancer are in progress.
+    pub(crate) has_own_moves: bool,
+    /// Topics that have reached their requested replication factor.
+    pub(crate) resized_topics: Vec<Uuid>,
+    pub(crate) overloaded: Overloaded,
+    /// The largest distance of a broker from its share of the replicas and of the leaders, before these steps.
+    pub(crate) imbalance: [u64; 2],
+}
+
+impl Plan {
+    /// Whether nothing is left to do.
+    #[must_use]
+    pub fn is_finished(&self) -> bool {
+        self.ready.is_empty()
+            && self.queued.is_empty()
+            && !self.has_own_moves
+            && self.blocked.catching_up == 0
+    }
+
+    /// The response to a dry run.
+    #[must_use]
+    pub fn summary(&self) -> PlanSummary {
+        let steps = || self.ready.iter().chain(&self.queued);
+        PlanSummary {
+            steps: steps().take(LISTED_MAX).cloned().collect(),
+            step_count: steps().count() as u64,
+            replicas_moved: steps().map(|step| step.added().count() as u64).sum(),
+            bytes: steps().map(|step| step.bytes).sum(),
+            blocked: self.blocked.messages(),
+        }
+    }
+}
+
+/// Plans. It takes time in proportion to the number of partitions, so it belongs on a worker thread.
+#[must_use]
+pub fn plan(situation: &Situation) -> Plan {
+    let mut model = Model::new(situation);
+    let imbalance = model.imbalance();
+    let mut overloaded = situation.overloaded.clone();
+    model.blocked.is_paused = situation.is_paused();
+    model.blocked.catching_up = if situation.is_requested { model.catching_up() } else { 0 };
+    // First, because it takes no time, and an operator waits for it.
+    leaders::leave_maintenance(&mut model);
+    repair::evacuate(&mut model);
+    let resized_topics = repair::resize(&mut model);
+    if situation.repairs() {
+        repair::spread_over_racks(&mut model);
+        disk::relieve(&mut model, &mut overloaded);
+    }
+    let optimizes = situation.optimizes(&model);
+    if optimizes {
+        counts::even_out(&mut model);
+    }
+    let mut steps = model.take_steps();
+    let mut later = Vec::new();
+    if optimizes {
+        // Leaders are planned on the final replicas, so they wait until those are in place.
+        let is_in_place = steps.is_empty() && !model.has_own_moves;
+        leaders::even_out(&mut model);
+        if is_in_place && !model.has_steps() {
+            load::even_out(&mut model, &mut overloaded);
+        }
+        *(if is_in_place { &mut steps } else { &mut later }) = model.take_steps();
+    }
+    let (ready, mut queued) = admit(situation, steps);
+    queued.append(&mut later);
+    let Model { blocked, has_own_moves, .. } = model;
+    Plan { ready, queued, blocked, has_own_moves, resized_topics, overloaded, imbalance }
+}
+
+/// Splits steps into those that may start now, and the rest.
+fn admit(situation: &Situation, steps: Vec<Step>) -> (Vec<Step>, Vec<Step>) {
+    // For each broker: its copies in progress, and the large ones among them.
+    let mut copies: BTreeMap<i32, (usize, usize)> = BTreeMap::new();
+    let count = |copies: &mut BTreeMap<i32, (usize, usize)>, node: i32, is_large: bool| {
+        let (all, large) = copies.entry(node).or_default();
+        (*all, *large) = (*all + 1, *large + usize::from(is_large));
+    };
+    for (id, partition) in situation.image.moving().filter(|(_, partition)| partition.leader.is_some()) {
+        for node in partition.adding.iter().filter(|node| !partition.isr.contains(node)) {
+            count(&mut copies, *node, situation.loads.of(id).bytes > LARGE_BYTES);
+        }
+    }
+    let mut started = 0;
+    steps.into_iter().partition(|step| {
+        let is_large = step.bytes > LARGE_BYTES * step.added().count() as u64;
+        let has_room = |node: i32| {
+            let (all, large) = copies.get(&node).copied().unwrap_or_default();
+            all < COPIES_MAX && !(is_large && large >= LARGE_COPIES_MAX)
+        };
+        let is_ready = started < STARTED_MAX && step.added().all(has_room);
+        if is_ready {
+            started += 1;
+            step.added().for_each(|node| count(&mut copies, node, is_large));
+        }
+        is_ready
+    })
+}

@@ -1,0 +1,180 @@
+//! The operator's requests and their responses. They travel as JSON from clients and as MessagePack between brokers, so
+//! field names are part of the protocol, and a field that is added later needs a default.
+
+use super::{BalanceMode, BrokerMode, Reason, Step};
+use serde::{Deserialize, Serialize};
+
+/// A request to the active controller.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Request {
+    /// Gets a [`Status`].
+    Describe,
+    /// Gets the [`PlanSummary`] of a rebalance, without starting it.
+    DryRun {
+        /// Whether manual assignments may move too.
+        include_manual: bool,
+    },
+    /// Gets [`Response::Done`] once the change is committed. The moves follow.
+    Change(Change),
+}
+
+/// What an operator can change. Each may be repeated.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Change {
+    /// Pursues all goals until the plan is empty, whatever the mode.
+    Rebalance {
+        /// Hands all manual assignments to the balancer, for good.
+        include_manual: bool,
+    },
+    /// Empties a broker and removes it.
+    Decommission {
+        /// The broker.
+        node: i32,
+        /// Accepts that partitions end up on fewer racks.
+        force: bool,
+    },
+    /// Moves a broker's leaderships away, so that it can be stopped.
+    Maintenance {
+        /// The broker.
+        node: i32,
+        /// Accepts that stopping it makes partitions or the quorum unavailable.
+        force: bool,
+    },
+    /// Ends a decommission or maintenance.
+    Recommission {
+        /// The broker.
+        node: i32,
+    },
+    /// Assigns a partition by hand.
+    Move {
+        /// The topic's name.
+        topic: String,
+        /// The partition's index.
+        partition: i32,
+        /// The new replicas, the preferred leader first.
+        replicas: Vec<i32>,
+        /// Accepts fewer racks than now.
+        force: bool,
+    },
+    /// Changes the number of replicas of all partitions of a topic.
+    SetReplicationFactor {
+        /// The topic's name.
+        topic: String,
+        /// The new number.
+        factor: usize,
+    },
+    /// Cancels moves in progress.
+    Cancel {
+        /// Only those of this topic.
+        topic: Option<String>,
+        /// Only that of this partition.
+        partition: Option<i32>,
+    },
+}
+
+/// The controller's response.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Response {
+    /// To [`Request::Describe`].
+    Status(Status),
+    /// To [`Request::DryRun`].
+    Plan(PlanSummary),
+    /// To [`Request::Change`].
+    Done,
+}
+
+/// The state of the balancer.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Status {
+    /// `ringlog.balance.mode` on the controller.
+    pub mode: BalanceMode,
+    /// The active controller.
+    pub controller: i32,
+    /// Whether an operator's rebalance is in progress.
+    pub is_rebalancing: bool,
+    /// Whether the plan for the operator's last change is still to come. The queue is then out of date.
+    pub is_planning: bool,
+    /// Whether the balancer waits for a broker that has just started, before it gives it its share.
+    pub is_delayed: bool,
+    /// Every registered broker.
+    pub brokers: Vec<BrokerStatus>,
+    /// The reassignments in progress.
+    pub moves: Vec<MoveStatus>,
+    /// Steps of the last plan that have not started.
+    pub queued_steps: u64,
+    /// The bytes that they will copy.
+    pub queued_bytes: u64,
+    /// The topics whose replication factor is changing.
+    pub changing_factor: Vec<String>,
+    /// What keeps the balancer from its goals.
+    pub blocked: Vec<String>,
+    /// What would not survive the loss of one broker.
+    pub warnings: Vec<String>,
+}
+
+/// One broker.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct BrokerStatus {
+    /// Its node id.
+    pub node: i32,
+    /// What the operator wants of it.
+    pub mode: BrokerMode,
+    /// Whether it is fenced.
+    pub is_fenced: bool,
+    /// Whether it votes in the metadata quorum.
+    pub is_voter: bool,
+    /// The replicas that it holds or is getting.
+    pub replicas: u64,
+    /// The partitions that it leads.
+    pub leaders: u64,
+    /// In maintenance: those of them that another broker could lead now.
+    pub leaders_to_move: u64,
+}
+
+/// One reassignment in progress.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct MoveStatus {
+    /// The topic's name.
+    pub topic: String,
+    /// The partition's index.
+    pub partition: i32,
+    /// Why it moves.
+    pub reason: Reason,
+    /// The original replicas.
+    pub from: Vec<i32>,
+    /// The new replicas.
+    pub to: Vec<i32>,
+    /// The bytes to copy in all.
+    pub bytes: u64,
+    /// Those that are left.
+    pub bytes_left: u64,
+    /// The current rate.
+    pub bytes_per_s: u64,
+    /// Seconds until it ends. `None` while a copy does not gain on the producers.
+    pub eta_s: Option<u64>,
+}
+
+/// What a rebalance would do.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PlanSummary {
+    /// The first steps, at most 10,000.
+    pub steps: Vec<Step>,
+    /// The number of all steps.
+    pub step_count: u64,
+    /// The replicas that they copy.
+    pub replicas_moved: u64,
+    /// The bytes that they copy.
+    pub bytes: u64,
+    /// What keeps the balancer from its goals.
+    pub blocked: Vec<String>,
+}

@@ -1,0 +1,72 @@
+//! The parts of the status that follow from the image alone.
+
+use super::{BrokerMode, BrokerStatus};
+use crate::machine::metadata::Image;
+use std::collections::BTreeSet;
+
+/// The most topics that one warning names.
+const NAMED_MAX: usize = 5;
+
+/// Every registered broker. Those that are `behind` lead only as a last resort.
+pub(crate) fn brokers(image: &Image, voters: &BTreeSet<i32>, behind: &BTreeSet<i32>) -> Vec<BrokerStatus> {
+    let leaders_to_move = |node: i32| {
+        let may_lead = |id: &i32| *id != node && image.is_unfenced(*id) && !behind.contains(id);
+        let led = image.partitions().filter(|(_, _, it)| it.leader == Some(node) && !it.is_reassigning());
+        led.filter(|(_, _, it)| it.isr.iter().any(may_lead)).count() as u64
+    };
+    let status = |node: i32| {
+        let (mode, load) = (image.broker_mode(node), image.load(node));
+        BrokerStatus {
+            node,
+            mode,
+            is_fenced: !image.is_active(node),
+            is_voter: voters.contains(&node),
+            replicas: load.replicas,
+            leaders: load.leaders,
+            leaders_to_move: if mode == BrokerMode::Maintenance { leaders_to_move(node) } else { 0 },
+        }
+    };
+    image.brokers().map(|broker| status(broker.id)).collect()
+}
+
+/// What would not survive the loss of one broker: one message for each kind of risk, with its fix.
+pub(crate) fn warnings(image: &Image, voters: &BTreeSet<i32>) -> Vec<String> {
+    if image.brokers().count() == 1 {
+        return vec!["the cluster has one broker, so nothing survives its loss; add two more".to_owned()];
+    }
+    let (mut unreplicated, mut at_min_isr) = (BTreeSet::new(), BTreeSet::new());
+    for (topic, _, partition) in image.partitions().filter(|(_, _, partition)| partition.leader.is_some()) {
+        if partition.replicas.len() - partition.adding.len() == 1 {
+            unreplicated.insert(&*topic.name);
+        } else if partition.isr.len() <= image.min_insync(topic, partition) {
+            at_min_isr.insert(&*topic.name);
+        }
+    }
+    let mut warnings = Vec::new();
+    let serving = voters.iter().filter(|id| image.is_active(**id)).count();
+    if serving <= voters.len() / 2 + 1 {
+        let fix =
+            if serving < voters.len() { "start the others" } else { "run `ringlog cluster add-voter NODE`" };
+        warnings.push(format!(
+            "the metadata quorum would not survive the loss of a voter: {serving} of {} in service; {fix}",
+            voters.len()
+        ));
+    }
+    if !unreplicated.is_empty() {
+        let fix = "run `ringlog topic alter TOPIC --replication-factor 3`";
+        warnings.push(format!("only one replica: {}; {fix}", named(&unreplicated)));
+    }
+    if !at_min_isr.is_empty() {
+        let names = named(&at_min_isr);
+        warnings.push(format!("losing one more in-sync replica would stop acks=all writes: {names}"));
+    }
+    warnings
+}
+
+fn named(topics: &BTreeSet<&str>) -> String {
+    let first = topics.iter().take(NAMED_MAX).copied().collect::<Vec<_>>().join(", ");
+    match topics.len().saturating_sub(NAMED_MAX) {
+        0 => first,
+        more => format!("{first} and {more} more topics"),
+    }
+}

@@ -1,0 +1,49 @@
+//! When this broker reports the sizes of its logs to the balancer.
+
+use super::Effect;
+use super::context::Context;
+
+/// The interval for the logs that are being moved.
+const MOVING_INTERVAL_MS: u64 = 1_000;
+/// The wait after a report that no active controller has taken.
+const RETRY_MS: u64 = 250;
+pub(super) const REPORT_TIMEOUT_MS: u64 = 5_000;
+
+#[derive(Default)]
+pub(super) struct LoadReports {
+    /// The term of the last full report. A new controller knows no loads.
+    term: u64,
+    next_full_ms: u64,
+    next_moving_ms: u64,
+}
+
+impl LoadReports {
+    pub(super) fn tick(&mut self, cx: &mut Context) {
+        let (image, role, me) = (cx.image(), cx.consensus.role(), cx.node_id());
+        let is_full_due = cx.now_ms >= self.next_full_ms || role.term != self.term;
+        if !is_full_due && cx.now_ms < self.next_moving_ms {
+            return;
+        }
+        if !(image.has_balancer()
+            && image.brokers().nth(1).is_some()
+            && role.leader.is_some()
+            && cx.loader.has_shards())
+        {
+            return;
+        }
+        self.next_moving_ms = cx.now_ms + MOVING_INTERVAL_MS;
+        if is_full_due {
+            let interval_ms = image.balance_config(me, &cx.config.settings).interval_ms();
+            (self.term, self.next_full_ms) = (role.term, cx.now_ms + interval_ms);
+        }
+        if is_full_due || image.moving().any(|(_, it)| it.leader == Some(me) || it.adding.contains(&me)) {
+            cx.emit(Effect::SampleLoad { only_moving: !is_full_due });
+        }
+    }
+
+    pub(super) fn on_response(&mut self, cx: &Context, is_taken: bool) {
+        if !is_taken {
+            self.next_full_ms = self.next_full_ms.min(cx.now_ms + RETRY_MS);
+        }
+    }
+}
