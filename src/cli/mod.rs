@@ -14,6 +14,7 @@ mod group;
 mod hdr;
 mod latency;
 mod man;
+mod move_progress;
 #[cfg(test)]
 mod options_doc;
 mod output;

@@ -12,8 +12,10 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 
 use super::error::{ClientError, Result};
+use crate::api::balance::{AlterBalanceRequest, DescribeBalanceRequest};
 use crate::clock::monotonic_ms;
 use crate::machine::error::ErrorCode;
+use crate::machine::metadata::features::{LEVEL_5, METADATA_LEVEL};
 
 /// Longest answer read. A frame that announces more is not read at all: it is either no Kafka or an attack.
 pub const RESPONSE_BYTES_MAX: usize = 256 << 20;
@@ -139,6 +141,15 @@ impl Connection {
         }
         self.versions =
             response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect();
+        // Ringlog's own APIs are not listed.
+        if response
+            .supported_features
+            .iter()
+            .any(|it| it.name.as_str() == METADATA_LEVEL && it.max_version >= LEVEL_5)
+        {
+            self.versions
+                .extend([DescribeBalanceRequest::KEY, AlterBalanceRequest::KEY].map(|key| (key, (0, 0))));
+        }
         Ok(())
     }
 

@@ -1,6 +1,7 @@
 //! A small blocking Kafka client, for the subcommands: it finds leaders, coordinators and the controller, and
 //! tries again what a moment's wait may cure. Threads rather than async, because a command has one thing to do.
 
+mod balance;
 pub mod codec;
 pub mod connection;
 mod diagnosis;

@@ -5,7 +5,7 @@ use kafka_protocol::messages::{
 };
 use serde_json::json;
 
-use super::UnregisterArgs;
+use super::NodeArgs;
 use crate::cli::ConnectArgs;
 use crate::cli::client::error::Result;
 use crate::cli::client::{Client, caps, check};
@@ -25,7 +25,7 @@ pub fn brokers(client: &mut Client) -> Result<DescribeClusterResponse> {
 }
 
 /// `cluster unregister`.
-pub fn unregister(connect: &ConnectArgs, args: &UnregisterArgs) -> std::result::Result<(), Failure> {
+pub fn unregister(connect: &ConnectArgs, args: &NodeArgs) -> std::result::Result<(), Failure> {
     let mut client = connect.client()?;
     let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(args.node));
     client.retry(|client| {

@@ -1,7 +1,11 @@
-//! `ringlog cluster`: members, quorum, features, log levels.
+//! `ringlog cluster`: members, quorum, balancing, settings, features and log levels.
 
+mod balance;
 mod brokers;
+mod config;
+mod elect;
 mod features;
+mod list_moves;
 mod log;
 mod moves;
 mod status;
@@ -26,13 +30,29 @@ pub struct ClusterArgs {
 enum ClusterCommand {
     /// Show the brokers, the metadata quorum, and offline, under-replicated or moving partitions
     Status,
+    /// Even out replicas, leaders, bytes and traffic, and wait until that is done
+    Rebalance(balance::RebalanceArgs),
+    /// Move all replicas off a broker, and remove it from the cluster once it is stopped
+    Decommission(balance::DecommissionArgs),
+    /// End a broker's decommission or maintenance
+    Recommission(NodeArgs),
+    /// Move all leaderships off a broker, so that it can be stopped for any length of time
+    Maintenance(balance::MaintenanceArgs),
+    /// Show, await or cancel partition moves
+    Moves(list_moves::MovesArgs),
+    /// Assign one partition's replicas by hand
+    Move(balance::MoveArgs),
+    /// Elect the preferred leaders, or unclean ones
+    Elect(elect::ElectArgs),
+    /// Show or change the settings of running brokers
+    Config(config::ConfigArgs),
     /// Promote a broker to a voter of the metadata quorum
     AddVoter(VoterArgs),
     /// Demote a voter to a learner, which still serves clients
     #[command(mut_arg("listeners", |arg| arg.hide(true)))]
     RemoveVoter(VoterArgs),
     /// Remove a stopped, decommissioned broker from the cluster metadata
-    Unregister(UnregisterArgs),
+    Unregister(NodeArgs),
     /// Show or change the log levels of running brokers
     Log(LogArgs),
     /// Show or change the cluster's feature levels
@@ -53,9 +73,9 @@ struct VoterArgs {
     listeners: Vec<(String, String)>,
 }
 
-/// Options of `ringlog cluster unregister`.
+/// Options of `ringlog cluster unregister` and `recommission`.
 #[derive(Args, Debug)]
-struct UnregisterArgs {
+struct NodeArgs {
     /// Node id of the broker
     #[arg(value_name = "NODE", value_parser = clap::value_parser!(i32).range(0..))]
     node: i32,
@@ -101,6 +121,14 @@ pub fn run(args: ClusterArgs) -> Result<(), Failure> {
     let connect = &args.connect;
     match args.command {
         ClusterCommand::Status => status::status(connect),
+        ClusterCommand::Rebalance(args) => balance::rebalance(connect, &args),
+        ClusterCommand::Decommission(args) => balance::decommission(connect, &args),
+        ClusterCommand::Recommission(args) => balance::recommission(connect, args.node),
+        ClusterCommand::Maintenance(args) => balance::maintenance(connect, &args),
+        ClusterCommand::Moves(args) => list_moves::moves(connect, &args),
+        ClusterCommand::Move(args) => balance::move_partition(connect, &args),
+        ClusterCommand::Elect(args) => elect::elect(connect, &args),
+        ClusterCommand::Config(args) => config::config(connect, &args),
         ClusterCommand::AddVoter(args) => voters::add(connect, &args),
         ClusterCommand::RemoveVoter(args) => voters::remove(connect, &args),
         ClusterCommand::Unregister(args) => brokers::unregister(connect, &args),

@@ -16,7 +16,9 @@ use crate::cli::ConnectArgs;
 use crate::cli::client::{Client, PartitionInfo, TopicInfo, TopicPartition, bracketed, shown_id};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Table, counted, print_escaped, print_json, print_line};
+use crate::machine::balance::BrokerMode;
 use crate::machine::controller::{BrokerLoad, FIGURES_TAG, LinkFigures, LogFigures, MemberFigures};
+use crate::machine::error::ErrorCode;
 
 /// Most partitions of a kind that are named to people.
 const NAMED_MAX: usize = 20;
@@ -29,6 +31,8 @@ struct Member {
     role: &'static str,
     /// `serving`, `fenced`, or `unregistered` for a member of the quorum that is no broker.
     state: &'static str,
+    /// `None` if the cluster has no balancer.
+    mode: Option<BrokerMode>,
     directory_id: Option<String>,
     log_end_offset: Option<i64>,
     /// Entries that it lacks of what the leader has.
@@ -180,7 +184,10 @@ fn table(members: &[Member]) -> Table {
         table.row(vec![
             member.node.to_string(),
             member.role.to_owned(),
-            member.state.to_owned(),
+            match member.mode.filter(|mode| *mode != BrokerMode::Active) {
+                Some(mode) => format!("{},{}", member.state, mode.name()),
+                None => member.state.to_owned(),
+            },
             member.lag.map_or("-".to_owned(), |lag| lag.to_string()),
             shown(member.endpoint.as_deref()),
             shown(member.rack.as_deref()),
@@ -204,7 +211,16 @@ pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
     let partitions: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
     let without = named(&topics, |_, partition| partition.leader < 0);
     let under = named(&topics, |at, partition| partition.is_under_replicated(moves::adding(&moving, at)));
-    let members = members(&quorum, &brokers);
+    let mut members = members(&quorum, &brokers);
+    let (modes, warnings) = match client.balance_status() {
+        Ok(status) => (status.brokers, status.warnings),
+        // Kafka, and Ringlog before metadata level 5.
+        Err(error) if error.code() == Some(ErrorCode::UNSUPPORTED_VERSION) => Default::default(),
+        Err(error) => (Vec::new(), vec![format!("the redundancy is unknown: {error}")]),
+    };
+    for member in &mut members {
+        member.mode = modes.iter().find(|broker| broker.node == member.node).map(|broker| broker.mode);
+    }
     let log: LogFigures = figures(&quorum.unknown_tagged_fields);
     if connect.json {
         return print_json(&json!({
@@ -219,6 +235,7 @@ pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
             "partitions_without_leader": without,
             "under_replicated_partitions": under,
             "moving_partitions": moves::documents(&moving),
+            "warnings": warnings,
         }));
     }
     print_escaped(&format!(
@@ -242,7 +259,8 @@ pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
     ))?;
     print_names("without leader", &without)?;
     print_names("under-replicated", &under)?;
-    print_names("moving", &moves::lines(&moving))
+    print_names("moving", &moves::lines(&moving))?;
+    warnings.iter().try_for_each(|warning| print_escaped(&format!("warning: {warning}")))
 }
 
 /// The first of the partitions of which this is said, if there are any.

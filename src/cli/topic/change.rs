@@ -19,8 +19,10 @@ use crate::cli::client::error::{ClientError, Result};
 use crate::cli::client::offsets::Offsets;
 use crate::cli::client::{Client, TopicPartition, caps, check, shown_id, topic_name};
 use crate::cli::failure::Failure;
+use crate::cli::move_progress::wait;
 use crate::cli::output::{Table, counted, print_escaped, print_json, warn};
 use crate::cli::partition;
+use crate::machine::balance::Change;
 use crate::machine::error::ErrorCode;
 
 /// Resource type of topics in the config APIs.
@@ -186,8 +188,11 @@ fn delete_one(client: &mut Client, topic: &str) -> Result<()> {
 
 /// `topic alter`.
 pub fn alter(connect: &ConnectArgs, args: &AlterArgs) -> std::result::Result<(), Failure> {
-    if args.partitions.is_none() && args.configs.is_empty() && args.delete_configs.is_empty() {
-        return Err(Failure::usage("nothing to change; give --partitions, --config or --delete-config"));
+    let has_numbers = args.partitions.is_some() || args.replication_factor.is_some();
+    if !has_numbers && args.configs.is_empty() && args.delete_configs.is_empty() {
+        return Err(Failure::usage(
+            "nothing to change; give --partitions, --replication-factor, --config or --delete-config",
+        ));
     }
     let mut client = connect.client()?;
     let outcomes = args.topics.iter().map(|topic| {
@@ -195,10 +200,38 @@ pub fn alter(connect: &ConnectArgs, args: &AlterArgs) -> std::result::Result<(),
         let changed = retry_change(&mut client, refused, |client| alter_one(client, topic, args));
         let changed =
             changed.and_then(|changed| changed.map_or_else(|| has_partitions(&mut client, topic, args), Ok));
+        // After the settings, which may lower min.insync.replicas for it.
+        let changed = changed.and_then(|()| {
+            let Some(factor) = args.replication_factor else { return Ok(()) };
+            let change = Change::SetReplicationFactor { topic: topic.clone(), factor: factor as usize };
+            client.change_balance(change, &format!("topic `{topic}`"))
+        });
         Outcome::of(topic, changed.map(|()| Value::Null), None)
     });
-    let outcomes = outcomes.collect();
+    let outcomes: Vec<Outcome> = outcomes.collect();
+    if let Some(factor) = args.replication_factor.filter(|_| !args.no_wait) {
+        let started = outcomes.iter().filter(|outcome| outcome.error.is_none());
+        await_factor(
+            &mut client,
+            &started.map(|outcome| &outcome.topic).collect::<Vec<_>>(),
+            factor as usize,
+        )?;
+    }
     report(connect, "changed", outcomes)
+}
+
+/// Waits until the topics have this replication factor.
+fn await_factor(client: &mut Client, topics: &[&String], factor: usize) -> std::result::Result<(), Failure> {
+    wait(client, |status| Ok(!topics.iter().any(|topic| status.changing_factor.contains(topic))))?;
+    for topic in topics {
+        let replicas = client.retry(|client| client.replicas_at_controller(topic))?;
+        if replicas.values().any(|replicas| replicas.len() != factor) {
+            return Err(Failure::failed(format!(
+                "the change of the replication factor of `{topic}` was cancelled"
+            )));
+        }
+    }
+    Ok(())
 }
 
 fn alter_one(client: &mut Client, topic: &str, args: &AlterArgs) -> Result<()> {

@@ -30,7 +30,7 @@ enum TopicCommand {
     Describe(DescribeArgs),
     /// Delete topics and all their data
     Delete(DeleteArgs),
-    /// Add partitions or change settings
+    /// Add partitions, or change settings or the replication factor
     Alter(AlterArgs),
     /// Delete the oldest records of partitions
     Trim(TrimArgs),
@@ -45,7 +45,7 @@ struct CreateArgs {
     /// Number of partitions [default: the broker's num.partitions]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
     partitions: Option<i32>,
-    /// Number of replicas per partition [default: the broker's default.replication.factor]
+    /// Number of replicas per partition [default: default.replication.factor, or 3 on three or more brokers]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
     /// Topic setting, such as retention.ms=86400000; repeatable
@@ -104,6 +104,12 @@ struct AlterArgs {
     /// Topic setting to reset to its default; repeatable
     #[arg(long = "delete-config", value_name = "NAME")]
     delete_configs: Vec<String>,
+    /// New number of replicas per partition; the command waits until they are in sync
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+    /// Return once the change of the replication factor has started
+    #[arg(long, requires = "replication_factor")]
+    no_wait: bool,
 }
 
 /// Options of `ringlog topic trim`.

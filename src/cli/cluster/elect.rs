@@ -1,0 +1,80 @@
+//! `cluster elect`: preferred and unclean leader elections.
+
+use crate::cli::ConnectArgs;
+use crate::cli::client::{caps, check, topic_name};
+use crate::cli::failure::Failure;
+use crate::cli::output::{counted, print_json, print_line};
+use crate::cli::topic::partitions_of;
+use crate::machine::error::ErrorCode;
+use clap::Args;
+use kafka_protocol::messages::ElectLeadersRequest;
+use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
+use serde_json::json;
+
+#[derive(Args, Debug)]
+pub(super) struct ElectArgs {
+    /// Elect only for this topic [default: all]
+    #[arg(long, value_name = "TOPIC")]
+    topic: Option<String>,
+    /// Elect only for this partition
+    #[arg(long, value_name = "N", requires = "topic", value_parser = clap::value_parser!(i32).range(0..))]
+    partition: Option<i32>,
+    /// Give partitions without a leader any replica that is in service, even one that lacks acknowledged records
+    #[arg(long)]
+    unclean: bool,
+    /// Confirm that --unclean may lose acknowledged records
+    #[arg(long, requires = "unclean")]
+    accept_data_loss: bool,
+}
+
+pub(super) fn elect(connect: &ConnectArgs, args: &ElectArgs) -> Result<(), Failure> {
+    if args.unclean && !args.accept_data_loss {
+        return Err(Failure::failed(
+            "an unclean election can lose acknowledged records; start a broker that was in sync, or add --accept-data-loss",
+        ));
+    }
+    let mut client = connect.client()?;
+    let mut request = ElectLeadersRequest::default()
+        .with_election_type(i8::from(args.unclean))
+        .with_topic_partitions(None)
+        .with_timeout_ms(client.timeout_i32());
+    if let Some(topic) = &args.topic {
+        let indexes =
+            partitions_of(&mut client, topic, args.partition.as_slice())?.into_iter().map(|at| at.partition);
+        let only =
+            TopicPartitions::default().with_topic(topic_name(topic)).with_partitions(indexes.collect());
+        request.topic_partitions = Some(vec![only]);
+    }
+    let response = client.retry(|client| {
+        let response = client.call_controller(&request, caps::ANY)?;
+        check(response.error_code, || "electing leaders".to_owned(), None).map(|()| response)
+    })?;
+    let (mut elected, mut failed) = (Vec::new(), Vec::new());
+    for topic in &response.replica_election_results {
+        for result in &topic.partition_result {
+            let name = format!("{}-{}", topic.topic.as_str(), result.partition_id);
+            match ErrorCode(result.error_code) {
+                ErrorCode::NONE => elected.push(name),
+                ErrorCode::ELECTION_NOT_NEEDED => {}
+                code => failed.push((name, code.name())),
+            }
+        }
+    }
+    if connect.json {
+        let failed: Vec<_> =
+            failed.iter().map(|(name, error)| json!({ "partition": name, "error": error })).collect();
+        print_json(&json!({ "elected": elected, "failed": failed }))?;
+    } else {
+        print_line(&format!("elected {}", counted(elected.len(), "leader")))?;
+    }
+    let Some((first, error)) = failed.first() else { return Ok(()) };
+    let fix = if args.unclean {
+        "start a broker that holds it"
+    } else {
+        "its first replica must be active and in sync"
+    };
+    Err(Failure::failed(format!(
+        "no election for {}, such as {first}: {error}; {fix}",
+        counted(failed.len(), "partition")
+    )))
+}
