@@ -148,6 +148,7 @@ impl Broker {
             node: Arc::clone(&node),
             is_serving: Arc::clone(&is_serving),
             metrics,
+            catch_up: Mutex::default(),
         });
         let http = http_listener.map(|listener| http::serve(listener, source)).transpose();
         let http = http.map_err(|e| format!("cannot start the HTTP server: {e}"))?;

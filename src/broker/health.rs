@@ -1,17 +1,23 @@
-//! What HTTP clients are told: metrics, and whether the broker lives and can serve.
+//! What HTTP clients are told: metrics, and whether the broker lives, can serve and has caught up.
 
 use crate::api::table::slot_name;
 use crate::clock::monotonic_ms;
+use crate::machine::metadata::{Image, Partition};
 use crate::node::Node;
+use crate::shard::Message;
 use crate::telemetry::http::Source;
 use crate::telemetry::metrics::Metrics;
+use crate::telemetry::probe::Probe;
 use crate::telemetry::report::Report;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// How long a shard may be seen without a turn before the process counts as dead, ms. A turn takes a quarter of a second
 /// at most where nothing is wrong.
 const STUCK_MS: u64 = 10_000;
+/// How long `/health/synced` waits for a shard's image, ms. Orchestrators wait a second for the response.
+const IMAGE_WAIT_MS: u64 = 500;
+const NOT_SERVING: &str = "the broker is not in service yet";
 
 /// See the module's documentation.
 pub(super) struct Health {
@@ -19,6 +25,15 @@ pub(super) struct Health {
     /// Whether clients are accepted.
     pub is_serving: Arc<AtomicBool>,
     pub metrics: Metrics,
+    pub catch_up: Mutex<CatchUp>,
+}
+
+/// The state behind `/health/synced`.
+#[derive(Default)]
+pub(super) struct CatchUp {
+    image: Probe<Arc<Image>>,
+    /// Never reset. Otherwise one broker's fault, which shrinks ISRs everywhere, could make all brokers unready.
+    is_done: bool,
 }
 
 impl Source for Health {
@@ -40,7 +55,7 @@ impl Source for Health {
 
     fn ready(&self) -> Result<(), String> {
         if !self.is_serving.load(Ordering::Acquire) {
-            return Err("the broker is not in service yet".to_owned());
+            return Err(NOT_SERVING.to_owned());
         }
         let full = self.node.stores_full.iter().map(|full| full.load(Ordering::Relaxed));
         ready(self.node.is_disk_low(), full)?;
@@ -52,6 +67,48 @@ impl Source for Health {
 
     fn live(&self) -> Result<(), String> {
         live(self.node.pulses[..self.node.shards].iter().map(|pulse| pulse.still_ms()))
+    }
+
+    fn synced(&self) -> Result<(), String> {
+        let deadline_ms = monotonic_ms() + IMAGE_WAIT_MS;
+        let mut state = self.catch_up.lock().unwrap_or_else(PoisonError::into_inner);
+        if state.is_done {
+            return Ok(());
+        }
+        if self.is_serving.load(Ordering::Acquire) {
+            state.image.start(|reply| {
+                self.node.mailboxes[0]
+                    .send(Message::Run(Box::new(move |shard| drop(reply.send(shard.image())))));
+            });
+            state.image.wait(deadline_ms);
+        }
+        let node = self.node.node_id;
+        let image = state.image.latest().filter(|image| image.is_unfenced(node)).ok_or(NOT_SERVING)?;
+        synced(
+            node,
+            image.partitions().map(|(topic, index, partition)| (&*topic.name, index, &**partition)),
+        )?;
+        // This also releases the image.
+        *state = CatchUp { is_done: true, image: Probe::default() };
+        Ok(())
+    }
+}
+
+/// Whether all replicas of a broker are in the ISR. A partition without a leader has no ISR to join, and a replica that a
+/// move is adding may copy for hours although no producer depends on it.
+fn synced<'a>(
+    node: i32,
+    partitions: impl Iterator<Item = (&'a str, i32, &'a Partition)>,
+) -> Result<(), String> {
+    let mut behind = partitions.filter(|(_, _, partition)| {
+        let is_expected = partition.replicas.contains(&node) && !partition.adding.contains(&node);
+        is_expected && partition.leader.is_some() && !partition.isr.contains(&node)
+    });
+    match behind.next() {
+        Some((topic, index, _)) => {
+            Err(format!("replicas out of sync: {}, such as {topic}-{index}", 1 + behind.count()))
+        }
+        None => Ok(()),
     }
 }
 
@@ -85,6 +142,33 @@ mod tests {
         assert!(ready(true, [false].into_iter()).unwrap_err().contains("the disk is full"));
         let why = ready(false, [false, true].into_iter()).unwrap_err();
         assert!(why.starts_with("shard 1 is out of disk space"), "{why}");
+    }
+
+    #[test]
+    fn only_assigned_replicas_with_a_leader_must_be_in_sync() {
+        let behind = Partition {
+            replicas: vec![1, 2],
+            isr: vec![1],
+            elr: Vec::new(),
+            adding: Vec::new(),
+            removing: Vec::new(),
+            last_known_leader: None,
+            leader: Some(1),
+            leader_epoch: 0,
+            partition_epoch: 0,
+        };
+        let partitions = [
+            Partition { isr: vec![1, 2], ..behind.clone() },
+            Partition { leader: None, isr: Vec::new(), ..behind.clone() },
+            Partition { adding: vec![2], ..behind.clone() },
+            Partition { replicas: vec![1, 3], ..behind.clone() },
+            Partition { removing: vec![2], ..behind.clone() },
+            behind,
+        ];
+        let first =
+            |count: usize| synced(2, (0..).zip(&partitions[..count]).map(|(index, p)| ("t", index, p)));
+        assert_eq!(first(4), Ok(()));
+        assert_eq!(first(6).unwrap_err(), "replicas out of sync: 2, such as t-4");
     }
 
     #[test]

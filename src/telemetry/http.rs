@@ -1,4 +1,4 @@
-//! The HTTP server for `/metrics`, `/latency`, `/health/live` and `/health/ready`.
+//! The HTTP server for `/metrics`, `/latency`, `/health/live`, `/health/ready` and `/health/synced`.
 //!
 //! It runs on a few plain threads of its own and answers from a [`Source`], so that a slow scraper never meets a
 //! shard, and a shard that hangs is still seen from outside. hyper speaks HTTP; it is driven over a blocking
@@ -54,6 +54,14 @@ pub trait Source: Send + Sync {
     /// # Errors
     /// What is wrong, in one line.
     fn live(&self) -> Result<(), String>;
+    /// Whether the broker has caught up since it started, so that a rolling restart can go on.
+    ///
+    /// # Errors
+    /// What is missing, in one line.
+    #[doc(hidden)]
+    fn synced(&self) -> Result<(), String> {
+        self.ready()
+    }
 }
 
 /// A running server; [`HttpServer::stop`] ends it.
@@ -176,10 +184,10 @@ fn answer<B>(request: &Request<B>, source: &dyn Source) -> Response<Full<Bytes>>
         Err(why) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
     };
     let path = request.uri().path();
-    if !matches!(path, "/metrics" | "/latency" | "/health/live" | "/health/ready") {
+    if !matches!(path, "/metrics" | "/latency" | "/health/live" | "/health/ready" | "/health/synced") {
         return text(
             StatusCode::NOT_FOUND,
-            "not found: try /metrics, /latency, /health/live, /health/ready\n".to_owned(),
+            "not found: try /metrics, /latency, /health/live, /health/ready, /health/synced\n".to_owned(),
         );
     }
     if !matches!(*request.method(), Method::GET | Method::HEAD) {
@@ -191,6 +199,7 @@ fn answer<B>(request: &Request<B>, source: &dyn Source) -> Response<Full<Bytes>>
     match path {
         "/health/live" => health(source.live()),
         "/health/ready" => health(source.ready()),
+        "/health/synced" => health(source.synced()),
         "/latency" => {
             let mut response = text(StatusCode::OK, source.latency());
             response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));

@@ -1,11 +1,12 @@
 //! What the broker says of itself and of its disk.
 
+use crate::replication::{append, fill, replicated, state, whole};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{DescribeLogDirsRequest, FindCoordinatorRequest, MetadataRequest};
 use kafka_protocol::protocol::StrBytes;
 use ringlog_tests::broker::{Start, eventually, folder, get};
-use ringlog_tests::cluster::free_address;
-use ringlog_tests::requests::{record, topic};
+use ringlog_tests::cluster::{Cluster, free_address};
+use ringlog_tests::requests::{Resource, record, topic};
 use ringlog_tests::rng::Rng;
 use std::net::TcpStream;
 use std::process::Stdio;
@@ -75,7 +76,43 @@ fn a_voter_that_waits_for_the_others_lives_and_is_not_ready() {
     let mut process = start.command().stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     eventually("it takes HTTP connections", || TcpStream::connect(&http).is_ok());
     assert_eq!(get(&http, "/health/live"), (200, "ok\n".to_owned()));
-    assert_eq!(get(&http, "/health/ready"), (503, "the broker is not in service yet\n".to_owned()));
+    for route in ["/health/ready", "/health/synced"] {
+        assert_eq!(get(&http, route), (503, "the broker is not in service yet\n".to_owned()));
+    }
     process.kill().unwrap();
     process.wait().unwrap();
+}
+
+#[test]
+fn a_broker_is_synced_once_it_has_caught_up_and_stays_so() {
+    let mut cluster = Cluster::start_sharded(&[1, 1, 1]);
+    replicated(&mut cluster.client(1), "t", 1);
+    let leader = whole(&cluster, "t");
+    let late = leader % 3 + 1;
+    let throttle = |cluster: &Cluster, rate| {
+        let setting = [("follower.replication.throttled.rate", rate)];
+        assert_eq!(cluster.client(leader).alter(Resource::Broker, &late.to_string(), &setting), 0);
+    };
+    let listed = [("follower.replication.throttled.replicas", Some("*"))];
+    assert_eq!(cluster.client(leader).alter(Resource::Topic, "t", &listed), 0);
+    throttle(&cluster, Some("1"));
+    cluster.take(late).stop();
+    fill(&mut cluster.client(leader), 12, |_| vec![0; 256 << 10]);
+    cluster.start_again(&[late]);
+    let synced = |cluster: &Cluster| cluster.broker(late).get("/health/synced");
+    eventually("it names the replica", || synced(&cluster).1 == "replicas out of sync: 1, such as t-0\n");
+    assert_eq!((synced(&cluster).0, cluster.broker(late).get("/health/ready").0), (503, 200));
+    throttle(&cluster, None);
+    eventually("it has caught up", || synced(&cluster).0 == 200);
+    whole(&cluster, "t");
+
+    throttle(&cluster, Some("1"));
+    cluster.broker(late).signal("STOP");
+    eventually("it leaves the ISR", || !state(&cluster, leader, "t").1.contains(&late));
+    for _ in 0..12 {
+        append(&mut cluster.client(leader), "t", &vec![0; 256 << 10]);
+    }
+    cluster.broker(late).signal("CONT");
+    eventually("it knows that it is out of sync", || !state(&cluster, late, "t").1.contains(&late));
+    assert_eq!(synced(&cluster).0, 200);
 }

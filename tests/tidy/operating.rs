@@ -70,7 +70,7 @@ fn start_takes_what_it_is_given() {
     report("what `ringlog start` does not take", &commands.iter().filter_map(why).collect::<Vec<_>>());
 }
 
-/// Brokers whose disks are full are not ready, and serve consumers all the same.
+/// Brokers that are catching up are not ready, but already serve clients.
 #[test]
 fn clients_find_pods_that_are_not_ready() {
     let text = std::fs::read_to_string(files::root().join(KUBERNETES)).expect("the manifest is there");

@@ -3,6 +3,12 @@
 #   docker compose -f tools/compose/compose.yaml up --build --detach
 #   ringlog cluster status --bootstrap localhost:19091,localhost:19092,localhost:19093
 #
+# A rolling restart or upgrade. Each step returns once that broker has caught up:
+#
+#   for n in 1 2 3; do
+#     docker compose -f tools/compose/compose.yaml up --build --force-recreate --wait ringlog-$n || break
+#   done
+#
 # Each broker has its own client port on localhost. The peer port 7000 is not published, because it is neither encrypted
 # nor authenticated. For three hosts, run one of these services on each and use the hosts' addresses.
 name: ringlog
@@ -27,14 +33,16 @@ x-broker: &broker
     memlock: -1
     nofile: 1048576
   healthcheck:
-    # The image has no HTTP client, so bash sends the request.
+    # Healthy once the broker has caught up after its start. The image has no HTTP client, so bash sends the request.
     test:
       - CMD
       - bash
       - -c
-      - exec 3<> /dev/tcp/127.0.0.1/9640 && printf 'GET /health/ready HTTP/1.0\r\n\r\n' >&3 && grep -q ' 200 ' <&3
-    interval: 10s
+      - exec 3<> /dev/tcp/127.0.0.1/9640 && printf 'GET /health/synced HTTP/1.0\r\n\r\n' >&3 && grep -q ' 200 ' <&3
+    interval: 5s
     timeout: 5s
+    # Failures in this period do not count: `up --wait` goes on waiting.
+    start_period: 1h
 
 services:
   ringlog-1:

@@ -15,7 +15,7 @@ metadata:
     app.kubernetes.io/name: ringlog
 spec:
   # Headless: one DNS name per pod, and one for all. Pods that are not ready are included, because brokers must find each
-  # other before any is ready, and a broker with a full disk is not ready but still serves consumers.
+  # other before any is ready, and a broker that is catching up is not ready but already serves clients.
   clusterIP: None
   publishNotReadyAddresses: true
   selector: *labels
@@ -50,9 +50,9 @@ spec:
   replicas: 3
   # The cluster forms only when all voters are running, so no pod may wait for another to be ready.
   podManagementPolicy: Parallel
-  # A ready pod can still be out of sync. Replace pods by hand with the rolling restart in docs/runbooks.md.
+  # A pod is ready once its replicas are in sync, so Kubernetes can replace the pods one after the other.
   updateStrategy:
-    type: OnDelete
+    type: RollingUpdate
   selector:
     matchLabels: *labels
   template:
@@ -106,7 +106,8 @@ spec:
             # List all voters, including those promoted later. A pod that is the only listed voter, has an empty volume
             # and reaches no other broker forms a new cluster.
             - --voters=0@ringlog-0.ringlog-peers:7000,1@ringlog-1.ringlog-peers:7000,2@ringlog-2.ringlog-peers:7000
-            # Pods added later join as learners, until `ringlog cluster add-voter` promotes them.
+            # Pods added later join as learners and get their share of the replicas. Before scaling down, run
+            # `ringlog cluster decommission` for the pods with the highest ordinals.
             - --join=ringlog-peers:7000
           ports:
             - name: kafka
@@ -122,7 +123,7 @@ spec:
             timeoutSeconds: 5
           readinessProbe:
             httpGet:
-              path: /health/ready
+              path: /health/synced
               port: http
             periodSeconds: 5
             timeoutSeconds: 5
