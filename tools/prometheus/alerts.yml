@@ -80,6 +80,27 @@ groups:
           summary: Followers in {{ $labels.job }} keep dropping out of the ISR.
           runbook: docs/runbooks.md#packets-are-lost
 
+  # Only the active controller exports values other than 0.
+  - name: ringlog-balancing
+    rules:
+      - alert: RinglogRepairSuspended
+        expr: max by (job) (ringlog_balance_repair_suspended) == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: So many brokers of {{ $labels.job }} are down that their replicas are not copied elsewhere.
+          runbook: docs/runbooks.md#repair-is-blocked-or-suspended
+
+      - alert: RinglogRepairBlocked
+        expr: max by (job) (ringlog_balance_blocked_partitions) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Partitions in {{ $labels.job }} that must move but cannot: {{ $value }}."
+          runbook: docs/runbooks.md#repair-is-blocked-or-suspended
+
   - name: ringlog-host
     rules:
       - alert: RinglogDiskFilling

@@ -12,6 +12,7 @@ tests:
       - {series: 'ringlog_raft_state{job="ringlog", instance="b", state="leader"}', values: 0x4 1x35}
       - {series: 'ringlog_partitions_under_replicated{job="ringlog", instance="b", shard="0"}', values: 0x5 90x5 0x30}
       - {series: 'ringlog_isr_shrinks_total{job="ringlog", instance="b", shard="0"}', values: 0x5 90x35}
+      - {series: 'ringlog_balance_blocked_partitions{job="ringlog", instance="b"}', values: 0x5 3x5 0x30}
       - {series: 'ringlog_consumer_lag_records{job="ringlog", instance="b", group="g", topic="t"}', values: 50000x10 0x30}
       - {series: 'ringlog_disk_bytes{job="ringlog", instance="a"}', values: 1000x40}
       - {series: 'ringlog_disk_free_bytes{job="ringlog", instance="a"}', values: 300x40}
@@ -47,6 +48,8 @@ tests:
       - {series: 'ringlog_partitions_under_min_isr{job="ringlog", instance="a", shard="0"}', values: 1x30}
       - {series: 'ringlog_partitions_under_replicated{job="ringlog", instance="a", shard="0"}', values: 1x30}
       - {series: 'ringlog_isr_shrinks_total{job="ringlog", instance="a", shard="0"}', values: 0+1x30}
+      - {series: 'ringlog_balance_repair_suspended{job="ringlog", instance="a"}', values: 1x30}
+      - {series: 'ringlog_balance_blocked_partitions{job="ringlog", instance="a"}', values: 4x30}
       # One disk is nearly full, and the other one will be within four hours.
       - {series: 'ringlog_disk_bytes{job="ringlog", instance="a"}', values: 1000x30}
       - {series: 'ringlog_disk_free_bytes{job="ringlog", instance="a"}', values: 100x30}
@@ -75,6 +78,8 @@ tests:
           - {labels: '{alertname="RinglogUnderMinIsrPartitions"}', value: 1}
           - {labels: '{alertname="RinglogUnderReplicatedPartitions"}', value: 1}
           - {labels: '{alertname="RinglogIsrChurn"}', value: 1}
+          - {labels: '{alertname="RinglogRepairSuspended"}', value: 1}
+          - {labels: '{alertname="RinglogRepairBlocked"}', value: 1}
           - {labels: '{alertname="RinglogDiskFilling"}', value: 2}
           - {labels: '{alertname="RinglogDiskFull"}', value: 1}
           - {labels: '{alertname="RinglogDiskStalled"}', value: 1}
