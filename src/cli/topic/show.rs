@@ -65,17 +65,17 @@ pub fn describe(connect: &ConnectArgs, args: &DescribeArgs) -> std::result::Resu
             let partitions: Vec<TopicPartition> = led.map(|p| TopicPartition::new(name, p.index)).collect();
             Ok((topic, (client.earliest(&partitions)?, client.latest(&partitions)?)))
         })?;
-        let lags = lags_of(&mut client, &topic)?;
+        let (lags, sizes) = lags_and_sizes(&mut client, &topic)?;
         let mut configs = client.retry(|client| configs_of(client, name))?;
         configs.retain(|config| args.all_configs || config.config_source == SOURCE_TOPIC);
         configs.sort_by(|a, b| a.name.cmp(&b.name));
         if connect.json {
-            documents.push(document(&topic, &bounds, &lags, &configs));
+            documents.push(document(&topic, &bounds, (&lags, &sizes), &configs));
         } else {
             if index > 0 {
                 print_line("")?;
             }
-            print_topic(&topic, &bounds, &lags, &configs)?;
+            print_topic(&topic, &bounds, (&lags, &sizes), &configs)?;
         }
     }
     if connect.json { print_json(&json!({ "topics": documents })) } else { Ok(()) }
@@ -84,19 +84,24 @@ pub fn describe(connect: &ConnectArgs, args: &DescribeArgs) -> std::result::Resu
 /// Acknowledged records that replicas lack, by partition and broker.
 type Lags = BTreeMap<(i32, i32), i64>;
 
-/// What the followers of a topic lack, as those say that answer.
-fn lags_of(client: &mut Client, topic: &TopicInfo) -> Result<Lags> {
+/// The bytes of replicas, by partition and broker.
+type Sizes = BTreeMap<(i32, i32), i64>;
+
+/// The lags and sizes of a topic's replicas, on the brokers that respond.
+fn lags_and_sizes(client: &mut Client, topic: &TopicInfo) -> Result<(Lags, Sizes)> {
     let all = topic.partitions.iter().map(|partition| partition.index).collect();
     let asked = DescribableLogDirTopic::default().with_topic(topic_name(&topic.name)).with_partitions(all);
     let request = DescribeLogDirsRequest::default().with_topics(Some(vec![asked]));
-    let mut lags = Lags::new();
+    let (mut lags, mut sizes) = (Lags::new(), Sizes::new());
     for node in client.nodes()? {
         let Ok(response) = client.call_node(node, &request, caps::ANY) else { continue };
         let topics = response.results.into_iter().flat_map(|dir| dir.topics);
-        let partitions = topics.flat_map(|topic| topic.partitions);
-        lags.extend(partitions.map(|found| ((found.partition_index, node), found.offset_lag)));
+        for found in topics.flat_map(|topic| topic.partitions) {
+            lags.insert((found.partition_index, node), found.offset_lag);
+            sizes.insert((found.partition_index, node), found.partition_size);
+        }
     }
-    Ok(lags)
+    Ok((lags, sizes))
 }
 
 /// The lag of a replica. It is unknown if the broker did not respond, or is out of sync yet reports no lag: it may not
@@ -145,7 +150,7 @@ fn source_name(source: i8) -> &'static str {
 fn document(
     topic: &TopicInfo,
     bounds: &(Offsets, Offsets),
-    lags: &Lags,
+    (lags, sizes): (&Lags, &Sizes),
     configs: &[DescribeConfigsResourceResult],
 ) -> Value {
     let partitions: Vec<Value> = topic
@@ -155,6 +160,7 @@ fn document(
             let at = TopicPartition::new(&topic.name, p.index);
             let lag = |id: &i32| (id.to_string(), json!(replica_lag(p, lags, *id)));
             let lag: Value = p.replicas.iter().map(lag).collect();
+            let size = |id: &i32| (id.to_string(), json!(sizes.get(&(p.index, *id))));
             json!({
                 "partition": p.index,
                 "leader": p.leader,
@@ -162,6 +168,7 @@ fn document(
                 "replicas": p.replicas,
                 "isr": p.isr,
                 "lag": lag,
+                "size_bytes": p.replicas.iter().map(size).collect::<Value>(),
                 "log_start_offset": bounds.0.get(&at),
                 "end_offset": bounds.1.get(&at),
             })
@@ -186,7 +193,7 @@ fn document(
 fn print_topic(
     topic: &TopicInfo,
     bounds: &(Offsets, Offsets),
-    lags: &Lags,
+    (lags, sizes): (&Lags, &Sizes),
     configs: &[DescribeConfigsResourceResult],
 ) -> std::result::Result<(), Failure> {
     print_escaped(&format!(
@@ -214,6 +221,12 @@ fn print_topic(
         ]);
     }
     table.print()?;
+    // The sizes show which replica an unclean election should choose.
+    for p in topic.partitions.iter().filter(|p| p.leader < 0) {
+        let size = |id: &i32| format!("{id}:{}", shown(sizes.get(&(p.index, *id))));
+        let sizes = p.replicas.iter().map(size).collect::<Vec<_>>().join(",");
+        print_line(&format!("partition {} has no leader; bytes by broker: {sizes}", p.index))?;
+    }
     if configs.is_empty() {
         return Ok(());
     }
@@ -262,7 +275,7 @@ mod tests {
             partitions: vec![partition],
         };
         let lags = Lags::from([((0, 1), 0), ((0, 2), 0), ((0, 3), 9)]);
-        let document = document(&topic, &(Offsets::new(), Offsets::new()), &lags, &[]);
+        let document = document(&topic, &(Offsets::new(), Offsets::new()), (&lags, &Sizes::new()), &[]);
         assert_eq!(document["partitions"][0]["lag"], json!({ "1": 0, "2": null, "3": 9 }));
     }
 }
