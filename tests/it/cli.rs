@@ -388,7 +388,7 @@ fn wrong_usage_is_two_and_nobody_there_is_one_line() {
         (&["topic", "create"], "<TOPIC>"),
         (&["topic", "create", "t", "--config", "x"], "`x` is not NAME=VALUE"),
         (&["topic", "create", "t", "--partitions", "0"], "0 is not in 1"),
-        (&["topic", "alter", "t"], "give --partitions, --config or --delete-config"),
+        (&["topic", "alter", "t"], "give --partitions, --replication-factor, --config or --delete-config"),
         (&["produce", "t", "--acks", "2"], "possible values: all, 1, 0"),
         (&["consume", "t", "--from", "yesterday"], "--from"),
         (&["consume", "t", "--format", "%x"], "unknown token `%x`"),

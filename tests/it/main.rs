@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `acls` | requests about ACLs: there is no authorizer |
 //! | `admin_commands` | `group`, `topic`, `cluster` and `bench` report the truth and escape text from clients |
+//! | `balancing` | the commands that balance, drain and configure a cluster |
 //! | `batches` | large batches, and batches that expand a lot |
 //! | `cli_files` | the subcommands that read a data folder |
 //! | `cli_silence` | who writes and who reads while a broker stands still |
@@ -54,6 +55,7 @@
 
 mod acls;
 mod admin_commands;
+mod balancing;
 mod batches;
 mod cli;
 mod cli_files;

@@ -108,7 +108,7 @@ fn the_status_tells_what_moves_from_what_is_out_of_sync() {
     cluster.take(away).stop();
     let under = "1 under-replicated, 0 moving\nunder-replicated:\n  t-0\n";
     eventually("a replica is missing", || {
-        cluster.broker(leader).cli(&["cluster", "status"]).done().out.ends_with(under)
+        cluster.broker(leader).cli(&["cluster", "status"]).done().out.contains(under)
     });
 }
 

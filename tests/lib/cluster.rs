@@ -31,6 +31,8 @@ struct Node {
     folder: TempDir,
     binary: PathBuf,
     shards: usize,
+    /// `None` for a rack of its own.
+    rack: Option<String>,
     listen: String,
     /// Empty for a broker without a peer port.
     peer: String,
@@ -45,11 +47,20 @@ impl Node {
 
     fn at(folder: TempDir, listen: String, peer: String) -> Node {
         let binary = binary().to_owned();
-        Node { broker: None, folder, binary, shards: SHARDS, listen, peer, finds: Default::default() }
+        Node {
+            broker: None,
+            folder,
+            binary,
+            shards: SHARDS,
+            rack: None,
+            listen,
+            peer,
+            finds: Default::default(),
+        }
     }
 
     fn start(&self, id: i32) -> Start {
-        let (id, rack) = (id.to_string(), rack(id));
+        let (id, rack) = (id.to_string(), self.rack.clone().unwrap_or_else(|| rack(id)));
         let args = ["--node-id", &id, "--listen", &self.listen, "--rack", &rack];
         let start = Start::with_binary(&self.binary, self.folder.path()).shards(self.shards).args(&args);
         if self.peer.is_empty() {
@@ -202,7 +213,16 @@ impl Cluster {
     /// # Panics
     /// When it does not get ready, or there is one of this id.
     pub fn join(&mut self, id: i32) {
+        self.join_in_rack(id, &rack(id));
+    }
+
+    /// The same in a given rack.
+    ///
+    /// # Panics
+    /// As [`join`](Self::join).
+    pub fn join_in_rack(&mut self, id: i32, rack: &str) {
         let mut node = Node::new(&mut Rng::from_env("ports of a broker that joins"), folder());
+        node.rack = Some(rack.to_owned());
         node.finds = ["--join".to_owned(), self.nodes[&1].peer.clone()];
         assert!(self.nodes.insert(id, node).is_none(), "there is a broker {id}");
         self.start_again(&[id]);

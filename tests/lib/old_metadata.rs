@@ -49,12 +49,13 @@ pub fn snapshot_file(batch: &Batch) -> Vec<u8> {
     [b"RLMDSNAP".as_slice(), &crc32fast::hash(&body).to_le_bytes(), &body].concat()
 }
 
-/// A record as it was then, at level 1: starts were not counted, the outcomes of commands not remembered, and partitions
-/// had no shard keys.
+/// A record as it was then, at level 1: starts were not counted, the outcomes of commands not remembered, partitions had
+/// no shard keys, and there was no balancer.
 fn as_then(record: Record) -> Option<Record> {
     match record {
         Record::Outcome { .. } | Record::BrokerEpochs { .. } => None,
         Record::TopicSetting { name, .. } if name == "ringlog.shard.keys" => None,
+        Record::BrokerSetting { name, .. } if name.starts_with("ringlog.balancer.") => None,
         Record::Feature { name, .. } if name == METADATA_LEVEL => Some(Record::Feature { name, level: 1 }),
         Record::Broker(broker) => Some(Record::Broker(Broker { start: 0, ..broker })),
         other => Some(other),
