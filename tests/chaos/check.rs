@@ -45,7 +45,7 @@ pub(crate) struct View {
     short: BTreeSet<Partition>,
 }
 
-fn ask<R: Request>(stream: &mut TcpStream, request: &R, version: i16) -> io::Result<R::Response> {
+pub(crate) fn ask<R: Request>(stream: &mut TcpStream, request: &R, version: i16) -> io::Result<R::Response> {
     stream.write_all(&frame(request, version, 1))?;
     Ok(decode::<R>(read_frame(stream)?, version).1)
 }

@@ -11,20 +11,29 @@ const CLIENTS: [&str; 2] = ["librdkafka", "java"];
 /// See the module's documentation. Those that were not asked for their records are ended with it.
 pub(crate) struct Clients(Vec<(&'static str, Child)>);
 
+/// Runs `tests/clients/steady` with these arguments, after installing the clients.
+fn steady(args: &[&str]) -> Child {
+    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let installed = Command::new(tests.join("setup")).status();
+    assert!(installed.is_ok_and(|status| status.success()), "tests/setup installs the clients");
+    let mut command = Command::new(tests.join("clients/steady"));
+    command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("bash is there")
+}
+
 impl Clients {
     /// Each begins to write to a topic of its own.
     pub(crate) fn begin(addresses: &[String], book: &mut Book) -> Clients {
-        let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let installed = Command::new(tests.join("setup")).status();
-        assert!(installed.is_ok_and(|status| status.success()), "tests/setup installs the clients");
         let mut clients = Clients(Vec::new());
         for name in CLIENTS {
             create(addresses, name, 1, book);
-            let mut command = Command::new(tests.join("clients/steady"));
-            command.args([name, name, &addresses.join(",")]).stdin(Stdio::piped()).stdout(Stdio::piped());
-            clients.0.push((name, command.spawn().expect("bash is there")));
+            clients.0.push((name, steady(&[name, name, &addresses.join(",")])));
         }
         clients
+    }
+
+    /// librdkafka writes a backlog to all partitions of an existing topic, and then goes on slowly.
+    pub(crate) fn with_backlog(addresses: &[String], topic: &str) -> Clients {
+        Clients(vec![("librdkafka", steady(&["backlog", topic, &addresses.join(",")]))])
     }
 
     /// They end, and say what they found.

@@ -48,6 +48,8 @@ pub(crate) struct Lead {
 /// See the module's documentation. Nodes are numbered from 1.
 pub(crate) struct Cluster {
     nodes: Vec<Node>,
+    /// Node 1 founds the cluster alone, and the others join it.
+    is_growing: bool,
     /// Where brokers have wall clocks of their own.
     pub clocks: Option<Clocks>,
     /// Goes after the brokers.
@@ -74,16 +76,27 @@ pub(crate) fn lead(text: &str) -> Option<Lead> {
 impl Cluster {
     /// A cluster of its own that is in service; where `data` names folders, over those.
     pub(crate) fn begin(size: usize, data: &[PathBuf], clocks: Option<Clocks>) -> Cluster {
+        let mut cluster = Cluster::stopped(size, data, clocks);
+        cluster.ids().for_each(|id| cluster.spawn(id));
+        cluster.ids().for_each(|id| cluster.wait_ready(id));
+        cluster
+    }
+
+    /// A node for each data directory, none of them started. Node 1 must start first.
+    pub(crate) fn growing(data: &[PathBuf]) -> Cluster {
+        let mut cluster = Cluster::stopped(data.len(), data, None);
+        cluster.is_growing = true;
+        cluster
+    }
+
+    fn stopped(size: usize, data: &[PathBuf], clocks: Option<Clocks>) -> Cluster {
         let (net, folder) = (Net::new(size), folder());
         let node = |id: usize| Node {
             data: data.get(id - 1).cloned().unwrap_or_else(|| folder.path().join(id.to_string())),
             running: None,
             lines: Lines::default(),
         };
-        let mut cluster = Cluster { nodes: (1..=size).map(node).collect(), clocks, net, _folder: folder };
-        cluster.ids().for_each(|id| cluster.spawn(id));
-        cluster.ids().for_each(|id| cluster.wait_ready(id));
-        cluster
+        Cluster { nodes: (1..=size).map(node).collect(), is_growing: false, clocks, net, _folder: folder }
     }
 
     /// All nodes.
@@ -96,6 +109,11 @@ impl Cluster {
         format!("{}:9092", self.net.address(id))
     }
 
+    /// The HTTP address of a node of a growing cluster.
+    pub(crate) fn http(&self, id: usize) -> String {
+        format!("{}:9640", self.net.address(id))
+    }
+
     /// A node's data folder.
     pub(crate) fn data(&self, id: usize) -> PathBuf {
         self.nodes[id - 1].data.clone()
@@ -103,13 +121,24 @@ impl Cluster {
 
     /// Starts a node's broker and does not wait for it.
     pub(crate) fn spawn(&mut self, id: usize) {
-        let voter = |id: usize| format!("{id}@{}:7000", self.net.address(id));
-        let voters: Vec<String> = self.ids().map(voter).collect();
+        let peer = |id: usize| format!("{}:7000", self.net.address(id));
         let mut command = self.net.command(id, binary());
-        command.args(["start", "--http", "off", "--shards", "1", "--node-id", &id.to_string()]);
+        command.args(["start", "--shards", "1", "--node-id", &id.to_string()]);
         command.args(["--listen", &self.address(id), "--advertise", &self.address(id)]);
-        command.args(["--peer-listen", &format!("{}:7000", self.net.address(id))]);
-        command.args(["--voters", &voters.join(","), "--set", "wal.max.bytes=16777216"]);
+        command.args(["--peer-listen", &peer(id), "--set", "wal.max.bytes=16777216"]);
+        if self.is_growing {
+            command.args(["--http", &self.http(id), "--set", "offsets.topic.num.partitions=3"]);
+            command.args(["--set", "group.initial.rebalance.delay.ms=0"]);
+            // A small partition must take several reads, or no throttle can hold its move.
+            command.args(["--set", "replica.fetch.max.bytes=131072"]);
+            if id != 1 || self.data(id).exists() {
+                let others: Vec<String> = self.ids().filter(|other| *other != id).map(peer).collect();
+                command.args(["--join", &others.join(",")]);
+            }
+        } else {
+            let voters: Vec<String> = self.ids().map(|id| format!("{id}@{}", peer(id))).collect();
+            command.args(["--http", "off", "--voters", &voters.join(",")]);
+        }
         command.args(["--set", "ringlog.memory.bytes=16777216"]);
         command.arg("--data-dir").arg(&self.nodes[id - 1].data);
         if let Some(clocks) = &self.clocks {

@@ -145,7 +145,7 @@ fn failing_a_disk() {
 const PIECES: [u64; 4] = [64, 16, 4, 1];
 
 /// Takes all room on the disk of a folder.
-fn fill(folder: &Path) {
+pub(crate) fn fill(folder: &Path) {
     std::fs::create_dir_all(folder).unwrap();
     for megabytes in PIECES {
         let (name, length) = (folder.join(megabytes.to_string()), megabytes << 20);

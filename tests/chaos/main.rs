@@ -12,6 +12,8 @@
 //! | `rounds` | what a test of a fault does, round by round |
 //! | `faults` | faults of processes, links and clocks, each a test of its own, and all in any order |
 //! | `disks` | faults of disks |
+//! | `elastic` | a cluster that grows and shrinks, with faults during its moves |
+//! | `operator` | the commands and waits that `elastic` uses |
 //! | `net` | the network, and cuts in it |
 //! | `cluster` | the brokers |
 //! | `clock` | their wall clocks, where they are set |
@@ -27,9 +29,11 @@ mod clients;
 mod clock;
 mod cluster;
 mod disks;
+mod elastic;
 mod faults;
 mod measure;
 mod net;
+mod operator;
 mod records;
 mod rounds;
 mod work;

@@ -10,32 +10,51 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 import harness
 
-PAUSE_S = 0.003
 PATIENCE_S = 60
 
 
-def librdkafka(topic, bootstrap):
+def librdkafka(topic, bootstrap, pause_s=0.003, size=0, burst=0):
+    """Writes to the partitions in turn. Each gets its first `burst` records without a pause."""
     over, errors, sent = threading.Event(), [], 0
     threading.Thread(target=lambda: (sys.stdin.read(), over.set()), daemon=True).start()
+    # Brokers are often down, which is not worth a log message or a long backoff.
+    common = {"bootstrap.servers": bootstrap, "reconnect.backoff.max.ms": 500, "log_level": 2}
     # Without a limit on its time a record is lost only by the broker.
-    producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True, "message.timeout.ms": 0,
-                         "socket.timeout.ms": 10_000})
-    while not over.wait(PAUSE_S):
-        producer.produce(topic, b"%d" % sent, partition=0, on_delivery=lambda error, _: error and errors.append(str(error)))
+    producer = Producer({**common, "enable.idempotence": True, "message.timeout.ms": 0, "socket.timeout.ms": 10_000,
+                         "batch.size": 65_536})
+
+    def partitions():
+        return producer.list_topics(topic, PATIENCE_S).topics[topic].partitions
+
+    harness.eventually(partitions, "the topic has partitions")
+    count = len(partitions())
+    while not over.wait(pause_s if sent >= burst * count else 0):
+        producer.produce(topic, (b"%d" % sent).ljust(size), partition=sent % count,
+                         on_delivery=lambda error, _: error and errors.append(str(error)))
         producer.poll(0)
         sent += 1
     harness.same((producer.flush(PATIENCE_S), errors[:3]), (0, []), "records left and errors")
     assert sent, "nothing was written"
 
-    consumer = Consumer({"bootstrap.servers": bootstrap, "group.id": topic, "enable.auto.commit": False})
-    partition, got, end = TopicPartition(topic, 0, 0), [], time.monotonic() + PATIENCE_S
-    harness.same(consumer.get_watermark_offsets(partition, PATIENCE_S), (0, sent), "start and end of the log")
-    consumer.assign([partition])
-    while len(got) < sent and time.monotonic() < end:
-        got += [int(m.value()) for m in consumer.consume(1000, 1) if not m.error()]
-    wrong = next((n for n in range(sent) if got[n:n + 1] != [n]), None)
-    assert wrong is None, f"record {wrong} of {sent} is {got[wrong:wrong + 1]}"
+    consumer = Consumer({**common, "group.id": topic, "enable.auto.commit": False})
+    due = [list(range(index, sent, count)) for index in range(count)]
+    for index in range(count):
+        bounds = consumer.get_watermark_offsets(TopicPartition(topic, index), PATIENCE_S)
+        harness.same(bounds, (0, len(due[index])), f"start and end of partition {index}")
+    consumer.assign([TopicPartition(topic, index, 0) for index in range(count)])
+    got, end = [[] for _ in due], time.monotonic() + PATIENCE_S
+    while sum(map(len, got)) < sent and time.monotonic() < end:
+        for message in consumer.consume(1000, 0.1):
+            if not message.error():
+                got[message.partition()].append(int(message.value()))
+    for index in range(count):
+        wrong = next((at for at, number in enumerate(due[index]) if got[index][at:at + 1] != [number]), None)
+        assert wrong is None, f"record {wrong} of partition {index} is {got[index][wrong:wrong + 1]}"
     print(f"{sent} records, once and in order")
+
+
+def backlog(topic, bootstrap):
+    librdkafka(topic, bootstrap, pause_s=0.02, size=1000, burst=512)
 
 
 def java(topic, bootstrap):
@@ -45,4 +64,4 @@ def java(topic, bootstrap):
 
 
 if __name__ == "__main__":
-    {"librdkafka": librdkafka, "java": java}[sys.argv[1]](*sys.argv[2:])
+    {"librdkafka": librdkafka, "java": java, "backlog": backlog}[sys.argv[1]](*sys.argv[2:])

@@ -14,6 +14,8 @@ pub const DISK_BYTES: u64 = 256 << 20;
 /// A mounted file system, gone with the value.
 pub struct SmallDisk {
     folder: TempDir,
+    /// Whether `folder` is a tmpfs.
+    is_in_memory: bool,
 }
 
 /// A file system that takes nothing, thawed with the value. A process that writes to it cannot even be killed: it is to be
@@ -52,7 +54,14 @@ impl SmallDisk {
     /// # Errors
     /// As [`new`](Self::new).
     pub fn of(bytes: u64) -> Result<SmallDisk, String> {
-        let disk = SmallDisk { folder: folder() };
+        SmallDisk::create(bytes, false)
+    }
+
+    fn create(bytes: u64, is_in_memory: bool) -> Result<SmallDisk, String> {
+        let disk = SmallDisk { folder: folder(), is_in_memory };
+        if is_in_memory {
+            run("mount", &["-t", "tmpfs", "tmpfs", &disk.folder.path().display().to_string()])?;
+        }
         let image = disk.folder.path().join("image");
         std::fs::create_dir(disk.mount_point()).map_err(|e| e.to_string())?;
         let file = std::fs::File::create(&image).map_err(|e| e.to_string())?;
@@ -121,6 +130,9 @@ impl Drop for SmallDisk {
     fn drop(&mut self) {
         // A killed process's ring holds the files for a moment longer than the process is there.
         let _ = run("umount", &["--lazy", &self.mount_point().display().to_string()]);
+        if self.is_in_memory {
+            let _ = run("umount", &["--lazy", &self.folder.path().display().to_string()]);
+        }
     }
 }
 
@@ -137,7 +149,19 @@ pub fn with_small_disk(test: impl FnOnce(&SmallDisk)) {
 /// # Panics
 /// As [`with_small_disk`].
 pub fn with_small_disks(count: usize, test: impl FnOnce(&[SmallDisk])) {
-    match (0..count).map(|_| SmallDisk::new()).collect::<Result<Vec<_>, _>>() {
+    with_disks(count, false, test);
+}
+
+/// The same with disks whose images are in memory, for tests with so many that the host's disk would be the bottleneck.
+///
+/// # Panics
+/// As [`with_small_disk`].
+pub fn with_memory_disks(count: usize, test: impl FnOnce(&[SmallDisk])) {
+    with_disks(count, true, test);
+}
+
+fn with_disks(count: usize, is_in_memory: bool, test: impl FnOnce(&[SmallDisk])) {
+    match (0..count).map(|_| SmallDisk::create(DISK_BYTES, is_in_memory)).collect::<Result<Vec<_>, _>>() {
         Ok(disks) => test(&disks),
         Err(why) if std::env::var_os("RINGLOG_NO_MOUNT").is_some() => {
             println!("NOT RUN: no small file system can be mounted here: {why}");
