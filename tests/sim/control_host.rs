@@ -16,6 +16,8 @@
 //! | `Effect(Complete { token, result })` | passes the result to the shard that proposed the command |
 //! | `Effect(Serving)` | lets clients in |
 //! | `Effect(ShutdownComplete)`, `Effect(Exit(_))` | ends the process with `crash` |
+//! | `Effect(Plan(job))` | runs the job, at once or later, and calls `node().on_planned` |
+//! | `Effect(SampleLoad { .. })` | calls `node().on_load_sampled`, or leaves the balancer without sizes |
 //! | any other | may ignore it |
 //!
 //! The test at the end of this file is a complete small world.

@@ -16,7 +16,7 @@ use ringlog_storage::reader::Segments;
 use ringlog_storage::store::{
     ColdRead, LogSettings, PartitionIx, ReadPlan, Store, StoreSettings, StoreState,
 };
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use uuid::Uuid;
@@ -36,11 +36,12 @@ pub struct SimHost {
     sizes: Sizes,
     awaited: Rc<RefCell<Awaited>>,
     quotas: Rc<RefCell<Quotas>>,
+    is_disk_low: Rc<Cell<bool>>,
 }
 
 impl SimHost {
-    pub fn new(sizes: Sizes) -> SimHost {
-        SimHost { sizes, awaited: Rc::default(), quotas: Rc::default() }
+    pub fn new(sizes: Sizes, is_disk_low: Rc<Cell<bool>>) -> SimHost {
+        SimHost { sizes, awaited: Rc::default(), quotas: Rc::default(), is_disk_low }
     }
 }
 
@@ -50,9 +51,9 @@ impl Host for SimHost {
     type WaitToken = u64;
     type RequestToken = u64;
 
-    // A simulated disk fills up without warning, and the store finds out.
+    // Set only in elastic clusters. Other disks fill up without warning, and the store finds out.
     fn is_disk_low(&self) -> bool {
-        false
+        self.is_disk_low.get()
     }
 
     fn disk_headroom(&self) -> u64 {

@@ -12,7 +12,10 @@ mod world;
 use crate::counts::Counts;
 use crate::seeds::{self, Simulated};
 use ringlog::machine::rows::Row;
-use world::{Fault, Promise, World, all_lose_their_memory, an_unclean_election};
+use world::{
+    ELASTIC_EXPECTED, Fault, Promise, World, a_large_elastic_cluster, all_lose_their_memory,
+    an_elastic_cluster, an_unclean_election,
+};
 
 /// Everything that a run of the default size meets.
 const EXPECTED: &[&str] = &[
@@ -239,6 +242,45 @@ impl Simulated for OnlyUnsynced {
 #[test]
 fn memory_lost_everywhere() {
     seeds::run_all::<OnlyUnsynced>();
+}
+
+/// The balancer is on, and up to eight brokers join, drain and die.
+struct Elastic;
+
+impl Simulated for Elastic {
+    const SEEDS: u64 = 400;
+    const ENOUGH: u64 = 40;
+    const EXPECTED: &'static [&'static str] = ELASTIC_EXPECTED;
+    const REPEAT: &'static str =
+        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim -- --exact cluster::elastic_clusters";
+
+    fn run(seed: u64, counts: &mut Counts) -> u64 {
+        an_elastic_cluster(seed, counts)
+    }
+}
+
+#[test]
+fn elastic_clusters() {
+    seeds::run_all::<Elastic>();
+}
+
+/// The same with 12 to 100 brokers.
+struct LargeElastic;
+
+impl Simulated for LargeElastic {
+    const SEEDS: u64 = 2;
+    const ENOUGH: u64 = 100;
+    const EXPECTED: &'static [&'static str] = ELASTIC_EXPECTED;
+    const REPEAT: &'static str = "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim -- --exact cluster::large_elastic_clusters";
+
+    fn run(seed: u64, counts: &mut Counts) -> u64 {
+        a_large_elastic_cluster(seed, counts)
+    }
+}
+
+#[test]
+fn large_elastic_clusters() {
+    seeds::run_all::<LargeElastic>();
 }
 
 #[test]

@@ -1,9 +1,10 @@
-//! Deliberate bugs in replication, sharding and the coordinators, each with the check that the simulator catches it by.
+//! Deliberate bugs in replication, sharding, the coordinators and the balancer, each with the check that the simulator catches it by.
 
 use super::world::{World, a_leader_is_emptied_before_a_log_begins_anew, directed};
-use super::{OnlyLosses, OnlyUnclean};
+use super::{Elastic, OnlyLosses, OnlyUnclean};
 use crate::counts::Counts;
 use crate::seeds::{Simulated, must_be_caught};
+use ringlog::machine::balance::mutant as balance;
 use ringlog::machine::coordinator::mutant as coordinator;
 use ringlog::machine::metadata::mutant as metadata;
 use ringlog::machine::metadata::sharding::mutant as sharding;
@@ -37,7 +38,7 @@ bugs! { World:
     follower_believed: partition FollowerBelieved, "gives up records that only a follower got damaged";
     late_stays: partition LateStays, "does nothing, 5 s after";
     stopping_leads: metadata StoppingLeads, "does nothing, 5 s after", from 14;
-    state_goes_too: coordinator StateGoesToo, "is committed where";
+    state_goes_too: coordinator StateGoesToo, "is committed where", from 8;
     truncation_forgotten: storage TruncationForgotten, "batches follow one another";
     recovery_ignores_keys: sharding RecoveryIgnoresKeys, "without what was acknowledged";
     keys_not_in_snapshot: sharding KeysNotInSnapshot, "its shard key has changed", from 15;
@@ -46,8 +47,19 @@ bugs! { World:
 
 bugs! { OnlyLosses:
     cuts_what_counts: partition CutsWhatCounts, "without what was acknowledged", from 12;
-    copies_given_up: metadata CopiesGivenUp, "are left with";
-    reads_for_gone: partition ReadsForGone, "the cluster is not well", from 65;
+    copies_given_up: metadata CopiesGivenUp, "are left with", from 8;
+    reads_for_gone: partition ReadsForGone, "the cluster is not well", from 71;
+}
+
+bugs! { Elastic:
+    completes_before_catch_up: balance CompletesBeforeCatchUp, "before it is in the ISR";
+    completes_under_min_isr: balance CompletesUnderMinIsr, "a move leaves it under its min ISR", from 3;
+    moves_leaderless: balance MovesLeaderless, "moves a partition without a leader", from 3;
+    moves_manual: balance MovesManual, "changes a manual assignment";
+    ignores_racks: balance IgnoresRacks, "onto fewer racks", from 2;
+    moves_without_gain: balance MovesWithoutGain, "partitions keep moving", from 2;
+    skips_empty_brokers: balance SkipsEmptyBrokers, "replica counts are uneven", from 2;
+    dead_too_soon: balance DeadTooSoon, "before its timeout", from 5;
 }
 
 /// A log begins anew, and its leader's is empty.

@@ -7,16 +7,23 @@
 //! | `clients`, `producers`, `groups`, `admin` | play consumers, producers, group members and the administrator |
 //! | `faults`, `lasting`, `scenarios`, `directed` | inject random faults, one permanent fault, and fixed sequences |
 //! | `safety`, `sharding`, `well` | check what must always hold, which shards hold a partition, and that the cluster converges |
+//! | `elastic`, `operator`, `loads` | run a cluster with the balancer on: its operator, and the sizes that brokers report |
+//! | `moves`, `balanced` | check every move, and the state in which the balancer comes to rest |
 
 mod admin;
+mod balanced;
 mod clients;
 mod control;
 pub mod directed;
+mod elastic;
 mod faults;
 mod groups;
 mod io;
 mod lasting;
+mod loads;
+mod moves;
 mod node;
+mod operator;
 mod producers;
 mod safety;
 mod scenarios;
@@ -32,6 +39,8 @@ use crate::trace::Trace;
 pub use clients::Request;
 use control::ControlEvent;
 pub use control::Proposer;
+use elastic::Elastic;
+pub use elastic::{ELASTIC_EXPECTED, a_large_elastic_cluster, an_elastic_cluster};
 pub use faults::Fault;
 use groups::Group;
 use io::ShardEvent;
@@ -87,6 +96,10 @@ enum Event {
     /// Checks whether a replaced disk has been refilled, so that the next one may go.
     Replaced,
     Restore(usize),
+    /// In an elastic cluster: the next request of the constant load.
+    Load,
+    /// In an elastic cluster: measures the disks, and looks at the brokers and the quorum.
+    Survey,
 }
 
 /// A cluster, its clients and its checkers.
@@ -134,6 +147,7 @@ pub struct World {
     /// The faults of this world, each repeated by its weight.
     faults: Vec<Fault>,
     topics: u64,
+    elastic: Elastic,
     is_traced: bool,
 }
 
@@ -220,6 +234,7 @@ impl World {
             is_calm: true,
             is_replacing: false,
             topics: 0,
+            elastic: Elastic::disabled(),
             is_traced: std::env::var_os("RINGLOG_SIM_TRACE").is_some(),
         }
     }
@@ -368,6 +383,8 @@ impl World {
             Event::Replace(at) => self.replace_disk(at),
             Event::Replaced => self.await_copies(),
             Event::Restore(at) => self.restore_directory(at),
+            Event::Load => self.constant_load(),
+            Event::Survey => self.survey(),
         }
     }
 

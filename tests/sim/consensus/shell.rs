@@ -128,7 +128,11 @@ impl World {
                 assert_eq!(self.replaced, Some(at as i32), "only an older copy is refused: {why:?}");
             }
             Effect::Exit(why) => panic!("node {at} exits: {why:?}"),
-            Effect::UpdatePeers(_) | Effect::Reconfigure(_) => {}
+            Effect::Plan(job) => {
+                let (node, now_ms) = process.input(self.now_us);
+                node.on_planned(now_ms, job.run());
+            }
+            Effect::UpdatePeers(_) | Effect::Reconfigure(_) | Effect::SampleLoad { .. } => {}
             other => unreachable!("the endpoint handles {other:?}"),
         }
     }

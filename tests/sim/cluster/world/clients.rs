@@ -31,6 +31,10 @@ impl World {
         let is_quiet = self.rng.below(1_000) == 0;
         let pause = if is_quiet { 2_000_000 } else { self.rng.pick(&[200, 1_000, 5_000]) };
         self.after(pause, Event::Client);
+        self.client_request();
+    }
+
+    pub(super) fn client_request(&mut self) {
         let key = self.rng.pick(&self.keys);
         let leaders = self.leaders(&key);
         let Some(id) = (!leaders.is_empty()).then(|| self.rng.pick(&leaders)) else { return };
@@ -52,6 +56,8 @@ impl World {
                 let most = if self.rng.percent(30) { i64::MAX } else { 1 + self.rng.below(500) as i64 };
                 self.delete_records(id, key, most);
             }
+            // An elastic cluster has its own operator.
+            _ if self.elastic.is_enabled => {}
             _ => self.administer(key),
         }
     }

@@ -6,7 +6,7 @@ use crate::cluster::broker::{Process, Shard, SimHost};
 use crate::control_host::{Body, Message, Output, registration};
 use crate::disk::Survives;
 use crate::seeds::is_repeated;
-use ringlog::machine::control::{self, DiskState, Effect, Token};
+use ringlog::machine::control::{self, DiskState, Effect, Planned, Token};
 use ringlog::machine::error::ErrorCode;
 use ringlog::machine::metadata::sharding::{ShardMap, Sharding};
 use ringlog::machine::metadata::{Capacity, Command, Image, Registration, Reply};
@@ -14,6 +14,7 @@ use ringlog::machine::replica::{ReplicaManager, ShardIdentity};
 use ringlog::machine::shard::ShardMachine;
 use ringlog_storage::recovery::{Plan, recover};
 use ringlog_storage::store::Store;
+use std::rc::Rc;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -30,6 +31,10 @@ pub(super) enum ControlEvent {
     ShardApplied(usize, Option<i64>),
     /// The connection to a killed process was reset.
     PeerKilled(i32, Uuid),
+    Planned(Box<Planned>),
+    SampleLoad {
+        only_moving: bool,
+    },
     /// A controlled shutdown is over.
     Exit,
 }
@@ -49,7 +54,7 @@ pub enum Proposer {
 impl World {
     pub(super) fn start(&mut self, at: usize) {
         let (node, rng) = (&mut self.nodes[at], &mut self.rng);
-        if node.process.is_some() {
+        if node.process.is_some() || node.is_absent {
             return;
         }
         match &node.backup {
@@ -61,7 +66,7 @@ impl World {
             _ => {}
         }
         let (before, incarnation) = (node.control.config.shards, random_id(rng));
-        let shards = if rng.percent(30) { shard_count(rng) } else { before };
+        let shards = if rng.percent(30) && !self.elastic.is_enabled { shard_count(rng) } else { before };
         self.counts.add("restarts with another shard count", u64::from(shards != before && node.run > 0));
         (node.control.config.shards, node.control.config.settings) = (shards, self.settings.clone());
         node.control.start(node.time(self.now_us).ms(), incarnation);
@@ -144,6 +149,11 @@ impl World {
             ControlEvent::PeerKilled(peer, incarnation) => {
                 self.nodes[at].control.node().on_disconnected(now_ms, peer);
                 self.nodes[at].control.node().on_process_gone(now_ms, peer, Some(incarnation));
+            }
+            ControlEvent::Planned(planned) => self.nodes[at].control.node().on_planned(now_ms, *planned),
+            ControlEvent::SampleLoad { only_moving } => {
+                let samples = self.log_samples(at, only_moving);
+                self.nodes[at].control.node().on_load_sampled(now_ms, samples);
             }
             ControlEvent::Exit => {
                 let downtime_us = self.process(at).downtime_us.expect("the shutdown was requested");
@@ -235,6 +245,21 @@ impl World {
                 assert!(self.nodes[at].is_restored, "broker {at} exits: {why:?}");
                 self.put_empty_disk(at);
             }
+            Effect::Plan(job) => {
+                let delay_us = match self.elastic.is_enabled {
+                    true => self.rng.pick(&[100, 1_000, 1_000, 50_000, 400_000]),
+                    false => 0,
+                };
+                self.on_control(at, delay_us, ControlEvent::Planned(Box::new(job.run())));
+            }
+            Effect::SampleLoad { only_moving } if self.elastic.is_enabled => {
+                self.on_control(at, 1_000, ControlEvent::SampleLoad { only_moving });
+            }
+            Effect::CompleteBalance { token, result } => self.elastic.on_response(token, result),
+            Effect::Event(control::Event::Applied(entries)) if self.elastic.is_enabled => {
+                self.check_entries(&entries)
+            }
+            Effect::Event(control::Event::Balance(event)) => self.on_balancer_event(at, event),
             Effect::Event(control::Event::Installed(2..)) => {
                 self.counts.note("metadata snapshots installed");
             }
@@ -266,6 +291,7 @@ impl World {
             capacity: Capacity { cores: shards as u32, ..Capacity::default() },
             clean: unsynced.is_empty(),
             unsynced,
+            rack: node.rack.clone(),
             ..registration(&node.control.config)
         };
         registration.features.extend(sharding.feature());
@@ -275,7 +301,8 @@ impl World {
 
     fn start_shards(&mut self, at: usize, image: &Arc<Image>) {
         assert!(!self.nodes[at].is_restored, "broker {at} is registered with an older copy of its directory");
-        let (now, host, node_id) = (self.time(at), SimHost::new(self.sizes), at as i32);
+        let (now, node_id) = (self.time(at), at as i32);
+        let host = SimHost::new(self.sizes, Rc::clone(&self.nodes[at].is_disk_low));
         let (states, incarnation) =
             (std::mem::take(&mut self.process(at).recovered), self.process(at).incarnation);
         let shards = states.len();

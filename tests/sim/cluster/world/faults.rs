@@ -76,13 +76,7 @@ impl World {
         }
         match fault {
             Fault::PowerLoss => self.lose_power(at, back),
-            Fault::Stop if self.is_registered(at) && self.is_awake(at) => {
-                self.log(|| format!("broker {at} shuts down"));
-                let now_ms = self.time(at).ms();
-                self.process(at).downtime_us = Some(back);
-                self.nodes[at].control.node().begin_shutdown(now_ms);
-                self.pump_control(at);
-            }
+            Fault::Stop if self.is_registered(at) && self.is_awake(at) => self.shut_down(at, back),
             Fault::Crash | Fault::Stop => {
                 self.counts.note("process crashes");
                 self.crash(at, Survives::Written);
@@ -137,6 +131,14 @@ impl World {
             }
             _ => self.mend(),
         }
+    }
+
+    pub(super) fn shut_down(&mut self, at: usize, downtime_us: u64) {
+        self.log(|| format!("broker {at} shuts down"));
+        let now_ms = self.time(at).ms();
+        self.process(at).downtime_us = Some(downtime_us);
+        self.nodes[at].control.node().begin_shutdown(now_ms);
+        self.pump_control(at);
     }
 
     pub(super) fn lose_power(&mut self, at: usize, back_us: u64) {

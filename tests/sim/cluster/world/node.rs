@@ -9,8 +9,10 @@ use ringlog::machine::consensus::Peer;
 use ringlog::machine::consensus::log::Stored;
 use ringlog::machine::replica::Time;
 use ringlog_storage::PartitionKey;
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::rc::Rc;
 use uuid::Uuid;
 
 /// The wall clock at the start of a seed.
@@ -37,6 +39,13 @@ pub struct Node {
     pub slow_us: Range<u64>,
     /// It can neither send nor receive control messages.
     pub is_cut_off: bool,
+    /// It has not joined yet, has died, or was retired. Only the operator starts it.
+    pub is_absent: bool,
+    pub rack: Option<String>,
+    /// The part of its modelled disk that is taken by other files than logs.
+    pub filler_bytes: u64,
+    /// Its modelled disk is full.
+    pub is_disk_low: Rc<Cell<bool>>,
     /// What was durable when its last process ended.
     pub durable: BTreeMap<PartitionKey, i64>,
     /// What counted on a previous disk, in memory, or in a log that was truncated or removed. A leader may have been told of
@@ -79,6 +88,10 @@ impl Node {
                 frozen_until_us: 0,
                 slow_us: 0..0,
                 is_cut_off: false,
+                is_absent: false,
+                rack: None,
+                filler_bytes: 0,
+                is_disk_low: Rc::default(),
                 durable: BTreeMap::new(),
                 gone: BTreeMap::new(),
             }
