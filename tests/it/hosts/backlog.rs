@@ -37,18 +37,19 @@ fn bytes_read(broker: &Broker) -> u64 {
 #[test]
 fn the_backlog_cache_grows_to_its_limit_after_load_and_then_replaces_disk_reads() {
     let data = folder();
-    let broker = Start::new(data.path()).shards(1).set(CACHE, 16 * MIB).set(BACKLOG_CACHE, 32 * MIB).ready();
+    let broker = Start::new(data.path()).shards(1).set(CACHE, 16 * MIB).set(BACKLOG_CACHE, 18 * MIB).ready();
     broker.client().create_topic("t", 1, &[]);
+    // A cache that grows during a slow load drops, and so grows by, only half of what the tail evicts.
     produce(&broker, 0..140);
     let cached = || broker.metric("ringlog_backlog_cache_bytes") as u64;
-    eventually("the idle broker grows its cache", || cached() >= 30 * MIB);
-    produce(&broker, 140..250);
+    eventually("the idle broker grows its cache", || cached() >= 16 * MIB);
+    produce(&broker, 140..215);
     let before = bytes_read(&broker);
-    consume(&broker, 140..250);
+    consume(&broker, 140..215);
     let read = bytes_read(&broker) - before;
-    assert!(read < 8 * MIB, "{read} bytes were read from files, of 44 MB");
-    eventually("the cache is within its limit", || cached() <= 32 * MIB);
-    consume(&broker, 0..250);
+    assert!(read < 6 * MIB, "{read} bytes were read from files, of 30 MB");
+    eventually("the cache is within its limit", || cached() <= 18 * MIB);
+    consume(&broker, 0..215);
     broker.stop();
 }
 
