@@ -312,6 +312,14 @@ impl<'a> Model<'a> {
         !is_refused && target.disk_usage(bytes) <= ceiling && self.has_room_for_repair(to, bytes)
     }
 
+    /// Whether a move in progress keeps a replica on this broker, which is out of service. The move may need it in the ISR
+    /// to complete.
+    pub fn waits_for(&self, part: usize, node: usize) -> bool {
+        let (Part { state, freedom, change, .. }, id) = (&self.parts[part], self.nodes[node].id);
+        let is_moving = *freedom == Freedom::Evacuation && change.is_none();
+        is_moving && !state.isr.contains(&id) && !self.situation.image.is_unfenced(id)
+    }
+
     /// Moves a replica. The new one takes the old one's place in the order.
     pub fn replace(&mut self, part: usize, from: usize, to: usize, reason: Reason) {
         self.change(part, reason, |replicas| {

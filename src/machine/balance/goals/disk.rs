@@ -47,7 +47,9 @@ fn relieve_one(model: &mut Model<'_>, from: usize) -> bool {
         if excess == 0 {
             break;
         }
-        if model.parts[part].freedom < Freedom::Disk || (bytes > excess && !may_overshoot) {
+        // A move that waits for this broker would keep its disk full for ever.
+        let may_move = model.parts[part].freedom >= Freedom::Disk || model.waits_for(part, from);
+        if !may_move || (bytes > excess && !may_overshoot) {
             continue;
         }
         // The target must not come close to the limit itself.
