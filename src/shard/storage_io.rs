@@ -1,6 +1,7 @@
 //! The store's writes: WAL commits go through io_uring, and jobs run on helper threads.
 
 mod direct_format;
+mod release;
 mod resubmit;
 
 use super::Shard;
@@ -54,6 +55,7 @@ pub(super) struct StorageIo {
     pub progress_ms: Cell<u64>,
     last_full_ms: Cell<Option<u64>>,
     next_format_attempt_ms: Cell<u64>,
+    releases: release::Releases,
 }
 
 pub(super) fn start_commit(shard: &Rc<Shard>, commit: Submission<DmaCommit>) {
@@ -168,15 +170,20 @@ async fn run_job(shard: Rc<Shard>, id: JobId, job: Job) {
     let (disk, files, segments) =
         (shard.node.disk.clone(), shard.node.files.clone(), shard.node.segments.clone());
     shard.storage.jobs_in_flight.update(|count| count + 1);
-    let result = blocking_in(lane, move || {
+    let truncated_directory = job.cuts().map(|(directory, _)| shard.node.data_dir.join(directory));
+    let room = shard.storage.releases.room();
+    let (result, removed) = blocking_in(lane, move || {
+        let mut held = truncated_directory.map_or_else(Vec::new, |directory| release::hold(&directory, room));
         let ((removed_files, removed_directory), truncated) = (job.removes(), job.cuts());
         let output = job::run(&*disk, &files, job);
         removed_files.iter().for_each(|path| segments.forget(path));
         removed_directory.iter().for_each(|directory| segments.forget_below(directory));
         truncated.iter().for_each(|(directory, truncations)| segments.cut(directory, *truncations));
-        output
+        held.retain(|file| output.is_ok() && release::is_unreachable(file));
+        (output, held)
     })
     .await;
+    release::start(&shard, removed);
     shard.storage.jobs_in_flight.update(|count| count - 1);
     pause(Step::Job).await;
     let output = match result {
