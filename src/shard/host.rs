@@ -39,7 +39,7 @@ pub struct ShardHost {
     node: Arc<Node>,
     /// Set once the broker serves.
     pub(super) disk_share: OnceCell<Arc<DiskShare>>,
-    /// Set by shard 0. A shard locks them ten times a second, and only while it has throttled traffic.
+    /// Set by shard 0. A shard locks them ten times a second, and twice as often while it has throttled traffic.
     quotas: OnceCell<Arc<Mutex<Quotas>>>,
 }
 

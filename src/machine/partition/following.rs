@@ -1,6 +1,6 @@
 //! The follower's side: what its logs are asked for, and what comes of the answers.
 
-use super::action::{Action, Actions, Leader};
+use super::action::{Action, Actions, Lane, Leader};
 use super::message::{Ask, FetchFrom, Head, Mark, Tell};
 use super::mutant::{self, Mutant};
 use super::parting::{self, Log, Step};
@@ -33,6 +33,10 @@ pub(super) struct Following {
     /// Whether the log counted when this broker began to follow so: it was in sync, or eligible.
     pub counts: bool,
     pub stage: Stage,
+    /// The partition is under min ISR, so this replica is not paced.
+    pub is_urgent: bool,
+    /// Bytes per offset in the last batch that was copied out of sync.
+    pub offset_bytes: u64,
     /// The log begins anew with the batch that holds this offset, once it has come.
     anew: Option<i64>,
     /// The truncation that the store is carrying out, kept to check its result. The next fetch clears it.
@@ -56,6 +60,8 @@ impl Following {
             epoch,
             counts,
             stage: Stage::Waits,
+            is_urgent: false,
+            offset_bytes: 0,
             anew: None,
             planned: None,
             is_compared: false,
@@ -88,7 +94,8 @@ impl Following {
 
     /// Nothing that came counts any more, nor what was asked for. That the log is to begin anew stays true.
     pub fn begin_again(&mut self) {
-        *self = Following { anew: self.anew, ..Following::new(self.leader, self.epoch, self.counts) };
+        let (anew, is_urgent) = (self.anew, self.is_urgent);
+        *self = Following { anew, is_urgent, ..Following::new(self.leader, self.epoch, self.counts) };
     }
 }
 
@@ -278,6 +285,11 @@ impl Replication {
             self.intake.note_append(stored.lsn, following.leader.lane, size as u64);
             appended += size;
             link.taken += size as u64;
+            if following.leader.lane == Lane::CatchUp {
+                let (bytes, end) = (size as u64, store.end_offset(ix));
+                following.offset_bytes = bytes.div_ceil(end.abs_diff(stored.base_offset).max(1));
+                self.pacing.note_received(following, link, (bytes, end), self.settings.window_bytes);
+            }
             if early {
                 link.ends.insert(slot, store.end_offset(ix));
             }
@@ -433,6 +445,10 @@ impl Replication {
         let Place::Following(following) = &mut replica.place else { return };
         let high_watermark = mark.high_watermark.max(following.mark.high_watermark);
         let mark = Mark { high_watermark, log_start: mark.log_start.max(following.mark.log_start) };
+        if following.offset_bytes > 0 && following.has_mark && !following.is_urgent {
+            let produced = high_watermark.abs_diff(following.mark.high_watermark);
+            self.pacing.received.note_ingest(produced.saturating_mul(following.offset_bytes));
+        }
         (following.mark, following.has_mark) = (mark, true);
         // What holds for the log to come does not for the one that is there.
         if following.anew.is_some() || store.is_truncating(ix) {

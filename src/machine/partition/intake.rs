@@ -94,7 +94,7 @@ impl Replication {
 
     /// Says to leaders what came together. The disk has everything up to this frame.
     pub(super) fn ask_leaders(&mut self, durable: Lsn, out: &mut Actions) {
-        let Replication { intake, links, settings, talkative, .. } = self;
+        let Replication { intake, links, settings, talkative, pacing, .. } = self;
         if intake.note_durable(durable) {
             talkative.append(&mut intake.held_back);
         }
@@ -106,7 +106,12 @@ impl Replication {
         let (most, mut room) = intake.room(settings);
         for (untold, leader) in leaders {
             let link = links.get_mut(&leader).expect("looked at above");
-            let allowed = if leader.lane == Lane::Tail { most } else { room / sharing };
+            let allowed = if leader.lane == Lane::Tail {
+                most
+            } else {
+                link.unpaid = pacing.received.pay(link.unpaid.min(untold), sharing);
+                (room / sharing).min(untold - link.unpaid)
+            };
             let asks = link.say(settings.window_bytes / TOLD_PART, allowed);
             if leader.lane == Lane::CatchUp {
                 let told = untold - link.untold();

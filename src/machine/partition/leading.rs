@@ -177,8 +177,16 @@ impl Replication {
             return Err(Tell::OutOfRange { slot, start, end });
         }
         let told = Mark { high_watermark: -1, log_start: -1 };
-        let new =
-            Slot { ix, epoch, next: offset, told, is_queued: false, is_marked: false, is_reading: false };
+        let new = Slot {
+            ix,
+            epoch,
+            next: offset,
+            told,
+            is_queued: false,
+            is_marked: false,
+            is_reading: false,
+            is_at_end: offset == end,
+        };
         let source = self.sources.get_mut(&number).expect("looked at by the caller");
         source.slots.insert(slot, new);
         source.enqueue(slot);
@@ -291,7 +299,7 @@ impl Replication {
     pub(super) fn send<B: CommitBuffer>(&mut self, number: u64, store: &Store<B>, out: &mut Actions) {
         let (window, actions) = (self.window(), out.len());
         while let Some(slot) = self.sources.get_mut(&number).and_then(|source| source.next(window)) {
-            self.send_records(number, slot, store, out);
+            self.send_records((number, slot), false, store, out);
         }
         // A word of its own wakes the follower up.
         let is_heard_anyway = out.len() > actions;
@@ -314,22 +322,26 @@ impl Replication {
         }
     }
 
-    /// Sends the next records of one slot, unless a throttle holds them back.
+    /// Sends the next records of one slot, unless a throttle holds them back. A copy waits until it `has_turn`.
     pub(super) fn send_records<B: CommitBuffer>(
         &mut self,
-        number: u64,
-        slot: u64,
+        (number, slot): (u64, u64),
+        has_turn: bool,
         store: &Store<B>,
         out: &mut Actions,
     ) {
-        let Some(Slot { ix, next, .. }) =
-            self.sources.get(&number).and_then(|source| source.slots.get(&slot)).copied()
-        else {
-            return;
-        };
+        let Some(source) = self.sources.get(&number) else { return };
+        let Some(known) = source.slots.get(&slot) else { return };
+        let (ix, next, is_copy) = (known.ix, known.next, self.is_copy(source.node, known));
+        if is_copy && !has_turn {
+            return self.queue_copy(number, slot);
+        }
         let (end, mark) = (store.end_offset(ix), self.mark(ix, store));
-        let traffic = self.leader_traffic(ix, self.sources[&number].node);
+        let traffic = self.leader_traffic(ix, source.node);
         let mut max_bytes = self.settings.read_bytes;
+        if is_copy {
+            max_bytes = max_bytes.min(self.pacing.piece_bytes());
+        }
         if traffic == Traffic::Throttled && next < end {
             match self.throttle.leader.share.request() {
                 0 => return self.park(number, slot),
@@ -342,9 +354,12 @@ impl Replication {
         match store.read(ix, next, end, max_bytes) {
             ReadPlan::Empty => {}
             ReadPlan::Tail(read) => {
-                (known.next, known.told) = (read.end_offset, mark);
+                (known.next, known.told, known.is_at_end) = (read.end_offset, mark, read.end_offset >= end);
                 source.sent += read.bytes as u64;
                 self.throttle.leader.share.charge(traffic, read.bytes as u64);
+                if is_copy {
+                    self.pacing.sent.charge(read.bytes as u64);
+                }
                 if read.end_offset < end {
                     source.enqueue(slot);
                 }
@@ -354,7 +369,7 @@ impl Replication {
             ReadPlan::Cold(_) if source.is_reading => source.enqueue_later(slot),
             ReadPlan::Cold(read) => {
                 (known.is_reading, source.is_reading) = (true, true);
-                source.read_traffic = traffic;
+                (source.read_traffic, source.is_reading_copy) = (traffic, is_copy);
                 out.push(Action::ReadFile {
                     to: number,
                     head,
@@ -405,12 +420,16 @@ impl Replication {
         let bytes = read.map_or(0, |(_, bytes)| bytes);
         source.sent += bytes;
         self.throttle.leader.share.charge(source.read_traffic, bytes);
+        if source.is_reading_copy {
+            self.pacing.sent.charge(bytes);
+        }
         if let Some(known) = source.slots.get_mut(&head.slot) {
             known.is_reading = false;
             if let Some((end, _)) = read {
                 (known.next, known.told) = (end, head.mark);
             }
-            if known.next < store.end_offset(known.ix) {
+            known.is_at_end = known.next >= store.end_offset(known.ix);
+            if !known.is_at_end {
                 source.enqueue(head.slot);
             }
         }

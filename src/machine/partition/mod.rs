@@ -35,6 +35,7 @@
 //! | `leadership` | who is in sync with a led partition, and its watermarks |
 //! | `following`, `link`, `intake` | what leaders are asked for, what comes of it, and how much is taken at a time |
 //! | `throttle`, `throttle_settings`, `quota` | replication throttles: which replicas wait, and the broker's token buckets |
+//! | `copy_rate`, `pacing` | the adaptive throttle: a rate from producers' latency, and how copies keep to it |
 //! | `parting` | where a follower's log and its leader's part |
 //! | `repair` | records that cannot be read any more |
 //! | `lag` | how far followers are behind, for people |
@@ -42,6 +43,7 @@
 //! | `mutant`, `fixture` | deliberate bugs for the simulator, and a broker for the tests |
 
 mod action;
+mod copy_rate;
 #[cfg(test)]
 mod fixture;
 mod following;
@@ -55,6 +57,7 @@ mod message;
 pub mod mutant;
 #[cfg(not(feature = "mutants"))]
 mod mutant;
+mod pacing;
 mod parting;
 mod quota;
 mod repair;

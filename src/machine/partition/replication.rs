@@ -7,6 +7,7 @@ use super::lag::Delays;
 use super::leadership::Leadership;
 use super::link::Link;
 use super::mutant::{self, Mutant};
+use super::pacing::Pacing;
 use super::repair::Lost;
 use super::source::Source;
 use super::throttle::Throttle;
@@ -130,6 +131,7 @@ pub struct Replication {
     pub(super) are_marks_due: bool,
     pub(super) intake: Intake,
     pub(super) throttle: Throttle,
+    pub(super) pacing: Pacing,
     /// Log starts that leaders are told once they are on the disk, with the frame that says so.
     pub(super) starts: BTreeSet<(Lsn, PartitionIx, i64)>,
     /// Partitions that are no replicas any more, and whose logs go at the next looks.
@@ -158,6 +160,7 @@ impl Replication {
             are_marks_due: false,
             intake: Intake::new(settings.catch_up_bytes_per_s),
             throttle: Throttle::default(),
+            pacing: Pacing::default(),
             starts: BTreeSet::new(),
             removed: BTreeSet::new(),
             delays: Delays::new(),
@@ -349,6 +352,7 @@ impl Replication {
         for number in std::mem::take(&mut self.ready) {
             self.send(number, store, out);
         }
+        self.send_copies(store, out);
         self.are_marks_due = false;
     }
 
@@ -362,6 +366,7 @@ impl Replication {
         out: &mut Actions,
     ) {
         self.give_up(store);
+        self.review_copies();
         self.intake.look(now_ms, self.settings.catch_up_bytes_per_s);
         self.talkative.append(&mut self.intake.held_back);
         self.are_marks_due = true;

@@ -21,6 +21,8 @@ pub(super) struct Slot {
     pub is_marked: bool,
     /// Records of it are being read from a file.
     pub is_reading: bool,
+    /// The last records that were sent reached the end of the log.
+    pub is_at_end: bool,
 }
 
 /// See the file's documentation.
@@ -36,6 +38,8 @@ pub(super) struct Source {
     pub queue: VecDeque<u64>,
     /// Those of them whose next records lie in a file, while one is read for another partition: in turn, too.
     pub waiting: VecDeque<u64>,
+    /// Slots of paced copies, in turn. They follow all others.
+    pub copies: VecDeque<u64>,
     /// Slots whose marks have moved.
     pub marks: Vec<u64>,
     /// Bytes of records sent, and taken by the follower.
@@ -45,6 +49,8 @@ pub(super) struct Source {
     pub is_reading: bool,
     /// How the bytes of that read count towards the quota.
     pub read_traffic: Traffic,
+    /// That read is for a paced copy.
+    pub is_reading_copy: bool,
 }
 
 impl Source {
@@ -55,11 +61,13 @@ impl Source {
             slots: BTreeMap::new(),
             queue: VecDeque::new(),
             waiting: VecDeque::new(),
+            copies: VecDeque::new(),
             marks: Vec::new(),
             sent: 0,
             taken: 0,
             is_reading: false,
             read_traffic: Traffic::Unthrottled,
+            is_reading_copy: false,
         }
     }
 
@@ -80,6 +88,28 @@ impl Source {
             slot.is_queued = true;
             self.waiting.push_back(number);
         }
+    }
+
+    /// A slot's next records are a paced copy.
+    pub fn enqueue_copy(&mut self, number: u64) {
+        if let Some(slot) = self.slots.get_mut(&number) {
+            slot.is_queued = true;
+            self.copies.push_back(number);
+        }
+    }
+
+    /// Whether a copy is queued, and neither this window nor a file read holds it back.
+    pub fn can_copy(&self, window_bytes: u64) -> bool {
+        !self.copies.is_empty() && !self.is_reading && self.has_room(window_bytes)
+    }
+
+    /// Takes the slot of the next copy.
+    pub fn next_copy(&mut self) -> u64 {
+        let number = self.copies.pop_front().expect("a copy is queued");
+        if let Some(slot) = self.slots.get_mut(&number) {
+            slot.is_queued = false;
+        }
+        number
     }
 
     /// Watermark or log start of a partition have moved.
@@ -124,7 +154,7 @@ impl Source {
 
     pub fn check(&self) {
         assert!(self.taken <= self.sent, "a follower takes what was sent");
-        for number in self.queue.iter().chain(&self.waiting) {
+        for number in self.queue.iter().chain(&self.waiting).chain(&self.copies) {
             assert!(self.slots.get(number).is_none_or(|slot| slot.is_queued));
         }
     }

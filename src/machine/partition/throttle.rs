@@ -142,7 +142,8 @@ impl Replication {
             known.is_queued = false;
             self.ready.insert(number);
             if source.has_room(window) {
-                self.send_records(number, slot, store, out);
+                // A copy had its turn before it was parked.
+                self.send_records((number, slot), true, store, out);
             } else {
                 source.enqueue(slot);
             }

@@ -45,7 +45,7 @@ pub trait Host {
     /// Lends the rejected batches that idempotent producers will retry. Any shard may have rejected one.
     fn with_awaited<T>(&self, access: impl FnOnce(&mut Awaited) -> T) -> T;
 
-    /// Lends the token buckets of the replication throttles, if they exist yet.
+    /// Lends the state of the replication throttles, if it exists yet.
     fn with_quotas(&self, access: impl FnOnce(&mut Quotas));
 
     /// Lets the simulator use smaller windows than the broker's settings allow.

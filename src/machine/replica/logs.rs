@@ -94,6 +94,7 @@ impl<B: CommitBuffer> Logs<B> {
         let appended = self.store.append(partition.ix, batch, partition.leader_epoch, now.wall_ms);
         if partition.is_replicated {
             self.replication.note_append(partition.ix, &self.store, &mut self.actions);
+            self.replication.note_ingest(partition.ix, batch.info.size as u64);
         }
         appended
     }

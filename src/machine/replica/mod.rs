@@ -157,6 +157,7 @@ impl<H: Host> ReplicaManager<H> {
     /// A commit is durable.
     pub fn on_commit(&mut self, now: Time, commit: u64) {
         self.logs.store.commit_written(commit);
+        self.logs.replication.note_commit(now.monotonic_ns, self.logs.store.wal().durable());
         self.process_store_events(now);
         self.complete_wal_waits(now);
     }
@@ -200,6 +201,7 @@ impl<H: Host> ReplicaManager<H> {
         self.logs.store.tick(now_ms);
         self.expire_waits(now);
         self.check_followers(now);
+        self.pace_copies(now);
         self.retry_isr_changes(now);
         if now_ms >= self.schedule.each_second_ms {
             self.schedule.each_second_ms = now_ms + SECOND_MS;
@@ -221,6 +223,7 @@ impl<H: Host> ReplicaManager<H> {
         let deadlines = [
             self.logs.store.next_deadline(),
             self.replication().is_restless().then_some(self.schedule.isr_check_ms),
+            self.replication().next_refill_ms(),
             self.waits.next_deadline().map(|at| at.max(earliest_timeout_ms)),
             self.proposals.next_deadline(),
         ];

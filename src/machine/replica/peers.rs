@@ -4,7 +4,7 @@
 use super::logs::Logs;
 use super::{Effect, FileCheck, FileRead, Host, LogEvent, PeerEffect, ReplicaManager, Time};
 use crate::machine::metadata::BrokerState;
-use crate::machine::partition::{Action, Ask, Broken, Delays, Head, LOOK_MS, Leader, Tell};
+use crate::machine::partition::{Action, Ask, Broken, Delays, Head, LOOK_MS, Lane, Leader, Tell};
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::is_damage;
@@ -25,7 +25,11 @@ impl<H: Host> ReplicaManager<H> {
     /// A leader has sent records.
     pub fn on_leader_records(&mut self, now: Time, leader: Leader, head: Head, records: &[u8]) {
         let Logs { store, replication, actions } = &mut self.logs;
+        let lsn = store.wal().next_lsn();
         replication.take_records(leader, head, records, (store, now.wall_ms), actions);
+        if leader.lane == Lane::Tail && store.wal().next_lsn() > lsn {
+            replication.note_follower_write(now.monotonic_ns, lsn);
+        }
     }
 
     /// A leader has sent a message.
@@ -119,6 +123,15 @@ impl<H: Host> ReplicaManager<H> {
             replication.resume_throttled((store, now.wall_ms), actions);
         }
         self.report_corrupt_replicas(now);
+    }
+
+    /// Adjusts the rate of copies to producers' latency, and grants them credit.
+    pub(super) fn pace_copies(&mut self, now: Time) {
+        let replication = &mut self.logs.replication;
+        if replication.is_copy_report_due(now.ms()) {
+            self.host.with_quotas(|quotas| replication.report_copies(now.ms(), quotas));
+        }
+        replication.refill_copies(now.ms());
     }
 
     /// Returns whether there were any.

@@ -6,6 +6,7 @@ use super::{
 };
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{Delta, Image, PartitionDelta, Topic};
+use crate::machine::partition::{Lane, Leader, Role};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;
 use std::rc::Rc;
@@ -145,6 +146,10 @@ impl<H: Host> ReplicaManager<H> {
         let is_sole_replica = record.replicas == [self.metadata.identity.node_id];
         let is_leader =
             self.logs.assign(partition, role, is_sole_replica, || self.metadata.is_throttled(&key));
+        if let Role::Follower { leader: Leader { lane: Lane::CatchUp, .. }, .. } = role {
+            let min_isr = image.topic(key.topic).map_or(0, |topic| image.min_insync(topic, record));
+            self.logs.replication.set_urgent(ix, record.isr.len() < min_isr);
+        }
 
         let was_leader = std::mem::replace(&mut partition.is_leader, is_leader);
         let previous_epoch = std::mem::replace(&mut partition.leader_epoch, record.leader_epoch);
