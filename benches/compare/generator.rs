@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use serde_json::Value;
 
-use super::server::{RINGLOG, Server};
+use super::server::{Server, ringlog};
 use super::{Outcome, kafka, process};
 
 /// A topic on a server.
@@ -63,7 +63,7 @@ impl<'a> Topic<'a> {
     }
 
     fn command(&self, options: &str) -> Command {
-        let mut command = Command::new(RINGLOG);
+        let mut command = Command::new(ringlog());
         command.arg("bench").args(options.split_whitespace()).stdout(Stdio::piped());
         command.args(["--json", "--topic", &self.name, "--bootstrap", &self.server.bootstrap]);
         for pid in &self.server.pids {

@@ -6,6 +6,7 @@
 //! cargo bench --bench compare -- --baseline DIR --peers ringlog,baseline --only produce-64k
 //! cargo bench --bench compare -- --add --rounds 1              # one more round
 //! cargo bench --bench compare -- --replicated --report docs    # three brokers each: docs/performance-replicated.md
+//! cargo bench --bench compare -- --moves --report docs         # replica moves: docs/performance-moves.md
 //! cargo bench --bench compare -- --quick                       # only checks that the steps run
 //! ```
 //!
@@ -19,6 +20,7 @@
 //! | `server`, `kafka`, `process`, `warm` | start and stop brokers, read their CPU time, warm them up |
 //! | `generator` | topics, and `ringlog bench` |
 //! | `loads`, `backlog`, `partitions`, `shards`, `clients`, `counts`, `sustained` | the steps |
+//! | `moves/` | the steps and the page of `--moves` |
 //! | `disk`, `throttle` | the device's counters and streaming rate; a write limit on it |
 //! | `bare` | a minimal durable server |
 //! | `results`, `targets` | the figures of all rounds; the ratios that have a target |
@@ -34,6 +36,7 @@ mod kafka;
 mod labels;
 mod loads;
 mod method;
+mod moves;
 mod partitions;
 mod peers;
 mod plot;
@@ -67,8 +70,8 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 #[derive(Parser, Debug)]
 #[command(name = "compare", about = "Benchmark Ringlog and Kafka in turn, with the same load generator")]
 struct Args {
-    /// Number of rounds; with --add, 0 runs only the missing steps of the single pass
-    #[arg(long, value_name = "N", default_value_t = 5)]
+    /// Number of rounds (3 with --moves); with --add, 0 runs only the missing steps of the single pass
+    #[arg(long, value_name = "N", default_value_t = 5, default_value_if("moves", "true", "3"))]
     rounds: usize,
     /// Leave out the single pass, which follows the rounds and runs the slow or secondary steps once
     #[arg(long)]
@@ -79,6 +82,9 @@ struct Args {
     /// Use clusters of three brokers, with replication factor 3 and min.insync.replicas=2
     #[arg(long)]
     replicated: bool,
+    /// Measure replica moves: a rebalance under load, a move on an idle cluster, and the planner
+    #[arg(long, conflicts_with_all = ["replicated", "sustained", "baseline"])]
+    moves: bool,
     /// Run only the steps whose name contains this text; repeatable
     #[arg(long, value_name = "TEXT")]
     only: Vec<String>,
@@ -107,7 +113,7 @@ struct Args {
     /// Add to the earlier results in --out
     #[arg(long)]
     add: bool,
-    /// Write `performance.md` (with --replicated, `performance-replicated.md`) and its plots to this directory
+    /// Write `performance.md` (or `performance-replicated.md`, or `performance-moves.md`) and its plots to this directory
     #[arg(long, value_name = "DIR")]
     report: Option<PathBuf>,
     /// Run the bare path server at this address, with its data in --out
@@ -156,6 +162,9 @@ fn complete(mut args: Args) -> Outcome<Setup> {
     if args.replicated {
         args.out.push("replicated");
     }
+    if args.moves {
+        args.out.push("moves");
+    }
     if args.quick {
         args.out.push("small");
         args.rounds = 1;
@@ -176,19 +185,24 @@ fn measure(setup: &Setup) -> Outcome<()> {
         );
     }
     let mut runner = Runner::new(setup, results)?;
-    if args.sustained.is_none() {
+    if args.moves {
+        runner.step_by_step(steps::MOVES)?;
+    } else if args.sustained.is_none() {
         runner.rounds()?;
     }
-    if args.sustained.is_some() || (args.quick && args.only.is_empty() && !args.replicated) {
+    if args.sustained.is_some() || (args.quick && args.only.is_empty() && !args.replicated && !args.moves) {
         runner.sustained();
     }
     let (results, failures) = runner.finish();
-    let tables = report::tables(setup, &results, None)?;
+    let tables =
+        if args.moves { moves::page::tables(&results) } else { report::tables(setup, &results, None)? };
     fs::write(args.out.join("compare.md"), &tables)?;
     print!("{tables}");
     eprintln!("the results are in {}", args.out.display());
-    if let Some(dir) = &args.report {
-        report::write(dir, setup, &results)?;
+    match &args.report {
+        Some(dir) if args.moves => moves::page::write(dir, setup, &results)?,
+        Some(dir) => report::write(dir, setup, &results)?,
+        None => {}
     }
     if failures.is_empty() {
         Ok(())

@@ -8,7 +8,7 @@ use super::loads::FIXED_RATE;
 use super::peers::Peer;
 use super::results::{Results, Spread, latency_log, shown};
 use super::run::Setup;
-use super::server::RINGLOG;
+use super::server::ringlog;
 use super::{Outcome, labels, method, plot, process, shards, sustained, targets};
 
 /// A broker whose p50 is above this in any round has fallen behind a fixed rate.
@@ -64,13 +64,13 @@ fn rows(setup: &Setup, results: &Results) -> Vec<(&'static str, String)> {
 }
 
 /// A table whose first row is the header.
-fn markdown(table: &[Vec<String>]) -> String {
+pub fn markdown(table: &[Vec<String>]) -> String {
     let mut lines: Vec<String> = table.iter().map(|cells| format!("| {} |\n", cells.join(" | "))).collect();
     lines.insert(1, format!("|{}\n", " --- |".repeat(table[0].len())));
     lines.concat()
 }
 
-fn cell(spread: Option<Spread>, factor: f64) -> String {
+pub fn cell(spread: Option<Spread>, factor: f64) -> String {
     spread.map_or("–".to_owned(), |spread| spread.cell(factor))
 }
 
@@ -211,7 +211,7 @@ fn latency_plot(dir: &Path, setup: &Setup, results: &Results, row: &str, title: 
     if is_complete && !peers.iter().any(|peer| is_behind(results, row, *peer)) {
         let title =
             format!("{title}, {}", if setup.args.replicated { "three brokers" } else { "one broker" });
-        let mut command = Command::new(RINGLOG);
+        let mut command = Command::new(ringlog());
         command.args(["latency", "plot", "--title", &title, "-o"]).arg(dir.join(&name)).args(&logs);
         // An interrupted step can leave an empty log, which must not cost the whole page.
         match process::output(&mut command) {

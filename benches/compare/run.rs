@@ -78,14 +78,7 @@ impl<'a> Runner<'a> {
     pub fn rounds(&mut self) -> Outcome<()> {
         let args = &self.setup.args;
         self.describe_run()?;
-        let all = if args.replicated { steps::REPLICATED } else { steps::SINGLE };
-        let is_wanted =
-            |step: &&Step| args.only.is_empty() || args.only.iter().any(|text| step.name.contains(text));
-        let steps: Vec<&Step> = all.iter().filter(is_wanted).collect();
-        if steps.is_empty() {
-            let names: Vec<&str> = all.iter().map(|step| step.name).collect();
-            return Err(format!("--only matches no step; the steps are {}", names.join(", ")).into());
-        }
+        let steps = self.wanted(if args.replicated { steps::REPLICATED } else { steps::SINGLE })?;
         let first = self.results.last_round() + 1;
         for round in first..first + args.rounds {
             for step in &steps {
@@ -101,6 +94,18 @@ impl<'a> Runner<'a> {
                     self.turn(step, *peer, SINGLE_PASS)?;
                 }
             }
+        }
+        Ok(())
+    }
+
+    /// Runs all rounds of one step before the next, so that no step runs beside the idle brokers of another.
+    pub fn step_by_step(&mut self, all: &'static [Step]) -> Outcome<()> {
+        let first = self.results.last_round() + 1;
+        for step in self.wanted(all)? {
+            for round in first..first + self.setup.args.rounds {
+                step.peers(round).into_iter().try_for_each(|peer| self.turn(step, peer, round))?;
+            }
+            self.shared.clear();
         }
         Ok(())
     }
@@ -129,6 +134,18 @@ impl<'a> Runner<'a> {
 
     fn is_interrupted(&self) -> bool {
         self.is_interrupted.load(Ordering::Relaxed)
+    }
+
+    /// The steps that `--only` selects.
+    fn wanted(&self, all: &'static [Step]) -> Outcome<Vec<&'static Step>> {
+        let only = &self.setup.args.only;
+        let is_wanted = |step: &&Step| only.is_empty() || only.iter().any(|text| step.name.contains(text));
+        let steps: Vec<&Step> = all.iter().filter(is_wanted).collect();
+        if steps.is_empty() {
+            let names: Vec<&str> = all.iter().map(|step| step.name).collect();
+            return Err(format!("--only matches no step; the steps are {}", names.join(", ")).into());
+        }
+        Ok(steps)
     }
 
     /// Stores what the report says about the run, and refuses to mix in rounds of another kind.
@@ -187,6 +204,10 @@ impl<'a> Runner<'a> {
         let owner = if peer.is_kafka() { Peer::Kafka } else { peer };
         let server = match self.shared.entry(owner) {
             Entry::Occupied(entry) => entry.into_mut(),
+            // The step warms its brokers up itself.
+            Entry::Vacant(entry) if self.setup.args.moves => {
+                entry.insert(Server::start(self.setup, owner, Layout::Three)?)
+            }
             Entry::Vacant(entry) => {
                 let layout = if self.setup.args.replicated { Layout::Three } else { Layout::Default };
                 let server = Server::start(self.setup, owner, layout)?;

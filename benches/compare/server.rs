@@ -20,9 +20,6 @@ use super::run::Setup;
 use super::sustained::RETENTION_CHECK;
 use super::{Outcome, disk, kafka};
 
-/// The program under test, and the load generator for all peers.
-pub const RINGLOG: &str = env!("CARGO_BIN_EXE_ringlog");
-
 /// A broker is idle when it uses less than this percentage of a core over one window.
 const IDLE_PERCENT: f64 = 10.0;
 const IDLE_WINDOW: Duration = Duration::from_millis(150);
@@ -46,6 +43,8 @@ pub struct Server {
     pub bootstrap: String,
     /// The address of `/metrics`, or `off`.
     pub http: String,
+    /// The same for each broker.
+    pub all_http: Vec<String>,
     pub pids: Vec<u32>,
     /// Shards per broker; 1 for other peers than Ringlog.
     pub shards: usize,
@@ -56,6 +55,8 @@ pub struct Server {
     /// The topic that holds the backlog, once a step has written it.
     pub backlog: Option<String>,
     layout: Layout,
+    /// The peer addresses of the founders.
+    peer_addresses: Vec<String>,
     /// Whether steps wait for the disk to be quiet.
     settles: bool,
     /// One per broker. Kafka has none: its script starts it.
@@ -70,12 +71,14 @@ impl Server {
             peer,
             bootstrap: String::new(),
             http: String::new(),
+            all_http: Vec::new(),
             pids: Vec::new(),
             shards: 1,
             dir: tempfile::Builder::new().prefix("data-").tempdir_in(&setup.args.out)?.keep(),
             start_ms: 0.0,
             backlog: None,
             layout,
+            peer_addresses: Vec::new(),
             // A counted broker writes its counts all the time, so the disk is never quiet.
             settles: setup.scale.is_full && !peer.is_counted(),
             commands: Vec::new(),
@@ -92,12 +95,23 @@ impl Server {
         let addresses: Vec<String> =
             (0..if layout == Layout::Three { 3 } else { 1 }).map(|_| address()).collect();
         server.bootstrap = addresses.join(",");
+        server.peer_addresses = addresses.iter().map(|_| address()).collect();
         server.commands = server.commands_for(setup, &addresses)?;
         server.launch()?;
         if peer != Peer::Bare {
             process::wait_until("the metadata level is the highest", || server.has_all_features())?;
         }
         Ok(server)
+    }
+
+    /// Starts another Ringlog broker, which joins the three. Returns its id.
+    pub fn add_broker(&mut self, setup: &Setup) -> Outcome<i32> {
+        let index = self.commands.len();
+        let options =
+            format!("{} --join {}", cluster_options(setup, index, &address()), self.peer_addresses[0]);
+        self.commands.push(self.start_command(Command::new(ringlog()), index, &address(), &options));
+        self.launch()?;
+        Ok(index as i32 + 1)
     }
 
     /// Kills the single broker with SIGKILL, and starts it again over its data.
@@ -145,7 +159,7 @@ impl Server {
     /// Runs a subcommand of `ringlog` against it, and returns the output.
     pub fn cli(&self, arguments: &str) -> Outcome<String> {
         let connect = ["--bootstrap", &self.bootstrap, "--timeout", "120s"];
-        process::output(Command::new(RINGLOG).args(arguments.split_whitespace()).args(connect))
+        process::output(Command::new(ringlog()).args(arguments.split_whitespace()).args(connect))
     }
 
     /// Where a counted broker writes its counts.
@@ -171,10 +185,10 @@ impl Server {
             Peer::Counted | Peer::Bare => std::env::current_exe()?,
             Peer::Baseline => baseline.join("ringlog"),
             Peer::BaselineCounted => baseline.join("compare"),
-            _ => RINGLOG.into(),
+            _ => ringlog(),
         };
-        let peer_addresses: Vec<String> = addresses.iter().map(|_| address()).collect();
-        let voters: Vec<String> = (1..).zip(&peer_addresses).map(|(id, at)| format!("{id}@{at}")).collect();
+        let peer_addresses = &self.peer_addresses;
+        let voters: Vec<String> = (1..).zip(peer_addresses).map(|(id, at)| format!("{id}@{at}")).collect();
         let command = |(index, listen): (usize, &String)| {
             let mut command = Command::new(&program);
             if self.peer == Peer::Bare {
@@ -187,37 +201,44 @@ impl Server {
             let options = match self.layout {
                 Layout::Default => "--http off".to_owned(),
                 Layout::Shards(shards) => format!("--http 127.0.0.1:0 --shards {shards}"),
-                Layout::Three => format!(
-                    "--http off --node-id {} --peer-listen {} --voters {} --shards {} --set default.replication.factor=3",
-                    index + 1,
-                    peer_addresses[index],
-                    voters.join(","),
-                    (setup.scale.cores / 4).max(1),
-                ),
+                Layout::Three => {
+                    format!(
+                        "{} --voters {}",
+                        cluster_options(setup, index, &peer_addresses[index]),
+                        voters.join(",")
+                    )
+                }
             };
-            command.args(["start", "--log", "warn", "--listen", listen, "--set", RETENTION_CHECK]);
-            command.args(options.split(' ')).arg("--data-dir").arg(self.dir.join(format!("node{index}")));
-            command
+            self.start_command(command, index, listen, &options)
         };
         Ok(addresses.iter().enumerate().map(command).collect())
     }
 
+    fn start_command(&self, mut command: Command, index: usize, listen: &str, options: &str) -> Command {
+        command.args(["start", "--log", "warn", "--listen", listen, "--set", RETENTION_CHECK]);
+        command.args(options.split(' ')).arg("--data-dir").arg(self.dir.join(format!("node{index}")));
+        command
+    }
+
+    /// Starts the brokers that do not run.
     fn launch(&mut self) -> Outcome<()> {
-        let began_ns = monotonic_ns();
+        let (began_ns, running) = (monotonic_ns(), self.children.len());
+        self.all_http.truncate(running);
         let (sender, first_lines) = mpsc::channel();
-        for command in &mut self.commands {
+        for command in &mut self.commands[running..] {
             let mut child = command.stdout(Stdio::piped()).spawn()?;
             let (stdout, sender) = (child.stdout.take().expect("it is piped"), sender.clone());
             self.pids.push(child.id());
             self.children.push(child);
             thread::spawn(move || sender.send(BufReader::new(stdout).lines().next().and_then(Result::ok)));
         }
-        for _ in &self.commands {
+        for _ in running..self.commands.len() {
             let line =
                 first_lines.recv_timeout(PATIENCE).ok().flatten().filter(|line| line.contains("ready"));
             let line = line.ok_or_else(|| format!("{} did not start", self.peer.name()))?;
             let http = line.split(", ").find_map(|part| part.strip_prefix("http "));
             self.http = http.unwrap_or("off").to_owned();
+            self.all_http.push(self.http.clone());
             let shards = line.split(", ").find_map(|part| part.strip_suffix(" shards")?.parse().ok());
             self.shards = shards.unwrap_or(1);
         }
@@ -250,6 +271,21 @@ impl Drop for Server {
             eprintln!("compare: stopping {}: {error}", self.peer.name());
         }
     }
+}
+
+/// The program under test, and the load generator for all peers. As in the tests, `RINGLOG_BIN` selects another build.
+pub fn ringlog() -> PathBuf {
+    std::env::var_os("RINGLOG_BIN").map_or(env!("CARGO_BIN_EXE_ringlog").into(), PathBuf::from)
+}
+
+/// The options of a broker that shares the machine with the rest of its cluster.
+fn cluster_options(setup: &Setup, index: usize, peer_address: &str) -> String {
+    format!(
+        "--http {} --node-id {} --peer-listen {peer_address} --shards {} --set default.replication.factor=3",
+        if setup.args.moves { "127.0.0.1:0" } else { "off" },
+        index + 1,
+        (setup.scale.cores / 4).max(1),
+    )
 }
 
 /// A free port on loopback, below the ephemeral range.

@@ -3,7 +3,7 @@
 use super::peers::Peer::{self, Bare, Baseline, BaselineCounted, Counted, Disk, Kafka, KafkaSynced, Ringlog};
 use super::run::Turn;
 use super::server::Server;
-use super::{Outcome, backlog, clients, counts, disk, loads, partitions, shards};
+use super::{Outcome, backlog, clients, counts, disk, loads, moves, partitions, shards};
 use Action::{Own, Shared};
 
 /// One measurement.
@@ -106,4 +106,11 @@ pub const REPLICATED: &[Step] = &[
     Step::new("end-to-end", LOAD).every(BROKERS),
     Step::new("consume-backlog", Shared(backlog::consume)).odd(BROKERS),
     Step::new("idle-three", Own(partitions::idle_cluster)).every(BUILDS).once(&[Kafka]),
+];
+
+/// The steps of `--moves`.
+pub const MOVES: &[Step] = &[
+    Step::new("plan", Own(moves::plan::measure)).every(&[Ringlog]),
+    Step::new("rebalance", Own(moves::rebalance::measure)).every(&[Ringlog]),
+    Step::new("idle-move", Shared(moves::idle::measure)).every(&[Ringlog, Kafka]),
 ];

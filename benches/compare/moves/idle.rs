@@ -1,0 +1,80 @@
+//! Moves a topic from one broker to the next, on a cluster without load and without a configured throttle.
+
+use kafka_protocol::messages::AlterPartitionReassignmentsRequest;
+use kafka_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
+use ringlog::clock::monotonic_ns;
+use ringlog_tests::requests::topic;
+
+use super::{connect, partitions};
+use crate::Outcome;
+use crate::generator::Topic;
+use crate::process::{cpu_seconds, seconds_since, wait_until};
+use crate::run::Turn;
+use crate::scale::Scale;
+use crate::server::Server;
+
+pub const ROW: &str = "idle-move";
+pub const PARTITIONS: i32 = 4;
+const TOPIC: &str = "moved";
+const BROKERS: i32 = 3;
+
+/// The size of the topic.
+pub fn megabytes(scale: &Scale) -> u64 {
+    if scale.is_full { 1_600 } else { 40 }
+}
+
+pub fn measure(turn: &mut Turn, server: &mut Server) -> Outcome<()> {
+    let scale = &turn.setup.scale;
+    if server.backlog.is_none() {
+        fill(server, scale)?;
+        server.backlog = Some(TOPIC.to_owned());
+    }
+    let source = partitions(&mut connect(server), TOPIC)[0].leader_id.0;
+    server.await_idle()?;
+    let (cpu_before, began_ns) = (cpu_seconds(&server.pids)?, monotonic_ns());
+    move_to(server, source % BROKERS + 1)?;
+    let (seconds, cpu) = (seconds_since(began_ns), cpu_seconds(&server.pids)? - cpu_before);
+    let megabytes = megabytes(scale) as f64;
+    turn.record(ROW, "mb_per_s", megabytes / seconds);
+    turn.record(ROW, "cpu_s_per_gb", cpu / megabytes * 1e3);
+    Ok(())
+}
+
+/// Writes the topic on one broker. At full scale it then moves twice, so that the first measured move is no broker's first.
+fn fill(server: &Server, scale: &Scale) -> Outcome<()> {
+    server.cli(&format!("topic create {TOPIC} --partitions {PARTITIONS} --replication-factor 1"))?;
+    move_to(server, 1)?;
+    // A run at a fixed rate fails unless every request that was due is acknowledged, so both peers hold the same bytes.
+    let seconds = if scale.is_full { 8 } else { 4 };
+    let rate = megabytes(scale) / seconds;
+    let load =
+        format!("produce --partitions {PARTITIONS} --rate {rate}MB/s --warmup 0s --duration {seconds}s");
+    Topic::existing(server, TOPIC).run(&load)?;
+    (2..=BROKERS).filter(|_| scale.is_full).try_for_each(|broker| move_to(server, broker))
+}
+
+/// Makes a broker the only replica of all partitions, and waits until it leads them.
+fn move_to(server: &Server, broker: i32) -> Outcome<()> {
+    let partition = |index| {
+        ReassignablePartition::default().with_partition_index(index).with_replicas(Some(vec![broker.into()]))
+    };
+    let moved = ReassignableTopic::default()
+        .with_name(topic(TOPIC))
+        .with_partitions((0..PARTITIONS).map(partition).collect());
+    let request =
+        AlterPartitionReassignmentsRequest::default().with_topics(vec![moved]).with_timeout_ms(30_000);
+    let mut client = connect(server);
+    let response = client.call(&request, 0);
+    let mut results = response.responses.iter().flat_map(|topic| &topic.partitions);
+    if response.error_code != 0 || results.any(|result| result.error_code != 0) {
+        return Err(format!("the reassignment was refused: {response:?}").into());
+    }
+    wait_until("the move is complete", || {
+        let found = partitions(&mut client, TOPIC);
+        let moved =
+            found.iter().filter(|found| found.leader_id.0 == broker && found.replica_nodes.len() == 1);
+        Ok(moved.count() == PARTITIONS as usize)
+    })
+}
