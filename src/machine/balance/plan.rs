@@ -27,6 +27,8 @@ use uuid::Uuid;
 
 /// A replica above this size is large.
 const LARGE_BYTES: u64 = 64 << 20;
+/// So is one that gets this many bytes per second: the throttle lets every copy outrun its producers.
+const LARGE_BYTES_PER_S: u64 = 1 << 20;
 /// The most large replicas that one broker copies at once.
 const LARGE_COPIES_MAX: usize = 4;
 /// The most replicas of any size that one broker copies at once.
@@ -278,14 +280,18 @@ fn admit(situation: &Situation, steps: Vec<Step>) -> (Vec<Step>, Vec<Step>) {
         let (all, large) = copies.entry(node).or_default();
         (*all, *large) = (*all + 1, *large + usize::from(is_large));
     };
+    let is_large = |id: PartitionId| {
+        let load = situation.loads.of(id);
+        load.bytes > LARGE_BYTES || load.bytes_per_s > LARGE_BYTES_PER_S
+    };
     for (id, partition) in situation.image.moving().filter(|(_, partition)| partition.leader.is_some()) {
         for node in partition.adding.iter().filter(|node| !partition.isr.contains(node)) {
-            count(&mut copies, *node, situation.loads.of(id).bytes > LARGE_BYTES);
+            count(&mut copies, *node, is_large(id));
         }
     }
     let mut started = 0;
     steps.into_iter().partition(|step| {
-        let is_large = step.bytes > LARGE_BYTES * step.added().count() as u64;
+        let is_large = is_large((step.topic_id, step.partition));
         let has_room = |node: i32| {
             let (all, large) = copies.get(&node).copied().unwrap_or_default();
             all < COPIES_MAX && !(is_large && large >= LARGE_COPIES_MAX)

@@ -202,14 +202,16 @@ fn a_join_evens_out_leaders_and_every_topic() {
 }
 
 #[test]
-fn four_large_replicas_enter_a_broker_at_once() {
-    let mut lab = Lab::new(2, 0);
-    let topic = lab.cluster.topic("t", 30, 1);
-    lab.loads = (0..30).map(|index| ((topic, index), (GB, 0))).collect();
-    lab.join(3, 0);
-    assert_eq!([lab.start().ready.len(), lab.start().ready.len()], [4, 0]);
-    lab.finish(1);
-    assert_eq!(lab.start().ready.len(), 1);
+fn four_large_or_busy_replicas_enter_a_broker_at_once() {
+    for load in [(GB, 0), (10_000_000, 2_000_000)] {
+        let mut lab = Lab::new(2, 0);
+        let topic = lab.cluster.topic("t", 30, 1);
+        lab.loads = (0..30).map(|index| ((topic, index), load)).collect();
+        lab.join(3, 0);
+        assert_eq!([lab.start().ready.len(), lab.start().ready.len()], [4, 0]);
+        lab.finish(1);
+        assert_eq!(lab.start().ready.len(), 1);
+    }
 }
 
 #[test]
