@@ -19,7 +19,7 @@ use std::collections::VecDeque;
 pub(super) const INTERVAL_MS: u64 = 100;
 const SECOND_MS: u64 = 1_000;
 /// The lowest rate, in bytes a second.
-const RATE_MIN: u64 = 8 << 20;
+const RATE_MIN: u64 = 2 << 20;
 /// The seconds that make up the baseline. A median of so many ignores the stall of a failover, which catch-up often follows.
 const BASELINE_SECONDS: usize = 15;
 /// A baseline that is this many times the p99 of a second with copies is out of date.
@@ -27,7 +27,7 @@ const OUTDATED_FACTOR: u64 = 3;
 /// A write is slow if it exceeds the baseline by this percentage...
 const SLOW_PERCENT: u64 = 25;
 /// ... and by this time. On a quiet broker, waiting behind a single piece of a copy would exceed any percentage.
-const SLOW_US_MIN: u64 = 1_000;
+const SLOW_US_MIN: u64 = 500;
 /// For each percent of slow writes, the rate is cut by this many percent.
 const CUT_FACTOR: u64 = 10;
 /// Histogram buckets for each power of two.
