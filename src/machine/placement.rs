@@ -118,12 +118,16 @@ fn place_one(
     // Small topics have no pairs of their own to go by, so ties rotate with all that the leader leads.
     let turn = (candidates[leader].leaders + given[leader].leaders) as usize;
     let rotated = |at: usize| (at + turn) % candidates.len();
+    // A rack that falls behind could not catch up: it gets at most one replica of each partition.
+    let mut rack_replicas = vec![0; candidates.len()];
+    racks.iter().zip(&*given).for_each(|(rack, given)| rack_replicas[*rack] += given.replicas);
     let mut chosen = vec![leader];
     for _ in 1..factor {
         let in_rack = |at: usize| chosen.iter().filter(|other| racks[**other] == racks[at]).count();
         // Whoever led more than others follows first, so that who led less stays free to lead the next.
         let order = |&at: &usize| {
-            (in_rack(at), replicas(at), Reverse(leaders(at)), followed(at).0, load(at).1, rotated(at))
+            let evenness = (in_rack(at), replicas(at), rack_replicas[racks[at]], Reverse(leaders(at)));
+            (evenness, followed(at).0, load(at).1, rotated(at))
         };
         let next = (0..candidates.len()).filter(|at| !chosen.contains(at)).min_by_key(order);
         chosen.push(next.expect("fewer are chosen than there are"));
