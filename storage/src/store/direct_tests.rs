@@ -71,21 +71,6 @@ fn large_batches_are_written_once_and_small_ones_are_logged() {
 }
 
 #[test]
-fn a_deep_queue_goes_direct_only_if_it_lasts() {
-    let directory = tempfile::tempdir().unwrap();
-    let disk = FaultyDisk::new(directory.path());
-    let (mut life, ix) = streaming(&disk);
-    let mut burst_goes_direct = |batches: usize| {
-        let before = life.store.direct_bytes();
-        assert!((1..batches).all(|_| life.append(ix, 64 << 10)));
-        produce(&mut life, ix, 64 << 10);
-        life.store.direct_bytes() > before
-    };
-    assert!(!burst_goes_direct(12), "the queue behind one slow commit");
-    assert!((0..8).any(|_| burst_goes_direct(12)));
-}
-
-#[test]
 fn nothing_goes_direct_before_the_format_allows_it() {
     let directory = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(directory.path());
@@ -111,6 +96,7 @@ fn medium_batches_go_direct_only_while_many_of_them_wait() {
     let directory = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(directory.path());
     let (mut life, ix) = streaming(&disk);
+    life.store.wal.resize(1 << 20, 64 << 20);
     let mut is_last_direct = |waiting: usize, commits: usize| {
         let commit = |_| {
             (1..waiting).for_each(|_| assert!(life.append(ix, 64 << 10)));
@@ -118,7 +104,9 @@ fn medium_batches_go_direct_only_while_many_of_them_wait() {
         };
         (0..commits).map(commit).collect::<Vec<_>>().pop().unwrap()
     };
-    assert_eq!([is_last_direct(2, 3), is_last_direct(10, 2), is_last_direct(1, 12)], [false, true, false]);
+    assert!(!is_last_direct(2, 3));
+    assert!(!is_last_direct(12, 1), "the queue behind one slow commit");
+    assert_eq!([is_last_direct(12, 8), is_last_direct(1, 40)], [true, false]);
 }
 
 #[test]
