@@ -15,6 +15,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// The bytes that one step frees.
 const STEP_BYTES: u64 = 2 << 20;
@@ -27,7 +28,7 @@ const FILES_MAX: usize = 64;
 
 /// The removed files of a shard. A task works on the first one for as long as there are any.
 #[derive(Default)]
-pub(super) struct Releases(RefCell<VecDeque<File>>);
+pub(super) struct Releases(RefCell<VecDeque<Arc<File>>>);
 
 impl Releases {
     /// How many more files it can take.
@@ -59,22 +60,24 @@ pub(super) fn start(shard: &Rc<Shard>, files: Vec<File>) {
     if queue.is_empty() && !files.is_empty() {
         begin_later(run(Rc::clone(shard)));
     }
-    queue.extend(files);
+    queue.extend(files.into_iter().map(Arc::new));
 }
 
 async fn run(shard: Rc<Shard>) {
     let queue = &shard.storage.releases.0;
     while !shard.is_stopping.get() {
-        let Some(Ok(file)) = queue.borrow().front().map(File::try_clone) else { break };
+        let Some(file) = queue.borrow().front().cloned() else { return };
         let is_gradual = is_disk_busy(&shard) && !shard.replicas().is_read_only();
         let left = blocking(move || shorten(&file, if is_gradual { STEP_BYTES } else { u64::MAX })).await;
         shard.timers.sleep(PAUSE_MS).await;
-        // After an error, closing the file frees the rest.
         if left.unwrap_or(0) == 0 {
-            queue.borrow_mut().pop_front();
+            // After an error, closing the file frees the rest, which blocks.
+            let file = queue.borrow_mut().pop_front();
+            begin_later(blocking(move || drop(file)));
         }
     }
-    queue.take();
+    let files = queue.take();
+    blocking(move || drop(files)).await;
 }
 
 /// Frees the last bytes of a file, and returns how many are left.
