@@ -51,6 +51,7 @@ spec:
   # The cluster forms only when all voters are running, so no pod may wait for another to be ready.
   podManagementPolicy: Parallel
   # A pod is ready once its replicas are in sync, so Kubernetes can replace the pods one after the other.
+  # It stays ready, so check `ringlog cluster status` before you change the template.
   updateStrategy:
     type: RollingUpdate
   selector:
