@@ -144,18 +144,18 @@ fn failing_a_disk() {
 /// Pieces in which room is taken, MiB: ever smaller ones, until there is none.
 const PIECES: [u64; 4] = [64, 16, 4, 1];
 
-/// Takes all room on the disk of a folder.
-pub(crate) fn fill(folder: &Path) {
-    std::fs::create_dir_all(folder).unwrap();
+/// Fills the disk that holds a directory.
+pub(crate) fn fill(path: &Path) {
+    std::fs::create_dir_all(path).unwrap();
     for megabytes in PIECES {
-        let (name, length) = (folder.join(megabytes.to_string()), megabytes << 20);
+        let (name, length) = (path.join(megabytes.to_string()), megabytes << 20);
         File::create(&name).unwrap();
         let name = name.display().to_string();
         let take =
             |n: u64| run("fallocate", &["-o", &(n * length).to_string(), "-l", &length.to_string(), &name]);
         let _ = (0..).take_while(|n| take(*n).is_ok()).count();
     }
-    let mut last = File::create(folder.join("last")).unwrap();
+    let mut last = File::create(path.join("last")).unwrap();
     while last.write_all(&[1; 4096]).is_ok() {}
 }
 

@@ -40,7 +40,7 @@ pub(crate) struct Move {
     pub from: Vec<usize>,
 }
 
-/// See the module's documentation.
+/// A cluster as its operator sees it: the brokers' disks, and which brokers are up.
 pub(crate) struct Operator<'a> {
     name: String,
     pub cluster: Cluster,
