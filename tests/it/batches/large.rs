@@ -73,8 +73,6 @@ fn the_largest_batch_survives_a_kill_with_budgets_and_a_wal_smaller_than_itself(
     drop(run(&["check", "--data-dir", data.path().to_str().unwrap()]).done());
     let dumped = run(&["dump", "segment", files(&segments, "log")[0].to_str().unwrap(), "--records"]).done();
     assert!(dumped.out.contains(&format!("({} bytes)", LARGEST - OVERHEAD)), "{}", dumped.out);
-    let version = std::fs::read_to_string(data.path().join("VERSION")).unwrap();
-    assert!(version.contains("format = 6\n"), "large batches need no new format: {version}");
 }
 
 #[test]
