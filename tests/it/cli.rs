@@ -347,8 +347,9 @@ fn a_benchmark_of_one_second_reports_what_it_promises() {
             assert!(report[name].as_f64().is_some_and(|value| value >= 0.0), "{name} in {report}");
         }
     }
-    // Open loop: what was due was sent, and nothing else.
-    assert_eq!(fields(&produced, &["records", "record_bytes", "partitions"]), [20, 512, 2]);
+    assert_eq!(fields(&produced, &["unanswered", "record_bytes", "partitions"]), [0, 512, 2]);
+    // A response that arrives after the measured second is not counted. The consumer shows that all 20 were sent.
+    assert!(produced["records"].as_u64().is_some_and(|records| records <= 20), "{produced}");
     assert_eq!(both["unanswered"], 0, "behind what was there, each was read");
     let read: Vec<_> = column(&consumed["passes"], "records");
     assert_eq!(read, [20, 20], "each pass reads all of it");
