@@ -10,6 +10,7 @@ use super::licence;
 
 /// Packages of which the tree holds more than one version, each with who brings them.
 const TWICE: &[(&str, &str)] = &[
+    ("base64", "hdrhistogram is on 0.22; jsonwebtoken, pem and ureq are on 0.23"),
     ("bitflags", "build time only: raft-proto's build script is on 1"),
     (
         "getrandom",
@@ -18,14 +19,21 @@ const TWICE: &[(&str, &str)] = &[
     ("hashbrown", "indexmap is on 0.17, which has no raw entries; ours is 0.16"),
     ("miniz_oxide", "png (by way of plotters) is on 0.8; backtrace and flate2 are on 0.9"),
     ("nix", "tests only: fuser is on 0.31; glommio is on 0.30"),
+    ("nom", "x509-parser is on 7; hdrhistogram is on 8"),
     ("rand", "raft is on 0.8 (its draws are replaced by ours); proptest is newer"),
     ("rand_core", "as rand"),
     ("spin", "flume (by way of glommio) is on 0.9; crc-fast is on 0.10"),
     ("syn", "build time only: half of the derive macros have not moved to 3 yet"),
+    ("thiserror", "raft is on 1; x509-parser is on 2"),
+    ("thiserror-impl", "as thiserror"),
+    ("untrusted", "aws-lc-rs is on 0.7; rustls-webpki is on 0.9"),
 ];
 
 /// The one place that dependencies come from.
 const REGISTRY: &str = "registry+https://github.com/rust-lang/crates.io-index";
+
+/// Outside the workspace, because it is built with coverage instrumentation.
+const FUZZ_MANIFEST: &str = "tests/fuzz/Cargo.toml";
 
 /// What Cargo says of all packages built for this platform.
 fn packages() -> Vec<Value> {
@@ -128,7 +136,8 @@ fn every_dependency_has_its_reason() {
             if !reasoned {
                 found.push(format!("{}:{}: {line}", file.path, number + 1));
             }
-            let own_version = file.path != "Cargo.toml" && !line.contains("workspace = true");
+            let is_root = ["Cargo.toml", FUZZ_MANIFEST].contains(&file.path.as_str());
+            let own_version = !is_root && !line.contains("workspace = true");
             if own_version {
                 found.push(format!("{}:{}: not from the workspace: {line}", file.path, number + 1));
             }
@@ -141,7 +150,8 @@ fn every_dependency_has_its_reason() {
 fn every_package_takes_the_lints_of_the_workspace() {
     let takes = |text: &str| text.contains("[lints]\nworkspace = true");
     let files = files::all();
-    let manifests = files.iter().filter(|file| file.path.ends_with("Cargo.toml"));
+    let manifests =
+        files.iter().filter(|file| file.path.ends_with("Cargo.toml") && file.path != FUZZ_MANIFEST);
     let found: Vec<String> =
         manifests.filter(|file| !takes(&file.text)).map(|file| file.path.clone()).collect();
     report("packages without the workspace's lints", &found);
