@@ -10,7 +10,7 @@ use crate::api::View;
 use crate::api::table::{ApiId, ApiSpec, kafka_specs};
 use crate::api::wire::text;
 use crate::machine::error::ErrorCode;
-use crate::machine::metadata::features::{FOUNDER_LEVEL, HASH_BASE};
+use crate::machine::metadata::features::is_marker;
 use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 
@@ -30,7 +30,7 @@ pub fn reply(version: i16, request: &ApiVersionsRequest, view: View<'_>) -> ApiV
         return response;
     }
     let supported = view.image.broker(view.node_id).into_iter().flat_map(|broker| &broker.features);
-    let supported = supported.filter(|(name, _)| *name != FOUNDER_LEVEL && *name != HASH_BASE);
+    let supported = supported.filter(|(name, _)| !is_marker(name));
     let supported = supported.filter(|(_, (min, _))| *min > 0 || version >= FEATURE_LEVEL_ZERO_SINCE).map(
         |(name, (min, max))| {
             SupportedFeatureKey::default().with_name(text(name)).with_min_version(*min).with_max_version(*max)
@@ -92,7 +92,7 @@ mod tests {
             assert_eq!((produce.api_key, produce.min_version, produce.max_version), (0, 0, 13));
             let join = response.api_keys.iter().find(|api| api.api_key == 11).unwrap();
             assert_eq!(join.min_version, 0);
-            assert!(response.api_keys.iter().all(|api| api.api_key != 17 && api.api_key != 28));
+            assert!(response.api_keys.iter().all(|api| api.api_key != 4 && api.api_key != 28));
             assert_eq!(response.supported_features.is_empty(), version < 4);
             assert_eq!(response.finalized_features_epoch >= 0, version >= 3);
         }

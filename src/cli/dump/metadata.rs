@@ -10,7 +10,7 @@ use crate::cli::failure::Failure;
 use crate::control::metadata_log::{SNAPSHOT_MAGIC, snapshot_body};
 use crate::control::raft_log;
 use crate::machine::consensus::log::{HardState, LogRecord, Snapshot};
-use crate::machine::metadata::{Batch, Broker, BrokerState, DecodeError, Partition, Record};
+use crate::machine::metadata::{Batch, Broker, BrokerState, DecodeError, Partition, Record, security};
 
 /// Prints a snapshot, a log file, or which of them count, whichever it is.
 pub fn dump(source: &Source, out: &mut Lines) -> Result<(), Failure> {
@@ -188,6 +188,8 @@ fn record_json(record: &Record) -> Value {
             json!({ "kind": "topic_setting", "topic_id": topic, "name": name, "value": value })
         }
         Record::BrokerSetting { broker, name, value } => {
+            let value =
+                value.as_deref().map(|value| if security::is_secret(name) { "[hidden]" } else { value });
             json!({ "kind": "broker_setting", "broker": broker, "name": name, "value": value })
         }
         Record::BrokerUnregistered { id } => json!({ "kind": "broker_unregistered", "node_id": id }),

@@ -8,6 +8,7 @@ use super::image::Image;
 use super::names::fold;
 use super::record::{Partition, Record, Topic};
 use super::replaced;
+use super::security;
 use super::sharding::keys;
 use crate::machine::config::Settings;
 use ringlog_storage::PartitionKey;
@@ -86,6 +87,11 @@ impl Image {
             Record::BrokerSetting { broker, name, value } if is_reserved(name) => {
                 let applied = self.balancing.set_for_broker(*broker, name, value.as_deref());
                 applied.expect("the controller writes valid balancer state");
+            }
+            Record::BrokerSetting { broker: None, name, value } if security::is_reserved(name) => {
+                self.security
+                    .set(name, value.as_deref())
+                    .expect("the controller writes valid security state");
             }
             Record::TopicSetting { topic, name, value } => {
                 let topic = self.topics.get_mut(topic).expect("settings follow their topic");

@@ -44,6 +44,7 @@ impl Image {
         self.check_shard_keys();
         self.check_shard_loads();
         self.check_balancing();
+        self.check_security();
         self.windows.values().for_each(|window| window.check());
         assert!(
             self.broker_settings.values().all(|settings| !settings.is_empty()),

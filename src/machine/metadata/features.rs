@@ -7,6 +7,7 @@
 //! | 3 | settings, values and batch sizes that release 0.1.0 refuses |
 //! | 4 | shard keys; brokers may also write records directly to segments, which needs data directory format 7 |
 //! | 5 | the balancer's settings and state |
+//! | 6 | ACLs and their mode, SCRAM credentials, quotas |
 //!
 //! Level 1 is that of a folder which a version without Raft wrote. No broker of such a version can join a cluster, so what
 //! level 2 adds is written at either. From level 3 on whoever decides must look at the level first.
@@ -24,13 +25,15 @@ pub const METADATA_LEVEL: &str = "ringlog.metadata.level";
 /// The lowest level that this version can apply.
 pub const LEVEL_MIN: i16 = 1;
 /// The highest.
-pub const LEVEL_MAX: i16 = LEVEL_5;
+pub const LEVEL_MAX: i16 = LEVEL_6;
 /// The first level that release 0.1.0 cannot apply.
 pub(crate) const LEVEL_3: i16 = 3;
 /// The first level with shard keys and direct segment writes.
 pub(crate) const LEVEL_4: i16 = 4;
 /// The first level with a balancer.
 pub(crate) const LEVEL_5: i16 = 5;
+/// The first level with ACLs, SCRAM credentials and quotas.
+pub(crate) const LEVEL_6: i16 = 6;
 
 /// Listed among the features of a founder's registration until the cluster has reached the level that it names: the highest
 /// that the founder supported when the cluster was created. It is never finalized, and clients do not see it.
@@ -39,6 +42,15 @@ pub(crate) const FOUNDER_LEVEL: &str = "ringlog.founder.level";
 /// Listed among the features of a registration whose hash base is not its number of shards: see [`super::sharding`]. It is
 /// never finalized, and clients do not see it.
 pub(crate) const HASH_BASE: &str = "ringlog.shard.hash.base";
+
+/// Listed among the features of a registration, with any range, if the broker's peer port is safe for enforcing ACLs. It is
+/// never finalized, and clients do not see it.
+pub(crate) const PEERS_SECURED: &str = "ringlog.peers.secured";
+
+/// Whether a feature of a registration only describes the broker.
+pub(crate) fn is_marker(name: &str) -> bool {
+    [FOUNDER_LEVEL, HASH_BASE, PEERS_SECURED].contains(&name)
+}
 
 impl Image {
     /// The finalized level of [`METADATA_LEVEL`].

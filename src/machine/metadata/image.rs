@@ -14,6 +14,7 @@ use super::names::is_internal;
 use super::origin::{Origin, Standing, Window};
 use super::record::{Broker, BrokerState, Partition, Topic};
 use super::replaced::Claims;
+use super::security::SecurityState;
 use super::sharding::keys::TopicKeys;
 use super::sharding::loads::ShardLoads;
 use crate::machine::config::{
@@ -51,6 +52,7 @@ pub struct Image {
     /// By node and directory id.
     pub(super) replaced: BTreeMap<(i32, Uuid), Arc<Claims>>,
     pub(super) balancing: Balancing,
+    pub(super) security: SecurityState,
     pub(super) next_producer_id: i64,
     pub(super) windows: BTreeMap<i32, Arc<Window>>,
     // Derived from the above, kept so that nothing has to walk all topics.

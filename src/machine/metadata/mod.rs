@@ -39,6 +39,7 @@ mod props_asked;
 mod record;
 mod record_codec;
 mod replaced;
+pub(crate) mod security;
 #[doc(hidden)]
 pub mod sharding;
 mod snapshot;

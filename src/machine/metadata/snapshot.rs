@@ -34,6 +34,7 @@ impl Image {
             topic_records(self, topic, &mut records);
         }
         self.balancing.snapshot(&mut records);
+        self.security.snapshot(&mut records);
         for (node, window) in self.windows.iter().filter(|_| !mutant::on(Mutant::WindowNotInSnapshot)) {
             records.extend(window.records(*node));
         }

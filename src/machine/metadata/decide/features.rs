@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{Context, repeated};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::command::{ApiError, FeatureUpdate, Registration, UpgradeType};
-use crate::machine::metadata::features::{FOUNDER_LEVEL, HASH_BASE, METADATA_LEVEL, supported_features};
+use crate::machine::metadata::features::{FOUNDER_LEVEL, METADATA_LEVEL, is_marker, supported_features};
 use crate::machine::metadata::image::Image;
 use crate::machine::metadata::record::Record;
 
@@ -68,7 +68,7 @@ fn check(image: &Image, controller: i32, update: &FeatureUpdate, before: i16) ->
 /// Who does not support a level of a feature. Every broker can do without a feature, but for the metadata's level.
 fn who_lacks(image: &Image, controller: i32, name: &str, level: i16) -> Option<String> {
     let own = supported_features();
-    let is_registered = name != HASH_BASE && image.brokers().any(|broker| broker.features.contains_key(name));
+    let is_registered = !is_marker(name) && image.brokers().any(|broker| broker.features.contains_key(name));
     if !own.contains_key(name) && !is_registered {
         let unknown = format!("Local controller {controller} does not support this feature.");
         return Some(if level == 0 { format!("Feature {name} not found.") } else { unknown });

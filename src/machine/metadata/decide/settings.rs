@@ -9,9 +9,10 @@ use crate::machine::config::{
 };
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::command::{AlterOp, ApiError, ConfigResource, GivenSettings, SettingChange};
-use crate::machine::metadata::features::{LEVEL_3, LEVEL_5, LEVEL_MIN, METADATA_LEVEL};
+use crate::machine::metadata::features::{LEVEL_3, LEVEL_5, LEVEL_6, LEVEL_MIN, METADATA_LEVEL};
 use crate::machine::metadata::image::Image;
 use crate::machine::metadata::record::{Partition, Record, Topic};
+use crate::machine::security::acl::AclMode;
 use std::collections::BTreeSet;
 
 /// Options by which partitions are judged: who is eligible to lead them, and who may for want of others.
@@ -32,7 +33,12 @@ pub(super) fn replace(
         let given = settings.iter().filter_map(|(name, value)| {
             Some((name.clone(), canonical(option(resource, name), value.as_ref()?)))
         });
-        alter(image, context, resource, &given.collect(), records)
+        // The ACL mode stays unless it is given: leaving it out must not turn enforcement off.
+        let mode = current(image, resource)?.get_key_value(AclMode::SETTING);
+        let kept = mode.map(|(name, value)| (name.clone(), value.clone()));
+        let mut after: Settings = kept.into_iter().collect();
+        after.extend(given);
+        alter(image, context, resource, &after, records)
     });
     judge_anew(image, context, records);
     results
@@ -198,6 +204,10 @@ fn alter(
                 .and_then(|()| check_scope(&names, broker.is_some()))
                 .map_err(|(code, message)| ApiError::new(code, message))?;
             level?;
+            let mode = after.get(AclMode::SETTING).filter(|_| names.contains(&AclMode::SETTING));
+            if mode.and_then(|mode| AclMode::from_name(mode)) == Some(AclMode::Enforce) {
+                image.check_peers_secured().map_err(|why| ApiError::new(ErrorCode::INVALID_CONFIG, why))?;
+            }
             records.extend(changes.into_iter().map(|(name, value)| {
                 // The next registration would bring it back: what counts then counts at once.
                 let value = value.or_else(|| own_value(context, &name));
@@ -215,6 +225,7 @@ pub(super) fn check_level<'a>(
 ) -> Result<(), ApiError> {
     let level = image.metadata_level();
     let needed = |name: &str, value: &str| match () {
+        () if name == AclMode::SETTING => LEVEL_6,
         () if is_balance_option(name) => LEVEL_5,
         () if needs_level_3(name, value) => LEVEL_3,
         () => LEVEL_MIN,
