@@ -15,9 +15,9 @@ use crate::telemetry::cluster::ClusterCounters;
 use crate::telemetry::metrics::{DiskRoom, ShardCounters};
 use crate::telemetry::peers::PeerMetrics;
 use crate::telemetry::stderr;
-pub(crate) use control_message::BalanceCall;
 #[doc(hidden)]
 pub use control_message::ControlMessage;
+pub(crate) use control_message::{ControllerCall, Forwarded};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::Disk;
 use ringlog_storage::job::Files;

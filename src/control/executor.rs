@@ -18,11 +18,13 @@ use crate::machine::controller::QuorumTold;
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{ApiError, Image, Reply};
 use crate::machine::peer::action::Hint;
-use crate::node::{BalanceCall, NOBODY, Node};
+use crate::machine::security::request as security;
+use crate::node::{ControllerCall, Forwarded, NOBODY, Node};
 use crate::runtime::blocking::blocking;
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::perturb::{Step, pause};
 use crate::runtime::watchdog::Pulse;
+use crate::security::Security;
 use crate::shard::{self, Message, Shard};
 use bytes::Bytes;
 use futures_channel::oneshot::Sender;
@@ -45,7 +47,7 @@ enum Input {
     Response(Call, Option<Bytes>),
     /// A snapshot was encoded.
     Snapshot(SnapshotPoint, Bytes),
-    Balance(BalanceCall),
+    Call(ControllerCall),
     Planned(Planned),
     LoadSampled(Vec<LogSample>),
 }
@@ -57,6 +59,7 @@ struct Waiters {
     proposals: BTreeMap<Token, Sender<Result<Reply, ErrorCode>>>,
     quorum: BTreeMap<Token, Sender<Result<QuorumTold, ErrorCode>>>,
     balance: BTreeMap<Token, Sender<Result<balance::Response, ApiError>>>,
+    security: BTreeMap<Token, Sender<Result<security::Response, ApiError>>>,
     requests: BTreeMap<Token, Responder>,
     current: Option<Sender<Result<Arc<Image>, String>>>,
     registered: Option<Sender<Result<Arc<Image>, String>>>,
@@ -80,6 +83,7 @@ fn notify<T>(sender: Option<Sender<T>>, value: T) {
 
 pub(super) struct Executor {
     node: Arc<Node>,
+    security: Arc<Security>,
     me: Peer,
     machine: ControlNode,
     /// `None` on a single node without a peer listener.
@@ -88,7 +92,7 @@ pub(super) struct Executor {
     written: Rc<Inbox<Written>>,
     /// The results of the tasks that effects have spawned.
     finished: Rc<Inbox<Input>>,
-    balance_calls: Arc<Mailbox<BalanceCall>>,
+    controller_calls: Arc<Mailbox<ControllerCall>>,
     waiters: Waiters,
     metrics: Metrics,
     /// Whether this turn has done more than keep the cluster alive. The watchdog sleeps while no executor has.
@@ -97,7 +101,12 @@ pub(super) struct Executor {
 }
 
 impl Executor {
-    pub(super) fn new(node: Arc<Node>, started: Started, milestones: Milestones) -> Executor {
+    pub(super) fn new(
+        node: Arc<Node>,
+        security: Arc<Security>,
+        started: Started,
+        milestones: Milestones,
+    ) -> Executor {
         let Started { me, machine, log, peers } = started;
         let Milestones { current, registered, serving } = milestones;
         let written = Rc::<Inbox<Written>>::default();
@@ -108,7 +117,7 @@ impl Executor {
             writer: Writer::new(log, Rc::clone(&written)),
             written,
             finished: Rc::default(),
-            balance_calls: Arc::default(),
+            controller_calls: Arc::default(),
             waiters: Waiters {
                 current: Some(current),
                 registered: Some(registered),
@@ -119,6 +128,7 @@ impl Executor {
             has_worked: false,
             is_stopping: false,
             node,
+            security,
         }
     }
 
@@ -172,12 +182,12 @@ impl Executor {
             }
         };
         let message = async { Input::Message(self.node.control.receive().await) };
-        let balance = async { Input::Balance(self.balance_calls.receive().await) };
+        let call = async { Input::Call(self.controller_calls.receive().await) };
         let tick = async {
             glommio::timer::sleep(Duration::from_millis(until_tick_ms)).await;
             Input::Tick
         };
-        written.or(self.finished.next()).or(peer).or(message).or(balance).or(tick).await
+        written.or(self.finished.next()).or(peer).or(message).or(call).or(tick).await
     }
 
     fn handle(&mut self, input: Input) {
@@ -193,10 +203,15 @@ impl Executor {
                 self.metrics.on_snapshot_encoded(data.len());
                 self.machine.on_snapshot(now_ms, point, data);
             }
-            Input::Balance(BalanceCall { request, deadline_ms, reply }) => {
+            Input::Call(ControllerCall::Balance(Forwarded { request, deadline_ms, reply })) => {
                 let token = self.waiters.next_token();
                 self.waiters.balance.insert(token, reply);
                 self.machine.request_balance(now_ms, token, request, deadline_ms);
+            }
+            Input::Call(ControllerCall::Security(Forwarded { request, deadline_ms, reply })) => {
+                let token = self.waiters.next_token();
+                self.waiters.security.insert(token, reply);
+                self.machine.request_security(now_ms, token, request, deadline_ms);
             }
             Input::Planned(planned) => self.machine.on_planned(now_ms, planned),
             Input::LoadSampled(samples) => self.machine.on_load_sampled(now_ms, samples),
@@ -333,7 +348,7 @@ impl Executor {
                 Effect::UpdatePeers(view) => self.update_peers(*view),
                 Effect::Recover(image) => notify(self.waiters.current.take(), Ok(image)),
                 Effect::StartShards(image) => {
-                    shard::balancer::connect(&self.node, &self.balance_calls);
+                    shard::balancer::connect(&self.node, &self.controller_calls);
                     notify(self.waiters.registered.take(), Ok(image));
                 }
                 Effect::PublishImage(image) => {
@@ -354,6 +369,9 @@ impl Executor {
                 }
                 Effect::CompleteBalance { token, result } => {
                     notify(self.waiters.balance.remove(&token), result)
+                }
+                Effect::CompleteSecurity { token, result } => {
+                    notify(self.waiters.security.remove(&token), result)
                 }
                 Effect::Plan(job) => self.spawn_plan(*job),
                 Effect::SampleLoad { only_moving } => self.spawn_load_sample(only_moving),
@@ -419,6 +437,7 @@ impl Executor {
 
     fn reconfigure(&self, image: &Image) {
         self.node.limit_connections(&image.broker_config(self.node.node_id, &self.node.file));
+        self.security.limit_listeners(image.layers(self.node.node_id, &self.node.file));
     }
 
     fn describe(&mut self, mut description: Description) {

@@ -32,6 +32,7 @@ use crate::machine::metadata::{COMMAND_BYTES_MAX, Image, is_usable_id};
 pub use crate::node::ControlMessage;
 use crate::runtime::watchdog::Pulse;
 use crate::runtime::{blocking, perturb};
+use crate::security::Security;
 use bytes::Bytes;
 use executor::Executor;
 use futures_channel::oneshot;
@@ -59,11 +60,22 @@ pub struct Milestones {
 
 /// Runs the control executor until it receives [`ControlMessage::Stop`].
 pub async fn run(start: Start, milestones: Milestones, pulse: Arc<Pulse>) {
+    let security = Security::plaintext(&start.node);
+    run_with(start, milestones, pulse, security).await;
+}
+
+/// [`run`], with the broker's TLS settings for the connections between brokers.
+pub(crate) async fn run_with(
+    start: Start,
+    milestones: Milestones,
+    pulse: Arc<Pulse>,
+    security: Arc<Security>,
+) {
     pulse.register();
     let node = Arc::clone(&start.node);
     perturb::enter(&node.perturb, None);
-    match start::open(start, &pulse).await {
-        Ok(Some(started)) => Executor::new(node, started, milestones).run(&pulse).await,
+    match start::open(start, &pulse, &security).await {
+        Ok(Some(started)) => Executor::new(node, security, started, milestones).run(&pulse).await,
         // Stopped before there was a cluster.
         Ok(None) => {}
         Err(why) => drop(milestones.current.send(Err(why))),

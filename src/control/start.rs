@@ -18,6 +18,7 @@ use crate::machine::peer::discovery::Place;
 use crate::node::Node;
 use crate::runtime::blocking::blocking;
 use crate::runtime::watchdog::Pulse;
+use crate::security::Security;
 use crate::version_file::{self, VersionFile};
 use bytes::Bytes;
 use futures_lite::FutureExt;
@@ -308,7 +309,11 @@ pub fn open_log(disk: &Arc<dyn Disk>, folder: DataFolder, stored: &Stored) -> Re
 ///
 /// # Errors
 /// One line that says what is wrong.
-pub(super) async fn open(start: Start, pulse: &Arc<Pulse>) -> Result<Option<Started>, String> {
+pub(super) async fn open(
+    start: Start,
+    pulse: &Arc<Pulse>,
+    security: &Security,
+) -> Result<Option<Started>, String> {
     let Start { node, folder, peering } = start;
     let me = Peer { node: node.node_id, directory: folder.version.directory_id };
     let places = || peering.iter().flat_map(|peering| &peering.places);
@@ -325,7 +330,7 @@ pub(super) async fn open(start: Start, pulse: &Arc<Pulse>) -> Result<Option<Star
             pulse: Arc::clone(pulse),
             metrics: Arc::clone(&node.peer_metrics),
         };
-        (Peers::start(setup), voters)
+        (Peers::start_with(setup, security.peer_tls.clone()), voters)
     });
     let mut id_conflict = IdConflict::default();
     let mut stored = match &peers {

@@ -5,6 +5,7 @@ use crate::machine::controller::{QuorumAsk, QuorumTold};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{ApiError, Command, Registration, Reply};
 use crate::machine::partition::Leader;
+use crate::machine::security::request as security;
 use futures_channel::oneshot;
 use std::net::TcpStream;
 
@@ -55,10 +56,17 @@ pub enum ControlMessage {
     Stop,
 }
 
-/// A request to the balancer. It has a mailbox of its own, because the released [`ControlMessage`] cannot gain variants.
-pub(crate) struct BalanceCall {
-    pub request: balance::Request,
+/// A request for the active controller. It has a mailbox of its own, because the released [`ControlMessage`] cannot gain
+/// variants.
+pub(crate) enum ControllerCall {
+    Balance(Forwarded<balance::Request, balance::Response>),
+    Security(Forwarded<security::Request, security::Response>),
+}
+
+/// One attempt at a request of type `Q`, whose response is of type `R`.
+pub(crate) struct Forwarded<Q, R> {
+    pub request: Q,
     /// In ms of the monotonic clock.
     pub deadline_ms: u64,
-    pub reply: oneshot::Sender<Result<balance::Response, ApiError>>,
+    pub reply: oneshot::Sender<Result<R, ApiError>>,
 }

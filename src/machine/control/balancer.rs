@@ -5,10 +5,10 @@
 //! image.
 
 use super::Event;
-use super::balance_requests::{BalanceResult, Sender, not_controller};
 use super::context::Context;
 use super::planning::{Actions, Outcome, Planned, Planning};
 use super::preferred::PreferredLeaders;
+use super::requests::{BalanceResult, Sender, not_controller};
 use crate::machine::balance::retire::{self, Retirement};
 use crate::machine::balance::{
     self, BalanceMode, BrokerMode, Change, Gauges, LogSample, Observations, Presence, Request, Response,

@@ -1,11 +1,12 @@
 //! The controller. It is active on the Raft leader, where it decides the commands of all nodes, keeps the brokers'
 //! sessions and runs the balancer.
 
-use super::balance_requests::{BalanceResult, Sender, not_controller};
 use super::balancer::{self, Balancer};
 use super::context::Context;
 use super::reads::{Reader, Reads};
+use super::requests::{BalanceResult, SecurityResult, Sender, not_controller};
 use super::rpc::CommandResponse;
+use super::security::SecurityChanges;
 use super::{Event, Planned, Token};
 use crate::machine::balance::{self, LogSample};
 use crate::machine::consensus::{Committed, Role};
@@ -13,6 +14,7 @@ use crate::machine::controller::decider::Action;
 use crate::machine::controller::{Beaten, BrokerLoad, Controller, Heartbeat, Refused, Sessions, VoterChange};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{self, ApiError, Asked, Command, Origin, Reply, is_usable_id};
+use crate::machine::security::request as security;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use uuid::Uuid;
@@ -24,6 +26,8 @@ pub(super) enum Output {
     Result(Origin, Result<Reply, Refused>),
     /// The response to a request to the balancer.
     Respond(Sender, BalanceResult),
+    /// The response to a security change.
+    RespondSecurity(Sender, SecurityResult),
     /// The balancer wants this change of the quorum.
     ChangeVoters(VoterChange),
 }
@@ -37,8 +41,9 @@ pub(super) struct ActiveController {
     balancer: Option<Balancer>,
     /// Outputs of the balancer that are not collected yet.
     balancer_outputs: VecDeque<balancer::Output>,
-    /// Whether the last batch was the balancer's. It takes turns with the commands.
-    was_balancers_turn: bool,
+    security: SecurityChanges,
+    /// Whether the last batch was the balancer's or a security change. Those take turns with the commands.
+    was_own_turn: bool,
     /// Commands of `sessions` that are not submitted yet.
     commands: Vec<Command>,
     /// The open request of each remote command. A retried command is answered on its latest request.
@@ -61,7 +66,8 @@ impl ActiveController {
             sessions: Sessions::new(cx.config.quorum.broker_session_ms),
             balancer: None,
             balancer_outputs: VecDeque::new(),
-            was_balancers_turn: false,
+            security: SecurityChanges::default(),
+            was_own_turn: false,
             commands: Vec::new(),
             requests: BTreeMap::new(),
             results: VecDeque::new(),
@@ -95,6 +101,7 @@ impl ActiveController {
             None => {
                 if let Some(balancer) = self.balancer.take() {
                     self.sessions.resign();
+                    self.security.resign();
                     self.balancer_outputs.extend(balancer.resign(cx));
                 }
             }
@@ -116,6 +123,10 @@ impl ActiveController {
             Some(balancer) => balancer.on_request(cx, &self.sessions, sender, request),
             None => self.balancer_outputs.push_back(balancer::Output::Respond(sender, not_controller())),
         }
+    }
+
+    pub(super) fn on_security_request(&mut self, sender: Sender, request: security::Request) {
+        self.security.on_request(self.active_term().is_some(), sender, request);
     }
 
     /// Returns whether the controller is active, and has taken the report.
@@ -198,6 +209,9 @@ impl ActiveController {
                 balancer::Output::Respond(sender, result) => Output::Respond(sender, result),
             });
         }
+        if let Some((sender, result)) = self.security.poll() {
+            return Some(Output::RespondSecurity(sender, result));
+        }
         self.results.pop_front().map(|(origin, result)| Output::Result(origin, result))
     }
 
@@ -206,7 +220,9 @@ impl ActiveController {
     pub(super) fn step(&mut self, cx: &mut Context, reads: &mut Reads) -> bool {
         if let (Some(is_applied), Some(balancer)) = (self.decider.take_records_outcome(), &mut self.balancer)
         {
-            balancer.on_outcome(cx, is_applied);
+            if !self.security.on_outcome(is_applied) {
+                balancer.on_outcome(cx, is_applied);
+            }
             return true;
         }
         let has_decided = self.decide(cx);
@@ -233,12 +249,19 @@ impl ActiveController {
     /// Returns whether anything was due.
     fn decide(&mut self, cx: &Context) -> bool {
         let has_commands = self.decider.can_decide();
-        let is_balancers_turn = self.decider.is_free() && !(has_commands && self.was_balancers_turn);
-        let balancer = self.balancer.as_mut().filter(|balancer| is_balancers_turn && balancer.has_work());
+        let is_own_turn = self.decider.is_free() && !(has_commands && self.was_own_turn);
+        let balancer = self.balancer.as_mut().filter(|balancer| is_own_turn && balancer.has_work());
+        if balancer.is_none() && is_own_turn && self.security.has_work() {
+            self.was_own_turn = true;
+            if let Some(records) = self.security.decide(cx.image()) {
+                self.decider.propose_records(cx.now_ms, cx.image(), cx.wall_ms(), records, &mut self.actions);
+            }
+            return true;
+        }
         if balancer.is_none() && !has_commands {
             return false;
         }
-        self.was_balancers_turn = balancer.is_some();
+        self.was_own_turn = balancer.is_some();
         let mut context = metadata::Context {
             node_id: cx.node_id(),
             settings: &cx.config.settings,
@@ -276,7 +299,7 @@ impl ActiveController {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.requests.is_empty()
+        self.requests.is_empty() && self.security.is_idle()
     }
 
     pub(super) fn next_deadline(&self, cx: &Context) -> Option<u64> {
@@ -288,6 +311,7 @@ impl ActiveController {
         self.sessions.check(cx.image());
         let is_active = self.active_term().is_some();
         assert_eq!(self.balancer.is_some(), is_active, "the balancer runs exactly on the active controller");
+        assert!(is_active || self.security.is_idle(), "only the active controller queues security changes");
         assert!(!is_active || cx.is_leader(), "only the Raft leader is the active controller");
         assert!(cx.is_leader() || self.requests.is_empty(), "a follower keeps no request waiting");
     }

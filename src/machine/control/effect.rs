@@ -9,6 +9,7 @@ use crate::machine::controller::{Failover, QuorumTold};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{ApiError, Cause, Image, Reply};
 use crate::machine::peer::discovery::Place;
+use crate::machine::security::request as security;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -98,6 +99,13 @@ pub enum Effect {
         token: Token,
         /// The controller's response.
         result: Result<balance::Response, ApiError>,
+    },
+    /// The result of `request_security`. If it succeeded, every shard has applied the change.
+    CompleteSecurity {
+        /// The request's token.
+        token: Token,
+        /// The controller's response.
+        result: Result<security::Response, ApiError>,
     },
     /// Run the job on a worker thread, then call `on_planned`.
     Plan(Box<PlanJob>),

@@ -17,7 +17,9 @@
 //! | `proposals` | this node's commands: sent to the active controller, retried, completed |
 //! | `controller` | the active controller: decides commands and keeps broker sessions |
 //! | `balancer`, `planning`, `preferred` | on the active controller: runs the balancer; when it plans; preferred leader elections |
-//! | `balance_requests`, `load_reports` | on every node: the operator's requests to the balancer; the reports of log sizes |
+//! | `security` | on the active controller: the queue of changes to ACLs, credentials and quotas |
+//! | `requests`, `load_reports` | on every node: requests for the balancer and for security changes; the reports of log sizes |
+//! | `ticks` | when the next tick is due |
 //! | `lifecycle`, `load` | this broker's registration, heartbeats and controlled shutdown; the load that it reports |
 //! | `loader`, `changes` | the image, and which image each shard has applied; what is reported when it changes |
 //! | `lookahead` | fetches committed entries for the shards while the local disk is stalled |
@@ -27,7 +29,6 @@
 //! | `quorum` | the admin requests that describe the quorum and change its voters |
 //! | `rejections` | what to do when a peer rejects this node's connection |
 
-mod balance_requests;
 mod balancer;
 mod changes;
 mod context;
@@ -47,8 +48,11 @@ mod proposals;
 mod quorum;
 mod reads;
 mod rejections;
+mod requests;
 pub(crate) mod rpc;
+mod security;
 mod snapshots;
+mod ticks;
 
 pub use effect::{Effect, Event, Exit, PeerView};
 pub use input::{Config, DiskState, Sample, Token};

@@ -1,6 +1,5 @@
 //! The node: its inputs, and the routing between its parts.
 
-use super::balance_requests::{BalanceRequests, Sender, not_controller};
 use super::changes::Changes;
 use super::context::Context;
 use super::controller::{self, ActiveController};
@@ -12,26 +11,23 @@ use super::proposals::{self, Caller, Proposals};
 use super::quorum::{QuorumAdmin, ReplyTo};
 use super::reads::{Reader, Reads};
 use super::rejections::Rejections;
+use super::requests::{ControllerRequests, Sender};
 use super::rpc::{self, Code, Entries, JoinRequest, Purpose};
 use super::snapshots::Snapshots;
+use super::ticks::TickSchedule;
 use super::{Call, Config, Description, Effect, Event, Exit, Planned, Rejection, Request, Sample, Token};
 use crate::machine::balance::{self, LogSample};
 use crate::machine::consensus::formation::Answer;
 use crate::machine::consensus::log::{Snapshot, Stored};
 use crate::machine::consensus::{Action, Actions, Committed, Consensus, Peer, Role, SnapshotPoint, TICK_MS};
 use crate::machine::controller::{Heartbeat, QuorumAsk, Stage};
-use crate::machine::metadata::{ApiError, Command, Image, Registration, Reply};
+use crate::machine::metadata::{Command, Image, Registration};
 use crate::machine::peer::Identity;
+use crate::machine::security::request as security;
 use bytes::Bytes;
 use std::collections::VecDeque;
-use std::ops::Range;
 use std::sync::Arc;
 use uuid::Uuid;
-
-/// The longest time between two ticks of an idle single node.
-const IDLE_TICK_MS: u64 = 1_000;
-/// The longest time between two ticks of an idle node of a cluster.
-const DEFERRED_TICK_MS_MAX: u64 = 10 * TICK_MS;
 
 /// One node of the control plane: a Raft member, the controller, the broker lifecycle and the metadata loader.
 ///
@@ -59,10 +55,10 @@ pub struct ControlNode {
     snapshots: Snapshots,
     membership: Membership,
     quorum: QuorumAdmin,
-    balance_requests: BalanceRequests,
+    requests: ControllerRequests,
     load_reports: LoadReports,
     rejections: Rejections,
-    next_tick_ms: u64,
+    ticks: TickSchedule,
 }
 
 impl ControlNode {
@@ -82,10 +78,10 @@ impl ControlNode {
             snapshots: Snapshots::new(&cx, log_bytes),
             membership: Membership::new(&cx),
             quorum: QuorumAdmin::default(),
-            balance_requests: BalanceRequests::default(),
+            requests: ControllerRequests::new(),
             load_reports: LoadReports::default(),
             rejections: Rejections::new(&cx),
-            next_tick_ms: now_ms,
+            ticks: TickSchedule::new(now_ms),
             cx,
         }
     }
@@ -107,8 +103,7 @@ impl ControlNode {
     /// Sends an admin request to the Raft leader, and retries it until the deadline. Ends in [`Effect::CompleteQuorum`].
     pub fn request_quorum(&mut self, now_ms: u64, token: Token, request: QuorumAsk, deadline_ms: u64) {
         self.cx.advance(now_ms);
-        // An idle single node would not tick for up to a second.
-        self.next_tick_ms = self.next_tick_ms.min(self.cx.now_ms + TICK_MS);
+        self.ticks.tick_soon(&self.cx);
         self.quorum.submit(&mut self.cx, &mut self.reads, token, request, deadline_ms);
     }
 
@@ -121,9 +116,19 @@ impl ControlNode {
         deadline_ms: u64,
     ) {
         self.cx.advance(now_ms);
-        if let Some(request) = self.balance_requests.submit(&mut self.cx, token, request, deadline_ms) {
-            self.controller.on_balance_request(&mut self.cx, Sender::Local(token), request);
-        }
+        self.requests.submit_balance(&mut self.cx, &mut self.controller, token, request, deadline_ms);
+    }
+
+    /// Makes one attempt to change ACLs, credentials or quotas. Ends in [`Effect::CompleteSecurity`].
+    pub fn request_security(
+        &mut self,
+        now_ms: u64,
+        token: Token,
+        request: security::Request,
+        deadline_ms: u64,
+    ) {
+        self.cx.advance(now_ms);
+        self.requests.submit_security(&mut self.cx, &mut self.controller, token, request, deadline_ms);
     }
 
     /// Completes [`Effect::Plan`].
@@ -249,6 +254,9 @@ impl ControlNode {
             Some(Code::Balance) => {
                 self.controller.on_balance_request(cx, Sender::Remote(token), rpc::decode(body)?)
             }
+            Some(Code::Security) => {
+                self.controller.on_security_request(Sender::Remote(token), rpc::decode(body)?)
+            }
             Some(Code::LoadReport) => {
                 let is_taken =
                     self.controller.on_load_report(cx, sender.node, &rpc::decode::<Vec<LogSample>>(body)?);
@@ -279,10 +287,8 @@ impl ControlNode {
                     self.membership.on_join_response(cx, response);
                 }
             }
-            Purpose::Balance(token) => {
-                let result = body.and_then(rpc::decode).unwrap_or_else(not_controller);
-                self.balance_requests.respond(cx, Sender::Local(token), result);
-            }
+            Purpose::Balance(token) => self.requests.on_balance_response(cx, token, body),
+            Purpose::Security(token) => self.requests.on_security_response(cx, token, body),
             Purpose::LoadReport => {
                 self.load_reports.on_response(cx, body.and_then(rpc::decode) == Some(true))
             }
@@ -335,60 +341,34 @@ impl ControlNode {
         self.membership.tick(cx, &self.lifecycle, sample.connected);
         self.lookahead.tick(cx, sample);
         self.quorum.tick(cx, &mut self.reads);
-        self.balance_requests.tick(cx);
+        self.requests.tick(cx);
         self.load_reports.tick(cx);
         self.snapshots.tick(cx, sample.log_bytes);
-        self.plan_tick();
+        let idle_until_ms = self.idle_until_ms();
+        self.ticks.plan(&mut self.cx, idle_until_ms);
     }
 
-    /// Raft counts a tick every [`TICK_MS`], but an idle node wakes only for one that can have an effect. An idle single node
-    /// needs no Raft ticks, and sleeps until its next timeout.
-    fn plan_tick(&mut self) {
-        let now_ms = self.cx.now_ms;
-        let is_alone = !self.cx.has_peer_listener() && self.cx.consensus.members().directories.len() == 1;
-        if is_alone && self.is_idle() {
-            self.cx.deferred_ticks = 0..0;
-            self.next_tick_ms = self.next_timeout_ms().clamp(now_ms + 1, now_ms + IDLE_TICK_MS);
-        } else {
-            self.next_tick_ms = now_ms + DEFERRED_TICK_MS_MAX;
-            self.cx.deferred_ticks = now_ms + TICK_MS..self.next_tick_ms;
-            self.limit_deferred_ticks();
-        }
-    }
-
-    /// Moves the next tick forward to the first one that can have an effect.
-    fn limit_deferred_ticks(&mut self) {
-        let Range { start, end } = self.cx.deferred_ticks;
-        if start < end {
-            let until_timeout = self.next_timeout_ms().saturating_sub(start).div_ceil(TICK_MS);
-            let ticks =
-                if self.is_idle() { self.cx.consensus.deferrable_ticks().min(until_timeout) } else { 0 };
-            self.cx.deferred_ticks.end = end.min(start + ticks * TICK_MS);
-            self.next_tick_ms = self.next_tick_ms.min(self.cx.deferred_ticks.end);
-        }
-    }
-
-    fn is_idle(&self) -> bool {
-        self.lifecycle.is_serving()
+    /// The next timeout, if the node is idle.
+    fn idle_until_ms(&self) -> Option<u64> {
+        let is_idle = self.lifecycle.is_serving()
             && self.proposals.is_idle()
             && self.controller.is_idle()
             && self.quorum.is_idle()
-            && !self.reads.has_unsent()
-    }
-
-    fn next_timeout_ms(&self) -> u64 {
-        let deadlines = [
-            self.proposals.next_deadline(),
-            self.controller.next_deadline(&self.cx),
-            self.lifecycle.next_deadline(),
-        ];
-        deadlines.into_iter().flatten().min().unwrap_or(u64::MAX)
+            && !self.reads.has_unsent();
+        is_idle.then(|| {
+            let deadlines = [
+                self.proposals.next_deadline(),
+                self.controller.next_deadline(&self.cx),
+                self.lifecycle.next_deadline(),
+            ];
+            deadlines.into_iter().flatten().min().unwrap_or(u64::MAX)
+        })
     }
 
     /// When to call [`tick`](Self::tick) next.
     #[must_use]
     pub fn next_deadline(&self) -> u64 {
-        self.next_tick_ms
+        self.ticks.next_ms()
     }
 
     // Output.
@@ -398,7 +378,8 @@ impl ControlNode {
         while self.cx.effects.is_empty() {
             if !self.step() {
                 self.publish();
-                self.limit_deferred_ticks();
+                let idle_until_ms = self.idle_until_ms();
+                self.ticks.limit_deferred(&mut self.cx, idle_until_ms);
                 break;
             }
         }
@@ -432,6 +413,7 @@ impl ControlNode {
             let view = self.membership.peer_view(cx, &self.lifecycle);
             cx.emit(Effect::UpdatePeers(Box::new(view)));
         }
+        self.requests.release(cx);
         cx.loader.publish(&mut cx.effects);
     }
 
@@ -511,7 +493,10 @@ impl ControlNode {
     fn on_controller(&mut self, output: controller::Output) {
         let cx = &mut self.cx;
         match output {
-            controller::Output::Respond(sender, result) => self.balance_requests.respond(cx, sender, result),
+            controller::Output::Respond(sender, result) => self.requests.respond_balance(cx, sender, result),
+            controller::Output::RespondSecurity(sender, result) => {
+                self.requests.respond_security(cx, sender, result)
+            }
             controller::Output::ChangeVoters(change) => self.quorum.begin_own_change(cx, change),
             controller::Output::Submit(commands) => {
                 commands.into_iter().for_each(|command| self.proposals.submit_own(cx, command));
@@ -527,7 +512,7 @@ impl ControlNode {
         match output {
             proposals::Output::Local(asked) => self.controller.on_local_command(cx, asked),
             proposals::Output::Done { caller, sequence, result } => match caller {
-                Caller::Host(token) => complete(cx, token, sequence, result),
+                Caller::Host(token) => proposals::complete(cx, token, sequence, result),
                 Caller::Lifecycle => self.lifecycle.on_registered(cx, sequence, result),
                 Caller::Controller => self.controller.on_own_result(cx, result),
             },
@@ -597,14 +582,4 @@ impl ControlNode {
         self.lifecycle.check();
         self.quorum.check(cx);
     }
-}
-
-/// The result waits for the shards, so that the client's next request sees the change on any of them.
-fn complete(cx: &mut Context, token: Token, sequence: Option<u64>, result: Result<Reply, ApiError>) {
-    let result = match result {
-        Ok(Reply::Refused(error)) | Err(error) => Err(error.code),
-        Ok(reply) => Ok(reply),
-    };
-    cx.report(Event::Resolved { token, sequence });
-    cx.loader.after_shards_apply(Effect::Complete { token, result });
 }

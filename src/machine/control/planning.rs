@@ -1,8 +1,8 @@
 //! When the active controller plans, and the job that does so on a worker thread.
 
 use super::Effect;
-use super::balance_requests::Sender;
 use super::context::Context;
+use super::requests::Sender;
 use crate::machine::balance::{self, Blocked, Overloaded, PlanSummary, Presence, Situation, Step};
 use uuid::Uuid;
 

@@ -1,8 +1,8 @@
 //! This node's commands, from submission to result. The [`Requester`] sends each to the active controller and retries it.
 
-use super::Token;
 use super::context::Context;
 use super::rpc::{CommandResponse, Purpose};
+use super::{Effect, Event, Token};
 use crate::machine::controller::requester::Action;
 use crate::machine::controller::{Refused, Requester, Ticket};
 use crate::machine::metadata::{ApiError, Asked, Command, Origin, Reply};
@@ -144,4 +144,19 @@ impl Proposals {
         self.requester.check();
         assert_eq!(self.callers.len(), self.requester.in_flight(), "every command in flight has a caller");
     }
+}
+
+/// The result waits for the shards, so that the client's next request sees the change on any of them.
+pub(super) fn complete(
+    cx: &mut Context,
+    token: Token,
+    sequence: Option<u64>,
+    result: Result<Reply, ApiError>,
+) {
+    let result = match result {
+        Ok(Reply::Refused(error)) | Err(error) => Err(error.code),
+        Ok(reply) => Ok(reply),
+    };
+    cx.report(Event::Resolved { token, sequence });
+    cx.loader.after_shards_apply(Effect::Complete { token, result });
 }

@@ -30,13 +30,15 @@ pub(crate) enum Code {
     Balance = 7,
     /// A list of `LogSample`, answered with whether the receiver is the active controller.
     LoadReport = 8,
+    /// A `security::request::Request`, answered with the index that the result follows from, and the result.
+    Security = 9,
 }
 
 impl Code {
     /// `None` if this version does not know the code.
     pub(crate) fn of(number: u16) -> Option<Code> {
         use Code::*;
-        let all = [Identify, Command, Heartbeat, Join, Quorum, Fetch, Balance, LoadReport];
+        let all = [Identify, Command, Heartbeat, Join, Quorum, Fetch, Balance, LoadReport, Security];
         all.into_iter().find(|code| *code as u16 == number)
     }
 }
@@ -82,6 +84,7 @@ pub(super) enum Purpose {
     Quorum { number: u64 },
     Fetch,
     Balance(Token),
+    Security(Token),
     LoadReport,
 }
 
@@ -94,6 +97,7 @@ impl Purpose {
             Purpose::Quorum { .. } => Code::Quorum,
             Purpose::Fetch => Code::Fetch,
             Purpose::Balance(_) => Code::Balance,
+            Purpose::Security(_) => Code::Security,
             Purpose::LoadReport => Code::LoadReport,
         }
     }

@@ -232,7 +232,7 @@ impl Controller {
     }
 
     /// Proposes records that the controller has decided by itself on the newest image. They belong to no command, and are
-    /// not retried.
+    /// not retried. Without records, the outcome is whether this node still leads.
     pub(crate) fn propose_records(
         &mut self,
         now_ms: u64,
@@ -245,7 +245,7 @@ impl Controller {
         let (base, timestamp_ms) = (image.offset(), timestamp_ms.max(image.timestamp_ms()));
         let batch = metadata::Batch { offset: base.map_or(0, |base| base + 1), base, timestamp_ms, records };
         self.records_outcome = None;
-        self.send(now_ms, Some(batch.encode().into()), Vec::new(), out);
+        self.send(now_ms, (!batch.records.is_empty()).then(|| batch.encode().into()), Vec::new(), out);
     }
 
     /// Returns once whether the proposed records were applied. If not, they may still be.
@@ -305,6 +305,9 @@ impl Controller {
     /// This node led when it was asked to confirm that: what was decided before that is as committed as anything.
     pub fn confirmed(&mut self, number: u64, out: &mut Vec<Action>) {
         if let Some(batch) = self.confirming(number) {
+            if batch.decided.is_empty() {
+                self.records_outcome = Some(true);
+            }
             for (origin, reply) in batch.decided {
                 self.answer(&origin, Ok(reply), out);
             }

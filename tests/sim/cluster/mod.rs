@@ -287,3 +287,23 @@ fn large_elastic_clusters() {
 fn seeds() {
     seeds::run_all::<World>();
 }
+
+/// ACLs are created and deleted during the faults.
+struct WithAcls;
+
+impl Simulated for WithAcls {
+    const SEEDS: u64 = 40;
+    const ENOUGH: u64 = 20;
+    const EXPECTED: &'static [&'static str] = &["ACLs created", "ACLs deleted", "ACL changes that failed"];
+    const REPEAT: &'static str =
+        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim cluster::acl_changes";
+
+    fn run(seed: u64, counts: &mut Counts) -> u64 {
+        World::new(seed).with_acls().run(counts)
+    }
+}
+
+#[test]
+fn acl_changes() {
+    seeds::run_all::<WithAcls>();
+}

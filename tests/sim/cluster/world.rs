@@ -9,6 +9,7 @@
 //! | `safety`, `sharding`, `well` | check what must always hold, which shards hold a partition, and that the cluster converges |
 //! | `elastic`, `operator`, `loads` | run a cluster with the balancer on: its operator, and the sizes that brokers report |
 //! | `moves`, `balanced` | check every move, and the state in which the balancer comes to rest |
+//! | `security` | changes ACLs, and checks that acknowledged changes hold |
 
 mod admin;
 mod balanced;
@@ -27,6 +28,7 @@ mod operator;
 mod producers;
 mod safety;
 mod scenarios;
+mod security;
 mod sharding;
 mod well;
 mod wires;
@@ -58,6 +60,7 @@ use ringlog_storage::wal::writer::WalSettings;
 pub use scenarios::{
     a_leader_is_emptied_before_a_log_begins_anew, all_lose_their_memory, an_unclean_election,
 };
+use security::AclAdmin;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::sync::Arc;
@@ -148,6 +151,7 @@ pub struct World {
     faults: Vec<Fault>,
     topics: u64,
     elastic: Elastic,
+    acl_admin: AclAdmin,
     is_traced: bool,
 }
 
@@ -235,6 +239,7 @@ impl World {
             is_replacing: false,
             topics: 0,
             elastic: Elastic::disabled(),
+            acl_admin: AclAdmin::default(),
             is_traced: std::env::var_os("RINGLOG_SIM_TRACE").is_some(),
         }
     }
@@ -281,9 +286,14 @@ impl World {
             self.after(pause, Event::Replace(at));
         }
         let chaos = self.rng.between(2_000_000, 8_000_000);
-        self.until(chaos, |_| false);
+        if self.acl_admin.is_enabled {
+            self.change_acls(chaos);
+        } else {
+            self.until(chaos, |_| false);
+        }
         self.calm();
         self.until_well();
+        self.check_acls(&self.image);
         self.compare();
         self.check_shards();
         self.check_commits_are_kept();

@@ -255,6 +255,7 @@ impl World {
             Effect::SampleLoad { only_moving } if self.elastic.is_enabled => {
                 self.on_control(at, 1_000, ControlEvent::SampleLoad { only_moving });
             }
+            Effect::CompleteSecurity { token, result } => self.on_acl_result(at, token, &result),
             Effect::CompleteBalance { token, result } => self.elastic.on_response(token, result),
             Effect::Event(control::Event::Applied(entries)) if self.elastic.is_enabled => {
                 self.check_entries(&entries)

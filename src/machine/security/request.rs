@@ -1,0 +1,323 @@
+//! Changes to ACLs, credentials and quotas, and how the active controller decides them.
+//!
+//! The broker that receives a request validates each item. The controller checks only what depends on the image. All
+//! records of a request are one entry of the metadata log.
+
+use super::acl::{Acl, AclFilter, AclMode};
+use super::credential::{Credential, LoginSecret, ScramHash};
+use super::quota::{Entity, QuotaKey};
+use crate::machine::error::ErrorCode;
+use crate::machine::metadata::security::{acl_record, credential_record, quota_record, secret_record};
+use crate::machine::metadata::{ApiError, Image, Record};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+/// The most ACLs in a cluster.
+const ACLS_MAX: usize = 100_000;
+/// The most SCRAM users in a cluster.
+const USERS_MAX: usize = 20_000;
+/// The most quota values in a cluster.
+const QUOTAS_MAX: usize = 50_000;
+/// The longest resource name, principal, host, user name, client id or salt.
+pub(crate) const NAME_BYTES_MAX: usize = 1_024;
+/// The most ACLs that one request creates or deletes, as in Kafka.
+const ACLS_PER_REQUEST_MAX: usize = 10_000;
+/// The most comparisons of a filter with an ACL in one request. The controller does nothing else meanwhile.
+const COMPARISONS_MAX: usize = 2_000_000;
+/// The most bytes in the records of one request: half of what an entry can hold.
+const RECORD_BYTES_MAX: usize = 8 << 20;
+
+/// Sets or deletes one credential.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CredentialChange {
+    /// The user name.
+    pub user: String,
+    /// The mechanism.
+    pub hash: ScramHash,
+    /// `None` deletes it.
+    pub credential: Option<Credential>,
+}
+
+/// Changes the quotas of one entity.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub struct QuotaChange {
+    /// The entity.
+    pub entity: Entity,
+    /// Each key at most once. `None` removes its quota.
+    pub values: Vec<(QuotaKey, Option<f64>)>,
+}
+
+/// A request to the active controller. It is sent between brokers, so its names are part of the wire format.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Request {
+    /// Creates the ACLs that do not exist yet.
+    CreateAcls(Vec<Acl>),
+    /// Deletes the ACLs that each filter selects.
+    DeleteAcls(Vec<AclFilter>),
+    /// Sets and removes quotas.
+    AlterQuotas {
+        /// Each entity at most once.
+        changes: Vec<QuotaChange>,
+        /// Change nothing.
+        validate_only: bool,
+    },
+    /// Sets and deletes credentials.
+    AlterCredentials {
+        /// Each user at most once.
+        changes: Vec<CredentialChange>,
+        /// Random. It is stored if the cluster has no login secret yet.
+        secret: LoginSecret,
+    },
+    /// Applies a broker's static settings, once per cluster. Its only result is that of storing the mode.
+    Bootstrap {
+        /// Created only if the cluster has never had a user, so that a deleted one does not return.
+        users: Vec<CredentialChange>,
+        /// As in `AlterCredentials`.
+        secret: LoginSecret,
+        /// Store the mode `enforce`, unless a mode is stored.
+        enforces: bool,
+    },
+}
+
+/// The result of one item of a request. The ACLs are those that a filter has deleted; other items have none.
+pub type ItemResult = Result<Vec<Acl>, ApiError>;
+/// The result of each item, in the order of the request.
+pub type Response = Vec<ItemResult>;
+
+/// Decides a request on the newest image. The response holds once the records are committed.
+pub(crate) fn decide(image: &Image, request: &Request) -> Result<(Vec<Record>, Response), ApiError> {
+    check_level(image)?;
+    let mut records = Vec::new();
+    let response = match request {
+        Request::CreateAcls(acls) => create_acls(image, acls, &mut records)?,
+        Request::DeleteAcls(filters) => delete_acls(image, filters, &mut records)?,
+        Request::AlterQuotas { changes, validate_only } => {
+            let response = alter_quotas(image, changes, &mut records)?;
+            records.retain(|_| !validate_only);
+            response
+        }
+        Request::AlterCredentials { changes, secret } => {
+            alter_credentials(image, changes, secret, &mut records)?
+        }
+        Request::Bootstrap { users, secret, enforces } => {
+            if !image.has_had_users() {
+                alter_credentials(image, users, secret, &mut records)?;
+            }
+            vec![if *enforces { store_enforce(image, &mut records) } else { Ok(Vec::new()) }]
+        }
+    };
+    let bytes = |record: &Record| match record {
+        Record::BrokerSetting { name, value, .. } => name.len() + value.as_ref().map_or(0, String::len),
+        _ => unreachable!("security state is stored as settings"),
+    };
+    if records.iter().map(bytes).sum::<usize>() > RECORD_BYTES_MAX {
+        return Err(too_large());
+    }
+    Ok((records, response))
+}
+
+/// Refuses every change below metadata level 6.
+pub(crate) fn check_level(image: &Image) -> Result<(), ApiError> {
+    image.check_security_level().map_err(|why| ApiError::new(ErrorCode::UNSUPPORTED_VERSION, why))
+}
+
+/// The error for a request that has to be split.
+pub(crate) fn too_large() -> ApiError {
+    ApiError::new(ErrorCode::POLICY_VIOLATION, "The request is too large. Split it into smaller requests.")
+}
+
+fn check_count(what: &str, count: usize, max: usize) -> Result<(), ApiError> {
+    if count <= max {
+        return Ok(());
+    }
+    let message = format!("A cluster holds at most {max} {what}. Delete some first.");
+    Err(ApiError::new(ErrorCode::POLICY_VIOLATION, message))
+}
+
+fn create_acls(image: &Image, acls: &[Acl], records: &mut Vec<Record>) -> Result<Response, ApiError> {
+    if acls.len() > ACLS_PER_REQUEST_MAX {
+        return Err(too_large());
+    }
+    let new: BTreeSet<&Acl> = acls.iter().filter(|acl| !image.acls().contains(acl)).collect();
+    check_count("ACLs", image.acls().len() + new.len(), ACLS_MAX)?;
+    records.extend(new.into_iter().map(|acl| acl_record(acl, true)));
+    Ok(vec![Ok(Vec::new()); acls.len()])
+}
+
+/// As in Kafka, every filter sees the ACLs as they were before the request.
+fn delete_acls(
+    image: &Image,
+    filters: &[AclFilter],
+    records: &mut Vec<Record>,
+) -> Result<Response, ApiError> {
+    let (mut response, mut deleted) = (Vec::new(), BTreeSet::new());
+    let (mut comparisons, mut matches) = (0, 0);
+    for filter in filters {
+        let candidates = image.acls().candidates(filter).inspect(|_| comparisons += 1);
+        let matching: Vec<&Acl> = candidates.filter(|acl| filter.matches(acl)).collect();
+        matches += matching.len();
+        if matches > ACLS_PER_REQUEST_MAX {
+            let message =
+                format!("One request deletes at most {ACLS_PER_REQUEST_MAX} ACLs. Use narrower filters.");
+            return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
+        }
+        if comparisons > COMPARISONS_MAX {
+            return Err(too_large());
+        }
+        response.push(Ok(matching.iter().copied().cloned().collect()));
+        deleted.extend(matching);
+    }
+    records.extend(deleted.into_iter().map(|acl| acl_record(acl, false)));
+    Ok(response)
+}
+
+fn alter_quotas(
+    image: &Image,
+    changes: &[QuotaChange],
+    records: &mut Vec<Record>,
+) -> Result<Response, ApiError> {
+    let (mut added, mut removed) = (0, 0);
+    for QuotaChange { entity, values } in changes {
+        for (key, value) in values {
+            let before = image.quotas().get(entity, *key);
+            if before != *value {
+                added += usize::from(before.is_none());
+                removed += usize::from(value.is_none());
+                records.push(quota_record(entity, *key, *value));
+            }
+        }
+    }
+    check_count("quota values", (image.quotas().len() + added).saturating_sub(removed), QUOTAS_MAX)?;
+    Ok(vec![Ok(Vec::new()); changes.len()])
+}
+
+fn alter_credentials(
+    image: &Image,
+    changes: &[CredentialChange],
+    secret: &LoginSecret,
+    records: &mut Vec<Record>,
+) -> Result<Response, ApiError> {
+    let known = image.credentials();
+    let set = changes.iter().filter(|change| change.credential.is_some());
+    let new: BTreeSet<&str> = set.map(|it| it.user.as_str()).filter(|user| !known.has_user(user)).collect();
+    check_count("SCRAM users", known.users().len() + new.len(), USERS_MAX)?;
+    if !new.is_empty() && !image.has_had_users() {
+        records.push(secret_record(secret));
+    }
+    let alter = |CredentialChange { user, hash, credential }: &CredentialChange| {
+        if credential.is_none() && known.get(user, *hash).is_none() {
+            let message = format!("User {user} has no {} credential to delete.", hash.name());
+            return Err(ApiError::new(ErrorCode::RESOURCE_NOT_FOUND, message));
+        }
+        records.push(credential_record(user, *hash, credential.as_ref()));
+        Ok(Vec::new())
+    };
+    Ok(changes.iter().map(alter).collect())
+}
+
+fn store_enforce(image: &Image, records: &mut Vec<Record>) -> ItemResult {
+    if image.stored_acl_mode().is_none() {
+        image.check_peers_secured().map_err(|why| ApiError::new(ErrorCode::INVALID_CONFIG, why))?;
+        let (name, value) = (AclMode::SETTING.to_owned(), Some(AclMode::Enforce.name().to_owned()));
+        records.push(Record::BrokerSetting { broker: None, name, value });
+    }
+    Ok(Vec::new())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::metadata::{Batch, LEVEL_MAX, METADATA_LEVEL};
+    use crate::machine::security::acl::PatternType;
+    use crate::machine::security::quota::Selector;
+    use std::sync::Arc;
+
+    fn at_level(level: i16) -> Image {
+        let records = vec![Record::Feature { name: METADATA_LEVEL.to_owned(), level }];
+        Image::restore(&Batch { offset: 1, base: None, timestamp_ms: 0, records })
+    }
+
+    /// Decides and applies a request, and checks that a snapshot restores the result.
+    fn run(image: &mut Image, request: &Request) -> Result<Response, ErrorCode> {
+        let (records, response) = decide(image, request).map_err(|error| error.code)?;
+        records.iter().for_each(|record| image.apply(record));
+        image.check();
+        let snapshot = bytes::Bytes::from(image.snapshot().unwrap().encode());
+        assert_eq!(Image::restore(&Batch::decode(&snapshot).unwrap()), *image);
+        Ok(response)
+    }
+
+    fn change(user: &str, is_set: bool) -> Vec<CredentialChange> {
+        let hash = ScramHash::Sha256;
+        let credential = is_set.then(|| Credential::from_salted_password(hash, b"x", b"salt", 4096));
+        vec![CredentialChange { user: user.to_owned(), hash, credential }]
+    }
+
+    #[test]
+    fn changes_need_level_6() {
+        let refused = run(&mut at_level(5), &Request::CreateAcls(Vec::new()));
+        assert_eq!(refused, Err(ErrorCode::UNSUPPORTED_VERSION));
+    }
+
+    #[test]
+    fn acls_are_a_set_and_every_filter_reports_its_matches() {
+        let mut image = at_level(LEVEL_MAX);
+        let [a, b] = ["a:\"\n", "b"].map(|name| Acl::example(PatternType::Literal, name));
+        let create = Request::CreateAcls(vec![a.clone(), b.clone(), a.clone()]);
+        assert_eq!(run(&mut image, &create).unwrap().len(), 3);
+        assert_eq!(decide(&image, &create).unwrap().0, []);
+        assert!(image.cluster_settings().is_empty());
+        let named = AclFilter { name: Some("b".to_owned()), ..AclFilter::default() };
+        let deleted = run(&mut image, &Request::DeleteAcls(vec![named, AclFilter::default()]));
+        assert_eq!(deleted, Ok(vec![Ok(vec![b.clone()]), Ok(vec![a, b])]));
+        assert!(image.acls().is_empty());
+    }
+
+    #[test]
+    fn oversized_acl_requests_change_nothing() {
+        let mut image = at_level(LEVEL_MAX);
+        let acl = Acl::example(PatternType::Literal, "a");
+        let many = Request::CreateAcls(vec![acl.clone(); ACLS_PER_REQUEST_MAX + 1]);
+        assert_eq!(run(&mut image, &many), Err(ErrorCode::POLICY_VIOLATION));
+        run(&mut image, &Request::CreateAcls(vec![acl])).unwrap();
+        let many = Request::DeleteAcls(vec![AclFilter::default(); ACLS_PER_REQUEST_MAX + 1]);
+        assert_eq!(run(&mut image, &many), Err(ErrorCode::INVALID_REQUEST));
+    }
+
+    #[test]
+    fn quotas_change_unless_only_validated_and_leave_acls_shared() {
+        let mut image = at_level(LEVEL_MAX);
+        let acls = Arc::clone(image.acls());
+        let entity = Entity { user: Selector::Default, client_id: Selector::Named("app".to_owned()) };
+        let key = QuotaKey::RequestPercentage;
+        for (value, validate_only, expected) in
+            [(Some(0.1), true, None), (Some(0.1), false, Some(0.1)), (None, false, None), (None, false, None)]
+        {
+            let changes = vec![QuotaChange { entity: entity.clone(), values: vec![(key, value)] }];
+            run(&mut image, &Request::AlterQuotas { changes, validate_only }).unwrap();
+            assert_eq!(image.quotas().get(&entity, key), expected);
+        }
+        assert!(Arc::ptr_eq(&acls, image.acls()));
+    }
+
+    #[test]
+    fn a_deleted_bootstrap_user_does_not_return() {
+        let mut image = at_level(LEVEL_MAX);
+        let bootstrap = |seed| Request::Bootstrap {
+            users: change("admin", true),
+            secret: LoginSecret([seed; 32]),
+            enforces: true,
+        };
+        run(&mut image, &bootstrap(1)).unwrap();
+        assert!(image.credentials().has_user("admin"));
+        assert_eq!(image.acl_mode(AclMode::Off), AclMode::Enforce);
+        let delete =
+            Request::AlterCredentials { changes: change("admin", false), secret: LoginSecret([2; 32]) };
+        assert_eq!(run(&mut image, &delete), Ok(vec![Ok(Vec::new())]));
+        let again = run(&mut image, &delete).unwrap().remove(0);
+        assert_eq!(again.unwrap_err().code, ErrorCode::RESOURCE_NOT_FOUND);
+        assert_eq!(decide(&image, &bootstrap(3)).unwrap().0, []);
+        assert_eq!(image.login_secret(), Some(&[1; 32][..]));
+    }
+}
