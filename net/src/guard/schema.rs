@@ -164,6 +164,11 @@ pub(super) const fn i64(name: &'static str) -> Field {
     Field::new(name, Kind::Fixed(8))
 }
 
+/// A 64-bit floating-point number.
+pub(super) const fn f64(name: &'static str) -> Field {
+    Field::new(name, Kind::Fixed(8))
+}
+
 /// A UUID.
 pub(super) const fn uuid(name: &'static str) -> Field {
     Field::new(name, Kind::Fixed(16))

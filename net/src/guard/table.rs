@@ -6,7 +6,7 @@
 //! one generator in the property tests, which fail without it.
 
 use super::schema::{
-    Api, Field, NEVER, bool, bytes, i8, i8s, i16, i32, i32s, i64, str, strs, structs, structure, uuid,
+    Api, Field, NEVER, bool, bytes, f64, i8, i8s, i16, i32, i32s, i64, str, strs, structs, structure, uuid,
 };
 
 /// Memory for requests that name all there is of something: 100,000 topics with a partition each, or far more
@@ -31,6 +31,10 @@ const MEMBERS_MAX: u32 = 10_000;
 const PROTOCOLS_MAX: u32 = 100;
 /// ACLs, or filters of them, in a request.
 const ACLS_MAX: u32 = 100_000;
+/// Quota entities, or SCRAM users, in a request.
+const ENTITIES_MAX: u32 = 10_000;
+/// Parts of one quota entity or filter, and quotas of one entity.
+const QUOTA_PARTS_MAX: u32 = 100;
 /// Data folders of one broker.
 const DIRS_MAX: u32 = 1_000;
 /// Brokers named as replicas of one partition.
@@ -49,7 +53,7 @@ const LISTENERS_MAX: u32 = 20;
 const FILTERS_MAX: u32 = 100;
 
 /// The skeletons, by ascending API key.
-pub(super) static APIS: [Api; 42] = [
+pub(super) static APIS: [Api; 48] = [
     api(0, "Produce", 3..=13, 9, LARGE, PRODUCE),
     api(1, "Fetch", 4..=18, 12, LARGE, FETCH),
     api(2, "ListOffsets", 1..=10, 6, LARGE, LIST_OFFSETS),
@@ -63,6 +67,7 @@ pub(super) static APIS: [Api; 42] = [
     api(14, "SyncGroup", 0..=5, 4, MEDIUM, SYNC_GROUP),
     api(15, "DescribeGroups", 0..=6, 5, LARGE, DESCRIBE_GROUPS),
     api(16, "ListGroups", 0..=5, 3, SMALL, LIST_GROUPS),
+    api(17, "SaslHandshake", 0..=1, NEVER, SMALL, SASL_HANDSHAKE),
     api(18, "ApiVersions", 0..=4, 3, SMALL, API_VERSIONS),
     api(19, "CreateTopics", 2..=7, 5, LARGE, CREATE_TOPICS),
     api(20, "DeleteTopics", 1..=6, 4, LARGE, DELETE_TOPICS),
@@ -76,6 +81,7 @@ pub(super) static APIS: [Api; 42] = [
     api(33, "AlterConfigs", 0..=2, 2, LARGE, ALTER_CONFIGS),
     api(34, "AlterReplicaLogDirs", 1..=2, 2, LARGE, ALTER_REPLICA_LOG_DIRS),
     api(35, "DescribeLogDirs", 1..=4, 2, LARGE, DESCRIBE_LOG_DIRS),
+    api(36, "SaslAuthenticate", 0..=2, 2, SMALL, SASL_AUTHENTICATE),
     api(37, "CreatePartitions", 0..=3, 2, LARGE, CREATE_PARTITIONS),
     api(42, "DeleteGroups", 0..=2, 2, MEDIUM, DELETE_GROUPS),
     api(43, "ElectLeaders", 0..=2, 2, LARGE, ELECT_LEADERS),
@@ -83,6 +89,10 @@ pub(super) static APIS: [Api; 42] = [
     api(45, "AlterPartitionReassignments", 0..=1, 0, LARGE, ALTER_REASSIGNMENTS),
     api(46, "ListPartitionReassignments", 0..=0, 0, LARGE, LIST_REASSIGNMENTS),
     api(47, "OffsetDelete", 0..=0, NEVER, LARGE, OFFSET_DELETE),
+    api(48, "DescribeClientQuotas", 0..=1, 1, SMALL, DESCRIBE_CLIENT_QUOTAS),
+    api(49, "AlterClientQuotas", 0..=1, 1, LARGE, ALTER_CLIENT_QUOTAS),
+    api(50, "DescribeUserScramCredentials", 0..=0, 0, MEDIUM, DESCRIBE_CREDENTIALS),
+    api(51, "AlterUserScramCredentials", 0..=0, 0, LARGE, ALTER_CREDENTIALS),
     api(55, "DescribeQuorum", 0..=2, 0, SMALL, DESCRIBE_QUORUM),
     api(57, "UpdateFeatures", 0..=2, 0, MEDIUM, UPDATE_FEATURES),
     api(60, "DescribeCluster", 0..=2, 0, SMALL, DESCRIBE_CLUSTER),
@@ -246,6 +256,8 @@ const DESCRIBE_GROUPS: &[Field] =
 const LIST_GROUPS: &[Field] =
     &[strs("states_filter", FILTERS_MAX).since(4), strs("types_filter", FILTERS_MAX).since(5)];
 
+const SASL_HANDSHAKE: &[Field] = &[str("mechanism")];
+
 const API_VERSIONS: &[Field] =
     &[str("client_software_name").since(3), str("client_software_version").since(3)];
 
@@ -330,6 +342,8 @@ const ALTER_REPLICA_LOG_DIRS_DIR: &[Field] =
 const DESCRIBE_LOG_DIRS: &[Field] =
     &[structs("topics", TOPICS_MAX, &[str("topic"), i32s("partitions", PARTITIONS_MAX)]).nullable()];
 
+const SASL_AUTHENTICATE: &[Field] = &[bytes("auth_bytes")];
+
 const CREATE_PARTITIONS: &[Field] =
     &[structs("topics", TOPICS_MAX, CREATE_PARTITIONS_TOPIC), i32("timeout_ms"), bool("validate_only")];
 const CREATE_PARTITIONS_TOPIC: &[Field] = &[
@@ -377,6 +391,27 @@ const LIST_REASSIGNMENTS: &[Field] = &[
 const OFFSET_DELETE: &[Field] = &[str("group_id"), structs("topics", TOPICS_MAX, OFFSET_DELETE_TOPIC)];
 const OFFSET_DELETE_TOPIC: &[Field] =
     &[str("name"), structs("partitions", PARTITIONS_MAX, &[i32("partition_index")])];
+
+const DESCRIBE_CLIENT_QUOTAS: &[Field] = &[
+    structs("components", QUOTA_PARTS_MAX, &[str("entity_type"), i8("match_type"), str("match").nullable()]),
+    bool("strict"),
+];
+
+const ALTER_CLIENT_QUOTAS: &[Field] =
+    &[structs("entries", ENTITIES_MAX, ALTER_CLIENT_QUOTAS_ENTRY), bool("validate_only")];
+const ALTER_CLIENT_QUOTAS_ENTRY: &[Field] = &[
+    structs("entity", QUOTA_PARTS_MAX, &[str("entity_type"), str("entity_name").nullable()]),
+    structs("ops", QUOTA_PARTS_MAX, &[str("key"), f64("value"), bool("remove")]),
+];
+
+const DESCRIBE_CREDENTIALS: &[Field] = &[structs("users", ENTITIES_MAX, &[str("name")]).nullable()];
+
+const ALTER_CREDENTIALS: &[Field] = &[
+    structs("deletions", ENTITIES_MAX, &[str("name"), i8("mechanism")]),
+    structs("upsertions", ENTITIES_MAX, ALTER_CREDENTIALS_UPSERTION),
+];
+const ALTER_CREDENTIALS_UPSERTION: &[Field] =
+    &[str("name"), i8("mechanism"), i32("iterations"), bytes("salt"), bytes("salted_password")];
 
 const DESCRIBE_QUORUM: &[Field] = &[structs("topics", QUORUMS_MAX, DESCRIBE_QUORUM_TOPIC)];
 const DESCRIBE_QUORUM_TOPIC: &[Field] =

@@ -264,6 +264,7 @@ requests! {
         with_types_filter if v >= 5 => { let mut all = g.vec(Gen::str); all.truncate(100); all };
         with_unknown_tagged_fields => g.tags();
     });
+    17 SaslHandshakeRequest |g, v| SaslHandshakeRequest::default().with_mechanism(g.str());
     18 ApiVersionsRequest |g, v| build!(g, v, ApiVersionsRequest, {
         with_client_software_name if v >= 3 => g.str();
         with_client_software_version if v >= 3 => g.str();
@@ -415,6 +416,10 @@ requests! {
         })));
         with_unknown_tagged_fields => g.tags();
     });
+    36 SaslAuthenticateRequest |g, v| build!(g, v, SaslAuthenticateRequest, {
+        with_auth_bytes => g.bytes();
+        with_unknown_tagged_fields => g.tags();
+    });
     37 CreatePartitionsRequest |g, v| build!(g, v, CreatePartitionsRequest, {
         with_topics => g.vec(|g| build!(g, v, create_partitions_request::CreatePartitionsTopic, {
             with_name => g.str();
@@ -495,6 +500,57 @@ requests! {
                 with_partition_index => g.i32();
             }));
         }));
+    });
+    48 DescribeClientQuotasRequest |g, v| build!(g, v, DescribeClientQuotasRequest, {
+        with_components => g.few(20, |g| build!(g, v, describe_client_quotas_request::ComponentData, {
+            with_entity_type => g.str();
+            with_match_type => g.i8();
+            with_match => g.opt(Gen::str);
+            with_unknown_tagged_fields => g.tags();
+        }));
+        with_strict => g.bool();
+        with_unknown_tagged_fields => g.tags();
+    });
+    49 AlterClientQuotasRequest |g, v| build!(g, v, AlterClientQuotasRequest, {
+        with_entries => g.vec(|g| build!(g, v, alter_client_quotas_request::EntryData, {
+            with_entity => g.few(20, |g| build!(g, v, alter_client_quotas_request::EntityData, {
+                with_entity_type => g.str();
+                with_entity_name => g.opt(Gen::str);
+                with_unknown_tagged_fields => g.tags();
+            }));
+            with_ops => g.few(20, |g| build!(g, v, alter_client_quotas_request::OpData, {
+                with_key => g.str();
+                with_value => g.i32().into();
+                with_remove => g.bool();
+                with_unknown_tagged_fields => g.tags();
+            }));
+            with_unknown_tagged_fields => g.tags();
+        }));
+        with_validate_only => g.bool();
+        with_unknown_tagged_fields => g.tags();
+    });
+    50 DescribeUserScramCredentialsRequest |g, v| build!(g, v, DescribeUserScramCredentialsRequest, {
+        with_users => g.opt(|g| g.vec(|g| build!(g, v, describe_user_scram_credentials_request::UserName, {
+            with_name => g.str();
+            with_unknown_tagged_fields => g.tags();
+        })));
+        with_unknown_tagged_fields => g.tags();
+    });
+    51 AlterUserScramCredentialsRequest |g, v| build!(g, v, AlterUserScramCredentialsRequest, {
+        with_deletions => g.vec(|g| build!(g, v, alter_user_scram_credentials_request::ScramCredentialDeletion, {
+            with_name => g.str();
+            with_mechanism => g.i8();
+            with_unknown_tagged_fields => g.tags();
+        }));
+        with_upsertions => g.vec(|g| build!(g, v, alter_user_scram_credentials_request::ScramCredentialUpsertion, {
+            with_name => g.str();
+            with_mechanism => g.i8();
+            with_iterations => g.i32();
+            with_salt => g.bytes();
+            with_salted_password => g.bytes();
+            with_unknown_tagged_fields => g.tags();
+        }));
+        with_unknown_tagged_fields => g.tags();
     });
     55 DescribeQuorumRequest |g, v| build!(g, v, DescribeQuorumRequest, {
         with_topics => g.few(10, |g| build!(g, v, describe_quorum_request::TopicData, {
