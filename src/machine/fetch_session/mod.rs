@@ -7,8 +7,8 @@
 //! is borrowed, so any number of requests may be between the two calls.
 //!
 //! Kafka's own rules for consumers hold (`FetchManager`, `FetchSession`, `FetchSessionCacheShard` of Kafka 4), with
-//! two more: the partitions of all sessions of a shard are bounded, and one that failed goes behind the others, as one
-//! that returned records does. Followers do not fetch in this way.
+//! three more: the partitions of all sessions of a shard are bounded, one that failed goes behind the others, as one
+//! that returned records does, and a session belongs to the principal that opened it. Followers do not fetch in this way.
 
 mod cache;
 #[cfg(test)]
@@ -24,6 +24,7 @@ use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
 use crate::machine::error::ErrorCode;
+use crate::machine::security::Principal;
 use cache::Cache;
 use session::Session;
 
@@ -84,10 +85,10 @@ pub struct FetchRequest<K> {
     pub forgotten: Vec<(K, i32)>,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 enum Kind {
     Sessionless,
-    Full { uses_topic_ids: bool },
+    Full { principal: Principal, uses_topic_ids: bool },
     Incremental { session_id: i32, epoch_after: i32 },
 }
 
@@ -215,7 +216,14 @@ impl<K: TopicKey> FetchSessions<K> {
     /// Closes a session, if it is here. The shell calls it on the owner when a full fetch on another shard
     /// names the session: a full fetch closes the session it names.
     pub fn close(&mut self, session_id: i32) {
-        self.cache.remove(session_id);
+        self.close_as(&Principal::ANONYMOUS, session_id);
+    }
+
+    /// [`close`](Self::close) for a client that may have authenticated.
+    pub(crate) fn close_as(&mut self, principal: &Principal, session_id: i32) {
+        if self.cache.get_mut(session_id).is_some_and(|session| session.principal == *principal) {
+            self.cache.remove(session_id);
+        }
     }
 
     /// Takes a request in and says what to read for it.
@@ -226,24 +234,40 @@ impl<K: TopicKey> FetchSessions<K> {
     /// `FETCH_SESSION_ID_NOT_FOUND`, `INVALID_FETCH_SESSION_EPOCH` or `FETCH_SESSION_TOPIC_ID_ERROR` for the whole
     /// response, which then has session id 0 and no partition.
     pub fn begin(&mut self, now_ms: u64, request: FetchRequest<K>) -> Result<Plan<K>, ErrorCode> {
-        if request.session_epoch == INITIAL_EPOCH || request.session_epoch == FINAL_EPOCH {
-            return Ok(self.begin_full(request));
-        }
-        self.begin_incremental(now_ms, request)
+        self.begin_as(Principal::ANONYMOUS, now_ms, request)
     }
 
-    fn begin_full(&mut self, request: FetchRequest<K>) -> Plan<K> {
-        self.cache.remove(request.session_id);
+    /// [`begin`](Self::begin) for a client that may have authenticated. The session of another principal is not found.
+    pub(crate) fn begin_as(
+        &mut self,
+        principal: Principal,
+        now_ms: u64,
+        request: FetchRequest<K>,
+    ) -> Result<Plan<K>, ErrorCode> {
+        if request.session_epoch == INITIAL_EPOCH || request.session_epoch == FINAL_EPOCH {
+            return Ok(self.begin_full(principal, request));
+        }
+        self.begin_incremental(&principal, now_ms, request)
+    }
+
+    fn begin_full(&mut self, principal: Principal, request: FetchRequest<K>) -> Plan<K> {
+        self.close_as(&principal, request.session_id);
         let kind = match request.session_epoch {
             FINAL_EPOCH => Kind::Sessionless,
-            _ => Kind::Full { uses_topic_ids: request.uses_topic_ids },
+            _ => Kind::Full { principal, uses_topic_ids: request.uses_topic_ids },
         };
         Plan { partitions: without_repeats(request.partitions), kind }
     }
 
-    fn begin_incremental(&mut self, now_ms: u64, request: FetchRequest<K>) -> Result<Plan<K>, ErrorCode> {
+    fn begin_incremental(
+        &mut self,
+        principal: &Principal,
+        now_ms: u64,
+        request: FetchRequest<K>,
+    ) -> Result<Plan<K>, ErrorCode> {
         let id = request.session_id;
-        let session = self.cache.get_mut(id).ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
+        let session = self.cache.get_mut(id).filter(|session| session.principal == *principal);
+        let session = session.ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
         if session.epoch != request.session_epoch {
             return Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH);
         }
@@ -286,11 +310,15 @@ impl<K: TopicKey> FetchSessions<K> {
             |session_id| Finish { session_id, error: ErrorCode::NONE, include: vec![true; results.len()] };
         match plan.kind {
             Kind::Sessionless => all(NO_SESSION),
-            Kind::Full { uses_topic_ids } => {
+            Kind::Full { principal, uses_topic_ids } => {
                 let size = plan.partitions.len();
                 let id = self.cache.make_room(now_ms, size, id_candidates).unwrap_or(NO_SESSION);
                 if id != NO_SESSION {
-                    self.cache.insert(now_ms, id, Session::new(uses_topic_ids, plan.partitions, results));
+                    self.cache.insert(
+                        now_ms,
+                        id,
+                        Session::new(principal, uses_topic_ids, plan.partitions, results),
+                    );
                 }
                 all(id)
             }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use hashbrown::HashMap;
 
 use super::{FetchParams, FetchPartition, INITIAL_EPOCH, PartitionResult, TopicKey, next_epoch};
+use crate::machine::security::Principal;
 
 /// No offset: a partition of which nothing was answered yet, or whose last answer was an error.
 const UNKNOWN_OFFSET: i64 = -1;
@@ -44,6 +45,8 @@ impl<K> Remembered<K> {
 /// set aside for one that then could not be read, too.
 #[derive(Debug)]
 pub(super) struct Session<K> {
+    /// Only this principal may use or close the session.
+    pub(super) principal: Principal,
     pub(super) uses_topic_ids: bool,
     /// The epoch that the next request must carry.
     pub(super) epoch: i32,
@@ -55,11 +58,13 @@ pub(super) struct Session<K> {
 impl<K: TopicKey> Session<K> {
     /// A session made from a full fetch, whose every partition is answered with `results`.
     pub(super) fn new(
+        principal: Principal,
         uses_topic_ids: bool,
         partitions: Vec<FetchPartition<K>>,
         results: &[PartitionResult],
     ) -> Self {
         let mut session = Self {
+            principal,
             uses_topic_ids,
             epoch: next_epoch(INITIAL_EPOCH),
             turns: HashMap::with_capacity_and_hasher(partitions.len(), Default::default()),
