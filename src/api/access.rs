@@ -1,81 +1,31 @@
-//! Authorization in the terms of Kafka's ACLs.
+//! Authorization of requests.
 //!
-//! Each request type has an [`AccessRule`] that lists the operations it performs and the resources it names.
-//! [`authorize`] puts each of them to an [`Authorizer`], and is the only source of the [`Authorized`] request that a
-//! handler accepts.
+//! Each row of the API table has an [`AccessRule`]: the operation that it needs on each type of resource. [`Access`] applies
+//! that rule to one client. [`authorize`] splits a request into its allowed and denied items, and is the only source of the
+//! [`Authorized`] request that a handler accepts. A response that lists resources filters them with the same [`Access`].
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `rules` | the rule of every API |
+//! | `topics`, `groups`, `configs`, `cluster` | how each request is split, and Kafka's errors for what is denied |
 
+mod cluster;
+mod configs;
+mod groups;
 mod rules;
-#[cfg(test)]
-mod tests;
+mod topics;
 
-pub(crate) use rules::AutoCreate;
+pub(crate) use crate::machine::security::authorizer::Action;
+pub(crate) use rules::AUTO_CREATE;
 
-use crate::api::context::RequestContext;
-use std::fmt;
+use crate::api::table::ApiRequest;
+use crate::api::wire::text;
+use crate::machine::error::ErrorCode;
+use crate::machine::metadata::{ApiError, Image};
+use crate::machine::security::acl::{CLUSTER_NAME, Operation, ResourceType, WILDCARD};
+use crate::machine::security::authorizer::Authorizer;
+use kafka_protocol::protocol::StrBytes;
 use std::ops::Deref;
-use uuid::Uuid;
-
-/// Kafka's `AclOperation`, with its wire codes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Operation {
-    Read = 3,
-    Write = 4,
-    Create = 5,
-    Delete = 6,
-    Alter = 7,
-    Describe = 8,
-    ClusterAction = 9,
-    DescribeConfigs = 10,
-    AlterConfigs = 11,
-    IdempotentWrite = 12,
-}
-
-/// Kafka's `ResourceType`, with its wire codes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ResourceType {
-    Topic = 2,
-    Group = 3,
-    Cluster = 4,
-    TransactionalId = 5,
-}
-
-/// Which resources of a type a request touches.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ResourceName<'a> {
-    /// The resource with this name.
-    Literal(&'a str),
-    /// The topic with this id. The authorizer looks up its name.
-    TopicId(Uuid),
-    /// Every resource of the type: the response lists them.
-    All,
-    /// At least one resource of the type, no matter which.
-    Any,
-}
-
-impl ResourceName<'_> {
-    /// The name of the cluster in ACLs.
-    pub(crate) const CLUSTER: ResourceName<'static> = ResourceName::Literal("kafka-cluster");
-}
-
-/// An operation on a resource: one question to an [`Authorizer`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Action<'a> {
-    pub operation: Operation,
-    pub resource_type: ResourceType,
-    pub name: ResourceName<'a>,
-}
-
-impl fmt::Display for Action<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} on {:?}:", self.operation, self.resource_type)?;
-        match self.name {
-            ResourceName::Literal(name) => f.write_str(name),
-            ResourceName::TopicId(id) => write!(f, "{id}"),
-            ResourceName::All => f.write_str("(all)"),
-            ResourceName::Any => f.write_str("(any)"),
-        }
-    }
-}
 
 /// One clause of an access rule: the operation that is required on each named resource of a type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,44 +36,219 @@ pub(crate) struct Permission {
     pub or_on_cluster: Option<Operation>,
 }
 
+impl Permission {
+    pub(crate) const fn new(operation: Operation, resource_type: ResourceType) -> Permission {
+        Permission { operation, resource_type, or_on_cluster: None }
+    }
+
+    fn on(self, name: &str) -> Action<'_> {
+        Action { operation: self.operation, resource_type: self.resource_type, name }
+    }
+
+    /// The error of a request that lacks the permission.
+    fn error(self) -> ErrorCode {
+        match self.resource_type {
+            ResourceType::Topic => ErrorCode::TOPIC_AUTHORIZATION_FAILED,
+            ResourceType::Group => ErrorCode::GROUP_AUTHORIZATION_FAILED,
+            ResourceType::TransactionalId => ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+            _ => ErrorCode::CLUSTER_AUTHORIZATION_FAILED,
+        }
+    }
+}
+
 /// What a request needs permission for. Every row of the API table requires one.
 pub(crate) trait AccessRule {
-    /// The clauses of the rule. Empty only for an API that is open to every client.
+    /// At most one clause for each type of resource. Empty only for an API that is open to every client.
     const PERMISSIONS: &'static [Permission];
-
-    /// Calls `visit` with each clause and each resource that it applies to, until one call fails. Allocates nothing.
-    fn visit<E>(
-        &self,
-        version: i16,
-        visit: impl FnMut(Permission, ResourceName<'_>) -> Result<(), E>,
-    ) -> Result<(), E>;
 }
 
-/// Decides what a principal may do.
-pub(crate) trait Authorizer {
-    /// Whether the sender of a request may perform `action`.
-    fn allows(&self, context: &RequestContext<'_>, action: Action<'_>) -> bool;
+/// Receives the actions that the ACLs deny.
+pub(crate) trait Denials {
+    /// `is_enforced` is false if the action goes ahead because the mode is `log`.
+    fn record(&self, action: Action<'_>, is_enforced: bool);
+}
 
-    /// Whether every action is allowed. [`authorize`] then skips the walk over the request.
-    fn allows_everything(&self) -> bool {
-        false
+/// What the sender of one request may do.
+///
+/// `check` and `require` are for resources that the request names, and record a denial. `shows` and `permits` filter
+/// what a response lists, and record nothing.
+#[derive(Clone, Copy)]
+pub(crate) struct Access<'a>(Option<Checks<'a>>);
+
+/// The [`Access`] of a client while ACLs are not off.
+#[derive(Clone, Copy)]
+pub(crate) struct Checks<'a> {
+    pub authorizer: Authorizer<'a>,
+    /// The rule of the request's API.
+    pub rule: &'static [Permission],
+    pub is_enforced: bool,
+    pub denials: &'a dyn Denials,
+}
+
+impl Checks<'_> {
+    fn clause(&self, resource_type: ResourceType) -> Permission {
+        let clause = self.rule.iter().find(|clause| clause.resource_type == resource_type);
+        *clause.expect("the API's rule covers every type of resource that its requests name")
+    }
+
+    fn has_on_cluster(&self, permission: Permission) -> bool {
+        permission
+            .or_on_cluster
+            .is_some_and(|operation| self.authorizer.allows(Action::on_cluster(operation)))
+    }
+
+    fn has(&self, permission: Permission, name: &str) -> bool {
+        self.has_on_cluster(permission) || self.authorizer.allows(permission.on(name))
+    }
+
+    fn deny(&self, action: Action<'_>, error: ErrorCode) -> Result<(), ErrorCode> {
+        self.denials.record(action, self.is_enforced);
+        if self.is_enforced { Err(error) } else { Ok(()) }
     }
 }
 
-/// The authorizer of a broker without ACLs.
-pub(crate) struct AllowAll;
+impl<'a> Access<'a> {
+    /// ACLs are off.
+    pub(crate) const UNRESTRICTED: Access<'static> = Access(None);
 
-impl Authorizer for AllowAll {
-    fn allows(&self, _: &RequestContext<'_>, _: Action<'_>) -> bool {
-        true
+    pub(crate) fn new(checks: Checks<'a>) -> Access<'a> {
+        Access(Some(checks))
     }
 
-    fn allows_everything(&self) -> bool {
-        true
+    /// Checks the API's rule for a resource.
+    pub(crate) fn check(self, resource_type: ResourceType, name: &str) -> Result<(), ErrorCode> {
+        self.0.map_or(Ok(()), |checks| self.require(checks.clause(resource_type), name))
+    }
+
+    fn check_topic(self, name: &str) -> Result<(), ErrorCode> {
+        self.check(ResourceType::Topic, name)
+    }
+
+    fn check_group(self, name: &str) -> Result<(), ErrorCode> {
+        self.check(ResourceType::Group, name)
+    }
+
+    fn check_cluster(self) -> Result<(), ErrorCode> {
+        self.check(ResourceType::Cluster, CLUSTER_NAME)
+    }
+
+    /// Checks that the API's rule holds for at least one resource of the type.
+    fn check_any(self, resource_type: ResourceType) -> Result<(), ErrorCode> {
+        let Some(checks) = self.0 else { return Ok(()) };
+        let clause = checks.clause(resource_type);
+        if checks.has_on_cluster(clause) || checks.authorizer.allows_any(clause.operation, resource_type) {
+            return Ok(());
+        }
+        checks.deny(clause.on(WILDCARD), ErrorCode::CLUSTER_AUTHORIZATION_FAILED)
+    }
+
+    /// Checks a permission that only some requests of the API need.
+    pub(crate) fn require(self, permission: Permission, name: &str) -> Result<(), ErrorCode> {
+        match self.0 {
+            Some(checks) if !checks.has(permission, name) => {
+                checks.deny(permission.on(name), permission.error())
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Whether the ACLs themselves satisfy the API's rule for a resource, whatever the mode.
+    pub(crate) fn is_granted(self, resource_type: ResourceType, name: &str) -> bool {
+        self.0.is_none_or(|checks| checks.has(checks.clause(resource_type), name))
+    }
+
+    /// Whether a response of the API may list a resource.
+    pub(crate) fn shows(self, resource_type: ResourceType, name: &str) -> bool {
+        self.0.is_none_or(|checks| !checks.is_enforced) || self.is_granted(resource_type, name)
+    }
+
+    /// Whether an action would go ahead.
+    pub(crate) fn permits(self, operation: Operation, resource_type: ResourceType, name: &str) -> bool {
+        let action = Action { operation, resource_type, name };
+        self.0.is_none_or(|checks| !checks.is_enforced || checks.authorizer.allows(action))
     }
 }
 
-/// A request that has passed [`authorize`].
+/// A request whose items can be authorized one by one. Produce and Fetch borrow their frame and cannot be split: the shard
+/// checks each of their topics when it looks it up.
+pub(crate) trait Restrict: ApiRequest {
+    /// Removes the items that the client may not touch.
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<Self::Response>;
+
+    /// Adds the errors of [`Restricted::Partly`] to the handler's response.
+    fn merge(_response: &mut Self::Response, _denied: Self::Response) {
+        unreachable!("a request of this API is allowed or denied as a whole");
+    }
+}
+
+/// What [`Restrict::restrict`] decides with.
+#[derive(Clone, Copy)]
+pub(crate) struct Scope<'a> {
+    pub access: Access<'a>,
+    pub version: i16,
+    pub image: &'a Image,
+}
+
+/// What is left of a request.
+pub(crate) enum Restricted<T> {
+    /// All of it.
+    No,
+    /// Some items. The response holds the errors of the others.
+    Partly(T),
+    /// Nothing, so the handler does not run. This is the whole response.
+    Wholly(T),
+}
+
+/// Allows or denies a request as a whole.
+fn whole<T>(result: Result<(), ErrorCode>, refuse: impl FnOnce(ErrorCode) -> T) -> Restricted<T> {
+    result.map_or_else(|error| Restricted::Wholly(refuse(error)), |()| Restricted::No)
+}
+
+/// Removes the items that fail `check`, and returns what `refuse` makes of each.
+fn remove_denied<I, E>(
+    items: &mut Vec<I>,
+    check: impl Fn(&I) -> Result<(), ErrorCode>,
+    refuse: impl Fn(&I, ErrorCode) -> E,
+) -> Vec<E> {
+    let mut denied = Vec::new();
+    items.retain(|item| check(item).map_err(|error| denied.push(refuse(item, error))).is_ok());
+    denied
+}
+
+/// Splits a request that is a list of items. `respond` wraps the results of the denied ones.
+fn split<I, E, T>(
+    items: &mut Vec<I>,
+    check: impl Fn(&I) -> Result<(), ErrorCode>,
+    refuse: impl Fn(&I, ErrorCode) -> E,
+    respond: impl FnOnce(Vec<E>) -> T,
+) -> Restricted<T> {
+    let denied = remove_denied(items, check, refuse);
+    match (items.is_empty(), denied.is_empty()) {
+        (true, _) => Restricted::Wholly(respond(denied)),
+        (false, true) => Restricted::No,
+        (false, false) => Restricted::Partly(respond(denied)),
+    }
+}
+
+/// The error of a denial. Its message names neither the resource nor the principal.
+fn api_error(code: ErrorCode) -> ApiError {
+    let message = match code {
+        ErrorCode::TOPIC_AUTHORIZATION_FAILED => "Topic authorization failed.",
+        ErrorCode::GROUP_AUTHORIZATION_FAILED => "Group authorization failed.",
+        ErrorCode::CLUSTER_AUTHORIZATION_FAILED => "Cluster authorization failed.",
+        ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED => "Transactional Id authorization failed.",
+        ErrorCode::UNKNOWN_TOPIC_ID => "This server does not host this topic ID.",
+        ErrorCode::INVALID_REQUEST => "Specify either the topic's name or its id.",
+        _ => code.message(),
+    };
+    ApiError::new(code, message)
+}
+
+fn message(code: ErrorCode) -> Option<StrBytes> {
+    Some(text(&api_error(code).message))
+}
+
+/// The allowed part of a request.
 #[derive(Debug)]
 pub(crate) struct Authorized<R>(R);
 
@@ -131,6 +256,11 @@ impl<R> Authorized<R> {
     /// The request, for a handler that drops it before it waits.
     pub(crate) fn into_inner(self) -> R {
         self.0
+    }
+
+    /// Lets a later step remove items. It must not add any.
+    pub(crate) fn narrow<T>(&mut self, remove: impl FnOnce(&mut R) -> T) -> T {
+        remove(&mut self.0)
     }
 }
 
@@ -142,30 +272,20 @@ impl<R> Deref for Authorized<R> {
     }
 }
 
-/// The description of the first action of a request that the authorizer refused.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Denied(pub String);
+/// The result of [`authorize`].
+pub(crate) enum Decision<R: Restrict> {
+    /// Run the handler, and [`Restrict::merge`] the errors of the denied items, if there are any.
+    Handle(Authorized<R>, Option<R::Response>),
+    /// Send this response.
+    Respond(R::Response),
+}
 
-/// Checks every action of `request`.
-///
-/// # Errors
-/// [`Denied`] if the authorizer refuses any of them.
-pub(crate) fn authorize<R: AccessRule>(
-    authorizer: &impl Authorizer,
-    context: &RequestContext<'_>,
-    request: R,
-) -> Result<Authorized<R>, Denied> {
-    if authorizer.allows_everything() {
-        return Ok(Authorized(request));
+/// Splits a request by the rule of its API.
+pub(crate) fn authorize<R: Restrict>(mut request: R, scope: Scope<'_>) -> Decision<R> {
+    let restricted = if scope.access.0.is_some() { request.restrict(scope) } else { Restricted::No };
+    match restricted {
+        Restricted::No => Decision::Handle(Authorized(request), None),
+        Restricted::Partly(denied) => Decision::Handle(Authorized(request), Some(denied)),
+        Restricted::Wholly(response) => Decision::Respond(response),
     }
-    let allows_on_cluster = |operation| {
-        let action = Action { operation, resource_type: ResourceType::Cluster, name: ResourceName::CLUSTER };
-        authorizer.allows(context, action)
-    };
-    request.visit(context.version, |Permission { operation, resource_type, or_on_cluster }, name| {
-        let action = Action { operation, resource_type, name };
-        let is_allowed = or_on_cluster.is_some_and(allows_on_cluster) || authorizer.allows(context, action);
-        if is_allowed { Ok(()) } else { Err(Denied(action.to_string())) }
-    })?;
-    Ok(Authorized(request))
 }

@@ -4,8 +4,8 @@
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{Broker, BrokerState, Endpoint, Image, Partition, check_topic_name};
 
-/// The listener for clients.
-const CLIENT_LISTENER: &str = "PLAINTEXT";
+/// The name of a listener that is given as a bare address.
+pub(super) const DEFAULT_LISTENER: &str = "PLAINTEXT";
 
 /// What is said of a topic that is not there, whatever kept it from being created. Clients do not ask again after another
 /// error, and what keeps a topic from being created may pass.
@@ -16,9 +16,9 @@ pub(super) fn missing(topic: &str) -> ErrorCode {
     }
 }
 
-/// Where clients reach a broker.
-pub(crate) fn endpoint(broker: &Broker) -> Option<&Endpoint> {
-    broker.endpoints.iter().find(|endpoint| endpoint.listener == CLIENT_LISTENER)
+/// Where the clients of a listener reach a broker.
+pub(crate) fn endpoint<'a>(broker: &'a Broker, listener: &str) -> Option<&'a Endpoint> {
+    broker.endpoints.iter().find(|endpoint| endpoint.listener == listener)
 }
 
 /// A registered host as responses carry it: an IPv6 address without brackets, which clients add themselves. Brokers
@@ -28,32 +28,38 @@ pub(crate) fn bare_host(host: &str) -> &str {
 }
 
 /// The brokers in service that clients can reach, by id.
-pub(super) fn in_service(image: &Image) -> impl Iterator<Item = (&Broker, &Endpoint)> {
+pub(super) fn in_service<'a>(
+    image: &'a Image,
+    listener: &str,
+) -> impl Iterator<Item = (&'a Broker, &'a Endpoint)> {
     image
         .brokers()
         .filter(|broker| broker.state != BrokerState::Fenced)
-        .filter_map(|broker| Some((&**broker, endpoint(broker)?)))
+        .filter_map(move |broker| Some((&**broker, endpoint(broker, listener)?)))
 }
 
 /// Whether clients can reach a broker.
-pub(super) fn is_reachable(image: &Image, id: i32) -> bool {
-    image.broker(id).is_some_and(|broker| broker.state != BrokerState::Fenced && endpoint(broker).is_some())
+pub(super) fn is_reachable(image: &Image, listener: &str, id: i32) -> bool {
+    image
+        .broker(id)
+        .is_some_and(|broker| broker.state != BrokerState::Fenced && endpoint(broker, listener).is_some())
 }
 
 /// The replicas that clients cannot reach.
-pub(super) fn offline(image: &Image, partition: &Partition) -> Vec<i32> {
-    partition.replicas.iter().copied().filter(|id| !is_reachable(image, *id)).collect()
+pub(super) fn offline(image: &Image, listener: &str, partition: &Partition) -> Vec<i32> {
+    partition.replicas.iter().copied().filter(|id| !is_reachable(image, listener, *id)).collect()
 }
 
 /// The leader, if clients can reach it; else why not. A leader without the client's listener is LISTENER_NOT_FOUND
 /// for those who know that code.
 pub(super) fn leader(
     image: &Image,
+    listener: &str,
     partition: &Partition,
     knows_listener_not_found: bool,
 ) -> Result<i32, ErrorCode> {
     let Some(leader) = partition.leader else { return Err(ErrorCode::LEADER_NOT_AVAILABLE) };
-    if is_reachable(image, leader) {
+    if is_reachable(image, listener, leader) {
         return Ok(leader);
     }
     if knows_listener_not_found && image.is_unfenced(leader) {

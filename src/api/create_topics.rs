@@ -1,9 +1,12 @@
 //! CreateTopics (19).
 
+use crate::api::access::Access;
 use crate::api::wire::{outcome, owned, text, topic_name};
 use crate::api::{Outcomes, View};
 use crate::machine::config::describe;
+use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{ApiError, Command, CreatedTopic, NewTopic};
+use crate::machine::security::acl::{Operation, ResourceType};
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
@@ -45,6 +48,16 @@ pub fn reply(
     let once = created.iter().filter(|(name, _)| seen.insert(name.as_str()));
     CreateTopicsResponse::default()
         .with_topics(once.map(|(name, result)| topic(version, name, result, view)).collect())
+}
+
+/// Removes the settings and the size of each new topic whose settings the client may not describe (KIP-525).
+pub(crate) fn hide_settings(response: &mut CreateTopicsResponse, access: Access<'_>) {
+    for topic in response.topics.iter_mut().filter(|topic| topic.error_code == ErrorCode::NONE.0) {
+        if !access.permits(Operation::DescribeConfigs, ResourceType::Topic, &topic.name) {
+            topic.topic_config_error_code = ErrorCode::TOPIC_AUTHORIZATION_FAILED.0;
+            (topic.num_partitions, topic.replication_factor, topic.configs) = (-1, -1, Some(Vec::new()));
+        }
+    }
 }
 
 fn topic(

@@ -2,7 +2,7 @@
 
 use crate::api::metadata::controller;
 use crate::api::wire::{some_text, text};
-use crate::api::{View, cluster, operations};
+use crate::api::{ClientView, View, cluster, operations};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{BrokerState, id_text};
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
@@ -18,6 +18,15 @@ const UNSUPPORTED_ENDPOINT_TYPE: ErrorCode = ErrorCode(115);
 /// The response.
 #[must_use]
 pub fn reply(version: i16, request: &DescribeClusterRequest, view: View<'_>) -> DescribeClusterResponse {
+    reply_to(version, request, ClientView::unrestricted(view))
+}
+
+/// The response to one client.
+pub(crate) fn reply_to(
+    version: i16,
+    request: &DescribeClusterRequest,
+    view: ClientView<'_>,
+) -> DescribeClusterResponse {
     match request.endpoint_type {
         BROKERS => {}
         CONTROLLERS => {
@@ -29,7 +38,7 @@ pub fn reply(version: i16, request: &DescribeClusterRequest, view: View<'_>) -> 
     let with_fenced = version >= 2 && request.include_fenced_brokers;
     let brokers = view.image.brokers().filter_map(|broker| {
         let fenced = broker.state == BrokerState::Fenced;
-        let endpoint = cluster::endpoint(broker).filter(|_| with_fenced || !fenced)?;
+        let endpoint = cluster::endpoint(broker, view.listener).filter(|_| with_fenced || !fenced)?;
         Some(
             DescribeClusterBroker::default()
                 .with_broker_id(BrokerId(broker.id))
@@ -45,7 +54,9 @@ pub fn reply(version: i16, request: &DescribeClusterRequest, view: View<'_>) -> 
         .with_cluster_id(text(&view.image.cluster_id().map(id_text).unwrap_or_default()))
         .with_controller_id(BrokerId(controller(view)))
         .with_brokers(brokers.collect())
-        .with_cluster_authorized_operations(operations::if_asked(asked, operations::CLUSTER))
+        .with_cluster_authorized_operations(operations::if_asked(asked, || {
+            operations::on_cluster(view.access)
+        }))
 }
 
 fn refuse(error: ErrorCode, message: &str) -> DescribeClusterResponse {

@@ -1,5 +1,6 @@
 //! DescribeGroups (15): state and members of groups.
 
+use crate::api::access::Access;
 use crate::api::groups::once;
 use crate::api::operations;
 use crate::api::wire::{group_id, some_text, text};
@@ -26,10 +27,22 @@ pub fn reply(
     request: &DescribeGroupsRequest,
     groups: &[GroupDescription],
 ) -> DescribeGroupsResponse {
+    reply_to(version, request, groups, Access::UNRESTRICTED)
+}
+
+/// The response to one client.
+pub(crate) fn reply_to(
+    version: i16,
+    request: &DescribeGroupsRequest,
+    groups: &[GroupDescription],
+    access: Access<'_>,
+) -> DescribeGroupsResponse {
     let asked = version >= 3 && request.include_authorized_operations;
     let groups = groups.iter().map(|group| {
         let message = some_text(group.error_message.as_deref()).filter(|_| version >= 6);
-        let operations = operations::if_asked(asked && !group.error.is_error(), operations::GROUP);
+        let operations = operations::if_asked(asked && !group.error.is_error(), || {
+            operations::on_group(access, &group.group)
+        });
         DescribedGroup::default()
             .with_error_code(group.error.0)
             .with_error_message(message)

@@ -1,9 +1,10 @@
 //! DescribeTopicPartitions (75): topics and partitions page by page (KIP-966).
 
 use crate::api::wire::{broker_ids, topic_name};
-use crate::api::{View, cluster, operations};
+use crate::api::{ClientView, View, cluster, operations};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{Partition, Topic, is_internal};
+use crate::machine::security::acl::ResourceType;
 use kafka_protocol::messages::describe_topic_partitions_request::Cursor as AskedCursor;
 use kafka_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
@@ -19,15 +20,23 @@ const PARTITIONS_MAX: i32 = 2000;
 /// The response.
 #[must_use]
 pub fn reply(request: &DescribeTopicPartitionsRequest, view: View<'_>) -> DescribeTopicPartitionsResponse {
+    reply_to(request, ClientView::unrestricted(view))
+}
+
+/// The response to one client. Topics are filtered before they are paged, so that the cursor names no hidden topic.
+pub(crate) fn reply_to(
+    request: &DescribeTopicPartitionsRequest,
+    view: ClientView<'_>,
+) -> DescribeTopicPartitionsResponse {
     let cursor = request.cursor.as_ref();
     let from = cursor.map_or("", |cursor| cursor.topic_name.as_str());
     let all = request.topics.is_empty();
-    let names: BTreeSet<&str> = if all {
+    let mut names: BTreeSet<&str> = if all {
         view.image
             .topics_by_name()
             .into_iter()
             .map(|topic| &*topic.name)
-            .filter(|name| *name >= from)
+            .filter(|name| *name >= from && view.access.shows(ResourceType::Topic, name))
             .collect()
     } else {
         request.topics.iter().map(|topic| topic.name.as_str()).filter(|name| *name >= from).collect()
@@ -37,18 +46,29 @@ pub fn reply(request: &DescribeTopicPartitionsRequest, view: View<'_>) -> Descri
         return refuse(request, ErrorCode::INVALID_REQUEST);
     }
     let limit = request.response_partition_limit.clamp(1, PARTITIONS_MAX);
-    page(&names, cursor, limit as usize, all, view)
+    let mut denied = Vec::new();
+    if !all {
+        names.retain(|name| {
+            let result = view.access.check(ResourceType::Topic, name);
+            result.map_err(|error| denied.push(refused(topic_name(name), error))).is_ok()
+        });
+    }
+    let mut response = page(&names, cursor, limit as usize, all, view);
+    response.topics.extend(denied);
+    response
 }
 
 /// The response that gives every topic of the request the same error.
 fn refuse(request: &DescribeTopicPartitionsRequest, error: ErrorCode) -> DescribeTopicPartitionsResponse {
-    let topics = request.topics.iter().map(|topic| {
-        DescribeTopicPartitionsResponseTopic::default()
-            .with_error_code(error.0)
-            .with_name(Some(topic.name.clone()))
-            .with_topic_authorized_operations(operations::NOT_ASKED)
-    });
+    let topics = request.topics.iter().map(|topic| refused(topic.name.clone(), error));
     DescribeTopicPartitionsResponse::default().with_topics(topics.collect())
+}
+
+fn refused(name: TopicName, error: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
+    DescribeTopicPartitionsResponseTopic::default()
+        .with_error_code(error.0)
+        .with_name(Some(name))
+        .with_topic_authorized_operations(operations::NOT_ASKED)
 }
 
 /// The topics from the cursor on until `remaining` partitions are named.
@@ -57,7 +77,7 @@ fn page(
     cursor: Option<&AskedCursor>,
     mut remaining: usize,
     all: bool,
-    view: View<'_>,
+    view: ClientView<'_>,
 ) -> DescribeTopicPartitionsResponse {
     let mut topics = Vec::new();
     for name in names {
@@ -70,7 +90,7 @@ fn page(
         }
         let Some(topic) = view.image.topic_named(name) else {
             if !all {
-                topics.push(missing(name));
+                topics.push(missing(name, view));
             }
             continue;
         };
@@ -93,27 +113,35 @@ fn finish(
     DescribeTopicPartitionsResponse::default().with_topics(topics).with_next_cursor(next)
 }
 
-fn missing(name: &str) -> DescribeTopicPartitionsResponseTopic {
-    header(topic_name(name)).with_error_code(cluster::missing(name).0)
+fn missing(name: &str, view: ClientView<'_>) -> DescribeTopicPartitionsResponseTopic {
+    header(name, view).with_error_code(cluster::missing(name).0)
 }
 
-fn header(name: TopicName) -> DescribeTopicPartitionsResponseTopic {
-    let internal = is_internal(&name);
+fn header(name: &str, view: ClientView<'_>) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic::default()
-        .with_name(Some(name))
-        .with_is_internal(internal)
-        .with_topic_authorized_operations(operations::TOPIC)
+        .with_name(Some(topic_name(name)))
+        .with_is_internal(is_internal(name))
+        .with_topic_authorized_operations(operations::on_topic(view.access, name))
 }
 
-fn known(topic: &Topic, start: usize, end: usize, view: View<'_>) -> DescribeTopicPartitionsResponseTopic {
+fn known(
+    topic: &Topic,
+    start: usize,
+    end: usize,
+    view: ClientView<'_>,
+) -> DescribeTopicPartitionsResponseTopic {
     let partitions = (0..).zip(&topic.partitions).skip(start).take(end - start);
-    header(topic_name(&topic.name))
+    header(&topic.name, view)
         .with_topic_id(topic.id)
         .with_partitions(partitions.map(|(index, state)| partition(index, state, view)).collect())
 }
 
-fn partition(index: i32, state: &Partition, view: View<'_>) -> DescribeTopicPartitionsResponsePartition {
-    let leader = cluster::leader(view.image, state, true);
+fn partition(
+    index: i32,
+    state: &Partition,
+    view: ClientView<'_>,
+) -> DescribeTopicPartitionsResponsePartition {
+    let leader = cluster::leader(view.image, view.listener, state, true);
     let last_known: Vec<i32> = state.last_known_leader.into_iter().collect();
     DescribeTopicPartitionsResponsePartition::default()
         .with_error_code(leader.err().unwrap_or(ErrorCode::NONE).0)
@@ -124,7 +152,7 @@ fn partition(index: i32, state: &Partition, view: View<'_>) -> DescribeTopicPart
         .with_isr_nodes(broker_ids(&state.isr))
         .with_eligible_leader_replicas(Some(broker_ids(&state.elr)))
         .with_last_known_elr(Some(broker_ids(&last_known)))
-        .with_offline_replicas(broker_ids(&cluster::offline(view.image, state)))
+        .with_offline_replicas(broker_ids(&cluster::offline(view.image, view.listener, state)))
 }
 
 #[cfg(test)]

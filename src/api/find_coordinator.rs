@@ -8,7 +8,7 @@
 //! INVALID_REQUEST, Kafka's own answer to a kind of coordinator that it does not have.
 
 use crate::api::wire::text;
-use crate::api::{OFFSETS_TOPIC, View, cluster};
+use crate::api::{ClientView, OFFSETS_TOPIC, View, cluster};
 use crate::machine::config::BrokerConfig;
 use crate::machine::error::ErrorCode;
 use crate::machine::group::partition_for;
@@ -71,6 +71,15 @@ pub fn to_create(request: &FindCoordinatorRequest, view: View<'_>) -> Option<New
 /// The response.
 #[must_use]
 pub fn reply(version: i16, request: &FindCoordinatorRequest, view: View<'_>) -> FindCoordinatorResponse {
+    reply_to(version, request, ClientView::unrestricted(view))
+}
+
+/// The response to one client.
+pub(crate) fn reply_to(
+    version: i16,
+    request: &FindCoordinatorRequest,
+    view: ClientView<'_>,
+) -> FindCoordinatorResponse {
     let find = |key: &str| find(version, request.key_type, key, view);
     if version >= KEYS_SINCE {
         let coordinators = request.coordinator_keys.iter().map(|key| {
@@ -103,9 +112,9 @@ fn parts(result: Result<Found, ApiError>) -> (Found, Option<ApiError>) {
     }
 }
 
-fn find(version: i16, kind: i8, key: &str, view: View<'_>) -> Result<Found, ApiError> {
+fn find(version: i16, kind: i8, key: &str, view: ClientView<'_>) -> Result<Found, ApiError> {
     match kind {
-        GROUP => group_coordinator(key, view.image).ok_or_else(|| {
+        GROUP => group_coordinator(key, view.image, view.listener).ok_or_else(|| {
             ApiError::new(ErrorCode::COORDINATOR_NOT_AVAILABLE, "The coordinator is not available.")
         }),
         TRANSACTION => {
@@ -122,11 +131,11 @@ fn find(version: i16, kind: i8, key: &str, view: View<'_>) -> Result<Found, ApiE
     }
 }
 
-fn group_coordinator(group: &str, image: &Image) -> Option<Found> {
+fn group_coordinator(group: &str, image: &Image, listener: &str) -> Option<Found> {
     let topic = image.topic_named(OFFSETS_TOPIC)?;
     let partition = image.partition(topic.id, offsets_partition(image, group)?)?;
-    let leader = cluster::leader(image, partition, false).ok()?;
-    let endpoint = cluster::endpoint(image.broker(leader)?)?;
+    let leader = cluster::leader(image, listener, partition, false).ok()?;
+    let endpoint = cluster::endpoint(image.broker(leader)?, listener)?;
     Some(Found {
         id: leader,
         host: cluster::bare_host(&endpoint.host).to_owned(),

@@ -10,6 +10,7 @@ use ringlog_net::{NodeEndpoint, TopicRef};
 #[derive(Debug)]
 pub struct Leaders<'a> {
     image: &'a Image,
+    listener: &'a str,
     named: Vec<NodeEndpoint<'a>>,
 }
 
@@ -17,7 +18,12 @@ impl<'a> Leaders<'a> {
     /// None is named yet.
     #[must_use]
     pub fn new(image: &'a Image) -> Leaders<'a> {
-        Leaders { image, named: Vec::new() }
+        Leaders::on_listener(image, cluster::DEFAULT_LISTENER)
+    }
+
+    /// The same for a client of this listener.
+    pub(crate) fn on_listener(image: &'a Image, listener: &'a str) -> Leaders<'a> {
+        Leaders { image, listener, named: Vec::new() }
     }
 
     /// The leader of a partition and its epoch, where the error says that the client does not know them and clients can
@@ -32,9 +38,9 @@ impl<'a> Leaders<'a> {
             TopicRef::Id(id) => *id,
         };
         let state = image.partition(topic, partition)?;
-        let leader = cluster::leader(image, state, false).ok()?;
+        let leader = cluster::leader(image, self.listener, state, false).ok()?;
         let broker = image.broker(leader)?;
-        let endpoint = cluster::endpoint(broker)?;
+        let endpoint = cluster::endpoint(broker, self.listener)?;
         if self.named.iter().all(|named| named.node_id != leader) {
             self.named.push(NodeEndpoint {
                 node_id: leader,
@@ -72,6 +78,13 @@ mod tests {
         assert_eq!(leaders.of(&TopicRef::Id(id), 0, wrong), Some((1, 0)));
         let named: Vec<_> = leaders.endpoints().iter().map(|e| (e.node_id, e.host, e.port, e.rack)).collect();
         assert_eq!(named, [(2, "127.0.0.1", 9093, Some("a")), (1, "127.0.0.1", 9092, Some("a"))]);
+    }
+
+    #[test]
+    fn a_leader_without_the_listener_is_not_named() {
+        let fixture = Fixture::of_three();
+        let mut leaders = Leaders::on_listener(&fixture.image, "OUTSIDE");
+        assert_eq!(leaders.of(&TopicRef::Name("spread"), 1, ErrorCode::NOT_LEADER_OR_FOLLOWER), None);
     }
 
     #[test]

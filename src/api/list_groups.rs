@@ -1,8 +1,10 @@
 //! ListGroups (16): all groups of all coordinators of this broker, by state (KIP-518) and type (KIP-848).
 
+use crate::api::access::Access;
 use crate::api::wire::{group_id, text};
 use crate::machine::error::ErrorCode;
 use crate::machine::group::{ListReply, ListRequest};
+use crate::machine::security::acl::ResourceType;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
 
@@ -12,6 +14,13 @@ pub fn plan(request: &ListGroupsRequest) -> ListRequest {
     ListRequest {
         states: request.states_filter.iter().map(|state| state.to_string()).collect(),
         types: request.types_filter.iter().map(|kind| kind.to_string()).collect(),
+    }
+}
+
+/// Leaves out the groups that the client may not describe.
+pub(crate) fn leave_out_hidden(replies: &mut [ListReply], access: Access<'_>) {
+    for reply in replies {
+        reply.groups.retain(|group| access.shows(ResourceType::Group, &group.group));
     }
 }
 

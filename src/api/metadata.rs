@@ -5,15 +5,18 @@
 //! a topic is created on every shard before the answer is made, so the answer has it at once; where that takes longer than a
 //! second, or the controller refuses it, the client is told the same and asks again.
 
+use crate::api::access::AUTO_CREATE;
 use crate::api::find_coordinator::offsets_topic;
 use crate::api::wire::{broker_ids, some_text, text, topic_name};
-use crate::api::{OFFSETS_TOPIC, View, cluster, operations};
+use crate::api::{ClientView, OFFSETS_TOPIC, View, cluster, operations};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{NewTopic, Partition, Topic, check_topic_name, id_text, is_internal};
+use crate::machine::security::acl::ResourceType;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse};
+use std::cell::LazyCell;
 use std::collections::HashSet;
 use uuid::Uuid;
 
@@ -104,10 +107,59 @@ pub fn to_create(wanted: &Wanted, request: &MetadataRequest, view: View<'_>) -> 
 /// The response.
 #[must_use]
 pub fn reply(version: i16, wanted: &Wanted, request: &MetadataRequest, view: View<'_>) -> MetadataResponse {
+    reply_to(version, wanted, request, ClientView::unrestricted(view))
+}
+
+/// Removes the topics that the client may not describe, and those that it may not create although the request would.
+/// Returns their part of the response.
+pub(crate) fn restrict(
+    wanted: &mut Wanted,
+    request: &MetadataRequest,
+    view: ClientView<'_>,
+) -> Vec<MetadataResponseTopic> {
+    let describe = |name: &str| view.access.check(ResourceType::Topic, name);
+    let refused =
+        |name, error: ErrorCode| MetadataResponseTopic::default().with_name(name).with_error_code(error.0);
+    let mut denied = Vec::new();
+    match wanted {
+        Wanted::All => {}
+        // Ids are not secret, names are.
+        Wanted::Ids(ids) => ids.retain(|id| {
+            let result = view.image.topic(*id).map_or(Ok(()), |topic| describe(&topic.name));
+            result.map_err(|error| denied.push(refused(None, error).with_topic_id(*id))).is_ok()
+        }),
+        Wanted::Names(names) => {
+            let creates =
+                LazyCell::new(|| request.allow_auto_topic_creation && view.config().auto_create_topics);
+            names.retain(|name| {
+                let mut result = describe(name);
+                if result.is_ok() && view.image.topic_id(name).is_none() && *creates {
+                    result = view.access.require(AUTO_CREATE, name);
+                }
+                result.map_err(|error| denied.push(refused(Some(topic_name(name)), error))).is_ok()
+            });
+        }
+    }
+    denied
+}
+
+/// The response to one client. `wanted` has passed [`restrict`].
+pub(crate) fn reply_to(
+    version: i16,
+    wanted: &Wanted,
+    request: &MetadataRequest,
+    view: ClientView<'_>,
+) -> MetadataResponse {
     let asked = request.include_topic_authorized_operations && version >= 8;
     let known = |topic: &Topic| known_topic(version, topic, view);
     let topics: Vec<MetadataResponseTopic> = match wanted {
-        Wanted::All => view.image.topics_by_name().into_iter().map(|topic| known(topic)).collect(),
+        Wanted::All => {
+            let topics = view.image.topics_by_name().into_iter();
+            topics
+                .filter(|topic| view.access.shows(ResourceType::Topic, &topic.name))
+                .map(|topic| known(topic))
+                .collect()
+        }
         Wanted::Names(names) => names
             .iter()
             .map(|name| match view.image.topic_named(name) {
@@ -128,8 +180,9 @@ pub fn reply(version: i16, wanted: &Wanted, request: &MetadataRequest, view: Vie
     };
     let allowed = |topic: MetadataResponseTopic| {
         // Kafka says nothing of what may be done with an id that it does not know.
-        let asked = asked && topic.name.is_some();
-        topic.with_topic_authorized_operations(operations::if_asked(asked, operations::TOPIC))
+        let name = topic.name.as_ref().filter(|_| asked);
+        let operations = name.map_or(operations::NOT_ASKED, |name| operations::on_topic(view.access, name));
+        topic.with_topic_authorized_operations(operations)
     };
     let asked_cluster = request.include_cluster_authorized_operations && (8..=10).contains(&version);
     MetadataResponse::default()
@@ -137,10 +190,12 @@ pub fn reply(version: i16, wanted: &Wanted, request: &MetadataRequest, view: Vie
         .with_cluster_id(view.image.cluster_id().map(|id| text(&id_text(id))))
         .with_controller_id(BrokerId(controller(view)))
         .with_topics(topics.into_iter().map(allowed).collect())
-        .with_cluster_authorized_operations(operations::if_asked(asked_cluster, operations::CLUSTER))
+        .with_cluster_authorized_operations(operations::if_asked(asked_cluster, || {
+            operations::on_cluster(view.access)
+        }))
 }
 
-fn brokers(version: i16, view: View<'_>) -> Vec<MetadataResponseBroker> {
+fn brokers(version: i16, view: ClientView<'_>) -> Vec<MetadataResponseBroker> {
     let broker = |(broker, endpoint): (&crate::machine::metadata::Broker, _)| {
         let endpoint: &crate::machine::metadata::Endpoint = endpoint;
         MetadataResponseBroker::default()
@@ -149,18 +204,18 @@ fn brokers(version: i16, view: View<'_>) -> Vec<MetadataResponseBroker> {
             .with_port(i32::from(endpoint.port))
             .with_rack(if version >= 1 { some_text(broker.rack.as_deref()) } else { None })
     };
-    cluster::in_service(view.image).map(broker).collect()
+    cluster::in_service(view.image, view.listener).map(broker).collect()
 }
 
 /// The broker whose node leads the metadata, where it is known and clients can reach it. Any broker takes requests that
 /// change metadata, so else it is this one, or any.
-pub(super) fn controller(view: View<'_>) -> i32 {
+pub(super) fn controller(view: ClientView<'_>) -> i32 {
     let known = [view.controller, Some(view.node_id)].into_iter().flatten();
-    let reachable = known.into_iter().find(|id| cluster::is_reachable(view.image, *id));
-    reachable.or_else(|| Some(cluster::in_service(view.image).next()?.0.id)).unwrap_or(-1)
+    let reachable = known.into_iter().find(|id| cluster::is_reachable(view.image, view.listener, *id));
+    reachable.or_else(|| Some(cluster::in_service(view.image, view.listener).next()?.0.id)).unwrap_or(-1)
 }
 
-fn known_topic(version: i16, topic: &Topic, view: View<'_>) -> MetadataResponseTopic {
+fn known_topic(version: i16, topic: &Topic, view: ClientView<'_>) -> MetadataResponseTopic {
     let partitions = (0..).zip(&topic.partitions);
     MetadataResponseTopic::default()
         .with_name(Some(topic_name(&topic.name)))
@@ -174,9 +229,9 @@ fn missing_name(name: &str) -> MetadataResponseTopic {
     MetadataResponseTopic::default().with_error_code(error.0).with_name(Some(topic_name(name)))
 }
 
-fn partition(version: i16, index: i32, state: &Partition, view: View<'_>) -> MetadataResponsePartition {
-    let offline = cluster::offline(view.image, state);
-    let leader = cluster::leader(view.image, state, version >= 6);
+fn partition(version: i16, index: i32, state: &Partition, view: ClientView<'_>) -> MetadataResponsePartition {
+    let offline = cluster::offline(view.image, view.listener, state);
+    let leader = cluster::leader(view.image, view.listener, state, version >= 6);
     let reachable = |ids: &[i32]| -> Vec<i32> {
         // Version 0 names only brokers that it also lists.
         ids.iter().copied().filter(|id| version > 0 || !offline.contains(id)).collect()

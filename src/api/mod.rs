@@ -8,10 +8,13 @@
 
 pub(crate) mod access;
 pub mod add_raft_voter;
+pub(crate) mod alter_client_quotas;
 pub mod alter_configs;
 pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
+pub(crate) mod alter_user_scram_credentials;
 pub mod api_versions;
+pub(crate) mod audit;
 pub(crate) mod balance;
 pub(crate) mod context;
 pub mod create_acls;
@@ -22,6 +25,7 @@ pub mod delete_groups;
 pub mod delete_records;
 pub mod delete_topics;
 pub mod describe_acls;
+pub(crate) mod describe_client_quotas;
 pub mod describe_cluster;
 pub mod describe_configs;
 pub mod describe_groups;
@@ -29,6 +33,7 @@ pub mod describe_log_dirs;
 pub mod describe_producers;
 pub mod describe_quorum;
 pub mod describe_topic_partitions;
+pub(crate) mod describe_user_scram_credentials;
 pub mod elect_leaders;
 pub(crate) mod error_codes;
 pub mod find_coordinator;
@@ -51,6 +56,7 @@ pub mod offset_for_leader_epoch;
 pub mod partitions;
 pub(crate) mod quota;
 pub mod remove_raft_voter;
+pub(crate) mod sasl;
 pub mod sync_group;
 pub mod table;
 pub mod unregister_broker;
@@ -66,6 +72,7 @@ mod resource;
 mod versions;
 mod wire;
 
+use crate::api::access::Access;
 use crate::machine::config::{BrokerConfig, Settings};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{ApiError, Image};
@@ -91,6 +98,30 @@ impl View<'_> {
     #[must_use]
     pub fn config(&self) -> BrokerConfig {
         self.image.broker_config(self.node_id, self.file)
+    }
+}
+
+/// A [`View`] for one client: with the addresses of its listener, and only the resources that it may see.
+#[derive(Clone, Copy)]
+pub(crate) struct ClientView<'a> {
+    pub view: View<'a>,
+    /// The name of the listener that the client is connected to.
+    pub listener: &'a str,
+    pub access: Access<'a>,
+}
+
+impl<'a> ClientView<'a> {
+    /// The view of a client on the default listener of a broker without ACLs.
+    fn unrestricted(view: View<'a>) -> ClientView<'a> {
+        ClientView { view, listener: cluster::DEFAULT_LISTENER, access: Access::UNRESTRICTED }
+    }
+}
+
+impl<'a> std::ops::Deref for ClientView<'a> {
+    type Target = View<'a>;
+
+    fn deref(&self) -> &View<'a> {
+        &self.view
     }
 }
 

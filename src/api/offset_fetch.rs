@@ -1,12 +1,15 @@
 //! OffsetFetch (9): the offsets that groups have committed. An unknown group, topic or partition is no error: its
 //! offset is -1.
 
+use crate::api::access::Access;
 use crate::api::wire::{group_id, text, topic_id, topic_name};
 use crate::machine::error::ErrorCode;
 use crate::machine::group::{
     FetchGroup, FetchRequest, FetchTopic, FetchedGroup, FetchedPartition, FetchedTopic, NO_TOPIC_ID,
 };
 use crate::machine::metadata::Image;
+use crate::machine::security::acl::ResourceType;
+use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
@@ -54,6 +57,13 @@ pub fn leave_out_gone(groups: &mut [FetchedGroup], are_all: &[bool], image: &Ima
     }
 }
 
+/// Leaves out the topics that the client may not describe, of the groups whose topics the request does not name.
+pub(crate) fn leave_out_hidden(groups: &mut [FetchedGroup], are_all: &[bool], access: Access<'_>) {
+    for (group, _) in groups.iter_mut().zip(are_all).filter(|(_, are_all)| **are_all) {
+        group.topics.retain(|topic| access.shows(ResourceType::Topic, &topic.name));
+    }
+}
+
 /// Each partition once: there is room for many in a request, and the text that comes with an offset may be long.
 fn once<'a>(topics: impl Iterator<Item = (&'a str, &'a [i32])>) -> Vec<FetchTopic> {
     let mut named: HashMap<&str, HashSet<i32>> = HashMap::new();
@@ -85,7 +95,7 @@ pub fn reply(version: i16, request: &OffsetFetchRequest, groups: &[FetchedGroup]
     }
     let [group] = groups else { panic!("versions below 8 ask for one group") };
     if group.error.is_error() && version < GROUP_ERROR_SINCE {
-        return OffsetFetchResponse::default().with_topics(refused_topics(request, group.error));
+        return refuse(version, request, group.error);
     }
     OffsetFetchResponse::default()
         .with_error_code(group.error.0)
@@ -118,8 +128,16 @@ fn single_topic(version: i16, topic: &FetchedTopic) -> OffsetFetchResponseTopic 
         .with_partitions(topic.partitions.iter().map(partition).collect())
 }
 
-/// Version 1 has no error for the group: each partition carries it.
-fn refused_topics(request: &OffsetFetchRequest, error: ErrorCode) -> Vec<OffsetFetchResponseTopic> {
+/// The response of a version below 8 that fails the group. Version 1 has no error for it, so each partition carries it.
+pub(super) fn refuse(version: i16, request: &OffsetFetchRequest, error: ErrorCode) -> OffsetFetchResponse {
+    if version >= GROUP_ERROR_SINCE {
+        return OffsetFetchResponse::default().with_error_code(error.0);
+    }
+    let topics = request.topics.iter().flatten().map(|topic| refused_topic(topic, error));
+    OffsetFetchResponse::default().with_topics(topics.collect())
+}
+
+pub(super) fn refused_topic(topic: &OffsetFetchRequestTopic, error: ErrorCode) -> OffsetFetchResponseTopic {
     let partition = |index: &i32| {
         OffsetFetchResponsePartition::default()
             .with_partition_index(*index)
@@ -127,12 +145,9 @@ fn refused_topics(request: &OffsetFetchRequest, error: ErrorCode) -> Vec<OffsetF
             .with_metadata(Some(text("")))
             .with_error_code(error.0)
     };
-    let topics = request.topics.iter().flatten().map(|topic| {
-        OffsetFetchResponseTopic::default()
-            .with_name(topic.name.clone())
-            .with_partitions(topic.partition_indexes.iter().map(partition).collect())
-    });
-    topics.collect()
+    OffsetFetchResponseTopic::default()
+        .with_name(topic.name.clone())
+        .with_partitions(topic.partition_indexes.iter().map(partition).collect())
 }
 
 #[cfg(test)]

@@ -1,44 +1,45 @@
-//! The operations that a client may do on a resource, as bit fields. Without an authorizer Kafka answers every
-//! operation that the kind of resource has, where the client asks for it; where it does not, `i32::MIN`.
+//! The operations that a client may perform on a resource, as bit fields (KIP-430). Without ACLs these are all operations
+//! of the resource's type.
 
-use crate::api::access::Operation::{self, *};
+use crate::api::access::Access;
+use crate::machine::security::acl::Operation::{self, *};
+use crate::machine::security::acl::{CLUSTER_NAME, ResourceType};
 
 /// The answer where the client did not ask.
 pub(super) const NOT_ASKED: i32 = i32::MIN;
 
-/// What can be done with a topic.
-pub(super) const TOPIC: i32 =
-    bits(&[Read, Write, Create, Describe, Delete, Alter, DescribeConfigs, AlterConfigs]);
+pub(super) fn on_topic(access: Access<'_>, name: &str) -> i32 {
+    let all = [Read, Write, Create, Describe, Delete, Alter, DescribeConfigs, AlterConfigs];
+    permitted(access, ResourceType::Topic, name, &all)
+}
 
-/// What can be done with a group.
-pub(super) const GROUP: i32 = bits(&[Read, Describe, Delete, DescribeConfigs, AlterConfigs]);
+pub(super) fn on_group(access: Access<'_>, name: &str) -> i32 {
+    permitted(access, ResourceType::Group, name, &[Read, Describe, Delete, DescribeConfigs, AlterConfigs])
+}
 
-/// What can be done with the cluster.
-pub(super) const CLUSTER: i32 =
-    bits(&[Create, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite, Alter, Describe]);
+/// None for a client that may not describe the cluster.
+pub(super) fn on_cluster(access: Access<'_>) -> i32 {
+    if !access.permits(Describe, ResourceType::Cluster, CLUSTER_NAME) {
+        return 0;
+    }
+    let all = [Create, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite, Alter, Describe];
+    permitted(access, ResourceType::Cluster, CLUSTER_NAME, &all)
+}
 
 /// The operations if asked for.
-pub(super) const fn if_asked(asked: bool, operations: i32) -> i32 {
-    if asked { operations } else { NOT_ASKED }
+pub(super) fn if_asked(asked: bool, operations: impl FnOnce() -> i32) -> i32 {
+    if asked { operations() } else { NOT_ASKED }
 }
 
-const fn bits(operations: &[Operation]) -> i32 {
-    let mut bits = 0;
-    let mut at = 0;
-    while at < operations.len() {
-        bits |= 1 << operations[at] as u32;
-        at += 1;
-    }
-    bits
+fn permitted(access: Access<'_>, resource_type: ResourceType, name: &str, all: &[Operation]) -> i32 {
+    let permitted = all.iter().filter(|operation| access.permits(**operation, resource_type, name));
+    permitted.fold(0, |bits, operation| bits | (1 << *operation as u32))
 }
 
+// The values that a Kafka 4 broker without an authorizer returns.
 #[cfg(test)]
-mod tests {
-    /// The values that a Kafka 4 broker without an authorizer answers.
-    #[test]
-    fn bit_fields() {
-        assert_eq!(super::TOPIC, 0b1101_1111_1000);
-        assert_eq!(super::GROUP, 0b1101_0100_1000);
-        assert_eq!(super::CLUSTER, 0b1_1111_1010_0000);
-    }
-}
+pub(super) const TOPIC: i32 = 0b1101_1111_1000;
+#[cfg(test)]
+pub(super) const GROUP: i32 = 0b1101_0100_1000;
+#[cfg(test)]
+pub(super) const CLUSTER: i32 = 0b1_1111_1010_0000;

@@ -5,14 +5,13 @@ mod answer;
 mod poll;
 mod read;
 
-pub(super) use poll::wake;
+pub(super) use poll::{wake, wake_all};
 pub use read::ShardFetch;
 
 use super::connection::Conn;
 use super::memory::Held;
 use super::timing::{self, Traced};
-use super::{ById, Shard, queries};
-use crate::api::access::Authorized;
+use super::{ById, Shard, access, queries, quotas};
 use crate::api::context::RequestContext;
 use crate::clock::monotonic_ms;
 use crate::machine::budget::Class;
@@ -119,13 +118,14 @@ pub(super) fn start(
     id: RequestId,
     traced: Traced,
     context: &RequestContext<'_>,
-    request: &Authorized<FetchRequest<'_>>,
+    request: &FetchRequest<'_>,
     memory: Held,
 ) {
     shard.counters().fetch_requests.increment();
     let config = shard.config();
     let natural = |n: i32| usize::try_from(n).unwrap_or(0);
-    let max_bytes = natural(request.max_bytes).min(response_bytes_max(&config));
+    let max_bytes =
+        natural(request.max_bytes).min(response_bytes_max(&config)).min(quotas::fetch_bytes_max(shard, conn));
     // The rack is empty in versions that cannot read from followers.
     let has_rack = !request.rack_id.is_empty();
     let fetch = Fetch {
@@ -142,6 +142,7 @@ pub(super) fn start(
             request: (shard.id, shard.requests.fetches.next_number()),
             reads_followers: has_rack || request.replica_id == COMPARES_REPLICAS,
             rack: (has_rack && config.reads_from_nearest).then(|| Arc::from(request.rack_id)),
+            copies_records: conn.encrypts(),
         },
         keeps_order: request.session_epoch >= INITIAL_EPOCH,
         traced: Cell::new(Some(traced)),
@@ -218,11 +219,15 @@ impl Fetch {
         // and closes the one that it names.
         let (id, owner) = (session.session_id, owner_shard(session.session_id, shards));
         let home = if session.session_epoch > INITIAL_EPOCH { owner } else { shard.id };
+        let principal = self.conn.session.principal().clone();
         if home != owner && id != NO_SESSION {
-            shard.send(owner, move |owner| owner.requests.fetches.sessions.borrow_mut().close(id));
+            let principal = principal.clone();
+            shard.send(owner, move |owner| {
+                owner.requests.fetches.sessions.borrow_mut().close_as(&principal, id)
+            });
         }
         let begin = move |home: &Rc<Shard>| {
-            home.requests.fetches.sessions.borrow_mut().begin(monotonic_ms(), session)
+            home.requests.fetches.sessions.borrow_mut().begin_as(principal, monotonic_ms(), session)
         };
         let plan = shard.compute(home, begin).await?;
 
@@ -278,10 +283,11 @@ impl Fetch {
             self.conn.is_closed()
                 || monotonic_ms() >= deadline_ms
                 || self.shard.memory.is_held_up_by(&self.conn)
+                || self.conn.is_session_expired(self.shard.timing.now_ms())
         };
         let (mut is_confirmed, mut woken) = (None, None);
         loop {
-            let may_wait = !is_over();
+            let (may_wait, acls) = (!is_over(), access::version(&self.shard));
             let round = match woken.take() {
                 Some(round) => round,
                 None => self.plan_reads(plan, self.max_bytes, may_wait).await,
@@ -304,7 +310,11 @@ impl Fetch {
                 return (parts, reads, held);
             }
             self.mark(Stage::Read);
-            woken = self.wait_for_records(round, deadline_ms).await;
+            // After a change of ACLs the reads are planned again, which authorizes them again.
+            woken = self
+                .wait_for_records(round, deadline_ms)
+                .await
+                .filter(|_| access::version(&self.shard) == acls);
             self.mark(Stage::Wait);
         }
     }

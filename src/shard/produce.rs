@@ -4,17 +4,17 @@
 
 pub(super) mod forward;
 
-use super::Shard;
+use super::access::{self, TopicGate};
 use super::connection::{Conn, Response};
 use super::timing::{self, Traced};
-use crate::api::access::Authorized;
+use super::{Shard, quotas};
 use crate::api::context::RequestContext;
 use crate::api::leaders::Leaders;
 use crate::machine::budget::Reservation;
 use crate::machine::connection::{CloseReason, RequestId};
 use crate::machine::error::ErrorCode;
 use crate::machine::latency::Done;
-use crate::machine::metadata::{Image, is_internal};
+use crate::machine::metadata::is_internal;
 use crate::machine::replica::{
     Ack, Acks, AppendError, AppendOptions, Origin, Place, Records, Time, TopicView,
 };
@@ -118,7 +118,7 @@ pub(super) fn start(
     conn: &Rc<Conn>,
     (id, traced): (RequestId, Traced),
     context: &RequestContext<'_>,
-    request: &Authorized<ProduceRequest<'_>>,
+    request: &ProduceRequest<'_>,
     frame: Option<&Bytes>,
     reservation: Reservation,
 ) {
@@ -145,13 +145,18 @@ pub(super) fn start(
         zstd_allowed: context.version >= ZSTD_SINCE,
     };
     let mut now = shard.timing.time();
+    let gate = (!access::is_off(shard)).then(|| TopicGate { shard, conn, context });
+    let gate = gate.map(|gate| (gate.check_transaction(request), gate));
     for topic in request.topics() {
         let view = shard.topic(&topic.topic);
+        let authorized = gate.as_ref().map_or(Ok(()), |(transaction, gate)| {
+            transaction.and_then(|()| gate.check(&topic.topic, view.as_deref()))
+        });
         produce.topics.borrow_mut().push((Label::new(&topic.topic, view.as_deref()), topic.partitions.len()));
         for partition in topic.partitions {
             let index = produce.add_partition(partition.index);
             let part = || ProducePart::Local(Rc::clone(&produce), index);
-            let routed = check(request).and_then(|()| {
+            let routed = check(request, authorized).and_then(|()| {
                 route(shard, now, (&topic.topic, view.as_deref()), partition.index, partition.records)
             });
             match routed {
@@ -172,8 +177,9 @@ pub(super) fn start(
     produce.finish_one(shard);
 }
 
-/// Checks what concerns all partitions of a request.
-fn check(request: &ProduceRequest<'_>) -> Result<(), AppendError> {
+/// Checks what concerns all partitions of a topic. A denial comes first, so that it reveals nothing else.
+fn check(request: &ProduceRequest<'_>, authorized: Result<(), ErrorCode>) -> Result<(), AppendError> {
+    authorized?;
     if request.transactional_id.is_some() {
         return Err(AppendError::new(ErrorCode::INVALID_TXN_STATE, "Transactions are not supported yet."));
     }
@@ -340,7 +346,7 @@ impl Produce {
                 let partition = self.results.borrow().first().map_or(-1, |result| result.index);
                 timing::name_if_slow(shard, &mut traced, &label.as_ref(), partition);
             }
-            let response = self.encode(shard.replicas().image());
+            let response = self.encode(shard, &conn);
             return conn.complete(self.id, Response::Bytes(response), traced);
         }
         shard.timing.note_answered(&conn, &traced, &mut shard.counters().times.tally());
@@ -355,8 +361,10 @@ impl Produce {
         }
     }
 
-    fn encode(&self, image: &Image) -> Bytes {
-        let mut leaders = Leaders::new(image);
+    fn encode(&self, shard: &Shard, conn: &Conn) -> Bytes {
+        let throttle_ms = quotas::throttle_ms(shard, conn);
+        let replicas = shard.replicas();
+        let mut leaders = Leaders::on_listener(replicas.image(), &conn.session.listener);
         let (topics, mut results) = (self.topics.borrow(), self.results.borrow_mut());
         let mut buffer = BytesMut::with_capacity(64 + topics.len() * 40 + results.len() * 40);
         let mut writer =
@@ -370,7 +378,7 @@ impl Produce {
                 writer.partition(result);
             }
         }
-        writer.finish(0, leaders.endpoints());
+        writer.finish(throttle_ms, leaders.endpoints());
         buffer.freeze()
     }
 }

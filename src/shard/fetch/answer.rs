@@ -8,6 +8,7 @@ use crate::machine::metadata::Image;
 use crate::machine::replica::{PartitionRead, RecordHandle};
 use crate::shard::connection::Response;
 use crate::shard::memory::Held;
+use crate::shard::quotas;
 use ringlog_net::fetch::{FetchResponseHead, FetchResponseWriter, PartitionData, RecordSlice};
 
 /// From this version on, a response has the addresses of the leaders that it names (KIP-951).
@@ -20,10 +21,11 @@ impl RecordSlice for RecordHandle {
 }
 
 impl Fetch {
-    fn head(&self, error: ErrorCode, session_id: i32) -> FetchResponseHead {
+    /// Charges the response to the client's quota, which decides its throttle time.
+    fn head(&self, error: ErrorCode, session_id: i32, record_bytes: usize) -> FetchResponseHead {
         FetchResponseHead {
             correlation_id: self.correlation_id,
-            throttle_time_ms: 0,
+            throttle_time_ms: quotas::charge_fetch(&self.shard, &self.conn, record_bytes),
             error_code: error.0,
             session_id,
         }
@@ -35,7 +37,8 @@ impl Fetch {
     }
 
     pub(super) fn answer_error(&self, error: ErrorCode) {
-        let writer = FetchResponseWriter::<RecordHandle>::new(self.version, self.head(error, NO_SESSION), 0);
+        let writer =
+            FetchResponseWriter::<RecordHandle>::new(self.version, self.head(error, NO_SESSION, 0), 0);
         self.complete(Response::Parts(writer.finish(&[]).into_parts(), None));
     }
 
@@ -48,7 +51,8 @@ impl Fetch {
         include: &[bool],
         image: &Image,
     ) {
-        let mut leaders = Leaders::new(image);
+        let head = self.head(ErrorCode::NONE, session_id, found.iter().map(|read| read.bytes).sum());
+        let mut leaders = Leaders::on_listener(image, &self.conn.session.listener);
         // The response groups partitions by topic; within a topic they keep the plan's order.
         let mut order: Vec<TopicKey> = Vec::new();
         let mut by_topic: std::collections::HashMap<TopicKey, Vec<PartitionData<RecordHandle>>> =
@@ -66,7 +70,6 @@ impl Fetch {
                 group.push(PartitionData { current_leader: leader, ..self.data(index, found) });
             }
         }
-        let head = self.head(ErrorCode::NONE, session_id);
         let mut writer = FetchResponseWriter::new(self.version, head, order.len());
         for topic in order {
             let partitions = by_topic.remove(&topic).expect("every topic of the order has its partitions");

@@ -52,6 +52,11 @@ pub(in crate::shard) fn wake(shard: &Shard, number: u64, reads: Vec<PartitionRea
     }
 }
 
+/// Wakes every long poll of this shard.
+pub(in crate::shard) fn wake_all(shard: &Shard) {
+    shard.requests.fetches.polls.borrow().values().for_each(|inbox| inbox.signal.set());
+}
+
 impl Fetch {
     /// Waits until a high watermark differs from that in `round`, or the deadline passes. Returns the reads if they are
     /// enough for a response and no other shard had to be asked. Otherwise the caller plans again.

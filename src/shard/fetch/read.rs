@@ -6,12 +6,15 @@
 
 use super::poll::{self, LongPoll};
 use super::{Fetch, TopicKey};
+use crate::api::context::RequestContext;
+use crate::api::table::ApiId;
 use crate::machine::error::ErrorCode;
 use crate::machine::fetch_session::Plan;
 use crate::machine::replica::{
-    Consumer, FetchBudget, PartitionFetch, PartitionRead, Place, RecordHandle, SegmentRead,
+    Consumer, FetchBudget, PartitionFetch, PartitionRead, Place, RecordHandle, SegmentRead, TopicView,
 };
 use crate::runtime::join::all;
+use crate::shard::access::{self, TopicGate};
 use crate::shard::file_reads::{self, Reader};
 use crate::shard::{Shard, watch};
 use ringlog_storage::PartitionKey;
@@ -165,13 +168,18 @@ impl Fetch {
         }
     }
 
-    /// Groups the plan's partitions by shard. Those that are not on this broker get their errors.
+    /// Groups the plan's partitions by shard. Those that are denied or not on this broker get their errors.
     fn locate(&self, plan: &Plan<TopicKey>) -> Round {
         let count = plan.partitions.len();
         let (mut parts, mut reads) = (Vec::with_capacity(count), Vec::with_capacity(count));
         let mut shards: Vec<ShardParts> = Vec::new();
+        let checks_acls = !access::is_off(&self.shard);
         for (index, wanted) in plan.partitions.iter().enumerate() {
             let topic = self.shard.topic(&wanted.topic.as_ref());
+            if checks_acls && let Err(error) = self.authorize(&wanted.topic, topic.as_deref()) {
+                reads.push(PartitionRead::error(index, error));
+                continue;
+            }
             let located = match topic.map(|topic| (topic.id, topic.place(wanted.partition))) {
                 Some((topic, Some(Place::Local(_)))) => Ok((topic, self.shard.id)),
                 Some((topic, Some(Place::Shard(owner)))) => Ok((topic, owner)),
@@ -193,6 +201,20 @@ impl Fetch {
             shards.sort_by_key(|(owner, _)| *owner != starved);
         }
         Round { parts, shards, reads, poll: None }
+    }
+
+    /// Every partition of the plan is checked, not only those in the request: a session outlives permissions.
+    fn authorize(&self, named: &TopicKey, topic: Option<&TopicView>) -> Result<(), ErrorCode> {
+        let client_id = self.conn.client_id.borrow();
+        let context = RequestContext {
+            api: ApiId::Fetch,
+            version: self.version,
+            correlation_id: self.correlation_id,
+            client_id: Some(&client_id),
+            client_address: self.conn.peer.ip(),
+            session: &self.conn.session,
+        };
+        TopicGate { shard: &self.shard, conn: &self.conn, context: &context }.check(&named.as_ref(), topic)
     }
 
     /// The shard of the first partition whose records did not fit is read first next time. Otherwise idle partitions, which
@@ -225,7 +247,8 @@ impl Fetch {
     /// `None` if the client has gone, or the first batch does not fit.
     async fn read_file(&self, read: SegmentRead) -> Result<Option<ColdRecords>, ErrorCode> {
         let SegmentRead { key, segment, offset, limit, max_bytes, allows_oversized } = read;
-        let reading = Reading::new(segment.clone(), offset, limit, max_bytes);
+        let reading =
+            Reading::new(segment.clone(), offset, limit, max_bytes).copied(self.consumer.copies_records);
         match file_reads::read(&self.shard, reading, Reader::Consumer, || !self.conn.is_closed()).await {
             None => Ok(None),
             Some(Ok((records, _))) => {

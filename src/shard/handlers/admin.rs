@@ -9,6 +9,7 @@ use crate::api::{
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{Command, ConfigResource, CreatedTopic, NewTopic, Reply};
 use crate::shard::memory::Held;
+use crate::shard::{access, quotas};
 use crate::telemetry::levels;
 use kafka_protocol::messages::*;
 
@@ -42,10 +43,15 @@ pub(super) async fn propose_for(call: &Call, limit_ms: u64, command: Command) ->
     call.shard.timers.within(i32::try_from(limit_ms).unwrap_or(i32::MAX), decided).await?
 }
 
-/// Creates topics that a request of another API needs. Fails at once if there is no controller.
+/// Creates topics that a request of another API needs. Fails at once if there is no controller, or the client is over
+/// its mutation quota.
 pub(super) async fn auto_create(call: &Call, topics: Vec<NewTopic>) -> Outcomes<String, CreatedTopic> {
     if call.view(&call.shard.image()).controller.is_none() {
         return Err(ErrorCode::BROKER_NOT_AVAILABLE);
+    }
+    let topics = quotas::admit_auto_created(call, topics);
+    if topics.is_empty() {
+        return Err(ErrorCode::THROTTLING_QUOTA_EXCEEDED);
     }
     let command = Command::CreateTopics { topics, validate_only: false };
     match propose_for(call, AUTO_CREATE_MS, command).await? {
@@ -65,7 +71,9 @@ pub(super) async fn create_topics(
         _ => unreachable!("{MISMATCH}"),
     });
     let image = call.shard.image();
-    create_topics::reply(call.version, &request, created, call.view(&image))
+    let mut response = create_topics::reply(call.version, &request, created, call.view(&image));
+    create_topics::hide_settings(&mut response, access::of(call, &image));
+    response
 }
 
 pub(super) async fn delete_topics(

@@ -2,7 +2,7 @@
 //! exists the response is NOT_COORDINATOR, which makes the client send FindCoordinator, which creates the topic.
 
 use super::admin::auto_create;
-use super::metadata::log_not_created;
+use super::metadata::{client_view, log_not_created};
 use super::{Call, MISMATCH};
 use crate::api::access::Authorized;
 use crate::api::groups::{Part, join, split};
@@ -13,6 +13,7 @@ use crate::api::{
 use crate::machine::error::ErrorCode;
 use crate::machine::group::{ListReply, Reply, Request};
 use crate::runtime::join::all;
+use crate::shard::access;
 use kafka_protocol::messages::*;
 
 /// Calls the coordinator of a partition. There is no partition before the topic exists.
@@ -74,7 +75,7 @@ pub(super) async fn find_coordinator(
         }
     }
     let image = call.shard.image();
-    find_coordinator::reply(call.version, &request, call.view(&image))
+    find_coordinator::reply_to(call.version, &request, client_view(call, &image))
 }
 
 pub(super) async fn join_group(call: &Call, request: Authorized<JoinGroupRequest>) -> JoinGroupResponse {
@@ -136,7 +137,8 @@ pub(super) async fn describe_groups(
         },
     );
     let described = described.await;
-    describe_groups::reply(version, &request, &described)
+    let image = call.shard.image();
+    describe_groups::reply_to(version, &request, &described, access::of(call, &image))
 }
 
 pub(super) async fn list_groups(call: &Call, request: Authorized<ListGroupsRequest>) -> ListGroupsResponse {
@@ -144,13 +146,14 @@ pub(super) async fn list_groups(call: &Call, request: Authorized<ListGroupsReque
     let partitions = find_coordinator::offsets_partitions(&call.shard.image()).unwrap_or(0);
     let ask = |partition| coordinator(call, Some(partition), Request::List(list.clone()));
     let replies = all((0..partitions).map(ask).collect()).await;
-    let lists: Vec<ListReply> = replies
+    let mut lists: Vec<ListReply> = replies
         .into_iter()
         .map(|reply| match reply {
             Reply::List(list) => list,
             _ => unreachable!("{MISMATCH}"),
         })
         .collect();
+    list_groups::leave_out_hidden(&mut lists, access::of(call, &call.shard.image()));
     list_groups::reply(call.version, &lists)
 }
 

@@ -2,16 +2,22 @@
 
 use super::Call;
 use super::admin::auto_create;
-use crate::api::access::{Authorized, AutoCreate};
-use crate::api::{Outcomes, api_versions, describe_cluster, describe_topic_partitions, metadata};
+use crate::api::access::Authorized;
+use crate::api::{ClientView, Outcomes, api_versions, describe_cluster, describe_topic_partitions, metadata};
 use crate::clock::monotonic_ms;
 use crate::machine::error::ErrorCode;
-use crate::shard::dispatch;
+use crate::machine::metadata::Image;
+use crate::shard::access;
 use kafka_protocol::messages::*;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The least time between two warnings about topics that were not created, in ms.
 const WARN_EVERY_MS: u64 = 60_000;
+
+/// The metadata in `image` as the sender of a request sees it.
+pub(super) fn client_view<'a>(call: &'a Call, image: &'a Image) -> ClientView<'a> {
+    ClientView { view: call.view(image), listener: &call.session.listener, access: access::of(call, image) }
+}
 
 pub(super) async fn api_versions(
     call: &Call,
@@ -23,19 +29,20 @@ pub(super) async fn api_versions(
 
 pub(super) async fn metadata(call: &Call, request: Authorized<MetadataRequest>) -> MetadataResponse {
     let version = call.version;
-    let wanted = match metadata::plan(version, &request) {
+    let mut wanted = match metadata::plan(version, &request) {
         Ok(wanted) => wanted,
         Err(refused) => return refused,
     };
-    let topics = metadata::to_create(&wanted, &request, call.view(&call.shard.image()));
-    // Without permission to create them, the topics are reported as unknown.
-    if !topics.is_empty()
-        && let Ok(topics) = dispatch::authorize(&call.context(), AutoCreate(topics))
-    {
-        log_not_created(&auto_create(call, topics.into_inner().0).await);
+    let mut image = call.shard.image();
+    let denied = metadata::restrict(&mut wanted, &request, client_view(call, &image));
+    let topics = metadata::to_create(&wanted, &request, call.view(&image));
+    if !topics.is_empty() {
+        log_not_created(&auto_create(call, topics).await);
+        image = call.shard.image();
     }
-    let image = call.shard.image();
-    metadata::reply(version, &wanted, &request, call.view(&image))
+    let mut response = metadata::reply_to(version, &wanted, &request, client_view(call, &image));
+    response.topics.extend(denied);
+    response
 }
 
 /// Logs why a topic was not created: a client learns only that it is unknown, and keeps retrying.
@@ -66,7 +73,7 @@ pub(super) async fn describe_cluster(
     request: Authorized<DescribeClusterRequest>,
 ) -> DescribeClusterResponse {
     let image = call.shard.image();
-    describe_cluster::reply(call.version, &request, call.view(&image))
+    describe_cluster::reply_to(call.version, &request, client_view(call, &image))
 }
 
 pub(super) async fn describe_topic_partitions(
@@ -74,7 +81,7 @@ pub(super) async fn describe_topic_partitions(
     request: Authorized<DescribeTopicPartitionsRequest>,
 ) -> DescribeTopicPartitionsResponse {
     let image = call.shard.image();
-    describe_topic_partitions::reply(&request, call.view(&image))
+    describe_topic_partitions::reply_to(&request, client_view(call, &image))
 }
 
 #[cfg(test)]

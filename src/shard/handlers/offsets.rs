@@ -5,6 +5,7 @@ use super::{Call, MISMATCH};
 use crate::api::access::Authorized;
 use crate::api::{offset_commit, offset_delete, offset_fetch};
 use crate::machine::group::{FetchRequest, Reply, Request};
+use crate::shard::access;
 use kafka_protocol::messages::*;
 
 pub(super) async fn offset_commit(
@@ -44,7 +45,9 @@ pub(super) async fn offset_fetch(
         },
     );
     let mut fetched = fetched.await;
-    offset_fetch::leave_out_gone(&mut fetched, &are_all, &call.shard.image());
+    let image = call.shard.image();
+    offset_fetch::leave_out_gone(&mut fetched, &are_all, &image);
+    offset_fetch::leave_out_hidden(&mut fetched, &are_all, access::of(call, &image));
     offset_fetch::reply(version, &request, &fetched)
 }
 
