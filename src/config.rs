@@ -9,7 +9,7 @@
 //! | `properties`, `toml_file` | the two formats |
 //! | `environment` | `RINGLOG_*` variables |
 //! | `keys` | the keys that stand for flags of `ringlog start` |
-//! | `listeners` | Kafka's listener settings |
+//! | `listeners` | Kafka's lists of listeners |
 //! | `kafka` | Kafka's settings that Ringlog does not have: ignored or refused |
 //! | `settings` | validates entries against the table of settings |
 //! | `templates` | placeholders and empty values that a template left behind |
@@ -31,6 +31,7 @@ use std::fmt;
 use std::path::Path;
 
 use crate::machine::config::Settings;
+use crate::machine::config::security::SecurityConfig;
 use source::{Entries, Entry, Origin, Problem};
 
 /// Why the settings cannot be used: one line with every mistake and its fix.
@@ -65,6 +66,27 @@ pub fn parse(text: &str, overrides: &[String]) -> Result<Settings, ConfigError> 
     let mut problems = Vec::new();
     let entries = toml_file::read("<text>", text, &mut problems);
     with_overrides(entries, overrides, problems)
+}
+
+/// Checks the bytes of a properties file as `ringlog start` does, apart from the other keys that stand for flags. It opens
+/// no file. For fuzzing.
+///
+/// # Errors
+/// One line for each mistake.
+#[doc(hidden)]
+pub fn check_properties(bytes: &[u8]) -> Result<Settings, Vec<String>> {
+    let whole = Origin::File { path: "<text>".to_owned(), line: None };
+    let text = file::decode(bytes).map_err(|why| vec![whole.problem(why).to_string()])?;
+    let (mut entries, mut problems) = (Entries::default(), Vec::new());
+    entries.extend(properties::read("<text>", &text, &mut problems));
+    let listeners::Listeners { bound, advertised } = listeners::take(&mut entries, &mut problems);
+    let mut settings = settings::check(&entries, &mut problems).settings;
+    settings.extend(
+        [bound.clients, advertised.clients].into_iter().flatten().map(|list| (list.name, list.value)),
+    );
+    let invalid = SecurityConfig::resolve(&settings, bound.peer.is_some()).err().unwrap_or_default();
+    problems.extend(invalid.iter().map(|invalid| settings::locate(&entries, invalid, &whole)));
+    if problems.is_empty() { Ok(settings) } else { Err(source::report(problems)) }
 }
 
 fn with_overrides(

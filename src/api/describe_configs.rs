@@ -3,7 +3,8 @@
 use crate::api::wire::text;
 use crate::api::{OFFSETS_TOPIC, View, resource};
 use crate::machine::config::describe::{self, Entry, Source};
-use crate::machine::config::{Layers, ListenerEntry, Settings, listener_entries};
+use crate::machine::config::security::is_sensitive;
+use crate::machine::config::{Layers, ListenerEntry, Settings, Update, listener_entries};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{ApiError, check_topic_name};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
@@ -16,6 +17,8 @@ use std::collections::HashSet;
 
 /// Kafka's number for the source of a level that is the broker's own and can be changed.
 const SOURCE_LOGGER: i8 = 6;
+/// Kafka's number for the type of a secret.
+const TYPE_PASSWORD: i8 = 9;
 
 /// A broker's loggers, each with its level.
 pub type Loggers = [(String, &'static str)];
@@ -171,16 +174,16 @@ fn listener_configs(
     let keys = asked.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
     let wanted = |name: &str| keys.is_none_or(|keys| keys.iter().any(|key| key.as_str() == name));
     let configs = listener_entries(layers).filter(|entry| wanted(entry.name)).map(|entry| {
-        let ListenerEntry { name, def, doc, values } = entry;
+        let ListenerEntry { name, def, values } = entry;
         let (value, source) = (Some(values[0].0.to_owned()), values[0].1);
         let entry = Entry {
             name: def.name,
             value,
             source,
-            read_only: false,
+            read_only: def.update == Update::ReadOnly,
             synonyms: Vec::new(),
             kind: def.kind,
-            doc,
+            doc: def.doc,
         };
         let synonyms = values.iter().filter(|_| request.include_synonyms);
         let synonyms = synonyms.map(|(value, source)| synonym(text(name), value, *source));
@@ -190,16 +193,19 @@ fn listener_configs(
 }
 
 fn synonym(name: StrBytes, value: &str, source: Source) -> DescribeConfigsSynonym {
-    DescribeConfigsSynonym::default().with_name(name).with_value(Some(text(value))).with_source(source as i8)
+    let value = (!is_sensitive(&name)).then(|| text(value));
+    DescribeConfigsSynonym::default().with_name(name).with_value(value).with_source(source as i8)
 }
 
 fn config(version: i16, request: &DescribeConfigsRequest, entry: Entry<'_>) -> DescribeConfigsResourceResult {
     let synonym =
         |of: &describe::Synonym<'_>| synonym(StrBytes::from_static_str(of.name), of.value, of.source);
     let synonyms = if request.include_synonyms { entry.synonyms.as_slice() } else { &[] };
+    let is_sensitive = is_sensitive(entry.name);
     let result = DescribeConfigsResourceResult::default()
         .with_name(StrBytes::from_static_str(entry.name))
-        .with_value(entry.value.map(StrBytes::from_string))
+        .with_value(entry.value.filter(|_| !is_sensitive).map(StrBytes::from_string))
+        .with_is_sensitive(is_sensitive)
         .with_read_only(entry.read_only)
         .with_config_source(entry.source as i8)
         .with_synonyms(synonyms.iter().map(synonym).collect());
@@ -207,7 +213,7 @@ fn config(version: i16, request: &DescribeConfigsRequest, entry: Entry<'_>) -> D
         return result;
     }
     result
-        .with_config_type(entry.kind.id())
+        .with_config_type(if is_sensitive { TYPE_PASSWORD } else { entry.kind.id() })
         .with_documentation(request.include_documentation.then(|| StrBytes::from_static_str(entry.doc)))
 }
 

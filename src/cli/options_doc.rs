@@ -5,6 +5,7 @@
 use std::fmt::Write;
 use std::path::Path;
 
+use crate::machine::config::security::SECURITY_OPTIONS;
 use crate::machine::config::{
     BROKER_OPTIONS, Check, Kind, NO_EFFECT_BROKER_OPTIONS, OptionDef, TOPIC_OPTIONS, UNLISTED_TOPIC_OPTIONS,
     Unit, Update,
@@ -28,8 +29,7 @@ changes nothing; DescribeConfigs returns the same description. These are refused
 | Setting | Why |
 |---|---|
 | `remote.storage.enable=true` | There is no remote storage. |
-| `ssl.*`, `sasl.*`, `principal.builder.class` | There is no TLS or authentication. |
-| `listeners` or `listener.security.protocol.map` while the broker runs | Listeners change only with a restart. |
+| Listeners, `ssl.*` or `sasl.*` while the broker runs | They change only with a restart. Certificate files are reloaded when they change. |
 | A connection limit of 0 while the broker runs or with overrides; an override below 1 | There are no lists of allowed or blocked hosts, and no client could undo the limit. |
 | An unknown broker setting, which Kafka stores for plugins | There are no plugins, so it is most likely a typo. |
 | A number written with digits other than 0 to 9 | Only ASCII digits are parsed. |
@@ -37,7 +37,7 @@ changes nothing; DescribeConfigs returns the same description. These are refused
 For Kafka's other broker settings, see [Using Kafka's server.properties](configuration.md#using-kafkas-serverproperties).
 
 `max.connections`, `max.connection.creation.rate` and `num.network.threads` may have the prefix `listener.name.<listener>.`.
-Only `listener.name.plaintext.max.connections` has an effect: the lower of it and `max.connections` applies.
+With it, `max.connections` limits that listener, in addition to the broker's limit. The [TLS and SASL settings](configuration.md#security-settings) take the prefix too.
 
 A cluster that was upgraded from 0.1.0 refuses the topic and dynamic broker settings that 0.1.0 refused, such as
 `max.message.bytes` above 32 MiB, until `ringlog.metadata.level` is raised to 3. The error names the command. Raise the
@@ -73,7 +73,7 @@ broker option in the last column gives its default.
 fn render() -> String {
     let mut out = String::from(HEAD);
     out.push_str(BROKER);
-    for option in BROKER_OPTIONS.iter().chain(NO_EFFECT_BROKER_OPTIONS) {
+    for option in BROKER_OPTIONS.iter().chain(SECURITY_OPTIONS).chain(NO_EFFECT_BROKER_OPTIONS) {
         let update = option.flag.unwrap_or(match option.update {
             Update::ReadOnly => "read-only",
             Update::ClusterWide => "cluster-wide",

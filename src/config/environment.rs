@@ -61,11 +61,25 @@ fn key_of(variable: &str, suffix: &str) -> Option<String> {
         return Some(keys::key(flag));
     }
     let name = suffix.to_ascii_lowercase().replace('_', ".");
+    if let Some(rest) = name.strip_prefix("listener.name.") {
+        return Some(listener_key(rest));
+    }
     let own = format!("ringlog.{name}");
     let is_known = |name: &String| {
         broker_setting(name).is_some() || keys::all().any(|key| key == *name) || kafka::is_known(name)
     };
     [name, own].into_iter().find(is_known)
+}
+
+/// The key for what follows `listener.name.`, where a dot may also stand for the `_` in `SASL_SSL` or the `-` in
+/// `SCRAM-SHA-256`. An unknown key is returned too, and refused later: no other program sets such a variable.
+fn listener_key(rest: &str) -> String {
+    let rest = rest.replace("scram.sha.", "scram-sha-");
+    let key =
+        |(at, _): (usize, &str)| format!("listener.name.{}{}", rest[..at].replace('.', "_"), &rest[at..]);
+    let known =
+        rest.match_indices('.').map(key).find(|key| broker_setting(key).is_some() || kafka::is_known(key));
+    known.unwrap_or_else(|| format!("listener.name.{rest}"))
 }
 
 /// The known variable that differs by a few letters, if there is one.
@@ -99,6 +113,14 @@ mod tests {
             assert_eq!(key_of(&keys::variable(flag)), Some(keys::key(flag)));
         }
         assert_eq!(key_of("RINGLOG_RINGLOG_DURABILITY").as_deref(), Some("ringlog.durability"));
+        for name in [
+            "ringlog.acl.mode",
+            "ssl.keystore.location",
+            "listener.name.sasl_ssl.ssl.client.auth",
+            "listener.name.out.scram-sha-256.sasl.jaas.config",
+        ] {
+            assert_eq!(key_of(&keys::variable(name)).as_deref(), Some(name));
+        }
         assert_eq!(key_of("RINGLOG_LOG_LEVEL").as_deref(), Some("ringlog.log.level"));
     }
 

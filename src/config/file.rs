@@ -35,7 +35,7 @@ fn read_text(path: &Path) -> Result<String, String> {
 }
 
 /// The text, with `\n` as its only line end.
-fn decode(bytes: &[u8]) -> Result<String, String> {
+pub(super) fn decode(bytes: &[u8]) -> Result<String, String> {
     let text = match text::decode(bytes) {
         // Java reads and writes properties as Latin-1.
         Err(_) if !bytes.contains(&0) && Encoding::for_bom(bytes).is_none() => {
@@ -54,7 +54,9 @@ fn is_toml(path: &Path, text: &str) -> bool {
         let value = line.split_once('=').map_or("", |(_, value)| value);
         [line, value].iter().any(|part| part.trim_start().starts_with(['[', '"', '\'']))
     };
-    let mut lines = text.lines().filter(|line| !line.trim_start().starts_with(['#', '!']));
+    // The continued lines of a JAAS entry have quoted values.
+    let joined = text.replace("\\\n", "");
+    let mut lines = joined.lines().filter(|line| !line.trim_start().starts_with(['#', '!']));
     text.parse::<toml::Table>().is_ok()
         || has_extension("toml")
         || (!has_extension("properties") && lines.any(has_toml_syntax))

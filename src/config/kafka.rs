@@ -1,7 +1,7 @@
 //! Broker settings of Kafka 3.9 and 4.3 that are not in Ringlog's table. Most tune something that Ringlog does not have,
 //! and are ignored. Those that an operator relies on for protection are refused.
 
-use crate::machine::config::security_refusal;
+use crate::machine::config::without_listener_prefix;
 
 /// Prefixes of whole families that are ignored. No setting that has an effect starts with one.
 const IGNORED_PREFIXES: &[&str] = &[
@@ -26,6 +26,11 @@ const IGNORED_PREFIXES: &[&str] = &[
     "replication.quota.",
     "rlmm.config.",
     "rsm.config.",
+    "sasl.kerberos.",
+    "sasl.login.",
+    "sasl.oauthbearer.assertion.",
+    "sasl.oauthbearer.client.credentials.",
+    "sasl.oauthbearer.jwks.endpoint.retry.",
     "share.",
     "transaction.",
     "unstable.",
@@ -36,8 +41,6 @@ const IGNORED_PREFIXES: &[&str] = &[
 pub(super) const IGNORED: &[&str] = &[
     "auto.include.jmx.reporter",
     "broker.id.generation.enable",
-    "connection.failed.authentication.delay.ms",
-    "connections.max.reauth.ms",
     "control.plane.listener.name",
     "controller.quorum.append.linger.ms",
     "controller.quorum.auto.join.enable",
@@ -86,95 +89,126 @@ pub(super) const IGNORED: &[&str] = &[
     "replica.socket.timeout.ms",
     "request.timeout.ms",
     "reserved.broker.max.id",
+    "sasl.client.callback.handler.class",
+    "sasl.mechanism",
+    "sasl.mechanism.controller.protocol",
+    "sasl.mechanism.inter.broker.protocol",
+    "sasl.oauthbearer.header.urlencode",
+    "sasl.oauthbearer.jwt.retriever.class",
+    "sasl.oauthbearer.scope",
+    "sasl.oauthbearer.scope.claim.name",
+    "sasl.oauthbearer.token.endpoint.url",
+    "sasl.server.max.receive.size",
     "server.max.startup.time.ms",
     "socket.connection.setup.timeout.max.ms",
     "socket.connection.setup.timeout.ms",
     "socket.listen.backlog.size",
     "socket.receive.buffer.bytes",
     "socket.send.buffer.bytes",
+    "ssl.allow.dn.changes",
+    "ssl.allow.san.changes",
+    "ssl.endpoint.identification.algorithm",
+    "ssl.keymanager.algorithm",
+    "ssl.protocol",
+    "ssl.provider",
+    "ssl.secure.random.implementation",
+    "ssl.trustmanager.algorithm",
     "telemetry.max.bytes",
     "transactional.id.expiration.ms",
     "unclean.leader.election.interval.ms",
 ];
 
-const NO_ACLS: &str = "Ringlog has no ACLs yet, so every client could do everything";
-const NO_TLS: &str = "Ringlog has no TLS or SASL yet, so the setting would protect nothing";
-const NO_PLUGINS: &str = "Ringlog loads no Java classes, so nothing would be enforced";
+const NO_PLUGINS: &str =
+    "Ringlog loads no Java classes, so nothing would be enforced. Remove it to run without that";
+const NO_VALIDATOR: &str = "Ringlog loads no Java classes, so its checks would not run. Remove it, and create users with \
+                            `ringlog user` or set sasl.oauthbearer.jwks.endpoint.url";
+const NO_PROVIDER: &str = "Ringlog loads no Java classes. Remove it, and give the keys and CAs as PEM files";
 
-/// Refused settings other than `ssl.*` and `sasl.*`: the name, the value that turns the feature off, and the reason.
-const REFUSED: &[(&str, &str, &str)] = &[
-    ("allow.everyone.if.no.acl.found", "true", NO_ACLS),
-    ("alter.config.policy.class.name", "", NO_PLUGINS),
-    ("authorizer.class.name", "", NO_ACLS),
-    ("client.quota.callback.class", "", NO_PLUGINS),
-    ("create.topic.policy.class.name", "", NO_PLUGINS),
-    ("delegation.token.master.key", "", NO_TLS),
-    ("delegation.token.secret.key", "", NO_TLS),
+/// Refused settings: the name, the values that ask only for what Ringlog does anyway, and the reason with the fix.
+const REFUSED: &[(&str, &[&str], &str)] = &[
+    ("alter.config.policy.class.name", &[], NO_PLUGINS),
+    ("client.quota.callback.class", &[], NO_PLUGINS),
+    ("create.topic.policy.class.name", &[], NO_PLUGINS),
+    (
+        "principal.builder.class",
+        &["org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"],
+        "Ringlog loads no Java classes, so users would get other names than their ACLs have. Remove it, and use \
+         ssl.principal.mapping.rules or sasl.oauthbearer.sub.claim.name",
+    ),
     (
         "remote.log.storage.system.enable",
-        "false",
-        "Ringlog has no remote storage, so all records stay on local disks",
+        &["false"],
+        "Ringlog has no remote storage, so all records stay on local disks. Remove it to run without that",
     ),
-    ("security.inter.broker.protocol", "PLAINTEXT", NO_TLS),
-    ("security.protocol", "PLAINTEXT", NO_TLS),
-    ("security.providers", "", NO_TLS),
-    ("ssl.client.auth", "none", NO_TLS),
-    ("super.users", "", NO_ACLS),
+    (
+        "sasl.oauthbearer.jwt.validator.class",
+        &[
+            "org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator",
+            "org.apache.kafka.common.security.oauthbearer.DefaultJwtValidator",
+        ],
+        NO_VALIDATOR,
+    ),
+    (
+        "sasl.server.callback.handler.class",
+        &[
+            "org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler",
+            "org.apache.kafka.common.security.oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
+            "org.apache.kafka.common.security.plain.internals.PlainServerCallbackHandler",
+            "org.apache.kafka.common.security.scram.internals.ScramServerCallbackHandler",
+        ],
+        NO_VALIDATOR,
+    ),
+    ("security.providers", &[], NO_PROVIDER),
+    (
+        "ssl.engine.factory.class",
+        &["org.apache.kafka.common.security.ssl.DefaultSslEngineFactory"],
+        NO_PROVIDER,
+    ),
 ];
 
-/// Whether the name is one of these settings.
+/// Whether the name is one of these settings. It may have a listener prefix.
 pub(super) fn is_known(name: &str) -> bool {
-    is_ignored(name)
-        || REFUSED.iter().any(|(refused, ..)| *refused == name)
-        || security_refusal(name).is_some()
+    let option = without_listener_prefix(name).unwrap_or(name);
+    is_ignored(option) || REFUSED.iter().any(|(refused, ..)| *refused == option)
 }
 
 /// Why a known setting cannot be ignored. The message leaves out the value, which may be a secret.
 pub(super) fn refusal(name: &str, value: &str) -> Option<String> {
-    if value.is_empty() {
-        return None;
-    }
-    match REFUSED.iter().find(|(refused, ..)| *refused == name) {
-        Some((_, off, _)) if off.eq_ignore_ascii_case(value) => None,
-        Some((_, _, why)) => Some(format!("{name} is not supported: {why}. Remove it to run without that.")),
-        None if is_ignored(name) => None,
-        None => security_refusal(name),
-    }
+    let option = without_listener_prefix(name).unwrap_or(name);
+    let (_, harmless, why) = REFUSED.iter().find(|(refused, ..)| *refused == option)?;
+    let is_harmless =
+        value.is_empty() || harmless.iter().any(|harmless| harmless.eq_ignore_ascii_case(value));
+    (!is_harmless).then(|| format!("{name} is not supported: {why}."))
 }
 
-fn is_ignored(name: &str) -> bool {
-    let for_listener = name.strip_prefix("listener.name.").and_then(|rest| rest.split_once('.'));
-    let name = for_listener.map_or(name, |(_, setting)| setting);
-    IGNORED.contains(&name) || IGNORED_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+fn is_ignored(option: &str) -> bool {
+    IGNORED.contains(&option) || IGNORED_PREFIXES.iter().any(|prefix| option.starts_with(prefix))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::machine::config::BROKER_OPTIONS;
+    use crate::machine::config::security::SECURITY_OPTIONS;
 
     #[test]
     fn no_prefix_hides_a_typo_in_a_setting_with_effect() {
-        for def in BROKER_OPTIONS {
+        for def in BROKER_OPTIONS.iter().chain(SECURITY_OPTIONS) {
             assert!(!is_ignored(def.name), "{}", def.name);
         }
     }
 
     #[test]
-    fn security_is_refused_unless_it_is_turned_off() {
+    fn plugins_are_refused_and_harmless_settings_ignored() {
         for (name, value, is_refused) in [
-            ("authorizer.class.name", "secret", true),
-            ("authorizer.class.name", "", false),
-            ("super.users", "secret", true),
-            ("allow.everyone.if.no.acl.found", "false", true),
-            ("ssl.keystore.password", "secret", true),
-            ("ssl.client.auth", "required", true),
-            ("ssl.client.auth", "none", false),
-            ("listener.name.internal.plain.sasl.jaas.config", "secret", true),
-            ("delegation.token.secret.key", "secret", true),
-            ("delegation.token.max.lifetime.ms", "1", false),
-            ("security.inter.broker.protocol", "SASL_SSL", true),
-            ("security.inter.broker.protocol", "plaintext", false),
+            ("principal.builder.class", "secret", true),
+            ("principal.builder.class", "", false),
+            ("listener.name.a.principal.builder.class", REFUSED[3].1[0], false),
+            ("listener.name.a.plain.sasl.server.callback.handler.class", "secret", true),
+            ("listener.name.a.oauthbearer.sasl.login.callback.handler.class", "secret", false),
+            ("ssl.engine.factory.class", "secret", true),
+            ("sasl.mechanism.inter.broker.protocol", "PLAIN", false),
+            ("delegation.token.secret.key", "secret", false),
             ("create.topic.policy.class.name", "secret", true),
             ("remote.log.storage.system.enable", "true", true),
             ("zookeeper.ssl.client.enable", "true", false),

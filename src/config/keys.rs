@@ -3,7 +3,7 @@
 use super::listeners;
 
 /// The flags that have a key, each with the key of Kafka's that also sets it.
-pub(crate) const FLAGS: [(&str, Option<&str>); 16] = [
+pub(crate) const FLAGS: [(&str, Option<&str>); 17] = [
     ("data-dir", Some("log.dirs")),
     ("listen", Some(listeners::LISTENERS)),
     ("advertise", Some(listeners::ADVERTISED)),
@@ -20,6 +20,7 @@ pub(crate) const FLAGS: [(&str, Option<&str>); 16] = [
     ("log", None),
     ("log-format", None),
     ("ephemeral", None),
+    ("bootstrap-user-file", None),
 ];
 
 pub(crate) const VOTERS: &str = "controller.quorum.voters";
@@ -38,8 +39,8 @@ pub(crate) fn variable(name: &str) -> String {
     format!("RINGLOG_{}", name.replace(['-', '.'], "_").to_ascii_uppercase())
 }
 
-/// Every key that sets a flag, or takes part in that.
+/// Every key that sets a flag.
 pub(super) fn all() -> impl Iterator<Item = String> {
-    let kafka = FLAGS.iter().filter_map(|(_, kafka)| *kafka).chain(listeners::KEYS).map(str::to_owned);
+    let kafka = FLAGS.iter().filter_map(|(_, kafka)| *kafka).map(str::to_owned);
     kafka.chain(FLAGS.iter().map(|(flag, _)| key(flag)))
 }

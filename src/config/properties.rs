@@ -1,6 +1,7 @@
 //! Java properties, the format of Kafka's `server.properties`.
 
 use super::source::{Entry, Origin, Problem};
+use crate::machine::config::security::is_sensitive;
 use java_properties::{LineContent, PropertiesIter};
 
 /// The entries in the order of the file. As in Java, the last entry of a name counts.
@@ -8,12 +9,27 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Problem>) -> Vec<E
     // The parser drops a last line that ends in a backslash.
     let text = format!("{text}\n");
     let mut entries = Vec::new();
+    // Set in PEM text whose lines lack the backslash. They are parts of a key, and must not be reported as unknown names.
+    let mut is_in_pem = false;
     for line in PropertiesIter::new_with_encoding(text.as_bytes(), encoding_rs::UTF_8) {
         match line {
             Ok(line) => {
                 if let LineContent::KVPair(name, value) = line.content() {
                     let entry = Entry::new(name, value, Origin::line(path, line.line_number()));
-                    entries.push(without_toml_syntax(entry, problems));
+                    let text = format!("{name} {value}");
+                    let opens = text.rfind("-----BEGIN") > text.rfind("-----END");
+                    if is_in_pem || name.starts_with("-----BEGIN") {
+                        is_in_pem = !text.contains("-----END");
+                    } else if opens {
+                        is_in_pem = true;
+                    } else {
+                        entries.push(without_toml_syntax(entry, problems));
+                        continue;
+                    }
+                    if opens {
+                        let message = "PEM text is cut off: end every line but its last with a backslash";
+                        problems.push(entry.origin.problem(message));
+                    }
                 }
             }
             Err(error) => {
@@ -32,6 +48,10 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Problem>) -> Vec<E
 
 /// Reports quotes and trailing comments, which Java would make part of the value, and removes them.
 fn without_toml_syntax(mut entry: Entry, problems: &mut Vec<Problem>) -> Entry {
+    // A password may contain anything.
+    if is_sensitive(&entry.name) {
+        return entry;
+    }
     if let Some((value, _)) = entry.value.split_once(" #").or_else(|| entry.value.split_once("\t#")) {
         problems
             .push(entry.problem("a properties file has no trailing comments: move it to a line of its own"));
@@ -65,6 +85,18 @@ mod tests {
             entries,
             expected.map(|(name, value, line)| Entry::new(name, value, Origin::line("f", line)))
         );
+    }
+
+    #[test]
+    fn a_pasted_key_is_not_shown_and_a_password_is_taken_as_it_is() {
+        let pem = "-----BEGIN PRIVATE KEY-----\nhunter2\n-----END PRIVATE KEY-----";
+        for text in [format!("ssl.keystore.key={pem}"), format!("ssl.keystore.key=\n{pem}")] {
+            let (entries, problems) = parse(&format!("{text}\nssl.key.password=a #b"));
+            assert!(matches!(&problems[..], [only] if only.ends_with("with a backslash")), "{problems:?}");
+            assert!(!format!("{entries:?}").contains("hunter2"));
+            assert_eq!(entries.last().unwrap().value, "a #b");
+        }
+        assert_eq!(parse(&format!("ssl.keystore.key={}", pem.replace('\n', " \\\n"))).1, [""; 0]);
     }
 
     #[test]

@@ -2,9 +2,10 @@
 
 use super::source::{Entries, Entry, Origin, Problem};
 use super::{kafka, keys, units};
+use crate::machine::config::security::{Invalid, SECURITY_OPTIONS};
 use crate::machine::config::{
     BROKER_OPTIONS, Layers, QuorumConfig, Settings, broker_setting, canonical, check_static_setting,
-    has_effect, nearest_broker_option, static_conflicts, topic_option,
+    has_effect, nearest_broker_option, static_conflicts, topic_option, without_listener_prefix,
 };
 
 /// The valid entries.
@@ -56,6 +57,11 @@ pub(crate) fn timing_conflicts(entries: &Entries, settings: &Settings) -> Vec<Pr
     quorum.check().err().unwrap_or_default().into_iter().map(locate).collect()
 }
 
+/// Attributes an invalid security setting to its entry. `fallback` is the origin of a setting that has none.
+pub(crate) fn locate(entries: &Entries, invalid: &Invalid, fallback: &Origin) -> Problem {
+    entries.get(&invalid.setting).map_or(fallback, |entry| &entry.origin).problem(invalid.to_string())
+}
+
 /// The earliest origin among the entries that a message names.
 fn first_named<'a>(entries: impl Iterator<Item = &'a Entry>, message: &str) -> Option<&'a Origin> {
     entries.filter(|entry| message.contains(&entry.name)).map(|entry| &entry.origin).min()
@@ -63,12 +69,21 @@ fn first_named<'a>(entries: impl Iterator<Item = &'a Entry>, message: &str) -> O
 
 /// The names of everything that has an effect.
 pub(super) fn names() -> impl Iterator<Item = String> {
-    BROKER_OPTIONS.iter().map(|def| def.name.to_owned()).chain(keys::all())
+    BROKER_OPTIONS.iter().chain(SECURITY_OPTIONS).map(|def| def.name.to_owned()).chain(keys::all())
 }
 
 fn unknown(name: &str) -> String {
     if let Some(synonym) = topic_option(name).and_then(|def| def.synonym) {
         return format!("{name} is a topic setting; its default for all topics is {synonym}");
+    }
+    if let Some(option) = without_listener_prefix(name) {
+        let nearest = nearest_broker_option(option);
+        let why = if nearest == option {
+            "it takes no listener prefix".to_owned()
+        } else {
+            format!("the nearest one is {nearest}")
+        };
+        return format!("Unknown broker config name: {name}; {why}");
     }
     let others = keys::all().chain(kafka::IGNORED.iter().map(|ignored| (*ignored).to_owned()));
     let candidates = std::iter::once(nearest_broker_option(name).to_owned()).chain(others);

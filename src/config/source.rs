@@ -45,9 +45,12 @@ pub(crate) struct Entry {
 }
 
 impl Entry {
-    /// Trims the name and the value, as Kafka does.
+    /// Trims the name and the value, as Kafka does. A listener prefix becomes lower case, the only form that is read.
     pub(crate) fn new(name: &str, value: &str, origin: Origin) -> Entry {
-        Entry { name: name.trim().to_owned(), value: value.trim().to_owned(), origin }
+        let name = name.trim();
+        let name =
+            if name.starts_with("listener.name.") { name.to_ascii_lowercase() } else { name.to_owned() };
+        Entry { name, value: value.trim().to_owned(), origin }
     }
 
     /// A problem whose message starts with this entry's name.

@@ -3,6 +3,7 @@
 
 use super::kafka;
 use super::source::{Entries, Entry, Problem};
+use crate::machine::config::{broker_setting, has_effect};
 
 /// Keys whose default must not stand in for an empty value.
 const NEVER_EMPTY: &[&str] =
@@ -15,7 +16,9 @@ pub(crate) fn unfilled(entries: &Entries) -> Vec<Problem> {
             return Some(entry.problem("the value is empty: set it, or remove the key to use the default"));
         }
         let is_placeholder = entry.value.split_once("${").is_some_and(|(_, rest)| rest.contains('}'));
-        (is_placeholder && !kafka::is_known(&entry.name)).then(|| {
+        let is_ignored = kafka::is_known(&entry.name)
+            || (broker_setting(&entry.name).is_some() && !has_effect(&entry.name));
+        (is_placeholder && !is_ignored).then(|| {
             entry
                 .problem("Ringlog does not expand ${...}: write the value, or set it in a RINGLOG_* variable")
         })

@@ -64,7 +64,7 @@ fn settings_without_effect_are_accepted_and_described_as_such() {
         ((Topic, "t"), "internal.segment.bytes"),
         ((Broker, "1"), "num.io.threads"),
         ((Broker, "1"), "log.cleaner.delete.retention.ms"),
-        ((Broker, "1"), "listener.name.internal.max.connections"),
+        ((Broker, "1"), "listener.name.internal.num.network.threads"),
     ] {
         set(&mut client, resource, name, "1").unwrap();
         let entry = entry(&mut client, resource, name);
@@ -84,10 +84,6 @@ fn settings_that_would_break_a_promise_are_refused_with_the_reason() {
     let refused = set(&mut client, (Topic, "t"), "remote.storage.enable", "TRUE").unwrap_err();
     assert!(refused.contains("does not support this yet"), "{refused}");
     for (name, value, why) in [
-        ("ssl.client.auth", "required", "no TLS or SASL"),
-        ("listener.name.external.ssl.keystore.password", "secret", "no TLS or SASL"),
-        ("listener.name.external.plain.sasl.jaas.config", "secret", "no TLS or SASL"),
-        ("listener.security.protocol.map", "PLAINTEXT:SSL", "no TLS or SASL"),
         ("max.connections.per.ip.overrides", "localhost:5,127.0.0.2:0", "firewall"),
         ("max.connections.per.ip.overrides", "localhost", "host:count"),
         ("max.connections.per.ip", "0", "lock out"),

@@ -1,7 +1,6 @@
 //! The resolved options of a broker, as plain typed fields.
 
 use super::layers::Layers;
-use super::listener;
 use super::quorum::QuorumConfig;
 
 /// Replicas of the groups' state where nothing else is set.
@@ -33,7 +32,7 @@ pub struct BrokerConfig {
     pub request_max_bytes: u32,
     /// `ringlog.request.max.bytes`: for requests that carry no records
     pub small_request_max_bytes: u32,
-    /// The lower of `max.connections` and `listener.name.plaintext.max.connections`
+    /// `max.connections`
     pub max_connections: u32,
     /// `max.connections.per.ip`
     pub max_connections_per_ip: u32,
@@ -126,8 +125,7 @@ impl BrokerConfig {
             retention_check_interval_ms: natural("log.retention.check.interval.ms"),
             request_max_bytes: small("socket.request.max.bytes"),
             small_request_max_bytes: small("ringlog.request.max.bytes"),
-            max_connections: small("max.connections")
-                .min(listener::max_connections(layers).unwrap_or(u32::MAX)),
+            max_connections: small("max.connections"),
             max_connections_per_ip: small("max.connections.per.ip"),
             connections_max_idle_ms: u64::try_from(layers.number("connections.max.idle.ms")).ok(),
             client_read_timeout_ms: natural("ringlog.client.read.timeout.ms"),

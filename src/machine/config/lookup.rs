@@ -1,7 +1,8 @@
 //! Finding an option by name, and the nearest name for one that does not exist.
 
-use super::listener::{MAX_CONNECTIONS, listener_option};
+use super::listener::listener_option;
 use super::no_effect::{NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
+use super::security::SECURITY_OPTIONS;
 use super::{BROKER_OPTIONS, OptionDef, TOPIC_OPTIONS};
 use foldhash::fast::FixedState;
 use std::collections::HashMap;
@@ -21,7 +22,7 @@ fn by_name(
 
 /// Every broker option, with or without effect.
 pub(super) fn broker_options() -> impl Iterator<Item = &'static OptionDef> {
-    BROKER_OPTIONS.iter().chain(NO_EFFECT_BROKER_OPTIONS)
+    BROKER_OPTIONS.iter().chain(SECURITY_OPTIONS).chain(NO_EFFECT_BROKER_OPTIONS)
 }
 
 /// The topic option of this name.
@@ -43,7 +44,7 @@ pub(crate) fn broker_setting(name: &str) -> Option<&'static OptionDef> {
 
 /// Whether a broker setting of this name changes anything.
 pub(crate) fn has_effect(name: &str) -> bool {
-    name == MAX_CONNECTIONS || broker_option(name).is_some_and(|def| !def.doc.starts_with("No effect"))
+    broker_setting(name).is_some_and(|def| !def.doc.starts_with("No effect"))
 }
 
 /// The topic option whose name comes closest.

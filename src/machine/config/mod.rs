@@ -16,6 +16,8 @@ mod lookup;
 mod no_effect;
 mod option;
 mod quorum;
+#[doc(hidden)]
+pub mod security;
 mod spelling;
 mod topic;
 mod topic_options;
@@ -29,7 +31,9 @@ pub use broker::BrokerConfig;
 pub use broker_options::BROKER_OPTIONS;
 pub use layers::{Layers, Settings};
 pub(crate) use level::needs_level_3;
-pub(crate) use listener::{ListenerEntry, listener_entries};
+pub(crate) use listener::{
+    ListenerEntry, listener_connections_max, listener_entries, without_listener_prefix,
+};
 pub use lookup::{broker_option, nearest_broker_option, nearest_topic_option, topic_option};
 pub(crate) use lookup::{broker_setting, has_effect};
 #[cfg(test)]
@@ -40,6 +44,5 @@ pub use quorum::QuorumConfig;
 pub(crate) use spelling::canonical;
 pub use topic::{CleanupPolicy, Compression, Durability, TimestampType, TopicConfig, min_insync};
 pub use topic_options::TOPIC_OPTIONS;
-pub(crate) use unsupported::security_refusal;
 pub use validate::{check_broker_settings, check_scope, check_static_settings, check_topic_settings};
 pub(crate) use validate::{check_static_setting, static_conflicts};

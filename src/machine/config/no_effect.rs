@@ -81,7 +81,13 @@ pub(crate) const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
         "true",
         "No effect: there are no transactions yet.",
     ),
-    new("max.connection.creation.rate", Int, "2147483647", "No effect: there are no quotas yet.").at_least(0),
+    new(
+        "max.connection.creation.rate",
+        Int,
+        "2147483647",
+        "No effect: the rate of new connections is not limited.",
+    )
+    .at_least(0),
     new(
         "max.connections.per.ip.overrides",
         String,
@@ -129,8 +135,10 @@ mod tests {
         };
         let topic = TOPIC_OPTIONS.iter().chain(UNLISTED_TOPIC_OPTIONS).map(|def| (def, true));
         let broker = broker_options().filter(|def| def.update != Update::ReadOnly).map(|def| (def, false));
-        // Replication and placement read these from the metadata themselves.
-        let is_resolved = |name: &str| !name.contains(".throttled.") && name != "cordoned.log.dirs";
+        // Replication, placement and the authorizer read these from the metadata themselves.
+        let is_resolved = |name: &str| {
+            !name.contains(".throttled.") && !["cordoned.log.dirs", "ringlog.acl.mode"].contains(&name)
+        };
         for (def, is_topic) in topic.chain(broker) {
             if def.check == Check::OnlyDefault || !is_resolved(def.name) {
                 continue;

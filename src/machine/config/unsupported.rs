@@ -1,23 +1,8 @@
 //! Broker settings that Kafka accepts and Ringlog refuses, because an operator who sets one relies on its effect: they
 //! decide who may connect.
 
-use super::listener::{MAX_CONNECTIONS, without_prefix};
+use super::listener::without_listener_prefix;
 use super::option::split_list;
-
-/// Why a setting is refused, if it configures TLS or authentication. The message leaves out the value, which may be a
-/// secret.
-pub(crate) fn security_refusal(name: &str) -> Option<String> {
-    let option = without_prefix(name).unwrap_or(name);
-    // SASL settings may have a mechanism before them: `listener.name.external.plain.sasl.jaas.config`.
-    let is_security = option.split('.').take(2).any(|part| part == "ssl" || part == "sasl")
-        || matches!(option, "listener.security.protocol.map" | "principal.builder.class");
-    is_security.then(|| {
-        format!(
-            "{name} is not supported: Ringlog has no TLS or SASL yet, so the setting would protect nothing. Remove it, \
-             and restrict access to the port instead."
-        )
-    })
-}
 
 /// Checks `max.connections.per.ip.overrides`. It has no effect, so it must not be used to block a host.
 pub(super) fn check_connection_overrides(value: &str) -> Result<(), String> {
@@ -39,7 +24,8 @@ pub(super) fn check_connection_overrides(value: &str) -> Result<(), String> {
 /// Refuses a connection limit of 0, which no client could connect to undo. Kafka accepts it only for
 /// `max.connections.per.ip` with overrides, as a list of allowed hosts.
 pub(super) fn check_lockout(name: &str, value: &str) -> Result<(), String> {
-    if value != "0" || !["max.connections", "max.connections.per.ip", MAX_CONNECTIONS].contains(&name) {
+    let option = without_listener_prefix(name).unwrap_or(name);
+    if value != "0" || !["max.connections", "max.connections.per.ip"].contains(&option) {
         return Ok(());
     }
     Err(format!(

@@ -2,7 +2,8 @@
 
 use super::layers::{Layers, Settings, TopicLayers};
 use super::option::{OptionDef, Update};
-use super::unsupported::{check_connection_overrides, check_lockout, security_refusal};
+use super::security::ACL_MODE;
+use super::unsupported::{check_connection_overrides, check_lockout};
 use super::{
     BrokerConfig, broker_option, broker_setting, nearest_broker_option, nearest_topic_option, topic_option,
 };
@@ -45,7 +46,7 @@ pub fn check_broker_settings(settings: &Settings, changed: &[&str]) -> Result<()
             return Err((ErrorCode::INVALID_CONFIG, unknown_broker_option(name)));
         };
         if def.update == Update::ReadOnly {
-            read_only.push(def.name);
+            read_only.push(*name);
         }
     }
     if !read_only.is_empty() {
@@ -66,7 +67,7 @@ pub fn check_broker_settings(settings: &Settings, changed: &[&str]) -> Result<()
     Ok(())
 }
 
-fn check_broker_value(def: &OptionDef, value: &str) -> Result<(), String> {
+pub(super) fn check_broker_value(def: &OptionDef, value: &str) -> Result<(), String> {
     if def.name == PER_IP_OVERRIDES { check_connection_overrides(value) } else { def.validate(value) }
 }
 
@@ -80,7 +81,9 @@ pub fn check_scope(changed: &[&str], is_one_broker: bool) -> Result<(), (ErrorCo
     } else {
         (Update::PerBroker, ErrorCode::INVALID_REQUEST, "for one broker, not cluster-wide")
     };
-    let is_refused = |name: &&&str| broker_option(name).is_some_and(|def| def.update == refused);
+    // Unlike other agreed settings, the ACL mode falls back on each broker's own file.
+    let update = |def: &OptionDef| if def.name == ACL_MODE { Update::Agreed } else { def.update };
+    let is_refused = |name: &&&str| broker_option(name).is_some_and(|def| update(def) == refused);
     changed
         .iter()
         .find(is_refused)
@@ -133,9 +136,7 @@ pub(crate) fn static_conflicts(file: &Settings) -> Vec<String> {
 }
 
 fn unknown_broker_option(name: &str) -> String {
-    security_refusal(name).unwrap_or_else(|| {
-        format!("Unknown broker config name: {name}; the nearest one is {}", nearest_broker_option(name))
-    })
+    format!("Unknown broker config name: {name}; the nearest one is {}", nearest_broker_option(name))
 }
 
 #[cfg(test)]
@@ -227,6 +228,15 @@ mod tests {
             check_topic_settings(&topic, Layers { broker: &none, cluster: &none, file: &none }),
             Ok(())
         );
+    }
+
+    #[test]
+    fn of_the_security_settings_only_the_acl_mode_is_dynamic_and_only_cluster_wide() {
+        for name in crate::machine::config::security::SECURITY_OPTIONS.iter().map(|def| def.name) {
+            assert_eq!(check_broker_settings(&settings(&[(name, "log")]), &[name]).is_ok(), name == ACL_MODE);
+        }
+        assert_eq!(check_scope(&[ACL_MODE], false), Ok(()));
+        assert_eq!(check_scope(&[ACL_MODE], true).unwrap_err().0, ErrorCode::INVALID_CONFIG);
     }
 
     #[test]

@@ -1,0 +1,244 @@
+//! The typed view of the security settings. A broker reads them once, at its start, and never from the metadata.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `options` | the table of settings; which are secret, and which take a listener prefix |
+//! | `scope` | reads a setting under a listener's prefixes |
+//! | `listeners`, `tls`, `sasl` | resolve the settings of those subjects |
+//! | `resolve` | the whole, and the checks across subjects |
+//! | `jaas` | parses `sasl.jaas.config` |
+
+pub(crate) mod jaas;
+mod listeners;
+mod options;
+mod resolve;
+mod sasl;
+mod scope;
+mod tls;
+
+pub(crate) use listeners::addresses as listener_addresses;
+pub(super) use options::is_per_listener;
+pub(crate) use options::{ACL_MODE, SECURITY_OPTIONS, is_sensitive};
+pub(crate) use resolve::OPEN_PEER_PORT;
+pub(crate) use scope::Invalid;
+
+use crate::machine::security::Secret;
+use crate::machine::security::acl::AclMode;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+
+/// Whether a name without a listener prefix is that of a security setting.
+pub(super) fn is_security_option(name: &str) -> bool {
+    SECURITY_OPTIONS.iter().any(|def| def.name == name)
+}
+
+/// The security settings of one broker.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SecurityConfig {
+    /// The client listeners. Never empty.
+    pub listeners: Vec<ListenerConfig>,
+    /// TLS between brokers. `None` is `ringlog.peer.tls=off`.
+    pub peer_tls: Option<PeerTlsConfig>,
+    /// TLS on the HTTP port.
+    pub http_tls: Option<TlsConfig>,
+    pub acl: AclConfig,
+    pub audit: AuditConfig,
+    /// `ringlog.bootstrap.user.file`: `NAME=PASSWORD` lines, for the users that a cluster creates once.
+    pub bootstrap_user_file: Option<PathBuf>,
+    /// `ringlog.login.timeout.ms`: how long a connection may take to authenticate.
+    pub login_timeout_ms: u64,
+    /// `ringlog.login.connections.max`: how many connections may be unauthenticated.
+    pub login_connections_max: usize,
+    /// `connection.failed.authentication.delay.ms`.
+    pub failed_login_delay_ms: u64,
+    /// `ringlog.tls.reload.interval.ms`: how often certificate files are compared.
+    pub tls_reload_interval_ms: u64,
+}
+
+/// Kafka's `SecurityProtocol`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Protocol {
+    Plaintext,
+    Ssl,
+    SaslPlaintext,
+    SaslSsl,
+}
+
+impl Protocol {
+    pub(crate) const ALL: [Protocol; 4] =
+        [Protocol::Plaintext, Protocol::Ssl, Protocol::SaslPlaintext, Protocol::SaslSsl];
+
+    /// Kafka's name.
+    pub(crate) fn name(self) -> &'static str {
+        ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"][self as usize]
+    }
+
+    /// The protocol with this name, in any case.
+    pub(crate) fn from_name(name: &str) -> Option<Protocol> {
+        Protocol::ALL.into_iter().find(|protocol| protocol.name().eq_ignore_ascii_case(name))
+    }
+
+    pub(crate) fn has_tls(self) -> bool {
+        matches!(self, Protocol::Ssl | Protocol::SaslSsl)
+    }
+
+    pub(crate) fn has_sasl(self) -> bool {
+        matches!(self, Protocol::SaslPlaintext | Protocol::SaslSsl)
+    }
+}
+
+/// A listener for clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct ListenerConfig {
+    /// In upper case.
+    pub name: String,
+    pub protocol: Protocol,
+    /// `HOST:PORT`.
+    pub bind: String,
+    /// `HOST:PORT`. `None` advertises the bound address.
+    pub advertised: Option<String>,
+    /// Set if and only if the protocol has TLS.
+    pub tls: Option<TlsConfig>,
+    /// Set if and only if the protocol has SASL.
+    pub sasl: Option<SaslConfig>,
+}
+
+/// Where PEM text comes from.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum PemSource {
+    /// A file, and the setting that names it.
+    File { setting: String, path: PathBuf },
+    /// The value of a setting such as `ssl.keystore.key`. Its line breaks may have been replaced by spaces.
+    Inline { setting: String, text: Secret },
+}
+
+/// `ssl.client.auth`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ClientAuth {
+    None,
+    Requested,
+    Required,
+}
+
+/// The server side of TLS on one port.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct TlsConfig {
+    /// The certificate chain. With `ssl.keystore.location` it is the same file as `key`.
+    pub certificate: PemSource,
+    pub key: PemSource,
+    /// The CAs of client certificates. Set unless `client_auth` is `None`.
+    pub trust: Option<PemSource>,
+    pub client_auth: ClientAuth,
+    /// `ssl.principal.mapping.rules`, not yet parsed.
+    pub principal_rules: String,
+    /// `ssl.enabled.protocols`: `TLSv1.2`, `TLSv1.3` or both.
+    pub protocols: Vec<String>,
+    /// `ssl.cipher.suites`, by their IANA names. Empty means the defaults.
+    pub cipher_suites: Vec<String>,
+}
+
+/// The steps by which a running cluster moves to TLS between brokers: `ringlog.peer.tls`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum PeerTlsMode {
+    /// Accept TLS and plaintext, and dial in plaintext.
+    Accept,
+    /// Accept both, and dial with TLS.
+    Dial,
+    /// Use only TLS.
+    Require,
+}
+
+/// Mutual TLS between brokers.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PeerTlsConfig {
+    pub mode: PeerTlsMode,
+    pub certificate: PemSource,
+    pub key: PemSource,
+    /// The brokers' own CA. It never defaults to the clients'.
+    pub trust: PemSource,
+}
+
+/// A SASL mechanism.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Mechanism {
+    /// RFC 4616.
+    Plain,
+    /// RFC 7677.
+    ScramSha256,
+    /// The same with SHA-512.
+    ScramSha512,
+    /// RFC 7628.
+    OAuthBearer,
+}
+
+impl Mechanism {
+    /// Every mechanism.
+    pub const ALL: [Mechanism; 4] =
+        [Mechanism::Plain, Mechanism::ScramSha256, Mechanism::ScramSha512, Mechanism::OAuthBearer];
+
+    /// Its name in settings and in SaslHandshake.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        ["PLAIN", "SCRAM-SHA-256", "SCRAM-SHA-512", "OAUTHBEARER"][self as usize]
+    }
+
+    /// The mechanism with this name, in any case.
+    #[must_use]
+    pub fn from_name(name: &str) -> Option<Mechanism> {
+        Mechanism::ALL.into_iter().find(|mechanism| mechanism.name().eq_ignore_ascii_case(name))
+    }
+}
+
+/// SASL on one listener.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct SaslConfig {
+    /// `sasl.enabled.mechanisms`. Never empty.
+    pub mechanisms: Vec<Mechanism>,
+    /// `connections.max.reauth.ms`. `None` where it is 0.
+    pub reauth_ms_max: Option<u64>,
+    /// The `user_NAME` options of PLAIN's `sasl.jaas.config`. Other users are checked against their SCRAM credential.
+    pub plain_users: BTreeMap<String, Secret>,
+    /// Set if and only if OAUTHBEARER is enabled.
+    pub oauth: Option<OAuthConfig>,
+}
+
+/// The settings `sasl.oauthbearer.*`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct OAuthConfig {
+    /// A `file:`, `https:` or `http:` URL.
+    pub jwks_url: String,
+    pub jwks_refresh_ms: u64,
+    /// `ringlog.oauth.jwks.ca.file`. `None` trusts the system's CAs.
+    pub jwks_trust: Option<PemSource>,
+    pub issuer: String,
+    /// Never empty.
+    pub audiences: Vec<String>,
+    /// The claim that names the principal.
+    pub subject_claim: String,
+    pub clock_skew_s: u64,
+}
+
+/// The part of authorization that is not in the metadata.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct AclConfig {
+    /// `ringlog.acl.mode` or `authorizer.class.name`. It applies while the metadata holds no mode.
+    pub mode: AclMode,
+    /// `super.users`, without the `User:` prefix.
+    pub super_users: Vec<String>,
+    /// `allow.everyone.if.no.acl.found`.
+    pub allows_without_acl: bool,
+    /// `ringlog.acl.allow.plaintext.peers`.
+    pub allows_plaintext_peers: bool,
+}
+
+/// The settings `ringlog.audit.*`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct AuditConfig {
+    /// `ringlog.audit.enable`. `None` is `auto`: on while a listener authenticates or ACLs are not off.
+    pub is_enabled: Option<bool>,
+    /// `ringlog.audit.file.bytes`.
+    pub file_bytes: u64,
+    /// `ringlog.audit.files`.
+    pub files: usize,
+}

@@ -1,0 +1,112 @@
+//! The SASL settings of a listener.
+
+use super::jaas::{self, Jaas};
+use super::scope::{Invalid, Scope};
+use super::{Mechanism, OAuthConfig, PemSource, Protocol, SaslConfig};
+use crate::machine::config::{Settings, split_list};
+use std::collections::BTreeMap;
+
+pub(super) const MECHANISMS: &str = "sasl.enabled.mechanisms";
+const JAAS: &str = "sasl.jaas.config";
+
+pub(super) fn listener(settings: &Settings, name: &str, protocol: Protocol) -> Result<SaslConfig, Invalid> {
+    let listener = Scope::listener(settings, name);
+    let mut config =
+        SaslConfig { mechanisms: Vec::new(), reauth_ms_max: None, plain_users: BTreeMap::new(), oauth: None };
+    for word in split_list(listener.text(MECHANISMS)) {
+        let mechanism =
+            Mechanism::from_name(word).ok_or_else(|| listener.invalid(MECHANISMS, unsupported(word)))?;
+        let sends_secret = matches!(mechanism, Mechanism::Plain | Mechanism::OAuthBearer);
+        if sends_secret && !protocol.has_tls() && !listener.boolean("ringlog.sasl.allow.plaintext") {
+            let reason = format!(
+                "{word} would send secrets unencrypted on listener {name}: use SASL_SSL or SCRAM, or set \
+                 ringlog.sasl.allow.plaintext=true"
+            );
+            return Err(listener.invalid(MECHANISMS, reason));
+        }
+        let scope = listener.mechanism(mechanism.name());
+        let options = login_module(&scope, mechanism)?.map(|jaas| jaas.options).unwrap_or_default();
+        match mechanism {
+            Mechanism::Plain => {
+                let user = |(option, password): (String, _)| {
+                    Some((option.strip_prefix("user_")?.to_owned(), password))
+                };
+                config.plain_users = options.into_iter().filter_map(user).collect();
+            }
+            Mechanism::OAuthBearer => {
+                // Kafka takes the CAs of the JWKS server from the login module's options.
+                let trust = options.get("ssl.truststore.location").map(|path| PemSource::File {
+                    setting: format!("ssl.truststore.location in {JAAS}"),
+                    path: path.expose().into(),
+                });
+                config.oauth = Some(oauth(&scope, trust)?);
+            }
+            Mechanism::ScramSha256 | Mechanism::ScramSha512 => {}
+        }
+        // A listener has one limit: the shortest of its mechanisms'.
+        let reauth_ms = Some(scope.number("connections.max.reauth.ms")).filter(|ms| *ms > 0);
+        config.reauth_ms_max = config.reauth_ms_max.into_iter().chain(reauth_ms).min();
+        if !config.mechanisms.contains(&mechanism) {
+            config.mechanisms.push(mechanism);
+        }
+    }
+    if config.mechanisms.is_empty() {
+        return Err(listener.invalid(MECHANISMS, "name at least one mechanism"));
+    }
+    Ok(config)
+}
+
+fn unsupported(word: &str) -> String {
+    let kerberos = if word.eq_ignore_ascii_case("GSSAPI") { " (Kerberos)" } else { "" };
+    let supported = Mechanism::ALL.map(Mechanism::name).join(", ");
+    format!("{word}{kerberos} is not supported: remove it, and move its clients to one of {supported}")
+}
+
+/// The mechanism's login module, if one is configured. A custom module may check passwords in ways that Ringlog cannot.
+fn login_module(scope: &Scope<'_>, mechanism: Mechanism) -> Result<Option<Jaas>, Invalid> {
+    let Some((name, text)) = scope.find(JAAS) else { return Ok(None) };
+    let jaas = jaas::parse(text).map_err(|reason| Invalid::new(name, reason))?;
+    let module = match mechanism {
+        Mechanism::Plain => "org.apache.kafka.common.security.plain.PlainLoginModule",
+        Mechanism::OAuthBearer => "org.apache.kafka.common.security.oauthbearer.OAuthBearerLoginModule",
+        Mechanism::ScramSha256 | Mechanism::ScramSha512 => {
+            "org.apache.kafka.common.security.scram.ScramLoginModule"
+        }
+    };
+    if jaas.module == module {
+        return Ok(Some(jaas));
+    }
+    // Without the mechanism in its name, the setting may be meant for another one.
+    if !name.ends_with(&format!(".{}.{JAAS}", mechanism.name().to_ascii_lowercase())) {
+        return Ok(None);
+    }
+    Err(Invalid::new(name, format!("Ringlog loads no Java classes: use the login module {module}")))
+}
+
+fn oauth(scope: &Scope<'_>, module_trust: Option<PemSource>) -> Result<OAuthConfig, Invalid> {
+    const URL: &str = "sasl.oauthbearer.jwks.endpoint.url";
+    const ISSUER: &str = "sasl.oauthbearer.expected.issuer";
+    const AUDIENCE: &str = "sasl.oauthbearer.expected.audience";
+    let is_missing = |option: &&str| split_list(scope.text(option)).next().is_none();
+    let missing: Vec<&str> = [URL, ISSUER, AUDIENCE].into_iter().filter(is_missing).collect();
+    if !missing.is_empty() {
+        let reason = format!(
+            "OAUTHBEARER checks a token's signature, issuer and audience: set {}",
+            missing.join(" and ")
+        );
+        return Err(scope.invalid(MECHANISMS, reason));
+    }
+    let url = scope.text(URL);
+    if !["https://", "http://", "file:"].iter().any(|scheme| url.starts_with(scheme)) {
+        return Err(scope.invalid(URL, "write a URL that starts with https://, http:// or file:"));
+    }
+    Ok(OAuthConfig {
+        jwks_url: url.to_owned(),
+        jwks_refresh_ms: scope.number("sasl.oauthbearer.jwks.endpoint.refresh.ms"),
+        jwks_trust: scope.pem(&["ringlog.oauth.jwks.ca.file"])?.or(module_trust),
+        issuer: scope.text(ISSUER).to_owned(),
+        audiences: split_list(scope.text(AUDIENCE)).map(str::to_owned).collect(),
+        subject_claim: scope.text("sasl.oauthbearer.sub.claim.name").to_owned(),
+        clock_skew_s: scope.number("sasl.oauthbearer.clock.skew.seconds"),
+    })
+}
