@@ -1,11 +1,12 @@
 //! A broker process: everything is checked, recovered and started here, and stopped in order.
 //!
 //! ```text
-//! addresses are taken, the folder is looked at
+//! certificates are loaded, addresses are taken, the folder is looked at
 //!   -> control executor: the metadata are current     (`Milestones::current`)
 //!   -> the data are recovered, and dealt to shards    (only the metadata say which topics there still are)
 //!   -> this process is registered                     (`Milestones::registered`)
 //!   -> the shards run, the broker is in service       (`Milestones::serving`)
+//!   -> a new cluster has its first users and ACL mode
 //!   -> clients are accepted
 //! ```
 
@@ -17,6 +18,7 @@ mod health;
 mod listen;
 mod peering;
 mod sampler;
+mod security;
 mod space;
 
 use crate::api::table::slot_name;
@@ -31,16 +33,19 @@ use crate::machine::metadata::{Capacity, Image};
 use crate::node::{NOBODY, Node};
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::watchdog::{Pulse, Watchdog};
+use crate::security::Security;
+use crate::security::audit::AuditLog;
 use crate::shard::Message;
+use crate::shard::bootstrap::{self, Bootstrap};
 use crate::telemetry::http::{self, HttpServer, Source};
 use crate::telemetry::metrics::{Metrics, ShardCounters};
+use crate::tls::Reloader;
 use crate::version_file::{self, VersionFile};
-use acceptor::start_acceptor;
+use acceptor::accept_clients;
 use executors::{Placements, not_started, start_control, start_shards, wait_for_shards, watched};
 use futures_channel::oneshot;
 use futures_lite::future::block_on;
 use glommio::ExecutorJoinHandle;
-use listen::Taken;
 use ringlog_storage::disk::{Disk, RealDisk};
 use ringlog_storage::job::Files;
 use ringlog_storage::reader::Segments;
@@ -56,7 +61,7 @@ use std::thread::JoinHandle;
 pub struct Options {
     /// The data folder, created if absent.
     pub data_dir: PathBuf,
-    /// Where clients connect.
+    /// Where clients connect, unless the setting `listeners` names the client listeners.
     pub listen: String,
     /// What clients are told to connect to; the listen address if none.
     pub advertise: Option<String>,
@@ -89,7 +94,9 @@ pub struct Broker {
     node: Arc<Node>,
     address: SocketAddr,
     /// Where clients are accepted.
-    listener: TcpListener,
+    listeners: Vec<TcpListener>,
+    security: Arc<Security>,
+    _reloader: Reloader,
     http: Option<HttpServer>,
     shards: Vec<ExecutorJoinHandle<bool>>,
     control: ExecutorJoinHandle<()>,
@@ -116,68 +123,63 @@ impl Broker {
         let began = monotonic_ms();
         let sizing = options.fit_to_host()?;
         let placements = Placements::of(&options)?;
-        let shards = sizing.shards;
+        let mut security = security::load(&options)?;
+        let bootstrap = Bootstrap::load(&security.config)?;
+        security::publish(&mut options.settings, &security.config);
         let config = resolve(&options);
         let metadata_log_dir = config.metadata_log_dir.as_deref();
         data_dir::prepare(&options.data_dir, metadata_log_dir, medium)?;
         let lock = host::lock(&options.data_dir, host::explained_to_broker)?;
-        let clients = Taken::new(&options.listen, "--listen or listeners")?;
-        let address = clients.address().map_err(|e| e.to_string())?;
+        let clients = security::bind(&mut security)?;
+        let (address, advertised) = (clients[0].1, security.listeners[0].advertised.clone());
         let http_listener = options.http.as_deref().map(listen::http).transpose()?;
         let elsewhere = metadata_dir::find_on(&options.data_dir, options.node_id, metadata_log_dir, medium)?;
         let disk: Arc<dyn Disk> = Arc::new(match &elsewhere {
             Some(elsewhere) => elsewhere.disk(&options.data_dir)?,
             None => RealDisk::new(&options.data_dir),
         });
-        let advertised = advertised(&options, address)?;
         let space = Space::of(&options);
         space.give_up_reserve(&*disk);
         let (peering, peer_address) = peering::bind(&options)?.unzip();
         let folder = data::look(&*disk, &options, elsewhere.as_ref())?;
-        let node = Arc::new(make_node(&options, &disk, advertised, peer_address, config, shards)?);
+        let node = Arc::new(make_node(&options, &disk, advertised, peer_address, config, sizing.shards)?);
+        security.audit =
+            AuditLog::start(&security.config, &node.data_dir, node.node_id, Arc::clone(&security.metrics));
+        let security = Arc::new(security);
+        let reloader = security::start_reloader(&security)?;
         let watchdog =
             Watchdog::start(watched(&node)).map_err(|e| format!("cannot start the watchdog thread: {e}"))?;
         space.look(&node);
         let is_serving = Arc::<AtomicBool>::default();
-        let metrics = Metrics::new(node.counters.clone(), &node.cluster)
-            .with_peers(Arc::clone(&node.peer_metrics))
-            .with_disk(Arc::clone(&node.disk_room))
-            .with_collector(sampler::Sampler::new(&node, &is_serving))
-            .with_requests(node.counters.clone(), Arc::clone(&node.cluster), slot_name);
-        let source: Arc<dyn Source> = Arc::new(health::Health {
-            node: Arc::clone(&node),
-            is_serving: Arc::clone(&is_serving),
-            metrics,
-            catch_up: Mutex::default(),
-        });
-        let http = http_listener.map(|listener| http::serve(listener, source)).transpose();
-        let http = http.map_err(|e| format!("cannot start the HTTP server: {e}"))?;
+        let http =
+            http_listener.map(|listener| start_http(listener, &node, &security, &is_serving)).transpose()?;
         // As it was before `data::look` wrote it in this version's format.
         let found = VersionFile { format: folder.was_format, ..folder.version.clone() };
         let (milestones, reached) = milestones();
         let start = Start { node: Arc::clone(&node), folder, peering };
-        let control = start_control(start, milestones, &placements)?;
-        let shards = match serve(&node, &options, &found, &placements, reached) {
+        let control = start_control(start, milestones, Arc::clone(&security), &placements)?;
+        let shards = match serve(&node, &security, bootstrap, &options, &found, &placements, reached) {
             Ok(shards) => shards,
             Err(why) => {
                 node.control.send(ControlMessage::Stop);
                 let ended = control.join();
                 http.into_iter().for_each(HttpServer::stop);
+                security.audit.stop();
                 // One that could not begin is the reason for all else.
                 return Err(ended.map_or_else(|e| not_started("the control executor", &e), |()| why));
             }
         };
         let stopping = Arc::new(AtomicBool::new(false));
-        let listener = clients.listen()?;
-        let accepting = listener.try_clone().map_err(|e| e.to_string())?;
-        let threads =
-            vec![start_acceptor(&node, accepting, &stopping)?, start_space_watch(&node, space, &stopping)?];
+        let (listeners, mut threads) = accept_clients(clients, &node, &security, &stopping)?;
+        threads.push(start_space_watch(&node, space, &stopping)?);
         is_serving.store(true, Ordering::Release);
         sizing.log();
         Ok(Broker {
             node,
             address,
-            listener,
+            listeners,
+            security,
+            _reloader: reloader,
             http,
             shards,
             control,
@@ -216,8 +218,10 @@ impl Broker {
         tracing::info!("stopping");
         self.stopping.store(true, Ordering::Release);
         // Wakes the acceptor, which then sees that it is over. Not by a connection: the address may have left the host.
-        if let Err(error) = SockRef::from(&self.listener).shutdown(Shutdown::Both) {
-            tracing::warn!(%error, "cannot close the client listener");
+        for listener in &self.listeners {
+            if let Err(error) = SockRef::from(listener).shutdown(Shutdown::Both) {
+                tracing::warn!(%error, "cannot close the client listener");
+            }
         }
         // While it still serves, so that clients find who leads instead.
         let (tell, left) = oneshot::channel();
@@ -243,6 +247,7 @@ impl Broker {
         if let Some(http) = self.http {
             http.stop();
         }
+        self.security.audit.stop();
         // A full disk kept something from being written out.
         is_clean &= !self.node.is_disk_full();
         if is_clean && let Err(error) = version_file::mark_clean(&*self.node.disk) {
@@ -250,6 +255,28 @@ impl Broker {
         }
         tracing::info!("stopped");
     }
+}
+
+fn start_http(
+    listener: TcpListener,
+    node: &Arc<Node>,
+    security: &Security,
+    is_serving: &Arc<AtomicBool>,
+) -> Result<HttpServer, String> {
+    let metrics = Metrics::new(node.counters.clone(), &node.cluster)
+        .with_peers(Arc::clone(&node.peer_metrics))
+        .with_disk(Arc::clone(&node.disk_room))
+        .with_collector(sampler::Sampler::new(node, is_serving, &security.config))
+        .with_collector(Arc::clone(&security.metrics))
+        .with_requests(node.counters.clone(), Arc::clone(&node.cluster), slot_name);
+    let source: Arc<dyn Source> = Arc::new(health::Health {
+        node: Arc::clone(node),
+        is_serving: Arc::clone(is_serving),
+        metrics,
+        catch_up: Mutex::default(),
+    });
+    http::serve_with(listener, source, security.http_tls.clone())
+        .map_err(|e| format!("cannot start the HTTP server: {e}"))
 }
 
 /// The other ends of [`Milestones`].
@@ -271,6 +298,8 @@ fn milestones() -> (Milestones, Reached) {
 /// registered, and waits until it is in service.
 fn serve(
     node: &Arc<Node>,
+    security: &Arc<Security>,
+    bootstrap: Option<Bootstrap>,
     options: &Options,
     found: &VersionFile,
     placements: &Placements,
@@ -278,28 +307,24 @@ fn serve(
 ) -> Result<Vec<ExecutorJoinHandle<bool>>, String> {
     let ended = |_| "the control executor stopped during startup".to_owned();
     let image = block_on(reached.current).map_err(ended)??;
+    security::check_cluster(security, options, &image)?;
     make_room_for_recovery(&*node.disk, options)?;
     let recovered = data::recover(&*node.disk, options, found, (&node.config, node.shards), &image)?;
-    let registration = data::registration(found, &recovered, node, &image);
+    let registration = data::registration(found, &recovered, node, &image, security, options);
     node.control.send(ControlMessage::Recovered(Box::new(registration)));
     let image = block_on(reached.registered).map_err(ended)??;
     // Before the shards append anything: a crash from now on may take records that were in memory alone.
     version_file::note_registered(&*node.disk).map_err(|e| format!("VERSION cannot be written: {e}"))?;
     let (ready, is_ready) = mpsc::channel();
-    let mut shards = start_shards(node, &image, recovered, placements, &ready)?;
+    let mut shards = start_shards(node, security, &image, recovered, placements, &ready)?;
     drop(ready);
     wait_for_shards(&mut shards, &is_ready)?;
     block_on(reached.serving).map_err(ended)?;
+    if let Some(bootstrap) = bootstrap {
+        let done = bootstrap::run(node, bootstrap);
+        block_on(done).map_err(|_| "the shards stopped before the first users were created".to_owned())?;
+    }
     Ok(shards)
-}
-
-fn advertised(options: &Options, address: SocketAddr) -> Result<(String, u16), String> {
-    let Some(text) = &options.advertise else {
-        peering::check_reachable(address.ip(), peering::CLIENTS)?;
-        return Ok((address.ip().to_string(), address.port()));
-    };
-    let (host, port) = peering::split(text).map_err(|why| format!("--advertise {why}"))?;
-    Ok((host, if port == 0 { address.port() } else { port }))
 }
 
 fn resolve(options: &Options) -> BrokerConfig {
@@ -309,17 +334,14 @@ fn resolve(options: &Options) -> BrokerConfig {
 
 /// File and command line, with what options of their own say: admin clients ask for that under Kafka's names.
 fn settings(options: &Options) -> Settings {
-    let address = |address: &String| format!("PLAINTEXT://{address}");
     let told = [
         ("node.id", Some(options.node_id.to_string())),
         ("broker.id", Some(options.node_id.to_string())),
         ("broker.rack", options.rack.clone()),
-        ("listeners", Some(address(&options.listen))),
-        ("advertised.listeners", options.advertise.as_ref().map(address)),
         ("log.dirs", Some(options.data_dir.display().to_string())),
     ];
     let told = told.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
-    options.settings.clone().into_iter().chain(told).collect()
+    options.settings_with_listeners().into_iter().chain(told).collect()
 }
 
 /// Segments that may be open for writing where clients may have so many connections. The broker keeps a third as many

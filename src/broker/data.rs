@@ -9,11 +9,12 @@ use crate::control::raft_log;
 use crate::control::start::DataFolder;
 use crate::host::memory::backlog_cache_bytes;
 use crate::machine::config::BrokerConfig;
-use crate::machine::metadata::features::{FOUNDER_LEVEL, LEVEL_MAX, METADATA_LEVEL};
+use crate::machine::metadata::features::{FOUNDER_LEVEL, LEVEL_MAX, METADATA_LEVEL, PEERS_SECURED};
 use crate::machine::metadata::sharding::{SHARDS_MAX, Sharding};
 use crate::machine::metadata::{Endpoint, Image, Registration, supported_features};
 use crate::machine::peer;
 use crate::node::Node;
+use crate::security::Security;
 use crate::version_file::{self, BASE_FORMAT, IN_MEMORY_FORMAT, RAFT_FORMAT, UNFINISHED_REPAIR, VersionFile};
 use ringlog_storage::disk::{Disk, Open};
 use ringlog_storage::layout;
@@ -202,14 +203,20 @@ pub(super) fn registration(
     recovered: &Recovered,
     node: &Node,
     image: &Image,
+    security: &Security,
+    options: &Options,
 ) -> Registration {
     let endpoint = |listener: &str, (host, port): &(String, u16)| Endpoint {
         listener: listener.to_owned(),
         host: host.clone(),
         port: *port,
     };
-    let mut endpoints = vec![endpoint("PLAINTEXT", &node.advertised)];
+    let mut endpoints: Vec<_> = security.listeners.iter().map(|l| endpoint(&l.name, &l.advertised)).collect();
     endpoints.extend(node.peer_address.iter().map(|address| endpoint(peer::plan::LISTENER, address)));
+    let mut features = features(node, image);
+    if security.config.secures_peers(options.has_open_peer_port()) {
+        features.insert(PEERS_SECURED.to_owned(), (1, 1));
+    }
     warn_if_replacing(found, node, image);
     let unsynced = if found.clean { Vec::new() } else { unsynced(recovered, node.node_id, image) };
     let lost = shared(&found.lost, node.node_id, image);
@@ -228,7 +235,7 @@ pub(super) fn registration(
         start: 0,
         endpoints,
         rack: node.rack.clone(),
-        features: features(node, image),
+        features,
         capacity: node.capacity,
         lost,
         // A folder of an older format does not say where.

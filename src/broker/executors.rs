@@ -11,6 +11,7 @@ use crate::machine::metadata::sharding::ShardMap;
 use crate::node::Node;
 use crate::runtime::reactor;
 use crate::runtime::watchdog::{Pulse, Watched};
+use crate::security::Security;
 use crate::shard::{self, Commit, ShardStart};
 use glommio::timer::Timer;
 use glommio::{ExecutorJoinHandle, GlommioError, LocalExecutorBuilder, Placement};
@@ -169,6 +170,7 @@ pub(super) fn not_started(who: &str, error: &GlommioError<()>) -> String {
 pub(super) fn start_control(
     start: Start,
     milestones: Milestones,
+    security: Arc<Security>,
     placements: &Placements,
 ) -> Result<ExecutorJoinHandle<()>, String> {
     let pulse = Arc::clone(&start.node.pulses[start.node.shards]);
@@ -179,7 +181,7 @@ pub(super) fn start_control(
     let control = executor("control", placements.control.clone(), registered);
     let run = move || {
         settle_timers();
-        control::run(start, milestones, pulse)
+        control::run_with(start, milestones, pulse, security)
     };
     spawn(control, Reserved::for_rings(shards, shards + 1), run)
         .map_err(|e| not_started("the control executor", &e))
@@ -193,6 +195,7 @@ fn wal_file_bytes(wal_max: u64) -> u64 {
 /// Starts the shards; [`wait_for_shards`] finds out whether they run. Each says in the end whether it left nothing unwritten.
 pub(super) fn start_shards(
     node: &Arc<Node>,
+    security: &Arc<Security>,
     image: &Arc<Image>,
     recovered: Recovered,
     placements: &Placements,
@@ -219,6 +222,7 @@ pub(super) fn start_shards(
     for (id, state) in recovered.shards.into_iter().enumerate() {
         let (node, image, map, ready) =
             (Arc::clone(node), Arc::clone(image), Arc::clone(&map), ready.clone());
+        let security = Arc::clone(security);
         let store_seed = Uuid::new_v4().as_u64_pair().0;
         let reserved = Reserved::for_rings(node.shards - 1 - id, node.shards + 1);
         let shard = executor(&format!("shard-{id}"), placements.shards[id].clone(), REGISTERED_BYTES);
@@ -230,7 +234,7 @@ pub(super) fn start_shards(
             });
             async move {
                 let _reactor = reactor;
-                shard::run_with(ShardStart { id, node, store, image, ready }, map).await
+                shard::run_with(ShardStart { id, node, store, image, ready }, map, security).await
             }
         };
         let handle = spawn(shard, reserved, run).map_err(|e| not_started(&format!("shard {id}"), &e))?;
@@ -279,7 +283,8 @@ mod tests {
         let watched = Watched::new(Arc::clone(&node.pulses[0]), || true);
         let watchdog = Watchdog::start(vec![watched]).unwrap();
         let (ready, is_ready) = mpsc::channel();
-        let mut shards = start_shards(&node, &image, recovered, &placements, &ready).unwrap();
+        let mut shards =
+            start_shards(&node, &Security::plaintext(&node), &image, recovered, &placements, &ready).unwrap();
         drop(ready);
         let (tell, told) = mpsc::channel();
         std::thread::spawn(move || tell.send((wait_for_shards(&mut shards, &is_ready), shards)));

@@ -5,6 +5,7 @@ mod advertised;
 use super::Options;
 use super::listen::listen;
 use crate::control::start::Peering;
+use crate::machine::config::security::listener_addresses;
 use crate::machine::peer::discovery::{Host, Place, Source};
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};
@@ -40,18 +41,17 @@ impl Options {
                 self.node_id
             ));
         }
-        for (address, callers) in [(&self.advertise, CLIENTS), (&self.peer_advertise, BROKERS)] {
-            address.iter().try_for_each(|address| check_advertised(address, callers))?;
-        }
         // What a name stands for is known once it is listened at.
-        let written = |address: &String| Some(address.parse::<SocketAddr>().ok()?.ip());
-        if self.advertise.is_none()
-            && let Some(ip) = written(&self.listen)
-        {
-            check_reachable(ip, CLIENTS)?;
+        let written = |address: &str| Some(address.parse::<SocketAddr>().ok()?.ip());
+        for (_, bind, advertised) in listener_addresses(&self.settings_with_listeners()) {
+            match advertised {
+                Some(address) => check_advertised(address, CLIENTS)?,
+                None => written(bind).into_iter().try_for_each(|ip| check_reachable(ip, CLIENTS))?,
+            }
         }
+        self.peer_advertise.iter().try_for_each(|address| check_advertised(address, BROKERS))?;
         if self.peer_told().is_none()
-            && let Some(ip) = self.peer_listen.as_ref().and_then(written)
+            && let Some(ip) = self.peer_listen.as_deref().and_then(written)
         {
             check_reachable(ip, BROKERS)?;
         }

@@ -8,6 +8,7 @@ use crate::api::table;
 use crate::api::{bare_host, endpoint};
 use crate::clock::monotonic_ms;
 use crate::machine::config::broker_option;
+use crate::machine::config::security::{Protocol, SecurityConfig};
 use crate::machine::metadata::{Image, Topic};
 use crate::node::Node;
 use crate::shard::sample::ShardSample;
@@ -51,15 +52,18 @@ struct State {
 }
 
 impl Sampler {
-    pub(super) fn new(node: &Arc<Node>, is_serving: &Arc<AtomicBool>) -> Sampler {
+    pub(super) fn new(node: &Arc<Node>, is_serving: &Arc<AtomicBool>, security: &SecurityConfig) -> Sampler {
         let set = node.file.get(CARDINALITY_MAX).and_then(|value| value.trim().parse().ok());
         let default = || broker_option(CARDINALITY_MAX)?.default?.parse().ok();
         let shards = (0..node.shards).map(|_| Probe::default()).collect();
+        let plaintext = security.listeners.iter().find(|listener| listener.protocol == Protocol::Plaintext);
+        let leaders =
+            Leaders { listener: plaintext.map(|listener| listener.name.clone()), ranges: HashMap::new() };
         Sampler {
             node: Arc::clone(node),
             is_serving: Arc::clone(is_serving),
             cardinality_max: set.or_else(default).expect("the setting has a numeric default"),
-            state: Mutex::new(State { shards, leaders: Leaders::default(), topics: TopicSeries::default() }),
+            state: Mutex::new(State { shards, leaders, topics: TopicSeries::default() }),
         }
     }
 
@@ -171,28 +175,36 @@ fn consumed_topics(
     consumed.collect()
 }
 
-/// The offset ranges that other brokers returned, by broker id.
-#[derive(Default)]
-struct Leaders(HashMap<i32, Probe<Ranges>>);
+/// Queries other brokers for offset ranges.
+struct Leaders {
+    /// A plaintext listener. The queries have no TLS and no login, so without one they are skipped.
+    listener: Option<String>,
+    /// By broker id.
+    ranges: HashMap<i32, Probe<Ranges>>,
+}
 
 impl Leaders {
     /// Queries all leaders at once, and waits for them until the deadline.
     fn refresh(&mut self, image: &Image, wanted: HashMap<i32, Vec<PartitionName>>, deadline_ms: u64) {
-        self.0.retain(|leader, _| wanted.contains_key(leader));
+        let Some(listener) = &self.listener else { return };
+        self.ranges.retain(|leader, _| wanted.contains_key(leader));
         for (leader, partitions) in wanted {
-            self.0.entry(leader).or_default().start(|reply| query(image, leader, partitions, reply));
+            self.ranges
+                .entry(leader)
+                .or_default()
+                .start(|reply| query(image, leader, listener, partitions, reply));
         }
-        self.0.values_mut().for_each(|probe| probe.wait(deadline_ms));
+        self.ranges.values_mut().for_each(|probe| probe.wait(deadline_ms));
     }
 
     fn range(&self, leader: i32, partition: &PartitionName) -> Option<OffsetRange> {
-        self.0.get(&leader)?.latest()?.get(partition).copied()
+        self.ranges.get(&leader)?.latest()?.get(partition).copied()
     }
 }
 
 /// Queries one leader on a thread of its own, because name resolution has no timeout. A failure drops `reply`.
-fn query(image: &Image, leader: i32, partitions: Vec<PartitionName>, reply: Sender<Ranges>) {
-    let Some(endpoint) = image.broker(leader).and_then(|broker| endpoint(broker)) else { return };
+fn query(image: &Image, leader: i32, listener: &str, partitions: Vec<PartitionName>, reply: Sender<Ranges>) {
+    let Some(endpoint) = image.broker(leader).and_then(|broker| endpoint(broker, listener)) else { return };
     let (host, port) = (bare_host(&endpoint.host).to_owned(), endpoint.port);
     let work = move || match fetch_ranges(&host, port, &partitions) {
         Ok(ranges) => drop(reply.send(ranges)),

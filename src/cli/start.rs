@@ -3,6 +3,7 @@
 mod addresses;
 mod command;
 mod flags;
+mod listeners;
 mod notice;
 mod quorum;
 mod resolve;

@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, ValueEnum};
+use clap::{ArgAction, Args, ValueEnum};
 
 use super::units;
 
@@ -12,11 +12,12 @@ pub struct StartArgs {
     /// Data directory; created if absent
     #[arg(long, value_name = "DIR", default_value = "./ringlog-data")]
     pub data_dir: PathBuf,
-    /// Listener for clients; :PORT means all interfaces, port 0 a free port
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9092", value_parser = listen_address)]
+    /// Listener for clients, such as SASL_SSL://:9093; repeatable. No name means PLAINTEXT, :PORT all interfaces, port 0 a free port
+    #[arg(long, value_name = "[NAME://]HOST:PORT", default_value = "127.0.0.1:9092")]
+    #[arg(action = ArgAction::Append, value_parser = listeners)]
     pub listen: String,
-    /// Address advertised to clients [default: the listen address, or the host name with --listen :PORT]
-    #[arg(long, value_name = "HOST:PORT", value_parser = listen_address)]
+    /// Address advertised to a listener's clients; repeatable [default: the listen address, or the host name with --listen :PORT]
+    #[arg(long, value_name = "[NAME://]HOST:PORT", action = ArgAction::Append, value_parser = listeners)]
     pub advertise: Option<String>,
     /// Listener for metrics and health checks, or `off`
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9640", value_parser = http_address)]
@@ -66,6 +67,14 @@ pub struct StartArgs {
 pub(super) fn listen_address(text: &str) -> Result<String, String> {
     let is_port_only = text.strip_prefix(':').is_some_and(|port| port.parse::<u16>().is_ok());
     if is_port_only { Ok(text.to_owned()) } else { units::address(text) }
+}
+
+/// A list of listen addresses, each with an optional `NAME://`.
+pub(super) fn listeners(text: &str) -> Result<String, String> {
+    for item in text.split(',').map(str::trim) {
+        listen_address(item.split_once("://").map_or(item, |(_, address)| address))?;
+    }
+    Ok(text.to_owned())
 }
 
 /// A listen address, or `off`.

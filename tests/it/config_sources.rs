@@ -228,20 +228,29 @@ fn all_mistakes_are_reported_at_once() {
 #[test]
 fn security_settings_are_refused_without_showing_secrets() {
     let properties = "listeners=SASL_SSL://127.0.0.1:0\nssl.keystore.password=hunter2\n\
-                      authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n";
+                      authorizer.class.name=com.example.Authorizer\nsasl.enabled.mechanisms=PLAIN\n\
+                      listener.name.sasl_ssl.plain.sasl.jaas.config=M required user_a=hunter2\n\
+                      principal.builder.class=com.example.Builder\n";
     let found = errors("server.properties", properties);
-    let expected = [
-        ("server.properties:1: ", "uses SASL_SSL"),
-        ("server.properties:2: ", "no TLS or SASL"),
-        ("server.properties:3: ", "no ACLs"),
-    ];
-    assert_lines(&found, &expected);
-    assert!(!found.concat().contains("hunter2"));
+    assert!(found[0].contains("would replace the secured listener SASL_SSL"), "{found:?}");
 
-    let data = folder();
-    let mut start = Start::new(data.path());
-    start.command().env("RINGLOG_SSL_KEYSTORE_LOCATION", "broker.jks");
-    crate::startup::refused(start, "RINGLOG_SSL_KEYSTORE_LOCATION: ssl.keystore.location is not supported");
+    let directory = folder();
+    let (file, data) = (directory.path().join("server.properties"), directory.path().join("data"));
+    std::fs::write(&file, properties).unwrap();
+    let start =
+        Start::new(&data).args(&["--config", file.to_str().unwrap(), "--listen", "SASL_SSL://127.0.0.1:0"]);
+    let (_, errors) = start.refused();
+    for expected in
+        ["has no certificate", ":3: authorizer.class.name", ":5: listener.name", ":6: principal.builder"]
+    {
+        assert!(errors.contains(expected), "{expected}: {errors}");
+    }
+    assert!(!errors.contains("hunter2"), "{errors}");
+
+    let mut start = Start::new(&data).args(&["--listen", "SSL://127.0.0.1:0", "--log", "warn"]);
+    start.command().env("RINGLOG_LISTENER_NAME_SSL_SSL_KEYSTORE_LOCATION", "missing.pem");
+    crate::startup::refused(start, "missing.pem");
+    assert!(!data.exists(), "a refused start creates nothing");
 }
 
 #[test]

@@ -120,7 +120,9 @@ impl Start {
     }
 
     fn complete(mut self) -> Start {
-        if !self.is_given("--listen") {
+        let sets_listeners =
+            self.command.get_args().any(|arg| arg.as_encoded_bytes().starts_with(b"listeners="));
+        if !self.is_given("--listen") && !sets_listeners {
             self = self.args(&["--listen", "127.0.0.1:0"]);
         }
         if !self.is_given("--http") {
@@ -286,6 +288,18 @@ impl Broker {
     /// A client of it.
     pub fn client(&self) -> Client {
         Client::connect(&self.address)
+    }
+
+    /// The bound address of a listener. It needs the log level `info`.
+    ///
+    /// # Panics
+    /// When the broker has no such listener.
+    pub fn listener(&self, name: &str) -> String {
+        let marker = format!("listening listener={name} address=");
+        self.wait_stderr(&marker, 1);
+        let log = self.stderr();
+        let rest = log.split_once(&marker).expect("the line was logged").1;
+        rest.split_whitespace().next().expect("an address follows").to_owned()
     }
 
     /// Its process.

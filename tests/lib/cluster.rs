@@ -59,10 +59,17 @@ impl Node {
         }
     }
 
-    fn start(&self, id: i32) -> Start {
+    /// `{id}` in a setting stands for the node id, and `{listen}` for the client address.
+    fn start(&self, id: i32, settings: &[String]) -> Start {
         let (id, rack) = (id.to_string(), self.rack.clone().unwrap_or_else(|| rack(id)));
-        let args = ["--node-id", &id, "--listen", &self.listen, "--rack", &rack];
-        let start = Start::with_binary(&self.binary, self.folder.path()).shards(self.shards).args(&args);
+        let args = ["--node-id", &id, "--rack", &rack];
+        let mut start = Start::with_binary(&self.binary, self.folder.path()).shards(self.shards).args(&args);
+        for setting in settings {
+            start = start.args(&["--set", &setting.replace("{id}", &id).replace("{listen}", &self.listen)]);
+        }
+        if !settings.iter().any(|setting| setting.starts_with("listeners=")) {
+            start = start.args(&["--listen", &self.listen]);
+        }
         if self.peer.is_empty() {
             return start;
         }
@@ -286,7 +293,7 @@ impl Cluster {
     /// When it gets ready.
     #[must_use]
     pub fn refused(&self, id: i32) -> String {
-        let (code, errors) = self.nodes[&id].start(id).refused();
+        let (code, errors) = self.nodes[&id].start(id, &self.settings).refused();
         assert_eq!(code, Some(1), "{errors}");
         errors
     }
@@ -294,7 +301,7 @@ impl Cluster {
     /// Starts a broker that was ended, and does not wait for it.
     #[must_use]
     pub fn begun(&self, id: i32) -> Broker {
-        self.nodes[&id].start(id).begun()
+        self.nodes[&id].start(id, &self.settings).begun()
     }
 
     /// Starts brokers that were ended, at the same time, and waits until they are ready.
@@ -302,12 +309,11 @@ impl Cluster {
     /// # Panics
     /// When one does not get ready.
     pub fn start_again(&mut self, ids: &[i32]) {
-        let settings: Vec<&str> =
-            self.settings.iter().flat_map(|setting| ["--set", setting.as_str()]).collect();
+        let settings = &self.settings;
         std::thread::scope(|scope| {
             for (id, node) in self.nodes.iter_mut().filter(|(id, _)| ids.contains(id)) {
                 assert!(node.broker.is_none(), "broker {id} runs");
-                let start = node.start(*id).args(&settings);
+                let start = node.start(*id, settings);
                 scope.spawn(move || node.broker = Some(start.ready()));
             }
         });

@@ -1,5 +1,6 @@
 //! Addresses without a host, such as `:9092`. As in Kafka, the broker listens on all interfaces and advertises its host name.
 
+use super::listeners::{self, Listener};
 use super::notice::Notice;
 use crate::cli::start_args::StartArgs;
 use std::net::ToSocketAddrs;
@@ -24,28 +25,33 @@ pub(super) fn is_localhost(host: &str) -> bool {
 }
 
 /// Gives every address a host.
-pub(super) fn complete(args: &mut StartArgs, host_name: HostName, notices: &mut Vec<Notice>) {
+pub(super) fn complete(
+    args: &mut StartArgs,
+    clients: &mut [Listener],
+    host_name: HostName,
+    notices: &mut Vec<Notice>,
+) {
     let lacks_host = |address: &String| address.starts_with(':');
-    if args.advertise.is_none() {
-        args.advertise = Some(args.listen.clone()).filter(lacks_host);
+    for listener in clients.iter_mut().filter(|listener| listener.advertised.is_none()) {
+        listener.advertised = Some(listener.bind.clone()).filter(lacks_host);
     }
     // A voter advertises its address in the list of voters.
     if args.peer_advertise.is_none() && args.voters.iter().all(|voter| voter.id != args.node_id) {
         args.peer_advertise = args.peer_listen.clone().filter(lacks_host);
     }
-    for (flag, address) in
-        [("--advertise", &mut args.advertise), ("--peer-advertise", &mut args.peer_advertise)]
-    {
+    let advertised = clients.iter_mut().map(|listener| ("--advertise", &mut listener.advertised));
+    for (flag, address) in advertised.chain([("--peer-advertise", &mut args.peer_advertise)]) {
         let Some(address) = address.as_mut().filter(|address| lacks_host(address)) else { continue };
         let name = host_name();
         address.insert_str(0, name.as_deref().unwrap_or("localhost"));
         notices.push(name.map_or(Notice::NoHostName { flag }, |host| Notice::HostName { flag, host }));
     }
-    for address in
-        [Some(&mut args.listen), Some(&mut args.http), args.peer_listen.as_mut()].into_iter().flatten()
-    {
+    notices.dedup();
+    let bound = clients.iter_mut().map(|listener| &mut listener.bind);
+    for address in bound.chain([&mut args.http]).chain(&mut args.peer_listen) {
         if lacks_host(address) {
             address.insert_str(0, "0.0.0.0");
         }
     }
+    listeners::show_first(clients, args);
 }

@@ -6,6 +6,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 
 const EPHEMERAL: &str = "ephemeral";
+const USER_FILE: &str = "bootstrap-user-file";
 
 const AFTER_HELP: &str = "\
 Flags override environment variables, which override the --config file.
@@ -14,13 +15,15 @@ Sizes and durations take units, such as 512MiB and 7d.
 
 Examples:
   ringlog start --config server.properties
-  ringlog start --listen :9092 --data-dir /var/lib/ringlog --set log.retention.ms=3d";
+  ringlog start --listen :9092 --data-dir /var/lib/ringlog --set log.retention.ms=3d
+  ringlog start --listen PLAINTEXT://127.0.0.1:9092 --listen SASL_SSL://:9093 --set ssl.keystore.location=broker.pem";
 
-/// The flags of `ringlog start`.
+/// The flags of `ringlog start`. Until they are resolved, `args.listen` and `args.advertise` are comma-separated lists.
 #[derive(Debug, Clone)]
 pub(crate) struct StartCommand {
     pub(crate) args: StartArgs,
     pub(super) ephemeral: bool,
+    pub(super) bootstrap_user_file: Option<String>,
     /// The flags that are on the command line. The others hold defaults, which a file or the environment overrides.
     pub(super) given: Vec<&'static str>,
 }
@@ -36,7 +39,10 @@ impl Args for StartCommand {
             .long(EPHEMERAL)
             .action(ArgAction::SetTrue)
             .help("Allow a data directory on tmpfs, for tests; nothing is durable there");
-        let command = StartArgs::augment_args(command).arg(ephemeral).after_help(AFTER_HELP);
+        let user_file = Arg::new("bootstrap_user_file").long(USER_FILE).value_name("FILE").help(
+            "File of NAME=PASSWORD lines: the users that a cluster creates once, such as the first admin",
+        );
+        let command = StartArgs::augment_args(command).arg(ephemeral).arg(user_file).after_help(AFTER_HELP);
         command.mut_args(|arg| {
             let Some((flag, kafka)) = FLAGS.iter().find(|(flag, _)| arg.get_long() == Some(*flag)) else {
                 return arg;
@@ -55,8 +61,13 @@ impl Args for StartCommand {
 impl FromArgMatches for StartCommand {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let is_given = |flag: &&str| matches.value_source(&id(flag)) == Some(ValueSource::CommandLine);
+        let all = |flag| Some(matches.get_many::<String>(flag)?.cloned().collect::<Vec<_>>().join(","));
+        let mut args = StartArgs::from_arg_matches(matches)?;
+        args.listen = all("listen").expect("it has a default");
+        args.advertise = all("advertise");
         Ok(StartCommand {
-            args: StartArgs::from_arg_matches(matches)?,
+            args,
+            bootstrap_user_file: matches.get_one::<String>(&id(USER_FILE)).cloned(),
             ephemeral: matches.get_flag(EPHEMERAL),
             given: FLAGS.iter().map(|(flag, _)| *flag).filter(is_given).collect(),
         })

@@ -2,11 +2,13 @@
 
 use super::command::StartCommand;
 use super::filter_of;
-use crate::cli::start_args::{LogFormat, listen_address};
+use super::listeners::has_unnamed;
+use crate::cli::start_args::{self, LogFormat, listen_address};
 use crate::cli::units;
 use crate::config::keys::{self, BOOTSTRAP_SERVERS, VOTERS};
 use crate::config::listeners;
 use crate::config::source::{Entries, Entry, Problem};
+use crate::machine::config::security::Protocol;
 use crate::machine::config::split_list;
 use clap::ValueEnum;
 use std::collections::BTreeMap;
@@ -25,7 +27,7 @@ struct Chooser<'a> {
 
 /// Removes the keys that stand for flags from `entries`, and applies them to `command`.
 pub(super) fn fill(command: &mut StartCommand, entries: &mut Entries, problems: &mut Vec<Problem>) -> Chosen {
-    let StartCommand { args, ephemeral, given } = command;
+    let StartCommand { args, ephemeral, bootstrap_user_file, given } = command;
     let listeners::Listeners { bound, advertised } = listeners::take(entries, problems);
     let node_id = node_id(entries, problems);
     let log_dirs = strongest([entries.take("log.dir"), entries.take("log.dirs")]);
@@ -38,14 +40,16 @@ pub(super) fn fill(command: &mut StartCommand, entries: &mut Entries, problems: 
         _ => at_least(0, text),
     });
     chooser.set("data-dir", log_dirs, &mut args.data_dir, |text| Ok(PathBuf::from(text)));
-    chooser.set("listen", bound.client, &mut args.listen, listen_address);
-    chooser.set("advertise", advertised.client, &mut args.advertise, address);
+    chooser.set("listen", bound.clients.clone(), &mut args.listen, start_args::listeners);
+    chooser.set("advertise", advertised.clients, &mut args.advertise, |text| {
+        start_args::listeners(text).map(Some)
+    });
     chooser.set("peer-listen", bound.peer, &mut args.peer_listen, address);
     chooser.set("peer-advertise", advertised.peer, &mut args.peer_advertise, address);
     chooser.set("voters", voters, &mut args.voters, |text| split_list(text).map(units::voter).collect());
     chooser.set("join", bootstrap, &mut args.join, |text| split_list(text).map(server).collect());
     chooser.set("rack", rack, &mut args.rack, |text| Ok(Some(text.to_owned())));
-    chooser.set("http", None, &mut args.http, crate::cli::start_args::http_address);
+    chooser.set("http", None, &mut args.http, start_args::http_address);
     chooser.set("shards", None, &mut args.shards, |text| at_least(1, text).map(Some));
     chooser.set("cores", None, &mut args.cores, |text| units::core_list(text).map(Some));
     chooser.set("control-core", None, &mut args.control_core, |text| at_least(0, text).map(Some));
@@ -55,6 +59,11 @@ pub(super) fn fill(command: &mut StartCommand, entries: &mut Entries, problems: 
             .map_err(|_| format!("`{text}` is not a log format; write text or json"))
     });
     chooser.set("ephemeral", None, ephemeral, boolean);
+    chooser.set("bootstrap-user-file", None, bootstrap_user_file, |text| Ok(Some(text.to_owned())));
+
+    if let Some(overridden) = bound.clients.filter(|_| has_unnamed(&args.listen)) {
+        chooser.problems.extend(check_not_downgraded(&overridden, chooser.entries));
+    }
 
     if let Some(entry) = chooser.chosen.get("data-dir").filter(|entry| entry.name.starts_with("log.dir")) {
         match split_list(&entry.value).collect::<Vec<_>>()[..] {
@@ -85,6 +94,25 @@ impl Chooser<'_> {
         }
         self.chosen.insert(flag, entry);
     }
+}
+
+/// An address without a name is a PLAINTEXT listener, which must not replace a secured one by accident.
+fn check_not_downgraded(overridden: &Entry, entries: &Entries) -> Option<Problem> {
+    let map = entries.get("listener.security.protocol.map").map_or("", |entry| &entry.value);
+    let is_secured = |name: &&str| {
+        let mapped = split_list(map)
+            .filter_map(|item| item.split_once(':'))
+            .find(|(listener, _)| listener.trim().eq_ignore_ascii_case(name));
+        let protocol = Protocol::from_name(mapped.map_or(*name, |(_, protocol)| protocol.trim()));
+        !name.eq_ignore_ascii_case("PLAINTEXT")
+            && protocol.is_some_and(|protocol| protocol != Protocol::Plaintext)
+    };
+    let name =
+        split_list(&overridden.value).filter_map(|item| Some(item.split_once("://")?.0)).find(is_secured)?;
+    Some(overridden.problem(format!(
+        "--listen or RINGLOG_LISTEN would replace the secured listener {name} with a plaintext one: write \
+         {name}://HOST:PORT there, or PLAINTEXT://HOST:PORT if that is intended"
+    )))
 }
 
 /// The entry from the source with the higher precedence; the second if both are from one source.

@@ -4,13 +4,14 @@ use super::addresses::{self, HostName, is_localhost, split};
 use super::command::StartCommand;
 use super::flags::{self, Chosen};
 use super::notice::Notice;
-use super::{filter_of, options, quorum};
+use super::{filter_of, listeners, options, quorum};
 use crate::config::keys::{self, FLAGS};
 use crate::config::listeners::ADVERTISED;
 use crate::config::source::{self, Entries, Entry, Origin, Problem};
 use crate::config::{environment, file, settings, templates};
 use crate::host;
 use crate::machine::config::Settings;
+use crate::machine::config::security::SecurityConfig;
 use std::ffi::OsString;
 
 /// A valid configuration.
@@ -47,13 +48,7 @@ pub(super) fn resolve(
             Err(problem) => flag_problems.push(problem),
         }
     }
-    if !environment.entries.is_empty() {
-        let variable = |entry: &Entry| match &entry.origin {
-            Origin::Environment(variable) => Some(variable.clone()),
-            _ => None,
-        };
-        notices.push(Notice::Environment(environment.entries.iter().filter_map(variable).collect()));
-    }
+    notices.extend(variables_read(&environment.entries));
     let misspelled = environment.misspelled.into_iter();
     notices.extend(misspelled.map(|(variable, nearest)| Notice::Misspelled { variable, nearest }));
     entries.extend(environment.entries);
@@ -64,25 +59,28 @@ pub(super) fn resolve(
     flag_problems.extend(templates::unfilled(&entries));
     let chosen = flags::fill(&mut command, &mut entries, &mut flag_problems);
     flag_problems.extend(quorum::check_roles(&entries));
+    let mut checked = settings::check(&entries, &mut problems);
+    let user_file = command.bootstrap_user_file.clone();
+    checked.settings.extend(user_file.map(|path| (keys::key("bootstrap-user-file"), path)));
     if flag_problems.is_empty() {
-        notices.extend(quorum::translate(
-            &mut command.args,
-            &chosen,
-            &entries,
-            host_name,
-            &mut flag_problems,
-        ));
-        addresses::complete(&mut command.args, host_name, &mut notices);
+        let args = &mut command.args;
+        let mut clients = listeners::pair(args, &chosen, &mut flag_problems);
+        notices.extend(quorum::translate(args, &chosen, &entries, host_name, &mut flag_problems));
+        addresses::complete(args, &mut clients, host_name, &mut notices);
         notices.extend(loopback_only(&command, &chosen));
+        checked.settings.extend(listeners::settings(&clients));
     }
     if flag_problems.is_empty() {
-        let result = options(command.args.clone(), Settings::new()).check();
-        flag_problems.extend(result.err().map(|message| locate(&chosen, message)));
+        let options = options(command.args.clone(), checked.settings.clone());
+        flag_problems.extend(options.check().err().map(|message| locate(&chosen, message)));
+        let invalid = SecurityConfig::resolve(&options.settings, options.has_open_peer_port()).err();
+        let listeners = chosen.get("listen").map_or(&Origin::CommandLine, |entry| &entry.origin);
+        problems
+            .extend(invalid.iter().flatten().map(|invalid| settings::locate(&entries, invalid, listeners)));
     }
     problems.append(&mut flag_problems);
     problems.extend(check_log_and_cores(&command, &chosen));
 
-    let checked = settings::check(&entries, &mut problems);
     let is_usage = problems.iter().any(|problem| problem.origin == Origin::CommandLine);
     problems.extend(settings::timing_conflicts(&entries, &checked.settings));
     if !problems.is_empty() {
@@ -92,6 +90,14 @@ pub(super) fn resolve(
         notices.push(Notice::Ignored(checked.ignored));
     }
     Ok(Resolved { command, settings: checked.settings, notices })
+}
+
+fn variables_read(entries: &[Entry]) -> Option<Notice> {
+    let variable = |entry: &Entry| match &entry.origin {
+        Origin::Environment(variable) => Some(variable.clone()),
+        _ => None,
+    };
+    (!entries.is_empty()).then(|| Notice::Environment(entries.iter().filter_map(variable).collect()))
 }
 
 fn check_log_and_cores(command: &StartCommand, chosen: &Chosen) -> Vec<Problem> {
@@ -114,8 +120,9 @@ fn check_log_and_cores(command: &StartCommand, chosen: &Chosen) -> Vec<Problem> 
 
 fn loopback_only(command: &StartCommand, chosen: &Chosen) -> Option<Notice> {
     let is_default = !chosen.contains_key("listen") && !command.given.contains(&"listen");
-    let entry = chosen.get("advertise").filter(|entry| is_default && entry.name == ADVERTISED)?;
-    (!is_localhost(split(&entry.value).0)).then(|| Notice::LoopbackOnly { advertised: entry.value.clone() })
+    chosen.get("advertise").filter(|entry| is_default && entry.name == ADVERTISED)?;
+    let advertised = command.args.advertise.clone()?;
+    (!is_localhost(split(&advertised).0)).then_some(Notice::LoopbackOnly { advertised })
 }
 
 /// Attributes a message about flags to the entry that set one of them, and adds the key of the flag that it names.

@@ -44,7 +44,8 @@ fn assert_refused(file: &str, line: usize, part: &str) {
 #[test]
 fn every_flag_has_a_key_and_a_variable() {
     let values = "data-dir=/a,b listen=h:1 advertise=h:2 http=off node-id=7 peer-listen=h:3 peer-advertise=h:4 \
-                  voters=7@h:4,8@g:4 join=g:5,g:6 rack=r shards=3 control-core=0 log=warn log-format=json";
+                  voters=7@h:4,8@g:4 join=g:5,g:6 rack=r shards=3 control-core=0 log=warn log-format=json \
+                  bootstrap-user-file=u";
     let values = format!("{values} cores={}", host::allowed_cores().unwrap()[0]);
     let spelled = |name: fn(&str) -> String, separator: &str| {
         let pairs = values.split_whitespace().filter_map(|pair| pair.split_once('='));
@@ -52,7 +53,7 @@ fn every_flag_has_a_key_and_a_variable() {
     };
     let shown = |resolved: Result<Resolved, Refused>| {
         let command = resolved.unwrap().command;
-        format!("{:?} {}", command.args, command.ephemeral)
+        format!("{:?} {} {:?}", command.args, command.ephemeral, command.bootstrap_user_file)
     };
     let by_flags = shown(run("", "", &(spelled(|flag| format!("--{flag}"), " ") + "--ephemeral")));
     assert_eq!(shown(run(&(spelled(keys::key, "\n") + "ringlog.ephemeral=true"), "", "")), by_flags);
@@ -163,14 +164,63 @@ fn a_kraft_file_without_a_quorum_starts_with_a_warning() {
 
 #[test]
 fn an_ignored_setting_is_also_ignored_for_one_listener() {
-    let name = "listener.name.plaintext.connections.max.reauth.ms";
+    let name = "listener.name.plaintext.ssl.protocol";
     assert_eq!(run(&format!("{name}=0"), "", "").unwrap().notices, [Notice::Ignored(vec![name.to_owned()])]);
 }
 
 #[test]
 fn a_flag_does_not_hide_a_listener_with_tls() {
     let refused = run("listeners=SSL://:9093", "", "--listen h:1").unwrap_err();
-    assert!(refused.errors[0].contains("no TLS or SASL"), "{refused:?}");
+    assert!(refused.errors[0].contains("write SSL://HOST:PORT there"), "{refused:?}");
+    assert_eq!(args("listeners=SSL://:9093", "", "--listen PLAINTEXT://h:1").listen, "h:1");
+}
+
+#[test]
+fn listeners_repeat_and_pair_by_name() {
+    let map = "listener.security.protocol.map=IN:PLAINTEXT,OUT:PLAINTEXT\n";
+    for (file, variables, flags) in [
+        ("", "", "--listen in://:1 --listen OUT://h:2 --listen h:3 --advertise out://x:4"),
+        ("", "LISTEN=IN://:1,OUT://h:2,h:3 ADVERTISE=OUT://x:4", ""),
+        ("listeners=IN://:1, OUT://h:2,PLAINTEXT://h:3,\nadvertised.listeners=OUT://x:4", "", ""),
+    ] {
+        let settings = run(&format!("{map}{file}"), variables, flags).unwrap().settings;
+        assert_eq!(settings["listeners"], "IN://0.0.0.0:1,OUT://h:2,PLAINTEXT://h:3");
+        assert_eq!(settings["advertised.listeners"], "IN://b:1,OUT://x:4");
+    }
+    let only = run(&format!("{map}listeners=IN://:1"), "ADVERTISE=x:4", "").unwrap();
+    assert_eq!(only.settings["advertised.listeners"], "IN://x:4");
+    assert_refused("advertised.listeners=SSL://x:4", 1, "there is no listener SSL");
+    assert_refused(&format!("{map}listeners=IN://h:1,OUT://0.0.0.0:2"), 2, "cannot connect to 0.0.0.0");
+    assert_refused("\nlisteners=SSL://h:1", 2, "has no certificate");
+}
+
+#[test]
+fn the_file_of_a_secured_kafka_is_accepted() {
+    let file = r#"
+listeners=BROKER://:9092,CONTROLLER://:9093
+listener.security.protocol.map=BROKER:SASL_SSL,CONTROLLER:SSL
+inter.broker.listener.name=BROKER
+sasl.mechanism.inter.broker.protocol=PLAIN
+sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512
+listener.name.BROKER.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
+    username="admin" password="a #b" \
+    user_admin="a #b";
+listener.name.broker.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;
+ssl.keystore.type=PEM
+ssl.keystore.location=broker.pem
+ssl.keystore.password=${file:/secrets:store}
+ssl.endpoint.identification.algorithm=
+listener.name.controller.ssl.keystore.location=node.pem
+listener.name.controller.ssl.truststore.location=nodes.pem
+listener.name.controller.ssl.client.auth=required
+authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer
+super.users=User:admin
+"#;
+    let settings = run(file, "", "--bootstrap-user-file users").unwrap().settings;
+    let config = SecurityConfig::resolve(&settings, true).unwrap();
+    assert_eq!(config.listeners[0].sasl.as_ref().unwrap().plain_users["admin"].expose(), "a #b");
+    assert!(config.secures_peers(true));
+    assert_eq!(config.bootstrap_user_file, Some("users".into()));
 }
 
 #[test]

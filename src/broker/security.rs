@@ -1,0 +1,128 @@
+//! Security at a broker's start: its settings, keys and listeners, and the checks against the cluster's metadata.
+
+use super::Options;
+use super::listen::Taken;
+use super::peering;
+use crate::machine::config::Settings;
+use crate::machine::config::security::{ACL_MODE, OPEN_PEER_PORT, SecurityConfig, is_sensitive};
+use crate::machine::metadata::{BrokerState, Image};
+use crate::machine::peer;
+use crate::machine::security::acl::AclMode;
+use crate::node::Node;
+use crate::security::Security;
+use crate::tls::Reloader;
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+impl Options {
+    /// Whether other hosts may reach the peer port. Of all host names, only `localhost` counts as loopback.
+    pub(crate) fn has_open_peer_port(&self) -> bool {
+        self.peer_listen.as_ref().is_some_and(|address| match address.parse::<SocketAddr>() {
+            Ok(address) => !address.ip().to_canonical().is_loopback(),
+            Err(_) => !address.starts_with("localhost:"),
+        })
+    }
+
+    /// The settings with the client listeners. Unless the settings name some, `listen` and `advertise` are the only one.
+    pub(super) fn settings_with_listeners(&self) -> Settings {
+        let mut settings = self.settings.clone();
+        if !settings.contains_key("listeners") {
+            let named = |address: &String| format!("PLAINTEXT://{address}");
+            settings.insert("listeners".to_owned(), named(&self.listen));
+            settings.extend(
+                self.advertise.iter().map(|address| ("advertised.listeners".to_owned(), named(address))),
+            );
+        }
+        settings
+    }
+}
+
+// Here, so that `security` does not import `node`, which would close an import cycle through `shard`.
+impl Security {
+    /// One `PLAINTEXT` listener that advertises the node's address, and nothing else.
+    pub(crate) fn plaintext(node: &Node) -> Arc<Security> {
+        let mut security = Security::load(SecurityConfig::default(), node.node_id).expect("it reads no file");
+        security.advertise([node.advertised.clone()]);
+        Arc::new(security)
+    }
+}
+
+/// Resolves the security settings and loads the files that they name.
+pub(super) fn load(options: &Options) -> Result<Security, String> {
+    let settings = options.settings_with_listeners();
+    let config = SecurityConfig::resolve(&settings, options.has_open_peer_port())
+        .map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))?;
+    for unused in config.unused(&settings) {
+        tracing::warn!(setting = unused.setting, reason = unused.reason, "a security setting has no effect");
+    }
+    Security::load(config, options.node_id)
+}
+
+/// Prepares the settings that the broker's threads share and describe: without secrets, and with the ACL mode that
+/// `authorizer.class.name` implies.
+pub(super) fn publish(settings: &mut Settings, config: &SecurityConfig) {
+    for (_, value) in settings.iter_mut().filter(|(name, _)| is_sensitive(name)) {
+        "[hidden]".clone_into(value);
+    }
+    if config.acl.mode == AclMode::Enforce {
+        settings.insert(ACL_MODE.to_owned(), "enforce".to_owned());
+    }
+}
+
+/// Binds every client listener, and sets the address that it advertises.
+pub(super) fn bind(security: &mut Security) -> Result<Vec<(Taken, SocketAddr)>, String> {
+    let (mut sockets, mut advertised) = (Vec::new(), Vec::new());
+    for listener in &security.config.listeners {
+        let socket = Taken::new(&listener.bind, "--listen or listeners")?;
+        let bound = socket.address().map_err(|e| e.to_string())?;
+        advertised.push(match &listener.advertised {
+            Some(text) => {
+                let (host, port) = peering::split(text).map_err(|why| format!("--advertise {why}"))?;
+                (host, if port == 0 { bound.port() } else { port })
+            }
+            None => {
+                peering::check_reachable(bound.ip(), peering::CLIENTS)?;
+                (bound.ip().to_string(), bound.port())
+            }
+        });
+        sockets.push((socket, bound));
+    }
+    security.advertise(advertised);
+    Ok(sockets)
+}
+
+/// Starts the thread that reloads changed certificates, if any port has one.
+pub(super) fn start_reloader(security: &Security) -> Result<Reloader, String> {
+    let clients =
+        security.listeners.iter().filter_map(|l| Some((l.name.to_string(), l.tls.as_ref()?.certificates())));
+    let peer = security.peer_tls.iter().map(|tls| ("peer".to_owned(), tls.certificates()));
+    let http = security.http_tls.iter().map(|tls| ("http".to_owned(), tls.certificates()));
+    let ports = clients.chain(peer).chain(http).collect();
+    Reloader::start(ports, security.config.tls_reload_interval_ms, Arc::clone(&security.metrics))
+        .map_err(|e| format!("cannot start the thread that reloads certificates: {e}"))
+}
+
+/// Checks this broker's settings against the current metadata.
+pub(super) fn check_cluster(security: &Security, options: &Options, image: &Image) -> Result<(), String> {
+    let config = &security.config;
+    if image.acl_mode(config.acl.mode) == AclMode::Enforce
+        && !config.secures_peers(options.has_open_peer_port())
+    {
+        return Err(OPEN_PEER_PORT.to_owned());
+    }
+    // A client learns only of the brokers that have a listener with the name of the one that it uses.
+    let others =
+        image.brokers().filter(|broker| broker.id != options.node_id && broker.state != BrokerState::Fenced);
+    let names = others.flat_map(|broker| &broker.endpoints).map(|endpoint| endpoint.listener.as_str());
+    let is_missing =
+        |name: &&str| *name != peer::plan::LISTENER && config.listeners.iter().all(|l| l.name != *name);
+    for listener in names.filter(is_missing).collect::<BTreeSet<_>>() {
+        tracing::warn!(
+            %listener,
+            fix = "give this broker a listener of that name, unless the listener is being removed",
+            "other brokers have a listener that this broker lacks; its clients cannot use partitions that this broker leads"
+        );
+    }
+    Ok(())
+}
