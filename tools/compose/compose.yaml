@@ -9,8 +9,11 @@
 #     docker compose -f tools/compose/compose.yaml up --build --force-recreate --wait ringlog-$n || break
 #   done
 #
-# Each broker has its own client port on localhost. The peer port 7000 is not published, because it is neither encrypted
-# nor authenticated. For three hosts, run one of these services on each and use the hosts' addresses.
+# Each broker has two client listeners. Clients on the host use the published port 1909N, whose listener is named
+# PLAINTEXT. Clients in other containers use ringlog-N:9092, the listener INSIDE.
+#
+# No port is encrypted or authenticated, so only localhost can reach them, and the peer port 7000 is not published.
+# docs/security.md shows how to secure them. For three hosts, run one of these services on each and use the hosts' addresses.
 name: ringlog
 
 x-broker: &broker
@@ -54,6 +57,9 @@ services:
       - --shards=1
       - --listen=0.0.0.0:19091
       - --advertise=localhost:19091
+      - --listen=INSIDE://0.0.0.0:9092
+      - --advertise=INSIDE://ringlog-1:9092
+      - --set=listener.security.protocol.map=INSIDE:PLAINTEXT
       - --http=0.0.0.0:9640
       - --peer-listen=0.0.0.0:7000
       - --voters=1@ringlog-1:7000,2@ringlog-2:7000,3@ringlog-3:7000
@@ -72,6 +78,9 @@ services:
       - --shards=1
       - --listen=0.0.0.0:19092
       - --advertise=localhost:19092
+      - --listen=INSIDE://0.0.0.0:9092
+      - --advertise=INSIDE://ringlog-2:9092
+      - --set=listener.security.protocol.map=INSIDE:PLAINTEXT
       - --http=0.0.0.0:9640
       - --peer-listen=0.0.0.0:7000
       - --voters=1@ringlog-1:7000,2@ringlog-2:7000,3@ringlog-3:7000
@@ -90,6 +99,9 @@ services:
       - --shards=1
       - --listen=0.0.0.0:19093
       - --advertise=localhost:19093
+      - --listen=INSIDE://0.0.0.0:9092
+      - --advertise=INSIDE://ringlog-3:9092
+      - --set=listener.security.protocol.map=INSIDE:PLAINTEXT
       - --http=0.0.0.0:9640
       - --peer-listen=0.0.0.0:7000
       - --voters=1@ringlog-1:7000,2@ringlog-2:7000,3@ringlog-3:7000

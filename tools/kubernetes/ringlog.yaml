@@ -1,7 +1,12 @@
 # Three brokers with one volume each: kubectl apply -f tools/kubernetes/ringlog.yaml
 #
-# Clients in the same Kubernetes cluster bootstrap from ringlog-peers:9092, then connect to the pods by name. Each node
-# must provide:
+# Clients in the same Kubernetes cluster bootstrap from ringlog-peers:9092, then connect to the pods by name. Clients
+# outside it use the listener OUTSIDE. No port is encrypted or authenticated, so that listener is on each pod's loopback:
+#
+#   for n in 0 1 2; do kubectl port-forward ringlog-$n 290$n:9094 & done
+#   ringlog cluster status --bootstrap localhost:2900
+#
+# docs/deploying.md shows how to secure and publish it. Each node must provide:
 # - tools/compose/seccomp.json, installed as /var/lib/kubelet/seccomp/ringlog.json. The runtime's default profile blocks
 #   io_uring, and this one adds only its three system calls. Without the file the container is not created.
 # - Volumes on ext4 or XFS (O_DIRECT). Network file systems are not supported.
@@ -101,6 +106,10 @@ spec:
             - --shards=2
             - --listen=0.0.0.0:9092
             - --advertise=$(POD_NAME).ringlog-peers.$(POD_NAMESPACE).svc:9092
+            - --listen=OUTSIDE://127.0.0.1:9094
+            # A valid port for up to 100 pods.
+            - --advertise=OUTSIDE://localhost:290$(NODE_ID)
+            - --set=listener.security.protocol.map=OUTSIDE:PLAINTEXT
             - --http=0.0.0.0:9640
             - --peer-listen=0.0.0.0:7000
             - --peer-advertise=$(POD_NAME).ringlog-peers:7000
