@@ -3,7 +3,7 @@
 use super::*;
 use crate::batch::BatchBuilder;
 use crate::compression::Codec;
-use crate::disk::faulty::FaultyDisk;
+use crate::disk::faulty::{Broken, FaultyDisk};
 use crate::disk::{BLOCK, Open};
 use crate::index::Place;
 
@@ -90,6 +90,28 @@ fn a_long_read_is_done_in_pieces_and_reads_nothing_twice() {
         assert_eq!((pieces, largest), (3, PIECE as u64));
         assert!(all <= (records.len() + 2 * BLOCK) as u64, "{all} bytes were read of {}", records.len());
     }
+}
+
+#[test]
+fn a_copied_read_is_not_mapped_and_ends_before_a_bad_sector() {
+    let folder = tempfile::tempdir().unwrap();
+    let disk = FaultyDisk::new(folder.path());
+    let batches: Vec<Vec<u8>> = (0..3).map(|n| batch(n, 1, &[7; 100_000])).collect();
+    let (read, segments) = (segment(&disk, 0..3, &batches.concat()), Segments::new(4));
+    let copy = |offset: i64| {
+        let mut reading = Reading::new(read.clone(), offset, 3, 1 << 20).copied(true);
+        loop {
+            if let Some(result) = segments.read_on(&disk, &mut reading, 64 << 10).transpose() {
+                return result.map(|(records, _)| records);
+            }
+        }
+    };
+    let records = copy(1).unwrap();
+    assert!(matches!(records, ColdRecords::Read(..)) && records.as_bytes() == batches[1..].concat());
+    assert_eq!(records.memory(), Reading::memory_for_copy(records.len()));
+    disk.broken(&[Broken::sector(&read.log, 250_000..250_512)]);
+    assert!(copy(1).unwrap().as_bytes() == batches[1]);
+    assert!(copy(2).is_err_and(|error| crate::disk::is_damage(&error)));
 }
 
 #[test]

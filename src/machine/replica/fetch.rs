@@ -7,7 +7,7 @@ use crate::machine::fetch_session::{FetchParams, PartitionResult};
 use crate::machine::metadata::BrokerState;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::chunk::ChunkSlice;
-use ringlog_storage::reader::ColdRecords;
+use ringlog_storage::reader::{ColdRecords, Reading};
 use ringlog_storage::store::{ColdRead, PartitionIx, ReadPlan};
 use std::sync::Arc;
 
@@ -24,6 +24,8 @@ pub struct Consumer {
     pub reads_followers: bool,
     /// Its rack, if this broker redirects consumers to nearer replicas (KIP-392).
     pub rack: Option<Arc<str>>,
+    /// Whether sealed segments are copied into memory instead of mapped, because the response is encrypted.
+    pub copies_records: bool,
 }
 
 /// One partition of a fetch request.
@@ -280,7 +282,9 @@ impl<H: Host> ReplicaManager<H> {
                 let bytes = max_bytes.max(1).min(usize::try_from(segment.bytes).unwrap_or(usize::MAX));
                 // A read ends with its segment.
                 let has_more = segment.end < limit || segment.bytes > bytes as u64;
-                let memory = segment.memory_for(max_bytes);
+                let is_copied = segment.sealed && consumer.copies_records;
+                let memory =
+                    if is_copied { Reading::memory_for_copy(bytes) } else { segment.memory_for(max_bytes) };
                 let file =
                     SegmentRead { key, segment, offset, limit, max_bytes, allows_oversized: budget.is_empty };
                 PartitionRead { bytes, memory, has_more, from_file: Some(file), ..empty }

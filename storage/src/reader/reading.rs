@@ -4,7 +4,7 @@ use super::ColdRecords;
 use super::ahead::Role;
 use super::segment::{Segment, in_place};
 use crate::batch::{BatchInfo, HEADER_BYTES, peek};
-use crate::buffers::{Buffer, Buffers};
+use crate::buffers::{Buffer, Buffers, size_for};
 use crate::disk::{Shared, block_ceil, block_floor};
 use crate::index::Place;
 use crate::store::{ColdRead, OPEN_READ_BYTES_MIN};
@@ -28,17 +28,20 @@ pub struct Reading {
     wanted: u64,
     /// Something could not be read: no more than the first batch is asked for.
     is_narrow: bool,
-    mapped: Option<Mapped>,
+    /// A sealed segment is copied into a buffer instead of mapped.
+    is_copied: bool,
+    sealed: Option<Sealed>,
     window: Option<Window>,
 }
 
 /// The batches that are read of a sealed segment.
-struct Mapped {
-    shared: Shared,
+struct Sealed {
+    /// Receives them, if they are copied.
+    copy: Option<Buffer>,
     start: u64,
     end: u64,
     end_offset: i64,
-    /// They are resident up to here.
+    /// They are resident or copied up to here.
     at: u64,
 }
 
@@ -58,9 +61,24 @@ impl Reading {
             end: None,
             wanted,
             is_narrow: false,
-            mapped: None,
+            is_copied: false,
+            sealed: None,
             window: None,
         }
+    }
+
+    /// If `is_copied`, the records never lie in a mapping, so the caller may read them: a bad sector under a mapping raises SIGBUS.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn copied(self, is_copied: bool) -> Reading {
+        Reading { is_copied, ..self }
+    }
+
+    /// The memory that a copy of `bytes` of a sealed segment uses.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn memory_for_copy(bytes: usize) -> usize {
+        size_for(bytes)
     }
 
     /// The segment that is read.
@@ -88,36 +106,45 @@ impl Reading {
         piece_bytes: usize,
     ) -> io::Result<Option<(ColdRecords, i64)>> {
         match &segment.shared {
-            Some(shared) => self.go_on_mapped(segment, shared, piece_bytes),
+            Some(shared) => self.go_on_sealed(segment, shared, piece_bytes),
             None => self.go_on_around(segment, piece_bytes),
         }
     }
 
-    /// Makes more of a sealed segment resident.
-    fn go_on_mapped(
+    /// Makes more of a sealed segment resident, or copies it.
+    fn go_on_sealed(
         &mut self,
         segment: &Segment,
         shared: &Shared,
         piece_bytes: usize,
     ) -> io::Result<Option<(ColdRecords, i64)>> {
-        let mapped = match self.mapped.take() {
-            Some(mapped) => mapped,
+        let mut sealed = match self.sealed.take() {
+            Some(sealed) => sealed,
             None => {
                 let most = if self.is_narrow { 1 } else { self.max_bytes };
                 let (start, end, end_offset) = segment.range(&self.read, self.offset, self.limit, most)?;
-                Mapped { shared: Arc::clone(shared), start, end, end_offset, at: start }
+                let copy = self.is_copied.then(|| segment.buffers.get((end - start) as usize));
+                Sealed { copy, start, end, end_offset, at: start }
             }
         };
-        let to = mapped.end.min(mapped.at.saturating_add(piece_bytes as u64));
-        match segment.file.make_resident(&mapped.shared, mapped.at, to) {
-            Ok(()) if to < mapped.end => self.mapped = Some(Mapped { at: to, ..mapped }),
+        let Sealed { start, end, end_offset, at, .. } = sealed;
+        let to = end.min(at.saturating_add(piece_bytes as u64));
+        let result = match &mut sealed.copy {
+            Some(copy) => read_exact(segment, at, &mut copy[(at - start) as usize..(to - start) as usize]),
+            None => segment.file.make_resident(shared, at, to),
+        };
+        match result {
+            Ok(()) if to < end => self.sealed = Some(Sealed { at: to, ..sealed }),
             Ok(()) => {
-                let range = mapped.start as usize..mapped.end as usize;
-                return Ok(Some((ColdRecords::Mapped(mapped.shared, range), mapped.end_offset)));
+                let records = match sealed.copy {
+                    Some(copy) => ColdRecords::Read(Arc::new(copy), 0..(end - start) as usize),
+                    None => ColdRecords::Mapped(Arc::clone(shared), start as usize..end as usize),
+                };
+                return Ok(Some((records, end_offset)));
             }
             // What cannot be read further on is an error for the read that begins there.
             Err(_) if !self.is_narrow => self.is_narrow = true,
-            Err(e) => return Err(segment.unreadable(mapped.start, &e)),
+            Err(e) => return Err(segment.unreadable(start, &e)),
         }
         Ok(None)
     }
@@ -176,6 +203,13 @@ impl Reading {
             }
         }
     }
+}
+
+fn read_exact(segment: &Segment, at: u64, buffer: &mut [u8]) -> io::Result<()> {
+    if segment.file.read_at(at, buffer)? < buffer.len() {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    Ok(())
 }
 
 /// The blocks that hold a part of a file, read around the page cache.
