@@ -218,6 +218,10 @@ impl Disk for RealDisk {
                 options.write(true).create(true).truncate(true);
             }
         }
+        // The metadata holds SCRAM credentials.
+        if Path::new(path).starts_with("metadata") {
+            options.mode(0o600);
+        }
         let file = options.open(self.at(path))?;
         Ok(Arc::new(RealFile { file, direct }))
     }
