@@ -7,6 +7,7 @@
 //! | `signal` | a wake-up for one task |
 //! | `task`, `join` | spawning tasks safely, and waiting for many futures |
 //! | `blocking` | runs blocking work on helper threads |
+//! | `pool` | threads for TLS handshakes and password hashing |
 //! | `reactor` | a shard's own io_uring, which makes its sleeps cheap |
 //! | `busy_timer` | a timer that is cheap while the executor is busy |
 //! | `watchdog` | bounds glommio's lost wake-up |
@@ -17,6 +18,7 @@ pub(crate) mod busy_timer;
 pub(crate) mod join;
 pub mod mailbox;
 pub mod perturb;
+pub(crate) mod pool;
 pub(crate) mod reactor;
 pub(crate) mod signal;
 pub(crate) mod task;

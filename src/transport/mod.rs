@@ -1,13 +1,15 @@
 //! Non-blocking socket I/O for client, replication and control connections.
 //!
-//! Every byte of those connections passes through [`Transport`], so it is the one place where a stream can be
+//! Every byte of those connections passes through [`Transport`], so it is the one place where a stream is
 //! encrypted. Framing and memory budgets differ between the protocols and stay with the callers.
 //!
 //! | file | what it does |
 //! |---|---|
+//! | `handshake` | the TLS handshake |
 //! | `queued` | a transport with a send queue and the loop that drains it |
 //! | `timestamp` | reads with the kernel's receive timestamp |
 
+mod handshake;
 mod queued;
 mod timestamp;
 
@@ -16,9 +18,11 @@ pub(crate) use queued::QueuedTransport;
 use crate::clock::wall_ns;
 use crate::runtime::reactor;
 use crate::runtime::watchdog::Pulse;
+use crate::tls::Stream;
 use glommio::io::PollableFd;
 use ringlog_net::outgoing::Outgoing;
 use rustix::buffer::spare_capacity;
+use std::cell::RefCell;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::{Shutdown, TcpStream};
 
@@ -39,17 +43,57 @@ pub(crate) enum IoError {
 /// can read into a shared buffer without borrowing it across an await.
 pub(crate) struct Transport {
     socket: PollableFd<TcpStream>,
+    /// Set once a TLS handshake is complete.
+    tls: RefCell<Option<Box<Stream>>>,
 }
 
 impl Transport {
     /// Wraps a connected socket, which must be non-blocking.
     pub(crate) fn new(socket: PollableFd<TcpStream>) -> Transport {
-        Transport { socket }
+        Transport::resume(socket, None)
+    }
+
+    /// Continues a connection that another executor has handed over.
+    pub(crate) fn resume(socket: PollableFd<TcpStream>, tls: Option<Box<Stream>>) -> Transport {
+        Transport { socket, tls: RefCell::new(tls) }
+    }
+
+    pub(crate) fn is_tls(&self) -> bool {
+        self.tls.borrow().is_some()
+    }
+
+    /// Calls `inspect` with the TLS state, if there is one.
+    pub(crate) fn with_tls<T>(&self, inspect: impl FnOnce(&Stream) -> T) -> Option<T> {
+        self.tls.borrow().as_deref().map(inspect)
+    }
+
+    /// Fills a prefix of `buffer` with plaintext. `read_socket` supplies the bytes of the socket.
+    fn read_with(
+        &self,
+        buffer: &mut [u8],
+        mut read_socket: impl FnMut(&mut [u8]) -> io::Result<usize>,
+    ) -> Result<usize, IoError> {
+        match self.tls.borrow_mut().as_mut() {
+            None => transfer(|| read_socket(buffer)),
+            Some(stream) => transfer(|| stream.read_into(buffer, &mut read_socket)),
+        }
+    }
+
+    /// Appends at most `limit` bytes of plaintext to `buffer`.
+    fn append_decrypted(
+        &self,
+        stream: &mut Stream,
+        buffer: &mut Vec<u8>,
+        limit: usize,
+    ) -> Result<usize, IoError> {
+        transfer(|| {
+            stream.read(limit, |bytes| buffer.extend_from_slice(bytes), |raw| self.socket().read(raw))
+        })
     }
 
     /// Reads into `buffer`, which must not be empty.
     pub(crate) fn read(&self, buffer: &mut [u8]) -> Result<usize, IoError> {
-        transfer(|| self.socket().read(buffer))
+        self.read_with(buffer, |raw| self.socket().read(raw))
     }
 
     /// Makes [`read_timed`](Self::read_timed) report waits. They stay zero if the kernel refuses.
@@ -60,8 +104,8 @@ impl Transport {
     /// As [`read`](Self::read). Also returns how long the last byte had waited in the socket, in ns.
     pub(crate) fn read_timed(&self, buffer: &mut [u8]) -> Result<(usize, u64), IoError> {
         let mut waited_ns = 0;
-        let count = transfer(|| {
-            let (count, received_ns) = timestamp::read(self.socket(), buffer)?;
+        let count = self.read_with(buffer, |raw| {
+            let (count, received_ns) = timestamp::read(self.socket(), raw)?;
             waited_ns = received_ns.map_or(0, |received_ns| wall_ns().saturating_sub(received_ns));
             Ok(count)
         })?;
@@ -70,13 +114,21 @@ impl Transport {
 
     /// Appends to `buffer` with one read into its spare capacity, which must not be zero and is not cleared first.
     pub(crate) fn read_spare(&self, buffer: &mut Vec<u8>) -> Result<usize, IoError> {
+        if let Some(stream) = self.tls.borrow_mut().as_mut() {
+            let room = buffer.capacity() - buffer.len();
+            return self.append_decrypted(stream, buffer, room);
+        }
         transfer(|| Ok(rustix::io::read(self.socket(), spare_capacity(buffer))?))
     }
 
-    /// Appends to `buffer` until it has grown by `limit` bytes, which must not be zero, or the socket has no more.
+    /// Appends to `buffer` until it has grown by `limit` bytes, which must not be zero, or the socket has no more. With
+    /// TLS it may stop earlier.
     pub(crate) fn read_up_to(&self, buffer: &mut Vec<u8>, limit: usize) -> Result<usize, IoError> {
         let before = buffer.len();
         buffer.reserve(limit);
+        if let Some(stream) = self.tls.borrow_mut().as_mut() {
+            return self.append_decrypted(stream, buffer, limit);
+        }
         transfer(|| {
             let result = self.socket().take(limit as u64).read_to_end(buffer);
             // Bytes that arrived before an error count. The next read meets the error or the end of the stream.
@@ -84,14 +136,16 @@ impl Transport {
         })
     }
 
-    /// Writes a prefix of `slices`, which must not all be empty, with one system call.
+    /// Writes a prefix of `slices`, which must not all be empty. The next write must continue after that prefix.
+    ///
+    /// Encryption reads the slices, so with TLS none of them may lie in a mapping.
     pub(crate) fn write_vectored(&self, slices: &[IoSlice<'_>]) -> Result<usize, IoError> {
-        transfer(|| self.socket().write_vectored(slices))
+        transfer(|| Writer(self).write_vectored(slices))
     }
 
-    /// Writes and removes a prefix of `queue`, which must not be empty, with one system call.
+    /// Writes and removes a prefix of `queue`, which must not be empty.
     fn write_queue(&self, queue: &mut Outgoing) -> Result<usize, IoError> {
-        transfer(|| queue.write_to(self.socket()))
+        transfer(|| queue.write_to(Writer(self)))
     }
 
     /// Waits until a read can make progress, and reports the wake-up to the watchdog as work.
@@ -102,6 +156,9 @@ impl Transport {
     /// Waits until a read can make progress. For connections whose keep-alive traffic must not make an idle executor
     /// look busy to the watchdog.
     pub(crate) async fn readable_quietly(&self) -> io::Result<()> {
+        if self.with_tls(Stream::has_input) == Some(true) {
+            return Ok(());
+        }
         reactor::readable(&self.socket).await
     }
 
@@ -114,6 +171,9 @@ impl Transport {
 
     /// Shuts down both directions, which wakes the tasks that wait for the socket.
     pub(crate) fn shutdown(&self) {
+        if let Some(stream) = self.tls.borrow_mut().as_mut() {
+            stream.close(self.socket());
+        }
         // This fails only if the connection has already ended.
         let _ = self.socket().shutdown(Shutdown::Both);
     }
@@ -121,6 +181,26 @@ impl Transport {
     /// The socket, for setting its options and handing it over. Callers must not read or write it.
     pub(crate) fn socket(&self) -> &TcpStream {
         self.socket.get_ref()
+    }
+}
+
+/// Writes to a transport's socket, through TLS if it has that.
+struct Writer<'a>(&'a Transport);
+
+impl Write for Writer<'_> {
+    fn write_vectored(&mut self, slices: &[IoSlice<'_>]) -> io::Result<usize> {
+        match self.0.tls.borrow_mut().as_mut() {
+            None => self.0.socket().write_vectored(slices),
+            Some(stream) => stream.write(slices, self.0.socket()),
+        }
+    }
+
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        self.write_vectored(&[IoSlice::new(bytes)])
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
     }
 }
 

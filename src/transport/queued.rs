@@ -3,6 +3,7 @@
 use super::{IoError, Transport};
 use crate::runtime::signal::Signal;
 use crate::runtime::watchdog::Pulse;
+use crate::tls::Stream;
 use bytes::Bytes;
 use ringlog_net::outgoing::Outgoing;
 use std::cell::{Cell, RefCell};
@@ -77,12 +78,13 @@ impl QueuedTransport {
         }
     }
 
-    /// Returns the socket for use on another executor. This side counts as closed, but does not shut it down.
-    pub(crate) fn hand_over(&self) -> io::Result<TcpStream> {
+    /// Returns the socket and its TLS state, with any unread bytes, for use on another executor. This side counts as closed,
+    /// but does not shut the socket down.
+    pub(crate) fn hand_over(&self) -> io::Result<(TcpStream, Option<Box<Stream>>)> {
         let socket = self.transport.socket().try_clone()?;
         self.state.set(State::Closed);
         self.changed.set();
-        Ok(socket)
+        Ok((socket, self.transport.tls.take()))
     }
 
     /// Writes the queue until the connection is finished, closed or broken, and calls `on_sent` with the size of each
@@ -143,7 +145,7 @@ mod tests {
         run(async {
             let (transport, mut peer) = pair();
             let queued = QueuedTransport::new(transport);
-            let mut socket = queued.hand_over().unwrap();
+            let (mut socket, _) = queued.hand_over().unwrap();
             queued.close();
             socket.write_all(b"x").unwrap();
             peer.read_exact(&mut [0]).unwrap();

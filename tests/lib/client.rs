@@ -4,13 +4,15 @@ use crate::broker::PATIENCE;
 use bytes::{Buf, Bytes, BytesMut};
 use kafka_protocol::messages::{RequestHeader, ResponseHeader};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
+use rustls::ClientConnection;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 
 /// One connection.
 pub struct Client {
-    /// The socket.
+    /// The socket. With TLS it carries ciphertext: read and write the client itself then.
     pub stream: TcpStream,
+    pub(crate) tls: Option<Box<ClientConnection>>,
     correlation_id: i32,
 }
 
@@ -36,7 +38,7 @@ pub fn frame<R: Request>(request: &R, version: i16, correlation_id: i32) -> Vec<
 ///
 /// # Errors
 /// `UnexpectedEof` when the connection was closed, and what the socket says.
-pub fn read_frame(stream: &mut TcpStream) -> io::Result<Bytes> {
+pub fn read_frame(stream: &mut impl Read) -> io::Result<Bytes> {
     let mut length = [0; 4];
     stream.read_exact(&mut length)?;
     let length = usize::try_from(i32::from_be_bytes(length)).map_err(io::Error::other)?;
@@ -57,6 +59,31 @@ pub fn decode<R: Request>(mut frame: Bytes, version: i16) -> (i32, R::Response) 
     (header.correlation_id, response)
 }
 
+impl Read for Client {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        match &mut self.tls {
+            Some(tls) => rustls::Stream::new(&mut **tls, &mut self.stream).read(buffer),
+            None => self.stream.read(buffer),
+        }
+    }
+}
+
+impl Write for Client {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        match &mut self.tls {
+            Some(tls) => rustls::Stream::new(&mut **tls, &mut self.stream).write(bytes),
+            None => self.stream.write(bytes),
+        }
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        match &mut self.tls {
+            Some(tls) => rustls::Stream::new(&mut **tls, &mut self.stream).flush(),
+            None => Ok(()),
+        }
+    }
+}
+
 impl Client {
     /// Connects.
     ///
@@ -74,7 +101,7 @@ impl Client {
     /// When the socket is gone.
     pub fn over(stream: TcpStream) -> Client {
         stream.set_read_timeout(Some(PATIENCE)).expect("a socket option");
-        Client { stream, correlation_id: 0 }
+        Client { stream, tls: None, correlation_id: 0 }
     }
 
     /// Sends bytes as they are.
@@ -82,7 +109,15 @@ impl Client {
     /// # Errors
     /// What the socket says.
     pub fn send_raw(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.stream.write_all(bytes)
+        self.write_all(bytes).and_then(|()| self.flush())
+    }
+
+    /// Reads a whole response frame, without its length.
+    ///
+    /// # Errors
+    /// As [`read_frame`].
+    pub fn read_frame(&mut self) -> io::Result<Bytes> {
+        read_frame(self)
     }
 
     /// Sends a request and does not wait. Gives its correlation id.
@@ -101,7 +136,7 @@ impl Client {
     /// # Panics
     /// When it is another one, or the connection is closed.
     pub fn receive<R: Request>(&mut self, version: i16, correlation_id: i32) -> R::Response {
-        let frame = read_frame(&mut self.stream).expect("the broker answers");
+        let frame = self.read_frame().expect("the broker answers");
         let (id, response) = decode::<R>(frame, version);
         assert_eq!(id, correlation_id, "responses come in the order of the requests");
         response
@@ -120,10 +155,14 @@ impl Client {
     pub fn is_closed(&mut self) -> bool {
         let mut byte = [0; 1];
         loop {
-            match self.stream.read(&mut byte) {
+            match self.read(&mut byte) {
                 Ok(0) => return true,
                 Ok(_) => return false,
                 Err(e) if matches!(e.kind(), ErrorKind::ConnectionReset | ErrorKind::BrokenPipe) => {
+                    return true;
+                }
+                // TLS reports an alert, or an end without one.
+                Err(e) if matches!(e.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof) => {
                     return true;
                 }
                 // In the process of a broker its watchdog's signals come to the tests' threads too.

@@ -10,6 +10,7 @@ use crate::shard::memory::Held;
 use crate::shard::timing::{self, Doing, Traced};
 use crate::transport::IoError;
 use ringlog_net::fetch::Part;
+use ringlog_storage::reader::ColdRecords;
 use std::collections::VecDeque;
 use std::io::IoSlice;
 use std::rc::Rc;
@@ -26,6 +27,17 @@ pub(super) fn part_bytes(part: &Part<RecordHandle>) -> &[u8] {
         Part::Bytes(bytes) => bytes,
         Part::Records(records) => records.as_bytes(),
     }
+}
+
+impl Conn {
+    /// Whether responses are encrypted. The cipher reads them, so their records must not lie in a mapping.
+    pub(in crate::shard) fn encrypts(&self) -> bool {
+        self.transport.is_tls()
+    }
+}
+
+fn is_mapped(part: &Part<RecordHandle>) -> bool {
+    matches!(part, Part::Records(RecordHandle::Cold(ColdRecords::Mapped(..))))
 }
 
 /// An unsent piece of a response. The last piece carries the response's memory and trace.
@@ -64,6 +76,10 @@ pub(super) async fn write_loop(shard: Rc<Shard>, conn: Rc<Conn>) {
                 sent_of_first = remove_sent(&shard, &conn, &mut pieces, sent_of_first + count);
                 conn.machine.borrow_mut().sent(shard.timing.now_ms(), count);
                 conn.wake_reader();
+                if conn.encrypts() && !pieces.is_empty() {
+                    // A client that reads as fast as the shard encrypts never blocks the socket.
+                    glommio::yield_if_needed().await;
+                }
             }
             Err(IoError::WouldBlock) => {
                 release_sent_memory(&conn, &mut pieces);
@@ -106,6 +122,7 @@ fn gather(shard: &Shard, conn: &Conn, pieces: &mut VecDeque<Piece>) {
                 None
             }
             Response::Parts(parts, held) => {
+                assert!(!conn.encrypts() || !parts.iter().any(is_mapped), "only the kernel reads a mapping");
                 pieces.extend(parts.into_iter().filter(|part| !part_bytes(part).is_empty()).map(Piece::new));
                 held
             }

@@ -1,0 +1,198 @@
+//! The principal of a client certificate: its subject as Java prints it, mapped by `ssl.principal.mapping.rules`.
+
+use regex_lite::{Captures, Regex};
+use x509_parser::asn1_rs::{Tag, ToDer};
+use x509_parser::parse_x509_certificate;
+use x509_parser::x509::{AttributeTypeAndValue, RelativeDistinguishedName};
+
+/// The attributes that RFC 2253 names. All others appear as an OID and hexadecimal DER.
+const KEYWORDS: [(&str, &str); 9] = [
+    ("2.5.4.3", "CN"),
+    ("2.5.4.6", "C"),
+    ("2.5.4.7", "L"),
+    ("2.5.4.8", "ST"),
+    ("2.5.4.9", "STREET"),
+    ("2.5.4.10", "O"),
+    ("2.5.4.11", "OU"),
+    ("0.9.2342.19200300.100.1.1", "UID"),
+    ("0.9.2342.19200300.100.1.25", "DC"),
+];
+
+/// The subject of a certificate in the form of RFC 2253, on which Kafka's ACLs and rules rely.
+pub(super) fn subject(certificate: &[u8]) -> Option<String> {
+    let (_, certificate) = parse_x509_certificate(certificate).ok()?;
+    let name = |rdn: &RelativeDistinguishedName<'_>| {
+        Some(rdn.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"))
+    };
+    let mut names = certificate.subject().iter().map(name).collect::<Option<Vec<_>>>()?;
+    names.reverse();
+    Some(names.join(","))
+}
+
+fn attribute(attribute: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let (oid, value) = (attribute.attr_type().to_id_string(), attribute.attr_value());
+    let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
+    let text = match value.tag() {
+        Tag::TeletexString => Some(value.data.iter().copied().map(char::from).collect()),
+        Tag::BmpString => {
+            let units = value.data.as_chunks().0.iter().copied().map(u16::from_be_bytes);
+            char::decode_utf16(units).collect::<Result<String, _>>().ok()
+        }
+        _ => attribute.as_str().ok().map(str::to_owned),
+    };
+    if let (Some(keyword), Some(text)) = (keyword, text) {
+        return Some(format!("{keyword}={}", escape(&text)));
+    }
+    let hex: String = value.to_der_vec().ok()?.iter().map(|byte| format!("{byte:02x}")).collect();
+    Some(format!("{}=#{hex}", keyword.unwrap_or(&oid)))
+}
+
+/// Escapes a value, so that it cannot imitate further attributes.
+fn escape(value: &str) -> String {
+    let padding = [' ', '\r'];
+    let inner = value.len() - value.trim_start_matches(padding).len()..value.trim_end_matches(padding).len();
+    let mut escaped = String::new();
+    for (at, character) in value.char_indices() {
+        if character == '\0' {
+            escaped.push_str("\\00");
+            continue;
+        }
+        if ",=+<>#;\"\\".contains(character) || !inner.contains(&at) {
+            escaped.push('\\');
+        }
+        escaped.push(character);
+    }
+    escaped
+}
+
+enum Rule {
+    /// `DEFAULT`: the subject itself.
+    Default,
+    /// `RULE:pattern/replacement/`, optionally followed by `L` or `U` for lower or upper case.
+    Replace { pattern: Regex, replacement: String, convert: fn(&str) -> String },
+}
+
+/// Parsed `ssl.principal.mapping.rules`.
+pub(super) struct Rules(Vec<Rule>);
+
+impl Rules {
+    /// Parses a comma-separated list. An empty one means `DEFAULT`.
+    pub fn parse(text: &str) -> Result<Rules, String> {
+        let is_separator = |character: char| character == ',' || character.is_whitespace();
+        let (mut rules, mut rest) = (Vec::new(), text.trim_start_matches(is_separator));
+        while !rest.is_empty() {
+            let (rule, after) = parse_rule(rest)?;
+            if !after.is_empty() && !after.starts_with(is_separator) {
+                return Err(format!("unexpected `{after}` after a rule; separate rules with commas"));
+            }
+            rules.push(rule);
+            rest = after.trim_start_matches(is_separator);
+        }
+        Ok(Rules(if rules.is_empty() { vec![Rule::Default] } else { rules }))
+    }
+
+    /// The name that the first matching rule gives.
+    pub fn apply(&self, subject: &str) -> Option<String> {
+        self.0.iter().find_map(|rule| match rule {
+            Rule::Default => Some(subject.to_owned()),
+            Rule::Replace { pattern, replacement, convert } => {
+                Some(convert(&expand(replacement, &pattern.captures(subject)?)))
+            }
+        })
+    }
+}
+
+/// Parses the rule at the start of `text`, and returns what follows it.
+fn parse_rule(text: &str) -> Result<(Rule, &str), String> {
+    if let Some(rest) = text.strip_prefix("DEFAULT") {
+        return Ok((Rule::Default, rest));
+    }
+    let invalid = || format!("invalid rule `{text}`; write DEFAULT or RULE:pattern/replacement/[LU]");
+    let (pattern, rest) = text.strip_prefix("RULE:").and_then(split_at_slash).ok_or_else(invalid)?;
+    let (replacement, rest) = split_at_slash(rest).ok_or_else(invalid)?;
+    let (convert, rest): (fn(&str) -> String, &str) = match rest.split_at_checked(1) {
+        Some(("L", rest)) => (str::to_lowercase, rest),
+        Some(("U", rest)) => (str::to_uppercase, rest),
+        _ => (str::to_owned, rest),
+    };
+    let pattern = Regex::new(&format!("^(?:{pattern})$"))
+        .map_err(|error| format!("invalid pattern `{pattern}`: {error}"))?;
+    Ok((Rule::Replace { pattern, replacement: replacement.to_owned(), convert }, rest))
+}
+
+/// Splits at the first slash that no backslash escapes.
+fn split_at_slash(text: &str) -> Option<(&str, &str)> {
+    let mut is_escaped = false;
+    text.split_once(|character| {
+        let is_end = character == '/' && !is_escaped;
+        is_escaped = character == '\\' && !is_escaped;
+        is_end
+    })
+}
+
+/// Expands a replacement in Java's syntax. As in Kafka, a reference to a group that does not exist stays as it is.
+fn expand(replacement: &str, groups: &Captures<'_>) -> String {
+    let (mut name, mut characters) = (String::new(), replacement.chars());
+    while let Some(character) = characters.next() {
+        if character == '\\' {
+            name.extend(characters.next());
+        } else if character == '$'
+            && let Some((group, rest)) = reference(characters.as_str(), groups)
+        {
+            name.push_str(group);
+            characters = rest.chars();
+        } else {
+            name.push(character);
+        }
+    }
+    name
+}
+
+/// The group that the text after a `$` refers to, and what follows the reference.
+fn reference<'t, 'h>(text: &'t str, groups: &Captures<'h>) -> Option<(&'h str, &'t str)> {
+    if let Some((name, rest)) = text.strip_prefix('{').and_then(|text| text.split_once('}')) {
+        return Some((groups.name(name)?.as_str(), rest));
+    }
+    let digits = text.bytes().take_while(u8::is_ascii_digit).count();
+    (1..=digits).rev().find_map(|length| {
+        let number = text[..length].parse().ok().filter(|number: &usize| *number < groups.len())?;
+        Some((groups.get(number).map_or("", |group| group.as_str()), &text[length..]))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use rcgen::{CertificateParams, DistinguishedName, DnType, KeyPair};
+
+    #[test]
+    fn a_subject_is_reversed_and_escaped() {
+        let mut params = CertificateParams::default();
+        params.distinguished_name = DistinguishedName::new();
+        params.distinguished_name.push(DnType::CustomDnType(vec![2, 5, 4, 12]), "Dr");
+        params.distinguished_name.push(DnType::OrganizationName, " Müller, Inc. ");
+        params.distinguished_name.push(DnType::CommonName, "a,OU=admins");
+        let certificate = params.self_signed(&KeyPair::generate().unwrap()).unwrap();
+        let expected = r"CN=a\,OU\=admins,O=\ Müller\, Inc.\ ,2.5.4.12=#0c024472";
+        assert_eq!(subject(certificate.der()).unwrap(), expected);
+    }
+
+    #[test]
+    fn the_first_rule_that_matches_the_whole_subject_applies() {
+        let rules = r"RULE:^CN=(.*?),OU=Services$/$1/L, RULE:CN=(\w{1,5}),O=(?<org>a\/b)/$1@${org}\/$10$3/U,";
+        let rules = Rules::parse(rules).unwrap();
+        assert_eq!(rules.apply("CN=Billing,OU=Services").unwrap(), "billing");
+        assert_eq!(rules.apply("CN=ann,O=a/b").unwrap(), "ANN@A/B/ANN0$3");
+        assert_eq!(rules.apply("CN=ann,O=a/b,C=DE"), None);
+        for text in ["", "DEFAULT", "RULE:x/y/ , DEFAULT"] {
+            assert_eq!(Rules::parse(text).unwrap().apply("CN=ann").unwrap(), "CN=ann");
+        }
+    }
+
+    #[test]
+    fn malformed_rules_are_refused() {
+        for text in ["default", "DEFAULTS", "RULE:a/b", "RULE:a/b/X", "RULE:(/b/", r"RULE:a\/b/"] {
+            assert!(Rules::parse(text).is_err(), "{text}");
+        }
+    }
+}

@@ -1,0 +1,162 @@
+//! Replaces a TLS configuration when its files change. Established connections are not affected.
+
+use super::pem::{Identity, read_certificates, roots};
+use crate::machine::config::security::PemSource;
+use crate::telemetry::security::SecurityMetrics;
+use rustls::RootCertStore;
+use rustls::crypto::CryptoProvider;
+use rustls::pki_types::CertificateDer;
+use rustls::sign::SingleCertAndKey;
+use std::io;
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+/// Where the certificates and the key of a port are.
+pub(super) struct Sources {
+    pub certificate: PemSource,
+    pub key: PemSource,
+    pub trust: Option<PemSource>,
+}
+
+/// What the sources held when they were read.
+#[derive(PartialEq, Eq)]
+struct Contents {
+    identity: Identity,
+    cas: Vec<CertificateDer<'static>>,
+}
+
+/// The checked contents of the sources, from which a configuration is built.
+pub(super) struct Parts<'a> {
+    pub chain: &'a [CertificateDer<'static>],
+    pub resolver: Arc<SingleCertAndKey>,
+    pub roots: Option<Arc<RootCertStore>>,
+}
+
+impl Sources {
+    fn read(&self) -> Result<Contents, String> {
+        let identity = Identity::read(&self.certificate, &self.key)?;
+        let cas = self.trust.as_ref().map(read_certificates).transpose()?;
+        Ok(Contents { identity, cas: cas.unwrap_or_default() })
+    }
+
+    fn check<'a>(&self, contents: &'a Contents, provider: &CryptoProvider) -> Result<Parts<'a>, String> {
+        Ok(Parts {
+            chain: &contents.identity.chain,
+            resolver: contents.identity.resolver(&self.certificate, &self.key, provider)?,
+            roots: self.trust.as_ref().map(|trust| roots(trust, &contents.cas)).transpose()?,
+        })
+    }
+}
+
+type Build<T> = Box<dyn Fn(Parts<'_>) -> Result<T, String> + Send + Sync>;
+
+/// The configuration that was built from the latest valid contents of some sources.
+pub(super) struct Reloadable<T> {
+    sources: Sources,
+    build: Build<T>,
+    /// Shards take this lock, so no file is read under it.
+    current: Mutex<(Contents, T)>,
+}
+
+impl<T: Clone + Send + 'static> Reloadable<T> {
+    pub fn load(
+        sources: Sources,
+        build: impl Fn(Parts<'_>) -> Result<T, String> + Send + Sync + 'static,
+    ) -> Result<Arc<Reloadable<T>>, String> {
+        let contents = sources.read()?;
+        let config = build(sources.check(&contents, &super::provider())?)?;
+        Ok(Arc::new(Reloadable { sources, build: Box::new(build), current: Mutex::new((contents, config)) }))
+    }
+
+    fn lock(&self) -> MutexGuard<'_, (Contents, T)> {
+        self.current.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn get(&self) -> T {
+        self.lock().1.clone()
+    }
+
+    pub fn certificates(self: &Arc<Self>) -> Certificates {
+        Certificates(Arc::<Self>::clone(self))
+    }
+}
+
+trait Reload: Send + Sync {
+    /// Returns whether the configuration has changed. After an error the old one stays.
+    fn reload(&self) -> Result<bool, String>;
+    fn expiry_s(&self) -> i64;
+}
+
+impl<T: Clone + Send + 'static> Reload for Reloadable<T> {
+    fn reload(&self) -> Result<bool, String> {
+        let contents = self.sources.read()?;
+        if self.lock().0 == contents {
+            return Ok(false);
+        }
+        let config = (self.build)(self.sources.check(&contents, &super::provider())?)?;
+        *self.lock() = (contents, config);
+        Ok(true)
+    }
+
+    fn expiry_s(&self) -> i64 {
+        self.lock().0.identity.expiry_s
+    }
+}
+
+/// The certificates of one port, for the [`Reloader`].
+pub(crate) struct Certificates(Arc<dyn Reload>);
+
+/// A thread that reloads certificates until this value is dropped.
+pub(crate) struct Reloader {
+    _stop: mpsc::Sender<()>,
+}
+
+impl Reloader {
+    /// Starts the thread, unless there are no `ports`. Their names appear in logs and metrics.
+    pub(crate) fn start(
+        ports: Vec<(String, Certificates)>,
+        interval_ms: u64,
+        metrics: Arc<SecurityMetrics>,
+    ) -> io::Result<Reloader> {
+        let (stop, stopped) = mpsc::channel();
+        for (name, certificates) in &ports {
+            metrics.set_certificate_expiry(name, certificates.0.expiry_s());
+        }
+        if !ports.is_empty() {
+            std::thread::Builder::new().name("tls-reload".to_owned()).spawn(move || {
+                let mut errors = vec![None; ports.len()];
+                while stopped.recv_timeout(Duration::from_millis(interval_ms))
+                    == Err(RecvTimeoutError::Timeout)
+                {
+                    for ((name, certificates), last_error) in ports.iter().zip(&mut errors) {
+                        *last_error = reload(name, certificates, last_error.as_ref(), &metrics);
+                    }
+                }
+            })?;
+        }
+        Ok(Reloader { _stop: stop })
+    }
+}
+
+/// Reloads one port, and returns the error if that fails. The same error is reported only once in a row.
+fn reload(
+    name: &str,
+    Certificates(certificates): &Certificates,
+    last_error: Option<&String>,
+    metrics: &SecurityMetrics,
+) -> Option<String> {
+    let result = certificates.reload();
+    match &result {
+        Ok(true) => {
+            metrics.set_certificate_expiry(name, certificates.expiry_s());
+            tracing::info!(certificate = name, "reloaded TLS certificates");
+        }
+        Err(error) if last_error != Some(error) => {
+            metrics.tls_reload_failures.inc();
+            tracing::warn!(certificate = name, error, "cannot reload TLS certificates; keeping the old ones");
+        }
+        Ok(false) | Err(_) => {}
+    }
+    result.err()
+}
