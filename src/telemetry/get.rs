@@ -2,13 +2,17 @@
 
 use super::socket::{Io, drive};
 use crate::clock::monotonic_ms;
+use crate::tls::Stream;
 use bytes::Bytes;
 use futures_lite::FutureExt;
 use http_body_util::{BodyExt, Empty};
 use hyper::client::conn::http1;
 use hyper::header::HOST;
 use hyper::{Request, StatusCode};
+use rustls::ClientConfig;
+use rustls::pki_types::ServerName;
 use std::net::{TcpStream, ToSocketAddrs};
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The body that a server answers to a GET, within so many ms.
@@ -16,6 +20,16 @@ use std::time::Duration;
 /// # Errors
 /// Why there is none, in one line.
 pub fn get(address: &str, path: &str, timeout_ms: u64) -> Result<Bytes, String> {
+    get_with(address, path, timeout_ms, None)
+}
+
+/// As [`get`], over TLS if `tls` is set.
+pub(crate) fn get_with(
+    address: &str,
+    path: &str,
+    timeout_ms: u64,
+    tls: Option<Arc<ClientConfig>>,
+) -> Result<Bytes, String> {
     let fail = |error: &dyn std::fmt::Display| format!("no HTTP response from {address}: {error}");
     let deadline_ms = monotonic_ms() + timeout_ms;
     let found = address
@@ -26,6 +40,12 @@ pub fn get(address: &str, path: &str, timeout_ms: u64) -> Result<Bytes, String> 
     let stream =
         TcpStream::connect_timeout(&found, Duration::from_millis(timeout_ms)).map_err(|e| fail(&e))?;
     let io = Io::new(stream, deadline_ms).map_err(|e| fail(&e))?;
+    if let Some(config) = tls {
+        let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+        let name = ServerName::try_from(host.to_owned()).map_err(|e| fail(&e))?;
+        let secured = Stream::client(config, name).and_then(|stream| io.secure(stream));
+        secured.map_err(|error| format!("the TLS handshake with {address} failed: {error}"))?;
+    }
     let request = Request::get(path).header(HOST, address).body(Empty::<Bytes>::new());
     let request = request.map_err(|e| e.to_string())?;
     let ask = async {

@@ -24,6 +24,7 @@ use super::exposition;
 use super::socket::{Io, drive};
 use crate::clock;
 use crate::telemetry::metrics;
+use crate::tls::{FailureLog, HANDSHAKE_RECORD, HandshakeError, ServerTls};
 
 /// Threads, and so connections at a time; more wait in the listener's backlog.
 const THREADS: usize = 4;
@@ -74,6 +75,8 @@ pub struct HttpServer {
 
 struct Shared {
     source: Arc<dyn Source>,
+    tls: Option<Arc<ServerTls>>,
+    tls_failures: FailureLog,
     stopping: AtomicBool,
     /// The connection that each thread serves, so that stopping can cut it.
     serving: Mutex<[Option<TcpStream>; THREADS]>,
@@ -91,10 +94,25 @@ impl Shared {
 /// # Errors
 /// If a thread cannot be started or the listener has no address.
 pub fn serve(listener: TcpListener, source: Arc<dyn Source>) -> io::Result<HttpServer> {
+    serve_with(listener, source, None)
+}
+
+/// As [`serve`], but only over TLS if `tls` is set.
+pub(crate) fn serve_with(
+    listener: TcpListener,
+    source: Arc<dyn Source>,
+    tls: Option<Arc<ServerTls>>,
+) -> io::Result<HttpServer> {
     let address = listener.local_addr()?;
     listener.set_nonblocking(false)?;
     let listener = Arc::new(listener);
-    let shared = Arc::new(Shared { source, stopping: AtomicBool::new(false), serving: Mutex::default() });
+    let shared = Arc::new(Shared {
+        source,
+        tls,
+        tls_failures: FailureLog::default(),
+        stopping: AtomicBool::new(false),
+        serving: Mutex::default(),
+    });
     let mut server = HttpServer { address, listener, shared, threads: Vec::with_capacity(THREADS) };
     for slot in 0..THREADS {
         let (listener, shared) = (Arc::clone(&server.listener), Arc::clone(&server.shared));
@@ -152,7 +170,7 @@ fn accept(listener: &TcpListener, shared: &Shared, slot: usize) {
         shared.serving()[slot] = Some(cut);
         // Stopping either sees the stream in its slot or is seen here.
         if !shared.stopping.load(Ordering::SeqCst)
-            && let Err(error) = connection(stream, shared.source.as_ref())
+            && let Err(error) = connection(stream, shared)
         {
             tracing::debug!(%error, "HTTP connection ended early");
         }
@@ -160,9 +178,24 @@ fn accept(listener: &TcpListener, shared: &Shared, slot: usize) {
     }
 }
 
-fn connection(stream: TcpStream, source: &dyn Source) -> Result<(), Box<dyn std::error::Error>> {
-    let began_ms = clock::monotonic_ms();
+fn handshake(io: &Io, tls: &ServerTls) -> Result<(), HandshakeError> {
+    match io.first_byte()? {
+        Some(HANDSHAKE_RECORD) => Ok(io.secure(tls.accept()?)?),
+        Some(_) => Err(HandshakeError::Plaintext),
+        None => Err(HandshakeError::Closed),
+    }
+}
+
+fn connection(stream: TcpStream, shared: &Shared) -> Result<(), Box<dyn std::error::Error>> {
+    let (began_ms, address, source) = (clock::monotonic_ms(), stream.peer_addr()?, shared.source.as_ref());
     let io = Io::new(stream, began_ms + HEAD_MS_MAX)?;
+    if let Some(tls) = &shared.tls {
+        if let Err(error) = handshake(&io, tls) {
+            shared.tls_failures.report("http", address, &error);
+            return Ok(());
+        }
+        io.extend(clock::monotonic_ms() + HEAD_MS_MAX);
+    }
     let service = service_fn(|request| {
         io.extend(began_ms + CONNECTION_MS_MAX);
         let response = answer(&request, source);
