@@ -10,6 +10,8 @@ mod connection;
 pub(super) mod files;
 mod frame;
 
+pub use frame::reencode_replication_frame;
+
 use super::Shard;
 use crate::machine::partition::{Broken, Leader};
 use crate::machine::peer::Identity;
@@ -40,6 +42,10 @@ pub(super) struct Peers {
 impl Peers {
     fn leader(&self, leader: Leader) -> Option<Rc<Connection>> {
         self.leaders.borrow().get(&leader).cloned().flatten()
+    }
+
+    fn encrypts_to(&self, follower: u64) -> bool {
+        self.followers.borrow().get(&follower).is_some_and(|connection| connection.is_tls())
     }
 
     fn send_to_follower(&self, to: u64, pieces: impl IntoIterator<Item = Bytes>) {

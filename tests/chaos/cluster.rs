@@ -5,6 +5,7 @@ use crate::clock::Clocks;
 use crate::net::Net;
 use ringlog::clock::monotonic_ms;
 use ringlog_tests::broker::{PATIENCE, binary, eventually, folder};
+use ringlog_tests::tls::Ca;
 use std::io::{BufRead, BufReader, Read};
 use std::os::unix::process::ExitStatusExt;
 use std::path::PathBuf;
@@ -50,6 +51,8 @@ pub(crate) struct Cluster {
     nodes: Vec<Node>,
     /// Node 1 founds the cluster alone, and the others join it.
     is_growing: bool,
+    /// Set if the brokers use TLS between them.
+    peer_ca: Option<Ca>,
     /// Where brokers have wall clocks of their own.
     pub clocks: Option<Clocks>,
     /// Goes after the brokers.
@@ -96,7 +99,16 @@ impl Cluster {
             running: None,
             lines: Lines::default(),
         };
-        Cluster { nodes: (1..=size).map(node).collect(), is_growing: false, clocks, net, _folder: folder }
+        let uses_tls = std::env::var("RINGLOG_CHAOS_TLS").map_or(size == 5, |value| value == "1");
+        let peer_ca = uses_tls.then(Ca::new);
+        Cluster {
+            nodes: (1..=size).map(node).collect(),
+            is_growing: false,
+            peer_ca,
+            clocks,
+            net,
+            _folder: folder,
+        }
     }
 
     /// All nodes.
@@ -140,6 +152,12 @@ impl Cluster {
             command.args(["--http", "off", "--voters", &voters.join(",")]);
         }
         command.args(["--set", "ringlog.memory.bytes=16777216"]);
+        if let Some(ca) = &self.peer_ca {
+            ca.node(i32::try_from(id).expect("there are few nodes"));
+            for setting in ca.peer_settings("require", &id.to_string()) {
+                command.args(["--set", &setting]);
+            }
+        }
         command.arg("--data-dir").arg(&self.nodes[id - 1].data);
         if let Some(clocks) = &self.clocks {
             clocks.give(id, &mut command);

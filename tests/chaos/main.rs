@@ -7,6 +7,8 @@
 //! It needs a user who may make network namespaces (root), the program `ip`, and for faults in any order the clients that
 //! `tests/setup` installs.
 //!
+//! `RINGLOG_CHAOS_TLS=1` puts TLS between the brokers of every test. Clusters of five use it by default, and `0` turns that off.
+//!
 //! | file | what it is |
 //! |---|---|
 //! | `rounds` | what a test of a fault does, round by round |

@@ -162,7 +162,11 @@ async fn talk(shell: &Rc<Shell>, accepted: &Rc<Accepted>) -> End {
         sleep(Duration::from_millis(HANDSHAKE_MS)).await;
         Err(End::Failed(crate::machine::peer::line::Failure::TimedOut))
     };
-    let hello = match reader.next(|| {}).or(late).await {
+    let first = async {
+        shell.tls.accept(wire, &shell.pulse).await?;
+        shell.tls.authenticate(wire, reader.next(|| {}).await?)
+    };
+    let hello = match first.or(late).await {
         Ok(Message::Hello(hello)) => hello,
         Ok(other) => unreachable!("the decoder takes no {:?} here", other.kind()),
         Err(end) => return end,
@@ -207,7 +211,9 @@ async fn hand_over(shell: &Rc<Shell>, wire: &Wire, from: Identity, shard: u32) -
     wire.flushed().await;
     shell.act(|table, now, out| table.inbound(now, &from, out));
     // A follower that is gone without a word is noticed soon.
-    if let Ok(socket) = wire.hand_over().and_then(|socket| socket::set_up_data(&socket).map(|()| socket)) {
+    if let Ok(socket) =
+        shell.tls.hand_over(wire).and_then(|socket| socket::set_up_data(&socket).map(|()| socket))
+    {
         shell.inbox.tell(Event::Follower { from, shard: shard as usize, socket });
     }
     End::Ours

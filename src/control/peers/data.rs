@@ -41,7 +41,9 @@ pub(super) async fn dial(
     let is_there = answer.as_ref().is_some_and(|(_, answer)| is_by(shell, node, answer));
     shell.discover(|discovery, now, _| discovery.note_way(now, node, address, is_there));
     match answer? {
-        (attempt, Message::Welcome(welcome)) if is_spoken(welcome.version) => attempt.0.hand_over().ok(),
+        (attempt, Message::Welcome(welcome)) if is_spoken(welcome.version) => {
+            shell.tls.hand_over(&attempt.0).ok()
+        }
         (_, Message::Refusal(refusal)) => {
             tracing::debug!(
                 peer = node,
@@ -84,6 +86,7 @@ async fn greet(
     socket::set_up_data(stream.get_ref()).ok()?;
     let attempt = Attempt(Wire::open(stream, address, Rc::default(), shell.pulse.clone()));
     let wire = &attempt.0;
+    shell.tls.dial(wire, &shell.pulse).await.ok()?;
     let identity = Identity { broker_epoch: Some(broker_epoch), ..shell.own.get() };
     let hello = Hello {
         identity: identity_to_wire(&identity),
@@ -96,5 +99,6 @@ async fn greet(
     };
     wire.push(&Message::Hello(hello), usize::MAX);
     let answer = Reader::new(wire, Expect::HelloAnswer, &shell.scratch).next(|| {}).await.ok()?;
+    let answer = shell.tls.authenticate(wire, answer).ok()?;
     Some((attempt, answer))
 }

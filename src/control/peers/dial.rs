@@ -140,8 +140,12 @@ async fn attempt(shell: &Rc<Shell>, dialled: &Rc<Dialled>) -> Result<Rc<Wire>, O
 async fn talk(shell: &Rc<Shell>, dialled: &Rc<Dialled>, wire: &Rc<Wire>) -> Over {
     let mut reader = Reader::new(wire, Expect::HelloAnswer, &shell.scratch);
     let route = dialled.route;
-    wire.push(&Message::Hello(hello(shell, route)), super::CONTROL_QUEUE_BYTES_MAX);
-    match reader.next(|| {}).await {
+    let first = async {
+        shell.tls.dial(wire, &shell.pulse).await?;
+        wire.push(&Message::Hello(hello(shell, route)), super::CONTROL_QUEUE_BYTES_MAX);
+        shell.tls.authenticate(wire, reader.next(|| {}).await?)
+    };
+    match first.await {
         Err(end) => return over(dialled, end),
         Ok(Message::Welcome(welcome)) => {
             let Some(version) = Some(welcome.version).filter(|version| is_spoken(*version)) else {
@@ -158,7 +162,7 @@ async fn talk(shell: &Rc<Shell>, dialled: &Rc<Dialled>, wire: &Rc<Wire>) -> Over
     }
     let heard = || shell.table.borrow_mut().received(shell.now_ms(), route);
     loop {
-        match reader.next(heard).await {
+        match reader.next(heard).await.and_then(|message| shell.tls.authenticate(wire, message)) {
             Err(end) => return over(dialled, end),
             Ok(Message::Pong(number)) => wire.ponged(&dialled.pings, number),
             Ok(Message::Ping(number)) => {

@@ -30,6 +30,7 @@ mod socket;
 mod status;
 #[cfg(test)]
 mod tests;
+mod tls;
 mod wire;
 
 use crate::clock::monotonic_ms;
@@ -39,6 +40,7 @@ use crate::machine::peer::discovery::Place;
 use crate::machine::peer::{Identity, Stream};
 use crate::runtime::watchdog::Pulse;
 use crate::telemetry::peers::PeerMetrics;
+use crate::tls::PeerTls;
 use bytes::Bytes;
 use dial::Dialled;
 use futures_lite::FutureExt;
@@ -135,7 +137,12 @@ impl Peers {
     /// Outside of an executor.
     #[must_use]
     pub fn start(setup: Setup) -> Peers {
-        Peers(Shell::start(setup))
+        Peers::start_with(setup, None)
+    }
+
+    /// As [`start`](Self::start), with TLS between brokers if `tls` is set.
+    pub(crate) fn start_with(setup: Setup, tls: Option<Arc<PeerTls>>) -> Peers {
+        Peers(Shell::start(setup, tls))
     }
 
     /// The broker learnt its cluster's id or its own epoch. Connections that stand stay, but for those of other clusters.

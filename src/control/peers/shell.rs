@@ -9,6 +9,7 @@ use super::book::Book;
 use super::dial::{self, Dialled};
 use super::inbox::{Event, Inbox};
 use super::resolver::Resolver;
+use super::tls::Tls;
 use super::wire::{SCRATCH_BYTES, Scratch};
 use super::{Setup, Situation, bulk, status};
 use crate::clock::monotonic_ms;
@@ -20,6 +21,7 @@ use crate::machine::peer::{Identity, Stream, action};
 use crate::runtime::signal::Signal;
 use crate::runtime::watchdog::Pulse;
 use crate::telemetry::peers::PeerMetrics;
+use crate::tls::PeerTls;
 use futures_lite::FutureExt;
 use ringlog_net::peer::VersionRange;
 use std::cell::{Cell, RefCell};
@@ -60,6 +62,7 @@ pub(super) struct Shell {
     books: RefCell<BTreeMap<(Peer, Stream), Rc<Book>>>,
     pub inbox: Inbox,
     pub scratch: Scratch,
+    pub tls: Tls,
     /// The plan was made for a broker that is alone.
     alone: Cell<bool>,
     timer: Signal,
@@ -82,7 +85,7 @@ pub(super) struct Shell {
 }
 
 impl Shell {
-    pub(super) fn start(setup: Setup) -> Rc<Shell> {
+    pub(super) fn start(setup: Setup, tls: Option<Arc<PeerTls>>) -> Rc<Shell> {
         let Setup { identity, listener, listed, shards, metadata, seed, pulse, metrics } = setup;
         let shell = Rc::new(Shell {
             own: Cell::new(identity),
@@ -105,6 +108,7 @@ impl Shell {
             books: RefCell::default(),
             inbox: Inbox::default(),
             scratch: Rc::new(RefCell::new(vec![0; SCRATCH_BYTES].into_boxed_slice())),
+            tls: Tls::new(tls),
             alone: Cell::new(true),
             timer: Signal::default(),
             armed_ms: Cell::new(0),

@@ -8,6 +8,7 @@ use super::socket::{failure_of_connection, set_up};
 use crate::machine::peer::line::Failure;
 use crate::runtime::signal::Signal;
 use crate::runtime::watchdog::Pulse;
+use crate::tls::Stream;
 use crate::transport::{IoError, QueuedTransport, Transport};
 use bytes::Bytes;
 use glommio::io::PollableFd;
@@ -36,6 +37,8 @@ pub(super) struct Wire {
     write_failure: Cell<Option<Failure>>,
     /// Bytes have arrived since the last [`Wire::take_heard`].
     has_received: Cell<bool>,
+    /// Nothing may be queued, because it would leave in plaintext in the middle of a TLS handshake.
+    pub is_securing: Cell<bool>,
     /// Set when bytes were written, a received message was consumed, or the connection closed.
     pub room: Signal,
 }
@@ -55,6 +58,7 @@ impl Wire {
             version: Cell::new(VERSION_HIGHEST),
             write_failure: Cell::new(None),
             has_received: Cell::new(false),
+            is_securing: Cell::new(false),
             room: Signal::default(),
         });
         glommio::spawn_local(Rc::clone(&wire).write(pulse)).detach();
@@ -76,6 +80,11 @@ impl Wire {
         }
     }
 
+    /// The transport, for its TLS handshake.
+    pub(super) fn transport(&self) -> &Transport {
+        self.link.transport()
+    }
+
     /// The counters of this peer and stream.
     pub(super) fn book(&self) -> Rc<Book> {
         Rc::clone(&self.book.borrow())
@@ -91,7 +100,7 @@ impl Wire {
     /// Queues a message. Returns false if the connection is ending or `bytes_max` bytes are already queued, so the queue
     /// exceeds that limit by at most one message.
     pub(super) fn push(&self, message: &Message, bytes_max: usize) -> bool {
-        if !self.link.is_open() || self.queued() >= bytes_max {
+        if !self.link.is_open() || self.is_securing.get() || self.queued() >= bytes_max {
             return false;
         }
         let encoded = message.encode(self.version.get());
@@ -127,8 +136,8 @@ impl Wire {
         }
     }
 
-    /// Returns the socket for a shard to use. Nothing more is read or written here.
-    pub(super) fn hand_over(&self) -> io::Result<TcpStream> {
+    /// Returns the socket and its TLS state for a shard to use. Nothing more is read or written here.
+    pub(super) fn hand_over(&self) -> io::Result<(TcpStream, Option<Box<Stream>>)> {
         self.link.hand_over().inspect(|_| self.room.set())
     }
 

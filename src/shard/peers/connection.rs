@@ -19,7 +19,8 @@ pub(super) struct Connection {
 impl Connection {
     /// Wraps a connected socket and starts the task that writes to it.
     pub fn open(shard: &Shard, socket: TcpStream) -> Option<Rc<Connection>> {
-        let link = QueuedTransport::new(Transport::new(PollableFd::new(socket).ok()?));
+        let tls = shard.security().peer_tls.as_ref().and_then(|tls| tls.claim(&socket));
+        let link = QueuedTransport::new(Transport::resume(PollableFd::new(socket).ok()?, tls));
         let connection = Rc::new(Connection { link });
         let (writer, pulse) = (Rc::clone(&connection), Arc::clone(&shard.node.pulses[shard.id]));
         glommio::spawn_local(async move {
@@ -29,6 +30,10 @@ impl Connection {
         })
         .detach();
         Some(connection)
+    }
+
+    pub fn is_tls(&self) -> bool {
+        self.link.transport().is_tls()
     }
 
     /// Queues the pieces of a frame.

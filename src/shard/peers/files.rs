@@ -10,7 +10,9 @@ use ringlog_storage::reader::Reading;
 use std::rc::Rc;
 
 pub(in crate::shard) async fn read(shard: Rc<Shard>, read: FileRead) {
-    let reading = Reading::new(read.read.clone(), read.offset, read.limit, read.max_bytes);
+    // The follower's window bounds the memory of a copy.
+    let reading = Reading::new(read.read.clone(), read.offset, read.limit, read.max_bytes)
+        .copied(shard.peers.encrypts_to(read.to));
     let result =
         file_reads::read(&shard, reading, Reader::Follower, || true).await.expect("it is always wanted");
     if let Some(error) = result.as_ref().err().filter(|error| is_damage(error)) {

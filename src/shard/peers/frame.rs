@@ -192,6 +192,19 @@ pub(super) fn next(bytes: &[u8]) -> Result<Result<(Message<'_>, usize), usize>, 
     Ok(Ok((open(kind, body)?, size)))
 }
 
+/// Decodes the first frame and encodes it again, for the fuzz target. `None` if it is incomplete or malformed.
+#[must_use]
+pub fn reencode_replication_frame(bytes: &[u8]) -> Option<Vec<u8>> {
+    let frames = match next(bytes).ok()?.ok()?.0 {
+        Message::Ask(message) => ask(&message),
+        Message::Tell(message) => tell(&message),
+        Message::Records(head, batches) => {
+            vec![records(head, batches.len()), Bytes::copy_from_slice(batches)]
+        }
+    };
+    Some(frames.concat())
+}
+
 fn all<T: FromBytes + Immutable + Unaligned>(bytes: &[u8]) -> Result<&[T], Broken>
 where
     [T]: KnownLayout + FromBytes,

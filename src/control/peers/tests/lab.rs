@@ -10,6 +10,7 @@ use crate::machine::peer::{Identity, Stream, plan};
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::watchdog::{Pulse, Watchdog, Watched};
 use crate::telemetry::peers::PeerMetrics;
+use crate::tls::PeerTls;
 use bytes::Bytes;
 use futures_lite::FutureExt;
 use glommio::{ExecutorJoinHandle, LocalExecutorBuilder, Placement};
@@ -164,6 +165,16 @@ async fn serve(peers: Peers, seen: Arc<Mutex<Vec<Seen>>>, pulse: Arc<Pulse>) {
 impl Node {
     /// Starts a broker that is to find those of the static list.
     pub fn start(identity: Identity, listener: TcpListener, listed: &[String]) -> Node {
+        Node::start_with(identity, listener, listed, None)
+    }
+
+    /// The same with TLS between brokers.
+    pub fn start_with(
+        identity: Identity,
+        listener: TcpListener,
+        listed: &[String],
+        tls: Option<Arc<PeerTls>>,
+    ) -> Node {
         let address = listener.local_addr().unwrap();
         let pulse = Arc::new(Pulse::default());
         let (jobs, seen, log) = (Arc::new(Mailbox::default()), Arc::default(), Log::default());
@@ -184,7 +195,7 @@ impl Node {
         let executor = LocalExecutorBuilder::new(Placement::Unbound)
             .preempt_timer(Duration::from_millis(10))
             .io_memory(64 << 10)
-            .spawn(move || run(setup, inner, told, written, pulse))
+            .spawn(move || run(setup, tls, inner, told, written, pulse))
             .unwrap();
         let _watchdog = Watchdog::start(vec![watched]).unwrap();
         Node { identity, address, jobs, seen, log, metrics, executor: Some(executor), _watchdog }
@@ -373,6 +384,7 @@ impl Drop for Node {
 
 async fn run(
     setup: Setup,
+    tls: Option<Arc<PeerTls>>,
     jobs: Arc<Mailbox<Option<Job>>>,
     seen: Arc<Mutex<Vec<Seen>>>,
     log: Log,
@@ -382,7 +394,7 @@ async fn run(
     let writer = move || log.clone();
     let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG).with_ansi(false);
     let _log = tracing::subscriber::set_default(subscriber.with_writer(writer).finish());
-    let peers = Peers::start(setup);
+    let peers = Peers::start_with(setup, tls);
     let serving = glommio::spawn_local(serve(peers.clone(), seen, Arc::clone(&pulse)));
     while let Some(job) = jobs.receive().await {
         pulse.beat();

@@ -4,3 +4,4 @@ mod away;
 mod lab;
 mod strangers;
 mod talk;
+mod tls;
