@@ -373,7 +373,7 @@ impl Stored {
                     self.entries[at] = entry;
                     return Ok(());
                 }
-                if entry.index != last + 1 || entry.term < last_term {
+                if Some(entry.index) != last.checked_add(1) || entry.term < last_term {
                     return Err(Damage("Raft entries are out of sequence"));
                 }
                 self.entries.push(entry);

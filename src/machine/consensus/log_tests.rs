@@ -51,6 +51,11 @@ fn replay_follows_the_table() {
         ("gap", body(|b| b.entries(&[entry(6, 2)])), Err("out of sequence")),
         ("overlap", body(|b| b.entries(&[entry(4, 3)])), Err("out of sequence")),
         ("term back", body(|b| b.entries(&[entry(5, 1)])), Err("out of sequence")),
+        (
+            "index wraps",
+            [body(|b| b.base((u64::MAX, 2))), body(|b| b.entries(&[entry(0, 2)]))].concat(),
+            Err("out of sequence"),
+        ),
         ("truncate", body(|b| b.truncate(3)), Ok(2)),
         ("truncate at the end", body(|b| b.truncate(5)), Err("outside the log")),
         ("truncate the base", body(|b| b.truncate(1)), Err("outside the log")),
