@@ -4,6 +4,7 @@ Each test runs in a forked process with its own process group, log and time limi
 """
 
 import argparse
+import contextlib
 import fnmatch
 import importlib
 import os
@@ -23,8 +24,10 @@ MODULES = ["test_protocol", "test_protocol_topics", "test_protocol_log", "test_p
            "test_protocol_settings",
            "test_batches", "test_kcat",
            "test_librdkafka", "test_librdkafka_groups", "test_librdkafka_admin", "test_kafka_python", "test_aiokafka", "test_kafkajs", "test_java_tools", "test_java_client",
-           "test_go", "test_hdr", "test_prometheus"]
+           "test_go", "test_hdr", "test_prometheus", "test_security", "test_authorization"]
 TAIL_LINES = 40
+# The value of each fixture that is entered, or the exception that it raised.
+FIXTURES = {}
 
 
 def arguments():
@@ -65,7 +68,12 @@ def child(test, case, log):
     sys.stderr = os.fdopen(2, "w", buffering=1)
     code = 0
     try:
-        test.run(case)
+        if test.fixture is None:
+            test.run(case)
+        elif isinstance(FIXTURES[test.fixture], Exception):
+            raise FIXTURES[test.fixture]
+        else:
+            test.run(case, FIXTURES[test.fixture])
     except BaseException:
         traceback.print_exc()
         code = 1
@@ -138,6 +146,17 @@ def run_all(tests, options, logs):
     return counts[True], counts[False]
 
 
+def run_with_fixtures(tests, options, logs):
+    """As `run_all`. A fixture that cannot start fails only the tests that need it."""
+    with contextlib.ExitStack() as stack:
+        for fixture in {t.fixture for t in tests} - {None}:
+            try:
+                FIXTURES[fixture] = stack.enter_context(fixture())
+            except Exception as error:
+                FIXTURES[fixture] = error
+        return run_all(tests, options, logs)
+
+
 def main():
     options = arguments()
     for module in MODULES:
@@ -154,8 +173,10 @@ def main():
     os.makedirs(logs, exist_ok=True)
     elsewhere = {t.name: differences.ONLY_ON[t.name] for t in tests
                  if differences.ONLY_ON.get(t.name, (options.against,))[0] != options.against}
+    if options.against != "ringlog":
+        elsewhere |= {t.name: ("ringlog", "it starts a Ringlog of its own") for t in tests if t.fixture}
     began = time.monotonic()
-    passed, failed = run_all([t for t in tests if t.name not in elsewhere], options, logs)
+    passed, failed = run_with_fixtures([t for t in tests if t.name not in elsewhere], options, logs)
     for name, (broker, why) in elsewhere.items():
         print(f"differs {name} only on {broker}: {why}")
     if not options.logs:

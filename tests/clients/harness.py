@@ -27,6 +27,7 @@ class Test:
     name: str
     run: callable
     timeout_s: float
+    fixture: callable = None
 
 
 TESTS: list[Test] = []
@@ -37,11 +38,15 @@ STAMP = int(time.time()) * 1000 - 86_400_000
 MISSING: list[str] = []
 
 
-def test(timeout_s=40):
-    """Registers a test as `<file without test_>.<function>`."""
+def test(timeout_s=40, fixture=None):
+    """Registers a test as `<file without test_>.<function>`.
+
+    `fixture` returns a context manager. The driver enters it once for all tests that name it, and its value is their second
+    argument.
+    """
     def register(function):
         module = function.__module__.removeprefix("test_")
-        TESTS.append(Test(f"{module}.{function.__name__}", function, timeout_s))
+        TESTS.append(Test(f"{module}.{function.__name__}", function, timeout_s, fixture))
         return function
     return register
 
