@@ -1,0 +1,72 @@
+//! SaslHandshake (17) and SaslAuthenticate (36), and the requests that a client may send before it has authenticated.
+
+use crate::api::table::ApiId;
+use crate::api::wire::text;
+use crate::machine::config::security::Mechanism;
+use crate::machine::security::sasl::Failure;
+use bytes::Bytes;
+use kafka_protocol::messages::{
+    ApiVersionsRequest, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
+    SaslHandshakeResponse,
+};
+use ringlog_net::frame::RequestHead;
+use ringlog_net::guard;
+
+/// The longest session that a response announces. Java clients convert it to nanoseconds, which must not overflow.
+const LIFETIME_MS_MAX: u64 = 365 * 24 * 3_600_000;
+
+/// A request before the login.
+pub(crate) enum LoginRequest {
+    /// `None` for a version that is not served.
+    ApiVersions(Option<ApiVersionsRequest>),
+    Handshake(SaslHandshakeRequest),
+    Authenticate(SaslAuthenticateRequest),
+}
+
+/// The broker's next SASL message.
+#[derive(Debug)]
+pub(crate) struct Reply {
+    pub message: Vec<u8>,
+    /// Set in the last message of a login whose session expires.
+    pub lifetime_ms: Option<u64>,
+}
+
+/// Decodes a frame without its length prefix. The body of any other API is never looked at.
+pub(crate) fn decode(frame: &Bytes) -> Result<(RequestHead<'_>, LoginRequest), String> {
+    let head = RequestHead::parse(frame).map_err(|error| error.to_string())?;
+    let (version, body) = (head.api_version, frame.slice(head.body_at..));
+    let api = ApiId::from_key(head.api_key).ok_or_else(|| format!("unsupported API key {}", head.api_key))?;
+    let request = match api {
+        ApiId::ApiVersions if !api.spec().serves(version) => Ok(LoginRequest::ApiVersions(None)),
+        ApiId::ApiVersions => guard::decode(version, body).map(Some).map(LoginRequest::ApiVersions),
+        ApiId::SaslHandshake => guard::decode(version, body).map(LoginRequest::Handshake),
+        ApiId::SaslAuthenticate => guard::decode(version, body).map(LoginRequest::Authenticate),
+        _ => return Err(format!("{} request before the login", api.spec().name)),
+    };
+    Ok((head, request.map_err(|error| error.to_string())?))
+}
+
+pub(crate) fn handshake_response(
+    enabled: &[Mechanism],
+    result: &Result<(), Failure>,
+) -> SaslHandshakeResponse {
+    SaslHandshakeResponse::default()
+        .with_error_code(result.as_ref().err().map_or(0, |failure| failure.code.0))
+        .with_mechanisms(enabled.iter().map(|mechanism| text(mechanism.name())).collect())
+}
+
+pub(crate) fn authenticate_response(
+    version: i16,
+    result: Result<Reply, Failure>,
+) -> SaslAuthenticateResponse {
+    let response = SaslAuthenticateResponse::default();
+    match result {
+        Ok(Reply { message, lifetime_ms }) => {
+            let lifetime_ms = lifetime_ms.filter(|_| version >= 1).unwrap_or(0).min(LIFETIME_MS_MAX);
+            response.with_auth_bytes(message.into()).with_session_lifetime_ms(lifetime_ms.cast_signed())
+        }
+        Err(failure) => {
+            response.with_error_code(failure.code.0).with_error_message(Some(text(&failure.message)))
+        }
+    }
+}
