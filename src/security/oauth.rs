@@ -1,0 +1,184 @@
+//! Validates OAUTHBEARER tokens: JWTs with an asymmetric signature by a key of the identity provider's JWKS document.
+//!
+//! A thread reloads the document periodically, and early when a token names an unknown key. A login never waits for it.
+
+use crate::machine::config::security::OAuthConfig;
+use crate::machine::security::sasl::Token;
+use jsonwebtoken::errors::ErrorKind;
+use jsonwebtoken::jwk::{Jwk, KeyAlgorithm, PublicKeyUse};
+use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header, Validation};
+use serde_json::Value;
+use std::io::Read;
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+const SETTING: &str = "sasl.oauthbearer.jwks.endpoint.url";
+const DOCUMENT_BYTES_MAX: u64 = 1 << 20;
+/// The most keys tried for one token. Several fit only if the token or the keys have no id.
+const KEYS_TRIED_MAX: usize = 8;
+/// The least time between two reloads, since any client can name an unknown key. It is also the delay after a failure.
+const RELOAD_PAUSE: Duration = Duration::from_secs(10);
+
+struct Key {
+    id: Option<String>,
+    algorithm: Option<KeyAlgorithm>,
+    key: DecodingKey,
+}
+
+impl Key {
+    /// `None` for a key that is symmetric, of an unknown type, or not meant for signatures.
+    fn parse(jwk: &Value) -> Option<Key> {
+        let jwk: Jwk = serde_json::from_value(jwk.clone()).ok()?;
+        let key = DecodingKey::from_jwk(&jwk).ok().filter(|key| key.family() != AlgorithmFamily::Hmac)?;
+        let signs = matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature));
+        signs.then_some(Key { id: jwk.common.key_id, algorithm: jwk.common.key_algorithm, key })
+    }
+
+    fn fits(&self, header: &Header) -> bool {
+        (self.id.is_none() || header.kid.is_none() || self.id == header.kid)
+            && self.key.family() == header.alg.family()
+            && self.algorithm.is_none_or(|algorithm| algorithm == header.alg.into())
+    }
+}
+
+/// Where the JWKS document comes from.
+enum Source {
+    File(String),
+    Http(ureq::Agent, String),
+}
+
+impl Source {
+    fn new(config: &OAuthConfig) -> Result<Source, String> {
+        let url = &config.jwks_url;
+        Ok(match url.strip_prefix("file://").or_else(|| url.strip_prefix("file:")) {
+            Some(path) => Source::File(path.to_owned()),
+            None => Source::Http(crate::tls::http_agent(config.jwks_trust.as_ref())?, url.clone()),
+        })
+    }
+
+    fn load(&self) -> Result<Vec<Key>, String> {
+        let reader: Box<dyn Read> = match self {
+            Source::File(path) => Box::new(std::fs::File::open(path).map_err(|e| e.to_string())?),
+            Source::Http(agent, url) => {
+                let response = agent.get(url).call().map_err(|e| e.to_string())?;
+                if !response.status().is_success() {
+                    return Err(format!("HTTP status {}", response.status()));
+                }
+                Box::new(response.into_body().into_reader())
+            }
+        };
+        let mut text = Vec::new();
+        reader.take(DOCUMENT_BYTES_MAX).read_to_end(&mut text).map_err(|e| e.to_string())?;
+        let document: Value = serde_json::from_slice(&text).map_err(|e| format!("it is not JSON: {e}"))?;
+        let keys: Vec<Key> =
+            document["keys"].as_array().into_iter().flatten().filter_map(Key::parse).collect();
+        if keys.is_empty() {
+            return Err("it has no RSA, EC or Ed25519 signing key".to_owned());
+        }
+        Ok(keys)
+    }
+}
+
+/// The validator of one listener.
+pub(crate) struct TokenValidator {
+    config: OAuthConfig,
+    keys: Mutex<Arc<[Key]>>,
+    /// Requests an early reload. Dropping it ends the thread.
+    reload: SyncSender<()>,
+}
+
+impl TokenValidator {
+    /// Loads the keys, and starts the thread that reloads them.
+    pub(crate) fn start(config: &OAuthConfig) -> Result<Arc<TokenValidator>, String> {
+        let source = Source::new(config)?;
+        let keys = source.load().map_err(|error| {
+            let url = &config.jwks_url;
+            format!("cannot load {url}: {error}; set {SETTING} to the identity provider's JWKS document")
+        })?;
+        let (reload, requests) = mpsc::sync_channel(1);
+        let validator =
+            Arc::new(TokenValidator { config: config.clone(), keys: Mutex::new(keys.into()), reload });
+        let (weak, interval) = (Arc::downgrade(&validator), Duration::from_millis(config.jwks_refresh_ms));
+        let thread = std::thread::Builder::new().name("jwks".into());
+        thread
+            .spawn(move || reload_keys(&weak, &source, &requests, interval))
+            .map_err(|error| format!("cannot start the thread that reloads {SETTING}: {error}"))?;
+        Ok(validator)
+    }
+
+    /// Validates a token at a time of the wall clock. The error quotes nothing of the token.
+    pub(crate) fn validate(&self, token: &str, now_ms: i64) -> Result<Token, String> {
+        let claims = self.verified_claims(token)?;
+        let (now_ms, skew_ms) = (now_ms as f64, self.config.clock_skew_s as f64 * 1000.0);
+        let time_ms = |name: &str| claims[name].as_f64().map(|seconds| seconds * 1000.0);
+        if !claims["nbf"].is_null() && time_ms("nbf").is_none_or(|from_ms| from_ms > now_ms + skew_ms) {
+            return Err("it is not valid yet".to_owned());
+        }
+        let left_ms = time_ms("exp").ok_or("it has no exp claim")? - now_ms;
+        // The skew admits a token that has just expired. It does not prolong other sessions.
+        let lifetime_ms =
+            [left_ms, left_ms + skew_ms].into_iter().find(|ms| *ms >= 1.0).ok_or("it has expired")?;
+        let name = &self.config.subject_claim;
+        let subject = claims[name].as_str().filter(|subject| !subject.trim().is_empty());
+        let subject = subject.ok_or_else(|| format!("it has no {name} claim"))?;
+        Ok(Token { subject: subject.to_owned(), lifetime_ms: lifetime_ms as u64 })
+    }
+
+    /// The claims of a token whose signature, issuer and audience are right.
+    fn verified_claims(&self, token: &str) -> Result<Value, String> {
+        let header = jsonwebtoken::decode_header(token).map_err(|_| "it is not a signed JWT")?;
+        if header.alg.family() == AlgorithmFamily::Hmac {
+            return Err("its signature is not asymmetric".to_owned());
+        }
+        let mut validation = Validation::new(header.alg);
+        validation.set_issuer(&[&self.config.issuer]);
+        validation.set_audience(&self.config.audiences);
+        validation.set_required_spec_claims(&["iss", "aud"]);
+        // The library would read the clock itself.
+        validation.validate_exp = false;
+        let keys = Arc::clone(&self.keys.lock().unwrap_or_else(PoisonError::into_inner));
+        for key in keys.iter().filter(|key| key.fits(&header)).take(KEYS_TRIED_MAX) {
+            let error = match jsonwebtoken::decode::<Value>(token, &key.key, &validation) {
+                Ok(token) => return Ok(token.claims),
+                Err(error) => error,
+            };
+            return Err(match error.kind() {
+                ErrorKind::InvalidSignature => continue,
+                ErrorKind::InvalidIssuer => "its issuer is not sasl.oauthbearer.expected.issuer".to_owned(),
+                ErrorKind::InvalidAudience => {
+                    "its audience is not sasl.oauthbearer.expected.audience".to_owned()
+                }
+                ErrorKind::MissingRequiredClaim(name) => format!("it has no {name} claim"),
+                _ => "it is malformed".to_owned(),
+            });
+        }
+        // If the channel is full, a reload is already due.
+        let _ = self.reload.try_send(());
+        Err("it is not signed by a known key".to_owned())
+    }
+}
+
+fn reload_keys(
+    validator: &Weak<TokenValidator>,
+    source: &Source,
+    requests: &Receiver<()>,
+    interval: Duration,
+) {
+    let (pause, mut wait) = (RELOAD_PAUSE.min(interval), interval);
+    while requests.recv_timeout(wait) != Err(RecvTimeoutError::Disconnected) {
+        let loaded = source.load();
+        wait = if loaded.is_ok() { interval - pause } else { Duration::ZERO };
+        match (loaded, validator.upgrade()) {
+            (_, None) => return,
+            (Ok(keys), Some(validator)) => {
+                *validator.keys.lock().unwrap_or_else(PoisonError::into_inner) = keys.into();
+            }
+            (Err(error), Some(validator)) => {
+                let url = validator.config.jwks_url.as_str();
+                tracing::warn!(url, error, "cannot reload the JWKS document; keeping the previous keys");
+            }
+        }
+        std::thread::sleep(pause);
+    }
+}
