@@ -1,41 +1,48 @@
 //! The sender of a request: the session of its connection, and the context that every step of the pipeline receives.
 
 use crate::api::table::ApiId;
-use std::borrow::Cow;
-use std::fmt;
+use std::cell::OnceCell;
 use std::net::IpAddr;
+use std::sync::Arc;
 
-/// The identity that ACLs and quotas apply to.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Principal {
-    /// The user name, without the `User:` prefix.
-    pub name: Cow<'static, str>,
-}
-
-impl Principal {
-    /// The principal of a client that has not authenticated.
-    pub(crate) const ANONYMOUS: Principal = Principal { name: Cow::Borrowed("ANONYMOUS") };
-}
-
-impl fmt::Display for Principal {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "User:{}", self.name)
-    }
-}
+pub(crate) use crate::machine::security::Principal;
 
 /// The security state of one client connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Session {
     /// The name of the listener that accepted the connection.
-    pub listener: Cow<'static, str>,
-    /// The client's identity.
-    pub principal: Principal,
+    pub listener: Arc<str>,
+    principal: OnceCell<Principal>,
 }
 
 impl Session {
+    /// The session of a client that has not authenticated.
+    pub(crate) fn new(listener: Arc<str>) -> Session {
+        Session { listener, principal: OnceCell::new() }
+    }
+
     /// The session of an anonymous client on the plaintext listener.
-    pub(crate) const PLAINTEXT: Session =
-        Session { listener: Cow::Borrowed("PLAINTEXT"), principal: Principal::ANONYMOUS };
+    pub(crate) fn plaintext() -> Session {
+        Session::new("PLAINTEXT".into())
+    }
+
+    /// The client's identity. It is fixed before the first request that needs a permission, so decisions may be cached.
+    pub(crate) fn principal(&self) -> &Principal {
+        self.principal.get().unwrap_or(const { &Principal::ANONYMOUS })
+    }
+
+    /// Whether the client has proved an identity.
+    pub(crate) fn is_authenticated(&self) -> bool {
+        self.principal.get().is_some()
+    }
+
+    /// Records who the client has authenticated as.
+    ///
+    /// # Panics
+    /// If it has authenticated as another principal before.
+    pub(crate) fn authenticate(&self, principal: Principal) {
+        assert_eq!(*self.principal.get_or_init(|| principal.clone()), principal, "a principal never changes");
+    }
 }
 
 /// Everything about a request except its body. It borrows from the frame and the connection, so it costs no allocation.

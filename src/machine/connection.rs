@@ -188,6 +188,11 @@ impl<R> Connection<R> {
         self.slots.len() + self.silent.len()
     }
 
+    /// Whether the only request in flight is an exclusive one that is still running.
+    pub(crate) fn runs_one_exclusive_request(&self) -> bool {
+        self.in_flight() == 1 && self.order.runs_exclusive()
+    }
+
     /// Bytes of responses complete and not yet sent.
     #[must_use]
     pub fn unsent_bytes(&self) -> usize {

@@ -1,25 +1,33 @@
 //! The client connections of a shard.
 
+use super::connection::login::{self, Logins};
 use super::connection::{self, Conn, SHARES};
 use super::scratch::Scratch;
-use super::{ById, Shard};
+use super::{ById, Message, Shard};
 use crate::machine::budget::Class;
 use crate::machine::connection::{CloseReason, Limits};
+use crate::machine::security::admission::Admitted;
+use crate::node::Node;
+use crate::security::{Listener, Security};
 use glommio::io::PollableFd;
 use std::cell::RefCell;
 use std::cmp::Reverse;
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 pub(super) struct Clients {
     pub connections: ById<Rc<Conn>>,
     pub scratch: Scratch,
+    pub logins: Logins,
+    pub security: Arc<Security>,
 }
 
 impl Clients {
-    pub fn new() -> Clients {
-        Clients { connections: RefCell::default(), scratch: Scratch::default() }
+    pub fn new(security: Arc<Security>) -> Clients {
+        let (scratch, logins) = (Scratch::default(), Logins::default());
+        Clients { connections: RefCell::default(), scratch, logins, security }
     }
 
     /// A copy of the list, because closing a connection may change it.
@@ -28,8 +36,57 @@ impl Clients {
     }
 }
 
-/// Serves a new connection.
-pub(super) fn accept(shard: &Rc<Shard>, socket: TcpStream, peer: SocketAddr) {
+/// Passes a new connection to a shard. Called by an acceptor's thread, which it blocks for up to a second if the listener
+/// authenticates and too many connections are unauthenticated.
+pub(crate) fn accept(
+    node: &Node,
+    security: &Security,
+    shard: usize,
+    socket: TcpStream,
+    peer: SocketAddr,
+    listener: Arc<Listener>,
+) {
+    let protocol = listener.config.protocol;
+    let needs_login = protocol.has_tls() || protocol.has_sasl();
+    let admitted = needs_login.then(|| security.admission.admit(peer.ip(), shard));
+    if let Some(evicted) = admitted.and_then(|admitted| admitted.evicted) {
+        node.mailboxes[evicted.shard]
+            .send(Message::Run(Box::new(move |shard| login::evict(shard, evicted.id))));
+    }
+    let start = move |shard: &Rc<Shard>| match (open(shard, socket, peer, Some(&listener)), admitted) {
+        (Some(conn), None) => drop(glommio::spawn_local(connection::serve(Rc::clone(shard), conn)).detach()),
+        (Some(conn), Some(Admitted { ticket, .. })) => {
+            let shard = Rc::clone(shard);
+            let task = async move {
+                // Boxed, so that the connection does not keep the login's state for its whole life.
+                if Box::pin(login::run(&shard, &conn, &listener, ticket)).await {
+                    connection::serve(shard, conn).await;
+                } else {
+                    remove(&shard, &conn);
+                }
+            };
+            glommio::spawn_local(task).detach();
+        }
+        (None, Some(admitted)) => shard.security().admission.release(admitted.ticket),
+        (None, None) => {}
+    };
+    node.mailboxes[shard].send(Message::Run(Box::new(start)));
+}
+
+/// Serves a new connection of an anonymous plaintext client.
+pub(super) fn serve_plaintext(shard: &Rc<Shard>, socket: TcpStream, peer: SocketAddr) {
+    if let Some(conn) = open(shard, socket, peer, None) {
+        glommio::spawn_local(connection::serve(Rc::clone(shard), conn)).detach();
+    }
+}
+
+/// Adds a connection to the shard's set, unless the socket is broken or the shard is stopping.
+fn open(
+    shard: &Shard,
+    socket: TcpStream,
+    peer: SocketAddr,
+    listener: Option<&Arc<Listener>>,
+) -> Option<Rc<Conn>> {
     let config = shard.config();
     let limits = Limits {
         in_flight_max: config.connection_requests_max as usize,
@@ -44,18 +101,23 @@ pub(super) fn accept(shard: &Rc<Shard>, socket: TcpStream, peer: SocketAddr) {
     match polled {
         Ok(socket) if !shard.is_stopping.get() => {
             let share = usize::try_from(config.budget_request_bytes).unwrap_or(usize::MAX) / SHARES;
-            let conn = Rc::new(Conn::new(shard.memory.next_waiter_id(), peer, socket, limits, share));
+            let mut conn = Conn::new(shard.memory.next_waiter_id(), peer, socket, limits, share);
+            if let Some(listener) = listener {
+                conn.set_listener(listener);
+            }
+            let conn = Rc::new(conn);
             shard.clients.connections.borrow_mut().insert(conn.id, Rc::clone(&conn));
             shard.counters().connections_accepted.increment();
             shard.counters().connections.set(shard.clients.connections.borrow().len() as u64);
-            glommio::spawn_local(connection::serve(Rc::clone(shard), conn)).detach();
+            return Some(conn);
         }
-        Ok(_) => release_slot(shard, peer.ip()),
+        Ok(_) => {}
         Err(error) => {
-            tracing::warn!(client = %peer, %error, "rejecting client connection: socket setup failed");
-            release_slot(shard, peer.ip());
+            tracing::warn!(client = %peer, %error, "rejecting client connection: socket setup failed")
         }
     }
+    release_slot(shard, peer.ip(), listener);
+    None
 }
 
 /// Forgets a connection that has ended.
@@ -63,11 +125,14 @@ pub(super) fn remove(shard: &Shard, conn: &Conn) {
     shard.clients.connections.borrow_mut().remove(&conn.id);
     shard.memory.forget(conn);
     shard.counters().connections.set(shard.clients.connections.borrow().len() as u64);
-    release_slot(shard, conn.peer.ip());
+    release_slot(shard, conn.peer.ip(), conn.listener.as_ref());
 }
 
 /// Gives back what the acceptor has counted against the connection limits.
-fn release_slot(shard: &Shard, address: IpAddr) {
+fn release_slot(shard: &Shard, address: IpAddr, listener: Option<&Arc<Listener>>) {
+    if let Some(listener) = listener {
+        listener.connection_closed();
+    }
     shard.node.client_left(address);
     shard.node.connections[shard.id].fetch_sub(1, Ordering::Relaxed);
 }
@@ -75,7 +140,7 @@ fn release_slot(shard: &Shard, address: IpAddr) {
 /// Closes connections that are idle, or that hold memory which others need.
 pub(super) fn check_timeouts(shard: &Shard, now_ms: u64) {
     for conn in shard.clients.all() {
-        if shard.memory.is_held_up_by(&conn) {
+        if shard.memory.is_held_up_by(&conn) || conn.is_session_expired(now_ms) {
             conn.ring_alarms();
         }
         let reason =

@@ -129,7 +129,7 @@ impl Shard {
         request: &FetchRequest<'_>,
         memory: Held,
     ) {
-        dispatch::start_fetch(self, conn, (id, traced), &conn.context(ApiId::Fetch, head), request, memory);
+        super::fetch::start(self, conn, id, traced, &conn.context(ApiId::Fetch, head), request, memory);
     }
     pub fn refuse(self: &Rc<Self>, part: ProducePart, code: ErrorCode, message: Option<String>) {
         produce::complete(self, part, Err(AppendError { message, ..code.into() }));

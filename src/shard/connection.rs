@@ -3,8 +3,12 @@
 //! An idle connection holds no buffer. Bytes are read into the shard's scratch buffer, and complete frames are handled in
 //! place. An incomplete frame gets its own buffer once the budget of its class has room. That buffer has the frame's
 //! size, or grows with the received bytes if memory is short. Until then the socket is not read, and TCP pushes back.
+//!
+//! On a listener with TLS or SASL, `login` runs before both tasks. `sasl` also serves re-authentication.
 
+pub(super) mod login;
 mod read;
+pub(super) mod sasl;
 mod write;
 
 use crate::api::context::{RequestContext, Session};
@@ -15,8 +19,11 @@ use crate::machine::connection::{CloseReason, Connection, Limits, RequestId};
 use crate::machine::latency::{Arrivals, Stage, Trace};
 use crate::machine::replica::RecordHandle;
 use crate::runtime::signal::Signal;
+use crate::security::Listener;
 use crate::shard::Shard;
+use crate::shard::access::ConnectionAccess;
 use crate::shard::memory::Held;
+use crate::shard::quotas::ConnectionQuota;
 use crate::shard::timing::{Timing, Traced};
 use crate::transport::{IoError, Transport};
 use bytes::Bytes;
@@ -27,6 +34,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::net::{SocketAddr, TcpStream};
 use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::task::{Poll, Waker};
 
 /// The size of the shard's scratch buffer.
@@ -98,6 +106,14 @@ pub struct Conn {
     transport: Transport,
     /// The listener and the principal. A handler's task shares it, because that task may outlive the connection.
     pub(super) session: Rc<Session>,
+    /// `None` for a connection that no listener has accepted.
+    pub(super) listener: Option<Arc<Listener>>,
+    /// Set on a listener with SASL.
+    sasl: Option<Box<sasl::SaslState>>,
+    /// From this time on the client must re-authenticate before any other request.
+    session_ends_ms: Cell<u64>,
+    pub(super) access: ConnectionAccess,
+    pub(super) quota: ConnectionQuota,
     /// The order of requests and responses, and the limits on both.
     pub machine: RefCell<Connection<Answer>>,
     /// The client id of the latest request.
@@ -147,7 +163,12 @@ impl Conn {
             id,
             peer,
             transport,
-            session: Rc::new(Session::PLAINTEXT),
+            session: Rc::new(Session::plaintext()),
+            listener: None,
+            sasl: None,
+            session_ends_ms: Cell::new(u64::MAX),
+            access: ConnectionAccess::default(),
+            quota: ConnectionQuota::default(),
             machine: RefCell::new(Connection::new(monotonic_ms(), limits)),
             client_id: RefCell::new("".into()),
             arrivals: RefCell::new(Arrivals::new(monotonic_ns())),
@@ -166,6 +187,18 @@ impl Conn {
             reader: Cell::default(),
             writer: Cell::default(),
         }
+    }
+
+    /// Assigns a new connection to the listener that accepted it.
+    pub(super) fn set_listener(&mut self, listener: &Arc<Listener>) {
+        self.session = Rc::new(Session::new(Arc::clone(&listener.name)));
+        self.listener = Some(Arc::clone(listener));
+        self.sasl = sasl::SaslState::new(listener);
+    }
+
+    /// Whether the client's SASL session has ended, and was not renewed.
+    pub(super) fn is_session_expired(&self, now_ms: u64) -> bool {
+        now_ms >= self.session_ends_ms.get()
     }
 
     /// The context of a request on this connection.

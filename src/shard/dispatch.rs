@@ -1,33 +1,30 @@
 //! The request pipeline. Every request passes the same steps:
 //!
 //! ```text
-//! frame -> order -> decode -> RequestContext -> authorize -> handle -> throttle
+//! frame -> order -> decode -> RequestContext -> authorize -> audit -> handle
 //! ```
 //!
 //! Requests of one connection take effect in the order sent. A request is *settled* once its place in that order is
 //! fixed: an exclusive request when its handler has finished, any other when it starts. A request that must wait for an
 //! earlier one to settle is queued in `Conn::waiting`.
 //!
-//! Produce and Fetch are decoded in place and borrow their frame. Every other API runs in a task: see `handlers`.
+//! Quotas are charged when a request is ordered.
+//!
+//! Produce and Fetch are decoded in place, borrow their frame and authorize themselves. Every other API runs in a task:
+//! see `handlers`.
 
-#[cfg(test)]
-mod tests;
-
-use super::connection::{Conn, Response, Waiting};
-use super::handlers::{self, Call, HandlerError};
+use super::connection::{Conn, Response, Waiting, login};
+use super::handlers::{self, Call};
 use super::memory::Held;
 use super::timing::Traced;
-use super::{Shard, fetch, produce};
-use crate::api::access::{self, AccessRule, Authorized, Denied};
+use super::{Shard, fetch, produce, quotas};
 use crate::api::context::RequestContext;
-use crate::api::quota::Quotas;
 use crate::api::table::ApiId;
-#[cfg(not(test))]
-use crate::api::{access::AllowAll as AUTHORIZER, quota::Unlimited as QUOTAS};
 use crate::machine::budget::Reservation;
 use crate::machine::connection::{self as machine, Access, CloseReason, RequestId};
 use crate::machine::latency::{Stage, Trace};
 use crate::runtime::perturb::{Rule, Step, pause, undone};
+use crate::security::admission::Problem;
 use bytes::Bytes;
 use ringlog_net::fetch::{FetchRequest, Part};
 use ringlog_net::frame::{self, FrameLimits, RequestHead};
@@ -37,17 +34,6 @@ use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::fmt::Display;
 use std::rc::Rc;
-#[cfg(test)]
-use tests::{TestPolicy as AUTHORIZER, TestPolicy as QUOTAS};
-
-/// Why a request gets no response. Its connection is closed.
-#[derive(Debug)]
-pub(super) enum RequestError {
-    /// The request cannot be decoded, or its response cannot be encoded.
-    Codec(HandlerError),
-    /// The client lacks a permission.
-    Denied(Denied),
-}
 
 /// A request frame, without its length prefix, whose header names a served API.
 struct Frame<'a> {
@@ -135,7 +121,15 @@ fn parse<'a>(
 
 /// Gives a request its place in the connection's order, and starts or queues it.
 fn order(shard: &Rc<Shard>, conn: &Rc<Conn>, frame: &Frame<'_>, reservation: Reservation) {
+    if conn.is_session_expired(shard.timing.now_ms())
+        && !matches!(frame.api, ApiId::SaslHandshake | ApiId::SaslAuthenticate)
+    {
+        login::report(shard, conn, Problem::SessionEnded, "its session expired without re-authentication");
+        conn.close(CloseReason::Malformed);
+        return shard.memory.release(reservation);
+    }
     conn.note_client(frame.head.client_id.unwrap_or_default());
+    quotas::on_request(shard, conn, frame.api, frame.bytes.len());
     let response = match &frame.produce {
         Some(produce) if produce.acks == 0 => machine::Response::Never,
         _ => machine::Response::InTurn,
@@ -171,24 +165,23 @@ fn start(
         settle(shard, conn, id);
     }
     let context = conn.context(frame.api, &frame.head);
-    match (&frame.produce, frame.api) {
+    quotas::timed(shard, conn, || match (&frame.produce, frame.api) {
         (Some(request), _) => {
             start_produce(shard, conn, (id, traced), &context, request, frame.buffer, memory)
         }
         (None, ApiId::Fetch) => match decode_fetch(context.version, frame.body(), &mut Vec::new()) {
-            Ok(request) => start_fetch(shard, conn, (id, traced), &context, &request, memory),
+            Ok(request) => fetch::start(shard, conn, id, traced, &context, &request, memory),
             Err(error) => malformed(shard, conn, &error),
         },
         (None, _) => start_handler(shard, conn, (id, traced), &context, frame, memory),
-    }
-    throttle(shard, conn, &context, frame.bytes.len());
+    });
 }
 
 fn is_exclusive(api: ApiId) -> bool {
     api.spec().ordering == Access::Exclusive && !undone(Rule::MetadataAlone)
 }
 
-/// Authorizes a Produce request and starts its appends.
+/// Starts the appends of a Produce request.
 pub(super) fn start_produce(
     shard: &Rc<Shard>,
     conn: &Rc<Conn>,
@@ -198,28 +191,8 @@ pub(super) fn start_produce(
     buffer: Option<&Bytes>,
     memory: Held,
 ) {
-    match authorize(context, *request) {
-        Ok(request) => {
-            let reservation = memory.into_reservation().expect("a frame has a reservation");
-            produce::start(shard, conn, traced, context, &request, buffer, reservation);
-        }
-        Err(error) => reject(shard, conn, context, &error),
-    }
-}
-
-/// Authorizes a Fetch request and starts its reads.
-pub(super) fn start_fetch(
-    shard: &Rc<Shard>,
-    conn: &Rc<Conn>,
-    (id, traced): (RequestId, Traced),
-    context: &RequestContext<'_>,
-    request: &FetchRequest<'_>,
-    memory: Held,
-) {
-    match authorize(context, *request) {
-        Ok(request) => fetch::start(shard, conn, id, traced, context, &request, memory),
-        Err(error) => reject(shard, conn, context, &error),
-    }
+    let reservation = memory.into_reservation().expect("a frame has a reservation");
+    produce::start(shard, conn, traced, context, request, buffer, reservation);
 }
 
 /// Spawns the task that decodes, authorizes and handles any other request.
@@ -235,6 +208,7 @@ fn start_handler(
     let call = Call {
         shard: Rc::clone(shard),
         connection: conn.id,
+        conn: Rc::downgrade(conn),
         session: Rc::clone(&conn.session),
         api,
         version: context.version,
@@ -247,15 +221,13 @@ fn start_handler(
     let waits_for_group = matches!(api, ApiId::JoinGroup | ApiId::SyncGroup);
     let stage = if waits_for_group { Stage::Wait } else { Stage::Work };
     let memory = (!waits_for_group).then_some(memory);
-    // A waiting handler must not keep the socket of a client that has left.
-    let conn = Rc::downgrade(conn);
     glommio::spawn_local(async move {
         if undone(Rule::HandlersInOrder) {
             pause(Step::Answer).await;
         }
         let (shard, response) = (&call.shard, handlers::route(&call, body).await);
         drop(memory);
-        if let Some(conn) = conn.upgrade() {
+        if let Some(conn) = call.conn.upgrade() {
             if is_exclusive(api) {
                 settle(shard, &conn, id);
             }
@@ -268,54 +240,12 @@ fn start_handler(
                     let held = Held::by(&conn, frame.len());
                     conn.complete(id, Response::Parts(vec![Part::Bytes(frame)], Some(held)), traced);
                 }
-                Err(error) => reject(shard, &conn, &call.context(), &error),
+                Err(error) => malformed(shard, &conn, &error),
             }
         }
         shard.pulse().beat();
     })
     .detach();
-}
-
-/// The authorize step, with the broker's authorizer.
-pub(super) fn authorize<R: AccessRule>(
-    context: &RequestContext<'_>,
-    request: R,
-) -> Result<Authorized<R>, RequestError> {
-    access::authorize(&AUTHORIZER, context, request).map_err(RequestError::Denied)
-}
-
-/// The throttle step: stops reading from a client that has exceeded its quota.
-fn throttle(shard: &Rc<Shard>, conn: &Rc<Conn>, context: &RequestContext<'_>, request_bytes: usize) {
-    let throttle_ms = QUOTAS.throttle_ms(context, request_bytes);
-    if throttle_ms > 0 {
-        let (shard, muted) = (Rc::clone(shard), conn.mute());
-        glommio::spawn_local(async move {
-            shard.timers.sleep(throttle_ms.into()).await;
-            drop(muted);
-        })
-        .detach();
-    }
-}
-
-/// Closes the connection of a request that gets no response. Every denial ends here.
-#[cold]
-fn reject(shard: &Shard, conn: &Conn, context: &RequestContext<'_>, error: &RequestError) {
-    match error {
-        RequestError::Codec(error) => malformed(shard, conn, error),
-        RequestError::Denied(Denied(action)) => {
-            // The client chooses its id and the resource names. String fields are escaped; `%` fields are not.
-            tracing::warn!(
-                client = %conn.peer,
-                client_id = context.client_id,
-                principal = context.session.principal.to_string(),
-                listener = &*context.session.listener,
-                api = context.api.spec().name,
-                action,
-                "closing client connection: request is not authorized"
-            );
-            conn.close(CloseReason::Malformed);
-        }
-    }
 }
 
 /// Closes a connection that sent invalid bytes, and logs the client and the cause.

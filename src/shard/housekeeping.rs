@@ -117,6 +117,7 @@ fn publish_lags(shard: &Shard, now_ms: u64) {
 /// nothing to replay. Returns whether all that was appended is written.
 pub(super) async fn stop(shard: &Rc<Shard>) -> bool {
     let deadline_ms = monotonic_ms() + DRAIN_MS;
+    shard.clients.logins.close_all();
     shard.clients.all().iter().for_each(|conn| conn.drain());
     serve_while(shard, || !shard.clients.connections.borrow().is_empty() && monotonic_ms() < deadline_ms)
         .await;

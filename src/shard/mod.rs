@@ -10,12 +10,14 @@
 //! | `message`, `outbox` | what other threads send to a shard; what Produce sends, collected by destination |
 //! | `host`, `effects` | the machine's tokens and shared state; carries out its effects |
 //! | `clients`, `connection` | the set of client connections; one of them: frames in, responses out, in order |
+//! | `access`, `quotas`, `audit` | the pipeline's steps for ACLs, client quotas and the audit log |
+//! | `bootstrap` | stores a cluster's first users and its ACL mode |
 //! | `scratch` | the receive buffers that the connections share |
 //! | `dispatch`, `handlers` | the request pipeline; the APIs other than Produce and Fetch |
 //! | `produce`, `fetch`, `watch` | spread a request over the shards of its partitions, and collect the results |
 //! | `ask`, `queries` | the same for other requests about partitions |
 //! | `groups` | sends requests to group coordinators, and reads their logs |
-//! | `balancer` | sends requests to the balancer, and samples the logs for it |
+//! | `balancer` | sends balancer requests and security changes to the controller, and samples the logs |
 //! | `peers` | replication connections |
 //! | `storage_io`, `file_reads`, `decompress` | WAL commits and store jobs; segment reads; work on compressed batches |
 //! | `memory`, `backlog_cache`, `disk_share` | the memory budget; resizes the backlog cache; the shard's share of the free disk space |
@@ -23,9 +25,12 @@
 //! | `timing`, `rings`, `sample`, `state_changes` | latencies and stalls; io_uring depths; `/metrics`; the state-change log |
 //! | `compat` | methods of release 0.1.0 that the broker no longer calls |
 
+mod access;
 pub mod ask;
+mod audit;
 mod backlog_cache;
 pub(crate) mod balancer;
+pub(crate) mod bootstrap;
 mod clients;
 mod compat;
 pub mod connection;
@@ -45,6 +50,7 @@ mod outbox;
 mod peers;
 mod produce;
 mod queries;
+mod quotas;
 mod rings;
 pub(crate) mod sample;
 mod scratch;
@@ -56,9 +62,12 @@ mod timers;
 mod timing;
 pub mod watch;
 
+pub(crate) use clients::accept;
 pub use compat::{blocking, mailbox, perturb, rules, watchdog};
 pub use file_reads::COLD_READS_MAX;
 pub use message::Message;
+#[doc(hidden)]
+pub use peers::reencode_replication_frame;
 pub use storage_io::DmaCommit as Commit;
 
 use crate::clock::monotonic_ms;
@@ -76,6 +85,7 @@ use crate::node::{ControlMessage, Node};
 use crate::runtime::perturb::{Step, pause};
 use crate::runtime::reactor;
 use crate::runtime::watchdog::Pulse;
+use crate::security::Security;
 use crate::telemetry::errors::ErrorCounts;
 use crate::telemetry::metrics::ShardCounters;
 use clients::Clients;
@@ -128,8 +138,10 @@ struct Requests {
     fetches: fetch::Fetches,
     producer_ids: handlers::ProducerIds,
     errors: ErrorCounts,
+    access: access::ShardAccess,
+    quotas: quotas::ShardQuotas,
     /// The control executor sets it before the shard starts.
-    balancer: std::cell::OnceCell<Arc<crate::runtime::mailbox::Mailbox<crate::node::BalanceCall>>>,
+    balancer: std::cell::OnceCell<Arc<crate::runtime::mailbox::Mailbox<crate::node::ControllerCall>>>,
 }
 
 /// What a handler knows of a request besides its body.
@@ -178,14 +190,15 @@ pub async fn run(start: ShardStart) -> bool {
             assert_eq!(map.owner(&start.image, &key), start.id, "{key} was recovered for another shard");
         }
     }
-    run_with(start, Arc::new(map)).await
+    let security = Security::plaintext(&start.node);
+    run_with(start, Arc::new(map), security).await
 }
 
-/// [`run`] with the map that all shards of the process share.
-pub(crate) async fn run_with(start: ShardStart, map: Arc<ShardMap>) -> bool {
+/// [`run`] with the map and the security state that all shards of the process share.
+pub(crate) async fn run_with(start: ShardStart, map: Arc<ShardMap>, security: Arc<Security>) -> bool {
     let ShardStart { id, node, store, image, ready } = start;
     crate::runtime::perturb::enter(&node.perturb, Some(id));
-    let shard = Rc::new(Shard::new(id, node, store, &image, map));
+    let shard = Rc::new(Shard::new(id, node, store, &image, map, security));
     shard.pulse().register();
     host::share_quotas(&shard);
     shard.handle(Message::Image(image));
@@ -212,7 +225,14 @@ pub(crate) async fn run_with(start: ShardStart, map: Arc<ShardMap>) -> bool {
 }
 
 impl Shard {
-    fn new(id: usize, node: Arc<Node>, store: Store<Commit>, image: &Image, map: Arc<ShardMap>) -> Shard {
+    fn new(
+        id: usize,
+        node: Arc<Node>,
+        store: Store<Commit>,
+        image: &Image,
+        map: Arc<ShardMap>,
+        security: Arc<Security>,
+    ) -> Shard {
         let config = image.broker_config(node.node_id, &node.file);
         let timing = Timing::new(Arc::clone(&node.counters[id]));
         let memory = Memory::new(&node, id, &config);
@@ -222,6 +242,8 @@ impl Shard {
             fetches: fetch::Fetches::new((config.fetch_session_slots as usize).div_ceil(node.shards)),
             producer_ids: handlers::ProducerIds::default(),
             errors: ErrorCounts::default(),
+            access: access::ShardAccess::default(),
+            quotas: quotas::ShardQuotas::default(),
             balancer: Default::default(),
         };
         let identity = ShardIdentity {
@@ -241,7 +263,7 @@ impl Shard {
             storage: StorageIo::default(),
             file_reads: FileReads::new(),
             peers: Peers::default(),
-            clients: Clients::new(),
+            clients: Clients::new(security),
             requests,
             memory,
             timers: Timers::default(),
@@ -253,7 +275,7 @@ impl Shard {
     fn handle(self: &Rc<Self>, message: Message) {
         self.pulse().beat();
         match message {
-            Message::Connection(socket, peer) => clients::accept(self, socket, peer),
+            Message::Connection(socket, peer) => clients::serve_plaintext(self, socket, peer),
             Message::Image(image) => {
                 self.install_image(&image);
                 self.node.control.send(ControlMessage::Applied { shard: self.id, offset: image.offset() });
@@ -266,7 +288,13 @@ impl Shard {
     fn install_image(&self, image: &Arc<Image>) {
         let open = || self.replicas().table().partitions().len();
         let open_before = open();
+        let credentials_before = Arc::clone(self.image().credentials());
         let delta: Delta = self.input().apply_image(self.timing.read_time(), image);
+        access::on_image(self);
+        quotas::on_image(self);
+        if !Arc::ptr_eq(&credentials_before, image.credentials()) {
+            connection::sasl::close_deleted_users(self);
+        }
         self.node.partitions.fetch_add(open(), Ordering::Relaxed);
         self.node.partitions.fetch_sub(open_before, Ordering::Relaxed);
         state_changes::report(self, image, &delta);
@@ -308,6 +336,10 @@ impl Shard {
             TopicRef::Name(name) => replicas.table().topic_by_name(name).cloned(),
             TopicRef::Id(id) => replicas.table().topic(*id).cloned(),
         }
+    }
+
+    fn security(&self) -> &Arc<Security> {
+        &self.clients.security
     }
 
     fn counters(&self) -> &ShardCounters {

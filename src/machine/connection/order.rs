@@ -42,6 +42,11 @@ impl Order {
         self.going < self.unsettled.len() && (self.going == 0 || (is_shared(0) && is_shared(self.going)))
     }
 
+    /// Whether an exclusive request has started and is not settled.
+    pub(super) fn runs_exclusive(&self) -> bool {
+        self.unsettled.front().is_some_and(|(_, access)| *access == Access::Exclusive)
+    }
+
     pub(super) fn is_unsettled(&self, id: RequestId) -> bool {
         self.position(id).is_some()
     }

@@ -1,12 +1,14 @@
 //! The reader of a client connection: it splits bytes into frames, charges each to the budget of its class, and
 //! dispatches it.
 
-use super::{Conn, SCRATCH_BYTES};
+use super::{Conn, SCRATCH_BYTES, login};
 use crate::clock::monotonic_ms;
 use crate::machine::budget::{Class, Reservation};
 use crate::machine::connection::CloseReason;
+use crate::security::admission::Problem;
 use crate::shard::timing::{self, Doing};
-use crate::shard::{Shard, dispatch};
+use crate::shard::{Shard, dispatch, quotas};
+use crate::tls;
 use crate::transport::IoError;
 use bytes::{Buf, Bytes};
 use ringlog_net::frame::{self, Scan};
@@ -130,6 +132,7 @@ async fn resume(shard: &Rc<Shard>, conn: &Rc<Conn>, mut rest: Bytes, mut stop: S
             Stop::Closed => return None,
             Stop::Need(_) if rest.is_empty() => return Some(Unread::None),
             Stop::Need(need) => {
+                quotas::on_frame(shard, conn, &rest);
                 // Receive only a frame that can be dispatched. Otherwise it holds memory until the earlier requests end.
                 conn.wait_to_accept(class_of(&rest), need).await;
                 match begin_frame(shard, conn, &rest, need) {
@@ -242,9 +245,16 @@ fn dispatch_frames(
             break Stop::Closed;
         }
         let rest = &received[done..];
+        quotas::on_frame(shard, conn, rest);
         let len = match frame::scan(rest, &limits) {
             Ok(Scan::Frame { len }) => len,
             Ok(Scan::Need(need)) => break Stop::Need(need),
+            Err(error) if tls::looks_like_handshake(rest) => {
+                shard.counters().malformed_frames.increment();
+                login::report(shard, conn, Problem::TlsOnPlaintext, &error.to_string());
+                conn.close(CloseReason::Malformed);
+                break Stop::Closed;
+            }
             Err(error) => {
                 dispatch::malformed(shard, conn, &error);
                 break Stop::Closed;

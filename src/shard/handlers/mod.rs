@@ -11,14 +11,17 @@ mod metadata;
 mod offsets;
 mod partitions;
 mod producers;
+mod sasl;
 
 pub(super) use producers::ProducerIds;
 
-use super::dispatch::{self, RequestError};
-use super::{Context, Shard};
-use crate::api::access::Authorized;
+use super::connection::Conn;
+use super::{Context, Shard, access, audit, quotas};
+use crate::api::access::{Authorized, Restrict};
+use crate::api::audit::Audited;
 use crate::api::context::{RequestContext, Session};
 use crate::api::error_codes::ErrorCodes;
+use crate::api::quota::{Metered, Throttled};
 use crate::api::table::{ApiId, ApiRequest, Kind};
 use crate::api::{View, api_versions, balance};
 use crate::machine::error::ErrorCode;
@@ -31,7 +34,7 @@ use ringlog_net::{Cause, GuardError, guard, response};
 use std::cell::Cell;
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::atomic::Ordering;
 
 /// The panic message for a machine whose reply is of another kind than the request.
@@ -63,6 +66,8 @@ pub(super) struct Call {
     pub shard: Rc<Shard>,
     /// The connection's id on the shard.
     pub connection: u64,
+    /// Weak, because a waiting handler must not keep the socket of a client that has left.
+    pub conn: Weak<Conn>,
     pub session: Rc<Session>,
     pub api: ApiId,
     pub version: i16,
@@ -80,7 +85,8 @@ impl Call {
         Call {
             shard,
             connection: context.connection,
-            session: Rc::new(Session::PLAINTEXT),
+            conn: Weak::new(),
+            session: Rc::new(Session::plaintext()),
             api,
             version: context.api_version,
             correlation_id: context.correlation_id,
@@ -109,11 +115,8 @@ impl Call {
     }
 
     /// The metadata in `image` as this broker sees it.
-    fn view<'a>(&'a self, image: &'a Image) -> View<'a> {
-        let node = &self.shard.node;
-        let leader = node.metadata_leader.load(Ordering::Relaxed);
-        let controller = (leader != NOBODY).then_some(leader);
-        View { node_id: node.node_id, controller, file: &node.file, image }
+    pub(super) fn view<'a>(&'a self, image: &'a Image) -> View<'a> {
+        view(&self.shard, image)
     }
 
     fn count_error(&self, code: ErrorCode) {
@@ -121,13 +124,21 @@ impl Call {
     }
 }
 
+/// The metadata in `image` as the shard's broker sees it.
+pub(super) fn view<'a>(shard: &'a Shard, image: &'a Image) -> View<'a> {
+    let node = &shard.node;
+    let leader = node.metadata_leader.load(Ordering::Relaxed);
+    let controller = (leader != NOBODY).then_some(leader);
+    View { node_id: node.node_id, controller, file: &node.file, image }
+}
+
 /// Serves a request with the handler of its API. Returns the response frame, length prefix included.
-pub(super) async fn route(call: &Call, body: Bytes) -> Result<Bytes, RequestError> {
+pub(super) async fn route(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
     match call.api {
         ApiId::Produce | ApiId::Fetch => unreachable!("`dispatch` starts Produce and Fetch itself"),
         ApiId::ApiVersions if !call.api.spec().serves(call.version) => {
             call.count_error(ErrorCode::UNSUPPORTED_VERSION);
-            unsupported_api_versions(call.correlation_id).map_err(RequestError::Codec)
+            unsupported_api_versions(call.correlation_id)
         }
         ApiId::ApiVersions => serve(call, body, metadata::api_versions).await,
         ApiId::Metadata => serve(call, body, metadata::metadata).await,
@@ -160,6 +171,13 @@ pub(super) async fn route(call: &Call, body: Bytes) -> Result<Bytes, RequestErro
         ApiId::DescribeAcls => serve(call, body, acls::describe_acls).await,
         ApiId::CreateAcls => serve(call, body, acls::create_acls).await,
         ApiId::DeleteAcls => serve(call, body, acls::delete_acls).await,
+        ApiId::DescribeClientQuotas => serve(call, body, acls::describe_client_quotas).await,
+        ApiId::AlterClientQuotas => serve(call, body, acls::alter_client_quotas).await,
+        ApiId::DescribeUserScramCredentials => serve(call, body, acls::describe_user_scram_credentials).await,
+        ApiId::AlterUserScramCredentials => serve(call, body, acls::alter_user_scram_credentials).await,
+        // They need no permission, and logins are audited on their own.
+        ApiId::SaslHandshake => respond(call, body, sasl::handshake).await,
+        ApiId::SaslAuthenticate => respond(call, body, sasl::authenticate).await,
         ApiId::DescribeQuorum => serve(call, body, cluster::describe_quorum).await,
         ApiId::AddRaftVoter => serve(call, body, cluster::add_raft_voter).await,
         ApiId::RemoveRaftVoter => serve(call, body, cluster::remove_raft_voter).await,
@@ -174,23 +192,43 @@ pub(super) async fn route(call: &Call, body: Bytes) -> Result<Bytes, RequestErro
     }
 }
 
-/// Decodes, authorizes and handles a request, and encodes its response.
+/// Serves a request with all steps of the pipeline: ACLs, the audit log and quotas.
 async fn serve<R, T>(
     call: &Call,
     body: Bytes,
     handler: impl AsyncFnOnce(&Call, Authorized<R>) -> T,
-) -> Result<Bytes, RequestError>
+) -> Result<Bytes, HandlerError>
+where
+    R: ApiRequest<Response = T> + Request + Restrict + Audited + Metered,
+    T: Encodable + HeaderVersion + ErrorCodes + Throttled,
+{
+    let allowed = async |call: &Call, request: Authorized<R>| {
+        audit::admin(call, &*request).await;
+        quotas::metered(call, request, handler).await
+    };
+    let steps = async |call: &Call, request: R| {
+        let mut response = access::guarded(call, request, allowed).await;
+        quotas::stamp(call, &mut response);
+        response
+    };
+    respond(call, body, steps).await
+}
+
+/// Decodes and handles a request, and encodes its response.
+async fn respond<R, T>(
+    call: &Call,
+    body: Bytes,
+    handler: impl AsyncFnOnce(&Call, R) -> T,
+) -> Result<Bytes, HandlerError>
 where
     R: ApiRequest<Response = T> + Request,
     T: Encodable + HeaderVersion + ErrorCodes,
 {
     assert_eq!(R::API, call.api, "the route leads to the handler of another API");
-    let request = decode(call.version, body).map_err(HandlerError::Malformed).map_err(RequestError::Codec)?;
-    let request = dispatch::authorize(&call.context(), request)?;
+    let request = decode(call.version, body).map_err(HandlerError::Malformed)?;
     let response = handler(call, request).await;
     response.visit_error_codes(&mut |code| call.count_error(code));
-    let frame = response::encode(call.version, call.correlation_id, &response);
-    frame.map_err(HandlerError::Unencodable).map_err(RequestError::Codec)
+    response::encode(call.version, call.correlation_id, &response).map_err(HandlerError::Unencodable)
 }
 
 /// Decodes a request, from a repaired copy if one of its strings is not UTF-8.
@@ -223,12 +261,7 @@ pub async fn handle(
     body: Bytes,
 ) -> (Result<Bytes, HandlerError>, Done) {
     let call = Call::anonymous(shard, kind.into(), context);
-    let response = route(&call, body).await.map_err(|error| match error {
-        RequestError::Codec(error) => error,
-        RequestError::Denied(_) => {
-            HandlerError::Malformed(GuardError { field: "principal", cause: Cause::NotServed })
-        }
-    });
+    let response = route(&call, body).await;
     (response, call.written.get())
 }
 
