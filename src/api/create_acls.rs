@@ -1,6 +1,12 @@
-//! CreateAcls (30): each ACL is refused, as by a Kafka without an authorizer.
+//! CreateAcls (30): validates new ACLs as Kafka does.
 
+use crate::api::wire::outcome;
 use crate::machine::error::ErrorCode;
+use crate::machine::metadata::ApiError;
+use crate::machine::security::acl::{Acl, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
+use crate::machine::security::authorizer::is_valid_range;
+use crate::machine::security::request::{ItemResult, NAME_BYTES_MAX};
+use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
 use kafka_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 use kafka_protocol::protocol::StrBytes;
@@ -8,11 +14,61 @@ use kafka_protocol::protocol::StrBytes;
 /// What Kafka says without an authorizer to who would change ACLs.
 pub(super) const NO_AUTHORIZER: &str = "No Authorizer is configured.";
 
-/// The response.
+/// The response while the ACL mode is off.
 #[must_use]
 pub fn reply(request: &CreateAclsRequest) -> CreateAclsResponse {
     let refused = AclCreationResult::default()
         .with_error_code(ErrorCode::SECURITY_DISABLED.0)
         .with_error_message(Some(StrBytes::from_static_str(NO_AUTHORIZER)));
     CreateAclsResponse::default().with_results(vec![refused; request.creations.len()])
+}
+
+/// Each ACL of the request, or why it is invalid.
+pub(crate) fn plan(request: &CreateAclsRequest) -> Vec<Result<Acl, ApiError>> {
+    request.creations.iter().map(|creation| parse(creation).map_err(invalid)).collect()
+}
+
+/// The response with the result of each ACL.
+pub(crate) fn respond(results: &[ItemResult]) -> CreateAclsResponse {
+    let result =
+        |(code, message)| AclCreationResult::default().with_error_code(code).with_error_message(message);
+    CreateAclsResponse::default().with_results(results.iter().map(outcome).map(result).collect())
+}
+
+pub(super) fn invalid(message: impl Into<String>) -> ApiError {
+    ApiError::new(ErrorCode::INVALID_REQUEST, message)
+}
+
+/// The value of a field with Kafka's wire code.
+pub(super) fn known<T>(field: &str, code: i8, from_code: fn(i8) -> Option<T>) -> Result<T, String> {
+    from_code(code).ok_or_else(|| format!("Invalid {field} {code}."))
+}
+
+fn parse(creation: &AclCreation) -> Result<Acl, String> {
+    let (name, principal, host) = (&*creation.resource_name, &*creation.principal, &*creation.host);
+    let resource_type = known("resource type", creation.resource_type, ResourceType::from_code)?;
+    if [name, principal, host].iter().any(|text| text.len() > NAME_BYTES_MAX) {
+        return Err(format!("A resource name, principal or host has at most {NAME_BYTES_MAX} bytes."));
+    }
+    if resource_type == ResourceType::Cluster && name != CLUSTER_NAME {
+        return Err(format!("The cluster resource must be named {CLUSTER_NAME}."));
+    }
+    if name.is_empty() {
+        return Err("The resource name must not be empty.".to_owned());
+    }
+    if !principal.contains(':') {
+        return Err(format!("Principal `{principal}` has no type. Write it as User:{principal}."));
+    }
+    if host.contains('/') && !is_valid_range(host) {
+        return Err(format!("Host `{host}` is not a valid CIDR range, such as 10.0.0.0/8."));
+    }
+    Ok(Acl {
+        resource_type,
+        pattern_type: known("pattern type", creation.resource_pattern_type, PatternType::from_code)?,
+        name: name.to_owned(),
+        principal: principal.to_owned(),
+        host: host.to_owned(),
+        operation: known("operation", creation.operation, Operation::from_code)?,
+        permission: known("permission type", creation.permission_type, Permission::from_code)?,
+    })
 }

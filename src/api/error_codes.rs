@@ -39,9 +39,11 @@ macro_rules! error_codes {
 
 error_codes! {
     AddRaftVoterResponse { code }
+    AlterClientQuotasResponse { entries [code] }
     AlterConfigsResponse { responses [code] }
     AlterPartitionReassignmentsResponse { code responses [partitions [code]] }
     AlterReplicaLogDirsResponse { results [partitions [code]] }
+    AlterUserScramCredentialsResponse { results [code] }
     ApiVersionsResponse { code }
     CreateAclsResponse { results [code] }
     CreatePartitionsResponse { results [code] }
@@ -51,6 +53,7 @@ error_codes! {
     DeleteRecordsResponse { topics [partitions [code]] }
     DeleteTopicsResponse { responses [code] }
     DescribeAclsResponse { code }
+    DescribeClientQuotasResponse { code }
     DescribeClusterResponse { code }
     DescribeConfigsResponse { results [code] }
     DescribeGroupsResponse { groups [code] }
@@ -58,6 +61,7 @@ error_codes! {
     DescribeProducersResponse { topics [partitions [code]] }
     DescribeQuorumResponse { code topics [partitions [code]] }
     DescribeTopicPartitionsResponse { topics [code partitions [code]] }
+    DescribeUserScramCredentialsResponse { code results [code] }
     ElectLeadersResponse { code replica_election_results [partition_result [code]] }
     FindCoordinatorResponse { code coordinators [code] }
     HeartbeatResponse { code }
@@ -75,6 +79,8 @@ error_codes! {
     OffsetFetchResponse { code topics [partitions [code]] groups [code topics [partitions [code]]] }
     OffsetForLeaderEpochResponse { topics [partitions [code]] }
     RemoveRaftVoterResponse { code }
+    SaslAuthenticateResponse { code }
+    SaslHandshakeResponse { code }
     SyncGroupResponse { code }
     UnregisterBrokerResponse { code }
     UpdateFeaturesResponse { code results [code] }

@@ -43,7 +43,6 @@ pub(crate) struct ApiSpec {
     /// Whether a request runs alone on its connection.
     pub ordering: Access,
     /// The permissions that a request can need. Empty for an API that is open to every client.
-    #[cfg_attr(not(test), expect(dead_code, reason = "tests audit the table with it"))]
     pub permissions: &'static [Permission],
     /// The description in `docs/protocol.md`.
     pub purpose: &'static str,
@@ -90,7 +89,8 @@ impl ApiSpec {
         ApiSpec { flexible_since: Some(version), ..self }
     }
 
-    /// For an API that changes what later requests on the connection must see.
+    /// For an API that changes what later requests on the connection must see. Every audited API needs it: a later request
+    /// could otherwise overtake one that waits for the audit log.
     const fn exclusive(self) -> ApiSpec {
         ApiSpec { ordering: Access::Exclusive, ..self }
     }
@@ -180,23 +180,24 @@ apis! {
     23 OffsetForLeaderEpoch(OffsetForLeaderEpochRequest => OffsetForLeaderEpochResponse):
         versions(2, 4).flexible_since(4), "where a leader epoch ends";
     29 DescribeAcls(DescribeAclsRequest => DescribeAclsResponse):
-        versions(1, 3).flexible_since(2), "list ACLs: SECURITY_DISABLED";
+        versions(1, 3).flexible_since(2), "list ACLs";
     30 CreateAcls(CreateAclsRequest => CreateAclsResponse):
-        versions(1, 3).flexible_since(2), "create ACLs: SECURITY_DISABLED";
+        versions(1, 3).flexible_since(2).exclusive(), "create ACLs";
     31 DeleteAcls(DeleteAclsRequest => DeleteAclsResponse):
-        versions(1, 3).flexible_since(2), "delete ACLs: SECURITY_DISABLED";
+        versions(1, 3).flexible_since(2).exclusive(), "delete ACLs";
     32 DescribeConfigs(DescribeConfigsRequest => DescribeConfigsResponse):
         versions(1, 4).flexible_since(4), "settings of topics and brokers";
     33 AlterConfigs(AlterConfigsRequest => AlterConfigsResponse):
         versions(0, 2).flexible_since(2).exclusive(), "replace settings";
     34 AlterReplicaLogDirs(AlterReplicaLogDirsRequest => AlterReplicaLogDirsResponse):
-        versions(1, 2).flexible_since(2), "move replicas between log directories (a broker has only one)";
+        versions(1, 2).flexible_since(2).exclusive(),
+        "move replicas between log directories (a broker has only one)";
     35 DescribeLogDirs(DescribeLogDirsRequest => DescribeLogDirsResponse):
         versions(1, 5).flexible_since(2).served_up_to(4), "log directory and partition sizes";
     37 CreatePartitions(CreatePartitionsRequest => CreatePartitionsResponse):
         versions(0, 3).flexible_since(2).exclusive(), "give topics more partitions";
     42 DeleteGroups(DeleteGroupsRequest => DeleteGroupsResponse):
-        versions(0, 3).flexible_since(2).served_up_to(2), "delete empty groups";
+        versions(0, 3).flexible_since(2).served_up_to(2).exclusive(), "delete empty groups";
     43 ElectLeaders(ElectLeadersRequest => ElectLeadersResponse):
         versions(0, 2).flexible_since(2).exclusive(), "elect partitions' leaders";
     44 IncrementalAlterConfigs(IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse):
@@ -207,7 +208,7 @@ apis! {
     46 ListPartitionReassignments(ListPartitionReassignmentsRequest => ListPartitionReassignmentsResponse):
         versions(0, 0).flexible_since(0), "partitions that are being moved";
     47 OffsetDelete(OffsetDeleteRequest => OffsetDeleteResponse):
-        versions(0, 0), "delete a group's offsets";
+        versions(0, 0).exclusive(), "delete a group's offsets";
     55 DescribeQuorum(DescribeQuorumRequest => DescribeQuorumResponse):
         versions(0, 2).flexible_since(0), "the metadata log's leader and voters";
     57 UpdateFeatures(UpdateFeaturesRequest => UpdateFeaturesResponse):
@@ -223,13 +224,26 @@ apis! {
     75 DescribeTopicPartitions(DescribeTopicPartitionsRequest => DescribeTopicPartitionsResponse):
         versions(0, 0).flexible_since(0), "topics and partitions, page by page";
     80 AddRaftVoter(AddRaftVoterRequest => AddRaftVoterResponse):
-        versions(0, 1).flexible_since(0).served_up_to(0), "make a learner of the metadata log a voter";
+        versions(0, 1).flexible_since(0).served_up_to(0).exclusive(),
+        "make a learner of the metadata log a voter";
     81 RemoveRaftVoter(RemoveRaftVoterRequest => RemoveRaftVoterResponse):
-        versions(0, 0).flexible_since(0), "make a voter a learner";
+        versions(0, 0).flexible_since(0).exclusive(), "make a voter a learner";
     20_000 DescribeBalance(DescribeBalanceRequest => BalanceResponse):
         versions(0, 0).exclusive(), "the balancer's moves and plans";
     20_001 AlterBalance(AlterBalanceRequest => BalanceResponse):
         versions(0, 0).exclusive(), "rebalance, decommission, maintenance, moves and replication factors";
+    17 SaslHandshake(SaslHandshakeRequest => SaslHandshakeResponse):
+        versions(0, 1).exclusive(), "choose a SASL mechanism";
+    36 SaslAuthenticate(SaslAuthenticateRequest => SaslAuthenticateResponse):
+        versions(0, 2).flexible_since(2).exclusive(), "authenticate or re-authenticate";
+    48 DescribeClientQuotas(DescribeClientQuotasRequest => DescribeClientQuotasResponse):
+        versions(0, 1).flexible_since(1), "list quotas";
+    49 AlterClientQuotas(AlterClientQuotasRequest => AlterClientQuotasResponse):
+        versions(0, 1).flexible_since(1).exclusive(), "set and remove quotas";
+    50 DescribeUserScramCredentials(DescribeUserScramCredentialsRequest => DescribeUserScramCredentialsResponse):
+        versions(0, 0).flexible_since(0), "list SCRAM users";
+    51 AlterUserScramCredentials(AlterUserScramCredentialsRequest => AlterUserScramCredentialsResponse):
+        versions(0, 0).flexible_since(0).exclusive(), "set and delete SCRAM credentials";
 }
 
 /// The slot of the API with this key, if it is served.
@@ -314,14 +328,21 @@ mod tests {
     fn every_api_declares_an_access_rule() {
         let open: Vec<&str> =
             SPECS.iter().filter(|api| api.permissions.is_empty()).map(|api| api.name).collect();
-        assert_eq!(open, ["ApiVersions", "DescribeCluster"], "only these need no permission in Kafka");
+        assert_eq!(
+            open,
+            ["ApiVersions", "DescribeCluster", "SaslHandshake", "SaslAuthenticate"],
+            "only these need no permission in Kafka"
+        );
     }
 
     #[test]
     fn what_changes_metadata_is_exclusive() {
         let exclusive: Vec<i16> =
             by_key().iter().filter(|api| api.ordering == Access::Exclusive).map(|api| api.key).collect();
-        assert_eq!(exclusive, [3, 10, 19, 20, 21, 33, 37, 43, 44, 45, 57, 64]);
+        assert_eq!(
+            exclusive,
+            [3, 10, 17, 19, 20, 21, 30, 31, 33, 34, 36, 37, 42, 43, 44, 45, 47, 49, 51, 57, 64, 80, 81]
+        );
     }
 
     /// `RINGLOG_BLESS=1` rewrites the table in the document.

@@ -9,6 +9,9 @@ use crate::machine::controller::{LogFigures, MemberFigures, QuorumReplica, Quoru
 use crate::machine::error::ErrorCode;
 use crate::machine::group as g;
 use crate::machine::metadata::{ApiError, CreatedTopic, DeletedTopic, PartitionResult};
+use crate::machine::security::acl::{Acl, PatternType};
+use crate::machine::security::credential::{Credential, Credentials, ScramHash};
+use crate::machine::security::quota::{Entity, QuotaKey, Quotas, Selector};
 use bytes::Bytes;
 use kafka_protocol::messages as m;
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request};
@@ -56,6 +59,7 @@ fn every_version_of_every_response_encodes() {
     quorum_apis(&mut tried);
     config_apis(&mut tried);
     acl_apis(&mut tried);
+    user_apis(&mut tried);
     let hot = |key| matches!(ApiId::from_key(key), Some(ApiId::Produce | ApiId::Fetch));
     let all = kafka_specs().filter(|api| !hot(api.key)).map(|api| api.key).collect();
     assert_eq!(tried.0, all, "every API with a handler is tried");
@@ -416,6 +420,40 @@ fn acl_apis(tried: &mut Tried) {
     tried.every_version(ApiId::DescribeAcls, |_| describe_acls::reply());
     tried.every_version(ApiId::CreateAcls, |_| create_acls::reply(&create));
     tried.every_version(ApiId::DeleteAcls, |_| delete_acls::reply(&delete));
+    let acl = Acl::example(PatternType::Literal, "t");
+    let (results, acls) = ([Ok(vec![acl.clone()]), Err(error())], [acl].into_iter().collect());
+    let any = m::DescribeAclsRequest::default().with_resource_type_filter(1).with_resource_name_filter(None);
+    let any =
+        any.with_principal_filter(None).with_host_filter(None).with_operation(1).with_permission_type(1);
+    tried.every_version(ApiId::DescribeAcls, |_| describe_acls::respond(&any, &acls));
+    tried.every_version(ApiId::CreateAcls, |_| create_acls::respond(&results));
+    tried.every_version(ApiId::DeleteAcls, |_| delete_acls::respond(&results));
+}
+
+fn user_apis(tried: &mut Tried) {
+    let (mut quotas, mut credentials) = (Quotas::default(), Credentials::default());
+    let entity = Entity { user: Selector::Named("u".to_owned()), client_id: Selector::Default };
+    quotas.set(&entity, QuotaKey::RequestPercentage, Some(0.5));
+    let hash = ScramHash::Sha256;
+    credentials.set("u", hash, Some(Credential::from_salted_password(hash, b"p", b"s", 4096)));
+    let results = [Ok(Vec::new()), Err(error())];
+    let alter = m::AlterClientQuotasRequest::default().with_entries(vec![Default::default(); 2]);
+    tried.every_version(ApiId::AlterClientQuotas, |_| alter_client_quotas::respond(&alter, &results));
+    tried.every_version(ApiId::DescribeClientQuotas, |_| {
+        describe_client_quotas::respond(&Default::default(), &quotas)
+    });
+    tried.every_version(ApiId::AlterUserScramCredentials, |_| {
+        alter_user_scram_credentials::respond(&["a", "b"], &results)
+    });
+    tried.every_version(ApiId::DescribeUserScramCredentials, |_| {
+        describe_user_scram_credentials::respond(&Default::default(), &credentials)
+    });
+    tried.every_version(ApiId::SaslHandshake, |_| {
+        m::SaslHandshakeResponse::default().with_mechanisms(vec![text("PLAIN")])
+    });
+    tried.every_version(ApiId::SaslAuthenticate, |_| {
+        m::SaslAuthenticateResponse::default().with_session_lifetime_ms(1)
+    });
 }
 
 /// What a handler gets of a request of this version.

@@ -1,0 +1,151 @@
+//! AlterClientQuotas (49): sets and removes the quotas of users and client ids.
+
+use crate::api::create_acls::invalid;
+use crate::api::wire::outcome;
+use crate::machine::metadata::ApiError;
+use crate::machine::security::quota::{CLIENT_ID, Entity, QuotaKey, Selector, USER};
+use crate::machine::security::request::{ItemResult, NAME_BYTES_MAX, QuotaChange};
+use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
+use kafka_protocol::messages::alter_client_quotas_response as response;
+use kafka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
+use std::collections::BTreeMap;
+
+/// Kafka's entity type for connection rates, which Ringlog does not limit.
+pub(super) const IP: &str = "ip";
+
+/// The change of each entry, or why it is invalid. An entity that appears twice is not changed.
+pub(crate) fn plan(request: &AlterClientQuotasRequest) -> Vec<Result<QuotaChange, ApiError>> {
+    let entities: Vec<_> = request.entries.iter().map(|entry| parse_entity(&entry.entity)).collect();
+    let mut counts = BTreeMap::new();
+    entities.iter().flatten().for_each(|entity| *counts.entry(entity).or_insert(0) += 1);
+    let change = |(entry, entity): (&EntryData, &Result<Entity, String>)| {
+        let entity = entity.clone()?;
+        if counts[&entity] > 1 {
+            return Err("The entity appears more than once in the request.".to_owned());
+        }
+        Ok(QuotaChange { entity, values: parse_values(&entry.ops)? })
+    };
+    request.entries.iter().zip(&entities).map(change).map(|change| change.map_err(invalid)).collect()
+}
+
+/// The response with the result of each entry.
+pub(crate) fn respond(
+    request: &AlterClientQuotasRequest,
+    results: &[ItemResult],
+) -> AlterClientQuotasResponse {
+    let part = |part: &EntityData| {
+        response::EntityData::default()
+            .with_entity_type(part.entity_type.clone())
+            .with_entity_name(part.entity_name.clone())
+    };
+    let entries = request.entries.iter().zip(results.iter().map(outcome)).map(|(entry, (code, message))| {
+        response::EntryData::default()
+            .with_error_code(code)
+            .with_error_message(message)
+            .with_entity(entry.entity.iter().map(part).collect())
+    });
+    AlterClientQuotasResponse::default().with_entries(entries.collect())
+}
+
+fn parse_entity(parts: &[EntityData]) -> Result<Entity, String> {
+    let mut entity = Entity::default();
+    for part in parts {
+        let kind = part.entity_type.as_str();
+        let selector = match kind {
+            USER => &mut entity.user,
+            CLIENT_ID => &mut entity.client_id,
+            IP => {
+                return Err("Quotas by IP address are not supported. Use max.connections.per.ip.".to_owned());
+            }
+            _ => return Err(format!("Unknown entity type `{kind}`. Use {USER} or {CLIENT_ID}.")),
+        };
+        if *selector != Selector::Absent {
+            return Err(format!("The entity has more than one {kind}."));
+        }
+        *selector = match part.entity_name.as_deref() {
+            None => Selector::Default,
+            Some(name) if (1..=NAME_BYTES_MAX).contains(&name.len()) => Selector::Named(name.to_owned()),
+            Some(_) => return Err(format!("The name of a {kind} must have 1 to {NAME_BYTES_MAX} bytes.")),
+        };
+    }
+    if parts.is_empty() {
+        Err(format!("The entity must have a {USER} or a {CLIENT_ID}."))
+    } else {
+        Ok(entity)
+    }
+}
+
+fn parse_values(ops: &[OpData]) -> Result<Vec<(QuotaKey, Option<f64>)>, String> {
+    let mut values = Vec::new();
+    for (at, op) in ops.iter().enumerate() {
+        let name = op.key.as_str();
+        if ops[..at].iter().any(|earlier| earlier.key == op.key) {
+            return Err(format!("Quota {name} appears more than once for the entity."));
+        }
+        match QuotaKey::from_name(name) {
+            Some(key) if op.remove => values.push((key, None)),
+            Some(key) => values.push((key, Some(check_value(key, op.value)?))),
+            // Kafka, too, accepts the removal of what cannot be set.
+            None if op.remove => {}
+            None => {
+                let known = QuotaKey::ALL.map(QuotaKey::name).join(", ");
+                return Err(format!("Unknown quota `{name}`. Use one of {known}."));
+            }
+        }
+    }
+    Ok(values)
+}
+
+fn check_value(key: QuotaKey, value: f64) -> Result<f64, String> {
+    let is_bytes = matches!(key, QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate);
+    if !value.is_finite() || value <= 0.0 {
+        Err(format!("Quota {} must be a finite number above 0.", key.name()))
+    } else if is_bytes && (value.fract() != 0.0 || value > i64::MAX as f64) {
+        Err(format!("Quota {} must be a whole number of at most {}.", key.name(), i64::MAX))
+    } else {
+        Ok(value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::wire::{some_text, text};
+
+    fn entry(parts: &[(&str, Option<&str>)], ops: &[(&str, f64)]) -> EntryData {
+        let part = |(kind, name): &(&str, Option<&str>)| {
+            EntityData::default().with_entity_type(text(kind)).with_entity_name(some_text(*name))
+        };
+        let op = |(key, value): &(&str, f64)| OpData::default().with_key(text(key)).with_value(*value);
+        EntryData::default()
+            .with_entity(parts.iter().map(part).collect())
+            .with_ops(ops.iter().map(op).collect())
+    }
+
+    fn are_valid(entries: Vec<EntryData>) -> Vec<bool> {
+        plan(&AlterClientQuotasRequest::default().with_entries(entries)).iter().map(Result::is_ok).collect()
+    }
+
+    #[test]
+    fn invalid_entities_and_values_are_refused() {
+        let (user, rate) = ((USER, Some("alice")), ("producer_byte_rate", 1.0));
+        let refused = [
+            entry(&[], &[rate]),
+            entry(&[(USER, Some(""))], &[rate]),
+            entry(&[user, (USER, None)], &[rate]),
+            entry(&[(IP, None)], &[("connection_creation_rate", 1.0)]),
+            entry(&[("group", None)], &[rate]),
+            entry(&[user], &[rate, rate]),
+            entry(&[user], &[("other", 1.0)]),
+            entry(&[user], &[("producer_byte_rate", 1.5)]),
+            entry(&[user], &[("request_percentage", 0.0)]),
+            entry(&[user], &[("request_percentage", f64::NAN)]),
+        ];
+        for entry in refused {
+            assert_eq!(are_valid(vec![entry.clone()]), [false], "{entry:?}");
+        }
+        let twice = entry(&[user], &[rate]);
+        let valid = entry(&[(CLIENT_ID, None), user], &[rate, ("request_percentage", 0.5)]);
+        assert_eq!(are_valid(vec![twice.clone(), valid, twice]), [false, true, false]);
+    }
+}

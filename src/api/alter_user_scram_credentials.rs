@@ -1,0 +1,78 @@
+//! AlterUserScramCredentials (51): sets and deletes SCRAM credentials. The salted password goes no further than this file.
+
+use crate::api::wire::{outcome, text};
+use crate::machine::error::ErrorCode;
+use crate::machine::metadata::ApiError;
+use crate::machine::security::credential::{Credential, ITERATIONS_MAX, ITERATIONS_MIN, ScramHash};
+use crate::machine::security::request::{CredentialChange, ItemResult, NAME_BYTES_MAX};
+use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
+use kafka_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
+use std::collections::BTreeMap;
+
+/// The distinct users of the request, and the change of each or why it is invalid. As in Kafka, a request changes at most
+/// one credential of a user.
+pub(crate) fn plan(
+    request: &AlterUserScramCredentialsRequest,
+) -> (Vec<&str>, Vec<Result<CredentialChange, ApiError>>) {
+    let deletions = request.deletions.iter().map(|it| (it.name.as_str(), it.mechanism, None));
+    let upsertions = request.upsertions.iter().map(|it| (it.name.as_str(), it.mechanism, Some(it)));
+    let mut changes: BTreeMap<&str, Result<CredentialChange, ApiError>> = BTreeMap::new();
+    for (user, mechanism, upsertion) in deletions.chain(upsertions) {
+        let change = match changes.get(user) {
+            None => parse(user, mechanism, upsertion),
+            Some(Ok(_)) => Err(ApiError::new(
+                ErrorCode::DUPLICATE_RESOURCE,
+                "A request can change only one credential of a user. Send a request for each mechanism.",
+            )),
+            Some(Err(_)) => continue,
+        };
+        changes.insert(user, change);
+    }
+    changes.into_iter().unzip()
+}
+
+/// The response with the result of each user.
+pub(crate) fn respond(users: &[&str], results: &[ItemResult]) -> AlterUserScramCredentialsResponse {
+    let results = users.iter().zip(results.iter().map(outcome)).map(|(user, (code, message))| {
+        AlterUserScramCredentialsResult::default()
+            .with_user(text(user))
+            .with_error_code(code)
+            .with_error_message(message)
+    });
+    AlterUserScramCredentialsResponse::default().with_results(results.collect())
+}
+
+fn unacceptable(message: String) -> ApiError {
+    ApiError::new(ErrorCode::UNACCEPTABLE_CREDENTIAL, message)
+}
+
+fn parse(
+    user: &str,
+    mechanism: i8,
+    upsertion: Option<&ScramCredentialUpsertion>,
+) -> Result<CredentialChange, ApiError> {
+    if !(1..=NAME_BYTES_MAX).contains(&user.len()) {
+        return Err(unacceptable(format!("A user name must have 1 to {NAME_BYTES_MAX} bytes.")));
+    }
+    let hash = ScramHash::from_code(mechanism).ok_or_else(|| {
+        let message = "Unknown SCRAM mechanism. Use SCRAM-SHA-256 or SCRAM-SHA-512.";
+        ApiError::new(ErrorCode::UNSUPPORTED_SASL_MECHANISM, message)
+    })?;
+    let credential = upsertion.map(|upsertion| derive(hash, upsertion)).transpose()?;
+    Ok(CredentialChange { user: user.to_owned(), hash, credential })
+}
+
+fn derive(hash: ScramHash, upsertion: &ScramCredentialUpsertion) -> Result<Credential, ApiError> {
+    let ScramCredentialUpsertion { iterations, salt, salted_password, .. } = upsertion;
+    let iterations = u32::try_from(*iterations).unwrap_or(0);
+    if !(ITERATIONS_MIN..=ITERATIONS_MAX).contains(&iterations) {
+        return Err(unacceptable(format!("Iterations must be from {ITERATIONS_MIN} to {ITERATIONS_MAX}.")));
+    }
+    if [salt, salted_password].iter().any(|bytes| !(1..=NAME_BYTES_MAX).contains(&bytes.len())) {
+        return Err(unacceptable(format!(
+            "A salt or salted password must have 1 to {NAME_BYTES_MAX} bytes."
+        )));
+    }
+    Ok(Credential::from_salted_password(hash, salted_password, salt, iterations))
+}

@@ -1,0 +1,51 @@
+//! DescribeUserScramCredentials (50): lists the mechanisms and iteration counts of users. Salts and keys are never sent.
+
+use crate::api::wire::{outcome, text};
+use crate::machine::error::ErrorCode;
+use crate::machine::metadata::ApiError;
+use crate::machine::security::credential::{Credentials, ScramHash};
+use kafka_protocol::messages::describe_user_scram_credentials_response::{
+    CredentialInfo, DescribeUserScramCredentialsResult,
+};
+use kafka_protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
+use std::collections::BTreeMap;
+
+/// The response, with one result for each distinct user. A request that names no user lists all.
+pub(crate) fn respond(
+    request: &DescribeUserScramCredentialsRequest,
+    credentials: &Credentials,
+) -> DescribeUserScramCredentialsResponse {
+    let mut counts = BTreeMap::new();
+    request.users.iter().flatten().for_each(|user| *counts.entry(user.name.as_str()).or_insert(0) += 1);
+    if counts.is_empty() {
+        counts.extend(credentials.users().map(|user| (user, 1)));
+    }
+    let results = counts.into_iter().map(|(user, count)| {
+        let described = describe(credentials, user, count);
+        let (code, message) = outcome(&described);
+        DescribeUserScramCredentialsResult::default()
+            .with_user(text(user))
+            .with_error_code(code)
+            .with_error_message(message)
+            .with_credential_infos(described.unwrap_or_default())
+    });
+    DescribeUserScramCredentialsResponse::default().with_error_message(None).with_results(results.collect())
+}
+
+fn describe(credentials: &Credentials, user: &str, count: usize) -> Result<Vec<CredentialInfo>, ApiError> {
+    if count > 1 {
+        let message = format!("User {user} appears more than once in the request.");
+        return Err(ApiError::new(ErrorCode::DUPLICATE_RESOURCE, message));
+    }
+    if !credentials.has_user(user) {
+        return Err(ApiError::new(
+            ErrorCode::RESOURCE_NOT_FOUND,
+            format!("User {user} has no SCRAM credential."),
+        ));
+    }
+    let info = |hash: ScramHash| {
+        let iterations = credentials.get(user, hash)?.iterations.cast_signed();
+        Some(CredentialInfo::default().with_mechanism(hash.code()).with_iterations(iterations))
+    };
+    Ok(ScramHash::ALL.into_iter().filter_map(info).collect())
+}
