@@ -6,7 +6,7 @@ use crate::layout;
 use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, OpenOptionsExt};
+use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -219,10 +219,16 @@ impl Disk for RealDisk {
             }
         }
         // The metadata holds SCRAM credentials.
-        if Path::new(path).starts_with("metadata") {
+        let is_private =
+            matches!(how, Open::Direct | Open::Replace) && Path::new(path).starts_with("metadata");
+        if is_private {
             options.mode(0o600);
         }
         let file = options.open(self.at(path))?;
+        if is_private {
+            // An older version may have created the file. Only its owner can change the mode, so a failure is ignored.
+            let _ = file.set_permissions(fs::Permissions::from_mode(0o600));
+        }
         Ok(Arc::new(RealFile { file, direct }))
     }
 
@@ -310,6 +316,19 @@ mod tests {
         let shared = file.share(2 * page).unwrap();
         for from in [0, 1, 4096, page - 1, page, 2 * page] {
             file.make_resident(&shared, from, 2 * page).unwrap();
+        }
+    }
+
+    #[test]
+    fn an_existing_metadata_file_becomes_private_when_it_is_opened_for_writing() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("metadata/1.log");
+        fs::create_dir(directory.path().join("metadata")).unwrap();
+        fs::write(&path, b"old").unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o644)).unwrap();
+        for (how, mode) in [(Open::Read, 0o644), (Open::Replace, 0o600)] {
+            RealDisk::new(directory.path()).open("metadata/1.log", how).unwrap();
+            assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, mode);
         }
     }
 
