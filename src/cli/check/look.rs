@@ -239,8 +239,18 @@ fn names(disk: &dyn Disk, dir: &str) -> io::Result<Vec<(String, bool)>> {
 /// Reports what nobody knows, and notes what is waiting to be removed or was set aside.
 fn look_for_strangers(disk: &dyn Disk, folder: &Folder, report: &mut Report) -> io::Result<()> {
     // The last one is ext4's own, where the folder is a mount.
-    const KNOWN: [&str; 9] =
-        ["VERSION", "LOCK", "RESERVE", "metadata", "wal", "checkpoint", "topics", "stray", "lost+found"];
+    const KNOWN: [&str; 10] = [
+        "VERSION",
+        "LOCK",
+        "RESERVE",
+        "metadata",
+        "wal",
+        "checkpoint",
+        "topics",
+        "stray",
+        crate::security::audit::DIRECTORY,
+        "lost+found",
+    ];
     const UNKNOWN: &str = "move it out of the data directory (--repair leaves it untouched)";
     let mut strangers = Vec::new();
     for (name, _) in names(disk, "")? {
