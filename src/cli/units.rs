@@ -255,9 +255,9 @@ pub(crate) fn broker_address(text: &str) -> Result<String, String> {
     match text.split_once("://") {
         None => remote_address(text, 9092),
         Some((protocol, rest)) if protocol.eq_ignore_ascii_case("PLAINTEXT") => remote_address(rest, 9092),
-        Some((protocol, _)) => {
-            Err(format!("`{protocol}://` is not supported; use HOST:PORT of a plaintext listener"))
-        }
+        Some((protocol, _)) => Err(format!(
+            "`{protocol}://` is not supported; use HOST:PORT, with --tls, --sasl-user or --command-config"
+        )),
     }
 }
 

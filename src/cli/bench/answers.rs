@@ -1,10 +1,10 @@
 //! Answers off a socket, frame by frame, with one buffer that is used again and again.
 
 use std::io::{self, Read};
-use std::net::TcpStream;
 use std::time::Duration;
 
 use crate::cli::client::connection::RESPONSE_BYTES_MAX;
+use crate::cli::client::stream::Stream;
 
 /// How long a read waits before its caller may look at the time.
 const LOOK_MS: u64 = 200;
@@ -12,7 +12,7 @@ const BUFFER_BYTES: usize = 256 << 10;
 
 /// Reads answers in order and checks their correlation ids, which count up from 0.
 pub struct Answers {
-    stream: TcpStream,
+    stream: Stream,
     buffer: Vec<u8>,
     start: usize,
     end: usize,
@@ -21,8 +21,8 @@ pub struct Answers {
 
 impl Answers {
     /// Takes a connected socket on which nothing was sent before.
-    pub fn new(stream: TcpStream) -> io::Result<Answers> {
-        stream.set_read_timeout(Some(Duration::from_millis(LOOK_MS)))?;
+    pub fn new(stream: Stream) -> io::Result<Answers> {
+        stream.set_read_timeout(Duration::from_millis(LOOK_MS))?;
         Ok(Answers { stream, buffer: vec![0; BUFFER_BYTES], start: 0, end: 0, next_id: 0 })
     }
 
@@ -92,12 +92,12 @@ fn frame_size(length: [u8; 4]) -> io::Result<usize> {
 mod tests {
     use super::*;
     use std::io::Write;
-    use std::net::TcpListener;
+    use std::net::{TcpListener, TcpStream};
 
     fn pair() -> (TcpStream, Answers) {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let near = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
-        (listener.accept().unwrap().0, Answers::new(near).unwrap())
+        (listener.accept().unwrap().0, Answers::new(Stream::plain(near)).unwrap())
     }
 
     fn frame(id: i32, size: usize) -> Vec<u8> {

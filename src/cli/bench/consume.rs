@@ -2,7 +2,6 @@
 //! Records are counted from the headers of their batches; nothing is decoded or copied.
 
 use std::io::{self, Write};
-use std::net::TcpStream;
 use std::thread;
 use std::time::Duration;
 
@@ -16,11 +15,12 @@ use super::request;
 use super::stats::{Counts, Stats, Window};
 use super::{ConsumeArgs, Share, deal, leaders_of};
 use crate::cli::ConnectArgs;
-use crate::cli::client::TopicPartition;
 use crate::cli::client::connection::Connection;
 use crate::cli::client::error::ClientError;
 use crate::cli::client::offsets::Offsets;
 use crate::cli::client::records::BatchHeader;
+use crate::cli::client::stream::Stream;
+use crate::cli::client::{Client, TopicPartition};
 use crate::cli::failure::Failure;
 use crate::cli::output::{counted, print_json, progress};
 use crate::cli::stop::Stop;
@@ -45,6 +45,8 @@ pub struct Cursor {
 /// What is asked for.
 #[derive(Debug, Clone, Copy)]
 pub struct Wanted<'a> {
+    /// The client id of the requests.
+    pub client_id: &'a str,
     /// Of this topic.
     pub topic: &'a str,
     /// Bytes of one answer at most.
@@ -74,7 +76,7 @@ pub fn run(connect: &ConnectArgs, args: &ConsumeArgs) -> Result<(), Failure> {
         if stop.asked() {
             break;
         }
-        let report = one_pass(connect, args, &shares, &(&first, &last), pass, &stop)?;
+        let report = one_pass(&client, args, &shares, &(&first, &last), pass, &stop)?;
         if !connect.json {
             report.print(false)?;
         }
@@ -96,14 +98,14 @@ pub fn run(connect: &ConnectArgs, args: &ConsumeArgs) -> Result<(), Failure> {
 }
 
 fn one_pass(
-    connect: &ConnectArgs,
+    client: &Client,
     args: &ConsumeArgs,
     shares: &[Share],
     bounds: &(&Offsets, &Offsets),
     pass: u16,
     stop: &Stop,
 ) -> Result<Report, Failure> {
-    let streams = open(connect, shares)?;
+    let streams = open(client, shares)?;
     let window = Window { from_ns: monotonic_ns(), to_ns: u64::MAX };
     let stats: Vec<Stats> = shares.iter().map(|_| Stats::new(window)).collect();
     let title = format!(
@@ -112,11 +114,17 @@ fn one_pass(
         counted(shares.len(), "connection"),
         args.max_bytes
     );
+    let wanted = Wanted {
+        client_id: &client.profile().client_id,
+        topic: &args.common.topic,
+        max_bytes: args.max_bytes,
+        partition_max_bytes: args.partition_max_bytes,
+    };
     let bar = progress(None, "{elapsed} {spinner} {msg}");
     let measured = thread::scope(|scope| {
-        let spawn = |((stream, share), stats): ((TcpStream, &Share), _)| {
+        let spawn = |((stream, share), stats): ((Stream, &Share), _)| {
             let cursors = cursors(&args.common.topic, share, bounds);
-            scope.spawn(move || read(stream, args, cursors, stats, stop))
+            scope.spawn(move || read(stream, wanted, cursors, stats, stop))
         };
         let threads: Vec<_> = streams.into_iter().zip(shares).zip(&stats).map(spawn).collect();
         let watch = Watch {
@@ -144,9 +152,9 @@ fn one_pass(
 }
 
 /// Connections to fetch on, one a share.
-pub fn open(connect: &ConnectArgs, shares: &[Share]) -> Result<Vec<TcpStream>, Failure> {
+pub fn open(client: &Client, shares: &[Share]) -> Result<Vec<Stream>, Failure> {
     let open = |share: &Share| {
-        let connection = Connection::open(&share.peer, connect.timeout)?;
+        let connection = Connection::open(&share.peer, client.profile(), client.timeout_ms())?;
         if connection.version::<FetchRequest>(request::FETCH_VERSION)? != request::FETCH_VERSION {
             return Err(ClientError::Unsupported { peer: share.peer.clone(), api: "Fetch 4".into() }.into());
         }
@@ -177,12 +185,7 @@ fn settings(args: &ConsumeArgs, connections: usize, pass: u16) -> Map<String, Va
 }
 
 /// Reads until every partition is at its end. Returns when that was.
-fn read(stream: TcpStream, args: &ConsumeArgs, mut cursors: Vec<Cursor>, stats: &Stats, stop: &Stop) -> u64 {
-    let wanted = Wanted {
-        topic: &args.common.topic,
-        max_bytes: args.max_bytes,
-        partition_max_bytes: args.partition_max_bytes,
-    };
+fn read(stream: Stream, wanted: Wanted<'_>, mut cursors: Vec<Cursor>, stats: &Stats, stop: &Stop) -> u64 {
     let count = |sent_ns, batches: &[Batch]| {
         let sum = |of: fn(&Batch) -> u64| batches.iter().map(of).sum();
         stats.answered(sent_ns, monotonic_ns(), sum(|batch| batch.records), sum(|batch| batch.bytes));
@@ -196,14 +199,14 @@ fn read(stream: TcpStream, args: &ConsumeArgs, mut cursors: Vec<Cursor>, stats: 
 /// Fetches until every partition is at its end, or it is time to stop. `take` gets the batches of each answer, and when it was
 /// asked for.
 pub fn fetch_all(
-    mut stream: TcpStream,
+    mut stream: Stream,
     wanted: Wanted<'_>,
     cursors: &mut Vec<Cursor>,
     is_over: impl Fn() -> bool,
     take: impl Fn(u64, &[Batch]),
 ) -> io::Result<()> {
     let mut answers = Answers::new(stream.try_clone()?)?;
-    stream.set_write_timeout(Some(Duration::from_nanos(ANSWER_NS)))?;
+    stream.set_write_timeout(Duration::from_nanos(ANSWER_NS))?;
     for id in 0.. {
         // Partitions take turns at the front: a broker fills its answer in the order of the request.
         cursors.retain(|cursor| cursor.next < cursor.end);
@@ -212,7 +215,8 @@ pub fn fetch_all(
         }
         cursors.rotate_left(1);
         let at: Vec<(i32, i64)> = cursors.iter().map(|cursor| (cursor.partition, cursor.next)).collect();
-        let mut frame = request::fetch(wanted.topic, &at, wanted.max_bytes, wanted.partition_max_bytes);
+        let mut frame =
+            request::fetch(wanted.client_id, wanted.topic, &at, wanted.max_bytes, wanted.partition_max_bytes);
         request::patch(&mut frame, id);
         let sent_ns = monotonic_ns();
         stream.write_all(&frame)?;

@@ -4,7 +4,6 @@
 //! Nothing is put into the records for that. Requests are due at times known before, and each connection's partitions take
 //! turns: a batch's offset tells which request it was.
 
-use std::net::TcpStream;
 use std::thread;
 
 use super::consume::{self, Batch, Cursor, Wanted, fetch_all};
@@ -15,6 +14,7 @@ use super::stats::{Counts, Pace, Stats};
 use super::{ProduceArgs, Share, deal, leaders_of, prepare_topic};
 use crate::cli::ConnectArgs;
 use crate::cli::client::TopicPartition;
+use crate::cli::client::stream::Stream;
 use crate::cli::failure::Failure;
 use crate::cli::output::progress;
 use crate::cli::stop::Stop;
@@ -44,8 +44,8 @@ pub fn run(connect: &ConnectArgs, args: &ProduceArgs) -> Result<(), Failure> {
         ));
     }
     let starts = client.retry(|client| client.latest(&partitions))?;
-    let streams = consume::open(connect, &shares)?;
-    let Load { plan, workers, paces } = Load::prepare(connect, args, rate, &shares, stop)?;
+    let streams = consume::open(&client, &shares)?;
+    let Load { plan, workers, paces } = Load::prepare(&client, args, rate, &shares, stop)?;
     let lines: Vec<Line> = shares
         .iter()
         .zip(&paces)
@@ -60,12 +60,14 @@ pub fn run(connect: &ConnectArgs, args: &ProduceArgs) -> Result<(), Failure> {
     let (written, read) = (stats(), stats());
     let ends: Vec<OpenEnds> = shares.iter().map(|_| OpenEnds::default()).collect();
     let title = format!("produce to and consume from {}", title(args, &plan, shares.len()));
+    let client_id = &client.profile().client_id;
+    let wanted = Wanted { client_id, topic, max_bytes: MAX_BYTES.0, partition_max_bytes: MAX_BYTES.1 };
     let bar = progress(Some(args.duration / 1000), "{elapsed} [{bar:30}] {pos}/{len} s  {msg}");
     let measured = thread::scope(|scope| {
         let mut threads = produce::spawn(scope, &plan, workers, &paces, (&written, &ends));
         for (((stream, line), stats), written) in streams.into_iter().zip(&lines).zip(&read).zip(&written) {
             let plan = &plan;
-            threads.push(scope.spawn(move || line.read(stream, topic, plan, stats, written)));
+            threads.push(scope.spawn(move || line.read(stream, wanted, plan, stats, written)));
         }
         let watch = Watch {
             stats: &read,
@@ -121,8 +123,7 @@ impl Line<'_> {
     }
 
     /// Reads all that is written.
-    fn read(&self, stream: TcpStream, topic: &str, plan: &Plan, stats: &Stats, written: &Stats) {
-        let wanted = Wanted { topic, max_bytes: MAX_BYTES.0, partition_max_bytes: MAX_BYTES.1 };
+    fn read(&self, stream: Stream, wanted: Wanted<'_>, plan: &Plan, stats: &Stats, written: &Stats) {
         // A batch whose write failed never arrives.
         let is_futile = || monotonic_ns() >= plan.window.to_ns && written.counts().errors > 0;
         let is_over = || plan.stop.asked() || monotonic_ns() >= plan.give_up_ns || is_futile();

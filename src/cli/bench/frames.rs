@@ -19,6 +19,7 @@ impl Frames {
     /// Builds them, with a batch for each partition. `together`: partitions that a request writes to. The last request begins again with the first of them where it has too
     /// few.
     pub fn new(
+        client_id: &str,
         topic: &str,
         share: &Share,
         together: usize,
@@ -31,7 +32,7 @@ impl Frames {
         };
         let frame = |first: usize| {
             let partitions = share.partitions.iter().cycle().skip(first).take(together);
-            request::produce(topic, acks, &partitions.map(batch).collect::<Vec<_>>())
+            request::produce(client_id, topic, acks, &partitions.map(batch).collect::<Vec<_>>())
         };
         let frames = (0..share.partitions.len()).step_by(together).map(frame).collect();
         Frames { frames, next_id: 0, staged: Vec::new() }
@@ -97,7 +98,7 @@ mod tests {
     #[test]
     fn a_request_writes_to_several_partitions() {
         let share = Share { peer: String::new(), partitions: vec![1, 3, 5] };
-        let of = |together| Frames::new("t", &share, together, -1, 1, 10).frames;
+        let of = |together| Frames::new("c", "t", &share, together, -1, 1, 10).frames;
         let (one, two, three) = (of(1), of(2), of(3));
         assert_eq!([one.len(), two.len(), three.len()], [3, 2, 1]);
         assert!(two[0].len() == two[1].len(), "the second one goes on with the first partition");

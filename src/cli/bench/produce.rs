@@ -2,7 +2,6 @@
 
 use std::collections::VecDeque;
 use std::io;
-use std::net::TcpStream;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, Scope, ScopedJoinHandle};
 use std::time::Duration;
@@ -18,8 +17,10 @@ use super::request;
 use super::stats::{Counts, Pace, Stats, Window};
 use super::{ProduceArgs, Share, deal, leaders_of, prepare_topic, steps};
 use crate::cli::ConnectArgs;
+use crate::cli::client::Client;
 use crate::cli::client::connection::Connection;
 use crate::cli::client::error::ClientError;
+use crate::cli::client::stream::Stream;
 use crate::cli::failure::Failure;
 use crate::cli::output::{counted, progress};
 use crate::cli::stop::Stop;
@@ -65,7 +66,7 @@ pub struct Load {
 
 /// One connection and its prepared frames.
 pub struct Worker {
-    stream: TcpStream,
+    stream: Stream,
     frames: Frames,
 }
 
@@ -85,7 +86,7 @@ pub fn measure(connect: &ConnectArgs, args: &ProduceArgs, rate: Rate, stop: Stop
     let mut client = connect.client()?;
     let partitions = prepare_topic(&mut client, &args.common.topic, args.partitions)?;
     let shares = deal(&leaders_of(&mut client, &partitions)?, usize::from(args.common.connections));
-    let Load { plan, workers, paces } = Load::prepare(connect, args, rate, &shares, stop)?;
+    let Load { plan, workers, paces } = Load::prepare(&client, args, rate, &shares, stop)?;
     let title = format!("produce to {}", title(args, &plan, shares.len()));
     let (counts, measured) = drive(args, &plan, workers, &paces, &title)?;
     Ok(Report { title, settings: settings("produce", args, &plan), counts, measured })
@@ -94,7 +95,7 @@ pub fn measure(connect: &ConnectArgs, args: &ProduceArgs, rate: Rate, stop: Stop
 impl Load {
     /// Connects, and sets when it begins.
     pub fn prepare(
-        connect: &ConnectArgs,
+        client: &Client,
         args: &ProduceArgs,
         rate: Rate,
         shares: &[Share],
@@ -120,12 +121,13 @@ impl Load {
         let acks = args.acks.code();
         let mut workers = Vec::new();
         for share in shares {
-            let connection = Connection::open(&share.peer, connect.timeout)?;
+            let connection = Connection::open(&share.peer, client.profile(), client.timeout_ms())?;
             if connection.version::<ProduceRequest>(request::PRODUCE_VERSION)? != request::PRODUCE_VERSION {
                 let (peer, api) = (share.peer.clone(), "Produce 8".into());
                 return Err(ClientError::Unsupported { peer, api }.into());
             }
-            let frames = Frames::new(topic, share, together, acks, records, record_bytes);
+            let frames =
+                Frames::new(&client.profile().client_id, topic, share, together, acks, records, record_bytes);
             workers.push(Worker { stream: connection.into_stream(), frames });
         }
         let start_ns = monotonic_ns() + READY_NS;
@@ -256,7 +258,7 @@ fn closed_loop_io(
     in_flight: &mut VecDeque<u64>,
 ) -> io::Result<()> {
     let mut answers = Answers::new(worker.stream.try_clone()?)?;
-    worker.stream.set_write_timeout(Some(Duration::from_nanos(DRAIN_NS)))?;
+    worker.stream.set_write_timeout(Duration::from_nanos(DRAIN_NS))?;
     loop {
         if monotonic_ns() < plan.window.to_ns && !plan.stop.asked() {
             while in_flight.len() < plan.in_flight {
@@ -300,7 +302,7 @@ fn open_writer_io(
     stats: &Stats,
     ends: &OpenEnds,
 ) -> io::Result<()> {
-    worker.stream.set_write_timeout(Some(Duration::from_nanos(DRAIN_NS)))?;
+    worker.stream.set_write_timeout(Duration::from_nanos(DRAIN_NS))?;
     let total = pace.count_before(plan.window.to_ns);
     let mut index = 0;
     while index < total && !plan.stop.asked() {
@@ -325,7 +327,7 @@ fn open_writer_io(
 }
 
 /// Reads the answers; each one's due time follows from its place in the order.
-fn open_reader(stream: io::Result<TcpStream>, plan: &Plan, pace: Pace, stats: &Stats, ends: &OpenEnds) {
+fn open_reader(stream: io::Result<Stream>, plan: &Plan, pace: Pace, stats: &Stats, ends: &OpenEnds) {
     let mut index = 0;
     if let Err(error) = open_reader_io(stream, plan, pace, stats, ends, &mut index) {
         stats.aborted(&error);
@@ -341,7 +343,7 @@ fn open_reader(stream: io::Result<TcpStream>, plan: &Plan, pace: Pace, stats: &S
 }
 
 fn open_reader_io(
-    stream: io::Result<TcpStream>,
+    stream: io::Result<Stream>,
     plan: &Plan,
     pace: Pace,
     stats: &Stats,

@@ -9,7 +9,6 @@ use bytes::{BufMut, Bytes};
 use ringlog_storage::random::SplitMix;
 
 use crate::cli::client::codec::Codec;
-use crate::cli::client::connection::CLIENT_ID;
 use crate::cli::client::records::{self, ProducerTag, Record};
 use crate::clock::wall_ms;
 
@@ -32,13 +31,13 @@ pub fn patch(frame: &mut [u8], correlation_id: i32) {
     frame[CORRELATION_AT..CORRELATION_AT + 4].copy_from_slice(&correlation_id.to_be_bytes());
 }
 
-fn head(api_key: i16, version: i16) -> Vec<u8> {
+fn head(api_key: i16, version: i16, client_id: &str) -> Vec<u8> {
     let mut frame = Vec::with_capacity(128);
     frame.put_i32(0);
     frame.put_i16(api_key);
     frame.put_i16(version);
     frame.put_i32(0);
-    put_string(&mut frame, CLIENT_ID);
+    put_string(&mut frame, client_id);
     frame
 }
 
@@ -54,8 +53,8 @@ fn finish(mut frame: Vec<u8>) -> Vec<u8> {
 }
 
 /// A Produce frame with one batch for each of some partitions.
-pub fn produce(topic: &str, acks: i16, batches: &[(i32, Bytes)]) -> Vec<u8> {
-    let mut frame = head(PRODUCE_KEY, PRODUCE_VERSION);
+pub fn produce(client_id: &str, topic: &str, acks: i16, batches: &[(i32, Bytes)]) -> Vec<u8> {
+    let mut frame = head(PRODUCE_KEY, PRODUCE_VERSION, client_id);
     frame.put_i16(-1);
     frame.put_i16(acks);
     frame.put_i32(PRODUCE_TIMEOUT_MS);
@@ -90,8 +89,14 @@ pub fn produce_error(answer: &[u8], topic: &str, partitions: usize) -> Option<i1
 }
 
 /// A Fetch frame for some partitions and their offsets.
-pub fn fetch(topic: &str, at: &[(i32, i64)], max_bytes: i32, partition_max_bytes: i32) -> Vec<u8> {
-    let mut frame = head(FETCH_KEY, FETCH_VERSION);
+pub fn fetch(
+    client_id: &str,
+    topic: &str,
+    at: &[(i32, i64)],
+    max_bytes: i32,
+    partition_max_bytes: i32,
+) -> Vec<u8> {
+    let mut frame = head(FETCH_KEY, FETCH_VERSION, client_id);
     frame.put_i32(-1);
     frame.put_i32(FETCH_WAIT_MS);
     frame.put_i32(1);
@@ -162,7 +167,7 @@ mod tests {
     #[test]
     fn a_produce_frame_is_what_the_library_reads() {
         let batches = [(5, random_batch(3, 10, 1)), (7, random_batch(1, 20, 2))];
-        let mut frame = produce("some-topic", -1, &batches);
+        let mut frame = produce("c", "some-topic", -1, &batches);
         patch(&mut frame, 77);
         let (header, mut body) = header_of(&frame);
         assert_eq!((header.request_api_key, header.request_api_version, header.correlation_id), (0, 8, 77));
@@ -176,7 +181,7 @@ mod tests {
 
     #[test]
     fn patching_changes_the_correlation_id_alone() {
-        let before = produce("t", -1, &[(0, random_batch(1, 1, 1))]);
+        let before = produce("c", "t", -1, &[(0, random_batch(1, 1, 1))]);
         let mut after = before.clone();
         patch(&mut after, i32::MIN);
         let changed: Vec<usize> = (0..before.len()).filter(|at| before[*at] != after[*at]).collect();
@@ -187,7 +192,7 @@ mod tests {
 
     #[test]
     fn a_fetch_frame_is_what_the_library_reads() {
-        let (header, mut body) = header_of(&fetch("t", &[(3, 9), (4, 1 << 40)], 100, 50));
+        let (header, mut body) = header_of(&fetch("c", "t", &[(3, 9), (4, 1 << 40)], 100, 50));
         assert_eq!((header.request_api_key, header.request_api_version), (1, 4));
         let request = FetchRequest::decode(&mut body, FETCH_VERSION).unwrap();
         assert!(body.is_empty());

@@ -3,6 +3,8 @@
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
+use std::sync::Arc;
+use std::thread;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
@@ -12,6 +14,9 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
 
 use super::error::{ClientError, Result};
+use super::profile::Profile;
+use super::stream::Stream;
+use super::{login, mismatch};
 use crate::api::balance::{AlterBalanceRequest, DescribeBalanceRequest};
 use crate::clock::monotonic_ms;
 use crate::machine::error::ErrorCode;
@@ -20,26 +25,66 @@ use crate::machine::metadata::features::{LEVEL_5, METADATA_LEVEL};
 /// Longest answer read. A frame that announces more is not read at all: it is either no Kafka or an attack.
 pub const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
-/// How this program names itself to brokers.
-pub const CLIENT_ID: &str = "ringlog-cli";
+/// The share of a session's lifetime after which the client re-authenticates.
+const SESSION_PERCENT: u64 = 80;
 
 /// A connection whose API versions are agreed.
 pub struct Connection {
-    stream: TcpStream,
+    stream: Stream,
     peer: String,
+    profile: Arc<Profile>,
+    /// When the next request must be preceded by a new login (KIP-368).
+    login_due_ms: Option<u64>,
+    /// Until then a quota keeps the broker from reading this connection.
+    throttled_until_ms: u64,
     correlation_id: i32,
     /// What the broker serves, by API key: lowest and highest version.
     versions: BTreeMap<i16, (i16, i16)>,
 }
 
 impl Connection {
-    /// Connects to `peer` (`host:port`) and asks which versions it serves.
-    pub fn open(peer: &str, timeout_ms: u64) -> Result<Connection> {
-        let stream = dial(peer, timeout_ms)?;
-        let mut connection =
-            Connection { stream, peer: peer.to_owned(), correlation_id: 0, versions: BTreeMap::new() };
-        connection.agree(monotonic_ms() + timeout_ms, timeout_ms)?;
+    /// Connects to `peer` (`host:port`), requests its API versions, and logs in.
+    pub fn open(peer: &str, profile: &Arc<Profile>, timeout_ms: u64) -> Result<Connection> {
+        let socket = dial(peer, timeout_ms)?;
+        let stream = match &profile.tls {
+            Some(config) => handshake(socket, config, peer, timeout_ms)
+                .map_err(|error| mismatch::of_handshake(io_or_timeout(peer, error, timeout_ms)))?,
+            None => Stream::plain(socket),
+        };
+        let mut connection = Connection {
+            stream,
+            peer: peer.to_owned(),
+            profile: Arc::clone(profile),
+            login_due_ms: None,
+            throttled_until_ms: 0,
+            correlation_id: 0,
+            versions: BTreeMap::new(),
+        };
+        let agreed = connection.agree(monotonic_ms() + timeout_ms, timeout_ms);
+        agreed.map_err(|error| mismatch::of_first_request(error, profile.tls.is_some()))?;
+        connection.log_in(timeout_ms)?;
         Ok(connection)
+    }
+
+    /// The broker's address.
+    pub fn peer(&self) -> &str {
+        &self.peer
+    }
+
+    /// Delays the next request by a response's `throttle_time_ms`, so that a quota is not mistaken for a silent broker.
+    pub fn throttle(&mut self, time_ms: i32) {
+        self.throttled_until_ms = monotonic_ms() + u64::try_from(time_ms).unwrap_or(0);
+    }
+
+    fn log_in(&mut self, timeout_ms: u64) -> Result<()> {
+        let profile = Arc::clone(&self.profile);
+        let Some(credentials) = &profile.login else { return Ok(()) };
+        // Cleared first, because the login's own requests pass through `send`.
+        self.login_due_ms = None;
+        let began_ms = monotonic_ms();
+        let lifetime_ms = login::log_in(self, credentials, timeout_ms)?;
+        self.login_due_ms = lifetime_ms.map(|ms| began_ms + ms / 100 * SESSION_PERCENT);
+        Ok(())
     }
 
     /// The highest version of `R` that both sides speak and that is at most `cap`.
@@ -52,7 +97,7 @@ impl Connection {
     }
 
     /// The bare socket, for those who make and read frames themselves.
-    pub fn into_stream(self) -> TcpStream {
+    pub fn into_stream(self) -> Stream {
         self.stream
     }
 
@@ -65,20 +110,24 @@ impl Connection {
     /// Sends a request; [`Self::receive`] takes its answer. Returns the version used.
     pub fn send<R: Request>(&mut self, request: &R, cap: i16, timeout_ms: u64) -> Result<i16> {
         let version = self.version::<R>(cap)?;
+        thread::sleep(Duration::from_millis(self.throttled_until_ms.saturating_sub(monotonic_ms())));
+        if self.login_due_ms.is_some_and(|due_ms| monotonic_ms() >= due_ms) {
+            self.log_in(timeout_ms)?;
+        }
         self.send_version(request, version, timeout_ms)?;
         Ok(version)
     }
 
     /// Waits until an answer begins. How long the rest of it may take is another matter: a large one over a slow line is no
     /// silence.
-    pub fn await_answer(&self, timeout_ms: u64) -> Result<()> {
-        self.stream.set_read_timeout(Some(limit(timeout_ms))).map_err(|error| self.io(error))?;
+    pub fn await_answer(&mut self, timeout_ms: u64) -> Result<()> {
+        self.stream.set_read_timeout(limit(timeout_ms)).map_err(|error| self.io(error))?;
         loop {
-            match self.stream.peek(&mut [0]) {
+            match self.stream.await_readable() {
                 // Who reads meets its end, too.
-                Ok(_) => return Ok(()),
+                Ok(()) => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(self.io_or_timeout(error, timeout_ms)),
+                Err(error) => return Err(io_or_timeout(&self.peer, error, timeout_ms)),
             }
         }
     }
@@ -97,7 +146,7 @@ impl Connection {
             .with_request_api_key(R::KEY)
             .with_request_api_version(version)
             .with_correlation_id(self.correlation_id)
-            .with_client_id(Some(StrBytes::from_static_str(CLIENT_ID)));
+            .with_client_id(Some(StrBytes::from_string(self.profile.client_id.clone())));
         let mut frame = BytesMut::zeroed(4);
         header
             .encode(&mut frame, R::header_version(version))
@@ -111,8 +160,8 @@ impl Connection {
         let length =
             i32::try_from(frame.len() - 4).map_err(|_| self.malformed("request over 2 GiB".into()))?;
         frame[..4].copy_from_slice(&length.to_be_bytes());
-        self.stream.set_write_timeout(Some(limit(timeout_ms))).map_err(|e| self.io(e))?;
-        self.stream.write_all(&frame).map_err(|error| self.io_or_timeout(error, timeout_ms))
+        self.stream.set_write_timeout(limit(timeout_ms)).map_err(|e| self.io(e))?;
+        self.stream.write_all(&frame).map_err(|error| io_or_timeout(&self.peer, error, timeout_ms))
     }
 
     /// ApiVersions first, in version 3; a broker that does not know it answers with version 0's body (KIP-511).
@@ -166,6 +215,9 @@ impl Connection {
     fn read_frame(&mut self, deadline: u64, timeout_ms: u64) -> Result<Bytes> {
         let mut length = [0; 4];
         self.read_full(&mut length, deadline, timeout_ms)?;
+        if let Some(error) = mismatch::tls_alert(&self.peer, length) {
+            return Err(error);
+        }
         let length = i32::from_be_bytes(length);
         let size = usize::try_from(length).ok().filter(|size| (4..=RESPONSE_BYTES_MAX).contains(size));
         let size = size.ok_or_else(|| self.malformed(format!("a frame of {length} bytes")))?;
@@ -185,12 +237,12 @@ impl Connection {
             if left == 0 {
                 return Err(ClientError::Timeout { peer: self.peer.clone(), ms: timeout_ms });
             }
-            self.stream.set_read_timeout(Some(limit(left))).map_err(|error| self.io(error))?;
+            self.stream.set_read_timeout(limit(left)).map_err(|error| self.io(error))?;
             match self.stream.read(buffer) {
                 Ok(0) => return Err(self.io(io::ErrorKind::UnexpectedEof.into())),
                 Ok(count) => buffer = &mut buffer[count..],
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                Err(error) => return Err(self.io_or_timeout(error, timeout_ms)),
+                Err(error) => return Err(io_or_timeout(&self.peer, error, timeout_ms)),
             }
         }
         Ok(())
@@ -200,18 +252,30 @@ impl Connection {
         ClientError::Io { peer: self.peer.clone(), source }
     }
 
-    fn io_or_timeout(&self, error: io::Error, ms: u64) -> ClientError {
-        match error.kind() {
-            io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
-                ClientError::Timeout { peer: self.peer.clone(), ms }
-            }
-            _ => self.io(error),
-        }
-    }
-
     fn malformed(&self, what: String) -> ClientError {
         ClientError::Malformed { peer: self.peer.clone(), what }
     }
+}
+
+fn io_or_timeout(peer: &str, source: io::Error, ms: u64) -> ClientError {
+    match source.kind() {
+        io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut => {
+            ClientError::Timeout { peer: peer.to_owned(), ms }
+        }
+        _ => ClientError::Io { peer: peer.to_owned(), source },
+    }
+}
+
+fn handshake(
+    socket: TcpStream,
+    config: &Arc<rustls::ClientConfig>,
+    peer: &str,
+    timeout_ms: u64,
+) -> io::Result<Stream> {
+    socket.set_read_timeout(Some(limit(timeout_ms)))?;
+    socket.set_write_timeout(Some(limit(timeout_ms)))?;
+    let host = peer.rsplit_once(':').map_or(peer, |(host, _)| host);
+    Stream::handshake(socket, config, host.trim_matches(['[', ']']))
 }
 
 /// A socket timeout; zero would mean "none" to the system.
@@ -247,7 +311,6 @@ fn api_name(key: i16) -> String {
 mod tests {
     use super::*;
     use std::net::TcpListener;
-    use std::thread;
 
     /// A peer that reads one request and answers with these bytes, then closes.
     fn peer_that_says(answer: Vec<u8>) -> (String, thread::JoinHandle<()>) {
@@ -266,7 +329,7 @@ mod tests {
 
     fn open_error(answer: Vec<u8>) -> ClientError {
         let (address, server) = peer_that_says(answer);
-        let error = Connection::open(&address, 10_000).err().unwrap();
+        let error = Connection::open(&address, &Arc::default(), 10_000).err().unwrap();
         server.join().unwrap();
         error
     }
@@ -283,6 +346,12 @@ mod tests {
     fn a_web_server_is_told_apart_from_a_broker() {
         let error = open_error(b"HTTP/1.1 400 Bad Request\r\n\r\n".to_vec());
         assert!(matches!(error, ClientError::Malformed { .. }), "{error}");
+    }
+
+    #[test]
+    fn a_tls_alert_is_recognized() {
+        let error = open_error(vec![0x15, 3, 3, 0, 2, 2, 50]);
+        assert!(!error.is_retriable() && error.to_string().contains("the listener uses TLS"), "{error}");
     }
 
     #[test]
@@ -315,7 +384,7 @@ mod tests {
                 stream.write_all(&frame).unwrap();
             }
         });
-        let connection = Connection::open(&address, 10_000).unwrap();
+        let connection = Connection::open(&address, &Arc::default(), 10_000).unwrap();
         server.join().unwrap();
         use kafka_protocol::messages::{FetchRequest, MetadataRequest};
         assert_eq!(connection.version::<MetadataRequest>(12).unwrap(), 4);

@@ -1,9 +1,10 @@
-//! Finds out whether an operation ran out of time because the metadata quorum is lost.
+//! Finds the causes that a client cannot see in an error: a lost metadata quorum, and a listener that requires SASL.
 //!
 //! Brokers hold requests back while there is no controller, so a client sees only a timeout. DescribeQuorum tells the
 //! cases apart: any broker responds to it, but only after a majority of the voters has confirmed the controller.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use std::thread;
 
 use kafka_protocol::messages::DescribeQuorumRequest;
@@ -11,7 +12,8 @@ use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData
 
 use super::connection::Connection;
 use super::error::ClientError;
-use super::{Client, caps, topic_name};
+use super::profile::Profile;
+use super::{Client, caps, login, topic_name};
 use crate::machine::error::ErrorCode;
 
 /// Time for a broker to accept a connection and respond to ApiVersions.
@@ -45,7 +47,7 @@ impl Client {
         let mut seen = BTreeSet::new();
         let peers = self.bootstrap.iter().chain(self.brokers.values());
         let peers: Vec<&String> = peers.filter(|peer| seen.insert(*peer)).take(PROBES_MAX).collect();
-        let probes = probe_all(&peers);
+        let probes = probe_all(&peers, &self.profile);
         let with = |wanted| peers.iter().zip(&probes).filter(move |(_, probe)| **probe == wanted);
         let (Some((witness, _)), None) = (with(Probe::NoController).next(), with(Probe::Other).next()) else {
             return error;
@@ -54,14 +56,29 @@ impl Client {
         let down = self.brokers.iter().filter(|(_, address)| is_down(address)).map(|(node, _)| *node);
         ClientError::QuorumLost { peer: (*witness).clone(), down: down.collect(), cause: Box::new(error) }
     }
+
+    /// Names a missing login as the cause of a failed first request: a SASL listener just closes the connection.
+    pub(super) fn check_login(&self, error: ClientError) -> ClientError {
+        let (ClientError::Io { peer, .. }, None) = (&error, &self.profile.login) else { return error };
+        let connection = Connection::open(peer, &self.profile, self.timeout_ms).ok();
+        let Some(mechanisms) =
+            connection.and_then(|mut it| login::required_mechanisms(&mut it, self.timeout_ms))
+        else {
+            return error;
+        };
+        let problem = format!("the listener requires a SASL login with {mechanisms}");
+        ClientError::security(peer, problem, "add --sasl-user, --sasl-token-file or --command-config")
+    }
 }
 
 /// Probes all peers at once, so that the diagnosis takes at most [`CONNECT_MS`] plus [`CONFIRM_MS`].
-fn probe_all(peers: &[&String]) -> Vec<Probe> {
+fn probe_all(peers: &[&String], profile: &Arc<Profile>) -> Vec<Probe> {
     thread::scope(|scope| {
         let threads: Vec<_> = peers
             .iter()
-            .map(|peer| thread::Builder::new().name("probe".into()).spawn_scoped(scope, move || probe(peer)))
+            .map(|peer| {
+                thread::Builder::new().name("probe".into()).spawn_scoped(scope, move || probe(peer, profile))
+            })
             .collect();
         threads
             .into_iter()
@@ -70,8 +87,8 @@ fn probe_all(peers: &[&String]) -> Vec<Probe> {
     })
 }
 
-fn probe(peer: &str) -> Probe {
-    let Ok(mut connection) = Connection::open(peer, CONNECT_MS) else { return Probe::Unreachable };
+fn probe(peer: &str, profile: &Arc<Profile>) -> Probe {
+    let Ok(mut connection) = Connection::open(peer, profile, CONNECT_MS) else { return Probe::Unreachable };
     let topic = TopicData::default()
         .with_topic_name(topic_name("__cluster_metadata"))
         .with_partitions(vec![PartitionData::default()]);

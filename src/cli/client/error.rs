@@ -22,6 +22,8 @@ pub enum ClientError {
     Malformed { peer: String, what: String },
     /// The broker does not serve the API in a version that this program speaks.
     Unsupported { peer: String, api: String },
+    /// The TLS handshake, the login or the first request of a connection failed.
+    Setup { peer: String, problem: String, fix: &'static str, is_retriable: bool },
     /// No connection could be opened. `node` is the broker that advertises the address, or `None` for a bootstrap address.
     Unreachable { peer: String, node: Option<i32>, cause: Box<ClientError> },
     /// An operation failed with `cause` while the broker at `peer` had no controller and the brokers `down` were unreachable.
@@ -32,6 +34,11 @@ impl ClientError {
     /// An error code for a named thing, without the broker's own text.
     pub fn kafka(code: i16, what: impl Into<String>) -> ClientError {
         ClientError::Kafka { code: ErrorCode(code), what: what.into(), message: None }
+    }
+
+    /// A failure of TLS or SASL that another try would repeat.
+    pub fn security(peer: &str, problem: String, fix: &'static str) -> ClientError {
+        ClientError::Setup { peer: peer.to_owned(), problem, fix, is_retriable: false }
     }
 
     /// The code of a broker's refusal.
@@ -48,6 +55,7 @@ impl ClientError {
         match self {
             ClientError::Io { .. } | ClientError::Timeout { .. } => true,
             ClientError::Kafka { code, .. } => is_retriable(*code),
+            ClientError::Setup { is_retriable, .. } => *is_retriable,
             ClientError::Unreachable { cause, .. } | ClientError::QuorumLost { cause, .. } => {
                 cause.is_retriable()
             }
@@ -65,6 +73,7 @@ impl ClientError {
             ClientError::QuorumLost { cause, .. } => cause.may_be_done(),
             ClientError::Malformed { .. }
             | ClientError::Unsupported { .. }
+            | ClientError::Setup { .. }
             | ClientError::Unreachable { .. } => false,
         }
     }
@@ -97,6 +106,7 @@ impl ClientError {
             ClientError::Unsupported { peer, api } => {
                 format!("{peer} supports no version of {api} that ringlog can use")
             }
+            ClientError::Setup { peer, problem, .. } => format!("cannot connect to {peer}: {problem}"),
             ClientError::Unreachable { peer, node, cause } => {
                 let reason = match &**cause {
                     ClientError::Io { source, .. } => match source.kind() {
@@ -105,7 +115,8 @@ impl ClientError {
                         _ => source.to_string(),
                     },
                     ClientError::Timeout { ms, .. } => format!("no response within {ms} ms"),
-                    _ => "the server is not a plaintext Kafka listener".to_owned(),
+                    ClientError::Setup { problem, .. } => problem.clone(),
+                    _ => "the server is not a Kafka listener".to_owned(),
                 };
                 match node {
                     None => format!("cannot connect to {peer}: {reason}"),
@@ -135,6 +146,11 @@ impl ClientError {
             ClientError::Timeout { .. } => Some("see the broker's log, or raise --timeout"),
             ClientError::Kafka { code, .. } => advice(*code),
             ClientError::Malformed { .. } | ClientError::Unsupported { .. } => None,
+            ClientError::Setup { fix, .. } => Some(fix),
+            // The bootstrap broker accepted the same protocol, so an advertised address that closes is more likely wrong.
+            ClientError::Unreachable { node, cause, .. } if matches!(**cause, ClientError::Setup { is_retriable, .. } if node.is_none() || !is_retriable) => {
+                cause.fix()
+            }
             ClientError::Unreachable { node: None, .. } => {
                 Some("start the broker, or give its address with --bootstrap or RINGLOG_BOOTSTRAP")
             }
@@ -193,6 +209,12 @@ fn advice(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::MESSAGE_TOO_LARGE => "raise the topic's max.message.bytes",
         ErrorCode::KAFKA_STORAGE_ERROR => "check the broker's disk space and its log",
         ErrorCode::LEADER_NOT_AVAILABLE => "there is no leader; see `ringlog cluster status`",
+        ErrorCode::TOPIC_AUTHORIZATION_FAILED
+        | ErrorCode::GROUP_AUTHORIZATION_FAILED
+        | ErrorCode::CLUSTER_AUTHORIZATION_FAILED => {
+            "the ACLs do not allow this; an administrator can grant it with `ringlog acl add`"
+        }
+        ErrorCode::SECURITY_DISABLED => "ACLs are off; turn them on with `ringlog acl mode log`",
         _ => return None,
     })
 }

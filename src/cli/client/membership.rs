@@ -24,6 +24,7 @@ use kafka_protocol::protocol::{Encodable, StrBytes};
 use super::connection::Connection;
 use super::error::{ClientError, Result};
 use super::offsets::Committer;
+use super::profile::Profile;
 use super::{Client, TopicPartition, caps, check, topic_name};
 use crate::machine::error::ErrorCode;
 
@@ -98,7 +99,11 @@ impl Member {
         for _ in 0..JOINS_MAX {
             match client.retry(|client| self.join_once(client)) {
                 Ok(()) => {
-                    self.heart = Some(Heart::start(client.coordinator(&self.group)?, self)?);
+                    self.heart = Some(Heart::start(
+                        client.coordinator(&self.group)?,
+                        Arc::clone(client.profile()),
+                        self,
+                    )?);
                     return Ok(());
                 }
                 Err(error) if may_look_again && error.is_retriable() => may_look_again = false,
@@ -226,7 +231,7 @@ struct Heart {
 }
 
 impl Heart {
-    fn start(peer: String, member: &Member) -> Result<Heart> {
+    fn start(peer: String, profile: Arc<Profile>, member: &Member) -> Result<Heart> {
         let request = HeartbeatRequest::default()
             .with_group_id(member.group_id())
             .with_generation_id(member.generation)
@@ -239,7 +244,7 @@ impl Heart {
             while stopped.recv_timeout(Duration::from_millis(HEARTBEAT_MS)) == Err(RecvTimeoutError::Timeout)
             {
                 let was_connected = connection.is_some();
-                if must_rejoin_after(beat_once(&mut connection, &peer, &request), was_connected) {
+                if must_rejoin_after(beat_once(&mut connection, &peer, &profile, &request), was_connected) {
                     flag.store(true, Ordering::Release);
                     return;
                 }
@@ -261,10 +266,15 @@ impl Drop for Heart {
     }
 }
 
-fn beat_once(connection: &mut Option<Connection>, peer: &str, request: &HeartbeatRequest) -> Result<()> {
+fn beat_once(
+    connection: &mut Option<Connection>,
+    peer: &str,
+    profile: &Arc<Profile>,
+    request: &HeartbeatRequest,
+) -> Result<()> {
     let mut live = match connection.take() {
         Some(live) => live,
-        None => Connection::open(peer, HEARTBEAT_MS)?,
+        None => Connection::open(peer, profile, HEARTBEAT_MS)?,
     };
     let response = live.call(request, caps::ANY, HEARTBEAT_MS)?;
     *connection = Some(live);

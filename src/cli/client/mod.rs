@@ -8,11 +8,17 @@ mod diagnosis;
 pub mod error;
 #[cfg(test)]
 pub mod fake;
+mod login;
 pub mod membership;
+mod mismatch;
 pub mod offsets;
+pub mod profile;
 pub mod records;
+pub mod stream;
+pub mod token;
 
 use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -27,6 +33,7 @@ use crate::clock::monotonic_ms;
 use crate::machine::error::ErrorCode;
 use connection::Connection;
 use error::{ClientError, Result};
+use profile::Profile;
 
 /// The highest version of each API used here: names instead of topic ids, one group or key a request.
 pub mod caps {
@@ -116,6 +123,7 @@ pub struct TopicInfo {
 /// A client of one cluster.
 pub struct Client {
     bootstrap: Vec<String>,
+    profile: Arc<Profile>,
     timeout_ms: u64,
     /// So long a broker may leave a request unanswered.
     silence_ms: u64,
@@ -128,9 +136,10 @@ pub struct Client {
 
 impl Client {
     /// A client that reached one of the bootstrap addresses and knows the cluster's brokers.
-    pub fn connect(bootstrap: &[String], timeout_ms: u64) -> Result<Client> {
+    pub fn connect_with(bootstrap: &[String], timeout_ms: u64, profile: Arc<Profile>) -> Result<Client> {
         let mut client = Client {
             bootstrap: bootstrap.to_vec(),
+            profile,
             timeout_ms,
             silence_ms: timeout_ms,
             connections: HashMap::new(),
@@ -139,8 +148,19 @@ impl Client {
             coordinators: HashMap::new(),
             topics: BTreeMap::new(),
         };
-        client.refresh(Some(&[]), false)?;
+        client.refresh(Some(&[]), false).map_err(|error| client.check_login(error))?;
         Ok(client)
+    }
+
+    /// The same without TLS and SASL.
+    #[cfg(test)]
+    pub fn connect(bootstrap: &[String], timeout_ms: u64) -> Result<Client> {
+        Client::connect_with(bootstrap, timeout_ms, Arc::default())
+    }
+
+    /// The client id, TLS settings and credentials of its connections.
+    pub fn profile(&self) -> &Arc<Profile> {
+        &self.profile
     }
 
     /// Gives a silent broker up after a part of the time, so that another one can answer in the rest of it. Not for what
@@ -297,7 +317,7 @@ impl Client {
 
     /// Opens a connection for the caller to keep. An error says whether the address is a bootstrap or an advertised one.
     pub fn new_connection(&self, peer: &str, timeout_ms: u64) -> Result<Connection> {
-        Connection::open(peer, timeout_ms).map_err(|error| {
+        Connection::open(peer, &self.profile, timeout_ms).map_err(|error| {
             let is_bootstrap = self.bootstrap.iter().any(|address| address == peer);
             let advertised = self.brokers.iter().find(|(_, address)| !is_bootstrap && *address == peer);
             let node = advertised.map(|(node, _)| *node);
@@ -450,6 +470,11 @@ pub(super) fn bracketed(host: &str) -> String {
 /// A topic id as Kafka's tools print it: base64 for URLs, without padding.
 pub fn shown_id(id: &Uuid) -> String {
     base64::engine::general_purpose::URL_SAFE_NO_PAD.encode(id.as_bytes())
+}
+
+/// A string as the messages want it.
+pub fn wire_text(text: &str) -> StrBytes {
+    StrBytes::from_string(text.to_owned())
 }
 
 /// A topic name as the messages want it.

@@ -134,6 +134,7 @@ fn fetch(client: &mut Client, next: &Offsets) -> Result<BTreeMap<TopicPartition,
                 failed = Some(error);
             }
             Ok(response) => {
+                connection.throttle(response.throttle_time_ms);
                 for topic in response.responses {
                     for data in topic.partitions {
                         let at = TopicPartition::new(&topic.topic, data.partition_index);

@@ -6,6 +6,7 @@ mod show;
 
 use std::io::Write;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -14,10 +15,11 @@ use hdrhistogram::serialization::V2DeflateSerializer;
 
 use super::failure::Failure;
 use super::hdr;
+use super::security::HttpSecurityArgs;
 use super::stop::Stop;
 use super::units;
 use crate::clock::monotonic_ms;
-use crate::telemetry::get::get;
+use crate::telemetry::get::get_with;
 use crate::telemetry::report::Report;
 
 /// How long a broker may take to answer.
@@ -43,9 +45,9 @@ enum LatencyCommand {
 
 #[derive(Args, Debug)]
 struct WatchArgs {
-    /// Address of the broker's HTTP server
-    #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:9640", value_parser = units::address)]
-    http: String,
+    /// Address of the broker's HTTP server; https:// connects with TLS
+    #[arg(long, value_name = "[https://]HOST:PORT", default_value = "127.0.0.1:9640", value_parser = http_address)]
+    http: HttpAddress,
     /// Time that each table covers
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = units::duration_ms)]
     interval: u64,
@@ -67,6 +69,20 @@ struct WatchArgs {
     /// Print JSON instead of tables, one document per interval
     #[arg(long)]
     json: bool,
+    #[command(flatten)]
+    security: HttpSecurityArgs,
+}
+
+#[derive(Debug, Clone)]
+struct HttpAddress {
+    address: String,
+    is_https: bool,
+}
+
+fn http_address(text: &str) -> Result<HttpAddress, String> {
+    let secure = text.strip_prefix("https://");
+    let address = secure.or(text.strip_prefix("http://")).unwrap_or(text);
+    Ok(HttpAddress { address: units::address(address.trim_end_matches('/'))?, is_https: secure.is_some() })
 }
 
 /// Watches a broker, or draws what was recorded.
@@ -77,19 +93,20 @@ pub fn run(args: &LatencyArgs) -> Result<(), Failure> {
     }
 }
 
-fn ask(args: &WatchArgs) -> Result<Report, Failure> {
-    let body = get(&args.http, "/latency", ANSWER_MS).map_err(|why| {
+fn ask(address: &str, tls: Option<&Arc<rustls::ClientConfig>>) -> Result<Report, Failure> {
+    let body = get_with(address, "/latency", ANSWER_MS, tls.cloned()).map_err(|why| {
         Failure::failed(format!(
-            "{why}; check that the broker is running and that --http is the address of its HTTP server"
+            "{why}; check that the broker is running and that --http is the address of its HTTP server, with https:// if it uses TLS"
         ))
     })?;
     serde_json::from_slice(&body).map_err(|error| {
-        Failure::failed(format!("cannot parse the /latency response of {}: {error}; check that --http is a Ringlog broker of this version", args.http))
+        Failure::failed(format!("cannot parse the /latency response of {address}: {error}; check that --http is a Ringlog broker of this version"))
     })
 }
 
 fn watch(args: &WatchArgs) -> Result<(), Failure> {
-    let mut before = ask(args)?;
+    let tls = args.security.resolve(args.http.is_https)?;
+    let mut before = ask(&args.http.address, tls.as_ref())?;
     if args.slowest {
         return show::slowest(&before, args.json);
     }
@@ -112,7 +129,7 @@ fn watch(args: &WatchArgs) -> Result<(), Failure> {
         while !stop.asked() && monotonic_ms() < due_ms {
             thread::sleep(Duration::from_millis(LOOK_MS.min(due_ms - monotonic_ms().min(due_ms))));
         }
-        let now = ask(args)?;
+        let now = ask(&args.http.address, tls.as_ref())?;
         let new = now.since(&before);
         let took_ms = now.uptime_ms.saturating_sub(before.uptime_ms).max(1);
         record::write(&mut log, &new, now.uptime_ms.saturating_sub(began_ms + took_ms), took_ms)?;

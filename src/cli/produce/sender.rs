@@ -268,6 +268,7 @@ fn send_once(
         }
         let answered = client.connection(&peer)?.call(&request, caps::PRODUCE, patience_ms);
         let response = answered.inspect_err(|error| client.drop_if_broken(&peer, error))?;
+        client.connection(&peer)?.throttle(response.throttle_time_ms);
         for answer in response.responses.into_iter().flat_map(|topic| topic.partition_responses) {
             match outcome(topic, &answer) {
                 Ok(()) => acknowledge(pending, report, answer.index, answer.base_offset),

@@ -1,0 +1,128 @@
+//! A blocking socket, with or without TLS, that one thread may read while another writes.
+
+use std::io::{self, Read, Write};
+use std::net::TcpStream;
+use std::ops::Range;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use rustls::pki_types::ServerName;
+use rustls::{ClientConfig, ClientConnection};
+
+/// The most that one system call receives or sends. rustls itself would read 4 KiB at a time.
+const CHUNK_BYTES: usize = 256 << 10;
+
+/// A connected socket.
+pub struct Stream {
+    socket: TcpStream,
+    tls: Option<Tls>,
+}
+
+#[derive(Clone)]
+struct Tls {
+    /// Shared with clones. It is never locked during a system call, so a blocked writer does not stop the reader.
+    session: Arc<Mutex<ClientConnection>>,
+    received: Vec<u8>,
+    /// The part of `received` that the session has not seen.
+    unread: Range<usize>,
+    sending: Vec<u8>,
+}
+
+impl Stream {
+    /// A stream without TLS.
+    pub fn plain(socket: TcpStream) -> Stream {
+        Stream { socket, tls: None }
+    }
+
+    /// Completes a TLS handshake with `host`, within the socket's timeouts. An error of TLS wraps a [`rustls::Error`].
+    pub fn handshake(mut socket: TcpStream, config: &Arc<ClientConfig>, host: &str) -> io::Result<Stream> {
+        let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
+        let mut session = ClientConnection::new(Arc::clone(config), name).map_err(io::Error::other)?;
+        session.set_buffer_limit(None);
+        while session.is_handshaking() {
+            session.complete_io(&mut socket)?;
+        }
+        let session = Arc::new(Mutex::new(session));
+        let tls = Tls { session, received: vec![0; CHUNK_BYTES], unread: 0..0, sending: Vec::new() };
+        Ok(Stream { socket, tls: Some(tls) })
+    }
+
+    /// A second handle. From now on only one of the two may read, and only one may write.
+    pub fn try_clone(&self) -> io::Result<Stream> {
+        Ok(Stream { socket: self.socket.try_clone()?, tls: self.tls.clone() })
+    }
+
+    /// Limits each wait for bytes.
+    pub fn set_read_timeout(&self, timeout: Duration) -> io::Result<()> {
+        self.socket.set_read_timeout(Some(timeout))
+    }
+
+    /// Limits each wait for room in the socket.
+    pub fn set_write_timeout(&self, timeout: Duration) -> io::Result<()> {
+        self.socket.set_write_timeout(Some(timeout))
+    }
+
+    /// Waits until a byte or the end of the stream has arrived.
+    pub fn await_readable(&mut self) -> io::Result<()> {
+        match &mut self.tls {
+            None => self.socket.peek(&mut [0]).map(drop),
+            Some(tls) => tls.fill(&mut self.socket),
+        }
+    }
+}
+
+impl Read for Stream {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let Some(tls) = &mut self.tls else { return self.socket.read(buffer) };
+        tls.fill(&mut self.socket)?;
+        match lock(&tls.session).reader().read(buffer) {
+            // The socket ended without close_notify. Frames carry their length, so the caller notices a truncation.
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => Ok(0),
+            read => read,
+        }
+    }
+}
+
+impl Write for Stream {
+    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        let Some(tls) = &mut self.tls else { return self.socket.write(bytes) };
+        let mut session = lock(&tls.session);
+        let count = session.writer().write(&bytes[..bytes.len().min(CHUNK_BYTES)])?;
+        tls.sending.clear();
+        while session.wants_write() {
+            session.write_tls(&mut tls.sending)?;
+        }
+        drop(session);
+        self.socket.write_all(&tls.sending).map(|()| count)
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+impl Tls {
+    /// Receives and decrypts until the session has plaintext or the stream has ended.
+    fn fill(&mut self, socket: &mut TcpStream) -> io::Result<()> {
+        loop {
+            let mut session = lock(&self.session);
+            while session.wants_read() && !self.unread.is_empty() {
+                self.unread.start += session.read_tls(&mut &self.received[self.unread.clone()])?;
+                session.process_new_packets().map_err(io::Error::other)?;
+            }
+            if !session.wants_read() {
+                return Ok(());
+            }
+            drop(session);
+            self.unread = 0..socket.read(&mut self.received)?;
+            if self.unread.is_empty() {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// A panic ends the process, so the lock is never found poisoned.
+fn lock(session: &Mutex<ClientConnection>) -> MutexGuard<'_, ClientConnection> {
+    session.lock().unwrap_or_else(PoisonError::into_inner)
+}

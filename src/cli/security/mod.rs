@@ -1,0 +1,129 @@
+//! The TLS and SASL options of client commands. A flag overrides `-X`, which overrides `--command-config`.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `properties` | Kafka's client properties |
+//! | `tls` | the TLS flags and the `ssl.*` properties |
+//! | `sasl` | the SASL flags and the `sasl.*` properties |
+
+mod properties;
+mod sasl;
+#[cfg(test)]
+mod tests;
+mod tls;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::Args;
+
+use super::client::profile::{CLIENT_ID, Profile};
+use super::failure::Failure;
+use super::output::warn;
+use super::{secret, units};
+use crate::machine::config::security::{Mechanism, Protocol};
+use properties::Properties;
+
+/// The heading of these options in `--help`.
+const HEADING: &str = "Security options";
+
+/// Requests carry the client id with a 16-bit length.
+const CLIENT_ID_BYTES_MAX: usize = i16::MAX as usize;
+
+/// The options for a connection to a client listener.
+#[derive(Args, Debug, Clone)]
+pub(super) struct SecurityArgs {
+    #[command(flatten)]
+    http: HttpSecurityArgs,
+    #[command(flatten)]
+    sasl: sasl::SaslArgs,
+}
+
+/// The options that also apply to the HTTP port, which has no SASL.
+#[derive(Args, Debug, Clone)]
+pub(super) struct HttpSecurityArgs {
+    /// Kafka client properties file, with Java's or librdkafka's names
+    #[arg(short = 'F', long, aliases = ["producer.config", "consumer.config"], env = "RINGLOG_COMMAND_CONFIG",
+        global = true, help_heading = HEADING, value_name = "FILE")]
+    command_config: Option<PathBuf>,
+    /// Client property, such as client.id=loader; repeatable
+    #[arg(short = 'X', long = "command-property", global = true, help_heading = HEADING,
+        value_name = "NAME=VALUE", value_parser = units::name_value)]
+    command_properties: Vec<(String, String)>,
+    #[command(flatten)]
+    tls: tls::TlsFlags,
+}
+
+/// What the options and the properties amount to.
+#[derive(Debug, Clone)]
+pub(super) struct ClientSettings {
+    /// `bootstrap.servers`, or empty.
+    pub bootstrap: Vec<String>,
+    pub profile: Arc<Profile>,
+}
+
+impl SecurityArgs {
+    /// Reads the files, and prompts for the password if no other source has it.
+    pub(super) fn resolve(&self) -> Result<ClientSettings, Failure> {
+        let mut properties = self.http.properties()?;
+        let bootstrap = bootstrap(&mut properties)?;
+        let client_id = properties.take(&["client.id"]).unwrap_or_else(|| CLIENT_ID.to_owned());
+        if client_id.len() > CLIENT_ID_BYTES_MAX {
+            return Err(Failure::failed(format!("client.id is longer than {CLIENT_ID_BYTES_MAX} bytes")));
+        }
+        let protocol = protocol(&mut properties)?;
+        let has_tls = self.http.tls.is_given() || protocol.is_some_and(Protocol::has_tls);
+        let has_sasl = self.sasl.is_given() || protocol.is_some_and(Protocol::has_sasl);
+        let tls = has_tls.then(|| self.http.tls.resolve(&mut properties)).transpose()?;
+        let login = has_sasl.then(|| self.sasl.resolve(&mut properties)).transpose()?;
+        if let Some(mechanism @ (Mechanism::Plain | Mechanism::OAuthBearer)) =
+            login.as_ref().map(|it| it.mechanism())
+            && !has_tls
+            && protocol != Some(Protocol::SaslPlaintext)
+        {
+            return Err(Failure::usage(format!(
+                "{} would send the secret unencrypted; add --tls, or allow it with -X security.protocol=SASL_PLAINTEXT",
+                mechanism.name()
+            )));
+        }
+        if let names @ [_, ..] = &properties.names()[..] {
+            warn(format_args!(
+                "ignoring client properties that are unknown or not in effect: {}",
+                names.join(", ")
+            ));
+        }
+        Ok(ClientSettings { bootstrap, profile: Arc::new(Profile { client_id, tls, login }) })
+    }
+}
+
+impl HttpSecurityArgs {
+    /// The TLS settings for the HTTP port. `security.protocol` describes a client listener, so it does not turn them on.
+    pub(super) fn resolve(&self, is_https: bool) -> Result<Option<Arc<rustls::ClientConfig>>, Failure> {
+        (is_https || self.tls.is_given()).then(|| self.tls.resolve(&mut self.properties()?)).transpose()
+    }
+
+    fn properties(&self) -> Result<Properties, Failure> {
+        let mut properties = match &self.command_config {
+            Some(path) => Properties::parse(&secret::read_text(path).map_err(Failure::failed)?)
+                .map_err(|why| Failure::failed(format!("{}: {why}", path.display())))?,
+            None => Properties::default(),
+        };
+        self.command_properties.iter().for_each(|(name, value)| properties.add(name, value));
+        Ok(properties)
+    }
+}
+
+fn protocol(properties: &mut Properties) -> Result<Option<Protocol>, Failure> {
+    let Some(name) = properties.take(&["security.protocol"]) else { return Ok(None) };
+    let unknown = || format!("security.protocol is `{name}`; use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL");
+    Protocol::from_name(&name).map(Some).ok_or_else(|| Failure::failed(unknown()))
+}
+
+fn bootstrap(properties: &mut Properties) -> Result<Vec<String>, Failure> {
+    let list = properties.take(&["bootstrap.servers", "metadata.broker.list"]).unwrap_or_default();
+    // As in Kafka, a prefix such as `SASL_SSL://` means nothing here.
+    let address = |text: &str| units::broker_address(text.split_once("://").map_or(text, |(_, rest)| rest));
+    let addresses: Result<_, _> =
+        list.split(',').filter(|text| !text.trim().is_empty()).map(address).collect();
+    addresses.map_err(|why| Failure::failed(format!("bootstrap.servers: {why}")))
+}
