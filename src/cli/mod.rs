@@ -1,5 +1,6 @@
 //! The command line. One file or folder per subcommand; cli.md's promises to scripts are kept here.
 
+mod acl;
 mod bench;
 mod check;
 mod client;
@@ -22,21 +23,28 @@ mod panic;
 mod partition;
 mod produce;
 mod property;
+mod quota;
 mod record_json;
+mod secret;
+mod security;
 mod start;
 pub mod start_args;
 mod stop;
+mod tls;
 mod topic;
 mod tune;
 pub mod units;
+mod user;
 
 use std::process::ExitCode;
+use std::sync::{Arc, OnceLock};
 
 use clap::{Args, Parser, Subcommand};
 
 use crate::telemetry::stderr;
 use client::Client;
 use failure::Failure;
+use security::{ClientSettings, SecurityArgs};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -69,6 +77,14 @@ enum Command {
     Group(group::GroupArgs),
     /// Show cluster status; manage voters, brokers, features and log levels
     Cluster(cluster::ClusterArgs),
+    /// Create, list or delete SCRAM users, or change a password
+    User(user::UserArgs),
+    /// Add, list or remove ACLs; show or set whether they are enforced
+    Acl(acl::AclArgs),
+    /// Set, list or remove the quotas of users and client ids
+    Quota(quota::QuotaArgs),
+    /// Create certificates and settings for a secured cluster
+    Tls(tls::Args),
     /// Show, record or plot a broker's request latency by stage
     Latency(latency::LatencyArgs),
     /// Generate load and measure throughput and latency
@@ -92,7 +108,7 @@ enum Command {
 /// Options of every client command.
 #[derive(Args, Debug, Clone)]
 struct ConnectArgs {
-    /// Brokers to connect to first; the port defaults to 9092
+    /// Brokers to connect to first; the port defaults to 9092 [default: bootstrap.servers, else 127.0.0.1:9092]
     #[arg(
         short,
         long,
@@ -102,7 +118,6 @@ struct ConnectArgs {
         global = true,
         help_heading = COMMON,
         value_name = "HOST[:PORT],...",
-        default_value = "127.0.0.1:9092",
         value_delimiter = ',',
         value_parser = units::broker_address
     )]
@@ -120,14 +135,32 @@ struct ConnectArgs {
         value_parser = units::duration_ms
     )]
     timeout: u64,
+    #[command(flatten)]
+    security: SecurityArgs,
+    /// Resolved at the first use, so that a command prompts for a password once.
+    #[arg(skip)]
+    settings: OnceLock<ClientSettings>,
 }
+
+const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
 
 /// The heading of [`ConnectArgs`] in `--help`.
 const COMMON: &str = "Client options";
 
 impl ConnectArgs {
     fn client(&self) -> Result<Client, Failure> {
-        Ok(Client::connect(&self.bootstrap, self.timeout)?)
+        let settings = match self.settings.get() {
+            Some(settings) => settings,
+            None => {
+                let resolved = self.security.resolve()?;
+                self.settings.get_or_init(|| resolved)
+            }
+        };
+        let bootstrap = match (&self.bootstrap[..], &settings.bootstrap[..]) {
+            ([], []) => vec![DEFAULT_BOOTSTRAP.to_owned()],
+            ([], given) | (given, _) => given.to_vec(),
+        };
+        Ok(Client::connect_with(&bootstrap, self.timeout, Arc::clone(&settings.profile))?)
     }
 }
 
@@ -150,6 +183,10 @@ pub fn run() -> ExitCode {
         Command::Consume(args) => consume::run(&args),
         Command::Group(args) => group::run(args),
         Command::Cluster(args) => cluster::run(args),
+        Command::User(args) => user::run(&args),
+        Command::Acl(args) => acl::run(&args),
+        Command::Quota(args) => quota::run(&args),
+        Command::Tls(args) => tls::run(&args),
         Command::Latency(args) => latency::run(&args),
         Command::Bench(args) => bench::run(args),
         Command::Check(args) => check::run(&args),

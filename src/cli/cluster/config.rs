@@ -1,5 +1,6 @@
 //! `cluster config`: the settings of running brokers.
 
+use crate::cli::client::error::Result as ClientResult;
 use crate::cli::client::{Client, caps, check};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Table, print_escaped, print_json};
@@ -51,9 +52,9 @@ enum ConfigCommand {
 }
 
 #[derive(Serialize)]
-struct Setting {
-    name: String,
-    value: Option<String>,
+pub(in crate::cli) struct Setting {
+    pub name: String,
+    pub value: Option<String>,
     source: &'static str,
 }
 
@@ -63,29 +64,15 @@ fn text(text: impl ToString) -> StrBytes {
 
 pub(super) fn config(connect: &ConnectArgs, args: &ConfigArgs) -> Result<(), Failure> {
     let mut client = connect.client()?;
-    let changes: Vec<(&String, Option<&String>)> = match &args.command {
+    let changes: Vec<(&str, Option<&str>)> = match &args.command {
         ConfigCommand::Get { names } => return get(connect, &mut client, args.node, names),
-        ConfigCommand::Set { settings } => settings.iter().map(|(name, value)| (name, Some(value))).collect(),
-        ConfigCommand::Unset { names } => names.iter().map(|name| (name, None)).collect(),
+        ConfigCommand::Set { settings } => {
+            settings.iter().map(|(name, value)| (name.as_str(), Some(value.as_str()))).collect()
+        }
+        ConfigCommand::Unset { names } => names.iter().map(|name| (name.as_str(), None)).collect(),
     };
-    let configs = changes.iter().map(|(name, value)| {
-        let config = AlterableConfig::default().with_name(text(name)).with_value(value.map(text));
-        config.with_config_operation(if value.is_some() { SET } else { DELETE })
-    });
-    let resource = AlterConfigsResource::default()
-        .with_resource_type(BROKER)
-        .with_resource_name(args.node.map(text).unwrap_or_default())
-        .with_configs(configs.collect());
-    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
-    let scope = args.node.map_or("all brokers".to_owned(), |node| format!("broker {node}"));
-    client.retry(|client| {
-        let response = match args.node {
-            Some(node) => client.call_node(node, &request, caps::ANY)?,
-            None => client.call_any(&request, caps::ANY)?,
-        };
-        let what = || format!("settings of {scope}");
-        response.responses.iter().try_for_each(|it| check(it.error_code, what, it.error_message.as_ref()))
-    })?;
+    alter(&mut client, args.node, &changes)?;
+    let scope = scope(args.node);
     if connect.json {
         let settings: Vec<_> =
             changes.iter().map(|(name, value)| json!({ "name": name, "value": value })).collect();
@@ -103,7 +90,55 @@ fn get(
     node: Option<i32>,
     names: &[String],
 ) -> Result<(), Failure> {
-    let (node, mut settings) = client.retry(|client| {
+    let (node, mut settings) = describe(client, node)?;
+    if let Some(name) = names.iter().find(|name| !settings.iter().any(|it| it.name == **name)) {
+        let nearest = nearest_broker_option(name);
+        return Err(Failure::failed(format!("unknown broker setting {name}; the nearest one is {nearest}")));
+    }
+    settings.retain(|it| if names.is_empty() { it.source != "default" } else { names.contains(&it.name) });
+    settings.sort_by(|a, b| a.name.cmp(&b.name));
+    if connect.json {
+        return print_json(&json!({ "node": node, "settings": settings }));
+    }
+    let mut table = Table::new(&["NAME", "VALUE", "SOURCE"]);
+    for Setting { name, value, source } in settings {
+        table.row(vec![name, value.unwrap_or("-".to_owned()), source.to_owned()]);
+    }
+    table.print()
+}
+
+fn scope(node: Option<i32>) -> String {
+    node.map_or("all brokers".to_owned(), |node| format!("broker {node}"))
+}
+
+/// Sets or removes settings of one broker, or of all.
+pub(in crate::cli) fn alter(
+    client: &mut Client,
+    node: Option<i32>,
+    changes: &[(&str, Option<&str>)],
+) -> ClientResult<()> {
+    let configs = changes.iter().map(|(name, value)| {
+        let config = AlterableConfig::default().with_name(text(name)).with_value(value.map(text));
+        config.with_config_operation(if value.is_some() { SET } else { DELETE })
+    });
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(BROKER)
+        .with_resource_name(node.map(text).unwrap_or_default())
+        .with_configs(configs.collect());
+    let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);
+    client.retry(|client| {
+        let response = match node {
+            Some(node) => client.call_node(node, &request, caps::ANY)?,
+            None => client.call_any(&request, caps::ANY)?,
+        };
+        let what = || format!("settings of {}", scope(node));
+        response.responses.iter().try_for_each(|it| check(it.error_code, what, it.error_message.as_ref()))
+    })
+}
+
+/// The id and the settings of one broker, by default the first.
+pub(in crate::cli) fn describe(client: &mut Client, node: Option<i32>) -> ClientResult<(i32, Vec<Setting>)> {
+    client.retry(|client| {
         let node = match node {
             Some(node) => node,
             None => client.nodes()?.first().copied().unwrap_or_default(),
@@ -123,21 +158,7 @@ fn get(
             }));
         }
         Ok((node, settings))
-    })?;
-    if let Some(name) = names.iter().find(|name| !settings.iter().any(|it| it.name == **name)) {
-        let nearest = nearest_broker_option(name);
-        return Err(Failure::failed(format!("unknown broker setting {name}; the nearest one is {nearest}")));
-    }
-    settings.retain(|it| if names.is_empty() { it.source != "default" } else { names.contains(&it.name) });
-    settings.sort_by(|a, b| a.name.cmp(&b.name));
-    if connect.json {
-        return print_json(&json!({ "node": node, "settings": settings }));
-    }
-    let mut table = Table::new(&["NAME", "VALUE", "SOURCE"]);
-    for Setting { name, value, source } in settings {
-        table.row(vec![name, value.unwrap_or("-".to_owned()), source.to_owned()]);
-    }
-    table.print()
+    })
 }
 
 /// The name of one of Kafka's config sources.

@@ -2,7 +2,7 @@
 
 mod balance;
 mod brokers;
-mod config;
+pub(super) mod config;
 mod elect;
 mod features;
 mod list_moves;

@@ -1,0 +1,59 @@
+//! One ACL, as the commands sort and print it.
+
+use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
+use serde_json::{Map, Value};
+
+use crate::machine::security::acl::{Operation, PatternType, Permission, ResourceType};
+
+/// The table's header. In lower case, these are the JSON keys.
+pub(super) const COLUMNS: [&str; 7] =
+    ["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "PATTERN", "HOST"];
+
+/// The fields are in the order by which listings are sorted.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Entry {
+    pub principal: String,
+    pub resource_type: ResourceType,
+    pub name: String,
+    pub pattern_type: PatternType,
+    pub operation: Operation,
+    pub permission: Permission,
+    pub host: String,
+}
+
+impl Entry {
+    /// `None` if a code is unknown.
+    pub(super) fn decode(resource: &DescribeAclsResource, acl: &AclDescription) -> Option<Entry> {
+        Some(Entry {
+            principal: acl.principal.to_string(),
+            resource_type: ResourceType::from_code(resource.resource_type)?,
+            name: resource.resource_name.to_string(),
+            pattern_type: PatternType::from_code(resource.pattern_type)?,
+            operation: Operation::from_code(acl.operation)?,
+            permission: Permission::from_code(acl.permission_type)?,
+            host: acl.host.to_string(),
+        })
+    }
+
+    /// One cell for each of [`COLUMNS`], with Kafka's names spelled as in the options.
+    pub(super) fn cells(&self) -> Vec<String> {
+        let spelled = |name: &str| name.to_ascii_lowercase().replace('_', "-");
+        vec![
+            self.principal.clone(),
+            spelled(self.permission.name()),
+            spelled(self.operation.name()),
+            spelled(self.resource_type.name()),
+            self.name.clone(),
+            spelled(self.pattern_type.name()),
+            self.host.clone(),
+        ]
+    }
+
+    pub(super) fn document(&self) -> Map<String, Value> {
+        COLUMNS
+            .iter()
+            .map(|column| column.to_ascii_lowercase())
+            .zip(self.cells().into_iter().map(Value::from))
+            .collect()
+    }
+}

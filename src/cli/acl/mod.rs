@@ -1,0 +1,220 @@
+//! `ringlog acl`: access control lists, and the mode that says whether they are enforced.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `entry` | one ACL, as it is sorted and printed |
+//! | `selection` | the options that name ACLs |
+
+mod entry;
+mod selection;
+
+use std::collections::BTreeSet;
+
+use clap::{Args, Subcommand};
+use kafka_protocol::messages::create_acls_request::AclCreation;
+use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
+use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
+use serde_json::json;
+
+use super::ConnectArgs;
+use super::client::error::{ClientError, Result as ClientResult};
+use super::client::{Client, caps, check, wire_text};
+use super::cluster::config;
+use super::failure::Failure;
+use super::output::{Table, counted, print_escaped, print_json, print_line};
+use crate::machine::security::acl::ANY_CODE;
+use entry::{COLUMNS, Entry};
+use selection::Selection;
+
+const MODE_SETTING: &str = "ringlog.acl.mode";
+/// The most ACLs in one request.
+const BATCH_ACLS: usize = 500;
+
+const EXAMPLES: &str = "\
+Examples:
+  ringlog acl add --user alice --producer --topic orders
+  ringlog acl add --user bob --consumer --topic orders --group billing
+  ringlog acl add --user ops --operation describe,alter --cluster
+  ringlog acl remove --user alice --all";
+
+/// Options of `ringlog acl`.
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct AclArgs {
+    #[command(flatten)]
+    connect: ConnectArgs,
+    #[command(subcommand)]
+    command: AclCommand,
+}
+
+#[derive(Subcommand, Debug)]
+enum AclCommand {
+    /// Add an ACL for each combination of user, resource, operation and host
+    Add(Selection),
+    /// List ACLs; each option narrows the list
+    List {
+        #[command(flatten)]
+        selection: Selection,
+        /// Also list the wildcard and prefixed ACLs that cover these names
+        #[arg(long, conflicts_with = "prefixed")]
+        effective: bool,
+    },
+    /// Remove the ACLs that `add` creates with the same options
+    Remove {
+        #[command(flatten)]
+        selection: Selection,
+        /// Remove every ACL that `list` shows with the same options, also those that deny
+        #[arg(long)]
+        all: bool,
+        /// Show the ACLs without removing them
+        #[arg(long)]
+        dry_run: bool,
+    },
+    /// Show or set whether ACLs are enforced, for the whole cluster
+    Mode {
+        /// log allows everything, and audits what enforce would deny
+        #[arg(value_parser = ["off", "log", "enforce"])]
+        mode: Option<String>,
+    },
+}
+
+pub(super) fn run(args: &AclArgs) -> Result<(), Failure> {
+    let connect = &args.connect;
+    match &args.command {
+        AclCommand::Add(selection) => {
+            let entries = Vec::from_iter(selection.entries()?);
+            let mut client = connect.client()?;
+            entries.chunks(BATCH_ACLS).try_for_each(|batch| create(&mut client, batch))?;
+            report(connect, Some("added"), &entries)
+        }
+        AclCommand::List { selection, effective } => {
+            let all = describe(&mut connect.client()?)?;
+            report(
+                connect,
+                None,
+                &Vec::from_iter(all.into_iter().filter(|it| selection.selects(it, *effective))),
+            )
+        }
+        AclCommand::Remove { selection, all, dry_run } => {
+            if *all && !selection.is_narrow() {
+                return Err(Failure::usage("--all needs a user or a resource"));
+            }
+            let exact = (!all).then(|| selection.entries()).transpose().map_err(|missing| {
+                Failure::usage(format!("{missing}; or use --all to remove every ACL that `acl list` shows"))
+            })?;
+            let mut client = connect.client()?;
+            let mut entries = Vec::from_iter(describe(&mut client)?);
+            entries.retain(|it| {
+                exact.as_ref().map_or_else(|| selection.selects(it, false), |exact| exact.contains(it))
+            });
+            if !dry_run {
+                entries.chunks(BATCH_ACLS).try_for_each(|batch| delete(&mut client, batch))?;
+            }
+            report(connect, Some(if *dry_run { "would remove" } else { "removed" }), &entries)
+        }
+        AclCommand::Mode { mode } => set_or_show_mode(connect, mode.as_deref()),
+    }
+}
+
+fn report(connect: &ConnectArgs, done: Option<&str>, entries: &[Entry]) -> Result<(), Failure> {
+    if connect.json {
+        return print_json(&json!({ "acls": entries.iter().map(Entry::document).collect::<Vec<_>>() }));
+    }
+    if let Some(done) = done {
+        print_line(&format!("{done} {}", counted(entries.len(), "ACL")))?;
+        if entries.is_empty() {
+            return Ok(());
+        }
+    }
+    let mut table = Table::new(&COLUMNS);
+    entries.iter().for_each(|entry| table.row(entry.cells()));
+    table.print()
+}
+
+fn set_or_show_mode(connect: &ConnectArgs, wanted: Option<&str>) -> Result<(), Failure> {
+    let mut client = connect.client()?;
+    let mode = match wanted {
+        Some(mode) => {
+            config::alter(&mut client, None, &[(MODE_SETTING, wanted)]).map(|()| mode.to_owned())?
+        }
+        None => {
+            let (node, settings) = config::describe(&mut client, None)?;
+            settings.into_iter().find(|it| it.name == MODE_SETTING).and_then(|it| it.value).ok_or_else(
+                || {
+                    Failure::failed(format!(
+                        "broker {node} has no {MODE_SETTING}: it is not Ringlog, or must be upgraded"
+                    ))
+                },
+            )?
+        }
+    };
+    if connect.json { print_json(&json!({ "mode": mode })) } else { print_escaped(&mode) }
+}
+
+/// All ACLs of the cluster.
+fn describe(client: &mut Client) -> ClientResult<BTreeSet<Entry>> {
+    let request = DescribeAclsRequest::default()
+        .with_resource_type_filter(ANY_CODE)
+        .with_resource_name_filter(None)
+        .with_pattern_type_filter(ANY_CODE)
+        .with_principal_filter(None)
+        .with_host_filter(None)
+        .with_operation(ANY_CODE)
+        .with_permission_type(ANY_CODE);
+    client.retry(|client| {
+        let response = client.call_any(&request, caps::ANY)?;
+        check(response.error_code, || "listing ACLs".to_owned(), response.error_message.as_ref())?;
+        let entries = response
+            .resources
+            .iter()
+            .flat_map(|resource| resource.acls.iter().map(|acl| Entry::decode(resource, acl)));
+        entries.collect::<Option<_>>().ok_or_else(|| ClientError::Malformed {
+            peer: "the cluster".into(),
+            what: "an ACL has an unknown operation or resource type".into(),
+        })
+    })
+}
+
+fn create(client: &mut Client, entries: &[Entry]) -> ClientResult<()> {
+    let creations = entries.iter().map(|entry| {
+        AclCreation::default()
+            .with_resource_type(entry.resource_type.code())
+            .with_resource_name(wire_text(&entry.name))
+            .with_resource_pattern_type(entry.pattern_type.code())
+            .with_principal(wire_text(&entry.principal))
+            .with_host(wire_text(&entry.host))
+            .with_operation(entry.operation.code())
+            .with_permission_type(entry.permission.code())
+    });
+    let request = CreateAclsRequest::default().with_creations(creations.collect());
+    client.retry(|client| {
+        let results = client.call_any(&request, caps::ANY)?.results;
+        results
+            .iter()
+            .try_for_each(|it| check(it.error_code, || "adding ACLs".to_owned(), it.error_message.as_ref()))
+    })
+}
+
+fn delete(client: &mut Client, entries: &[Entry]) -> ClientResult<()> {
+    let filters = entries.iter().map(|entry| {
+        DeleteAclsFilter::default()
+            .with_resource_type_filter(entry.resource_type.code())
+            .with_resource_name_filter(Some(wire_text(&entry.name)))
+            .with_pattern_type_filter(entry.pattern_type.code())
+            .with_principal_filter(Some(wire_text(&entry.principal)))
+            .with_host_filter(Some(wire_text(&entry.host)))
+            .with_operation(entry.operation.code())
+            .with_permission_type(entry.permission.code())
+    });
+    let request = DeleteAclsRequest::default().with_filters(filters.collect());
+    let what = || "removing ACLs".to_owned();
+    client.retry(|client| {
+        client.call_any(&request, caps::ANY)?.filter_results.iter().try_for_each(|result| {
+            check(result.error_code, what, result.error_message.as_ref())?;
+            result
+                .matching_acls
+                .iter()
+                .try_for_each(|it| check(it.error_code, what, it.error_message.as_ref()))
+        })
+    })
+}

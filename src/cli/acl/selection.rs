@@ -1,0 +1,226 @@
+//! The options that name ACLs: which ACLs they stand for, and which existing ones they select.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use clap::Args;
+
+use super::entry::Entry;
+use crate::cli::failure::Failure;
+use crate::cli::user::user_name;
+use crate::machine::security::acl::{CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
+
+#[derive(Args, Debug)]
+pub(super) struct Selection {
+    /// User, with or without the User: prefix, or '*' for all; repeatable
+    #[arg(long = "user", visible_alias = "principal", alias = "allow-principal", value_name = "NAME",
+        value_parser = user_name)]
+    users: Vec<String>,
+    /// Topic, or '*' for all; repeatable
+    #[arg(long = "topic", value_name = "NAME")]
+    topics: Vec<String>,
+    /// Consumer group, or '*' for all; repeatable
+    #[arg(long = "group", value_name = "NAME")]
+    groups: Vec<String>,
+    /// Transactional id, or '*' for all; repeatable
+    #[arg(long = "transactional-id", value_name = "ID")]
+    transactional_ids: Vec<String>,
+    /// The cluster itself
+    #[arg(long)]
+    cluster: bool,
+    /// The names are prefixes
+    #[arg(long)]
+    prefixed: bool,
+    /// all, read, write, create, delete, alter, describe, describe-configs, alter-configs, cluster-action or
+    /// idempotent-write
+    #[arg(long = "operation", value_name = "OPERATION,...", value_delimiter = ',', value_parser = operation)]
+    operations: Vec<Operation>,
+    /// A producer's operations: write, describe and create on topics, write and describe on transactional ids
+    #[arg(long, requires = "topics", conflicts_with_all = ["operations", "cluster", "deny"])]
+    producer: bool,
+    /// A consumer's operations: read and describe on topics, read on groups
+    #[arg(long, requires = "topics", conflicts_with_all = ["operations", "cluster", "deny"])]
+    consumer: bool,
+    /// The ACLs deny, which overrides those that allow
+    #[arg(long)]
+    deny: bool,
+    /// IP address of the client; repeatable [default: any]
+    #[arg(long = "host", value_name = "IP", value_parser = host)]
+    hosts: Vec<String>,
+}
+
+fn operation(text: &str) -> Result<Operation, String> {
+    Operation::from_name(text.trim())
+        .ok_or_else(|| format!("`{text}` is not an operation; --help lists them"))
+}
+
+/// Brokers compare addresses, so a host name would never match.
+fn host(text: &str) -> Result<String, String> {
+    match text == "*" || text.parse::<IpAddr>().is_ok() {
+        true => Ok(text.to_owned()),
+        false => Err(format!("`{text}` is not an IP address; host names and ranges are not supported")),
+    }
+}
+
+impl Selection {
+    /// Every combination of the users, resources, operations and hosts.
+    pub(super) fn entries(&self) -> Result<BTreeSet<Entry>, Failure> {
+        let resources = self.resources();
+        if self.users.is_empty() {
+            return Err(Failure::usage("add --user"));
+        } else if resources.is_empty() {
+            return Err(Failure::usage("add --topic, --group, --transactional-id or --cluster"));
+        } else if self.operations.is_empty() && !self.producer && !self.consumer {
+            return Err(Failure::usage("add --operation, --producer or --consumer"));
+        }
+        let hosts = if self.hosts.is_empty() { vec!["*".to_owned()] } else { self.hosts.clone() };
+        let mut entries = BTreeSet::new();
+        for (resource_type, name) in resources {
+            let operations = self.operations_on(resource_type);
+            if operations.is_empty() {
+                return Err(Failure::usage(
+                    "--group needs --consumer, and --transactional-id needs --producer",
+                ));
+            }
+            if name.ends_with('*') && (self.prefixed || name != "*") {
+                return Err(Failure::usage(format!(
+                    "`{name}` would match only that exact text; for a prefix, leave out the * and add --prefixed"
+                )));
+            }
+            for (user, host) in self.users.iter().flat_map(|user| hosts.iter().map(move |host| (user, host)))
+            {
+                entries.extend(operations.iter().map(|operation| Entry {
+                    principal: format!("User:{user}"),
+                    resource_type,
+                    name: name.to_owned(),
+                    pattern_type: self.pattern_of(resource_type),
+                    operation: *operation,
+                    permission: if self.deny { Permission::Deny } else { Permission::Allow },
+                    host: host.clone(),
+                }));
+            }
+        }
+        Ok(entries)
+    }
+
+    /// Whether it names a user or a resource.
+    pub(super) fn is_narrow(&self) -> bool {
+        !self.users.is_empty() || !self.resources().is_empty()
+    }
+
+    /// Whether `entry` agrees with every option that is given. `is_effective` also accepts wildcards and prefixes that
+    /// cover a name.
+    pub(super) fn selects(&self, entry: &Entry, is_effective: bool) -> bool {
+        let covers = |stored: &str, name: &str| stored == name || (is_effective && stored == "*");
+        let has_user =
+            |user: &String| entry.principal.strip_prefix("User:").is_some_and(|stored| covers(stored, user));
+        let has_resource = |(resource_type, name): &(ResourceType, &str)| {
+            let is_prefix = entry.pattern_type == PatternType::Prefixed;
+            *resource_type == entry.resource_type
+                && match is_effective && is_prefix {
+                    true => name.starts_with(&entry.name),
+                    false => {
+                        entry.pattern_type == self.pattern_of(*resource_type) && covers(&entry.name, name)
+                    }
+                }
+        };
+        let (resources, operations) = (self.resources(), self.operations_on(entry.resource_type));
+        let has_operation = |wanted: &Operation| {
+            *wanted == entry.operation || (is_effective && entry.operation == Operation::All)
+        };
+        let names_operations = self.producer || self.consumer || !self.operations.is_empty();
+        (self.users.is_empty() || self.users.iter().any(has_user))
+            && (resources.iter().any(has_resource)
+                || (resources.is_empty() && (!self.prefixed || entry.pattern_type == PatternType::Prefixed)))
+            && (!names_operations || operations.iter().any(has_operation))
+            && (!self.deny || entry.permission == Permission::Deny)
+            && (self.hosts.is_empty() || self.hosts.iter().any(|host| covers(&entry.host, host)))
+    }
+
+    fn resources(&self) -> Vec<(ResourceType, &str)> {
+        let named = [
+            (ResourceType::Topic, &self.topics),
+            (ResourceType::Group, &self.groups),
+            (ResourceType::TransactionalId, &self.transactional_ids),
+        ];
+        let named =
+            named.into_iter().flat_map(|(kind, names)| names.iter().map(move |name| (kind, name.as_str())));
+        named.chain(self.cluster.then_some((ResourceType::Cluster, CLUSTER_NAME))).collect()
+    }
+
+    fn pattern_of(&self, resource_type: ResourceType) -> PatternType {
+        if self.prefixed && resource_type != ResourceType::Cluster {
+            PatternType::Prefixed
+        } else {
+            PatternType::Literal
+        }
+    }
+
+    /// The roles grant what the options of the same names in kafka-acls grant.
+    fn operations_on(&self, resource_type: ResourceType) -> Vec<Operation> {
+        use Operation::{Create, Describe, Read, Write};
+        let roles: [(bool, ResourceType, &[Operation]); 4] = [
+            (self.producer, ResourceType::Topic, &[Write, Describe, Create]),
+            (self.producer, ResourceType::TransactionalId, &[Write, Describe]),
+            (self.consumer, ResourceType::Topic, &[Read, Describe]),
+            (self.consumer, ResourceType::Group, &[Read]),
+        ];
+        let granted = roles.into_iter().filter(|(is_given, kind, _)| *is_given && *kind == resource_type);
+        granted.flat_map(|(_, _, operations)| operations).chain(&self.operations).copied().collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use clap::Parser;
+
+    #[derive(Parser)]
+    struct Line {
+        #[command(flatten)]
+        selection: Selection,
+    }
+
+    fn selection(options: &str) -> Selection {
+        Line::try_parse_from(["acl"].into_iter().chain(options.split_whitespace())).unwrap().selection
+    }
+
+    #[test]
+    fn a_role_expands_by_resource_type() {
+        let entries = selection("--user User:a --consumer --topic t --group g --prefixed").entries().unwrap();
+        let rows: Vec<String> = entries.iter().map(|entry| entry.cells().join(" ")).collect();
+        let expected = ["read topic t", "describe topic t", "read group g"];
+        assert_eq!(rows, expected.map(|middle| format!("User:a allow {middle} prefixed *")));
+    }
+
+    #[test]
+    fn incomplete_or_misleading_options_are_refused() {
+        for (options, expected) in [
+            ("--topic t --producer", "--user"),
+            ("--user a --operation read", "--topic"),
+            ("--user a --topic t", "--operation"),
+            ("--user a --topic t --group g --producer", "needs --consumer"),
+            ("--user a --topic t* --producer", "--prefixed"),
+        ] {
+            let error = selection(options).entries().unwrap_err().to_string();
+            assert!(error.contains(expected), "{options}: {error}");
+        }
+    }
+
+    #[test]
+    fn only_an_effective_filter_follows_wildcards_and_prefixes() {
+        for stored in ["--user * --topic orders", "--user a --topic *", "--user a --topic ord --prefixed"] {
+            let entry =
+                selection(&format!("{stored} --operation read")).entries().unwrap().pop_first().unwrap();
+            let filter = selection("--user a --topic orders");
+            assert!(filter.selects(&entry, true) && !filter.selects(&entry, false), "{stored}");
+            assert!(
+                selection(stored).selects(&entry, false) && selection("").selects(&entry, false),
+                "{stored}"
+            );
+            for other in ["--group orders", "--deny", "--operation write"] {
+                assert!(!selection(other).selects(&entry, true), "{stored}: {other}");
+            }
+        }
+    }
+}
