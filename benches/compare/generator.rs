@@ -14,18 +14,25 @@ use super::{Outcome, kafka, process};
 pub struct Topic<'a> {
     server: &'a Server,
     pub name: String,
+    /// Whether loads use the server's TLS listener.
+    uses_tls: bool,
 }
 
 impl<'a> Topic<'a> {
     /// Chooses a name that no earlier step has used. The generator creates the topic if it does not exist.
     pub fn new(server: &'a Server, prefix: &str) -> Topic<'a> {
         static NEXT: AtomicU32 = AtomicU32::new(1);
-        Topic { server, name: format!("{prefix}-{}", NEXT.fetch_add(1, Ordering::Relaxed)) }
+        Topic::existing(server, &format!("{prefix}-{}", NEXT.fetch_add(1, Ordering::Relaxed)))
     }
 
     /// A topic that an earlier step has left.
     pub fn existing(server: &'a Server, name: &str) -> Topic<'a> {
-        Topic { server, name: name.to_owned() }
+        Topic { server, name: name.to_owned(), uses_tls: false }
+    }
+
+    /// Chooses between the server's plaintext and TLS listeners.
+    pub fn with_tls(self, uses_tls: bool) -> Topic<'a> {
+        Topic { uses_tls, ..self }
     }
 
     /// Creates it, with settings of the form `name=value`.
@@ -65,7 +72,11 @@ impl<'a> Topic<'a> {
     fn command(&self, options: &str) -> Command {
         let mut command = Command::new(ringlog());
         command.arg("bench").args(options.split_whitespace()).stdout(Stdio::piped());
-        command.args(["--json", "--topic", &self.name, "--bootstrap", &self.server.bootstrap]);
+        command.args(["--json", "--topic", &self.name, "--bootstrap"]);
+        match self.server.tls.as_ref().filter(|_| self.uses_tls) {
+            Some(tls) => command.args([&tls.address, "--tls-ca"]).arg(&tls.ca),
+            None => command.arg(&self.server.bootstrap),
+        };
         for pid in &self.server.pids {
             command.args(["--broker-pid", &pid.to_string()]);
         }

@@ -8,7 +8,7 @@ use std::process::Command;
 
 use ringlog::clock::wall_ms;
 
-use super::server::free_port;
+use super::server::{TlsListener, free_port};
 use super::{Outcome, process};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tools/peers/kafka/kafka");
@@ -29,7 +29,7 @@ pub fn version() -> &'static str {
 }
 
 /// Formats `dir` and starts the nodes. Returns the bootstrap addresses.
-pub fn start(dir: &Path, nodes: u16) -> Outcome<String> {
+pub fn start(dir: &Path, nodes: u16, tls: Option<&TlsListener>) -> Outcome<String> {
     // Node n listens on port + n and port + 100 + n.
     let is_free = |port: &u16| {
         (0..nodes).flat_map(|n| [n, n + 100]).all(|n| TcpListener::bind(("127.0.0.1", port + n)).is_ok())
@@ -39,6 +39,18 @@ pub fn start(dir: &Path, nodes: u16) -> Outcome<String> {
     command.args(["start", "--port", &port.to_string(), "--nodes", &nodes.to_string(), "--dir"]).arg(dir);
     for setting in SETTINGS.into_iter().chain((nodes == 1).then_some(LONG_SESSION)) {
         command.args(["--set", setting]);
+    }
+    if let Some(tls) = tls {
+        // SSL comes first, because the script waits for the address of a line that begins with PLAINTEXT.
+        let clients = format!("SSL://{},PLAINTEXT://127.0.0.1:{port}", tls.address);
+        let listeners = [
+            format!("listeners={clients},CONTROLLER://127.0.0.1:{}", port + 100),
+            format!("advertised.listeners={clients}"),
+            "listener.security.protocol.map=CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL".to_owned(),
+        ];
+        for setting in listeners.into_iter().chain(tls.settings()) {
+            command.args(["--set", &setting]);
+        }
     }
     Ok(process::output(&mut command)?.trim().to_owned())
 }

@@ -7,6 +7,7 @@
 //! cargo bench --bench compare -- --add --rounds 1              # one more round
 //! cargo bench --bench compare -- --replicated --report docs    # three brokers each: docs/performance-replicated.md
 //! cargo bench --bench compare -- --moves --report docs         # replica moves: docs/performance-moves.md
+//! cargo bench --bench compare -- --security --report docs      # TLS, ACLs, quotas: docs/performance-security.md
 //! cargo bench --bench compare -- --quick                       # only checks that the steps run
 //! ```
 //!
@@ -21,6 +22,7 @@
 //! | `generator` | topics, and `ringlog bench` |
 //! | `loads`, `backlog`, `partitions`, `shards`, `clients`, `counts`, `sustained` | the steps |
 //! | `moves/` | the steps and the page of `--moves` |
+//! | `security/` | the steps and the page of `--security` |
 //! | `disk`, `throttle` | the device's counters and streaming rate; a write limit on it |
 //! | `bare` | a minimal durable server |
 //! | `results`, `targets` | the figures of all rounds; the ratios that have a target |
@@ -45,6 +47,7 @@ mod report;
 mod results;
 mod run;
 mod scale;
+mod security;
 mod server;
 mod shards;
 mod steps;
@@ -70,8 +73,14 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 #[derive(Parser, Debug)]
 #[command(name = "compare", about = "Benchmark Ringlog and Kafka in turn, with the same load generator")]
 struct Args {
-    /// Number of rounds (3 with --moves); with --add, 0 runs only the missing steps of the single pass
-    #[arg(long, value_name = "N", default_value_t = 5, default_value_if("moves", "true", "3"))]
+    /// Number of rounds (3 with --moves, 15 with --security); with --add, 0 runs only the missing steps of the single pass
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 5,
+        default_value_if("moves", "true", "3"),
+        default_value_if("security", "true", "15")
+    )]
     rounds: usize,
     /// Leave out the single pass, which follows the rounds and runs the slow or secondary steps once
     #[arg(long)]
@@ -85,6 +94,9 @@ struct Args {
     /// Measure replica moves: a rebalance under load, a move on an idle cluster, and the planner
     #[arg(long, conflicts_with_all = ["replicated", "sustained", "baseline"])]
     moves: bool,
+    /// Measure the cost of TLS and ACLs, the accuracy of quotas, and with --baseline the plaintext path
+    #[arg(long, conflicts_with_all = ["replicated", "sustained", "moves", "add", "seconds"])]
+    security: bool,
     /// Run only the steps whose name contains this text; repeatable
     #[arg(long, value_name = "TEXT")]
     only: Vec<String>,
@@ -113,7 +125,7 @@ struct Args {
     /// Add to the earlier results in --out
     #[arg(long)]
     add: bool,
-    /// Write `performance.md` (or `performance-replicated.md`, or `performance-moves.md`) and its plots to this directory
+    /// Write `performance.md` (or the page of --replicated, --moves or --security) and its plots to this directory
     #[arg(long, value_name = "DIR")]
     report: Option<PathBuf>,
     /// Run the bare path server at this address, with its data in --out
@@ -165,6 +177,9 @@ fn complete(mut args: Args) -> Outcome<Setup> {
     if args.moves {
         args.out.push("moves");
     }
+    if args.security {
+        args.out.push("security");
+    }
     if args.quick {
         args.out.push("small");
         args.rounds = 1;
@@ -187,20 +202,27 @@ fn measure(setup: &Setup) -> Outcome<()> {
     let mut runner = Runner::new(setup, results)?;
     if args.moves {
         runner.step_by_step(steps::MOVES)?;
+    } else if args.security {
+        runner.once(steps::SECURITY)?;
     } else if args.sustained.is_none() {
         runner.rounds()?;
     }
-    if args.sustained.is_some() || (args.quick && args.only.is_empty() && !args.replicated && !args.moves) {
+    let is_main_page = !(args.replicated || args.moves || args.security);
+    if args.sustained.is_some() || (args.quick && args.only.is_empty() && is_main_page) {
         runner.sustained();
     }
     let (results, failures) = runner.finish();
-    let tables =
-        if args.moves { moves::page::tables(&results) } else { report::tables(setup, &results, None)? };
+    let tables = match (args.moves, args.security) {
+        (true, _) => moves::page::tables(&results),
+        (_, true) => security::page::tables(&results),
+        _ => report::tables(setup, &results, None)?,
+    };
     fs::write(args.out.join("compare.md"), &tables)?;
     print!("{tables}");
     eprintln!("the results are in {}", args.out.display());
     match &args.report {
         Some(dir) if args.moves => moves::page::write(dir, setup, &results)?,
+        Some(dir) if args.security => security::page::write(dir, setup, &results)?,
         Some(dir) => report::write(dir, setup, &results)?,
         None => {}
     }

@@ -62,11 +62,21 @@ pub fn cpu_seconds(pids: &[u32]) -> Outcome<f64> {
 ///
 /// An idle broker uses only a few ticks of [`cpu_seconds`], so this reads the scheduler's nanoseconds per thread.
 pub fn cpu_percent(pids: &[u32], window: Duration) -> Outcome<f64> {
-    let (before, began_ns) = (thread_times(pids)?, monotonic_ns());
-    thread::sleep(window);
+    let began_ns = monotonic_ns();
+    let sleep = || {
+        thread::sleep(window);
+        Ok(())
+    };
+    Ok(cpu_during(pids, sleep)?.0 / seconds_since(began_ns) * 100.0)
+}
+
+/// The CPU seconds that processes use while `work` runs, to the nanosecond, and its result.
+pub fn cpu_during<T>(pids: &[u32], work: impl FnOnce() -> Outcome<T>) -> Outcome<(f64, T)> {
+    let before = thread_times(pids)?;
+    let result = work()?;
     let earlier = |thread: &String| before.iter().find(|(id, _)| id == thread).map_or(0, |(_, ns)| *ns);
     let used_ns: u64 = thread_times(pids)?.iter().map(|(id, ns)| ns.saturating_sub(earlier(id))).sum();
-    Ok(used_ns as f64 / 1e9 / seconds_since(began_ns) * 100.0)
+    Ok((used_ns as f64 / 1e9, result))
 }
 
 /// Each thread's id and CPU time in nanoseconds.

@@ -117,17 +117,19 @@ impl Results {
 
     /// The ratios within each round that has both figures. Without such a round, the ratio of the medians.
     pub fn ratio(&self, numerator: Key, denominator: Key) -> Option<Spread> {
-        let divisors = self.by_round(denominator);
-        let paired = self
-            .by_round(numerator)
-            .into_iter()
-            .filter_map(|(round, value)| Some(value / divisors.get(&round)?));
         let of_medians =
             || Spread::of(vec![self.spread(numerator)?.median / self.spread(denominator)?.median]);
-        Spread::of(paired.collect()).or_else(of_medians)
+        self.paired(numerator, denominator, |value, divisor| value / divisor).or_else(of_medians)
     }
 
-    fn by_round(&self, (row, metric, peer): Key) -> BTreeMap<usize, f64> {
+    /// Combines two figures within each round that has both.
+    pub fn paired(&self, first: Key, second: Key, combine: impl Fn(f64, f64) -> f64) -> Option<Spread> {
+        let others = self.by_round(second);
+        let pair = |(round, value)| Some(combine(value, *others.get(&round)?));
+        Spread::of(self.by_round(first).into_iter().filter_map(pair).collect())
+    }
+
+    pub fn by_round(&self, (row, metric, peer): Key) -> BTreeMap<usize, f64> {
         let is_selected =
             |figure: &&Figure| figure.row == row && figure.metric == metric && figure.peer == peer;
         self.figures.iter().filter(is_selected).map(|figure| (figure.round, figure.value)).collect()
@@ -136,7 +138,7 @@ impl Results {
 
 impl Spread {
     /// `None` without a finite value.
-    fn of(mut values: Vec<f64>) -> Option<Spread> {
+    pub fn of(mut values: Vec<f64>) -> Option<Spread> {
         values.retain(|value| value.is_finite());
         values.sort_by(f64::total_cmp);
         let (least, most, count) = (*values.first()?, *values.last()?, values.len());

@@ -110,6 +110,12 @@ impl<'a> Runner<'a> {
         Ok(())
     }
 
+    /// Runs each step once, for steps that alternate between their subjects themselves.
+    pub fn once(&mut self, all: &'static [Step]) -> Outcome<()> {
+        self.describe_run()?;
+        self.wanted(all)?.into_iter().try_for_each(|step| self.turn(step, Peer::Ringlog, SINGLE_PASS))
+    }
+
     /// Runs the sustained load for Ringlog and Kafka.
     pub fn sustained(&mut self) {
         self.shared.clear();

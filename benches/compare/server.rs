@@ -2,7 +2,7 @@
 
 use std::fs;
 use std::io::{BufRead, BufReader};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::thread;
@@ -36,6 +36,35 @@ pub enum Layout {
     Three,
 }
 
+/// A second listener of a single broker, with TLS.
+pub struct TlsListener {
+    pub address: String,
+    /// The certificate of the CA.
+    pub ca: PathBuf,
+    /// The broker's key and certificate.
+    keystore: PathBuf,
+}
+
+impl TlsListener {
+    /// Creates the certificates in `dir`, and chooses a port.
+    pub fn new(dir: &Path) -> Outcome<TlsListener> {
+        process::output(
+            Command::new(ringlog()).args(["tls", "init", "--node", "1=127.0.0.1", "--dir"]).arg(dir),
+        )?;
+        let (node, keystore) = (dir.join("node-1"), dir.join("keystore.pem"));
+        fs::write(
+            &keystore,
+            [fs::read(node.join("server.key"))?, fs::read(node.join("server.pem"))?].concat(),
+        )?;
+        Ok(TlsListener { address: address(), ca: dir.join("ca.pem"), keystore })
+    }
+
+    /// The broker settings, which are the same for Ringlog and Kafka.
+    pub fn settings(&self) -> [String; 2] {
+        ["ssl.keystore.type=PEM".to_owned(), format!("ssl.keystore.location={}", self.keystore.display())]
+    }
+}
+
 /// Dropping it kills its processes and deletes its data.
 pub struct Server {
     pub peer: Peer,
@@ -54,6 +83,7 @@ pub struct Server {
     pub start_ms: f64,
     /// The topic that holds the backlog, once a step has written it.
     pub backlog: Option<String>,
+    pub tls: Option<TlsListener>,
     layout: Layout,
     /// The peer addresses of the founders.
     peer_addresses: Vec<String>,
@@ -67,6 +97,16 @@ pub struct Server {
 impl Server {
     /// Starts it over fresh data, and waits until it accepts clients.
     pub fn start(setup: &Setup, peer: Peer, layout: Layout) -> Outcome<Server> {
+        Server::start_with(setup, peer, layout, None)
+    }
+
+    /// The same with an optional second listener.
+    pub fn start_with(
+        setup: &Setup,
+        peer: Peer,
+        layout: Layout,
+        tls: Option<TlsListener>,
+    ) -> Outcome<Server> {
         let mut server = Server {
             peer,
             bootstrap: String::new(),
@@ -77,6 +117,7 @@ impl Server {
             dir: tempfile::Builder::new().prefix("data-").tempdir_in(&setup.args.out)?.keep(),
             start_ms: 0.0,
             backlog: None,
+            tls,
             layout,
             peer_addresses: Vec::new(),
             // A counted broker writes its counts all the time, so the disk is never quiet.
@@ -85,7 +126,8 @@ impl Server {
             children: Vec::new(),
         };
         if peer.is_kafka() {
-            let started = kafka::start(&server.dir, if layout == Layout::Three { 3 } else { 1 });
+            let started =
+                kafka::start(&server.dir, if layout == Layout::Three { 3 } else { 1 }, server.tls.as_ref());
             // Even after a failure, so that the nodes are killed.
             server.pids = kafka::pids(&server.dir)?;
             server.bootstrap = started?;
@@ -217,6 +259,12 @@ impl Server {
     fn start_command(&self, mut command: Command, index: usize, listen: &str, options: &str) -> Command {
         command.args(["start", "--log", "warn", "--listen", listen, "--set", RETENTION_CHECK]);
         command.args(options.split(' ')).arg("--data-dir").arg(self.dir.join(format!("node{index}")));
+        if let Some(tls) = &self.tls {
+            command.args(["--listen", &format!("SSL://{}", tls.address)]);
+            for setting in tls.settings() {
+                command.args(["--set", &setting]);
+            }
+        }
         command
     }
 

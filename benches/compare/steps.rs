@@ -3,7 +3,7 @@
 use super::peers::Peer::{self, Bare, Baseline, BaselineCounted, Counted, Disk, Kafka, KafkaSynced, Ringlog};
 use super::run::Turn;
 use super::server::Server;
-use super::{Outcome, backlog, clients, counts, disk, loads, moves, partitions, shards};
+use super::{Outcome, backlog, clients, counts, disk, loads, moves, partitions, security, shards};
 use Action::{Own, Shared};
 
 /// One measurement.
@@ -113,4 +113,12 @@ pub const MOVES: &[Step] = &[
     Step::new("plan", Own(moves::plan::measure)).every(&[Ringlog]),
     Step::new("rebalance", Own(moves::rebalance::measure)).every(&[Ringlog]),
     Step::new("idle-move", Shared(moves::idle::measure)).every(&[Ringlog, Kafka]),
+];
+
+/// The steps of `--security`. Each runs its own rounds.
+pub const SECURITY: &[Step] = &[
+    Step::new("plaintext", Own(security::plaintext::measure)),
+    Step::new("acls", Own(security::acls::measure)),
+    Step::new("tls", Own(security::tls::measure)),
+    Step::new("quota", Own(security::quota::measure)),
 ];
