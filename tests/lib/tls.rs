@@ -74,8 +74,10 @@ impl Ca {
         params.subject_alt_names.clear();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-        let (key, directory) =
-            (KeyPair::generate().expect("a key"), tempfile::tempdir().expect("a directory"));
+        let (key, directory) = (
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"),
+            tempfile::tempdir().expect("a directory"),
+        );
         let path = directory.path().join("ca.pem");
         std::fs::write(&path, params.self_signed(&key).expect("a certificate").pem()).expect("a file");
         Ca { issuer: Issuer::new(params, key), path, directory }
@@ -97,7 +99,10 @@ impl Ca {
     }
 
     fn issue_as(&self, name: &str, params: &CertificateParams) -> Identity {
-        let (key, base) = (KeyPair::generate().expect("a key"), self.directory.path().join(name));
+        let (key, base) = (
+            KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a key"),
+            self.directory.path().join(name),
+        );
         let identity = Identity { certificate: base.with_extension("pem"), key: base.with_extension("key") };
         let certificate = params.signed_by(&key, &self.issuer).expect("a certificate");
         std::fs::write(&identity.certificate, certificate.pem()).expect("a file");

@@ -61,7 +61,7 @@ impl Authority {
 
     /// A client's new key and certificate in one text, as `ssl.keystore.location` needs them.
     pub fn key_store(&self, client: &str, days: u32) -> Result<String, Failure> {
-        let key = KeyPair::generate().map_err(cannot_create)?;
+        let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(cannot_create)?;
         Ok(key.serialize_pem() + &self.sign(&key, Purpose::Client(client), days).map_err(cannot_create)?)
     }
 
@@ -106,7 +106,7 @@ fn key_of(files: &Files, name: &str) -> Result<KeyPair, Failure> {
             let (certificate, key) = (certificate.display(), files.path(&file));
             return Err(Failure::failed(format!("{certificate} has no key: restore {}", key.display())));
         }
-        Ok(KeyPair::generate().map_err(cannot_create)?.serialize_pem())
+        Ok(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(cannot_create)?.serialize_pem())
     })?;
     KeyPair::from_pem(&pem).map_err(|error| unusable(files, &file, &error))
 }

@@ -45,7 +45,7 @@ struct InitArgs {
     /// A broker: its id, its address, and other names for its certificate; repeatable [default: 1=localhost]
     #[arg(long = "node", value_name = "ID=HOST[:PORT][,NAME...]", value_parser = parse_node)]
     nodes: Vec<Node>,
-    /// Create a client certificate for the principal User:NAME; repeatable
+    /// Create a client certificate with the subject CN=NAME; repeatable
     #[arg(long = "client", value_name = "NAME", value_parser = parse_client)]
     clients: Vec<String>,
     /// Lifetime of new certificates; the CAs last ten years
