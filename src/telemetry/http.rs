@@ -30,6 +30,8 @@ use crate::tls::{FailureLog, HANDSHAKE_RECORD, HandshakeError, ServerTls};
 const THREADS: usize = 4;
 /// How long a request's head may take to come. Orchestrators wait a second for an answer.
 const HEAD_MS_MAX: u64 = 500;
+/// How long a TLS handshake may take from its first byte. It needs up to two round trips.
+const HANDSHAKE_MS_MAX: u64 = 2_000;
 /// How long a connection may take, from accept to the last byte of the answer.
 pub const CONNECTION_MS_MAX: u64 = 5_000;
 /// Largest head of a request; a larger one is answered 431.
@@ -180,7 +182,10 @@ fn accept(listener: &TcpListener, shared: &Shared, slot: usize) {
 
 fn handshake(io: &Io, tls: &ServerTls) -> Result<(), HandshakeError> {
     match io.first_byte()? {
-        Some(HANDSHAKE_RECORD) => Ok(io.secure(tls.accept()?)?),
+        Some(HANDSHAKE_RECORD) => {
+            io.extend(clock::monotonic_ms() + HANDSHAKE_MS_MAX);
+            Ok(io.secure(tls.accept()?)?)
+        }
         Some(_) => Err(HandshakeError::Plaintext),
         None => Err(HandshakeError::Closed),
     }

@@ -64,8 +64,10 @@ impl<T: Clone + Send + 'static> Reloadable<T> {
         sources: Sources,
         build: impl Fn(Parts<'_>) -> Result<T, String> + Send + Sync + 'static,
     ) -> Result<Arc<Reloadable<T>>, String> {
-        let contents = sources.read()?;
-        let config = build(sources.check(&contents, &super::provider())?)?;
+        let (contents, provider) = (sources.read()?, super::provider());
+        // The first random bytes of a process are slow, because aws-lc collects entropy. No handshake should wait for that.
+        provider.secure_random.fill(&mut [0]).map_err(|_| "cannot get random bytes from the system")?;
+        let config = build(sources.check(&contents, &provider)?)?;
         Ok(Arc::new(Reloadable { sources, build: Box::new(build), current: Mutex::new((contents, config)) }))
     }
 

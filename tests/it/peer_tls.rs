@@ -124,8 +124,11 @@ fn a_peer_needs_a_certificate_of_the_peer_ca_that_names_its_node_id() {
     let greet = |identity: Option<&Identity>, node_id| {
         connect(&address, &ca, identity).is_ok_and(|client| is_welcomed(client, node_id))
     };
-    assert!(!greet(Some(&ca.node(7)), 77));
-    broker.wait_stderr("its certificate does not name that node", 1);
+    // On a slow machine a handshake can time out before the check.
+    eventually("the wrong node id is logged", || {
+        assert!(!greet(Some(&ca.node(7)), 77));
+        broker.stderr().contains("its certificate does not name that node")
+    });
     assert!(!greet(None, 7) && !greet(Some(&other.node(7)), 7) && !greet(Some(&ca.client("7")), 7));
     eventually("node 7 is welcomed", || greet(Some(&ca.node(7)), 7));
 }
