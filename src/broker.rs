@@ -307,12 +307,15 @@ fn serve(
 ) -> Result<Vec<ExecutorJoinHandle<bool>>, String> {
     let ended = |_| "the control executor stopped during startup".to_owned();
     let image = block_on(reached.current).map_err(ended)??;
-    security::check_cluster(security, options, &image)?;
+    security::check_peers(security, options, &image)?;
+    security::warn_of_missing_listeners(&security.config, options, &image);
     make_room_for_recovery(&*node.disk, options)?;
     let recovered = data::recover(&*node.disk, options, found, (&node.config, node.shards), &image)?;
     let registration = data::registration(found, &recovered, node, &image, security, options);
     node.control.send(ControlMessage::Recovered(Box::new(registration)));
     let image = block_on(reached.registered).map_err(ended)??;
+    // The mode may have changed during recovery. From now on the controller checks this broker's registration.
+    security::check_peers(security, options, &image)?;
     // Before the shards append anything: a crash from now on may take records that were in memory alone.
     version_file::note_registered(&*node.disk).map_err(|e| format!("VERSION cannot be written: {e}"))?;
     let (ready, is_ready) = mpsc::channel();

@@ -103,15 +103,19 @@ pub(super) fn start_reloader(security: &Security) -> Result<Reloader, String> {
         .map_err(|e| format!("cannot start the thread that reloads certificates: {e}"))
 }
 
-/// Checks this broker's settings against the current metadata.
-pub(super) fn check_cluster(security: &Security, options: &Options, image: &Image) -> Result<(), String> {
+/// Refuses to enforce the cluster's ACLs beside a peer port that bypasses them.
+pub(super) fn check_peers(security: &Security, options: &Options, image: &Image) -> Result<(), String> {
     let config = &security.config;
     if image.acl_mode(config.acl.mode) == AclMode::Enforce
         && !config.secures_peers(options.has_open_peer_port())
     {
         return Err(OPEN_PEER_PORT.to_owned());
     }
-    // A client learns only of the brokers that have a listener with the name of the one that it uses.
+    Ok(())
+}
+
+/// A client learns only of the brokers that have a listener with the name of the one that it uses.
+pub(super) fn warn_of_missing_listeners(config: &SecurityConfig, options: &Options, image: &Image) {
     let others =
         image.brokers().filter(|broker| broker.id != options.node_id && broker.state != BrokerState::Fenced);
     let names = others.flat_map(|broker| &broker.endpoints).map(|endpoint| endpoint.listener.as_str());
@@ -124,5 +128,4 @@ pub(super) fn check_cluster(security: &Security, options: &Options, image: &Imag
             "other brokers have a listener that this broker lacks; its clients cannot use partitions that this broker leads"
         );
     }
-    Ok(())
 }
