@@ -12,6 +12,8 @@ pub mod cluster;
 pub mod confine;
 #[path = "lib/files.rs"]
 pub mod files;
+#[path = "lib/fuzz/mod.rs"]
+pub mod fuzz;
 #[path = "lib/loop_device.rs"]
 pub mod loop_device;
 #[path = "lib/old_metadata.rs"]
@@ -22,7 +24,11 @@ pub mod released;
 pub mod requests;
 #[path = "lib/rng.rs"]
 pub mod rng;
+#[path = "lib/sasl.rs"]
+pub mod sasl;
 #[path = "lib/small_disk.rs"]
 pub mod small_disk;
+#[path = "lib/tls.rs"]
+pub mod tls;
 #[path = "lib/writer.rs"]
 pub mod writer;

@@ -27,5 +27,7 @@ pub mod placement;
 pub mod replica;
 pub mod rows;
 #[doc(hidden)]
+pub mod security;
+#[doc(hidden)]
 pub mod shard;
 pub mod unsynced;

@@ -2,8 +2,10 @@
 //!
 //! | file | what it shows |
 //! |---|---|
-//! | `acls` | requests about ACLs: there is no authorizer |
+//! | `acls` | creating, listing and deleting ACLs, and the ACL mode |
 //! | `admin_commands` | `group`, `topic`, `cluster` and `bench` report the truth and escape text from clients |
+//! | `audit` | the audit log |
+//! | `authorization` | ACLs are enforced for every API and version |
 //! | `balancing` | the commands that balance, drain and configure a cluster |
 //! | `batches` | large batches, and batches that expand a lot |
 //! | `cli_files` | the subcommands that read a data folder |
@@ -18,8 +20,10 @@
 //! | `disk_full` | produce is refused, the rest goes on, room brings it back |
 //! | `fatal` | a disk that fails under load: exit 1, and nothing acknowledged is lost |
 //! | `fetch` | waiting, limits, sessions, times, cold reads |
+//! | `floods` | idle, slow and unauthenticated connections do not keep a client out |
 //! | `frames` | bad input: a clear answer, or one line and a closed connection |
 //! | `frozen` | a disk that takes nothing for a while: timeouts, what `async` may answer |
+//! | `fuzz` | the corpus of the fuzz targets |
 //! | `half_sent` | clients that begin a request and do not go on: what it costs the others, and its end |
 //! | `healing` | records that a replica has lost, and copies from the others |
 //! | `health` | what the broker says of itself and of its disk |
@@ -27,6 +31,7 @@
 //! | `kill` | kill -9 under load: what was acknowledged is there |
 //! | `latency` | where the time of requests goes: told, recorded and drawn |
 //! | `limits` | connections, idle time, request size, memory budgets |
+//! | `listeners` | named listeners, and the security settings that a broker refuses |
 //! | `log` | a log that nobody takes |
 //! | `man` | the generated man pages |
 //! | `members` | how brokers become members of a cluster, come back to it, and cease to be some |
@@ -36,25 +41,33 @@
 //! | `moving` | partitions that get other replicas, and logs whose start moves |
 //! | `order` | one connection's order over shards and acks |
 //! | `peer_port` | what a stranger may ask at the port for brokers |
+//! | `peer_tls` | TLS between brokers, and the move to it |
 //! | `protocol_edges` | addresses, strings and timeouts as Kafka treats them |
 //! | `quorum` | how the quorum stands and changes, the command line of it, levels of the log |
+//! | `quotas` | client quotas hold |
 //! | `replication` | partitions of several replicas, and brokers that die |
 //! | `restart` | leader epochs and producer ids do not come again; producers are forgotten by time |
 //! | `retention` | what time and size delete, down to the files, and what they leave alone |
+//! | `sasl` | logins with each mechanism, and sessions that end |
+//! | `security_commands` | `user`, `acl` and `quota`, and the TLS and SASL options of commands |
 //! | `settings` | settings that change while the broker runs |
 //! | `shard_keys` | partitions spread over shards, and brokers with unequal shard counts need few connections |
 //! | `shares` | connections over the shards, what partitions cost, who counts as a replica, major faults |
 //! | `small_volumes` | small and full volumes: the broker keeps running, and always starts |
 //! | `startup` | what the broker refuses to start with, each in one line, and what it takes |
 //! | `throttles` | replication throttles select replicas and apply on both sides |
+//! | `tls` | TLS on the client and HTTP ports, and `tls init` |
 //! | `topic_settings` | Kafka's topic and broker settings are accepted |
 //! | `tune` | `ringlog tune` against a fake `/sys` and `/proc` |
+//! | `users` | SCRAM credentials, quota entries and the first admin in the metadata |
 //! | `wal_room` | files of the log that are not needed are given back |
 //! | `wrong_directory` | a start on the wrong data directory does not lock out the right one |
 #![allow(clippy::unwrap_used)] // a test that cannot go on fails
 
 mod acls;
 mod admin_commands;
+mod audit;
+mod authorization;
 mod balancing;
 mod batches;
 mod cli;
@@ -69,8 +82,10 @@ mod direct_writes;
 mod disk_full;
 mod fatal;
 mod fetch;
+mod floods;
 mod frames;
 mod frozen;
+mod fuzz;
 mod half_sent;
 mod healing;
 mod health;
@@ -78,6 +93,7 @@ mod hosts;
 mod kill;
 mod latency;
 mod limits;
+mod listeners;
 mod log;
 mod man;
 mod members;
@@ -87,18 +103,24 @@ mod metrics;
 mod moving;
 mod order;
 mod peer_port;
+mod peer_tls;
 mod protocol_edges;
 mod quorum;
+mod quotas;
 mod replication;
 mod restart;
 mod retention;
+mod sasl;
+mod security_commands;
 mod settings;
 mod shard_keys;
 mod shares;
 mod small_volumes;
 mod startup;
 mod throttles;
+mod tls;
 mod topic_settings;
 mod tune;
+mod users;
 mod wal_room;
 mod wrong_directory;

@@ -1,0 +1,26 @@
+//! The decisions of authentication, authorization and quotas, and the state that they rest on.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `principal`, `secret` | the identity of a client; text that is never printed |
+//! | `acl`, `credential`, `quota` | ACLs, SCRAM credentials and quotas as the metadata stores them |
+//! | `request` | the changes to them that the active controller decides |
+//! | `authorizer` | whether the ACLs allow an action |
+//! | `sasl`, `scram` | the SASL exchange of one connection; SCRAM's messages and keys |
+//! | `admission` | which connections may wait to authenticate |
+//! | `throttle` | token buckets, and the division of a quota among shards |
+
+pub mod acl;
+pub(crate) mod admission;
+pub(crate) mod authorizer;
+pub mod credential;
+mod principal;
+pub mod quota;
+pub mod request;
+pub mod sasl;
+pub mod scram;
+mod secret;
+pub(crate) mod throttle;
+
+pub use principal::Principal;
+pub use secret::Secret;
