@@ -3,7 +3,7 @@
 //! Reading the clock costs as much as some small requests, so the reading is cached. It is refreshed when input arrives,
 //! and after enough work: many small requests share one reading, and a large one gets its own.
 
-use crate::api::table::{REPLICA_SLOT, slot_name};
+use crate::api::table::{FAILOVER_SLOT, REPLICA_SLOT, slot_name};
 use crate::clock::{monotonic_ms, monotonic_ns, wall_ms};
 use crate::machine::latency::{AnyStage, Appended, Commits, Done, KEPT_MINUTES, Slowest, Stage, Trace};
 use crate::machine::replica::{AppendTiming, Time, Until};
@@ -12,7 +12,7 @@ use crate::shard::connection::Conn;
 use crate::shard::rings::Rings;
 use crate::telemetry::metrics::ShardCounters;
 use crate::telemetry::report::{SlowRequest, Stall, ticks_us};
-use crate::telemetry::requests::Tally;
+use crate::telemetry::requests::{SLOTS, Tally};
 use ringlog_net::TopicRef;
 use ringlog_storage::wal::Lsn;
 use std::cell::{Cell, RefCell};
@@ -23,6 +23,7 @@ use std::sync::Arc;
 const READ_CLOCK_AFTER_BYTES: usize = 16 << 10;
 /// The most stalls that are kept.
 const STALLS_KEPT: usize = 128;
+const _: () = assert!(FAILOVER_SLOT < SLOTS, "every API and all internal work needs a slot");
 
 /// The work that a stall is attributed to.
 #[derive(Clone, Copy, Debug)]

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 /// APIs that an executor can tell apart.
-pub const SLOTS: usize = 48;
+pub const SLOTS: usize = 64;
 
 /// Requests are alike whose totals lie in the same so many buckets: within a fifth of one another.
 pub const ALIKE_BUCKETS: usize = 8;
