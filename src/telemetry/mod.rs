@@ -20,6 +20,7 @@ mod process;
 pub mod replication;
 pub mod report;
 pub mod requests;
+pub(crate) mod security;
 pub mod socket;
 pub mod stderr;
 pub(crate) mod topics;

@@ -195,3 +195,21 @@ groups:
         annotations:
           summary: The p99 produce latency of broker {{ $labels.instance }} is {{ $value | humanizeDuration }}.
           runbook: docs/latency.md#finding-the-cause
+
+      - alert: RinglogCertificateExpiring
+        expr: (ringlog_tls_certificate_expiry_seconds - time()) / 86400 < 14
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: Certificate {{ $labels.certificate }} of broker {{ $labels.instance }} expires in {{ $value | printf "%.1f" }} days.
+          runbook: docs/monitoring.md#a-certificate-expires
+
+      - alert: RinglogAuditLinesDropped
+        expr: increase(ringlog_audit_dropped_lines_total[15m]) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: The audit log of broker {{ $labels.instance }} has lost {{ $value | humanize }} lines.
+          runbook: docs/audit.md#dropped-lines

@@ -16,6 +16,8 @@ tests:
       - {series: 'ringlog_consumer_lag_records{job="ringlog", instance="b", group="g", topic="t"}', values: 50000x10 0x30}
       - {series: 'ringlog_disk_bytes{job="ringlog", instance="a"}', values: 1000x40}
       - {series: 'ringlog_disk_free_bytes{job="ringlog", instance="a"}', values: 300x40}
+      - {series: 'ringlog_tls_certificate_expiry_seconds{job="ringlog", instance="a", certificate="peer"}', values: 2592000x40}
+      - {series: 'ringlog_audit_dropped_lines_total{job="ringlog", instance="a"}', values: 3x40}
       - {series: 'process_open_fds{job="node", instance="a"}', values: 99x40}
       - {series: 'process_max_fds{job="node", instance="a"}', values: 100x40}
       - series: 'ringlog_response_errors_total{job="ringlog", instance="a", api="Fetch", code="FETCH_SESSION_ID_NOT_FOUND"}'
@@ -58,6 +60,8 @@ tests:
       - {series: 'ringlog_disk_full{job="ringlog", instance="a"}', values: 1x30}
       - {series: 'ringlog_disk_stalled{job="ringlog", instance="a"}', values: 1x30}
       - {series: 'ringlog_partitions_offline{job="ringlog", instance="a", shard="0"}', values: 1x30}
+      - {series: 'ringlog_tls_certificate_expiry_seconds{job="ringlog", instance="a", certificate="peer"}', values: 864000x30}
+      - {series: 'ringlog_audit_dropped_lines_total{job="ringlog", instance="a"}', values: 0+1x30}
       - {series: 'process_open_fds{job="ringlog", instance="a"}', values: 75x30}
       - {series: 'process_max_fds{job="ringlog", instance="a"}', values: 100x30}
       - {series: 'ringlog_consumer_lag_records{job="ringlog", instance="a", group="g", topic="t"}', values: 20000x30}
@@ -89,6 +93,8 @@ tests:
           - {labels: '{alertname="RinglogConsumerLagIncomplete"}', value: 1}
           - {labels: '{alertname="RinglogErrorRate"}', value: 1}
           - {labels: '{alertname="RinglogProduceLatency"}', value: 1}
+          - {labels: '{alertname="RinglogCertificateExpiring"}', value: 1}
+          - {labels: '{alertname="RinglogAuditLinesDropped"}', value: 1}
     alert_rule_test:
       - alertname: RinglogConsumerLag
         eval_time: 25m
