@@ -108,7 +108,7 @@ enum Command {
 /// Options of every client command.
 #[derive(Args, Debug, Clone)]
 struct ConnectArgs {
-    /// Brokers to connect to first; the port defaults to 9092 [default: bootstrap.servers, else 127.0.0.1:9092]
+    /// Brokers to connect to first, in place of bootstrap.servers; the port defaults to 9092 [default: 127.0.0.1:9092]
     #[arg(
         short,
         long,
