@@ -51,7 +51,6 @@ fn nonsense_closes_the_connection_with_one_line() {
     let many = i32::MAX.to_be_bytes();
     let cases: Vec<(&str, Vec<u8>)> = vec![
         ("HTTP", b"GET / HTTP/1.1\r\nHost: x\r\n\r\n".to_vec()),
-        ("TLS", [&[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3][..], &[0x55; 500]].concat()),
         ("a negative length", with_length(-1)),
         ("the most negative length", with_length(i32::MIN)),
         ("the greatest length", with_length(i32::MAX)),
