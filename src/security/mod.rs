@@ -23,7 +23,7 @@ use crate::telemetry::security::SecurityMetrics;
 use crate::tls::{PeerTls, ServerTls};
 use std::sync::Arc;
 
-/// See the module's documentation.
+/// The security state that all threads of a broker share.
 pub(crate) struct Security {
     pub config: SecurityConfig,
     /// In the order of `config.listeners`.

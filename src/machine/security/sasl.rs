@@ -121,7 +121,7 @@ struct Login {
     expires: bool,
 }
 
-/// See the module's documentation.
+/// The SASL state of one connection.
 #[derive(Default)]
 pub(crate) struct Sasl {
     state: State,
