@@ -1,7 +1,7 @@
 //! A broker process: everything is checked, recovered and started here, and stopped in order.
 //!
 //! ```text
-//! certificates are loaded, addresses are taken, the folder is looked at
+//! certificates are loaded, addresses are bound, the data directory is checked
 //!   -> control executor: the metadata are current     (`Milestones::current`)
 //!   -> the data are recovered, and dealt to shards    (only the metadata say which topics there still are)
 //!   -> this process is registered                     (`Milestones::registered`)
