@@ -20,7 +20,9 @@
 
 use crate::PartitionKey;
 use crate::codec::{Put, Take};
+use crate::compaction::CompactionState;
 use crate::epochs::Epochs;
+use crate::partition::encoded;
 use crate::producer::Producers;
 use crate::wal::Lsn;
 use uuid::Uuid;
@@ -115,7 +117,7 @@ pub struct PartitionState {
     pub in_memory: bool,
     /// Its segments, oldest first; never empty; the last one is being appended to.
     pub segments: Vec<SegmentState>,
-    /// Leader epoch history, encoded.
+    /// Leader epoch history, encoded. That of a compacted log has the compaction state as its trailer.
     pub epochs: Vec<u8>,
     /// Producer state, encoded.
     pub producers: Vec<u8>,
@@ -144,6 +146,27 @@ impl PartitionState {
             return Epochs::new();
         }
         Epochs::decode(&self.epochs).expect("whole, by its checkpoint's checksum")
+    }
+
+    /// Its compaction state.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn compaction(&self) -> CompactionState {
+        match Epochs::trailer(&self.epochs) {
+            [] => CompactionState::default(),
+            trailer => CompactionState::decode(trailer).expect("the checkpoint's checksum covers it"),
+        }
+    }
+
+    /// The value of [`epochs`](Self::epochs). Without compaction it stays readable in format 6.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn encode_epochs(epochs: &Epochs, compaction: &CompactionState) -> Vec<u8> {
+        if compaction.is_used() {
+            epochs.encode_with_trailer(&encoded(|out| compaction.encode(out)))
+        } else {
+            encoded(|out| epochs.encode(out))
+        }
     }
 
     /// Its idempotent producers.

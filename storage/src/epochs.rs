@@ -5,6 +5,8 @@
 //! ```text
 //! encoded, little-endian: version u16 | epochs u32 | { epoch i32 | start offset i64 } ...
 //! ```
+//!
+//! If the version's highest bit is set, a trailer follows. Checkpoints store a log's compaction state there.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -14,6 +16,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// Version of the encoding.
 const VERSION: u16 = 1;
+const VERSION_WITH_TRAILER: u16 = VERSION | 0x8000;
 
 /// An epoch that appended to the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,13 +127,33 @@ impl Epochs {
         }
     }
 
+    /// The encoding, followed by a trailer that [`decode`](Self::decode) ignores.
+    pub(crate) fn encode_with_trailer(&self, trailer: &[u8]) -> Vec<u8> {
+        let mut out = Vec::new();
+        self.encode(&mut out);
+        out[..2].copy_from_slice(&VERSION_WITH_TRAILER.to_le_bytes());
+        out.extend_from_slice(trailer);
+        out
+    }
+
+    /// The trailer of an encoding. It is empty if there is none.
+    pub(crate) fn trailer(bytes: &[u8]) -> &[u8] {
+        match Head::ref_from_prefix(bytes) {
+            Ok((head, rest)) if head.version.get() == VERSION_WITH_TRAILER => {
+                rest.get(head.count.get() as usize * size_of::<Encoded>()..).unwrap_or_default()
+            }
+            _ => &[],
+        }
+    }
+
     /// Epochs from their encoding, which `bytes` must be exactly.
     ///
     /// # Errors
     /// When the bytes are not an encoding of a known version, or not ascending.
     pub fn decode(bytes: &[u8]) -> Result<Epochs, EpochsError> {
         let (head, rest) = Head::ref_from_prefix(bytes).map_err(|_| EpochsError::Length)?;
-        if head.version.get() != VERSION {
+        let rest = &rest[..rest.len() - Epochs::trailer(bytes).len()];
+        if ![VERSION, VERSION_WITH_TRAILER].contains(&head.version.get()) {
             return Err(EpochsError::Version(head.version.get()));
         }
         let encoded = <[Encoded]>::ref_from_bytes(rest).map_err(|_| EpochsError::Length)?;

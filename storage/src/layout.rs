@@ -6,6 +6,7 @@
 //! wal/<generation>/<shard>/<n>.wal     write-ahead log
 //! checkpoint/<generation>/<shard>/<n>.ckpt
 //! topics/<topic id>/<partition>/<base offset>.log, .idx, .snapshot
+//! topics/<topic id>/<partition>/<base offset>.<revision>.log, .idx      rewritten by compaction
 //! stray/                               data of topics that the metadata do not know
 //! stray/damaged/                       damaged bytes of segments and of the write-ahead log
 //! metadata/                            metadata log and snapshots
@@ -99,6 +100,55 @@ pub fn segment_files(key: &PartitionKey, base: i64) -> [String; 5] {
     let (log, snapshot) = (segment_file(key, base), snapshot_file(key, base));
     let (new_log, new_snapshot) = (beside(&log), beside(&snapshot));
     [log, index_file(key, base), snapshot, new_log, new_snapshot]
+}
+
+/// Names the files of a segment within its partition.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct SegmentId {
+    /// Its base offset.
+    pub base: i64,
+    /// The number of the compaction pass that wrote it, or 0 if it was never rewritten.
+    pub revision: u32,
+}
+
+impl SegmentId {
+    /// The segment that a file belongs to, and the file's extension.
+    #[must_use]
+    pub fn parse(name: &str) -> Option<(SegmentId, &str)> {
+        let (stem, extension) = name.rsplit_once('.')?;
+        let (base, revision) = stem.split_once('.').unwrap_or((stem, "0"));
+        let id = SegmentId { base: base.parse().ok()?, revision: revision.parse().ok()? };
+        let is_known = id.base >= 0 && id.stem() == stem && ["log", "idx", "snapshot"].contains(&extension);
+        is_known.then_some((id, extension))
+    }
+
+    fn stem(self) -> String {
+        let SegmentId { base, revision } = self;
+        if revision == 0 { format!("{base:020}") } else { format!("{base:020}.{revision}") }
+    }
+
+    /// The path of its records.
+    #[must_use]
+    pub fn log_file(self, key: &PartitionKey) -> String {
+        format!("{}/{}.log", partition_dir(key), self.stem())
+    }
+
+    /// The path of its index.
+    #[must_use]
+    pub fn index_file(self, key: &PartitionKey) -> String {
+        format!("{}/{}.idx", partition_dir(key), self.stem())
+    }
+
+    /// Every file that it may have. A rewritten segment is never truncated, so it has no producer snapshot.
+    #[must_use]
+    pub fn files(self, key: &PartitionKey) -> Vec<String> {
+        if self.revision == 0 {
+            segment_files(key, self.base).into()
+        } else {
+            vec![self.log_file(key), self.index_file(key)]
+        }
+    }
 }
 
 /// The current WAL generation.

@@ -9,6 +9,8 @@ mod buffers;
 pub mod checkpoint;
 pub mod chunk;
 mod codec;
+#[doc(hidden)]
+pub mod compaction;
 pub mod compression;
 mod copy;
 mod cut;

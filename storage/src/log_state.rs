@@ -5,10 +5,12 @@
 
 use crate::batch::{BatchInfo, peek};
 use crate::checkpoint::{PRODUCERS_MAX, PartitionState};
+use crate::compaction::CompactionState;
 use crate::epochs::Epochs;
 use crate::producer::Producers;
 use crate::wal::Lsn;
 use crate::wal::format::Frame;
+use crate::wal::frame::AnyFrame;
 
 /// The state of a partition's log as of a frame, without its files.
 #[derive(Clone)]
@@ -27,6 +29,7 @@ pub(crate) struct LogState {
     pub in_memory: Option<Lsn>,
     pub epochs: Epochs,
     pub producers: Producers,
+    pub compaction: CompactionState,
 }
 
 /// What a frame does to the partition's segments.
@@ -63,13 +66,18 @@ impl LogState {
             in_memory: state.in_memory.then_some(0),
             epochs: state.decode_epochs(),
             producers: state.decode_producers(),
+            compaction: state.compaction(),
         }
     }
 
     /// Applies frame `lsn`. A frame that does not continue the log changes nothing. No frame causes a panic, because
     /// inspection also applies the frames of corrupt commits.
-    pub fn apply(&mut self, lsn: Lsn, frame: &Frame<'_>) -> Result<SegmentChange, Violation> {
-        match *frame {
+    pub fn apply(&mut self, lsn: Lsn, frame: &AnyFrame<'_>) -> Result<SegmentChange, Violation> {
+        if let AnyFrame::PurgeOffset(offset) = *frame {
+            self.compaction.purge_offset = offset;
+            return Ok(SegmentChange::None);
+        }
+        match frame.as_basic() {
             Frame::Append { segment, position, batch: (head, rest) } => {
                 let info = peek(head).ok().filter(|info| info.size == head.len() + rest.len());
                 return self.append(segment, position, info.ok_or("an append holds one batch")?);
@@ -94,6 +102,7 @@ impl LogState {
                 (self.start, self.end, self.high_watermark) = (start, start, start);
                 (self.segment, self.position) = (start, 0);
                 (self.epochs, self.producers) = (Epochs::new(), Producers::new(PRODUCERS_MAX));
+                self.compaction.reset();
                 return Ok(SegmentChange::Truncate { remove_from: i64::MIN, max_timestamp: -1 });
             }
             Frame::Delete => return Ok(SegmentChange::Delete),
@@ -152,6 +161,7 @@ impl LogState {
         (self.segment, self.position, self.end) = (segment, position, end);
         self.high_watermark = self.high_watermark.min(end);
         self.epochs.truncate_from_end(end);
+        self.compaction.truncate(end);
         Ok(())
     }
 }
@@ -185,7 +195,7 @@ mod tests {
         };
         let mut log =
             LogState::new(&PartitionState::fresh(PartitionKey { topic: uuid::Uuid::nil(), partition: 0 }));
-        assert!(log.apply(1, &append(0, 0, &first)).is_ok());
+        assert!(log.apply(1, &AnyFrame::Basic(append(0, 0, &first))).is_ok());
         for frame in [
             append(0, size, &gap),
             append(0, size, &no_epoch),
@@ -202,7 +212,7 @@ mod tests {
             Frame::EpochStart { epoch: -1, start: 1 },
             Frame::HighWatermark { offset: 2 },
         ] {
-            assert!(log.apply(2, &frame).is_err(), "{frame:?}");
+            assert!(log.apply(2, &AnyFrame::Basic(frame)).is_err(), "{frame:?}");
             assert_eq!((log.end, log.segment, log.position, log.epochs.entries().len()), (1, 0, size, 1));
         }
     }

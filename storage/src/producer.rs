@@ -424,6 +424,11 @@ impl Producers {
         assert_eq!((self.newest, count), (older, self.entries.len()), "the list has every producer");
     }
 
+    /// Each producer's id, and the base offset of its oldest remembered batch.
+    pub(crate) fn oldest_batches(&self) -> impl Iterator<Item = (i64, i64)> {
+        self.entries.iter().map(|entry| (entry.producer_id, entry.batches[0].base_offset))
+    }
+
     /// Whether a producer is remembered.
     #[must_use]
     pub fn knows(&self, producer_id: i64) -> bool {

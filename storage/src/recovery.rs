@@ -216,6 +216,7 @@ fn read_log(disk: &dyn Disk, generation: u64, shard: u32, memory_bytes: u64) -> 
                 match frame {
                     AnyFrame::Basic(frame) => has_references |= matches!(frame, Frame::Reference { .. }),
                     AnyFrame::Direct(_) => last_direct = last_direct.max(info.last_lsn()),
+                    AnyFrame::PurgeOffset(_) => {}
                 }
             }
             if info.last_lsn() > covered {

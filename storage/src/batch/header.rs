@@ -244,6 +244,12 @@ impl BatchInfo {
         self.base_sequence.wrapping_add(self.last_offset_delta) & i32::MAX
     }
 
+    /// Whether the batch only stands for offsets that compaction has removed.
+    #[doc(hidden)]
+    pub fn is_filler(&self) -> bool {
+        self.size == HEADER_BYTES && self.record_count == 0 && !self.has_producer_id()
+    }
+
     /// Whether an idempotent producer sent the batch.
     pub fn has_producer_id(&self) -> bool {
         self.producer_id > NO_PRODUCER_ID

@@ -27,6 +27,7 @@ mod header;
 #[cfg(test)]
 mod kafka_answers;
 mod records;
+mod retain;
 mod stream;
 mod validate;
 
@@ -38,6 +39,9 @@ pub use header::{
     TimestampType, crc_is_right, peek,
 };
 pub use records::{Decompressed, Headers, OpenError, Record, RecordError, RecordIter, records_of};
+#[doc(hidden)]
+pub use retain::filler;
+pub(crate) use retain::{BatchRecords, Selection, emptied};
 #[doc(hidden)]
 pub use stream::{RecordStream, StreamError};
 #[doc(hidden)]

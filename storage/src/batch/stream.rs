@@ -3,7 +3,9 @@
 use super::header::{BatchInfo, HEADER_BYTES, crc_is_right, peek};
 use super::records::{OpenError, Reader, Record, RecordError};
 use crate::compression::{Codec, DecodeError, DecodeLimits, Decoder};
+use siphasher::sip128::{Hasher128, SipHasher13};
 use std::fmt;
+use std::hash::Hasher;
 
 /// Bytes of the longest varint and of the longest varlong.
 const VARINT_BYTES_MAX: usize = 5;
@@ -22,6 +24,17 @@ impl From<Record<'_>> for RecordSummary {
         let Record { offset_delta, timestamp_delta, key, .. } = record;
         RecordSummary { offset_delta, timestamp_delta, has_key: key.is_some() }
     }
+}
+
+/// What compaction needs of a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct KeyedRecord {
+    pub offset_delta: i32,
+    pub timestamp_delta: i64,
+    pub key_hash: Option<u128>,
+    pub has_value: bool,
+    /// Its encoded size, with the length field.
+    pub bytes: usize,
 }
 
 /// Why the next record could not be read.
@@ -105,11 +118,31 @@ impl<'a> RecordStream<'a> {
             let mut reader = Reader(buffered);
             let Ok(summary) = reader.record().map(RecordSummary::from) else {
                 // The record continues beyond the buffered bytes, or is invalid.
-                return Fields::begin(decoder)?.summary();
+                return Ok(Fields::begin(decoder)?.summary(|_| ())?.0);
             };
             let bytes = buffered.len() - reader.0.len();
             decoder.consume(bytes);
             Ok(summary)
+        })
+    }
+
+    /// The next record with the hash of its key. As for a summary, memory does not depend on its size.
+    pub(crate) fn next_keyed(&mut self, hasher: &SipHasher13) -> Option<Result<KeyedRecord, StreamError>> {
+        self.next_with(|decoder| {
+            let (buffered, mut hasher) = (decoder.fill()?, *hasher);
+            let mut reader = Reader(buffered);
+            let (bytes, (summary, has_value)) = if let Ok(record) = reader.record() {
+                hasher.write(record.key.unwrap_or_default());
+                let found = (buffered.len() - reader.0.len(), (record.into(), record.value.is_some()));
+                decoder.consume(found.0);
+                found
+            } else {
+                let fields = Fields::begin(decoder)?;
+                (fields.bytes, fields.summary(|piece| hasher.write(piece))?)
+            };
+            let RecordSummary { offset_delta, timestamp_delta, has_key } = summary;
+            let key_hash = has_key.then(|| hasher.finish128().as_u128());
+            Ok(KeyedRecord { offset_delta, timestamp_delta, key_hash, has_value, bytes })
         })
     }
 
@@ -154,35 +187,39 @@ struct Fields<'d, 'a> {
     decoder: &'d mut Decoder<'a>,
     /// Bytes of the record that are not read yet.
     left: usize,
+    /// The size of the record, with its length field.
+    bytes: usize,
 }
 
 impl<'d, 'a> Fields<'d, 'a> {
     /// Reads the record's length.
     fn begin(decoder: &'d mut Decoder<'a>) -> Result<Fields<'d, 'a>, StreamError> {
-        let mut fields = Fields { decoder, left: VARINT_BYTES_MAX };
+        let mut fields = Fields { decoder, left: VARINT_BYTES_MAX, bytes: 0 };
         let length = fields.varint()?;
-        fields.left = usize::try_from(length).map_err(|_| RecordError::Length(length))?;
+        let length = usize::try_from(length).map_err(|_| RecordError::Length(length))?;
+        (fields.bytes, fields.left) = (VARINT_BYTES_MAX - fields.left + length, length);
         Ok(fields)
     }
 
-    fn summary(mut self) -> Result<RecordSummary, StreamError> {
+    /// Passes the key to `key_sink`, in pieces. Also returns whether the record has a value.
+    fn summary(mut self, key_sink: impl FnMut(&[u8])) -> Result<(RecordSummary, bool), StreamError> {
         // The attributes of a record are unused in this format.
         self.read(1, |_| ())?;
         let timestamp_delta = Reader(&self.varint_bytes::<VARLONG_BYTES_MAX>()?).varlong()?;
         let offset_delta = self.varint()?;
-        let has_key = self.skip_nullable()?;
-        self.skip_nullable()?;
+        let has_key = self.nullable(key_sink)?;
+        let has_value = self.nullable(|_| ())?;
         let headers = u32::try_from(self.varint()?).map_err(|_| RecordError::Header)?;
         for _ in 0..headers {
-            if !self.skip_nullable()? {
+            if !self.nullable(|_| ())? {
                 return Err(RecordError::Header.into());
             }
-            self.skip_nullable()?;
+            self.nullable(|_| ())?;
         }
         if self.left > 0 {
             return Err(RecordError::RecordLength.into());
         }
-        Ok(RecordSummary { offset_delta, timestamp_delta, has_key })
+        Ok((RecordSummary { offset_delta, timestamp_delta, has_key }, has_value))
     }
 
     /// Passes the next `bytes` bytes to `sink`, in pieces.
@@ -217,14 +254,14 @@ impl<'d, 'a> Fields<'d, 'a> {
         Ok(Reader(&self.varint_bytes::<VARINT_BYTES_MAX>()?).varint()?)
     }
 
-    /// Skips a field with a length. Returns false if it is null.
-    fn skip_nullable(&mut self) -> Result<bool, StreamError> {
+    /// Passes a field with a length to `sink`. Returns false if it is null.
+    fn nullable(&mut self, sink: impl FnMut(&[u8])) -> Result<bool, StreamError> {
         let length = self.varint()?;
         if length == -1 {
             return Ok(false);
         }
         let bytes = usize::try_from(length).ok().filter(|bytes| *bytes <= self.left);
-        self.read(bytes.ok_or(RecordError::Length(length))?, |_| ())?;
+        self.read(bytes.ok_or(RecordError::Length(length))?, sink)?;
         Ok(true)
     }
 }

@@ -8,6 +8,7 @@
 //! `---------- open: may be written -----------'           `------ never written again: may be mapped -------'
 //! ```
 
+mod cleaning;
 mod direct;
 mod flush;
 mod segment;
@@ -27,6 +28,7 @@ use crate::wal::Lsn;
 use crate::wal::format::Frame;
 use crate::wal::frame::AnyFrame;
 use crate::wal::writer::{CommitBuffer, WalWriter};
+use cleaning::Cleaning;
 use direct::DirectLog;
 use std::collections::VecDeque;
 
@@ -85,13 +87,15 @@ pub(crate) struct Capture {
     pub active: SegmentState,
     pub epochs: Vec<u8>,
     pub producers: Vec<u8>,
+    /// See [`Cleaning::changes`].
+    pub cleaning_changes: u64,
 }
 
 /// The log of an open partition.
 pub(crate) struct PartitionLog {
     pub key: PartitionKey,
     pub settings: LogSettings,
-    /// The result of all logged frames. Only the expiry of producers changes it without a frame.
+    /// The result of all logged frames. Only the expiry of producers and compaction change it without a frame.
     pub state: LogState,
     /// Offset after the last record whose commit is durable.
     pub durable_end: i64,
@@ -109,6 +113,7 @@ pub(crate) struct PartitionLog {
     pub active: OpenSegment,
     pub tail: Tail,
     pub direct: DirectLog,
+    pub cleaning: Cleaning,
     /// For each segment's share of `segment.jitter.ms`.
     random: SplitMix,
     /// First frame that no checkpoint covers.
@@ -172,6 +177,7 @@ impl PartitionLog {
             active,
             tail: Tail::default(),
             direct: DirectLog::default(),
+            cleaning: Cleaning::default(),
             random,
             dirty: None,
             last_lsn: 0,
@@ -216,17 +222,16 @@ impl PartitionLog {
     }
 
     /// As [`log_frame`](Self::log_frame), for a frame that stands for `direct_bytes` in the segment.
-    fn log_any_frame<B: CommitBuffer>(
+    pub fn log_any_frame<B: CommitBuffer>(
         &mut self,
         wal: &mut WalWriter<B>,
         frame: &AnyFrame<'_>,
         direct_bytes: u64,
     ) -> Lsn {
-        let basic = frame.as_basic();
-        if let Err(rule) = self.state.apply(wal.next_lsn(), &basic) {
+        if let Err(rule) = self.state.apply(wal.next_lsn(), frame) {
             panic!("{}: a new frame breaks the rule that {rule}", self.key);
         }
-        if is_left_out_by_mutant(&basic) {
+        if is_left_out_by_mutant(&frame.as_basic()) {
             return self.last_lsn;
         }
         let lsn = wal.append_any(&self.key, frame, direct_bytes);
@@ -422,7 +427,8 @@ impl PartitionLog {
             },
             in_memory: self.state.in_memory.is_some(),
             active: self.active.state(),
-            epochs: encoded(|out| self.state.epochs.encode(out)),
+            cleaning_changes: self.cleaning.changes,
+            epochs: PartitionState::encode_epochs(&self.state.epochs, &self.state.compaction),
             producers: encoded(|out| self.state.producers.snapshot(out)),
         });
     }

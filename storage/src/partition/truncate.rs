@@ -224,23 +224,25 @@ impl PartitionLog {
     /// Logs that everything is gone and the log goes on at `start`. Returns as [`cut`](Self::cut).
     pub fn restart<B: CommitBuffer>(&mut self, wal: &mut WalWriter<B>, start: i64) -> (Lsn, CutFiles, usize) {
         self.lost_block = None;
-        let lsn = self.log_frame(wal, &Frame::Restart { start });
         // New segments may get the names of those below the log start that are not removed yet.
         let sealed = self.dropped.drain(..).chain(self.sealed.drain(..)).map(|s| s.base);
         let open = self.rolled.iter().chain([&self.active]).map(|s| s.base);
-        let remove = sealed.chain(open).flat_map(|base| layout::segment_files(&self.key, base)).collect();
+        let segments = sealed.chain(open).map(|base| self.state.compaction.segment(base));
+        let remove = segments.chain(self.cleaning.take_all()).flat_map(|id| id.files(&self.key)).collect();
+        self.cuts += 1;
+        let files = self.cut_files(None, remove);
+        // Last, because the frame clears the revisions that name the files.
+        let lsn = self.log_frame(wal, &Frame::Restart { start });
         self.rolled.clear();
         self.active = OpenSegment::new(start, self.random.draw());
         self.durable_end = start;
-        self.cuts += 1;
-        let freed = self.tail.clear();
-        (lsn, self.cut_files(None, remove), freed)
+        (lsn, files, self.tail.clear())
     }
 
     fn cut_files(&mut self, keep: Option<Keep>, remove: Vec<String>) -> CutFiles {
         let key = self.key;
         let aside = self.damaged.take().map(|base| Aside {
-            log: layout::segment_file(&key, base),
+            log: self.state.compaction.segment(base).log_file(&key),
             to: layout::damaged_file(&key, base, 0),
         });
         let aside = aside.filter(|aside| remove.contains(&aside.log));

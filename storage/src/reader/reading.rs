@@ -30,6 +30,7 @@ pub struct Reading {
     is_narrow: bool,
     /// A sealed segment is copied into a buffer instead of mapped.
     is_copied: bool,
+    skips_empty: bool,
     sealed: Option<Sealed>,
     window: Option<Window>,
 }
@@ -62,6 +63,7 @@ impl Reading {
             wanted,
             is_narrow: false,
             is_copied: false,
+            skips_empty: false,
             sealed: None,
             window: None,
         }
@@ -72,6 +74,14 @@ impl Reading {
     #[must_use]
     pub fn copied(self, is_copied: bool) -> Reading {
         Reading { is_copied, ..self }
+    }
+
+    /// In a sealed segment, leaves out the leading batches without records, except for the last batch of the read. The caller
+    /// cannot do that itself, because it must not read a mapping.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn skipping_empty(self) -> Reading {
+        Reading { skips_empty: true, ..self }
     }
 
     /// The memory that a copy of `bytes` of a sealed segment uses.
@@ -122,7 +132,8 @@ impl Reading {
             Some(sealed) => sealed,
             None => {
                 let most = if self.is_narrow { 1 } else { self.max_bytes };
-                let (start, end, end_offset) = segment.range(&self.read, self.offset, self.limit, most)?;
+                let (start, end, end_offset) =
+                    segment.range(&self.read, self.offset, self.limit, most, self.skips_empty)?;
                 let copy = self.is_copied.then(|| segment.buffers.get((end - start) as usize));
                 Sealed { copy, start, end, end_offset, at: start }
             }

@@ -56,7 +56,9 @@ impl Searcher {
             if info.base_offset >= offsets.end {
                 break;
             }
-            let is_better = best.as_ref().is_none_or(|(_, best)| info.max_timestamp > best.max_timestamp);
+            // A batch that compaction has emptied keeps the timestamp of its removed records.
+            let is_better = info.record_count > 0
+                && best.as_ref().is_none_or(|(_, best)| info.max_timestamp > best.max_timestamp);
             if info.max_timestamp < self.timestamp || info.last_offset() < offsets.start || !is_better {
                 continue;
             }

@@ -142,16 +142,24 @@ impl Segment {
         Ok(bytes)
     }
 
-    /// Where the batches to be read start and end, and the offset after them.
+    /// Where the batches to be read start and end, and the offset after them. See [`Reading::skipping_empty`].
     pub fn range(
         &self,
         read: &ColdRead,
         offset: i64,
         limit: i64,
         max_bytes: usize,
+        skips_empty: bool,
     ) -> io::Result<(u64, u64, i64)> {
         let mut scan = Scan::new(self);
-        let (start, first) = self.find(&mut scan, read, offset)?;
+        let (mut start, mut first) = self.find(&mut scan, read, offset)?;
+        while skips_empty && first.record_count == 0 {
+            let Some(next) = scan.at(behind(start, &first), read)?.filter(|next| next.last_offset() < limit)
+            else {
+                break;
+            };
+            (start, first) = (start + first.size as u64, next);
+        }
         if first.last_offset() >= limit {
             return Ok((start, start, offset));
         }
@@ -207,7 +215,7 @@ impl Segment {
             let reading = Reading::new(read.clone(), offset, limit, max_bytes);
             return Ok(reading.finish(self)?.0.as_bytes().to_vec());
         }
-        let (start, end, _) = self.range(read, offset, limit, max_bytes)?;
+        let (start, end, _) = self.range(read, offset, limit, max_bytes, false)?;
         self.bytes(start, (end - start) as usize)
     }
 

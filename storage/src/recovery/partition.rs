@@ -5,6 +5,7 @@ use super::gathered::Gathered;
 use crate::batch::BatchInfo;
 use crate::checkpoint::{PartitionState, SegmentState};
 use crate::chunk::AlignedBuffer;
+use crate::compaction::sweep;
 use crate::disk::{
     BLOCK, Disk, File, Open, beside, block_ceil, block_floor, cut_to_blocks, is_damage, parent, replace_file,
 };
@@ -16,6 +17,7 @@ use crate::partition::encoded;
 use crate::snapshot;
 use crate::wal::Lsn;
 use crate::wal::format::Frame;
+use crate::wal::frame::AnyFrame;
 use crate::wal::mutant as direct_mutant;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -75,8 +77,8 @@ impl Partition {
     }
 
     /// Applies a frame to the state. The caller carries out the change.
-    pub fn apply(&mut self, lsn: Lsn, frame: &Frame<'_>) -> Result<SegmentChange, Violation> {
-        match *frame {
+    pub fn apply(&mut self, lsn: Lsn, frame: &AnyFrame<'_>) -> Result<SegmentChange, Violation> {
+        match frame.as_basic() {
             Frame::Append { segment, position: 0, .. } | Frame::Reference { segment, position: 0, .. }
                 if !self.log.producers.is_empty() =>
             {
@@ -171,6 +173,10 @@ impl Partition {
             layout::segment_files(&key, removed.base)
                 .iter()
                 .try_for_each(|path| remove_if_there(disk, path))?;
+        }
+        if self.state.segments.is_empty() && self.log.compaction.is_used() {
+            // New segments may get the names of replaced ones that were never removed.
+            sweep::remove_segments(disk, &key, |_| true)?;
         }
         self.touched.retain(|base| *base < remove_from);
         self.snapshots.retain(|base, _| *base < remove_from);
@@ -318,7 +324,7 @@ impl Partition {
             log_start: self.log.start,
             high_watermark: self.log.high_watermark,
             in_memory: self.log.in_memory.is_some(),
-            epochs: encoded(|out| self.log.epochs.encode(out)),
+            epochs: PartitionState::encode_epochs(&self.log.epochs, &self.log.compaction),
             producers: encoded(|out| self.log.producers.snapshot(out)),
             ..self.state
         })

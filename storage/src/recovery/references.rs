@@ -74,6 +74,7 @@ impl References {
         let info = |header| peek(header).expect("a commit with a right checksum holds whole headers");
         let frame = match *frame {
             AnyFrame::Basic(frame) => frame,
+            AnyFrame::PurgeOffset(_) => return,
             AnyFrame::Direct(_) if lsn <= self.durable => return,
             AnyFrame::Direct(Direct { segment, position, header, last_block }) => {
                 let what =

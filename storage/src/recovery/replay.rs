@@ -5,6 +5,7 @@ use super::references::References;
 use super::{Checkpoints, LogFile};
 use crate::PartitionKey;
 use crate::checkpoint::PartitionState;
+use crate::compaction::sweep;
 use crate::disk::{Disk, in_parallel, mutant as bulk_mutant};
 use crate::job::{remove_partition, unless_gone};
 use crate::layout;
@@ -98,7 +99,7 @@ impl<'a> Replay<'a> {
         };
         partition.dropped_below = dropped_below;
         self.frames += 1;
-        let change = partition.apply(lsn, frame);
+        let change = partition.apply(lsn, any_frame);
         match change.unwrap_or_else(|rule| panic!("{key}: frame {lsn} breaks the rule that {rule}")) {
             SegmentChange::None => {}
             SegmentChange::Roll => partition.roll(self.disk)?,
@@ -155,6 +156,7 @@ impl<'a> Replay<'a> {
             dirs.clear();
         }
         states.iter_mut().try_for_each(|state| remove_dropped(disk, state, &mut dirs))?;
+        states.iter().try_for_each(|state| sweep::after_recovery(disk, state))?;
         // A partition has no directory before the first write to a segment, nor where its deletion was done and then cut
         // from the log.
         in_parallel(disk, usize::MAX, dirs.iter().rev().collect(), |dir| unless_gone(disk.sync_dir(dir)))?;

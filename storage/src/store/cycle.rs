@@ -18,6 +18,8 @@ use crate::wal::writer::CommitBuffer;
 
 /// Delta files before the next base, as brokers have it.
 pub const DELTAS_MAX: u64 = 32;
+/// The longest time between two checkpoints while segments that compaction has replaced wait for one.
+const REPLACED_WAIT_MS: u64 = 2_000;
 /// Files synced by one job.
 const SYNC_FILES_MAX: usize = 32;
 /// A checkpoint costs each changed partition a write, an entry and a block image. So it waits until the WAL holds this many
@@ -182,6 +184,8 @@ impl<B: CommitBuffer> Store<B> {
         } else if self.wal.used_bytes() >= self.checkpoint_due_bytes() || self.direct_writes_want_checkpoint()
         {
             self.settings.checkpoint_ms.min(RETRY_FULL_AFTER_MS)
+        } else if self.compaction.wants_checkpoint {
+            self.settings.checkpoint_ms.min(REPLACED_WAIT_MS)
         } else {
             self.settings.checkpoint_ms
         };
@@ -223,6 +227,7 @@ impl<B: CommitBuffer> Store<B> {
         }
         self.release_quiet();
         self.direct.checkpoint_begins();
+        self.compaction.wants_checkpoint = false;
         self.cycle.begun_ms = self.now_ms;
         self.cycle.captured_lsn = self.wal.next_lsn() - 1;
         // A base has all partitions. One that is about to be cut is not captured, nor is one that was deleted; but of that the
@@ -460,6 +465,9 @@ impl<B: CommitBuffer> Store<B> {
             if capture.lsn == log.last_lsn {
                 self.cycle.quiet.push((ix, log.last_lsn));
             }
+            if log.cleaning.on_checkpoint(capture.cleaning_changes) {
+                self.removals.remove_replaced(ix);
+            }
             log.capture_is_safe();
             if is_flush_due(log, self.spares.write_bytes_min()) {
                 self.captured.push_back(ix);
@@ -468,7 +476,7 @@ impl<B: CommitBuffer> Store<B> {
         let partitions = &mut self.partitions;
         self.cycle.dirty.retain(|ix| {
             let Some(log) = partitions[ix.0 as usize].as_mut() else { return false };
-            log.listed = log.dirty.is_some();
+            log.listed = log.dirty.is_some() || !log.cleaning.is_saved();
             log.listed
         });
         self.recount_unwritten();

@@ -14,6 +14,7 @@
 //! and in a checkpoint.
 
 mod cache;
+mod compaction;
 mod cycle;
 #[cfg(test)]
 mod damage_tests;
@@ -46,6 +47,7 @@ use crate::wal::format::{FileUse, Frame};
 use crate::wal::writer::{CommitBuffer, Submission, WalSettings, WalWriter};
 #[doc(hidden)]
 pub use cache::{BacklogCache, Resize};
+use compaction::Compaction;
 use cycle::Cycle;
 pub use cycle::DELTAS_MAX;
 #[doc(hidden)]
@@ -161,6 +163,7 @@ pub struct Store<B> {
     captured: VecDeque<PartitionIx>,
     pace: Pace,
     direct: DirectWrites,
+    compaction: Compaction,
     removals: Removals,
     space: Space,
     loading: Vec<PartitionIx>,
@@ -205,6 +208,7 @@ impl<B: CommitBuffer> Store<B> {
             captured: VecDeque::new(),
             pace: Pace::new(settings.write_bytes),
             direct: DirectWrites::new(),
+            compaction: Compaction::default(),
             removals: Removals::default(),
             space: Space::new(&settings),
             loading: Vec::new(),

@@ -74,7 +74,9 @@ impl<B: CommitBuffer> Store<B> {
         if offset >= limit {
             return ReadPlan::Empty;
         }
-        let cached = || self.cache.read(LogId { ix, truncations: log.cuts }, offset, limit, max_bytes);
+        // The cache may still hold the segments that compaction has replaced.
+        let cache = (offset >= log.state.compaction.rewritten_end).then_some(&self.cache);
+        let cached = || cache?.read(LogId { ix, truncations: log.cuts }, offset, limit, max_bytes);
         match log.tail.read(offset, limit, max_bytes).or_else(cached) {
             Some(read) if read.bytes == 0 => ReadPlan::Empty,
             Some(read) => ReadPlan::Tail(read),
@@ -86,7 +88,16 @@ impl<B: CommitBuffer> Store<B> {
     /// records that are no more, or no records at all, and an error may mean no damage.
     #[must_use]
     pub fn is_current(&self, ix: PartitionIx, read: &ColdRead) -> bool {
-        self.log(ix).cuts == read.cuts
+        self.log(ix).cuts == read.cuts && !self.is_replaced(ix, read)
+    }
+
+    /// Whether compaction has replaced the segment of a planned read. Its records are in another file then.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_replaced(&self, ix: PartitionIx, read: &ColdRead) -> bool {
+        let log = self.log(ix);
+        (log.first_segment()..log.state.compaction.rewritten_end).contains(&read.base)
+            && self.segment_at(ix, read.base).log != read.log
     }
 
     /// The segments that may hold a record at or after `offset` with a timestamp of at least `timestamp`, as
@@ -134,9 +145,10 @@ impl<B: CommitBuffer> Store<B> {
 }
 
 fn sealed_read(partition: &PartitionLog, segment: &SegmentState) -> ColdRead {
+    let id = partition.state.compaction.segment(segment.base);
     ColdRead {
-        log: layout::segment_file(&partition.key, segment.base),
-        idx: layout::index_file(&partition.key, segment.base),
+        log: id.log_file(&partition.key),
+        idx: id.index_file(&partition.key),
         base: segment.base,
         end: segment.end,
         bytes: segment.bytes,

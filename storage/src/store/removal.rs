@@ -79,6 +79,11 @@ impl Removals {
         self.writes_since = self.writes_since.saturating_add(1);
     }
 
+    /// Removes the partition's segments that compaction has replaced and that no checkpoint names any more.
+    pub fn remove_replaced(&mut self, partition: PartitionIx) {
+        self.dropped.push_back(Dropped { lsn: 0, partition, bases: Vec::new() });
+    }
+
     /// Whether segments of the partition are being removed.
     pub fn has_segments_of(&self, ix: PartitionIx) -> bool {
         matches!(self.current, Some(Current::Segments { partition, .. }) if partition == ix)
@@ -209,8 +214,12 @@ impl<B: CommitBuffer> Store<B> {
             }
         }
         let Dropped { partition, bases, .. } = self.removals.dropped.remove(at)?;
-        let key = self.log(partition).key;
-        let files = bases.iter().flat_map(|base| layout::segment_files(&key, *base)).collect();
+        let log = self.log_mut(partition);
+        let segments = bases.iter().map(|base| log.state.compaction.segment(*base));
+        let files = segments
+            .chain(log.cleaning.take_removable().segments)
+            .flat_map(|id| id.files(&log.key))
+            .collect();
         Some(Current::Segments { partition, bases, files })
     }
 
@@ -218,7 +227,8 @@ impl<B: CommitBuffer> Store<B> {
     fn next_deletion(&mut self) -> Option<Current> {
         let durable = self.removable();
         let ready = self.removals.deletions.iter().take_while(|(lsn, _)| *lsn <= durable);
-        let at = ready.clone().position(|(_, ix)| !self.log(*ix).flushing && !self.loading.contains(ix))?;
+        let is_written = |ix| self.log(ix).flushing || self.log(ix).cleaning.pass_cuts.is_some();
+        let at = ready.clone().position(|(_, ix)| !is_written(*ix) && !self.loading.contains(ix))?;
         let (_, partition) = self.removals.deletions.remove(at)?;
         Some(Current::Partition { partition, files: None })
     }
@@ -242,7 +252,10 @@ impl<B: CommitBuffer> Store<B> {
                 let Some(Current::Segments { partition, bases, .. }) = self.removals.current.take() else {
                     unreachable!("the folder of what was removed was synced")
                 };
-                self.log_mut(partition).dropped.retain(|s| !bases.contains(&s.base));
+                let log = self.log_mut(partition);
+                log.dropped.retain(|s| !bases.contains(&s.base));
+                let first = log.dropped.first().map_or(log.first_segment(), |s| s.base);
+                log.state.compaction.revisions.retain(|base, _| *base >= first);
             }
             Step::Folder => {
                 let Some(Current::Partition { partition, .. }) = self.removals.current.take() else {

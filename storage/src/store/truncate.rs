@@ -100,8 +100,10 @@ impl<B: CommitBuffer> Store<B> {
         let log = self.log(ix);
         match target {
             Target::Restart(start) => self.log_restart(ix, start),
-            // The log start may have moved meanwhile.
-            Target::Below(to) if to < log.state.start => self.log_restart(ix, log.state.start),
+            // The log start may have moved meanwhile. A rewritten segment is never truncated.
+            Target::Below(to) if to < log.state.start.max(log.state.compaction.rewritten_end) => {
+                self.log_restart(ix, log.state.start)
+            }
             Target::Below(_) if self.flushes_out >= FLUSHES_MAX => {}
             Target::Below(to) => {
                 let work = Work::FindCut(log.search(to));

@@ -4,6 +4,7 @@ use crate::checkpoint::{PartitionState, SegmentState};
 use crate::log_state::{LogState, SegmentChange};
 use crate::wal::Lsn;
 use crate::wal::format::Frame;
+use crate::wal::frame::AnyFrame;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A partition, as checkpoints and log together say.
@@ -71,7 +72,7 @@ impl Inspected {
         if matches!(frame, Frame::Truncate { segment, .. } if !self.segments().any(|base| base == *segment)) {
             return false;
         }
-        match self.log.apply(lsn, frame) {
+        match self.log.apply(lsn, &AnyFrame::Basic(*frame)) {
             Err(_) => return false,
             Ok(SegmentChange::None | SegmentChange::Append { rolls: false, .. } | SegmentChange::Delete) => {}
             Ok(SegmentChange::Roll | SegmentChange::Append { rolls: true, .. }) => {

@@ -22,6 +22,7 @@
 //!  10  reference       segment | position | CRC-32 of the batch u32 | header of the batch, 61 bytes
 //!  11  in memory       1: records count before they are durable from here on, 0: not any more
 //!  12  direct          segment | position | header of the batch, 61 bytes | its bytes behind the last block boundary
+//!  13  purge offset    offset i64
 //! ```
 //!
 //! [`Frame`] has the kinds up to 11, and [`AnyFrame`] all of them.
@@ -61,6 +62,7 @@ const KIND_HIGH_WATERMARK: u16 = 9;
 const KIND_REFERENCE: u16 = 10;
 const KIND_IN_MEMORY: u16 = 11;
 const KIND_DIRECT: u16 = 12;
+const KIND_PURGE_OFFSET: u16 = 13;
 
 /// What a frame says of its partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -255,14 +257,18 @@ pub enum AnyFrame<'a> {
     Basic(Frame<'a>),
     /// Since format 7.
     Direct(Direct<'a>),
+    /// Since format 8: sets the log's [purge offset](crate::compaction::CompactionState::purge_offset).
+    PurgeOffset(i64),
 }
 
 impl<'a> AnyFrame<'a> {
-    /// The basic frame with the same effect on the log's state. A direct frame gives a reference without a checksum.
+    /// The basic frame with the same effect on the log's records. A direct frame gives a reference without a checksum, and a
+    /// purge offset gives a frame that changes nothing.
     #[must_use]
     pub fn as_basic(&self) -> Frame<'a> {
         match *self {
             AnyFrame::Basic(frame) => frame,
+            AnyFrame::PurgeOffset(_) => Frame::HighWatermark { offset: 0 },
             AnyFrame::Direct(Direct { segment, position, header, .. }) => {
                 Frame::Reference { segment, position, crc: 0, header }
             }
@@ -274,6 +280,7 @@ impl<'a> AnyFrame<'a> {
     pub fn encoded_len(&self) -> usize {
         match self {
             AnyFrame::Basic(frame) => frame.encoded_len(),
+            AnyFrame::PurgeOffset(_) => FRAME_HEAD + 8,
             AnyFrame::Direct(direct) => FRAME_HEAD + 16 + HEADER_BYTES + direct.last_block.len(),
         }
     }
@@ -283,6 +290,10 @@ impl<'a> AnyFrame<'a> {
         let direct = match self {
             AnyFrame::Basic(frame) => return frame.encode(key, out),
             AnyFrame::Direct(direct) => direct,
+            AnyFrame::PurgeOffset(offset) => {
+                Out::after_head(out, key, KIND_PURGE_OFFSET, 8).put(&offset.to_le_bytes());
+                return self.encoded_len();
+            }
         };
         let mut out = Out::after_head(out, key, KIND_DIRECT, self.encoded_len() - FRAME_HEAD);
         out.put(&direct.segment.to_le_bytes());
@@ -355,6 +366,7 @@ fn take_frame<'a>(body: &mut &'a [u8]) -> Option<(PartitionKey, AnyFrame<'a>)> {
     let key = PartitionKey { topic: uuid::Uuid::from_bytes(head.topic), partition: head.partition.get() };
     let frame = match head.kind.get() {
         KIND_DIRECT => AnyFrame::Direct(decode_direct(payload)?),
+        KIND_PURGE_OFFSET => AnyFrame::PurgeOffset(i64::from_le_bytes(payload.try_into().ok()?)),
         kind => AnyFrame::Basic(decode(kind, payload)?),
     };
     *body = rest;

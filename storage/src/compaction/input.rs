@@ -1,0 +1,115 @@
+//! Reads a sealed segment a piece at a time, past the page cache, and verifies every batch.
+
+use super::Failure;
+use crate::batch::{BatchInfo, HEADER_BYTES, crc_is_right, peek};
+use crate::checkpoint::SegmentState;
+use crate::chunk::AlignedBuffer;
+use crate::disk::{BLOCK, Disk, File, Open, block_ceil, block_floor, is_damage};
+use std::fmt::Display;
+use std::io;
+use std::sync::Arc;
+
+/// A segment that a pass reads.
+#[derive(Clone)]
+pub(crate) struct Input {
+    pub path: String,
+    pub segment: SegmentState,
+}
+
+impl Input {
+    fn corrupt(&self, offset: i64, cause: impl Display) -> Failure {
+        Failure::Corrupt { offset, cause: format!("{}: {cause}", self.path) }
+    }
+
+    fn unreadable(&self, offset: i64, error: &io::Error) -> Failure {
+        if is_damage(error) {
+            self.corrupt(offset, error)
+        } else {
+            Failure::Other(format!("{}: {error}", self.path))
+        }
+    }
+}
+
+pub(super) struct InputReader {
+    input: Input,
+    file: Arc<dyn File>,
+    batch_bytes_max: usize,
+    /// Holds the file's bytes from `buffer_start`, a block boundary, to `buffer_end`.
+    buffer: AlignedBuffer,
+    buffer_start: u64,
+    buffer_end: u64,
+    /// The position and the base offset of the next batch.
+    position: u64,
+    pub next_offset: i64,
+}
+
+impl InputReader {
+    /// A length field above `batch_bytes_max` counts as corruption.
+    pub fn open(disk: &dyn Disk, input: &Input, batch_bytes_max: usize) -> Result<InputReader, Failure> {
+        let next_offset = input.segment.base;
+        Ok(InputReader {
+            file: disk
+                .open(&input.path, Open::ReadDirect)
+                .map_err(|error| input.unreadable(next_offset, &error))?,
+            input: input.clone(),
+            batch_bytes_max,
+            buffer: AlignedBuffer::zeroed(BLOCK),
+            buffer_start: 0,
+            buffer_end: 0,
+            position: 0,
+            next_offset,
+        })
+    }
+
+    pub fn is_at_end(&self) -> bool {
+        self.position == self.input.segment.bytes
+    }
+
+    /// Reads up to `piece_bytes` more, which are whole blocks. Returns the bytes read.
+    pub fn fill(&mut self, piece_bytes: usize) -> Result<u64, Failure> {
+        let wanted = (self.input.segment.bytes - self.buffer_end).min(piece_bytes as u64);
+        if wanted == 0 {
+            return Err(self.input.corrupt(self.next_offset, "the segment ends inside a batch"));
+        }
+        let start = block_floor(self.position);
+        let unused = (start - self.buffer_start) as usize..(self.buffer_end - self.buffer_start) as usize;
+        let piece = unused.len()..unused.len() + block_ceil(wanted) as usize;
+        if piece.end > self.buffer.len() {
+            let mut larger = AlignedBuffer::zeroed(block_ceil(piece.end as u64 / 4 * 5) as usize);
+            larger[..piece.start].copy_from_slice(&self.buffer[unused]);
+            self.buffer = larger;
+        } else if unused.start > 0 {
+            self.buffer.copy_within(unused, 0);
+        }
+        match self.file.read_at(self.buffer_end, &mut self.buffer[piece]) {
+            Ok(read) if read as u64 >= wanted => {}
+            Ok(_) => return Err(self.input.corrupt(self.next_offset, "unexpected end of file")),
+            Err(error) => return Err(self.input.unreadable(self.next_offset, &error)),
+        }
+        (self.buffer_start, self.buffer_end) = (start, self.buffer_end + wanted);
+        Ok(wanted)
+    }
+
+    /// The next batch, if all of it has been read.
+    pub fn next_batch(&mut self) -> Result<Option<(BatchInfo, &[u8])>, Failure> {
+        let unused =
+            (self.position - self.buffer_start) as usize..(self.buffer_end - self.buffer_start) as usize;
+        let (bytes, segment) = (&self.buffer[unused], self.input.segment);
+        if bytes.len() < HEADER_BYTES {
+            return Ok(None);
+        }
+        let info = peek(bytes).map_err(|error| self.input.corrupt(self.next_offset, error))?;
+        let (end, end_offset) = (self.position + info.size as u64, info.last_offset() + 1);
+        let is_inside = (end < segment.bytes && end_offset < segment.end)
+            || (end, end_offset) == (segment.bytes, segment.end);
+        if !info.continues(self.next_offset) || !is_inside || info.size > self.batch_bytes_max {
+            return Err(self.input.corrupt(self.next_offset, "a batch has a wrong offset or length"));
+        }
+        let Some(batch) = bytes.get(..info.size) else { return Ok(None) };
+        if !crc_is_right(batch) {
+            return Err(self.input.corrupt(self.next_offset, "batch checksum mismatch"));
+        }
+        (self.position, self.next_offset) = (end, end_offset);
+        Ok(Some((info, batch)))
+    }
+}
