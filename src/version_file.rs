@@ -10,8 +10,11 @@ use uuid::Uuid;
 /// The highest format that this binary reads. Format 2 added kinds of frames to the WAL and the high watermark to
 /// checkpoints, format 3 the times of segments to checkpoints; a binary that knows only a lower one would misread them.
 /// Format 4 keeps the metadata in a Raft log, format 5 says in the WAL and in checkpoints where records count in memory,
-/// format 6 leaves large batches in the WAL to their own checksum. Format 7 adds the WAL's direct frames.
-pub const FORMAT: u32 = 7;
+/// format 6 leaves large batches in the WAL to their own checksum. Format 7 adds the WAL's direct frames, and format 8
+/// compacted logs.
+pub const FORMAT: u32 = 8;
+/// From this format on, checkpoints and the WAL may hold compaction state.
+pub(crate) const COMPACTION_FORMAT: u32 = 8;
 /// From this format on the WAL may hold direct frames.
 pub(crate) const DIRECT_FORMAT: u32 = 7;
 /// The format that every start writes, and so the one that new and older directories get. It stays that of release 0.1.0,

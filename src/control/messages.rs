@@ -21,8 +21,8 @@ pub(super) fn log(me: i32, event: &Event) {
             warn!(%topic, partition, offline_partitions, "partition has no leader");
         }
         Event::AllPartitionsOnline => info!("every partition has a leader again"),
-        Event::CompactionUnsupported(topic) => {
-            warn!(%topic, "log compaction is not supported: cleanup.policy=compact keeps all records of a key");
+        Event::CompactionDisabled(topic) => {
+            warn!(%topic, "log compaction needs `ringlog cluster features --set ringlog.metadata.level=7`: until then cleanup.policy=compact keeps all records of a key");
         }
         Event::SettingOverridden { name, local, cluster } => warn!(
             setting = %name,

@@ -3,7 +3,7 @@
 //! The machine is not borrowed while an effect is carried out, so the code for an effect may give it further inputs.
 
 use super::host::{ShardHost, WaitToken};
-use super::{Shard, decompress, groups, outbox, peers, produce, storage_io, watch};
+use super::{Shard, cleaner, decompress, groups, outbox, peers, produce, storage_io, watch};
 use crate::machine::replica::{Effect, LogEvent, Time, Validation};
 use crate::machine::shard::{ShardEffect, ShardMachine};
 use crate::runtime::signal::Signal;
@@ -64,6 +64,7 @@ pub(super) fn flush(shard: &Rc<Shard>) {
 pub(super) fn tick(shard: &Rc<Shard>) {
     shard.input().tick(shard.timing.time());
     flush(shard);
+    storage_io::format::raise_when_wanted(shard);
 }
 
 /// Returns whether there was a commit, and room for it.
@@ -99,6 +100,7 @@ fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {
         Effect::Completed(WaitToken::RemotePoll(fetch), _) => watch::wake_remote(shard, &fetch),
         Effect::Completed(WaitToken::Task(task), result) => _ = task.send(result),
         Effect::Job(id, job) => storage_io::start_job(shard, id, job),
+        Effect::Clean(pass, budget) => begin_later(cleaner::run_step(Rc::clone(shard), pass, budget)),
         Effect::Peer(effect) => peers::carry_out(shard, effect),
         Effect::Validate(Validation { ix, id, records, rules }) => {
             let shard = Rc::clone(shard);
@@ -120,6 +122,9 @@ fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {
         Effect::Reschedule => shard.timers.note_activity(),
         Effect::Log(LogEvent::Retention { topic, partition, log_start_offset }) => {
             tracing::info!(%topic, partition, log_start_offset, "retention advanced the log start offset");
+        }
+        Effect::Log(LogEvent::Compaction { topic, partition, event }) => {
+            cleaner::log(&topic, partition, event)
         }
         Effect::Log(LogEvent::CorruptReplica { topic, partition, offset }) => tracing::error!(
             %topic,

@@ -23,7 +23,7 @@ use crate::machine::fetch_session::{
     PartitionResult, Plan, owner_shard, session_id_candidate,
 };
 use crate::machine::latency::Stage;
-use crate::machine::replica::{Consumer, PartitionFetch, PartitionRead};
+use crate::machine::replica::{Consumer, PartitionFetch, PartitionRead, ResumedReads};
 use read::Round;
 use ringlog_net::fetch::FetchRequest;
 use ringlog_net::{TopicRef, guard};
@@ -107,6 +107,7 @@ struct Fetch {
     consumer: Consumer,
     /// Whether partitions keep their position, in the client's requests or in the session, until they return something.
     keeps_order: bool,
+    resumed: RefCell<ResumedReads>,
     /// `None` once the response is complete.
     traced: Cell<Option<Traced>>,
 }
@@ -145,6 +146,7 @@ pub(super) fn start(
             copies_records: conn.encrypts(),
         },
         keeps_order: request.session_epoch >= INITIAL_EPOCH,
+        resumed: RefCell::default(),
         traced: Cell::new(Some(traced)),
     };
     if request.replica_id >= 0 {
@@ -302,6 +304,11 @@ impl Fetch {
                 let Round { parts, shards, reads, poll } = round;
                 drop(poll);
                 let (mut reads, held) = self.read_with_memory(plan, reads).await;
+                if !self.resumed.borrow_mut().complete(&mut reads) {
+                    drop((reads, held));
+                    glommio::yield_if_needed().await;
+                    continue;
+                }
                 if is_confirmed != Some(true) {
                     let unconfirmed = reads.iter_mut().filter(|read| read.needs_confirmation);
                     unconfirmed.for_each(|read| read.error = ErrorCode::NOT_LEADER_OR_FOLLOWER);

@@ -25,7 +25,7 @@ pub(super) const SEARCHES_MAX: usize = 3;
 /// The size of one read while commits are written: each commit waits for the read before it.
 const PIECE_BYTES: usize = 256 << 10;
 /// For this long after a commit, another one is expected.
-const COMMIT_GAP_MS: u64 = 50;
+pub(super) const COMMIT_GAP_MS: u64 = 50;
 
 /// For whom a file is read. Followers have their own turns: a consumer reads many partitions at once, and followers would
 /// wait behind all of them.
@@ -169,20 +169,24 @@ async fn read_file(
     }
 }
 
-/// Reports a failed read to the partition's shard, and returns the error for the client.
+/// Reports a failed read to the partition's shard, and returns the error for the client. `None` if compaction has
+/// replaced the segment: the caller plans the read again.
 pub(super) async fn report_error(
     shard: &Rc<Shard>,
     key: PartitionKey,
     offset: i64,
     segment: ColdRead,
     error: &io::Error,
-) -> ErrorCode {
+) -> Option<ErrorCode> {
     let is_corrupt = is_damage(error);
-    let report =
-        move |owner: &Rc<Shard>| owner.input().replicas.on_read_error(&key, offset, &segment, is_corrupt);
+    let report = move |owner: &Rc<Shard>| {
+        let replicas = &mut owner.input().replicas;
+        (!replicas.is_replaced(&key, &segment))
+            .then(|| replicas.on_read_error(&key, offset, &segment, is_corrupt))
+    };
     let owner = shard.replicas().shard_of(&key);
     let code = shard.compute(owner, report).await;
-    if code == ErrorCode::KAFKA_STORAGE_ERROR {
+    if code == Some(ErrorCode::KAFKA_STORAGE_ERROR) {
         let image = shard.image();
         let topic = image.topic(key.topic).map(|topic| tracing::field::display(&topic.name));
         tracing::error!(topic, partition = key.partition, offset, %error, "cannot read partition");

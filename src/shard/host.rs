@@ -2,6 +2,7 @@
 
 use super::disk_share::DiskShare;
 use super::fetch::ShardFetch;
+use super::file_reads::COMMIT_GAP_MS;
 use super::groups::GroupResponse;
 use super::produce::ProducePart;
 use super::watch::Watcher;
@@ -9,7 +10,7 @@ use super::{Commit, Shard};
 use crate::machine::awaited::Awaited;
 use crate::machine::error::ErrorCode;
 use crate::machine::partition::Quotas;
-use crate::machine::replica::Host;
+use crate::machine::replica::{CleanerLimits, Host, Time};
 use crate::node::Node;
 use futures_channel::oneshot;
 use std::cell::OnceCell;
@@ -41,23 +42,34 @@ pub struct ShardHost {
     pub(super) disk_share: OnceCell<Arc<DiskShare>>,
     /// Set by shard 0. A shard locks them ten times a second, and twice as often while it has throttled traffic.
     quotas: OnceCell<Arc<Mutex<Quotas>>>,
+    /// Set by shard 0. A shard locks them for each step of a compaction pass.
+    cleaner_limits: OnceCell<Arc<Mutex<CleanerLimits>>>,
 }
 
 impl ShardHost {
     pub(super) fn new(node: &Arc<Node>) -> ShardHost {
-        ShardHost { node: Arc::clone(node), disk_share: OnceCell::new(), quotas: OnceCell::new() }
+        ShardHost {
+            node: Arc::clone(node),
+            disk_share: OnceCell::new(),
+            quotas: OnceCell::new(),
+            cleaner_limits: OnceCell::new(),
+        }
     }
 }
 
-/// On shard 0, creates the replication quotas and sends them to all shards.
+/// On shard 0, creates the replication quotas and the cleaners' limits, and sends them to all shards.
 pub(super) fn share_quotas(shard: &Shard) {
     if shard.id != 0 {
         return;
     }
     let quotas = Arc::new(Mutex::new(Quotas::default()));
+    let limits = Arc::new(Mutex::new(CleanerLimits::default()));
     for to in 0..shard.node.shards {
-        let quotas = Arc::clone(&quotas);
-        shard.send(to, move |shard| assert!(shard.replicas().host().quotas.set(quotas).is_ok()));
+        let (quotas, limits) = (Arc::clone(&quotas), Arc::clone(&limits));
+        shard.send(to, move |shard| {
+            assert!(shard.replicas().host().quotas.set(quotas).is_ok());
+            assert!(shard.replicas().host().cleaner_limits.set(limits).is_ok());
+        });
     }
 }
 
@@ -84,6 +96,14 @@ impl Host for ShardHost {
 
     fn with_awaited<T>(&self, access: impl FnOnce(&mut Awaited) -> T) -> T {
         access(&mut self.node.awaited.lock().unwrap_or_else(PoisonError::into_inner))
+    }
+
+    fn with_cleaner_limits<T>(&self, access: impl FnOnce(&mut CleanerLimits) -> T) -> Option<T> {
+        Some(access(&mut self.cleaner_limits.get()?.lock().unwrap_or_else(PoisonError::into_inner)))
+    }
+
+    fn is_disk_busy(&self, now: Time) -> bool {
+        now.ms() < self.node.committed_ms.load(Ordering::Relaxed) + COMMIT_GAP_MS
     }
 
     fn with_quotas(&self, access: impl FnOnce(&mut Quotas)) {

@@ -31,6 +31,7 @@ mod audit;
 mod backlog_cache;
 pub(crate) mod balancer;
 pub(crate) mod bootstrap;
+mod cleaner;
 mod clients;
 mod compat;
 pub mod connection;

@@ -81,6 +81,9 @@ pub(super) fn carry_out(shard: &Rc<Shard>, effect: PeerEffect) {
             peers.leader(leader).iter().for_each(|connection| connection.push(frame::ask(&message)));
         }
         PeerEffect::SendToFollower(to, message) => peers.send_to_follower(to, frame::tell(&message)),
+        PeerEffect::SendPurgeOffset(to, message) => {
+            peers.send_to_follower(to, [frame::purge_offset(message)])
+        }
         PeerEffect::SendTail(to, head, slices) => {
             let bytes = slices.iter().map(|slice| slice.len()).sum();
             shard.counters().replicated_bytes.add(bytes as u64);
@@ -138,6 +141,7 @@ async fn receive_from_leader(shard: &Rc<Shard>, leader: Leader, connection: Rc<C
                 shard.timing.followed(shard.store().wal().next_lsn() - 1, now.monotonic_ns, records.len());
             }
             Message::Tell(message) => shard.input().replicas.on_leader_message(leader, &message),
+            Message::PurgeOffset(message) => shard.input().replicas.on_purge_offset(leader, message),
             Message::Ask(_) => return Err(Broken),
         }
         Ok(())
@@ -162,7 +166,7 @@ pub(super) fn accept_follower(shard: &Rc<Shard>, socket: TcpStream, from: &Ident
             Message::Ask(message) => {
                 shard.input().replicas.on_follower_message(shard.timing.time(), number, message)
             }
-            Message::Tell(_) | Message::Records(..) => Err(Broken),
+            Message::Tell(_) | Message::Records(..) | Message::PurgeOffset(_) => Err(Broken),
         };
         connection.read(&shard, node, receive).await;
         shard.peers.followers.borrow_mut().remove(&number);

@@ -123,7 +123,9 @@ async fn search(
             Err(_) if start_offset() != start => {}
             Err(Unsearched { error, read: Some(segment) }) => {
                 let offset = segment.base.max(start.unwrap_or(0));
-                return Err(file_reads::report_error(shard, key, offset, *segment, &error).await);
+                if let Some(code) = file_reads::report_error(shard, key, offset, *segment, &error).await {
+                    return Err(code);
+                }
             }
             Err(Unsearched { error, read: None }) => {
                 tracing::error!(%topic, partition = key.partition, %error, "offset lookup failed");

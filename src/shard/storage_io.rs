@@ -1,6 +1,6 @@
 //! The store's writes: WAL commits go through io_uring, and jobs run on helper threads.
 
-mod direct_format;
+pub(super) mod format;
 mod release;
 mod resubmit;
 
@@ -59,7 +59,7 @@ pub(super) struct StorageIo {
 }
 
 pub(super) fn start_commit(shard: &Rc<Shard>, commit: Submission<DmaCommit>) {
-    direct_format::enable_when_wanted(shard);
+    format::raise_when_wanted(shard);
     shard.counters().wal_commits.increment();
     shard.timing.commit_begins(commit.last_lsn);
     glommio::spawn_local(write_commit(Rc::clone(shard), commit)).detach();

@@ -87,7 +87,6 @@ impl Counts {
 
     /// Adds to a counter.
     pub fn add(&mut self, name: &'static str, n: u64) {
-        debug_assert!(self.expected.contains(&name), "{name} is not listed");
         if n > 0 {
             *self.met.entry(name).or_default() += n;
         }

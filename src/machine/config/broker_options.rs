@@ -175,18 +175,18 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
     new("compression.zstd.level", Int, "3", "Default of the topic setting of this name.")
         .check(Check::Between(-131_072, 22))
         .dynamic(),
-    new("log.cleaner.delete.retention.ms", Long, "86400000", "No effect: default of delete.retention.ms.")
+    new("log.cleaner.delete.retention.ms", Long, "86400000", "Default of delete.retention.ms.")
         .unit(Milliseconds)
         .at_least(0)
         .dynamic(),
-    new("log.cleaner.max.compaction.lag.ms", Long, "9223372036854775807", "No effect: default of max.compaction.lag.ms.")
+    new("log.cleaner.max.compaction.lag.ms", Long, "9223372036854775807", "Default of max.compaction.lag.ms.")
         .unit(Milliseconds)
         .at_least(1)
         .dynamic(),
-    new("log.cleaner.min.cleanable.ratio", Double, "0.5", "No effect: default of min.cleanable.dirty.ratio.")
+    new("log.cleaner.min.cleanable.ratio", Double, "0.5", "Default of min.cleanable.dirty.ratio.")
         .check(Check::Between(0, 1))
         .dynamic(),
-    new("log.cleaner.min.compaction.lag.ms", Long, "0", "No effect: default of min.compaction.lag.ms.")
+    new("log.cleaner.min.compaction.lag.ms", Long, "0", "Default of min.compaction.lag.ms.")
         .unit(Milliseconds)
         .at_least(0)
         .dynamic(),

@@ -4,6 +4,7 @@
 //! instead. As the controller it then refuses every later change to that topic or broker. So below level 3 the metadata
 //! holds only what those tables accept.
 
+use super::cleaner::CLEANER_OPTIONS;
 use super::listener::listener_option;
 use super::no_effect::{NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
 use super::option::split_list;
@@ -21,7 +22,8 @@ pub(crate) fn needs_level_3(name: &str, value: &str) -> bool {
         "leader.replication.throttled.rate" | "follower.replication.throttled.rate" => value == "0",
         "cordoned.log.dirs" => split_list(value).any(|directory| directory != "*"),
         _ => {
-            let mut added = NO_EFFECT_BROKER_OPTIONS.iter().chain(UNLISTED_TOPIC_OPTIONS);
+            let mut added =
+                NO_EFFECT_BROKER_OPTIONS.iter().chain(CLEANER_OPTIONS).chain(UNLISTED_TOPIC_OPTIONS);
             added.any(|def| def.name == name) || listener_option(name).is_some()
         }
     }

@@ -8,6 +8,7 @@ mod aliases;
 mod balance;
 mod broker;
 mod broker_options;
+mod cleaner;
 pub mod describe;
 mod layers;
 mod level;
@@ -29,6 +30,7 @@ pub use balance::BalanceMode;
 pub(crate) use balance::{BalanceConfig, is_balance_option};
 pub use broker::BrokerConfig;
 pub use broker_options::BROKER_OPTIONS;
+pub(crate) use cleaner::{CLEANER_OPTIONS, CleanerConfig, CompactionConfig};
 pub use layers::{Layers, Settings};
 pub(crate) use level::needs_level_3;
 pub(crate) use listener::{

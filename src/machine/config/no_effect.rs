@@ -3,12 +3,11 @@
 //! "No effect".
 
 use super::option::{Kind, OptionDef, Unit};
-use Kind::{Boolean, Double, Int, List, Long, String};
+use Kind::{Boolean, Int, List, Long, String};
 use Unit::{Bytes, Milliseconds};
 
 const THREADS: &str =
     "No effect: each shard does this work for its own partitions; --shards sets their number.";
-pub(super) const CLEANER: &str = "No effect: there is no log compaction yet.";
 pub(super) const REMOTE: &str =
     "No effect: there is no remote storage, so all retained records stay on local disks.";
 const ASSIGNMENT: &str =
@@ -38,12 +37,6 @@ pub(crate) const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
     new("num.network.threads", Int, "3", THREADS).at_least(1),
     new("num.recovery.threads.per.data.dir", Int, "2", THREADS).at_least(1),
     new("num.replica.fetchers", Int, "1", THREADS).at_least(1),
-    new("log.cleaner.backoff.ms", Long, "15000", CLEANER).unit(Milliseconds).at_least(0),
-    new("log.cleaner.dedupe.buffer.size", Long, "134217728", CLEANER).unit(Bytes),
-    new("log.cleaner.io.buffer.load.factor", Double, "0.9", CLEANER),
-    new("log.cleaner.io.buffer.size", Int, "524288", CLEANER).unit(Bytes).at_least(0),
-    new("log.cleaner.io.max.bytes.per.second", Double, "1.7976931348623157E308", CLEANER),
-    new("log.cleaner.threads", Int, "1", CLEANER).at_least(0),
     new("follower.fetch.last.tiered.offset.enable", Boolean, "false", REMOTE),
     new("log.local.retention.bytes", Long, "-2", REMOTE).unit(Bytes).at_least(-2),
     new("log.local.retention.ms", Long, "-2", REMOTE).unit(Milliseconds).at_least(-2),

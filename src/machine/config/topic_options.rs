@@ -1,6 +1,6 @@
 //! The topic options: Kafka 4's, under Kafka's names and with Kafka's defaults, and Ringlog's own.
 
-use super::no_effect::{CLEANER, REMOTE};
+use super::no_effect::REMOTE;
 use super::option::{Check, Kind, OptionDef, Unit};
 use Kind::{Boolean, Double, Int, List, Long, String};
 use Unit::{Bytes, Milliseconds};
@@ -21,8 +21,7 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
         List,
         "delete",
         "What happens to old records: \"delete\" drops whole segments by time and size, \"compact\" keeps the \
-         latest record of every key. Both may be given; an empty list keeps everything. Until log compaction exists \
-         \"compact\" alone keeps every record.",
+         latest record of every key. Both may be given; an empty list keeps everything.",
     )
     .check(Check::EachOf(CLEANUP_POLICIES))
     .synonym("log.cleanup.policy"),
@@ -49,7 +48,8 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
     new("compression.zstd.level", Int, "3", "Level used when the broker compresses with zstd.")
         .check(Check::Between(-131_072, 22))
         .synonym("compression.zstd.level"),
-    new("delete.retention.ms", Long, "86400000", CLEANER)
+    new("delete.retention.ms", Long, "86400000", "How long a tombstone stays after compaction has removed the values that it deletes. A consumer that reads from \
+         the start sees every deletion if it reaches the end within this time.")
         .unit(Milliseconds)
         .at_least(0)
         .synonym("log.cleaner.delete.retention.ms"),
@@ -103,7 +103,7 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
     .check(Check::ThrottledReplicas),
     new("local.retention.bytes", Long, "-2", REMOTE).unit(Bytes).at_least(-2).synonym("log.local.retention.bytes"),
     new("local.retention.ms", Long, "-2", REMOTE).unit(Milliseconds).at_least(-2).synonym("log.local.retention.ms"),
-    new("max.compaction.lag.ms", Long, "9223372036854775807", CLEANER)
+    new("max.compaction.lag.ms", Long, "9223372036854775807", "A record this old is compacted whatever the dirty ratio is, also in an idle partition.")
         .unit(Milliseconds)
         .at_least(1)
         .synonym("log.cleaner.max.compaction.lag.ms"),
@@ -143,10 +143,10 @@ pub const TOPIC_OPTIONS: &[OptionDef] = &[
     )
     .one_of(TIMESTAMP_TYPES)
     .synonym("log.message.timestamp.type"),
-    new("min.cleanable.dirty.ratio", Double, "0.5", CLEANER)
+    new("min.cleanable.dirty.ratio", Double, "0.5", "A log is compacted once more than this part of its sealed segments has never been.")
         .between(0, 1)
         .synonym("log.cleaner.min.cleanable.ratio"),
-    new("min.compaction.lag.ms", Long, "0", CLEANER)
+    new("min.compaction.lag.ms", Long, "0", "A segment is not compacted before its newest record is this old.")
         .unit(Milliseconds)
         .at_least(0)
         .synonym("log.cleaner.min.compaction.lag.ms"),

@@ -3,6 +3,7 @@
 use super::context::Context;
 use super::{Effect, Event};
 use crate::machine::config::{BROKER_OPTIONS, Update};
+use crate::machine::metadata::features::LEVEL_7;
 use crate::machine::metadata::{Cause, Delta, Image, Topic, is_internal};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use uuid::Uuid;
 
 #[derive(Default)]
 pub(super) struct Changes {
-    /// The existing topics for which [`Event::CompactionUnsupported`] was reported.
+    /// The existing topics for which [`Event::CompactionDisabled`] was reported.
     compacted: BTreeSet<Uuid>,
 }
 
@@ -40,10 +41,13 @@ impl Changes {
     }
 
     fn report_compacted<'a>(&mut self, cx: &mut Context, topics: impl Iterator<Item = &'a Arc<Topic>>) {
+        if cx.image().metadata_level() >= LEVEL_7 {
+            return;
+        }
         for topic in topics {
             let config = cx.image().topic_config(topic, cx.node_id(), &cx.config.settings);
             if config.cleanup_policy.compact && !is_internal(&topic.name) && self.compacted.insert(topic.id) {
-                cx.report(Event::CompactionUnsupported(Arc::clone(&topic.name)));
+                cx.report(Event::CompactionDisabled(Arc::clone(&topic.name)));
             }
         }
     }

@@ -208,8 +208,8 @@ pub enum Event {
     },
     /// Every partition has a leader again.
     AllPartitionsOnline,
-    /// This topic has `cleanup.policy=compact`, which is not implemented. Reported once for each topic.
-    CompactionUnsupported(Arc<str>),
+    /// This topic has `cleanup.policy=compact`, but the metadata level is too low for that. Reported once for each topic.
+    CompactionDisabled(Arc<str>),
     /// The cluster's value of a cluster-wide setting overrides this broker's.
     SettingOverridden {
         /// The setting.

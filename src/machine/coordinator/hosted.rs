@@ -120,6 +120,7 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         };
         match result {
             Ok(batches) => loader.fill(batches),
+            Err(_) if cx.replicas.is_replaced(&self.key, &read.segment) => {}
             Err(error) => {
                 // If the file is corrupt and another replica is in the ISR, that one takes over and loads the state.
                 cx.replicas.on_read_error(&self.key, read.offset, &read.segment, is_damage(&error));
@@ -278,7 +279,13 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         if self.snapshots.time_out(due_ms) {
             self.release_requests(cx);
         }
-        if self.snapshots.is_due(cx.policy) && !cx.replicas.is_read_only() && !self.is_under_min_isr(cx) {
+        let is_compacted =
+            cx.replicas.table().get(self.ix).is_some_and(|partition| partition.compaction.is_some());
+        if !is_compacted
+            && self.snapshots.is_due(cx.policy)
+            && !cx.replicas.is_read_only()
+            && !self.is_under_min_isr(cx)
+        {
             self.snapshots.begin(due_ms + cx.replicas.config().offsets_commit_timeout_ms);
             self.write_snapshot(cx);
         }

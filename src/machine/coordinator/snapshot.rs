@@ -1,4 +1,5 @@
-//! Bounds a coordinator's log without compaction: the live state is appended again, and the log before it is deleted.
+//! Bounds a coordinator's log while it is not compacted, as below metadata level 7: the live state is appended again, and
+//! the log before it is deleted.
 //!
 //! ```text
 //! the log has grown -> hold requests back -> nothing in flight -> append the state -> committed -> release requests

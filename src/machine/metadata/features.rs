@@ -8,6 +8,7 @@
 //! | 4 | shard keys; brokers may also write records directly to segments, which needs data directory format 7 |
 //! | 5 | the balancer's settings and state |
 //! | 6 | ACLs and their mode, SCRAM credentials, quotas |
+//! | 7 | nothing new; brokers compact logs, which needs data directory format 8 and a new replication frame |
 //!
 //! Level 1 is that of a folder which a version without Raft wrote. No broker of such a version can join a cluster, so what
 //! level 2 adds is written at either. From level 3 on whoever decides must look at the level first.
@@ -25,7 +26,7 @@ pub const METADATA_LEVEL: &str = "ringlog.metadata.level";
 /// The lowest level that this version can apply.
 pub const LEVEL_MIN: i16 = 1;
 /// The highest.
-pub const LEVEL_MAX: i16 = LEVEL_6;
+pub const LEVEL_MAX: i16 = LEVEL_7;
 /// The first level that release 0.1.0 cannot apply.
 pub(crate) const LEVEL_3: i16 = 3;
 /// The first level with shard keys and direct segment writes.
@@ -34,6 +35,8 @@ pub(crate) const LEVEL_4: i16 = 4;
 pub(crate) const LEVEL_5: i16 = 5;
 /// The first level with ACLs, SCRAM credentials and quotas.
 pub(crate) const LEVEL_6: i16 = 6;
+/// The first level with log compaction.
+pub(crate) const LEVEL_7: i16 = 7;
 
 /// Listed among the features of a founder's registration until the cluster has reached the level that it names: the highest
 /// that the founder supported when the cluster was created. It is never finalized, and clients do not see it.

@@ -37,6 +37,10 @@ pub(super) struct Following {
     pub is_urgent: bool,
     /// Bytes per offset in the last batch that was copied out of sync.
     pub offset_bytes: u64,
+    /// The leader's purge offset, as of the last message of the current slot.
+    pub leader_purge_offset: i64,
+    /// Whether records have arrived in the current slot.
+    pub has_received: bool,
     /// The log begins anew with the batch that holds this offset, once it has come.
     anew: Option<i64>,
     /// The truncation that the store is carrying out, kept to check its result. The next fetch clears it.
@@ -62,6 +66,8 @@ impl Following {
             stage: Stage::Waits,
             is_urgent: false,
             offset_bytes: 0,
+            leader_purge_offset: 0,
+            has_received: false,
             anew: None,
             planned: None,
             is_compared: false,
@@ -160,6 +166,7 @@ impl Replication {
         link.slots.insert(slot, ix);
         following.stage = Stage::Follows(slot);
         following.told_start = 0;
+        (following.leader_purge_offset, following.has_received) = (0, false);
         replica.told_epoch = following.epoch;
     }
 
@@ -180,6 +187,7 @@ impl Replication {
             link.taken += records.len() as u64;
             return;
         };
+        self.following(ix).expect("a slot belongs to a followed partition").has_received = true;
         if !self.defer_records((leader, ix), head, records, store, out) {
             self.append_or_hold(ix, head.mark, records, (store, wall_ms), out);
         }
@@ -242,6 +250,11 @@ impl Replication {
         records: &[u8],
         (store, wall_ms): (&mut Store<B>, i64),
     ) -> usize {
+        if !self.admits_records(ix, store) {
+            let leader = self.following(ix).expect("only a follower drops records").leader;
+            self.links.get_mut(&leader).expect("a follower has a link").taken += records.len() as u64;
+            return records.len();
+        }
         let mut appended = 0;
         let Some(replica) = self.replicas.get_mut(&ix) else { return appended };
         let early = replica.counts_in_memory(ix, store) || mutant::on(Mutant::EndsBeforeDurable);
@@ -257,6 +270,11 @@ impl Replication {
             let (start, end) = (store.start_offset(ix), store.end_offset(ix));
             let (next, begins) = (following.anew.unwrap_or(end), following.anew.is_some() || start == end);
             let batch = batch::stored(&records[appended..]).ok();
+            // This log may have some of the batches that the leader has replaced with one filler.
+            let overlap =
+                batch.as_ref().map(|batch| batch.info).filter(|info| info.is_filler() && info.contains(next));
+            let filler = overlap.map(|info| batch::filler(next..info.last_offset() + 1, info.leader_epoch));
+            let batch = filler.as_ref().map_or(batch, |filler| batch::stored(filler).ok());
             let batch = batch.filter(|batch| comes_next(&batch.info, next, begins, following.epoch));
             let Some(batch) = batch else {
                 // The leader's copy is damaged, perhaps. Others of the connection go on.
@@ -356,6 +374,10 @@ impl Replication {
         };
         let (start, end) = (store.start_offset(ix), store.end_offset(ix));
         match step {
+            // The records that would go have superseded others, which only the leader may still have.
+            Step::Cut(to) if to < store.compaction_state(ix).truncation_floor() => {
+                return self.part(ix, Step::Anew(0), store);
+            }
             Step::Cut(to) => {
                 assert!((start..end).contains(&to), "a truncation to {to} is within the log {start}..{end}");
                 replica.high_watermark = replica.high_watermark.min(to);

@@ -6,6 +6,7 @@ use super::action::{Action, Actions, Broken};
 use super::message::{Ask, DurableEnd, FetchFrom, Head, Mark, Tell};
 use super::mutant::{self, Mutant};
 use super::parting::{self, Log};
+use super::purge::PurgeOffset;
 use super::quota::Traffic;
 use super::replication::{Led, Place, Replica, Replication};
 use super::source::{Slot, Source};
@@ -193,7 +194,11 @@ impl Replication {
         source.note_mark(slot);
         let (node, broker_epoch) = (source.node, source.broker_epoch);
         self.ready.insert(number);
+        if let offset @ 1.. = store.compaction_state(ix).purge_offset {
+            self.purge_offsets.push((number, PurgeOffset { slot, offset }));
+        }
         let led = self.led(ix).expect("looked at above");
+        led.absent_since_ms.remove(&node);
         led.followers.push((number, slot));
         led.leads.note_followers_start(node, 0);
         let known = if fetch.durable_end > offset { offset } else { fetch.durable_end };

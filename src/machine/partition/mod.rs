@@ -38,6 +38,7 @@
 //! | `copy_rate`, `pacing` | the adaptive throttle: a rate from producers' latency, and how copies keep to it |
 //! | `parting` | where a follower's log and its leader's part |
 //! | `repair` | records that cannot be read any more |
+//! | `purge` | followers that may have missed tombstones which compaction has removed |
 //! | `lag` | how far followers are behind, for people |
 //! | `action`, `message` | what the shell is to do, and what brokers say to each other |
 //! | `mutant`, `fixture` | deliberate bugs for the simulator, and a broker for the tests |
@@ -59,6 +60,7 @@ pub mod mutant;
 mod mutant;
 mod pacing;
 mod parting;
+mod purge;
 mod quota;
 mod repair;
 mod replication;
@@ -71,6 +73,8 @@ pub use action::{Action, Actions, Broken, Lane, Leader, Role};
 pub use lag::{Delays, Lag, Lags};
 pub use leadership::Leadership;
 pub use message::{Ask, DurableEnd, FetchFrom, Head, Mark, Tell};
+#[doc(hidden)]
+pub use purge::PurgeOffset;
 #[doc(hidden)]
 pub use quota::Quotas;
 pub use repair::is_whole_at;

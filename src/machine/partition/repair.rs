@@ -58,6 +58,11 @@ impl Replication {
         *known = Lost { offset: offset.min(known.offset), last: offset.max(known.last), is_met: true };
     }
 
+    /// Whether a replica has corrupt records that it has not replaced yet.
+    pub(crate) fn is_corrupt(&self, ix: PartitionIx) -> bool {
+        self.lost.contains_key(&ix)
+    }
+
     /// A follower got the records at this offset damaged. They are lost only if they are so here, too: else that happened on
     /// their way, or in the follower's memory. It asks for them again, and falls out of sync where that does not help.
     pub(super) fn note_damaged<B: CommitBuffer>(

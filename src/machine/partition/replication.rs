@@ -8,6 +8,7 @@ use super::leadership::Leadership;
 use super::link::Link;
 use super::mutant::{self, Mutant};
 use super::pacing::Pacing;
+use super::purge::PurgeOffset;
 use super::repair::Lost;
 use super::source::Source;
 use super::throttle::Throttle;
@@ -50,6 +51,8 @@ pub(super) struct Led {
     pub followers: Vec<(u64, u64)>,
     /// The newest fetch of each broker: its registration and the slot.
     pub newest: BTreeMap<i32, (i64, u64)>,
+    /// Since when expired tombstones have waited for each follower that is not connected.
+    pub absent_since_ms: BTreeMap<i32, u64>,
 }
 
 #[derive(Debug)]
@@ -137,6 +140,9 @@ pub struct Replication {
     /// Partitions that are no replicas any more, and whose logs go at the next looks.
     pub(super) removed: BTreeSet<PartitionIx>,
     pub(super) delays: Delays,
+    /// Outputs that the released [`Action`] has no variant for.
+    pub(super) purge_offsets: Vec<(u64, PurgeOffset)>,
+    pub(super) started_over: Vec<PartitionIx>,
 }
 
 impl Replication {
@@ -164,6 +170,8 @@ impl Replication {
             starts: BTreeSet::new(),
             removed: BTreeSet::new(),
             delays: Delays::new(),
+            purge_offsets: Vec::new(),
+            started_over: Vec::new(),
         }
     }
 

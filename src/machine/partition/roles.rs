@@ -98,13 +98,21 @@ impl Replication {
         note_epoch(ix, record, store);
         let replica = self.replicas.get_mut(&ix).expect("it was opened");
         let end = store.end_offset(ix);
+        if store.compaction_state(ix).purge_offset > end {
+            // An unclean election has chosen a partial copy. The offsets above its end get new records.
+            store.set_purge_offset(ix, end);
+        }
         let own = replica.end(ix, store);
         let known = replica.high_watermark.max(store.high_watermark(ix)).min(end);
         let known = if mutant::on(Mutant::DiskTrusted) { own } else { known };
         let log = (store.start_offset(ix), own, end);
         let leads = Leadership::new(self.me, record, min_isr, log, known);
-        replica.place =
-            Place::Leading(Box::new(Led { leads, followers: Vec::new(), newest: BTreeMap::new() }));
+        replica.place = Place::Leading(Box::new(Led {
+            leads,
+            followers: Vec::new(),
+            newest: BTreeMap::new(),
+            absent_since_ms: BTreeMap::new(),
+        }));
         self.restless.insert(ix);
         if let Some(lost) = self.lost.get_mut(&ix) {
             lost.is_met = false;

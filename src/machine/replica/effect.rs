@@ -1,13 +1,14 @@
 //! The outputs of a [`ReplicaManager`](super::ReplicaManager).
 
-use super::{Host, Origin, Until};
+use super::{CompactionEvent, Host, Origin, Until};
 use crate::machine::error::ErrorCode;
 use crate::machine::latency::Appended;
 use crate::machine::metadata::Command;
-use crate::machine::partition::{Ask, Head, Leader, Tell};
+use crate::machine::partition::{Ask, Head, Leader, PurgeOffset, Tell};
 use bytes::Bytes;
 use ringlog_storage::batch::Rules;
 use ringlog_storage::chunk::ChunkSlice;
+use ringlog_storage::compaction::{Budget, Pass};
 use ringlog_storage::job::{Job, JobId};
 use ringlog_storage::store::{ColdRead, PartitionIx};
 use std::collections::VecDeque;
@@ -25,6 +26,8 @@ pub enum Effect<H: Host> {
     Validate(Validation),
     /// Run a blocking job of the store, and report `on_job`.
     Job(JobId, Job),
+    /// Run one step of a compaction pass off the shard, and report `on_cleaner_step`.
+    Clean(Box<Pass>, Budget),
     /// Propose a command to the controller, and report `on_proposal` once every shard has applied its result.
     Propose {
         /// Identifies the proposal in the report.
@@ -113,6 +116,8 @@ pub enum PeerEffect {
     SendToLeader(Leader, Ask),
     /// Send a message to a follower.
     SendToFollower(u64, Tell),
+    /// Send a purge offset to a follower.
+    SendPurgeOffset(u64, PurgeOffset),
     /// Send batches from memory to a follower.
     SendTail(u64, Head, Vec<ChunkSlice>),
     /// Send batches that were read from a file to a follower.
@@ -163,6 +168,15 @@ pub enum LogEvent {
         partition: i32,
         /// The new log start offset.
         log_start_offset: i64,
+    },
+    /// Something has happened to a compacted log.
+    Compaction {
+        /// The topic.
+        topic: Rc<str>,
+        /// The partition.
+        partition: i32,
+        /// What has happened.
+        event: CompactionEvent,
     },
     /// A replica cannot be read from an offset on.
     CorruptReplica {

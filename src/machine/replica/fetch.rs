@@ -1,11 +1,12 @@
 //! Plans a consumer's read of one partition. Records in memory are returned at once; those in files are only located, so
 //! that the host can reserve memory before it reads them.
 
-use super::{Effect, Host, Partition, ReplicaManager};
+use super::{Effect, Host, Partition, ReplicaManager, resume};
 use crate::machine::error::ErrorCode;
 use crate::machine::fetch_session::{FetchParams, PartitionResult};
 use crate::machine::metadata::BrokerState;
 use ringlog_storage::PartitionKey;
+use ringlog_storage::batch::HEADER_BYTES;
 use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::reader::{ColdRecords, Reading};
 use ringlog_storage::store::{ColdRead, PartitionIx, ReadPlan};
@@ -77,7 +78,7 @@ impl FetchBudget {
         is_disk_busy: impl FnOnce() -> bool,
     ) -> FetchBudget {
         if !self.admits(fetch, read, is_disk_busy) {
-            (read.records, read.from_file) = (Vec::new(), None);
+            (read.records, read.from_file, read.resume_offset) = (Vec::new(), None, None);
             (read.bytes, read.memory, read.has_more) = (0, 0, true);
         }
         if let Some(file) = &mut read.from_file {
@@ -148,6 +149,16 @@ pub struct SegmentRead {
     pub allows_oversized: bool,
 }
 
+impl SegmentRead {
+    /// The read for a consumer.
+    #[must_use]
+    pub fn reading(&self, consumer: &Consumer) -> Reading {
+        Reading::new(self.segment.clone(), self.offset, self.limit, self.max_bytes)
+            .copied(consumer.copies_records)
+            .skipping_empty()
+    }
+}
+
 /// The result of a [`PartitionFetch`].
 pub struct PartitionRead {
     /// The partition's index in the request.
@@ -174,6 +185,8 @@ pub struct PartitionRead {
     pub memory: usize,
     /// The partition has more records than fit, so waiting would not fill the response.
     pub has_more: bool,
+    /// The read has found no records, and continues here: see [`ResumedReads`](super::ResumedReads).
+    pub resume_offset: Option<i64>,
 }
 
 impl PartitionRead {
@@ -193,6 +206,18 @@ impl PartitionRead {
             bytes: 0,
             memory: 0,
             has_more: false,
+            resume_offset: None,
+        }
+    }
+
+    /// Takes the result of the read from a file: batches, and the offset after them.
+    pub fn fill(&mut self, file: &SegmentRead, records: ColdRecords, end_offset: i64) {
+        let records = resume::trim_file(records);
+        (self.bytes, self.memory) = (0, 0);
+        if records.len() <= file.max_bytes || file.allows_oversized {
+            (self.bytes, self.memory) = (records.len(), records.memory());
+            self.resume_offset = (records.len() == HEADER_BYTES).then_some(end_offset);
+            self.records.push(RecordHandle::Cold(records));
         }
     }
 
@@ -271,13 +296,17 @@ impl<H: Host> ReplicaManager<H> {
         match plan {
             ReadPlan::OutOfRange => out_of_range(offset > log_start_offset),
             ReadPlan::Empty => empty,
-            ReadPlan::Tail(tail) if tail.bytes <= max_bytes || budget.is_empty => PartitionRead {
-                bytes: tail.bytes,
-                memory: tail.bytes,
-                has_more: tail.end_offset < limit,
-                records: tail.slices.into_iter().map(RecordHandle::Tail).collect(),
-                ..empty
-            },
+            ReadPlan::Tail(tail) if tail.bytes <= max_bytes || budget.is_empty => {
+                let tail = resume::trim_tail(tail);
+                PartitionRead {
+                    resume_offset: (tail.bytes == HEADER_BYTES).then_some(tail.end_offset),
+                    bytes: tail.bytes,
+                    memory: tail.bytes,
+                    has_more: tail.end_offset < limit,
+                    records: tail.slices.into_iter().map(RecordHandle::Tail).collect(),
+                    ..empty
+                }
+            }
             ReadPlan::Cold(segment) if max_bytes > 0 || budget.is_empty => {
                 let bytes = max_bytes.max(1).min(usize::try_from(segment.bytes).unwrap_or(usize::MAX));
                 // A read ends with its segment.
@@ -291,6 +320,11 @@ impl<H: Host> ReplicaManager<H> {
             }
             ReadPlan::Tail(_) | ReadPlan::Cold(_) => PartitionRead { has_more: true, ..empty },
         }
+    }
+
+    /// Whether compaction has replaced the segment of a read. If that read has failed, it is planned again.
+    pub fn is_replaced(&self, key: &PartitionKey, segment: &ColdRead) -> bool {
+        self.table.find(key).is_ok_and(|partition| self.logs.store.is_replaced(partition.ix, segment))
     }
 
     /// A read of a segment file has failed. Returns the error for the client. If the file is corrupt, another replica in

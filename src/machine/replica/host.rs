@@ -1,5 +1,6 @@
 //! What a [`ReplicaManager`](super::ReplicaManager) needs from the process that runs it: a shard, or the simulator.
 
+use super::CleanerLimits;
 use crate::machine::awaited::Awaited;
 use crate::machine::partition::{Quotas, Settings};
 use ringlog_storage::store::LogSettings;
@@ -47,6 +48,12 @@ pub trait Host {
 
     /// Lends the state of the replication throttles, if it exists yet.
     fn with_quotas(&self, access: impl FnOnce(&mut Quotas));
+
+    /// Lends the limits of the log cleaners, if they exist yet.
+    fn with_cleaner_limits<T>(&self, access: impl FnOnce(&mut CleanerLimits) -> T) -> Option<T>;
+
+    /// Whether any shard has written a commit a moment ago.
+    fn is_disk_busy(&self, now: Time) -> bool;
 
     /// Lets the simulator use smaller windows than the broker's settings allow.
     fn tune_replication(&self, settings: Settings) -> Settings {

@@ -1,6 +1,7 @@
 //! The cluster's metadata as one shard sees it.
 
-use crate::machine::config::{BrokerConfig, Settings, TopicConfig};
+use crate::machine::config::{BrokerConfig, CleanerConfig, CompactionConfig, Settings, TopicConfig};
+use crate::machine::metadata::features::LEVEL_7;
 use crate::machine::metadata::sharding::{ShardMap, Sharding};
 use crate::machine::metadata::{Image, Partition as PartitionRecord, Topic};
 use crate::machine::partition::{Role, ThrottleRates, ThrottledPartitions};
@@ -55,6 +56,18 @@ impl Metadata {
 
     pub fn topic_config(&self, topic: &Topic) -> Rc<TopicConfig> {
         Rc::new(self.image.topic_config(topic, self.identity.node_id, &self.identity.static_settings))
+    }
+
+    /// `None` if the topic is not compacted.
+    pub fn compaction_config(&self, topic: &Topic, config: &TopicConfig) -> Option<CompactionConfig> {
+        let layers = self.image.layers(self.identity.node_id, &self.identity.static_settings);
+        (config.cleanup_policy.compact && self.image.metadata_level() >= LEVEL_7)
+            .then(|| CompactionConfig::resolve(&topic.settings, layers))
+    }
+
+    pub fn cleaner_config(&self) -> CleanerConfig {
+        let ShardIdentity { node_id, shards, ref static_settings, .. } = self.identity;
+        CleanerConfig::resolve(self.image.layers(node_id, static_settings), shards)
     }
 
     pub fn throttle_rates(&self) -> ThrottleRates {

@@ -13,10 +13,12 @@
 //! | `waits`, `progress` | the wait lists, and what completes or fails their entries |
 //! | `fetch`, `offsets` | plans reads; answers ListOffsets and OffsetForLeaderEpoch |
 //! | `retention` | advances the log start offset: by time, by size, and for DeleteRecords |
+//! | `cleaner`, `resume` | compacts logs; lets fetches continue past what that has removed |
 //! | `peers` | messages and file reads of replication |
 //! | `proposals` | requests to the controller: ISR changes, corrupt replicas, confirming leadership |
 
 mod append;
+mod cleaner;
 mod effect;
 mod fetch;
 mod host;
@@ -27,12 +29,15 @@ mod peers;
 mod progress;
 mod proposals;
 mod queue;
+mod resume;
 mod retention;
 mod roles;
 mod table;
 mod waits;
 
 pub use append::{Acks, AppendOptions, Origin, Records};
+pub(crate) use cleaner::{Backlog, Cleaner};
+pub use cleaner::{CleanerLimits, CompactionEvent};
 pub use effect::{
     Ack, AppendError, AppendTiming, CoordinatorEvent, Effect, FileCheck, FileRead, LogEvent, PeerEffect,
     Validation,
@@ -42,6 +47,7 @@ pub use host::{Host, Time};
 pub use metadata::ShardIdentity;
 pub use offsets::{OffsetLookup, TimestampTarget};
 pub use proposals::PROPOSAL_TIMEOUT_MS;
+pub use resume::ResumedReads;
 pub use retention::FIRST_RETENTION_MS;
 pub use table::{Partition, PartitionTable, Place, TopicTraffic, TopicView, rules};
 pub use waits::Until;
@@ -54,6 +60,7 @@ use logs::Logs;
 use metadata::Metadata;
 use proposals::Proposals;
 use queue::AppendQueues;
+use ringlog_storage::compaction::Pass;
 use ringlog_storage::job::{JobId, Output};
 use ringlog_storage::store::{Event, PartitionIx, Store};
 use ringlog_storage::wal::writer::Submission;
@@ -99,6 +106,7 @@ pub struct ReplicaManager<H: Host> {
     queues: AppendQueues<H>,
     waits: Waits<H>,
     proposals: Proposals<H>,
+    cleaner: Cleaner,
     schedule: Schedule,
     out: Outbox<H>,
 }
@@ -116,6 +124,7 @@ impl<H: Host> ReplicaManager<H> {
         let retention_ms = now.ms() + retention::interval_ms(&config).min(FIRST_RETENTION_MS);
         ReplicaManager {
             host,
+            cleaner: Cleaner::new(identity.shard),
             metadata: Metadata::new(identity, config),
             table: PartitionTable::default(),
             logs: Logs::new(store, replication),
@@ -139,7 +148,11 @@ impl<H: Host> ReplicaManager<H> {
             let had_events = self.process_store_events(now);
             self.logs.flush();
             if !(self.process_replication_actions(now) || had_events) {
-                return None;
+                // Last, so that no records of a replaced segment are sent after a higher purge offset.
+                if !self.cleaner.is_idle() {
+                    self.with_cleaner(now, Cleaner::advance);
+                }
+                return self.out.next_effect();
             }
         }
     }
@@ -166,6 +179,16 @@ impl<H: Host> ReplicaManager<H> {
     pub fn on_job(&mut self, now: Time, id: JobId, output: Output) {
         self.logs.store.job_done(id, output);
         self.process_store_events(now);
+    }
+
+    /// An [`Effect::Clean`] is done.
+    pub fn on_cleaner_step(&mut self, now: Time, pass: Box<Pass>) {
+        self.with_cleaner(now, |cleaner, cx| cleaner.on_step(cx, pass));
+    }
+
+    fn with_cleaner(&mut self, now: Time, input: impl FnOnce(&mut Cleaner, &mut cleaner::Context<'_, H>)) {
+        let ReplicaManager { host, table, logs, out, cleaner, .. } = self;
+        input(cleaner, &mut cleaner::Context { now, host, table, logs, out });
     }
 
     /// Returns whether there were any.
@@ -203,6 +226,7 @@ impl<H: Host> ReplicaManager<H> {
         self.check_followers(now);
         self.pace_copies(now);
         self.retry_isr_changes(now);
+        self.with_cleaner(now, Cleaner::tick);
         if now_ms >= self.schedule.each_second_ms {
             self.schedule.each_second_ms = now_ms + SECOND_MS;
             self.release_request_memory();
@@ -226,6 +250,7 @@ impl<H: Host> ReplicaManager<H> {
             self.replication().next_refill_ms(),
             self.waits.next_deadline().map(|at| at.max(earliest_timeout_ms)),
             self.proposals.next_deadline(),
+            self.cleaner.next_deadline(),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -240,6 +265,7 @@ impl<H: Host> ReplicaManager<H> {
     pub fn stop(&mut self) {
         self.schedule.isr_check_ms = u64::MAX;
         self.schedule.high_watermarks_ms = u64::MAX;
+        self.cleaner.stop();
         self.checkpoint_high_watermarks();
     }
 
@@ -286,6 +312,15 @@ impl<H: Host> ReplicaManager<H> {
     /// The state of the partitions that have several replicas.
     pub fn replication(&self) -> &Replication {
         &self.logs.replication
+    }
+
+    pub(crate) fn cleaner(&self) -> &Cleaner {
+        &self.cleaner
+    }
+
+    /// What compaction has yet to do in a partition. `None` if it is not compacted.
+    pub(crate) fn compaction_backlog(&self, partition: &Partition, wall_ms: i64) -> Option<Backlog> {
+        cleaner::backlog(&self.logs, partition, wall_ms)
     }
 
     /// The offset below which consumers may read.

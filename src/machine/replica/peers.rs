@@ -2,9 +2,11 @@
 //! parts of the manager.
 
 use super::logs::Logs;
-use super::{Effect, FileCheck, FileRead, Host, LogEvent, PeerEffect, ReplicaManager, Time};
+use super::{CompactionEvent, Effect, FileCheck, FileRead, Host, LogEvent, PeerEffect, ReplicaManager, Time};
 use crate::machine::metadata::BrokerState;
-use crate::machine::partition::{Action, Ask, Broken, Delays, Head, LOOK_MS, Lane, Leader, Tell};
+use crate::machine::partition::{
+    Action, Ask, Broken, Delays, Head, LOOK_MS, Lane, Leader, PurgeOffset, Tell,
+};
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::is_damage;
@@ -43,6 +45,11 @@ impl<H: Host> ReplicaManager<H> {
             actions.push(Action::Watermark(partition.ix));
         }
         replication.take_told(leader, message, store, actions);
+    }
+
+    /// A leader has sent its purge offset.
+    pub fn on_purge_offset(&mut self, leader: Leader, message: PurgeOffset) {
+        self.logs.replication.on_purge_offset(leader, message, &self.logs.store);
     }
 
     /// A follower has connected. The host gives each connection a new number.
@@ -136,6 +143,15 @@ impl<H: Host> ReplicaManager<H> {
 
     /// Returns whether there were any.
     pub(super) fn process_replication_actions(&mut self, now: Time) -> bool {
+        for (to, message) in self.logs.replication.take_purge_offsets() {
+            self.out.push(Effect::Peer(PeerEffect::SendPurgeOffset(to, message)));
+        }
+        for found in self.logs.replication.take_started_over().into_iter().filter_map(|ix| self.table.get(ix))
+        {
+            let (topic, partition, event) =
+                (found.topic.clone(), found.key.partition, CompactionEvent::StartedOver);
+            self.out.push(Effect::Log(LogEvent::Compaction { topic, partition, event }));
+        }
         if self.logs.actions.is_empty() {
             return false;
         }

@@ -30,8 +30,10 @@ impl<H: Host> ReplicaManager<H> {
         }
     }
 
-    /// Sends [`CoordinatorEvent::Committed`] once the high watermark of a led partition has reached `offset`.
+    /// A coordinator has replayed a led partition. Sends [`CoordinatorEvent::Committed`] once the high watermark has reached
+    /// `offset`.
     pub fn await_committed(&mut self, now: Time, ix: PartitionIx, offset: i64) {
+        self.table.get_mut(ix).expect("a led partition is open").is_loading = false;
         self.wait(now, ix, (Until::HighWatermark, offset), None, Waiter::Coordinator);
     }
 

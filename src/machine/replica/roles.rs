@@ -53,7 +53,8 @@ impl<H: Host> ReplicaManager<H> {
             let all: Vec<PartitionIx> = self.table.partitions().map(|partition| partition.ix).collect();
             all.into_iter().for_each(|ix| self.update_role(now, ix));
         }
-        if config_changed {
+        if config_changed || (before.offset().is_some() && before.metadata_level() != image.metadata_level())
+        {
             image.topics().for_each(|topic| self.configure_topic(now, topic));
         }
         if self.replication().is_restless() {
@@ -70,6 +71,7 @@ impl<H: Host> ReplicaManager<H> {
 
     fn reload_config(&mut self) {
         self.metadata.reload_config();
+        self.cleaner.configure(self.metadata.cleaner_config());
         self.logs.replication.configure(self.host.tune_replication(logs::settings(&self.metadata.config)));
         self.logs.replication.set_throttle_rates(self.metadata.throttle_rates());
     }
@@ -78,6 +80,7 @@ impl<H: Host> ReplicaManager<H> {
     /// the broker was down, so that their logs are deleted. A partition stays open until its topic is deleted.
     fn open_topic(&mut self, topic: &Topic) -> Rc<TopicView> {
         let config = self.metadata.topic_config(topic);
+        let compaction = self.metadata.compaction_config(topic, &config);
         let identity = &self.metadata.identity;
         let mut view = match self.table.topic(topic.id) {
             Some(known) => TopicView::clone(known),
@@ -98,7 +101,7 @@ impl<H: Host> ReplicaManager<H> {
                 Place::Local(ix) => Place::Local(ix),
                 _ if shard == identity.shard && (is_replica || self.logs.store.holds(&key)) => {
                     let ix = self.logs.store.open(key, self.host.tune_log(log_settings(&config)));
-                    self.table.insert(Partition::new(key, ix, &view, &config));
+                    self.table.insert(Partition::new(key, ix, &view, &config, compaction));
                     Place::Local(ix)
                 }
                 _ if is_replica => Place::Shard(shard),
@@ -127,8 +130,9 @@ impl<H: Host> ReplicaManager<H> {
     fn configure_topic(&mut self, now: Time, topic: &Topic) {
         let Some(view) = self.table.topic(topic.id).cloned() else { return };
         let config = self.metadata.topic_config(topic);
+        let compaction = self.metadata.compaction_config(topic, &config);
         for ix in view.local() {
-            self.table.get_mut(ix).expect("a local partition is open").configure(&config);
+            self.table.get_mut(ix).expect("a local partition is open").configure(&config, compaction);
             self.logs.store.configure(ix, self.host.tune_log(log_settings(&config)));
             // Min ISR, durability and throttles are part of the role.
             self.update_role(now, ix);
@@ -155,6 +159,9 @@ impl<H: Host> ReplicaManager<H> {
         let previous_epoch = std::mem::replace(&mut partition.leader_epoch, record.leader_epoch);
         let has_changed = (was_leader, previous_epoch) != (is_leader, record.leader_epoch);
         let has_coordinator = partition.has_coordinator();
+        if has_changed {
+            partition.is_loading = is_leader && has_coordinator;
+        }
         let is_under_min_isr = is_leader && !self.logs.has_min_isr(partition);
 
         if has_changed && was_leader {

@@ -1,7 +1,7 @@
 //! Where each partition is, and the settings and leader epoch of those on this shard.
 
 use super::Map;
-use crate::machine::config::{Compression, Durability, TimestampType, TopicConfig};
+use crate::machine::config::{CompactionConfig, Compression, Durability, TimestampType, TopicConfig};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::OFFSETS_TOPIC;
 use crate::machine::unsynced::Unsynced;
@@ -33,6 +33,10 @@ pub struct Partition {
     pub is_leader: bool,
     /// Whether it has had several replicas since it was opened.
     pub is_replicated: bool,
+    /// Set if the topic is compacted, and the metadata level allows that.
+    pub(crate) compaction: Option<CompactionConfig>,
+    /// Whether a coordinator is replaying the log.
+    pub(super) is_loading: bool,
     pub(super) rules: Rules,
     /// Appends that were acknowledged from memory and are not durable yet, if `flush.ms` bounds them.
     pub(super) unsynced: Unsynced,
@@ -48,6 +52,7 @@ impl Partition {
         ix: PartitionIx,
         topic: &TopicView,
         config: &Rc<TopicConfig>,
+        compaction: Option<CompactionConfig>,
     ) -> Partition {
         Partition {
             key,
@@ -57,6 +62,8 @@ impl Partition {
             leader_epoch: -1,
             is_leader: false,
             is_replicated: false,
+            compaction,
+            is_loading: false,
             rules: rules(config),
             unsynced: Unsynced::default(),
             redirected: Cell::new(None),
@@ -64,8 +71,8 @@ impl Partition {
         }
     }
 
-    pub(super) fn configure(&mut self, config: &Rc<TopicConfig>) {
-        (self.rules, self.config) = (rules(config), Rc::clone(config));
+    pub(super) fn configure(&mut self, config: &Rc<TopicConfig>, compaction: Option<CompactionConfig>) {
+        (self.rules, self.config, self.compaction) = (rules(config), Rc::clone(config), compaction);
     }
 
     /// Whether records count as written while they are only in memory.

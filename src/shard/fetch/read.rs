@@ -11,14 +11,13 @@ use crate::api::table::ApiId;
 use crate::machine::error::ErrorCode;
 use crate::machine::fetch_session::Plan;
 use crate::machine::replica::{
-    Consumer, FetchBudget, PartitionFetch, PartitionRead, Place, RecordHandle, SegmentRead, TopicView,
+    Consumer, FetchBudget, PartitionFetch, PartitionRead, Place, SegmentRead, TopicView,
 };
 use crate::runtime::join::all;
 use crate::shard::access::{self, TopicGate};
 use crate::shard::file_reads::{self, Reader};
 use crate::shard::{Shard, watch};
 use ringlog_storage::PartitionKey;
-use ringlog_storage::reader::{ColdRecords, Reading};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -190,7 +189,7 @@ impl Fetch {
             reads.push(PartitionRead::error(index, located.err().unwrap_or(ErrorCode::NONE)));
             let Ok((topic, owner)) = located else { continue };
             let key = PartitionKey { topic, partition: wanted.partition };
-            let part = PartitionFetch { index, key, params: wanted.params };
+            let part = self.resumed.borrow().adjust(PartitionFetch { index, key, params: wanted.params });
             parts.push(part);
             match shards.iter_mut().find(|(other, _)| *other == owner) {
                 Some((_, group)) => group.push(part),
@@ -227,35 +226,25 @@ impl Fetch {
 
     /// Reads the records that are in files, several files at a time.
     pub(super) async fn read_files(&self, reads: &mut [PartitionRead]) {
-        let (files, indexes): (Vec<_>, Vec<_>) = reads
-            .iter_mut()
-            .filter_map(|read| Some((self.read_file(read.from_file.take()?), read.index)))
-            .unzip();
-        for (index, result) in indexes.into_iter().zip(all(files).await) {
-            let read = &mut reads[index];
-            match result {
-                Ok(Some(records)) => {
-                    (read.bytes, read.memory) = (records.len(), records.memory());
-                    read.records.push(RecordHandle::Cold(records));
-                }
-                Ok(None) => (read.bytes, read.memory) = (0, 0),
-                Err(error) => *read = PartitionRead::error(index, error),
-            }
-        }
+        let files = reads.iter_mut().filter_map(|read| Some(self.read_file(read.from_file.take()?, read)));
+        all(files.collect()).await;
     }
 
-    /// `None` if the client has gone, or the first batch does not fit.
-    async fn read_file(&self, read: SegmentRead) -> Result<Option<ColdRecords>, ErrorCode> {
-        let SegmentRead { key, segment, offset, limit, max_bytes, allows_oversized } = read;
-        let reading =
-            Reading::new(segment.clone(), offset, limit, max_bytes).copied(self.consumer.copies_records);
-        match file_reads::read(&self.shard, reading, Reader::Consumer, || !self.conn.is_closed()).await {
-            None => Ok(None),
-            Some(Ok((records, _))) => {
-                Ok(Some(records).filter(|records| records.len() <= max_bytes || allows_oversized))
-            }
+    async fn read_file(&self, file: SegmentRead, read: &mut PartitionRead) {
+        (read.bytes, read.memory) = (0, 0);
+        match file_reads::read(&self.shard, file.reading(&self.consumer), Reader::Consumer, || {
+            !self.conn.is_closed()
+        })
+        .await
+        {
+            None => {}
+            Some(Ok((records, end_offset))) => read.fill(&file, records, end_offset),
             Some(Err(error)) => {
-                Err(file_reads::report_error(&self.shard, key, offset, segment, &error).await)
+                match file_reads::report_error(&self.shard, file.key, file.offset, file.segment, &error).await
+                {
+                    Some(code) => *read = PartitionRead::error(read.index, code),
+                    None => read.resume_offset = Some(file.offset),
+                }
             }
         }
     }

@@ -14,10 +14,11 @@
 //!                                                          8 records  one mark, then whole batches
 //!                                                          9 damaged  slot u64, offset i64
 //!                                                         10 starts   slot u64, log start i64
+//!                                                         11 purge    slot u64, purge offset i64; from metadata level 7
 //! ```
 
 use crate::limits::MESSAGE_BYTES_MAX;
-use crate::machine::partition::{Ask, Broken, DurableEnd, FetchFrom, Head, Mark, Tell};
+use crate::machine::partition::{Ask, Broken, DurableEnd, FetchFrom, Head, Mark, PurgeOffset, Tell};
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use uuid::Uuid;
@@ -67,6 +68,7 @@ enum Kind {
     Records = 8,
     Damaged = 9,
     Starts = 10,
+    PurgeOffset = 11,
 }
 
 /// The content of a frame.
@@ -78,6 +80,8 @@ pub(super) enum Message<'a> {
     Tell(Tell),
     /// From a leader: whole batches.
     Records(Head, &'a [u8]),
+    /// From a leader.
+    PurgeOffset(PurgeOffset),
 }
 
 fn crc(length_and_kind: &[u8], entries: &[u8]) -> u32 {
@@ -170,6 +174,10 @@ pub(super) fn tell(tell: &Tell) -> Vec<Bytes> {
     }
 }
 
+pub(super) fn purge_offset(PurgeOffset { slot, offset }: PurgeOffset) -> Bytes {
+    frame(Kind::PurgeOffset, End { slot: slot.into(), end: offset.into() }.as_bytes(), 0)
+}
+
 /// Encodes the header of a frame with this many bytes of records.
 pub(super) fn records(head: Head, bytes: usize) -> Bytes {
     frame(Kind::Records, marked(head.slot, head.mark).as_bytes(), bytes)
@@ -198,6 +206,7 @@ pub fn reencode_replication_frame(bytes: &[u8]) -> Option<Vec<u8>> {
     let frames = match next(bytes).ok()?.ok()?.0 {
         Message::Ask(message) => ask(&message),
         Message::Tell(message) => tell(&message),
+        Message::PurgeOffset(message) => vec![purge_offset(message)],
         Message::Records(head, batches) => {
             vec![records(head, batches.len()), Bytes::copy_from_slice(batches)]
         }
@@ -274,6 +283,10 @@ fn open(kind: u32, body: &[u8]) -> Result<Message<'_>, Broken> {
         10 => {
             let start = |entry: &End| (entry.slot.get(), entry.end.get());
             Message::Ask(Ask::Starts(all::<End>(body)?.iter().map(start).collect()))
+        }
+        11 => {
+            let entry = one::<End>(body)?;
+            Message::PurgeOffset(PurgeOffset { slot: entry.slot.get(), offset: entry.end.get() })
         }
         _ => return Err(Broken),
     })

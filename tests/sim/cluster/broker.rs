@@ -1,6 +1,7 @@
 //! A broker process: its shards, each with a real [`ShardMachine`], and read-only views for the checkers.
 
-use super::history::{Batch, batches};
+use super::history::Batch;
+use super::originals::{Originals, Record, records};
 use super::world::{Proposer, Request};
 use crate::disk::SimDisk;
 use ringlog::machine::awaited::Awaited;
@@ -8,7 +9,7 @@ use ringlog::machine::control::Token;
 use ringlog::machine::coordinator::SnapshotPolicy;
 use ringlog::machine::latency::Commits;
 use ringlog::machine::partition::{Leader, Leadership, Quotas, Settings};
-use ringlog::machine::replica::{Host, Partition, ReplicaManager};
+use ringlog::machine::replica::{CleanerLimits, Host, Partition, ReplicaManager, Time};
 use ringlog::machine::shard::ShardMachine;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::job::Files;
@@ -36,12 +37,19 @@ pub struct SimHost {
     sizes: Sizes,
     awaited: Rc<RefCell<Awaited>>,
     quotas: Rc<RefCell<Quotas>>,
+    cleaner_limits: Rc<RefCell<CleanerLimits>>,
     is_disk_low: Rc<Cell<bool>>,
 }
 
 impl SimHost {
     pub fn new(sizes: Sizes, is_disk_low: Rc<Cell<bool>>) -> SimHost {
-        SimHost { sizes, awaited: Rc::default(), quotas: Rc::default(), is_disk_low }
+        SimHost {
+            sizes,
+            awaited: Rc::default(),
+            quotas: Rc::default(),
+            cleaner_limits: Rc::default(),
+            is_disk_low,
+        }
     }
 }
 
@@ -68,6 +76,14 @@ impl Host for SimHost {
 
     fn with_quotas(&self, access: impl FnOnce(&mut Quotas)) {
         access(&mut self.quotas.borrow_mut());
+    }
+
+    fn with_cleaner_limits<T>(&self, access: impl FnOnce(&mut CleanerLimits) -> T) -> Option<T> {
+        Some(access(&mut self.cleaner_limits.borrow_mut()))
+    }
+
+    fn is_disk_busy(&self, now: Time) -> bool {
+        now.ms() % 1_000 < 300
     }
 
     fn tune_replication(&self, _: Settings) -> Settings {
@@ -111,6 +127,7 @@ pub struct Shard {
     pub observed: BTreeMap<PartitionKey, Observed>,
     /// The segments in which corruption was injected.
     pub corrupt: BTreeMap<PartitionKey, ColdRead>,
+    originals: Rc<RefCell<Originals>>,
 }
 
 /// What the checkers remember of a replica, to notice when it changes.
@@ -127,7 +144,7 @@ pub struct Observed {
 }
 
 impl Shard {
-    pub fn new(machine: ShardMachine<SimHost>, disk: SimDisk) -> Shard {
+    pub fn new(machine: ShardMachine<SimHost>, disk: SimDisk, originals: Rc<RefCell<Originals>>) -> Shard {
         Shard {
             machine,
             disk,
@@ -139,6 +156,7 @@ impl Shard {
             requests: BTreeMap::new(),
             observed: BTreeMap::new(),
             corrupt: BTreeMap::new(),
+            originals,
         }
     }
 
@@ -246,17 +264,41 @@ impl<'a> Replica<'a> {
         all
     }
 
-    /// Batches from an offset on, committed or not.
+    /// Batches from an offset on, committed or not, as they were before compaction.
     pub fn read(self, offset: i64, max_bytes: usize) -> Vec<Batch> {
+        let mut found = self
+            .shard
+            .originals
+            .borrow_mut()
+            .expand(self.partition.key, &self.read_bytes(offset, max_bytes).0);
+        found.retain(|batch| batch.end > offset);
+        found
+    }
+
+    /// All records that the log holds now.
+    pub fn records(self) -> Vec<Record> {
+        let (mut all, mut offset) = (Vec::new(), self.start());
+        while offset < self.end() {
+            let bytes;
+            (bytes, offset) = self.read_bytes(offset, 1 << 20);
+            all.extend(records(&bytes));
+        }
+        all
+    }
+
+    /// Stored batches from an offset on, and the offset after them.
+    pub fn read_bytes(self, offset: i64, max_bytes: usize) -> (Vec<u8>, i64) {
         match self.store.read(self.ix, offset, self.end(), max_bytes) {
-            ReadPlan::Tail(read) => {
-                batches(&read.slices.iter().map(|slice| slice.as_bytes()).collect::<Vec<_>>().concat())
-            }
+            ReadPlan::Tail(read) => (
+                read.slices.iter().map(|slice| slice.as_bytes()).collect::<Vec<_>>().concat(),
+                read.end_offset,
+            ),
             ReadPlan::Cold(read) => {
                 let read = self.shard.segments.read(&self.shard.disk, &read, offset, self.end(), max_bytes);
-                batches(read.expect("the disk works").0.as_bytes())
+                let (records, end) = read.unwrap_or_else(|error| panic!("a segment is unreadable: {error}"));
+                (records.as_bytes().to_vec(), end)
             }
-            ReadPlan::Empty | ReadPlan::OutOfRange => Vec::new(),
+            ReadPlan::Empty | ReadPlan::OutOfRange => (Vec::new(), offset),
         }
     }
 }

@@ -7,14 +7,15 @@
 mod broker;
 mod history;
 mod mutants;
+mod originals;
 mod world;
 
 use crate::counts::Counts;
 use crate::seeds::{self, Simulated};
 use ringlog::machine::rows::Row;
 use world::{
-    ELASTIC_EXPECTED, Fault, Promise, World, a_large_elastic_cluster, all_lose_their_memory,
-    an_elastic_cluster, an_unclean_election,
+    COMPACTION_EXPECTED, ELASTIC_EXPECTED, Fault, Promise, World, a_large_elastic_cluster,
+    all_lose_their_memory, an_elastic_cluster, an_unclean_election,
 };
 
 /// Everything that a run of the default size meets.
@@ -306,4 +307,28 @@ impl Simulated for WithAcls {
 #[test]
 fn acl_changes() {
     seeds::run_all::<WithAcls>();
+}
+
+/// All faults, with compacted topics.
+struct Compacted;
+
+impl Simulated for Compacted {
+    const SEEDS: u64 = 300;
+    const ENOUGH: u64 = 100;
+    const EXPECTED: &'static [&'static str] = COMPACTION_EXPECTED;
+    const ROWS: &'static [Row] = &[
+        ("purge", "an empty log adopts the leader's offset"),
+        ("purge", "the follower may have missed a tombstone"),
+    ];
+    const REPEAT: &'static str =
+        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim cluster::seeds_with_compaction";
+
+    fn run(seed: u64, counts: &mut Counts) -> u64 {
+        World::new(seed).compacted().run(counts)
+    }
+}
+
+#[test]
+fn seeds_with_compaction() {
+    seeds::run_all::<Compacted>();
 }

@@ -1,7 +1,7 @@
 //! Deliberate bugs in replication, sharding, the coordinators and the balancer, each with the check that the simulator catches it by.
 
 use super::world::{World, a_leader_is_emptied_before_a_log_begins_anew, directed};
-use super::{Elastic, OnlyLosses, OnlyUnclean};
+use super::{Compacted, Elastic, OnlyLosses, OnlyUnclean};
 use crate::counts::Counts;
 use crate::seeds::{Simulated, must_be_caught};
 use ringlog::machine::balance::mutant as balance;
@@ -9,6 +9,7 @@ use ringlog::machine::coordinator::mutant as coordinator;
 use ringlog::machine::metadata::mutant as metadata;
 use ringlog::machine::metadata::sharding::mutant as sharding;
 use ringlog::machine::partition::mutant as partition;
+use ringlog_storage::compaction::mutant as compaction;
 use ringlog_storage::mutant as storage;
 
 macro_rules! bugs {
@@ -62,6 +63,15 @@ bugs! { Elastic:
     dead_too_soon: balance DeadTooSoon, "before its timeout", from 5;
 }
 
+bugs! {
+    Compacted:
+    missed_tombstones_ignored: compaction MissedTombstonesIgnored, "a deleted key is back";
+    tombstones_removed_early: compaction TombstonesRemovedEarly, "a deleted key is back";
+    producer_headers_removed: compaction ProducerHeadersRemoved, "has lost a producer's sequence number";
+    output_not_synced: compaction OutputNotSynced, "a segment is unreadable";
+    inputs_removed_early: compaction InputsRemovedEarly, "a segment is unreadable";
+}
+
 /// A log begins anew, and its leader's is empty.
 struct OnlyAnew;
 
@@ -110,6 +120,16 @@ macro_rules! directed {
 }
 
 directed! {
+    a_replica_misses_tombstones {
+        missed_tombstones_ignored: compaction MissedTombstonesIgnored, "a deleted key is back";
+        purge_offset_not_adopted: compaction PurgeOffsetNotAdopted, "the cluster is not well";
+    }
+    a_copy_alternates_between_leaders {
+        purge_offset_not_lowered: compaction PurgeOffsetNotLowered, "a deleted key is back";
+    }
+    uncommitted_values_are_truncated {
+        cleans_uncommitted: compaction CleansUncommitted, "an uncommitted record has superseded";
+    }
     a_follower_misses_two_elections {
         any_epoch_follows: partition AnyEpochFollows, "leaders send what followers take";
     }

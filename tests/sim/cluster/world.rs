@@ -9,11 +9,13 @@
 //! | `safety`, `sharding`, `well` | check what must always hold, which shards hold a partition, and that the cluster converges |
 //! | `elastic`, `operator`, `loads` | run a cluster with the balancer on: its operator, and the sizes that brokers report |
 //! | `moves`, `balanced` | check every move, and the state in which the balancer comes to rest |
+//! | `compaction`, `tombstones` | write and check compacted topics; directed histories for them |
 //! | `security` | changes ACLs, and checks that acknowledged changes hold |
 
 mod admin;
 mod balanced;
 mod clients;
+mod compaction;
 mod control;
 pub mod directed;
 mod elastic;
@@ -30,15 +32,18 @@ mod safety;
 mod scenarios;
 mod security;
 mod sharding;
+mod tombstones;
 mod well;
 mod wires;
 
 use super::broker::{Process, Shard, Sizes};
 use super::history::History;
+use super::originals::Originals;
 use crate::counts::Counts;
 use crate::rng::Rng;
 use crate::trace::Trace;
 pub use clients::Request;
+pub use compaction::COMPACTION_EXPECTED;
 use control::ControlEvent;
 pub use control::Proposer;
 use elastic::Elastic;
@@ -61,8 +66,10 @@ pub use scenarios::{
     a_leader_is_emptied_before_a_log_begins_anew, all_lose_their_memory, an_unclean_election,
 };
 use security::AclAdmin;
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
+use std::rc::Rc;
 use std::sync::Arc;
 use wires::{Frame, Wire};
 
@@ -128,6 +135,7 @@ pub struct World {
     /// The first cannot send control messages to the second.
     cut_control: BTreeSet<(usize, usize)>,
     history: History,
+    originals: Rc<RefCell<Originals>>,
     /// Each partition's idempotent producer.
     producers: BTreeMap<PartitionKey, Producer>,
     /// The partitions with a pending [`Event::Write`].
@@ -208,6 +216,8 @@ impl World {
         let settings = [
             ("replica.high.watermark.checkpoint.interval.ms", "300"),
             ("log.retention.check.interval.ms", "1000"),
+            ("log.cleaner.backoff.ms", "100"),
+            ("ringlog.cleaner.replica.wait.ms", "0"),
         ];
         World {
             sizes: sizes(&mut rng),
@@ -228,6 +238,7 @@ impl World {
             cut_one_way: BTreeSet::new(),
             cut_control: BTreeSet::new(),
             history: History::default(),
+            originals: Rc::default(),
             producers: BTreeMap::new(),
             unwritten: BTreeSet::new(),
             groups: BTreeMap::new(),
@@ -267,7 +278,7 @@ impl World {
     pub fn run(mut self, counts: &mut Counts) -> u64 {
         self.form();
         // The topics that come before the raise have no shard keys. It may also come later, or never.
-        let raise_before = self.rng.below(4);
+        let raise_before = self.rng.below(if self.is_compacted() { 2 } else { 4 });
         for topic in 0..2 {
             if topic == raise_before {
                 self.raise_level();
@@ -300,6 +311,7 @@ impl World {
         self.write_everywhere();
         let is_done = self.until(CALM_US, |world| world.is_all_answered() && world.is_well());
         assert!(is_done, "requests are not answered though all was well: {}", self.ails());
+        self.check_compaction_converges();
         self.consume_everything();
         self.go_on_without_one();
         self.finish(counts)

@@ -3,10 +3,12 @@
 use super::groups::Commit;
 use super::producers::Produce;
 use super::{Event, ShardEvent, ShardId, World};
-use crate::cluster::history::batches;
+use crate::cluster::originals::records;
 use ringlog::machine::error::ErrorCode;
 use ringlog::machine::fetch_session::FetchParams;
-use ringlog::machine::replica::{Consumer, FetchBudget, OffsetLookup, PartitionFetch, RecordHandle};
+use ringlog::machine::replica::{
+    Consumer, FetchBudget, OffsetLookup, PartitionFetch, RecordHandle, ResumedReads,
+};
 use ringlog_storage::PartitionKey;
 
 const FETCH_BYTES: usize = 16 << 10;
@@ -52,6 +54,8 @@ impl World {
             }
             860..940 => self.consume(any, key),
             940..985 => self.long_poll(any, key),
+            // Deleted values must stay in the log for long enough to come back.
+            985..995 if self.is_compacted() => {}
             985..996 => {
                 let most = if self.rng.percent(30) { i64::MAX } else { 1 + self.rng.below(500) as i64 };
                 self.delete_records(id, key, most);
@@ -147,26 +151,53 @@ impl World {
         };
         let (shard, consumer) = (replica.shard, Consumer { reads_followers: true, ..Consumer::default() });
         let fetch = PartitionFetch { index: 0, key, params };
-        let read = shard.manager().read(&fetch, &consumer, FetchBudget::new(FETCH_BYTES), || false);
+        let mut resumed = ResumedReads::default();
+        let read = loop {
+            let mut read = shard.manager().read(
+                &resumed.adjust(fetch),
+                &consumer,
+                FetchBudget::new(FETCH_BYTES),
+                || false,
+            );
+            if let Some(file) = read.from_file.take() {
+                let mut reading = file.reading(&consumer);
+                let pieces =
+                    || shard.segments.read_on(&shard.disk, &mut reading, usize::MAX).expect("the disk works");
+                let (records, end) = std::iter::repeat_with(pieces).flatten().next().expect("a read ends");
+                read.fill(&file, records, end);
+            }
+            if resumed.complete(std::slice::from_mut(&mut read)) {
+                break read;
+            }
+            self.counts.note("fetches resumed after empty batches");
+        };
         if read.error.is_error() || from >= read.high_watermark {
             return None;
         }
-        let found = match &read.from_file {
-            Some(file) => {
-                let read =
-                    shard.segments.read(&shard.disk, &file.segment, file.offset, file.limit, file.max_bytes);
-                batches(read.expect("the disk works").0.as_bytes())
-            }
-            None => batches(&read.records.iter().map(RecordHandle::as_bytes).collect::<Vec<_>>().concat()),
-        };
-        // An empty log may have ended inside a batch. The high watermark is there then, and the batch is not served yet.
-        let uncommitted =
-            || replica.read(from, 1).first().copied().filter(|batch| batch.end > read.high_watermark);
-        let first = found.first().copied().or_else(uncommitted);
+        let bytes = read.records.iter().map(RecordHandle::as_bytes).collect::<Vec<_>>().concat();
+        let found = self.originals.borrow_mut().expand(key, &bytes);
+        // The first batch is the one at `from`, or a later one if only empty batches are skipped. It is not served yet if the
+        // high watermark is inside it.
+        let mut next = from;
+        while next < found.first().map_or(read.high_watermark, |batch| batch.base) {
+            let skipped;
+            (skipped, next) = replica.read_bytes(next, 1);
+            assert!(
+                next > read.high_watermark || records(&skipped).is_empty(),
+                "{key}: a fetch from {from} skips records below {next}"
+            );
+        }
         assert!(
-            first.is_some_and(|batch| (batch.base..batch.end).contains(&from)),
-            "{key}: a fetch from {from} gets {first:?}, below {}",
-            read.high_watermark
+            found.last().is_none_or(|batch| batch.end > from),
+            "{key}: a fetch from {from} gets {found:?}"
+        );
+        let has_more = self.is_compacted()
+            && found.last().is_some_and(|last| {
+                replica.read_bytes(last.end, 1).1 <= read.high_watermark && last.end < read.high_watermark
+            });
+        assert!(
+            !has_more || !records(&bytes).is_empty(),
+            "{key}: a fetch from {from} gets only empty batches before the end"
         );
         for batch in &found {
             assert!(batch.end <= read.high_watermark, "{key}: read beyond the high watermark");

@@ -317,9 +317,13 @@ impl World {
             let mut store = Store::new(self.sizes.store, state, self.rng.next());
             // Every batch that is large enough goes direct.
             store.enable_direct_writes(1);
+            store.enable_compaction();
             let replicas = ReplicaManager::new(now, host.clone(), identity, config, store);
-            let started =
-                Shard::new(ShardMachine::new(replicas, self.sizes.snapshots), self.nodes[at].disk.clone());
+            let started = Shard::new(
+                ShardMachine::new(replicas, self.sizes.snapshots),
+                self.nodes[at].disk.clone(),
+                Rc::clone(&self.originals),
+            );
             self.process(at).shards.push(started);
         }
         for shard in 0..shards {

@@ -2,15 +2,19 @@
 //! and `B` and `C` follow, and is judged by the usual checkers. `mutants` names the bugs that each one exposes.
 
 use super::scenarios::NOTICED_US;
+pub use super::tombstones::{
+    a_copy_alternates_between_leaders, a_replica_misses_tombstones, an_unclean_election_undoes_compaction,
+    uncommitted_values_are_truncated,
+};
 use super::wires::pair;
 use super::{Promise, World};
 use crate::disk::Survives;
 use ringlog::machine::metadata::{Command, OFFSETS_TOPIC};
 use ringlog_storage::PartitionKey;
 
-const A: usize = 0;
-const B: usize = 1;
-const C: usize = 2;
+pub(super) const A: usize = 0;
+pub(super) const B: usize = 1;
+pub(super) const C: usize = 2;
 
 /// Runs a history. Afterwards the cluster must converge, with everything that it has promised.
 pub fn run(seed: u64, history: fn(&mut World, PartitionKey)) {
@@ -22,6 +26,7 @@ pub fn run(seed: u64, history: fn(&mut World, PartitionKey)) {
     [A, B, C].into_iter().for_each(|at| world.start(at));
     world.until_well();
     world.compare();
+    world.check_compaction_converges();
     world.check_commits_are_kept();
 }
 
@@ -37,6 +42,10 @@ fn every_history_converges() {
         a_fetch_arrives_after_its_successor,
         an_eligible_replica_loses_its_memory,
         a_joining_replica_loses_its_memory,
+        a_replica_misses_tombstones,
+        a_copy_alternates_between_leaders,
+        uncommitted_values_are_truncated,
+        an_unclean_election_undoes_compaction,
     ];
     for history in histories {
         (1..=3).for_each(|seed| run(seed, history));
@@ -44,15 +53,15 @@ fn every_history_converges() {
 }
 
 impl World {
-    fn pause(&mut self, ms: u64) {
+    pub(super) fn pause(&mut self, ms: u64) {
         self.until(ms * 1_000, |_| false);
     }
 
-    fn kill(&mut self, at: usize) {
+    pub(super) fn kill(&mut self, at: usize) {
         self.crash(at, Survives::Written);
     }
 
-    fn await_leader(&mut self, key: &PartitionKey, at: usize) {
+    pub(super) fn await_leader(&mut self, key: &PartitionKey, at: usize) {
         let is_led = self.until(NOTICED_US, |world| world.leader(key).is_some_and(|id| id.at == at));
         assert!(is_led, "{key} is not led by broker {at}: {:?}", self.record(key));
     }

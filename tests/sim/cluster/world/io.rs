@@ -16,6 +16,7 @@ use ringlog::machine::replica::{
 use ringlog::machine::shard::ShardEffect;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, Checked};
+use ringlog_storage::compaction::{Budget, Pass};
 use ringlog_storage::job::{self, Job, JobId, Output};
 use ringlog_storage::store::{ColdRead, PartitionIx};
 use std::io;
@@ -43,6 +44,7 @@ pub(super) enum ShardEvent {
     CheckFile(Box<FileCheck>),
     /// The next steps of loading a coordinator, after a file read if one is needed.
     Load(LoadId, Option<Box<SegmentRead>>),
+    Clean(Box<Pass>, Budget),
     Connect(Leader),
     /// A follower's connection has closed.
     Disconnected(u64),
@@ -70,6 +72,7 @@ impl World {
                 shard.commits.end(replicas.store().wal().durable(), now.monotonic_ns);
             }
             ShardEvent::Job(job_id, job) => self.run_job(id, job_id, *job),
+            ShardEvent::Clean(pass, budget) => return self.clean(id, pass, budget),
             ShardEvent::Validate(validation) => {
                 let result = batch::check(&validation.records, &validation.rules, now.wall_ms);
                 replicas.on_validated(now, validation.ix, validation.id, result.map(Checked::into_owned));
@@ -184,6 +187,14 @@ impl World {
                     ControlEvent::Propose(proposer, Box::new(command), timeout_ms),
                 );
             }
+            Effect::Clean(pass, budget) => {
+                let most_us = if self.rng.percent(2) { 30_000 } else { 500 };
+                let delay_us = self.rng.between(50, most_us);
+                self.on_shard(id, delay_us, ShardEvent::Clean(pass, budget));
+            }
+            Effect::Log(LogEvent::Compaction { topic, partition, event }) => {
+                self.on_compaction(id, self.key_by_name(id, &topic, partition), &event)
+            }
             Effect::Peer(effect) => self.carry_out_peer(id, effect),
             // `pump` always does.
             Effect::Reschedule => {}
@@ -225,6 +236,7 @@ impl World {
             }
             PeerEffect::SendToLeader(leader, message) => self.send_to_leader(id, leader, message),
             PeerEffect::SendToFollower(to, message) => self.send(to, Frame::ToFollower(message)),
+            PeerEffect::SendPurgeOffset(to, message) => self.send(to, Frame::PurgeOffset(message)),
             PeerEffect::SendTail(to, head, slices) => {
                 let bytes = slices.iter().map(|slice| slice.as_bytes()).collect::<Vec<_>>().concat();
                 self.trace.note("records", "", Trace::of(&bytes));

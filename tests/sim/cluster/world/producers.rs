@@ -70,6 +70,11 @@ impl World {
         self.append(id, key, &bytes, acks, Sender::Once);
     }
 
+    /// Sends a batch once. Returns false if the broker takes no request now.
+    pub(super) fn produce_batch(&mut self, id: ShardId, key: PartitionKey, bytes: &[u8]) -> bool {
+        self.append(id, key, bytes, Acks::All, Sender::Once)
+    }
+
     /// Writes to every partition of the clients' topics.
     pub(super) fn write_everywhere(&mut self) {
         for key in self.keys.clone() {
@@ -99,13 +104,19 @@ impl World {
 
     /// A batch of unique records. An idempotent producer passes its id and the first sequence number.
     fn build_batch(&mut self, id: ShardId, producer: Option<(i64, i32)>) -> Vec<u8> {
-        let mut builder = BatchBuilder::new(if self.rng.percent(8) { Codec::Snappy } else { Codec::None });
+        let codec = if self.is_compacted() { self.rng.pick(&Codec::ALL) } else { Codec::Snappy };
+        let mut builder = BatchBuilder::new(if self.rng.percent(8) { codec } else { Codec::None });
         if let Some((producer, sequence)) = producer {
             builder = builder.producer(producer, 0, sequence);
         }
+        let wall_ms = self.time(id.at).wall_ms;
+        if self.is_compacted() {
+            self.push_keyed_records(&mut builder, wall_ms);
+            return builder.build(0, -1);
+        }
         let mut value = vec![b'v'; self.rng.between(9, 3_000) as usize];
         value[..8].copy_from_slice(&self.rng.next().to_le_bytes());
-        let wall_ms = self.time(id.at).wall_ms;
+
         (0..self.rng.between(1, 4)).for_each(|_| builder.push(wall_ms, None, Some(&value), &[]));
         builder.build(0, -1)
     }

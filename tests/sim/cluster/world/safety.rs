@@ -62,6 +62,7 @@ impl World {
             Ordering::Equal => {}
         }
         for id in is.isr.iter().filter(|id| !was.isr.contains(id) && was.leader_epoch == is.leader_epoch) {
+            self.check_compacted(*id as usize, key);
             // The controller cannot know of corruption that the broker has yet to report.
             let replica = self.nodes[*id as usize].replica(&key).filter(|replica| !replica.is_corrupt());
             if let Some(Replica { shard, store, ix, .. }) = replica
@@ -131,6 +132,7 @@ impl World {
         self.history.leads(key, epoch, node.control.config.incarnation);
         self.history.judges(key, &replica.log(), epoch, &format!("broker {}, epoch {epoch},", id.at));
         self.history.starts(key, replica.start(), epoch);
+        self.check_compacted(id.at, key);
     }
 
     fn on_leader_progress(&mut self, id: ShardId, key: PartitionKey, was: Observed, is: Observed) {

@@ -95,7 +95,7 @@ impl World {
     }
 
     /// The administrator has a broker lead a partition that nobody leads, whatever it lacks.
-    fn elect_uncleanly(&mut self, key: &PartitionKey, at: usize) {
+    pub(super) fn elect_uncleanly(&mut self, key: &PartitionKey, at: usize) {
         let is_there =
             |world: &World| world.record(key).leader.is_none() && world.image.is_unfenced(at as i32);
         assert!(self.until(NOTICED_US, is_there), "{key} is led: {:?}", self.record(key));

@@ -1,8 +1,8 @@
 //! Replication connections: frames arrive in order, or the connection breaks and both sides learn that.
 
 use super::{Event, ShardEvent, ShardId, World};
-use crate::cluster::history::batches;
-use ringlog::machine::partition::{Ask, Head, Leader, Tell};
+
+use ringlog::machine::partition::{Ask, Head, Leader, PurgeOffset, Tell};
 use std::collections::BTreeSet;
 
 /// The time between two attempts to connect.
@@ -28,6 +28,7 @@ pub(super) struct Wire {
 pub(super) enum Frame {
     ToLeader(Ask),
     ToFollower(Tell),
+    PurgeOffset(PurgeOffset),
     Records(Head, Vec<u8>),
 }
 
@@ -139,7 +140,9 @@ impl World {
             Frame::ToLeader(_) => {
                 self.nodes[wire.leader.node as usize].frozen_until_us.max(wire.closed_us.unwrap_or(0))
             }
-            Frame::ToFollower(_) | Frame::Records(..) => self.nodes[wire.follower.at].frozen_until_us,
+            Frame::ToFollower(_) | Frame::PurgeOffset(_) | Frame::Records(..) => {
+                self.nodes[wire.follower.at].frozen_until_us
+            }
         }
     }
 
@@ -155,9 +158,17 @@ impl World {
                 self.counts.add("logs begun anew", u64::from(matches!(message, Tell::OutOfRange { .. })));
                 self.shard_mut(follower).machine.replicas.on_leader_message(leader, &message);
             }
+            Frame::PurgeOffset(message) => {
+                self.log(|| format!("{follower:?} receives from {leader:?}: {message:?}"));
+                self.shard_mut(follower).machine.replicas.on_purge_offset(leader, message);
+            }
             Frame::Records(head, mut bytes) => {
                 if let Some(key) = self.shard(follower).manager().replication().followed(leader, head.slot) {
-                    batches(&bytes).into_iter().for_each(|batch| self.history.writes(key, batch));
+                    self.originals
+                        .borrow_mut()
+                        .expand(key, &bytes)
+                        .into_iter()
+                        .for_each(|batch| self.history.writes(key, batch));
                 }
                 // A link or the leader's disk may corrupt records. Only the follower notices.
                 if self.rng.below(1_000) == 0 && self.may_corrupt() {

@@ -1,0 +1,346 @@
+//! The log cleaner of one shard: chooses the logs to compact, and runs one pass at a time.
+//!
+//! ```text
+//! scan all logs -> queue those that are due, dirtiest first -> wait for the broker's turn -> run a pass -> next log
+//! ```
+//!
+//! [`ringlog_storage::compaction`] rewrites the segments, and `machine/partition/purge.rs` protects the followers.
+
+mod limits;
+mod policy;
+mod running;
+
+pub use limits::CleanerLimits;
+pub(crate) use policy::Backlog;
+
+use super::effect::Outbox;
+use super::logs::Logs;
+use super::{Effect, Host, LogEvent, Partition, PartitionTable, Time, Until};
+use crate::limits::MESSAGE_BYTES_MAX;
+use crate::machine::config::{CleanerConfig, CompactionConfig};
+use ringlog_storage::compaction::mutant::{self, Mutant};
+use ringlog_storage::compaction::{Failure, Pass, PassOptions, PassStatus};
+use ringlog_storage::store::PartitionIx;
+use ringlog_storage::wal::writer::CommitBuffer;
+use running::Running;
+use std::collections::{BTreeMap, VecDeque};
+
+/// The time until the next scan after a pass or a roll, and the lowest `log.cleaner.backoff.ms`.
+const RESCAN_MS: u64 = 100;
+/// How often a shard asks again for its turn, or for the data directory's format.
+const TURN_RETRY_MS: u64 = 10;
+/// A failed pass is repeated after the backoff, which doubles with each failure, at most this often.
+const RETRY_DOUBLINGS_MAX: u32 = 5;
+
+/// What the cleaner can reach during one input.
+pub(super) struct Context<'a, H: Host> {
+    pub now: Time,
+    pub host: &'a H,
+    pub table: &'a PartitionTable,
+    pub logs: &'a mut Logs<H::Buffer>,
+    pub out: &'a mut Outbox<H>,
+}
+
+impl<'a, H: Host> Context<'a, H> {
+    /// A partition that may be compacted now.
+    fn cleanable(&self, ix: PartitionIx) -> Option<(&'a Partition, CompactionConfig)> {
+        let (partition, Logs { store, replication, .. }) = (self.table.get(ix)?, &*self.logs);
+        let config = partition.compaction?;
+        (!store.is_full() && !store.is_truncating(ix) && !replication.is_corrupt(ix))
+            .then_some((partition, config))
+    }
+}
+
+/// The backlog of a compacted partition.
+pub(super) fn backlog<B: CommitBuffer>(
+    logs: &Logs<B>,
+    partition: &Partition,
+    wall_ms: i64,
+) -> Option<Backlog> {
+    let (store, ix, config) = (&logs.store, partition.ix, partition.compaction?);
+    let committed = if mutant::on(Mutant::CleansUncommitted) {
+        i64::MAX
+    } else {
+        logs.offset(partition, Until::HighWatermark)
+    };
+    Some(Backlog::of(
+        store.sealed_segments(ix),
+        store.compaction_state(ix).clean_offset,
+        committed,
+        &config,
+        wall_ms,
+    ))
+}
+
+/// What a cleaner has done since the process started.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct CleanerTotals {
+    /// Passes that have succeeded.
+    pub passes: u64,
+    /// The duration of the passes that have ended, with their pauses.
+    pub pass_ns: u64,
+    pub read_bytes: u64,
+    pub written_bytes: u64,
+}
+
+/// A log whose last pass left work undone. It stays due, whatever its dirty ratio is.
+enum Unfinished {
+    MapWasFull,
+    Failed { failure: Failure, count: u32, retry_ms: u64 },
+}
+
+/// A pass that is due.
+struct Plan {
+    backlog: Backlog,
+    purge_offset: i64,
+}
+
+#[derive(Default)]
+pub(crate) struct Cleaner {
+    shard: usize,
+    config: CleanerConfig,
+    is_stopped: bool,
+    scanned_ms: u64,
+    rescans_soon: bool,
+    queue: VecDeque<PartitionIx>,
+    next_turn_ms: u64,
+    running: Option<Running>,
+    unfinished: BTreeMap<PartitionIx, Unfinished>,
+    totals: CleanerTotals,
+}
+
+impl Cleaner {
+    pub(super) fn new(shard: usize) -> Cleaner {
+        Cleaner { shard, ..Cleaner::default() }
+    }
+
+    pub(super) fn configure(&mut self, config: CleanerConfig) {
+        self.config = if self.is_stopped { CleanerConfig { passes_max: 0, ..config } } else { config };
+    }
+
+    /// Cancels the pass, and begins no other.
+    pub(super) fn stop(&mut self) {
+        (self.is_stopped, self.config.passes_max) = (true, 0);
+    }
+
+    pub fn totals(&self) -> CleanerTotals {
+        self.totals
+    }
+
+    /// Why a log's last pass has failed, if it has.
+    pub fn failure(&self, ix: PartitionIx) -> Option<&Failure> {
+        match self.unfinished.get(&ix)? {
+            Unfinished::Failed { failure, .. } => Some(failure),
+            Unfinished::MapWasFull => None,
+        }
+    }
+
+    pub(super) fn is_idle(&self) -> bool {
+        self.running.is_none() && self.queue.is_empty()
+    }
+
+    /// Scans have no deadline: the regular ticks are frequent enough.
+    pub(super) fn next_deadline(&self) -> Option<u64> {
+        match &self.running {
+            Some(running) => running.next_deadline(),
+            None => self.queue.front().map(|_| self.next_turn_ms),
+        }
+    }
+
+    /// Rolls the active segments that are due, and queues logs once the previous queue is done.
+    pub(super) fn tick<H: Host>(&mut self, cx: &mut Context<'_, H>) {
+        let interval_ms = if self.rescans_soon && self.is_idle() { 0 } else { self.config.backoff_ms };
+        if self.config.passes_max == 0
+            || cx.now.ms() < self.scanned_ms.saturating_add(interval_ms.max(RESCAN_MS))
+        {
+            return;
+        }
+        (self.scanned_ms, self.rescans_soon) = (cx.now.ms(), false);
+        self.unfinished
+            .retain(|ix, _| cx.table.get(*ix).is_some_and(|partition| partition.compaction.is_some()));
+        let mut due = Vec::new();
+        for partition in cx.table.partitions() {
+            let (ix, wall_ms) = (partition.ix, cx.now.wall_ms);
+            let Some((config, backlog)) = partition.compaction.zip(backlog(cx.logs, partition, wall_ms))
+            else {
+                continue;
+            };
+            if backlog.rolls(&cx.logs.store.active_segment(ix), &config, partition.has_coordinator(), wall_ms)
+                && cx.cleanable(ix).is_some()
+            {
+                cx.logs.store.roll(ix);
+            }
+            // A rolled segment can be compacted as soon as it is sealed.
+            self.rescans_soon |= cx.logs.store.is_sealing(ix);
+            if self.is_idle() && self.plan(cx, ix).is_some() {
+                due.push((backlog.dirty_ratio(), ix));
+            }
+        }
+        due.sort_by(|a, b| b.0.total_cmp(&a.0));
+        self.queue.extend(due.into_iter().map(|(_, ix)| ix));
+    }
+
+    fn plan<H: Host>(&mut self, cx: &mut Context<'_, H>, ix: PartitionIx) -> Option<Plan> {
+        let (partition, config) = cx.cleanable(ix).filter(|_| self.config.passes_max > 0)?;
+        if matches!(self.unfinished.get(&ix), Some(Unfinished::Failed { retry_ms, .. }) if cx.now.ms() < *retry_ms)
+        {
+            return None;
+        }
+        let backlog = backlog(cx.logs, partition, cx.now.wall_ms)?;
+        let Logs { store, replication, .. } = &mut *cx.logs;
+        let state = store.compaction_state(ix);
+        let removes_tombstone = |offset: i64| state.first_tombstone.is_some_and(|first| first < offset);
+        let expired = state.expired_offset(cx.now.wall_ms, config.delete_retention_ms);
+        // A loading coordinator may have read a value, and not yet its tombstone.
+        let allowed = (removes_tombstone(expired) && !partition.is_loading)
+            .then(|| expired.min(replication.purge_limit(ix, cx.now.ms(), self.config.replica_wait_ms)));
+        // A higher offset without a tombstone below it would make absent followers start over for nothing.
+        let purge_offset = allowed.filter(|offset| removes_tombstone(*offset)).unwrap_or(0);
+        let is_due = backlog.is_due(&config)
+            || (backlog.dirty_bytes > 0 && self.unfinished.contains_key(&ix))
+            || (backlog.end_offset > 0 && removes_tombstone(purge_offset.max(state.purge_offset)));
+        if !is_due {
+            self.unfinished.remove(&ix);
+        }
+        is_due.then_some(Plan { backlog, purge_offset })
+    }
+
+    /// Continues the pass, or begins the next one. Every change pushes an effect.
+    pub(super) fn advance<H: Host>(&mut self, cx: &mut Context<'_, H>) {
+        if self.running.is_none() && cx.now.ms() >= self.next_turn_ms {
+            self.begin_next(cx);
+        }
+        if let Some(pass) = self.running.as_mut().and_then(|running| running.advance(cx, &self.config)) {
+            self.end(cx, &pass);
+        }
+    }
+
+    fn begin_next<H: Host>(&mut self, cx: &mut Context<'_, H>) {
+        while let Some(ix) = self.queue.pop_front() {
+            let Some(plan) = self.plan(cx, ix) else { continue };
+            let acquire = |limits: &mut CleanerLimits| limits.acquire(self.shard, self.config.passes_max);
+            if cx.logs.store.request_compaction(ix) && cx.host.with_cleaner_limits(acquire) == Some(true) {
+                return self.begin(cx, ix, &plan);
+            }
+            self.queue.push_front(ix);
+            self.next_turn_ms = cx.now.ms() + TURN_RETRY_MS;
+            return cx.out.push(Effect::Reschedule);
+        }
+        cx.host.with_cleaner_limits(|limits| limits.release(self.shard));
+    }
+
+    fn begin<H: Host>(&mut self, cx: &mut Context<'_, H>, ix: PartitionIx, plan: &Plan) {
+        let (partition, config) = cx.cleanable(ix).expect("it has a plan");
+        let retention_ms = partition.config.retention_ms.filter(|_| partition.config.cleanup_policy.delete);
+        let options = PassOptions {
+            end_offset: plan.backlog.end_offset,
+            high_watermark: cx.logs.offset(partition, Until::HighWatermark),
+            purge_offset: plan.purge_offset,
+            delete_retention_ms: config.delete_retention_ms,
+            merge_span_ms: retention_ms.map_or(i64::MAX, |ms| (ms / 2).cast_signed()),
+            map_bytes: self.config.map_bytes,
+            map_load_factor: self.config.map_load_factor,
+            batch_bytes_max: MESSAGE_BYTES_MAX as usize,
+        };
+        let Logs { store, replication, .. } = &mut *cx.logs;
+        let (state, end) = (store.compaction_state(ix), store.end_offset(ix));
+        if plan.purge_offset > state.purge_offset {
+            replication.announce_purge_offset(ix, plan.purge_offset);
+        }
+        let dirty_offsets = end - state.clean_offset.max(store.start_offset(ix));
+        let outrun_offset = end.saturating_add(dirty_offsets + 1);
+        self.running =
+            Some(Running::new(ix, store.begin_pass(ix, options), outrun_offset, cx.now.monotonic_ns));
+    }
+
+    /// An [`Effect::Clean`] is done.
+    pub(super) fn on_step<H: Host>(&mut self, cx: &mut Context<'_, H>, pass: Box<Pass>) {
+        let (read, written) =
+            self.running.as_mut().expect("a step was running").on_step(cx, &self.config, pass);
+        self.totals.read_bytes += read;
+        self.totals.written_bytes += written;
+    }
+
+    fn end<H: Host>(&mut self, cx: &mut Context<'_, H>, pass: &Pass) {
+        let Running { ix, began_ns, io_bytes: (read_bytes, written_bytes), .. } =
+            self.running.take().expect("a pass was running");
+        let known_undecodable = cx.logs.store.compaction_state(ix).undecodable_batches;
+        cx.logs.store.end_pass(ix, pass, cx.now.wall_ms);
+        cx.host.with_cleaner_limits(|limits| limits.release(self.shard));
+        cx.out.push(Effect::Reschedule);
+        let duration_ns = cx.now.monotonic_ns.saturating_sub(began_ns);
+        self.totals.pass_ns += duration_ns;
+        self.rescans_soon = true;
+        let (Some(found), PassStatus::Ended(result)) = (cx.table.get(ix), pass.status()) else { return };
+        let mut log = |event| {
+            let (topic, partition) = (found.topic.clone(), found.key.partition);
+            cx.out.push(Effect::Log(LogEvent::Compaction { topic, partition, event }));
+        };
+        match result {
+            Ok(()) => {
+                self.totals.passes += 1;
+                self.unfinished.remove(&ix);
+                self.unfinished.extend(pass.is_partial().then_some((ix, Unfinished::MapWasFull)));
+                let state = cx.logs.store.compaction_state(ix);
+                if let Some(first_offset) =
+                    pass.first_undecodable().filter(|_| state.undecodable_batches > known_undecodable)
+                {
+                    log(CompactionEvent::Undecodable { batches: state.undecodable_batches, first_offset });
+                }
+                log(CompactionEvent::Cleaned {
+                    clean_offset: state.clean_offset,
+                    read_bytes,
+                    written_bytes,
+                    duration_ms: duration_ns / 1_000_000,
+                });
+            }
+            Err(Failure::Cancelled) => {}
+            Err(failure) => {
+                if self.failure(ix) != Some(failure) {
+                    log(CompactionEvent::Failed(failure.clone()));
+                }
+                if let Failure::Corrupt { offset, .. } = failure {
+                    cx.logs.replication.note_lost(ix, *offset, &mut cx.logs.actions);
+                }
+                self.retry_later(cx.now, ix, failure.clone());
+            }
+        }
+    }
+
+    fn retry_later(&mut self, now: Time, ix: PartitionIx, failure: Failure) {
+        let count = match self.unfinished.get(&ix) {
+            Some(Unfinished::Failed { count, .. }) => RETRY_DOUBLINGS_MAX.min(count + 1),
+            _ => 0,
+        };
+        let retry_ms =
+            now.ms().saturating_add(self.config.backoff_ms.max(RESCAN_MS).saturating_mul(1 << count));
+        self.unfinished.insert(ix, Unfinished::Failed { failure, count, retry_ms });
+    }
+}
+
+/// An event of compaction that operators should see.
+#[derive(Debug)]
+pub enum CompactionEvent {
+    /// A pass has succeeded.
+    Cleaned {
+        /// The new clean offset.
+        clean_offset: i64,
+        /// The bytes that it has read.
+        read_bytes: u64,
+        /// The bytes that it has written.
+        written_bytes: u64,
+        /// Its duration.
+        duration_ms: u64,
+    },
+    /// A pass has kept more undecodable batches than the one before.
+    Undecodable {
+        /// Their number.
+        batches: u32,
+        /// The base offset of the first.
+        first_offset: i64,
+    },
+    /// A pass has failed, and not for the same cause as the one before.
+    Failed(Failure),
+    /// This follower may have missed removed tombstones, and copies the leader's log again.
+    StartedOver,
+}

@@ -1,0 +1,43 @@
+//! Raises the data directory's format when the store first wants a feature that needs it.
+
+use super::Shard;
+use crate::clock::monotonic_ms;
+use crate::machine::metadata::features::LEVEL_4;
+use crate::runtime::blocking::{Lane, blocking_in};
+use crate::version_file::{COMPACTION_FORMAT, DIRECT_FORMAT, raise_format};
+use ringlog_storage::store::DIRECT_RUN_BYTES;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// The time after a failure before the next attempt.
+const RETRY_MS: u64 = 10_000;
+
+/// Raises the format if that is due, and then enables the feature.
+pub(in crate::shard) fn raise_when_wanted(shard: &Rc<Shard>) {
+    // Compaction is wanted only after this broker or a leader has seen the level that rules out a rollback.
+    let format = if shard.store().wants_compaction() {
+        COMPACTION_FORMAT
+    } else if shard.store().wants_direct_writes() && shard.replicas().image().metadata_level() >= LEVEL_4 {
+        DIRECT_FORMAT
+    } else {
+        return;
+    };
+    if monotonic_ms() >= shard.storage.next_format_attempt_ms.get() {
+        shard.storage.next_format_attempt_ms.set(u64::MAX);
+        glommio::spawn_local(raise(Rc::clone(shard), format)).detach();
+    }
+}
+
+async fn raise(shard: Rc<Shard>, format: u32) {
+    let disk = Arc::clone(&shard.node.disk);
+    let result = blocking_in(Lane::Direct, move || raise_format(&*disk, format)).await;
+    shard.storage.next_format_attempt_ms.set(if result.is_ok() { 0 } else { monotonic_ms() + RETRY_MS });
+    match (result, format) {
+        (Ok(()), DIRECT_FORMAT) => shard.input().replicas.store_mut().enable_direct_writes(DIRECT_RUN_BYTES),
+        (Ok(()), _) => shard.input().replicas.store_mut().enable_compaction(),
+        (Err(error), DIRECT_FORMAT) => {
+            tracing::warn!(%error, "cannot raise the format in VERSION; large batches are still written twice");
+        }
+        (Err(error), _) => tracing::warn!(%error, "cannot raise the format in VERSION; compaction waits"),
+    }
+}

@@ -1,0 +1,80 @@
+//! The uncompacted history: every batch as its leader appended it. The checkers see a compacted log through it.
+
+use super::history::{Batch, batches};
+use ringlog_storage::PartitionKey;
+use ringlog_storage::batch::records_of;
+use std::collections::BTreeMap;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Record {
+    pub offset: i64,
+    pub key: Option<Vec<u8>>,
+    pub is_tombstone: bool,
+    timestamp: i64,
+    /// Of the value and the headers.
+    hash: u32,
+}
+
+/// The records of whole batches.
+pub fn records(mut bytes: &[u8]) -> Vec<Record> {
+    let mut all = Vec::new();
+    while !bytes.is_empty() {
+        let batch = records_of(bytes, 1 << 20).expect("logs hold valid batches");
+        for record in batch.iter().map(|record| record.expect("batches hold valid records")) {
+            let mut hasher = crc32fast::Hasher::new();
+            hasher.update(record.value.unwrap_or_default());
+            record
+                .headers
+                .flat_map(|(key, value)| [key, value.unwrap_or_default()])
+                .for_each(|part| hasher.update(part));
+            all.push(Record {
+                offset: batch.info.base_offset + i64::from(record.offset_delta),
+                key: record.key.map(<[u8]>::to_vec),
+                is_tombstone: record.value.is_none(),
+                timestamp: batch.info.timestamp_of(record.timestamp_delta),
+                hash: hasher.finalize(),
+            });
+        }
+        bytes = &bytes[batch.info.size..];
+    }
+    all
+}
+
+#[derive(Default)]
+pub struct Originals {
+    /// Without compaction nothing is recorded.
+    pub is_enabled: bool,
+    /// By partition, leader epoch and end offset.
+    batches: BTreeMap<(PartitionKey, i32, i64), (Batch, Vec<Record>)>,
+}
+
+impl Originals {
+    /// The original batches that stored ones stand for. Checks that the kept records are unchanged. A batch is seen here for
+    /// the first time in the step that appends it.
+    pub fn expand(&mut self, key: PartitionKey, mut bytes: &[u8]) -> Vec<Batch> {
+        if !self.is_enabled {
+            return batches(bytes);
+        }
+        let mut all = Vec::new();
+        for stored in batches(bytes) {
+            let size = ringlog_storage::batch::peek(bytes).expect("it was just parsed").size;
+            let own = bytes.split_off(..size).expect("the batch is whole");
+            let (last, originals) =
+                self.batches.entry((key, stored.epoch, stored.end)).or_insert_with(|| (stored, records(own)));
+            assert_eq!(originals.len() as i64, last.end - last.base, "{key}: no leader appended {stored:?}");
+            if *last != stored {
+                let altered = records(own).into_iter().find(|record| !originals.contains(record));
+                assert_eq!(altered, None, "{key}: compaction has altered a record of {last:?}");
+            }
+            let covered =
+                self.batches.range((key, stored.epoch, stored.base + 1)..=(key, stored.epoch, stored.end));
+            all.extend(covered.map(|(_, (batch, _))| *batch));
+        }
+        all
+    }
+
+    /// The records of expanded batches.
+    pub fn records(&self, key: PartitionKey, log: &[Batch]) -> Vec<Record> {
+        log.iter().flat_map(|batch| self.batches[&(key, batch.epoch, batch.end)].1.clone()).collect()
+    }
+}
