@@ -105,6 +105,14 @@ class Case:
             assert output.code == 0, f"exit {output.code}: {shown[:200]}"
         return output
 
+    def java(self, method, **properties):
+        """The command that runs `Class.method` of java/ with these system properties."""
+        classes = f"{os.environ['RINGLOG_KAFKA_LIBS']}/*:{CACHE}/streams/*:{CACHE}/clients.jar"
+        if "directory" in properties:
+            properties["java.io.tmpdir"] = properties["directory"]  # RocksDB unpacks its library there
+        return ["java", *JAVA_FLAGS.split(), *(f"-D{name}={value}" for name, value in properties.items()),
+                "-cp", classes, "ClientTest", self.bootstrap, self.name(), method]
+
     def tool(self, name, *args, **kwargs):
         """One of Kafka's own tools by class name; `org.apache.kafka.tools.` is put in front where no package is named."""
         return self.run(PEER, "tool", name, *args, env={"JDK_JAVA_OPTIONS": JAVA_FLAGS}, **kwargs)

@@ -1,6 +1,6 @@
 """The Java client: each test is a method in java/, run in a JVM of its own; see there for what it asserts."""
 
-from harness import CACHE, JAVA_FLAGS, PEER, test
+from harness import test
 
 METHODS = {
     "Data": {
@@ -35,9 +35,7 @@ METHODS = {
 
 def _register(owner, method, what):
     def run(t):
-        libs = t.run(PEER, "libs").out.strip()
-        t.run("java", *JAVA_FLAGS.split(), "-cp", f"{libs}/*:{CACHE}/clients.jar", "ClientTest", t.bootstrap, t.name(),
-              f"{owner}.{method}", timeout_s=55)
+        t.run(*t.java(f"{owner}.{method}"), timeout_s=55)
     run.__name__ = method if owner == "Data" else f"{owner.lower()}_{method}"
     run.__doc__ = what
     test(timeout_s=60)(run)

@@ -1,6 +1,6 @@
 // The Go clients' tests: `goclients BOOTSTRAP PREFIX NAME` runs one and exits with 1 when it fails.
 //
-// This file holds what they share; franz.go, sarama.go and logins.go hold the tests.
+// This file holds what they share; the other files hold the tests.
 package main
 
 import (
@@ -20,7 +20,7 @@ var codecNames = []string{"none", "gzip", "snappy", "lz4", "zstd"}
 
 var tests = map[string]func(){
 	"franzCodecs": franzCodecs, "franzGroup": franzGroup, "saramaCodecs": saramaCodecs, "saramaGroup": saramaGroup,
-	"franzLogins": franzLogins, "saramaLogins": saramaLogins,
+	"franzLogins": franzLogins, "saramaLogins": saramaLogins, "franzFollow": franzFollow, "saramaFollow": saramaFollow,
 }
 
 func main() {

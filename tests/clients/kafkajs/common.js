@@ -12,9 +12,19 @@ const zstd = require('@bokuweb/zstd-wasm')
 const [, , bootstrap, prefix, argument] = process.argv
 let counter = 0
 
+// A cleaner writes snappy-java's framing: a header of 16 bytes, then blocks that each begin with their length.
+function unsnappy(buffer) {
+  if (buffer.toString('latin1', 0, 7) !== '\x82SNAPPY') return Buffer.from(SnappyJS.uncompress(buffer))
+  const blocks = []
+  for (let at = 16; at < buffer.length; at += 4 + buffer.readInt32BE(at)) {
+    blocks.push(SnappyJS.uncompress(buffer.subarray(at + 4, at + 4 + buffer.readInt32BE(at))))
+  }
+  return Buffer.concat(blocks)
+}
+
 CompressionCodecs[CompressionTypes.Snappy] = () => ({
   compress: async (encoder) => Buffer.from(SnappyJS.compress(encoder.buffer)),
-  decompress: async (buffer) => Buffer.from(SnappyJS.uncompress(buffer)),
+  decompress: async (buffer) => unsnappy(buffer),
 })
 CompressionCodecs[CompressionTypes.LZ4] = () => ({
   compress: async (encoder) => {
