@@ -180,7 +180,6 @@ pub fn survey(disk: &dyn Disk, generation: u64, shard: u32) -> Result<Survey, Er
             if matches!(frame, AnyFrame::Direct(_)) {
                 partition.note_direct();
             }
-            let frame = frame.as_basic();
             if !partition.apply(lsn, &frame) {
                 let what = format!("the frame at LSN {lsn} does not continue the log of partition {key}");
                 return Err(Error::damaged(
@@ -189,7 +188,7 @@ pub fn survey(disk: &dyn Disk, generation: u64, shard: u32) -> Result<Survey, Er
                     what,
                 ));
             }
-            if frame == Frame::Delete {
+            if frame.as_basic() == Frame::Delete {
                 partitions.remove(&key);
             }
         }
@@ -238,7 +237,7 @@ impl Survey {
                 continue;
             }
             let mut walked = 0;
-            for (lsn, key, frame) in log.frames(&commit) {
+            for (lsn, key, frame) in log.any_frames(&commit) {
                 // A damaged frame may name a wrong partition: it counts only where it goes on with that one.
                 let goes_on = ends.get_mut(&key).is_some_and(|partition| partition.apply(lsn, &frame));
                 if !goes_on {

@@ -5,7 +5,7 @@ use std::io;
 
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::{Disk, read_file};
-use ringlog_storage::layout::{self, Current};
+use ringlog_storage::layout::{self, Current, SegmentId};
 use ringlog_storage::recovery::{Error, Touched};
 use ringlog_storage::survey::{Hole, Surveyed, survey};
 use uuid::Uuid;
@@ -356,10 +356,18 @@ fn look_at_topics(
                 continue;
             };
             let files = known_files(partition);
-            let there = names(disk, &inside)?;
-            strangers.extend(
-                there.into_iter().map(|f| format!("{inside}/{}", f.0)).filter(|f| !files.contains(f)),
-            );
+            let mut unlisted = names(disk, &inside)?;
+            unlisted.retain(|(name, _)| !files.contains(&format!("{inside}/{name}")));
+            let leftovers = unlisted.extract_if(.., |(name, is_dir)| {
+                !*is_dir && SegmentId::parse(name).is_some_and(|(id, _)| partition.is_left_by_compaction(id))
+            });
+            if let count @ 1.. = leftovers.count() {
+                let files = output::counted(count, "file");
+                report
+                    .notes
+                    .push(format!("{inside}: the broker deletes {files} that compaction left behind"));
+            }
+            strangers.extend(unlisted.iter().map(|(name, _)| format!("{inside}/{name}")));
         }
     }
     Ok(())
@@ -369,5 +377,6 @@ fn known_files(partition: &Surveyed) -> BTreeSet<String> {
     let bases = partition.state.segments.iter().map(|s| s.base);
     let bases =
         bases.chain(partition.log_segments.iter().copied()).chain(partition.cut_segments.iter().copied());
-    bases.flat_map(|base| layout::segment_files(&partition.state.key, base)).collect()
+    let compaction = partition.state.compaction();
+    bases.flat_map(|base| compaction.segment(base).files(&partition.state.key)).collect()
 }

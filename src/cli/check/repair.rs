@@ -4,7 +4,8 @@
 //! it is named; then the data are recovered as at a start, and every partition that is named and damaged is cut
 //! before its first damage by writing the checkpoint that recovery made once more. What is cut off a segment is copied
 //! to `stray/damaged/` before that, and segments behind it are moved there after it. So a crash in between, and even a
-//! start, loses nothing: at worst files stay that nobody knows.
+//! start, loses nothing: at worst files stay that nobody knows. Such a start does delete the discarded segments that
+//! compaction has rewritten.
 //!
 //! Who names a partition so that the log may be cut accepts what that costs. Damage in segments is left for another run
 //! then: it may cost far more. So it is, too, where the run before was interrupted: see `unfinished.rs`.
@@ -12,7 +13,7 @@
 //! Other replicas may hold what is given up: `VERSION` says of which partitions, before anything is cut, and the next
 //! start tells the controller, so that this broker leads none of them before it has copied what it lacks.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 
 use ringlog_storage::PartitionKey;
@@ -20,7 +21,7 @@ use ringlog_storage::checkpoint::{Checkpoint, Entry, PartitionState, SegmentStat
 use ringlog_storage::disk::{
     Disk, Open, beside, cut_to_blocks, make_dirs_durably, parent, read_file, replace_file,
 };
-use ringlog_storage::layout::{self, Current};
+use ringlog_storage::layout::{self, Current, SegmentId};
 use ringlog_storage::recovery::{FIRST_FILE_BYTES, Plan, recover};
 use ringlog_storage::salvage::{Part, SegmentWalk};
 use ringlog_storage::survey::{copy_range, cut};
@@ -260,12 +261,16 @@ struct Place {
 
 /// Cuts a state; `max_timestamp` is that of what is kept of the damaged segment.
 fn cut_state(state: &mut PartitionState, place: Place, max_timestamp: i64) {
+    let mut compaction = state.compaction();
+    compaction.truncate(place.end);
     let damaged = state.segments.iter().find(|segment| segment.base == place.segment).copied();
     state.segments.retain(|segment| segment.base < place.segment);
     if place.bytes > 0 {
         let damaged = damaged.unwrap_or(SegmentState::empty(place.segment));
         state.segments.push(SegmentState { end: place.end, bytes: place.bytes, max_timestamp, ..damaged });
-    } else {
+    }
+    // A rewritten segment is never appended to.
+    if place.bytes == 0 || compaction.segment(place.segment).revision > 0 {
         state.segments.push(SegmentState::empty(place.end));
     }
     if state.end() < state.log_start {
@@ -275,8 +280,7 @@ fn cut_state(state: &mut PartitionState, place: Place, max_timestamp: i64) {
     let (mut epochs, mut producers) = (state.decode_epochs(), state.decode_producers());
     epochs.truncate_from_end(place.end);
     producers.truncate(place.end);
-    state.epochs.clear();
-    epochs.encode(&mut state.epochs);
+    state.epochs = PartitionState::encode_epochs(&epochs, &compaction);
     state.producers.clear();
     producers.snapshot(&mut state.producers);
     state.high_watermark = state.high_watermark.min(state.end());
@@ -293,6 +297,12 @@ fn max_timestamp(disk: &dyn Disk, path: &str, place: Place) -> io::Result<i64> {
     Ok(max)
 }
 
+/// The recorded size of each segment.
+fn segment_sizes(state: &PartitionState) -> BTreeMap<SegmentId, u64> {
+    let compaction = state.compaction();
+    state.segments.iter().map(|segment| (compaction.segment(segment.base), segment.bytes)).collect()
+}
+
 /// Cuts a partition, after its bytes from there on are safe elsewhere.
 fn truncate(
     disk: &dyn Disk,
@@ -304,9 +314,8 @@ fn truncate(
     let key = loses.key;
     let aside = layout::damaged_dir(&key);
     make_dirs_durably(disk, &aside)?;
-    let max = max_timestamp(disk, &layout::segment_file(&key, place.segment), place)?;
     // What was recorded before, and what is from now on.
-    let (mut before, mut after) = (Vec::new(), Vec::new());
+    let (mut before, mut after, mut max) = (BTreeMap::new(), BTreeMap::new(), -1);
     let recorded =
         Checkpoint::decode(&read_file(disk, &layout::checkpoint_file(current.generation, shard, 0))?)
             .map_err(|bad| io::Error::other(format!("cannot decode the new checkpoint: {bad:?}")))?;
@@ -314,20 +323,20 @@ fn truncate(
         if let Entry::State(mut state) = entry
             && state.key == key
         {
-            before = state.segments.clone();
+            max = max_timestamp(disk, &state.compaction().segment(place.segment).log_file(&key), place)?;
+            before = segment_sizes(&state);
             cut_state(&mut state, place, max);
-            after = state.segments;
+            after = segment_sizes(&state);
         }
     }
-    let kept = |base: i64| after.iter().find(|s| s.base == base).map_or(0, |s| s.bytes);
-    before.retain(|segment| segment.bytes == 0 || kept(segment.base) != segment.bytes);
-    // A start that comes in between appends to it.
-    let goes_on = |base: i64| after.iter().any(|s| s.base == base);
-    for segment in &before {
-        if segment.bytes > 0 && goes_on(segment.base) {
-            keep_copy(disk, &key, segment.base, kept(segment.base))?;
+    let kept = |id: SegmentId| after.get(&id).copied();
+    before.retain(|id, bytes| *bytes == 0 || kept(*id) != Some(*bytes));
+    for (&id, &bytes) in &before {
+        // A start that comes in between may append to it.
+        if let Some(kept) = kept(id).filter(|_| bytes > 0) {
+            keep_copy(disk, &key, id, kept)?;
         }
-        remove_derived(disk, &key, segment.base, kept(segment.base))?;
+        remove_derived(disk, &key, id, kept(id).unwrap_or(0))?;
     }
     change_states(disk, current, |state| {
         let is_it = state.key == key;
@@ -336,20 +345,19 @@ fn truncate(
         }
         is_it
     })?;
-    for segment in &before {
-        let kept = Some(kept(segment.base)).filter(|_| goes_on(segment.base));
-        take_away(disk, &key, segment, kept)?;
+    for (id, bytes) in before {
+        take_away(disk, &key, id, bytes, kept(id))?;
     }
     Ok(format!("truncated {} at offset {}; the discarded bytes are in {aside}", loses.name(), place.end))
 }
 
 /// Copies what is cut off a segment, `kept` bytes of which stay.
-fn keep_copy(disk: &dyn Disk, key: &PartitionKey, base: i64, kept: u64) -> io::Result<()> {
-    let path = layout::segment_file(key, base);
+fn keep_copy(disk: &dyn Disk, key: &PartitionKey, id: SegmentId, kept: u64) -> io::Result<()> {
+    let path = id.log_file(key);
     if !exists(disk, &path)? {
         return Ok(());
     }
-    let name = layout::damaged_file(key, base, kept);
+    let name = layout::damaged_file(key, id.base, kept);
     copy_range(disk, &path, kept, &beside(&name))?;
     let to = free_name(disk, name.clone())?;
     disk.rename(&beside(&name), &to)?;
@@ -371,10 +379,11 @@ fn free_name(disk: &dyn Disk, name: String) -> io::Result<String> {
 fn take_away(
     disk: &dyn Disk,
     key: &PartitionKey,
-    segment: &SegmentState,
+    id: SegmentId,
+    bytes: u64,
     kept: Option<u64>,
 ) -> io::Result<()> {
-    let path = layout::segment_file(key, segment.base);
+    let path = id.log_file(key);
     if !exists(disk, &path)? {
         return Ok(());
     }
@@ -384,8 +393,8 @@ fn take_away(
             cut_to_blocks(&*file, kept)?;
             file.sync()?;
         }
-        None if segment.bytes > 0 => {
-            let to = free_name(disk, layout::damaged_file(key, segment.base, 0))?;
+        None if bytes > 0 => {
+            let to = free_name(disk, layout::damaged_file(key, id.base, 0))?;
             disk.rename(&path, &to)?;
             disk.sync_dir(parent(&to))?;
         }
@@ -396,10 +405,10 @@ fn take_away(
 
 /// Removes what tells of the batches of a segment, `kept` bytes of which stay. It goes before the log is said to be shorter: a
 /// broker would believe it when other batches lie there.
-fn remove_derived(disk: &dyn Disk, key: &PartitionKey, base: i64, kept: u64) -> io::Result<()> {
+fn remove_derived(disk: &dyn Disk, key: &PartitionKey, id: SegmentId, kept: u64) -> io::Result<()> {
     // The producers before a segment's first record stay what they were while it has a record.
-    let snapshot = Some(layout::snapshot_file(key, base)).filter(|_| kept == 0);
-    for path in snapshot.into_iter().chain([layout::index_file(key, base)]) {
+    let snapshot = Some(layout::snapshot_file(key, id.base)).filter(|_| kept == 0);
+    for path in snapshot.into_iter().chain([id.index_file(key)]) {
         if exists(disk, &path)? {
             disk.remove_file(&path)?;
             disk.sync_dir(parent(&path))?;

@@ -6,6 +6,7 @@ use indicatif::ProgressBar;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{BatchInfo, HEADER_BYTES, RecordIter};
 use ringlog_storage::checkpoint::SegmentState;
+use ringlog_storage::compaction::CompactionState;
 use ringlog_storage::compression::Codec;
 use ringlog_storage::disk::{Disk, Open, block_ceil, is_damage, read_file};
 use ringlog_storage::index::{IndexError, Place, SegmentIndex};
@@ -38,7 +39,7 @@ pub fn check_partition(
     bar: &ProgressBar,
     report: &mut Report,
 ) -> io::Result<()> {
-    let key = partition.state.key;
+    let (key, compaction) = (partition.state.key, partition.state.compaction());
     let last = partition.state.segments.len() - 1;
     // Below the log start the files of closed segments may be gone already. That the last one was closed, only the log says.
     let is_below = |at: usize, segment: &SegmentState| {
@@ -47,11 +48,12 @@ pub fn check_partition(
     };
     let segments = partition.state.segments.iter().enumerate();
     let segments: Vec<_> = segments.filter(|(at, segment)| !is_below(*at, segment)).collect();
-    let first = first_there(disk, image, key, &segments)?;
+    let first = first_there(disk, image, key, &compaction, &segments)?;
     let mut found = Vec::new();
     let mut previous: Option<&SegmentState> = None;
     for (at, segment) in segments {
-        let path = layout::segment_file(&key, segment.base);
+        let id = compaction.segment(segment.base);
+        let path = id.log_file(&key);
         let mut wrongs = Vec::new();
         if let Some(before) = previous.filter(|before| before.end != segment.base) {
             let what = format!(
@@ -63,7 +65,7 @@ pub fn check_partition(
         previous = Some(segment);
         check_segment(disk, &path, segment, at < last, bar, report, &mut wrongs)?;
         if at < last {
-            check_index(disk, &layout::index_file(&key, segment.base), segment, &path, report)?;
+            check_index(disk, &id.index_file(&key), segment, &path, report)?;
         }
         found.extend(wrongs.into_iter().map(|wrong| (segment.base, wrong)));
     }
@@ -95,7 +97,7 @@ pub fn check_partition(
             (Repair::Truncate { segment, bytes: wrong.position, end: wrong.from }, loses)
         };
         report.findings.push(Finding {
-            path: layout::segment_file(&key, segment),
+            path: compaction.segment(segment).log_file(&key),
             position: Some(wrong.position),
             what: wrong.what,
             touches: vec![Offsets::new(image, key, wrong.from, wrong.to)],
@@ -112,6 +114,7 @@ fn first_there(
     disk: &dyn Disk,
     image: &Image,
     key: PartitionKey,
+    compaction: &CompactionState,
     segments: &[(usize, &SegmentState)],
 ) -> io::Result<Option<i64>> {
     // The broker reads its own topics from their start, and nobody can trim them: only a cut lets it go on.
@@ -119,7 +122,7 @@ fn first_there(
         return Ok(None);
     }
     for (_, segment) in segments {
-        if segment.bytes == 0 || exists(disk, &layout::segment_file(&key, segment.base))? {
+        if segment.bytes == 0 || exists(disk, &compaction.segment(segment.base).log_file(&key))? {
             return Ok(Some(segment.base));
         }
     }

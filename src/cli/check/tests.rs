@@ -1,5 +1,6 @@
 //! Damage of every kind: found, repaired where it can be, refused where not.
 
+mod compacted;
 mod interrupted;
 mod lab;
 

@@ -1,6 +1,7 @@
 //! One partition during offline inspection: which segment files may exist after its frames.
 
 use crate::checkpoint::{PartitionState, SegmentState};
+use crate::layout::SegmentId;
 use crate::log_state::{LogState, SegmentChange};
 use crate::wal::Lsn;
 use crate::wal::format::Frame;
@@ -26,6 +27,17 @@ pub struct Surveyed {
     /// The beginnings of segments that direct writes have synced since the checkpoints: all before the last direct batch.
     #[doc(hidden)]
     pub synced: Vec<SegmentState>,
+    /// The end of the rewritten segments in the checkpoints. A later full truncation does not lower it.
+    replaced_end: i64,
+}
+
+impl Surveyed {
+    /// Whether compaction can have left this segment's files behind, given that the log does not list it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_left_by_compaction(&self, id: SegmentId) -> bool {
+        id.revision > 0 || id.base < self.replaced_end
+    }
 }
 
 /// A partition whose frames are being applied.
@@ -50,8 +62,14 @@ impl Inspected {
 
     /// The partition as of the last applied frame.
     pub fn surveyed(&self) -> Surveyed {
+        let (mut state, checkpointed) = (self.state.clone(), self.state.compaction());
+        if self.log.compaction != checkpointed {
+            // It names the files of the segments, so it follows their truncations.
+            state.epochs = PartitionState::encode_epochs(&state.decode_epochs(), &self.log.compaction);
+        }
         Surveyed {
-            state: self.state.clone(),
+            state,
+            replaced_end: checkpointed.rewritten_end,
             log_start: self.log.start,
             end: self.log.end,
             log_segments: self.log_segments.clone(),
@@ -68,11 +86,12 @@ impl Inspected {
     }
 
     /// Applies a frame if it continues the log. Returns whether it does.
-    pub fn apply(&mut self, lsn: Lsn, frame: &Frame<'_>) -> bool {
-        if matches!(frame, Frame::Truncate { segment, .. } if !self.segments().any(|base| base == *segment)) {
+    pub fn apply(&mut self, lsn: Lsn, frame: &AnyFrame<'_>) -> bool {
+        if matches!(frame.as_basic(), Frame::Truncate { segment, .. } if !self.segments().any(|base| base == segment))
+        {
             return false;
         }
-        match self.log.apply(lsn, &AnyFrame::Basic(*frame)) {
+        match self.log.apply(lsn, frame) {
             Err(_) => return false,
             Ok(SegmentChange::None | SegmentChange::Append { rolls: false, .. } | SegmentChange::Delete) => {}
             Ok(SegmentChange::Roll | SegmentChange::Append { rolls: true, .. }) => {
