@@ -80,6 +80,17 @@ fn state_text(state: &PartitionState) -> String {
     if epochs.entries().is_empty() {
         text.push_str(" none");
     }
+    let compaction = state.compaction();
+    if compaction.is_used() {
+        text.push_str(&format!(
+            "\n    compaction: clean offset {}, purge offset {}, first tombstone {}, last pass {}, {} undecodable batches",
+            compaction.clean_offset,
+            compaction.purge_offset,
+            compaction.first_tombstone.map_or("none".to_owned(), |offset| offset.to_string()),
+            super::time_text(compaction.last_pass_ms.unwrap_or(-1)),
+            compaction.undecodable_batches
+        ));
+    }
     for segment in &state.segments {
         let [newest, first, created, appended] =
             [segment.max_timestamp, segment.first_timestamp, segment.created_ms, segment.appended_ms]
@@ -89,6 +100,9 @@ fn state_text(state: &PartitionState) -> String {
             "\n    segment {base}: end offset {end}, {bytes} bytes, max timestamp {newest} (first batch: {first}), \
              first append {created}, last append {appended}"
         ));
+        if let revision @ 1.. = compaction.segment(base).revision {
+            text.push_str(&format!(", revision {revision}"));
+        }
     }
     text
 }
@@ -100,23 +114,30 @@ fn state_json(state: &PartitionState) -> Value {
         .iter()
         .map(|entry| json!({ "epoch": entry.epoch, "start_offset": entry.start_offset }))
         .collect();
+    let compaction = state.compaction();
     let segments: Vec<Value> = state
         .segments
         .iter()
         .map(|s| {
             json!({ "base_offset": s.base, "end_offset": s.end, "bytes": s.bytes,
                 "max_timestamp_ms": s.max_timestamp, "first_batch_max_timestamp_ms": s.first_timestamp,
-                "created_ms": s.created_ms, "appended_ms": s.appended_ms })
+                "created_ms": s.created_ms, "appended_ms": s.appended_ms,
+                "revision": compaction.segment(s.base).revision })
         })
         .collect();
     let producers: Vec<Value> = producers
         .active()
         .map(|p| json!({ "producer_id": p.producer_id, "producer_epoch": p.epoch }))
         .collect();
+    let compaction = compaction.is_used().then(|| {
+        json!({ "clean_offset": compaction.clean_offset, "purge_offset": compaction.purge_offset,
+            "first_tombstone_offset": compaction.first_tombstone, "last_pass_ms": compaction.last_pass_ms,
+            "undecodable_batches": compaction.undecodable_batches })
+    });
     json!({ "type": "partition", "topic_id": state.key.topic, "partition": state.key.partition,
         "applied_lsn": state.applied, "log_start_offset": state.log_start, "end_offset": state.end(),
         "high_watermark": state.high_watermark, "in_memory": state.in_memory,
-        "segments": segments, "epochs": epochs, "producers": producers })
+        "segments": segments, "epochs": epochs, "producers": producers, "compaction": compaction })
 }
 
 #[cfg(test)]

@@ -25,7 +25,7 @@ pub fn header_json(mut object: Map<String, Value>, info: &BatchInfo) -> Value {
         "base_timestamp_ms": info.base_timestamp, "max_timestamp_ms": info.max_timestamp,
         "producer_id": info.producer_id, "producer_epoch": info.producer_epoch,
         "base_sequence": info.base_sequence, "last_sequence": info.last_sequence(),
-        "transactional": info.is_transactional(), "control": info.is_control(),
+        "transactional": info.is_transactional(), "control": info.is_control(), "filler": info.is_filler(),
     });
     if let Value::Object(fields) = fields {
         object.extend(fields);
@@ -53,6 +53,9 @@ pub fn header_text(info: &BatchInfo) -> String {
             info.base_sequence,
             info.last_sequence()
         ));
+    }
+    if info.is_filler() {
+        text.push_str(", filler");
     }
     if info.is_transactional() {
         text.push_str(", transactional");

@@ -195,6 +195,13 @@ fn print_frame(
     any_frame: &AnyFrame<'_>,
     out: &mut Lines,
 ) -> Result<(), Failure> {
+    if let AnyFrame::PurgeOffset(offset) = any_frame {
+        let json = || {
+            json!({ "type": "frame", "lsn": lsn, "position": at, "bytes": any_frame.encoded_len(),
+                "topic_id": key.topic, "partition": key.partition, "kind": "purge_offset", "purge_offset": offset })
+        };
+        return out.line(|| format!("{at:>10}    LSN {lsn}  {key}  purge offset {offset}"), json);
+    }
     let (frame, is_direct) = (&any_frame.as_basic(), matches!(any_frame, AnyFrame::Direct(_)));
     let text = match frame {
         Frame::Append { segment, position, batch } => {
