@@ -24,7 +24,7 @@ use std::collections::VecDeque;
 
 /// Jobs that write or seal segments and are done for each step, while others wait.
 pub const WRITES_PER_STEP: usize = 4;
-/// Segments below the log start that may wait for writes. Where there are more, no step does.
+/// Segments below the log start, or replaced by compaction, that may wait for writes. Where there are more, no step does.
 const SEGMENTS_WAITING_MAX: usize = 64;
 /// Removed partitions whose folders' folders are synced together.
 const UNSYNCED_MAX: usize = 64;
@@ -41,13 +41,12 @@ enum Current {
     Segments {
         partition: PartitionIx,
         bases: Vec<i64>,
+        /// How many replaced segments go with them.
+        replaced: usize,
         files: VecDeque<String>,
     },
     /// Its files are not known before its folder is listed.
-    Partition {
-        partition: PartitionIx,
-        files: Option<VecDeque<String>>,
-    },
+    Partition { partition: PartitionIx, files: Option<VecDeque<String>> },
 }
 
 /// A step that is out.
@@ -97,12 +96,12 @@ impl Removals {
     /// Whether more segments have to go than may wait for writes.
     fn has_many_segments(&self) -> bool {
         let under_way = match &self.current {
-            Some(Current::Segments { bases, .. }) => bases.len(),
+            Some(Current::Segments { bases, replaced, .. }) => bases.len() + replaced,
             _ => 0,
         };
         // Each entry has one at least, and the queue may be long: its first ones are enough.
         let first = self.dropped.iter().take(SEGMENTS_WAITING_MAX + 1);
-        under_way + first.map(|dropped| dropped.bases.len()).sum::<usize>() > SEGMENTS_WAITING_MAX
+        under_way + first.map(|dropped| dropped.bases.len().max(1)).sum::<usize>() > SEGMENTS_WAITING_MAX
     }
 
     /// Whether there are deleted partitions that are not durably gone.
@@ -215,12 +214,10 @@ impl<B: CommitBuffer> Store<B> {
         }
         let Dropped { partition, bases, .. } = self.removals.dropped.remove(at)?;
         let log = self.log_mut(partition);
+        let replaced = log.cleaning.take_removable().segments;
         let segments = bases.iter().map(|base| log.state.compaction.segment(*base));
-        let files = segments
-            .chain(log.cleaning.take_removable().segments)
-            .flat_map(|id| id.files(&log.key))
-            .collect();
-        Some(Current::Segments { partition, bases, files })
+        let files = segments.chain(replaced.iter().copied()).flat_map(|id| id.files(&log.key)).collect();
+        Some(Current::Segments { partition, bases, replaced: replaced.len(), files })
     }
 
     /// The next deleted partition whose frame is durable.

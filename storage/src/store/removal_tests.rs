@@ -144,6 +144,30 @@ fn segments_below_the_log_start_wait_for_no_write_while_there_are_many() {
 }
 
 #[test]
+fn replaced_segments_wait_for_no_write_while_there_are_many() {
+    let mut store = store();
+    let compacted = open(&mut store, 0, LogSettings::default());
+    let cleaning = &mut store.log_mut(compacted).cleaning;
+    cleaning.on_replaced(
+        (0..=SEGMENTS_WAITING_MAX as i64).map(|base| layout::SegmentId { base, revision: 0 }),
+        1,
+    );
+    assert!(cleaning.on_checkpoint(0));
+    for partition in 1..=3 * FLUSHES_MAX as i32 {
+        let ix = open(&mut store, partition, LogSettings::default());
+        store.append(ix, &batch(1, 10), 0, 1);
+        store.roll(ix);
+    }
+    let mut out = Vec::new();
+    do_all_but_seals(&mut store, &mut out);
+    store.removals.remove_replaced(compacted);
+    store.removals.writes_since = WRITES_PER_STEP;
+    do_all_but_seals(&mut store, &mut out);
+    assert_eq!(out.len(), FLUSHES_MAX, "other seals wait: {out:?}");
+    assert!(store.removals.current.is_none() && store.removals.dropped.is_empty());
+}
+
+#[test]
 fn what_went_with_its_partition_is_left_out_when_its_turn_comes_and_not_before() {
     let mut store = store();
     let parts: Vec<_> = (0..4).map(|partition| open(&mut store, partition, LogSettings::default())).collect();
