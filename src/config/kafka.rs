@@ -58,7 +58,6 @@ pub(super) const IGNORED: &[&str] = &[
     "initial.broker.registration.timeout.ms",
     "inter.broker.protocol.version",
     "leader.imbalance.per.broker.percentage",
-    "log.cleaner.enable",
     "log.dir.failure.timeout.ms",
     "log.flush.offset.checkpoint.interval.ms",
     "log.flush.start.offset.checkpoint.interval.ms",

@@ -1,7 +1,7 @@
 //! The settings of log compaction: the cleaner's, and those of a compacted topic.
 
 use super::layers::{Layers, Settings, TopicLayers};
-use super::option::Kind::{Double, Int, Long};
+use super::option::Kind::{Boolean, Double, Int, Long};
 use super::option::OptionDef;
 use super::option::Unit::{Bytes, Milliseconds};
 
@@ -16,6 +16,7 @@ pub(crate) const CLEANER_OPTIONS: &[OptionDef] = &[
     OptionDef::new(DEDUPE_BUFFER, Long, "134217728",
         "Memory for the key maps of all passes together, at 16 bytes per key. More keys take more passes. Unless it is \
          set, it is at most a sixteenth of the memory total.").unit(Bytes).dynamic(),
+    OptionDef::new("log.cleaner.enable", Boolean, "true", "False stops compaction on this broker, like 0 threads."),
     OptionDef::new("log.cleaner.io.buffer.load.factor", Double, "0.9",
         "The part of a key map that may fill. Values are limited to the range from 0.1 to 0.95.").dynamic(),
     OptionDef::new("log.cleaner.io.buffer.size", Int, "524288",
@@ -57,7 +58,8 @@ impl CleanerConfig {
             }
             _ => number(DEDUPE_BUFFER),
         };
-        let passes_max = number("log.cleaner.threads").min(shards);
+        let passes_max =
+            if layers.boolean("log.cleaner.enable") { number("log.cleaner.threads").min(shards) } else { 0 };
         CleanerConfig {
             backoff_ms: number("log.cleaner.backoff.ms") as u64,
             passes_max,
@@ -87,6 +89,20 @@ impl CompactionConfig {
             min_lag_ms: layers.number("min.compaction.lag.ms"),
             max_lag_ms: layers.number("max.compaction.lag.ms"),
             delete_retention_ms: layers.number("delete.retention.ms"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::machine::metadata::Image;
+
+    #[test]
+    fn a_disabled_cleaner_runs_no_pass() {
+        for (enable, passes_max) in [("true", 1), ("false", 0)] {
+            let file = Settings::from([("log.cleaner.enable".to_owned(), enable.to_owned())]);
+            assert_eq!(CleanerConfig::resolve(Image::default().layers(1, &file), 2).passes_max, passes_max);
         }
     }
 }
