@@ -6,17 +6,17 @@
 
 use crate::api::table;
 use crate::api::{bare_host, endpoint};
-use crate::clock::monotonic_ms;
+use crate::clock::{monotonic_ms, wall_ms};
 use crate::machine::config::broker_option;
 use crate::machine::config::security::{Protocol, SecurityConfig};
 use crate::machine::metadata::{Image, Topic};
 use crate::node::Node;
 use crate::shard::sample::ShardSample;
 use crate::telemetry::consumer_lag::{ConsumedTopic, ConsumerLags, OffsetRange};
-use crate::telemetry::errors;
 use crate::telemetry::list_offsets::{PartitionName, fetch_ranges};
 use crate::telemetry::probe::Probe;
 use crate::telemetry::topics::{TopicSeries, TopicUsage};
+use crate::telemetry::{compaction, errors};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
@@ -125,6 +125,8 @@ impl Collector for Sampler {
 
         let api_name = |key| table::slot_name(table::slot_of(key).expect("only served APIs have responses"));
         errors::encode(&mut encoder, samples.iter().map(|sample| &sample.errors), api_name)?;
+        let cleaners: Vec<_> = samples.iter().map(|sample| &sample.compaction).collect();
+        compaction::encode(&mut encoder, &cleaners, wall_ms())?;
         self.encode_disk(&mut encoder)
     }
 }

@@ -1,12 +1,14 @@
 //! A copy of the shard's state that `/metrics` needs and that has no fixed size: topics, partitions, committed offsets and
 //! error counts. It is taken only when a scrape requests it.
 
+use crate::clock::wall_ms;
 use crate::machine::group::{CommittedOffset, NO_TOPIC_ID};
 use crate::machine::metadata::Image;
-use crate::machine::replica::TopicView;
+use crate::machine::replica::{CompactionStatus, TopicView};
 use crate::node::Node;
 use crate::runtime::task::begin_later;
 use crate::shard::{Message, Shard};
+use crate::telemetry::compaction::CompactionSample;
 use crate::telemetry::consumer_lag::{Commits, OffsetRange};
 use crate::telemetry::errors::ErrorCounts;
 use crate::telemetry::topics::TopicUsage;
@@ -29,6 +31,7 @@ pub(crate) struct ShardSample {
     /// Of the groups that this shard coordinates.
     pub(crate) commits: Vec<Commits>,
     pub(crate) errors: ErrorCounts,
+    pub(crate) compaction: CompactionSample,
 }
 
 impl ShardSample {
@@ -48,6 +51,10 @@ impl ShardSample {
             ranges: Vec::new(),
             commits: Vec::new(),
             errors: shard.requests.errors.clone(),
+            compaction: CompactionSample {
+                totals: shard.replicas().cleaner().totals(),
+                replicas: Vec::new(),
+            },
         };
         let coordinators: Vec<_> = shard.driver.machine().groups().partitions().collect();
         for partition in coordinators {
@@ -90,11 +97,12 @@ impl ShardSample {
     }
 
     fn add_topic(&mut self, shard: &Shard, topic: &TopicView) {
-        let (replicas, mut size_bytes) = (shard.replicas(), None);
+        let (replicas, wall_ms, mut size_bytes) = (shard.replicas(), wall_ms(), None);
         for ix in topic.local() {
             // The topic may have been deleted since the sample began.
             let Some(partition) = replicas.table().get(ix) else { return };
             *size_bytes.get_or_insert(0) += replicas.store().bytes(ix);
+            self.compaction.replicas.extend(CompactionStatus::of(&replicas, partition, wall_ms));
             if partition.is_leader || replicas.is_in_isr(partition) {
                 let log_start = replicas.store().start_offset(ix);
                 let range = OffsetRange { log_start, high_watermark: replicas.high_watermark(partition) };

@@ -4,6 +4,7 @@
 
 pub(crate) mod balance;
 pub mod cluster;
+pub(crate) mod compaction;
 pub(crate) mod consumer_lag;
 pub(crate) mod errors;
 mod exposition;

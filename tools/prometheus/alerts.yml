@@ -101,6 +101,36 @@ groups:
           summary: "Partitions in {{ $labels.job }} that must move but cannot: {{ $value }}."
           runbook: docs/runbooks.md#repair-is-blocked-or-suspended
 
+  - name: ringlog-compaction
+    rules:
+      - alert: RinglogCompactionFailing
+        expr: ringlog_compaction_uncleanable_partitions > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Partitions that broker {{ $labels.instance }} cannot compact: {{ $value }}."
+          runbook: docs/runbooks.md#compaction-fails-or-falls-behind
+
+      # A long pass keeps reading, so it does not count.
+      - alert: RinglogCompactionStalled
+        expr: ringlog_compaction_due_partitions > 0 and rate(ringlog_compaction_read_bytes_total[10m]) == 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The cleaner of broker {{ $labels.instance }} is idle. Partitions that are due: {{ $value }}."
+          runbook: docs/runbooks.md#compaction-fails-or-falls-behind
+
+      - alert: RinglogUndecodableBatches
+        expr: ringlog_compaction_undecodable_batches > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Batches that the cleaner of broker {{ $labels.instance }} cannot decode: {{ $value }}."
+          runbook: docs/runbooks.md#compaction-fails-or-falls-behind
+
   - name: ringlog-host
     rules:
       - alert: RinglogDiskFilling

@@ -18,6 +18,11 @@ tests:
       - {series: 'ringlog_disk_free_bytes{job="ringlog", instance="a"}', values: 300x40}
       - {series: 'ringlog_tls_certificate_expiry_seconds{job="ringlog", instance="a", certificate="peer"}', values: 2592000x40}
       - {series: 'ringlog_audit_dropped_lines_total{job="ringlog", instance="a"}', values: 3x40}
+      - {series: 'ringlog_compaction_uncleanable_partitions{job="ringlog", instance="a"}', values: 0x5 1x5 0x30}
+      - {series: 'ringlog_compaction_due_partitions{job="ringlog", instance="a"}', values: 3x40}
+      - {series: 'ringlog_compaction_read_bytes_total{job="ringlog", instance="a"}', values: 0+1000x40}
+      - {series: 'ringlog_compaction_due_partitions{job="ringlog", instance="b"}', values: 0x40}
+      - {series: 'ringlog_compaction_read_bytes_total{job="ringlog", instance="b"}', values: 0x40}
       - {series: 'process_open_fds{job="node", instance="a"}', values: 99x40}
       - {series: 'process_max_fds{job="node", instance="a"}', values: 100x40}
       - series: 'ringlog_response_errors_total{job="ringlog", instance="a", api="Fetch", code="FETCH_SESSION_ID_NOT_FOUND"}'
@@ -66,6 +71,10 @@ tests:
       - {series: 'process_max_fds{job="ringlog", instance="a"}', values: 100x30}
       - {series: 'ringlog_consumer_lag_records{job="ringlog", instance="a", group="g", topic="t"}', values: 20000x30}
       - {series: 'ringlog_consumer_lag_records{job="ringlog", instance="b", group="g", topic="t"}', values: 15000x30}
+      - {series: 'ringlog_compaction_uncleanable_partitions{job="ringlog", instance="a"}', values: 1x30}
+      - {series: 'ringlog_compaction_due_partitions{job="ringlog", instance="a"}', values: 3x30}
+      - {series: 'ringlog_compaction_read_bytes_total{job="ringlog", instance="a"}', values: 1000x30}
+      - {series: 'ringlog_compaction_undecodable_batches{job="ringlog", instance="a"}', values: 1x30}
       - {series: 'ringlog_consumer_lag_unknown_partitions{job="ringlog", instance="a"}', values: 2x30}
       - series: 'ringlog_response_errors_total{job="ringlog", instance="a", api="Produce", code="NOT_ENOUGH_REPLICAS"}'
         values: 0+600x30
@@ -84,6 +93,9 @@ tests:
           - {labels: '{alertname="RinglogIsrChurn"}', value: 1}
           - {labels: '{alertname="RinglogRepairSuspended"}', value: 1}
           - {labels: '{alertname="RinglogRepairBlocked"}', value: 1}
+          - {labels: '{alertname="RinglogCompactionFailing"}', value: 1}
+          - {labels: '{alertname="RinglogCompactionStalled"}', value: 1}
+          - {labels: '{alertname="RinglogUndecodableBatches"}', value: 1}
           - {labels: '{alertname="RinglogDiskFilling"}', value: 2}
           - {labels: '{alertname="RinglogDiskFull"}', value: 1}
           - {labels: '{alertname="RinglogDiskStalled"}', value: 1}

@@ -36,7 +36,7 @@ mod table;
 mod waits;
 
 pub use append::{Acks, AppendOptions, Origin, Records};
-pub(crate) use cleaner::{Backlog, Cleaner};
+pub(crate) use cleaner::{Backlog, Cleaner, CleanerTotals, CompactionStatus};
 pub use cleaner::{CleanerLimits, CompactionEvent};
 pub use effect::{
     Ack, AppendError, AppendTiming, CoordinatorEvent, Effect, FileCheck, FileRead, LogEvent, PeerEffect,

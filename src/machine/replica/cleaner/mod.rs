@@ -9,9 +9,11 @@
 mod limits;
 mod policy;
 mod running;
+mod status;
 
 pub use limits::CleanerLimits;
 pub(crate) use policy::Backlog;
+pub(crate) use status::CompactionStatus;
 
 use super::effect::Outbox;
 use super::logs::Logs;
