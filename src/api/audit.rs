@@ -3,6 +3,7 @@
 //! Fields are listed one by one, so a secret reaches the log only if it is named here.
 
 use crate::api::balance::{AlterBalanceRequest, DescribeBalanceRequest};
+use crate::api::describe_compaction::DescribeCompactionRequest;
 use crate::api::resource::{BROKER, BROKER_LOGGER, TOPIC};
 use crate::api::wire::owned;
 use crate::machine::config::{Update, broker_setting, topic_option};
@@ -205,7 +206,7 @@ macro_rules! other_requests {
 }
 
 other_requests! {
-    ApiVersionsRequest DescribeAclsRequest DescribeBalanceRequest DescribeClientQuotasRequest
+    ApiVersionsRequest DescribeAclsRequest DescribeBalanceRequest DescribeClientQuotasRequest DescribeCompactionRequest
     DescribeClusterRequest DescribeConfigsRequest DescribeGroupsRequest DescribeLogDirsRequest
     DescribeProducersRequest DescribeQuorumRequest DescribeTopicPartitionsRequest
     DescribeUserScramCredentialsRequest FindCoordinatorRequest HeartbeatRequest InitProducerIdRequest

@@ -72,6 +72,7 @@ macro_rules! json_messages {
         }
     )*};
 }
+pub(super) use json_messages;
 
 json_messages! {
     DescribeBalanceRequest: 1;

@@ -27,6 +27,7 @@ pub mod delete_topics;
 pub mod describe_acls;
 pub(crate) mod describe_client_quotas;
 pub mod describe_cluster;
+pub(crate) mod describe_compaction;
 pub mod describe_configs;
 pub mod describe_groups;
 pub mod describe_log_dirs;

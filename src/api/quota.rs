@@ -2,6 +2,7 @@
 //! where a response has its throttle time (KIP-219).
 
 use crate::api::balance::{AlterBalanceRequest, BalanceResponse, DescribeBalanceRequest};
+use crate::api::describe_compaction::{DescribeCompactionRequest, DescribeCompactionResponse};
 use crate::api::table::{ApiId, ApiRequest};
 use crate::api::wire::{text, topic_name};
 use crate::api::{View, delete_topics};
@@ -200,7 +201,7 @@ without_mutations! {
     AddRaftVoterRequest AlterBalanceRequest AlterClientQuotasRequest AlterConfigsRequest
     AlterPartitionReassignmentsRequest AlterReplicaLogDirsRequest AlterUserScramCredentialsRequest
     ApiVersionsRequest CreateAclsRequest DeleteAclsRequest DeleteGroupsRequest DeleteRecordsRequest
-    DescribeAclsRequest DescribeBalanceRequest DescribeClientQuotasRequest DescribeClusterRequest
+    DescribeAclsRequest DescribeBalanceRequest DescribeClientQuotasRequest DescribeClusterRequest DescribeCompactionRequest
     DescribeConfigsRequest DescribeGroupsRequest DescribeLogDirsRequest DescribeProducersRequest
     DescribeQuorumRequest DescribeTopicPartitionsRequest DescribeUserScramCredentialsRequest
     ElectLeadersRequest FindCoordinatorRequest HeartbeatRequest IncrementalAlterConfigsRequest
@@ -216,6 +217,7 @@ pub(crate) trait Throttled {
 }
 
 impl Throttled for BalanceResponse {}
+impl Throttled for DescribeCompactionResponse {}
 impl Throttled for DescribeQuorumResponse {}
 
 macro_rules! throttled {

@@ -8,6 +8,7 @@ pub use compat::{APIS, Api, Kind, find};
 
 use crate::api::access::{AccessRule, Permission};
 use crate::api::balance::{AlterBalanceRequest, BalanceResponse, DescribeBalanceRequest};
+use crate::api::describe_compaction::{DescribeCompactionRequest, DescribeCompactionResponse};
 use crate::machine::connection::Access;
 use bytes::Bytes;
 use kafka_protocol::messages::*;
@@ -232,6 +233,8 @@ apis! {
         versions(0, 0).exclusive(), "the balancer's moves and plans";
     20_001 AlterBalance(AlterBalanceRequest => BalanceResponse):
         versions(0, 0).exclusive(), "rebalance, decommission, maintenance, moves and replication factors";
+    20_002 DescribeCompaction(DescribeCompactionRequest => DescribeCompactionResponse):
+        versions(0, 0), "the compaction status of a topic's replicas";
     17 SaslHandshake(SaslHandshakeRequest => SaslHandshakeResponse):
         versions(0, 1).exclusive(), "choose a SASL mechanism";
     36 SaslAuthenticate(SaslAuthenticateRequest => SaslAuthenticateResponse):

@@ -2,6 +2,7 @@
 
 use super::{Restrict, Restricted, Scope, api_error, message, whole};
 use crate::api::balance::{AlterBalanceRequest, BalanceResponse, DescribeBalanceRequest};
+use crate::api::describe_compaction::{DescribeCompactionRequest, DescribeCompactionResponse};
 use crate::api::{add_raft_voter, elect_leaders, remove_raft_voter, unregister_broker, update_features};
 use crate::machine::error::ErrorCode;
 use kafka_protocol::messages::alter_partition_reassignments_response::{
@@ -79,6 +80,7 @@ cluster_requests! {
     AddRaftVoterRequest => |_, _, error| add_raft_voter::reply(&Err(api_error(error)));
     RemoveRaftVoterRequest => |_, _, error| remove_raft_voter::reply(&Err(api_error(error)));
     DescribeBalanceRequest => |_, _, error| BalanceResponse(Err(api_error(error)));
+    DescribeCompactionRequest => |_, _, error| DescribeCompactionResponse(Err(api_error(error)));
     AlterBalanceRequest => |_, _, error| BalanceResponse(Err(api_error(error)));
 }
 

@@ -2,6 +2,7 @@
 
 use super::{AccessRule, Permission};
 use crate::api::balance::{AlterBalanceRequest, DescribeBalanceRequest};
+use crate::api::describe_compaction::DescribeCompactionRequest;
 use crate::machine::security::acl::{Operation, ResourceType};
 use kafka_protocol::messages::*;
 use ringlog_net::fetch::FetchRequest;
@@ -89,6 +90,7 @@ access_rules! {
     DescribeQuorumRequest { Describe on Cluster }
     ListPartitionReassignmentsRequest { Describe on Cluster }
     DescribeBalanceRequest { Describe on Cluster }
+    DescribeCompactionRequest { Describe on Cluster }
     AlterBalanceRequest { Alter on Cluster }
     AlterReplicaLogDirsRequest { Alter on Cluster }
     AlterPartitionReassignmentsRequest { Alter on Cluster }

@@ -18,9 +18,10 @@ use super::profile::Profile;
 use super::stream::Stream;
 use super::{login, mismatch};
 use crate::api::balance::{AlterBalanceRequest, DescribeBalanceRequest};
+use crate::api::describe_compaction::DescribeCompactionRequest;
 use crate::clock::monotonic_ms;
 use crate::machine::error::ErrorCode;
-use crate::machine::metadata::features::{LEVEL_5, METADATA_LEVEL};
+use crate::machine::metadata::features::{LEVEL_5, LEVEL_7, METADATA_LEVEL};
 
 /// Longest answer read. A frame that announces more is not read at all: it is either no Kafka or an attack.
 pub const RESPONSE_BYTES_MAX: usize = 256 << 20;
@@ -191,13 +192,15 @@ impl Connection {
         self.versions =
             response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect();
         // Ringlog's own APIs are not listed.
-        if response
-            .supported_features
-            .iter()
-            .any(|it| it.name.as_str() == METADATA_LEVEL && it.max_version >= LEVEL_5)
-        {
-            self.versions
-                .extend([DescribeBalanceRequest::KEY, AlterBalanceRequest::KEY].map(|key| (key, (0, 0))));
+        let levels = response.supported_features.iter().find(|it| it.name.as_str() == METADATA_LEVEL);
+        for (key, level) in [
+            (DescribeBalanceRequest::KEY, LEVEL_5),
+            (AlterBalanceRequest::KEY, LEVEL_5),
+            (DescribeCompactionRequest::KEY, LEVEL_7),
+        ] {
+            if levels.is_some_and(|levels| levels.max_version >= level) {
+                self.versions.insert(key, (0, 0));
+            }
         }
         Ok(())
     }

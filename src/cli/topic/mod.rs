@@ -1,6 +1,7 @@
 //! `ringlog topic`: create, list, describe, delete, alter, trim.
 
 mod change;
+mod compaction;
 mod show;
 
 use clap::{Args, Subcommand};

@@ -10,6 +10,7 @@ use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
 
 use super::change::TOPIC_RESOURCE;
+use super::compaction::Compaction;
 use super::{DescribeArgs, ListArgs};
 use crate::cli::ConnectArgs;
 use crate::cli::client::error::Result;
@@ -66,16 +67,19 @@ pub fn describe(connect: &ConnectArgs, args: &DescribeArgs) -> std::result::Resu
             Ok((topic, (client.earliest(&partitions)?, client.latest(&partitions)?)))
         })?;
         let (lags, sizes) = lags_and_sizes(&mut client, &topic)?;
+        // Only the brokers that have just responded, so that an unreachable one is not waited for twice.
+        let compaction =
+            Compaction::fetch(&mut client, name, sizes.keys().map(|(_, broker)| *broker).collect());
         let mut configs = client.retry(|client| configs_of(client, name))?;
         configs.retain(|config| args.all_configs || config.config_source == SOURCE_TOPIC);
         configs.sort_by(|a, b| a.name.cmp(&b.name));
         if connect.json {
-            documents.push(document(&topic, &bounds, (&lags, &sizes), &configs));
+            documents.push(document(&topic, &bounds, (&lags, &sizes), &compaction, &configs));
         } else {
             if index > 0 {
                 print_line("")?;
             }
-            print_topic(&topic, &bounds, (&lags, &sizes), &configs)?;
+            print_topic(&topic, &bounds, (&lags, &sizes), &compaction, &configs)?;
         }
     }
     if connect.json { print_json(&json!({ "topics": documents })) } else { Ok(()) }
@@ -151,6 +155,7 @@ fn document(
     topic: &TopicInfo,
     bounds: &(Offsets, Offsets),
     (lags, sizes): (&Lags, &Sizes),
+    compaction: &Compaction,
     configs: &[DescribeConfigsResourceResult],
 ) -> Value {
     let partitions: Vec<Value> = topic
@@ -171,6 +176,7 @@ fn document(
                 "size_bytes": p.replicas.iter().map(size).collect::<Value>(),
                 "log_start_offset": bounds.0.get(&at),
                 "end_offset": bounds.1.get(&at),
+                "compaction": compaction.json(p),
             })
         })
         .collect();
@@ -194,6 +200,7 @@ fn print_topic(
     topic: &TopicInfo,
     bounds: &(Offsets, Offsets),
     (lags, sizes): (&Lags, &Sizes),
+    compaction: &Compaction,
     configs: &[DescribeConfigsResourceResult],
 ) -> std::result::Result<(), Failure> {
     print_escaped(&format!(
@@ -227,6 +234,7 @@ fn print_topic(
         let sizes = p.replicas.iter().map(size).collect::<Vec<_>>().join(",");
         print_line(&format!("partition {} has no leader; bytes by broker: {sizes}", p.index))?;
     }
+    compaction.print(topic)?;
     if configs.is_empty() {
         return Ok(());
     }
@@ -275,7 +283,13 @@ mod tests {
             partitions: vec![partition],
         };
         let lags = Lags::from([((0, 1), 0), ((0, 2), 0), ((0, 3), 9)]);
-        let document = document(&topic, &(Offsets::new(), Offsets::new()), (&lags, &Sizes::new()), &[]);
+        let document = document(
+            &topic,
+            &(Offsets::new(), Offsets::new()),
+            (&lags, &Sizes::new()),
+            &Compaction::default(),
+            &[],
+        );
         assert_eq!(document["partitions"][0]["lag"], json!({ "1": 0, "2": null, "3": 9 }));
     }
 }

@@ -187,6 +187,7 @@ pub(super) async fn route(call: &Call, body: Bytes) -> Result<Bytes, HandlerErro
         ApiId::ListPartitionReassignments => serve(call, body, cluster::list_partition_reassignments).await,
         ApiId::ElectLeaders => serve(call, body, cluster::elect_leaders).await,
         ApiId::ListConfigResources => serve(call, body, admin::list_config_resources).await,
+        ApiId::DescribeCompaction => serve(call, body, partitions::describe_compaction).await,
         ApiId::DescribeBalance => serve(call, body, cluster::describe_balance).await,
         ApiId::AlterBalance => serve(call, body, cluster::alter_balance).await,
     }

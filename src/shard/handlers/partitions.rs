@@ -2,13 +2,16 @@
 
 use super::Call;
 use crate::api::access::Authorized;
+use crate::api::describe_compaction::{DescribeCompactionRequest, DescribeCompactionResponse};
 use crate::api::partitions::About;
 use crate::api::{
     alter_replica_log_dirs, delete_records, describe_log_dirs, describe_producers, list_offsets,
     offset_for_leader_epoch,
 };
+use crate::clock::wall_ms;
 use crate::host;
 use crate::machine::error::ErrorCode;
+use crate::machine::replica::CompactionStatus;
 use crate::runtime::blocking::blocking;
 use crate::runtime::join::all;
 use crate::shard::ask::{Ask, Question, Told};
@@ -105,6 +108,25 @@ pub(super) async fn describe_log_dirs(
     let path = call.shard.node.data_dir.to_string_lossy();
     let log_dir = describe_log_dirs::LogDir { path: &path, total_bytes, usable_bytes };
     describe_log_dirs::reply(call.version, plan, answers, log_dir)
+}
+
+pub(super) async fn describe_compaction(
+    call: &Call,
+    request: Authorized<DescribeCompactionRequest>,
+) -> DescribeCompactionResponse {
+    let topic = call.shard.image().topic_id(&request.topic);
+    let of_shard = |id| {
+        call.shard.compute(id, move |shard| {
+            let (replicas, wall_ms) = (shard.replicas(), wall_ms());
+            let statuses = replicas.table().topic(topic?)?.local().filter_map(|ix| {
+                let partition = replicas.table().get(ix)?;
+                Some((partition.key.partition, CompactionStatus::of(&replicas, partition, wall_ms)?))
+            });
+            Some(statuses.collect::<Vec<_>>())
+        })
+    };
+    let shards = all((0..call.shard.node.shards).map(of_shard).collect()).await;
+    DescribeCompactionResponse(Ok(shards.into_iter().flatten().flatten().collect()))
 }
 
 pub(super) async fn alter_replica_log_dirs(

@@ -302,6 +302,7 @@ impl Probe<'_> {
         let body = match key {
             20_000 => "{}",
             20_001 => r#"{"rebalance":{"include_manual":false}}"#,
+            20_002 => r#"{"topic":"secret"}"#,
             _ => panic!("API {key} needs a case here"),
         };
         let frame =
