@@ -14,9 +14,9 @@ TOPIC, BROKER = 2, 4
 # A partition's number is the id of its codec. The one after them loses all its records.
 CODECS = 5
 PARTITIONS = CODECS + 1
-SETTINGS = {"segment.bytes": "1048576", "delete.retention.ms": "0", "min.cleanable.dirty.ratio": "0"}
+SETTINGS = {"segment.bytes": "1048576", "segment.ms": "60000", "delete.retention.ms": "0"}
 # The lag rolls the active segment.
-COMPACT = {"cleanup.policy": "compact", "max.compaction.lag.ms": "60000"}
+COMPACT = {"cleanup.policy": "compact", "max.compaction.lag.ms": "60000", "min.cleanable.dirty.ratio": "0"}
 
 Batch = list[tuple[str, bytes | None]]
 
@@ -62,7 +62,7 @@ def line(partition: int, offset: int, timestamp: int, key: bytes, value: bytes, 
 
 def late_record(partition: int, offset: int) -> tuple[bytes, str]:
     """A batch whose timestamp begins a new segment, and its line."""
-    key, stamp = f"late{offset}", STAMP + 3_600_000
+    key, stamp = f"late{offset}", STAMP + offset * 120_000
     printed = line(partition, offset, stamp + offset, key.encode(), b"x", b"%d" % offset)
     return encode([(key, b"x")], offset, stamp=stamp), printed
 
@@ -100,9 +100,9 @@ def expected(t: Case, topic: str, partitions: int) -> Log:
             if last[key] == offset and value is not None:
                 log.lines.append(line(partition, offset, STAMP + offset, key.encode(), value, b"%d" % offset))
         log.ends.append(len(records))
-        # Kafka rolls a segment only for an append, so its logs end with a record.
-        if t.against == "kafka":
-            log.lines.append(late_record(partition, len(records))[1])
+        # Kafka rolls a segment only for an append, so its logs end with a record for each of two passes.
+        for _ in range(2 if t.against == "kafka" else 0):
+            log.lines.append(late_record(partition, log.ends[-1])[1])
             log.ends[-1] += 1
     return log
 
@@ -115,6 +115,12 @@ def count_records(c: wire.Connection, topic: str, partition: int, end: int) -> i
         found = batches.read(data.Records)
         offset, count = found[-1][1] + 1, count + sum(batch[2] for batch in found)
     return count
+
+
+def cause_second_pass(c: wire.Connection, topic: str, partition: int, end: int) -> None:
+    """Kafka removes expired tombstones only when there are new records to compact."""
+    eventually(lambda: count_records(c, topic, partition, end - 1) < end - 1, "the first pass has run")
+    same(produced(c, topic, late_record(partition, end - 1)[0], partition=partition).ErrorCode, NONE, "produce")
 
 
 def prepare(t: Case, topic: str, partitions: int) -> Log:
@@ -130,6 +136,9 @@ def prepare(t: Case, topic: str, partitions: int) -> Log:
             for partition in range(partitions):
                 write(t, c, topic, partition)
             set_configs(c, TOPIC, topic, COMPACT)
+            if t.against == "kafka":
+                for at in enumerate(log.ends):
+                    cause_second_pass(c, topic, *at)
 
         def is_compacted() -> bool:
             same(sum(count_records(c, topic, *at) for at in enumerate(log.ends)), len(log.lines), "records")

@@ -35,13 +35,16 @@ final class Restore {
             ClientTest.eventually("the input is processed", () -> state(streams).equals(expected));
         }
         String changelog = application + "-" + STORE + "-changelog";
-        if (System.getProperty("against").equals("kafka")) {
-            // Kafka rolls a segment only for an append.
-            ClientTest.send(producer, changelog, "late", "1");
-            expected.put("late", "1");
-        }
         var reader = t.reader(changelog, 1, "fetch.max.wait.ms", 50);
-        ClientTest.eventually("the changelog is compacted", () -> Compacted.readToEnd(reader).size() == expected.size());
+        ClientTest.eventually("the changelog is compacted", () -> {
+            if (System.getProperty("against").equals("kafka")) {
+                // Kafka rolls a segment, and removes tombstones, only after an append.
+                long timestamp = ClientTest.STAMP + expected.size() * 61_000L;
+                producer.send(new ProducerRecord<>(changelog, 0, timestamp, "late" + timestamp, "1")).get();
+                expected.put("late" + timestamp, "1");
+            }
+            return Compacted.readToEnd(reader).size() == expected.size();
+        });
 
         KafkaStreams restored = start(t, application, input, "second");
         ClientTest.same("the restored state", expected, state(restored));
