@@ -2,9 +2,11 @@
 
 use crate::mount::Mount;
 use ringlog_tests::broker::{PATIENCE, eventually, get};
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::mpsc::{self, Receiver};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
@@ -25,6 +27,7 @@ pub struct Broker<'a> {
     child: Child,
     stdout: Receiver<String>,
     stderr: Option<JoinHandle<String>>,
+    passes: Arc<AtomicUsize>,
 }
 
 impl<'a> Broker<'a> {
@@ -41,13 +44,24 @@ impl<'a> Broker<'a> {
         let (sender, stdout) = mpsc::channel();
         let lines = BufReader::new(child.stdout.take().expect("stdout is piped")).lines();
         thread::spawn(move || lines.map_while(Result::ok).for_each(|line| drop(sender.send(line))));
-        let mut stderr = child.stderr.take().expect("stderr is piped");
+        let lines = BufReader::new(child.stderr.take().expect("stderr is piped")).split(b'\n');
+        let passes = Arc::new(AtomicUsize::new(0));
+        let counter = Arc::clone(&passes);
         let stderr = Some(thread::spawn(move || {
-            let mut log = Vec::new();
-            let _ = stderr.read_to_end(&mut log);
-            String::from_utf8_lossy(&log).into_owned()
+            let mut log = String::new();
+            for line in lines.map_while(Result::ok) {
+                let line = String::from_utf8_lossy(&line);
+                counter.fetch_add(usize::from(line.contains("compacted the log")), Relaxed);
+                log.extend([&line, "\n"]);
+            }
+            log
         }));
-        Broker { address: String::new(), http: String::new(), mount, child, stdout, stderr }
+        Broker { address: String::new(), http: String::new(), mount, child, stdout, stderr, passes }
+    }
+
+    /// The compaction passes that the broker has logged.
+    pub fn passes(&self) -> usize {
+        self.passes.load(Relaxed)
     }
 
     /// Waits until the broker is ready, and returns false if it exits or `give_up` returns true first.

@@ -1,8 +1,11 @@
 //! Producers that append until the broker is gone, and remember what it has acknowledged.
 
 use crate::disk::Disk;
-use crate::model::{LARGE, MANY, ROLLING, Sent, Topic};
+use crate::model::{COMPACTED, LARGE, MANY, ROLLING, Sent, Topic};
+use bytes::Bytes;
 use kafka_protocol::messages::ProduceRequest;
+use ringlog_storage::batch::BatchBuilder;
+use ringlog_storage::compression::Codec;
 use ringlog_tests::client::{Client, decode, frame, read_frame};
 use ringlog_tests::requests::{PRODUCE, batch, produce, produced};
 use ringlog_tests::rng::Rng;
@@ -49,6 +52,12 @@ const SMALL: Shape =
     Shape { topic: &ROLLING, records: &[1..2, 1..16], partitions_per_request_max: 3, in_flight_max: 5 };
 const WIDE: Shape =
     Shape { topic: &MANY, records: &[1..2, 1..4], partitions_per_request_max: 30, in_flight_max: 2 };
+const KEYED: Shape = Shape {
+    topic: &COMPACTED,
+    records: &[1..4, 16..128, 256..400],
+    partitions_per_request_max: 2,
+    in_flight_max: 3,
+};
 
 /// A name, and producers that run together. A topic has one at most, so that the order of its batches is known.
 pub type Mix = (&'static str, &'static [Shape]);
@@ -62,6 +71,14 @@ pub const MIXES: &[Mix] = &[
     ("deep+small", &[DEEP, SMALL]),
     ("small+wide", &[SMALL, WIDE]),
 ];
+pub const ONLY_KEYED: Mix = ("keyed", &[KEYED]);
+pub const KEYED_MIXES: &[Mix] =
+    &[ONLY_KEYED, ("keyed+large", &[KEYED, STREAM]), ("keyed+small", &[KEYED, SMALL])];
+
+/// Whether a mix writes to the compacted topic.
+pub fn is_keyed((_, shapes): &Mix) -> bool {
+    shapes.iter().any(|shape| shape.topic.name == COMPACTED.name)
+}
 
 #[derive(Default)]
 struct Shared {
@@ -177,11 +194,29 @@ impl Producer {
             let values: Vec<&[u8]> = (0..count).map(value).collect();
             let producer = self.id.map(|(id, epoch)| (id, epoch, self.sequences[partition]));
             self.sequences[partition] += count as i32;
-            let batch = batch(&values, ringlog::clock::wall_ms(), producer);
+            let batch = if topic.name == COMPACTED.name {
+                keyed_batch(&values, producer, &mut self.rng)
+            } else {
+                batch(&values, ringlog::clock::wall_ms(), producer)
+            };
             parts.push((topic.name, partition as i32, batch.clone()));
             self.sent.push(Sent { topic: topic.name, partition, batch, offset: None });
         }
         self.in_flight.push_back(first_batch..self.sent.len());
         self.client.send_raw(&frame(&produce(-1, &parts), PRODUCE, 0)).is_ok()
     }
+}
+
+/// A fifth of the records are tombstones. Low keys change all the time, and high ones stay in old segments.
+fn keyed_batch(values: &[&[u8]], producer: Option<(i64, i16, i32)>, rng: &mut Rng) -> Bytes {
+    let mut batch = BatchBuilder::new(if values.len() < 32 { Codec::Lz4 } else { Codec::None });
+    if let Some((id, epoch, sequence)) = producer {
+        batch = batch.producer(id, epoch, sequence);
+    }
+    for value in values {
+        let keys = 4 << rng.below(11);
+        let key = rng.below(keys).to_be_bytes();
+        batch.push(ringlog::clock::wall_ms(), Some(&key), (rng.below(5) > 0).then_some(*value), &[]);
+    }
+    batch.build(0, -1).into()
 }

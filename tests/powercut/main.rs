@@ -7,9 +7,11 @@
 //! | `broker` | the broker's process |
 //! | `load` | producers |
 //! | `model` | what the broker must still have, and the check |
+//! | `compacted` | the same for a compacted topic |
 //! | `rig` | the scenarios |
 
 mod broker;
+mod compacted;
 mod disk;
 mod load;
 mod model;
@@ -18,7 +20,7 @@ mod rig;
 
 use broker::Binary;
 use disk::{Disk, Image, Survivors};
-use load::{MIXES, Mix, ONLY_LARGE};
+use load::{KEYED_MIXES, MIXES, Mix, ONLY_KEYED, ONLY_LARGE, is_keyed};
 use mount::{EXT4, EXT4_WITHOUT_JOURNAL, FileSystem, Mount, XFS};
 use rig::Scenario::{self, Idle, KillLoad, KillReady, KillRecovery, Load, Recovery, Stop};
 use rig::{Rig, Stats};
@@ -33,6 +35,7 @@ use std::time::Duration;
 const SCENARIOS: &[Scenario] =
     &[Load, KillRecovery, Load, Recovery, KillReady, Idle, Load, KillLoad, Load, Stop, Load];
 const CUTS_DEFAULT: usize = 6;
+const COMPACTED_CUTS_DEFAULT: usize = 4;
 /// A run then continues on a new disk with the next seed, so that a failure can be repeated without all cuts before it.
 const CUTS_PER_DISK: usize = 50;
 /// The same if another binary writes each disk first.
@@ -42,12 +45,22 @@ const MUTANT_CUTS_MAX: usize = 50;
 
 #[test]
 fn acknowledged_records_survive_on_ext4() {
-    survives(EXT4);
+    survives(EXT4, MIXES, CUTS_DEFAULT);
 }
 
 #[test]
 fn acknowledged_records_survive_on_xfs() {
-    survives(XFS);
+    survives(XFS, MIXES, CUTS_DEFAULT);
+}
+
+#[test]
+fn compacted_logs_survive_on_ext4() {
+    survives(EXT4, KEYED_MIXES, COMPACTED_CUTS_DEFAULT);
+}
+
+#[test]
+fn compacted_logs_survive_on_xfs() {
+    survives(XFS, KEYED_MIXES, COMPACTED_CUTS_DEFAULT);
 }
 
 #[test]
@@ -72,7 +85,23 @@ fn catches_a_checkpoint_before_its_syncs() {
     run.expect_failure();
 }
 
-fn survives(file_system: FileSystem) {
+#[test]
+fn catches_compacted_segments_that_are_removed_early() {
+    let Some(run) = Run::with_mutant(EXT4, "InputsRemovedEarly", &[Load]) else { return };
+    Run { mixes: &[ONLY_KEYED], ..run }.expect_failure();
+}
+
+/// A journal hides this bug too.
+#[test]
+fn catches_a_compacted_segment_without_its_sync() {
+    let Some(run) = Run::with_mutant(EXT4_WITHOUT_JOURNAL, "OutputNotSynced", &[Stop]) else { return };
+    let run = Run { mixes: &[ONLY_KEYED], ..run };
+    let binary = Binary { mutant: None, ..run.binary.clone() };
+    Run { binary, cuts: 1, ..run.clone() }.expect_success();
+    run.expect_failure();
+}
+
+fn survives(file_system: FileSystem, mixes: &'static [Mix], cuts_default: usize) {
     if let Ok(only) = env::var("RINGLOG_POWERCUT_FS") {
         assert!([EXT4.name, XFS.name].contains(&only.as_str()), "RINGLOG_POWERCUT_FS is ext4 or xfs");
         if only != file_system.name {
@@ -86,11 +115,13 @@ fn survives(file_system: FileSystem) {
     let run = Run {
         file_system,
         binary: Binary { path: binary().to_owned(), mutant: None },
+        // An upgraded data directory keeps its metadata level, which may not allow compaction.
         first_binary: env::var_os("RINGLOG_POWERCUT_FIRST_BIN")
+            .filter(|_| !mixes.iter().any(is_keyed))
             .map(|path| Binary { path: path.into(), mutant: None }),
         scenarios: SCENARIOS,
-        mixes: MIXES,
-        cuts: cuts.unwrap_or(CUTS_DEFAULT),
+        mixes,
+        cuts: cuts.unwrap_or(cuts_default),
         seed: seed(),
     };
     run.expect_success();
@@ -183,6 +214,9 @@ impl Run {
         }
         if self.binary.mutant.is_none() && self.cuts >= CUTS_PER_DISK {
             assert!(stats.has_lost_sectors_and_direct_writes(), "the run proves too little: {stats}");
+        }
+        if self.mixes.iter().any(is_keyed) && self.cuts >= COMPACTED_CUTS_DEFAULT {
+            assert!(stats.has_compacted(), "the cleaner has removed nothing: {stats}");
         }
         let seconds = (monotonic_ms() - started_ms) / 1000;
         report(&format!("{} passed in {seconds} s, RINGLOG_SEED={}: {stats}", self.label(), self.seed));

@@ -17,6 +17,19 @@ pub struct Topic {
     retention_bytes: usize,
 }
 
+impl Topic {
+    pub fn create(&self, client: &mut Client, more_configs: &[(&str, &str)]) {
+        let configs = [
+            ("segment.bytes", self.segment_bytes.to_string()),
+            ("segment.ms", self.segment_ms.to_string()),
+            ("retention.bytes", self.retention_bytes.to_string()),
+        ];
+        let mut configs: Vec<_> = configs.iter().map(|(name, value)| (*name, value.as_str())).collect();
+        configs.extend(more_configs);
+        client.create_topic(self.name, self.partitions as i32, &configs);
+    }
+}
+
 /// Segments that last for many large appends.
 pub const LARGE: Topic = Topic {
     name: "large",
@@ -36,6 +49,9 @@ pub const ROLLING: Topic = Topic {
 /// Many partitions with a few records each.
 pub const MANY: Topic =
     Topic { name: "many", partitions: 300, segment_bytes: MIB, segment_ms: 10_000, retention_bytes: 8 << 10 };
+/// Keys and tombstones. It has [a model of its own](crate::compacted), and retention does not apply to it.
+pub const COMPACTED: Topic =
+    Topic { name: "compacted", partitions: 2, segment_bytes: MIB, segment_ms: 600_000, retention_bytes: MIB };
 const TOPICS: [&Topic; 3] = [&LARGE, &ROLLING, &MANY];
 
 /// A batch that a producer has sent, and its offset if the broker acknowledged it.
@@ -69,13 +85,7 @@ impl Model {
 
     pub fn create_topics(client: &mut Client) {
         for topic in TOPICS {
-            let configs = [
-                ("segment.bytes", topic.segment_bytes.to_string()),
-                ("segment.ms", topic.segment_ms.to_string()),
-                ("retention.bytes", topic.retention_bytes.to_string()),
-            ];
-            let configs: Vec<_> = configs.iter().map(|(name, value)| (*name, value.as_str())).collect();
-            client.create_topic(topic.name, topic.partitions as i32, &configs);
+            topic.create(client, &[]);
         }
     }
 
@@ -99,7 +109,7 @@ impl Model {
         let mut deleted = 0;
         for topic in TOPICS {
             let logs = self.topics.get_mut(topic.name).expect("the topic is known");
-            let served = read(client, topic.name, logs)?;
+            let served = read(client, topic.name, logs.iter().map(|log| Served::at(log.start)).collect())?;
             for (partition, (log, served)) in logs.iter_mut().zip(served).enumerate() {
                 deleted += served.start - log.start;
                 log.check(served, topic.retention_bytes)
@@ -113,15 +123,21 @@ impl Model {
 
 /// The batches of a partition from `start` to its high watermark.
 #[derive(Clone)]
-struct Served {
+pub struct Served {
     start: i64,
-    end: i64,
-    batches: Vec<Bytes>,
+    pub end: i64,
+    pub batches: Vec<Bytes>,
+    allows_gaps: bool,
 }
 
 impl Served {
     fn at(start: i64) -> Served {
-        Served { start, end: start, batches: Vec::new() }
+        Served { start, end: start, batches: Vec::new(), allows_gaps: false }
+    }
+
+    /// For a compacted log. A response skips leading empty batches, and a filler may begin before the fetch offset.
+    pub fn with_gaps() -> Served {
+        Served { allows_gaps: true, ..Served::at(0) }
     }
 
     /// Adds the whole batches of a fetch response. Their checksums need no check: all bytes are compared later.
@@ -131,10 +147,12 @@ impl Served {
             if size > records.len() {
                 break;
             }
-            if base_offset(&records) != self.end || size < HEADER_BYTES {
+            let end = base_offset(&records) + record_count(&records);
+            let is_next = if self.allows_gaps { end > self.end } else { base_offset(&records) == self.end };
+            if !is_next || size < HEADER_BYTES {
                 return Err(format!("no batch starts at offset {}", self.end));
             }
-            self.end += record_count(&records);
+            self.end = end;
             self.batches.push(records.split_to(size));
         }
         Ok(())
@@ -142,9 +160,8 @@ impl Served {
 }
 
 /// Fetches all partitions of a topic, while retention may still be deleting.
-fn read(client: &mut Client, topic: &str, logs: &[Log]) -> Result<Vec<Served>, String> {
-    let mut all: Vec<Served> = logs.iter().map(|log| Served::at(log.start)).collect();
-    let mut unfinished: Vec<i32> = (0..logs.len() as i32).collect();
+pub fn read(client: &mut Client, topic: &str, mut all: Vec<Served>) -> Result<Vec<Served>, String> {
+    let mut unfinished: Vec<i32> = (0..all.len() as i32).collect();
     while !unfinished.is_empty() {
         let parts: Vec<_> =
             unfinished.drain(..).map(|index| (topic, index, all[index as usize].end)).collect();
@@ -216,16 +233,26 @@ impl Log {
         Ok(())
     }
 
-    /// Sends the last batch again if its producer is idempotent. Recovery must have restored that producer's state.
     fn check_retry(&self, client: &mut Client, topic: &str, partition: usize) -> Result<(), String> {
-        let last = self.required.last_key_value().filter(|(_, batch)| producer_id(batch) >= 0);
-        let Some((offset, batch)) = last else { return Ok(()) };
-        match client.produce(topic, partition as i32, batch.clone()) {
-            (0, again) if again == *offset => Ok(()),
-            (code, again) => {
-                Err(format!("a retry of the batch at offset {offset} gets {again}, error {code}"))
-            }
-        }
+        let last = self.required.last_key_value();
+        last.map_or(Ok(()), |(offset, batch)| check_retry(client, topic, partition, *offset, batch))
+    }
+}
+
+/// Sends a log's last batch again if its producer is idempotent. Recovery must have restored that producer's state.
+pub fn check_retry(
+    client: &mut Client,
+    topic: &str,
+    partition: usize,
+    offset: i64,
+    batch: &Bytes,
+) -> Result<(), String> {
+    if producer_id(batch) < 0 {
+        return Ok(());
+    }
+    match client.produce(topic, partition as i32, batch.clone()) {
+        (0, again) if again == offset => Ok(()),
+        (code, again) => Err(format!("a retry of the batch at offset {offset} gets {again}, error {code}")),
     }
 }
 
@@ -235,7 +262,7 @@ fn field<const N: usize>(batch: &[u8], at: usize) -> [u8; N] {
     batch[at..at + N].try_into().expect("the slice has N bytes")
 }
 
-fn base_offset(batch: &[u8]) -> i64 {
+pub fn base_offset(batch: &[u8]) -> i64 {
     i64::from_be_bytes(field(batch, 0))
 }
 

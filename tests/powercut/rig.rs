@@ -1,9 +1,10 @@
 //! The history of one disk: mount, start the broker, check its records, append, cut the power, and again.
 
 use crate::broker::{Binary, Broker};
+use crate::compacted::Compacted;
 use crate::disk::{Disk, Image, Survivors, Trigger};
-use crate::load::{Load, Mix};
-use crate::model::{Model, record_count};
+use crate::load::{Load, Mix, is_keyed};
+use crate::model::{COMPACTED, Model, record_count};
 use crate::mount::{FileSystem, Mount};
 use ringlog::clock::monotonic_ms;
 use ringlog_tests::broker::eventually;
@@ -49,9 +50,16 @@ pub struct Stats {
     acknowledged_bytes: usize,
     deleted_records: i64,
     direct_bytes: Option<f64>,
+    passes: usize,
+    compacted_records: usize,
 }
 
 impl Stats {
+    /// Whether passes have run, and a check has seen their result.
+    pub fn has_compacted(&self) -> bool {
+        self.passes > 0 && self.compacted_records > 0
+    }
+
     /// Whether the run included the cases that it exists for.
     pub fn has_lost_sectors_and_direct_writes(&self) -> bool {
         self.lossy_cuts > 0 && self.direct_bytes.is_some_and(|bytes| bytes > 0.0)
@@ -72,6 +80,9 @@ impl fmt::Display for Stats {
             self.acknowledged_bytes / 1_000_000
         )?;
         write!(f, "{deleted_records} deleted by retention")?;
+        if self.passes > 0 {
+            write!(f, ", {} removed by {} compaction passes", self.compacted_records, self.passes)?;
+        }
         self.direct_bytes.map_or(Ok(()), |bytes| write!(f, ", {DIRECT_BYTES} {:.0} MB", bytes / 1e6))
     }
 }
@@ -83,6 +94,8 @@ pub struct Rig<'a> {
     /// The disk as the last cut left it. None before the first.
     pub image: Option<Image>,
     model: Model,
+    /// Only if the mixes write to that topic.
+    compacted: Option<Compacted>,
     has_topics: bool,
     /// The flushes of the last complete start, as an estimate for the next.
     start_flushes: usize,
@@ -99,6 +112,7 @@ impl<'a> Rig<'a> {
             mixes,
             image: None,
             model: Model::new(),
+            compacted: None,
             has_topics: false,
             start_flushes: 1,
             rng: Rng::new(seed),
@@ -119,6 +133,7 @@ impl<'a> Rig<'a> {
             self.record(load)?;
             broker.finish();
             self.stats.kills += 1;
+            self.stats.passes += broker.passes();
         }
         let (mut broker, mut load);
         if matches!(scenario, Recovery | KillRecovery) {
@@ -156,6 +171,7 @@ impl<'a> Rig<'a> {
         }
         self.history += &format!(", {} of {} sectors lost", cut.lost_sectors, cut.unflushed_sectors);
         self.stats.cuts += 1;
+        self.stats.passes += broker.passes();
         self.stats.lossy_cuts += usize::from(cut.lost_sectors > 0);
         self.image = Some(cut.image);
         Ok(())
@@ -189,12 +205,17 @@ impl<'a> Rig<'a> {
     fn spawn<'m>(&mut self, binary: &Binary, mount: &'m Mount) -> Broker<'m> {
         let shards = self.choose(&[1, 1, 2, 2, 3]);
         self.history += &format!(", {shards} shards");
-        let settings = [
+        let mut settings = vec![
             // A checkpoint begins when a quarter of the WAL is in use.
             format!("wal.max.bytes={}", self.choose(&[16 << 20, 16 << 20, 48 << 20])),
             format!("ringlog.memory.bytes={}", self.choose(&[16 << 20, 64 << 20])),
             "log.retention.check.interval.ms=100".to_owned(),
         ];
+        if self.mixes.iter().any(is_keyed) {
+            settings.push("log.cleaner.backoff.ms=100".to_owned());
+            // The small key map is full before the end of a long backlog.
+            settings.push(format!("log.cleaner.dedupe.buffer.size={}", self.choose(&[16 << 10, 1 << 20])));
+        }
         Broker::spawn(binary, mount, shards, &settings)
     }
 
@@ -209,6 +230,10 @@ impl<'a> Rig<'a> {
         let mut client = Client::connect(&broker.address);
         if !std::mem::replace(&mut self.has_topics, true) {
             Model::create_topics(&mut client);
+            self.compacted = self.mixes.iter().any(is_keyed).then(|| Compacted::create(&mut client));
+        }
+        if let Some(compacted) = &mut self.compacted {
+            self.stats.compacted_records += compacted.check(&mut client)?;
         }
         self.stats.deleted_records += self.model.check(&mut client)?;
         Ok(broker)
@@ -216,11 +241,13 @@ impl<'a> Rig<'a> {
 
     /// Starts producers, and returns while they are running.
     fn load(&mut self, broker: &mut Broker<'_>, disk: &Disk) -> Result<Load, String> {
-        let (name, shapes) = self.choose(self.mixes);
+        let mix @ (name, shapes) = self.choose(self.mixes);
         self.history += &format!(", {name}");
         let goal = 1 + self.rng.below(LOAD_BYTES_MAX);
         let load = Load::start(&broker.address, shapes, disk, &mut self.rng);
-        eventually("the load makes progress", || load.progress() >= goal || load.running() < shapes.len());
+        let passes = if is_keyed(&mix) { broker.passes() + 1 } else { 0 };
+        let has_progressed = || load.progress() >= goal && broker.passes() >= passes;
+        eventually("the load makes progress", || has_progressed() || load.running() < shapes.len());
         if load.running() < shapes.len() {
             load.finish()?;
             return Err("the broker has closed a connection".to_owned());
@@ -255,7 +282,10 @@ impl<'a> Rig<'a> {
                 self.stats.acknowledged_records += record_count(&sent.batch);
                 self.stats.acknowledged_bytes += sent.batch.len();
             }
-            self.model.record(sent)?;
+            match &mut self.compacted {
+                Some(compacted) if sent.topic == COMPACTED.name => compacted.record(sent)?,
+                _ => self.model.record(sent)?,
+            }
         }
         Ok(())
     }
