@@ -8,6 +8,7 @@
 //! cargo bench --bench compare -- --replicated --report docs    # three brokers each: docs/performance-replicated.md
 //! cargo bench --bench compare -- --moves --report docs         # replica moves: docs/performance-moves.md
 //! cargo bench --bench compare -- --security --report docs      # TLS, ACLs, quotas: docs/performance-security.md
+//! cargo bench --bench compare -- --compaction --report docs    # the log cleaner: docs/performance-compaction.md
 //! cargo bench --bench compare -- --quick                       # only checks that the steps run
 //! ```
 //!
@@ -23,16 +24,19 @@
 //! | `loads`, `backlog`, `partitions`, `shards`, `clients`, `counts`, `sustained` | the steps |
 //! | `moves/` | the steps and the page of `--moves` |
 //! | `security/` | the steps and the page of `--security` |
+//! | `compaction/` | the steps and the page of `--compaction` |
 //! | `disk`, `throttle` | the device's counters and streaming rate; a write limit on it |
 //! | `bare` | a minimal durable server |
 //! | `results`, `targets` | the figures of all rounds; the ratios that have a target |
-//! | `report`, `labels`, `method`, `plot` | the generated page |
+//! | `report`, `labels`, `method`, `plot`, `feature_page` | the generated pages |
 
 mod backlog;
 mod bare;
 mod clients;
+mod compaction;
 mod counts;
 mod disk;
+mod feature_page;
 mod generator;
 mod kafka;
 mod labels;
@@ -73,12 +77,13 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 #[derive(Parser, Debug)]
 #[command(name = "compare", about = "Benchmark Ringlog and Kafka in turn, with the same load generator")]
 struct Args {
-    /// Number of rounds (3 with --moves, 15 with --security); with --add, 0 runs only the missing steps of the single pass
+    /// Number of rounds (3 with --moves or --compaction, 15 with --security); with --add, 0 runs only the missing steps of the single pass
     #[arg(
         long,
         value_name = "N",
         default_value_t = 5,
         default_value_if("moves", "true", "3"),
+        default_value_if("compaction", "true", "3"),
         default_value_if("security", "true", "15")
     )]
     rounds: usize,
@@ -97,6 +102,9 @@ struct Args {
     /// Measure the cost of TLS and ACLs, the accuracy of quotas, and with --baseline the plaintext path
     #[arg(long, conflicts_with_all = ["replicated", "sustained", "moves", "add", "seconds"])]
     security: bool,
+    /// Measure log compaction: its speed, its effect on producers, many keys, and loading a coordinator
+    #[arg(long, conflicts_with_all = ["replicated", "sustained", "moves", "security", "add", "baseline"])]
+    compaction: bool,
     /// Run only the steps whose name contains this text; repeatable
     #[arg(long, value_name = "TEXT")]
     only: Vec<String>,
@@ -125,7 +133,7 @@ struct Args {
     /// Add to the earlier results in --out
     #[arg(long)]
     add: bool,
-    /// Write `performance.md` (or the page of --replicated, --moves or --security) and its plots to this directory
+    /// Write `performance.md` (or the page of --replicated, --moves and so on) and its plots to this directory
     #[arg(long, value_name = "DIR")]
     report: Option<PathBuf>,
     /// Run the bare path server at this address, with its data in --out
@@ -180,6 +188,9 @@ fn complete(mut args: Args) -> Outcome<Setup> {
     if args.security {
         args.out.push("security");
     }
+    if args.compaction {
+        args.out.push("compaction");
+    }
     if args.quick {
         args.out.push("small");
         args.rounds = 1;
@@ -204,17 +215,20 @@ fn measure(setup: &Setup) -> Outcome<()> {
         runner.step_by_step(steps::MOVES)?;
     } else if args.security {
         runner.once(steps::SECURITY)?;
+    } else if args.compaction {
+        runner.once(steps::COMPACTION)?;
     } else if args.sustained.is_none() {
         runner.rounds()?;
     }
-    let is_main_page = !(args.replicated || args.moves || args.security);
+    let is_main_page = !(args.replicated || args.moves || args.security || args.compaction);
     if args.sustained.is_some() || (args.quick && args.only.is_empty() && is_main_page) {
         runner.sustained();
     }
     let (results, failures) = runner.finish();
-    let tables = match (args.moves, args.security) {
-        (true, _) => moves::page::tables(&results),
-        (_, true) => security::page::tables(&results),
+    let tables = match args {
+        Args { moves: true, .. } => moves::page::tables(&results),
+        Args { security: true, .. } => security::page::tables(&results),
+        Args { compaction: true, .. } => compaction::page::tables(&results),
         _ => report::tables(setup, &results, None)?,
     };
     fs::write(args.out.join("compare.md"), &tables)?;
@@ -223,6 +237,7 @@ fn measure(setup: &Setup) -> Outcome<()> {
     match &args.report {
         Some(dir) if args.moves => moves::page::write(dir, setup, &results)?,
         Some(dir) if args.security => security::page::write(dir, setup, &results)?,
+        Some(dir) if args.compaction => compaction::page::write(dir, setup, &results)?,
         Some(dir) => report::write(dir, setup, &results)?,
         None => {}
     }

@@ -29,13 +29,18 @@ pub fn signal(pids: &[u32], name: &str) -> Outcome<()> {
 }
 
 /// Polls a condition for up to [`PATIENCE`].
-pub fn wait_until(what: &str, mut is_met: impl FnMut() -> Outcome<bool>) -> Outcome<()> {
+pub fn wait_until(what: &str, is_met: impl FnMut() -> Outcome<bool>) -> Outcome<()> {
+    poll_until(what, POLL, is_met)
+}
+
+/// The same with a chosen interval, for waits that are measured.
+pub fn poll_until(what: &str, interval: Duration, mut is_met: impl FnMut() -> Outcome<bool>) -> Outcome<()> {
     let deadline_ms = monotonic_ms() + PATIENCE.as_millis() as u64;
     while !is_met()? {
         if monotonic_ms() >= deadline_ms {
             return Err(format!("timed out waiting until {what}").into());
         }
-        thread::sleep(POLL);
+        thread::sleep(interval);
     }
     Ok(())
 }
@@ -107,4 +112,10 @@ pub fn memory_mib(pids: &[u32], field: &str) -> Outcome<f64> {
             .parse::<f64>()?;
     }
     Ok(kib / 1024.0)
+}
+
+/// The bytes that a process has got from `read` and `pread`, from the page cache too.
+pub fn read_bytes(pid: u32) -> Outcome<u64> {
+    let io = fs::read_to_string(format!("/proc/{pid}/io"))?;
+    Ok(io.lines().find_map(|line| line.strip_prefix("rchar: ")).ok_or("/proc/PID/io lacks rchar")?.parse()?)
 }

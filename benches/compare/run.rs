@@ -23,6 +23,13 @@ pub struct Setup {
     pub scale: Scale,
 }
 
+impl Setup {
+    /// Ringlog and Kafka, as far as `--peers` selects them.
+    pub fn brokers(&self) -> impl Iterator<Item = Peer> {
+        [Peer::Ringlog, Peer::Kafka].into_iter().filter(|peer| self.args.peers.contains(peer))
+    }
+}
+
 /// One step for one peer, and what it has found so far.
 pub struct Turn<'a> {
     pub setup: &'a Setup,

@@ -3,7 +3,9 @@
 use super::peers::Peer::{self, Bare, Baseline, BaselineCounted, Counted, Disk, Kafka, KafkaSynced, Ringlog};
 use super::run::Turn;
 use super::server::Server;
-use super::{Outcome, backlog, clients, counts, disk, loads, moves, partitions, security, shards};
+use super::{
+    Outcome, backlog, clients, compaction, counts, disk, loads, moves, partitions, security, shards,
+};
 use Action::{Own, Shared};
 
 /// One measurement.
@@ -121,4 +123,10 @@ pub const SECURITY: &[Step] = &[
     Step::new("acls", Own(security::acls::measure)),
     Step::new("tls", Own(security::tls::measure)),
     Step::new("quota", Own(security::quota::measure)),
+];
+
+/// The steps of `--compaction`. Each runs its own rounds.
+pub const COMPACTION: &[Step] = &[
+    Step::new("cleaner", Own(compaction::cleaner::measure)),
+    Step::new("coordinator", Own(compaction::coordinator::measure)),
 ];

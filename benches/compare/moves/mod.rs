@@ -21,12 +21,12 @@ use ringlog_tests::requests::topic;
 use super::server::Server;
 
 /// A connection to the first broker.
-fn connect(server: &Server) -> Client {
+pub fn connect(server: &Server) -> Client {
     Client::connect(server.bootstrap.split(',').next().expect("there is a broker"))
 }
 
 /// A topic's partitions, with their leaders and replicas.
-fn partitions(client: &mut Client, name: &str) -> Vec<MetadataResponsePartition> {
+pub fn partitions(client: &mut Client, name: &str) -> Vec<MetadataResponsePartition> {
     let wanted = MetadataRequestTopic::default().with_name(Some(topic(name)));
     let request =
         MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(false);

@@ -1,14 +1,12 @@
 //! The page `performance-moves.md`.
 
-use std::fs;
 use std::path::Path;
 
 use super::{idle, plan, rebalance};
 use crate::peers::Peer::{Kafka, Ringlog};
-use crate::report::{cell, markdown};
 use crate::results::{Results, Spread};
 use crate::run::Setup;
-use crate::{Outcome, kafka, method};
+use crate::{Outcome, feature_page, kafka, method};
 
 const REBALANCE: [(&str, &str); 13] = [
     ("load_mb_per_s", "produce rate, MB/s"),
@@ -46,35 +44,20 @@ pub fn write(dir: &Path, setup: &Setup, results: &Results) -> Outcome<()> {
         tables(results),
         method(setup),
     );
-    fs::create_dir_all(dir)?;
-    let page = dir.join("performance-moves.md");
-    fs::write(&page, text)?;
-    eprintln!("wrote {}", page.display());
-    Ok(())
+    feature_page::write(dir, "performance-moves.md", &text)
 }
 
 /// All sections with figures.
 pub fn tables(results: &Results) -> String {
-    let mut text = format!("\n## Targets\n\n{}", markdown(&targets(results)));
     let sections: [(_, _, &[_]); 3] = [
         ("A broker joins under load", rebalance::ROW, &REBALANCE),
         ("A move on an idle cluster", idle::ROW, &IDLE),
         ("Planning", plan::ROW, &PLAN),
     ];
-    for (title, row, metrics) in sections.into_iter().filter(|(_, row, _)| !results.peers(row).is_empty()) {
-        let peers = results.peers(row);
-        let header = [""].into_iter().chain(peers.iter().map(|peer| peer.name()));
-        let mut table = vec![header.map(str::to_owned).collect::<Vec<_>>()];
-        for (metric, label) in metrics {
-            let cells = peers.iter().map(|peer| cell(results.spread((row, metric, *peer)), 1.0));
-            table.push([(*label).to_owned()].into_iter().chain(cells).collect());
-        }
-        text += &format!("\n## {title}\n\n{}", markdown(&table));
-    }
-    text
+    targets(results) + &feature_page::sections(results, &sections)
 }
 
-fn targets(results: &Results) -> Vec<Vec<String>> {
+fn targets(results: &Results) -> String {
     let of = |row, metric| results.spread((row, metric, Ringlog));
     let ratio =
         |row, numerator, denominator| results.ratio((row, numerator, Ringlog), (row, denominator, Ringlog));
@@ -95,24 +78,7 @@ fn targets(results: &Results) -> Vec<Vec<String>> {
         ("planning for a balanced cluster, ms", of(plan::ROW, "balanced_ms"), 1_000.0, 200.0),
         ("planning after a join, ms", of(plan::ROW, "joined_ms"), 1_000.0, 200.0),
     ];
-    let mut table = vec![["", "Measured", "Must", "Aim", "Meets"].map(str::to_owned).to_vec()];
-    for (label, measured, must, aim) in rows {
-        let meets = |median: f64, bound: f64| if aim > must { median >= bound } else { median <= bound };
-        let result = match measured {
-            None => "not measured",
-            Some(spread) if meets(spread.median, aim) => "aim",
-            Some(spread) if meets(spread.median, must) => "must",
-            Some(_) => "**neither**",
-        };
-        table.push(vec![
-            label.to_owned(),
-            cell(measured, 1.0),
-            must.to_string(),
-            aim.to_string(),
-            result.to_owned(),
-        ]);
-    }
-    table
+    feature_page::targets(&rows)
 }
 
 fn method(setup: &Setup) -> String {
