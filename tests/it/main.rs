@@ -13,6 +13,7 @@
 //! | `cli` | every subcommand as a process: exit status, JSON, one line for a failure |
 //! | `client_commands` | `produce` and `consume` with files as editors save them, and Kafka's usual flags |
 //! | `cluster` | three brokers: who leads what, how clients find it, and what a death or a stop changes |
+//! | `compaction` | compacted topics shrink, and no deleted key comes back |
 //! | `compatibility` | what the released commit wrote and offered still works |
 //! | `config_sources` | configuration from properties files, TOML, the environment and flags |
 //! | `damage` | a segment that lost its end takes only its partition offline |
@@ -75,6 +76,7 @@ mod cli_files;
 mod cli_silence;
 mod client_commands;
 mod cluster;
+mod compaction;
 mod compatibility;
 mod config_sources;
 mod damage;
