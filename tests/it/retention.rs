@@ -135,11 +135,12 @@ fn keyed() -> Bytes {
 
 /// Kafka Streams creates the changelogs of its windows with both policies.
 #[test]
-fn compacted_topics_keep_everything_unless_they_are_to_delete_too() {
+fn retention_applies_to_compacted_topics_only_if_they_also_delete() {
     let data = folder();
     let broker = start(data.path());
     let mut client = broker.client();
-    let limits = [("retention.ms", "1"), ("retention.bytes", "1"), SEGMENT];
+    let limits =
+        [("retention.ms", "1"), ("retention.bytes", "1"), ("min.cleanable.dirty.ratio", "1"), SEGMENT];
     for (name, policy) in [("kept", "compact"), ("both", "compact,delete"), ("either", "delete,compact")] {
         client.create_topic(name, 1, &[&limits[..], &[("cleanup.policy", policy)]].concat());
         (0..6).for_each(|offset| assert_eq!(client.produce(name, 0, keyed()), (0, offset)));

@@ -3,6 +3,7 @@
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::client::Client;
 use ringlog_tests::files::segments;
+use ringlog_tests::released::fixture::SINGLE;
 use ringlog_tests::requests::{PRODUCE, Resource, Stored, produce, record};
 
 /// Changes a setting of one broker, or of all where the name is empty.
@@ -167,7 +168,7 @@ fn a_topics_segment_size_counts_from_the_next_produce_on() {
     broker.stop();
 }
 
-/// There is no log compaction: a topic that asks for it is taken, and the log says once that old records of its keys stay.
+/// Below metadata level 7 a compacted topic is accepted, and the broker warns once that it keeps all records.
 #[test]
 fn topics_that_are_to_be_compacted_are_named_once() {
     const NO_COMPACTION: &str = "cleanup.policy=compact keeps all records of a key";
@@ -175,7 +176,7 @@ fn topics_that_are_to_be_compacted_are_named_once() {
         let line = format!("{NO_COMPACTION} topic={name}");
         broker.stderr().lines().filter(|text| text.contains(&line)).count()
     };
-    let data = folder();
+    let data = SINGLE.extract(1);
     let broker = Start::new(data.path()).ready();
     let mut client = broker.client();
     client.find_coordinator("group");
@@ -190,7 +191,7 @@ fn topics_that_are_to_be_compacted_are_named_once() {
     assert_eq!((named(&broker, "from-the-start"), named(&broker, "later")), (1, 1), "{}", broker.stderr());
     broker.stop();
     let broker = Start::new(data.path()).ready();
-    broker.wait_stderr(NO_COMPACTION, 3);
+    broker.wait_stderr(NO_COMPACTION, 4);
     let mut client = broker.client();
     assert_eq!(client.alter(Resource::Topic, "later", &[("retention.ms", Some("1000000"))]), 0);
     let all_then = broker.stderr();

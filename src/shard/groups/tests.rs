@@ -30,7 +30,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use ringlog_tests::broker::folder;
 use ringlog_tests::client::Client;
-use ringlog_tests::requests::{LONG_MS, topic};
+use ringlog_tests::requests::{LONG_MS, Resource, topic};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -155,11 +155,22 @@ fn starts_when_due(lab: &Lab) -> [i64; 2] {
     })
 }
 
+/// Creates the coordinator with a log that is not compacted, as below metadata level 7. Only then is its state written again.
+fn without_compaction(lab: &Lab, client: &mut Client) {
+    client.find_coordinator(GROUP);
+    assert_eq!(client.alter(Resource::Topic, OFFSETS_TOPIC, &[("cleanup.policy", Some("delete"))]), 0);
+    wait("the log is not compacted", || {
+        lab.on(0, |shard| {
+            shard.replicas().table().partitions().all(|partition| partition.compaction.is_none())
+        })
+    });
+}
+
 /// A broker whose coordinator has been asked for so much that its state is about to be written, which waits for
 /// what is in flight: the commit that was sent, and its id.
 fn about_to_compact(lab: &Lab, client: &mut Client) -> i32 {
     client.create_topic("t", MANY, &[]);
-    client.find_coordinator(GROUP);
+    without_compaction(lab, client);
     lab.perturbation.hold(Step::Commit);
     let many = client.send(&commit(0..MANY, 7), COMMIT);
     wait("the commit is on its way", || lab.perturbation.standing(Step::Commit) > 0 && asked(lab) == 1);
@@ -396,7 +407,7 @@ fn state_is_not_written_again_before_it_is_loaded() {
     let lab = Lab::over(data.path(), 1, &[ONE], Perturbation::default());
     let mut client = lab.client();
     client.create_topic("t", MANY, &[]);
-    client.find_coordinator(GROUP);
+    without_compaction(&lab, &mut client);
     for offset in [6, 7] {
         let many = client.send(&commit(0..MANY, offset), COMMIT);
         assert_eq!(committed(&mut client, many), [0]);
