@@ -3,11 +3,10 @@
 import random
 from typing import NamedTuple
 
-from kafka.record.default_records import DefaultRecordBatchBuilder
-
 import batches
 import wire
 from harness import STAMP, Case, eventually, same
+from kafka.record.default_records import DefaultRecordBatchBuilder
 from protocol import NONE, TOPIC_ALREADY_EXISTS, fetch_body, offset_of, produced, producer_id
 
 TOPIC, BROKER = 2, 4

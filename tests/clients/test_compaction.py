@@ -5,13 +5,12 @@ import os
 import subprocess
 import tempfile
 
-from aiokafka import AIOKafkaConsumer, TopicPartition
-from confluent_kafka import KafkaError
-
 import compacted
 import test_kafka_python
 import test_librdkafka
+from aiokafka import AIOKafkaConsumer, TopicPartition
 from compacted import PARTITIONS, line
+from confluent_kafka import KafkaError
 from harness import CACHE, HERE, eventually, same, test
 from protocol import produced
 from secured import BINARY
