@@ -29,6 +29,8 @@ mod output;
 mod pass;
 mod state;
 pub(crate) mod sweep;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use filter::Filter;
 pub(crate) use input::Input;
