@@ -19,6 +19,7 @@
 //! | `groups` | sends requests to group coordinators, and reads their logs |
 //! | `balancer` | sends balancer requests and security changes to the controller, and samples the logs |
 //! | `peers` | replication connections |
+//! | `cleaner` | runs the steps of compaction passes, and logs their results |
 //! | `storage_io`, `file_reads`, `decompress` | WAL commits and store jobs; segment reads; work on compressed batches |
 //! | `memory`, `backlog_cache`, `disk_share` | the memory budget; resizes the backlog cache; the shard's share of the free disk space |
 //! | `timers`, `housekeeping` | timeouts; ticks, idle connections and shutdown |

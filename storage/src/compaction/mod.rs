@@ -20,6 +20,7 @@
 //! | `filter`, `key_map` | which records stay |
 //! | `input`, `output` | read and write segment files with direct I/O |
 //! | `sweep` | removes the files that a crash left behind |
+//! | `mutant` | deliberate bugs for the simulator |
 
 mod filter;
 mod input;
