@@ -22,6 +22,8 @@ const SETTINGS: [&str; 3] = [
 ];
 /// Keeps the controller from fencing a single broker after a pause.
 const LONG_SESSION: &str = "broker.session.timeout.ms=86400000";
+/// Linux's default. An outgoing connection may take such a port before Kafka binds it.
+const EPHEMERAL_PORTS_FROM: u16 = 32_768;
 
 /// The version that is measured.
 pub fn version() -> &'static str {
@@ -34,7 +36,8 @@ pub fn start(dir: &Path, nodes: u16, tls: Option<&TlsListener>) -> Outcome<Strin
     let is_free = |port: &u16| {
         (0..nodes).flat_map(|n| [n, n + 100]).all(|n| TcpListener::bind(("127.0.0.1", port + n)).is_ok())
     };
-    let port = (0..100).map(|_| free_port()).find(is_free).ok_or("found no free ports for Kafka")?;
+    let mut ports = (0..100).map(|_| free_port()).filter(|port| *port < EPHEMERAL_PORTS_FROM - 100 - nodes);
+    let port = ports.find(is_free).ok_or("found no free ports for Kafka")?;
     let mut command = script();
     command.args(["start", "--port", &port.to_string(), "--nodes", &nodes.to_string(), "--dir"]).arg(dir);
     for setting in SETTINGS.into_iter().chain((nodes == 1).then_some(LONG_SESSION)) {
