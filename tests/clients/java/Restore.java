@@ -42,6 +42,7 @@ final class Restore {
                 long timestamp = ClientTest.STAMP + expected.size() * 61_000L;
                 producer.send(new ProducerRecord<>(changelog, 0, timestamp, "late" + timestamp, "1")).get();
                 expected.put("late" + timestamp, "1");
+                Thread.sleep(1000); // each append costs it a segment and a pass
             }
             return Compacted.readToEnd(reader).size() == expected.size();
         });
