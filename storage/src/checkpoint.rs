@@ -24,6 +24,7 @@ use crate::compaction::CompactionState;
 use crate::epochs::Epochs;
 use crate::partition::encoded;
 use crate::producer::Producers;
+use crate::transactions::Transactions;
 use crate::wal::Lsn;
 use uuid::Uuid;
 
@@ -117,7 +118,7 @@ pub struct PartitionState {
     pub in_memory: bool,
     /// Its segments, oldest first; never empty; the last one is being appended to.
     pub segments: Vec<SegmentState>,
-    /// Leader epoch history, encoded. That of a compacted log has the compaction state as its trailer.
+    /// Leader epoch history, encoded. Its trailer holds the state of compaction and of transactions, if there is any.
     pub epochs: Vec<u8>,
     /// Producer state, encoded.
     pub producers: Vec<u8>,
@@ -152,21 +153,40 @@ impl PartitionState {
     #[doc(hidden)]
     #[must_use]
     pub fn compaction(&self) -> CompactionState {
-        match Epochs::trailer(&self.epochs) {
-            [] => CompactionState::default(),
-            trailer => CompactionState::decode(trailer).expect("the checkpoint's checksum covers it"),
+        self.trailer().0
+    }
+
+    /// Its transactions.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn transactions(&self) -> Transactions {
+        self.trailer().1
+    }
+
+    fn trailer(&self) -> (CompactionState, Transactions) {
+        match &mut Take(Epochs::trailer(&self.epochs)) {
+            Take([]) => Default::default(),
+            take => CompactionState::decode(take)
+                .zip(Transactions::decode(take))
+                .expect("the checkpoint's checksum covers it"),
         }
     }
 
-    /// The value of [`epochs`](Self::epochs). Without compaction it stays readable in format 6.
+    /// The value of [`epochs`](Self::epochs). Without compaction and transactions it stays readable in format 6.
     #[doc(hidden)]
     #[must_use]
-    pub fn encode_epochs(epochs: &Epochs, compaction: &CompactionState) -> Vec<u8> {
-        if compaction.is_used() {
-            epochs.encode_with_trailer(&encoded(|out| compaction.encode(out)))
-        } else {
-            encoded(|out| epochs.encode(out))
+    pub fn encode_epochs(
+        epochs: &Epochs,
+        compaction: &CompactionState,
+        transactions: &Transactions,
+    ) -> Vec<u8> {
+        if !compaction.is_used() && !transactions.is_used() {
+            return encoded(|out| epochs.encode(out));
         }
+        epochs.encode_with_trailer(&encoded(|out| {
+            compaction.encode(out);
+            transactions.encode(out);
+        }))
     }
 
     /// Its idempotent producers.

@@ -8,6 +8,11 @@ pub(crate) trait Put {
     fn put_u64(&mut self, value: u64);
     fn put_i64(&mut self, value: i64);
     fn put_bytes(&mut self, bytes: &[u8]);
+
+    /// The number of the elements that follow.
+    fn put_count(&mut self, count: usize) {
+        self.put_u32(u32::try_from(count).expect("lists on disk are bounded"));
+    }
 }
 
 impl Put for Vec<u8> {

@@ -6,7 +6,7 @@
 //! encoded, little-endian: version u16 | epochs u32 | { epoch i32 | start offset i64 } ...
 //! ```
 //!
-//! If the version's highest bit is set, a trailer follows. Checkpoints store a log's compaction state there.
+//! If the version's highest bit is set, a trailer follows. Checkpoints store compaction and transaction state there.
 
 use std::cmp::Ordering;
 use std::fmt;

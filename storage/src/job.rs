@@ -57,6 +57,8 @@ pub(crate) enum Work {
     Seal { log: String, idx: String, base: i64, bytes: u64, index: SegmentIndex, indexed_from: u64 },
     /// Write the index of an open segment's beginning.
     KeepIndex { log: String, idx: String, base: i64, index: SegmentIndex, indexed_from: u64 },
+    /// Write a file of aborted ranges, durably.
+    WriteAborted { path: String, bytes: Vec<u8> },
     /// Sync segment files, then folders in the order given.
     Sync { files: Vec<String>, dirs: Vec<String> },
     /// Sync all segments and their directories with one call. `segment` is one of them.
@@ -158,6 +160,7 @@ impl Job {
             Work::Allocate { .. } => "allocate segment",
             Work::Seal { .. } => "seal segment",
             Work::KeepIndex { .. } => "write index",
+            Work::WriteAborted { .. } => "write aborted ranges",
             Work::Sync { .. } => "sync segments",
             Work::SyncTopics { .. } => "sync file system",
             Work::Checkpoint { .. } => "write checkpoint",
@@ -254,6 +257,7 @@ fn run_work(disk: &dyn Disk, files: &Files, work: Work) -> io::Result<Output> {
         Work::KeepIndex { log, idx, base, index, indexed_from } => {
             indexes::keep(disk, (&log, &idx), base, index, indexed_from)?;
         }
+        Work::WriteAborted { path, bytes } => replace_file(disk, &path, &bytes)?,
         Work::Sync { files: paths, dirs } => {
             for path in &paths {
                 files.get(disk, path)?.sync().map_err(sync_failed)?;

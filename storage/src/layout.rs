@@ -7,6 +7,7 @@
 //! checkpoint/<generation>/<shard>/<n>.ckpt
 //! topics/<topic id>/<partition>/<base offset>.log, .idx, .snapshot
 //! topics/<topic id>/<partition>/<base offset>.<revision>.log, .idx      rewritten by compaction
+//! topics/<topic id>/<partition>/<marker offset>.aborted                  aborted transactions
 //! stray/                               data of topics that the metadata do not know
 //! stray/damaged/                       damaged bytes of segments and of the write-ahead log
 //! metadata/                            metadata log and snapshots

@@ -34,6 +34,8 @@ pub mod salvage;
 pub mod snapshot;
 pub mod store;
 pub mod survey;
+#[doc(hidden)]
+pub mod transactions;
 pub mod wal;
 
 use uuid::Uuid;

@@ -8,6 +8,7 @@ use crate::checkpoint::{PRODUCERS_MAX, PartitionState};
 use crate::compaction::CompactionState;
 use crate::epochs::Epochs;
 use crate::producer::Producers;
+use crate::transactions::{Outcome, Transactions};
 use crate::wal::Lsn;
 use crate::wal::format::Frame;
 use crate::wal::frame::AnyFrame;
@@ -30,6 +31,7 @@ pub(crate) struct LogState {
     pub epochs: Epochs,
     pub producers: Producers,
     pub compaction: CompactionState,
+    pub transactions: Transactions,
 }
 
 /// What a frame does to the partition's segments.
@@ -67,6 +69,7 @@ impl LogState {
             epochs: state.decode_epochs(),
             producers: state.decode_producers(),
             compaction: state.compaction(),
+            transactions: state.transactions(),
         }
     }
 
@@ -80,7 +83,15 @@ impl LogState {
         match frame.as_basic() {
             Frame::Append { segment, position, batch: (head, rest) } => {
                 let info = peek(head).ok().filter(|info| info.size == head.len() + rest.len());
-                return self.append(segment, position, info.ok_or("an append holds one batch")?);
+                let info = info.ok_or("an append holds one batch")?;
+                let change = self.append(segment, position, info)?;
+                // A marker is too small to be written directly, so its frame always has its record.
+                if info.is_control()
+                    && let Some(outcome) = Outcome::of_marker(&[head, rest].concat())
+                {
+                    self.transactions.on_marker(&info, outcome);
+                }
+                return Ok(change);
             }
             Frame::Reference { segment, position, header, .. } => {
                 return self.append(segment, position, peek(header).or(Err("a reference holds a header"))?);
@@ -103,6 +114,7 @@ impl LogState {
                 (self.segment, self.position) = (start, 0);
                 (self.epochs, self.producers) = (Epochs::new(), Producers::new(PRODUCERS_MAX));
                 self.compaction.reset();
+                self.transactions = Transactions::default();
                 return Ok(SegmentChange::Truncate { remove_from: i64::MIN, max_timestamp: -1 });
             }
             Frame::Delete => return Ok(SegmentChange::Delete),
@@ -110,6 +122,7 @@ impl LogState {
                 self.start = self.start.max(start);
                 self.high_watermark = self.high_watermark.max(start);
                 self.epochs.truncate_from_start(start);
+                self.transactions.advance_start(start);
             }
             Frame::EpochStart { epoch, start } => {
                 require(epoch >= 0 && start == self.end, "a valid epoch begins at the log end")?;
@@ -126,6 +139,11 @@ impl LogState {
         Ok(SegmentChange::None)
     }
 
+    /// Keeps the producers of open transactions from being forgotten next. Their retries would be appended twice.
+    pub fn keep_transactional_producers(&mut self) {
+        self.transactions.open().for_each(|open| self.producers.touch(open.producer.id));
+    }
+
     fn can_roll_to(&self, segment: i64) -> bool {
         segment == self.end && self.position > 0
     }
@@ -140,7 +158,13 @@ impl LogState {
         (self.segment, self.position) = (segment, position + info.size as u64);
         self.end = info.last_offset().saturating_add(1);
         self.epochs.assign(info.leader_epoch, info.base_offset);
+        if self.producers.next_evicted().is_some_and(|id| self.transactions.open_of(id).is_some()) {
+            self.keep_transactional_producers();
+        }
         self.producers.apply(&info, info.base_offset);
+        if info.is_transactional() && !info.is_control() {
+            self.transactions.on_records(&info);
+        }
         Ok(SegmentChange::Append { info, rolls })
     }
 
@@ -162,6 +186,7 @@ impl LogState {
         self.high_watermark = self.high_watermark.min(end);
         self.epochs.truncate_from_end(end);
         self.compaction.truncate(end);
+        self.transactions.truncate(end);
         Ok(())
     }
 }

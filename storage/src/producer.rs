@@ -424,6 +424,20 @@ impl Producers {
         assert_eq!((self.newest, count), (older, self.entries.len()), "the list has every producer");
     }
 
+    /// Counts a producer as having written just now, so that it is the last to expire or to be evicted.
+    pub(crate) fn touch(&mut self, producer_id: i64) {
+        if let Some(&at) = self.by_id.get(&producer_id) {
+            self.at_mut(at).seen_ms = None;
+            self.unlink(at);
+            self.link_newest(at);
+        }
+    }
+
+    /// The producer that a new one would evict.
+    pub(crate) fn next_evicted(&self) -> Option<i64> {
+        (self.len() == index(self.max)).then(|| self.entries[index(self.oldest)].producer_id)
+    }
+
     /// Each producer's id, and the base offset of its oldest remembered batch.
     pub(crate) fn oldest_batches(&self) -> impl Iterator<Item = (i64, i64)> {
         self.entries.iter().map(|entry| (entry.producer_id, entry.batches[0].base_offset))

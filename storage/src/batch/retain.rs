@@ -50,8 +50,15 @@ pub(crate) fn emptied(batch: &[u8]) -> [u8; HEADER_BYTES] {
     finish(header, &[])
 }
 
+/// The header of a batch whose transaction is committed.
+pub(crate) fn committed(batch: &[u8]) -> [u8; HEADER_BYTES] {
+    finish(header_of(batch), &batch[HEADER_BYTES..])
+}
+
+/// No rewritten batch is transactional.
 fn header_of(batch: &[u8]) -> Header {
-    Header::read_from_prefix(batch).expect("the batch was checked").0
+    let (header, _) = Header::read_from_prefix(batch).expect("the batch was checked");
+    Header { attributes: Attributes(header.attributes.get()).with_transactional(false).0.into(), ..header }
 }
 
 fn finish(mut header: Header, body: &[u8]) -> [u8; HEADER_BYTES] {

@@ -51,7 +51,7 @@ pub struct Rules {
     pub decompressed_max_bytes: usize,
     /// Whether zstd may be used: from Produce version 7 on (KIP-110).
     pub zstd_allowed: bool,
-    /// Whether a coordinator of this broker appends: it may write control and transactional batches.
+    /// Whether a coordinator of this broker appends: it may write control batches, and needs no sequence numbers.
     pub from_coordinator: bool,
 }
 
@@ -288,8 +288,8 @@ fn check_facts(info: &BatchInfo, rules: &Rules) -> Result<(), Refusal> {
     if info.is_control() && !rules.from_coordinator {
         return invalid("Clients are not allowed to write control records".into());
     }
-    if info.is_transactional() && !rules.from_coordinator {
-        let message = "Transactions are not supported by this broker yet";
+    if info.is_transactional() && !info.has_producer_id() && !rules.from_coordinator {
+        let message = "A transactional batch needs a producer id";
         return Err(Refusal::new(RefusalKind::InvalidTxnState, message));
     }
     if info.has_producer_id() && !rules.from_coordinator {

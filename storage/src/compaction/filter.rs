@@ -1,16 +1,24 @@
-//! Decides which records and batch headers a pass keeps. It does no I/O.
+//! Decides which records and batch headers a pass keeps.
+//!
+//! A pass covers only decided transactions. It removes aborted records, and clears the transactional bit of the batches
+//! that stay. Nothing needs their markers afterwards, so those expire like tombstones.
 
 use super::key_map::KeyMap;
 use super::mutant::{self, Mutant};
 use crate::batch::{BatchInfo, BatchRecords, Selection};
+use crate::disk::Disk;
 use crate::producer::Producers;
+use crate::transactions::{self, AbortedLookup};
 use siphasher::sip128::SipHasher13;
 use std::collections::BTreeMap;
+use std::io;
 use std::ops::Range;
 
 /// What becomes of a batch.
 pub(super) enum Decision<'a> {
     Keep,
+    /// All records stay, but not as part of a transaction.
+    KeepCommitted,
     KeepRecords(BatchRecords<'a>, Selection),
     /// No record stays, but a new replica needs the header to know the producer's sequence numbers.
     KeepHeader,
@@ -40,6 +48,9 @@ pub(crate) struct Filter {
     /// The offsets whose keys are mapped. The end falls if the map gets full.
     pub mapped: Range<i64>,
     purge_offset: i64,
+    unloaded: AbortedLookup,
+    /// The first offset of each aborted transaction, by producer id and marker offset.
+    aborted: BTreeMap<(i64, i64), i64>,
     producers: BTreeMap<i64, KeptHeaders>,
     pub findings: Findings,
 }
@@ -49,6 +60,7 @@ impl Filter {
     pub fn new(
         mapped: Range<i64>,
         purge_offset: i64,
+        aborted: AbortedLookup,
         (producers, high_watermark): (&Producers, i64),
         hash_key: [u64; 2],
     ) -> Filter {
@@ -63,7 +75,28 @@ impl Filter {
             mapped,
             producers: producers.oldest_batches().map(kept_headers).collect(),
             findings: Findings::default(),
+            unloaded: aborted,
+            aborted: BTreeMap::new(),
         }
+    }
+
+    /// Reads the aborted ranges. This comes before the first batch.
+    pub(super) fn load_aborted(&mut self, disk: &dyn Disk) -> io::Result<()> {
+        self.unloaded.load(disk)?;
+        let ranges = std::mem::take(&mut self.unloaded).into_ranges();
+        self.aborted = ranges
+            .iter()
+            .map(|range| ((range.producer_id, range.marker_offset), range.first_offset))
+            .collect();
+        Ok(())
+    }
+
+    fn is_aborted(&self, info: &BatchInfo) -> bool {
+        let mut later =
+            self.aborted.range((info.producer_id, info.base_offset)..=(info.producer_id, i64::MAX));
+        info.is_transactional()
+            && later.next().is_some_and(|(_, first)| *first <= info.base_offset)
+            && !transactions::mutant::on(transactions::mutant::Mutant::CleanerKeepsAborted)
     }
 
     /// Adds the keys of the next batch to the map.
@@ -74,6 +107,9 @@ impl Filter {
         }
         if let Some(KeptHeaders::FromLastMapped(offset)) = self.producers.get_mut(&info.producer_id) {
             *offset = info.base_offset;
+        }
+        if self.is_aborted(info) {
+            return;
         }
         // An undecodable batch supersedes nothing. `decide` reports it.
         BatchRecords::new(info, batch).scan(&self.hasher, |records| {
@@ -92,9 +128,16 @@ impl Filter {
 
     /// Filters the next batch. All keys are mapped before the first call.
     pub(super) fn decide<'a>(&mut self, info: &'a BatchInfo, batch: &'a [u8]) -> Decision<'a> {
-        if info.base_offset >= self.mapped.end || info.is_control() {
+        if info.base_offset >= self.mapped.end {
             return Decision::Keep;
         }
+        if info.is_control() {
+            return if self.keeps_tombstone(info.base_offset) { Decision::Keep } else { Decision::Remove };
+        }
+        if self.is_aborted(info) {
+            return if self.keeps_header(info) { Decision::KeepHeader } else { Decision::Remove };
+        }
+        let keep_all = if info.is_transactional() { Decision::KeepCommitted } else { Decision::Keep };
         let (records, mut selection, hasher) =
             (BatchRecords::new(info, batch), Selection::default(), self.hasher);
         let is_decoded = records.scan(&hasher, |records| {
@@ -108,22 +151,23 @@ impl Filter {
         if !is_decoded {
             self.findings.undecodable_batches = self.findings.undecodable_batches.saturating_add(1);
             self.findings.first_undecodable.get_or_insert(info.base_offset);
-            return Decision::Keep;
+            return keep_all;
         }
         match selection.count {
             0 if !self.keeps_header(info) => Decision::Remove,
-            count if count == info.record_count => Decision::Keep,
+            count if count == info.record_count => keep_all,
             0 => Decision::KeepHeader,
             _ => Decision::KeepRecords(records, selection),
         }
     }
 
     fn keeps(&mut self, hash: u128, offset: i64, has_value: bool) -> bool {
-        if self.map.supersedes(hash, offset) {
-            return false;
-        }
+        !self.map.supersedes(hash, offset) && (has_value || self.keeps_tombstone(offset))
+    }
+
+    fn keeps_tombstone(&mut self, offset: i64) -> bool {
         // A client may read values out of an undecodable batch, so the tombstones after one never expire.
-        if has_value || offset >= self.mapped.end || self.findings.undecodable_batches > 0 {
+        if offset >= self.mapped.end || self.findings.undecodable_batches > 0 {
             return true;
         }
         if offset >= self.purge_offset {

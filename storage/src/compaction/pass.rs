@@ -6,9 +6,9 @@ use super::key_map::KeyMap;
 use super::output::OutputWriter;
 use super::sweep;
 use crate::PartitionKey;
-use crate::batch::emptied;
+use crate::batch::{HEADER_BYTES, committed, emptied};
 use crate::checkpoint::SegmentState;
-use crate::disk::{BLOCK, Disk, block_floor};
+use crate::disk::{BLOCK, Disk, block_floor, is_damage};
 use crate::index::SegmentIndex;
 use crate::job::remove_if_there;
 use crate::layout::SegmentId;
@@ -21,7 +21,7 @@ const SMALL_OUTPUT_PART: u64 = 16;
 /// What a pass does.
 #[derive(Clone, Copy, Debug)]
 pub struct PassOptions {
-    /// Keys are mapped from the clean offset up to here, or until the map is full.
+    /// Keys are mapped from the clean offset up to here, or until the map is full. It is at most the last stable offset.
     pub end_offset: i64,
     /// The replica's high watermark.
     pub high_watermark: i64,
@@ -237,6 +237,14 @@ impl Pass {
         sweep::remove_segments(disk, &self.key, |id| id.revision >= self.revision).map_err(|error| {
             Failure::Other(format!("cannot remove the files of an earlier pass: {error}"))
         })?;
+        self.filter.load_aborted(disk).map_err(|error| {
+            let cause = format!("cannot read the index of aborted transactions: {error}");
+            if is_damage(&error) {
+                Failure::Corrupt { offset: self.filter.mapped.start, cause }
+            } else {
+                Failure::Other(cause)
+            }
+        })?;
         let PassOptions { map_bytes, map_load_factor, .. } = self.options;
         self.filter.map = KeyMap::new(self.filter.mapped.clone(), map_bytes, map_load_factor);
         Ok(if self.filter.mapped.is_empty() { self.end_mapping() } else { Phase::Map })
@@ -331,6 +339,7 @@ impl Pass {
             };
             match self.filter.decide(&info, batch) {
                 Decision::Keep => push(batch, &[])?,
+                Decision::KeepCommitted => push(&committed(batch), &batch[HEADER_BYTES..])?,
                 Decision::KeepRecords(records, selection) => {
                     let (offset, limit) = (info.base_offset, self.options.batch_bytes_max);
                     let (header, body) = records.retain(&selection, limit).ok_or_else(|| {

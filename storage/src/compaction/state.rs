@@ -97,7 +97,6 @@ impl CompactionState {
     }
 
     pub(crate) fn encode(&self, out: &mut Vec<u8>) {
-        let count = |len: usize| u32::try_from(len).expect("segments are bounded");
         out.put_i64(self.clean_offset);
         out.put_i64(self.purge_offset);
         out.put_i64(self.first_tombstone.unwrap_or(-1));
@@ -105,21 +104,20 @@ impl CompactionState {
         out.put_i64(self.rewritten_end);
         out.put_u32(self.undecodable_batches);
         out.put_u32(self.last_revision);
-        out.put_u32(count(self.history.len()));
+        out.put_count(self.history.len());
         for (offset, since_ms) in &self.history {
             out.put_i64(*offset);
             out.put_i64(*since_ms);
         }
-        out.put_u32(count(self.revisions.len()));
+        out.put_count(self.revisions.len());
         for (base, revision) in &self.revisions {
             out.put_i64(*base);
             out.put_u32(*revision);
         }
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Option<CompactionState> {
-        let mut take = Take(bytes);
-        let state = CompactionState {
+    pub(crate) fn decode(take: &mut Take<'_>) -> Option<CompactionState> {
+        Some(CompactionState {
             clean_offset: take.i64()?,
             purge_offset: take.i64()?,
             first_tombstone: Some(take.i64()?).filter(|offset| *offset >= 0),
@@ -129,8 +127,7 @@ impl CompactionState {
             last_revision: take.u32()?,
             history: (0..take.u32()?).map(|_| take.i64().zip(take.i64())).collect::<Option<_>>()?,
             revisions: (0..take.u32()?).map(|_| take.i64().zip(take.u32())).collect::<Option<_>>()?,
-        };
-        take.0.is_empty().then_some(state)
+        })
     }
 }
 
@@ -155,7 +152,7 @@ mod tests {
         state.advance(9, 1_000, 10);
         state.revisions.insert(0, 2);
         let bytes = crate::partition::encoded(|out| state.encode(out));
-        assert_eq!(CompactionState::decode(&bytes), Some(state));
-        assert_eq!(CompactionState::decode(&bytes[..bytes.len() - 1]), None);
+        assert_eq!(CompactionState::decode(&mut Take(&bytes)), Some(state));
+        assert_eq!(CompactionState::decode(&mut Take(&bytes[..bytes.len() - 1])), None);
     }
 }

@@ -1,7 +1,5 @@
 //! What compaction has changed in a log's memory, and is not in a checkpoint or not yet removed from the disk.
 
-use crate::layout::SegmentId;
-
 #[derive(Default)]
 pub(crate) struct Cleaning {
     /// While a pass runs: the log's truncation count at its start. The pass creates files, so the directory must stay.
@@ -15,10 +13,10 @@ pub(crate) struct Cleaning {
     removable: Replaced,
 }
 
-/// Segments that outputs have replaced.
+/// The files of segments that outputs have replaced, and expired files of aborted ranges.
 #[derive(Default)]
 pub(crate) struct Replaced {
-    pub segments: Vec<SegmentId>,
+    pub files: Vec<String>,
     /// The size of those outputs. The disk holds that much twice until the segments are removed.
     pub output_bytes: u64,
 }
@@ -28,8 +26,8 @@ impl Cleaning {
         self.changes == self.saved_changes
     }
 
-    pub fn on_replaced(&mut self, inputs: impl Iterator<Item = SegmentId>, output_bytes: u64) {
-        self.replaced.segments.extend(inputs);
+    pub fn on_replaced(&mut self, files: impl IntoIterator<Item = String>, output_bytes: u64) {
+        self.replaced.files.extend(files);
         self.replaced.output_bytes += output_bytes;
     }
 
@@ -37,10 +35,10 @@ impl Cleaning {
     /// checkpoint has captured the log. Returns whether files can be removed now.
     pub fn on_checkpoint(&mut self, changes: u64) -> bool {
         self.saved_changes = changes;
-        let Replaced { segments, output_bytes } = std::mem::take(&mut self.replaced);
-        self.removable.segments.extend(&segments);
+        let Replaced { files, output_bytes } = std::mem::take(&mut self.replaced);
+        self.removable.files.extend_from_slice(&files);
         self.removable.output_bytes += output_bytes;
-        !segments.is_empty()
+        !files.is_empty()
     }
 
     pub fn take_removable(&mut self) -> Replaced {
@@ -48,8 +46,8 @@ impl Cleaning {
     }
 
     /// All replaced segments, for a full truncation: new segments may get their names.
-    pub fn take_all(&mut self) -> Vec<SegmentId> {
-        [self.take_removable().segments, std::mem::take(&mut self.replaced).segments].concat()
+    pub fn take_all(&mut self) -> Vec<String> {
+        [self.take_removable().files, std::mem::take(&mut self.replaced).files].concat()
     }
 
     pub fn duplicated_bytes(&self) -> u64 {

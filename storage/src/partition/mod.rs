@@ -416,6 +416,9 @@ impl PartitionLog {
     pub fn take_capture(&mut self) {
         assert!(self.capture.is_none(), "one checkpoint at a time");
         self.after_capture = None;
+        let no_aborts_below = self.state.start.max(self.state.compaction.clean_offset);
+        self.cleaning
+            .on_replaced(self.state.transactions.aborted.expire_files(&self.key, no_aborts_below), 0);
         self.active.wants_image = block_floor(self.active.bytes) != self.active.bytes;
         self.capture = Some(Capture {
             lsn: self.last_lsn,
@@ -428,7 +431,11 @@ impl PartitionLog {
             in_memory: self.state.in_memory.is_some(),
             active: self.active.state(),
             cleaning_changes: self.cleaning.changes,
-            epochs: PartitionState::encode_epochs(&self.state.epochs, &self.state.compaction),
+            epochs: PartitionState::encode_epochs(
+                &self.state.epochs,
+                &self.state.compaction,
+                &self.state.transactions,
+            ),
             producers: encoded(|out| self.state.producers.snapshot(out)),
         });
     }

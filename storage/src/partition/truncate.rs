@@ -228,7 +228,12 @@ impl PartitionLog {
         let sealed = self.dropped.drain(..).chain(self.sealed.drain(..)).map(|s| s.base);
         let open = self.rolled.iter().chain([&self.active]).map(|s| s.base);
         let segments = sealed.chain(open).map(|base| self.state.compaction.segment(base));
-        let remove = segments.chain(self.cleaning.take_all()).flat_map(|id| id.files(&self.key)).collect();
+        let aborted = self.state.transactions.aborted.expire_files(&self.key, i64::MAX);
+        let remove = segments
+            .flat_map(|id| id.files(&self.key))
+            .chain(self.cleaning.take_all())
+            .chain(aborted)
+            .collect();
         self.cuts += 1;
         let files = self.cut_files(None, remove);
         // Last, because the frame clears the revisions that name the files.

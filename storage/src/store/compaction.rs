@@ -9,11 +9,11 @@ use crate::wal::frame::AnyFrame;
 use crate::wal::writer::CommitBuffer;
 use std::collections::BTreeSet;
 
+/// A pass ends early rather than hold the aborted ranges of more files than about this in memory.
+const ABORTED_FILES_MAX: usize = 128;
+
 #[derive(Default)]
 pub(super) struct Compaction {
-    /// The data directory's format allows compaction state.
-    is_enabled: bool,
-    is_wanted: bool,
     /// A pass has changed a log since the last checkpoint began.
     pub wants_checkpoint: bool,
     /// The logs that may have replaced segments on the disk.
@@ -22,24 +22,6 @@ pub(super) struct Compaction {
 
 #[doc(hidden)]
 impl<B: CommitBuffer> Store<B> {
-    /// Allows compaction state in the WAL and in checkpoints. The data directory must have format 8.
-    pub fn enable_compaction(&mut self) {
-        self.compaction.is_enabled = true;
-    }
-
-    /// Whether a log waits for [`enable_compaction`](Self::enable_compaction).
-    #[must_use]
-    pub fn wants_compaction(&self) -> bool {
-        self.compaction.is_wanted && !self.compaction.is_enabled
-    }
-
-    /// Whether a log's compaction state may change now. If not, the store [wants](Self::wants_compaction) that.
-    pub fn request_compaction(&mut self, ix: PartitionIx) -> bool {
-        self.compaction.is_wanted = true;
-        self.compaction.is_enabled |= self.compaction_state(ix).is_used();
-        self.compaction.is_enabled
-    }
-
     /// A log's compaction state.
     #[must_use]
     pub fn compaction_state(&self, ix: PartitionIx) -> &CompactionState {
@@ -65,7 +47,7 @@ impl<B: CommitBuffer> Store<B> {
 
     /// Logs the purge offset that holds for the records that are appended next.
     pub fn set_purge_offset(&mut self, ix: PartitionIx, offset: i64) {
-        assert!(self.request_compaction(ix), "the format allows the frame");
+        assert!(self.request_format_8(ix), "the format allows the frame");
         let log = self.partitions[ix.0 as usize].as_mut().expect("the partition is open");
         log.log_any_frame(&mut self.wal, &AnyFrame::PurgeOffset(offset), 0);
         self.cycle.note_dirty(ix, log);
@@ -73,7 +55,12 @@ impl<B: CommitBuffer> Store<B> {
 
     /// Begins a pass. It must be run until it has ended, and then be given to [`end_pass`](Self::end_pass).
     pub fn begin_pass(&mut self, ix: PartitionIx, options: PassOptions) -> Pass {
-        assert!(self.request_compaction(ix), "the format allows compaction");
+        assert!(self.request_format_8(ix), "the format allows compaction");
+        let mut aborted = self.aborted(ix, 0..options.end_offset);
+        let end_offset = aborted
+            .end_of_files(ABORTED_FILES_MAX)
+            .map_or(options.end_offset, |end| end.min(options.end_offset));
+        aborted.end_at(end_offset);
         let hash_key = [self.random.draw(), self.random.draw()];
         let log = self.change_compaction(ix);
         assert!(log.cleaning.pass_cuts.replace(log.cuts).is_none(), "a log has one pass at a time");
@@ -91,7 +78,7 @@ impl<B: CommitBuffer> Store<B> {
         let start = state.clean_offset.max(log.sealed[0].base);
         let producers = (&log.state.producers, options.high_watermark);
         let filter =
-            Filter::new(start..options.end_offset.max(start), state.purge_offset, producers, hash_key);
+            Filter::new(start..end_offset.max(start), state.purge_offset, aborted, producers, hash_key);
         let input = |segment: &SegmentState| Input {
             path: state.segment(segment.base).log_file(&log.key),
             segment: *segment,
@@ -123,8 +110,10 @@ impl<B: CommitBuffer> Store<B> {
             "an output replaces whole segments"
         );
         let state = &mut log.state.compaction;
-        log.cleaning
-            .on_replaced(log.sealed.drain(first..after).map(|input| state.segment(input.base)), output.bytes);
+        log.cleaning.on_replaced(
+            log.sealed.drain(first..after).flat_map(|input| state.segment(input.base).files(&log.key)),
+            output.bytes,
+        );
         log.sealed.insert(first, output);
         state.revisions.retain(|base, _| !(output.base..output.end).contains(base));
         state.revisions.insert(output.base, pass.revision);
@@ -149,6 +138,7 @@ impl<B: CommitBuffer> Store<B> {
             state.first_tombstone = findings.first_tombstone;
             state.undecodable_batches = findings.undecodable_batches;
             state.last_pass_ms = Some(wall_ms);
+            self.log_mut(ix).state.transactions.aborted.forget_below(pass.filter.mapped.end);
         }
     }
 

@@ -164,6 +164,7 @@ impl<B: CommitBuffer> Store<B> {
         let mut silent_ms = expiration_ms;
         loop {
             for log in self.partitions.iter_mut().flatten() {
+                log.state.keep_transactional_producers();
                 log.state.producers.expire(self.now_ms, silent_ms);
             }
             let left: usize = self.partitions.iter().flatten().map(|log| log.state.producers.len()).sum();

@@ -8,6 +8,7 @@ use crate::layout;
 use crate::mutant::{self, Mutant};
 use crate::partition::{Capture, FlushStep, PartitionLog};
 use crate::snapshot;
+use crate::transactions::AbortedFile;
 use crate::wal::Lsn;
 use crate::wal::writer::{CommitBuffer, FileRequest};
 use std::collections::VecDeque;
@@ -40,6 +41,7 @@ pub(super) enum Out {
         base: i64,
     },
     KeepIndex(PartitionIx),
+    WriteAborted(PartitionIx, AbortedFile),
     Cycle,
     Remove(Step),
     ReadBlock {
@@ -231,6 +233,7 @@ impl<B: CommitBuffer> Store<B> {
                 self.log_mut(ix).flushing = false;
                 self.after_flush(ix);
             }
+            (Out::WriteAborted(ix, file), _) => self.aborted_file_written(ix, file, done),
             (Out::Cycle, _) => self.cycle_job_done(done),
             (Out::Remove(_), Output::Names(files)) => self.folder_listed(files),
             (Out::Remove(step), _) => {

@@ -22,6 +22,7 @@ mod direct;
 mod eviction;
 #[cfg(test)]
 pub(crate) mod fixture;
+mod format;
 mod jobs;
 #[cfg(test)]
 pub(crate) mod life;
@@ -30,6 +31,7 @@ mod read;
 mod removal;
 mod search;
 mod space;
+mod transactions;
 mod truncate;
 
 use crate::PartitionKey;
@@ -53,6 +55,7 @@ pub use cycle::DELTAS_MAX;
 #[doc(hidden)]
 pub use direct::DIRECT_RUN_BYTES;
 use direct::DirectWrites;
+use format::FormatGate;
 use hashbrown::HashMap;
 use jobs::Out;
 use pace::Pace;
@@ -164,6 +167,8 @@ pub struct Store<B> {
     pace: Pace,
     direct: DirectWrites,
     compaction: Compaction,
+    format: FormatGate,
+    aborted_ranges_per_file: usize,
     removals: Removals,
     space: Space,
     loading: Vec<PartitionIx>,
@@ -209,6 +214,8 @@ impl<B: CommitBuffer> Store<B> {
             pace: Pace::new(settings.write_bytes),
             direct: DirectWrites::new(),
             compaction: Compaction::default(),
+            format: FormatGate::default(),
+            aborted_ranges_per_file: transactions::ABORTED_RANGES_PER_FILE,
             removals: Removals::default(),
             space: Space::new(&settings),
             loading: Vec::new(),

@@ -216,10 +216,8 @@ impl<B: CommitBuffer> Store<B> {
         let Dropped { partition, bases, .. } = self.removals.dropped.remove(at)?;
         let log = self.log_mut(partition);
         let segments = bases.iter().map(|base| log.state.compaction.segment(*base));
-        let files = segments
-            .chain(log.cleaning.take_removable().segments)
-            .flat_map(|id| id.files(&log.key))
-            .collect();
+        let files =
+            segments.flat_map(|id| id.files(&log.key)).chain(log.cleaning.take_removable().files).collect();
         Some(Current::Segments { partition, bases, files })
     }
 
