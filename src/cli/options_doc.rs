@@ -8,7 +8,7 @@ use std::path::Path;
 use crate::machine::config::security::SECURITY_OPTIONS;
 use crate::machine::config::{
     BROKER_OPTIONS, CLEANER_OPTIONS, Check, Kind, NO_EFFECT_BROKER_OPTIONS, OptionDef, TOPIC_OPTIONS,
-    UNLISTED_TOPIC_OPTIONS, Unit, Update,
+    TRANSACTION_OPTIONS, UNLISTED_TOPIC_OPTIONS, Unit, Update,
 };
 
 const HEAD: &str = "\
@@ -73,8 +73,12 @@ broker option in the last column gives its default.
 fn render() -> String {
     let mut out = String::from(HEAD);
     out.push_str(BROKER);
-    for option in
-        BROKER_OPTIONS.iter().chain(CLEANER_OPTIONS).chain(SECURITY_OPTIONS).chain(NO_EFFECT_BROKER_OPTIONS)
+    for option in BROKER_OPTIONS
+        .iter()
+        .chain(CLEANER_OPTIONS)
+        .chain(TRANSACTION_OPTIONS)
+        .chain(SECURITY_OPTIONS)
+        .chain(NO_EFFECT_BROKER_OPTIONS)
     {
         let update = option.flag.unwrap_or(match option.update {
             Update::ReadOnly => "read-only",

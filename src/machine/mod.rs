@@ -30,4 +30,6 @@ pub mod rows;
 pub mod security;
 #[doc(hidden)]
 pub mod shard;
+#[doc(hidden)]
+pub mod transaction;
 pub mod unsynced;

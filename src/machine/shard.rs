@@ -1,15 +1,22 @@
 //! Everything that one shard decides: its replicas, and the coordinators on top of them. The broker and the simulator
 //! both run this machine.
 
-use super::coordinator::{CoordinatorEffect, CoordinatorRuntime, LoadId, LoadStep, SnapshotPolicy};
-use super::group::{Coordinator, Reply, Request};
+use super::coordinator::{
+    CoordinatorEffect, CoordinatorRuntime, GroupRequest, LoadId, LoadStep, SnapshotPolicy,
+};
+use super::error::ErrorCode;
+use super::group::{Coordinator, Reply};
 use super::metadata::{Delta, Image};
 use super::replica::{Effect, Host, ReplicaManager, SegmentRead, Time};
+use super::transaction::{self, Call, Marker, TransactionCoordinator, Verify};
 use std::io;
 use std::sync::Arc;
 
 /// The runtime of the group coordinators.
 pub type Groups<H> = CoordinatorRuntime<Coordinator, H>;
+
+/// The runtime of the transaction coordinators.
+pub type Transactions<H> = CoordinatorRuntime<TransactionCoordinator, H>;
 
 /// Work for the host of a [`ShardMachine`].
 pub enum ShardEffect<H: Host> {
@@ -17,6 +24,8 @@ pub enum ShardEffect<H: Host> {
     Replica(Effect<H>),
     /// From the group coordinators.
     Group(CoordinatorEffect<H::RequestToken, Reply>),
+    /// From the transaction coordinators.
+    Transaction(CoordinatorEffect<H::RequestToken, transaction::Reply>),
 }
 
 /// A [`ReplicaManager`] and the coordinator runtimes that it feeds. It has the manager's contract, with the methods of the
@@ -25,12 +34,17 @@ pub struct ShardMachine<H: Host> {
     /// The partitions. Appends, reads and I/O results go to it directly.
     pub replicas: ReplicaManager<H>,
     groups: Groups<H>,
+    transactions: Transactions<H>,
 }
 
 impl<H: Host> ShardMachine<H> {
     /// A machine over a manager that has not applied an image yet.
     pub fn new(replicas: ReplicaManager<H>, snapshots: SnapshotPolicy) -> ShardMachine<H> {
-        ShardMachine { replicas, groups: CoordinatorRuntime::new(snapshots) }
+        ShardMachine {
+            replicas,
+            groups: CoordinatorRuntime::new(snapshots),
+            transactions: CoordinatorRuntime::new(snapshots),
+        }
     }
 
     /// Delivers the manager's events to the coordinators. Returns whether there were any.
@@ -39,6 +53,7 @@ impl<H: Host> ShardMachine<H> {
         while let Some((ix, event)) = self.replicas.next_coordinator_event() {
             any = true;
             self.groups.on_event(now, &mut self.replicas, ix, event);
+            self.transactions.on_event(now, &mut self.replicas, ix, event);
         }
         any
     }
@@ -53,11 +68,23 @@ impl<H: Host> ShardMachine<H> {
         input(&mut self.groups, &mut self.replicas)
     }
 
+    fn with_transactions<T>(
+        &mut self,
+        now: Time,
+        input: impl FnOnce(&mut Transactions<H>, &mut ReplicaManager<H>) -> T,
+    ) -> T {
+        self.route_events(now);
+        input(&mut self.transactions, &mut self.replicas)
+    }
+
     /// The next effect to carry out.
     pub fn poll(&mut self, now: Time) -> Option<ShardEffect<H>> {
         loop {
             if let Some(effect) = self.groups.poll() {
                 return Some(ShardEffect::Group(effect));
+            }
+            if let Some(effect) = self.transactions.poll() {
+                return Some(ShardEffect::Transaction(effect));
             }
             if self.route_events(now) {
                 continue;
@@ -77,6 +104,7 @@ impl<H: Host> ShardMachine<H> {
         self.route_events(now);
         let delta = self.replicas.apply_image(now, image);
         self.with_groups(now, |groups, replicas| groups.on_image(now, replicas, &delta));
+        self.with_transactions(now, |runtime, replicas| runtime.on_image(now, replicas, &delta));
         delta
     }
 
@@ -86,36 +114,75 @@ impl<H: Host> ShardMachine<H> {
         now: Time,
         partition: i32,
         token: H::RequestToken,
-        request: Request,
+        request: impl Into<GroupRequest>,
     ) {
         self.with_groups(now, |groups, replicas| groups.handle(now, replicas, partition, token, request));
     }
 
-    /// Continues a [`CoordinatorEffect::Load`] of the groups.
-    pub fn load_groups(&mut self, now: Time, load: LoadId) -> LoadStep {
-        self.with_groups(now, |groups, replicas| groups.load_step(now, replicas, load))
-    }
-
-    /// A [`LoadStep::Read`] of the groups is done.
-    pub fn on_groups_read(
+    /// Handles a request for a partition of `__transaction_state`.
+    pub fn handle_transaction_request(
         &mut self,
         now: Time,
-        load: LoadId,
-        read: &SegmentRead,
-        result: io::Result<Vec<u8>>,
+        partition: i32,
+        token: H::RequestToken,
+        request: transaction::Request,
     ) {
-        self.with_groups(now, |groups, replicas| groups.on_load_read(now, replicas, (load, read), result));
+        self.with_transactions(now, |runtime, replicas| {
+            runtime.handle(now, replicas, partition, token, request)
+        });
+    }
+
+    /// An [`Effect::Call`] of any shard has arrived.
+    pub fn on_call(&mut self, now: Time, call: Call) {
+        self.with_transactions(now, |runtime, replicas| match call {
+            Call::Verified(verify, result) => replicas.on_verification(now, &verify, result),
+            Call::Marker(marker) => replicas.on_marker(now, marker),
+            Call::Verify(verify) if runtime.machine_of(replicas, verify.coordinator).is_none() => {
+                replicas.send_call(verify.from, Call::Verified(verify, Err(ErrorCode::NOT_COORDINATOR)));
+            }
+            Call::Verify(Verify { coordinator, .. }) | Call::MarkerDone(Marker { coordinator, .. }, _) => {
+                runtime.on_call(now, replicas, coordinator, call)
+            }
+        });
+    }
+
+    /// Continues a [`CoordinatorEffect::Load`] of any coordinator.
+    pub fn load_step(&mut self, now: Time, load: LoadId) -> LoadStep {
+        if self.groups.owns(load) {
+            self.with_groups(now, |runtime, replicas| runtime.load_step(now, replicas, load))
+        } else {
+            self.with_transactions(now, |runtime, replicas| runtime.load_step(now, replicas, load))
+        }
+    }
+
+    /// A [`LoadStep::Read`] is done.
+    pub fn on_load_read(&mut self, now: Time, load: LoadId, read: &SegmentRead, result: io::Result<Vec<u8>>) {
+        if self.groups.owns(load) {
+            self.with_groups(now, |runtime, replicas| {
+                runtime.on_load_read(now, replicas, (load, read), result)
+            });
+        } else {
+            self.with_transactions(now, |runtime, replicas| {
+                runtime.on_load_read(now, replicas, (load, read), result)
+            });
+        }
     }
 
     /// Does what is due.
     pub fn tick(&mut self, now: Time) {
         self.replicas.tick(now);
         self.with_groups(now, |groups, replicas| groups.tick(now, replicas));
+        self.with_transactions(now, |runtime, replicas| runtime.tick(now, replicas));
     }
 
     /// When [`tick`](Self::tick) is due, in ms of the monotonic clock.
     pub fn next_deadline(&self) -> Option<u64> {
-        self.replicas.next_deadline().into_iter().chain(self.groups.next_deadline()).min()
+        self.replicas
+            .next_deadline()
+            .into_iter()
+            .chain(self.groups.next_deadline())
+            .chain(self.transactions.next_deadline())
+            .min()
     }
 
     /// The group coordinators.
@@ -123,9 +190,15 @@ impl<H: Host> ShardMachine<H> {
         &self.groups
     }
 
+    /// The transaction coordinators.
+    pub fn transactions(&self) -> &Transactions<H> {
+        &self.transactions
+    }
+
     /// Asserts every invariant. They hold whenever [`poll`](Self::poll) has returned `None`.
     pub fn check(&self) {
         self.replicas.check();
         self.groups.check(&self.replicas);
+        self.transactions.check(&self.replicas);
     }
 }

@@ -1,6 +1,8 @@
 //! The balancer's settings.
 
 use super::layers::Layers;
+use crate::machine::metadata::OFFSETS_TOPIC;
+use crate::machine::transaction::TRANSACTION_TOPIC;
 use serde::{Deserialize, Serialize};
 
 /// What the balancer does without a command.
@@ -24,13 +26,16 @@ pub(crate) struct BalanceConfig {
     pub disk_percent_max: u64,
     pub rest_ms: u64,
     /// `offsets.topic.replication.factor`, if it is set.
-    pub internal_factor: Option<usize>,
+    offsets_factor: Option<usize>,
+    /// `transaction.state.log.replication.factor`, if it is set.
+    transactions_factor: Option<usize>,
 }
 
 impl BalanceConfig {
     /// `is_new_cluster` decides the default of the mode.
     pub fn resolve(layers: Layers<'_>, is_new_cluster: bool) -> BalanceConfig {
         let number = |name| layers.number_if_set(name).expect("it has a default");
+        let factor = |topic| layers.number_if_set(Self::factor_option(topic)).map(|n| n as usize);
         let mode = match layers.text("ringlog.balance.mode") {
             Some("full") => BalanceMode::Full,
             None if is_new_cluster => BalanceMode::Full,
@@ -43,8 +48,22 @@ impl BalanceConfig {
             dead_timeout_ms: number("ringlog.balance.dead.timeout.ms"),
             disk_percent_max: number("ringlog.balance.disk.max.percent"),
             rest_ms: number("ringlog.balance.rest.ms"),
-            internal_factor: layers.number_if_set("offsets.topic.replication.factor").map(|n| n as usize),
+            offsets_factor: factor(OFFSETS_TOPIC),
+            transactions_factor: factor(TRANSACTION_TOPIC),
         }
+    }
+
+    /// The option that sets the replication factor of an internal topic.
+    pub fn factor_option(topic: &str) -> &'static str {
+        match topic {
+            TRANSACTION_TOPIC => "transaction.state.log.replication.factor",
+            _ => "offsets.topic.replication.factor",
+        }
+    }
+
+    /// The value of that option, if it is set.
+    pub fn internal_factor(&self, topic: &str) -> Option<usize> {
+        if topic == TRANSACTION_TOPIC { self.transactions_factor } else { self.offsets_factor }
     }
 
     /// The interval of load reports, and of plans while nothing changes.

@@ -3,7 +3,7 @@
 use super::listener::listener_option;
 use super::no_effect::{NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
 use super::security::SECURITY_OPTIONS;
-use super::{BROKER_OPTIONS, CLEANER_OPTIONS, OptionDef, TOPIC_OPTIONS};
+use super::{BROKER_OPTIONS, CLEANER_OPTIONS, OptionDef, TOPIC_OPTIONS, TRANSACTION_OPTIONS};
 use foldhash::fast::FixedState;
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -22,7 +22,12 @@ fn by_name(
 
 /// Every broker option, with or without effect.
 pub(super) fn broker_options() -> impl Iterator<Item = &'static OptionDef> {
-    BROKER_OPTIONS.iter().chain(CLEANER_OPTIONS).chain(SECURITY_OPTIONS).chain(NO_EFFECT_BROKER_OPTIONS)
+    BROKER_OPTIONS
+        .iter()
+        .chain(CLEANER_OPTIONS)
+        .chain(TRANSACTION_OPTIONS)
+        .chain(SECURITY_OPTIONS)
+        .chain(NO_EFFECT_BROKER_OPTIONS)
 }
 
 /// The topic option of this name.

@@ -22,6 +22,7 @@ pub mod security;
 mod spelling;
 mod topic;
 mod topic_options;
+mod transactions;
 mod unsupported;
 mod validate;
 
@@ -46,5 +47,6 @@ pub use quorum::QuorumConfig;
 pub(crate) use spelling::canonical;
 pub use topic::{CleanupPolicy, Compression, Durability, TimestampType, TopicConfig, min_insync};
 pub use topic_options::TOPIC_OPTIONS;
+pub(crate) use transactions::{TRANSACTION_OPTIONS, TransactionConfig, TransactionLogConfig};
 pub use validate::{check_broker_settings, check_scope, check_static_settings, check_topic_settings};
 pub(crate) use validate::{check_static_setting, static_conflicts};

@@ -72,7 +72,7 @@ pub(crate) const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
         "transaction.partition.verification.enable",
         Boolean,
         "true",
-        "No effect: there are no transactions yet.",
+        "No effect: transactional writes are always verified.",
     ),
     new(
         "max.connection.creation.rate",

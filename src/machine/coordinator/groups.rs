@@ -1,18 +1,37 @@
 //! Consumer groups as a [`StateMachine`] in `__consumer_offsets`.
 
-use super::{Output, StateMachine};
+use super::{Environment, Output, StateMachine};
 use crate::machine::config::BrokerConfig;
 use crate::machine::error::ErrorCode;
 use crate::machine::group::{
-    Action, AppendId, CommittedOffset, Coordinator, GroupSettings, NO_TOPIC_ID, Now, Reply, Request,
-    StateRecord,
+    Action, AppendId, CommitRequest, CommittedOffset, Coordinator, FetchRequest, GroupSettings, NO_TOPIC_ID,
+    Now, Reply, Request, StateRecord,
 };
 use crate::machine::metadata::{Delta, Image, OFFSETS_TOPIC};
-use crate::machine::replica::Time;
+use crate::machine::replica::{InTransaction, Time};
+use crate::machine::transaction::{Outcome, Producer};
+use ringlog_storage::transactions::mutant::{self, Mutant};
 use std::collections::BTreeMap;
 
 /// Within this time every shard has applied an image. A commit may come from a shard that knows its topic earlier.
 const IMAGE_LAG_MS_MAX: i64 = 60_000;
+
+/// A request to a group coordinator.
+#[non_exhaustive]
+pub enum GroupRequest {
+    /// One that has nothing to do with transactions.
+    Plain(Request),
+    /// TxnOffsetCommit. Its reply is that of a commit.
+    CommitInTransaction(CommitRequest, Producer, InTransaction),
+    /// OffsetFetch from a client that has set `require_stable`. Its reply marks the offsets of undecided transactions.
+    StableFetch(FetchRequest),
+}
+
+impl From<Request> for GroupRequest {
+    fn from(request: Request) -> GroupRequest {
+        GroupRequest::Plain(request)
+    }
+}
 
 fn clocks(now: Time) -> Now {
     Now { monotonic_ms: now.ms(), wall_ms: now.wall_ms }
@@ -25,7 +44,7 @@ fn is_of_deleted_topic(image: &Image, topic: &str, offset: &CommittedOffset) -> 
 
 impl StateMachine for Coordinator {
     const TOPIC: &'static str = OFFSETS_TOPIC;
-    type Request = Request;
+    type Request = GroupRequest;
     type Reply = Reply;
 
     fn new(config: &BrokerConfig) -> Coordinator {
@@ -43,29 +62,60 @@ impl StateMachine for Coordinator {
         })
     }
 
-    fn replay(&mut self, key: &[u8], value: Option<&[u8]>, timestamp_ms: i64) -> Result<(), String> {
-        self.load(key, value, timestamp_ms).map_err(|error| error.to_string())
+    fn replay(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+        timestamp_ms: i64,
+        producer_id: Option<i64>,
+    ) -> Result<(), String> {
+        let result = match value.zip(producer_id) {
+            Some((value, producer_id)) => self.load_pending(key, value, producer_id),
+            None => self.load(key, value, timestamp_ms),
+        };
+        result.map_err(|error| error.to_string())
     }
 
-    fn activate(&mut self, now: Time, image: &Image) {
+    fn activate(&mut self, now: Time, env: &Environment) {
         self.loaded(clocks(now));
         // Topics may have been deleted while the partition had no active coordinator.
-        self.topics_deleted(clocks(now), &|topic, offset| is_of_deleted_topic(image, topic, offset));
+        self.topics_deleted(clocks(now), &|topic, offset| is_of_deleted_topic(&env.image, topic, offset));
     }
 
-    fn handle(&mut self, now: Time, id: u64, mut request: Request, is_under_min_isr: bool) {
-        if is_under_min_isr && let Request::Fetch(fetch) = &mut request {
+    fn handle(&mut self, now: Time, env: &Environment, id: u64, mut request: GroupRequest) {
+        if env.is_under_min_isr
+            && let GroupRequest::Plain(Request::Fetch(fetch)) | GroupRequest::StableFetch(fetch) =
+                &mut request
+        {
             // Return the committed offsets instead of waiting for commits that cannot complete.
             fetch.require_stable = false;
         }
-        Coordinator::handle(self, clocks(now), id, request);
+        match request {
+            GroupRequest::Plain(request) => Coordinator::handle(self, clocks(now), id, request),
+            GroupRequest::CommitInTransaction(commit, producer, _) => {
+                self.handle_for(clocks(now), id, Request::Commit(commit), Some(producer))
+            }
+            GroupRequest::StableFetch(fetch) if mutant::on(Mutant::PendingOffsetsIgnored) => {
+                Coordinator::handle(self, clocks(now), id, Request::Fetch(fetch))
+            }
+            GroupRequest::StableFetch(fetch) => self.fetch_stable(clocks(now), id, fetch),
+        }
     }
 
-    fn on_appended(&mut self, now: Time, id: u64, result: Result<(), ErrorCode>) {
+    fn transaction_of(request: &GroupRequest) -> Option<(Producer, InTransaction)> {
+        let GroupRequest::CommitInTransaction(_, producer, transaction) = request else { return None };
+        Some((*producer, transaction.clone()))
+    }
+
+    fn on_marker(&mut self, now: Time, producer_id: i64, outcome: Outcome) {
+        self.end_transaction(clocks(now), producer_id, outcome);
+    }
+
+    fn on_appended(&mut self, now: Time, _: &Environment, id: u64, result: Result<(), ErrorCode>) {
         self.appended(clocks(now), AppendId(id), result);
     }
 
-    fn on_image(&mut self, now: Time, delta: &Delta) {
+    fn on_image(&mut self, now: Time, _: &Environment, delta: &Delta) {
         if delta.deleted.is_empty() {
             return;
         }
@@ -77,9 +127,10 @@ impl StateMachine for Coordinator {
         self.topics_deleted(clocks(now), &is_deleted);
     }
 
-    fn tick(&mut self, now: Time, image: &Image) {
+    fn tick(&mut self, now: Time, env: &Environment) {
         let is_deleted = |topic: &str, offset: &CommittedOffset| {
-            offset.commit_ms < now.wall_ms - IMAGE_LAG_MS_MAX && is_of_deleted_topic(image, topic, offset)
+            offset.commit_ms < now.wall_ms - IMAGE_LAG_MS_MAX
+                && is_of_deleted_topic(&env.image, topic, offset)
         };
         Coordinator::tick(self, clocks(now), &is_deleted);
     }
@@ -90,7 +141,10 @@ impl StateMachine for Coordinator {
 
     fn poll(&mut self) -> Option<Output<Reply>> {
         Some(match self.next_action()? {
-            Action::Append { id, records } => Output::Append(id.0, records),
+            Action::Append { id, records } => match self.producer_of(id) {
+                Some(producer) => Output::AppendInTransaction(id.0, records, producer),
+                None => Output::Append(id.0, records),
+            },
             Action::Reply { token, reply } => Output::Reply(token, reply),
         })
     }
@@ -103,13 +157,17 @@ impl StateMachine for Coordinator {
         Coordinator::resign(self, error);
     }
 
-    fn reject(request: &Request, error: ErrorCode) -> Reply {
-        request.refuse(error)
+    fn reject(request: &GroupRequest, error: ErrorCode) -> Reply {
+        match request {
+            GroupRequest::Plain(request) => request.refuse(error),
+            GroupRequest::CommitInTransaction(commit, ..) => Request::Commit(commit.clone()).refuse(error),
+            GroupRequest::StableFetch(fetch) => Request::Fetch(fetch.clone()).refuse(error),
+        }
     }
 
     /// A member without heartbeat responses would consider its session lost.
-    fn bypasses_snapshot(request: &Request) -> bool {
-        matches!(request, Request::Heartbeat(_))
+    fn bypasses_snapshot(request: &GroupRequest) -> bool {
+        matches!(request, GroupRequest::Plain(Request::Heartbeat(_)))
     }
 
     fn check(&self) {

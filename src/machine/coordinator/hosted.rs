@@ -3,20 +3,22 @@
 use super::load::{Loader, Progress};
 use super::mutant::{self, Mutant};
 use super::snapshot::{Snapshots, batches};
-use super::{CoordinatorEffect, LoadId, LoadStep, Output, SnapshotPolicy, StateMachine};
+use super::{CoordinatorEffect, Environment, LoadId, LoadStep, Output, SnapshotPolicy, StateMachine};
 use crate::machine::error::ErrorCode;
 use crate::machine::group::StateRecord;
 use crate::machine::metadata::Delta;
 use crate::machine::replica::{
     Acks, AppendOptions, AppendTiming, Host, Origin, Records, ReplicaManager, SegmentRead, Time,
 };
+use crate::machine::transaction::{Call, Outcome, Producer};
 use ringlog_storage::PartitionKey;
-use ringlog_storage::batch::BatchBuilder;
+use ringlog_storage::batch::{BatchBuilder, NO_SEQUENCE};
 use ringlog_storage::compression::Codec;
 use ringlog_storage::disk::is_damage;
 use ringlog_storage::store::PartitionIx;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::sync::Arc;
 
 /// The append id of a snapshot's batches. State machines count their ids up from zero.
 const SNAPSHOT_APPEND: u64 = u64::MAX;
@@ -55,6 +57,8 @@ pub(super) struct Hosted<M: StateMachine, H: Host> {
     /// The tokens of the requests that have no reply yet, by the id that the state machine knows.
     requests: BTreeMap<u64, H::RequestToken>,
     last_request: u64,
+    /// The requests whose transaction is being verified.
+    unverified: BTreeMap<u64, M::Request>,
     snapshots: Snapshots<M::Request>,
 }
 
@@ -72,6 +76,7 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
             has_failed_to_load: false,
             requests: BTreeMap::new(),
             last_request: 0,
+            unverified: BTreeMap::new(),
             snapshots: Snapshots::default(),
         };
         hosted.start_load(cx);
@@ -150,7 +155,7 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
             unreachable!("a coordinator waits for the high watermark once, after loading")
         };
         self.snapshots.on_loaded(loader.start_offset, loader.bytes, cx.now.ms() + cx.policy.retention_ms);
-        self.machine.activate(cx.now, cx.replicas.image());
+        self.machine.activate(cx.now, &self.environment(cx));
         let duration_us = (cx.now.monotonic_ns - loader.id.began_ns) / 1_000;
         cx.effects.push_back(CoordinatorEffect::Loaded { duration_us });
         self.drain(cx, None);
@@ -159,6 +164,9 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
     pub fn resign(&mut self, cx: &mut Context<'_, M, H>, error: ErrorCode) {
         self.phase = Phase::Resigned;
         self.machine.resign(error);
+        for (id, request) in std::mem::take(&mut self.unverified) {
+            self.reply(cx, id, M::reject(&request, error), None);
+        }
         self.release_requests(cx);
         assert!(self.requests.is_empty(), "a state machine that resigns replies to every request");
     }
@@ -166,22 +174,62 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
     pub fn handle(&mut self, cx: &mut Context<'_, M, H>, token: H::RequestToken, request: M::Request) {
         self.last_request += 1;
         self.requests.insert(self.last_request, token);
+        match M::transaction_of(&request).filter(|_| matches!(self.phase, Phase::Active)) {
+            Some((producer, transaction)) => {
+                self.unverified.insert(self.last_request, request);
+                cx.replicas.verify_for_coordinator(cx.now, self.ix, producer, transaction, self.last_request);
+            }
+            None => self.dispatch(cx, self.last_request, request),
+        }
+    }
+
+    pub fn on_verified(&mut self, cx: &mut Context<'_, M, H>, id: u64, result: Result<(), ErrorCode>) {
+        let Some(request) = self.unverified.remove(&id) else { return };
+        match result {
+            Ok(()) => self.dispatch(cx, id, request),
+            Err(error) => self.reply(cx, id, M::reject(&request, error), None),
+        }
+    }
+
+    fn dispatch(&mut self, cx: &mut Context<'_, M, H>, id: u64, request: M::Request) {
         if self.snapshots.is_holding() && !M::bypasses_snapshot(&request) {
-            if self.snapshots.hold(self.last_request, request) {
+            if self.snapshots.hold(id, request) {
                 self.release_requests(cx);
             }
             return;
         }
-        self.machine.handle(cx.now, self.last_request, request, self.is_under_min_isr(cx));
+        self.machine.handle(cx.now, &self.environment(cx), id, request);
         self.drain(cx, None);
+    }
+
+    pub fn on_marker(&mut self, now: Time, producer_id: i64, outcome: Outcome) {
+        self.machine.on_marker(now, producer_id, outcome);
+    }
+
+    pub fn on_call(&mut self, cx: &mut Context<'_, M, H>, call: Call) {
+        self.machine.on_call(cx.now, &self.environment(cx), call);
+        self.drain(cx, None);
+    }
+
+    fn environment(&self, cx: &Context<'_, M, H>) -> Environment {
+        Environment {
+            image: Arc::clone(cx.replicas.image()),
+            address: cx.replicas.address(),
+            key: self.key,
+            leader_epoch: self.leader_epoch,
+            is_under_min_isr: self.is_under_min_isr(cx),
+            is_read_only: cx.replicas.is_read_only(),
+            transactions: cx.replicas.transaction_config(),
+            producer_epoch_max: cx.replicas.host().producer_epoch_max(),
+        }
     }
 
     /// Handles the requests that a snapshot has held back. If its batches are already in the log, what these requests
     /// append follows them. Otherwise the snapshot is abandoned.
     pub fn release_requests(&mut self, cx: &mut Context<'_, M, H>) {
-        let is_under_min_isr = self.is_under_min_isr(cx);
+        let env = self.environment(cx);
         for (id, request) in self.snapshots.release() {
-            self.machine.handle(cx.now, id, request, is_under_min_isr);
+            self.machine.handle(cx.now, &env, id, request);
         }
         self.drain(cx, None);
     }
@@ -200,13 +248,13 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
             self.snapshots.on_batch(result.is_ok());
             return self.finish_snapshot(cx);
         }
-        self.machine.on_appended(cx.now, id, result.map(|_| ()));
+        self.machine.on_appended(cx.now, &self.environment(cx), id, result.map(|_| ()));
         self.drain(cx, result.ok());
         self.write_snapshot(cx);
     }
 
     pub fn on_image(&mut self, cx: &mut Context<'_, M, H>, delta: &Delta) {
-        self.machine.on_image(cx.now, delta);
+        self.machine.on_image(cx.now, &self.environment(cx), delta);
         self.drain(cx, None);
     }
 
@@ -226,32 +274,51 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         if let Phase::Backoff(_) = self.phase {
             return self.start_load(cx);
         }
-        self.machine.tick(cx.now, cx.replicas.image());
+        self.machine.tick(cx.now, &self.environment(cx));
         self.drain(cx, None);
     }
 
     /// Carries out the state machine's outputs. `timing` is that of the append that caused them.
     fn drain(&mut self, cx: &mut Context<'_, M, H>, timing: Option<AppendTiming>) {
         while let Some(output) = self.machine.poll() {
-            match output {
+            let bytes = match output {
+                Output::Append(id, records) => self.append(cx, id, &records, None),
+                Output::AppendInTransaction(id, records, producer) => {
+                    self.append(cx, id, &records, Some(producer))
+                }
                 Output::Reply(id, reply) => {
-                    let token = self.requests.remove(&id).expect("a request gets one reply");
-                    cx.effects.push_back(CoordinatorEffect::Reply(token, reply, timing));
+                    self.reply(cx, id, reply, timing);
+                    continue;
                 }
-                Output::Append(id, records) => {
-                    let bytes = self.append(cx, id, &records);
-                    // A full disk rejects the batch.
-                    self.snapshots.on_growth(if cx.replicas.is_read_only() { 0 } else { bytes });
+                Output::Call(to, call) => {
+                    cx.replicas.send_call(to, call);
+                    continue;
                 }
-            }
+            };
+            // A full disk rejects the batch.
+            self.snapshots.on_growth(if cx.replicas.is_read_only() { 0 } else { bytes });
         }
     }
 
+    fn reply(&mut self, cx: &mut Context<'_, M, H>, id: u64, reply: M::Reply, timing: Option<AppendTiming>) {
+        let token = self.requests.remove(&id).expect("a request gets one reply");
+        cx.effects.push_back(CoordinatorEffect::Reply(token, reply, timing));
+    }
+
     /// Appends records as one batch, and returns its size.
-    fn append(&self, cx: &mut Context<'_, M, H>, id: u64, records: &[StateRecord]) -> u64 {
+    fn append(
+        &self,
+        cx: &mut Context<'_, M, H>,
+        id: u64,
+        records: &[StateRecord],
+        producer: Option<Producer>,
+    ) -> u64 {
         assert!(matches!(self.phase, Phase::Active), "only an active coordinator appends");
         assert!(self.is_current(cx.replicas), "a coordinator appends only during its own leadership");
         let mut builder = BatchBuilder::new(Codec::None);
+        if let Some(Producer { id, epoch }) = producer {
+            builder = builder.producer(id, epoch, NO_SEQUENCE).transactional(true, false);
+        }
         for record in records {
             builder.push(record.timestamp_ms, Some(&record.key), record.value.as_deref(), &[]);
         }
@@ -281,7 +348,9 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         }
         let is_compacted =
             cx.replicas.table().get(self.ix).is_some_and(|partition| partition.compaction.is_some());
+        // A snapshot would lose the offsets of undecided transactions.
         if !is_compacted
+            && !cx.replicas.store().transactions(self.ix).has_unsettled()
             && self.snapshots.is_due(cx.policy)
             && !cx.replicas.is_read_only()
             && !self.is_under_min_isr(cx)
@@ -299,7 +368,7 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         let Some(records) = self.machine.snapshot(cx.now) else { return };
         self.snapshots.on_write(cx.replicas.store().end_offset(self.ix), batches(&records).count());
         for batch in batches(&records) {
-            self.append(cx, SNAPSHOT_APPEND, batch);
+            self.append(cx, SNAPSHOT_APPEND, batch, None);
         }
         // An empty state has no batch to wait for.
         self.finish_snapshot(cx);

@@ -10,6 +10,7 @@ use ringlog_storage::batch::{self, BatchInfo, records_of};
 use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::compression::DecodeLimits;
 use ringlog_storage::store::{PartitionIx, ReadPlan, Store};
+use ringlog_storage::transactions::Outcome;
 use ringlog_storage::wal::writer::CommitBuffer;
 use std::io;
 
@@ -131,12 +132,22 @@ impl Loader {
         if info.size > self.buffer.len() {
             return Err(corrupt("truncated record batch"));
         }
-        for record in records_of(&self.buffer, DecodeLimits::MAX.window_bytes).map_err(corrupt)?.iter() {
+        let records = records_of(&self.buffer, DecodeLimits::MAX.window_bytes).map_err(corrupt)?;
+        if info.is_control() {
+            machine.on_marker(
+                cx.now,
+                info.producer_id,
+                Outcome::of_marker(&self.buffer).ok_or_else(|| corrupt("unknown control record"))?,
+            );
+            return Ok(info);
+        }
+        let producer_id = info.is_transactional().then_some(info.producer_id);
+        for record in &records {
             let record = record.map_err(corrupt)?;
             if info.base_offset + i64::from(record.offset_delta) >= self.next_offset
                 && let Some(key) = record.key
                 && let Err(error) =
-                    machine.replay(key, record.value, info.timestamp_of(record.timestamp_delta))
+                    machine.replay(key, record.value, info.timestamp_of(record.timestamp_delta), producer_id)
             {
                 cx.effects
                     .push_back(CoordinatorEffect::InvalidRecord { partition: self.key.partition, error });

@@ -26,15 +26,32 @@ mod mutant;
 mod runtime;
 mod snapshot;
 
+pub use groups::GroupRequest;
 pub use load::{LoadId, LoadStep};
 pub use runtime::CoordinatorRuntime;
 pub use snapshot::{HELD_REQUESTS_MAX, SnapshotPolicy};
 
-use crate::machine::config::BrokerConfig;
+use crate::machine::config::{BrokerConfig, TransactionConfig};
 use crate::machine::error::ErrorCode;
 use crate::machine::group::StateRecord;
 use crate::machine::metadata::{Delta, Image};
-use crate::machine::replica::{AppendTiming, Time};
+use crate::machine::replica::{AppendTiming, InTransaction, Time};
+use crate::machine::transaction::{Address, Call, Outcome, Producer};
+use ringlog_storage::PartitionKey;
+use std::sync::Arc;
+
+/// What a state machine knows of its partition and its broker during one input.
+pub struct Environment {
+    pub(crate) image: Arc<Image>,
+    pub(crate) address: Address,
+    pub(crate) key: PartitionKey,
+    pub(crate) leader_epoch: i32,
+    /// Appends in flight do not complete while this holds.
+    pub(crate) is_under_min_isr: bool,
+    pub(crate) is_read_only: bool,
+    pub(crate) transactions: TransactionConfig,
+    pub(crate) producer_epoch_max: i16,
+}
 
 /// The state of one partition of an internal topic.
 ///
@@ -51,26 +68,43 @@ pub trait StateMachine {
     /// An empty state that is loading.
     fn new(config: &BrokerConfig) -> Self;
 
-    /// Applies a record of the log while loading.
+    /// Applies a record of the log while loading. One in a transaction comes with its producer id.
     ///
     /// # Errors
     /// The record is invalid. It is logged and skipped.
-    fn replay(&mut self, key: &[u8], value: Option<&[u8]>, timestamp_ms: i64) -> Result<(), String>;
+    fn replay(
+        &mut self,
+        key: &[u8],
+        value: Option<&[u8]>,
+        timestamp_ms: i64,
+        producer_id: Option<i64>,
+    ) -> Result<(), String>;
 
     /// The whole log is replayed and committed: start serving.
-    fn activate(&mut self, now: Time, image: &Image);
+    fn activate(&mut self, now: Time, env: &Environment);
 
-    /// Handles a request, in any phase. While `is_under_min_isr`, appends in flight do not complete.
-    fn handle(&mut self, now: Time, id: u64, request: Self::Request, is_under_min_isr: bool);
+    /// Handles a request, in any phase.
+    fn handle(&mut self, now: Time, env: &Environment, id: u64, request: Self::Request);
+
+    /// The transaction in which a request writes. The runtime verifies it before the request is handled.
+    fn transaction_of(_request: &Self::Request) -> Option<(Producer, InTransaction)> {
+        None
+    }
+
+    /// A transaction marker in this partition was replayed, or is committed.
+    fn on_marker(&mut self, _now: Time, _producer_id: i64, _outcome: Outcome) {}
+
+    /// A message from a partition's leader has arrived, in any phase.
+    fn on_call(&mut self, _now: Time, _env: &Environment, _call: Call) {}
 
     /// An append is committed, or it is not in the log and never will be.
-    fn on_appended(&mut self, now: Time, id: u64, result: Result<(), ErrorCode>);
+    fn on_appended(&mut self, now: Time, env: &Environment, id: u64, result: Result<(), ErrorCode>);
 
     /// The cluster's metadata has changed.
-    fn on_image(&mut self, now: Time, delta: &Delta);
+    fn on_image(&mut self, now: Time, env: &Environment, delta: &Delta);
 
     /// Fires the timers that are due.
-    fn tick(&mut self, now: Time, image: &Image);
+    fn tick(&mut self, now: Time, env: &Environment);
 
     /// When [`tick`](Self::tick) is due, in ms of the monotonic clock.
     fn next_deadline(&self) -> Option<u64>;
@@ -87,7 +121,7 @@ pub trait StateMachine {
     /// The reply that fails a request.
     fn reject(request: &Self::Request, error: ErrorCode) -> Self::Reply;
 
-    /// Whether a request is handled even while a snapshot is being written. It must never append.
+    /// Whether a request is handled even while a snapshot is being written. The snapshot must not miss what it appends.
     fn bypasses_snapshot(request: &Self::Request) -> bool;
 
     /// Asserts every invariant.
@@ -98,6 +132,10 @@ pub trait StateMachine {
 pub enum Output<R> {
     /// Append these records as one batch, and report `on_appended` with this id.
     Append(u64, Vec<StateRecord>),
+    /// The same within a producer's transaction.
+    AppendInTransaction(u64, Vec<StateRecord>, Producer),
+    /// Send a message to another shard.
+    Call(Address, Call),
     /// The reply to the request with this id.
     Reply(u64, R),
 }

@@ -5,6 +5,7 @@ use super::{CoordinatorEffect, LoadId, LoadStep, SnapshotPolicy, StateMachine};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::Delta;
 use crate::machine::replica::{CoordinatorEvent, Host, Place, ReplicaManager, SegmentRead, Time};
+use crate::machine::transaction::Call;
 use ringlog_storage::store::PartitionIx;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
@@ -60,6 +61,8 @@ impl<M: StateMachine, H: Host> CoordinatorRuntime<M, H> {
         let Some(hosted) = self.hosted.get_mut(&ix) else { return };
         match event {
             CoordinatorEvent::Elected => {}
+            CoordinatorEvent::Verified(id, result) => hosted.on_verified(&mut cx, id, result),
+            CoordinatorEvent::Marker(producer_id, outcome) => hosted.on_marker(now, producer_id, outcome),
             CoordinatorEvent::Committed => hosted.activate(&mut cx),
             CoordinatorEvent::Appended(id, result) => hosted.on_appended(&mut cx, id, result),
             // No append completes before the ISR grows, so a snapshot must not hold requests back for one.
@@ -78,8 +81,9 @@ impl<M: StateMachine, H: Host> CoordinatorRuntime<M, H> {
         replicas: &mut ReplicaManager<H>,
         partition: i32,
         token: H::RequestToken,
-        request: M::Request,
+        request: impl Into<M::Request>,
     ) {
+        let request = request.into();
         let ix = Self::locate(replicas, partition);
         let mut cx = Context { now, replicas, policy: self.policy, effects: &mut self.effects };
         match ix.and_then(|ix| self.hosted.get_mut(&ix)) {
@@ -91,11 +95,31 @@ impl<M: StateMachine, H: Host> CoordinatorRuntime<M, H> {
         }
     }
 
+    /// Delivers a message to the state machine of a partition of the topic, if that is here.
+    pub fn on_call(&mut self, now: Time, replicas: &mut ReplicaManager<H>, partition: i32, call: Call) {
+        if let Some(hosted) = Self::locate(replicas, partition).and_then(|ix| self.hosted.get_mut(&ix)) {
+            hosted.on_call(
+                &mut Context { now, replicas, policy: self.policy, effects: &mut self.effects },
+                call,
+            );
+        }
+    }
+
+    /// The state machine of a partition of the topic, by its index.
+    pub fn machine_of(&self, replicas: &ReplicaManager<H>, partition: i32) -> Option<&M> {
+        self.machine(Self::locate(replicas, partition)?)
+    }
+
     fn locate(replicas: &ReplicaManager<H>, partition: i32) -> Option<PartitionIx> {
         match replicas.table().topic_by_name(M::TOPIC)?.place(partition)? {
             Place::Local(ix) => Some(ix),
             Place::Shard(_) | Place::OtherBrokers => None,
         }
+    }
+
+    /// Whether a load belongs to a partition of this topic.
+    pub(crate) fn owns(&self, load: LoadId) -> bool {
+        self.hosted.contains_key(&load.ix)
     }
 
     /// Replays one batch of a partition that is loading.

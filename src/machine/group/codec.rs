@@ -29,22 +29,22 @@ impl std::fmt::Display for CodecError {
 impl std::error::Error for CodecError {}
 
 /// A cursor over the bytes of one key, value or protocol message. Byte fields are slices of the input.
-pub(super) struct Reader {
+pub(crate) struct Reader {
     input: Bytes,
     flexible: bool,
 }
 
 impl Reader {
-    pub(super) fn new(input: Bytes) -> Reader {
+    pub(crate) fn new(input: Bytes) -> Reader {
         Reader { input, flexible: false }
     }
 
     /// From here on strings, bytes and arrays have their compact forms and structs end with tagged fields.
-    pub(super) fn set_flexible(&mut self) {
+    pub(crate) fn set_flexible(&mut self) {
         self.flexible = true;
     }
 
-    pub(super) fn remaining(&self) -> usize {
+    pub(crate) fn remaining(&self) -> usize {
         self.input.len()
     }
 
@@ -62,15 +62,19 @@ impl Reader {
         Ok(array)
     }
 
-    pub(super) fn i16(&mut self) -> Result<i16, CodecError> {
+    pub(crate) fn u8(&mut self) -> Result<u8, CodecError> {
+        Ok(self.array::<1>()?[0])
+    }
+
+    pub(crate) fn i16(&mut self) -> Result<i16, CodecError> {
         Ok(i16::from_be_bytes(self.array()?))
     }
 
-    pub(super) fn i32(&mut self) -> Result<i32, CodecError> {
+    pub(crate) fn i32(&mut self) -> Result<i32, CodecError> {
         Ok(i32::from_be_bytes(self.array()?))
     }
 
-    pub(super) fn i64(&mut self) -> Result<i64, CodecError> {
+    pub(crate) fn i64(&mut self) -> Result<i64, CodecError> {
         Ok(i64::from_be_bytes(self.array()?))
     }
 
@@ -102,7 +106,7 @@ impl Reader {
         }
     }
 
-    pub(super) fn nullable_string(&mut self) -> Result<Option<String>, CodecError> {
+    pub(crate) fn nullable_string(&mut self) -> Result<Option<String>, CodecError> {
         let length =
             if self.flexible { self.compact_length()? } else { Self::plain_length(i64::from(self.i16()?))? };
         let Some(length) = length else { return Ok(None) };
@@ -111,23 +115,23 @@ impl Reader {
         Ok(Some(text.to_owned()))
     }
 
-    pub(super) fn string(&mut self) -> Result<String, CodecError> {
+    pub(crate) fn string(&mut self) -> Result<String, CodecError> {
         self.nullable_string()?.ok_or(CodecError::BadLength)
     }
 
-    pub(super) fn nullable_bytes(&mut self) -> Result<Option<Bytes>, CodecError> {
+    pub(crate) fn nullable_bytes(&mut self) -> Result<Option<Bytes>, CodecError> {
         let length =
             if self.flexible { self.compact_length()? } else { Self::plain_length(i64::from(self.i32()?))? };
         length.map(|length| self.take(length)).transpose()
     }
 
-    pub(super) fn bytes(&mut self) -> Result<Bytes, CodecError> {
+    pub(crate) fn bytes(&mut self) -> Result<Bytes, CodecError> {
         self.nullable_bytes()?.ok_or(CodecError::BadLength)
     }
 
     /// Number of elements of an array whose elements take at least `element_bytes_min` bytes each: a count that
     /// the remaining bytes cannot hold is refused before anything is reserved for it.
-    pub(super) fn array_length(&mut self, element_bytes_min: usize) -> Result<usize, CodecError> {
+    pub(crate) fn array_length(&mut self, element_bytes_min: usize) -> Result<usize, CodecError> {
         let length =
             if self.flexible { self.compact_length()? } else { Self::plain_length(i64::from(self.i32()?))? };
         let length = length.ok_or(CodecError::BadLength)?;
@@ -138,7 +142,7 @@ impl Reader {
     }
 
     /// Reads the tagged fields at the end of a struct and hands each to `field`. A plain struct has none.
-    pub(super) fn tagged_fields(&mut self, mut field: impl FnMut(usize, &[u8])) -> Result<(), CodecError> {
+    pub(crate) fn tagged_fields(&mut self, mut field: impl FnMut(usize, &[u8])) -> Result<(), CodecError> {
         if !self.flexible {
             return Ok(());
         }
@@ -152,20 +156,20 @@ impl Reader {
 }
 
 /// Builds a key or a value. In the flexible form it writes strings and one tagged field, which is all that is needed.
-pub(super) struct Writer {
+pub(crate) struct Writer {
     output: BytesMut,
     flexible: bool,
 }
 
 impl Writer {
-    pub(super) fn new(version: i16) -> Writer {
+    pub(crate) fn new(version: i16) -> Writer {
         let mut output = BytesMut::with_capacity(64);
         output.put_i16(version);
         Writer { output, flexible: false }
     }
 
     /// From here on strings have their compact form.
-    pub(super) fn set_flexible(&mut self) {
+    pub(crate) fn set_flexible(&mut self) {
         self.flexible = true;
     }
 
@@ -178,22 +182,40 @@ impl Writer {
     }
 
     /// Ends a flexible struct with its only tagged field.
-    pub(super) fn tagged_field(&mut self, tag: usize, bytes: &[u8]) {
+    pub(crate) fn tagged_field(&mut self, tag: usize, bytes: &[u8]) {
         [1, tag, bytes.len()].into_iter().for_each(|number| self.varint(number));
         self.output.put_slice(bytes);
     }
 
-    pub(super) fn i32(&mut self, value: i32) {
+    /// Ends a flexible struct. The tags ascend.
+    pub(crate) fn tagged_fields(&mut self, fields: &[(usize, Vec<u8>)]) {
+        self.varint(fields.len());
+        for (tag, bytes) in fields {
+            self.varint(*tag);
+            self.varint(bytes.len());
+            self.raw(bytes);
+        }
+    }
+
+    pub(crate) fn compact_array_length(&mut self, length: usize) {
+        self.varint(length + 1);
+    }
+
+    pub(crate) fn raw(&mut self, bytes: &[u8]) {
+        self.output.put_slice(bytes);
+    }
+
+    pub(crate) fn i32(&mut self, value: i32) {
         self.output.put_i32(value);
     }
 
-    pub(super) fn i64(&mut self, value: i64) {
+    pub(crate) fn i64(&mut self, value: i64) {
         self.output.put_i64(value);
     }
 
     /// Panics where the string is longer than its 16-bit length can say; requests are checked for that before
     /// they become records.
-    pub(super) fn string(&mut self, value: &str) {
+    pub(crate) fn string(&mut self, value: &str) {
         let length = i16::try_from(value.len()).expect("requests with longer strings are refused");
         if self.flexible {
             self.varint(value.len() + 1)
@@ -203,23 +225,23 @@ impl Writer {
         self.output.put_slice(value.as_bytes());
     }
 
-    pub(super) fn nullable_string(&mut self, value: Option<&str>) {
+    pub(crate) fn nullable_string(&mut self, value: Option<&str>) {
         match value {
             Some(value) => self.string(value),
             None => self.output.put_i16(-1),
         }
     }
 
-    pub(super) fn bytes(&mut self, value: &[u8]) {
+    pub(crate) fn bytes(&mut self, value: &[u8]) {
         self.output.put_i32(i32::try_from(value.len()).expect("a request's frame is smaller than 2 GiB"));
         self.output.put_slice(value);
     }
 
-    pub(super) fn array_length(&mut self, length: usize) {
+    pub(crate) fn array_length(&mut self, length: usize) {
         self.output.put_i32(i32::try_from(length).expect("a group has fewer than 2^31 members"));
     }
 
-    pub(super) fn finish(self) -> Bytes {
+    pub(crate) fn finish(self) -> Bytes {
         self.output.freeze()
     }
 }

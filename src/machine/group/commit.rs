@@ -7,6 +7,7 @@ use crate::machine::error::ErrorCode;
 use super::coordinator::Cx;
 use super::offsets::{CommittedOffset, IsGone, NO_TOPIC_ID};
 use super::outbox::{AppendId, Change, Then};
+use super::pending::PendingOffsets;
 use super::records::{StateRecord, encode_group_key, encode_offset_key, encode_offset_value};
 use super::reply::{
     CommitReply, FetchedGroup, FetchedPartition, FetchedTopic, OffsetDeleteReply, Reply, TopicErrors,
@@ -18,13 +19,20 @@ use super::settings::{
     APPEND_BYTES_MAX, OFFSET_RECORD_BYTES, RECORD_STRING_BYTES_MAX, TOMBSTONES_PER_APPEND_MAX,
 };
 use super::state::{Group, GroupState};
+use ringlog_storage::transactions::Producer;
 
 use GroupState::{CompletingRebalance, Dead, Empty, PreparingRebalance, Stable};
 
 impl Group {
-    /// Handles an OffsetCommit request.
-    pub(super) fn commit(&mut self, cx: &mut Cx, token: u64, commit: &CommitRequest) {
-        if let Err(error) = self.validate_commit(commit) {
+    /// Handles an OffsetCommit request, or with a producer a TxnOffsetCommit request.
+    pub(super) fn commit(
+        &mut self,
+        cx: &mut Cx,
+        token: u64,
+        commit: &CommitRequest,
+        mut transaction: Option<(Producer, &mut PendingOffsets)>,
+    ) {
+        if let Err(error) = self.validate_commit(commit, transaction.is_some()) {
             return cx.io.reply(token, Reply::Commit(commit.refuse(error)));
         }
         if record_bytes(commit) > APPEND_BYTES_MAX {
@@ -32,7 +40,7 @@ impl Group {
             let refused = commit.refuse(ErrorCode::INVALID_COMMIT_OFFSET_SIZE);
             return cx.io.reply(token, Reply::Commit(refused));
         }
-        if matches!(self.state, Stable | PreparingRebalance) {
+        if matches!(self.state, Stable | PreparingRebalance) && transaction.is_none() {
             // A commit is as good a sign of life as a heartbeat.
             self.restart_session(cx, &commit.member_id);
         }
@@ -63,6 +71,12 @@ impl Group {
                     value: Some(encode_offset_value(&value)),
                     timestamp_ms: cx.now.wall_ms,
                 });
+                if let Some((producer, pending)) = &mut transaction {
+                    let key = (self.id.clone(), topic.name.clone(), partition.partition);
+                    pending.begin(&key);
+                    changes.push(Change::Pending { key, producer: *producer, value: Box::new(value) });
+                    continue;
+                }
                 changes.push(self.offset_change(&topic.name, partition.partition));
                 self.offsets.begin(append, &topic.name, partition.partition, Some(value));
             }
@@ -76,7 +90,7 @@ impl Group {
         cx.io.reply_after(&[append], token, reply);
     }
 
-    fn validate_commit(&self, commit: &CommitRequest) -> Result<(), ErrorCode> {
+    fn validate_commit(&self, commit: &CommitRequest, is_transactional: bool) -> Result<(), ErrorCode> {
         if self.state == Dead {
             return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
@@ -85,14 +99,19 @@ impl Group {
             return Ok(());
         }
         if commit.generation < 0 && commit.member_id.is_empty() && commit.instance_id.is_none() {
-            return Err(ErrorCode::UNKNOWN_MEMBER_ID);
+            // Before KIP-447, a producer names no member.
+            return if is_transactional { Ok(()) } else { Err(ErrorCode::UNKNOWN_MEMBER_ID) };
         }
         self.validate_member(&commit.member_id, commit.instance_id.as_deref())?;
         if commit.generation != self.generation {
             return Err(ErrorCode::ILLEGAL_GENERATION);
         }
         // The member has joined the generation but has no assignment in it whose offsets it could commit.
-        if self.state == CompletingRebalance { Err(ErrorCode::REBALANCE_IN_PROGRESS) } else { Ok(()) }
+        if self.state == CompletingRebalance && !is_transactional {
+            Err(ErrorCode::REBALANCE_IN_PROGRESS)
+        } else {
+            Ok(())
+        }
     }
 
     fn offset_change(&self, topic: &str, partition: i32) -> Change {

@@ -1,6 +1,6 @@
 //! Routes requests, timers and append outcomes to groups.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Bound;
 use std::rc::Rc;
 
@@ -13,12 +13,14 @@ use super::commit::fetch_topic;
 use super::member::MemberBytes;
 use super::offsets::{CommittedOffset, IsGone};
 use super::outbox::{Action, AppendId, Change, InFlight, Outbox, Then};
+use super::pending::PendingOffsets;
 use super::records::{StateRecord, encode_group_key};
 use super::reply::{FetchReply, FetchedGroup, GroupDescription, LeaveReply, LeftMember, ListReply, Reply};
 use super::request::{CommitRequest, FetchRequest, JoinRequest, Request};
 use super::settings::{EXPIRY_GROUPS_PER_TICK, GROUPS_MAX, GroupSettings, RECORD_STRING_BYTES_MAX};
 use super::state::Group;
 use super::timers::TimerKey;
+use ringlog_storage::transactions::Producer;
 
 /// What the clocks say. Deadlines follow the monotonic clock, timestamps and retention the wall clock.
 #[derive(Clone, Copy, Debug)]
@@ -82,6 +84,9 @@ pub struct Coordinator {
     stable_fetches: VecDeque<(AppendId, u64, FetchRequest)>,
     /// Where the search for expired offsets goes on; `None` at its start.
     expiry_after: Option<Rc<str>>,
+    pub(super) pending: PendingOffsets,
+    /// The tokens of the OffsetFetch requests whose client has set `require_stable`.
+    reports_unstable: BTreeSet<u64>,
     pub(super) unknown_records: u64,
     /// What the members of all groups take.
     pub(super) member_bytes: MemberBytes,
@@ -98,6 +103,8 @@ impl Coordinator {
             io: Outbox::default(),
             stable_fetches: VecDeque::new(),
             expiry_after: None,
+            pending: PendingOffsets::default(),
+            reports_unstable: BTreeSet::new(),
             unknown_records: 0,
             member_bytes: MemberBytes::default(),
         }
@@ -144,8 +151,27 @@ impl Coordinator {
 
     /// Handles a client's request. `token` comes back with the reply, at once or later.
     pub fn handle(&mut self, now: Now, token: u64, request: Request) {
+        self.handle_for(now, token, request, None);
+    }
+
+    /// Handles an OffsetFetch request that must not return an offset which an undecided transaction may change.
+    pub(crate) fn fetch_stable(&mut self, now: Now, token: u64, fetch: FetchRequest) {
+        self.reports_unstable.insert(token);
+        self.handle(now, token, Request::Fetch(fetch));
+        if self.stable_fetches.back().is_none_or(|(_, waiting, _)| *waiting != token) {
+            self.reports_unstable.remove(&token);
+        }
+    }
+
+    /// The producer of an append that belongs to a transaction.
+    pub(crate) fn producer_of(&self, append: AppendId) -> Option<Producer> {
+        self.io.producer_of(append)
+    }
+
+    /// As [`handle`](Self::handle). With a producer, a commit is part of its transaction.
+    pub(crate) fn handle_for(&mut self, now: Now, token: u64, request: Request, producer: Option<Producer>) {
         match self.phase {
-            Phase::Active => self.route(now, token, request),
+            Phase::Active => self.route(now, token, request, producer),
             Phase::Loading => {
                 let error = match request {
                     // A member that is told so by a heartbeat would look for another coordinator for nothing.
@@ -160,7 +186,7 @@ impl Coordinator {
         }
     }
 
-    fn route(&mut self, now: Now, token: u64, request: Request) {
+    fn route(&mut self, now: Now, token: u64, request: Request, producer: Option<Producer>) {
         if let Err(error) = self.validate(&request) {
             return self.io.reply(token, request.refuse(error));
         }
@@ -197,7 +223,7 @@ impl Coordinator {
                     cx.io.reply(token, Reply::Leave(reply));
                 }
             },
-            Request::Commit(commit) => self.commit(now, token, &commit),
+            Request::Commit(commit) => self.commit(now, token, &commit, producer),
             Request::Fetch(fetch) => self.fetch(token, fetch),
             Request::OffsetDelete(delete) => match self.groups.get_mut(&*delete.group) {
                 Some(group) => group.delete_offsets(&mut cx, token, &delete),
@@ -257,7 +283,7 @@ impl Coordinator {
         self.drop_if_vacant(&join.group);
     }
 
-    fn commit(&mut self, now: Now, token: u64, commit: &CommitRequest) {
+    fn commit(&mut self, now: Now, token: u64, commit: &CommitRequest, producer: Option<Producer>) {
         let outcome = match self.groups.contains_key(&*commit.group) {
             true => Ok(()),
             // The offsets of a consumer that does without group management make a group of their own.
@@ -269,7 +295,8 @@ impl Coordinator {
             return self.io.reply(token, Reply::Commit(commit.refuse(error)));
         }
         let group = self.groups.get_mut(&*commit.group).expect("created above");
-        group.commit(&mut Cx { now, settings: &self.settings, io: &mut self.io }, token, commit);
+        let transaction = producer.map(|producer| (producer, &mut self.pending));
+        group.commit(&mut Cx { now, settings: &self.settings, io: &mut self.io }, token, commit, transaction);
         self.drop_if_vacant(&commit.group);
     }
 
@@ -280,13 +307,13 @@ impl Coordinator {
                 self.stable_fetches.push_back((last, token, fetch));
             }
             _ => {
-                let reply = self.answer_fetch(&fetch);
+                let reply = self.answer_fetch(token, &fetch);
                 self.io.reply(token, reply);
             }
         }
     }
 
-    fn answer_fetch(&self, fetch: &FetchRequest) -> Reply {
+    fn answer_fetch(&mut self, token: u64, fetch: &FetchRequest) -> Reply {
         let groups = fetch.groups.iter().map(|asked| match self.groups.get(&*asked.group) {
             Some(group) => group.fetch(asked),
             None => {
@@ -294,7 +321,14 @@ impl Coordinator {
                 FetchedGroup { group: asked.group.clone(), error: ErrorCode::NONE, topics }
             }
         });
-        Reply::Fetch(FetchReply { groups: groups.collect() })
+        let mut groups: Vec<FetchedGroup> = groups.collect();
+        if self.reports_unstable.remove(&token) {
+            groups
+                .iter_mut()
+                .zip(&fetch.groups)
+                .for_each(|(found, asked)| self.pending.mark_unstable(found, asked.topics.is_none()));
+        }
+        Reply::Fetch(FetchReply { groups })
     }
 
     fn delete(&mut self, now: Now, token: u64, groups: Vec<String>) {
@@ -363,6 +397,14 @@ impl Coordinator {
                 let found =
                     self.groups.get_mut(&group).expect("a group stays while its records are in flight");
                 found.offsets.finish(append, &topic, partition, durable);
+                if durable {
+                    self.pending.supersede(&group, &topic, partition);
+                }
+                group
+            }
+            Change::Pending { key, producer, value } => {
+                let group = key.0.clone();
+                self.pending.finish(key, producer.id, durable.then_some(*value));
                 group
             }
             Change::Group { group, value } => {
@@ -406,7 +448,7 @@ impl Coordinator {
                 return;
             }
             let (_, token, fetch) = self.stable_fetches.pop_front().expect("seen above");
-            let reply = self.answer_fetch(&fetch);
+            let reply = self.answer_fetch(token, &fetch);
             self.io.reply(token, reply);
         }
     }
@@ -454,6 +496,10 @@ impl Coordinator {
             .take(EXPIRY_GROUPS_PER_TICK)
             .collect();
         for id in &next {
+            // A tombstone would win against a pending offset.
+            if self.pending.of_group(id).next().is_some() {
+                continue;
+            }
             let mut cx = Cx { now, settings: &self.settings, io: &mut self.io };
             self.groups.get_mut(id).expect("it is one of the keys").expire(&mut cx, is_gone);
             self.drop_if_vacant(id);

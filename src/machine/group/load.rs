@@ -52,6 +52,7 @@ impl Coordinator {
             RecordKey::Offset { group, topic, partition } => {
                 let offset = value.map(decode_offset_value).transpose().map_err(LoadError::Value)?;
                 self.group_to_load(&group, record_timestamp_ms).offsets.restore(&topic, partition, offset);
+                self.pending.supersede(&group, &topic, partition);
                 self.drop_if_vacant(&group);
             }
             RecordKey::Group { group } => {
@@ -73,7 +74,7 @@ impl Coordinator {
         Ok(())
     }
 
-    fn group_to_load(&mut self, id: &str, timestamp_ms: i64) -> &mut Group {
+    pub(super) fn group_to_load(&mut self, id: &str, timestamp_ms: i64) -> &mut Group {
         if !self.groups.contains_key(id) {
             let id: Rc<str> = Rc::from(id);
             self.groups.insert(id.clone(), Group::new(id, timestamp_ms, self.member_bytes.clone()));
@@ -86,7 +87,7 @@ impl Coordinator {
     /// overwritten; the shell then holds requests back and asks again when they are done.
     #[must_use]
     pub fn live_state(&self, now: Now) -> Option<Vec<StateRecord>> {
-        if self.phase != Phase::Active || self.io.span_in_flight().is_some() {
+        if self.phase != Phase::Active || self.io.span_in_flight().is_some() || !self.pending.is_empty() {
             return None;
         }
         let mut records = Vec::new();

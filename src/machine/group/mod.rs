@@ -8,7 +8,7 @@
 //! KIP-814).
 
 mod admin;
-mod codec;
+pub(super) mod codec;
 mod commit;
 mod consumer_protocol;
 mod coordinator;
@@ -17,6 +17,7 @@ mod load;
 mod member;
 mod offsets;
 mod outbox;
+mod pending;
 mod records;
 mod reply;
 mod request;

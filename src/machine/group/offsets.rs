@@ -77,6 +77,11 @@ impl Offsets {
         self.drop_if_vacant(topic, partition);
     }
 
+    /// A transaction's offset takes effect. The changes in flight follow its marker in the log.
+    pub(super) fn set_durable(&mut self, topic: &str, partition: i32, value: CommittedOffset) {
+        self.slot(topic, partition).durable = Some(value);
+    }
+
     /// A change is on its way to the log.
     pub(super) fn begin(
         &mut self,

@@ -8,9 +8,12 @@ use bytes::Bytes;
 use crate::machine::error::ErrorCode;
 
 use super::member::Member;
+use super::offsets::CommittedOffset;
+use super::pending::OffsetKey;
 use super::records::StateRecord;
 use super::reply::Reply;
 use super::timers::Timers;
+use ringlog_storage::transactions::Producer;
 
 /// Bytes that an append in flight takes besides its records, with the request that waits for it, about.
 const APPEND_BYTES: usize = 1024;
@@ -45,6 +48,8 @@ pub enum Action {
 pub(super) enum Change {
     /// An offset; the value is in the group's [`Offsets`](super::offsets::Offsets).
     Offset { group: Rc<str>, topic: String, partition: i32 },
+    /// An offset in a transaction.
+    Pending { key: OffsetKey, producer: Producer, value: Box<CommittedOffset> },
     /// A generation, or the group's tombstone.
     Group { group: Rc<str>, value: Option<Bytes> },
 }
@@ -130,6 +135,15 @@ impl Outbox {
         self.in_flight.insert(id, InFlight { changes, then, bytes, waiter: None });
         self.actions.push_back(Action::Append { id, records });
         id
+    }
+
+    /// The producer of an append in flight that belongs to a transaction.
+    pub(super) fn producer_of(&self, id: AppendId) -> Option<Producer> {
+        if let Change::Pending { producer, .. } = self.in_flight.get(&id)?.changes.first()? {
+            Some(*producer)
+        } else {
+            None
+        }
     }
 
     /// Counts what waits for an append in flight.

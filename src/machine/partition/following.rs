@@ -266,7 +266,13 @@ impl Replication {
             true => store.is_truncating(ix),
             false => store.must_wait(ix),
         };
-        while appended < records.len() && self.has_room && !waits(store, following.anew.is_some()) {
+        let has_room = |next: &[u8]| {
+            self.has_room || replica.uses_reserve || batch::peek(next).is_ok_and(|info| info.is_control())
+        };
+        while appended < records.len()
+            && has_room(&records[appended..])
+            && !waits(store, following.anew.is_some())
+        {
             let (start, end) = (store.start_offset(ix), store.end_offset(ix));
             let (next, begins) = (following.anew.unwrap_or(end), following.anew.is_some() || start == end);
             let batch = batch::stored(&records[appended..]).ok();
@@ -295,6 +301,9 @@ impl Replication {
                 store.restart_at(ix, batch.info.base_offset);
                 break;
             }
+            if store.must_wait_for_format(ix, &batch.info) {
+                break;
+            }
             let stored = store.append(ix, &batch, batch.info.leader_epoch, wall_ms);
             assert_eq!(
                 stored.base_offset, batch.info.base_offset,
@@ -309,7 +318,7 @@ impl Replication {
                 self.pacing.note_received(following, link, (bytes, end), self.settings.window_bytes);
             }
             if early {
-                link.ends.insert(slot, store.end_offset(ix));
+                link.ends.insert(slot, store.async_end_offset(ix));
             }
         }
         appended
@@ -374,8 +383,8 @@ impl Replication {
         };
         let (start, end) = (store.start_offset(ix), store.end_offset(ix));
         match step {
-            // The records that would go have superseded others, which only the leader may still have.
-            Step::Cut(to) if to < store.compaction_state(ix).truncation_floor() => {
+            // The records that would go have superseded others, or have ended transactions that are forgotten.
+            Step::Cut(to) if to < store.truncation_floor(ix) => {
                 return self.part(ix, Step::Anew(0), store);
             }
             Step::Cut(to) => {

@@ -123,7 +123,7 @@ impl Replication {
             (store.start_offset(ix)..store.end_offset(ix), store.compaction_state(ix).purge_offset);
         match reconcile(log, own, following.leader_purge_offset) {
             None => return true,
-            Some(Change::SetPurgeOffset(offset)) if store.request_compaction(ix) => {
+            Some(Change::SetPurgeOffset(offset)) if store.request_format_8(ix) => {
                 store.set_purge_offset(ix, offset);
                 return true;
             }

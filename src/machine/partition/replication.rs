@@ -67,6 +67,8 @@ pub(super) struct Replica {
     pub key: PartitionKey,
     /// `ringlog.durability=async`: what is in memory counts.
     pub in_memory: bool,
+    /// Its records are needed to end transactions, so they may use the disk's reserve.
+    pub uses_reserve: bool,
     pub place: Place,
     /// While another broker leads, or none.
     pub high_watermark: i64,
@@ -88,7 +90,7 @@ impl Replica {
 
     /// Where the records end that count.
     pub(super) fn end<B: CommitBuffer>(&self, ix: PartitionIx, store: &Store<B>) -> i64 {
-        if self.counts_in_memory(ix, store) { store.end_offset(ix) } else { store.durable_offset(ix) }
+        if self.counts_in_memory(ix, store) { store.async_end_offset(ix) } else { store.durable_offset(ix) }
     }
 
     /// Whether nobody counts on a followed log, nor can come to in this epoch: its leader was told nothing of it.
@@ -205,6 +207,7 @@ impl Replication {
         let new = Replica {
             key,
             in_memory: false,
+            uses_reserve: false,
             place: Place::Idle,
             high_watermark,
             is_moved: false,
@@ -212,6 +215,11 @@ impl Replication {
             told_epoch: -1,
         };
         assert!(self.replicas.insert(ix, new).is_none(), "a partition is opened once");
+    }
+
+    /// Lets a follower append to a partition while the disk is down to its reserve.
+    pub(crate) fn allow_reserve(&mut self, ix: PartitionIx) {
+        self.replicas.get_mut(&ix).expect("the partition is open").uses_reserve = true;
     }
 
     /// A partition was deleted.

@@ -15,6 +15,7 @@ use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
 use crate::machine::budget::large_batch::{Capacity, SMALL_BYTES_MAX};
 use crate::machine::error::ErrorCode;
 use crate::machine::latency::Appended;
+use crate::machine::transaction::Marker;
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, BatchInfo, Checked, Refusal, RefusalKind, Rules, TimestampType};
@@ -41,6 +42,10 @@ pub enum Origin<T> {
     Client(T),
     /// The partition's coordinator, with its id for the append. The topic's limits and the timeout do not apply.
     Coordinator(u64),
+    /// A transaction coordinator. The same holds for it.
+    Marker(Box<Marker>),
+    /// An operator who aborts the transaction of this producer id.
+    ForcedAbort(i64),
 }
 
 /// The parameters of a produce request.
@@ -75,9 +80,20 @@ pub(super) struct AppendRequest<H: Host> {
     origin: Origin<H::AppendToken>,
     options: AppendOptions,
     received_ns: u64,
+    /// Whether the request names a transactional id, for which the client is authorized.
+    has_transactional_id: bool,
 }
 
 impl<H: Host> AppendRequest<H> {
+    pub fn in_transaction(now: Time, token: H::AppendToken, options: AppendOptions) -> AppendRequest<H> {
+        AppendRequest {
+            origin: Origin::Client(token),
+            options,
+            received_ns: now.monotonic_ns,
+            has_transactional_id: true,
+        }
+    }
+
     fn is_client(&self) -> bool {
         matches!(self.origin, Origin::Client(_))
     }
@@ -91,7 +107,7 @@ struct Logged {
 }
 
 /// Why a batch is not in the log.
-enum Failure {
+pub(super) enum Failure {
     /// The producer will send the same sequence numbers again.
     Retriable(AppendError),
     /// The producer will drop the batch.
@@ -135,7 +151,18 @@ impl<H: Host> ReplicaManager<H> {
                 return self.out.push(Effect::Appended(token, Err(error.into())));
             }
         };
-        let request = AppendRequest { origin, options, received_ns: now.monotonic_ns };
+        let request =
+            AppendRequest { origin, options, received_ns: now.monotonic_ns, has_transactional_id: false };
+        self.enqueue(now, ix, request, records);
+    }
+
+    pub(super) fn enqueue(
+        &mut self,
+        now: Time,
+        ix: PartitionIx,
+        request: AppendRequest<H>,
+        records: Records<'_>,
+    ) {
         if self.queues.len(ix) > 0 {
             return self.queues.push_back(ix, Queued::Append(request, records.to_bytes(), Validity::Unknown));
         }
@@ -180,9 +207,6 @@ impl<H: Host> ReplicaManager<H> {
     ) -> bool {
         match self.validate_and_write(now, ix, &request, records.bytes, &validity) {
             Ok(logged) => self.acknowledge(now, ix, request, logged),
-            Err(Failure::Retriable(error)) => self.reject_retriable(now, ix, request, records.bytes, error),
-            Err(Failure::Fatal(error)) => self.out.respond(ix, request.origin, Err(error)),
-            Err(Failure::OutOfSequence(error)) => self.reject_if_still_leader(now, ix, request.origin, error),
             Err(Failure::Compressed(rules)) => {
                 let (id, records) = (self.queues.next_validation_id(), records.to_bytes());
                 self.queues.push_front(ix, Queued::Append(request, records.clone(), Validity::Pending(id)));
@@ -193,8 +217,25 @@ impl<H: Host> ReplicaManager<H> {
                 self.queues.push_front(ix, Queued::Append(request, records.to_bytes(), validity));
                 return false;
             }
+            Err(failure) => self.reject(now, ix, request, records.bytes, failure),
         }
         true
+    }
+
+    pub(super) fn reject(
+        &mut self,
+        now: Time,
+        ix: PartitionIx,
+        request: AppendRequest<H>,
+        records: &[u8],
+        failure: Failure,
+    ) {
+        match failure {
+            Failure::Retriable(error) => self.reject_retriable(now, ix, request, records, error),
+            Failure::Fatal(error) => self.out.respond(ix, request.origin, Err(error)),
+            Failure::OutOfSequence(error) => self.reject_if_still_leader(now, ix, request.origin, error),
+            Failure::Compressed(_) | Failure::StoreBusy => unreachable!("such a batch stays queued"),
+        }
     }
 
     fn validate_and_write(
@@ -221,7 +262,17 @@ impl<H: Host> ReplicaManager<H> {
         };
         let batch = batch.map_err(|refusal| invalid(refusal, records))?;
         let info = &batch.info;
-        if request.options.acks == Acks::All && !self.logs.has_min_isr(partition) {
+        if info.is_transactional() && request.is_client() && !request.has_transactional_id {
+            return Err(Failure::Fatal(AppendError::new(
+                ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+                "A transactional batch needs a transactional id in its request.",
+            )));
+        }
+        // A transaction coordinator cannot take a record back. It checks the ISR and the disk before it decides.
+        if request.options.acks == Acks::All
+            && !self.logs.has_min_isr(partition)
+            && !partition.is_transaction_log()
+        {
             return Err(Failure::Retriable(ErrorCode::NOT_ENOUGH_REPLICAS.into()));
         }
 
@@ -248,13 +299,20 @@ impl<H: Host> ReplicaManager<H> {
                 )));
             }
         }
-        self.admit(ix, request, info)?;
-        if self.logs.store.must_wait(ix) {
+        if info.has_producer_id() {
+            self.check_transaction(partition, &request.origin, info)?;
+        }
+        self.admit(partition, request, info)?;
+        if self.logs.store.must_wait(ix) || self.logs.store.must_wait_for_format(ix, info) {
             return Err(Failure::StoreBusy);
         }
 
         let partition = self.table.get_mut(ix).expect("it was found above");
         let appended = self.logs.append(now, partition, batch);
+        if info.is_control() {
+            let stamp = if let Origin::Marker(marker) = &request.origin { Some(marker.stamp) } else { None };
+            self.fence.on_marker((ix, info.producer_id), stamp);
+        }
         let (bytes, count) = (info.size as u64, u64::try_from(info.record_count).unwrap_or(0));
         partition.traffic.produced_bytes.update(|total| total + bytes);
         partition.traffic.produced_records.update(|total| total + count);
@@ -264,7 +322,8 @@ impl<H: Host> ReplicaManager<H> {
         let may_skip_disk = is_async
             && is_within_flush_ms(now, partition, appended.base_offset)
             && self.logs.store.wal().backlog_bytes() < ASYNC_BACKLOG_BYTES_MAX
-            && request.is_client();
+            && request.is_client()
+            && !info.is_transactional();
         let until = acknowledged_at(request.options.acks, partition.is_replicated, may_skip_disk);
         if is_async {
             // The high watermark may have moved with the append itself.
@@ -286,9 +345,17 @@ impl<H: Host> ReplicaManager<H> {
     }
 
     /// Checks that the disk, the memory and the cluster's metadata level allow a batch.
-    fn admit(&self, ix: PartitionIx, request: &AppendRequest<H>, info: &BatchInfo) -> Result<(), Failure> {
+    fn admit(
+        &self,
+        partition: &Partition,
+        request: &AppendRequest<H>,
+        info: &BatchInfo,
+    ) -> Result<(), Failure> {
         let storage_error = |text| Failure::Retriable(AppendError::new(ErrorCode::KAFKA_STORAGE_ERROR, text));
-        if self.is_read_only() {
+        // What ends a transaction may use the disk's reserve.
+        let uses_reserve =
+            || partition.is_transaction_log() || (info.is_control() && !self.logs.store.is_full());
+        if self.is_read_only() && !uses_reserve() {
             return Err(storage_error(
                 "The disk is full. Produce requests are rejected until space is freed.",
             ));
@@ -311,7 +378,7 @@ impl<H: Host> ReplicaManager<H> {
             })?;
             self.host.take_disk_headroom(disk_bytes);
         }
-        if self.logs.store.is_offline(ix) {
+        if self.logs.store.is_offline(partition.ix) {
             return Err(storage_error("The partition is offline: its active segment cannot be read."));
         }
         Ok(())
@@ -320,7 +387,7 @@ impl<H: Host> ReplicaManager<H> {
     /// Checks the sequence numbers of an idempotent producer. A log accepts any first batch of a producer that it does
     /// not know, unless an earlier batch was rejected and will be retried (see [`expect_retry`](Self::expect_retry)).
     fn check_sequence(&self, now: Time, partition: &Partition, info: &BatchInfo) -> Verdict {
-        if !info.has_producer_id() {
+        if !info.has_producer_id() || info.base_sequence < 0 {
             return Verdict::Append;
         }
         let store = &self.logs.store;

@@ -5,6 +5,7 @@ use crate::machine::error::ErrorCode;
 use crate::machine::latency::Appended;
 use crate::machine::metadata::Command;
 use crate::machine::partition::{Ask, Head, Leader, PurgeOffset, Tell};
+use crate::machine::transaction::{Address, Call, Outcome};
 use bytes::Bytes;
 use ringlog_storage::batch::Rules;
 use ringlog_storage::chunk::ChunkSlice;
@@ -39,6 +40,8 @@ pub enum Effect<H: Host> {
     },
     /// Network or file I/O for replication.
     Peer(PeerEffect),
+    /// Deliver a message about a transaction to a shard, perhaps this one, by `ShardMachine::on_call`. It may be lost.
+    Call(Address, Box<Call>),
     /// `next_deadline` may have moved forward: do not sleep through it.
     Reschedule,
     /// Write a log message.
@@ -202,6 +205,10 @@ pub enum CoordinatorEvent {
     Appended(u64, Result<AppendTiming, ErrorCode>),
     /// The high watermark has reached the offset given to `await_committed`.
     Committed,
+    /// The result of `verify_for_coordinator` with this id.
+    Verified(u64, Result<(), ErrorCode>),
+    /// A marker of this producer id is committed.
+    Marker(i64, Outcome),
 }
 
 /// Outputs that the host has not taken yet.
@@ -236,6 +243,16 @@ impl<H: Host> Outbox<H> {
     ) {
         match origin {
             Origin::Client(token) => self.push(Effect::Appended(token, result)),
+            Origin::Marker(marker) => {
+                if result.is_ok() {
+                    self.notify_coordinator(ix, CoordinatorEvent::Marker(marker.producer.id, marker.outcome));
+                }
+                self.push(Effect::Call(marker.from, Box::new(Call::MarkerDone(*marker, result.is_ok()))));
+            }
+            Origin::ForcedAbort(producer_id) if result.is_ok() => {
+                self.notify_coordinator(ix, CoordinatorEvent::Marker(producer_id, Outcome::Abort))
+            }
+            Origin::ForcedAbort(_) => {}
             Origin::Coordinator(id) => {
                 let result = result.map(|ack| ack.timing).map_err(|error| error.code);
                 self.notify_coordinator(ix, CoordinatorEvent::Appended(id, result));

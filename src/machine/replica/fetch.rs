@@ -10,6 +10,7 @@ use ringlog_storage::batch::HEADER_BYTES;
 use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::reader::{ColdRecords, Reading};
 use ringlog_storage::store::{ColdRead, PartitionIx, ReadPlan};
+use ringlog_storage::transactions::AbortedLookup;
 use std::sync::Arc;
 
 /// The most bytes that a response takes from active segments while the disk writes commits. The response holds that memory
@@ -27,6 +28,8 @@ pub struct Consumer {
     pub rack: Option<Arc<str>>,
     /// Whether sealed segments are copied into memory instead of mapped, because the response is encrypted.
     pub copies_records: bool,
+    /// Whether it reads only up to the last stable offset, and needs the aborted ranges.
+    pub read_committed: bool,
 }
 
 /// One partition of a fetch request.
@@ -78,7 +81,7 @@ impl FetchBudget {
         is_disk_busy: impl FnOnce() -> bool,
     ) -> FetchBudget {
         if !self.admits(fetch, read, is_disk_busy) {
-            (read.records, read.from_file, read.resume_offset) = (Vec::new(), None, None);
+            (read.records, read.from_file, read.resume_offset, read.aborted) = (Vec::new(), None, None, None);
             (read.bytes, read.memory, read.has_more) = (0, 0, true);
         }
         if let Some(file) = &mut read.from_file {
@@ -169,6 +172,10 @@ pub struct PartitionRead {
     pub needs_confirmation: bool,
     /// The high watermark, or -1.
     pub high_watermark: i64,
+    /// The last stable offset, or -1.
+    pub last_stable_offset: i64,
+    /// For `read_committed`: the aborted ranges among the records, if there may be any. The host loads their files last.
+    pub aborted: Option<Box<AbortedLookup>>,
     /// The log start offset, or -1.
     pub log_start_offset: i64,
     /// The last epoch that the consumer shares with this log, and its end offset (KIP-595).
@@ -198,6 +205,8 @@ impl PartitionRead {
             error,
             needs_confirmation: false,
             high_watermark: -1,
+            last_stable_offset: -1,
+            aborted: None,
             log_start_offset: -1,
             diverging_epoch: None,
             preferred_replica: None,
@@ -218,6 +227,9 @@ impl PartitionRead {
             (self.bytes, self.memory) = (records.len(), records.memory());
             self.resume_offset = (records.len() == HEADER_BYTES).then_some(end_offset);
             self.records.push(RecordHandle::Cold(records));
+            self.aborted.iter_mut().for_each(|aborted| aborted.end_at(end_offset));
+        } else {
+            self.aborted = None;
         }
     }
 
@@ -248,7 +260,8 @@ impl PartitionRead {
 }
 
 impl<H: Host> ReplicaManager<H> {
-    /// Plans the read of a partition, up to its high watermark. `is_disk_busy` says whether commits are being written.
+    /// Plans the read of a partition, up to its high watermark or its last stable offset. `is_disk_busy` says
+    /// whether commits are being written.
     pub fn read(
         &self,
         fetch: &PartitionFetch,
@@ -266,9 +279,20 @@ impl<H: Host> ReplicaManager<H> {
             Err(error) => return PartitionRead::error(index, error),
         };
         let (store, offset) = (&self.logs.store, params.fetch_offset);
-        let (log_start_offset, limit) = (store.start_offset(partition.ix), self.high_watermark(partition));
+        let (log_start_offset, high_watermark) =
+            (store.start_offset(partition.ix), self.high_watermark(partition));
+        let last_stable_offset = store.last_stable_offset(partition.ix, high_watermark);
+        let limit = if consumer.read_committed { last_stable_offset } else { high_watermark };
+        let aborted = |end| {
+            consumer
+                .read_committed
+                .then(|| store.aborted(partition.ix, offset..end))
+                .filter(|found| !found.is_empty())
+                .map(Box::new)
+        };
         let empty = PartitionRead {
-            high_watermark: limit,
+            high_watermark,
+            last_stable_offset,
             log_start_offset,
             ..PartitionRead::error(index, ErrorCode::NONE)
         };
@@ -302,6 +326,7 @@ impl<H: Host> ReplicaManager<H> {
                     resume_offset: (tail.bytes == HEADER_BYTES).then_some(tail.end_offset),
                     bytes: tail.bytes,
                     memory: tail.bytes,
+                    aborted: aborted(tail.end_offset),
                     has_more: tail.end_offset < limit,
                     records: tail.slices.into_iter().map(RecordHandle::Tail).collect(),
                     ..empty
@@ -311,12 +336,13 @@ impl<H: Host> ReplicaManager<H> {
                 let bytes = max_bytes.max(1).min(usize::try_from(segment.bytes).unwrap_or(usize::MAX));
                 // A read ends with its segment.
                 let has_more = segment.end < limit || segment.bytes > bytes as u64;
+                let aborted = aborted(segment.end.min(limit));
                 let is_copied = segment.sealed && consumer.copies_records;
                 let memory =
                     if is_copied { Reading::memory_for_copy(bytes) } else { segment.memory_for(max_bytes) };
                 let file =
                     SegmentRead { key, segment, offset, limit, max_bytes, allows_oversized: budget.is_empty };
-                PartitionRead { bytes, memory, has_more, from_file: Some(file), ..empty }
+                PartitionRead { bytes, memory, has_more, from_file: Some(file), aborted, ..empty }
             }
             ReadPlan::Tail(_) | ReadPlan::Cold(_) => PartitionRead { has_more: true, ..empty },
         }
@@ -346,6 +372,24 @@ impl<H: Host> ReplicaManager<H> {
             self.on_corrupt_records(ix, offset);
         }
         ErrorCode::KAFKA_STORAGE_ERROR
+    }
+
+    /// A file of aborted ranges could not be read for a fetch from `offset`. Returns whether the log still needs the file:
+    /// retention or compaction may have removed it since the plan.
+    pub fn on_aborted_file_error(
+        &mut self,
+        key: &PartitionKey,
+        offset: i64,
+        file: &str,
+        is_corrupt: bool,
+    ) -> bool {
+        let Ok(ix) = self.table.find(key).map(|partition| partition.ix) else { return false };
+        let offset = offset.max(self.logs.store.start_offset(ix));
+        let is_needed = self.logs.store.aborted(ix, offset..i64::MAX).files().any(|path| path == file);
+        if is_needed && is_corrupt {
+            self.on_corrupt_records(ix, offset);
+        }
+        is_needed
     }
 
     /// A partition cannot be read from `offset` on. If it has other replicas, this broker copies it from them again.

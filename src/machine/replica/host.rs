@@ -60,6 +60,11 @@ pub trait Host {
         settings
     }
 
+    /// Lets the simulator use up producer epochs early.
+    fn producer_epoch_max(&self) -> i16 {
+        i16::MAX
+    }
+
     /// Lets the simulator use smaller segments than a topic's settings allow.
     fn tune_log(&self, settings: LogSettings) -> LogSettings {
         settings

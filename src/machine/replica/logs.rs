@@ -43,7 +43,7 @@ impl<B: CommitBuffer> Logs<B> {
         match until {
             Until::Durable => store.durable_offset(ix),
             Until::HighWatermark if partition.is_replicated => self.replication.high_watermark(ix, store),
-            Until::HighWatermark if partition.is_async() => store.end_offset(ix),
+            Until::HighWatermark if partition.is_async() => store.async_end_offset(ix),
             Until::HighWatermark => store.durable_offset(ix),
             Until::LowWatermark => {
                 self.leadership(partition).map_or_else(|| store.start_offset(ix), Leadership::low_watermark)
@@ -81,6 +81,9 @@ impl<B: CommitBuffer> Logs<B> {
             }
             partition.is_replicated = true;
             replication.open(partition.ix, partition.key, partition.is_leader, store);
+            if partition.is_transaction_log() {
+                replication.allow_reserve(partition.ix);
+            }
         }
         let [as_leader, as_follower] = is_throttled();
         replication.set_in_memory(partition.ix, partition.is_async(), store, actions);

@@ -1,6 +1,8 @@
 //! The cluster's metadata as one shard sees it.
 
-use crate::machine::config::{BrokerConfig, CleanerConfig, CompactionConfig, Settings, TopicConfig};
+use crate::machine::config::{
+    BrokerConfig, CleanerConfig, CompactionConfig, Settings, TopicConfig, TransactionConfig,
+};
 use crate::machine::metadata::features::LEVEL_7;
 use crate::machine::metadata::sharding::{ShardMap, Sharding};
 use crate::machine::metadata::{Image, Partition as PartitionRecord, Topic};
@@ -33,6 +35,7 @@ pub(super) struct Metadata {
     pub identity: ShardIdentity,
     pub image: Arc<Image>,
     pub config: Rc<BrokerConfig>,
+    pub transactions: TransactionConfig,
     /// Each topic's throttled leaders and followers. A list may name thousands of partitions, so it is parsed once per
     /// image.
     throttled: BTreeMap<Uuid, [ThrottledPartitions; 2]>,
@@ -40,7 +43,13 @@ pub(super) struct Metadata {
 
 impl Metadata {
     pub fn new(identity: ShardIdentity, config: BrokerConfig) -> Metadata {
-        Metadata { identity, image: Arc::default(), config: Rc::new(config), throttled: BTreeMap::new() }
+        Metadata {
+            identity,
+            image: Arc::default(),
+            config: Rc::new(config),
+            transactions: TransactionConfig::default(),
+            throttled: BTreeMap::new(),
+        }
     }
 
     /// Returns the previous image.
@@ -50,6 +59,9 @@ impl Metadata {
     }
 
     pub fn reload_config(&mut self) {
+        self.transactions = TransactionConfig::resolve(
+            self.image.layers(self.identity.node_id, &self.identity.static_settings),
+        );
         self.config =
             Rc::new(self.image.broker_config(self.identity.node_id, &self.identity.static_settings));
     }

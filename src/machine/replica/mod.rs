@@ -14,6 +14,7 @@
 //! | `fetch`, `offsets` | plans reads; answers ListOffsets and OffsetForLeaderEpoch |
 //! | `retention` | advances the log start offset: by time, by size, and for DeleteRecords |
 //! | `cleaner`, `resume` | compacts logs; lets fetches continue past what that has removed |
+//! | `transactions` | verifies transactional writes with their coordinators, and appends markers |
 //! | `peers` | messages and file reads of replication |
 //! | `proposals` | requests to the controller: ISR changes, corrupt replicas, confirming leadership |
 
@@ -33,6 +34,7 @@ mod resume;
 mod retention;
 mod roles;
 mod table;
+mod transactions;
 mod waits;
 
 pub use append::{Acks, AppendOptions, Origin, Records};
@@ -50,9 +52,10 @@ pub use proposals::PROPOSAL_TIMEOUT_MS;
 pub use resume::ResumedReads;
 pub use retention::FIRST_RETENTION_MS;
 pub use table::{Partition, PartitionTable, Place, TopicTraffic, TopicView, rules};
+pub use transactions::InTransaction;
 pub use waits::Until;
 
-use crate::machine::config::BrokerConfig;
+use crate::machine::config::{BrokerConfig, TransactionConfig};
 use crate::machine::metadata::Image;
 use crate::machine::partition::Replication;
 use effect::Outbox;
@@ -66,6 +69,7 @@ use ringlog_storage::store::{Event, PartitionIx, Store};
 use ringlog_storage::wal::writer::Submission;
 use std::rc::Rc;
 use std::sync::Arc;
+use transactions::{Fence, Write};
 use waits::Waits;
 
 /// A hash map whose iteration order depends only on its history, so that the simulator is repeatable.
@@ -107,6 +111,7 @@ pub struct ReplicaManager<H: Host> {
     waits: Waits<H>,
     proposals: Proposals<H>,
     cleaner: Cleaner,
+    fence: Fence<Write<H>>,
     schedule: Schedule,
     out: Outbox<H>,
 }
@@ -129,6 +134,7 @@ impl<H: Host> ReplicaManager<H> {
             table: PartitionTable::default(),
             logs: Logs::new(store, replication),
             queues: AppendQueues::default(),
+            fence: Fence::default(),
             waits: Waits::default(),
             proposals: Proposals::default(),
             schedule: Schedule { retention_ms, ..Schedule::default() },
@@ -223,6 +229,7 @@ impl<H: Host> ReplicaManager<H> {
         self.schedule.last_tick_ms = now_ms;
         self.logs.store.tick(now_ms);
         self.expire_waits(now);
+        self.expire_verifications(now);
         self.check_followers(now);
         self.pace_copies(now);
         self.retry_isr_changes(now);
@@ -294,6 +301,10 @@ impl<H: Host> ReplicaManager<H> {
         &self.metadata.config
     }
 
+    pub(crate) fn transaction_config(&self) -> TransactionConfig {
+        self.metadata.transactions
+    }
+
     /// The topics and the open partitions.
     pub fn table(&self) -> &PartitionTable {
         &self.table
@@ -326,6 +337,11 @@ impl<H: Host> ReplicaManager<H> {
     /// The offset below which consumers may read.
     pub fn high_watermark(&self, partition: &Partition) -> i64 {
         self.logs.offset(partition, Until::HighWatermark)
+    }
+
+    /// The offset below which `read_committed` consumers may read.
+    pub fn last_stable_offset(&self, partition: &Partition) -> i64 {
+        self.logs.store.last_stable_offset(partition.ix, self.high_watermark(partition))
     }
 
     /// Whether this broker leads a partition with fewer replicas in the ISR than `min.insync.replicas`.

@@ -44,8 +44,14 @@ impl<H: Host> ReplicaManager<H> {
     ///
     /// # Errors
     /// OFFSET_NOT_AVAILABLE while a new leader's high watermark may still be behind its predecessor's.
-    pub fn list_offset(&self, partition: &Partition, timestamp: i64) -> Result<OffsetLookup, ErrorCode> {
-        let limit = self.high_watermark(partition);
+    pub fn list_offset(
+        &self,
+        partition: &Partition,
+        timestamp: i64,
+        read_committed: bool,
+    ) -> Result<OffsetLookup, ErrorCode> {
+        let limit =
+            if read_committed { self.last_stable_offset(partition) } else { self.high_watermark(partition) };
         match timestamp {
             EARLIEST | EARLIEST_LOCAL => {
                 let offset = self.logs.store.start_offset(partition.ix);

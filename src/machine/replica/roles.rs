@@ -7,6 +7,7 @@ use super::{
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{Delta, Image, PartitionDelta, Topic};
 use crate::machine::partition::{Lane, Leader, Role};
+use crate::machine::transaction::TRANSACTION_TOPIC;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;
 use std::rc::Rc;
@@ -114,11 +115,15 @@ impl<H: Host> ReplicaManager<H> {
 
     fn close_topic(&mut self, now: Time, topic: &Topic) {
         let Some(view) = self.table.remove_topic(topic.id) else { return };
+        if &*topic.name == TRANSACTION_TOPIC {
+            self.fence.forget_coordinators();
+        }
         for ix in view.local() {
-            let partition = self.table.remove(ix);
-            if partition.is_leader && partition.has_coordinator() {
+            if self.table.leader(ix).is_ok_and(Partition::has_coordinator) {
                 self.out.notify_coordinator(ix, CoordinatorEvent::Resigned);
             }
+            self.fail_verifications(now, ix, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+            let partition = self.table.remove(ix);
             self.fail_waits(ix, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
             self.fail_queue_of_deleted(now, &partition);
             self.wake_polls(ix);
@@ -168,6 +173,7 @@ impl<H: Host> ReplicaManager<H> {
             if has_coordinator {
                 self.out.notify_coordinator(ix, CoordinatorEvent::Resigned);
             }
+            self.fail_verifications(now, ix, ErrorCode::NOT_LEADER_OR_FOLLOWER);
             // Requests survive into the very next epoch; in a later one another broker may have led in between. A
             // coordinator's appends never survive, because its successor would not know about them.
             if !is_leader || record.leader_epoch > previous_epoch + 1 || has_coordinator {

@@ -4,6 +4,7 @@ use super::Map;
 use crate::machine::config::{CompactionConfig, Compression, Durability, TimestampType, TopicConfig};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::OFFSETS_TOPIC;
+use crate::machine::transaction::TRANSACTION_TOPIC;
 use crate::machine::unsynced::Unsynced;
 use hashbrown::HashMap;
 use ringlog_storage::PartitionKey;
@@ -15,7 +16,7 @@ use std::rc::Rc;
 use uuid::Uuid;
 
 /// The internal topics that hold a coordinator's state.
-const COORDINATOR_TOPICS: &[&str] = &[OFFSETS_TOPIC];
+const COORDINATOR_TOPICS: &[&str] = &[OFFSETS_TOPIC, TRANSACTION_TOPIC];
 
 /// An open partition of this shard.
 pub struct Partition {
@@ -78,7 +79,11 @@ impl Partition {
     /// Whether records count as written while they are only in memory.
     #[must_use]
     pub fn is_async(&self) -> bool {
-        self.config.durability == Durability::Async
+        self.config.durability == Durability::Async && !self.is_transaction_log()
+    }
+
+    pub(super) fn is_transaction_log(&self) -> bool {
+        &*self.topic == TRANSACTION_TOPIC
     }
 
     /// Whether it holds a coordinator's state. Retention never deletes that.

@@ -61,7 +61,7 @@ pub(super) fn backlog<B: CommitBuffer>(
     let committed = if mutant::on(Mutant::CleansUncommitted) {
         i64::MAX
     } else {
-        logs.offset(partition, Until::HighWatermark)
+        store.last_stable_offset(ix, logs.offset(partition, Until::HighWatermark))
     };
     Some(Backlog::of(
         store.sealed_segments(ix),
@@ -219,7 +219,7 @@ impl Cleaner {
         while let Some(ix) = self.queue.pop_front() {
             let Some(plan) = self.plan(cx, ix) else { continue };
             let acquire = |limits: &mut CleanerLimits| limits.acquire(self.shard, self.config.passes_max);
-            if cx.logs.store.request_compaction(ix) && cx.host.with_cleaner_limits(acquire) == Some(true) {
+            if cx.logs.store.request_format_8(ix) && cx.host.with_cleaner_limits(acquire) == Some(true) {
                 return self.begin(cx, ix, &plan);
             }
             self.queue.push_front(ix);

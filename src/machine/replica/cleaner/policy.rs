@@ -23,7 +23,7 @@ impl Backlog {
     pub(super) fn of<'a>(
         sealed: impl Iterator<Item = &'a SegmentState>,
         clean_offset: i64,
-        high_watermark: i64,
+        stable_offset: i64,
         config: &CompactionConfig,
         wall_ms: i64,
     ) -> Backlog {
@@ -32,7 +32,7 @@ impl Backlog {
         for segment in sealed {
             if segment.end <= clean_offset {
                 backlog.clean_bytes += segment.bytes;
-            } else if segment.end > high_watermark || segment.newest_ms().is_some_and(is_young) {
+            } else if segment.end > stable_offset || segment.newest_ms().is_some_and(is_young) {
                 break;
             } else {
                 backlog.dirty_bytes += segment.bytes;
@@ -94,8 +94,8 @@ mod tests {
         }
     }
 
-    fn backlog(high_watermark: i64, config: &CompactionConfig) -> Backlog {
-        Backlog::of([0, 10, 20].map(segment).iter(), 10, high_watermark, config, 100)
+    fn backlog(stable_offset: i64, config: &CompactionConfig) -> Backlog {
+        Backlog::of([0, 10, 20].map(segment).iter(), 10, stable_offset, config, 100)
     }
 
     #[test]

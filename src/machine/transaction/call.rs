@@ -1,0 +1,91 @@
+//! The messages between transaction coordinators and partition leaders. They go one way from shard to shard, and may be
+//! lost, repeated, reordered or late. A response repeats its request, so neither side needs a connection's state.
+
+use super::{Outcome, Producer};
+use crate::machine::error::ErrorCode;
+use crate::machine::metadata::Image;
+use crate::machine::metadata::sharding::Sharding;
+use ringlog_storage::PartitionKey;
+use std::sync::Arc;
+
+/// A shard of a broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Address {
+    /// The broker.
+    pub node: i32,
+    /// Its shard.
+    pub shard: usize,
+}
+
+impl Address {
+    /// The shard that leads a partition.
+    pub(crate) fn of_leader(image: &Image, key: &PartitionKey) -> Option<Address> {
+        let leader = image.broker(image.partition(key.topic, key.partition)?.leader?)?;
+        Some(Address { node: leader.id, shard: Sharding::of(leader).shard_of(image, key) })
+    }
+}
+
+/// Orders the decisions about one transactional id. A marker's stamp is above those of its own transaction's verifications,
+/// and below those of the next transaction's.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Stamp {
+    /// The leader epoch of the coordinator's partition.
+    pub coordinator_epoch: i32,
+    /// The number of the coordinator's append that holds the decision, or 0 if it has loaded it.
+    pub append: u64,
+}
+
+/// Asks whether a partition is part of a producer's ongoing transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Verify {
+    /// The partition's leader.
+    pub from: Address,
+    /// The partition of `__transaction_state`.
+    pub coordinator: i32,
+    /// The transactional id.
+    pub id: Arc<str>,
+    /// The producer.
+    pub producer: Producer,
+    /// The partition.
+    pub key: PartitionKey,
+    /// The epoch in which the sender leads it.
+    pub leader_epoch: i32,
+    /// Whether the partition is added if it is missing (KIP-890).
+    pub adds: bool,
+    /// Identifies the request within that epoch.
+    pub ticket: u64,
+}
+
+/// Ends a transaction in one partition.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Marker {
+    /// The coordinator.
+    pub from: Address,
+    /// Its partition of `__transaction_state`.
+    pub coordinator: i32,
+    /// The transactional id.
+    pub id: Arc<str>,
+    /// The producer.
+    pub producer: Producer,
+    /// The partition.
+    pub key: PartitionKey,
+    /// The only leader epoch in which the marker may be appended.
+    pub leader_epoch: i32,
+    /// The outcome.
+    pub outcome: Outcome,
+    /// The stamp of the Prepare record.
+    pub stamp: Stamp,
+}
+
+/// A message.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Call {
+    /// To a coordinator.
+    Verify(Verify),
+    /// Its response.
+    Verified(Verify, Result<Stamp, ErrorCode>),
+    /// To a partition's leader.
+    Marker(Marker),
+    /// Its response: whether the marker is committed.
+    MarkerDone(Marker, bool),
+}

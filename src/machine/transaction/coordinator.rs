@@ -1,0 +1,398 @@
+//! The transactional ids of one partition of `__transaction_state`.
+
+use super::journal::{Caller, Journal, record};
+use super::markers::Markers;
+use super::state::{Decision, Epochs};
+use super::{
+    Call, HOLD_MS, Producer, Reply, Request, Stamp, Status, TRANSACTION_TOPIC, TRANSACTIONAL_ID_BYTES_MAX,
+    TRANSACTIONAL_IDS_MAX, Transaction, records,
+};
+use crate::machine::config::BrokerConfig;
+use crate::machine::coordinator::{Environment, Output, StateMachine};
+use crate::machine::error::ErrorCode;
+use crate::machine::group::StateRecord;
+use crate::machine::metadata::Delta;
+use crate::machine::replica::Time;
+use ringlog_storage::transactions::mutant::{self, Mutant};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Bound;
+use std::sync::Arc;
+
+/// With this many requests waiting, further ones get a retriable error.
+const WAITING_MAX: usize = 50_000;
+/// The ids that one tick checks for expiry.
+const EXPIRY_IDS_PER_TICK: usize = 1_000;
+
+struct Entry {
+    transaction: Transaction,
+    /// The append with its last change.
+    append: u64,
+    /// When its ongoing transaction is aborted.
+    deadline_ms: Option<u64>,
+}
+
+/// A request that waits until its id's transaction is complete.
+struct Held {
+    deadline_ms: u64,
+    caller: Caller,
+    request: Request,
+}
+
+/// A transaction coordinator.
+///
+/// # Contract
+/// - A change is applied when its record is appended, and is never rolled back. If an append fails, the coordinator resigns.
+/// - No response and no marker leaves before the records that it depends on are committed.
+/// - A refusal or a repeated success also waits for an append, because a deposed coordinator may have decided it.
+/// - Every transaction ends: by request, by InitProducerId or by its timeout. Its markers are sent until they are committed.
+pub struct TransactionCoordinator {
+    /// The error for all requests while it is not active.
+    unavailable: Option<ErrorCode>,
+    entries: BTreeMap<Arc<str>, Entry>,
+    timeouts: BTreeSet<(u64, Arc<str>)>,
+    /// The ids whose Prepare record is in flight, by append.
+    preparing: BTreeMap<u64, Arc<str>>,
+    markers: Markers,
+    /// In the order of their deadlines.
+    held: VecDeque<Held>,
+    /// When the search for expired ids continues, and after which id.
+    expiry: (u64, Option<Arc<str>>),
+    journal: Journal,
+}
+
+impl TransactionCoordinator {
+    /// The state of a transactional id. Its last change may not be committed yet.
+    ///
+    /// # Errors
+    /// The coordinator is not active, or does not know the id.
+    pub fn describe(&self, id: &str) -> Result<&Transaction, ErrorCode> {
+        self.unavailable.map_or(Ok(()), Err)?;
+        self.entries.get(id).map(|entry| &entry.transaction).ok_or(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND)
+    }
+
+    /// All transactional ids.
+    ///
+    /// # Errors
+    /// The coordinator is not active.
+    pub fn list(&self) -> Result<impl ExactSizeIterator<Item = (&Arc<str>, &Transaction)>, ErrorCode> {
+        self.unavailable.map_or(Ok(()), Err)?;
+        Ok(self.entries.iter().map(|(id, entry)| (id, &entry.transaction)))
+    }
+
+    /// The checks that do not depend on the id's state.
+    fn admit(&self, env: &Environment, caller: &Caller, request: &Request) -> Result<(), ErrorCode> {
+        let require = |holds: bool, error| if holds { Ok(()) } else { Err(error) };
+        self.unavailable.map_or(Ok(()), Err)?;
+        require((1..=TRANSACTIONAL_ID_BYTES_MAX).contains(&request.id().len()), ErrorCode::INVALID_REQUEST)?;
+        let is_overloaded = self.journal.waiting() + self.held.len() >= WAITING_MAX;
+        require(!env.is_under_min_isr && !is_overloaded, ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
+        // The disk's reserve is only for ending transactions.
+        let has_room = require(!env.is_read_only, ErrorCode::COORDINATOR_NOT_AVAILABLE);
+        match request {
+            Request::Init { id, timeout_ms, .. } => {
+                require(
+                    (1..=env.transactions.max_timeout_ms).contains(timeout_ms),
+                    ErrorCode::INVALID_TRANSACTION_TIMEOUT,
+                )?;
+                if self.entries.contains_key(id) {
+                    Ok(())
+                } else {
+                    has_room
+                        .and(require(self.entries.len() < TRANSACTIONAL_IDS_MAX, ErrorCode::POLICY_VIOLATION))
+                }
+            }
+            Request::Add { partitions, .. } => partitions.iter().try_for_each(|key| {
+                let partition = env
+                    .image
+                    .partition(key.topic, key.partition)
+                    .ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)?;
+                // A deposed leader must not open a transaction while an earlier marker is on its way to the successor.
+                let is_deposed =
+                    matches!(caller, Caller::Leader(verify) if verify.leader_epoch < partition.leader_epoch);
+                has_room.and(require(!is_deposed, ErrorCode::NOT_LEADER_OR_FOLLOWER))
+            }),
+            Request::End { .. } => Ok(()),
+        }
+    }
+
+    fn decide(&mut self, now: Time, env: &Environment, caller: &Caller, request: &Request) -> Decision {
+        let epochs = |unused_producer_id| Epochs { max: env.producer_epoch_max, unused_producer_id };
+        match (self.entries.get_mut(request.id()).map(|entry| &mut entry.transaction), request) {
+            (None, Request::Init { unused_producer_id: None, .. }) => Decision::NeedsProducerId,
+            (None, &Request::Init { timeout_ms, unused_producer_id: Some(id), .. }) => {
+                self.insert(
+                    Arc::clone(request.id()),
+                    Transaction::new(Producer { id, epoch: 0 }, timeout_ms),
+                );
+                Decision::Changed
+            }
+            (None, _) => Decision::Refused(ErrorCode::INVALID_PRODUCER_ID_MAPPING),
+            (Some(known), &Request::Init { producer, timeout_ms, unused_producer_id, .. }) => {
+                known.init(producer, timeout_ms, epochs(unused_producer_id))
+            }
+            (Some(known), Request::Add { producer, partitions, .. }) => {
+                let adds = !matches!(caller, Caller::Leader(verify) if !verify.adds);
+                known.add((*producer, epochs(None)), partitions, adds, &env.image, now.wall_ms)
+            }
+            (Some(known), &Request::End { producer, outcome, bumps_epoch, unused_producer_id, .. }) => {
+                known.end(producer, outcome, bumps_epoch, epochs(unused_producer_id))
+            }
+        }
+    }
+
+    fn insert(&mut self, id: Arc<str>, transaction: Transaction) {
+        self.entries.insert(id, Entry { transaction, append: 0, deadline_ms: None });
+    }
+
+    fn serve(&mut self, now: Time, env: &Environment, caller: Caller, request: Request) {
+        if let Err(error) = self.admit(env, &caller, &request) {
+            return self.journal.fail(caller, error);
+        }
+        let (decision, id) = (self.decide(now, env, &caller, &request), request.id());
+        if matches!(decision, Decision::Changed | Decision::AbortsFirst) {
+            self.log_change(now, id);
+        }
+        let entry = self.entries.get(id);
+        let mut confirm =
+            || self.journal.append(vec![record(id, entry.map(|entry| &entry.transaction), now.wall_ms)]);
+        let (reply, append) = match (decision, entry) {
+            (Decision::Waits | Decision::AbortsFirst, _) => {
+                return self.held.push_back(Held { deadline_ms: now.ms() + HOLD_MS, caller, request });
+            }
+            (Decision::NeedsProducerId, _) => (Reply::NeedsProducerId, 0),
+            (Decision::Refused(error), _) => (Reply::Failed(error), confirm()),
+            // A verification needs no confirmation: the leader compares its stamp with later coordinators' markers.
+            (Decision::Repeated, Some(entry)) if matches!(caller, Caller::Client(_)) => {
+                (Reply::Done(entry.transaction.current()), confirm())
+            }
+            (Decision::Changed | Decision::Repeated, Some(entry)) => {
+                (Reply::Done(entry.transaction.current()), entry.append)
+            }
+            (Decision::Changed | Decision::Repeated, None) => unreachable!("only a known id succeeds"),
+        };
+        self.journal.respond(caller, reply, Stamp { coordinator_epoch: env.leader_epoch, append });
+    }
+
+    /// Appends the changed state of an id.
+    fn log_change(&mut self, now: Time, id: &Arc<str>) {
+        let entry = self.entries.get_mut(id).expect("the id has just changed");
+        entry.transaction.updated_ms = now.wall_ms;
+        entry.append = self.journal.append(vec![record(id, Some(&entry.transaction), now.wall_ms)]);
+        if let Status::Prepare(_) = entry.transaction.status {
+            self.preparing.insert(entry.append, Arc::clone(id));
+        }
+        self.update_timeout(now, id);
+    }
+
+    fn update_timeout(&mut self, now: Time, id: &Arc<str>) {
+        let Entry { transaction, deadline_ms, .. } = self.entries.get_mut(id).expect("the id is known");
+        if transaction.status == Status::Ongoing {
+            let deadline_ms =
+                deadline_ms.get_or_insert(now.ms() + u64::from(transaction.timeout_ms.unsigned_abs()));
+            self.timeouts.insert((*deadline_ms, Arc::clone(id)));
+        } else if let Some(deadline_ms) = deadline_ms.take() {
+            self.timeouts.remove(&(deadline_ms, Arc::clone(id)));
+        }
+    }
+
+    fn send_markers(&mut self, now: Time, env: &Environment, id: &Arc<str>) {
+        let entry = &self.entries[id];
+        let stamp = Stamp { coordinator_epoch: env.leader_epoch, append: entry.append };
+        if self.markers.begin(now.ms(), env, (id, &entry.transaction), stamp, &mut self.journal) {
+            self.complete(now, env, id);
+        }
+    }
+
+    fn resend_markers(&mut self, now: Time, env: &Environment) {
+        for id in self.markers.resend(now.ms(), env, &mut self.journal) {
+            self.complete(now, env, &id);
+        }
+    }
+
+    /// The next transaction need not wait for the Complete record: its own records follow that in the log.
+    fn complete(&mut self, now: Time, env: &Environment, id: &Arc<str>) {
+        self.entries.get_mut(id).expect("an id with markers does not expire").transaction.complete();
+        self.log_change(now, id);
+        let released: VecDeque<Held>;
+        (released, self.held) =
+            std::mem::take(&mut self.held).into_iter().partition(|held| held.request.id() == id);
+        released.into_iter().for_each(|held| self.serve(now, env, held.caller, held.request));
+    }
+
+    fn expire_ids(&mut self, now: Time, env: &Environment) {
+        let from = self.expiry.1.take().map_or(Bound::Unbounded, Bound::Excluded);
+        let next: Vec<_> = self.entries.range((from, Bound::Unbounded)).take(EXPIRY_IDS_PER_TICK).collect();
+        let last = next.get(EXPIRY_IDS_PER_TICK - 1).map(|(id, _)| Arc::clone(id));
+        self.expiry = (
+            now.ms().saturating_add(if last.is_some() { 1 } else { env.transactions.expiry_interval_ms }),
+            last,
+        );
+        let is_expired = |it: &Transaction| {
+            !it.status.is_open()
+                && now.wall_ms.saturating_sub(it.updated_ms) >= env.transactions.id_expiration_ms
+        };
+        let expired: Vec<_> = next
+            .into_iter()
+            .filter(|(_, entry)| is_expired(&entry.transaction))
+            .map(|(id, _)| Arc::clone(id))
+            .collect();
+        if !expired.is_empty() && !env.is_read_only {
+            self.journal.append(expired.iter().map(|id| record(id, None, now.wall_ms)).collect());
+            expired.iter().for_each(|id| drop(self.entries.remove(id)));
+        }
+    }
+}
+
+impl StateMachine for TransactionCoordinator {
+    const TOPIC: &'static str = TRANSACTION_TOPIC;
+    type Request = Request;
+    type Reply = Reply;
+
+    fn new(_: &BrokerConfig) -> TransactionCoordinator {
+        TransactionCoordinator {
+            unavailable: Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
+            entries: BTreeMap::new(),
+            timeouts: BTreeSet::new(),
+            preparing: BTreeMap::new(),
+            markers: Markers::default(),
+            held: VecDeque::new(),
+            expiry: (0, None),
+            journal: Journal::default(),
+        }
+    }
+
+    fn replay(&mut self, key: &[u8], value: Option<&[u8]>, _: i64, _: Option<i64>) -> Result<(), String> {
+        let id = records::decode_key(key).map_err(|error| error.to_string())?.ok_or("unknown key version")?;
+        match value.map(records::decode_value).transpose().map_err(|error| error.to_string())? {
+            Some(transaction) => {
+                self.insert(id.into(), transaction.ok_or("unknown value version or status")?)
+            }
+            None => drop(self.entries.remove(&*id)),
+        }
+        Ok(())
+    }
+
+    fn activate(&mut self, now: Time, env: &Environment) {
+        self.unavailable = None;
+        let open = self.entries.iter().filter(|(_, entry)| entry.transaction.status.is_open());
+        for (id, status) in
+            open.map(|(id, entry)| (Arc::clone(id), entry.transaction.status)).collect::<Vec<_>>()
+        {
+            if status == Status::Ongoing {
+                self.update_timeout(now, &id);
+            } else if !mutant::on(Mutant::MarkersNotResent) {
+                self.send_markers(now, env, &id);
+            }
+        }
+    }
+
+    fn handle(&mut self, now: Time, env: &Environment, id: u64, request: Request) {
+        self.serve(now, env, Caller::Client(id), request);
+    }
+
+    fn on_call(&mut self, now: Time, env: &Environment, call: Call) {
+        match call {
+            Call::Verify(verify) => {
+                let request = Request::Add {
+                    id: Arc::clone(&verify.id),
+                    producer: verify.producer,
+                    partitions: vec![verify.key],
+                };
+                self.serve(now, env, Caller::Leader(verify), request);
+            }
+            Call::MarkerDone(marker, is_committed) => {
+                if self.markers.on_response(now.ms(), &marker, is_committed) {
+                    self.complete(now, env, &marker.id);
+                }
+            }
+            Call::Verified(..) | Call::Marker(_) => unreachable!("they go to a partition's leader"),
+        }
+    }
+
+    fn on_appended(&mut self, now: Time, env: &Environment, id: u64, result: Result<(), ErrorCode>) {
+        if result.is_err() {
+            return self.resign(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+        }
+        self.journal.on_committed(id);
+        if let Some(id) = self.preparing.remove(&id) {
+            self.send_markers(now, env, &id);
+        }
+    }
+
+    fn on_image(&mut self, now: Time, env: &Environment, _: &Delta) {
+        self.resend_markers(now, env);
+    }
+
+    fn tick(&mut self, now: Time, env: &Environment) {
+        while let Some((_, id)) =
+            self.timeouts.first().filter(|(deadline_ms, _)| now.ms() >= *deadline_ms).cloned()
+        {
+            let transaction =
+                &mut self.entries.get_mut(&id).expect("an ongoing id does not expire").transaction;
+            transaction.fence(Some(transaction.producer));
+            self.log_change(now, &id);
+        }
+        while let Some(held) = self.held.pop_front_if(|held| now.ms() >= held.deadline_ms) {
+            self.journal.fail(held.caller, ErrorCode::CONCURRENT_TRANSACTIONS);
+        }
+        self.resend_markers(now, env);
+        if now.ms() >= self.expiry.0 {
+            self.expire_ids(now, env);
+        }
+    }
+
+    fn next_deadline(&self) -> Option<u64> {
+        let timeout_ms = self.timeouts.first().map(|(deadline_ms, _)| *deadline_ms);
+        let deadlines = [
+            timeout_ms,
+            self.held.front().map(|held| held.deadline_ms),
+            self.markers.next_deadline(),
+            Some(self.expiry.0),
+        ];
+        deadlines.into_iter().flatten().min().filter(|_| self.unavailable.is_none())
+    }
+
+    fn poll(&mut self) -> Option<Output<Reply>> {
+        self.journal.outputs.pop_front()
+    }
+
+    fn snapshot(&self, now: Time) -> Option<Vec<StateRecord>> {
+        Some(self.list().ok()?.map(|(id, transaction)| record(id, Some(transaction), now.wall_ms)).collect())
+    }
+
+    fn resign(&mut self, error: ErrorCode) {
+        (self.unavailable, self.markers) = (Some(error), Markers::default());
+        self.preparing.clear();
+        self.journal.fail_all(error);
+        self.held.drain(..).for_each(|held| self.journal.fail(held.caller, error));
+    }
+
+    fn reject(_: &Request, error: ErrorCode) -> Reply {
+        Reply::Failed(error)
+    }
+
+    /// The state always equals the log's end, so a snapshot need not wait for anything.
+    fn bypasses_snapshot(_: &Request) -> bool {
+        true
+    }
+
+    fn check(&self) {
+        for (id, Entry { transaction, deadline_ms, .. }) in
+            self.entries.iter().filter(|_| self.unavailable.is_none())
+        {
+            let has_timeout = deadline_ms.is_some_and(|ms| self.timeouts.contains(&(ms, Arc::clone(id))));
+            assert_eq!(
+                has_timeout,
+                transaction.status == Status::Ongoing,
+                "every ongoing transaction can time out"
+            );
+            assert!(transaction.status.is_open() || transaction.partitions.is_empty());
+        }
+        for held in &self.held {
+            assert!(
+                matches!(self.entries[held.request.id()].transaction.status, Status::Prepare(_)),
+                "requests wait only for markers"
+            );
+        }
+    }
+}

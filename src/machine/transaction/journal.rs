@@ -1,0 +1,79 @@
+//! Numbers a coordinator's appends, and holds each response back until the records that it depends on are committed.
+
+use super::{Call, Reply, Stamp, Transaction, Verify, records};
+use crate::machine::coordinator::Output;
+use crate::machine::error::ErrorCode;
+use crate::machine::group::StateRecord;
+use std::collections::{BTreeMap, VecDeque};
+
+/// Where a response goes.
+pub(super) enum Caller {
+    Client(u64),
+    Leader(Verify),
+}
+
+#[derive(Default)]
+pub(super) struct Journal {
+    /// Appends count from 1, and are committed in order.
+    last_append: u64,
+    committed: u64,
+    waiting: BTreeMap<u64, Vec<(Caller, Reply, Stamp)>>,
+    waiting_count: usize,
+    pub outputs: VecDeque<Output<Reply>>,
+}
+
+/// The record of a transactional id, or its tombstone.
+pub(super) fn record(id: &str, transaction: Option<&Transaction>, timestamp_ms: i64) -> StateRecord {
+    StateRecord { key: records::encode_key(id), value: transaction.map(records::encode_value), timestamp_ms }
+}
+
+impl Journal {
+    /// Returns the number of the append.
+    pub fn append(&mut self, records: Vec<StateRecord>) -> u64 {
+        self.last_append += 1;
+        self.outputs.push_back(Output::Append(self.last_append, records));
+        self.last_append
+    }
+
+    /// The responses that wait.
+    pub fn waiting(&self) -> usize {
+        self.waiting_count
+    }
+
+    /// Responds once the append in the stamp is committed.
+    pub fn respond(&mut self, caller: Caller, reply: Reply, stamp: Stamp) {
+        if stamp.append > self.committed {
+            self.waiting_count += 1;
+            return self.waiting.entry(stamp.append).or_default().push((caller, reply, stamp));
+        }
+        self.outputs.push_back(match caller {
+            Caller::Client(token) => Output::Reply(token, reply),
+            Caller::Leader(verify) => {
+                let result = if let Reply::Failed(error) = reply { Err(error) } else { Ok(stamp) };
+                Output::Call(verify.from, Call::Verified(verify, result))
+            }
+        });
+    }
+
+    /// Responds at once, with an error that does not depend on the state.
+    pub fn fail(&mut self, caller: Caller, error: ErrorCode) {
+        self.respond(caller, Reply::Failed(error), Stamp { coordinator_epoch: 0, append: 0 });
+    }
+
+    pub fn on_committed(&mut self, append: u64) {
+        // A partition that gets its first follower can report an earlier append after a later one.
+        self.committed = self.committed.max(append);
+        for (caller, reply, stamp) in self.waiting.remove(&append).unwrap_or_default() {
+            self.waiting_count -= 1;
+            self.respond(caller, reply, stamp);
+        }
+    }
+
+    pub fn fail_all(&mut self, error: ErrorCode) {
+        self.waiting_count = 0;
+        std::mem::take(&mut self.waiting)
+            .into_values()
+            .flatten()
+            .for_each(|(caller, ..)| self.fail(caller, error));
+    }
+}
