@@ -86,6 +86,10 @@ impl Host for SimHost {
         now.ms() % 1_000 < 300
     }
 
+    fn producer_epoch_max(&self) -> i16 {
+        4
+    }
+
     fn tune_replication(&self, _: Settings) -> Settings {
         self.sizes.replication
     }

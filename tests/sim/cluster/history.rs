@@ -32,7 +32,8 @@ pub fn batches(mut bytes: &[u8]) -> Vec<Batch> {
             end: info.last_offset() + 1,
             epoch: info.leader_epoch,
             hash: crc32fast::hash(&batch[PLACE_BYTES..]),
-            sent: info.has_producer_id().then_some((info.producer_id, info.base_sequence)),
+            sent: (info.has_producer_id() && !info.is_transactional())
+                .then_some((info.producer_id, info.base_sequence)),
         });
         bytes = rest;
     }

@@ -14,8 +14,8 @@ use crate::counts::Counts;
 use crate::seeds::{self, Simulated};
 use ringlog::machine::rows::Row;
 use world::{
-    COMPACTION_EXPECTED, ELASTIC_EXPECTED, Fault, Promise, World, a_large_elastic_cluster,
-    all_lose_their_memory, an_elastic_cluster, an_unclean_election,
+    COMPACTION_EXPECTED, ELASTIC_EXPECTED, Fault, Promise, TRANSACTIONS_EXPECTED, World,
+    a_large_elastic_cluster, all_lose_their_memory, an_elastic_cluster, an_unclean_election,
 };
 
 /// Everything that a run of the default size meets.
@@ -331,4 +331,24 @@ impl Simulated for Compacted {
 #[test]
 fn seeds_with_compaction() {
     seeds::run_all::<Compacted>();
+}
+
+/// All faults, with transactional workers.
+struct Transactional;
+
+impl Simulated for Transactional {
+    const SEEDS: u64 = 300;
+    const ENOUGH: u64 = 50;
+    const EXPECTED: &'static [&'static str] = TRANSACTIONS_EXPECTED;
+    const REPEAT: &'static str =
+        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim cluster::seeds_with_transactions";
+
+    fn run(seed: u64, counts: &mut Counts) -> u64 {
+        World::new(seed).transactional().run(counts)
+    }
+}
+
+#[test]
+fn seeds_with_transactions() {
+    seeds::run_all::<Transactional>();
 }

@@ -1,7 +1,7 @@
 //! Deliberate bugs in replication, sharding, the coordinators and the balancer, each with the check that the simulator catches it by.
 
 use super::world::{World, a_leader_is_emptied_before_a_log_begins_anew, directed};
-use super::{Compacted, Elastic, OnlyLosses, OnlyUnclean};
+use super::{Compacted, Elastic, OnlyLosses, OnlyUnclean, Transactional};
 use crate::counts::Counts;
 use crate::seeds::{Simulated, must_be_caught};
 use ringlog::machine::balance::mutant as balance;
@@ -11,6 +11,7 @@ use ringlog::machine::metadata::sharding::mutant as sharding;
 use ringlog::machine::partition::mutant as partition;
 use ringlog_storage::compaction::mutant as compaction;
 use ringlog_storage::mutant as storage;
+use ringlog_storage::transactions::mutant as transactions;
 
 macro_rules! bugs {
     ($world:ident: $($name:ident: $machine:ident $bug:ident, $check:literal $(, from $seed:literal)?;)*) => {
@@ -70,6 +71,16 @@ bugs! {
     producer_headers_removed: compaction ProducerHeadersRemoved, "has lost a producer's sequence number";
     output_not_synced: compaction OutputNotSynced, "a segment is unreadable";
     inputs_removed_early: compaction InputsRemovedEarly, "a segment is unreadable";
+}
+
+bugs! {
+    Transactional:
+    aborted_ranges_not_in_checkpoint: transactions AbortedRangesNotInCheckpoint, "is not atomic";
+    cleaner_keeps_aborted: transactions CleanerKeepsAborted, "a deleted key is back";
+    late_marker_accepted: transactions LateMarkerAccepted, "is not atomic";
+    late_verification_accepted: transactions LateVerificationAccepted, "a transaction hangs";
+    markers_not_resent: transactions MarkersNotResent, "a transaction hangs";
+    pending_offsets_ignored: transactions PendingOffsetsIgnored, "does not emit each input";
 }
 
 /// A log begins anew, and its leader's is empty.

@@ -3,13 +3,19 @@
 use super::history::{Batch, batches};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::records_of;
-use std::collections::BTreeMap;
+use ringlog_storage::transactions::Outcome;
+use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     pub offset: i64,
     pub key: Option<Vec<u8>>,
     pub is_tombstone: bool,
+    /// Set if its batch is transactional.
+    pub producer_id: Option<i64>,
+    pub marker: Option<Outcome>,
+    /// The number of the transaction that wrote it, from its header.
+    pub transaction: Option<usize>,
     timestamp: i64,
     /// Of the value and the headers.
     hash: u32,
@@ -31,6 +37,11 @@ pub fn records(mut bytes: &[u8]) -> Vec<Record> {
                 offset: batch.info.base_offset + i64::from(record.offset_delta),
                 key: record.key.map(<[u8]>::to_vec),
                 is_tombstone: record.value.is_none(),
+                producer_id: batch.info.is_transactional().then_some(batch.info.producer_id),
+                marker: batch.info.is_control().then(|| Outcome::of_marker(bytes).expect("it is a marker")),
+                transaction: { record.headers }
+                    .find(|(key, _)| *key == b"transaction")
+                    .map(|(_, value)| usize::from_le_bytes(value.unwrap().try_into().unwrap())),
                 timestamp: batch.info.timestamp_of(record.timestamp_delta),
                 hash: hasher.finalize(),
             });
@@ -38,6 +49,21 @@ pub fn records(mut bytes: &[u8]) -> Vec<Record> {
         bytes = &bytes[batch.info.size..];
     }
     all
+}
+
+/// A fresh scan from `start` on: the records that are committed or in no transaction, and the producers with an open one.
+pub fn scan(records: &[Record], start: i64) -> (Vec<&Record>, BTreeSet<i64>) {
+    let (mut committed, mut open, mut outcomes) = (Vec::new(), BTreeSet::new(), BTreeMap::new());
+    for record in records.iter().rev().take_while(|record| record.offset >= start) {
+        match (record.producer_id, record.marker) {
+            (Some(id), Some(outcome)) => drop(outcomes.insert(id, outcome)),
+            (Some(id), None) if !outcomes.contains_key(&id) => drop(open.insert(id)),
+            (Some(id), None) if outcomes[&id] == Outcome::Abort => {}
+            _ => committed.push(record),
+        }
+    }
+    committed.reverse();
+    (committed, open)
 }
 
 #[derive(Default)]
@@ -63,7 +89,11 @@ impl Originals {
                 self.batches.entry((key, stored.epoch, stored.end)).or_insert_with(|| (stored, records(own)));
             assert_eq!(originals.len() as i64, last.end - last.base, "{key}: no leader appended {stored:?}");
             if *last != stored {
-                let altered = records(own).into_iter().find(|record| !originals.contains(record));
+                // Compaction clears the transactional bit.
+                let producer_id = originals[0].producer_id;
+                let altered = records(own)
+                    .into_iter()
+                    .find(|record| !originals.contains(&Record { producer_id, ..record.clone() }));
                 assert_eq!(altered, None, "{key}: compaction has altered a record of {last:?}");
             }
             let covered =

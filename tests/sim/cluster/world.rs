@@ -10,6 +10,7 @@
 //! | `elastic`, `operator`, `loads` | run a cluster with the balancer on: its operator, and the sizes that brokers report |
 //! | `moves`, `balanced` | check every move, and the state in which the balancer comes to rest |
 //! | `compaction`, `tombstones` | write and check compacted topics; directed histories for them |
+//! | `workers`, `transactions` | play transactional producers; carry their calls, and check atomicity |
 //! | `security` | changes ACLs, and checks that acknowledged changes hold |
 
 mod admin;
@@ -33,8 +34,10 @@ mod scenarios;
 mod security;
 mod sharding;
 mod tombstones;
+mod transactions;
 mod well;
 mod wires;
+mod workers;
 
 use super::broker::{Process, Shard, Sizes};
 use super::history::History;
@@ -59,6 +62,7 @@ use ringlog::machine::coordinator::SnapshotPolicy;
 use ringlog::machine::metadata::{Command, Image, Partition};
 use ringlog::machine::partition::Settings;
 use ringlog::machine::replica::Time;
+use ringlog::machine::transaction::Call;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::{LogSettings, StoreSettings};
 use ringlog_storage::wal::writer::WalSettings;
@@ -71,6 +75,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
+pub use transactions::TRANSACTIONS_EXPECTED;
+use transactions::Transactions;
 use wires::{Frame, Wire};
 
 /// How often a condition that the world waits for is evaluated.
@@ -95,6 +101,10 @@ enum Event {
     Frame(u64, Frame),
     /// A replication connection breaks.
     Break(u64),
+    /// A message about a transaction arrives.
+    Call(ShardId, Box<Call>),
+    /// The transactional worker with this ticket sends a request.
+    Worker(u64),
     Fault,
     Client,
     Admin,
@@ -160,6 +170,7 @@ pub struct World {
     topics: u64,
     elastic: Elastic,
     acl_admin: AclAdmin,
+    transactions: Transactions,
     is_traced: bool,
 }
 
@@ -251,6 +262,7 @@ impl World {
             topics: 0,
             elastic: Elastic::disabled(),
             acl_admin: AclAdmin::default(),
+            transactions: Transactions::default(),
             is_traced: std::env::var_os("RINGLOG_SIM_TRACE").is_some(),
         }
     }
@@ -286,6 +298,9 @@ impl World {
             self.create_topic();
         }
         self.create_offsets_topic();
+        if self.transactions.is_enabled {
+            self.create_transaction_topics();
+        }
         self.await_commands();
         self.is_calm = false;
         self.after(1_000, Event::Client);
@@ -302,8 +317,12 @@ impl World {
         } else {
             self.until(chaos, |_| false);
         }
+        self.transactions.workers.clear();
         self.calm();
         self.until_well();
+        if self.transactions.is_enabled {
+            self.check_transactions();
+        }
         self.check_acls(&self.image);
         self.compare();
         self.check_shards();
@@ -395,6 +414,8 @@ impl World {
             Event::Control(..) | Event::Shard(..) => {}
             Event::Frame(number, frame) => self.deliver(number, frame),
             Event::Break(number) => self.break_wire(number),
+            Event::Call(to, call) => self.deliver_call(to, call),
+            Event::Worker(ticket) => self.work(ticket),
             Event::Fault => self.fault(),
             Event::Client => self.client(),
             Event::Admin => self.submit_command(),

@@ -52,7 +52,7 @@ impl World {
             10..18 if self.are_disks_known() => self.add_partition(key),
             0..50 => self.change_settings(key),
             // A broker whose disk is gone could become the only in-sync replica of a new topic.
-            50..65 if self.are_disks_known() => {
+            50..65 if self.are_disks_known() && !self.is_output(&key) => {
                 self.counts.note("topics deleted");
                 self.command(Command::DeleteTopics {
                     topics: vec![TopicRef { id: Some(key.topic), name: None }],
@@ -82,7 +82,7 @@ impl World {
         self.command(Command::CreatePartitions { topics, validate_only: false });
     }
 
-    fn replication_factor(&mut self) -> i16 {
+    pub(super) fn replication_factor(&mut self) -> i16 {
         if self.promise == Promise::Disks { self.rng.pick(&[1, 2, 3]) } else { 3 }
     }
 

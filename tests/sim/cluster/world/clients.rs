@@ -7,7 +7,7 @@ use crate::cluster::originals::records;
 use ringlog::machine::error::ErrorCode;
 use ringlog::machine::fetch_session::FetchParams;
 use ringlog::machine::replica::{
-    Consumer, FetchBudget, OffsetLookup, PartitionFetch, RecordHandle, ResumedReads,
+    Consumer, FetchBudget, OffsetLookup, PartitionFetch, PartitionRead, RecordHandle, ResumedReads,
 };
 use ringlog_storage::PartitionKey;
 
@@ -22,6 +22,8 @@ pub enum Request {
     DeleteRecords(PartitionKey, i64),
     CommitOffset(Commit),
     FetchOffsets(PartitionKey),
+    /// A request of the transactional worker with this ticket.
+    Worker(u64),
 }
 
 impl World {
@@ -33,6 +35,9 @@ impl World {
         let is_quiet = self.rng.below(1_000) == 0;
         let pause = if is_quiet { 2_000_000 } else { self.rng.pick(&[200, 1_000, 5_000]) };
         self.after(pause, Event::Client);
+        if self.transactions.is_enabled {
+            self.start_worker();
+        }
         self.client_request();
     }
 
@@ -43,9 +48,13 @@ impl World {
         if self.is_offsets(&key) {
             return self.group_request(id, key);
         }
+        if self.is_internal(&key) {
+            return;
+        }
         let at = self.rng.index(self.nodes.len());
         let any = self.shard_with(at, &key).filter(|_| self.is_awake(at)).unwrap_or(id);
         match self.rng.below(1000) {
+            0..500 if self.transactions.is_enabled => {}
             0..770 => self.produce(id, key),
             770..780 => self.produce_once(any, key),
             780..860 => {
@@ -56,6 +65,7 @@ impl World {
             940..985 => self.long_poll(any, key),
             // Deleted values must stay in the log for long enough to come back.
             985..995 if self.is_compacted() => {}
+            985..996 if self.is_output(&key) => {}
             985..996 => {
                 let most = if self.rng.percent(30) { i64::MAX } else { 1 + self.rng.below(500) as i64 };
                 self.delete_records(id, key, most);
@@ -123,7 +133,7 @@ impl World {
 
     fn list_end_offset(&mut self, id: ShardId, key: PartitionKey) {
         let replica = self.shard(id).replica(&key).expect("the leader has it");
-        match replica.shard.manager().list_offset(replica.partition, -1) {
+        match replica.shard.manager().list_offset(replica.partition, -1, false) {
             Ok(OffsetLookup::Found { offset, leader_epoch }) => self.history.ends(key, leader_epoch, offset),
             Err(ErrorCode::OFFSET_NOT_AVAILABLE) => self.counts.note("ends of logs not told yet"),
             other => panic!("{key}: the end offset is {other:?}"),
@@ -137,11 +147,20 @@ impl World {
         if start < high_watermark {
             let from = start + self.rng.below((high_watermark - start) as u64) as i64;
             self.fetch(id, key, from);
+            if self.transactions.is_enabled {
+                self.read_committed(id, key, from);
+            }
         }
     }
 
-    /// Returns the next fetch offset, or `None` if the replica does not serve this one.
-    fn fetch(&mut self, id: ShardId, key: PartitionKey, from: i64) -> Option<i64> {
+    /// The response to a fetch, or `None` if the replica does not serve this offset.
+    pub(super) fn read(
+        &mut self,
+        id: ShardId,
+        key: PartitionKey,
+        from: i64,
+        read_committed: bool,
+    ) -> Option<PartitionRead> {
         let replica = self.nodes[id.at].replica(&key).filter(|it| !it.store.is_truncating(it.ix))?;
         let params = FetchParams {
             fetch_offset: from,
@@ -149,7 +168,8 @@ impl World {
             current_leader_epoch: -1,
             last_fetched_epoch: -1,
         };
-        let (shard, consumer) = (replica.shard, Consumer { reads_followers: true, ..Consumer::default() });
+        let (shard, consumer) =
+            (replica.shard, Consumer { reads_followers: true, read_committed, ..Consumer::default() });
         let fetch = PartitionFetch { index: 0, key, params };
         let mut resumed = ResumedReads::default();
         let read = loop {
@@ -171,9 +191,12 @@ impl World {
             }
             self.counts.note("fetches resumed after empty batches");
         };
-        if read.error.is_error() || from >= read.high_watermark {
-            return None;
-        }
+        (!read.error.is_error() && from < read.high_watermark).then_some(read)
+    }
+
+    /// Returns the next fetch offset, or `None` if the replica does not serve this one.
+    fn fetch(&mut self, id: ShardId, key: PartitionKey, from: i64) -> Option<i64> {
+        let (read, replica) = (self.read(id, key, from, false)?, self.nodes[id.at].replica(&key)?);
         let bytes = read.records.iter().map(RecordHandle::as_bytes).collect::<Vec<_>>().concat();
         let found = self.originals.borrow_mut().expand(key, &bytes);
         // The first batch is the one at `from`, or a later one if only empty batches are skipped. It is not served yet if the

@@ -2,7 +2,7 @@
 
 use super::{CALM_US, Promise, ShardId, World};
 use crate::cluster::broker::Replica;
-use crate::cluster::originals::Record;
+use crate::cluster::originals::{Record, scan};
 use ringlog::machine::replica::CompactionEvent;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::BatchBuilder;
@@ -27,7 +27,7 @@ const KEY_INTERVAL_US: u64 = 30_000;
 
 /// The offsets that a consumer keeps after reading records from `start` on: the last value of each key, and all without a key.
 fn live_offsets(records: &[Record], start: i64) -> BTreeSet<i64> {
-    let records = records.iter().filter(|record| record.offset >= start);
+    let records = scan(records, start).0.into_iter();
     let last: BTreeMap<_, _> =
         records.map(|record| (record.key.as_ref().ok_or(record.offset), record)).collect();
     last.values().filter(|record| !record.is_tombstone).map(|record| record.offset).collect()
@@ -144,7 +144,18 @@ impl World {
             return;
         };
         let log = replica.log();
-        let expected = live_offsets(&self.originals.borrow().records(key, &log), replica.start());
+        let history = self.originals.borrow().records(key, &log);
+        let transactions = replica.store.transactions(replica.ix);
+        // After a truncation, a transaction may stay open although retention has deleted its records.
+        let mut open = scan(&history, replica.start()).1;
+        open.extend(
+            transactions.open().filter(|it| it.first_offset < replica.start()).map(|it| it.producer.id),
+        );
+        assert!(
+            transactions.open().map(|it| it.producer.id).eq(open),
+            "{key}: a fresh scan of broker {at} does not give {transactions:?}"
+        );
+        let expected = live_offsets(&history, replica.start());
         let found = live_offsets(&replica.records(), replica.start());
         assert_eq!(
             expected.difference(&found).next(),

@@ -317,7 +317,7 @@ impl World {
             let mut store = Store::new(self.sizes.store, state, self.rng.next());
             // Every batch that is large enough goes direct.
             store.enable_direct_writes(1);
-            store.enable_compaction();
+            store.set_aborted_ranges_per_file(3);
             let replicas = ReplicaManager::new(now, host.clone(), identity, config, store);
             let started = Shard::new(
                 ShardMachine::new(replicas, self.sizes.snapshots),

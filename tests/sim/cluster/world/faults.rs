@@ -369,7 +369,8 @@ impl World {
         for key in self.keys.clone() {
             let leaders = self.leaders(&key);
             if let [id] = leaders[..]
-                && !self.is_offsets(&key)
+                && !self.is_internal(&key)
+                && !self.is_output(&key)
                 && self.rng.percent(20)
             {
                 self.delete_records(id, key, i64::MAX);

@@ -112,6 +112,7 @@ impl World {
                 }
                 _ => {}
             },
+            (Request::Worker(ticket), _) => self.on_worker_group_reply(id, ticket, reply),
             (request, reply) => unreachable!("{request:?} gets {reply:?}"),
         }
     }

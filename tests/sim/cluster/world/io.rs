@@ -14,6 +14,7 @@ use ringlog::machine::replica::{
     Effect, FileCheck, FileRead, LogEvent, PeerEffect, SegmentRead, TICK_INTERVAL_MS_MAX, Validation,
 };
 use ringlog::machine::shard::ShardEffect;
+use ringlog::machine::transaction::Call;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, Checked};
 use ringlog_storage::compaction::{Budget, Pass};
@@ -45,6 +46,7 @@ pub(super) enum ShardEvent {
     /// The next steps of loading a coordinator, after a file read if one is needed.
     Load(LoadId, Option<Box<SegmentRead>>),
     Clean(Box<Pass>, Budget),
+    Call(Box<Call>),
     Connect(Leader),
     /// A follower's connection has closed.
     Disconnected(u64),
@@ -60,7 +62,13 @@ impl World {
         let replicas = &mut shard.machine.replicas;
         match event {
             ShardEvent::Tick if shard.tick_us.take_if(|due_us| *due_us <= now_us).is_none() => return,
-            ShardEvent::Tick => shard.machine.tick(now),
+            ShardEvent::Tick => {
+                if replicas.store().wants_format_8() {
+                    replicas.store_mut().enable_format_8();
+                }
+                shard.machine.tick(now);
+            }
+            ShardEvent::Call(call) => shard.machine.on_call(now, *call),
             ShardEvent::Image(image) => {
                 self.before_image(id, &image);
                 self.shard_mut(id).machine.apply_image(now, &image);
@@ -120,18 +128,25 @@ impl World {
         while let Some(effect) = self.shard_mut(id).machine.poll(now) {
             any = true;
             match effect {
+                ShardEffect::Transaction(CoordinatorEffect::Reply(token, reply, _)) => {
+                    self.on_transaction_reply(id, token, reply)
+                }
                 ShardEffect::Replica(effect) => self.carry_out(id, effect),
                 ShardEffect::Group(CoordinatorEffect::Reply(token, reply, _)) => {
                     self.on_group_reply(id, token, &reply)
                 }
-                ShardEffect::Group(CoordinatorEffect::Load(load)) => {
+                ShardEffect::Group(CoordinatorEffect::Load(load))
+                | ShardEffect::Transaction(CoordinatorEffect::Load(load)) => {
                     self.on_shard(id, 100, ShardEvent::Load(load, None))
                 }
-                ShardEffect::Group(CoordinatorEffect::Loaded { .. }) => {}
-                ShardEffect::Group(CoordinatorEffect::LoadFailed { .. }) => {
+                ShardEffect::Group(CoordinatorEffect::Loaded { .. })
+                | ShardEffect::Transaction(CoordinatorEffect::Loaded { .. }) => {}
+                ShardEffect::Group(CoordinatorEffect::LoadFailed { .. })
+                | ShardEffect::Transaction(CoordinatorEffect::LoadFailed { .. }) => {
                     self.counts.note("loads of groups that failed")
                 }
-                ShardEffect::Group(CoordinatorEffect::InvalidRecord { error, .. }) => {
+                ShardEffect::Group(CoordinatorEffect::InvalidRecord { error, .. })
+                | ShardEffect::Transaction(CoordinatorEffect::InvalidRecord { error, .. }) => {
                     panic!("a coordinator wrote {error}")
                 }
             }
@@ -195,6 +210,7 @@ impl World {
             Effect::Log(LogEvent::Compaction { topic, partition, event }) => {
                 self.on_compaction(id, self.key_by_name(id, &topic, partition), &event)
             }
+            Effect::Call(to, call) => self.send_call(id, to, &call),
             Effect::Peer(effect) => self.carry_out_peer(id, effect),
             // `pump` always does.
             Effect::Reschedule => {}
@@ -348,10 +364,10 @@ impl World {
                 }
                 _ => Err(io::ErrorKind::Interrupted.into()),
             };
-            shard.machine.on_groups_read(now, load, read, result);
+            shard.machine.on_load_read(now, load, read, result);
         }
         for _ in 0..16 {
-            match self.shard_mut(id).machine.load_groups(now, load) {
+            match self.shard_mut(id).machine.load_step(now, load) {
                 LoadStep::Continue => {}
                 LoadStep::Read(read) => {
                     return self.on_pool(id, ShardEvent::Load(load, Some(Box::new(read))));

@@ -21,7 +21,7 @@ impl World {
         let mut keys = self.keys.clone();
         keys.retain(|key| {
             let topic = image.topic(key.topic).expect("it is there");
-            !self.is_offsets(key) && image.min_insync(topic, record(key)) < record(key).replicas.len()
+            !self.is_internal(key) && image.min_insync(topic, record(key)) < record(key).replicas.len()
         });
         if keys.is_empty() {
             return;

@@ -78,7 +78,7 @@ impl World {
     /// Writes to every partition of the clients' topics.
     pub(super) fn write_everywhere(&mut self) {
         for key in self.keys.clone() {
-            if !self.is_offsets(&key) {
+            if !self.is_internal(&key) {
                 self.write_later(key, 0);
             }
         }
@@ -190,7 +190,14 @@ impl World {
     }
 
     pub(super) fn on_appended(&mut self, id: ShardId, token: u64, result: Result<Ack, AppendError>) {
-        let Request::Produce(produce) = self.end(id, token) else { unreachable!("it is an append's token") };
+        let produce = match self.end(id, token) {
+            Request::Produce(produce) => produce,
+            Request::Worker(ticket) => {
+                return self
+                    .on_worker_result(ticket, result.map_or_else(|error| error.code, |_| ErrorCode::NONE));
+            }
+            request => unreachable!("{request:?} is not an append"),
+        };
         match result {
             Ok(_) if produce.acks == Acks::None => self.counts.note("records written with acks=0"),
             Ok(ack) => self.on_success(id, &produce, ack),
