@@ -32,7 +32,6 @@ const IGNORED_PREFIXES: &[&str] = &[
     "sasl.oauthbearer.client.credentials.",
     "sasl.oauthbearer.jwks.endpoint.retry.",
     "share.",
-    "transaction.",
     "unstable.",
     "zookeeper.",
 ];
@@ -114,7 +113,9 @@ pub(super) const IGNORED: &[&str] = &[
     "ssl.secure.random.implementation",
     "ssl.trustmanager.algorithm",
     "telemetry.max.bytes",
-    "transactional.id.expiration.ms",
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms",
+    "transaction.state.log.load.buffer.size",
+    "transaction.two.phase.commit.enable",
     "unclean.leader.election.interval.ms",
 ];
 
@@ -188,12 +189,12 @@ fn is_ignored(option: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::config::BROKER_OPTIONS;
     use crate::machine::config::security::SECURITY_OPTIONS;
+    use crate::machine::config::{BROKER_OPTIONS, TRANSACTION_OPTIONS};
 
     #[test]
     fn no_prefix_hides_a_typo_in_a_setting_with_effect() {
-        for def in BROKER_OPTIONS.iter().chain(SECURITY_OPTIONS) {
+        for def in BROKER_OPTIONS.iter().chain(SECURITY_OPTIONS).chain(TRANSACTION_OPTIONS) {
             assert!(!is_ignored(def.name), "{}", def.name);
         }
     }

@@ -129,7 +129,7 @@ log.retention.hours=24
     let mut broker = Configured::start(directory.path(), &properties, &[]);
     assert!(broker.line("ringlog ready").starts_with(&format!("ringlog ready: {client} node 1,")));
     let ignored = broker.line("ignoring Kafka settings");
-    let expected = "settings=num.network.threads,socket.send.buffer.bytes,transaction.state.log.min.isr\n";
+    let expected = "settings=num.network.threads,socket.send.buffer.bytes\n";
     assert!(ignored.ends_with(expected), "{ignored}");
     assert_serves(&client);
     let values = described(&client, ["advertised.listeners", "log.retention.hours"]);

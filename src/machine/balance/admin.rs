@@ -3,6 +3,7 @@
 
 use super::goals::repair::INTERNAL_FACTOR;
 use super::{BalanceMode, BrokerMode, Change, Reason, Step};
+use crate::machine::config::BalanceConfig;
 use crate::machine::config::min_insync;
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::balancing::{StoredMode, factor_record, mode_record, rebalance_record};
@@ -112,7 +113,7 @@ fn decommission(image: &Image, context: &Context<'_>, node: i32, force: bool) ->
     let config = image.balance_config(context.node_id, context.settings);
     for (topic, index, partition) in image.partitions().filter(|(_, _, it)| it.replicas.contains(&node)) {
         let (name, replicas) = (&topic.name, &partition.replicas[..partition.replication_factor()]);
-        if is_internal(name) && config.internal_factor.is_none() && remaining < replicas.len() {
+        if is_internal(name) && config.internal_factor(name).is_none() && remaining < replicas.len() {
             // The planner shrinks it with the cluster.
             check_min_isr(image, topic, remaining)?;
             continue;
@@ -239,10 +240,11 @@ fn set_factor(image: &Image, context: &Context<'_>, topic: &Topic, factor: usize
         ));
     }
     let config = image.balance_config(context.node_id, context.settings);
-    let grown = config.internal_factor.unwrap_or(INTERNAL_FACTOR).min(targets.len());
+    let grown = config.internal_factor(name).unwrap_or(INTERNAL_FACTOR).min(targets.len());
     if is_internal(name) && config.mode != BalanceMode::Off && factor < grown {
         return invalid(format!(
-            "The balancer keeps {grown} replicas of {name}. Set offsets.topic.replication.factor on all brokers first."
+            "The balancer keeps {grown} replicas of {name}. Set {} on all brokers first.",
+            BalanceConfig::factor_option(name)
         ));
     }
     Ok(vec![factor_record(topic.id, Some(factor))])

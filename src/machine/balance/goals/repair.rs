@@ -101,9 +101,10 @@ fn leave(model: &mut Model<'_>, part: usize, from: usize, reason: Reason) -> boo
     }
     // Internal topics shrink with the cluster, as they have grown with it.
     let remaining = model.nodes.iter().filter(|node| node.mode != BrokerMode::Draining).count();
+    let name = &model.topics[model.parts[part].topic].topic.name;
     let shrinks = reason == Reason::Drain
-        && is_internal(&model.topics[model.parts[part].topic].topic.name)
-        && model.situation.config.internal_factor.is_none()
+        && is_internal(name)
+        && model.situation.config.internal_factor(name).is_none()
         && model.parts[part].replicas.len() > remaining.max(1);
     if shrinks {
         model.change(part, reason, |replicas| replicas.retain(|node| *node != from));
@@ -131,7 +132,11 @@ pub(in crate::machine::balance) fn resize(model: &mut Model<'_>) -> Vec<Uuid> {
         } else if situation.repairs() && is_internal(&topic.name) {
             for part in parts {
                 if model.parts[part].freedom >= Freedom::Counts {
-                    grow(model, part, situation.config.internal_factor.unwrap_or(INTERNAL_FACTOR));
+                    grow(
+                        model,
+                        part,
+                        situation.config.internal_factor(&topic.name).unwrap_or(INTERNAL_FACTOR),
+                    );
                 }
             }
         }

@@ -7,7 +7,9 @@ use super::settings::check_level;
 use super::shard_keys::KeyChooser;
 use super::{Context, partitions, repeated};
 use crate::limits::{PARTITIONS_PER_COMMAND_MAX, PARTITIONS_PER_TOPIC_MAX};
-use crate::machine::config::{BrokerConfig, Settings, canonical, check_topic_settings, topic_option};
+use crate::machine::config::{
+    BrokerConfig, Settings, TransactionLogConfig, canonical, check_topic_settings, topic_option,
+};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::balancing::manual_record;
 use crate::machine::metadata::command::{ApiError, CreatedTopic, NewTopic};
@@ -15,6 +17,7 @@ use crate::machine::metadata::image::Image;
 use crate::machine::metadata::names::{OFFSETS_TOPIC, check_topic_name, fold};
 use crate::machine::metadata::record::{Partition, Record};
 use crate::machine::placement::Candidate;
+use crate::machine::transaction::TRANSACTION_TOPIC;
 
 /// What holds for the whole command, and what its topics before this one took up.
 struct Progress<'a> {
@@ -169,6 +172,10 @@ fn place(
     let factor = match topic.replication_factor {
         // As many as the cluster was formed with, whoever of them is late.
         -1 if topic.name == OFFSETS_TOPIC => progress.defaults.offsets_replicas(context.voters.len()),
+        -1 if topic.name == TRANSACTION_TOPIC => {
+            TransactionLogConfig::resolve(image.layers(context.node_id, context.settings))
+                .replicas(context.voters.len())
+        }
         -1 if image.layers(context.node_id, context.settings).is_set("default.replication.factor") => {
             progress.defaults.default_replication_factor
         }
