@@ -7,13 +7,14 @@
 //! | file | what it does |
 //! |---|---|
 //! | `rules` | the rule of every API |
-//! | `topics`, `groups`, `configs`, `cluster` | how each request is split, and Kafka's errors for what is denied |
+//! | `topics`, `groups`, `transactions`, `configs`, `cluster` | how each request is split, and Kafka's errors for what is denied |
 
 mod cluster;
 mod configs;
 mod groups;
 mod rules;
 mod topics;
+mod transactions;
 
 pub(crate) use crate::machine::security::authorizer::Action;
 pub(crate) use rules::AUTO_CREATE;
@@ -126,6 +127,10 @@ impl<'a> Access<'a> {
 
     fn check_group(self, name: &str) -> Result<(), ErrorCode> {
         self.check(ResourceType::Group, name)
+    }
+
+    fn check_transactional_id(self, id: &str) -> Result<(), ErrorCode> {
+        self.check(ResourceType::TransactionalId, id)
     }
 
     fn check_cluster(self) -> Result<(), ErrorCode> {

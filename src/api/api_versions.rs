@@ -1,8 +1,8 @@
 //! ApiVersions (18): what this broker speaks (KIP-35, KIP-511) and which features it has (KIP-584).
 //!
 //! Features come from the image: finalized levels as they are, supported ranges from this broker's registration. A
-//! feature that is not finalized is absent, and Java then does without: no `transaction.version` means the first
-//! transaction protocol, no `group.version` classic groups, no `share.version` no share groups. `metadata.version`
+//! feature that is not finalized is absent, and Java then does without: no `group.version` means classic groups, no
+//! `share.version` no share groups. `transaction.version` follows from the metadata level. `metadata.version`
 //! and `kraft.version` speak of Kafka's own metadata log and are never there. Kafka UI takes the version of Kafka from the
 //! first one: without it, it shows "Unknown"; with it, it would offer what is not served here, such as quotas.
 
@@ -10,7 +10,7 @@ use crate::api::View;
 use crate::api::table::{ApiId, ApiSpec, kafka_specs};
 use crate::api::wire::text;
 use crate::machine::error::ErrorCode;
-use crate::machine::metadata::features::is_marker;
+use crate::machine::metadata::features::{LEVEL_8, TRANSACTION_VERSION, is_marker};
 use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 
@@ -30,17 +30,21 @@ pub fn reply(version: i16, request: &ApiVersionsRequest, view: View<'_>) -> ApiV
         return response;
     }
     let supported = view.image.broker(view.node_id).into_iter().flat_map(|broker| &broker.features);
-    let supported = supported.filter(|(name, _)| !is_marker(name));
+    let implied = (view.image.metadata_level() >= LEVEL_8).then_some((TRANSACTION_VERSION, 2));
+    let supported =
+        supported.map(|(name, range)| (name.as_str(), *range)).filter(|(name, _)| !is_marker(name));
+    let supported = supported.chain(implied.map(|(name, level)| (name, (0, level))));
     let supported = supported.filter(|(_, (min, _))| *min > 0 || version >= FEATURE_LEVEL_ZERO_SINCE).map(
         |(name, (min, max))| {
-            SupportedFeatureKey::default().with_name(text(name)).with_min_version(*min).with_max_version(*max)
+            SupportedFeatureKey::default().with_name(text(name)).with_min_version(min).with_max_version(max)
         },
     );
-    let finalized = view.image.features().iter().map(|(name, level)| {
+    let finalized = view.image.features().iter().map(|(name, level)| (name.as_str(), *level));
+    let finalized = finalized.chain(implied).map(|(name, level)| {
         FinalizedFeatureKey::default()
             .with_name(text(name))
-            .with_min_version_level(*level)
-            .with_max_version_level(*level)
+            .with_min_version_level(level)
+            .with_max_version_level(level)
     });
     response
         .with_supported_features(supported.collect())
@@ -92,7 +96,7 @@ mod tests {
             assert_eq!((produce.api_key, produce.min_version, produce.max_version), (0, 0, 13));
             let join = response.api_keys.iter().find(|api| api.api_key == 11).unwrap();
             assert_eq!(join.min_version, 0);
-            assert!(response.api_keys.iter().all(|api| api.api_key != 4 && api.api_key != 28));
+            assert!(response.api_keys.iter().all(|api| api.api_key != 4 && api.api_key != 38));
             assert_eq!(response.supported_features.is_empty(), version < 4);
             assert_eq!(response.finalized_features_epoch >= 0, version >= 3);
         }

@@ -173,6 +173,12 @@ admin_requests! {
             "partitions": topic.partitions.iter().map(|partition| partition.partition_index).listed(),
         })).listed(),
     })];
+    WriteTxnMarkersRequest: |request| request.markers.iter().map(|marker| json!({
+        "producer_id": marker.producer_id.0,
+        "topics": marker.topics.iter().map(|topic| {
+            json!({"topic": topic.name.as_str(), "partitions": topic.partition_indexes.iter().copied().listed()})
+        }).listed(),
+    }));
     ElectLeadersRequest: |request| [json!({
         "election": name(ELECTIONS, request.election_type),
         "topics": request.topic_partitions.as_ref().map(|topics| topics.iter().map(|topic| {
@@ -205,13 +211,14 @@ macro_rules! other_requests {
 }
 
 other_requests! {
-    ApiVersionsRequest DescribeAclsRequest DescribeBalanceRequest DescribeClientQuotasRequest
-    DescribeClusterRequest DescribeConfigsRequest DescribeGroupsRequest DescribeLogDirsRequest
-    DescribeProducersRequest DescribeQuorumRequest DescribeTopicPartitionsRequest
-    DescribeUserScramCredentialsRequest FindCoordinatorRequest HeartbeatRequest InitProducerIdRequest
-    JoinGroupRequest LeaveGroupRequest ListConfigResourcesRequest ListGroupsRequest ListOffsetsRequest
-    ListPartitionReassignmentsRequest MetadataRequest OffsetCommitRequest OffsetFetchRequest
-    OffsetForLeaderEpochRequest SyncGroupRequest
+    AddOffsetsToTxnRequest AddPartitionsToTxnRequest ApiVersionsRequest DescribeAclsRequest
+    DescribeBalanceRequest DescribeClientQuotasRequest DescribeClusterRequest DescribeConfigsRequest
+    DescribeGroupsRequest DescribeLogDirsRequest DescribeProducersRequest DescribeQuorumRequest
+    DescribeTopicPartitionsRequest DescribeTransactionsRequest DescribeUserScramCredentialsRequest
+    EndTxnRequest FindCoordinatorRequest HeartbeatRequest InitProducerIdRequest JoinGroupRequest
+    LeaveGroupRequest ListConfigResourcesRequest ListGroupsRequest ListOffsetsRequest
+    ListPartitionReassignmentsRequest ListTransactionsRequest MetadataRequest OffsetCommitRequest
+    OffsetFetchRequest OffsetForLeaderEpochRequest SyncGroupRequest TxnOffsetCommitRequest
 }
 
 #[cfg(test)]

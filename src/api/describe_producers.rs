@@ -1,4 +1,4 @@
-//! DescribeProducers (61): the idempotent producers that partitions know (KIP-664).
+//! DescribeProducers (61): the producers that partitions know, and their open transactions (KIP-664).
 
 use crate::api::View;
 use crate::api::partitions::{About, Plan, find_here};
@@ -9,7 +9,8 @@ use kafka_protocol::messages::describe_producers_response::{
 };
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
 use ringlog_storage::producer::ActiveProducer;
-use std::collections::{HashMap, HashSet};
+use ringlog_storage::transactions::Transactions;
+use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// Which partitions to ask: each once, for an answer may be far longer than the name that asks for it. As in Kafka every
 /// replica says what it knows.
@@ -35,10 +36,35 @@ pub fn reply(
     plan: Plan<()>,
     answers: Vec<Result<Vec<ActiveProducer>, ErrorCode>>,
 ) -> DescribeProducersResponse {
-    let partition = |(index, answer): (i32, Result<Vec<ActiveProducer>, ErrorCode>)| {
+    respond(plan, answers.into_iter().map(|found| Ok(found?.iter().map(state).collect())).collect())
+}
+
+/// A partition's producers. One that commits offsets has a transaction but no sequence numbers.
+pub(crate) fn states(
+    producers: impl Iterator<Item = ActiveProducer>,
+    transactions: &Transactions,
+) -> Vec<ProducerState> {
+    let mut states: BTreeMap<i64, _> =
+        producers.map(|producer| (producer.producer_id, state(&producer))).collect();
+    for open in transactions.open() {
+        let (producer_id, epoch) = (open.producer.id, open.producer.epoch);
+        let unsequenced =
+            ActiveProducer { producer_id, epoch, last_sequence: -1, last_timestamp: open.timestamp_ms };
+        let found = states.entry(producer_id).or_insert_with(|| state(&unsequenced));
+        found.producer_epoch = found.producer_epoch.max(epoch.into());
+        found.current_txn_start_offset = open.first_offset;
+    }
+    states.into_values().collect()
+}
+
+pub(crate) fn respond(
+    plan: Plan<()>,
+    answers: Vec<Result<Vec<ProducerState>, ErrorCode>>,
+) -> DescribeProducersResponse {
+    let partition = |(index, answer): (i32, Result<Vec<ProducerState>, ErrorCode>)| {
         let response = PartitionResponse::default().with_partition_index(index);
         match answer {
-            Ok(producers) => response.with_active_producers(producers.iter().map(state).collect()),
+            Ok(producers) => response.with_active_producers(producers),
             Err(error) => response.with_error_code(error.0),
         }
     };

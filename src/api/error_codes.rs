@@ -38,6 +38,7 @@ macro_rules! error_codes {
 }
 
 error_codes! {
+    AddOffsetsToTxnResponse { code }
     AddRaftVoterResponse { code }
     AlterClientQuotasResponse { entries [code] }
     AlterConfigsResponse { responses [code] }
@@ -61,8 +62,10 @@ error_codes! {
     DescribeProducersResponse { topics [partitions [code]] }
     DescribeQuorumResponse { code topics [partitions [code]] }
     DescribeTopicPartitionsResponse { topics [code partitions [code]] }
+    DescribeTransactionsResponse { transaction_states [code] }
     DescribeUserScramCredentialsResponse { code results [code] }
     ElectLeadersResponse { code replica_election_results [partition_result [code]] }
+    EndTxnResponse { code }
     FindCoordinatorResponse { code coordinators [code] }
     HeartbeatResponse { code }
     IncrementalAlterConfigsResponse { responses [code] }
@@ -73,6 +76,7 @@ error_codes! {
     ListGroupsResponse { code }
     ListOffsetsResponse { topics [partitions [code]] }
     ListPartitionReassignmentsResponse { code }
+    ListTransactionsResponse { code }
     MetadataResponse { code topics [code partitions [code]] }
     OffsetCommitResponse { topics [partitions [code]] }
     OffsetDeleteResponse { code topics [partitions [code]] }
@@ -82,8 +86,17 @@ error_codes! {
     SaslAuthenticateResponse { code }
     SaslHandshakeResponse { code }
     SyncGroupResponse { code }
+    TxnOffsetCommitResponse { topics [partitions [code]] }
     UnregisterBrokerResponse { code }
     UpdateFeaturesResponse { code results [code] }
+    WriteTxnMarkersResponse { markers [topics [partitions [code]]] }
+}
+
+impl ErrorCodes for AddPartitionsToTxnResponse {
+    fn visit_error_codes(&self, visit: &mut impl FnMut(ErrorCode)) {
+        let results = self.results_by_topic_v3_and_below.iter().flat_map(|topic| &topic.results_by_partition);
+        results.for_each(|result| visit(ErrorCode(result.partition_error_code)));
+    }
 }
 
 #[cfg(test)]

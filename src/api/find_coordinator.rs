@@ -1,18 +1,19 @@
-//! FindCoordinator (10): which broker coordinates a group: the leader of the group's partition of
-//! `__consumer_offsets`, which is created when it is first needed.
+//! FindCoordinator (10): which broker coordinates a group or a transactional id: the leader of its partition of
+//! `__consumer_offsets` or `__transaction_state`. Each topic is created when it is first needed.
 //!
-//! There are no transactions yet, and a client that looks for their coordinator must fail at once rather than ask
+//! Below metadata level 8, a client that looks for a transaction coordinator must fail at once rather than ask
 //! forever. librdkafka (which asks in versions up to 2) gives up only on TRANSACTIONAL_ID_AUTHORIZATION_FAILED, and
 //! shows the message that comes with it. Java gives up on that code too, but drops the message; on any other code
 //! that is not retriable it gives up and shows the message. So versions from 4 on, which Java uses, get
 //! INVALID_REQUEST, Kafka's own answer to a kind of coordinator that it does not have.
 
 use crate::api::wire::text;
-use crate::api::{ClientView, OFFSETS_TOPIC, View, cluster};
+use crate::api::{ClientView, OFFSETS_TOPIC, View, cluster, transactions};
 use crate::machine::config::BrokerConfig;
 use crate::machine::error::ErrorCode;
 use crate::machine::group::partition_for;
 use crate::machine::metadata::{ApiError, Image, NewTopic};
+use crate::machine::transaction::TRANSACTION_TOPIC;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 
@@ -64,8 +65,14 @@ pub fn offsets_partitions(image: &Image) -> Option<i32> {
 /// The topic to create before the answer is made.
 #[must_use]
 pub fn to_create(request: &FindCoordinatorRequest, view: View<'_>) -> Option<NewTopic> {
-    let missing = request.key_type == GROUP && view.image.topic_id(OFFSETS_TOPIC).is_none();
-    missing.then(|| offsets_topic(&view.config()))
+    let is_missing = |topic| view.image.topic_id(topic).is_none();
+    match request.key_type {
+        GROUP if is_missing(OFFSETS_TOPIC) => Some(offsets_topic(&view.config())),
+        TRANSACTION if is_missing(TRANSACTION_TOPIC) => {
+            transactions::check_level(view.image).is_ok().then(|| transactions::new_topic(view))
+        }
+        _ => None,
+    }
 }
 
 /// The response.
@@ -113,27 +120,23 @@ fn parts(result: Result<Found, ApiError>) -> (Found, Option<ApiError>) {
 }
 
 fn find(version: i16, kind: i8, key: &str, view: ClientView<'_>) -> Result<Found, ApiError> {
-    match kind {
-        GROUP => group_coordinator(key, view.image, view.listener).ok_or_else(|| {
-            ApiError::new(ErrorCode::COORDINATOR_NOT_AVAILABLE, "The coordinator is not available.")
-        }),
-        TRANSACTION => {
-            let code = if version < KEYS_SINCE {
-                ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
-            } else {
-                ErrorCode::INVALID_REQUEST
-            };
-            Err(ApiError::new(code, "Ringlog does not support transactions yet; unset transactional.id."))
-        }
-        other => {
-            Err(ApiError::new(ErrorCode::INVALID_REQUEST, format!("Unsupported coordinator type {other}.")))
-        }
-    }
+    let invalid = |message| Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
+    let (topic, partition) = match kind {
+        GROUP => (OFFSETS_TOPIC, offsets_partition(view.image, key)),
+        TRANSACTION => match transactions::check_level(view.image) {
+            Ok(()) => (TRANSACTION_TOPIC, transactions::partition_of(view.image, key).ok()),
+            Err(error) if version < KEYS_SINCE => return Err(error),
+            Err(error) => return invalid(error.message),
+        },
+        other => return invalid(format!("Unsupported coordinator type {other}.")),
+    };
+    partition.and_then(|partition| leader_of(topic, partition, view.image, view.listener)).ok_or_else(|| {
+        ApiError::new(ErrorCode::COORDINATOR_NOT_AVAILABLE, "The coordinator is not available.")
+    })
 }
 
-fn group_coordinator(group: &str, image: &Image, listener: &str) -> Option<Found> {
-    let topic = image.topic_named(OFFSETS_TOPIC)?;
-    let partition = image.partition(topic.id, offsets_partition(image, group)?)?;
+fn leader_of(topic: &str, partition: i32, image: &Image, listener: &str) -> Option<Found> {
+    let partition = image.partition(image.topic_id(topic)?, partition)?;
     let leader = cluster::leader(image, listener, partition, false).ok()?;
     let endpoint = cluster::endpoint(image.broker(leader)?, listener)?;
     Some(Found {
@@ -199,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn no_transactions_in_words_that_each_client_shows() {
+    fn below_level_8_transactions_fail_with_a_message_that_each_client_shows() {
         let fixture = Fixture::new();
         for version in 1..=3 {
             let response = reply(version, &single(TRANSACTION), fixture.view());

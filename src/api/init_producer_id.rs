@@ -1,13 +1,13 @@
-//! InitProducerId (22): an id for an idempotent producer.
-//!
-//! There are no transactions yet. A producer with a transactional id is refused with
-//! TRANSACTIONAL_ID_AUTHORIZATION_FAILED, which is fatal for Java and librdkafka alike; the response has no room for
-//! a message, but a client that gets here was told by FindCoordinator already.
+//! InitProducerId (22): an id for an idempotent producer, or the next epoch of a transactional id.
 
+use crate::api::transactions::error_code;
 use crate::machine::error::ErrorCode;
+use crate::machine::transaction::{Producer, Request};
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 
-/// Whether the producer gets an id. An idempotent producer that already had one gets a new one, as in Kafka.
+const FENCED_SINCE: i16 = 4;
+
+/// Whether the producer gets an id without a coordinator. One that already had one gets a new one, as in Kafka.
 ///
 /// # Errors
 /// Why it gets none.
@@ -17,23 +17,38 @@ pub fn plan(request: &InitProducerIdRequest) -> Result<(), ErrorCode> {
         Some(_) => return Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
         None => {}
     }
-    // Either both are given or neither is.
-    if (request.producer_id.0 == -1) != (request.producer_epoch == -1) {
-        return Err(ErrorCode::INVALID_REQUEST);
-    }
-    Ok(())
+    current_producer(request).map(drop)
 }
 
-/// The response.
+/// The request to the coordinator of a transactional id.
+pub(crate) fn plan_transactional(id: &str, request: &InitProducerIdRequest) -> Result<Request, ErrorCode> {
+    if id.is_empty() {
+        return Err(ErrorCode::INVALID_REQUEST);
+    }
+    let (timeout_ms, producer) = (request.transaction_timeout_ms, current_producer(request)?);
+    Ok(Request::Init { id: id.into(), timeout_ms, producer, unused_producer_id: None })
+}
+
+fn current_producer(request: &InitProducerIdRequest) -> Result<Option<Producer>, ErrorCode> {
+    match (request.producer_id.0, request.producer_epoch) {
+        (-1, -1) => Ok(None),
+        (-1, _) | (_, -1) => Err(ErrorCode::INVALID_REQUEST),
+        (id, epoch) => Ok(Some(Producer { id, epoch })),
+    }
+}
+
+/// The response with a new producer id.
 #[must_use]
 pub fn reply(producer_id: Result<i64, ErrorCode>) -> InitProducerIdResponse {
-    match producer_id {
-        Ok(id) => InitProducerIdResponse::default().with_producer_id(ProducerId(id)).with_producer_epoch(0),
-        Err(error) => InitProducerIdResponse::default()
-            .with_error_code(error.0)
-            .with_producer_id(ProducerId(-1))
-            .with_producer_epoch(-1),
-    }
+    respond(FENCED_SINCE, producer_id.map(|id| Producer { id, epoch: 0 }))
+}
+
+pub(crate) fn respond(version: i16, result: Result<Producer, ErrorCode>) -> InitProducerIdResponse {
+    let Producer { id, epoch } = result.unwrap_or(Producer { id: -1, epoch: -1 });
+    InitProducerIdResponse::default()
+        .with_error_code(error_code(result, version >= FENCED_SINCE).0)
+        .with_producer_id(ProducerId(id))
+        .with_producer_epoch(epoch)
 }
 
 #[cfg(test)]

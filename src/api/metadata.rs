@@ -8,10 +8,11 @@
 use crate::api::access::AUTO_CREATE;
 use crate::api::find_coordinator::offsets_topic;
 use crate::api::wire::{broker_ids, some_text, text, topic_name};
-use crate::api::{ClientView, OFFSETS_TOPIC, View, cluster, operations};
+use crate::api::{ClientView, OFFSETS_TOPIC, View, cluster, operations, transactions};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{NewTopic, Partition, Topic, check_topic_name, id_text, is_internal};
 use crate::machine::security::acl::ResourceType;
+use crate::machine::transaction::TRANSACTION_TOPIC;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
@@ -94,6 +95,7 @@ pub fn to_create(wanted: &Wanted, request: &MetadataRequest, view: View<'_>) -> 
         .filter(|name| view.image.topic_id(name).is_none() && check_topic_name(name).is_ok())
         .map(|name| match name.as_str() {
             OFFSETS_TOPIC => offsets_topic(&config),
+            TRANSACTION_TOPIC => transactions::new_topic(view),
             name => NewTopic {
                 name: name.to_owned(),
                 partitions: -1,

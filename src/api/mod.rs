@@ -7,6 +7,8 @@
 //! APIs share: the sender of a request, its authorization and its throttle.
 
 pub(crate) mod access;
+pub(crate) mod add_offsets_to_txn;
+pub(crate) mod add_partitions_to_txn;
 pub mod add_raft_voter;
 pub(crate) mod alter_client_quotas;
 pub mod alter_configs;
@@ -33,8 +35,10 @@ pub mod describe_log_dirs;
 pub mod describe_producers;
 pub mod describe_quorum;
 pub mod describe_topic_partitions;
+pub(crate) mod describe_transactions;
 pub(crate) mod describe_user_scram_credentials;
 pub mod elect_leaders;
+pub(crate) mod end_txn;
 pub(crate) mod error_codes;
 pub mod find_coordinator;
 pub mod groups;
@@ -48,6 +52,7 @@ pub mod list_config_resources;
 pub mod list_groups;
 pub mod list_offsets;
 pub mod list_partition_reassignments;
+pub(crate) mod list_transactions;
 pub mod metadata;
 pub mod offset_commit;
 pub mod offset_delete;
@@ -59,8 +64,11 @@ pub mod remove_raft_voter;
 pub(crate) mod sasl;
 pub mod sync_group;
 pub mod table;
+pub(crate) mod transactions;
+pub(crate) mod txn_offset_commit;
 pub mod unregister_broker;
 pub mod update_features;
+pub(crate) mod write_txn_markers;
 
 mod cluster;
 #[cfg(test)]

@@ -102,12 +102,21 @@ pub fn reply(version: i16, request: &OffsetFetchRequest, groups: &[FetchedGroup]
         .with_topics(group.topics.iter().map(|topic| single_topic(version, topic)).collect())
 }
 
+fn error(partition: &FetchedPartition) -> ErrorCode {
+    if partition.is_unstable() { ErrorCode::UNSTABLE_OFFSET_COMMIT } else { ErrorCode::NONE }
+}
+
+fn leader_epoch(partition: &FetchedPartition) -> i32 {
+    if partition.is_unstable() { -1 } else { partition.leader_epoch }
+}
+
 fn grouped_topic(topic: &FetchedTopic) -> OffsetFetchResponseTopics {
     let partition = |partition: &FetchedPartition| {
         OffsetFetchResponsePartitions::default()
             .with_partition_index(partition.partition)
             .with_committed_offset(partition.offset)
-            .with_committed_leader_epoch(partition.leader_epoch)
+            .with_committed_leader_epoch(leader_epoch(partition))
+            .with_error_code(error(partition).0)
             .with_metadata(Some(text(&partition.metadata)))
     };
     OffsetFetchResponseTopics::default()
@@ -120,7 +129,8 @@ fn single_topic(version: i16, topic: &FetchedTopic) -> OffsetFetchResponseTopic 
         OffsetFetchResponsePartition::default()
             .with_partition_index(partition.partition)
             .with_committed_offset(partition.offset)
-            .with_committed_leader_epoch(if version >= 5 { partition.leader_epoch } else { -1 })
+            .with_committed_leader_epoch(if version >= 5 { leader_epoch(partition) } else { -1 })
+            .with_error_code(error(partition).0)
             .with_metadata(Some(text(&partition.metadata)))
     };
     OffsetFetchResponseTopic::default()

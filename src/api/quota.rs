@@ -197,17 +197,18 @@ macro_rules! without_mutations {
 }
 
 without_mutations! {
-    AddRaftVoterRequest AlterBalanceRequest AlterClientQuotasRequest AlterConfigsRequest
-    AlterPartitionReassignmentsRequest AlterReplicaLogDirsRequest AlterUserScramCredentialsRequest
-    ApiVersionsRequest CreateAclsRequest DeleteAclsRequest DeleteGroupsRequest DeleteRecordsRequest
-    DescribeAclsRequest DescribeBalanceRequest DescribeClientQuotasRequest DescribeClusterRequest
-    DescribeConfigsRequest DescribeGroupsRequest DescribeLogDirsRequest DescribeProducersRequest
-    DescribeQuorumRequest DescribeTopicPartitionsRequest DescribeUserScramCredentialsRequest
-    ElectLeadersRequest FindCoordinatorRequest HeartbeatRequest IncrementalAlterConfigsRequest
-    InitProducerIdRequest JoinGroupRequest LeaveGroupRequest ListConfigResourcesRequest ListGroupsRequest
-    ListOffsetsRequest ListPartitionReassignmentsRequest MetadataRequest OffsetCommitRequest
-    OffsetDeleteRequest OffsetFetchRequest OffsetForLeaderEpochRequest RemoveRaftVoterRequest
-    SyncGroupRequest UnregisterBrokerRequest UpdateFeaturesRequest
+    AddOffsetsToTxnRequest AddPartitionsToTxnRequest AddRaftVoterRequest AlterBalanceRequest
+    AlterClientQuotasRequest AlterConfigsRequest AlterPartitionReassignmentsRequest AlterReplicaLogDirsRequest
+    AlterUserScramCredentialsRequest ApiVersionsRequest CreateAclsRequest DeleteAclsRequest
+    DeleteGroupsRequest DeleteRecordsRequest DescribeAclsRequest DescribeBalanceRequest
+    DescribeClientQuotasRequest DescribeClusterRequest DescribeConfigsRequest DescribeGroupsRequest
+    DescribeLogDirsRequest DescribeProducersRequest DescribeQuorumRequest DescribeTopicPartitionsRequest
+    DescribeTransactionsRequest DescribeUserScramCredentialsRequest ElectLeadersRequest EndTxnRequest
+    FindCoordinatorRequest HeartbeatRequest IncrementalAlterConfigsRequest InitProducerIdRequest
+    JoinGroupRequest LeaveGroupRequest ListConfigResourcesRequest ListGroupsRequest ListOffsetsRequest
+    ListPartitionReassignmentsRequest ListTransactionsRequest MetadataRequest OffsetCommitRequest
+    OffsetDeleteRequest OffsetFetchRequest OffsetForLeaderEpochRequest RemoveRaftVoterRequest SyncGroupRequest
+    TxnOffsetCommitRequest UnregisterBrokerRequest UpdateFeaturesRequest WriteTxnMarkersRequest
 }
 
 /// A response that may have a throttle time. The encoder omits the field in versions that lack it.
@@ -217,6 +218,7 @@ pub(crate) trait Throttled {
 
 impl Throttled for BalanceResponse {}
 impl Throttled for DescribeQuorumResponse {}
+impl Throttled for WriteTxnMarkersResponse {}
 
 macro_rules! throttled {
     ($($response:ident)*) => {$(
@@ -229,17 +231,18 @@ macro_rules! throttled {
 }
 
 throttled! {
-    AddRaftVoterResponse AlterClientQuotasResponse AlterConfigsResponse AlterPartitionReassignmentsResponse
-    AlterReplicaLogDirsResponse AlterUserScramCredentialsResponse ApiVersionsResponse CreateAclsResponse
-    CreatePartitionsResponse CreateTopicsResponse DeleteAclsResponse DeleteGroupsResponse
-    DeleteRecordsResponse DeleteTopicsResponse DescribeAclsResponse DescribeClientQuotasResponse
-    DescribeClusterResponse DescribeConfigsResponse DescribeGroupsResponse DescribeLogDirsResponse
-    DescribeProducersResponse DescribeTopicPartitionsResponse DescribeUserScramCredentialsResponse
-    ElectLeadersResponse FindCoordinatorResponse HeartbeatResponse IncrementalAlterConfigsResponse
-    InitProducerIdResponse JoinGroupResponse LeaveGroupResponse ListConfigResourcesResponse
-    ListGroupsResponse ListOffsetsResponse ListPartitionReassignmentsResponse MetadataResponse
-    OffsetCommitResponse OffsetDeleteResponse OffsetFetchResponse OffsetForLeaderEpochResponse
-    RemoveRaftVoterResponse SyncGroupResponse UnregisterBrokerResponse UpdateFeaturesResponse
+    AddOffsetsToTxnResponse AddPartitionsToTxnResponse AddRaftVoterResponse AlterClientQuotasResponse
+    AlterConfigsResponse AlterPartitionReassignmentsResponse AlterReplicaLogDirsResponse
+    AlterUserScramCredentialsResponse ApiVersionsResponse CreateAclsResponse CreatePartitionsResponse
+    CreateTopicsResponse DeleteAclsResponse DeleteGroupsResponse DeleteRecordsResponse DeleteTopicsResponse
+    DescribeAclsResponse DescribeClientQuotasResponse DescribeClusterResponse DescribeConfigsResponse
+    DescribeGroupsResponse DescribeLogDirsResponse DescribeProducersResponse DescribeTopicPartitionsResponse
+    DescribeTransactionsResponse DescribeUserScramCredentialsResponse ElectLeadersResponse EndTxnResponse
+    FindCoordinatorResponse HeartbeatResponse IncrementalAlterConfigsResponse InitProducerIdResponse
+    JoinGroupResponse LeaveGroupResponse ListConfigResourcesResponse ListGroupsResponse ListOffsetsResponse
+    ListPartitionReassignmentsResponse ListTransactionsResponse MetadataResponse OffsetCommitResponse
+    OffsetDeleteResponse OffsetFetchResponse OffsetForLeaderEpochResponse RemoveRaftVoterResponse
+    SyncGroupResponse TxnOffsetCommitResponse UnregisterBrokerResponse UpdateFeaturesResponse
 }
 
 #[cfg(test)]

@@ -75,7 +75,7 @@ impl ApiSpec {
         self.key < 20_000
     }
 
-    /// For an API whose later versions `kafka-protocol` does not have.
+    /// For an API whose later versions `kafka-protocol` does not have, or only Kafka's brokers send.
     const fn served_up_to(self, max: i16) -> ApiSpec {
         assert!(max < self.kafka_max);
         ApiSpec { max, ..self }
@@ -154,7 +154,7 @@ apis! {
     9 OffsetFetch(OffsetFetchRequest => OffsetFetchResponse):
         versions(1, 10).flexible_since(6).served_up_to(9), "read groups' offsets";
     10 FindCoordinator(FindCoordinatorRequest => FindCoordinatorResponse):
-        versions(0, 6).flexible_since(3).exclusive(), "which broker coordinates a group";
+        versions(0, 6).flexible_since(3).exclusive(), "which broker coordinates a group or a transaction";
     11 JoinGroup(JoinGroupRequest => JoinGroupResponse):
         versions(0, 9).flexible_since(6), "become a member of a group";
     12 Heartbeat(HeartbeatRequest => HeartbeatResponse):
@@ -176,7 +176,7 @@ apis! {
     21 DeleteRecords(DeleteRecordsRequest => DeleteRecordsResponse):
         versions(0, 2).flexible_since(2).exclusive(), "delete records below an offset";
     22 InitProducerId(InitProducerIdRequest => InitProducerIdResponse):
-        versions(0, 5).flexible_since(2), "an id for an idempotent producer";
+        versions(0, 5).flexible_since(2), "an id for an idempotent or transactional producer";
     23 OffsetForLeaderEpoch(OffsetForLeaderEpochRequest => OffsetForLeaderEpochResponse):
         versions(2, 4).flexible_since(4), "where a leader epoch ends";
     29 DescribeAcls(DescribeAclsRequest => DescribeAclsResponse):
@@ -216,7 +216,7 @@ apis! {
     60 DescribeCluster(DescribeClusterRequest => DescribeClusterResponse):
         versions(0, 2).flexible_since(0), "brokers and cluster id";
     61 DescribeProducers(DescribeProducersRequest => DescribeProducersResponse):
-        versions(0, 0).flexible_since(0), "idempotent producers of partitions";
+        versions(0, 0).flexible_since(0), "producers and open transactions of partitions";
     64 UnregisterBroker(UnregisterBrokerRequest => UnregisterBrokerResponse):
         versions(0, 0).flexible_since(0).exclusive(), "remove a broker's registration";
     74 ListConfigResources(ListConfigResourcesRequest => ListConfigResourcesResponse):
@@ -244,6 +244,20 @@ apis! {
         versions(0, 0).flexible_since(0), "list SCRAM users";
     51 AlterUserScramCredentials(AlterUserScramCredentialsRequest => AlterUserScramCredentialsResponse):
         versions(0, 0).flexible_since(0).exclusive(), "set and delete SCRAM credentials";
+    24 AddPartitionsToTxn(AddPartitionsToTxnRequest => AddPartitionsToTxnResponse):
+        versions(0, 5).flexible_since(3).served_up_to(3), "add partitions to a transaction";
+    25 AddOffsetsToTxn(AddOffsetsToTxnRequest => AddOffsetsToTxnResponse):
+        versions(0, 4).flexible_since(3), "add a group to a transaction";
+    26 EndTxn(EndTxnRequest => EndTxnResponse):
+        versions(0, 5).flexible_since(3), "commit or abort a transaction";
+    27 WriteTxnMarkers(WriteTxnMarkersRequest => WriteTxnMarkersResponse):
+        versions(1, 2).flexible_since(1).served_up_to(1).exclusive(), "abort a hanging transaction";
+    28 TxnOffsetCommit(TxnOffsetCommitRequest => TxnOffsetCommitResponse):
+        versions(0, 6).flexible_since(3).served_up_to(5), "store a group's offsets in a transaction";
+    65 DescribeTransactions(DescribeTransactionsRequest => DescribeTransactionsResponse):
+        versions(0, 0).flexible_since(0), "state and partitions of transactions";
+    66 ListTransactions(ListTransactionsRequest => ListTransactionsResponse):
+        versions(0, 2).flexible_since(0), "transactional ids, by state, duration and pattern";
 }
 
 /// The slot of the API with this key, if it is served.
@@ -341,7 +355,7 @@ mod tests {
             by_key().iter().filter(|api| api.ordering == Access::Exclusive).map(|api| api.key).collect();
         assert_eq!(
             exclusive,
-            [3, 10, 17, 19, 20, 21, 30, 31, 33, 34, 36, 37, 42, 43, 44, 45, 47, 49, 51, 57, 64, 80, 81]
+            [3, 10, 17, 19, 20, 21, 27, 30, 31, 33, 34, 36, 37, 42, 43, 44, 45, 47, 49, 51, 57, 64, 80, 81]
         );
     }
 

@@ -1,6 +1,8 @@
 //! Every version of every response: what an API answers, filled, can be encoded, and what is decoded of it encodes to
 //! the same bytes. So nothing is set that the version cannot say, apart from what Kafka's schemas call ignorable.
 
+mod transaction_apis;
+
 use crate::api::fixture::Fixture;
 use crate::api::table::{ApiId, kafka_specs};
 use crate::api::wire::{group_id, text, topic_name};
@@ -60,6 +62,7 @@ fn every_version_of_every_response_encodes() {
     config_apis(&mut tried);
     acl_apis(&mut tried);
     user_apis(&mut tried);
+    transaction_apis::try_all(&mut tried);
     let hot = |key| matches!(ApiId::from_key(key), Some(ApiId::Produce | ApiId::Fetch));
     let all = kafka_specs().filter(|api| !hot(api.key)).map(|api| api.key).collect();
     assert_eq!(tried.0, all, "every API with a handler is tried");

@@ -127,6 +127,7 @@ error_codes! {
     INVALID_VOTER_KEY = 125,
     DUPLICATE_VOTER = 126,
     VOTER_NOT_FOUND = 127,
+    INVALID_REGULAR_EXPRESSION = 128,
 }
 
 impl ErrorCode {

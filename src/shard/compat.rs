@@ -231,7 +231,7 @@ impl Shard {
 
     // Groups.
     pub async fn group(self: &Rc<Self>, partition: i32, request: Request) -> GroupResponse {
-        groups::request(self, partition, request).await
+        groups::request(self, partition, request.into()).await
     }
     pub fn load_groups(self: &Rc<Self>) {
         let Some(topic) = self.topic(&TopicRef::Name(OFFSETS_TOPIC)) else { return };

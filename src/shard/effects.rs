@@ -3,7 +3,7 @@
 //! The machine is not borrowed while an effect is carried out, so the code for an effect may give it further inputs.
 
 use super::host::{ShardHost, WaitToken};
-use super::{Shard, cleaner, decompress, groups, outbox, peers, produce, storage_io, watch};
+use super::{Shard, cleaner, decompress, groups, outbox, peers, produce, storage_io, transactions, watch};
 use crate::machine::replica::{Effect, LogEvent, Time, Validation};
 use crate::machine::shard::{ShardEffect, ShardMachine};
 use crate::runtime::signal::Signal;
@@ -77,6 +77,7 @@ fn drain(shard: &Rc<Shard>, now: Time) {
     while let Some(effect) = shard.driver.poll(now) {
         match effect {
             ShardEffect::Replica(effect) => carry_out(shard, effect),
+            ShardEffect::Transaction(effect) => transactions::carry_out(shard, effect),
             ShardEffect::Group(effect) => groups::carry_out(shard, effect),
         }
     }
@@ -87,6 +88,10 @@ fn drain(shard: &Rc<Shard>, now: Time) {
         shard.counters().produce_records.add(records);
     }
     let store = shard.store();
+    if store.wants_format_8() {
+        // An append may be waiting, so this cannot be left to the next tick.
+        storage_io::format::raise_when_wanted(shard);
+    }
     if !store.wal().is_idle() || store.wal().has_unstated() || store.is_checkpointing() {
         shard.timers.note_activity();
     }
@@ -101,6 +106,7 @@ fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {
         Effect::Completed(WaitToken::Task(task), result) => _ = task.send(result),
         Effect::Job(id, job) => storage_io::start_job(shard, id, job),
         Effect::Clean(pass, budget) => begin_later(cleaner::run_step(Rc::clone(shard), pass, budget)),
+        Effect::Call(to, call) => transactions::send_call(shard, to, call),
         Effect::Peer(effect) => peers::carry_out(shard, effect),
         Effect::Validate(Validation { ix, id, records, rules }) => {
             let shard = Rc::clone(shard);

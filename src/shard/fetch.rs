@@ -103,7 +103,6 @@ struct Fetch {
     max_wait_ms: u64,
     min_bytes: usize,
     max_bytes: usize,
-    read_committed: bool,
     consumer: Consumer,
     /// Whether partitions keep their position, in the client's requests or in the session, until they return something.
     keeps_order: bool,
@@ -138,12 +137,12 @@ pub(super) fn start(
         max_wait_ms: u64::try_from(request.max_wait_ms).unwrap_or(0),
         min_bytes: natural(request.min_bytes).min(max_bytes),
         max_bytes,
-        read_committed: request.isolation_level == 1,
         consumer: Consumer {
             request: (shard.id, shard.requests.fetches.next_number()),
             reads_followers: has_rack || request.replica_id == COMPARES_REPLICAS,
             rack: (has_rack && config.reads_from_nearest).then(|| Arc::from(request.rack_id)),
             copies_records: conn.encrypts(),
+            read_committed: request.isolation_level == 1,
         },
         keeps_order: request.session_epoch >= INITIAL_EPOCH,
         resumed: RefCell::default(),
@@ -313,6 +312,7 @@ impl Fetch {
                     let unconfirmed = reads.iter_mut().filter(|read| read.needs_confirmation);
                     unconfirmed.for_each(|read| read.error = ErrorCode::NOT_LEADER_OR_FOLLOWER);
                 }
+                self.load_aborted(&parts, &mut reads).await;
                 self.remember_starved_shard(&shards, &reads);
                 return (parts, reads, held);
             }

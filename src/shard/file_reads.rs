@@ -12,6 +12,7 @@ use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::{Disk, is_damage};
 use ringlog_storage::reader::{ColdRecords, Reading, Segments};
 use ringlog_storage::store::ColdRead;
+use ringlog_storage::transactions::AbortedLookup;
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::io;
@@ -192,4 +193,23 @@ pub(super) async fn report_error(
         tracing::error!(topic, partition = key.partition, offset, %error, "cannot read partition");
     }
     code
+}
+
+/// Reports a failed read of a file of aborted ranges to the partition's shard.
+pub(super) fn report_aborted_error(
+    shard: &Shard,
+    key: PartitionKey,
+    offset: i64,
+    lookup: AbortedLookup,
+    error: io::Error,
+) {
+    let owner = shard.replicas().shard_of(&key);
+    shard.send(owner, move |owner| {
+        let file = lookup.files().last().expect("the file that has failed is still to be read");
+        if owner.input().replicas.on_aborted_file_error(&key, offset, file, is_damage(&error)) {
+            let image = owner.image();
+            let topic = image.topic(key.topic).map(|topic| tracing::field::display(&topic.name));
+            tracing::error!(topic, partition = key.partition, file, %error, "cannot read aborted transactions");
+        }
+    });
 }

@@ -5,6 +5,7 @@ use super::fetch::ShardFetch;
 use super::file_reads::COMMIT_GAP_MS;
 use super::groups::GroupResponse;
 use super::produce::ProducePart;
+use super::transactions::TransactionResponse;
 use super::watch::Watcher;
 use super::{Commit, Shard};
 use crate::machine::awaited::Awaited;
@@ -34,6 +35,12 @@ impl WaitToken {
         begin(WaitToken::Task(sender));
         result.await.expect("the machine completes every token")
     }
+}
+
+/// What waits for a coordinator's reply.
+pub enum RequestToken {
+    Group(oneshot::Sender<GroupResponse>),
+    Transaction(oneshot::Sender<TransactionResponse>),
 }
 
 pub struct ShardHost {
@@ -77,7 +84,7 @@ impl Host for ShardHost {
     type Buffer = Commit;
     type AppendToken = ProducePart;
     type WaitToken = WaitToken;
-    type RequestToken = oneshot::Sender<GroupResponse>;
+    type RequestToken = RequestToken;
 
     fn is_disk_low(&self) -> bool {
         self.node.is_disk_low()

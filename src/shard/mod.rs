@@ -7,7 +7,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `mod` | [`Shard`]: its parts, its mailbox loop, and calls to other executors |
-//! | `message`, `outbox` | what other threads send to a shard; what Produce sends, collected by destination |
+//! | `message`, `outbox` | what other threads send to a shard; what Produce and transactions send, collected by destination |
 //! | `host`, `effects` | the machine's tokens and shared state; carries out its effects |
 //! | `clients`, `connection` | the set of client connections; one of them: frames in, responses out, in order |
 //! | `access`, `quotas`, `audit` | the pipeline's steps for ACLs, client quotas and the audit log |
@@ -16,9 +16,9 @@
 //! | `dispatch`, `handlers` | the request pipeline; the APIs other than Produce and Fetch |
 //! | `produce`, `fetch`, `watch` | spread a request over the shards of its partitions, and collect the results |
 //! | `ask`, `queries` | the same for other requests about partitions |
-//! | `groups` | sends requests to group coordinators, and reads their logs |
+//! | `coordinators`, `groups`, `transactions` | finds and loads coordinators; sends them requests, and delivers their calls |
 //! | `balancer` | sends balancer requests and security changes to the controller, and samples the logs |
-//! | `peers` | replication connections |
+//! | `peers` | connections to the shards of other brokers |
 //! | `storage_io`, `file_reads`, `decompress` | WAL commits and store jobs; segment reads; work on compressed batches |
 //! | `memory`, `backlog_cache`, `disk_share` | the memory budget; resizes the backlog cache; the shard's share of the free disk space |
 //! | `timers`, `housekeeping` | timeouts; ticks, idle connections and shutdown |
@@ -35,6 +35,7 @@ mod cleaner;
 mod clients;
 mod compat;
 pub mod connection;
+mod coordinators;
 mod decompress;
 pub(crate) mod disk_share;
 mod dispatch;
@@ -61,6 +62,7 @@ mod storage_io;
 mod tests;
 mod timers;
 mod timing;
+mod transactions;
 pub mod watch;
 
 pub(crate) use clients::accept;
@@ -351,7 +353,7 @@ impl Shard {
         &self.node.pulses[self.id]
     }
 
-    /// Runs `work` on a shard, behind all that this shard has sent there. Only Produce has another way: `outbox`.
+    /// Runs `work` on a shard, behind all that this shard has sent there. Produce and transactions have another way: `outbox`.
     fn send(&self, to: usize, work: impl FnOnce(&Rc<Shard>) + Send + 'static) {
         outbox::flush(self);
         self.node.mailboxes[to].send(Message::Run(Box::new(work)));

@@ -1,5 +1,5 @@
-//! Collects what Produce sends to other shards, so that a burst of requests costs one message and one wake-up for each
-//! destination.
+//! Collects what Produce and transactions send to other shards, so that a burst of requests costs one message and one
+//! wake-up for each destination.
 //!
 //! An item must not be overtaken by anything that its shard sends later. `Shard::send` and `Shard::call_control`
 //! therefore call [`flush`] first. Otherwise the outboxes leave when the shard has carried out its effects.

@@ -5,14 +5,16 @@
 //! | `connection` | one connection: frames in, frames out |
 //! | `frame` | the wire format |
 //! | `files` | reads segment files for followers |
+//! | `calls` | sends the calls of transactions, on connections of their own |
 
+pub(super) mod calls;
 mod connection;
 pub(super) mod files;
 mod frame;
 
 pub use frame::reencode_replication_frame;
 
-use super::Shard;
+use super::{Shard, transactions};
 use crate::machine::partition::{Broken, Leader};
 use crate::machine::peer::Identity;
 use crate::machine::replica::PeerEffect;
@@ -37,6 +39,7 @@ pub(super) struct Peers {
     leaders: RefCell<BTreeMap<Leader, Option<Rc<Connection>>>>,
     followers: RefCell<BTreeMap<u64, Rc<Connection>>>,
     last_follower: Cell<u64>,
+    calls: calls::Routes,
 }
 
 impl Peers {
@@ -60,6 +63,7 @@ impl Peers {
 
     pub fn disconnect_all(&self) {
         self.disconnect_leaders();
+        self.calls.disconnect();
         self.followers.borrow().values().for_each(|connection| connection.close());
     }
 }
@@ -120,12 +124,16 @@ async fn follow(shard: Rc<Shard>, leader: Leader) {
 }
 
 async fn connect(shard: &Shard, leader: Leader) -> Option<Rc<Connection>> {
+    Connection::open(shard, dial(shard, leader).await.filter(|_| is_wanted(shard, leader))?)
+}
+
+/// A socket whose handshake has named this broker's current registration.
+async fn dial(shard: &Shard, leader: Leader) -> Option<TcpStream> {
     let broker_epoch = shard.replicas().broker_epoch()?;
     let (tell, socket) = oneshot::channel();
     shard.node.control.send(ControlMessage::Dial { leader, broker_epoch, tell });
-    let socket = reactor::remote(socket).await.ok().flatten()?;
-    let is_current = is_wanted(shard, leader) && shard.replicas().broker_epoch() == Some(broker_epoch);
-    is_current.then(|| Connection::open(shard, socket)).flatten()
+    let socket = reactor::remote(socket).await.ok().flatten();
+    socket.filter(|_| shard.replicas().broker_epoch() == Some(broker_epoch))
 }
 
 async fn receive_from_leader(shard: &Rc<Shard>, leader: Leader, connection: Rc<Connection>) {
@@ -142,7 +150,7 @@ async fn receive_from_leader(shard: &Rc<Shard>, leader: Leader, connection: Rc<C
             }
             Message::Tell(message) => shard.input().replicas.on_leader_message(leader, &message),
             Message::PurgeOffset(message) => shard.input().replicas.on_purge_offset(leader, message),
-            Message::Ask(_) => return Err(Broken),
+            Message::Ask(_) | Message::Call(_) => return Err(Broken),
         }
         Ok(())
     };
@@ -159,11 +167,19 @@ pub(super) fn accept_follower(shard: &Rc<Shard>, socket: TcpStream, from: &Ident
     shard.peers.last_follower.update(|number| number + 1);
     let (number, node) = (shard.peers.last_follower.get(), from.node_id);
     shard.peers.followers.borrow_mut().insert(number, Rc::clone(&connection));
-    shard.input().replicas.on_follower_connected(number, node, from.broker_epoch.unwrap_or(-1));
+    // Followers share the replication window, so a connection counts as one only from its first replication message.
+    let mut unregistered_epoch = Some(from.broker_epoch.unwrap_or(-1));
     let shard = Rc::clone(shard);
     begin_later(async move {
         let receive = |message: Message<'_>| match message {
+            Message::Call(call) => {
+                transactions::receive_call(&shard, call);
+                Ok(())
+            }
             Message::Ask(message) => {
+                if let Some(broker_epoch) = unregistered_epoch.take() {
+                    shard.input().replicas.on_follower_connected(number, node, broker_epoch);
+                }
                 shard.input().replicas.on_follower_message(shard.timing.time(), number, message)
             }
             Message::Tell(_) | Message::Records(..) | Message::PurgeOffset(_) => Err(Broken),

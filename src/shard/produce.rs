@@ -7,16 +7,17 @@ pub(super) mod forward;
 use super::access::{self, TopicGate};
 use super::connection::{Conn, Response};
 use super::timing::{self, Traced};
-use super::{Shard, quotas};
+use super::{Shard, quotas, transactions};
 use crate::api::context::RequestContext;
 use crate::api::leaders::Leaders;
+use crate::api::transactions::check_level;
 use crate::machine::budget::Reservation;
 use crate::machine::connection::{CloseReason, RequestId};
 use crate::machine::error::ErrorCode;
 use crate::machine::latency::Done;
 use crate::machine::metadata::is_internal;
 use crate::machine::replica::{
-    Ack, Acks, AppendError, AppendOptions, Origin, Place, Records, Time, TopicView,
+    Ack, Acks, AppendError, AppendOptions, InTransaction, Origin, Place, Records, Time, TopicView,
 };
 use crate::runtime::perturb::{Rule, Step, pause, undone};
 use crate::runtime::task::begin_later;
@@ -33,6 +34,8 @@ use uuid::Uuid;
 
 /// The first version that may hold zstd batches (KIP-110).
 const ZSTD_SINCE: i16 = 7;
+/// The first version that adds its partitions to the transaction (KIP-890).
+const ADDS_PARTITIONS_SINCE: i16 = 12;
 
 /// A topic as the response names it.
 enum Label {
@@ -66,6 +69,7 @@ pub struct Produce {
     version: i16,
     correlation_id: i32,
     acks: i16,
+    transaction: Option<InTransaction>,
     /// Each topic, with its number of partitions.
     topics: RefCell<Vec<(Label, usize)>>,
     /// In the order of the request. A partition without a result has a placeholder.
@@ -89,6 +93,13 @@ pub enum ProducePart {
 }
 
 impl ProducePart {
+    fn transaction(&self) -> Option<&InTransaction> {
+        match self {
+            ProducePart::Local(produce, _) => produce.transaction.as_ref(),
+            ProducePart::Remote(shared, _) => shared.transaction.as_ref(),
+        }
+    }
+
     fn appended_ns(&self) -> u64 {
         match self {
             ProducePart::Local(produce, _) => produce.appended_ns.get(),
@@ -123,13 +134,14 @@ pub(super) fn start(
     reservation: Reservation,
 ) {
     shard.counters().produce_requests.increment();
-    let partitions = request.partition_count as usize;
+    let (partitions, adds) = (request.partition_count as usize, context.version >= ADDS_PARTITIONS_SINCE);
     let produce = Rc::new(Produce {
         conn: Rc::downgrade(conn),
         id,
         version: context.version,
         correlation_id: context.correlation_id,
         acks: request.acks,
+        transaction: request.transactional_id.map(|id| InTransaction { id: id.into(), adds }),
         topics: RefCell::new(Vec::with_capacity(request.topics().len())),
         results: RefCell::new(Vec::with_capacity(partitions)),
         // One more until all have begun, so that a request without partitions gets a response too.
@@ -156,7 +168,7 @@ pub(super) fn start(
         for partition in topic.partitions {
             let index = produce.add_partition(partition.index);
             let part = || ProducePart::Local(Rc::clone(&produce), index);
-            let routed = check(request, authorized).and_then(|()| {
+            let routed = check(shard, request, authorized).and_then(|()| {
                 route(shard, now, (&topic.topic, view.as_deref()), partition.index, partition.records)
             });
             match routed {
@@ -178,10 +190,15 @@ pub(super) fn start(
 }
 
 /// Checks what concerns all partitions of a topic. A denial comes first, so that it reveals nothing else.
-fn check(request: &ProduceRequest<'_>, authorized: Result<(), ErrorCode>) -> Result<(), AppendError> {
+fn check(
+    shard: &Shard,
+    request: &ProduceRequest<'_>,
+    authorized: Result<(), ErrorCode>,
+) -> Result<(), AppendError> {
     authorized?;
     if request.transactional_id.is_some() {
-        return Err(AppendError::new(ErrorCode::INVALID_TXN_STATE, "Transactions are not supported yet."));
+        check_level(shard.replicas().image())
+            .map_err(|error| AppendError::new(ErrorCode::INVALID_TXN_STATE, error.message))?;
     }
     if !matches!(request.acks, -1..=1) {
         return Err(AppendError::new(ErrorCode::INVALID_REQUIRED_ACKS, "acks must be -1, 0 or 1."));
@@ -239,7 +256,13 @@ fn append(
     if undone(Rule::AppendsQueue) && records.bytes.len().is_multiple_of(2) {
         return append_late(Rc::clone(shard), *key, records.to_bytes(), part, options);
     }
-    shard.input().replicas.append(*now, key, records, Origin::Client(part.clone()), options);
+    let token = part.clone();
+    match part.transaction() {
+        None => shard.input().replicas.append(*now, key, records, Origin::Client(token), options),
+        Some(named) => {
+            shard.input().replicas.append_in_transaction(*now, (key, named), records, token, options)
+        }
+    }
     now.monotonic_ns = shard.timing.handled(records.bytes.len());
     part.set_appended_ns(now.monotonic_ns);
 }
@@ -265,6 +288,9 @@ pub(super) fn complete(shard: &Shard, part: ProducePart, result: Result<Ack, App
             )
         }
         Err(AppendError { code, message, record_errors }) => {
+            if let (ErrorCode::POLICY_VIOLATION, Some(transaction)) = (code, part.transaction()) {
+                transactions::log_limit(&transaction.id, message.as_deref().unwrap_or_default());
+            }
             let record_errors =
                 record_errors.into_iter().map(|(index, message)| (index, Some(message))).collect();
             (PartitionResult { record_errors, ..PartitionResult::error(0, code.0, message) }, Done::default())

@@ -4,28 +4,39 @@ use super::ask::{Ask, Question, Told};
 use super::host::WaitToken;
 use super::{Shard, decompress, file_reads};
 use crate::api::describe_log_dirs::OnDisk;
+use crate::api::list_offsets::Found;
+use crate::api::partitions::About;
 use crate::machine::error::ErrorCode;
 use crate::machine::replica::{OffsetLookup, TimestampTarget};
 use crate::runtime::join::all;
 use ringlog_storage::PartitionKey;
-use ringlog_storage::reader::Found;
+use ringlog_storage::reader;
 use ringlog_storage::store::{PartitionIx, Unsearched};
 use std::rc::Rc;
 
 /// Returns the results in the order of the queries.
 pub(super) async fn ask(shard: &Rc<Shard>, queries: Vec<Ask>) -> Vec<Told> {
-    let mut by_shard: Vec<Vec<(usize, Ask)>> = (0..shard.node.shards).map(|_| Vec::new()).collect();
+    let run = async |owner: &Rc<Shard>, query: Ask| run(owner, &query).await.unwrap_or_else(Told::Error);
+    spread(shard, queries, |query| query.key, run).await
+}
+
+/// Runs each query on the shard of its partition. Returns the results in the order of the queries.
+pub(super) async fn spread<Q: Send + 'static, R: Send + 'static>(
+    shard: &Rc<Shard>,
+    queries: Vec<Q>,
+    key: impl Fn(&Q) -> PartitionKey,
+    run: impl AsyncFn(&Rc<Shard>, Q) -> R + Copy + Send + 'static,
+) -> Vec<R> {
+    let mut by_shard: Vec<Vec<(usize, Q)>> = (0..shard.node.shards).map(|_| Vec::new()).collect();
     for (index, query) in queries.into_iter().enumerate() {
-        by_shard[shard.replicas().shard_of(&query.key)].push((index, query));
+        by_shard[shard.replicas().shard_of(&key(&query))].push((index, query));
     }
-    let call = |(owner, queries): (usize, Vec<(usize, Ask)>)| {
+    let call = |(owner, queries): (usize, Vec<(usize, Q)>)| {
         shard.call(owner, move |owner, results| {
             let owner = Rc::clone(owner);
             // In a task of its own, so that a deletion goes on if the caller stops waiting.
             glommio::spawn_local(async move {
-                let run_one = async |(index, query): (usize, Ask)| {
-                    (index, run(&owner, &query).await.unwrap_or_else(Told::Error))
-                };
+                let run_one = async |(index, query): (usize, Q)| (index, run(&owner, query).await);
                 let _ = results.send(all(queries.into_iter().map(&run_one).collect()).await);
                 owner.pulse().beat();
             })
@@ -33,7 +44,7 @@ pub(super) async fn ask(shard: &Rc<Shard>, queries: Vec<Ask>) -> Vec<Told> {
         })
     };
     let calls = by_shard.into_iter().enumerate().filter(|(_, queries)| !queries.is_empty()).map(call);
-    let mut results: Vec<(usize, Told)> = all(calls.collect()).await.into_iter().flatten().collect();
+    let mut results: Vec<(usize, R)> = all(calls.collect()).await.into_iter().flatten().collect();
     results.sort_unstable_by_key(|(index, _)| *index);
     results.into_iter().map(|(_, result)| result).collect()
 }
@@ -42,17 +53,9 @@ async fn run(shard: &Rc<Shard>, query: &Ask) -> Result<Told, ErrorCode> {
     let Ask { ref key, leader_epoch, .. } = *query;
     match query.question {
         Question::Offset { timestamp } => {
-            let (ix, lookup) = {
-                let replicas = shard.replicas();
-                let partition = replicas.table().find_leader(key, leader_epoch)?;
-                (partition.ix, replicas.list_offset(partition, timestamp)?)
-            };
-            match lookup {
-                OffsetLookup::Found { offset, leader_epoch } => {
-                    Ok(Told::Offset { offset, timestamp: -1, leader_epoch })
-                }
-                OffsetLookup::Search { target, limit } => search(shard, (*key, ix), target, limit).await,
-            }
+            let Found { offset, timestamp, leader_epoch } =
+                list_offset(shard, About { key: *key, leader_epoch, question: timestamp }, false).await?;
+            Ok(Told::Offset { offset, timestamp, leader_epoch })
         }
         Question::DeleteBefore { offset, timeout_ms } => {
             let (now, timeout_ms) = (shard.timing.read_time(), u64::try_from(timeout_ms).unwrap_or(0));
@@ -89,6 +92,23 @@ async fn run(shard: &Rc<Shard>, query: &Ask) -> Result<Told, ErrorCode> {
     }
 }
 
+/// ListOffsets for a partition of this shard.
+pub(super) async fn list_offset(
+    shard: &Rc<Shard>,
+    query: About<i64>,
+    read_committed: bool,
+) -> Result<Found, ErrorCode> {
+    let (ix, lookup) = {
+        let replicas = shard.replicas();
+        let partition = replicas.table().find_leader(&query.key, query.leader_epoch)?;
+        (partition.ix, replicas.list_offset(partition, query.question, read_committed)?)
+    };
+    match lookup {
+        OffsetLookup::Found { offset, leader_epoch } => Ok(Found { offset, timestamp: -1, leader_epoch }),
+        OffsetLookup::Search { target, limit } => search(shard, (query.key, ix), target, limit).await,
+    }
+}
+
 /// Waits until every shard's image is at least as new as this call.
 ///
 /// # Errors
@@ -105,7 +125,7 @@ async fn search(
     (key, ix): (PartitionKey, PartitionIx),
     target: TimestampTarget,
     limit: i64,
-) -> Result<Told, ErrorCode> {
+) -> Result<Found, ErrorCode> {
     let _permit = shard.file_reads.search_permit().await;
     let start_offset = || {
         let replicas = shard.replicas();
@@ -115,10 +135,10 @@ async fn search(
         let topic = Rc::clone(&shard.replicas().table().leader(ix)?.topic);
         let start = start_offset();
         match decompress::search(shard, ix, target, limit).await {
-            Ok(Some(Found { offset, timestamp, leader_epoch })) => {
-                return Ok(Told::Offset { offset, timestamp, leader_epoch });
+            Ok(Some(reader::Found { offset, timestamp, leader_epoch })) => {
+                return Ok(Found { offset, timestamp, leader_epoch });
             }
-            Ok(None) => return Ok(Told::Offset { offset: -1, timestamp: -1, leader_epoch: -1 }),
+            Ok(None) => return Ok(Found { offset: -1, timestamp: -1, leader_epoch: -1 }),
             // The files of the search may have been deleted in the meantime.
             Err(_) if start_offset() != start => {}
             Err(Unsearched { error, read: Some(segment) }) => {

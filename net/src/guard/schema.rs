@@ -209,3 +209,8 @@ pub(super) const fn i8s(name: &'static str, max: u32) -> Field {
 pub(super) const fn i32s(name: &'static str, max: u32) -> Field {
     Field::new(name, Kind::Array { max, element: Element::Fixed(4), element_heap: 4 })
 }
+
+/// An array of at most `max` 64-bit integers.
+pub(super) const fn i64s(name: &'static str, max: u32) -> Field {
+    Field::new(name, Kind::Array { max, element: Element::Fixed(8), element_heap: 8 })
+}

@@ -5,6 +5,8 @@
 //! Versions end where those of `kafka-protocol` end; a test holds both together. Adding an API is one entry here and
 //! one generator in the property tests, which fail without it.
 
+mod transactions;
+
 use super::schema::{
     Api, Field, NEVER, bool, bytes, f64, i8, i8s, i16, i32, i32s, i64, str, strs, structs, structure, uuid,
 };
@@ -53,7 +55,7 @@ const LISTENERS_MAX: u32 = 20;
 const FILTERS_MAX: u32 = 100;
 
 /// The skeletons, by ascending API key.
-pub(super) static APIS: [Api; 48] = [
+pub(super) static APIS: [Api; 55] = [
     api(0, "Produce", 3..=13, 9, LARGE, PRODUCE),
     api(1, "Fetch", 4..=18, 12, LARGE, FETCH),
     api(2, "ListOffsets", 1..=10, 6, LARGE, LIST_OFFSETS),
@@ -74,6 +76,11 @@ pub(super) static APIS: [Api; 48] = [
     api(21, "DeleteRecords", 0..=2, 2, LARGE, DELETE_RECORDS),
     api(22, "InitProducerId", 0..=5, 2, SMALL, INIT_PRODUCER_ID),
     api(23, "OffsetForLeaderEpoch", 2..=4, 4, LARGE, OFFSET_FOR_LEADER_EPOCH),
+    api(24, "AddPartitionsToTxn", 0..=3, 3, MEDIUM, transactions::ADD_PARTITIONS),
+    api(25, "AddOffsetsToTxn", 0..=4, 3, SMALL, transactions::ADD_OFFSETS),
+    api(26, "EndTxn", 0..=5, 3, SMALL, transactions::END),
+    api(27, "WriteTxnMarkers", 1..=1, 1, MEDIUM, transactions::WRITE_MARKERS),
+    api(28, "TxnOffsetCommit", 0..=5, 3, LARGE, transactions::OFFSET_COMMIT),
     api(29, "DescribeAcls", 1..=3, 2, SMALL, ACL_FILTER),
     api(30, "CreateAcls", 1..=3, 2, LARGE, CREATE_ACLS),
     api(31, "DeleteAcls", 1..=3, 2, LARGE, DELETE_ACLS),
@@ -98,6 +105,8 @@ pub(super) static APIS: [Api; 48] = [
     api(60, "DescribeCluster", 0..=2, 0, SMALL, DESCRIBE_CLUSTER),
     api(61, "DescribeProducers", 0..=0, 0, LARGE, DESCRIBE_PRODUCERS),
     api(64, "UnregisterBroker", 0..=0, 0, SMALL, UNREGISTER_BROKER),
+    api(65, "DescribeTransactions", 0..=0, 0, LARGE, transactions::DESCRIBE),
+    api(66, "ListTransactions", 0..=2, 0, MEDIUM, transactions::LIST),
     api(74, "ListConfigResources", 0..=1, 0, SMALL, LIST_CONFIG_RESOURCES),
     api(75, "DescribeTopicPartitions", 0..=0, 0, LARGE, DESCRIBE_TOPIC_PARTITIONS),
     api(80, "AddRaftVoter", 0..=0, 0, SMALL, ADD_RAFT_VOTER),

@@ -158,7 +158,9 @@ proptest! {
 fn versions_and_header_versions_are_those_of_the_library() {
     for api in guard::served() {
         let library = generate::library_versions(api.key);
-        assert_eq!((api.min, api.max), (library.min, library.max), "{}", api.name);
+        // Only Kafka's brokers send its later versions.
+        let max = if api.name == "AddPartitionsToTxn" { 3 } else { library.max };
+        assert_eq!((api.min, api.max), (library.min, max), "{}", api.name);
         let key = ApiKey::try_from(api.key).unwrap();
         assert!(key == ApiKey::ListConfigResources || format!("{key:?}") == api.name, "{key:?} {}", api.name);
         for version in api.min..=api.max {
@@ -170,7 +172,7 @@ fn versions_and_header_versions_are_those_of_the_library() {
 
 #[test]
 fn what_is_not_served_is_refused() {
-    for (key, version) in [(4, 0), (-1, 0), (24, 0), (3, -1), (3, 14), (0, 2), (i16::MAX, i16::MAX)] {
+    for (key, version) in [(4, 0), (-1, 0), (24, 4), (3, -1), (3, 14), (0, 2), (i16::MAX, i16::MAX)] {
         assert_eq!(
             guard::check(key, version, &[0; 100]).unwrap_err().cause,
             Cause::NotServed,

@@ -27,7 +27,7 @@ macro_rules! never_denied {
 // Open APIs.
 never_denied!(ApiVersionsRequest, SaslHandshakeRequest, SaslAuthenticateRequest, DescribeClusterRequest);
 // Listings: their handlers apply the rule to each resource of the response.
-never_denied!(MetadataRequest, DescribeTopicPartitionsRequest, ListGroupsRequest);
+never_denied!(MetadataRequest, DescribeTopicPartitionsRequest, ListGroupsRequest, ListTransactionsRequest);
 
 /// Implements [`Restrict`] for requests about the cluster. Each row builds the response to a denied request.
 macro_rules! cluster_requests {

@@ -69,6 +69,15 @@ access_rules! {
     OffsetFetchRequest { Describe on Group, Describe on Topic }
     OffsetDeleteRequest { Delete on Group, Read on Topic }
 
+    // Transactions.
+    AddPartitionsToTxnRequest { Write on TransactionalId, Write on Topic }
+    AddOffsetsToTxnRequest { Write on TransactionalId, Read on Group }
+    TxnOffsetCommitRequest { Write on TransactionalId, Read on Group, Read on Topic }
+    EndTxnRequest { Write on TransactionalId }
+    DescribeTransactionsRequest { Describe on TransactionalId, Describe on Topic }
+    ListTransactionsRequest { Describe on TransactionalId }
+    WriteTxnMarkersRequest { Alter on Cluster or ClusterAction }
+
     // Settings.
     DescribeConfigsRequest { DescribeConfigs on Topic, DescribeConfigs on Group, DescribeConfigs on Cluster }
     AlterConfigsRequest { AlterConfigs on Topic, AlterConfigs on Group, AlterConfigs on Cluster }

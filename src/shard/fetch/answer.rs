@@ -81,15 +81,19 @@ impl Fetch {
     }
 
     fn data(&self, index: i32, found: PartitionRead) -> PartitionData<RecordHandle> {
+        let aborted = found.aborted.into_iter().flat_map(|lookup| lookup.into_ranges());
         PartitionData {
             index,
             error_code: found.error.0,
             high_watermark: found.high_watermark,
-            last_stable_offset: found.high_watermark,
+            last_stable_offset: found.last_stable_offset,
             log_start_offset: found.log_start_offset,
             diverging_epoch: found.diverging_epoch,
             current_leader: None,
-            aborted_transactions: self.read_committed.then(Vec::new),
+            aborted_transactions: self
+                .consumer
+                .read_committed
+                .then(|| aborted.map(|range| (range.producer_id, range.first_offset)).collect()),
             preferred_read_replica: found.preferred_replica.unwrap_or(-1),
             records: found.records,
         }

@@ -230,6 +230,28 @@ impl Fetch {
         all(files.collect()).await;
     }
 
+    /// Reads the files of aborted ranges that the records need. Records are never returned without their ranges.
+    pub(super) async fn load_aborted(&self, parts: &[PartitionFetch], reads: &mut [PartitionRead]) {
+        for read in reads {
+            let Some(mut lookup) = read.aborted.take_if(|lookup| lookup.files().len() > 0) else { continue };
+            match file_reads::read_once(&self.shard, move |_, disk| (lookup.load(disk), lookup)).await {
+                (Ok(()), lookup) => read.aborted = Some(lookup),
+                (Err(error), lookup) => {
+                    *read = PartitionRead::error(read.index, ErrorCode::KAFKA_STORAGE_ERROR);
+                    if let Some(part) = parts.iter().find(|part| part.index == read.index) {
+                        file_reads::report_aborted_error(
+                            &self.shard,
+                            part.key,
+                            part.params.fetch_offset,
+                            *lookup,
+                            error,
+                        );
+                    }
+                }
+            }
+        }
+    }
+
     async fn read_file(&self, file: SegmentRead, read: &mut PartitionRead) {
         (read.bytes, read.memory) = (0, 0);
         match file_reads::read(&self.shard, file.reading(&self.consumer), Reader::Consumer, || {

@@ -118,7 +118,12 @@ fn log(shard: &Shard) -> Partition {
 
 /// Gives the coordinator a request whose reply is dropped.
 fn send(shard: &Shard, request: Request) {
-    shard.input().handle_group_request(shard.timing.read_time(), 0, oneshot::channel().0, request);
+    shard.input().handle_group_request(
+        shard.timing.read_time(),
+        0,
+        super::RequestToken::Group(oneshot::channel().0),
+        request,
+    );
 }
 
 /// Where the log of the group's state starts and ends.

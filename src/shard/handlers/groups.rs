@@ -10,22 +10,25 @@ use crate::api::{
     Client, delete_groups, describe_groups, find_coordinator, heartbeat, join_group, leave_group,
     list_groups, sync_group,
 };
+use crate::machine::coordinator::{GroupRequest, StateMachine};
 use crate::machine::error::ErrorCode;
-use crate::machine::group::{ListReply, Reply, Request};
+use crate::machine::group::{Coordinator, ListReply, Reply, Request};
+use crate::machine::metadata::NewTopic;
 use crate::runtime::join::all;
 use crate::shard::access;
 use kafka_protocol::messages::*;
 
 /// Calls the coordinator of a partition. There is no partition before the topic exists.
-async fn coordinator(call: &Call, partition: Option<i32>, request: Request) -> Reply {
-    let Some(partition) = partition else { return request.refuse(ErrorCode::NOT_COORDINATOR) };
+async fn coordinator(call: &Call, partition: Option<i32>, request: impl Into<GroupRequest>) -> Reply {
+    let request = request.into();
+    let Some(partition) = partition else { return Coordinator::reject(&request, ErrorCode::NOT_COORDINATOR) };
     let (reply, written) = crate::shard::groups::request(&call.shard, partition, request).await;
     call.record_write(written);
     reply
 }
 
 /// Calls the coordinator of a group.
-pub(super) async fn call_group(call: &Call, group: &str, request: Request) -> Reply {
+pub(super) async fn call_group(call: &Call, group: &str, request: impl Into<GroupRequest>) -> Reply {
     let partition = find_coordinator::offsets_partition(&call.shard.image(), group);
     coordinator(call, partition, request).await
 }
@@ -43,11 +46,11 @@ fn log_if_full(call: &Call, group: &str, error: ErrorCode) {
 }
 
 /// Calls the coordinators of several groups concurrently. Returns their results in the order of `items`.
-pub(super) async fn call_groups<T, R>(
+pub(super) async fn call_groups<T, Q: Into<GroupRequest>, R>(
     call: &Call,
     items: Vec<T>,
     group: impl Fn(&T) -> &str,
-    request: impl Fn(Vec<T>) -> Request,
+    request: impl Fn(Vec<T>) -> Q,
     answers: impl Fn(Reply) -> Vec<R>,
 ) -> Vec<R> {
     let parts = split(&call.shard.image(), items, group);
@@ -60,20 +63,24 @@ pub(super) async fn call_groups<T, R>(
     join(places.into_iter().zip(replies))
 }
 
+/// Creates a coordinators' topic, if one is missing.
+pub(super) async fn create_internal(call: &Call, topic: Option<NewTopic>) {
+    let Some(topic) = topic else { return };
+    // Whether this fails or another request creates the topic first, the response comes from the image.
+    let created = auto_create(call, vec![topic.clone()]).await;
+    log_not_created(&created);
+    if let Err(error) = created {
+        // Every client retries, and the controller's problem is logged elsewhere.
+        tracing::debug!(topic = topic.name, %error, "cannot create internal topic");
+    }
+}
+
 pub(super) async fn find_coordinator(
     call: &Call,
     request: Authorized<FindCoordinatorRequest>,
 ) -> FindCoordinatorResponse {
     let topic = find_coordinator::to_create(&request, call.view(&call.shard.image()));
-    if let Some(topic) = topic {
-        // Whether this fails or another request creates the topic first, the response comes from the image.
-        let created = auto_create(call, vec![topic]).await;
-        log_not_created(&created);
-        if let Err(error) = created {
-            // Every client retries, and the controller's problem is logged elsewhere.
-            tracing::debug!(%error, "cannot create __consumer_offsets");
-        }
-    }
+    create_internal(call, topic).await;
     let image = call.shard.image();
     find_coordinator::reply_to(call.version, &request, client_view(call, &image))
 }

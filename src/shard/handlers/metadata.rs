@@ -11,7 +11,7 @@ use crate::shard::access;
 use kafka_protocol::messages::*;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// The least time between two warnings about topics that were not created, in ms.
+/// The least time between two warnings of one kind, in ms.
 const WARN_EVERY_MS: u64 = 60_000;
 
 /// The metadata in `image` as the sender of a request sees it.
@@ -63,7 +63,7 @@ pub(super) fn log_not_created<T>(created: &Outcomes<String, T>) {
 }
 
 /// Whether a warning is due. If so, the next one is due after [`WARN_EVERY_MS`].
-fn is_due(due_ms: &AtomicU64, now_ms: u64) -> bool {
+pub(in crate::shard) fn is_due(due_ms: &AtomicU64, now_ms: u64) -> bool {
     let next = |due_ms: u64| (now_ms >= due_ms).then_some(now_ms + WARN_EVERY_MS);
     due_ms.fetch_update(Ordering::Relaxed, Ordering::Relaxed, next).is_ok()
 }

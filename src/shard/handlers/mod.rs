@@ -12,7 +12,9 @@ mod offsets;
 mod partitions;
 mod producers;
 mod sasl;
+mod transactions;
 
+pub(super) use metadata::is_due;
 pub(super) use producers::ProducerIds;
 
 use super::connection::Conn;
@@ -162,6 +164,13 @@ pub(super) async fn route(call: &Call, body: Bytes) -> Result<Bytes, HandlerErro
         ApiId::OffsetFetch => serve(call, body, offsets::offset_fetch).await,
         ApiId::OffsetDelete => serve(call, body, offsets::offset_delete).await,
         ApiId::InitProducerId => serve(call, body, producers::init_producer_id).await,
+        ApiId::AddPartitionsToTxn => serve(call, body, transactions::add_partitions_to_txn).await,
+        ApiId::AddOffsetsToTxn => serve(call, body, transactions::add_offsets_to_txn).await,
+        ApiId::EndTxn => serve(call, body, transactions::end_txn).await,
+        ApiId::WriteTxnMarkers => serve(call, body, transactions::write_txn_markers).await,
+        ApiId::TxnOffsetCommit => serve(call, body, offsets::txn_offset_commit).await,
+        ApiId::DescribeTransactions => serve(call, body, transactions::describe_transactions).await,
+        ApiId::ListTransactions => serve(call, body, transactions::list_transactions).await,
         ApiId::CreateTopics => serve(call, body, admin::create_topics).await,
         ApiId::DeleteTopics => serve(call, body, admin::delete_topics).await,
         ApiId::CreatePartitions => serve(call, body, admin::create_partitions).await,

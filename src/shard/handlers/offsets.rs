@@ -3,9 +3,10 @@
 use super::groups::{call_group, call_groups};
 use super::{Call, MISMATCH};
 use crate::api::access::Authorized;
-use crate::api::{offset_commit, offset_delete, offset_fetch};
+use crate::api::{offset_commit, offset_delete, offset_fetch, txn_offset_commit};
+use crate::machine::coordinator::GroupRequest;
 use crate::machine::group::{FetchRequest, Reply, Request};
-use crate::shard::access;
+use crate::shard::{access, transactions};
 use kafka_protocol::messages::*;
 
 pub(super) async fn offset_commit(
@@ -19,6 +20,23 @@ pub(super) async fn offset_commit(
         unreachable!("{MISMATCH}")
     };
     offset_commit::reply(plan, Some(&reply))
+}
+
+pub(super) async fn txn_offset_commit(
+    call: &Call,
+    request: Authorized<TxnOffsetCommitRequest>,
+) -> TxnOffsetCommitResponse {
+    let (id, group) = (request.transactional_id.to_string(), request.group_id.to_string());
+    let (commit, outline) =
+        match txn_offset_commit::plan(call.version, &request.into_inner(), &call.shard.image()) {
+            Ok(planned) => planned,
+            Err(refused) => return refused,
+        };
+    let Reply::Commit(reply) = call_group(call, &group, commit).await else { unreachable!("{MISMATCH}") };
+    if let Some(reason) = txn_offset_commit::limit_reason(&reply) {
+        transactions::log_limit(&id, &reason);
+    }
+    txn_offset_commit::reply(call.version, outline, Some(&reply))
 }
 
 pub(super) async fn offset_fetch(
@@ -37,7 +55,11 @@ pub(super) async fn offset_fetch(
             // An earlier commit of this connection may not be in the log yet. Wait for it, even if the client did not
             // set `require_stable`.
             let fetch = offset_fetch::plan(version, &request, groups);
-            Request::Fetch(FetchRequest { require_stable: true, ..fetch })
+            if fetch.require_stable {
+                GroupRequest::StableFetch(fetch)
+            } else {
+                Request::Fetch(FetchRequest { require_stable: true, ..fetch }).into()
+            }
         },
         |reply| match reply {
             Reply::Fetch(reply) => reply.groups,

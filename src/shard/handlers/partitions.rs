@@ -12,7 +12,9 @@ use crate::machine::error::ErrorCode;
 use crate::runtime::blocking::blocking;
 use crate::runtime::join::all;
 use crate::shard::ask::{Ask, Question, Told};
+use crate::shard::{Shard, queries};
 use kafka_protocol::messages::*;
+use std::rc::Rc;
 use std::sync::Arc;
 
 /// Queries partitions. `answer` unpacks each result, and returns `None` for one that does not match its question.
@@ -27,7 +29,7 @@ async fn ask<Q, A>(
         leader_epoch: about.leader_epoch,
         question: question(about.question),
     });
-    let told = crate::shard::queries::ask(&call.shard, asks.collect()).await;
+    let told = queries::ask(&call.shard, asks.collect()).await;
     let told = told.into_iter().map(|told| match told {
         Told::Error(error) => Err(error),
         told => Ok(answer(told).expect("a question is answered in its kind")),
@@ -40,14 +42,9 @@ pub(super) async fn list_offsets(
     request: Authorized<ListOffsetsRequest>,
 ) -> ListOffsetsResponse {
     let mut plan = list_offsets::plan(call.version, &request, &call.shard.image());
-    let question = |timestamp| Question::Offset { timestamp };
-    let answers = ask(call, plan.take_questions(), question, |told| match told {
-        Told::Offset { offset, timestamp, leader_epoch } => {
-            Some(list_offsets::Found { offset, timestamp, leader_epoch })
-        }
-        _ => None,
-    });
-    let answers = answers.await;
+    let read_committed = request.isolation_level == 1;
+    let list = async move |owner: &Rc<Shard>, query| queries::list_offset(owner, query, read_committed).await;
+    let answers = queries::spread(&call.shard, plan.take_questions(), |query| query.key, list).await;
     list_offsets::reply(call.version, plan, answers)
 }
 
@@ -121,15 +118,10 @@ pub(super) async fn describe_producers(
     request: Authorized<DescribeProducersRequest>,
 ) -> DescribeProducersResponse {
     let mut plan = describe_producers::plan(&request, call.view(&call.shard.image()));
-    let answers = ask(
-        call,
-        plan.take_questions(),
-        |()| Question::Producers,
-        |told| match told {
-            Told::Producers(producers) => Some(producers),
-            _ => None,
-        },
-    );
-    let answers = answers.await;
-    describe_producers::reply(plan, answers)
+    let describe = async |owner: &Rc<Shard>, query: About<()>| {
+        let (ix, store) = (owner.replicas().table().find(&query.key)?.ix, owner.store());
+        Ok(describe_producers::states(store.producers(ix).active(), store.transactions(ix)))
+    };
+    let answers = queries::spread(&call.shard, plan.take_questions(), |query| query.key, describe).await;
+    describe_producers::respond(plan, answers)
 }

@@ -1,6 +1,6 @@
-//! Ids of idempotent producers: the controller gives each shard blocks of them.
+//! Producer ids: the controller gives each shard blocks of them.
 
-use super::Call;
+use super::{Call, transactions};
 use crate::api::access::Authorized;
 use crate::api::init_producer_id;
 use crate::machine::error::ErrorCode;
@@ -27,6 +27,10 @@ pub(super) async fn init_producer_id(
     call: &Call,
     request: Authorized<InitProducerIdRequest>,
 ) -> InitProducerIdResponse {
+    if let Some(id) = &request.transactional_id {
+        let result = transactions::coordinate(call, init_producer_id::plan_transactional(id, &request)).await;
+        return init_producer_id::respond(call.version, result);
+    }
     let producer_id = match init_producer_id::plan(&request) {
         Ok(()) => producer_id(&call.shard).await,
         Err(error) => Err(error),
@@ -38,7 +42,7 @@ pub(super) async fn init_producer_id(
 ///
 /// # Errors
 /// COORDINATOR_LOAD_IN_PROGRESS, whatever the cause, as in Kafka: many clients do not retry after other errors.
-async fn producer_id(shard: &Rc<Shard>) -> Result<i64, ErrorCode> {
+pub(super) async fn producer_id(shard: &Rc<Shard>) -> Result<i64, ErrorCode> {
     if let Some(id) = next_producer_id(shard) {
         return Ok(id);
     }

@@ -1,4 +1,4 @@
-//! A replication connection between a leader's shard and a follower's shard.
+//! A connection between shards of two brokers, for replication or for the calls of transactions.
 
 use super::frame::{self, Message};
 use crate::machine::partition::Broken;
@@ -34,6 +34,10 @@ impl Connection {
 
     pub fn is_tls(&self) -> bool {
         self.link.transport().is_tls()
+    }
+
+    pub fn queued_bytes(&self) -> usize {
+        self.link.queued_bytes()
     }
 
     /// Queues the pieces of a frame.

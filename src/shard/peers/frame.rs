@@ -15,10 +15,14 @@
 //!                                                          9 damaged  slot u64, offset i64
 //!                                                         10 starts   slot u64, log start i64
 //!                                                         11 purge    slot u64, purge offset i64; from metadata level 7
+//!                                                         12 call     see `call`; from metadata level 8
 //! ```
+
+mod call;
 
 use crate::limits::MESSAGE_BYTES_MAX;
 use crate::machine::partition::{Ask, Broken, DurableEnd, FetchFrom, Head, Mark, PurgeOffset, Tell};
+use crate::machine::transaction::Call;
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use uuid::Uuid;
@@ -69,6 +73,7 @@ enum Kind {
     Damaged = 9,
     Starts = 10,
     PurgeOffset = 11,
+    Call = 12,
 }
 
 /// The content of a frame.
@@ -82,6 +87,8 @@ pub(super) enum Message<'a> {
     Records(Head, &'a [u8]),
     /// From a leader.
     PurgeOffset(PurgeOffset),
+    /// From the shard that has opened the connection.
+    Call(Call),
 }
 
 fn crc(length_and_kind: &[u8], entries: &[u8]) -> u32 {
@@ -178,6 +185,10 @@ pub(super) fn purge_offset(PurgeOffset { slot, offset }: PurgeOffset) -> Bytes {
     frame(Kind::PurgeOffset, End { slot: slot.into(), end: offset.into() }.as_bytes(), 0)
 }
 
+pub(super) fn call(call: &Call) -> Bytes {
+    frame(Kind::Call, &call::encode(call), 0)
+}
+
 /// Encodes the header of a frame with this many bytes of records.
 pub(super) fn records(head: Head, bytes: usize) -> Bytes {
     frame(Kind::Records, marked(head.slot, head.mark).as_bytes(), bytes)
@@ -207,6 +218,7 @@ pub fn reencode_replication_frame(bytes: &[u8]) -> Option<Vec<u8>> {
         Message::Ask(message) => ask(&message),
         Message::Tell(message) => tell(&message),
         Message::PurgeOffset(message) => vec![purge_offset(message)],
+        Message::Call(message) => vec![call(&message)],
         Message::Records(head, batches) => {
             vec![records(head, batches.len()), Bytes::copy_from_slice(batches)]
         }
@@ -288,6 +300,7 @@ fn open(kind: u32, body: &[u8]) -> Result<Message<'_>, Broken> {
             let entry = one::<End>(body)?;
             Message::PurgeOffset(PurgeOffset { slot: entry.slot.get(), offset: entry.end.get() })
         }
+        12 => Message::Call(call::decode(body).ok_or(Broken)?),
         _ => return Err(Broken),
     })
 }

@@ -6,9 +6,10 @@
 
 use super::{Produce, ProducePart};
 use crate::machine::latency::Done;
-use crate::machine::replica::{AppendOptions, Records};
+use crate::machine::replica::{AppendOptions, InTransaction, Records};
+use crate::machine::transaction::Call;
 use crate::shard::scratch::Lent;
-use crate::shard::{ById, Shard, outbox};
+use crate::shard::{ById, Shard, outbox, transactions};
 use bytes::Bytes;
 use ringlog_net::produce::PartitionResult;
 use ringlog_storage::PartitionKey;
@@ -23,6 +24,7 @@ pub struct SharedProduce {
     /// The request's key in [`Forwarded`].
     number: u64,
     options: AppendOptions,
+    pub(super) transaction: Option<InTransaction>,
     /// The forwarded partitions without a result, plus one until the home shard has the results of its own.
     missing: AtomicUsize,
     /// By index in the request. Those of the home shard's partitions stay empty.
@@ -51,6 +53,8 @@ pub(in crate::shard) enum Item {
     Finished { number: u64, done: Done },
     /// To a request's home: a partition without a result no longer needs this much memory.
     Release { number: u64, bytes: usize },
+    /// Between a transaction coordinator and a partition's owner.
+    Call(Box<Call>),
 }
 
 /// A batch on its way to another shard.
@@ -92,7 +96,14 @@ impl SharedProduce {
         let number = forwarded.last_number.get();
         forwarded.requests.borrow_mut().insert(number, Rc::clone(produce));
         let slots = (0..partitions).map(|_| Slot::default()).collect();
-        Arc::new(SharedProduce { home: shard.id, number, options, missing: AtomicUsize::new(1), slots })
+        Arc::new(SharedProduce {
+            home: shard.id,
+            number,
+            options,
+            transaction: produce.transaction.clone(),
+            missing: AtomicUsize::new(1),
+            slots,
+        })
     }
 
     /// Sends the batch at `index` of the request to its partition's owner.
@@ -167,6 +178,7 @@ pub(in crate::shard) fn handle(shard: &Rc<Shard>, items: impl Iterator<Item = It
                     options,
                 );
             }
+            Item::Call(call) => transactions::receive_call(shard, *call),
             Item::Finished { number, done } => {
                 let produce = requests.borrow_mut().remove(&number).expect("one shard finishes last");
                 produce.add_times(&done);

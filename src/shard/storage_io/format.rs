@@ -14,8 +14,8 @@ const RETRY_MS: u64 = 10_000;
 
 /// Raises the format if that is due, and then enables the feature.
 pub(in crate::shard) fn raise_when_wanted(shard: &Rc<Shard>) {
-    // Compaction is wanted only after this broker or a leader has seen the level that rules out a rollback.
-    let format = if shard.store().wants_compaction() {
+    // Format 8 is wanted only after this broker or a leader has seen the level that rules out a rollback.
+    let format = if shard.store().wants_format_8() {
         COMPACTION_FORMAT
     } else if shard.store().wants_direct_writes() && shard.replicas().image().metadata_level() >= LEVEL_4 {
         DIRECT_FORMAT
@@ -34,10 +34,12 @@ async fn raise(shard: Rc<Shard>, format: u32) {
     shard.storage.next_format_attempt_ms.set(if result.is_ok() { 0 } else { monotonic_ms() + RETRY_MS });
     match (result, format) {
         (Ok(()), DIRECT_FORMAT) => shard.input().replicas.store_mut().enable_direct_writes(DIRECT_RUN_BYTES),
-        (Ok(()), _) => shard.input().replicas.store_mut().enable_compaction(),
+        (Ok(()), _) => shard.input().replicas.store_mut().enable_format_8(),
         (Err(error), DIRECT_FORMAT) => {
             tracing::warn!(%error, "cannot raise the format in VERSION; large batches are still written twice");
         }
-        (Err(error), _) => tracing::warn!(%error, "cannot raise the format in VERSION; compaction waits"),
+        (Err(error), _) => {
+            tracing::warn!(%error, "cannot raise the format in VERSION; compaction and transactions wait")
+        }
     }
 }

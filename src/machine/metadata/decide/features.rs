@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use super::{Context, repeated};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::command::{ApiError, FeatureUpdate, Registration, UpgradeType};
-use crate::machine::metadata::features::{FOUNDER_LEVEL, METADATA_LEVEL, is_marker, supported_features};
+use crate::machine::metadata::features::{
+    FOUNDER_LEVEL, LEVEL_8, METADATA_LEVEL, TRANSACTION_VERSION, is_marker, supported_features,
+};
 use crate::machine::metadata::image::Image;
 use crate::machine::metadata::record::Record;
 
@@ -41,6 +43,9 @@ fn check(image: &Image, controller: i32, update: &FeatureUpdate, before: i16) ->
     }
     if *level < 0 {
         return invalid("A feature version cannot be less than 0.");
+    }
+    if name == TRANSACTION_VERSION {
+        return invalid(&format!("It cannot be set: it is 2 from {METADATA_LEVEL}={LEVEL_8} on."));
     }
     if let Some(why) = who_lacks(image, controller, name, *level) {
         return invalid(&why);

@@ -8,7 +8,7 @@ use crate::machine::coordinator::{CoordinatorEffect, HELD_REQUESTS_MAX};
 use crate::machine::group::{ListRequest, Request};
 use crate::machine::replica::CoordinatorEvent;
 use crate::runtime::perturb::{Perturbation, Step};
-use crate::shard::groups::load;
+use crate::shard::coordinators::load;
 use crate::shard::tests::lab::{Lab, wait};
 use kafka_protocol::messages::DeleteGroupsRequest;
 use std::pin::pin;

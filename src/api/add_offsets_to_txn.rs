@@ -1,0 +1,31 @@
+//! AddOffsetsToTxn (25): adds a group's partition of `__consumer_offsets` to a transaction.
+
+use crate::api::find_coordinator::{offsets_partition, offsets_topic};
+use crate::api::transactions::error_code;
+use crate::api::{OFFSETS_TOPIC, View};
+use crate::machine::error::ErrorCode;
+use crate::machine::metadata::{Image, NewTopic};
+use crate::machine::transaction::{Producer, Request};
+use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use ringlog_storage::PartitionKey;
+
+const FENCED_SINCE: i16 = 2;
+
+/// The topic to create before the plan. A producer looks for the group's coordinator only after this request.
+pub(crate) fn to_create(view: View<'_>) -> Option<NewTopic> {
+    view.image.topic_id(OFFSETS_TOPIC).is_none().then(|| offsets_topic(&view.config()))
+}
+
+pub(crate) fn plan(request: &AddOffsetsToTxnRequest, image: &Image) -> Result<Request, ErrorCode> {
+    let found = image.topic_id(OFFSETS_TOPIC).zip(offsets_partition(image, &request.group_id));
+    let (topic, partition) = found.ok_or(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)?;
+    Ok(Request::Add {
+        id: request.transactional_id.as_str().into(),
+        producer: Producer { id: request.producer_id.0, epoch: request.producer_epoch },
+        partitions: vec![PartitionKey { topic, partition }],
+    })
+}
+
+pub(crate) fn reply(version: i16, result: Result<Producer, ErrorCode>) -> AddOffsetsToTxnResponse {
+    AddOffsetsToTxnResponse::default().with_error_code(error_code(result, version >= FENCED_SINCE).0)
+}

@@ -1,0 +1,43 @@
+//! DescribeTransactions (65): the state of transactional ids (KIP-664).
+
+use crate::api::access::Access;
+use crate::api::wire::{text, topic_name};
+use crate::machine::error::ErrorCode;
+use crate::machine::security::acl::ResourceType;
+use crate::machine::transaction::Transaction;
+use kafka_protocol::messages::describe_transactions_response::{TopicData, TransactionState};
+use kafka_protocol::messages::{DescribeTransactionsRequest, ProducerId, TransactionalId};
+use std::collections::{BTreeMap, HashSet};
+
+/// Each id once, because its state may be far longer than the id.
+pub(crate) fn ids(request: &DescribeTransactionsRequest) -> impl Iterator<Item = &TransactionalId> {
+    let mut seen = HashSet::new();
+    request.transactional_ids.iter().filter(move |&id| seen.insert(id.as_str()))
+}
+
+/// One id's part of the response, without the topics that the client may not describe.
+pub(crate) fn state(
+    id: &TransactionalId,
+    found: Result<Transaction, ErrorCode>,
+    access: Access<'_>,
+) -> TransactionState {
+    let state = TransactionState::default().with_transactional_id(id.clone());
+    let transaction = match found {
+        Ok(transaction) => transaction,
+        Err(error) => return state.with_error_code(error.0),
+    };
+    let mut topics = BTreeMap::<&str, Vec<i32>>::new();
+    for (key, name) in &transaction.partitions {
+        topics.entry(name).or_default().push(key.partition);
+    }
+    topics.retain(|name, _| access.shows(ResourceType::Topic, name));
+    let topic =
+        |(name, partitions)| TopicData::default().with_topic(topic_name(name)).with_partitions(partitions);
+    state
+        .with_transaction_state(text(transaction.status.name()))
+        .with_transaction_timeout_ms(transaction.timeout_ms)
+        .with_transaction_start_time_ms(transaction.start_ms)
+        .with_producer_id(ProducerId(transaction.producer.id))
+        .with_producer_epoch(transaction.producer.epoch)
+        .with_topics(topics.into_iter().map(topic).collect())
+}

@@ -1,0 +1,75 @@
+//! What the APIs of transactions share: the metadata level, the coordinators' topic, and error codes.
+
+use crate::api::View;
+use crate::machine::config::TransactionLogConfig;
+use crate::machine::error::ErrorCode;
+use crate::machine::metadata::features::LEVEL_8;
+use crate::machine::metadata::{ApiError, Image, METADATA_LEVEL, NewTopic};
+use crate::machine::transaction::{
+    Producer, Request, TRANSACTION_PARTITIONS_MAX, TRANSACTION_TOPIC, TRANSACTIONAL_IDS_MAX,
+    coordinator_partition,
+};
+
+/// Checks that the cluster serves transactions. The error is the only one on which every client gives up.
+pub(crate) fn check_level(image: &Image) -> Result<(), ApiError> {
+    if image.metadata_level() >= LEVEL_8 {
+        return Ok(());
+    }
+    let message = format!(
+        "This cluster has not enabled transactions. Upgrade all brokers, then run `ringlog cluster features --set \
+         {METADATA_LEVEL}={LEVEL_8}`; after that the cluster cannot be rolled back."
+    );
+    Err(ApiError::new(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED, message))
+}
+
+/// `__transaction_state` as it is created. The controller chooses the replication factor.
+pub(super) fn new_topic(view: View<'_>) -> NewTopic {
+    let config = TransactionLogConfig::resolve(view.image.layers(view.node_id, view.file));
+    let settings = [
+        ("cleanup.policy", "compact".to_owned()),
+        ("ringlog.durability", "commit".to_owned()),
+        ("compression.type", "uncompressed".to_owned()),
+        ("unclean.leader.election.enable", "false".to_owned()),
+        ("segment.bytes", config.segment_bytes.to_string()),
+    ];
+    let min_isr = config.min_isr.map(|count| ("min.insync.replicas", count.to_string()));
+    let settings = settings.into_iter().chain(min_isr).map(|(name, value)| (name.to_owned(), Some(value)));
+    NewTopic {
+        name: TRANSACTION_TOPIC.to_owned(),
+        partitions: config.partitions,
+        replication_factor: -1,
+        assignments: Vec::new(),
+        settings: settings.collect(),
+    }
+}
+
+/// The number of partitions of `__transaction_state`, if it exists.
+pub(crate) fn partitions(image: &Image) -> Option<usize> {
+    Some(image.topic_named(TRANSACTION_TOPIC)?.partitions.len())
+}
+
+/// The partition of `__transaction_state` that holds a transactional id.
+pub(crate) fn partition_of(image: &Image, id: &str) -> Result<i32, ErrorCode> {
+    check_level(image).map_err(|error| error.code)?;
+    Ok(coordinator_partition(id, partitions(image).ok_or(ErrorCode::NOT_COORDINATOR)?))
+}
+
+/// The error code for a client that may predate PRODUCER_FENCED (KIP-588).
+pub(super) fn error_code(result: Result<Producer, ErrorCode>, knows_fenced: bool) -> ErrorCode {
+    match result {
+        Ok(_) => ErrorCode::NONE,
+        Err(ErrorCode::PRODUCER_FENCED) if !knows_fenced => ErrorCode::INVALID_PRODUCER_EPOCH,
+        Err(error) => error,
+    }
+}
+
+/// Why a coordinator has refused a request with POLICY_VIOLATION.
+pub(crate) fn limit_reason(request: &Request) -> String {
+    match request {
+        Request::Init { .. } => format!(
+            "A partition of {TRANSACTION_TOPIC} holds at most {TRANSACTIONAL_IDS_MAX} transactional ids: reuse ids, or lower \
+             transactional.id.expiration.ms."
+        ),
+        _ => format!("A transaction has at most {TRANSACTION_PARTITIONS_MAX} partitions."),
+    }
+}

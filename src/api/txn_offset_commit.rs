@@ -1,0 +1,114 @@
+//! TxnOffsetCommit (28): offsets that take effect if a transaction commits. They are checked like those of OffsetCommit.
+
+use crate::api::offset_commit;
+use crate::api::partitions::Outline;
+use crate::api::transactions::check_level;
+use crate::api::wire::partition_results;
+use crate::machine::coordinator::GroupRequest;
+use crate::machine::error::ErrorCode;
+use crate::machine::group::CommitReply;
+use crate::machine::metadata::Image;
+use crate::machine::replica::InTransaction;
+use crate::machine::transaction::{Producer, TRANSACTION_PARTITIONS_MAX};
+use kafka_protocol::messages::offset_commit_request::{
+    OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use kafka_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
+use kafka_protocol::messages::txn_offset_commit_response::{
+    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
+};
+use kafka_protocol::messages::{
+    OffsetCommitRequest, TopicName, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+};
+use ringlog_storage::transactions::OPEN_TRANSACTIONS_MAX;
+
+/// Earlier clients do not retry COORDINATOR_LOAD_IN_PROGRESS (KAFKA-7296).
+const RETRIES_LOADING_SINCE: i16 = 2;
+/// The first version that adds the group's partition to the transaction (KIP-890).
+const ADDS_PARTITION_SINCE: i16 = 5;
+/// The version of OffsetCommit with the same fields and errors.
+const COMMIT_VERSION: i16 = 8;
+
+/// The request to the group's coordinator, or the response if no partition is left for it.
+pub(crate) fn plan(
+    version: i16,
+    request: &TxnOffsetCommitRequest,
+    image: &Image,
+) -> Result<(GroupRequest, Outline), TxnOffsetCommitResponse> {
+    if let Err(error) = check_level(image) {
+        let topics = request.topics.iter().map(|topic| refused_topic(topic, error.code));
+        return Err(TxnOffsetCommitResponse::default().with_topics(topics.collect()));
+    }
+    let (commit, outline) = offset_commit::plan(COMMIT_VERSION, &as_offset_commit(request), image);
+    let Some(commit) = commit else { return Err(reply(version, outline, None)) };
+    let producer = Producer { id: request.producer_id.0, epoch: request.producer_epoch };
+    let transaction =
+        InTransaction { id: request.transactional_id.as_str().into(), adds: version >= ADDS_PARTITION_SINCE };
+    Ok((GroupRequest::CommitInTransaction(commit, producer, transaction), outline))
+}
+
+fn as_offset_commit(request: &TxnOffsetCommitRequest) -> OffsetCommitRequest {
+    let topics = request.topics.iter().map(|topic| {
+        let partitions = topic.partitions.iter().map(|partition| {
+            OffsetCommitRequestPartition::default()
+                .with_partition_index(partition.partition_index)
+                .with_committed_offset(partition.committed_offset)
+                .with_committed_leader_epoch(partition.committed_leader_epoch)
+                .with_committed_metadata(partition.committed_metadata.clone())
+        });
+        OffsetCommitRequestTopic::default()
+            .with_name(topic.name.clone())
+            .with_partitions(partitions.collect())
+    });
+    OffsetCommitRequest::default()
+        .with_group_id(request.group_id.clone())
+        .with_generation_id_or_member_epoch(request.generation_id)
+        .with_member_id(request.member_id.clone())
+        .with_group_instance_id(request.group_instance_id.clone())
+        .with_topics(topics.collect())
+}
+
+pub(crate) fn reply(
+    version: i16,
+    outline: Outline,
+    committed: Option<&CommitReply>,
+) -> TxnOffsetCommitResponse {
+    let error = |code| match ErrorCode(code) {
+        ErrorCode::COORDINATOR_LOAD_IN_PROGRESS if version < RETRIES_LOADING_SINCE => {
+            ErrorCode::COORDINATOR_NOT_AVAILABLE
+        }
+        ErrorCode::PRODUCER_FENCED => ErrorCode::INVALID_PRODUCER_EPOCH,
+        error => error,
+    };
+    let topics = offset_commit::reply(outline, committed).topics.into_iter().map(|topic| {
+        topic_result(topic.name, topic.partitions.iter().map(|it| (it.partition_index, error(it.error_code))))
+    });
+    TxnOffsetCommitResponse::default().with_topics(topics.collect())
+}
+
+/// The limits of which one has refused the offsets, if so.
+pub(crate) fn limit_reason(reply: &CommitReply) -> Option<String> {
+    partition_results(reply.topics.iter()).any(|result| result == Err(ErrorCode::POLICY_VIOLATION)).then(|| {
+        format!(
+            "A transaction has at most {TRANSACTION_PARTITIONS_MAX} partitions, and a partition of __consumer_offsets \
+             at most {OPEN_TRANSACTIONS_MAX} open transactions."
+        )
+    })
+}
+
+pub(super) fn refused_topic(
+    topic: &TxnOffsetCommitRequestTopic,
+    error: ErrorCode,
+) -> TxnOffsetCommitResponseTopic {
+    topic_result(topic.name.clone(), topic.partitions.iter().map(|it| (it.partition_index, error)))
+}
+
+fn topic_result(
+    name: TopicName,
+    errors: impl Iterator<Item = (i32, ErrorCode)>,
+) -> TxnOffsetCommitResponseTopic {
+    let partitions = errors.map(|(index, error)| {
+        TxnOffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(error.0)
+    });
+    TxnOffsetCommitResponseTopic::default().with_name(name).with_partitions(partitions.collect())
+}
