@@ -122,6 +122,8 @@ pub struct TopicInfo {
 
 /// A client of one cluster.
 pub struct Client {
+    /// Whether fetches and end offsets stop at the last stable offset.
+    pub read_committed: bool,
     bootstrap: Vec<String>,
     profile: Arc<Profile>,
     timeout_ms: u64,
@@ -138,6 +140,7 @@ impl Client {
     /// A client that reached one of the bootstrap addresses and knows the cluster's brokers.
     pub fn connect_with(bootstrap: &[String], timeout_ms: u64, profile: Arc<Profile>) -> Result<Client> {
         let mut client = Client {
+            read_committed: false,
             bootstrap: bootstrap.to_vec(),
             profile,
             timeout_ms,
@@ -285,20 +288,17 @@ impl Client {
         if let Some(peer) = self.coordinators.get(group) {
             return Ok(peer.clone());
         }
-        let request = FindCoordinatorRequest::default()
-            .with_key(StrBytes::from_string(group.to_owned()))
-            .with_key_type(0);
-        let found = self.call_any(&request, caps::FIND_COORDINATOR)?;
-        if found.error_code != 0 {
-            return Err(ClientError::Kafka {
-                code: ErrorCode(found.error_code),
-                what: format!("coordinator of group `{group}`"),
-                message: found.error_message.map(|text| text.to_string()),
-            });
-        }
-        let peer = format!("{}:{}", bracketed(&found.host), found.port);
+        let peer = self.find_coordinator((0, "group"), group)?;
         self.coordinators.insert(group.to_owned(), peer.clone());
         Ok(peer)
+    }
+
+    /// The address of the coordinator of a key, whose type is given by Kafka's number and by name.
+    pub fn find_coordinator(&mut self, (key_type, noun): (i8, &str), key: &str) -> Result<String> {
+        let request = FindCoordinatorRequest::default().with_key(wire_text(key)).with_key_type(key_type);
+        let found = self.call_any(&request, caps::FIND_COORDINATOR)?;
+        check(found.error_code, || format!("coordinator of {noun} `{key}`"), found.error_message.as_ref())?;
+        Ok(format!("{}:{}", bracketed(&found.host), found.port))
     }
 
     /// The connection to a broker's address, made when first used.

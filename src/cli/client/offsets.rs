@@ -126,7 +126,10 @@ impl Client {
                     ListOffsetsTopic::default().with_name(topic_name(name)).with_partitions(list)
                 })
                 .collect();
-            let request = ListOffsetsRequest::default().with_replica_id(BrokerId(-1)).with_topics(topics);
+            let request = ListOffsetsRequest::default()
+                .with_replica_id(BrokerId(-1))
+                .with_isolation_level(self.read_committed.into())
+                .with_topics(topics);
             for topic in self.call_node(leader, &request, 7)?.topics {
                 for partition in topic.partitions {
                     let at = TopicPartition::new(&topic.name, partition.partition_index);

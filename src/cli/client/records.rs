@@ -8,6 +8,8 @@
 //! ```
 //! The CRC covers everything from the attributes on.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use ringlog_storage::batch::RecordStream;
 use ringlog_storage::compression::DecodeLimits;
@@ -20,6 +22,7 @@ pub const HEADER_BYTES: usize = 61;
 pub const PREFIX_BYTES: usize = 12;
 
 const MAGIC: u8 = 2;
+const TRANSACTIONAL: i16 = 1 << 4;
 const CONTROL: i16 = 1 << 5;
 const LOG_APPEND_TIME: i16 = 1 << 3;
 
@@ -198,8 +201,8 @@ pub struct Batches {
 }
 
 impl Batches {
-    /// Splits the records of a fetch response.
-    pub fn parse(bytes: &Bytes) -> Result<Batches, String> {
+    /// Splits the records of a fetch response, without the `aborted` transactions: their producer ids and first offsets.
+    pub fn parse(bytes: &Bytes, mut aborted: BTreeSet<(i64, i64)>) -> Result<Batches, String> {
         let mut parsed = Batches::default();
         let mut at = 0;
         while let Some(header) = BatchHeader::parse(&bytes[at..])? {
@@ -209,7 +212,13 @@ impl Batches {
                 return Err(damaged(&header, "checksum mismatch"));
             }
             parsed.next_offset = Some(header.next_offset());
+            let producer_id = i64::from_be_bytes(array(&batch, 43));
+            let begun = (producer_id, i64::MIN)..=(producer_id, header.next_offset() - 1);
             if header.attributes & CONTROL != 0 {
+                aborted.extract_if(begun, |_| true).for_each(drop);
+                continue;
+            }
+            if header.attributes & TRANSACTIONAL != 0 && aborted.range(begun).next().is_some() {
                 continue;
             }
             if codec::of_attributes(header.attributes).is_none() {
@@ -275,7 +284,7 @@ mod tests {
     }
 
     fn decode(bytes: &Bytes, from: i64) -> Result<Decoded, String> {
-        let batches = Batches::parse(bytes)?;
+        let batches = Batches::parse(bytes, BTreeSet::new())?;
         let records = batches.records(from).collect::<Result<_, _>>()?;
         Ok(Decoded { records, next_offset: batches.next_offset })
     }

@@ -109,7 +109,7 @@ fn fetch(client: &mut Client, next: &Offsets) -> Result<BTreeMap<TopicPartition,
     let mut sent = Vec::new();
     for (leader, partitions) in leaders {
         let peer = client.peer_of(leader)?;
-        let request = request(&partitions, next, wait_ms);
+        let request = request(&partitions, next, wait_ms).with_isolation_level(client.read_committed.into());
         let version = client.connection(&peer).and_then(|c| c.send(&request, caps::FETCH, silence_ms));
         match version {
             Ok(version) => sent.push((peer, version)),
@@ -183,7 +183,8 @@ fn request(partitions: &[TopicPartition], next: &Offsets, wait_ms: i32) -> Fetch
 fn unpack(peer: &str, at: &TopicPartition, data: &PartitionData, from: i64) -> Result<Fetched> {
     check_led(data.error_code, || at.to_string(), None)?;
     let bytes = data.records.clone().unwrap_or_default();
-    let batches = Batches::parse(&bytes).map_err(|what| malformed(peer, at, &what))?;
+    let aborted = data.aborted_transactions.iter().flatten().map(|it| (it.producer_id.0, it.first_offset));
+    let batches = Batches::parse(&bytes, aborted.collect()).map_err(|what| malformed(peer, at, &what))?;
     if batches.next_offset.is_none() && bytes.len() >= PARTITION_BYTES as usize {
         let what = format!("the batch at offset {from} is larger than {PARTITION_BYTES} bytes");
         return Err(malformed(peer, at, &what));
