@@ -32,6 +32,7 @@ pub mod start_args;
 mod stop;
 mod tls;
 mod topic;
+mod transaction;
 mod tune;
 pub mod units;
 mod user;
@@ -75,6 +76,8 @@ enum Command {
     Consume(consume::ConsumeArgs),
     /// List, describe, reset or delete consumer groups
     Group(group::GroupArgs),
+    /// List, describe or abort transactions
+    Transaction(transaction::TransactionArgs),
     /// Show cluster status; manage voters, brokers, features and log levels
     Cluster(cluster::ClusterArgs),
     /// Create, list or delete SCRAM users, or change a password
@@ -182,6 +185,7 @@ pub fn run() -> ExitCode {
         Command::Produce(args) => produce::run(&args),
         Command::Consume(args) => consume::run(&args),
         Command::Group(args) => group::run(args),
+        Command::Transaction(args) => transaction::run(&args),
         Command::Cluster(args) => cluster::run(args),
         Command::User(args) => user::run(&args),
         Command::Acl(args) => acl::run(&args),

@@ -183,6 +183,7 @@ fn is_retriable(code: ErrorCode) -> bool {
             | ErrorCode::FENCED_LEADER_EPOCH
             | ErrorCode::UNKNOWN_LEADER_EPOCH
             | ErrorCode::OFFSET_NOT_AVAILABLE
+            | ErrorCode::CONCURRENT_TRANSACTIONS
             | ErrorCode::UNSTABLE_OFFSET_COMMIT
             | ErrorCode::THROTTLING_QUOTA_EXCEEDED
     )
@@ -202,6 +203,7 @@ fn advice(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::TOPIC_ALREADY_EXISTS => "choose another name, or use --if-not-exists",
         ErrorCode::OFFSET_OUT_OF_RANGE => "the offset is outside the log; see `ringlog topic describe`",
         ErrorCode::NON_EMPTY_GROUP => "stop the group's members first",
+        ErrorCode::TRANSACTIONAL_ID_NOT_FOUND => "see `ringlog transaction list`",
         ErrorCode::GROUP_ID_NOT_FOUND => "see `ringlog group list`",
         ErrorCode::NOT_ENOUGH_REPLICAS => {
             "the ISR is smaller than min.insync.replicas; see `ringlog topic describe`"

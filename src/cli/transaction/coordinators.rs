@@ -1,0 +1,138 @@
+//! The subcommands that go to transaction coordinators.
+
+use kafka_protocol::messages::describe_transactions_response::TransactionState as Described;
+use kafka_protocol::messages::list_transactions_response::TransactionState as Listed;
+use kafka_protocol::messages::{DescribeTransactionsRequest, InitProducerIdRequest, ListTransactionsRequest};
+use kafka_protocol::protocol::Request;
+use serde_json::json;
+
+use crate::cli::ConnectArgs;
+use crate::cli::client::error::ClientError;
+use crate::cli::client::{Client, TopicPartition, caps, check, wire_text};
+use crate::cli::failure::Failure;
+use crate::cli::output::{Table, counted, print_escaped, print_json, warn};
+use crate::clock::wall_ms;
+use crate::machine::error::ErrorCode;
+use crate::machine::transaction::{Status, TRANSACTION_TOPIC};
+
+/// `transaction list`.
+pub fn list(connect: &ConnectArgs, states: &[String]) -> Result<(), Failure> {
+    let mut client = connect.client()?;
+    let states = states.iter().map(|state| wire_text(state)).collect();
+    let request = ListTransactionsRequest::default().with_state_filters(states);
+    let listed = client.retry(|client| list_all(client, &request))?;
+    if let Some(reason) = missing_coordinators(&mut client) {
+        warn(format_args!("the list may be incomplete: {reason}"));
+    }
+    let (mut table, mut documents) = (Table::new(&["TRANSACTIONAL-ID", "STATE", "PRODUCER-ID"]), Vec::new());
+    for found in &listed {
+        let (id, state) = (found.transactional_id.as_str(), found.transaction_state.as_str());
+        table.row(vec![id.to_owned(), state.to_owned(), found.producer_id.to_string()]);
+        documents.push(json!({ "transactional_id": id, "state": state, "producer_id": found.producer_id.0 }));
+    }
+    if connect.json { print_json(&json!({ "transactions": documents })) } else { table.print() }
+}
+
+/// `transaction describe ID...`.
+pub fn describe(connect: &ConnectArgs, ids: &[String]) -> Result<(), Failure> {
+    let (mut client, mut documents) = (connect.client()?, Vec::new());
+    let mut table = Table::new(&[
+        "TRANSACTIONAL-ID",
+        "STATE",
+        "PRODUCER-ID",
+        "EPOCH",
+        "TIMEOUT",
+        "OPEN-FOR",
+        "PARTITIONS",
+    ]);
+    let seconds = |ms: i64| format!("{:.1}s", ms as f64 / 1000.0);
+    for id in ids {
+        let found = client.retry(|client| describe_one(client, id))?;
+        let (state, partitions) = (found.transaction_state.as_str(), partitions(&found));
+        let is_open = Status::ALL.iter().any(|(status, name)| status.is_open() && *name == state);
+        let start_ms = Some(found.transaction_start_time_ms).filter(|ms| is_open && *ms >= 0);
+        table.row(vec![
+            id.clone(),
+            state.to_owned(),
+            found.producer_id.to_string(),
+            found.producer_epoch.to_string(),
+            seconds(found.transaction_timeout_ms.into()),
+            start_ms.map_or("-".to_owned(), |ms| seconds((wall_ms() - ms).max(0))),
+            partitions.iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
+        ]);
+        let partitions = partitions.iter().map(|at| json!({ "topic": at.topic, "partition": at.partition }));
+        documents.push(json!({
+            "transactional_id": id,
+            "state": state,
+            "producer_id": found.producer_id.0,
+            "producer_epoch": found.producer_epoch,
+            "timeout_ms": found.transaction_timeout_ms,
+            "start_time_ms": start_ms,
+            "partitions": partitions.collect::<Vec<_>>(),
+        }));
+    }
+    if connect.json { print_json(&json!({ "transactions": documents })) } else { table.print() }
+}
+
+/// `transaction abort ID`: takes the id over, as a new producer would.
+pub fn abort(connect: &ConnectArgs, id: &str) -> Result<(), Failure> {
+    let mut client = connect.client()?;
+    let found = client.retry(|client| describe_one(client, id))?;
+    let state = found.transaction_state.as_str();
+    if state != Status::Ongoing.name() {
+        return Err(Failure::failed(format!(
+            "{} has no ongoing transaction: its state is {state}",
+            named(id)
+        )));
+    }
+    let request = InitProducerIdRequest::default()
+        .with_transactional_id(Some(wire_text(id).into()))
+        .with_transaction_timeout_ms(found.transaction_timeout_ms);
+    client.retry(|client| check(call(client, id, &request)?.error_code, || named(id), None))?;
+    if connect.json {
+        return print_json(&json!({ "transactional_id": id, "producer_id": found.producer_id.0 }));
+    }
+    print_escaped(&format!("fenced the producer of {id}, and aborted what it had not committed"))
+}
+
+/// The ids of all coordinators, sorted.
+pub fn list_all(client: &mut Client, request: &ListTransactionsRequest) -> Result<Vec<Listed>, ClientError> {
+    let mut listed = Vec::new();
+    for response in client.call_all(request, caps::ANY)? {
+        check(response.error_code, || "listing transactions".to_owned(), None)?;
+        listed.extend(response.transaction_states);
+    }
+    listed.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+    listed.dedup_by(|a, b| a.transactional_id == b.transactional_id);
+    Ok(listed)
+}
+
+/// Why some ids have no coordinator, if so. No broker lists those.
+pub fn missing_coordinators(client: &mut Client) -> Option<String> {
+    let topic = client.topic(TRANSACTION_TOPIC, false).ok()?;
+    let offline = topic.partitions.iter().filter(|partition| partition.leader < 0).count();
+    let partitions = counted(offline, "partition");
+    (offline > 0)
+        .then(|| format!("{TRANSACTION_TOPIC} has {partitions} without leader; see `ringlog cluster status`"))
+}
+
+pub fn describe_one(client: &mut Client, id: &str) -> Result<Described, ClientError> {
+    let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![wire_text(id).into()]);
+    let missing = || ClientError::kafka(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND.0, named(id));
+    let found = call(client, id, &request)?.transaction_states.pop().ok_or_else(missing)?;
+    check(found.error_code, || named(id), None).map(|()| found)
+}
+
+pub fn partitions(transaction: &Described) -> Vec<TopicPartition> {
+    let topics = transaction.topics.iter();
+    topics.flat_map(|it| it.partitions.iter().map(|&index| TopicPartition::new(&it.topic, index))).collect()
+}
+
+fn call<R: Request>(client: &mut Client, id: &str, request: &R) -> Result<R::Response, ClientError> {
+    let peer = client.find_coordinator((1, "transactional id"), id)?;
+    client.call_peer(&peer, request, caps::ANY)
+}
+
+fn named(id: &str) -> String {
+    format!("transactional id `{id}`")
+}
