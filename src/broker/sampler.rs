@@ -17,6 +17,7 @@ use crate::telemetry::errors;
 use crate::telemetry::list_offsets::{PartitionName, fetch_ranges};
 use crate::telemetry::probe::Probe;
 use crate::telemetry::topics::{TopicSeries, TopicUsage};
+use crate::telemetry::transactions::TransactionSeries;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
@@ -49,6 +50,7 @@ struct State {
     shards: Vec<Probe<ShardSample>>,
     leaders: Leaders,
     topics: TopicSeries,
+    transactions: TransactionSeries,
 }
 
 impl Sampler {
@@ -63,7 +65,12 @@ impl Sampler {
             node: Arc::clone(node),
             is_serving: Arc::clone(is_serving),
             cardinality_max: set.or_else(default).expect("the setting has a numeric default"),
-            state: Mutex::new(State { shards, leaders, topics: TopicSeries::default() }),
+            state: Mutex::new(State {
+                shards,
+                leaders,
+                topics: TopicSeries::default(),
+                transactions: TransactionSeries::default(),
+            }),
         }
     }
 
@@ -96,7 +103,7 @@ impl Collector for Sampler {
         // Read before the lock is taken, so that the waits of concurrent scrapes do not add up.
         let began_ms = monotonic_ms();
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        let State { shards, leaders, topics } = &mut *state;
+        let State { shards, leaders, topics, transactions } = &mut *state;
         if self.is_serving.load(Ordering::Acquire) {
             for (shard, probe) in shards.iter_mut().enumerate() {
                 probe.start(|reply| ShardSample::request(&self.node, shard, reply));
@@ -110,6 +117,8 @@ impl Collector for Sampler {
 
         topics.update(topic_usage(&samples, &image), self.cardinality_max);
         topics.encode(&mut encoder)?;
+        let of_transactions: Vec<_> = samples.iter().map(|sample| &sample.transactions).collect();
+        transactions.encode(&mut encoder, &of_transactions, began_ms)?;
 
         let consumed =
             consumed_topics(&samples, &image, leaders, self.node.node_id, began_ms + LEADERS_WAIT_MS);

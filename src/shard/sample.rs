@@ -10,6 +10,7 @@ use crate::shard::{Message, Shard};
 use crate::telemetry::consumer_lag::{Commits, OffsetRange};
 use crate::telemetry::errors::ErrorCounts;
 use crate::telemetry::topics::TopicUsage;
+use crate::telemetry::transactions::TransactionSample;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;
 use std::rc::Rc;
@@ -26,6 +27,7 @@ pub(crate) struct ShardSample {
     pub(crate) topics: Vec<(Uuid, TopicUsage)>,
     /// Partitions whose replica on this shard leads or is in the ISR.
     pub(crate) ranges: Vec<(PartitionKey, OffsetRange)>,
+    pub(crate) transactions: TransactionSample,
     /// Of the groups that this shard coordinates.
     pub(crate) commits: Vec<Commits>,
     pub(crate) errors: ErrorCounts,
@@ -46,6 +48,7 @@ impl ShardSample {
             image: shard.image(),
             topics: Vec::new(),
             ranges: Vec::new(),
+            transactions: TransactionSample::default(),
             commits: Vec::new(),
             errors: shard.requests.errors.clone(),
         };
@@ -56,6 +59,13 @@ impl ShardSample {
                 last = Some(group);
                 glommio::yield_if_needed().await;
             }
+        }
+        let coordinators: Vec<_> = shard.driver.machine().transactions().partitions().collect();
+        for partition in coordinators {
+            if let Some(coordinator) = shard.driver.machine().transactions().machine(partition) {
+                sample.transactions.add(coordinator, shard.timing.read_time().wall_ms);
+            }
+            glommio::yield_if_needed().await;
         }
         let topics: Vec<_> = shard.replicas().table().topics().cloned().collect();
         for topic in topics {
@@ -99,6 +109,8 @@ impl ShardSample {
                 let log_start = replicas.store().start_offset(ix);
                 let range = OffsetRange { log_start, high_watermark: replicas.high_watermark(partition) };
                 self.ranges.push((partition.key, range));
+                let first = replicas.store().transactions(ix).first_undecided(range.high_watermark);
+                self.transactions.undecided.extend(partition.is_leader.then_some(partition.key).zip(first));
             }
         }
         let usage = TopicUsage::new(&topic.traffic, size_bytes.unwrap_or(0));

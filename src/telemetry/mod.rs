@@ -24,3 +24,4 @@ pub(crate) mod security;
 pub mod socket;
 pub mod stderr;
 pub(crate) mod topics;
+pub(crate) mod transactions;

@@ -196,6 +196,16 @@ groups:
           summary: The p99 produce latency of broker {{ $labels.instance }} is {{ $value | humanizeDuration }}.
           runbook: docs/latency.md#finding-the-cause
 
+      # No transaction outlives transaction.max.timeout.ms, 15 minutes by default, unless it hangs or a partition is offline.
+      - alert: RinglogTransactionStuck
+        expr: ringlog_transaction_max_age_seconds > 900
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "A transaction on broker {{ $labels.instance }} has been open for {{ $value | humanizeDuration }}."
+          runbook: docs/transactions.md#a-transaction-stays-open
+
       - alert: RinglogCertificateExpiring
         expr: (ringlog_tls_certificate_expiry_seconds - time()) / 86400 < 14
         for: 10m

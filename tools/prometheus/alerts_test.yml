@@ -19,6 +19,7 @@ tests:
       - {series: 'ringlog_tls_certificate_expiry_seconds{job="ringlog", instance="a", certificate="peer"}', values: 2592000x40}
       - {series: 'ringlog_audit_dropped_lines_total{job="ringlog", instance="a"}', values: 3x40}
       - {series: 'process_open_fds{job="node", instance="a"}', values: 99x40}
+      - {series: 'ringlog_transaction_max_age_seconds{job="ringlog", instance="a"}', values: 0+60x16 0x23}
       - {series: 'process_max_fds{job="node", instance="a"}', values: 100x40}
       - series: 'ringlog_response_errors_total{job="ringlog", instance="a", api="Fetch", code="FETCH_SESSION_ID_NOT_FOUND"}'
         values: 0+600x40
@@ -63,6 +64,7 @@ tests:
       - {series: 'ringlog_tls_certificate_expiry_seconds{job="ringlog", instance="a", certificate="peer"}', values: 864000x30}
       - {series: 'ringlog_audit_dropped_lines_total{job="ringlog", instance="a"}', values: 0+1x30}
       - {series: 'process_open_fds{job="ringlog", instance="a"}', values: 75x30}
+      - {series: 'ringlog_transaction_max_age_seconds{job="ringlog", instance="a"}', values: 0+60x30}
       - {series: 'process_max_fds{job="ringlog", instance="a"}', values: 100x30}
       - {series: 'ringlog_consumer_lag_records{job="ringlog", instance="a", group="g", topic="t"}', values: 20000x30}
       - {series: 'ringlog_consumer_lag_records{job="ringlog", instance="b", group="g", topic="t"}', values: 15000x30}
@@ -93,6 +95,7 @@ tests:
           - {labels: '{alertname="RinglogConsumerLagIncomplete"}', value: 1}
           - {labels: '{alertname="RinglogErrorRate"}', value: 1}
           - {labels: '{alertname="RinglogProduceLatency"}', value: 1}
+          - {labels: '{alertname="RinglogTransactionStuck"}', value: 1}
           - {labels: '{alertname="RinglogCertificateExpiring"}', value: 1}
           - {labels: '{alertname="RinglogAuditLinesDropped"}', value: 1}
     alert_rule_test:
