@@ -4,6 +4,7 @@
 
 mod every_api;
 mod records;
+mod transactions;
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
@@ -142,6 +143,7 @@ fn codes(response: &impl std::fmt::Debug) -> Vec<i16> {
     let shown = format!("{response:?}");
     let codes = shown
         .split(" error_code: ")
+        .flat_map(|part| part.split(" partition_error_code: "))
         .skip(1)
         .map(|rest| rest.split([',', ' ']).next().unwrap().parse().unwrap());
     codes.filter(|code| *code != 0).collect()

@@ -15,12 +15,12 @@ const STORAGE_ERROR: i16 = 56;
 /// More than the disk takes: a broker that never refuses is found.
 const TRIES: usize = 600;
 
-fn start(data: &Path) -> Broker {
+pub(crate) fn start(data: &Path) -> Broker {
     Start::new(data).set("wal.max.bytes", 16 << 20).set("ringlog.memory.bytes", 16 << 20).ready()
 }
 
 /// Produces until it is refused for want of room; gives what was taken.
-fn fill(client: &mut Client, topic: &str) -> Vec<Vec<u8>> {
+pub(crate) fn fill(client: &mut Client, topic: &str) -> Vec<Vec<u8>> {
     let (mut taken, mut first) = (Vec::new(), None);
     for n in 0..TRIES {
         let batch = record(&n.to_be_bytes().repeat(100_000));

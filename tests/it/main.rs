@@ -58,6 +58,7 @@
 //! | `throttles` | replication throttles select replicas and apply on both sides |
 //! | `tls` | TLS on the client and HTTP ports, and `tls init` |
 //! | `topic_settings` | Kafka's topic and broker settings are accepted |
+//! | `transactions` | commits, aborts and `read_committed` through kills and a full disk; the `transaction` command |
 //! | `tune` | `ringlog tune` against a fake `/sys` and `/proc` |
 //! | `users` | SCRAM credentials, quota entries and the first admin in the metadata |
 //! | `wal_room` | files of the log that are not needed are given back |
@@ -120,6 +121,7 @@ mod startup;
 mod throttles;
 mod tls;
 mod topic_settings;
+mod transactions;
 mod tune;
 mod users;
 mod wal_room;

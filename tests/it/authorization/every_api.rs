@@ -2,6 +2,7 @@
 //! code. `tests/clients/test_authorization.py` sends the same requests to Kafka.
 
 use super::*;
+use crate::transactions::producer::Producer;
 use kafka_protocol::messages::alter_client_quotas_request as quotas;
 use kafka_protocol::messages::alter_partition_reassignments_request::{
     ReassignablePartition, ReassignableTopic,
@@ -130,6 +131,21 @@ impl Probe<'_> {
                 let topics = vec![of(Some(topic(NAMED))), of(None).with_topic_id(self.secret_id)];
                 self.expect(DeleteTopicsRequest::default().with_topics(topics), &[TOPIC_DENIED; 2]);
             }
+            _ => return None,
+        }
+        Some(())
+    }
+
+    fn transactions(&mut self, key: ApiKey) -> Option<()> {
+        let (producer, denied) = (Producer::unknown(NAMED), &[TRANSACTION_DENIED]);
+        match key {
+            ApiKey::AddPartitionsToTxn => self.expect(producer.add_partitions(&[NAMED]), denied),
+            ApiKey::AddOffsetsToTxn => self.expect(producer.add_offsets(NAMED), denied),
+            ApiKey::TxnOffsetCommit => self.expect(producer.offset_commit(NAMED, &[NAMED], 9), denied),
+            ApiKey::EndTxn => self.expect(producer.end_request(true), denied),
+            ApiKey::DescribeTransactions => self.expect(producer.describe(), denied),
+            ApiKey::ListTransactions => self.expect(ListTransactionsRequest::default(), &[]),
+            ApiKey::WriteTxnMarkers => self.expect(producer.marker(NAMED, false), &[CLUSTER_DENIED]),
             _ => return None,
         }
         Some(())
@@ -338,6 +354,7 @@ fn state(admin: &mut Client) -> Vec<String> {
         format!("{:?}", [NAMED, SECRET].map(|name| [-2, -1].map(|end| admin.list_offset(name, 0, end)))),
         format!("{:?}", admin.call(&ListGroupsRequest::default(), 4)),
         format!("{:?}", admin.call(&offsets, 7)),
+        format!("{:?}", crate::transactions::producer::list(admin)),
         format!("{:?}", admin.call(&describe_acls(), 3)),
         format!("{:?}", admin.call(&DescribeUserScramCredentialsRequest::default(), 0)),
         format!("{:?}", admin.call(&DescribeClientQuotasRequest::default(), 1)),
@@ -352,6 +369,7 @@ fn a_principal_without_acls_changes_nothing_and_learns_no_names() {
         secured.admin.produce(name, 0, record(SECRET.as_bytes()));
         secured.commit(name, &[NAMED, SECRET]);
         secured.allow("bob", All, on_topic(name));
+        Producer::init(&mut secured.admin, name);
     }
     let (before, secret_id) = (state(&mut secured.admin), secured.admin.topic_id(SECRET));
 
@@ -366,6 +384,7 @@ fn a_principal_without_acls_changes_nothing_and_learns_no_names() {
                 Probe::records,
                 Probe::topics,
                 Probe::groups,
+                Probe::transactions,
                 Probe::settings,
                 Probe::security,
                 Probe::cluster,

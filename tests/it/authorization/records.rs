@@ -42,10 +42,11 @@ fn producer_ids_and_transactional_batches_need_their_permissions() {
         produced(&alice.call(&request, 9))[0].0
     };
     secured.allow("alice", Write, (ResourceType::TransactionalId, "own"));
-    let invalid_txn_state = 48;
+    // There is no coordinator that could verify the batch.
+    let not_enough_replicas = 19;
     assert_eq!(
         [None, Some("other"), Some("own")].map(&mut error),
-        [TRANSACTION_DENIED, TRANSACTION_DENIED, invalid_txn_state]
+        [TRANSACTION_DENIED, TRANSACTION_DENIED, not_enough_replicas]
     );
 }
 

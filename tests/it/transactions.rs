@@ -1,0 +1,295 @@
+//! Transactions on real brokers. The simulator covers the races, and `tests/clients` the client libraries.
+
+pub(crate) mod producer;
+
+use crate::{disk_full, replication};
+use kafka_protocol::messages::*;
+use producer::{Brokers, Producer, find_coordinator, text};
+use ringlog::machine::error::ErrorCode;
+use ringlog_storage::{PartitionKey, layout};
+use ringlog_tests::broker::{Broker, Start, eventually, folder};
+use ringlog_tests::cli::Ran;
+use ringlog_tests::client::Client;
+use ringlog_tests::cluster::Cluster;
+use ringlog_tests::released::fixture::{FORMAT, SINGLE, format_of};
+use ringlog_tests::requests::{FETCH, LONG_MS, PRODUCE, fetch, record, topic};
+use ringlog_tests::small_disk::with_small_disk;
+use serde_json::json;
+use std::path::{Path, PathBuf};
+
+const COMMIT: bool = true;
+const ABORT: bool = false;
+
+fn start(data: &Path) -> (Broker, Client) {
+    let start = Start::new(data).shards(2).set("transaction.state.log.num.partitions", 2);
+    let broker = start.set("offsets.topic.num.partitions", 2).ready();
+    let client = broker.client();
+    (broker, client)
+}
+
+fn cli(broker: &Broker, line: &str) -> Ran {
+    broker.cli(&line.split(' ').collect::<Vec<_>>())
+}
+
+/// The sorted values of the topic `t`.
+fn consume(broker: &Broker, isolation: &str) -> Vec<String> {
+    let out = cli(broker, &format!("consume t --exit-at-end --isolation {isolation}")).done().out;
+    let mut values: Vec<String> = out.lines().map(str::to_owned).collect();
+    values.sort();
+    values
+}
+
+/// Waits until `read_committed` sees these values. It must never see another one.
+#[track_caller]
+fn wait_committed(broker: &Broker, expected: &[&str]) {
+    eventually("the committed records are visible", || {
+        let values = consume(broker, "read_committed");
+        assert!(values.iter().all(|value| expected.contains(&value.as_str())), "{values:?}");
+        values == expected
+    });
+}
+
+fn fetch_committed(client: &mut Client) -> fetch_response::PartitionData {
+    let request = fetch(0, 0, &[("t", 0, 0)]).with_isolation_level(1);
+    client.call(&request, FETCH).responses.remove(0).partitions.remove(0)
+}
+
+#[test]
+fn commits_and_aborts_span_shards_and_survive_a_kill() {
+    let data = folder();
+    let (broker, mut client) = start(data.path());
+    client.create_topic("t", 4, &[]);
+    let mut producer = Producer::init(&mut client, "x");
+    for (value, outcome) in [("aborted", Some(ABORT)), ("a", Some(COMMIT)), ("b", None)] {
+        (0..4).for_each(|partition| producer.write(&mut client, partition, value));
+        outcome.into_iter().for_each(|outcome| producer.end(&mut client, outcome));
+    }
+    assert_eq!(consume(&broker, "read_committed"), ["a"; 4]);
+    broker.kill();
+
+    let (broker, mut client) = start(data.path());
+    assert_eq!(consume(&broker, "read_committed"), ["a"; 4]);
+    assert_eq!(consume(&broker, "read_uncommitted").len(), 12);
+    let stable = fetch_committed(&mut client).last_stable_offset;
+    let mut consumer = broker.client();
+    let poll = consumer.send(&fetch(LONG_MS, 1, &[("t", 0, stable)]).with_isolation_level(1), FETCH);
+    producer.end(&mut client, COMMIT);
+    let polled = consumer.receive::<FetchRequest>(FETCH, poll).responses.remove(0).partitions.remove(0);
+    assert!(polled.last_stable_offset > stable && !polled.records.unwrap().is_empty());
+    wait_committed(&broker, &[["a"; 4], ["b"; 4]].concat());
+    broker.stop();
+}
+
+#[test]
+fn a_classic_producer_adds_its_partitions_and_commits_offsets() {
+    let data = folder();
+    let (broker, mut client) = start(data.path());
+    client.create_topic("t", 1, &[]);
+    let mut producer = Producer::init(&mut client, "x");
+    assert_eq!(producer.try_write(&mut client, 0, "a", 11), ErrorCode::INVALID_TXN_STATE);
+    let added = |it: &AddPartitionsToTxnResponse| {
+        it.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
+    };
+    let errors = [
+        client.retry(&producer.add_partitions(&["t"]), 0, added).0,
+        producer.try_write(&mut client, 0, "a", 11),
+        client.retry(&producer.add_offsets("g"), 0, |it| it.error_code).0,
+        client
+            .retry(&producer.offset_commit("g", &["t"], 7), 3, |it| it.topics[0].partitions[0].error_code)
+            .0,
+    ];
+    assert_eq!(errors, [ErrorCode::NONE; 4]);
+
+    let offset = |is_stable| {
+        let of = offset_fetch_request::OffsetFetchRequestTopic::default().with_name(topic("t"));
+        let request = OffsetFetchRequest::default()
+            .with_group_id(text("g").into())
+            .with_topics(Some(vec![of.with_partition_indexes(vec![0])]))
+            .with_require_stable(is_stable);
+        let found =
+            broker.client().retry(&request, 7, |it| it.error_code).1.topics.remove(0).partitions.remove(0);
+        (ErrorCode(found.error_code), found.committed_offset)
+    };
+    assert_eq!([false, true].map(offset), [(ErrorCode::NONE, -1), (ErrorCode::UNSTABLE_OFFSET_COMMIT, -1)]);
+    assert_eq!(producer.try_end(&mut client, COMMIT, 0), ErrorCode::NONE);
+    eventually("the offset takes effect", || offset(true) == (ErrorCode::NONE, 7));
+    wait_committed(&broker, &["a"]);
+}
+
+#[test]
+fn an_idle_broker_aborts_a_transaction_at_its_timeout() {
+    let data = folder();
+    let (_broker, mut client) = start(data.path());
+    client.create_topic("t", 1, &[]);
+    let mut producer = Producer::with_timeout(&mut client, "x", 300);
+    client.call(&producer.add_partitions(&["t"]), 3);
+    eventually("the marker is written", || fetch_committed(&mut client).last_stable_offset > 0);
+    let errors = [1, 2].map(|version| producer.try_end(&mut client, COMMIT, version));
+    assert_eq!(errors, [ErrorCode::INVALID_PRODUCER_EPOCH, ErrorCode::PRODUCER_FENCED]);
+}
+
+#[test]
+fn a_transaction_on_three_brokers_outlives_its_coordinator() {
+    let mut cluster = Cluster::start_with(3, &["transaction.state.log.num.partitions=1"]);
+    let connect =
+        |cluster: &Cluster| -> Vec<Client> { cluster.ids().iter().map(|id| cluster.client(*id)).collect() };
+    let mut clients = connect(&cluster);
+    replication::replicated(&mut clients[0], "t", 6);
+    let mut producer = Producer::init(&mut clients, "x");
+    for (value, outcome) in [("a", Some(COMMIT)), ("aborted", Some(ABORT)), ("b", None)] {
+        (0..6).for_each(|partition| producer.write(&mut clients, partition, value));
+        outcome.into_iter().for_each(|outcome| producer.end(&mut clients, outcome));
+    }
+    wait_committed(cluster.broker(1), &["a"; 6]);
+
+    let coordinator = replication::whole(&cluster, "__transaction_state");
+    cluster.take(coordinator).kill();
+    producer.end(&mut connect(&cluster), COMMIT);
+    wait_committed(cluster.broker(cluster.ids()[0]), &[["a"; 6], ["b"; 6]].concat());
+}
+
+/// Aborts 2,112 transactions in the topic `t`, commits one, and returns the file that the aborts have filled.
+fn fill_aborted_file(broker: &Broker) -> PathBuf {
+    let mut client = broker.client();
+    client.create_topic("t", 1, &[]);
+    let mut last = Producer::init(&mut client, "last");
+    std::thread::scope(|scope| {
+        for (number, mut client) in (0..64).map(|number| (number, broker.client())) {
+            scope.spawn(move || {
+                let mut producer = Producer::init(&mut client, &format!("x{number}"));
+                for _ in 0..33 {
+                    producer.write(&mut client, 0, "aborted");
+                    producer.end(&mut client, ABORT);
+                }
+            });
+        }
+    });
+    let directory =
+        broker.data.join(layout::partition_dir(&PartitionKey { topic: client.topic_id("t"), partition: 0 }));
+    let find = || {
+        let mut paths = std::fs::read_dir(&directory).ok()?.map(|entry| entry.unwrap().path());
+        paths.find(|path| path.extension().is_some_and(|extension| extension == "aborted"))
+    };
+    eventually("the ranges are in a file", || {
+        last.write(&mut client, 0, "aborted");
+        last.end(&mut client, ABORT);
+        find().is_some()
+    });
+    last.write(&mut client, 0, "a");
+    last.end(&mut client, COMMIT);
+    wait_committed(broker, &["a"]);
+    find().unwrap()
+}
+
+#[test]
+fn aborted_ranges_are_read_from_a_file_and_its_loss_is_an_error() {
+    let data = folder();
+    let (broker, _) = start(data.path());
+    let file = fill_aborted_file(&broker);
+    broker.stop();
+
+    let (broker, mut client) = start(data.path());
+    assert_eq!(consume(&broker, "read_committed"), ["a"]);
+    std::fs::remove_file(&file).unwrap();
+    assert_eq!(ErrorCode(fetch_committed(&mut client).error_code), ErrorCode::KAFKA_STORAGE_ERROR);
+    broker.wait_stderr("cannot read aborted transactions", 1);
+    assert_eq!(client.fetch("t", 0, 0).error_code, 0, "read_uncommitted does not need the file");
+    broker.stop();
+}
+
+#[test]
+fn transactions_end_on_a_full_disk() {
+    with_small_disk(|disk| {
+        let broker = disk_full::start(&disk.data());
+        let mut client = broker.client();
+        ["t", "filler"].iter().for_each(|name| client.create_topic(name, 1, &[]));
+        let [mut aborted, _, mut committed] = ["aborted", "fenced", "a"].map(|name| {
+            let producer = Producer::init(&mut client, name);
+            producer.write(&mut client, 0, name);
+            producer
+        });
+        disk_full::fill(&mut client, "filler");
+        broker.wait_stderr("rejecting produce requests until space is freed", 1);
+        aborted.end(&mut client, ABORT);
+        let _ = cli(&broker, "transaction abort fenced").done();
+        committed.end(&mut client, COMMIT);
+        wait_committed(&broker, &["a"]);
+    });
+}
+
+#[test]
+fn an_upgraded_broker_refuses_transactions_until_its_metadata_level_is_raised() {
+    const RAISE: &str = "cluster features --set ringlog.metadata.level=8";
+    let mut opened = SINGLE.open();
+    opened.cluster.start_again(&[1]);
+    let (broker, directory) = (opened.cluster.broker(1), &opened.directories[0]);
+    let (mut client, unknown) = (broker.client(), Producer::unknown("x"));
+    client.create_topic("t", 1, &[]);
+    assert!(client.call(&find_coordinator("x"), 3).error_message.unwrap().contains(RAISE));
+    assert_eq!(
+        ErrorCode(client.call(&unknown.init_request(1), 5).error_code),
+        ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED
+    );
+    assert_eq!(unknown.try_write(&mut client, 0, "a", PRODUCE), ErrorCode::INVALID_TXN_STATE);
+    assert!(!cli(broker, "cluster features").done().out.contains("transaction.version"));
+    assert_eq!(format_of(directory), FORMAT);
+
+    let features = cli(broker, &format!("{RAISE} --json")).json();
+    let feature =
+        json!({"feature": "transaction.version", "level": 2, "supported_min": 0, "supported_max": 2});
+    assert!(features["features"].as_array().unwrap().contains(&feature), "{features}");
+    let mut producer = Producer::init(&mut client, "x");
+    producer.write(&mut client, 0, "a");
+    assert_eq!(format_of(directory), 8);
+    producer.end(&mut client, COMMIT);
+    wait_committed(broker, &["a"]);
+}
+
+#[test]
+fn the_command_and_the_metrics_show_an_open_transaction_until_it_is_aborted() {
+    let data = folder();
+    let (broker, mut client) = start(data.path());
+    let run = |line: &str| cli(&broker, &format!("transaction {line}"));
+    let shown = |line: &str| run(&format!("{line} --json")).json()["transactions"].take();
+    let counts =
+        || ["ringlog_transactional_ids", "ringlog_transactions_open"].map(|name| broker.metric(name));
+    assert_eq!(shown("list"), json!([]));
+    client.create_topic("t", 2, &[]);
+    let [mut producer, _] = ["x", "idle"].map(|name| Producer::init(&mut client, name));
+    producer.write(&mut client, 1, "aborted");
+    assert_eq!(client.produce("t", 1, record(b"a")), (0, 1));
+
+    let listed = json!([{"transactional_id": "x", "state": "Ongoing", "producer_id": producer.id.0}]);
+    assert_eq!(shown("list --state Ongoing"), listed);
+    assert_eq!(run("list").done().out.lines().count(), 3);
+    assert_eq!(shown("describe x")[0]["partitions"], json!([{"topic": "t", "partition": 1}]));
+    assert_eq!(shown("describe --topic t")[0]["transactional_id"], "x");
+    assert!(run("describe missing").failed().contains("TRANSACTIONAL_ID_NOT_FOUND"));
+    assert!(run("abort idle").failed().contains("no ongoing transaction"));
+    eventually("the transaction ages", || broker.metric("ringlog_transaction_max_age_seconds") > 0.0);
+    eventually("it is counted", || counts() == [2.0, 1.0]);
+
+    assert_eq!(run("abort x --json").json()["producer_id"], producer.id.0);
+    assert_eq!(producer.try_end(&mut client, COMMIT, 5), ErrorCode::PRODUCER_FENCED);
+    assert_eq!(consume(&broker, "read_committed"), ["a"]);
+    eventually("it is no longer counted", || counts() == [2.0, 0.0]);
+}
+
+#[test]
+fn an_operator_aborts_in_one_partition_only_by_force_while_a_coordinator_has_the_transaction() {
+    let data = folder();
+    let (broker, mut client) = start(data.path());
+    client.create_topic("t", 1, &[]);
+    let producer = Producer::init(&mut client, "x");
+    producer.write(&mut client, 0, "aborted");
+    assert_eq!(client.produce("t", 0, record(b"a")), (0, 1));
+    let refused = client.call(&producer.marker("t", COMMIT), 1).markers[0].topics[0].partitions[0].error_code;
+    assert_eq!(ErrorCode(refused), ErrorCode::INVALID_REQUEST);
+
+    let abort = format!("transaction abort --topic t --partition 0 --producer-id {}", producer.id.0);
+    assert!(cli(&broker, &abort).failed().contains("ringlog transaction abort x"));
+    assert!(consume(&broker, "read_committed").is_empty());
+    assert_eq!(cli(&broker, &format!("{abort} --force --json")).json()["first_offset"], 0);
+    assert_eq!(consume(&broker, "read_committed"), ["a"]);
+    assert!(cli(&broker, &abort).failed().contains("no open transaction"));
+}
