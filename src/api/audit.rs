@@ -3,6 +3,7 @@
 //! Fields are listed one by one, so a secret reaches the log only if it is named here.
 
 use crate::api::balance::{AlterBalanceRequest, DescribeBalanceRequest};
+use crate::api::describe_compaction::DescribeCompactionRequest;
 use crate::api::resource::{BROKER, BROKER_LOGGER, TOPIC};
 use crate::api::wire::owned;
 use crate::machine::config::{Update, broker_setting, topic_option};
@@ -212,13 +213,13 @@ macro_rules! other_requests {
 
 other_requests! {
     AddOffsetsToTxnRequest AddPartitionsToTxnRequest ApiVersionsRequest DescribeAclsRequest
-    DescribeBalanceRequest DescribeClientQuotasRequest DescribeClusterRequest DescribeConfigsRequest
-    DescribeGroupsRequest DescribeLogDirsRequest DescribeProducersRequest DescribeQuorumRequest
-    DescribeTopicPartitionsRequest DescribeTransactionsRequest DescribeUserScramCredentialsRequest
-    EndTxnRequest FindCoordinatorRequest HeartbeatRequest InitProducerIdRequest JoinGroupRequest
-    LeaveGroupRequest ListConfigResourcesRequest ListGroupsRequest ListOffsetsRequest
-    ListPartitionReassignmentsRequest ListTransactionsRequest MetadataRequest OffsetCommitRequest
-    OffsetFetchRequest OffsetForLeaderEpochRequest SyncGroupRequest TxnOffsetCommitRequest
+    DescribeBalanceRequest DescribeClientQuotasRequest DescribeClusterRequest DescribeCompactionRequest
+    DescribeConfigsRequest DescribeGroupsRequest DescribeLogDirsRequest DescribeProducersRequest
+    DescribeQuorumRequest DescribeTopicPartitionsRequest DescribeTransactionsRequest
+    DescribeUserScramCredentialsRequest EndTxnRequest FindCoordinatorRequest HeartbeatRequest
+    InitProducerIdRequest JoinGroupRequest LeaveGroupRequest ListConfigResourcesRequest ListGroupsRequest
+    ListOffsetsRequest ListPartitionReassignmentsRequest ListTransactionsRequest MetadataRequest
+    OffsetCommitRequest OffsetFetchRequest OffsetForLeaderEpochRequest SyncGroupRequest TxnOffsetCommitRequest
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 //! where a response has its throttle time (KIP-219).
 
 use crate::api::balance::{AlterBalanceRequest, BalanceResponse, DescribeBalanceRequest};
+use crate::api::describe_compaction::{DescribeCompactionRequest, DescribeCompactionResponse};
 use crate::api::table::{ApiId, ApiRequest};
 use crate::api::wire::{text, topic_name};
 use crate::api::{View, delete_topics};
@@ -201,14 +202,15 @@ without_mutations! {
     AlterClientQuotasRequest AlterConfigsRequest AlterPartitionReassignmentsRequest AlterReplicaLogDirsRequest
     AlterUserScramCredentialsRequest ApiVersionsRequest CreateAclsRequest DeleteAclsRequest
     DeleteGroupsRequest DeleteRecordsRequest DescribeAclsRequest DescribeBalanceRequest
-    DescribeClientQuotasRequest DescribeClusterRequest DescribeConfigsRequest DescribeGroupsRequest
-    DescribeLogDirsRequest DescribeProducersRequest DescribeQuorumRequest DescribeTopicPartitionsRequest
-    DescribeTransactionsRequest DescribeUserScramCredentialsRequest ElectLeadersRequest EndTxnRequest
-    FindCoordinatorRequest HeartbeatRequest IncrementalAlterConfigsRequest InitProducerIdRequest
-    JoinGroupRequest LeaveGroupRequest ListConfigResourcesRequest ListGroupsRequest ListOffsetsRequest
-    ListPartitionReassignmentsRequest ListTransactionsRequest MetadataRequest OffsetCommitRequest
-    OffsetDeleteRequest OffsetFetchRequest OffsetForLeaderEpochRequest RemoveRaftVoterRequest SyncGroupRequest
-    TxnOffsetCommitRequest UnregisterBrokerRequest UpdateFeaturesRequest WriteTxnMarkersRequest
+    DescribeClientQuotasRequest DescribeClusterRequest DescribeCompactionRequest DescribeConfigsRequest
+    DescribeGroupsRequest DescribeLogDirsRequest DescribeProducersRequest DescribeQuorumRequest
+    DescribeTopicPartitionsRequest DescribeTransactionsRequest DescribeUserScramCredentialsRequest
+    ElectLeadersRequest EndTxnRequest FindCoordinatorRequest HeartbeatRequest IncrementalAlterConfigsRequest
+    InitProducerIdRequest JoinGroupRequest LeaveGroupRequest ListConfigResourcesRequest ListGroupsRequest
+    ListOffsetsRequest ListPartitionReassignmentsRequest ListTransactionsRequest MetadataRequest
+    OffsetCommitRequest OffsetDeleteRequest OffsetFetchRequest OffsetForLeaderEpochRequest
+    RemoveRaftVoterRequest SyncGroupRequest TxnOffsetCommitRequest UnregisterBrokerRequest
+    UpdateFeaturesRequest WriteTxnMarkersRequest
 }
 
 /// A response that may have a throttle time. The encoder omits the field in versions that lack it.
@@ -217,6 +219,7 @@ pub(crate) trait Throttled {
 }
 
 impl Throttled for BalanceResponse {}
+impl Throttled for DescribeCompactionResponse {}
 impl Throttled for DescribeQuorumResponse {}
 impl Throttled for WriteTxnMarkersResponse {}
 
