@@ -9,6 +9,7 @@ use crate::machine::transaction::{
     Producer, Request, TRANSACTION_PARTITIONS_MAX, TRANSACTION_TOPIC, TRANSACTIONAL_IDS_MAX,
     coordinator_partition,
 };
+use ringlog_net::produce::PartitionResult;
 
 /// Checks that the cluster serves transactions. The error is the only one on which every client gives up.
 pub(crate) fn check_level(image: &Image) -> Result<(), ApiError> {
@@ -60,6 +61,15 @@ pub(super) fn error_code(result: Result<Producer, ErrorCode>, knows_fenced: bool
         Ok(_) => ErrorCode::NONE,
         Err(ErrorCode::PRODUCER_FENCED) if !knows_fenced => ErrorCode::INVALID_PRODUCER_EPOCH,
         Err(error) => error,
+    }
+}
+
+/// Makes the results of a Produce request for partitions that were not added abortable instead of fatal.
+pub(crate) fn mark_abortable(results: &mut [PartitionResult], image: &Image) {
+    for result in results.iter_mut().filter(|result| result.error_code == ErrorCode::INVALID_TXN_STATE.0) {
+        if check_level(image).is_ok() {
+            result.error_code = ErrorCode::TRANSACTION_ABORTABLE.0;
+        }
     }
 }
 

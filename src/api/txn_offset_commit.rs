@@ -24,6 +24,8 @@ use ringlog_storage::transactions::OPEN_TRANSACTIONS_MAX;
 
 /// Earlier clients do not retry COORDINATOR_LOAD_IN_PROGRESS (KAFKA-7296).
 const RETRIES_LOADING_SINCE: i16 = 2;
+/// The version that reports a partition that was not added as TRANSACTION_ABORTABLE.
+const ABORTABLE_VERSION: i16 = 4;
 /// The first version that adds the group's partition to the transaction (KIP-890).
 const ADDS_PARTITION_SINCE: i16 = 5;
 /// The version of OffsetCommit with the same fields and errors.
@@ -78,6 +80,7 @@ pub(crate) fn reply(
             ErrorCode::COORDINATOR_NOT_AVAILABLE
         }
         ErrorCode::PRODUCER_FENCED => ErrorCode::INVALID_PRODUCER_EPOCH,
+        ErrorCode::INVALID_TXN_STATE if version == ABORTABLE_VERSION => ErrorCode::TRANSACTION_ABORTABLE,
         error => error,
     };
     let topics = offset_commit::reply(outline, committed).topics.into_iter().map(|topic| {

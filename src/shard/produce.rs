@@ -10,7 +10,7 @@ use super::timing::{self, Traced};
 use super::{Shard, quotas, transactions};
 use crate::api::context::RequestContext;
 use crate::api::leaders::Leaders;
-use crate::api::transactions::check_level;
+use crate::api::transactions::{check_level, mark_abortable};
 use crate::machine::budget::Reservation;
 use crate::machine::connection::{CloseReason, RequestId};
 use crate::machine::error::ErrorCode;
@@ -34,6 +34,8 @@ use uuid::Uuid;
 
 /// The first version that may hold zstd batches (KIP-110).
 const ZSTD_SINCE: i16 = 7;
+/// The version that reports a partition that was not added as TRANSACTION_ABORTABLE.
+const ABORTABLE_VERSION: i16 = 11;
 /// The first version that adds its partitions to the transaction (KIP-890).
 const ADDS_PARTITIONS_SINCE: i16 = 12;
 
@@ -360,6 +362,9 @@ impl Produce {
         let Some(mut traced) = self.traced.take() else { return };
         if let Some(shared) = self.shared.get() {
             shared.results().for_each(|(index, result)| self.set_result(index, result.clone()));
+        }
+        if self.transaction.is_some() && self.version == ABORTABLE_VERSION {
+            mark_abortable(&mut self.results.borrow_mut(), shard.replicas().image());
         }
         let mut error = None;
         for result in self.results.borrow().iter() {
