@@ -8,7 +8,7 @@ use producer::{Brokers, Producer, find_coordinator, text};
 use ringlog::machine::error::ErrorCode;
 use ringlog_storage::{PartitionKey, layout};
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
-use ringlog_tests::cli::Ran;
+use ringlog_tests::cli::{Ran, run};
 use ringlog_tests::client::Client;
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::released::fixture::{FORMAT, SINGLE, format_of};
@@ -29,6 +29,10 @@ fn start(data: &Path) -> (Broker, Client) {
 
 fn cli(broker: &Broker, line: &str) -> Ran {
     broker.cli(&line.split(' ').collect::<Vec<_>>())
+}
+
+fn check(data: &Path, flags: &[&str]) -> Ran {
+    run(&[&["check", "--data-dir", data.to_str().unwrap()], flags].concat())
 }
 
 /// The sorted values of the topic `t`.
@@ -86,7 +90,8 @@ fn a_classic_producer_adds_its_partitions_and_commits_offsets() {
     let (broker, mut client) = start(data.path());
     client.create_topic("t", 1, &[]);
     let mut producer = Producer::init(&mut client, "x");
-    assert_eq!(producer.try_write(&mut client, 0, "a", 11), ErrorCode::INVALID_TXN_STATE);
+    let errors = [10, 11].map(|version| producer.try_write(&mut client, 0, "a", version));
+    assert_eq!(errors, [ErrorCode::INVALID_TXN_STATE, ErrorCode::TRANSACTION_ABORTABLE]);
     let added = |it: &AddPartitionsToTxnResponse| {
         it.results_by_topic_v3_and_below[0].results_by_partition[0].partition_error_code
     };
@@ -182,11 +187,14 @@ fn fill_aborted_file(broker: &Broker) -> PathBuf {
 }
 
 #[test]
-fn aborted_ranges_are_read_from_a_file_and_its_loss_is_an_error() {
+fn aborted_ranges_are_read_from_a_file_whose_loss_is_an_error_until_it_is_repaired() {
     let data = folder();
     let (broker, _) = start(data.path());
     let file = fill_aborted_file(&broker);
     broker.stop();
+    let report = check(data.path(), &["--json"]).json();
+    assert_eq!([&report["findings"], &report["notes"]], [&json!([]); 2]);
+    assert_eq!(run(&["dump", "aborted", file.to_str().unwrap(), "--json"]).json_lines().len(), 2_048);
 
     let (broker, mut client) = start(data.path());
     assert_eq!(consume(&broker, "read_committed"), ["a"]);
@@ -195,6 +203,46 @@ fn aborted_ranges_are_read_from_a_file_and_its_loss_is_an_error() {
     broker.wait_stderr("cannot read aborted transactions", 1);
     assert_eq!(client.fetch("t", 0, 0).error_code, 0, "read_uncommitted does not need the file");
     broker.stop();
+
+    assert!(check(data.path(), &[]).out.contains(".aborted: the file is missing"));
+    assert!(check(data.path(), &["--repair"]).done().out.contains("rebuilt the aborted ranges of t/0"));
+    assert_eq!(consume(&start(data.path()).0, "read_committed"), ["a"]);
+}
+
+#[test]
+fn a_repair_that_discards_a_marker_leaves_a_hanging_transaction_for_the_operator() {
+    let data = folder();
+    let (broker, mut client) = start(data.path());
+    client.create_topic("t", 1, &[]);
+    let mut producer = Producer::init(&mut client, "x");
+    producer.write(&mut client, 0, "aborted");
+    producer.end(&mut client, ABORT);
+    producer.write(&mut client, 0, "hanging");
+    ["a", "corrupt"]
+        .iter()
+        .for_each(|value| assert_eq!(client.produce("t", 0, record(value.as_bytes())).0, 0));
+    producer.end(&mut client, COMMIT);
+    // This waits until the coordinator is done with the transaction.
+    Producer::init(&mut client, "x");
+    let segment = layout::segment_file(&PartitionKey { topic: client.topic_id("t"), partition: 0 }, 0);
+    broker.stop();
+    // A start drains the WAL, from which a repair would restore the records.
+    start(data.path()).0.stop();
+    let mut bytes = std::fs::read(data.path().join(&segment)).unwrap();
+    let at = bytes.windows(7).position(|window| window == b"corrupt").unwrap();
+    bytes[at] ^= 1;
+    std::fs::write(data.path().join(&segment), bytes).unwrap();
+    let _ = check(data.path(), &["--repair", "--accept-loss", "t/0"]).done();
+
+    let (broker, _) = start(data.path());
+    assert!(consume(&broker, "read_committed").is_empty());
+    assert_eq!(
+        cli(&broker, "transaction describe --topic t --json").json()["transactions"][0]["hanging"],
+        true
+    );
+    let abort = format!("transaction abort --topic t --partition 0 --producer-id {}", producer.id.0);
+    let _ = cli(&broker, &abort).done();
+    assert_eq!(consume(&broker, "read_committed"), ["a"]);
 }
 
 #[test]

@@ -12,6 +12,7 @@ use uuid::Uuid;
 
 use super::report::{Finding, Offsets, Repair, Report};
 use super::segments::check_partition;
+use super::transactions;
 use super::unfinished::{self, Unfinished};
 use crate::cli::output;
 use crate::control;
@@ -118,6 +119,7 @@ pub fn look(disk: &dyn Disk) -> io::Result<(Folder, Report)> {
     let bar = output::progress(Some(total), "{bar:40} {bytes}/{total_bytes} {binary_bytes_per_sec} {eta}");
     for partition in folder.partitions.values() {
         check_partition(disk, &folder.image, partition, &bar, &mut report)?;
+        transactions::check(disk, partition, &mut report)?;
     }
     bar.finish_and_clear();
     look_for_strangers(disk, &folder, &mut report)?;
@@ -367,6 +369,10 @@ fn look_at_topics(
                     .notes
                     .push(format!("{inside}: the broker deletes {files} that compaction left behind"));
             }
+            for (name, _) in unlisted.extract_if(.., |(name, is_dir)| !*is_dir && name.ends_with(".aborted"))
+            {
+                report.notes.push(format!("{inside}/{name} is not needed: no checkpoint names it"));
+            }
             strangers.extend(unlisted.iter().map(|(name, _)| format!("{inside}/{name}")));
         }
     }
@@ -378,5 +384,6 @@ fn known_files(partition: &Surveyed) -> BTreeSet<String> {
     let bases =
         bases.chain(partition.log_segments.iter().copied()).chain(partition.cut_segments.iter().copied());
     let compaction = partition.state.compaction();
-    bases.flat_map(|base| compaction.segment(base).files(&partition.state.key)).collect()
+    let segments = bases.flat_map(|base| compaction.segment(base).files(&partition.state.key));
+    segments.chain(transactions::aborted_files(&partition.state, 0)).collect()
 }

@@ -7,6 +7,7 @@ mod report;
 mod segments;
 #[cfg(test)]
 mod tests;
+mod transactions;
 mod unfinished;
 
 use std::io;

@@ -1,6 +1,7 @@
 //! Repairs that get a broker going again, each giving up no more than was accepted by name.
 //!
-//! Indexes that are wrong are removed: they are built again. A hole in a log is cut, if every partition that loses by
+//! Indexes that are wrong are removed: they are built again. Lost aborted ranges are rebuilt from the segments.
+//! A hole in a log is cut, if every partition that loses by
 //! it is named; then the data are recovered as at a start, and every partition that is named and damaged is cut
 //! before its first damage by writing the checkpoint that recovery made once more. What is cut off a segment is copied
 //! to `stray/damaged/` before that, and segments behind it are moved there after it. So a crash in between, and even a
@@ -30,7 +31,7 @@ use uuid::Uuid;
 use super::look::{Folder, look};
 use super::report::{Finding, Offsets, Repair, Report};
 use super::segments::exists;
-use super::unfinished;
+use super::{transactions, unfinished};
 use crate::cli::failure::Failure;
 use crate::cli::partition;
 use crate::clock::wall_ms;
@@ -69,7 +70,7 @@ pub fn repair(
         disk.sync_dir(parent(&finding.path)).map_err(failed)?;
         done.push(format!("deleted the index {}; the broker rebuilds it", finding.path));
     }
-    let recovers = truncates || cuts_logs;
+    let recovers = truncates || cuts_logs || !to_rebuild(report).is_empty();
     let Some(current) = folder.current.filter(|_| recovers) else { return Ok((done, left()?)) };
     let cutting = folder.cutting();
     if folder.unfinished.is_none() {
@@ -87,7 +88,7 @@ pub fn repair(
     let generation = drain(disk, folder, current)?;
     let current = Current { generation, ..current };
     change_states(disk, current, |state| {
-        cutting.starts.get(&state.key).is_some_and(|start| raise_start(state, *start))
+        Ok(cutting.starts.get(&state.key).is_some_and(|start| raise_start(state, *start)))
     })
     .map_err(failed)?;
     let now = left()?;
@@ -103,7 +104,33 @@ pub fn repair(
     for (loses, place) in places {
         done.push(truncate(disk, current, folder.shard_of(&loses.key), loses, place).map_err(failed)?);
     }
-    Ok((done, left()?))
+    let left = rebuild(disk, current, &folder.image, &mut done).map_err(failed)?;
+    Ok((done, left))
+}
+
+/// The partitions with lost aborted ranges and intact segments.
+fn to_rebuild(report: &Report) -> BTreeSet<PartitionKey> {
+    let keys = report.findings.iter().filter_map(|finding| match finding.repair {
+        Repair::RebuildTransactions(key) => Some(key),
+        _ => None,
+    });
+    &keys.collect::<BTreeSet<_>>() - &damaged(report)
+}
+
+/// Rebuilds lost aborted ranges, and returns what is left.
+fn rebuild(disk: &dyn Disk, current: Current, image: &Image, done: &mut Vec<String>) -> io::Result<Report> {
+    let (_, report) = look(disk)?;
+    let keys = to_rebuild(&report);
+    if keys.is_empty() {
+        return Ok(report);
+    }
+    change_states(disk, current, |state| match keys.contains(&state.key) {
+        true => transactions::rebuild(disk, state).map(|()| true),
+        false => Ok(false),
+    })?;
+    let names = keys.iter().map(|key| Offsets::new(image, *key, 0, 0).name());
+    done.extend(names.map(|name| format!("rebuilt the aborted ranges of {name}")));
+    Ok(look(disk)?.1)
 }
 
 /// Notes whose records are given up, before they are.
@@ -215,7 +242,7 @@ fn drain(disk: &dyn Disk, folder: &Folder, current: Current) -> Result<u64, Fail
 fn change_states(
     disk: &dyn Disk,
     current: Current,
-    mut change: impl FnMut(&mut PartitionState) -> bool,
+    mut change: impl FnMut(&mut PartitionState) -> io::Result<bool>,
 ) -> io::Result<()> {
     for shard in 0..current.shards {
         let path = layout::checkpoint_file(current.generation, shard, 0);
@@ -224,7 +251,7 @@ fn change_states(
         let mut is_changed = false;
         for entry in &mut checkpoint.entries {
             if let Entry::State(state) = entry {
-                is_changed |= change(state);
+                is_changed |= change(state)?;
             }
         }
         if is_changed {
@@ -240,6 +267,9 @@ fn raise_start(state: &mut PartitionState, start: i64) -> bool {
         return false;
     }
     state.log_start = start;
+    let mut kept = state.transactions();
+    kept.advance_start(start);
+    transactions::store(state, &kept);
     state.high_watermark = state.high_watermark.max(start);
     state.segments.retain(|segment| segment.end > start);
     if state.segments.is_empty() {
@@ -280,7 +310,7 @@ fn cut_state(state: &mut PartitionState, place: Place, max_timestamp: i64) {
     let (mut epochs, mut producers) = (state.decode_epochs(), state.decode_producers());
     epochs.truncate_from_end(place.end);
     producers.truncate(place.end);
-    state.epochs = PartitionState::encode_epochs(&epochs, &compaction);
+    state.epochs = PartitionState::encode_epochs(&epochs, &compaction, &state.transactions());
     state.producers.clear();
     producers.snapshot(&mut state.producers);
     state.high_watermark = state.high_watermark.min(state.end());
@@ -342,8 +372,9 @@ fn truncate(
         let is_it = state.key == key;
         if is_it {
             cut_state(state, place, max);
+            transactions::truncate(disk, state)?;
         }
-        is_it
+        Ok(is_it)
     })?;
     for (id, bytes) in before {
         take_away(disk, &key, id, bytes, kept(id))?;

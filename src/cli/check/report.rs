@@ -56,6 +56,8 @@ pub enum Repair {
     No(&'static str),
     /// By removing an index, which is built again.
     RemoveIndex,
+    /// By scanning this partition's segments.
+    RebuildTransactions(PartitionKey),
     /// By cutting a partition before the damage.
     Truncate {
         /// Base offset of the damaged segment.
@@ -112,6 +114,9 @@ impl Finding {
             Repair::RemoveIndex => {
                 "--repair deletes the index and the broker rebuilds it; no records are lost".to_owned()
             }
+            Repair::RebuildTransactions(_) => {
+                "--repair rebuilds the aborted ranges from the segments; no records are lost".to_owned()
+            }
             Repair::WithEarlier => "covered by the truncation at this partition's first finding".to_owned(),
             Repair::Resume => "--repair completes it; corrupt segments need a further run".to_owned(),
             Repair::Truncate { end, .. } => {
@@ -155,6 +160,7 @@ impl Finding {
         let kind = match self.repair {
             Repair::No(_) => "none",
             Repair::RemoveIndex => "remove_index",
+            Repair::RebuildTransactions(_) => "rebuild_transactions",
             Repair::Truncate { .. } => "truncate_partition",
             Repair::CutLog { .. } => "cut_log",
             Repair::WithEarlier => "with_earlier",

@@ -63,9 +63,10 @@ impl Inspected {
     /// The partition as of the last applied frame.
     pub fn surveyed(&self) -> Surveyed {
         let (mut state, checkpointed) = (self.state.clone(), self.state.compaction());
-        if self.log.compaction != checkpointed {
-            // It names the files of the segments, so it follows their truncations.
-            state.epochs = PartitionState::encode_epochs(&state.decode_epochs(), &self.log.compaction);
+        let LogState { compaction, transactions, .. } = &self.log;
+        if *compaction != checkpointed || *transactions != state.transactions() {
+            // They name files, so they follow truncations.
+            state.epochs = PartitionState::encode_epochs(&state.decode_epochs(), compaction, transactions);
         }
         Surveyed {
             state,

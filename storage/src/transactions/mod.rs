@@ -20,6 +20,7 @@ pub(crate) use aborted::{AbortedFile, AbortedIndex};
 pub use aborted::{AbortedLookup, AbortedRange, decode_aborted_file};
 pub use marker::{Outcome, Producer, marker_batch};
 
+use crate::PartitionKey;
 use crate::batch::BatchInfo;
 use crate::codec::{Put, Take};
 use mutant::Mutant;
@@ -122,6 +123,22 @@ impl Transactions {
         self.settled_end
     }
 
+    /// The aborted ranges with markers from `start` on.
+    #[must_use]
+    pub fn aborted_from(&self, key: &PartitionKey, start: i64) -> AbortedLookup {
+        self.aborted.lookup(key, start..i64::MAX)
+    }
+
+    /// Applies the next batch of a scan of the log. Markers below `high_watermark` are settled.
+    pub fn on_scanned(&mut self, info: &BatchInfo, batch: &[u8], high_watermark: i64) {
+        if info.is_control() {
+            Outcome::of_marker(batch).into_iter().for_each(|outcome| self.on_marker(info, outcome));
+            self.settle(high_watermark);
+        } else if info.is_transactional() {
+            self.on_records(info);
+        }
+    }
+
     /// Applies a transactional batch that is not a marker.
     pub(crate) fn on_records(&mut self, info: &BatchInfo) {
         let (first_offset, last_offset) = (info.base_offset, info.last_offset());
@@ -168,7 +185,7 @@ impl Transactions {
     }
 
     /// The log now starts at `start`. A transaction without records left is forgotten, as a new replica would not know it.
-    pub(crate) fn advance_start(&mut self, start: i64) {
+    pub fn advance_start(&mut self, start: i64) {
         self.settle(start);
         self.retain_open(|open| open.last_offset >= start);
         self.aborted.forget_below(start);
