@@ -5,7 +5,7 @@ use ringlog_storage::epochs::Epochs;
 use ringlog_storage::producer::Producers;
 use serde_json::{Value, json};
 
-use super::{Lines, Source};
+use super::{Lines, Source, transactions};
 use crate::cli::failure::Failure;
 
 /// Prints a file.
@@ -104,7 +104,7 @@ fn state_text(state: &PartitionState) -> String {
             text.push_str(&format!(", revision {revision}"));
         }
     }
-    text
+    text + &transactions::state_text(state)
 }
 
 fn state_json(state: &PartitionState) -> Value {
@@ -137,7 +137,8 @@ fn state_json(state: &PartitionState) -> Value {
     json!({ "type": "partition", "topic_id": state.key.topic, "partition": state.key.partition,
         "applied_lsn": state.applied, "log_start_offset": state.log_start, "end_offset": state.end(),
         "high_watermark": state.high_watermark, "in_memory": state.in_memory,
-        "segments": segments, "epochs": epochs, "producers": producers, "compaction": compaction })
+        "segments": segments, "epochs": epochs, "producers": producers, "compaction": compaction,
+        "transactions": transactions::state_json(state) })
 }
 
 #[cfg(test)]

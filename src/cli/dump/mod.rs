@@ -5,6 +5,7 @@ mod checkpoint;
 mod metadata;
 mod records;
 mod segment;
+mod transactions;
 mod wal;
 
 use std::io::{self, BufWriter, Stdout, Write};
@@ -31,6 +32,8 @@ enum What {
     Segment(RecordArgs),
     /// Print a segment's index: topics/TOPIC_ID/PARTITION/BASE_OFFSET.idx
     Index(FileArgs),
+    /// Print aborted transactions: topics/TOPIC_ID/PARTITION/OFFSET.aborted
+    Aborted(FileArgs),
     /// Print a Raft metadata file: metadata/raft/N.log, N.snapshot or current
     Metadata(FileArgs),
     /// Print a checkpoint: checkpoint/GENERATION/SHARD/N.ckpt
@@ -60,6 +63,7 @@ pub fn run(args: &DumpArgs) -> Result<(), Failure> {
     let (What::Wal(RecordArgs { file, .. })
     | What::Segment(RecordArgs { file, .. })
     | What::Index(file)
+    | What::Aborted(file)
     | What::Metadata(file)
     | What::Checkpoint(file)) = &args.what;
     let source = Source::of(&file.file)?;
@@ -68,6 +72,7 @@ pub fn run(args: &DumpArgs) -> Result<(), Failure> {
         What::Wal(args) => wal::dump(&source, args.records, &mut out)?,
         What::Segment(args) => segment::dump(&source, args.records, &mut out)?,
         What::Index(_) => segment::dump_index(&source, &mut out)?,
+        What::Aborted(_) => transactions::dump(&source, &mut out)?,
         What::Metadata(_) => metadata::dump(&source, &mut out)?,
         What::Checkpoint(_) => checkpoint::dump(&source, &mut out)?,
     }

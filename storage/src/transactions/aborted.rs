@@ -187,6 +187,12 @@ impl AbortedLookup {
         self.files.iter().map(|(path, _)| path.as_str())
     }
 
+    /// The ranges that are not in those files.
+    #[must_use]
+    pub fn loaded(&self) -> &[AbortedRange] {
+        &self.ranges
+    }
+
     /// Reads the files. Blocking.
     ///
     /// # Errors
