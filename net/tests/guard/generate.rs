@@ -19,6 +19,10 @@ macro_rules! build {
     };
 }
 
+// The fuzz target includes this file by its path, which changes where a submodule is looked for.
+#[path = "transactions.rs"]
+mod transactions;
+
 macro_rules! requests {
     ($($key:literal $ty:ident |$g:ident, $v:ident| $make:expr;)*) => {
         /// An encoded body of a random request.
@@ -335,67 +339,11 @@ requests! {
         }));
         with_unknown_tagged_fields => g.tags();
     });
-    24 AddPartitionsToTxnRequest |g, v| build!(g, v, AddPartitionsToTxnRequest, {
-        with_v3_and_below_transactional_id => g.str();
-        with_v3_and_below_producer_id => g.i64().into();
-        with_v3_and_below_producer_epoch => g.i16();
-        with_v3_and_below_topics => g.vec(|g| build!(g, v, add_partitions_to_txn_request::AddPartitionsToTxnTopic, {
-            with_name => g.str();
-            with_partitions => g.vec(Gen::i32);
-            with_unknown_tagged_fields => g.tags();
-        }));
-        with_unknown_tagged_fields => g.tags();
-    });
-    25 AddOffsetsToTxnRequest |g, v| build!(g, v, AddOffsetsToTxnRequest, {
-        with_transactional_id => g.str();
-        with_producer_id => g.i64().into();
-        with_producer_epoch => g.i16();
-        with_group_id => g.str();
-        with_unknown_tagged_fields => g.tags();
-    });
-    26 EndTxnRequest |g, v| build!(g, v, EndTxnRequest, {
-        with_transactional_id => g.str();
-        with_producer_id => g.i64().into();
-        with_producer_epoch => g.i16();
-        with_committed => g.bool();
-        with_unknown_tagged_fields => g.tags();
-    });
-    27 WriteTxnMarkersRequest |g, v| build!(g, v, WriteTxnMarkersRequest, {
-        with_markers => g.vec(|g| build!(g, v, write_txn_markers_request::WritableTxnMarker, {
-            with_producer_id => g.i64().into();
-            with_producer_epoch => g.i16();
-            with_transaction_result => g.bool();
-            with_topics => g.vec(|g| build!(g, v, write_txn_markers_request::WritableTxnMarkerTopic, {
-                with_name => g.str();
-                with_partition_indexes => g.vec(Gen::i32);
-                with_unknown_tagged_fields => g.tags();
-            }));
-            with_coordinator_epoch => g.i32();
-            with_unknown_tagged_fields => g.tags();
-        }));
-        with_unknown_tagged_fields => g.tags();
-    });
-    28 TxnOffsetCommitRequest |g, v| build!(g, v, TxnOffsetCommitRequest, {
-        with_transactional_id => g.str();
-        with_producer_id => g.i64().into();
-        with_producer_epoch => g.i16();
-        with_group_id => g.str();
-        with_generation_id if v >= 3 => g.i32();
-        with_member_id if v >= 3 => g.str();
-        with_group_instance_id if v >= 3 => g.opt(Gen::str);
-        with_topics => g.vec(|g| build!(g, v, txn_offset_commit_request::TxnOffsetCommitRequestTopic, {
-            with_name => g.str();
-            with_partitions => g.vec(|g| build!(g, v, txn_offset_commit_request::TxnOffsetCommitRequestPartition, {
-                with_partition_index => g.i32();
-                with_committed_offset => g.i64();
-                with_committed_leader_epoch if v >= 2 => g.i32();
-                with_committed_metadata => g.opt(Gen::str);
-                with_unknown_tagged_fields => g.tags();
-            }));
-            with_unknown_tagged_fields => g.tags();
-        }));
-        with_unknown_tagged_fields => g.tags();
-    });
+    24 AddPartitionsToTxnRequest |g, v| transactions::add_partitions_to_txn(g, v);
+    25 AddOffsetsToTxnRequest |g, v| transactions::add_offsets_to_txn(g, v);
+    26 EndTxnRequest |g, v| transactions::end_txn(g, v);
+    27 WriteTxnMarkersRequest |g, v| transactions::write_txn_markers(g, v);
+    28 TxnOffsetCommitRequest |g, v| transactions::txn_offset_commit(g, v);
     29 DescribeAclsRequest |g, v| build!(g, v, DescribeAclsRequest, {
         with_resource_type_filter => g.i8();
         with_resource_name_filter => g.opt(Gen::str);
@@ -654,17 +602,8 @@ requests! {
         with_broker_id => g.i32().into();
         with_unknown_tagged_fields => g.tags();
     });
-    65 DescribeTransactionsRequest |g, v| build!(g, v, DescribeTransactionsRequest, {
-        with_transactional_ids => g.vec(Gen::str);
-        with_unknown_tagged_fields => g.tags();
-    });
-    66 ListTransactionsRequest |g, v| build!(g, v, ListTransactionsRequest, {
-        with_state_filters => { let mut all = g.vec(Gen::str); all.truncate(100); all };
-        with_producer_id_filters => g.vec(|g| g.i64().into());
-        with_duration_filter if v >= 1 => g.i64();
-        with_transactional_id_pattern if v >= 2 => g.opt(Gen::str);
-        with_unknown_tagged_fields => g.tags();
-    });
+    65 DescribeTransactionsRequest |g, v| transactions::describe_transactions(g, v);
+    66 ListTransactionsRequest |g, v| transactions::list_transactions(g, v);
     74 ListConfigResourcesRequest |g, v| build!(g, v, ListConfigResourcesRequest, {
         with_resource_types if v >= 1 => { let mut all = g.vec(Gen::i8); all.truncate(100); all };
         with_unknown_tagged_fields => g.tags();
