@@ -147,11 +147,10 @@ fn segments_below_the_log_start_wait_for_no_write_while_there_are_many() {
 fn replaced_segments_wait_for_no_write_while_there_are_many() {
     let mut store = store();
     let compacted = open(&mut store, 0, LogSettings::default());
+    let key = store.log(compacted).key;
     let cleaning = &mut store.log_mut(compacted).cleaning;
-    cleaning.on_replaced(
-        (0..=SEGMENTS_WAITING_MAX as i64).map(|base| layout::SegmentId { base, revision: 0 }),
-        1,
-    );
+    cleaning
+        .on_replaced((0..=SEGMENTS_WAITING_MAX as i64).flat_map(|base| layout::segment_files(&key, base)), 1);
     assert!(cleaning.on_checkpoint(0));
     for partition in 1..=3 * FLUSHES_MAX as i32 {
         let ix = open(&mut store, partition, LogSettings::default());
