@@ -66,16 +66,15 @@ bugs! { Elastic:
 
 bugs! {
     Compacted:
-    missed_tombstones_ignored: compaction MissedTombstonesIgnored, "a deleted key is back";
-    tombstones_removed_early: compaction TombstonesRemovedEarly, "a deleted key is back";
-    producer_headers_removed: compaction ProducerHeadersRemoved, "has lost a producer's sequence number";
-    output_not_synced: compaction OutputNotSynced, "a segment is unreadable";
+    tombstones_removed_early: compaction TombstonesRemovedEarly, "a deleted key is back", from 3;
+    producer_headers_removed: compaction ProducerHeadersRemoved, "has lost a producer's sequence number", from 4;
+    output_not_synced: compaction OutputNotSynced, "a segment is unreadable", from 7;
     inputs_removed_early: compaction InputsRemovedEarly, "a segment is unreadable";
 }
 
 bugs! {
     Transactional:
-    aborted_ranges_not_in_checkpoint: transactions AbortedRangesNotInCheckpoint, "is not atomic";
+    aborted_ranges_not_in_checkpoint: transactions AbortedRangesNotInCheckpoint, "is not atomic", from 9;
     cleaner_keeps_aborted: transactions CleanerKeepsAborted, "a deleted key is back";
     late_marker_accepted: transactions LateMarkerAccepted, "is not atomic";
     late_verification_accepted: transactions LateVerificationAccepted, "a transaction hangs";

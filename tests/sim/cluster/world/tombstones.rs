@@ -78,7 +78,7 @@ pub fn a_copy_alternates_between_leaders(world: &mut World, key: PartitionKey) {
     world.await_purged(&key, A);
     // A checkpoint makes that last.
     world.pause(4_000);
-    world.copy_until(&key, 0);
+    world.copy_until(&key, deleted - 90);
     world.kill(A);
     world.await_leader(&key, B);
     world.copy_until(&key, deleted);
@@ -94,14 +94,15 @@ pub fn a_copy_alternates_between_leaders(world: &mut World, key: PartitionKey) {
 /// `A` alone has new values for some keys, for long enough to compact them. Then `B` leads.
 pub fn uncommitted_values_are_truncated(world: &mut World, key: PartitionKey) {
     world.compact_topic(&key);
-    world.put(key, 0..10, VALUE);
+    let committed = world.put(key, 0..10, VALUE);
     world.until_well();
     world.cut.extend([pair(A, B), pair(A, C)]);
     world.nodes[A].is_cut_off = true;
     world.put(key, 0..10, VALUE);
     world.pause(3_000);
     let records = world.nodes[A].replica(&key).expect("it runs").records();
-    assert_eq!(records[0].offset, 0, "{key}: an uncommitted record has superseded a committed one");
+    let is_kept = records.iter().any(|record| record.offset == committed - 10);
+    assert!(is_kept, "{key}: an uncommitted record has superseded a committed one");
 }
 
 /// `C` wins an unclean election with values that the others have removed. They must get them back.
@@ -118,5 +119,6 @@ pub fn an_unclean_election_undoes_compaction(world: &mut World, key: PartitionKe
     [A, B].into_iter().for_each(|at| world.kill(at));
     world.start(C);
     world.elect_uncleanly(&key, C);
+    world.await_leader(&key, C);
     world.put(key, 20..40, VALUE);
 }
