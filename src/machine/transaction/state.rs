@@ -212,9 +212,7 @@ impl Transaction {
                 Status::Prepare(Outcome::Commit) | Status::Complete(Outcome::Commit) => {
                     Decision::Refused(ErrorCode::INVALID_TXN_STATE)
                 }
-                Status::Prepare(_) | Status::Complete(_) if bumps_epoch && !is_logged => {
-                    Decision::Refused(ErrorCode::INVALID_TXN_STATE)
-                }
+                // Also a commit after the timeout. Streams recovers from this error, but not from INVALID_TXN_STATE.
                 _ => Decision::Refused(ErrorCode::PRODUCER_FENCED),
             };
         }
@@ -280,7 +278,7 @@ mod tests {
             (Status::Complete(Commit), None, 2, [Repeated, INVALID, Repeated, Changed]),
             (Status::Complete(Commit), Some(1), 2, [INVALID, INVALID, INVALID, Changed]),
             (Status::Prepare(Commit), Some(1), 1, [Repeated, INVALID, Repeated, INVALID]),
-            (Status::Complete(Abort), Some(1), 1, [FENCED, Repeated, INVALID, Repeated]),
+            (Status::Complete(Abort), Some(1), 1, [FENCED, Repeated, FENCED, Repeated]),
             (Status::Complete(Abort), None, 1, [FENCED; 4]),
             (Status::Empty, Some(1), 1, [FENCED; 4]),
         ];
