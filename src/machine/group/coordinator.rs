@@ -286,6 +286,10 @@ impl Coordinator {
     fn commit(&mut self, now: Now, token: u64, commit: &CommitRequest, producer: Option<Producer>) {
         let outcome = match self.groups.contains_key(&*commit.group) {
             true => Ok(()),
+            // Each pending offset may create a group when its transaction commits.
+            false if producer.is_some() && self.pending.len() >= GROUPS_MAX => {
+                Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)
+            }
             // The offsets of a consumer that does without group management make a group of their own.
             false if commit.generation < 0 => self.create_group(now, &commit.group),
             false if commit.supports_group_id_not_found => Err(ErrorCode::GROUP_ID_NOT_FOUND),

@@ -31,6 +31,10 @@ pub(super) struct PendingOffsets {
 }
 
 impl PendingOffsets {
+    pub fn len(&self) -> usize {
+        self.slots.len()
+    }
+
     pub fn is_empty(&self) -> bool {
         self.slots.is_empty()
     }

@@ -20,6 +20,8 @@ use std::sync::Arc;
 
 /// With this many requests waiting, further ones get a retriable error.
 const WAITING_MAX: usize = 50_000;
+/// Likewise with this many bytes of records in flight. A record lists all partitions of its transaction.
+const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 /// The ids that one tick checks for expiry.
 const EXPIRY_IDS_PER_TICK: usize = 1_000;
 
@@ -84,7 +86,8 @@ impl TransactionCoordinator {
         let require = |holds: bool, error| if holds { Ok(()) } else { Err(error) };
         self.unavailable.map_or(Ok(()), Err)?;
         require((1..=TRANSACTIONAL_ID_BYTES_MAX).contains(&request.id().len()), ErrorCode::INVALID_REQUEST)?;
-        let is_overloaded = self.journal.waiting() + self.held.len() >= WAITING_MAX;
+        let is_overloaded = self.journal.waiting() + self.held.len() >= WAITING_MAX
+            || self.journal.in_flight_bytes() >= IN_FLIGHT_BYTES_MAX;
         require(!env.is_under_min_isr && !is_overloaded, ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
         // The disk's reserve is only for ending transactions.
         let has_room = require(!env.is_read_only, ErrorCode::COORDINATOR_NOT_AVAILABLE);
@@ -153,13 +156,16 @@ impl TransactionCoordinator {
             self.log_change(now, id);
         }
         let entry = self.entries.get(id);
-        let mut confirm =
-            || self.journal.append(vec![record(id, entry.map(|entry| &entry.transaction), now.wall_ms)]);
+        // The smallest record that changes nothing: no id is empty.
+        let mut confirm = || self.journal.append(vec![record("", None, now.wall_ms)]);
         let (reply, append) = match (decision, entry) {
             (Decision::Waits | Decision::AbortsFirst, _) => {
                 return self.held.push_back(Held { deadline_ms: now.ms() + HOLD_MS, caller, request });
             }
             (Decision::NeedsProducerId, _) => (Reply::NeedsProducerId, 0),
+            (Decision::Refused(_), _) if env.is_read_only => {
+                (Reply::Failed(ErrorCode::COORDINATOR_NOT_AVAILABLE), 0)
+            }
             (Decision::Refused(error), _) => (Reply::Failed(error), confirm()),
             // A verification needs no confirmation: the leader compares its stamp with later coordinators' markers.
             (Decision::Repeated, Some(entry)) if matches!(caller, Caller::Client(_)) => {

@@ -19,6 +19,9 @@ pub(super) struct Journal {
     committed: u64,
     waiting: BTreeMap<u64, Vec<(Caller, Reply, Stamp)>>,
     waiting_count: usize,
+    /// The size of each uncommitted append, and their sum.
+    in_flight: BTreeMap<u64, usize>,
+    in_flight_bytes: usize,
     pub outputs: VecDeque<Output<Reply>>,
 }
 
@@ -31,8 +34,16 @@ impl Journal {
     /// Returns the number of the append.
     pub fn append(&mut self, records: Vec<StateRecord>) -> u64 {
         self.last_append += 1;
+        let bytes =
+            records.iter().map(|it| it.key.len() + it.value.as_ref().map_or(0, |value| value.len())).sum();
+        self.in_flight.insert(self.last_append, bytes);
+        self.in_flight_bytes += bytes;
         self.outputs.push_back(Output::Append(self.last_append, records));
         self.last_append
+    }
+
+    pub fn in_flight_bytes(&self) -> usize {
+        self.in_flight_bytes
     }
 
     /// The responses that wait.
@@ -61,7 +72,7 @@ impl Journal {
     }
 
     pub fn on_committed(&mut self, append: u64) {
-        // A partition that gets its first follower can report an earlier append after a later one.
+        self.in_flight_bytes -= self.in_flight.remove(&append).unwrap_or(0);
         self.committed = self.committed.max(append);
         for (caller, reply, stamp) in self.waiting.remove(&append).unwrap_or_default() {
             self.waiting_count -= 1;
