@@ -217,6 +217,10 @@ impl<H: Host> ReplicaManager<H> {
             Unconfirmed::Rejection { ix, leader_epoch, origin, error } => {
                 let is_leader =
                     self.table.leader(ix).is_ok_and(|partition| partition.leader_epoch == leader_epoch);
+                // That coordinator is gone, and its successor reuses the append ids.
+                if !is_leader && matches!(origin, Origin::Coordinator(_)) {
+                    return;
+                }
                 self.out.respond(
                     ix,
                     origin,
