@@ -19,6 +19,10 @@ macro_rules! build {
     };
 }
 
+// The fuzz target includes this file by its path, which changes where a submodule is looked for.
+#[path = "transactions.rs"]
+mod transactions;
+
 macro_rules! requests {
     ($($key:literal $ty:ident |$g:ident, $v:ident| $make:expr;)*) => {
         /// An encoded body of a random request.
@@ -335,6 +339,11 @@ requests! {
         }));
         with_unknown_tagged_fields => g.tags();
     });
+    24 AddPartitionsToTxnRequest |g, v| transactions::add_partitions_to_txn(g, v);
+    25 AddOffsetsToTxnRequest |g, v| transactions::add_offsets_to_txn(g, v);
+    26 EndTxnRequest |g, v| transactions::end_txn(g, v);
+    27 WriteTxnMarkersRequest |g, v| transactions::write_txn_markers(g, v);
+    28 TxnOffsetCommitRequest |g, v| transactions::txn_offset_commit(g, v);
     29 DescribeAclsRequest |g, v| build!(g, v, DescribeAclsRequest, {
         with_resource_type_filter => g.i8();
         with_resource_name_filter => g.opt(Gen::str);
@@ -593,6 +602,8 @@ requests! {
         with_broker_id => g.i32().into();
         with_unknown_tagged_fields => g.tags();
     });
+    65 DescribeTransactionsRequest |g, v| transactions::describe_transactions(g, v);
+    66 ListTransactionsRequest |g, v| transactions::list_transactions(g, v);
     74 ListConfigResourcesRequest |g, v| build!(g, v, ListConfigResourcesRequest, {
         with_resource_types if v >= 1 => { let mut all = g.vec(Gen::i8); all.truncate(100); all };
         with_unknown_tagged_fields => g.tags();

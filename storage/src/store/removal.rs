@@ -214,10 +214,11 @@ impl<B: CommitBuffer> Store<B> {
         }
         let Dropped { partition, bases, .. } = self.removals.dropped.remove(at)?;
         let log = self.log_mut(partition);
-        let replaced = log.cleaning.take_removable().segments;
+        let removable = log.cleaning.take_removable().files;
+        let replaced = removable.iter().filter(|path| path.ends_with(".log")).count();
         let segments = bases.iter().map(|base| log.state.compaction.segment(*base));
-        let files = segments.chain(replaced.iter().copied()).flat_map(|id| id.files(&log.key)).collect();
-        Some(Current::Segments { partition, bases, replaced: replaced.len(), files })
+        let files = segments.flat_map(|id| id.files(&log.key)).chain(removable).collect();
+        Some(Current::Segments { partition, bases, replaced, files })
     }
 
     /// The next deleted partition whose frame is durable.
