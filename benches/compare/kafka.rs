@@ -95,6 +95,14 @@ pub fn tool(arguments: &str) -> Outcome<String> {
     process::output(script().arg("tool").args(arguments.split_whitespace()))
 }
 
+/// A JVM with Kafka's jars on its class path.
+pub fn java() -> Outcome<Command> {
+    let libs = process::output(script().arg("libs"))?;
+    let mut command = Command::new("java");
+    command.arg("-cp").arg(format!("{}/*", libs.trim()));
+    Ok(command)
+}
+
 fn script() -> Command {
     let mut command = Command::new(SCRIPT);
     command.env("KAFKA_PEER_VERSION", version());

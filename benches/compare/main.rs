@@ -9,6 +9,7 @@
 //! cargo bench --bench compare -- --moves --report docs         # replica moves: docs/performance-moves.md
 //! cargo bench --bench compare -- --security --report docs      # TLS, ACLs, quotas: docs/performance-security.md
 //! cargo bench --bench compare -- --compaction --report docs    # the log cleaner: docs/performance-compaction.md
+//! cargo bench --bench compare -- --transactions --report docs  # docs/performance-transactions.md
 //! cargo bench --bench compare -- --quick                       # only checks that the steps run
 //! ```
 //!
@@ -25,6 +26,7 @@
 //! | `moves/` | the steps and the page of `--moves` |
 //! | `security/` | the steps and the page of `--security` |
 //! | `compaction/` | the steps and the page of `--compaction` |
+//! | `transactions/` | the steps and the page of `--transactions` |
 //! | `disk`, `throttle` | the device's counters and streaming rate; a write limit on it |
 //! | `bare` | a minimal durable server |
 //! | `results`, `targets` | the figures of all rounds; the ratios that have a target |
@@ -58,6 +60,7 @@ mod steps;
 mod sustained;
 mod targets;
 mod throttle;
+mod transactions;
 mod warm;
 
 use std::error::Error;
@@ -77,13 +80,14 @@ type Outcome<T> = Result<T, Box<dyn Error>>;
 #[derive(Parser, Debug)]
 #[command(name = "compare", about = "Benchmark Ringlog and Kafka in turn, with the same load generator")]
 struct Args {
-    /// Number of rounds (3 with --moves or --compaction, 15 with --security); with --add, 0 runs only the missing steps of the single pass
+    /// Number of rounds (3 with --moves, --compaction or --transactions; 15 with --security); with --add, 0 runs only the missing steps of the single pass
     #[arg(
         long,
         value_name = "N",
         default_value_t = 5,
         default_value_if("moves", "true", "3"),
         default_value_if("compaction", "true", "3"),
+        default_value_if("transactions", "true", "3"),
         default_value_if("security", "true", "15")
     )]
     rounds: usize,
@@ -105,6 +109,9 @@ struct Args {
     /// Measure log compaction: its speed, its effect on producers, many keys, and loading a coordinator
     #[arg(long, conflicts_with_all = ["replicated", "sustained", "moves", "security", "add", "baseline"])]
     compaction: bool,
+    /// Measure transactions of Java producers on three brokers, and with --baseline produce without transactions
+    #[arg(long, conflicts_with_all = ["replicated", "sustained", "moves", "security", "compaction", "add"])]
+    transactions: bool,
     /// Run only the steps whose name contains this text; repeatable
     #[arg(long, value_name = "TEXT")]
     only: Vec<String>,
@@ -191,6 +198,9 @@ fn complete(mut args: Args) -> Outcome<Setup> {
     if args.compaction {
         args.out.push("compaction");
     }
+    if args.transactions {
+        args.out.push("transactions");
+    }
     if args.quick {
         args.out.push("small");
         args.rounds = 1;
@@ -217,10 +227,13 @@ fn measure(setup: &Setup) -> Outcome<()> {
         runner.once(steps::SECURITY)?;
     } else if args.compaction {
         runner.once(steps::COMPACTION)?;
+    } else if args.transactions {
+        runner.once(steps::TRANSACTIONS)?;
     } else if args.sustained.is_none() {
         runner.rounds()?;
     }
-    let is_main_page = !(args.replicated || args.moves || args.security || args.compaction);
+    let is_main_page =
+        !(args.replicated || args.moves || args.security || args.compaction || args.transactions);
     if args.sustained.is_some() || (args.quick && args.only.is_empty() && is_main_page) {
         runner.sustained();
     }
@@ -229,6 +242,7 @@ fn measure(setup: &Setup) -> Outcome<()> {
         Args { moves: true, .. } => moves::page::tables(&results),
         Args { security: true, .. } => security::page::tables(&results),
         Args { compaction: true, .. } => compaction::page::tables(&results),
+        Args { transactions: true, .. } => transactions::page::tables(&results),
         _ => report::tables(setup, &results, None)?,
     };
     fs::write(args.out.join("compare.md"), &tables)?;
@@ -238,6 +252,7 @@ fn measure(setup: &Setup) -> Outcome<()> {
         Some(dir) if args.moves => moves::page::write(dir, setup, &results)?,
         Some(dir) if args.security => security::page::write(dir, setup, &results)?,
         Some(dir) if args.compaction => compaction::page::write(dir, setup, &results)?,
+        Some(dir) if args.transactions => transactions::page::write(dir, setup, &results)?,
         Some(dir) => report::write(dir, setup, &results)?,
         None => {}
     }

@@ -5,6 +5,7 @@ use super::run::Turn;
 use super::server::Server;
 use super::{
     Outcome, backlog, clients, compaction, counts, disk, loads, moves, partitions, security, shards,
+    transactions,
 };
 use Action::{Own, Shared};
 
@@ -129,4 +130,10 @@ pub const SECURITY: &[Step] = &[
 pub const COMPACTION: &[Step] = &[
     Step::new("cleaner", Own(compaction::cleaner::measure)),
     Step::new("coordinator", Own(compaction::coordinator::measure)),
+];
+
+/// The steps of `--transactions`. Each runs its own rounds.
+pub const TRANSACTIONS: &[Step] = &[
+    Step::new("java", Own(transactions::java::measure)),
+    Step::new("plain", Own(transactions::plain::measure)),
 ];

@@ -1,0 +1,11 @@
+//! The steps of `--transactions`, and their page.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `java`, `Loads.java` | transactions of Java producers, on Ringlog and Kafka |
+//! | `plain` | produce without transactions, on this build and the baseline |
+//! | `page` | `performance-transactions.md` |
+
+pub mod java;
+pub mod page;
+pub mod plain;
