@@ -1,0 +1,64 @@
+"""A consume-transform-produce loop with librdkafka, for exactly_once.py.
+
+    copy_worker.py BOOTSTRAP INPUT OUTPUT TRANSACTIONAL_ID
+
+It aborts some transactions on purpose. It exits at any error, and its supervisor starts it again.
+"""
+
+import random
+import sys
+import time
+from typing import Any
+
+from confluent_kafka import Consumer, Producer, TopicPartition
+
+SESSION = {"session.timeout.ms": 2000, "heartbeat.interval.ms": 200}
+# The time for which records are collected, and for which a transaction then stays open, so that faults often hit one.
+STEP_S = 0.05
+
+
+class Worker:
+    def __init__(self, bootstrap: str, source: str, target: str, name: str) -> None:
+        common = {"bootstrap.servers": bootstrap, "reconnect.backoff.max.ms": 500, "retry.backoff.max.ms": 200}
+        self.source, self.target = source, target
+        self.producer = Producer({**common, "transactional.id": name, "transaction.timeout.ms": 10000})
+        self.producer.init_transactions()
+        group = {"group.id": target, "auto.offset.reset": "earliest", "enable.auto.commit": False}
+        self.consumer = Consumer({**common, **group, **SESSION})
+        self.messages: list[Any] = []
+        self.consumer.subscribe([source], on_assign=self.on_rebalance, on_revoke=self.on_rebalance)
+
+    def on_rebalance(self, *_: object) -> None:
+        self.messages.clear()
+        # Offsets are committed with the generation in which their records were read.
+        self.membership = self.consumer.consumer_group_metadata()
+
+    def collect(self) -> None:
+        deadline = time.monotonic() + STEP_S
+        while not self.messages or time.monotonic() < deadline:
+            message = self.consumer.poll(STEP_S)
+            if message is not None and not message.error():
+                self.messages.append(message)
+
+    def transact(self) -> None:
+        self.producer.begin_transaction()
+        for message in self.messages:
+            self.producer.produce(self.target, message.value(), message.key())
+        self.producer.flush()
+        time.sleep(STEP_S / 2)
+        ends = {message.partition(): message.offset() + 1 for message in self.messages}
+        offsets = [TopicPartition(self.source, *end) for end in ends.items()]
+        self.producer.send_offsets_to_transaction(offsets, self.membership)
+        time.sleep(STEP_S / 2)
+        if random.random() < 0.1:
+            self.producer.abort_transaction()
+        else:
+            self.producer.commit_transaction()
+            self.messages.clear()
+
+
+if __name__ == "__main__":
+    worker = Worker(*sys.argv[1:])
+    while True:
+        worker.collect()
+        worker.transact()

@@ -1,0 +1,206 @@
+"""Exactly-once processing under faults. The script `exactly-once` runs it.
+
+The input has the values 1, 2, 3 and so on for each key. Two librdkafka workers copy it, and two Streams workers emit a
+running count. So a read_committed consumer must find exactly the input's sequences in both outputs.
+"""
+
+import argparse
+import collections
+import contextlib
+import random
+import shutil
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+import traceback
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
+from harness import HERE, Case, eventually, same
+from secured import BINARY
+from test_authorization import arguments, free_port
+
+PARTITIONS = 3
+KEYS = [f"k{n}" for n in range(12)]
+TICK_S = 0.05
+# Longer than the workers' session timeout, so that a paused worker returns as a zombie.
+PAUSE_S = 3.0
+PATIENCE_S = 120
+SETTINGS = {
+    "default.replication.factor": 3,
+    "min.insync.replicas": 2,
+    "group.initial.rebalance.delay.ms": 0,
+    "group.min.session.timeout.ms": 1000,
+    "log.cleaner.backoff.ms": 500,
+    "offsets.topic.num.partitions": 6,
+    "transaction.state.log.num.partitions": 6,
+}
+
+
+class Process:
+    """A broker or a worker. The kernel kills it if this script dies."""
+
+    def __init__(self, stack: contextlib.ExitStack, log: Path, command: list[str]) -> None:
+        self.log, self.command, self.starts = log, command, 0
+        self.start()
+        stack.callback(self.kill)
+
+    def start(self) -> None:
+        with self.log.open("a") as log:
+            self.child = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *self.command], stdout=log, stderr=log)
+        self.starts += 1
+        self.is_killed = False
+
+    def kill(self) -> None:
+        self.is_killed = True
+        self.child.kill()
+        self.child.wait()
+
+    def has_failed(self) -> bool:
+        return not self.is_killed and self.child.poll() is not None
+
+    def is_ready_broker(self) -> bool:
+        return self.log.read_text().count("ringlog ready") == self.starts
+
+
+def start_brokers(stack: contextlib.ExitStack, directory: Path) -> tuple[str, list[Process]]:
+    ports: list[int] = []
+    while len({port + offset for port in ports for offset in (0, 1)}) < 6:
+        ports = [free_port() for _ in range(3)]
+    voters = ",".join(f"{node}@127.0.0.1:{port + 1}" for node, port in enumerate(ports, 1))
+    brokers = []
+    for node, port in enumerate(ports, 1):
+        options = f"--node-id {node} --listen 127.0.0.1:{port} --peer-listen 127.0.0.1:{port + 1} --voters {voters}"
+        command = [BINARY, "start", "--data-dir", f"{directory}/{node}", "--http", "off", "--shards", "2"]
+        brokers.append(Process(stack, directory / f"broker{node}.log", command + options.split() + arguments(SETTINGS)))
+    eventually(lambda: all(broker.is_ready_broker() for broker in brokers), "the brokers are ready", PATIENCE_S)
+    return ",".join(f"127.0.0.1:{port}" for port in ports), brokers
+
+
+class Records:
+    """Writes the input and checks the outputs."""
+
+    def __init__(self, t: Case) -> None:
+        self.input, *self.outputs = (t.topic(name, PARTITIONS) for name in ("input", "copied", "counted"))
+        common = {"bootstrap.servers": t.bootstrap, "log_level": 0, "reconnect.backoff.max.ms": 500}
+        self.producer = Producer({**common, "enable.idempotence": True})
+        reading = {"isolation.level": "read_committed", "enable.auto.commit": False, "auto.offset.reset": "error"}
+        self.consumer = Consumer({**common, **reading, "group.id": t.name("g")})
+        self.consumer.assign([TopicPartition(o, n, OFFSET_BEGINNING) for o in self.outputs for n in range(PARTITIONS)])
+        self.written = 0
+        self.read: collections.Counter[tuple[str, str]] = collections.Counter()
+
+    def write(self) -> None:
+        self.written += 1
+        for key in KEYS:
+            self.producer.produce(self.input, str(self.written), key, on_delivery=lambda error, _: same(error, None))
+
+    def check(self) -> None:
+        self.producer.poll(0)
+        m: Any
+        for m in self.consumer.consume(10_000, TICK_S):
+            same(m.error(), None, "the consumer's error")
+            sequence, place = (m.topic(), m.key().decode()), f"{m.topic()}-{m.partition()} at offset {m.offset()}"
+            self.read[sequence] += 1
+            same(int(m.value()), self.read[sequence], f"{m.key().decode()} in {place}")
+            assert self.read[sequence] <= self.written, f"more results than inputs in {place}"
+
+    def missing(self) -> dict[str, int]:
+        return {topic: sum(self.written - self.read[topic, key] for key in KEYS) for topic in self.outputs}
+
+
+class Run:
+    def __init__(self, stack: contextlib.ExitStack, directory: Path, bootstrap: str | None, seed: int) -> None:
+        bootstrap, self.brokers = (bootstrap, []) if bootstrap else start_brokers(stack, directory)
+        t = Case(bootstrap, "ringlog", directory.name)
+        self.records, self.random = Records(t), random.Random(seed)
+        source, (copied, counted) = self.records.input, self.records.outputs
+        self.copiers, self.counters = [], []
+        for n in range(2):
+            command = [sys.executable, f"{HERE}/copy_worker.py", bootstrap, source, copied, t.name("txn")]
+            self.copiers.append(Process(stack, directory / f"copier{n}.log", command))
+            state = tempfile.mkdtemp(dir=directory)
+            command = t.java("Counter.run", input=source, output=counted, directory=state)
+            self.counters.append(Process(stack, directory / f"counter{n}.log", command))
+
+    def supervise_until(self, is_done: Callable[[], bool], writes: bool) -> None:
+        deadline = time.monotonic() + PATIENCE_S
+        while not is_done():
+            assert time.monotonic() < deadline, f"timed out with results missing: {self.records.missing()}"
+            same([broker.log.stem for broker in self.brokers if broker.has_failed()], [], "brokers that have exited")
+            for worker in filter(Process.has_failed, self.copiers + self.counters):
+                worker.start()
+            if writes:
+                self.records.write()
+            self.records.check()
+
+    def load(self, seconds: float) -> None:
+        end = time.monotonic() + seconds
+        self.supervise_until(lambda: time.monotonic() >= end, writes=True)
+
+    def catch_up(self) -> None:
+        """The second time shows duplicates of the first time's last results."""
+        for _ in range(2):
+            self.records.write()
+            self.supervise_until(lambda: not any(self.records.missing().values()), writes=False)
+
+    def kill(self, victims: list[Process]) -> None:
+        for victim in victims:
+            victim.kill()
+        self.load(self.random.uniform(0, 1))
+        for victim in victims:
+            victim.start()
+        self.supervise_until(lambda: all(broker.is_ready_broker() for broker in self.brokers), writes=True)
+
+    def pause(self, victims: list[Process]) -> None:
+        for victim in victims:
+            victim.child.send_signal(signal.SIGSTOP)
+        self.load(PAUSE_S)
+        for victim in victims:
+            victim.child.send_signal(signal.SIGCONT)
+
+    def round(self) -> str:
+        """Each fault hits a broker and a worker of each kind while results flow. Returns what was done."""
+        history = []
+        for fault in self.random.sample([self.kill, self.pause], 2):
+            victims = [self.random.choice(kind) for kind in (self.brokers, self.copiers, self.counters) if kind]
+            history.append(" ".join([fault.__name__, *(victim.log.stem for victim in victims)]))
+            self.load(self.random.uniform(0.5, 1.5))
+            fault(victims)
+            self.load(0.5)
+            self.catch_up()
+        return ", ".join(history)
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(prog="tests/clients/exactly-once")
+    parser.add_argument("--rounds", type=int, default=1)
+    parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="chooses the faults")
+    parser.add_argument("--bootstrap", help="use these brokers, which must allow sessions of 2 s; only workers fail")
+    options = parser.parse_args()
+    directory, passed = Path(tempfile.mkdtemp(prefix="exactly-once-")), 0
+    try:
+        with contextlib.ExitStack() as stack:
+            run = Run(stack, directory, options.bootstrap, options.seed)
+            run.catch_up()
+            while passed < options.rounds:
+                began, faults = time.monotonic(), run.round()
+                passed += 1
+                results = sum(run.records.read.values())
+                print(f"ok round{passed} {time.monotonic() - began:.1f} s: {faults}; {results} exact results so far")
+    except Exception as error:
+        traceback.print_exc()
+        print(f"FAIL round{passed + 1} {error} (--seed {options.seed}; logs and data are in {directory})")
+        print(f"{passed} passed, 1 failed")
+        return 1
+    shutil.rmtree(directory)
+    print(f"{passed} passed, 0 failed")
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
