@@ -28,6 +28,7 @@ USERS = {
     "nobody": None,
     **{f"op{operation}": operation for operation in range(READ, IDEMPOTENT_WRITE + 1)},
     "mixed": None,
+    "transactor": None,
 }
 IMPLIES_DESCRIBE = {READ, WRITE, DELETE, ALTER, DESCRIBE}
 IMPLIES_DESCRIBE_CONFIGS = {DESCRIBE_CONFIGS, ALTER_CONFIGS}
@@ -72,6 +73,7 @@ def secured_broker(t):
         "authorizer.class.name": "org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         "super.users": "User:ANONYMOUS",
         "offsets.topic.num.partitions": 1,
+        "transaction.state.log.num.partitions": 1,
     }
     with tempfile.TemporaryDirectory() as directory:
         data = os.path.join(directory, "data")
@@ -121,14 +123,15 @@ def codes(value):
     if isinstance(value, list):
         return {code for item in value for code in codes(item)}
     if isinstance(value, dict):
-        return ({value.get("ErrorCode", NONE)} | codes(list(value.values()))) - {NONE}
+        own = value.get("ErrorCode", value.get("PartitionErrorCode", NONE))
+        return ({own} | codes(list(value.values()))) - {NONE}
     return set()
 
 
 def cases(secret_id):
     """(API, body, error without ACLs, operations that suffice[, first version with the error]).
 
-    A body may be a function of the version. No request has an effect that later ones depend on, even if allowed.
+    A body or an error may be a function of the version. No request has an effect that later ones depend on.
     """
 
     def topics(partition, name="Name", key="Topics", partitions="Partitions"):
@@ -148,7 +151,6 @@ def cases(secret_id):
     yield "DeleteRecords", {**topics({**first, "Offset": 0}), "TimeoutMs": 5000}, TOPIC_DENIED, {DELETE}
     yield "DescribeProducers", topics(0, partitions="PartitionIndexes"), TOPIC_DENIED, {READ}
     yield "InitProducerId", {"TransactionalId": None}, CLUSTER_DENIED, {WRITE, IDEMPOTENT_WRITE}
-    yield "InitProducerId", {"TransactionalId": "x"}, TRANSACTION_DENIED, None
 
     for name in (NAMED, "missing"):
         yield "Metadata", {"Topics": [{"Name": name}], "AllowAutoTopicCreation": False}, TOPIC_DENIED, IMPLIES_DESCRIBE
@@ -212,6 +214,32 @@ def cases(secret_id):
     loggers = {"Resources": [{"ResourceType": 8, "ResourceName": "1"}]}
     yield "IncrementalAlterConfigs", loggers, CLUSTER_DENIED, {ALTER_CONFIGS}
     yield from cluster_cases(topics)
+    yield from transaction_cases(topics)
+
+
+def add_partitions_body(name, topics, producer_id=0):
+    return {
+        "V3AndBelowTransactionalId": name,
+        "V3AndBelowProducerId": producer_id,
+        "V3AndBelowTopics": [{"Name": topic, "Partitions": [0]} for topic in topics],
+    }
+
+
+def transaction_cases(topics):
+    named = {"TransactionalId": NAMED}
+    find = {"Key": NAMED, "KeyType": 1, "CoordinatorKeys": [NAMED]}
+    # Version 0 has no key type.
+    yield "FindCoordinator", find, lambda v: TRANSACTION_DENIED if v else GROUP_DENIED, IMPLIES_DESCRIBE
+    yield "InitProducerId", named, TRANSACTION_DENIED, {WRITE}
+    yield "AddPartitionsToTxn", add_partitions_body(NAMED, [NAMED]), TRANSACTION_DENIED, {WRITE}
+    yield "EndTxn", named, TRANSACTION_DENIED, {WRITE}
+    # They need Write on the transactional id and Read on the group.
+    yield "AddOffsetsToTxn", {**named, "GroupId": NAMED}, TRANSACTION_DENIED, set()
+    yield "TxnOffsetCommit", {**named, "GroupId": NAMED, **topics({"PartitionIndex": 0})}, TRANSACTION_DENIED, set()
+    yield "DescribeTransactions", {"TransactionalIds": [NAMED]}, TRANSACTION_DENIED, IMPLIES_DESCRIBE
+    yield "ListTransactions", {}, None, None
+    markers = {"Markers": [topics(7, partitions="PartitionIndexes")]}
+    yield "WriteTxnMarkers", markers, CLUSTER_DENIED, {ALTER, CLUSTER_ACTION}
 
 
 def cluster_cases(topics):
@@ -251,6 +279,8 @@ def served_versions(connection):
         name = wire.api_names()[key.ApiKey]
         low, high = wire.versions(name)
         high = 9 if name in ("OffsetCommit", "OffsetFetch") else high
+        # Later versions are for brokers only.
+        high = 3 if name == "AddPartitionsToTxn" else high
         served[name] = range(max(low, key.MinVersion), min(high, key.MaxVersion) + 1)
     return served
 
@@ -262,7 +292,7 @@ def prepare(admin):
         coordinator(admin, name)
         commit = {"GroupId": name, "Topics": [{"Name": topic, "Partitions": [{"PartitionIndex": 0}]} for topic in ids]}
         same(codes(admin.call("OffsetCommit", 8, commit)), set(), "commit")
-    resources = ((TOPIC, "*"), (GROUP, "*"), (CLUSTER, "kafka-cluster"))
+    resources = ((TOPIC, "*"), (GROUP, "*"), (CLUSTER, "kafka-cluster"), (TRANSACTION, "*"))
     acls = [acl(user, operation, *resource) for user, operation in USERS.items() if operation for resource in resources]
     acls += [acl("mixed", operation, TOPIC, "own") for operation in (READ, WRITE)]
     acls += [acl("mixed", operation, GROUP, NAMED) for operation in (READ, DELETE)]
@@ -271,6 +301,10 @@ def prepare(admin):
         acl("mixed", CREATE, TOPIC, "new"),
         acl("mixed", DELETE, TOPIC, "undescribed"),
         acl("mixed", DESCRIBE, TOPIC, "undescribed", DENY),
+        acl("transactor", WRITE, TRANSACTION, "own"),
+        acl("transactor", WRITE, TOPIC, "own"),
+        acl("transactor", READ, TOPIC, "own"),
+        acl("transactor", READ, GROUP, NAMED),
     ]
     same(codes(admin.call("CreateAcls", 3, {"Creations": acls})), set(), "create ACLs")
 
@@ -286,7 +320,8 @@ def without_acls(nobody, served, table):
     for api, body, error, _, *since in table:
         for version in served[api]:
             response = nobody.call(api, version, body(version) if callable(body) else body)
-            expected = {error} if error and version >= max(since, default=0) else set()
+            code = error(version) if callable(error) else error
+            expected = {code} if code and version >= max(since, default=0) else set()
             if codes(response) != expected or SECRET in repr(response):
                 yield f"{api} v{version} without ACLs: want {expected}, got {response}"
 
@@ -360,6 +395,48 @@ def with_some_acls(mixed):
     return [f"{what}: got {got}, want {want}" for what, (got, want) in checks.items() if got != want]
 
 
+def begin_transaction(admin, name):
+    """Begins a transaction on the secret topic, and returns its producer id."""
+
+    def initialized():
+        admin.call("FindCoordinator", 3, {"Key": name, "KeyType": 1})
+        response = admin.call("InitProducerId", 4, {"TransactionalId": name, "TransactionTimeoutMs": 600_000})
+        return response.ErrorCode == NONE and response
+
+    producer_id = eventually(initialized, "a producer id").ProducerId
+    same(codes(admin.call("AddPartitionsToTxn", 3, add_partitions_body(name, [SECRET], producer_id))), set(), "add")
+    return producer_id
+
+
+def with_a_transactional_id(c, producer_id):
+    """The user may use the transactional id `own` and the topic `own`, and read the group."""
+    own, not_attempted = {"TransactionalId": "own", "ProducerId": producer_id}, 55
+
+    def add(*topics):
+        response = c.call("AddPartitionsToTxn", 3, add_partitions_body("own", topics, producer_id))
+        return {topic.Name: codes(topic) for topic in response.ResultsByTopicV3AndBelow}
+
+    def commit(group):
+        body = {**own, "GroupId": group}
+        added = codes(c.call("AddOffsetsToTxn", 3, body))
+        body["Topics"] = [{"Name": name, "Partitions": [{"PartitionIndex": 0}]} for name in (NAMED, "own")]
+        return added, {topic.Name: codes(topic) for topic in c.call("TxnOffsetCommit", 3, body).Topics}
+
+    same(add("own", NAMED), {"own": {not_attempted}, NAMED: {TOPIC_DENIED}}, "add partitions")
+    same(add("own"), {"own": set()}, "add a partition")
+    ids = {"producer_id": producer_id, "epoch": 0, "sequence": 0}
+    record = batches.batch([(None, b"x")], attributes=batches.TRANSACTIONAL, **ids)
+    for name, want in ((SECRET, {TRANSACTION_DENIED}), ("own", set())):
+        same(codes(c.call("Produce", 9, produce_body("own", record, transactional_id=name))), want, "produce")
+    same(commit(SECRET), ({GROUP_DENIED}, {"own": {GROUP_DENIED}, NAMED: {GROUP_DENIED}}), "another group")
+    same(commit(NAMED), (set(), {"own": set(), NAMED: {TOPIC_DENIED}}), "offsets")
+    same([it.TransactionalId for it in c.call("ListTransactions", 0).TransactionStates], ["own"], "listed")
+    found = c.call("DescribeTransactions", 0, {"TransactionalIds": ["own", SECRET]}).TransactionStates
+    described = {it.TransactionalId: (it.ErrorCode, [topic.Topic for topic in it.Topics]) for it in found}
+    same(described, {"own": (NONE, ["own"]), SECRET: (TRANSACTION_DENIED, [])}, "described")
+    same(codes(c.call("EndTxn", 3, {**own, "Committed": True})), set(), "commit")
+
+
 @test(timeout_s=400)
 def every_api_needs_kafkas_acls(t):
     """Without ACLs every version of every API is denied and names nothing; Kafka's operations allow it."""
@@ -367,8 +444,10 @@ def every_api_needs_kafkas_acls(t):
         served, table = served_versions(admin), list(cases(prepare(admin)))
         if t.against == "ringlog":
             same(set(served) - OPEN - {api for api, *_ in table}, set(), "APIs without a case")
+        begin_transaction(admin, SECRET)
         wrong = list(without_acls(login(address, "nobody"), served, table))
         same([offset_of(admin, name, -1).Offset for name in (NAMED, SECRET)], [0, 0], "log ends")
         wrong += with_some_acls(login(address, "mixed"))
         wrong += with_one_operation(address, served, table)
         assert not wrong, "\n".join(wrong)
+        with_a_transactional_id(login(address, "transactor"), begin_transaction(admin, "own"))
