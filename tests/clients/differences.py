@@ -4,15 +4,5 @@ A test named here runs only against the broker named; elsewhere it is counted as
 says why. Everything not named here must hold on both.
 """
 
-NO_TRANSACTIONS = "Ringlog has no transactions yet"
-
-ONLY_ON = {
-    "kcat.transaction_commits": ("kafka", NO_TRANSACTIONS),
-    "librdkafka.transactions_commit_and_abort": ("kafka", NO_TRANSACTIONS),
-    "librdkafka.transactional_producer_is_refused": ("ringlog", NO_TRANSACTIONS),
-    "kafka_python.transaction_commits": ("kafka", NO_TRANSACTIONS),
-    "kafkajs.transaction_commits": ("kafka", NO_TRANSACTIONS),
-    "java_client.transactions": ("kafka", NO_TRANSACTIONS),
-    "java_client.transactionsRefused": ("ringlog", NO_TRANSACTIONS),
-    "protocol_log.transactional_init_is_refused": ("ringlog", NO_TRANSACTIONS),
-}
+# Test name: (broker, reason).
+ONLY_ON = {}

@@ -21,10 +21,10 @@ import differences
 import harness
 
 MODULES = ["test_protocol", "test_protocol_topics", "test_protocol_log", "test_protocol_groups",
-           "test_protocol_settings",
+           "test_protocol_settings", "test_protocol_transactions",
            "test_batches", "test_kcat",
            "test_librdkafka", "test_librdkafka_groups", "test_librdkafka_admin", "test_kafka_python", "test_aiokafka", "test_kafkajs", "test_java_tools", "test_java_client",
-           "test_go", "test_compaction", "test_hdr", "test_prometheus", "test_security", "test_authorization"]
+           "test_go", "test_compaction", "test_transactions", "test_hdr", "test_prometheus", "test_security", "test_authorization"]
 TAIL_LINES = 40
 # The value of each fixture that is entered, or the exception that it raised.
 FIXTURES = {}

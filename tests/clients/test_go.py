@@ -7,6 +7,7 @@ from harness import CACHE, MISSING, test
 NAMES = {
     "franzCodecs": "franz-go: every codec, keys, headers, nulls, timestamps, offsets; from a time.",
     "franzGroup": "franz-go: three cooperative members, one leaves; partitions shared, all records read.",
+    "franzTransactSession": "franz-go: an abort rewinds a group member, and its successor resumes after its commit.",
     "saramaCodecs": "sarama, idempotent: every codec, keys, headers, timestamps, offsets; offset by time.",
     "saramaGroup": "sarama: three range members, one leaves; partitions shared, all records read.",
 }

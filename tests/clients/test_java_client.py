@@ -13,8 +13,9 @@ METHODS = {
         "manyPartitions": "100 partitions in one fetch session: every record of every partition.",
         "recreatedTopic": "A producer goes on into a topic deleted and created again, which starts at offset 0.",
         "logAppendTime": "LogAppendTime in the answer and in the record; a topic's own codec.",
-        "transactions": "Commit, abort, offsets in the transaction, fencing by a second producer.",
-        "transactionsRefused": "initTransactions ends at once with an error that says why, not with a timeout.",
+    },
+    "Transactions": {
+        "admin": "listTransactions, describeTransactions, describeProducers and fenceProducers.",
     },
     "Groups": {
         "range": "Three members; one leaves, one joins, one goes silently: partitions shared, all records read.",

@@ -282,18 +282,3 @@ def admin(t):
     eventually(lambda: name not in a.list_topics(), "gone")
     raises(errors.UnknownTopicOrPartitionError, a.delete_topics, [name])
     a.close()
-
-
-@test()
-def transaction_commits(t):
-    """Committed records reach read_committed, aborted ones do not."""
-    topic = t.topic()
-    p = producer(t, transactional_id=t.name("txn"))
-    p.init_transactions()
-    for n, end in enumerate((p.commit_transaction, p.abort_transaction, p.commit_transaction)):
-        p.begin_transaction()
-        p.send(topic, b"%d" % n)
-        end()
-    c = assigned(t, topic, isolation_level="read_committed")
-    same([r.value for r in read(c, 2)], [b"0", b"2"])
-    c.close()

@@ -40,9 +40,3 @@ def positions(t):
 def admin(t):
     """Topics, partitions, configs, groups and the cluster."""
     script(t, "admin")
-
-
-@test(timeout_s=60)
-def transaction_commits(t):
-    """A committed transaction is seen, an aborted one is not."""
-    script(t, "transaction")

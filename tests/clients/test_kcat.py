@@ -139,12 +139,3 @@ def large_messages(t):
     produce(t, topic, lines)
     got = [m["payload"] for m in consume(t, topic, "-o", "beginning", "-X", "fetch.message.max.bytes=1000")]
     same([len(x) for x in got], [len(x) for x in lines])
-
-
-@test()
-def transaction_commits(t):
-    """A transactional producer's records are visible to read_committed."""
-    topic = t.topic()
-    produce(t, topic, ["1", "2"], "-X", f"transactional.id={t.name('txn')}")
-    got = consume(t, topic, "-o", "beginning", "-X", "isolation.level=read_committed")
-    same([m["payload"] for m in got], ["1", "2"])

@@ -287,29 +287,3 @@ def topic_recreated_under_a_producer(t):
     first = read(c, 1)[0]
     same((first.offset(), first.value()), (0, b"new"))
     c.close()
-
-
-@test()
-def transactions_commit_and_abort(t):
-    """Committed records are seen by read_committed, aborted ones are not."""
-    topic = t.topic()
-    p = producer(t, transactional_id=t.name("txn"))
-    p.init_transactions(20)
-    for n, end in enumerate((p.commit_transaction, p.abort_transaction, p.commit_transaction)):
-        p.begin_transaction()
-        p.produce(topic, b"%d" % n)
-        end(20)
-    c = assigned(t, topic, isolation_level="read_committed")
-    same([m.value() for m in read(c, 2)], [b"0", b"2"])
-    c.close()
-
-
-@test()
-def transactional_producer_is_refused(t):
-    """init_transactions fails at once and for good, with a message, instead of retrying until its timeout."""
-    p = producer(t, transactional_id=t.name("txn"))
-    error = raises(KafkaException, p.init_transactions, 35).args[0]
-    print(error)
-    assert error.fatal() and not error.retriable(), error
-    assert error.code() not in (KafkaError._TIMED_OUT, KafkaError.REQUEST_TIMED_OUT), error
-    assert error.str(), "a message"

@@ -178,21 +178,6 @@ def idempotent_pipelined_duplicates(t):
         same(offset_of(c, topic, -1).Offset, 100, "log end")
 
 
-@test()
-def transactional_init_is_refused(t):
-    """FindCoordinator for a transaction and InitProducerId with a transactional id: a final error, not a retriable one."""
-    retriable = {NONE, 5, 6, 7, 14, 15, 16, 51}
-    with t.connect() as c:
-        for version in (1, 2, 3):
-            found = c.call("FindCoordinator", version, {"Key": t.name("txn"), "KeyType": 1})
-            assert found.ErrorCode not in retriable and found.ErrorMessage, found
-        found = c.call("FindCoordinator", 4, {"KeyType": 1, "CoordinatorKeys": [t.name("txn")]}).Coordinators[0]
-        assert found.ErrorCode not in retriable and found.ErrorMessage, found
-        for version in (0, 4):
-            made = c.call("InitProducerId", version, {"TransactionalId": t.name("txn"), "TransactionTimeoutMs": 60000})
-            assert made.ErrorCode not in retriable, made
-
-
 # ---- ListOffsets, Fetch, DeleteRecords ----
 
 @test()

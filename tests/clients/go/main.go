@@ -21,6 +21,7 @@ var codecNames = []string{"none", "gzip", "snappy", "lz4", "zstd"}
 var tests = map[string]func(){
 	"franzCodecs": franzCodecs, "franzGroup": franzGroup, "saramaCodecs": saramaCodecs, "saramaGroup": saramaGroup,
 	"franzLogins": franzLogins, "saramaLogins": saramaLogins, "franzFollow": franzFollow, "saramaFollow": saramaFollow,
+	"franzServe": franzServe, "saramaServe": saramaServe, "franzTransactSession": franzTransactSession,
 }
 
 func main() {

@@ -13,7 +13,6 @@ import org.apache.kafka.clients.admin.NewTopic;
 import org.apache.kafka.clients.admin.RecordsToDelete;
 import org.apache.kafka.clients.consumer.ConsumerRecord;
 import org.apache.kafka.clients.consumer.KafkaConsumer;
-import org.apache.kafka.clients.consumer.OffsetAndMetadata;
 import org.apache.kafka.clients.consumer.OffsetOutOfRangeException;
 import org.apache.kafka.clients.producer.KafkaProducer;
 import org.apache.kafka.clients.producer.ProducerRecord;
@@ -264,51 +263,5 @@ final class Data {
             ClientTest.same("type", "LogAppendTime", got.timestampType().toString());
             if (got.timestamp() < before) throw new AssertionError("timestamp: " + got.timestamp());
         }
-    }
-
-    /** Commit, abort, offsets in the transaction, fencing by a second producer. */
-    static void transactions(ClientTest t) throws Exception {
-        String topic = t.topic(1);
-        String id = t.unique("txn");
-        String group = t.unique("g");
-        try (KafkaProducer<String, String> one = t.producer("transactional.id", id);
-             KafkaProducer<String, String> two = t.producer("transactional.id", id);
-             KafkaConsumer<String, String> member = t.consumer("group.id", group)) {
-            one.initTransactions();
-            one.beginTransaction();
-            one.send(new ProducerRecord<>(topic, "a"));
-            one.sendOffsetsToTransaction(Map.of(new TopicPartition(topic, 0), new OffsetAndMetadata(77)), member.groupMetadata());
-            one.commitTransaction();
-            one.beginTransaction();
-            one.send(new ProducerRecord<>(topic, "b"));
-            one.abortTransaction();
-            two.initTransactions();
-            two.beginTransaction();
-            two.send(new ProducerRecord<>(topic, "c"));
-            two.commitTransaction();
-            one.beginTransaction();
-            ClientTest.fails(KafkaException.class, () -> {
-                one.send(new ProducerRecord<>(topic, "fenced")).get();
-                one.commitTransaction();
-                return null;
-            });
-            TopicPartition p = new TopicPartition(topic, 0);
-            ClientTest.same("offset", 77L, member.committed(java.util.Set.of(p)).get(p).offset());
-        }
-        try (KafkaConsumer<String, String> reader = t.reader(topic, 1, "isolation.level", "read_committed")) {
-            List<ConsumerRecord<String, String>> got = ClientTest.read(reader, 2);
-            ClientTest.same("values", "a c", got.get(0).value() + " " + got.get(1).value());
-        }
-    }
-
-    /** initTransactions ends at once with an error that says why, not with a timeout. */
-    static void transactionsRefused(ClientTest t) throws Exception {
-        KafkaProducer<String, String> producer = t.producer("transactional.id", t.unique("txn"), "max.block.ms", 30000);
-        Throwable error = ClientTest.fails(KafkaException.class, () -> {
-            producer.initTransactions();
-            return null;
-        });
-        System.out.println(error);
-        if (error instanceof TimeoutException || error.getMessage() == null) throw new AssertionError("unclear", error);
     }
 }

@@ -1,18 +1,38 @@
-// A committed transaction is seen, an aborted one is not (kafkajs reads committed by default).
-const { assert, kafka, topic, unique, eventually, member, run } = require('./common')
+// Carries out the commands of test_transactions.py.
+const readline = require('node:readline')
+const { kafka, unique, eventually, member, run } = require('./common')
+
+const producers = {}
+const transactions = {}
+
+const commands = {
+  async init(name, transactionalId, timeout) {
+    const retry = { retries: 20, initialRetryTime: 50, maxRetryTime: 1000 }
+    producers[name] = kafka.producer({ transactionalId, transactionTimeout: Number(timeout), maxInFlightRequests: 1, retry })
+    await producers[name].connect()
+    // kafkajs sends InitProducerId for its first transaction.
+    await commands.begin(name)
+  },
+  async begin(name) {
+    if (!transactions[name]?.isActive()) transactions[name] = await producers[name].transaction()
+  },
+  async send(name, topic, value) {
+    await transactions[name].send({ topic, messages: [{ value }] })
+  },
+  offset: (name, consumerGroupId, topic, offset) =>
+    transactions[name].sendOffsets({ consumerGroupId, topics: [{ topic, partitions: [{ partition: 0, offset }] }] }),
+  commit: (name) => transactions[name].commit(),
+  abort: (name) => transactions[name].abort(),
+  async read(isolation, topic, count) {
+    const reader = await member(unique('g'), topic, { readUncommitted: isolation === 'read_uncommitted' })
+    await eventually(() => reader.messages.length >= Number(count), `${count} messages`)
+    return reader.messages.map((message) => message.value).join(' ')
+  },
+}
 
 run(async () => {
-  const name = await topic()
-  const producer = kafka.producer({ transactionalId: unique('txn'), idempotent: true, maxInFlightRequests: 1 })
-  await producer.connect()
-  for (const [value, end] of [['a', 'commit'], ['b', 'abort'], ['c', 'commit']]) {
-    const transaction = await producer.transaction()
-    await transaction.send({ topic: name, messages: [{ value }] })
-    await transaction[end]()
+  for await (const line of readline.createInterface({ input: process.stdin })) {
+    const [command, ...words] = line.split(' ')
+    console.log(await commands[command](...words).then((result) => `ok ${result ?? ''}`, (error) => `error ${error}`))
   }
-  const reader = await member(unique('g'), name)
-  await eventually(() => reader.messages.length === 2, 'two messages')
-  assert.deepEqual(reader.messages.map((m) => m.value.toString()), ['a', 'c'])
-  await reader.consumer.disconnect()
-  await producer.disconnect()
 })
