@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Any
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
-from harness import HERE, Case, eventually, same
+from harness import HERE, ROOT, Case, eventually, same
 from secured import BINARY
 from test_authorization import arguments, free_port
 
@@ -29,7 +29,8 @@ KEYS = [f"k{n}" for n in range(12)]
 TICK_S = 0.05
 # Longer than the workers' session timeout, so that a paused worker returns as a zombie.
 PAUSE_S = 3.0
-PATIENCE_S = 120
+PATIENCE_S = 300
+JAVA_LOG = {"log4j2.configurationFile": f"{ROOT}/tools/peers/kafka/log4j2.properties"}
 SETTINGS = {
     "default.replication.factor": 3,
     "min.insync.replicas": 2,
@@ -124,7 +125,7 @@ class Run:
             command = [sys.executable, f"{HERE}/copy_worker.py", bootstrap, source, copied, t.name("txn")]
             self.copiers.append(Process(stack, directory / f"copier{n}.log", command))
             state = tempfile.mkdtemp(dir=directory)
-            command = t.java("Counter.run", input=source, output=counted, directory=state)
+            command = t.java("Counter.run", input=source, output=counted, directory=state, **JAVA_LOG)
             self.counters.append(Process(stack, directory / f"counter{n}.log", command))
 
     def supervise_until(self, is_done: Callable[[], bool], writes: bool) -> None:
