@@ -1,6 +1,8 @@
 //! SASL against the real binary: mechanisms, refusals, re-authentication, and the limits before a login.
 
-use jsonwebtoken::{EncodingKey, Header};
+use aws_lc_rs::rand::SystemRandom;
+use aws_lc_rs::signature::Ed25519KeyPair;
+use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialDeletion;
 use kafka_protocol::messages::{AlterUserScramCredentialsRequest, ApiVersionsRequest, MetadataRequest};
 use kafka_protocol::protocol::StrBytes;
@@ -12,9 +14,12 @@ use ringlog_tests::sasl::{
     scram_first, with_users,
 };
 use ringlog_tests::tls::{Ca, connect};
+use rustls::crypto::aws_lc_rs::default_provider;
+use rustls::{ServerConfig, ServerConnection, StreamOwned};
 use serde_json::{Value, json};
-use std::io::{BufRead, BufReader, Write};
+use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpListener;
+use std::sync::Arc;
 use tempfile::TempDir;
 
 const UNSUPPORTED_MECHANISM: i16 = 33;
@@ -289,6 +294,68 @@ fn a_session_ends_with_its_token_unless_it_is_renewed() {
 }
 
 #[test]
+fn tokens_may_be_signed_with_rsa_or_ed25519() {
+    /// In PKCS #8, this header precedes the PKCS #1 form of a 2048-bit key.
+    const RSA_HEADER_BYTES: usize = 26;
+    let issuer = |algorithm| {
+        let key = if algorithm == Algorithm::EdDSA {
+            EncodingKey::from_ed_der(Ed25519KeyPair::generate_pkcs8v1(&SystemRandom::new()).unwrap().as_ref())
+        } else {
+            let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_RSA_SHA256).unwrap();
+            EncodingKey::from_rsa_der(&pair.serialize_der()[RSA_HEADER_BYTES..])
+        };
+        Issuer::with_key("k", algorithm, key)
+    };
+    for algorithm in [Algorithm::RS256, Algorithm::EdDSA] {
+        let (directory, trusted) = (folder(), issuer(algorithm));
+        let broker = oauth_start(&directory, &trusted).ready();
+        let log_in =
+            |issuer: &Issuer| login(&mut broker.client(), "OAUTHBEARER", "", &issuer.token("a", 600));
+        log_in(&trusted).unwrap();
+        let (_, message) = log_in(&issuer(algorithm)).unwrap_err();
+        assert!(message.contains("not signed by a known key"), "{algorithm:?}: {message}");
+    }
+}
+
+/// Responds to one HTTP request.
+fn serve_document(mut stream: impl Read + Write, body: &str) -> std::io::Result<()> {
+    for line in BufReader::new(&mut stream).lines() {
+        if line?.is_empty() {
+            break;
+        }
+    }
+    write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\nconnection: close\r\n\r\n{body}", body.len())?;
+    stream.flush()
+}
+
+#[test]
+fn keys_are_fetched_over_https_only_from_a_trusted_server() {
+    let (directory, issuer, ca, other_ca) = (folder(), Issuer::new("k"), Ca::new(), Ca::new());
+    let (chain, key) = ca.server().load();
+    let builder = ServerConfig::builder_with_provider(Arc::new(default_provider()));
+    let builder = builder.with_safe_default_protocol_versions().unwrap().with_no_client_auth();
+    let config = Arc::new(builder.with_single_cert(chain, key).unwrap());
+    let server = TcpListener::bind("127.0.0.1:0").unwrap();
+    let (url, document) = (format!("https://{}/jwks", server.local_addr().unwrap()), issuer.jwks());
+    std::thread::spawn(move || {
+        for socket in server.incoming().take(2) {
+            let connection = ServerConnection::new(Arc::clone(&config)).unwrap();
+            // The first broker aborts the handshake.
+            let _ = serve_document(StreamOwned::new(connection, socket.unwrap()), &document);
+        }
+    });
+    let trusting = |ca: &Ca| {
+        oauth_start(&directory, &issuer)
+            .set("sasl.oauthbearer.jwks.endpoint.url", &url)
+            .set("ringlog.oauth.jwks.ca.file", ca.path().display())
+    };
+    let (_, error) = trusting(&other_ca).refused();
+    assert!(error.contains(&url) && error.contains("certificate"), "{error}");
+    let broker = trusting(&ca).ready();
+    login(&mut broker.client(), "OAUTHBEARER", "", &issuer.token("a", 600)).unwrap();
+}
+
+#[test]
 fn an_unknown_key_makes_the_broker_fetch_the_keys_again() {
     let (directory, old, new) = (folder(), Issuer::new("old"), Issuer::new("new"));
     let server = TcpListener::bind("127.0.0.1:0").unwrap();
@@ -296,11 +363,7 @@ fn an_unknown_key_makes_the_broker_fetch_the_keys_again() {
         (format!("http://{}/jwks", server.local_addr().unwrap()), [old.jwks(), new.jwks()]);
     std::thread::spawn(move || {
         for (body, stream) in documents.iter().zip(server.incoming()) {
-            let mut stream = stream.unwrap();
-            BufReader::new(&stream).lines().find(|line| line.as_ref().unwrap().is_empty());
-            let length = body.len();
-            write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {length}\r\nconnection: close\r\n\r\n{body}")
-                .unwrap();
+            serve_document(stream.unwrap(), body).unwrap();
         }
     });
     let broker = oauth_start(&directory, &old).set("sasl.oauthbearer.jwks.endpoint.url", url).ready();

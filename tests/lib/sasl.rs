@@ -136,6 +136,7 @@ impl Challenge {
 
 /// An identity provider: a signing key, and a JWKS file with its public key.
 pub struct Issuer {
+    algorithm: Algorithm,
     key: EncodingKey,
     key_id: String,
     directory: TempDir,
@@ -146,8 +147,13 @@ impl Issuer {
     #[must_use]
     pub fn new(key_id: &str) -> Issuer {
         let pair = rcgen::KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).expect("a P-256 key");
-        let key = EncodingKey::from_ec_der(&pair.serialize_der());
-        let issuer = Issuer { key, key_id: key_id.to_owned(), directory: folder() };
+        Issuer::with_key(key_id, Algorithm::ES256, EncodingKey::from_ec_der(&pair.serialize_der()))
+    }
+
+    /// With a given key.
+    #[must_use]
+    pub fn with_key(key_id: &str, algorithm: Algorithm, key: EncodingKey) -> Issuer {
+        let issuer = Issuer { algorithm, key, key_id: key_id.to_owned(), directory: folder() };
         std::fs::write(issuer.directory.path().join("jwks.json"), issuer.jwks())
             .expect("a writable directory");
         issuer
@@ -156,7 +162,7 @@ impl Issuer {
     /// A JWKS document with the public key.
     #[must_use]
     pub fn jwks(&self) -> String {
-        let mut jwk = Jwk::from_encoding_key(&self.key, Algorithm::ES256).expect("an EC key");
+        let mut jwk = Jwk::from_encoding_key(&self.key, self.algorithm).expect("a private key");
         jwk.common.key_id = Some(self.key_id.clone());
         json!({ "keys": [{ "kty": "unknown" }, jwk] }).to_string()
     }
@@ -183,7 +189,7 @@ impl Issuer {
     /// A token with any claims.
     #[must_use]
     pub fn sign(&self, claims: &Value) -> String {
-        let mut header = Header::new(Algorithm::ES256);
+        let mut header = Header::new(self.algorithm);
         header.kid = Some(self.key_id.clone());
         jsonwebtoken::encode(&header, claims, &self.key).expect("the key signs")
     }
