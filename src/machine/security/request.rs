@@ -228,7 +228,11 @@ fn store_enforce(image: &Image, records: &mut Vec<Record>) -> ItemResult {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::metadata::{Batch, LEVEL_MAX, METADATA_LEVEL};
+    use crate::machine::metadata::features::PEERS_SECURED;
+    use crate::machine::metadata::fixture::{Cluster, registration};
+    use crate::machine::metadata::{
+        Batch, Command, ConfigResource, LEVEL_MAX, METADATA_LEVEL, Registration, Reply, supported_features,
+    };
     use crate::machine::security::acl::PatternType;
     use crate::machine::security::quota::Selector;
     use std::sync::Arc;
@@ -283,6 +287,68 @@ mod tests {
         run(&mut image, &Request::CreateAcls(vec![acl])).unwrap();
         let many = Request::DeleteAcls(vec![AclFilter::default(); ACLS_PER_REQUEST_MAX + 1]);
         assert_eq!(run(&mut image, &many), Err(ErrorCode::INVALID_REQUEST));
+    }
+
+    /// Creates `max` items with `create`, and checks that an existing one can still be written, but no new one.
+    fn assert_holds_at_most(max: usize, create: impl Fn(Vec<String>) -> Request) {
+        let mut image = at_level(LEVEL_MAX);
+        let names: Vec<String> = (0..max).map(|number| number.to_string()).collect();
+        for names in names.chunks(ACLS_PER_REQUEST_MAX) {
+            let (records, _) = decide(&image, &create(names.to_vec())).unwrap();
+            records.iter().for_each(|record| image.apply(record));
+        }
+        decide(&image, &create(vec!["0".to_owned()])).unwrap();
+        let refused = decide(&image, &create(vec!["new".to_owned()])).unwrap_err();
+        assert_eq!(refused.code, ErrorCode::POLICY_VIOLATION);
+        assert!(refused.message.contains(&format!("at most {max} ")), "{refused:?}");
+    }
+
+    #[test]
+    fn the_numbers_of_acls_users_and_quotas_are_limited() {
+        assert_holds_at_most(ACLS_MAX, |names| {
+            Request::CreateAcls(names.iter().map(|name| Acl::example(PatternType::Literal, name)).collect())
+        });
+        assert_holds_at_most(USERS_MAX, |names| Request::AlterCredentials {
+            changes: names.iter().flat_map(|name| change(name, true)).collect(),
+            secret: LoginSecret([1; 32]),
+        });
+        let quota = |name| QuotaChange {
+            entity: Entity { user: Selector::Named(name), client_id: Selector::Default },
+            values: vec![(QuotaKey::RequestPercentage, Some(1.0))],
+        };
+        assert_holds_at_most(QUOTAS_MAX, |names| Request::AlterQuotas {
+            changes: names.into_iter().map(quota).collect(),
+            validate_only: false,
+        });
+    }
+
+    #[test]
+    fn enforce_is_refused_while_a_broker_accepts_plaintext_peers() {
+        for is_secured in [false, true] {
+            let mut cluster = Cluster::unformed();
+            for id in [1, 2] {
+                let mut features = supported_features();
+                features.extend((id == 1 || is_secured).then(|| (PEERS_SECURED.to_owned(), (1, 1))));
+                cluster.run(&Command::RegisterBroker(Registration { features, ..registration(id) }));
+            }
+            cluster.image.apply(&Record::Feature { name: METADATA_LEVEL.to_owned(), level: LEVEL_MAX });
+            let bootstrap =
+                Request::Bootstrap { users: Vec::new(), secret: LoginSecret([1; 32]), enforces: true };
+            let (records, mut bootstrapped) = decide(&cluster.image, &bootstrap).unwrap();
+            assert_eq!(records.len(), usize::from(is_secured));
+
+            let mode = vec![(AclMode::SETTING.to_owned(), Some("enforce".to_owned()))];
+            let alter = Command::AlterConfigs {
+                resources: vec![(ConfigResource::Cluster, mode)],
+                validate_only: false,
+            };
+            let Reply::Altered(mut altered) = cluster.run(&alter) else { panic!("unexpected reply") };
+            assert_eq!(cluster.image.stored_acl_mode(), is_secured.then_some(AclMode::Enforce));
+            for error in [bootstrapped.remove(0).err(), altered.remove(0).1.err()] {
+                let refusal = error.map(|error| (error.code, error.message.contains("broker 2")));
+                assert_eq!(refusal, (!is_secured).then_some((ErrorCode::INVALID_CONFIG, true)));
+            }
+        }
     }
 
     #[test]
