@@ -1,6 +1,6 @@
 """A consume-transform-produce loop with librdkafka, for exactly_once.py.
 
-    copy_worker.py BOOTSTRAP INPUT OUTPUT TRANSACTIONAL_ID
+    copy_worker.py BOOTSTRAP INPUT OUTPUT TRANSACTIONAL_ID SESSION_MS
 
 It aborts some transactions on purpose. It exits at any error, and its supervisor starts it again.
 """
@@ -12,19 +12,18 @@ from typing import Any
 
 from confluent_kafka import Consumer, Producer, TopicPartition
 
-SESSION = {"session.timeout.ms": 2000, "heartbeat.interval.ms": 200}
 # The time for which records are collected, and for which a transaction then stays open, so that faults often hit one.
 STEP_S = 0.05
 
 
 class Worker:
-    def __init__(self, bootstrap: str, source: str, target: str, name: str) -> None:
+    def __init__(self, bootstrap: str, source: str, target: str, name: str, session_ms: str) -> None:
         common = {"bootstrap.servers": bootstrap, "reconnect.backoff.max.ms": 500, "retry.backoff.max.ms": 200}
         self.source, self.target = source, target
         self.producer = Producer({**common, "transactional.id": name, "transaction.timeout.ms": 10000})
         self.producer.init_transactions()
         group = {"group.id": target, "auto.offset.reset": "earliest", "enable.auto.commit": False}
-        self.consumer = Consumer({**common, **group, **SESSION})
+        self.consumer = Consumer({**common, **group, "session.timeout.ms": session_ms, "heartbeat.interval.ms": 200})
         self.messages: list[Any] = []
         self.consumer.subscribe([source], on_assign=self.on_rebalance, on_revoke=self.on_rebalance)
 

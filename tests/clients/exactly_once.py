@@ -27,8 +27,6 @@ from test_authorization import arguments, free_port
 PARTITIONS = 3
 KEYS = [f"k{n}" for n in range(12)]
 TICK_S = 0.05
-# Longer than the workers' session timeout, so that a paused worker returns as a zombie.
-PAUSE_S = 3.0
 PATIENCE_S = 300
 JAVA_LOG = {"log4j2.configurationFile": f"{ROOT}/tools/peers/kafka/log4j2.properties"}
 SETTINGS = {
@@ -115,17 +113,20 @@ class Records:
 
 
 class Run:
-    def __init__(self, stack: contextlib.ExitStack, directory: Path, bootstrap: str | None, seed: int) -> None:
+    def __init__(self, stack: contextlib.ExitStack, directory: Path, options: argparse.Namespace) -> None:
+        bootstrap, session = options.bootstrap, str(options.session_ms)
+        # Longer than the session, so that a paused worker returns as a zombie.
+        self.pause_s = options.session_ms / 1000 + 1
         bootstrap, self.brokers = (bootstrap, []) if bootstrap else start_brokers(stack, directory)
         t = Case(bootstrap, "ringlog", directory.name)
-        self.records, self.random = Records(t), random.Random(seed)
+        self.records, self.random = Records(t), random.Random(options.seed)
         source, (copied, counted) = self.records.input, self.records.outputs
         self.copiers, self.counters = [], []
         for n in range(2):
-            command = [sys.executable, f"{HERE}/copy_worker.py", bootstrap, source, copied, t.name("txn")]
+            command = [sys.executable, f"{HERE}/copy_worker.py", bootstrap, source, copied, t.name("txn"), session]
             self.copiers.append(Process(stack, directory / f"copier{n}.log", command))
             state = tempfile.mkdtemp(dir=directory)
-            command = t.java("Counter.run", input=source, output=counted, directory=state, **JAVA_LOG)
+            command = t.java("Counter.run", input=source, output=counted, directory=state, session=session, **JAVA_LOG)
             self.counters.append(Process(stack, directory / f"counter{n}.log", command))
 
     def supervise_until(self, is_done: Callable[[], bool], writes: bool) -> None:
@@ -160,7 +161,7 @@ class Run:
     def pause(self, victims: list[Process]) -> None:
         for victim in victims:
             victim.child.send_signal(signal.SIGSTOP)
-        self.load(PAUSE_S)
+        self.load(self.pause_s)
         for victim in victims:
             victim.child.send_signal(signal.SIGCONT)
 
@@ -181,12 +182,13 @@ def main() -> int:
     parser = argparse.ArgumentParser(prog="tests/clients/exactly-once")
     parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="chooses the faults")
-    parser.add_argument("--bootstrap", help="use these brokers, which must allow sessions of 2 s; only workers fail")
+    parser.add_argument("--bootstrap", help="use these brokers, which must allow --session-ms; only workers fail")
+    parser.add_argument("--session-ms", type=int, default=3000, help="of the workers; raise it on a busy machine")
     options = parser.parse_args()
     directory, passed = Path(tempfile.mkdtemp(prefix="exactly-once-")), 0
     try:
         with contextlib.ExitStack() as stack:
-            run = Run(stack, directory, options.bootstrap, options.seed)
+            run = Run(stack, directory, options)
             run.catch_up()
             while passed < options.rounds:
                 began, faults = time.monotonic(), run.round()

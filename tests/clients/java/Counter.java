@@ -10,7 +10,7 @@ import org.apache.kafka.streams.kstream.Materialized;
 import org.apache.kafka.streams.state.KeyValueStore;
 
 final class Counter {
-    /** Returns when the application has failed. The system properties are input, output and directory. */
+    /** Returns when the application has failed. The system properties are input, output, directory and session. */
     static void run(ClientTest t) throws Exception {
         t.admin.close();
         String output = System.getProperty("output");
@@ -24,7 +24,7 @@ final class Counter {
         settings.putAll(Map.of("bootstrap.servers", t.bootstrap, "application.id", output,
                 "processing.guarantee", "exactly_once_v2", "state.dir", System.getProperty("directory"),
                 "default.key.serde", Serdes.StringSerde.class, "default.value.serde", Serdes.StringSerde.class,
-                "session.timeout.ms", 2000, "heartbeat.interval.ms", 200, "retry.backoff.max.ms", 200));
+                "session.timeout.ms", Integer.getInteger("session"), "heartbeat.interval.ms", 200, "retry.backoff.max.ms", 200));
         KafkaStreams streams = new KafkaStreams(builder.build(), settings);
         streams.start();
         while (streams.state().isRunningOrRebalancing()) Thread.sleep(100);
