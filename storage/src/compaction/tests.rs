@@ -38,7 +38,7 @@ fn with_log(test: impl FnOnce(Log<'_>)) {
 impl<'a> Log<'a> {
     fn open(disk: &'a FaultyDisk) -> Log<'a> {
         let mut life = Life::start(disk);
-        life.store.enable_compaction();
+        life.store.enable_format_8();
         let ix = life.open(KEY, LogSettings { segment_bytes: 64 << 10, ..LogSettings::default() });
         let options = PassOptions {
             end_offset: 0,
