@@ -33,7 +33,9 @@ macro_rules! mutant_switch {
 
         #[cfg(not(feature = "mutants"))]
         #[inline(always)]
-        pub(crate) const fn on(_: Mutant) -> bool {
+        #[doc(hidden)]
+        #[inline]
+        pub const fn on(_: Mutant) -> bool {
             false
         }
     };
