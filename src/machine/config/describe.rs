@@ -232,6 +232,8 @@ mod tests {
             "replica.selector.class",
             "ringlog.balance.mode",
             "offsets.topic.replication.factor",
+            "transaction.state.log.replication.factor",
+            "transaction.state.log.min.isr",
         ];
         assert_eq!(nulls.collect::<Vec<_>>(), kafkas);
         for by_profile in ["broker.session.timeout.ms", "replica.lag.time.max.ms"] {
