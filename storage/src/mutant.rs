@@ -34,7 +34,7 @@ macro_rules! mutant_switch {
         #[cfg(not(feature = "mutants"))]
         #[inline(always)]
         #[doc(hidden)]
-        #[inline]
+        #[must_use]
         pub const fn on(_: Mutant) -> bool {
             false
         }

@@ -39,9 +39,9 @@ pub fn records(mut bytes: &[u8]) -> Vec<Record> {
                 is_tombstone: record.value.is_none(),
                 producer_id: batch.info.is_transactional().then_some(batch.info.producer_id),
                 marker: batch.info.is_control().then(|| Outcome::of_marker(bytes).expect("it is a marker")),
-                transaction: { record.headers }
-                    .find(|(key, _)| *key == b"transaction")
-                    .map(|(_, value)| usize::from_le_bytes(value.unwrap().try_into().unwrap())),
+                transaction: { record.headers }.find(|(key, _)| *key == b"transaction").map(|(_, value)| {
+                    usize::from_le_bytes(value.unwrap_or_default().try_into().expect("it is a number"))
+                }),
                 timestamp: batch.info.timestamp_of(record.timestamp_delta),
                 hash: hasher.finalize(),
             });

@@ -187,10 +187,13 @@ impl World {
             while let Some((seen, next)) = self.read_committed(id, key, from) {
                 from = next;
                 for record in seen {
-                    let (text, number) =
-                        (String::from_utf8(record.key.unwrap()).unwrap(), record.transaction.unwrap());
+                    let (text, number) = (
+                        String::from_utf8(record.key.unwrap_or_default()).expect("keys are text"),
+                        record.transaction.expect("only workers write"),
+                    );
                     emitted[self.transactions.attempts[number].index].extend(
-                        text.split_once(' ').map(|(input, _)| (input.parse::<i64>().unwrap(), number)),
+                        text.split_once(' ')
+                            .map(|(input, _)| (input.parse::<i64>().expect("inputs are numbers"), number)),
                     );
                 }
             }
