@@ -104,7 +104,8 @@ mod tests {
     use super::*;
     use crate::machine::config::lookup::broker_options;
     use crate::machine::config::{
-        BalanceConfig, BrokerConfig, Check, Layers, Settings, TOPIC_OPTIONS, TopicConfig, Update, min_insync,
+        BalanceConfig, BrokerConfig, Check, CleanerConfig, CompactionConfig, Layers, Settings, TOPIC_OPTIONS,
+        TopicConfig, Update, min_insync,
     };
 
     /// A valid value that is not the default.
@@ -124,6 +125,8 @@ mod tests {
                 TopicConfig::resolve(topic, layers),
                 min_insync(topic, cluster, 3),
                 BalanceConfig::resolve(layers, true),
+                CleanerConfig::resolve(layers, 2),
+                CompactionConfig::resolve(topic, layers),
             )
         };
         let topic = TOPIC_OPTIONS.iter().chain(UNLISTED_TOPIC_OPTIONS).map(|def| (def, true));
