@@ -1,5 +1,7 @@
-//! Replays the fuzz targets without a fuzzer: their seeds, and a fixed series of mutations of them.
+//! Replays the fuzz targets without a fuzzer: their seeds, a fixed series of mutations of them, and the stored corpus.
 
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
 use ringlog_tests::fuzz::{TARGETS, Target};
 use ringlog_tests::rng::Rng;
 use std::panic::catch_unwind;
@@ -51,5 +53,18 @@ fn mutations_reach_the_parsers_and_break_no_invariant() {
             accepted += usize::from(input != *seed && run(target, &input));
         }
         assert!((count / 50..count).contains(&accepted), "{}: {accepted} accepted", target.name);
+    }
+}
+
+/// `tests/fuzz/keep` writes the corpus. Most of its inputs are invalid; the targets assert the invariants.
+#[test]
+fn the_corpus_breaks_no_invariant() {
+    for target in &TARGETS {
+        let path = format!("{}/fuzz/corpus/{}.txt", env!("CARGO_MANIFEST_DIR"), target.name);
+        let corpus = std::fs::read_to_string(&path).expect(&path);
+        assert!(!corpus.is_empty(), "{path} is empty");
+        for line in corpus.lines() {
+            run(target, &BASE64.decode(line).unwrap());
+        }
     }
 }
