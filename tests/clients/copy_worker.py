@@ -14,6 +14,8 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 # The time for which records are collected, and for which a transaction then stays open, so that faults often hit one.
 STEP_S = 0.05
+# Without a timeout, librdkafka can wait for ever for a killed coordinator, to which it does not reconnect.
+TIMEOUT_S = 10
 
 
 class Worker:
@@ -21,7 +23,7 @@ class Worker:
         common = {"bootstrap.servers": bootstrap, "reconnect.backoff.max.ms": 500, "retry.backoff.max.ms": 200}
         self.source, self.target = source, target
         self.producer = Producer({**common, "transactional.id": name, "transaction.timeout.ms": 10000})
-        self.producer.init_transactions()
+        self.producer.init_transactions(TIMEOUT_S)
         group = {"group.id": target, "auto.offset.reset": "earliest", "enable.auto.commit": False}
         self.consumer = Consumer({**common, **group, "session.timeout.ms": session_ms, "heartbeat.interval.ms": 200})
         self.messages: list[Any] = []
@@ -47,12 +49,12 @@ class Worker:
         time.sleep(STEP_S / 2)
         ends = {message.partition(): message.offset() + 1 for message in self.messages}
         offsets = [TopicPartition(self.source, *end) for end in ends.items()]
-        self.producer.send_offsets_to_transaction(offsets, self.membership)
+        self.producer.send_offsets_to_transaction(offsets, self.membership, TIMEOUT_S)
         time.sleep(STEP_S / 2)
         if random.random() < 0.1:
-            self.producer.abort_transaction()
+            self.producer.abort_transaction(TIMEOUT_S)
         else:
-            self.producer.commit_transaction()
+            self.producer.commit_transaction(TIMEOUT_S)
             self.messages.clear()
 
 
