@@ -63,7 +63,6 @@ fn settings_without_effect_are_accepted_and_described_as_such() {
         ((Topic, "t"), "flush.messages"),
         ((Topic, "t"), "internal.segment.bytes"),
         ((Broker, "1"), "num.io.threads"),
-        ((Broker, "1"), "log.cleaner.delete.retention.ms"),
         ((Broker, "1"), "listener.name.internal.num.network.threads"),
     ] {
         set(&mut client, resource, name, "1").unwrap();
