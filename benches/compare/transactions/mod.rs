@@ -2,7 +2,7 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `java`, `Loads.java` | transactions of Java producers, on Ringlog and Kafka |
+//! | `java` | transactions of Java producers (`Loads.java`), on Ringlog and Kafka |
 //! | `plain` | produce without transactions, on this build and the baseline |
 //! | `page` | `performance-transactions.md` |
 
