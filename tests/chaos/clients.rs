@@ -3,56 +3,85 @@
 
 use crate::records::create;
 use crate::work::Book;
+use ringlog_tests::broker::eventually;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
+use tempfile::NamedTempFile;
 
 const CLIENTS: [&str; 2] = ["librdkafka", "java"];
 
-/// See the module's documentation. Those that were not asked for their records are ended with it.
-pub(crate) struct Clients(Vec<(&'static str, Child)>);
-
-/// Runs `tests/clients/steady` with these arguments, after installing the clients.
-fn steady(args: &[&str]) -> Child {
-    let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let installed = Command::new(tests.join("setup")).status();
-    assert!(installed.is_ok_and(|status| status.success()), "tests/setup installs the clients");
-    let mut command = Command::new(tests.join("clients/steady"));
-    command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("bash is there")
+/// A running `tests/clients/steady`. Dropping it kills the process.
+struct Client {
+    name: &'static str,
+    process: Child,
+    /// Its standard output and standard error.
+    output: NamedTempFile,
 }
 
+impl Client {
+    /// Returns once a record is acknowledged, so that no fault precedes the client.
+    fn start(name: &'static str, topic: &str, addresses: &[String]) -> Client {
+        let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
+        let installed = Command::new(tests.join("setup")).status();
+        assert!(installed.is_ok_and(|status| status.success()), "tests/setup installs the clients");
+        let output = NamedTempFile::new().unwrap();
+        let file = || output.as_file().try_clone().unwrap();
+        let mut command = Command::new(tests.join("clients/steady"));
+        command.args([name, topic, &addresses.join(",")]).stdin(Stdio::piped()).stdout(file()).stderr(file());
+        let mut client = Client { name, process: command.spawn().unwrap(), output };
+        eventually(&format!("the first record of {name} is acknowledged"), || {
+            assert!(client.process.try_wait().unwrap().is_none(), "{name} exited: {}", client.summary());
+            client.output().lines().any(|line| line == "writing")
+        });
+        client
+    }
+
+    fn output(&self) -> String {
+        std::fs::read_to_string(self.output.path()).unwrap()
+    }
+
+    /// The end of its output without stack frames. It is one line, because `tests/run` reports only one per test.
+    fn summary(&self) -> String {
+        let output = self.output();
+        let lines: Vec<&str> = output.lines().filter(|line| !line.starts_with(char::is_whitespace)).collect();
+        lines[lines.len().saturating_sub(4)..].join(" | ")
+    }
+
+    fn finish(mut self) {
+        drop(self.process.stdin.take());
+        let status = self.process.wait().unwrap();
+        println!("{}: {}", self.name, self.output().trim());
+        assert!(status.success(), "{} failed with {status}: {}", self.name, self.summary());
+    }
+}
+
+impl Drop for Client {
+    fn drop(&mut self) {
+        let _ = self.process.kill();
+        let _ = self.process.wait();
+    }
+}
+
+/// The clients of one test.
+pub(crate) struct Clients(Vec<Client>);
+
 impl Clients {
-    /// Each begins to write to a topic of its own.
+    /// Each client writes to its own topic.
     pub(crate) fn begin(addresses: &[String], book: &mut Book) -> Clients {
-        let mut clients = Clients(Vec::new());
-        for name in CLIENTS {
+        let start = |name| {
             create(addresses, name, 1, book);
-            clients.0.push((name, steady(&[name, name, &addresses.join(",")])));
-        }
-        clients
+            Client::start(name, name, addresses)
+        };
+        Clients(CLIENTS.map(start).into())
     }
 
     /// librdkafka writes a backlog to all partitions of an existing topic, and then goes on slowly.
     pub(crate) fn with_backlog(addresses: &[String], topic: &str) -> Clients {
-        Clients(vec![("librdkafka", steady(&["backlog", topic, &addresses.join(",")]))])
+        Clients(vec![Client::start("backlog", topic, addresses)])
     }
 
-    /// They end, and say what they found.
-    pub(crate) fn end(mut self) {
-        while let Some((name, mut child)) = self.0.pop() {
-            drop(child.stdin.take());
-            let output = child.wait_with_output().expect("it is ours");
-            let said = String::from_utf8_lossy(&output.stdout);
-            println!("{name}: {}", said.trim());
-            assert!(output.status.success(), "{name} lost something: {}, see above", output.status);
-        }
-    }
-}
-
-impl Drop for Clients {
-    fn drop(&mut self) {
-        for (_, child) in &mut self.0 {
-            let _ = child.kill();
-            let _ = child.wait();
-        }
+    /// Stops the clients, which read their records back. Panics if one fails.
+    pub(crate) fn end(self) {
+        self.0.into_iter().for_each(Client::finish);
     }
 }

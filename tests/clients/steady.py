@@ -33,6 +33,9 @@ def librdkafka(topic, bootstrap, pause_s=0.003, size=0, burst=0):
                          on_delivery=lambda error, _: error and errors.append(str(error)))
         producer.poll(0)
         sent += 1
+        if sent == 1:
+            harness.same((producer.flush(PATIENCE_S), errors), (0, []), "the first record")
+            print("writing")
     harness.same((producer.flush(PATIENCE_S), errors[:3]), (0, []), "records left and errors")
     assert sent, "nothing was written"
 

@@ -69,10 +69,12 @@ final class Data {
         // Not closed: it would wait for what is lost as long as it sends it.
         KafkaProducer<String, String> producer =
                 t.producer("delivery.timeout.ms", Integer.MAX_VALUE, "max.block.ms", 60_000);
+        sent.add(producer.send(new ProducerRecord<>(t.prefix, 0, null, "0")));
+        sent.get(0).get(60, TimeUnit.SECONDS);
+        System.out.println("writing");
         while (!over.await(3, TimeUnit.MILLISECONDS)) {
             sent.add(producer.send(new ProducerRecord<>(t.prefix, 0, null, String.valueOf(sent.size()))));
         }
-        if (sent.isEmpty()) throw new AssertionError("nothing was written");
         for (Future<RecordMetadata> one : sent) one.get(60, TimeUnit.SECONDS);
         try (KafkaConsumer<String, String> reader = t.reader(t.prefix, 1)) {
             int n = 0;
