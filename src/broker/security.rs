@@ -4,7 +4,9 @@ use super::Options;
 use super::listen::Taken;
 use super::peering;
 use crate::machine::config::Settings;
-use crate::machine::config::security::{ACL_MODE, OPEN_PEER_PORT, SecurityConfig, is_sensitive};
+use crate::machine::config::security::{
+    ACL_MODE, ListenerConfig, OPEN_PEER_PORT, SecurityConfig, is_sensitive,
+};
 use crate::machine::metadata::{BrokerState, Image};
 use crate::machine::peer;
 use crate::machine::security::acl::AclMode;
@@ -83,13 +85,23 @@ pub(super) fn bind(security: &mut Security) -> Result<Vec<(Taken, SocketAddr)>, 
             }
             None => {
                 peering::check_reachable(bound.ip(), peering::CLIENTS)?;
-                (bound.ip().to_string(), bound.port())
+                (default_advertised_host(listener, bound), bound.port())
             }
         });
         sockets.push((socket, bound));
     }
     security.advertise(advertised);
     Ok(sockets)
+}
+
+/// A TLS listener keeps its host name, because clients check it against the certificate. A plaintext listener advertises
+/// its IP address, as released versions do: its clients may be unable to resolve the name.
+fn default_advertised_host(listener: &ListenerConfig, bound: SocketAddr) -> String {
+    let keeps_name = listener.protocol.has_tls() && listener.bind.parse::<SocketAddr>().is_err();
+    match peering::split(&listener.bind) {
+        Ok((name, _)) if keeps_name => name,
+        _ => bound.ip().to_string(),
+    }
 }
 
 /// Starts the thread that reloads changed certificates, if any port has one.

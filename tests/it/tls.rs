@@ -1,6 +1,6 @@
 //! TLS on client listeners and the HTTP port.
 
-use kafka_protocol::messages::{ApiVersionsRequest, FetchRequest};
+use kafka_protocol::messages::{ApiVersionsRequest, FetchRequest, MetadataRequest};
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::run;
 use ringlog_tests::client::{Client, frame};
@@ -49,6 +49,19 @@ fn records_of_all_sizes_reach_a_consumer_that_reads_late() {
     for (offset, batch) in (0..).zip(&sent) {
         assert!(client.fetch("t", 0, offset).records.unwrap()[16..batch.len()] == batch[16..]);
     }
+}
+
+#[test]
+fn only_a_tls_listener_advertises_its_host_name() {
+    let (data, ca) = (folder(), Ca::new());
+    let broker = start(data.path(), &ca.server())
+        .args(&["--listen", "NAMED://localhost:0", "--listen", "PLAINTEXT://localhost:0"])
+        .set("listener.security.protocol.map", "NAMED:SSL")
+        .ready();
+    let host = |mut client: Client| client.call(&MetadataRequest::default(), 12).brokers[0].host.to_string();
+    assert_eq!(host(connect(&broker.listener("NAMED"), &ca, None).unwrap()), "localhost");
+    assert_eq!(host(connect(&broker.listener("SSL"), &ca, None).unwrap()), "127.0.0.1");
+    assert_ne!(host(Client::connect(&broker.listener("PLAINTEXT"))), "localhost");
 }
 
 #[test]
