@@ -12,8 +12,9 @@ use ringlog_tests::cli::{Ran, run};
 use ringlog_tests::client::Client;
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::released::fixture::{FORMAT, SINGLE, format_of};
-use ringlog_tests::requests::{FETCH, LONG_MS, PRODUCE, fetch, record, topic};
+use ringlog_tests::requests::{FETCH, LONG_MS, PREFERRED, PRODUCE, fetch, record, topic};
 use ringlog_tests::small_disk::with_small_disk;
+use ringlog_tests::tls::Ca;
 use serde_json::json;
 use std::path::{Path, PathBuf};
 
@@ -25,6 +26,10 @@ fn start(data: &Path) -> (Broker, Client) {
     let broker = start.set("offsets.topic.num.partitions", 2).ready();
     let client = broker.client();
     (broker, client)
+}
+
+fn connect(cluster: &Cluster) -> Vec<Client> {
+    cluster.ids().iter().map(|id| cluster.client(*id)).collect()
 }
 
 fn cli(broker: &Broker, line: &str) -> Ran {
@@ -136,8 +141,7 @@ fn an_idle_broker_aborts_a_transaction_at_its_timeout() {
 #[test]
 fn a_transaction_on_three_brokers_outlives_its_coordinator() {
     let mut cluster = Cluster::start_with(3, &["transaction.state.log.num.partitions=1"]);
-    let connect =
-        |cluster: &Cluster| -> Vec<Client> { cluster.ids().iter().map(|id| cluster.client(*id)).collect() };
+
     let mut clients = connect(&cluster);
     replication::replicated(&mut clients[0], "t", 6);
     let mut producer = Producer::init(&mut clients, "x");
@@ -151,6 +155,27 @@ fn a_transaction_on_three_brokers_outlives_its_coordinator() {
     cluster.take(coordinator).kill();
     producer.end(&mut connect(&cluster), COMMIT);
     wait_committed(cluster.broker(cluster.ids()[0]), &[["a"; 6], ["b"; 6]].concat());
+}
+
+#[test]
+fn a_cluster_that_grows_replicates_the_transaction_log_and_sends_markers_over_tls() {
+    let ca = Ca::new();
+    (1..=3).for_each(|id| drop(ca.node(id)));
+    let tls = ca.peer_settings("require", "{id}");
+    let mut settings = vec!["transaction.state.log.num.partitions=1", "ringlog.balance.delay.ms=0"];
+    settings.extend(tls.iter().map(String::as_str));
+    let mut cluster = Cluster::start_with(1, &settings);
+    let mut producer = Producer::init(&mut cluster.client(1), "x");
+    (2..=3).for_each(|id| cluster.join(id));
+    replication::whole(&cluster, "__transaction_state");
+
+    let mut clients = connect(&cluster);
+    replication::replicated(&mut clients[0], "t", 3);
+    for (value, outcome) in [("aborted", ABORT), ("a", COMMIT)] {
+        (0..3).for_each(|partition| producer.write(&mut clients, partition, value));
+        producer.end(&mut clients, outcome);
+    }
+    wait_committed(cluster.broker(1), &["a"; 3]);
 }
 
 /// Aborts 2,112 transactions in the topic `t`, commits one, and returns the file that the aborts have filled.
@@ -207,6 +232,28 @@ fn aborted_ranges_are_read_from_a_file_whose_loss_is_an_error_until_it_is_repair
     assert!(check(data.path(), &[]).out.contains(".aborted: the file is missing"));
     assert!(check(data.path(), &["--repair"]).done().out.contains("rebuilt the aborted ranges of t/0"));
     assert_eq!(consume(&start(data.path()).0, "read_committed"), ["a"]);
+}
+
+#[test]
+fn a_replica_that_has_lost_a_file_of_aborted_ranges_is_copied_again() {
+    let mut cluster =
+        Cluster::start_with(1, &["transaction.state.log.num.partitions=1", "ringlog.balance.mode=off"]);
+    let file = fill_aborted_file(cluster.broker(1));
+    (2..=3).for_each(|id| cluster.join(id));
+    let _ = cli(cluster.broker(1), "topic alter t --replication-factor 3").done();
+    assert_eq!(replication::whole(&cluster, "t"), 1);
+
+    std::fs::remove_file(file).unwrap();
+    let mut client = cluster.client(1);
+    assert_ne!(fetch_committed(&mut client).error_code, 0);
+    eventually("another replica leads", || cluster.leaders(1, "t")[0].0 > 1);
+    wait_committed(cluster.broker(1), &["a"]);
+
+    eventually("broker 1 serves the partition again", || {
+        client.elect("t", 0..1, PREFERRED);
+        fetch_committed(&mut client).error_code == 0
+    });
+    wait_committed(cluster.broker(1), &["a"]);
 }
 
 #[test]
