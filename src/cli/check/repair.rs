@@ -5,7 +5,7 @@
 //! it is named; then the data are recovered as at a start, and every partition that is named and damaged is cut
 //! before its first damage by writing the checkpoint that recovery made once more. What is cut off a segment is copied
 //! to `stray/damaged/` before that, and segments behind it are moved there after it. So a crash in between, and even a
-//! start, loses nothing: at worst files stay that nobody knows. Such a start does delete the discarded segments that
+//! start, loses nothing: at worst unreferenced files remain. Such a start does delete the discarded segments that
 //! compaction has rewritten.
 //!
 //! Who names a partition so that the log may be cut accepts what that costs. Damage in segments is left for another run
