@@ -376,7 +376,10 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
 
     fn finish_snapshot(&mut self, cx: &mut Context<'_, M, H>) {
         let Some(result) = self.snapshots.take_result() else { return };
-        if let Some(base_offset) = result {
+        // An empty snapshot has waited for no batch, so the log before it may end in uncommitted tombstones or markers.
+        let partition = cx.replicas.table().get(self.ix);
+        let high_watermark = partition.map_or(0, |partition| cx.replicas.high_watermark(partition));
+        if let Some(base_offset) = result.filter(|base_offset| *base_offset <= high_watermark) {
             // The log before the previous snapshot goes now, even if its time is not up: the log must stay bounded.
             if let Some(offset) = self.snapshots.take_superseded(u64::MAX) {
                 cx.replicas.advance_start(self.ix, offset);
