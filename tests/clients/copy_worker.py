@@ -5,6 +5,7 @@
 It aborts some transactions on purpose. It exits at any error, and its supervisor starts it again.
 """
 
+import faulthandler
 import random
 import sys
 import time
@@ -14,7 +15,6 @@ from confluent_kafka import Consumer, Producer, TopicPartition
 
 # The time for which records are collected, and for which a transaction then stays open, so that faults often hit one.
 STEP_S = 0.05
-# Without a timeout, librdkafka can wait for ever for a killed coordinator, to which it does not reconnect.
 TIMEOUT_S = 10
 
 
@@ -49,7 +49,10 @@ class Worker:
         time.sleep(STEP_S / 2)
         ends = {message.partition(): message.offset() + 1 for message in self.messages}
         offsets = [TopicPartition(self.source, *end) for end in ends.items()]
+        # This call can hang beyond its timeout after the group's coordinator was fenced (librdkafka #5456, #5511).
+        faulthandler.dump_traceback_later(TIMEOUT_S + 2, exit=True)
         self.producer.send_offsets_to_transaction(offsets, self.membership, TIMEOUT_S)
+        faulthandler.cancel_dump_traceback_later()
         time.sleep(STEP_S / 2)
         if random.random() < 0.1:
             self.producer.abort_transaction(TIMEOUT_S)
