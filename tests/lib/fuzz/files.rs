@@ -28,7 +28,7 @@ pub(super) fn run_checkpoint(input: &[u8]) -> bool {
         if let Ok(epochs) = Epochs::decode(&state.epochs) {
             let mut again = Vec::new();
             epochs.encode(&mut again);
-            assert_eq!(again, state.epochs);
+            assert_eq!(Epochs::decode(&again), Ok(epochs));
         }
         if let Some(producers) = restore(&state.producers) {
             assert!(producers.len() <= PRODUCERS_MAX as usize);
