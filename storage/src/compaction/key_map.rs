@@ -3,6 +3,11 @@
 //! A key is known only by its 128-bit hash: 32 bits choose the slot, and the slot stores the other 96. The hash has a random
 //! key, so a producer cannot construct a collision.
 
+use memmap2::{Advice, MmapMut};
+use std::io;
+use std::ops::Range;
+use zerocopy::FromBytes;
+
 /// The stored hash bits above the offset's distance from `base`, plus one. An empty slot is 0.
 type Slot = u128;
 
@@ -10,54 +15,68 @@ const SLOTS_MIN: usize = 8;
 
 #[derive(Default)]
 pub(super) struct KeyMap {
-    slots: Vec<Slot>,
+    /// The slots have their own mapping. The allocator would keep them resident while the next pass fills another map.
+    memory: Option<MmapMut>,
     base: i64,
     keys_left: usize,
 }
 
 impl KeyMap {
     /// A map for keys at these offsets. It uses at most `memory_bytes`, and fills at most `load_factor` of them.
-    pub fn new(offsets: std::ops::Range<i64>, memory_bytes: usize, load_factor: f64) -> KeyMap {
+    pub fn new(offsets: Range<i64>, memory_bytes: usize, load_factor: f64) -> io::Result<KeyMap> {
         let wanted = ((offsets.end - offsets.start) as f64 * 1.5 / load_factor) as usize;
         let slots = wanted.min(memory_bytes / size_of::<Slot>()).clamp(SLOTS_MIN, u32::MAX as usize);
         // One slot stays empty, so that every search ends.
         let keys_left = ((slots as f64 * load_factor) as usize).clamp(1, slots - 1);
-        KeyMap { slots: vec![0; slots], base: offsets.start, keys_left }
+        let memory = MmapMut::map_anon(slots * size_of::<Slot>())?;
+        // Only a hint: random lookups would otherwise miss the TLB.
+        let _ = memory.advise(Advice::HugePage);
+        Ok(KeyMap { memory: Some(memory), base: offsets.start, keys_left })
+    }
+
+    fn slots(&self) -> &[Slot] {
+        let memory = self.memory.as_ref().expect("a running pass has a map");
+        <[Slot]>::ref_from_bytes(memory).expect("a mapping is aligned")
+    }
+
+    fn slots_mut(&mut self) -> &mut [Slot] {
+        let memory = self.memory.as_mut().expect("a running pass has a map");
+        <[Slot]>::mut_from_bytes(memory).expect("a mapping is aligned")
     }
 
     fn home(&self, hash: u128) -> usize {
-        ((u64::from(hash as u32) * self.slots.len() as u64) >> 32) as usize
+        ((u64::from(hash as u32) * self.slots().len() as u64) >> 32) as usize
     }
 
     /// The slot that holds a key, or would hold it.
     fn find(&self, hash: u128) -> usize {
-        let mut at = self.home(hash);
-        while self.slots[at] != 0 && self.slots[at] >> 32 != hash >> 32 {
-            at = if at + 1 == self.slots.len() { 0 } else { at + 1 };
+        let (slots, mut at) = (self.slots(), self.home(hash));
+        while slots[at] != 0 && slots[at] >> 32 != hash >> 32 {
+            at = if at + 1 == slots.len() { 0 } else { at + 1 };
         }
         at
     }
 
     /// Loads the slots of keys into the CPU's cache. These misses overlap, unlike those of one search after another.
     pub fn prefetch(&self, hashes: impl Iterator<Item = u128>) {
-        std::hint::black_box(hashes.fold(0, |bits, hash| bits | self.slots[self.home(hash)]));
+        std::hint::black_box(hashes.fold(0, |bits, hash| bits | self.slots()[self.home(hash)]));
     }
 
     /// Records a later offset of a key. Returns false, and changes nothing, if the map is full.
     pub fn insert(&mut self, hash: u128, offset: i64) -> bool {
         let Ok(distance) = u32::try_from(offset - self.base + 1) else { return false };
         let at = self.find(hash);
-        if self.slots[at] == 0 {
+        if self.slots()[at] == 0 {
             let Some(left) = self.keys_left.checked_sub(1) else { return false };
             self.keys_left = left;
         }
-        self.slots[at] = hash >> 32 << 32 | u128::from(distance);
+        self.slots_mut()[at] = hash >> 32 << 32 | u128::from(distance);
         true
     }
 
     /// Whether the key has a record after `offset`.
     pub fn supersedes(&self, hash: u128, offset: i64) -> bool {
-        let distance = self.slots[self.find(hash)] as u32;
+        let distance = self.slots()[self.find(hash)] as u32;
         distance != 0 && self.base + i64::from(distance) - 1 > offset
     }
 }
@@ -70,8 +89,8 @@ mod tests {
     fn a_full_map_still_updates_its_keys() {
         // All keys start at the last slot.
         let hash = |key: u128| key << 32 | u128::from(u32::MAX);
-        let mut map = KeyMap::new(100..1_000_000, 160, 0.5);
-        assert_eq!(map.slots.len(), 10);
+        let mut map = KeyMap::new(100..1_000_000, 160, 0.5).unwrap();
+        assert_eq!(map.slots().len(), 10);
         assert!((0..5).all(|key| map.insert(hash(key), 100 + key as i64)));
         assert!(!map.insert(hash(5), 105) && !map.supersedes(hash(5), 0));
         assert!(map.insert(hash(0), 106));

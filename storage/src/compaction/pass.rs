@@ -246,7 +246,12 @@ impl Pass {
             }
         })?;
         let PassOptions { map_bytes, map_load_factor, .. } = self.options;
-        self.filter.map = KeyMap::new(self.filter.mapped.clone(), map_bytes, map_load_factor);
+        self.filter.map =
+            KeyMap::new(self.filter.mapped.clone(), map_bytes, map_load_factor).map_err(|error| {
+                Failure::Other(format!(
+                    "cannot allocate the key map: {error}; lower log.cleaner.dedupe.buffer.size"
+                ))
+            })?;
         Ok(if self.filter.mapped.is_empty() { self.end_mapping() } else { Phase::Map })
     }
 
