@@ -32,6 +32,11 @@ pub fn key_logs(scale: &Scale) -> [Shape; 2] {
     [few, 10 * few].map(|keys| Shape { keys, records: keys + keys / 10, value_bytes: 16 })
 }
 
+/// How long the load runs without cleaning. Like the cleaning, this has to span the load's own segment writes.
+pub fn baseline_seconds(scale: &Scale) -> u64 {
+    if scale.is_full { 15 } else { scale.seconds }
+}
+
 pub fn measure(turn: &mut Turn) -> Outcome<()> {
     let setup = turn.setup;
     let mut servers = Vec::new();
@@ -95,7 +100,8 @@ fn latency(turn: &mut Turn, server: &Server) -> Outcome<()> {
     let scale = &turn.setup.scale;
     let log = DirtyLog::write(server, changelog(scale))?;
     let (topic, options) = (Topic::existing(server, LOAD_TOPIC), format!("{LOAD} --rate {}", scale.low_rate));
-    let without = topic.run(&format!("{options} {}", scale.timing()))?;
+    let timing = format!("--duration {}s --warmup {}ms", baseline_seconds(scale), scale.warmup_ms);
+    let without = topic.run(&format!("{options} {timing}"))?;
     if !scale.is_full {
         // The small log would be clean before the generator has started.
         set(server, Resource::Broker, "", "log.cleaner.io.max.bytes.per.second", "2e7")?;

@@ -105,7 +105,7 @@ fn method(setup: &Setup) -> String {
         log.keys,
         log.value_bytes,
         scale.low_rate,
-        scale.seconds,
+        cleaner::baseline_seconds(scale),
         few.keys,
         many.keys,
         few.value_bytes,
