@@ -261,14 +261,14 @@ mod tests {
     proptest! {
         #[test]
         fn headers_are_read_as_the_library_writes_them(
-            key in prop::sample::select(guard::served().map(|api| (api.key, api.max)).collect::<Vec<_>>()),
+            key in prop::sample::select(guard::served().map(|api| (api.key, api.min, api.max)).collect::<Vec<_>>()),
             version in 0i16..20,
             correlation_id: i32,
             client_id in prop::option::of(".{0,20}"),
             tags in prop::collection::btree_map(0i32..1000, prop::collection::vec(any::<u8>(), 0..20), 0..4),
             body in prop::collection::vec(any::<u8>(), 0..20),
         ) {
-            let (api_key, version) = (key.0, version.min(key.1));
+            let (api_key, version) = (key.0, version.clamp(key.1, key.2));
             let header_version = ApiKey::try_from(api_key).unwrap().request_header_version(version);
             let tags = tags.into_iter().map(|(tag, value)| (tag, value.into())).collect();
             let mut bytes = Vec::new();
