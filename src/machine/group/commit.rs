@@ -135,7 +135,13 @@ impl Group {
     }
 
     /// Handles an OffsetDelete request (KIP-496).
-    pub(super) fn delete_offsets(&mut self, cx: &mut Cx, token: u64, delete: &OffsetDeleteRequest) {
+    pub(super) fn delete_offsets(
+        &mut self,
+        cx: &mut Cx,
+        token: u64,
+        delete: &OffsetDeleteRequest,
+        pending: &PendingOffsets,
+    ) {
         let error = match self.state {
             Empty => ErrorCode::NONE,
             Dead => ErrorCode::COORDINATOR_NOT_AVAILABLE,
@@ -153,7 +159,9 @@ impl Group {
             let error = if subscribed { ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC } else { ErrorCode::NONE };
             for &partition in asked {
                 // One whose tombstone is in flight gets another, for the reply to wait for.
-                if !subscribed && self.offsets.has_slot(name, partition) {
+                let exists =
+                    self.offsets.has_slot(name, partition) || pending.contains(&self.id, name, partition);
+                if !subscribed && exists {
                     doomed.push((name.clone(), partition));
                 }
             }
@@ -214,13 +222,20 @@ impl Group {
     }
 
     /// Handles the group's part of a DeleteGroups request: its tombstones' appends, or why it stays.
-    pub(super) fn delete_by_request(&mut self, cx: &mut Cx) -> Result<Vec<AppendId>, ErrorCode> {
+    pub(super) fn delete_by_request(
+        &mut self,
+        cx: &mut Cx,
+        pending: &PendingOffsets,
+    ) -> Result<Vec<AppendId>, ErrorCode> {
         match self.state {
             Empty => {}
             Dead => return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
             PreparingRebalance | CompletingRebalance | Stable => return Err(ErrorCode::NON_EMPTY_GROUP),
         }
-        let doomed = self.offsets.all_slots();
+        let mut doomed = self.offsets.all_slots();
+        let only_pending =
+            pending.of_group(&self.id).filter(|(topic, partition)| !self.offsets.has_slot(topic, *partition));
+        doomed.extend(only_pending.map(|(topic, partition)| (topic.to_owned(), partition)));
         for id in self.pending_joins.iter().cloned().collect::<Vec<Rc<str>>>() {
             self.remove_pending_join(cx, &id);
         }

@@ -226,7 +226,7 @@ impl Coordinator {
             Request::Commit(commit) => self.commit(now, token, &commit, producer),
             Request::Fetch(fetch) => self.fetch(token, fetch),
             Request::OffsetDelete(delete) => match self.groups.get_mut(&*delete.group) {
-                Some(group) => group.delete_offsets(&mut cx, token, &delete),
+                Some(group) => group.delete_offsets(&mut cx, token, &delete, &self.pending),
                 None => {
                     cx.io.reply(token, Request::OffsetDelete(delete).refuse(ErrorCode::GROUP_ID_NOT_FOUND))
                 }
@@ -340,8 +340,9 @@ impl Coordinator {
         let (mut appends, mut outcomes) = (Vec::new(), Vec::new());
         for id in groups {
             let group = self.groups.get_mut(&*id);
-            let outcome =
-                group.map_or(Err(ErrorCode::GROUP_ID_NOT_FOUND), |group| group.delete_by_request(&mut cx));
+            let outcome = group.map_or(Err(ErrorCode::GROUP_ID_NOT_FOUND), |group| {
+                group.delete_by_request(&mut cx, &self.pending)
+            });
             let error = match outcome {
                 Ok(own) => {
                     appends.extend(own);

@@ -39,6 +39,10 @@ impl PendingOffsets {
         self.slots.is_empty()
     }
 
+    pub fn contains(&self, group: &Rc<str>, topic: &str, partition: i32) -> bool {
+        self.slots.contains_key(&(Rc::clone(group), topic.to_owned(), partition))
+    }
+
     fn change<T>(&mut self, key: &OffsetKey, change: impl FnOnce(&mut Slot) -> T) -> T {
         let slot = self.slots.entry(key.clone()).or_default();
         let result = change(slot);

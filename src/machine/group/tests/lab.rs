@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
+use ringlog_storage::transactions::Producer;
 
 use crate::machine::error::ErrorCode;
 
@@ -59,9 +60,14 @@ impl Lab {
 
     /// Sends a request.
     pub(super) fn send(&mut self, request: Request) -> u64 {
+        self.send_for(request, None)
+    }
+
+    /// With a producer, a commit is part of its transaction.
+    pub(super) fn send_for(&mut self, request: Request, producer: Option<Producer>) -> u64 {
         let token = self.next_token;
         self.next_token += 1;
-        self.coordinator.handle(self.now, token, request);
+        self.coordinator.handle_for(self.now, token, request, producer);
         self.drain();
         token
     }

@@ -2,6 +2,7 @@
 
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
+use ringlog_storage::transactions::{Outcome, Producer};
 
 use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
 use crate::machine::error::ErrorCode;
@@ -264,6 +265,24 @@ fn empty_groups_can_be_deleted() {
     lab.restart();
     let token = delete_groups(&mut lab, &[GROUP]);
     assert_eq!(deleted(&mut lab, token), [ErrorCode::GROUP_ID_NOT_FOUND]);
+}
+
+#[test]
+fn a_deletion_includes_offsets_that_exist_only_in_an_open_transaction() {
+    let topics = vec![("t".to_owned(), vec![0])];
+    let of_offset = Request::OffsetDelete(OffsetDeleteRequest { group: GROUP.to_owned(), topics });
+    let of_group = Request::Delete(vec![GROUP.to_owned()]);
+    for (deletion, expected) in [(None, 5), (Some(of_offset), -1), (Some(of_group), -1)] {
+        let mut lab = Lab::new();
+        lab.commit(simple_commit("other", 1));
+        lab.send_for(Request::Commit(simple_commit("t", 5)), Some(Producer { id: 7, epoch: 0 }));
+        if let Some(deletion) = deletion {
+            lab.send(deletion);
+        }
+        lab.append_all();
+        lab.coordinator.end_transaction(lab.now, 7, Outcome::Commit);
+        assert_eq!(lab.offset("t"), expected);
+    }
 }
 
 #[test]
