@@ -19,9 +19,9 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 /// With this many requests waiting, further ones get a retriable error.
-const WAITING_MAX: usize = 50_000;
+pub(super) const WAITING_MAX: usize = 50_000;
 /// Likewise with this many bytes of records in flight. A record lists all partitions of its transaction.
-const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
+pub(super) const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 /// The ids that one tick checks for expiry.
 const EXPIRY_IDS_PER_TICK: usize = 1_000;
 

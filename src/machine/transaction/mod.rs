@@ -29,6 +29,8 @@ mod markers;
 mod records;
 mod request;
 mod state;
+#[cfg(test)]
+mod tests;
 
 pub use call::{Address, Call, Marker, Stamp, Verify};
 pub use coordinator::TransactionCoordinator;

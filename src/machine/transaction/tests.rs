@@ -1,0 +1,161 @@
+//! The coordinator's limits and the expiry of ids. The cluster simulator covers its protocol.
+
+use super::coordinator::{IN_FLIGHT_BYTES_MAX, WAITING_MAX};
+use super::*;
+use crate::machine::config::{Settings, TransactionConfig};
+use crate::machine::coordinator::{Environment, Output, StateMachine};
+use crate::machine::error::ErrorCode;
+use crate::machine::metadata::{Image, Partition, Record};
+use crate::machine::replica::Time;
+use ringlog_storage::PartitionKey;
+use std::ops::Range;
+use std::sync::Arc;
+use uuid::Uuid;
+
+const TOPIC: Uuid = Uuid::from_u128(2);
+const PRODUCER: Producer = Producer { id: 7, epoch: 0 };
+const TIMEOUT_MS: i32 = 60_000;
+const EXPIRATION_MS: u64 = 10_000;
+const DONE: Reply = Reply::Done(PRODUCER);
+const OVER_LIMIT: Reply = Reply::Failed(ErrorCode::POLICY_VIOLATION);
+const RETRY: Reply = Reply::Failed(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+
+struct Harness {
+    coordinator: TransactionCoordinator,
+    env: Environment,
+    now: Time,
+}
+
+impl Harness {
+    fn new(partitions: i32) -> Harness {
+        let mut image = Image::default();
+        image.apply(&Record::Topic { id: TOPIC, name: "t".into() });
+        for index in 0..partitions {
+            image.apply(&Record::Partition { topic: TOPIC, index, partition: Partition::default() });
+        }
+        let mut coordinator = TransactionCoordinator::new(&image.broker_config(1, &Settings::default()));
+        let env = Environment {
+            image: Arc::new(image),
+            address: Address { node: 1, shard: 0 },
+            key: PartitionKey { topic: Uuid::from_u128(3), partition: 0 },
+            leader_epoch: 0,
+            is_under_min_isr: false,
+            is_read_only: false,
+            transactions: TransactionConfig {
+                max_timeout_ms: TIMEOUT_MS,
+                id_expiration_ms: EXPIRATION_MS as i64,
+                expiry_interval_ms: 1_000,
+            },
+            producer_epoch_max: i16::MAX,
+        };
+        let now = Time { monotonic_ns: 0, wall_ms: 0 };
+        coordinator.activate(now, &env);
+        Harness { coordinator, env, now }
+    }
+
+    fn send(&mut self, request: Request) {
+        self.coordinator.handle(self.now, &self.env, 0, request);
+    }
+
+    /// Commits all appends, and returns the replies.
+    fn commit(&mut self) -> Vec<Reply> {
+        let mut replies = Vec::new();
+        while let Some(output) = self.coordinator.poll() {
+            match output {
+                Output::Append(id, _) => self.coordinator.on_appended(self.now, &self.env, id, Ok(())),
+                Output::Reply(_, reply) => replies.push(reply),
+                Output::AppendInTransaction(..) | Output::Call(..) => {}
+            }
+        }
+        replies
+    }
+
+    fn call(&mut self, request: Request) -> Reply {
+        self.send(request);
+        let [reply] = self.commit()[..] else { panic!("a request has one reply") };
+        reply
+    }
+
+    fn advance_to(&mut self, end_ms: u64) {
+        while let Some(ms) = self.coordinator.next_deadline().filter(|ms| *ms <= end_ms) {
+            self.now = Time { monotonic_ns: ms * 1_000_000, wall_ms: ms as i64 };
+            self.coordinator.tick(self.now, &self.env);
+            self.commit();
+        }
+        self.coordinator.check();
+    }
+}
+
+fn init(id: &str) -> Request {
+    Request::Init {
+        id: id.into(),
+        timeout_ms: TIMEOUT_MS,
+        producer: None,
+        unused_producer_id: Some(PRODUCER.id),
+    }
+}
+
+fn add(id: &str, partitions: Range<i32>) -> Request {
+    let partitions = partitions.map(|partition| PartitionKey { topic: TOPIC, partition }).collect();
+    Request::Add { id: id.into(), producer: PRODUCER, partitions }
+}
+
+fn end(id: &str, outcome: Outcome) -> Request {
+    Request::End { id: id.into(), producer: PRODUCER, outcome, bumps_epoch: false, unused_producer_id: None }
+}
+
+#[test]
+fn ids_beyond_the_limit_are_refused_until_unused_ones_expire() {
+    let mut harness = Harness::new(1);
+    (0..TRANSACTIONAL_IDS_MAX).for_each(|id| assert_eq!(harness.call(init(&id.to_string())), DONE));
+    assert_eq!(harness.call(init("new")), OVER_LIMIT);
+    assert_eq!(harness.call(init("0")), Reply::Done(Producer { epoch: 1, ..PRODUCER }));
+    assert_eq!(harness.call(add("1", 0..1)), DONE);
+
+    harness.advance_to(EXPIRATION_MS - 1);
+    assert_eq!(harness.call(init("new")), OVER_LIMIT);
+    harness.advance_to(2 * EXPIRATION_MS);
+    let ids: Vec<&str> = harness.coordinator.list().unwrap().map(|(id, _)| &**id).collect();
+    assert_eq!(ids, ["1"], "an id with an open transaction stays");
+    assert_eq!(harness.call(init("new")), DONE);
+    assert_eq!(harness.call(add("2", 0..1)), Reply::Failed(ErrorCode::INVALID_PRODUCER_ID_MAPPING));
+}
+
+#[test]
+fn a_transaction_at_the_limit_of_partitions_can_still_commit() {
+    let max = TRANSACTION_PARTITIONS_MAX as i32;
+    let mut harness = Harness::new(max + 1);
+    harness.call(init("x"));
+    assert_eq!(harness.call(add("x", 0..max)), DONE);
+    assert_eq!(harness.call(add("x", max..max + 1)), OVER_LIMIT);
+    assert_eq!(harness.call(end("x", Outcome::Commit)), DONE);
+    assert_eq!(harness.coordinator.describe("x").unwrap().partitions.len(), TRANSACTION_PARTITIONS_MAX);
+}
+
+#[test]
+fn a_stalled_log_bounds_the_waiting_requests_and_their_bytes() {
+    let longest = "x".repeat(TRANSACTIONAL_ID_BYTES_MAX);
+    let cases =
+        [(add("x", 0..1), WAITING_MAX), (init(&longest), IN_FLIGHT_BYTES_MAX / TRANSACTIONAL_ID_BYTES_MAX)];
+    for (request, bound) in cases {
+        let mut harness = Harness::new(1);
+        harness.call(init("x"));
+        (0..=bound).for_each(|_| harness.send(request.clone()));
+        let (refused, served): (Vec<_>, Vec<_>) = harness.commit().into_iter().partition(|it| *it == RETRY);
+        assert_eq!(refused.len() + served.len(), bound + 1);
+        assert!((bound * 9 / 10..=bound).contains(&served.len()), "{} of {bound}", served.len());
+        assert!(matches!(harness.call(request), Reply::Done(_)));
+    }
+}
+
+#[test]
+fn a_full_disk_lets_transactions_end_but_not_begin() {
+    let mut harness = Harness::new(1);
+    [init("open"), add("open", 0..1), init("idle")]
+        .into_iter()
+        .for_each(|it| assert_eq!(harness.call(it), DONE));
+    harness.env.is_read_only = true;
+    assert_eq!(harness.call(init("new")), RETRY);
+    assert_eq!(harness.call(add("idle", 0..1)), RETRY);
+    assert_eq!(harness.call(end("open", Outcome::Abort)), DONE);
+}
