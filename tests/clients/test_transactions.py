@@ -104,6 +104,8 @@ def librdkafka_client(t):
                 p.list_topics(topic, 20)
                 test_librdkafka.send(p, topic, [(None, value)])
             case "offset", group, topic, offset:
+                # Wait until the group's coordinator has loaded, or librdkafka can block beyond its timeout (#5456).
+                test_kafka_python.consumer(t, group_id=group).committed(TopicPartition(topic, 0))
                 metadata = test_librdkafka.consumer(t, group_id=group).consumer_group_metadata()
                 p.send_offsets_to_transaction([ck.TopicPartition(topic, 0, offset)], metadata, 30)
             case "read", topic, count:
