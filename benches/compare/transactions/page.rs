@@ -69,7 +69,7 @@ fn method(setup: &Setup, results: &Results) -> String {
          Before them it runs unmeasured for {} s on Ringlog and {} s on Kafka.\n\
          - **Clients** are Kafka's Java producer and consumer with their defaults, in one JVM per cluster. They use \
          `transaction.version` 2. Values have 100 bytes.\n\
-         - **Rates.** Each producer has a thread that begins a transaction, sends one record to the next partition, and \
+         - **Rates.** Each producer has a thread that begins a transaction, sends one record to the next partition, flushes and \
          commits.\n\
          - **Latency** counts from the call of `commitTransaction`, after one record per partition was acknowledged. The \
          call returns before the markers are written. The time until a waiting `read_committed` consumer has all records \
