@@ -117,7 +117,7 @@ def aiokafka(t):
         check(asyncio.run(read(size)), log.lines)
 
 
-def follow(t, *command):
+def follow(t, *command, sizes=FETCH_BYTES):
     """For clients that do not show their position: they must receive what is appended after the emptied end of a log.
 
     The command prints the records of some topics until it is killed.
@@ -125,8 +125,7 @@ def follow(t, *command):
     logs = _, own = compacted.shared(t), compacted.prepare(t, t.name(), 2)
     topics, env = ",".join(log.topic for log in logs), {**os.environ, "NODE_PATH": f"{CACHE}/node/node_modules"}
     clients = [
-        subprocess.Popen([*command, topics, str(size)], stdout=subprocess.PIPE, text=True, env=env)
-        for size in FETCH_BYTES
+        subprocess.Popen([*command, topics, str(size)], stdout=subprocess.PIPE, text=True, env=env) for size in sizes
     ]
 
     def expect(want):
@@ -151,7 +150,9 @@ def follow(t, *command):
 @test(timeout_s=60)
 def kafkajs(t):
     """The remaining records are unchanged, and the next appended record arrives."""
-    follow(t, "node", f"{HERE}/kafkajs/follow.js", t.bootstrap, t.name())
+    # kafkajs does not advance past a response that has only an empty batch. Kafka sends those at the small limit.
+    sizes = FETCH_BYTES[:1] if t.against == "kafka" else FETCH_BYTES
+    follow(t, "node", f"{HERE}/kafkajs/follow.js", t.bootstrap, t.name(), sizes=sizes)
 
 
 if os.path.exists(f"{CACHE}/goclients"):
