@@ -1,5 +1,6 @@
 //! Transactions on real brokers. The simulator covers the races, and `tests/clients` the client libraries.
 
+mod limits;
 pub(crate) mod producer;
 
 use crate::{disk_full, replication};
