@@ -75,7 +75,7 @@ def kafka_acls(t, broker):
 @secured
 def kafka_configs(t, broker):
     """kafka-configs.sh creates a user who can log in, sets a quota, describes both, and deletes the user."""
-    configs = admin_tool(t, broker, "kafka.admin.ConfigCommand")
+    configs = admin_tool(t, broker, "ConfigCommand")
     login = Login(t.name("user"), broker.admin.bootstrap, broker.admin.ca, "SCRAM-SHA-512", "secret")
     user = ["--entity-type", "users", "--entity-name", login.name]
     configs("--alter", *user, "--add-config", f"SCRAM-SHA-512=[iterations=8192,password={login.password}]")

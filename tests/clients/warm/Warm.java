@@ -14,7 +14,7 @@ import org.apache.kafka.common.serialization.StringSerializer;
 @SuppressWarnings("deprecation")
 public final class Warm {
     public static void main(String[] args) throws Exception {
-        for (String tool : List.of("org.apache.kafka.tools.TopicCommand", "kafka.admin.ConfigCommand",
+        for (String tool : List.of("org.apache.kafka.tools.TopicCommand", "org.apache.kafka.tools.ConfigCommand",
                 "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand", "org.apache.kafka.tools.GetOffsetShell",
                 "org.apache.kafka.tools.ConsoleProducer", "org.apache.kafka.tools.consumer.ConsoleConsumer",
                 "org.apache.kafka.tools.VerifiableProducer", "org.apache.kafka.tools.VerifiableConsumer",
