@@ -5,7 +5,8 @@ use crate::api::quorum::{METADATA_TOPIC, log_end};
 use crate::api::wire::{text, topic_name};
 use crate::machine::controller::{FIGURES_TAG, QuorumReplica, QuorumState};
 use crate::machine::error::ErrorCode;
-use crate::machine::metadata::ApiError;
+use crate::machine::metadata::features::version_of;
+use crate::machine::metadata::{ApiError, Image};
 use crate::machine::peer::plan::LISTENER;
 use bytes::Bytes;
 use kafka_protocol::messages::describe_quorum_response::{
@@ -15,6 +16,9 @@ use kafka_protocol::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumRe
 use serde::Serialize;
 use std::collections::BTreeMap;
 use uuid::Uuid;
+
+/// The partition's tagged field with a JSON object of the brokers' versions, by node id.
+pub(crate) const VERSIONS_TAG: i32 = FIGURES_TAG + 1;
 
 /// Refuses a request that asks for anything but the one partition of the metadata log.
 ///
@@ -77,6 +81,17 @@ pub fn reply(version: i16, state: Result<QuorumState, ErrorCode>) -> DescribeQuo
         Node::default().with_node_id(BrokerId(*node)).with_listeners(vec![listener])
     });
     response.with_nodes(nodes.collect())
+}
+
+/// Adds the version with which each broker last registered.
+pub(crate) fn with_versions(mut response: DescribeQuorumResponse, image: &Image) -> DescribeQuorumResponse {
+    let versions: BTreeMap<i32, &str> =
+        image.brokers().filter_map(|broker| Some((broker.id, version_of(&broker.features)?))).collect();
+    for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
+        let json = serde_json::to_vec(&versions).expect("integers are valid keys");
+        partition.unknown_tagged_fields.insert(VERSIONS_TAG, json.into());
+    }
+    response
 }
 
 /// The tagged field that holds these figures.

@@ -9,7 +9,9 @@ use crate::control::raft_log;
 use crate::control::start::DataFolder;
 use crate::host::memory::backlog_cache_bytes;
 use crate::machine::config::BrokerConfig;
-use crate::machine::metadata::features::{FOUNDER_LEVEL, LEVEL_MAX, METADATA_LEVEL, PEERS_SECURED};
+use crate::machine::metadata::features::{
+    FOUNDER_LEVEL, LEVEL_MAX, METADATA_LEVEL, PEERS_SECURED, version_marker,
+};
 use crate::machine::metadata::sharding::{SHARDS_MAX, Sharding};
 use crate::machine::metadata::{Endpoint, Image, Registration, supported_features};
 use crate::machine::peer;
@@ -284,6 +286,7 @@ fn features(node: &Node, image: &Image) -> BTreeMap<String, (i16, i16)> {
         );
     }
     let mut features = supported_features();
+    features.extend([version_marker(crate::VERSION)]);
     features.extend(wanted.map(|level| (FOUNDER_LEVEL.to_owned(), (level, level))));
     // From the same image as in `recover`: followers must find each partition on the shard that has its log.
     features.extend(Sharding::for_start(image, node.node_id, node.shards).feature());

@@ -58,7 +58,7 @@ Run `ringlog help COMMAND` for the options of a command.";
 
 /// A durable message broker that speaks the Apache Kafka protocol.
 #[derive(Parser, Debug)]
-#[command(name = "ringlog", version, propagate_version = true, after_help = EXAMPLES)]
+#[command(name = "ringlog", version = crate::VERSION, propagate_version = true, after_help = EXAMPLES)]
 struct Cli {
     #[command(subcommand)]
     command: Command,
@@ -104,7 +104,7 @@ enum Command {
     Completions(completions::CompletionsArgs),
     /// Generate man pages
     Man(man::ManArgs),
-    /// Print the version
+    /// Print the version and the commit
     Version,
 }
 
@@ -199,7 +199,7 @@ pub fn run() -> ExitCode {
         Command::Tune(args) => tune::run(&args),
         Command::Completions(args) => completions::run(&args),
         Command::Man(args) => man::run(&args),
-        Command::Version => output::print_line(concat!("ringlog ", env!("CARGO_PKG_VERSION"))),
+        Command::Version => output::print_line(&format!("ringlog {}", crate::VERSION)),
     };
     let code = match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -26,6 +26,7 @@ const SRC: &[&str] = &[
     "api",
     "broker",
     "broker.rs",
+    "build.rs",
     "cli",
     "clock.rs",
     "config",

@@ -5,6 +5,8 @@
 FROM rust:1.93-bookworm AS build
 WORKDIR /ringlog
 COPY . .
+# For `ringlog version`: --build-arg BUILD_COMMIT=$(git rev-parse --short HEAD)
+ARG BUILD_COMMIT
 RUN cargo build --release --locked && strip target/release/ringlog
 
 FROM debian:bookworm-slim

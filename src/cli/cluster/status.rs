@@ -12,6 +12,7 @@ use serde_json::json;
 use super::brokers::brokers;
 use super::moves::{self, moves};
 use super::voters::{Quorum, quorum};
+use crate::api::describe_quorum::VERSIONS_TAG;
 use crate::cli::ConnectArgs;
 use crate::cli::client::{Client, PartitionInfo, TopicInfo, TopicPartition, bracketed, shown_id};
 use crate::cli::failure::Failure;
@@ -42,6 +43,8 @@ struct Member {
     last_caught_up_ms: Option<i64>,
     endpoint: Option<String>,
     rack: Option<String>,
+    /// `None` if the responding broker reports no versions.
+    version: Option<String>,
     /// What the broker carries, as it told the controller last.
     #[serde(flatten)]
     load: Option<BrokerLoad>,
@@ -51,8 +54,11 @@ struct Member {
 
 /// What Ringlog tells beside Kafka's fields; nothing where a broker answers that does not.
 fn figures<T: DeserializeOwned + Default>(fields: &BTreeMap<i32, Bytes>) -> T {
-    let told = fields.get(&FIGURES_TAG).and_then(|field| serde_json::from_slice(field).ok());
-    told.unwrap_or_default()
+    tagged_json(fields, FIGURES_TAG)
+}
+
+fn tagged_json<T: DeserializeOwned + Default>(fields: &BTreeMap<i32, Bytes>, tag: i32) -> T {
+    fields.get(&tag).and_then(|field| serde_json::from_slice(field).ok()).unwrap_or_default()
 }
 
 /// How full a broker's disk is in percent, and what it receives and sends in MB/s.
@@ -139,12 +145,14 @@ fn members(quorum: &Quorum, brokers: &DescribeClusterResponse) -> Vec<Member> {
         };
         members.insert(node, member);
     }
+    let mut versions: BTreeMap<i32, String> = tagged_json(&quorum.unknown_tagged_fields, VERSIONS_TAG);
     for broker in &brokers.brokers {
         let node = broker.broker_id.0;
         let member =
             members.entry(node).or_insert_with(|| Member { node, role: "none", ..Member::default() });
         member.state = if broker.is_fenced { "fenced" } else { "serving" };
         member.endpoint = Some(format!("{}:{}", bracketed(&broker.host), broker.port));
+        member.version = versions.remove(&node);
         member.rack = broker.rack.as_ref().map(ToString::to_string);
     }
     members.into_values().collect()
@@ -177,6 +185,7 @@ fn table(members: &[Member]) -> Table {
         "DISK %",
         "IN MB/s",
         "OUT MB/s",
+        "VERSION",
         "ROUND TRIP",
     ]);
     for member in members {
@@ -194,6 +203,7 @@ fn table(members: &[Member]) -> Table {
             disk,
             received,
             sent,
+            shown(member.version.as_deref()),
             shown_link(member.link.as_ref()),
         ]);
     }

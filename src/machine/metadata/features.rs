@@ -55,9 +55,28 @@ pub(crate) const HASH_BASE: &str = "ringlog.shard.hash.base";
 /// never finalized, and clients do not see it.
 pub(crate) const PEERS_SECURED: &str = "ringlog.peers.secured";
 
+/// The prefix of a registration's feature whose name continues with the broker's version. It is never finalized.
+const VERSION_PREFIX: &str = "ringlog.version=";
+
+/// The feature by which a registration states the broker's version.
+pub(crate) fn version_marker(version: &str) -> (String, (i16, i16)) {
+    (format!("{VERSION_PREFIX}{version}"), (0, 0))
+}
+
+/// The version of a broker that registered with these features. Releases before 0.3.0 state none, and are recognized by their
+/// highest level.
+pub(crate) fn version_of(features: &BTreeMap<String, (i16, i16)>) -> Option<&str> {
+    let stated = features.keys().find_map(|name| name.strip_prefix(VERSION_PREFIX));
+    stated.or(match features.get(METADATA_LEVEL) {
+        Some((_, 2)) => Some("0.1.0"),
+        Some((_, LEVEL_8)) => Some("0.2.0"),
+        _ => None,
+    })
+}
+
 /// Whether a feature of a registration only describes the broker.
 pub(crate) fn is_marker(name: &str) -> bool {
-    [FOUNDER_LEVEL, HASH_BASE, PEERS_SECURED].contains(&name)
+    [FOUNDER_LEVEL, HASH_BASE, PEERS_SECURED].contains(&name) || name.starts_with(VERSION_PREFIX)
 }
 
 impl Image {

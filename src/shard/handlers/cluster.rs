@@ -31,7 +31,7 @@ pub(super) async fn describe_quorum(
         QuorumTold::Described(state) => state,
         _ => unreachable!("{MISMATCH}"),
     });
-    describe_quorum::reply(version, state)
+    describe_quorum::with_versions(describe_quorum::reply(version, state), &call.shard.image())
 }
 
 /// Changes the quorum's members.
