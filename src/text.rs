@@ -8,8 +8,9 @@ use std::io::{self, Read};
 
 use encoding_rs::{Decoder, DecoderResult, Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
-/// The longest line. It bounds the memory that input without line ends can use.
-pub(crate) const LINE_BYTES_MAX: usize = 256 << 20;
+/// The longest line. It bounds the memory that input without line ends can use. A record of 100 MiB fits as JSON, in
+/// which a control character has six bytes.
+pub(crate) const LINE_BYTES_MAX: usize = 640 << 20;
 
 /// Bytes requested by one read.
 const CHUNK_BYTES: usize = 64 << 10;

@@ -49,6 +49,7 @@
 //! | `replication` | partitions of several replicas, and brokers that die |
 //! | `restart` | leader epochs and producer ids do not come again; producers are forgotten by time |
 //! | `retention` | what time and size delete, down to the files, and what they leave alone |
+//! | `runbooks` | the commands of the runbooks for backups and a lost password, as written |
 //! | `sasl` | logins with each mechanism, and sessions that end |
 //! | `security_commands` | `user`, `acl` and `quota`, and the TLS and SASL options of commands |
 //! | `settings` | settings that change while the broker runs |
@@ -113,6 +114,7 @@ mod quotas;
 mod replication;
 mod restart;
 mod retention;
+mod runbooks;
 mod sasl;
 mod security_commands;
 mod settings;

@@ -77,6 +77,14 @@ impl Client {
         self.offsets_at(partitions, LATEST)
     }
 
+    /// The high watermark of each partition, whatever the isolation level.
+    pub fn high_watermarks(&mut self, partitions: &[TopicPartition]) -> Result<Offsets> {
+        let read_committed = std::mem::take(&mut self.read_committed);
+        let offsets = self.latest(partitions);
+        self.read_committed = read_committed;
+        offsets
+    }
+
     /// Turns a position into an offset for each partition. Fixed offsets are taken into the bounds of the log
     /// only where they count from its end.
     pub fn resolve(&mut self, partitions: &[TopicPartition], position: Position) -> Result<Offsets> {

@@ -35,6 +35,8 @@ pub struct Fetched {
     from: i64,
     /// Where to go on.
     pub next_offset: i64,
+    /// The records before `next_offset` were deleted before they could be read.
+    pub skips_deleted: bool,
 }
 
 impl Fetched {
@@ -190,7 +192,7 @@ fn unpack(peer: &str, at: &TopicPartition, data: &PartitionData, from: i64) -> R
         return Err(malformed(peer, at, &what));
     }
     let next_offset = batches.next_offset.unwrap_or(from).max(from);
-    Ok(Fetched { peer: peer.to_owned(), batches, from, next_offset })
+    Ok(Fetched { peer: peer.to_owned(), batches, from, next_offset, skips_deleted: false })
 }
 
 /// The log was trimmed past what we were about to read: go on at its start and say so. An offset beyond
@@ -213,7 +215,7 @@ fn step_into_log(
                 "ringlog: {at}: offsets {offset} to {} were deleted; continuing at {first}",
                 first - 1
             ));
-            moved.insert(at, Fetched { next_offset: first, ..Fetched::default() });
+            moved.insert(at, Fetched { next_offset: first, skips_deleted: true, ..Fetched::default() });
         }
     }
     if moved.is_empty() { Err(error.into()) } else { Ok(moved) }

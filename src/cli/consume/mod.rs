@@ -1,10 +1,12 @@
 //! `ringlog consume`: records to standard output, alone or as a member of a consumer group.
 
+mod export;
 mod fetch;
 mod format;
+mod printer;
 
 use std::collections::BTreeMap;
-use std::io::{self, BufWriter, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 
 use clap::Args;
 
@@ -15,7 +17,7 @@ use super::client::offsets::Offsets;
 use super::client::records::Record;
 use super::client::{self, Client, TopicPartition};
 use super::failure::Failure;
-use super::output::reader_is_gone;
+use super::output::{counted, reader_is_gone};
 use super::partition::{self, Partition};
 use super::property::{self, Property};
 use super::stop::Stop;
@@ -24,8 +26,10 @@ use super::units::{self, Position};
 use crate::clock::monotonic_ms;
 use crate::machine::error::ErrorCode;
 use crate::telemetry::stderr::say;
+use export::{Completeness, incomplete};
 use fetch::{FailingSince, Fetched};
-use format::{Format, Style};
+use format::Style;
+use printer::Printer;
 
 const EXAMPLES: &str = r"Examples:
   ringlog consume orders --exit-at-end
@@ -64,7 +68,7 @@ pub struct ConsumeArgs {
         value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
     /// Exit at the end offsets that the partitions had when the command started
-    #[arg(short, long)]
+    #[arg(short, long, default_value_if("export", "true", "true"))]
     exit_at_end: bool,
     /// With read_committed, skip aborted transactions and stop before the first open one
     #[arg(long, visible_alias = "isolation-level", value_name = "LEVEL", default_value = "read_uncommitted",
@@ -82,6 +86,10 @@ pub struct ConsumeArgs {
     /// %p partition, %o offset, %T timestamp in ms, %S value size, %K key size (-1 for null), \n newline
     #[arg(short, long, value_name = "FORMAT", value_parser = format::style, conflicts_with = "json")]
     format: Option<Style>,
+    /// Print all committed records as JSON for `produce --format json`, or fail. Waits up to --timeout for
+    /// transactions that were open at the start
+    #[arg(long, conflicts_with_all = ["group", "count", "isolation", "key_separator", "properties", "format"])]
+    export: bool,
 }
 
 impl ConsumeArgs {
@@ -107,9 +115,13 @@ pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
     for topic in args.topics() {
         client.retry(|client| client.topic(topic, false))?;
     }
+    client.read_committed |= args.export;
     let mut printer = Printer::new(args);
     match &args.group {
-        None => read_alone(&mut client, args, &stop, &mut printer)?,
+        None => read_alone(&mut client, args, &stop, &mut printer).map_err(|failure| match failure {
+            Failure::StdoutClosed if args.export => incomplete("standard output was closed"),
+            other => other,
+        })?,
         Some(group) => {
             let mut member = Member::join(&mut client, group, args.topics())?;
             let read = read_as_member(&mut client, args, &stop, &mut printer, group, &mut member);
@@ -135,6 +147,8 @@ struct Progress {
     /// When `--exit-at-end` waits no longer for a leader.
     give_up: u64,
     failing: FailingSince,
+    /// Set with `--export`.
+    completeness: Option<Completeness>,
 }
 
 impl Progress {
@@ -152,6 +166,7 @@ impl Progress {
             look_due: 0,
             give_up: monotonic_ms() + client.timeout_ms(),
             failing: None,
+            completeness: args.export.then(|| Completeness::new(client.timeout_ms())),
         };
         client.retry(|client| progress.look(client, args))?;
         Ok(progress)
@@ -216,7 +231,8 @@ impl Progress {
             None => Offsets::new(),
         };
         if let Some(ends) = &mut self.ends {
-            ends.extend(client.latest(&led)?);
+            // Committed records can follow an open transaction, so an export reads past the last stable offset.
+            ends.extend(if args.export { client.high_watermarks(&led)? } else { client.latest(&led)? });
         }
         let (known, fresh): (Vec<_>, Vec<_>) = led.into_iter().partition(|at| committed.contains_key(at));
         self.next.extend(client.resolve(&fresh, from)?);
@@ -233,8 +249,11 @@ impl Progress {
         !is_waiting && self.next.iter().all(|(at, next)| *next >= ends[at])
     }
 
-    /// Fails where all was read to its end but what never had a leader.
-    fn missed(&self) -> Result<(), Failure> {
+    /// Fails if `--exit-at-end` was interrupted, or missed a partition that never had a leader.
+    fn outcome(&self, printer: &Printer) -> Result<(), Failure> {
+        if self.ends.is_some() && !self.at_end() && !printer.full() {
+            return Err(incomplete(&format!("interrupted after {}", counted(printer.count, "record"))));
+        }
         match self.waiting.first().filter(|_| self.at_end()) {
             Some(at) => Err(ClientError::kafka(ErrorCode::LEADER_NOT_AVAILABLE.0, at.to_string()).into()),
             None => Ok(()),
@@ -270,7 +289,7 @@ fn read_alone(
         read_round(client, &mut progress, printer)?;
         progress.look_when_due(client, args)?;
     }
-    progress.missed()
+    progress.outcome(printer)
 }
 
 fn read_as_member(
@@ -303,7 +322,7 @@ fn read_as_member(
             commit_due = monotonic_ms() + COMMIT_MS;
         }
         if done {
-            return progress.missed();
+            return progress.outcome(printer);
         }
         if rejoin {
             member.rejoin(client)?;
@@ -347,8 +366,12 @@ fn start_assigned(client: &mut Client, args: &ConsumeArgs, member: &Member) -> R
 
 /// Fetches once from all leaders and prints what came.
 fn read_round(client: &mut Client, progress: &mut Progress, printer: &mut Printer) -> Result<(), Failure> {
+    let unread = progress.unread();
     let fetched: BTreeMap<TopicPartition, Fetched> =
-        fetch::round(client, &progress.unread(), &mut progress.failing, progress.ends.is_none())?;
+        fetch::round(client, &unread, &mut progress.failing, progress.ends.is_none())?;
+    if let Some(completeness) = &mut progress.completeness {
+        completeness.check(monotonic_ms(), &unread, &fetched)?;
+    }
     for (at, fetched) in fetched {
         let end = progress.ends.as_ref().map(|ends| ends[&at]);
         let (records, room) = (fetched.records(&at), printer.room());
@@ -378,55 +401,6 @@ fn print_portion(
         print(&record)?;
     }
     Ok(next_offset.min(end))
-}
-
-/// Writes records to standard output and counts them.
-struct Printer {
-    out: BufWriter<io::StdoutLock<'static>>,
-    style: Style,
-    count: u64,
-    count_max: u64,
-    line: Vec<u8>,
-}
-
-impl Printer {
-    fn new(args: &ConsumeArgs) -> Printer {
-        let separator = args.key_separator.clone().or_else(|| property::key_separator(&args.properties));
-        let style = match (&args.format, &separator) {
-            _ if args.connect.json => Style::Json,
-            (Some(style), _) => style.clone(),
-            (None, Some(separator)) => Style::Format(Format::key_and_value(separator)),
-            (None, None) => Style::Format(Format::value()),
-        };
-        let out = BufWriter::with_capacity(256 << 10, io::stdout().lock());
-        Printer { out, style, count: 0, count_max: args.count.unwrap_or(u64::MAX), line: Vec::new() }
-    }
-
-    /// How many more are printed.
-    fn room(&self) -> u64 {
-        self.count_max - self.count
-    }
-
-    fn full(&self) -> bool {
-        self.room() == 0
-    }
-
-    fn print(&mut self, at: &TopicPartition, record: &Record) -> Result<(), Failure> {
-        let written = match &self.style {
-            Style::Json => writeln!(self.out, "{}", super::record_json::to_json(at, record)),
-            Style::Format(format) => {
-                self.line.clear();
-                format.write(at, record, &mut self.line);
-                self.out.write_all(&self.line)
-            }
-        };
-        self.count += 1;
-        written.map_err(|error| Failure::of_stdout(&error))
-    }
-
-    fn flush(&mut self) -> Result<(), Failure> {
-        self.out.flush().map_err(|error| Failure::of_stdout(&error))
-    }
 }
 
 #[cfg(test)]

@@ -33,7 +33,7 @@ Each line of standard input is one record. The input can be UTF-8 or UTF-16, wit
 Examples:
   echo hello | ringlog produce orders
   ringlog produce orders --key-separator : < orders.txt
-  ringlog consume orders --json --exit-at-end | ringlog produce copy --format json";
+  ringlog consume orders --export | ringlog produce copy --format json";
 
 /// Options of `ringlog produce`.
 #[derive(Args, Debug)]
@@ -139,6 +139,9 @@ impl Acks {
 /// Lines read ahead of the sender.
 const LINES_AHEAD_MAX: usize = 16 * 1024;
 
+/// How long one wait for a line lasts.
+const INPUT_WAIT: Duration = Duration::from_millis(100);
+
 /// Reads and writes until the input ends or Ctrl-C.
 pub fn run(args: &ProduceArgs) -> Result<(), Failure> {
     partition::check_topics(args.partition.as_slice(), &[args.topic().to_owned()])?;
@@ -155,7 +158,11 @@ pub fn run(args: &ProduceArgs) -> Result<(), Failure> {
         true => indicatif::ProgressBar::hidden(),
         false => progress(None, "{spinner} {human_pos} records sent  {per_sec}"),
     };
-    let pumped = pump(&mut sender, &received, &ahead, &stop, &bar);
+    let mut pumped = pump(&mut sender, &received, &ahead, &stop, &bar);
+    // An interrupt is a clean end only if it drops no input.
+    if pumped.is_ok() && received.recv_timeout(INPUT_WAIT).is_ok() {
+        pumped = Err(Failure::failed("interrupted before the end of the input"));
+    }
     bar.finish_and_clear();
     // What came before a bad line is written; the line is what the command fails with.
     let flushed = sender.flush();
@@ -191,7 +198,7 @@ fn pump(
             Err(TryRecvError::Empty) => {
                 sender.flush()?;
                 bar.set_position(sender.written());
-                received.recv_timeout(Duration::from_millis(100))
+                received.recv_timeout(INPUT_WAIT)
             }
             Err(TryRecvError::Disconnected) => return Ok(()),
             Ok(line) => Ok(line),

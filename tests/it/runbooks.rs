@@ -1,0 +1,125 @@
+//! Runs the commands of `docs/runbooks.md` as they are written.
+
+use crate::transactions::producer::Producer;
+use ringlog_tests::broker::{Broker, Start, binary, eventually, folder};
+use ringlog_tests::cli::Ran;
+use serde_json::{Value, json};
+use std::io::Read;
+use std::path::Path;
+use std::process::{Child, Command, Stdio};
+
+/// The first code block that contains `text`.
+fn code_block(text: &str) -> &'static str {
+    let mut blocks = include_str!("../../docs/runbooks.md").split("```").skip(1).step_by(2);
+    blocks.find(|block| block.contains(text)).unwrap().split_once('\n').unwrap().1
+}
+
+#[track_caller]
+fn shell(script: &str, directory: &Path, broker: &Broker) {
+    let mut bash = Command::new("bash");
+    bash.args(["-ec", &format!("ringlog() {{ \"$binary\" \"$@\"; }}\n{script}")]).current_dir(directory);
+    let output = bash.env("binary", binary()).env("brokers", &broker.address).output().unwrap();
+    assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+}
+
+fn cli(broker: &Broker, line: &str) -> Ran {
+    broker.cli(&line.split(' ').collect::<Vec<_>>())
+}
+
+fn start(data: &Path) -> Broker {
+    Start::new(data).set("transaction.state.log.num.partitions", 1).ready()
+}
+
+fn spawn(broker: &Broker, line: &str, input: Stdio) -> Child {
+    let mut command = Command::new(binary());
+    command.args(line.split(' ')).args(["-b", &broker.address]);
+    command.stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+}
+
+fn terminate(child: &Child) {
+    assert!(Command::new("kill").arg(child.id().to_string()).status().unwrap().success());
+}
+
+#[track_caller]
+fn assert_fails(child: Child, cause: &str) {
+    let output = child.wait_with_output().unwrap();
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.code() == Some(1) && errors.contains(cause), "{}: {errors}", output.status);
+}
+
+#[test]
+fn a_backup_restores_exactly_the_committed_records() {
+    let (data, files) = (folder(), folder());
+    let broker = start(data.path());
+    let mut client = broker.client();
+    client.create_topic("t", 6, &[("message.timestamp.after.max.ms", "9000000000000")]);
+    let mut producer = Producer::init(&mut client, "x");
+    producer.write(&mut client, 0, "aborted");
+    producer.end(&mut client, false);
+    producer.write(&mut client, 0, "committed");
+    // Default settings refuse the first two: one is too large without compression, and one is from the future.
+    let records = [
+        json!({ "partition": 0, "value": "x".repeat(2 << 20) }),
+        json!({ "partition": 0, "value": "future", "timestamp_ms": 4_000_000_000_000_i64 }),
+        json!({ "partition": 5, "key_base64": "/wA=", "value": null, "headers": [["h", null], ["h", "\r\0"]] }),
+    ];
+    let input = records.map(|record| record.to_string()).join("\n");
+    let _ = broker.cli_fed(&["produce", "t", "--format", "json", "-z", "lz4"], &input).done();
+
+    eventually("an open transaction fails the export", || {
+        cli(&broker, "consume t --export --timeout 1s")
+            .failed()
+            .contains("open transaction blocks t-0 at offset 2")
+    });
+    producer.end(&mut client, true);
+    shell(&code_block("| gzip >").replace(" orders ", " t "), files.path(), &broker);
+    shell(code_block("gunzip -c"), files.path(), &broker);
+
+    let read = |line: &str| {
+        let mut records = cli(&broker, line).done().json_lines();
+        records.sort_by_key(|record| record["partition"].as_i64());
+        records
+            .iter_mut()
+            .for_each(|record| (record["topic"], record["offset"]) = (Value::Null, Value::Null));
+        records
+    };
+    let restored = read("consume orders -e --json");
+    assert_eq!(restored.len(), 4);
+    assert!(restored == read("consume t -e --json --isolation read_committed"));
+    broker.stop();
+}
+
+#[test]
+fn an_incomplete_export_or_restore_fails() {
+    let (data, files) = (folder(), folder());
+    let broker = start(data.path());
+    broker.client().create_topic("t", 1, &[]);
+    // More than one fetch returns.
+    let _ = broker.cli_fed(&["produce", "t"], &("x".repeat(100_000) + "\n").repeat(60)).done();
+    // The full pipe holds the command in its first fetch.
+    let blocked = |line: &str| {
+        let mut child = spawn(&broker, line, Stdio::null());
+        child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+        child
+    };
+    for line in ["consume t --exit-at-end", "consume t --export"] {
+        let interrupted = blocked(line);
+        terminate(&interrupted);
+        assert_fails(interrupted, "incomplete: interrupted after");
+    }
+    let mut unread = blocked("consume t --export");
+    drop(unread.stdout.take());
+    assert_fails(unread, "standard output was closed");
+    let overtaken = blocked("consume t --export");
+    assert_eq!(broker.client().delete_records("t", 0, 59).0, 0);
+    assert_fails(overtaken, "records of t-0 were deleted");
+
+    let path = files.path().join("input");
+    std::fs::write(&path, "{}\n".repeat(3_000_000)).unwrap();
+    let restore =
+        spawn(&broker, "produce t --format json --batch-bytes 1", std::fs::File::open(path).unwrap().into());
+    eventually("the restore has begun", || broker.client().list_offset("t", 0, -1).2 > 60);
+    terminate(&restore);
+    assert_fails(restore, "interrupted before the end of the input");
+    broker.stop();
+}
