@@ -14,8 +14,9 @@ use serde_json::json;
 
 use super::client::error::Result as ClientResult;
 use super::client::{Client, caps, check, wire_text};
+use super::cluster::config;
 use super::failure::Failure;
-use super::output::{Table, print_escaped, print_json};
+use super::output::{Table, print_escaped, print_json, warn};
 use super::{ConnectArgs, secret};
 use crate::machine::error::ErrorCode;
 use crate::machine::security::Secret;
@@ -56,6 +57,9 @@ enum UserCommand {
         /// Succeed if a user does not exist
         #[arg(long)]
         if_exists: bool,
+        /// Do not ask before deleting the last super user
+        #[arg(short, long)]
+        yes: bool,
     },
 }
 
@@ -119,10 +123,11 @@ pub(super) fn run(args: &UserArgs) -> Result<(), Failure> {
             store(&mut client, credential, &mechanisms, "changed the password of", json)
         }
         UserCommand::List => list(&users, json),
-        UserCommand::Delete { users: names, if_exists } => {
+        UserCommand::Delete { users: names, if_exists, yes } => {
             if let Some(name) = names.iter().find(|name| !if_exists && !users.contains_key(*name)) {
                 return Err(unknown(name));
             }
+            confirm_lockout(&mut client, &users, names, *yes)?;
             let mut deleted = Vec::new();
             for (user, credentials) in users.iter().filter(|(user, _)| names.contains(user)) {
                 credentials.iter().try_for_each(|credential| delete(&mut client, user, credential.hash))?;
@@ -133,6 +138,44 @@ pub(super) fn run(args: &UserArgs) -> Result<(), Failure> {
                 false => deleted.iter().try_for_each(|user| print_escaped(&format!("deleted user {user}"))),
             }
         }
+    }
+}
+
+/// Warns if the deletion leaves no super user with a credential, and asks for consent on a terminal.
+fn confirm_lockout(
+    client: &mut Client,
+    users: &BTreeMap<String, Vec<Credential>>,
+    deleted: &[String],
+    has_consent: bool,
+) -> Result<(), Failure> {
+    let settings = match config::describe(client, None) {
+        Ok((_, settings)) => settings,
+        // Deleting a user does not require the right to read settings.
+        Err(error) => {
+            warn(format_args!("warning: cannot check whether a super user remains: {error}"));
+            return Ok(());
+        }
+    };
+    let listed = settings.into_iter().find(|it| it.name == "super.users").and_then(|it| it.value);
+    let names =
+        listed.iter().flat_map(|list| list.split(';')).filter_map(|it| it.trim().strip_prefix("User:"));
+    let super_users: Vec<&str> = names.filter(|name| users.contains_key(*name)).collect();
+    if super_users.is_empty() || !super_users.iter().all(|name| deleted.iter().any(|it| it == name)) {
+        return Ok(());
+    }
+    warn(format_args!(
+        "warning: deleting {} leaves no super user with a SCRAM credential. Regaining access can take a broker \
+         restart: see docs/runbooks.md#the-admin-password-is-lost",
+        super_users.join(", ")
+    ));
+    if has_consent || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {
+        return Ok(());
+    }
+    warn("delete anyway? [y/N]");
+    let answer = std::io::stdin().lines().next().and_then(Result::ok).unwrap_or_default();
+    match answer.trim().to_lowercase().as_str() {
+        "y" | "yes" => Ok(()),
+        _ => Err(Failure::failed("no user was deleted; answer `y`, or use --yes")),
     }
 }
 

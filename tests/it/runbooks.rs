@@ -2,7 +2,7 @@
 
 use crate::transactions::producer::Producer;
 use ringlog_tests::broker::{Broker, Start, binary, eventually, folder};
-use ringlog_tests::cli::Ran;
+use ringlog_tests::cli::{Ran, run};
 use serde_json::{Value, json};
 use std::io::Read;
 use std::path::Path;
@@ -121,5 +121,48 @@ fn an_incomplete_export_or_restore_fails() {
     eventually("the restore has begun", || broker.client().list_offset("t", 0, -1).2 > 60);
     terminate(&restore);
     assert_fails(restore, "interrupted before the end of the input");
+    broker.stop();
+}
+
+#[test]
+fn deleting_the_last_super_user_warns_and_the_runbook_restores_access() {
+    let (data, files) = (folder(), folder());
+    let path = |name: &str| files.path().join(name).display().to_string();
+    let _ = run(&["tls", "init", "--dir", &path(""), "--node", "1=127.0.0.1"]).done();
+    for (name, text) in
+        [("users", "admin=old\nops=old"), ("old", "old"), ("new", "new"), ("temporary", "TEMPORARY")]
+    {
+        std::fs::write(path(name), text).unwrap();
+    }
+    let start = |settings: &str| {
+        let start = Start::new(data.path())
+            .args(&["--listen", "SASL_SSL://127.0.0.1:0", "--bootstrap-user-file", &path("users")])
+            .set("ringlog.tls.cert.file", path("node-1/server.pem"))
+            .set("ringlog.tls.key.file", path("node-1/server.key"))
+            .set("ringlog.acl.mode", "enforce")
+            .set("super.users", "User:admin; User:ops;User:absent");
+        settings.trim().lines().fold(start, |start, line| start.args(&["--set", line.trim()])).ready()
+    };
+    let login = |password: &str| {
+        format!("--tls-ca {} --sasl-user admin --sasl-password-file {}", path("ca.pem"), path(password))
+    };
+    let admin =
+        |broker: &Broker, line: &str, password: &str| cli(broker, &format!("{line} {}", login(password)));
+
+    let broker = start("");
+    eventually("the admin exists", || admin(&broker, "user list", "old").status == Some(0));
+    assert_eq!(admin(&broker, "user delete ops", "old").done().err, "");
+    let on_terminal =
+        format!("echo n | script -qc \"$binary user delete admin -b $brokers {}\" /dev/null", login("old"));
+    shell(&format!("{on_terminal} | grep 'no user was deleted'"), files.path(), &broker);
+    assert!(admin(&broker, "user delete admin", "old").done().err.contains("leaves no super user"));
+    assert_eq!(admin(&broker, "user list", "old").status, Some(1));
+    broker.stop();
+
+    let broker = start(code_block("user_admin="));
+    shell(code_block("--password-file new"), files.path(), &broker);
+    broker.stop();
+    let broker = start("");
+    let _ = admin(&broker, "topic create t", "new").done();
     broker.stop();
 }
