@@ -6,7 +6,8 @@ use ringlog_storage::batch::records_of;
 use ringlog_tests::broker::{binary, eventually, folder};
 use ringlog_tests::cluster::{Cluster, free_address};
 use ringlog_tests::released::contents::{Contents, UNREAD_PREFIX};
-use ringlog_tests::released::fixture::{FORMAT, format_of};
+use ringlog_tests::released::fixture::format_of;
+use ringlog_tests::released::{Release, features};
 use ringlog_tests::requests::{Stored, batches};
 use ringlog_tests::rng::Rng;
 use ringlog_tests::writer::{Writer, value};
@@ -89,13 +90,13 @@ impl Load {
     }
 }
 
-pub fn run(released: &Path) {
+pub fn run(release: Release, released: &Path) {
     let (current, started_ms) = (binary(), monotonic_ms());
     println!("released: {}\ncurrent:  {}", released.display(), current.display());
     let mut rng = Rng::from_env("ports of the cluster");
     let places = IDS.map(|_| (folder(), free_address(&mut rng), Some(free_address(&mut rng))));
     let addresses = places.each_ref().map(|(_, address, _)| address.clone());
-    let mut cluster = Cluster::stopped(places, &["offsets.topic.num.partitions=3"]);
+    let mut cluster = Cluster::stopped(places, &release.settings());
     IDS.iter().for_each(|id| cluster.use_binary(*id, released));
     // Unequal, so that each version must find a partition's shard on a leader of the other.
     IDS.iter().zip([2, 3, 2]).for_each(|(id, shards)| cluster.use_shards(*id, shards));
@@ -103,6 +104,9 @@ pub fn run(released: &Path) {
     let contents = Contents(&addresses[0]);
     contents.wait_in_sync(IDS.len());
     contents.create();
+    if release.has_features {
+        features::create(&cluster);
+    }
     let topic = format!("{UNREAD_PREFIX}load");
     contents.create_topic(&topic, PARTITIONS as i32, &[("segment.bytes", "1048576")]);
     let load = Load { topic, acknowledged: Default::default(), is_over: AtomicBool::new(false) };
@@ -129,13 +133,20 @@ pub fn run(released: &Path) {
             } else {
                 broker.stop()
             }
-            assert_eq!(format_of(&directory), FORMAT, "the released binary must still be able to open it");
+            assert_eq!(
+                format_of(&directory),
+                release.format,
+                "the released binary must still be able to open it"
+            );
             load.wait_for_progress();
             cluster.use_binary(id, binary);
             cluster.start_again(&[id]);
             IDS.iter().for_each(|id| Contents(&cluster.broker(*id).address).wait_in_sync(IDS.len()));
             load.wait_for_progress();
             contents.assert_equal(&expected);
+            if release.has_features {
+                features::verify(&cluster);
+            }
             load.verify(&cluster, &mut seen);
             let (records, seconds) =
                 (seen.iter().map(Vec::len).sum::<usize>(), (monotonic_ms() - started_ms) / 1000);
@@ -143,6 +154,9 @@ pub fn run(released: &Path) {
         }
     });
     load.verify(&cluster, &mut seen);
+    if release.has_features {
+        features::commit_open_transaction(&cluster);
+    }
     IDS.iter().for_each(|id| cluster.take(*id).stop());
     println!(
         "ok: {} acknowledged records, none lost, reordered or altered",

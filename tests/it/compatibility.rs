@@ -1,11 +1,10 @@
-//! What the released commit wrote and offered still works. `tests/compatibility/` holds the recordings.
+//! What the releases wrote and offered still works. `tests/compatibility/` holds the recordings.
 
+use ringlog_tests::broker::eventually;
 use ringlog_tests::cli::run;
 use ringlog_tests::released::contents::Contents;
-use ringlog_tests::released::fixture::{
-    CLUSTER, FORMAT, Fixture, ROUNDS, SINGLE, format_of, idempotent_batch,
-};
-use ringlog_tests::released::{interface, recorded};
+use ringlog_tests::released::fixture::{CLUSTER, Fixture, ROUNDS, SINGLE, format_of, idempotent_batch};
+use ringlog_tests::released::{RELEASES, V0_2, features, interface};
 
 /// Where a record batch has its producer id.
 const PRODUCER_ID: std::ops::Range<usize> = 43..51;
@@ -18,6 +17,9 @@ fn opens_whole(fixture: Fixture) {
     let contents = Contents(&address);
     contents.wait_in_sync(ids.len());
     contents.assert_equal(&fixture.expected());
+    if fixture.release.has_features {
+        features::verify(cluster);
+    }
 
     let (leader, _) = cluster.leaders(1, "idempotent")[0];
     let stored = cluster.client(leader).read_all("idempotent", 0, 0).remove(0).bytes;
@@ -35,9 +37,17 @@ fn opens_whole(fixture: Fixture) {
     cluster.start_again(&ids);
     contents.wait_in_sync(ids.len());
     contents.assert_equal(&extended);
+    if fixture.release.has_features {
+        features::verify(cluster);
+        features::commit_open_transaction(cluster);
+    }
     ids.iter().for_each(|id| cluster.take(*id).stop());
     for directory in &opened.directories {
-        assert_eq!(format_of(directory), FORMAT, "the released binary must still be able to open it");
+        assert_eq!(
+            format_of(directory),
+            fixture.release.format,
+            "the released binary must still be able to open it"
+        );
         let _ = run(&["check", "--data-dir", directory.to_str().unwrap()]).done();
     }
 }
@@ -53,10 +63,37 @@ fn the_directories_of_a_killed_released_cluster_open_whole() {
 }
 
 #[test]
+fn the_directory_of_a_killed_broker_of_0_2_opens_whole() {
+    opens_whole(SINGLE.of(V0_2));
+}
+
+#[test]
+fn the_directories_of_a_killed_cluster_of_0_2_open_whole() {
+    opens_whole(CLUSTER.of(V0_2));
+}
+
+#[test]
+fn cluster_status_tells_upgraded_brokers_from_those_of_each_release() {
+    let printed = run(&["version"]).done().out;
+    let current = printed.trim().strip_prefix("ringlog ").unwrap();
+    assert!(current.starts_with(env!("CARGO_PKG_VERSION")), "{current}");
+    for release in RELEASES {
+        let mut opened = CLUSTER.of(release).open();
+        opened.cluster.start_again(&[1, 2]);
+        eventually("only broker 3 has the released version", || {
+            let status = opened.cluster.broker(1).cli(&["cluster", "status", "--json"]).done().json();
+            crate::cli::column(&status["members"], "version") == [current, current, release.version]
+        });
+    }
+}
+
+#[test]
 fn the_released_interface_is_still_there() {
-    let released = std::fs::read_to_string(recorded(interface::FILE)).unwrap();
-    assert!(!released.is_empty(), "the list was recorded");
     let current = interface::collect();
-    let missing: Vec<&str> = released.lines().filter(|line| !current.contains(*line)).collect();
-    assert!(missing.is_empty(), "released, and missing now:\n{}", missing.join("\n"));
+    for release in RELEASES {
+        let released = std::fs::read_to_string(release.recorded(interface::FILE)).unwrap();
+        assert!(!released.is_empty(), "the list was recorded");
+        let missing: Vec<&str> = released.lines().filter(|line| !current.contains(*line)).collect();
+        assert!(missing.is_empty(), "in {}, and missing now:\n{}", release.version, missing.join("\n"));
+    }
 }

@@ -23,7 +23,7 @@ use std::time::Duration;
 /// Topics whose names start with this are left out of [`Contents::read`].
 pub const UNREAD_PREFIX: &str = "__";
 /// The timestamp of the first record. All topics keep their records for a century or longer.
-const TIMESTAMP: i64 = 1_700_000_000_000;
+pub(super) const TIMESTAMP: i64 = 1_700_000_000_000;
 const GROUPS: [&str; 2] = ["billing", "audit"];
 /// Partition and codec of the topic `codecs` correspond.
 const CODECS: [Codec; 5] = [Codec::None, Codec::Gzip, Codec::Snappy, Codec::Lz4, Codec::Zstd];
@@ -42,7 +42,7 @@ pub type Lines = BTreeSet<String>;
 #[derive(Clone, Copy)]
 pub struct Contents<'a>(pub &'a str);
 
-fn text(text: &str) -> StrBytes {
+pub(super) fn text(text: &str) -> StrBytes {
     StrBytes::from_string(text.to_owned())
 }
 

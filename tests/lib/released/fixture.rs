@@ -4,7 +4,7 @@
 //! served just before the kill.
 
 use super::contents::{Contents, Lines};
-use super::recorded;
+use super::{Release, V0_1, features};
 use crate::broker::folder;
 use crate::cluster::Cluster;
 use crate::requests::batch;
@@ -14,24 +14,24 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
-/// The format of the data directories that the released binary writes, and the newest that it opens.
-pub const FORMAT: u32 = 6;
+/// The format of the data directories that release 0.1.0 writes, and the newest that it opens.
+pub const FORMAT: u32 = V0_1.format;
 /// The rounds of [`Contents::write`] that a fixture holds.
 pub const ROUNDS: i32 = 2;
-/// Committed offsets must not expire, however old the archives get.
-const SETTINGS: [&str; 2] = ["offsets.retention.minutes=2147483647", "offsets.topic.num.partitions=3"];
 
 /// A recorded cluster.
 #[derive(Clone, Copy)]
 pub struct Fixture {
+    /// The release that wrote it.
+    pub release: Release,
     name: &'static str,
     brokers: i32,
 }
 
 /// A broker that never had a peer port.
-pub const SINGLE: Fixture = Fixture { name: "single", brokers: 1 };
+pub const SINGLE: Fixture = Fixture { release: V0_1, name: "single", brokers: 1 };
 /// Three voters, with three replicas of every partition.
-pub const CLUSTER: Fixture = Fixture { name: "cluster", brokers: 3 };
+pub const CLUSTER: Fixture = Fixture { release: V0_1, name: "cluster", brokers: 3 };
 
 /// The brokers of a fixture, which are not started yet.
 pub struct Opened {
@@ -65,6 +65,12 @@ fn utf8(path: &Path) -> &str {
 }
 
 impl Fixture {
+    /// The same brokers, as another release wrote them.
+    #[must_use]
+    pub fn of(self, release: Release) -> Fixture {
+        Fixture { release, ..self }
+    }
+
     /// The node ids.
     #[must_use]
     pub fn ids(self) -> Vec<i32> {
@@ -72,11 +78,11 @@ impl Fixture {
     }
 
     fn archive(self) -> PathBuf {
-        recorded(&format!("{}.tar.gz", self.name))
+        self.release.recorded(&format!("{}.tar.gz", self.name))
     }
 
     fn listing(self) -> PathBuf {
-        recorded(&format!("{}.txt", self.name))
+        self.release.recorded(&format!("{}.txt", self.name))
     }
 
     /// The metadata contain the brokers' addresses, so these are fixed: loopback addresses that no other test uses. A
@@ -90,7 +96,11 @@ impl Fixture {
         let places = directories.into_iter().zip(hosts).map(|(directory, host)| {
             (directory, format!("{host}:1092"), (self.brokers > 1).then(|| format!("{host}:1093")))
         });
-        Opened { cluster: Cluster::stopped(places, &SETTINGS), directories: paths, _addresses: lock }
+        Opened {
+            cluster: Cluster::stopped(places, &self.release.settings()),
+            directories: paths,
+            _addresses: lock,
+        }
     }
 
     /// Extracts the data directory of one broker.
@@ -139,11 +149,17 @@ impl Fixture {
         let contents = Contents(&address);
         contents.wait_in_sync(ids.len());
         contents.create();
+        if self.release.has_features {
+            features::create(cluster);
+        }
         contents.write(0);
         ids.iter().for_each(|id| cluster.take(*id).stop());
         cluster.start_again(&ids);
         contents.wait_in_sync(ids.len());
         contents.write(1);
+        if self.release.has_features {
+            features::write_directly(cluster);
+        }
         let (producer_id, _) = cluster.client(1).producer_id();
         contents.produce("idempotent", 0, &idempotent_batch(producer_id));
         let listing: Vec<String> = contents.read().into_iter().collect();

@@ -1,7 +1,7 @@
 //! Lists what scripts, clients and dashboards can depend on, one fact a line, by running the binary.
 
 use super::contents::{Contents, Lines};
-use super::{flags, outputs};
+use super::{V0_2, features, flags, outputs};
 use crate::broker::{Broker, eventually};
 use crate::cluster::Cluster;
 use crate::requests::Resource;
@@ -11,7 +11,7 @@ use std::net::TcpStream;
 
 /// The name of the recorded list.
 pub const FILE: &str = "interface.txt";
-const ROUTES: [&str; 4] = ["/metrics", "/latency", "/health/live", "/health/ready"];
+const ROUTES: [&str; 5] = ["/metrics", "/latency", "/health/live", "/health/ready", "/health/synced"];
 
 fn api_versions(broker: &Broker, lines: &mut Lines) {
     for api in broker.client().call(&ApiVersionsRequest::default(), 0).api_keys {
@@ -34,8 +34,10 @@ fn settings(broker: &Broker, lines: &mut Lines) {
 }
 
 fn routes(broker: &Broker, lines: &mut Lines) {
-    eventually("the broker is ready", || broker.get("/health/ready").0 == 200);
-    lines.extend(ROUTES.map(|route| format!("route {route} {}", broker.get(route).0)));
+    for route in ROUTES {
+        eventually(route, || broker.get(route).0 == 200);
+        lines.insert(format!("route {route} 200"));
+    }
 }
 
 /// The names and labels of the samples, and the families with their types. A family may have no samples yet.
@@ -68,11 +70,12 @@ pub fn collect() -> Lines {
     flags::collect(&[], &mut lines);
     outputs::of_file_commands(&mut lines);
     let cluster =
-        Cluster::start_with(3, &["group.initial.rebalance.delay.ms=0", "offsets.topic.num.partitions=3"]);
+        Cluster::start_with(3, &[V0_2.settings(), vec!["group.initial.rebalance.delay.ms=0"]].concat());
     let broker = cluster.broker(1);
     let contents = Contents(&broker.address);
     contents.wait_in_sync(3);
     contents.create();
+    features::create(&cluster);
     contents.write(0);
     api_versions(broker, &mut lines);
     settings(broker, &mut lines);

@@ -39,6 +39,34 @@ const CLIENT_COMMANDS: &[&str] = &[
     "bench produce --rate 1..2MB/sx2 --until p99=100s --duration 1s --warmup 0s",
     "bench consume --passes 1",
     "bench e2e --rate 1MB/s --duration 1s --warmup 0s",
+    "topic describe __cleaned",
+    "transaction list",
+    "transaction describe open",
+    "transaction describe missing",
+    "transaction describe --topic __transactional",
+    "transaction abort open",
+    "user create bob --generate",
+    "user create bob --if-not-exists",
+    "user set-password bob",
+    "user list",
+    "user delete bob",
+    "user delete bob missing",
+    "acl add --user bob --consumer --topic t --group g",
+    "acl list",
+    "acl remove --user bob --all",
+    "acl mode",
+    "quota set --default-user --client-id loader producer_byte_rate=10MB",
+    "quota list",
+    "quota unset --user alice",
+    "cluster config set max.connections=6000",
+    "cluster config get",
+    "cluster config unset max.connections",
+    "cluster move t 0 --to 3,1,2",
+    "cluster moves",
+    "cluster moves --cancel",
+    "cluster decommission 3",
+    "cluster maintenance 9",
+    "cluster recommission 3",
     "topic delete t missing",
     "cluster status",
 ];
@@ -155,5 +183,8 @@ pub(super) fn of_file_commands(lines: &mut Lines) {
     add("check (damaged)", &run(&with_json("check", &["--data-dir", root])), lines);
     let repair = with_json("check --repair --accept-loss codecs/0", &["--data-dir", root]);
     add("check --repair (damaged)", &run(&repair), lines);
+    let certificates = folder();
+    let init = run(&["tls", "init", "--dir", certificates.path().to_str().expect("the path is UTF-8")]);
+    lines.insert(format!("exit `tls init` {:?}", init.status));
     add("no-such-command", &run(&["no-such-command"]), lines);
 }
