@@ -24,7 +24,8 @@ MODULES = ["test_protocol", "test_protocol_topics", "test_protocol_log", "test_p
            "test_protocol_settings", "test_protocol_transactions",
            "test_batches", "test_kcat",
            "test_librdkafka", "test_librdkafka_groups", "test_librdkafka_admin", "test_kafka_python", "test_aiokafka", "test_kafkajs", "test_java_tools", "test_java_client",
-           "test_go", "test_compaction", "test_transactions", "test_hdr", "test_prometheus", "test_security", "test_authorization"]
+           "test_go", "test_compaction", "test_transactions", "test_hdr", "test_prometheus", "test_security", "test_authorization",
+           "test_together"]
 TAIL_LINES = 40
 # The value of each fixture that is entered, or the exception that it raised.
 FIXTURES = {}

@@ -46,12 +46,12 @@ ANY_ACL = {
 }
 
 
-def free_port():
-    """A port below the ephemeral range. The next one and the one 100 above it, for Kafka's quorum, are free too."""
+def free_port(offsets=(0, 1, 100)):
+    """A port below the ephemeral range. Those at these offsets are free; Kafka's quorum uses offset 100."""
     while True:
         port = random.randrange(10_000, 30_000)
         with contextlib.ExitStack() as stack, contextlib.suppress(OSError):
-            for offset in (0, 1, 100):
+            for offset in offsets:
                 stack.enter_context(socket.socket()).bind(("127.0.0.1", port + offset))
             return port
 

@@ -42,7 +42,13 @@ CompressionCodecs[CompressionTypes.ZSTD] = () => ({
   decompress: async (buffer) => Buffer.from(zstd.decompress(buffer)),
 })
 
-const kafka = new Kafka({ clientId: prefix, brokers: [bootstrap], logLevel: logLevel.WARN, retry: { retries: 5 } })
+// The first login in the variable LOGINS, if that is set: see Login in secured.py.
+const [login] = JSON.parse(process.env.LOGINS ?? '[]')
+const security = login && {
+  ssl: { ca: require('node:fs').readFileSync(login.ca) },
+  sasl: { mechanism: login.mechanism, username: login.name, password: login.password },
+}
+const kafka = new Kafka({ ...security, clientId: prefix, brokers: [bootstrap], logLevel: logLevel.WARN, retry: { retries: 5 } })
 // When records are where a test says so: a day ago, which no default retention finds old.
 const stamp = Math.floor(Date.now() / 1000) * 1000 - 86400000
 const unique = (what = 't') => `${prefix}-${what}-js${++counter}`

@@ -1,0 +1,172 @@
+"""Security, transactions, compaction and balancing at once, on a cluster that is set up as docs/security.md says."""
+
+import asyncio
+import dataclasses
+import functools
+import json
+import os
+import re
+import ssl
+import subprocess
+import tempfile
+from pathlib import Path
+
+import aiokafka
+import confluent_kafka
+import kafka
+from harness import CACHE, HERE, JAVA_FLAGS, PEER, eventually, same, test
+from secured import BINARY, PASSWORD, Broker, Login
+from test_authorization import free_port
+from test_security import librdkafka_settings
+
+TOPIC, PARTITIONS = "orders", 8
+# Every client prints the value among other fields. It is `v-PARTITION-KEY-ROUND`.
+VALUE = re.compile(r"\bv-\d+-\w+-\w+")
+SETTINGS = [
+    "group.initial.rebalance.delay.ms=0",
+    "log.cleaner.backoff.ms=200",
+    "offsets.topic.num.partitions=3",
+    "ringlog.balance.delay.ms=0",
+    "transaction.state.log.num.partitions=3",
+]
+
+
+def start(t, directory, ports):
+    """Creates the files of these nodes, starts them, and waits until they are ready."""
+    t.run(BINARY, "tls", "init", "--dir", directory, *(f"--node={n}=127.0.0.1:{port}" for n, port in ports.items()))
+    common = [BINARY, "start", "--shards=2", *(f"--set={setting}" for setting in SETTINGS)]
+    own = [[f"--config={directory}/node-{n}/server.properties", f"--data-dir={directory}/data-{n}"] for n in ports]
+    brokers = [subprocess.Popen(common + flags, stdout=subprocess.PIPE, text=True) for flags in own]
+    assert all(broker.stdout.readline().startswith("ringlog ready") for broker in brokers)
+    return brokers
+
+
+def transact(producer, keys, round_name, commits=True):
+    """Writes each key to each partition in one transaction, and returns the values."""
+    records = [(p, key, f"v-{p}-{key}-{round_name}") for p in range(PARTITIONS) for key in keys]
+    producer.begin_transaction()
+    for partition, key, value in records:
+        producer.produce(TOPIC, value, key, partition, headers={"n": "0"})
+    producer.flush()
+    (producer.commit_transaction if commits else producer.abort_transaction)()
+    return [value for _, _, value in records]
+
+
+def by_partition(values):
+    return sorted(values, key=lambda value: value.split("-")[1])
+
+
+def printed_by(login, *command):
+    env = {"LOGINS": json.dumps([dataclasses.asdict(login)]), "NODE_PATH": f"{CACHE}/node/node_modules"}
+    env |= {"JDK_JAVA_OPTIONS": JAVA_FLAGS, **os.environ}
+    for line in subprocess.Popen(command, stdout=subprocess.PIPE, text=True, env=env).stdout:
+        yield from VALUE.findall(line)
+
+
+def read_by_librdkafka(login):
+    consumer = confluent_kafka.Consumer({**librdkafka_settings(login), "group.id": "app-librdkafka"})
+    consumer.assign([confluent_kafka.TopicPartition(TOPIC, partition, 0) for partition in range(PARTITIONS)])
+    while True:
+        yield consumer.poll().value().decode()
+
+
+def python_settings(login):
+    return {
+        "bootstrap_servers": login.bootstrap,
+        "security_protocol": "SASL_SSL",
+        "ssl_context": ssl.create_default_context(cafile=login.ca),
+        "sasl_mechanism": login.mechanism,
+        "sasl_plain_username": login.name,
+        "sasl_plain_password": login.password,
+        "auto_offset_reset": "earliest",
+        "isolation_level": "read_committed",
+    }
+
+
+def read_by_kafka_python(login):
+    consumer = kafka.KafkaConsumer(**python_settings(login))
+    consumer.assign([kafka.TopicPartition(TOPIC, partition) for partition in range(PARTITIONS)])
+    for record in consumer:
+        yield record.value.decode()
+
+
+def read_by_aiokafka(login):
+    async def connect():
+        consumer = aiokafka.AIOKafkaConsumer(TOPIC, **python_settings(login))
+        await consumer.start()
+        return consumer
+
+    loop = asyncio.new_event_loop()
+    consumer = loop.run_until_complete(connect())
+    while True:
+        yield loop.run_until_complete(consumer.getone()).value.decode()
+
+
+def readers(directory, login):
+    """By client, a generator of the topic's committed values."""
+    printed, follow = functools.partial(printed_by, login), [TOPIC, str(1 << 20)]
+    properties = Broker(Path(directory), login, [], login).java_properties(login, "java")
+    java = ["--bootstrap-server", login.bootstrap, "--command-config", properties, "--topic", TOPIC]
+    java += ["--group", "app-java", "--from-beginning", "--isolation-level", "read_committed"]
+    kcat = [f"-X{name}={value}" for name, value in librdkafka_settings(login).items()]
+    # test_go.py reports it when the Go clients are missing.
+    go = ["franz", "sarama", "kafkaGo"] if os.path.exists(f"{CACHE}/goclients") else []
+    return {
+        "java": printed(PEER, "tool", "org.apache.kafka.tools.consumer.ConsoleConsumer", *java),
+        "kcat": printed("kcat", *kcat, "-Cqu", "-t", TOPIC),
+        "kafkajs": printed("node", f"{HERE}/kafkajs/follow.js", login.bootstrap, "app", *follow),
+        **{name: printed(f"{CACHE}/goclients", login.bootstrap, "app", f"{name}Follow", *follow) for name in go},
+        "librdkafka": read_by_librdkafka(login),
+        "kafka-python": read_by_kafka_python(login),
+        "aiokafka": read_by_aiokafka(login),
+    }
+
+
+@test(timeout_s=180, fixture=tempfile.TemporaryDirectory)
+def every_client_reads_after_a_broker_joins(t, directory):
+    """Each client reads a compacted, transactional topic to its end, after a fourth broker has taken its share."""
+
+    def admin(line, **options):
+        return t.run(BINARY, *line.split(), "--command-config", f"{directory}/admin.properties", **options).out
+
+    port = free_port(range(12))
+    brokers = start(t, directory, {node: port + 3 * (node - 1) for node in (1, 2, 3)})
+    eventually(lambda: "admin" in admin("user list"), "the admin can log in")
+    admin("user create app", input=PASSWORD)
+    admin(f"acl add --user app --producer --topic {TOPIC} --transactional-id app")
+    admin(f"acl add --user app --consumer --topic {TOPIC} --group app --prefixed")
+    admin(f"topic create {TOPIC} --partitions {PARTITIONS} --config cleanup.policy=compact")
+    login = Login("app", f"127.0.0.1:{port}", f"{directory}/ca.pem", "SCRAM-SHA-512", PASSWORD)
+    producer = confluent_kafka.Producer({**librdkafka_settings(login), "transactional.id": "app"})
+    producer.init_transactions()
+    kept = transact(producer, ["once"], "first")
+    for number in range(6):
+        transact(producer, ["a", "b"], number, commits=number % 3 != 1)
+    kept += transact(producer, ["a", "b"], "last")
+    transact(producer, ["a", "c"], "aborted", commits=False)
+    admin(f"topic alter {TOPIC} --config max.compaction.lag.ms=500")
+
+    def is_compacted():
+        return by_partition(admin(f"consume {TOPIC} --exit-at-end").split()) == by_partition(kept)
+
+    def is_balanced():
+        partitions = producer.list_topics(TOPIC).topics[TOPIC].partitions.values()
+        same(sorted(partition.leader for partition in partitions), [1, 1, 2, 2, 3, 3, 4, 4], "leaders")
+        same(sum(4 in partition.replicas for partition in partitions), 6, "replicas of broker 4")
+        return all(len(partition.replicas) == 3 for partition in partitions)
+
+    eventually(is_compacted, "the topic is compacted", timeout_s=60, every_s=0.3)
+    brokers += start(t, directory, {4: port + 9})
+    eventually(is_balanced, "broker 4 has its share", timeout_s=60, every_s=0.3)
+    eventually(is_compacted, "the new leaders' logs are compacted", timeout_s=60, every_s=0.3)
+
+    def expect(clients, values):
+        for name, reader in clients.items():
+            print(f"reading with {name}", flush=True)
+            same(by_partition([next(reader) for _ in values]), by_partition(values), name)
+
+    clients = readers(directory, login)
+    expect(clients, kept)
+    # Only a client that has passed the emptied end of each log receives these.
+    expect(clients, transact(producer, ["new"], "late"))
+    same([broker.poll() for broker in brokers], [None] * 4, "exit codes of the brokers")
