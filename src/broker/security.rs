@@ -58,7 +58,20 @@ pub(super) fn load(options: &Options) -> Result<Security, String> {
     for unused in config.unused(&settings) {
         tracing::warn!(setting = unused.setting, reason = unused.reason, "a security setting has no effect");
     }
+    config.listeners.iter().for_each(warn_of_open_user_list);
     Security::load(config, options.node_id)
+}
+
+/// In Kafka, a JAAS entry lists all users of PLAIN, and an operator may rely on that.
+fn warn_of_open_user_list(listener: &ListenerConfig) {
+    let Some(sasl) = &listener.sasl else { return };
+    if !sasl.plain_users.is_empty() && sasl.is_plain_jaas_only.is_none() {
+        tracing::warn!(
+            listener = %listener.name,
+            fix = "set ringlog.sasl.plain.jaas.only=true to admit only the listed users, or false to keep this",
+            "unlike in Kafka, PLAIN also admits SCRAM users that sasl.jaas.config does not list"
+        );
+    }
 }
 
 /// Prepares the settings that the broker's threads share and describe: without secrets, and with the ACL mode that

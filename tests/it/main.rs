@@ -50,7 +50,7 @@
 //! | `restart` | leader epochs and producer ids do not come again; producers are forgotten by time |
 //! | `retention` | what time and size delete, down to the files, and what they leave alone |
 //! | `runbooks` | the commands of the runbooks for backups and a lost password, as written |
-//! | `sasl` | logins with each mechanism, and sessions that end |
+//! | `sasl`, `sasl_plain` | logins with each mechanism, and sessions that end |
 //! | `security_commands` | `user`, `acl` and `quota`, and the TLS and SASL options of commands |
 //! | `settings` | settings that change while the broker runs |
 //! | `shard_keys` | partitions spread over shards, and brokers with unequal shard counts need few connections |
@@ -116,6 +116,7 @@ mod restart;
 mod retention;
 mod runbooks;
 mod sasl;
+mod sasl_plain;
 mod security_commands;
 mod settings;
 mod shard_keys;

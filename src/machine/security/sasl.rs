@@ -185,19 +185,14 @@ impl Sasl {
     pub(crate) fn password_checked(
         &mut self,
         context: &Context<'_>,
-        matched: Option<(ScramHash, Credential)>,
+        matched: &[(ScramHash, Credential)],
     ) -> Result<Step, Failure> {
         let State::ChecksPassword { user } = std::mem::replace(&mut self.state, State::Failed) else {
             return Err(Failure::refused("", "the exchange was interrupted"));
         };
-        match matched {
-            Some((hash, credential)) if context.users.is_current(&user, hash, &credential) => {
-                self.complete(context, &user, true, None, Vec::new())
-            }
-            _ if context.users.credentials.has_user(&user) => {
-                Err(Failure::credentials(&user, "wrong password"))
-            }
-            _ => Err(Failure::credentials(&user, "unknown user")),
+        match context.users.accept_password(context.config, &user, matched) {
+            Ok(()) => self.complete(context, &user, true, None, Vec::new()),
+            Err(reason) => Err(Failure::credentials(&user, reason)),
         }
     }
 
@@ -228,8 +223,11 @@ impl Sasl {
             }
             return self.complete(context, user, false, None, Vec::new());
         }
+        if context.config.is_plain_jaas_only == Some(true) {
+            return Err(Failure::credentials(user, "the user is not in sasl.jaas.config"));
+        }
         self.state = State::ChecksPassword { user: user.to_owned() };
-        Ok(Step::CheckPassword(context.users.password_check(user, password)))
+        Ok(Step::CheckPassword(context.users.password_check(context.config, user, password)))
     }
 
     fn bearer(&mut self, message: &[u8]) -> Result<Step, Failure> {

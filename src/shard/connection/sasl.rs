@@ -80,8 +80,8 @@ pub(in crate::shard) async fn authenticate(
         step = match step {
             Ok(Step::Challenge(message)) => return Ok(Reply { message, lifetime_ms: None }),
             Ok(Step::CheckPassword(check)) => {
-                let matched = reactor::remote(pool.run(move || check.run())).await.flatten();
-                state.input(shard, |sasl, context| sasl.password_checked(context, matched))
+                let matched = reactor::remote(pool.run(move || check.run())).await.unwrap_or_default();
+                state.input(shard, |sasl, context| sasl.password_checked(context, &matched))
             }
             Ok(Step::CheckToken(token)) => {
                 let validator = state.listener.oauth.clone().expect("OAUTHBEARER has a validator");

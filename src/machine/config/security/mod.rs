@@ -24,6 +24,7 @@ pub(crate) use scope::Invalid;
 
 use crate::machine::security::Secret;
 use crate::machine::security::acl::AclMode;
+use crate::machine::security::credential::ScramHash;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -197,10 +198,21 @@ pub(crate) struct SaslConfig {
     pub mechanisms: Vec<Mechanism>,
     /// `connections.max.reauth.ms`. `None` where it is 0.
     pub reauth_ms_max: Option<u64>,
-    /// The `user_NAME` options of PLAIN's `sasl.jaas.config`. Other users are checked against their SCRAM credential.
+    /// The `user_NAME` options of PLAIN's `sasl.jaas.config`.
     pub plain_users: BTreeMap<String, Secret>,
+    /// `ringlog.sasl.plain.jaas.only`, if it is set: whether PLAIN refuses all other users.
+    pub is_plain_jaas_only: Option<bool>,
+    /// The SCRAM credentials that PLAIN checks the other users against. Never empty.
+    pub plain_hashes: Vec<ScramHash>,
     /// Set if and only if OAUTHBEARER is enabled.
     pub oauth: Option<OAuthConfig>,
+}
+
+impl SaslConfig {
+    /// Whether the SCRAM mechanism with this hash is enabled.
+    pub(crate) fn enables(&self, hash: ScramHash) -> bool {
+        self.mechanisms.iter().any(|mechanism| mechanism.name() == hash.name())
+    }
 }
 
 /// The settings `sasl.oauthbearer.*`.

@@ -91,7 +91,8 @@ pub(crate) const SECURITY_OPTIONS: &[OptionDef] = &[
     new("ringlog.http.tls.client.auth", String, "none", "Whether HTTP clients must show a certificate.").one_of(CLIENT_AUTH),
     // Logins.
     new("sasl.enabled.mechanisms", List, "SCRAM-SHA-256,SCRAM-SHA-512", "Any of SCRAM-SHA-256, SCRAM-SHA-512, PLAIN and OAUTHBEARER. Kafka's default, GSSAPI, is not supported."),
-    text("sasl.jaas.config", "The user_NAME options of PlainLoginModule define users for PLAIN. Other users are checked against their SCRAM credential."),
+    text("sasl.jaas.config", "The user_NAME options of PlainLoginModule define users for PLAIN."),
+    new("ringlog.sasl.plain.jaas.only", Boolean, "false", "Whether PLAIN admits only the users in sasl.jaas.config, as in Kafka. Otherwise it also admits SCRAM users."),
     new("ringlog.sasl.allow.plaintext", Boolean, "false", "Allows PLAIN and OAUTHBEARER without TLS, which exposes passwords and tokens to the network."),
     text("sasl.oauthbearer.jwks.endpoint.url", "The https:, http: or file: URL of the keys that sign tokens. Required for OAUTHBEARER."),
     new("sasl.oauthbearer.jwks.endpoint.refresh.ms", Long, "3600000", "Interval at which those keys are fetched again.")

@@ -46,7 +46,8 @@ impl SecurityConfig {
         let scope = Scope::broker(settings);
         let names = Names::resolve(settings).map_err(|error| vec![error])?;
         let mut errors = unknown_listeners(settings, &names);
-        let listeners = listeners::resolve(settings, &names, &mut errors);
+        let mut listeners = listeners::resolve(settings, &names, &mut errors);
+        sasl::limit_plain_hashes(&mut listeners);
         let peer_tls = tls::peer(settings, &names).map_err(|error| errors.push(error)).unwrap_or_default();
         let http_tls = tls::http(settings).map_err(|error| errors.push(error)).unwrap_or_default();
         let acl = AclConfig {

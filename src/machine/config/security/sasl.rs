@@ -2,17 +2,25 @@
 
 use super::jaas::{self, Jaas};
 use super::scope::{Invalid, Scope};
-use super::{Mechanism, OAuthConfig, PemSource, Protocol, SaslConfig};
+use super::{ListenerConfig, Mechanism, OAuthConfig, PemSource, Protocol, SaslConfig};
 use crate::machine::config::{Settings, split_list};
+use crate::machine::security::credential::ScramHash;
 use std::collections::BTreeMap;
 
 pub(super) const MECHANISMS: &str = "sasl.enabled.mechanisms";
 const JAAS: &str = "sasl.jaas.config";
+const JAAS_ONLY: &str = "ringlog.sasl.plain.jaas.only";
 
 pub(super) fn listener(settings: &Settings, name: &str, protocol: Protocol) -> Result<SaslConfig, Invalid> {
     let listener = Scope::listener(settings, name);
-    let mut config =
-        SaslConfig { mechanisms: Vec::new(), reauth_ms_max: None, plain_users: BTreeMap::new(), oauth: None };
+    let mut config = SaslConfig {
+        mechanisms: Vec::new(),
+        reauth_ms_max: None,
+        plain_users: BTreeMap::new(),
+        is_plain_jaas_only: listener.find(JAAS_ONLY).map(|_| listener.boolean(JAAS_ONLY)),
+        plain_hashes: ScramHash::ALL.to_vec(),
+        oauth: None,
+    };
     for word in split_list(listener.text(MECHANISMS)) {
         let mechanism =
             Mechanism::from_name(word).ok_or_else(|| listener.invalid(MECHANISMS, unsupported(word)))?;
@@ -32,6 +40,13 @@ pub(super) fn listener(settings: &Settings, name: &str, protocol: Protocol) -> R
                     Some((option.strip_prefix("user_")?.to_owned(), password))
                 };
                 config.plain_users = options.into_iter().filter_map(user).collect();
+                if config.is_plain_jaas_only == Some(true) && config.plain_users.is_empty() {
+                    let reason = format!(
+                        "PLAIN would admit no user on listener {name}: add user_NAME options to its {JAAS}, or set \
+                         this to false"
+                    );
+                    return Err(listener.invalid(JAAS_ONLY, reason));
+                }
             }
             Mechanism::OAuthBearer => {
                 // Kafka takes the CAs of the JWKS server from the login module's options.
@@ -54,6 +69,21 @@ pub(super) fn listener(settings: &Settings, name: &str, protocol: Protocol) -> R
         return Err(listener.invalid(MECHANISMS, "name at least one mechanism"));
     }
     Ok(config)
+}
+
+/// Limits PLAIN to the credentials of the listener's SCRAM mechanisms or, if it has none, of the broker's. Operators change
+/// only the credentials of mechanisms that they use, so any other may hold a revoked password.
+pub(super) fn limit_plain_hashes(listeners: &mut [ListenerConfig]) {
+    let is_in_use =
+        |hash: &ScramHash| listeners.iter().flat_map(|it| &it.sasl).any(|sasl| sasl.enables(*hash));
+    let of_broker: Vec<_> = ScramHash::ALL.into_iter().filter(is_in_use).collect();
+    if of_broker.is_empty() {
+        return;
+    }
+    for sasl in listeners.iter_mut().flat_map(|listener| &mut listener.sasl) {
+        let own: Vec<_> = ScramHash::ALL.into_iter().filter(|hash| sasl.enables(*hash)).collect();
+        sasl.plain_hashes = if own.is_empty() { of_broker.clone() } else { own };
+    }
 }
 
 fn unsupported(word: &str) -> String {

@@ -1,6 +1,7 @@
 //! The credentials that logins are checked against. An unknown user gets a decoy, so that its exchange looks like that of
 //! a known user with a wrong password.
 
+use crate::machine::config::security::SaslConfig;
 use crate::machine::security::credential::{Credential, Credentials, ScramHash};
 use crate::machine::security::{Secret, scram};
 
@@ -29,13 +30,46 @@ impl Users<'_> {
         self.credentials.get(user, hash).cloned().unwrap_or(decoy)
     }
 
-    /// The check of a PLAIN password against each of the user's credentials.
-    pub(super) fn password_check(&self, user: &str, password: &str) -> PasswordCheck {
-        let model = if self.credentials.has_user(user) { Some(user) } else { self.first_user() };
-        let has = |hash: &ScramHash| model.is_some_and(|model| self.credentials.get(model, *hash).is_some());
+    /// The check of a PLAIN password against the user's credentials.
+    pub(super) fn password_check(&self, config: &SaslConfig, user: &str, password: &str) -> PasswordCheck {
+        let mut hashes = self.plain_hashes(config, user);
+        if hashes.is_empty()
+            && let Some(model) = self.first_user()
+        {
+            hashes = self.plain_hashes(config, model);
+        }
         let candidates =
-            ScramHash::ALL.into_iter().filter(has).map(|hash| (hash, self.credential_or_decoy(user, hash)));
-        PasswordCheck { password: Secret::new(password), candidates: candidates.collect() }
+            hashes.into_iter().map(|hash| (hash, self.credential_or_decoy(user, hash))).collect();
+        PasswordCheck { password: Secret::new(password), candidates, needs_all: needs_all(config) }
+    }
+
+    /// Decides a PLAIN login whose password has matched these credentials. The error is the reason for the operator.
+    pub(super) fn accept_password(
+        &self,
+        config: &SaslConfig,
+        user: &str,
+        matched: &[(ScramHash, Credential)],
+    ) -> Result<(), &'static str> {
+        let stored = self.plain_hashes(config, user).len();
+        match matched.iter().filter(|(hash, credential)| self.is_current(user, *hash, credential)).count() {
+            _ if !self.credentials.has_user(user) => Err("unknown user"),
+            _ if stored == 0 => Err("the user has no credential for an enabled SCRAM mechanism"),
+            0 => Err("wrong password"),
+            current if current < stored && needs_all(config) => Err(
+                "the user's two SCRAM credentials have different passwords: run `ringlog user set-password`",
+            ),
+            _ => Ok(()),
+        }
+    }
+
+    /// The hashes of the user's credentials that count for PLAIN.
+    fn plain_hashes(&self, config: &SaslConfig, user: &str) -> Vec<ScramHash> {
+        config
+            .plain_hashes
+            .iter()
+            .copied()
+            .filter(|hash| self.credentials.get(user, *hash).is_some())
+            .collect()
     }
 
     fn first_user(&self) -> Option<&str> {
@@ -58,16 +92,28 @@ impl Users<'_> {
     }
 }
 
+/// Whether a PLAIN password must match all credentials that count, since the metadata does not show which is the newer one.
+/// On a listener with SCRAM one is enough: the same password logs in with that mechanism anyway.
+fn needs_all(config: &SaslConfig) -> bool {
+    !ScramHash::ALL.into_iter().any(|hash| config.enables(hash))
+}
+
 /// A password, and the credentials that it may match.
 pub(crate) struct PasswordCheck {
     password: Secret,
     candidates: Vec<(ScramHash, Credential)>,
+    needs_all: bool,
 }
 
 impl PasswordCheck {
-    /// Returns the credential that matches. This takes milliseconds.
-    pub(crate) fn run(self) -> Option<(ScramHash, Credential)> {
+    /// Returns the credentials that match, or the first if one is enough. This takes milliseconds.
+    pub(crate) fn run(self) -> Vec<(ScramHash, Credential)> {
         let password = self.password.expose().as_bytes();
-        self.candidates.into_iter().find(|(hash, credential)| scram::is_password(*hash, credential, password))
+        let needed = if self.needs_all { self.candidates.len() } else { 1 };
+        let candidates = self.candidates.into_iter();
+        candidates
+            .filter(|(hash, credential)| scram::is_password(*hash, credential, password))
+            .take(needed)
+            .collect()
     }
 }
