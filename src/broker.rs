@@ -266,7 +266,7 @@ fn start_http(
     let metrics = Metrics::new(node.counters.clone(), &node.cluster)
         .with_peers(Arc::clone(&node.peer_metrics))
         .with_disk(Arc::clone(&node.disk_room))
-        .with_collector(sampler::Sampler::new(node, is_serving, &security.config))
+        .with_collector(sampler::Sampler::new(node, is_serving))
         .with_collector(Arc::clone(&security.metrics))
         .with_requests(node.counters.clone(), Arc::clone(&node.cluster), slot_name);
     let source: Arc<dyn Source> = Arc::new(health::Health {

@@ -87,7 +87,6 @@ use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{ApiError, Image};
 
 pub use crate::machine::metadata::OFFSETS_TOPIC;
-pub(crate) use cluster::{bare_host, endpoint};
 
 /// The metadata as this broker sees it, for answers that are made of nothing else.
 #[derive(Clone, Copy, Debug)]

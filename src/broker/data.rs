@@ -10,7 +10,7 @@ use crate::control::start::DataFolder;
 use crate::host::memory::backlog_cache_bytes;
 use crate::machine::config::BrokerConfig;
 use crate::machine::metadata::features::{
-    FOUNDER_LEVEL, LEVEL_MAX, METADATA_LEVEL, PEERS_SECURED, version_marker,
+    FOUNDER_LEVEL, LEVEL_MAX, METADATA_LEVEL, PEER_OFFSETS, PEERS_SECURED, version_marker,
 };
 use crate::machine::metadata::sharding::{SHARDS_MAX, Sharding};
 use crate::machine::metadata::{Endpoint, Image, Registration, supported_features};
@@ -219,6 +219,7 @@ pub(super) fn registration(
     if security.config.secures_peers(options.has_open_peer_port()) {
         features.insert(PEERS_SECURED.to_owned(), (1, 1));
     }
+    features.insert(PEER_OFFSETS.to_owned(), (0, 0));
     warn_if_replacing(found, node, image);
     let unsynced = if found.clean { Vec::new() } else { unsynced(recovered, node.node_id, image) };
     let lost = shared(&found.lost, node.node_id, image);

@@ -5,15 +5,12 @@
 //! deadline, after which the previous response is used.
 
 use crate::api::table;
-use crate::api::{bare_host, endpoint};
 use crate::clock::{monotonic_ms, wall_ms};
 use crate::machine::config::broker_option;
-use crate::machine::config::security::{Protocol, SecurityConfig};
 use crate::machine::metadata::{Image, Topic};
 use crate::node::Node;
-use crate::shard::sample::ShardSample;
-use crate::telemetry::consumer_lag::{ConsumedTopic, ConsumerLags, OffsetRange};
-use crate::telemetry::list_offsets::{PartitionName, fetch_ranges};
+use crate::shard::sample::{ShardSample, request_ranges};
+use crate::telemetry::consumer_lag::{ConsumedTopic, ConsumerLags, OffsetRange, Ranges};
 use crate::telemetry::probe::Probe;
 use crate::telemetry::topics::{TopicSeries, TopicUsage};
 use crate::telemetry::transactions::TransactionSeries;
@@ -23,10 +20,9 @@ use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeSet, HashMap};
+use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::{fmt, thread};
 use uuid::Uuid;
 
 const CARDINALITY_MAX: &str = "ringlog.metrics.cardinality.max";
@@ -34,8 +30,6 @@ const CARDINALITY_MAX: &str = "ringlog.metrics.cardinality.max";
 const SHARDS_WAIT_MS: u64 = 1_000;
 /// Time from the start of a scrape until it stops waiting for other brokers.
 const LEADERS_WAIT_MS: u64 = 2_000;
-
-type Ranges = HashMap<PartitionName, OffsetRange>;
 
 /// Collects the metrics by topic, group and error code for each scrape.
 pub(super) struct Sampler {
@@ -54,20 +48,17 @@ struct State {
 }
 
 impl Sampler {
-    pub(super) fn new(node: &Arc<Node>, is_serving: &Arc<AtomicBool>, security: &SecurityConfig) -> Sampler {
+    pub(super) fn new(node: &Arc<Node>, is_serving: &Arc<AtomicBool>) -> Sampler {
         let set = node.file.get(CARDINALITY_MAX).and_then(|value| value.trim().parse().ok());
         let default = || broker_option(CARDINALITY_MAX)?.default?.parse().ok();
         let shards = (0..node.shards).map(|_| Probe::default()).collect();
-        let plaintext = security.listeners.iter().find(|listener| listener.protocol == Protocol::Plaintext);
-        let leaders =
-            Leaders { listener: plaintext.map(|listener| listener.name.clone()), ranges: HashMap::new() };
         Sampler {
             node: Arc::clone(node),
             is_serving: Arc::clone(is_serving),
             cardinality_max: set.or_else(default).expect("the setting has a numeric default"),
             state: Mutex::new(State {
                 shards,
-                leaders,
+                leaders: Leaders::default(),
                 topics: TopicSeries::default(),
                 transactions: TransactionSeries::default(),
             }),
@@ -120,8 +111,7 @@ impl Collector for Sampler {
         let of_transactions: Vec<_> = samples.iter().map(|sample| &sample.transactions).collect();
         transactions.encode(&mut encoder, &of_transactions, began_ms)?;
 
-        let consumed =
-            consumed_topics(&samples, &image, leaders, self.node.node_id, began_ms + LEADERS_WAIT_MS);
+        let consumed = consumed_topics(&samples, &image, leaders, &self.node, began_ms + LEADERS_WAIT_MS);
         let commits = samples.iter().flat_map(|sample| &sample.commits);
         let lags = ConsumerLags::new(commits, &consumed, self.cardinality_max);
         lags.encode(&mut encoder)?;
@@ -154,32 +144,31 @@ fn consumed_topics(
     samples: &[&ShardSample],
     image: &Image,
     leaders: &mut Leaders,
-    node_id: i32,
+    node: &Node,
     deadline_ms: u64,
 ) -> HashMap<Uuid, ConsumedTopic> {
     let commits = samples.iter().flat_map(|sample| &sample.commits);
     let ids: BTreeSet<Uuid> = commits.map(|commits| commits.topic).collect();
     let topics: Vec<&Arc<Topic>> = ids.iter().filter_map(|id| image.topic(*id)).collect();
-    let local: HashMap<PartitionKey, OffsetRange> =
-        samples.iter().flat_map(|sample| &sample.ranges).copied().collect();
-    let local = |topic: &Topic, partition| local.get(&PartitionKey { topic: topic.id, partition }).copied();
+    let local: Ranges = samples.iter().flat_map(|sample| &sample.ranges).copied().collect();
+    let key = |topic: &Topic, partition| PartitionKey { topic: topic.id, partition };
 
-    let mut remote: HashMap<i32, Vec<PartitionName>> = HashMap::new();
+    let mut remote: HashMap<i32, Vec<PartitionKey>> = HashMap::new();
     for topic in &topics {
         for (index, partition) in (0..).zip(&topic.partitions) {
-            if let Some(leader) = partition.leader.filter(|leader| *leader != node_id)
-                && local(topic, index).is_none()
+            if let Some(leader) = partition.leader.filter(|leader| *leader != node.node_id)
+                && !local.contains_key(&key(topic, index))
             {
-                remote.entry(leader).or_default().push((Arc::clone(&topic.name), index));
+                remote.entry(leader).or_default().push(key(topic, index));
             }
         }
     }
-    leaders.refresh(image, remote, deadline_ms);
+    leaders.refresh(node, remote, deadline_ms);
 
     let consumed = topics.into_iter().map(|topic| {
         let ranges = (0..).zip(&topic.partitions).map(|(index, partition)| {
-            local(topic, index)
-                .or_else(|| leaders.range(partition.leader?, &(Arc::clone(&topic.name), index)))
+            let key = key(topic, index);
+            local.get(&key).copied().or_else(|| leaders.range(partition.leader?, &key))
         });
         (topic.id, ConsumedTopic::new(Arc::clone(&topic.name), ranges.collect()))
     });
@@ -187,41 +176,23 @@ fn consumed_topics(
 }
 
 /// Queries other brokers for offset ranges.
+#[derive(Default)]
 struct Leaders {
-    /// A plaintext listener. The queries have no TLS and no login, so without one they are skipped.
-    listener: Option<String>,
     /// By broker id.
     ranges: HashMap<i32, Probe<Ranges>>,
 }
 
 impl Leaders {
     /// Queries all leaders at once, and waits for them until the deadline.
-    fn refresh(&mut self, image: &Image, wanted: HashMap<i32, Vec<PartitionName>>, deadline_ms: u64) {
-        let Some(listener) = &self.listener else { return };
+    fn refresh(&mut self, node: &Node, wanted: HashMap<i32, Vec<PartitionKey>>, deadline_ms: u64) {
         self.ranges.retain(|leader, _| wanted.contains_key(leader));
-        for (leader, partitions) in wanted {
-            self.ranges
-                .entry(leader)
-                .or_default()
-                .start(|reply| query(image, leader, listener, partitions, reply));
+        for (leader, keys) in wanted {
+            self.ranges.entry(leader).or_default().start(|reply| request_ranges(node, leader, keys, reply));
         }
         self.ranges.values_mut().for_each(|probe| probe.wait(deadline_ms));
     }
 
-    fn range(&self, leader: i32, partition: &PartitionName) -> Option<OffsetRange> {
-        self.ranges.get(&leader)?.latest()?.get(partition).copied()
-    }
-}
-
-/// Queries one leader on a thread of its own, because name resolution has no timeout. A failure drops `reply`.
-fn query(image: &Image, leader: i32, listener: &str, partitions: Vec<PartitionName>, reply: Sender<Ranges>) {
-    let Some(endpoint) = image.broker(leader).and_then(|broker| endpoint(broker, listener)) else { return };
-    let (host, port) = (bare_host(&endpoint.host).to_owned(), endpoint.port);
-    let work = move || match fetch_ranges(&host, port, &partitions) {
-        Ok(ranges) => drop(reply.send(ranges)),
-        Err(error) => tracing::debug!(leader, host, port, %error, "cannot fetch offsets for consumer lag"),
-    };
-    if let Err(error) = thread::Builder::new().name("consumer-lag".to_owned()).spawn(work) {
-        tracing::debug!(leader, %error, "cannot start a thread for consumer lag");
+    fn range(&self, leader: i32, key: &PartitionKey) -> Option<OffsetRange> {
+        self.ranges.get(&leader)?.latest()?.get(key).copied()
     }
 }

@@ -6,11 +6,13 @@
 //! | `frame` | the wire format |
 //! | `files` | reads segment files for followers |
 //! | `calls` | sends the calls of transactions, on connections of their own |
+//! | `offsets` | queries and serves the offset ranges for consumer lag |
 
 pub(super) mod calls;
 mod connection;
 pub(super) mod files;
 mod frame;
+pub(super) mod offsets;
 
 pub use frame::reencode_replication_frame;
 
@@ -150,7 +152,9 @@ async fn receive_from_leader(shard: &Rc<Shard>, leader: Leader, connection: Rc<C
             }
             Message::Tell(message) => shard.input().replicas.on_leader_message(leader, &message),
             Message::PurgeOffset(message) => shard.input().replicas.on_purge_offset(leader, message),
-            Message::Ask(_) | Message::Call(_) => return Err(Broken),
+            Message::Ask(_) | Message::Call(_) | Message::OffsetsRequest(_) | Message::OffsetsResponse(_) => {
+                return Err(Broken);
+            }
         }
         Ok(())
     };
@@ -169,6 +173,8 @@ pub(super) fn accept_follower(shard: &Rc<Shard>, socket: TcpStream, from: &Ident
     shard.peers.followers.borrow_mut().insert(number, Rc::clone(&connection));
     // Followers share the replication window, so a connection counts as one only from its first replication message.
     let mut unregistered_epoch = Some(from.broker_epoch.unwrap_or(-1));
+    // A connection may request offsets once.
+    let mut offsets_reply = Some(Rc::clone(&connection));
     let shard = Rc::clone(shard);
     begin_later(async move {
         let receive = |message: Message<'_>| match message {
@@ -182,7 +188,18 @@ pub(super) fn accept_follower(shard: &Rc<Shard>, socket: TcpStream, from: &Ident
                 }
                 shard.input().replicas.on_follower_message(shard.timing.time(), number, message)
             }
-            Message::Tell(_) | Message::Records(..) | Message::PurgeOffset(_) => Err(Broken),
+            Message::OffsetsRequest(keys) => {
+                begin_later(offsets::serve(
+                    Rc::clone(&shard),
+                    offsets_reply.take().ok_or(Broken)?,
+                    keys.into(),
+                ));
+                Ok(())
+            }
+            Message::Tell(_)
+            | Message::Records(..)
+            | Message::PurgeOffset(_)
+            | Message::OffsetsResponse(_) => Err(Broken),
         };
         connection.read(&shard, node, receive).await;
         shard.peers.followers.borrow_mut().remove(&number);

@@ -7,9 +7,10 @@ use crate::machine::metadata::Image;
 use crate::machine::replica::{CompactionStatus, TopicView};
 use crate::node::Node;
 use crate::runtime::task::begin_later;
+use crate::shard::peers::offsets;
 use crate::shard::{Message, Shard};
 use crate::telemetry::compaction::CompactionSample;
-use crate::telemetry::consumer_lag::{Commits, OffsetRange};
+use crate::telemetry::consumer_lag::{Commits, OffsetRange, Ranges};
 use crate::telemetry::errors::ErrorCounts;
 use crate::telemetry::topics::TopicUsage;
 use crate::telemetry::transactions::TransactionSample;
@@ -126,4 +127,18 @@ impl ShardSample {
             self.topics.push((topic.id, usage));
         }
     }
+}
+
+/// Makes a shard query another broker for the ranges of partitions that it leads. A failure drops `reply`. Any thread may
+/// call this.
+pub(crate) fn request_ranges(node: &Node, leader: i32, keys: Vec<PartitionKey>, reply: Sender<Ranges>) {
+    node.mailboxes[leader.unsigned_abs() as usize % node.shards].send(Message::Run(Box::new(move |shard| {
+        let shard = Rc::clone(shard);
+        begin_later(async move {
+            match offsets::query(&shard, leader, &keys).await {
+                Ok(ranges) => drop(reply.send(ranges)),
+                Err(reason) => tracing::debug!(leader, reason, "cannot fetch offsets for consumer lag"),
+            }
+        });
+    })));
 }

@@ -6,6 +6,7 @@
 use super::topics::OTHER;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
+use ringlog_storage::PartitionKey;
 use std::borrow::Cow;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap};
@@ -22,6 +23,9 @@ pub(crate) struct OffsetRange {
     pub(crate) log_start: i64,
     pub(crate) high_watermark: i64,
 }
+
+/// The offset ranges of several partitions.
+pub(crate) type Ranges = HashMap<PartitionKey, OffsetRange>;
 
 impl OffsetRange {
     fn records_from(self, offset: i64) -> i128 {

@@ -13,7 +13,6 @@ pub mod histogram;
 pub mod http;
 pub mod latency;
 pub mod levels;
-pub(crate) mod list_offsets;
 pub mod metrics;
 pub mod peers;
 pub(crate) mod probe;

@@ -6,7 +6,7 @@ use kafka_protocol::messages::offset_commit_request::{
 };
 use kafka_protocol::messages::{
     ApiVersionsRequest, CreatePartitionsRequest, DeleteGroupsRequest, FindCoordinatorRequest, GroupId,
-    HeartbeatRequest, OffsetCommitRequest, create_partitions_request::CreatePartitionsTopic,
+    HeartbeatRequest, MetadataRequest, OffsetCommitRequest, create_partitions_request::CreatePartitionsTopic,
 };
 use kafka_protocol::protocol::StrBytes;
 use ringlog::clock::wall_ms;
@@ -14,6 +14,8 @@ use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::client::{Client, frame, read_frame};
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::requests::{FETCH, LONG_MS, PRODUCE, batch, create_topic, fetch, produce, record, topic};
+use ringlog_tests::sasl::login;
+use ringlog_tests::tls::Ca;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
@@ -269,6 +271,46 @@ fn the_coordinator_exports_the_lag_of_partitions_on_other_brokers() {
     cluster.take(killed_id).kill();
     expect(cluster.broker(coordinator), LAG, &[(spread, 1), (copied, 15)]);
     assert_eq!(cluster.broker(coordinator).metric(UNKNOWN), 2.0);
+}
+
+#[test]
+fn lag_is_complete_on_a_secured_cluster() {
+    const PARTITIONS: i32 = 8;
+    let ca = Ca::new();
+    (1..=2).for_each(|id| _ = ca.node(id));
+    let peer_tls = ca.peer_settings("require", "{id}");
+    let mut settings = vec![
+        "listeners=SASL_PLAINTEXT://{listen}",
+        "sasl.enabled.mechanisms=PLAIN",
+        "ringlog.sasl.allow.plaintext=true",
+        r#"sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_admin="secret";"#,
+        "ringlog.acl.mode=enforce",
+        "super.users=User:admin",
+        "offsets.topic.num.partitions=1",
+        "offsets.topic.replication.factor=1",
+    ];
+    settings.extend(peer_tls.iter().map(String::as_str));
+    let cluster = Cluster::start_with(2, &settings);
+    let admin = |id| {
+        let mut client = cluster.client(id);
+        login(&mut client, "PLAIN", "admin", "secret").unwrap();
+        client
+    };
+    admin(1).create_topic("t", PARTITIONS, &[]);
+    let partitions =
+        admin(1).call(&MetadataRequest::default().with_topics(None), 9).topics.remove(0).partitions;
+    assert_eq!(partitions.iter().filter(|partition| partition.replica_nodes == [1]).count(), 4);
+    for partition in partitions {
+        append(&mut admin(partition.replica_nodes[0].0), "t", partition.partition_index, 101);
+    }
+    let (find, mut coordinator) = (FindCoordinatorRequest::default().with_key("g".into()), -1);
+    eventually("the group has a coordinator", || {
+        coordinator = admin(1).call(&find, 3).node_id.0;
+        coordinator > 0
+    });
+    let offsets: Vec<_> = (0..PARTITIONS).map(|partition| (partition, 1)).collect();
+    commit(&mut admin(coordinator), "g", "t", &offsets);
+    expect(cluster.broker(coordinator), LAG, &[(r#"group="g",topic="t""#, 800)]);
 }
 
 fn read(path: &str) -> String {

@@ -51,6 +51,10 @@ pub(crate) const FOUNDER_LEVEL: &str = "ringlog.founder.level";
 /// never finalized, and clients do not see it.
 pub(crate) const HASH_BASE: &str = "ringlog.shard.hash.base";
 
+/// Listed among the features of a registration if the broker serves offset ranges on its peer port. Its range is 0 to 0, so
+/// that an older controller cannot finalize it either. Clients do not see it.
+pub(crate) const PEER_OFFSETS: &str = "ringlog.peers.offsets";
+
 /// Listed among the features of a registration, with any range, if the broker's peer port is safe for enforcing ACLs. It is
 /// never finalized, and clients do not see it.
 pub(crate) const PEERS_SECURED: &str = "ringlog.peers.secured";
@@ -76,7 +80,7 @@ pub(crate) fn version_of(features: &BTreeMap<String, (i16, i16)>) -> Option<&str
 
 /// Whether a feature of a registration only describes the broker.
 pub(crate) fn is_marker(name: &str) -> bool {
-    [FOUNDER_LEVEL, HASH_BASE, PEERS_SECURED].contains(&name) || name.starts_with(VERSION_PREFIX)
+    [FOUNDER_LEVEL, HASH_BASE, PEER_OFFSETS, PEERS_SECURED].contains(&name) || name.starts_with(VERSION_PREFIX)
 }
 
 impl Image {

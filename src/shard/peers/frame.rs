@@ -16,6 +16,8 @@
 //!                                                         10 starts   slot u64, log start i64
 //!                                                         11 purge    slot u64, purge offset i64; from metadata level 7
 //!                                                         12 call     see `call`; from metadata level 8
+//!                                                         13 query    topic 16 bytes, partition i32; from release 0.3.0
+//!                                                         14 offsets  the same, then log start i64, watermark i64
 //! ```
 
 mod call;
@@ -23,6 +25,7 @@ mod call;
 use crate::limits::MESSAGE_BYTES_MAX;
 use crate::machine::partition::{Ask, Broken, DurableEnd, FetchFrom, Head, Mark, PurgeOffset, Tell};
 use crate::machine::transaction::Call;
+use crate::telemetry::consumer_lag::OffsetRange;
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use uuid::Uuid;
@@ -32,7 +35,7 @@ use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 /// Bytes before the entries.
 const HEAD_BYTES: usize = 12;
 /// The most entries in one frame. A longer message is split.
-const ENTRIES_MAX: usize = 10_000;
+pub(super) const ENTRIES_MAX: usize = 10_000;
 /// The largest frame body: one batch of the largest size, or one read of smaller batches.
 const LENGTH_MAX: usize = MESSAGE_BYTES_MAX as usize + (1 << 20);
 
@@ -59,6 +62,34 @@ entry!(End { slot: U64, end: I64 });
 entry!(Marked { slot: U64, high_watermark: I64, log_start: I64 });
 entry!(Parted { slot: U64, epoch: I32, end: I64, log_start: I64, log_end: I64 });
 entry!(Range { slot: U64, start: I64, end: I64 });
+entry!(Key { topic: [u8; 16], partition: I32 });
+entry!(Offsets { key: Key, log_start: I64, high_watermark: I64 });
+
+impl Key {
+    fn of(key: &PartitionKey) -> Key {
+        Key { topic: key.topic.into_bytes(), partition: key.partition.into() }
+    }
+
+    fn get(&self) -> PartitionKey {
+        PartitionKey { topic: Uuid::from_bytes(self.topic), partition: self.partition.get() }
+    }
+}
+
+impl Offsets {
+    fn of((key, range): &(PartitionKey, OffsetRange)) -> Offsets {
+        Offsets {
+            key: Key::of(key),
+            log_start: range.log_start.into(),
+            high_watermark: range.high_watermark.into(),
+        }
+    }
+
+    fn get(&self) -> (PartitionKey, OffsetRange) {
+        let range =
+            OffsetRange { log_start: self.log_start.get(), high_watermark: self.high_watermark.get() };
+        (self.key.get(), range)
+    }
+}
 
 #[derive(Clone, Copy)]
 enum Kind {
@@ -74,6 +105,8 @@ enum Kind {
     Starts = 10,
     PurgeOffset = 11,
     Call = 12,
+    OffsetsRequest = 13,
+    OffsetsResponse = 14,
 }
 
 /// The content of a frame.
@@ -89,6 +122,10 @@ pub(super) enum Message<'a> {
     PurgeOffset(PurgeOffset),
     /// From the shard that has opened the connection.
     Call(Call),
+    /// From a group coordinator: at most [`ENTRIES_MAX`] partitions.
+    OffsetsRequest(Vec<PartitionKey>),
+    /// The ranges of the requested partitions that the sender leads.
+    OffsetsResponse(Vec<(PartitionKey, OffsetRange)>),
 }
 
 fn crc(length_and_kind: &[u8], entries: &[u8]) -> u32 {
@@ -189,6 +226,14 @@ pub(super) fn call(call: &Call) -> Bytes {
     frame(Kind::Call, &call::encode(call), 0)
 }
 
+pub(super) fn offsets_request(keys: &[PartitionKey]) -> Bytes {
+    frame(Kind::OffsetsRequest, keys.iter().map(Key::of).collect::<Vec<_>>().as_bytes(), 0)
+}
+
+pub(super) fn offsets_response(ranges: &[(PartitionKey, OffsetRange)]) -> Bytes {
+    frame(Kind::OffsetsResponse, ranges.iter().map(Offsets::of).collect::<Vec<_>>().as_bytes(), 0)
+}
+
 /// Encodes the header of a frame with this many bytes of records.
 pub(super) fn records(head: Head, bytes: usize) -> Bytes {
     frame(Kind::Records, marked(head.slot, head.mark).as_bytes(), bytes)
@@ -219,6 +264,8 @@ pub fn reencode_replication_frame(bytes: &[u8]) -> Option<Vec<u8>> {
         Message::Tell(message) => tell(&message),
         Message::PurgeOffset(message) => vec![purge_offset(message)],
         Message::Call(message) => vec![call(&message)],
+        Message::OffsetsRequest(keys) => vec![offsets_request(&keys)],
+        Message::OffsetsResponse(ranges) => vec![offsets_response(&ranges)],
         Message::Records(head, batches) => {
             vec![records(head, batches.len()), Bytes::copy_from_slice(batches)]
         }
@@ -301,6 +348,10 @@ fn open(kind: u32, body: &[u8]) -> Result<Message<'_>, Broken> {
             Message::PurgeOffset(PurgeOffset { slot: entry.slot.get(), offset: entry.end.get() })
         }
         12 => Message::Call(call::decode(body).ok_or(Broken)?),
+        13 if body.len() <= size_of::<Key>() * ENTRIES_MAX => {
+            Message::OffsetsRequest(all::<Key>(body)?.iter().map(Key::get).collect())
+        }
+        14 => Message::OffsetsResponse(all::<Offsets>(body)?.iter().map(Offsets::get).collect()),
         _ => return Err(Broken),
     })
 }
@@ -335,7 +386,12 @@ mod tests {
         let sent = vec![records(head, BATCHES.len()), Bytes::from_static(BATCHES)];
         let asks = asks.into_iter().map(|word| (ask(&word), Message::Ask(word)));
         let tells = tells.into_iter().map(|word| (tell(&word), Message::Tell(word)));
-        asks.chain(tells).chain([(sent, Message::Records(head, BATCHES))]).collect()
+        let ranges = vec![(key, OffsetRange { log_start: 2, high_watermark: 1 << 40 })];
+        let offsets = [
+            (vec![offsets_request(&[key])], Message::OffsetsRequest(vec![key])),
+            (vec![offsets_response(&ranges)], Message::OffsetsResponse(ranges)),
+        ];
+        asks.chain(tells).chain(offsets).chain([(sent, Message::Records(head, BATCHES))]).collect()
     }
 
     #[test]
@@ -365,7 +421,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn damage_is_found_or_does_no_harm(which in 0..11usize, at in 0..64usize, flip in 1..255u8) {
+        fn damage_is_found_or_does_no_harm(which in 0..13usize, at in 0..64usize, flip in 1..255u8) {
             let (frames, word) = words().swap_remove(which);
             let mut all = frames.concat();
             let entries = frames[0].len();

@@ -1,0 +1,68 @@
+//! Queries another broker for the offset ranges of partitions that it leads, for consumer lag.
+//!
+//! Each request has a connection of its own, so it never waits behind records or disturbs replication. It goes to the
+//! leader's first shard, which collects the ranges from all shards. The control plane cannot carry it, because it does not
+//! connect two brokers that are not voters.
+
+use super::connection::Connection;
+use super::dial;
+use super::frame::{self, ENTRIES_MAX, Message};
+use crate::machine::metadata::features::PEER_OFFSETS;
+use crate::machine::partition::{Broken, Lane, Leader};
+use crate::shard::Shard;
+use crate::telemetry::consumer_lag::{OffsetRange, Ranges};
+use ringlog_storage::PartitionKey;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// How long a connected leader may take to respond.
+const TIMEOUT_MS: i32 = 5_000;
+
+/// Returns the ranges of those partitions that broker `node` leads, or the reason for a failure.
+pub(in crate::shard) async fn query(
+    shard: &Rc<Shard>,
+    node: i32,
+    keys: &[PartitionKey],
+) -> Result<Ranges, &'static str> {
+    if !shard.image().broker(node).is_some_and(|broker| broker.features.contains_key(PEER_OFFSETS)) {
+        return Err("the leader runs a release before 0.3.0");
+    }
+    let mut ranges = Ranges::new();
+    for keys in keys.chunks(ENTRIES_MAX) {
+        let socket = dial(shard, Leader { node, shard: 0, lane: Lane::Tail }).await;
+        let connection = socket.and_then(|socket| Connection::open(shard, socket));
+        let connection = connection.ok_or("cannot connect to the leader's peer port")?;
+        connection.push([frame::offsets_request(keys)]);
+        let mut response = None;
+        let receive = |message: Message<'_>| {
+            let Message::OffsetsResponse(found) = message else { return Err(Broken) };
+            response = Some(found);
+            connection.close();
+            Ok(())
+        };
+        let _ = shard.timers.within(TIMEOUT_MS, connection.read(shard, node, receive)).await;
+        connection.close();
+        ranges.extend(response.ok_or("the leader did not respond")?);
+    }
+    Ok(ranges)
+}
+
+/// Responds to a request.
+pub(super) async fn serve(shard: Rc<Shard>, connection: Rc<Connection>, keys: Arc<[PartitionKey]>) {
+    let mut ranges = Vec::new();
+    for owner in 0..shard.node.shards {
+        let keys = Arc::clone(&keys);
+        ranges.extend(shard.compute(owner, move |owner| led_ranges(owner, &keys)).await);
+    }
+    connection.push([frame::offsets_response(&ranges)]);
+}
+
+fn led_ranges(shard: &Shard, keys: &[PartitionKey]) -> Vec<(PartitionKey, OffsetRange)> {
+    let replicas = shard.replicas();
+    let range = |key: &PartitionKey| {
+        let partition = replicas.table().find(key).ok().filter(|partition| partition.is_leader)?;
+        let log_start = replicas.store().start_offset(partition.ix);
+        Some((*key, OffsetRange { log_start, high_watermark: replicas.high_watermark(partition) }))
+    };
+    keys.iter().filter_map(range).collect()
+}
