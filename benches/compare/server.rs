@@ -32,6 +32,8 @@ pub enum Layout {
     Default,
     /// One Ringlog broker with this many shards, and `/metrics`.
     Shards(usize),
+    /// One Ringlog broker with this many shards, whose quotas average over a single sample.
+    ShortQuotaWindow(usize),
     /// Three brokers that share the machine, with replication factor 3.
     Three,
 }
@@ -243,6 +245,9 @@ impl Server {
             let options = match self.layout {
                 Layout::Default => "--http off".to_owned(),
                 Layout::Shards(shards) => format!("--http 127.0.0.1:0 --shards {shards}"),
+                Layout::ShortQuotaWindow(shards) => {
+                    format!("--http off --shards {shards} --set quota.window.num=1")
+                }
                 Layout::Three => {
                     format!(
                         "{} --voters {}",

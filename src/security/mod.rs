@@ -52,7 +52,7 @@ impl Security {
             pool: CryptoPool::new(config.authenticates() || peer_tls.is_some()),
             admission: admission::Admission::new(config.login_connections_max),
             audit: audit::AuditLog::disabled(),
-            quotas: quotas::SharedQuotas::default(),
+            quotas: quotas::SharedQuotas::new(config.quota_windows),
             metrics: Arc::default(),
             listeners,
             peer_tls,

@@ -1,13 +1,12 @@
-//! The token buckets of a broker, which all its shards share.
+//! The quota buckets of a broker, which all its shards share.
 //!
-//! A connection looks its buckets up once, under a lock, and then charges them with one atomic operation each.
+//! A connection looks its buckets up once, under the table's lock. A charge then locks only its own bucket.
 
 use crate::machine::security::quota::{QuotaKey, Scope};
-use crate::machine::security::throttle::{Bucket, Rate};
+use crate::machine::security::throttle::{Bucket, Rate, Windows};
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// The most buckets. Further clients share overflow buckets, since evicting a bucket would forgive its debt.
 const BUCKETS_MAX: usize = 1 << 16;
@@ -23,32 +22,40 @@ pub(crate) struct Meter {
     pub rate: Rate,
     /// Whether the bucket is shared with other clients because the table was full.
     pub is_overflow: bool,
-    full_at_ns: Arc<AtomicU64>,
+    bucket: Arc<Mutex<Bucket>>,
 }
 
 impl Meter {
+    /// A copy of the bucket.
     pub fn bucket(&self) -> Bucket {
-        Bucket { full_at_ns: self.full_at_ns.load(Ordering::Relaxed) }
+        lock(&self.bucket).clone()
     }
 
-    /// Takes `units` from the bucket, and returns for how long it is in debt then.
+    /// Charges `units` to the bucket, and returns for how long it is in debt then.
     pub fn charge(&self, now_ns: u64, units: u64) -> u64 {
-        let charged = |full_at_ns| self.rate.charge(Bucket { full_at_ns }, now_ns, units);
-        let update = |full_at_ns| Some(charged(full_at_ns).full_at_ns);
-        let (Ok(before) | Err(before)) =
-            self.full_at_ns.fetch_update(Ordering::Relaxed, Ordering::Relaxed, update);
-        self.rate.debt_ns(charged(before), now_ns)
+        let mut bucket = lock(&self.bucket);
+        self.rate.charge(&mut bucket, now_ns, units);
+        self.rate.debt_ns(&bucket, now_ns)
     }
+
+    pub fn fetch_bytes_max(&self, now_ns: u64) -> u64 {
+        self.rate.fetch_bytes_max(&lock(&self.bucket), now_ns)
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl PartialEq for Meter {
     fn eq(&self, other: &Meter) -> bool {
-        Arc::ptr_eq(&self.full_at_ns, &other.full_at_ns) && self.rate == other.rate
+        Arc::ptr_eq(&self.bucket, &other.bucket) && self.rate == other.rate
     }
 }
 
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct SharedQuotas {
+    windows: Windows,
     /// Buckets are stored under a keyed hash, because a client id may have 32 KiB.
     hasher: RandomState,
     table: Mutex<Table>,
@@ -56,12 +63,16 @@ pub(crate) struct SharedQuotas {
 
 #[derive(Debug, Default)]
 struct Table {
-    buckets: HashMap<u64, Arc<AtomicU64>>,
-    overflow: HashMap<u64, Arc<AtomicU64>>,
+    buckets: HashMap<u64, Arc<Mutex<Bucket>>>,
+    overflow: HashMap<u64, Arc<Mutex<Bucket>>>,
     next_sweep_ns: u64,
 }
 
 impl SharedQuotas {
+    pub fn new(windows: Windows) -> SharedQuotas {
+        SharedQuotas { windows, hasher: RandomState::new(), table: Mutex::default() }
+    }
+
     /// The bucket of a client under a quota of this value and scope. The value is part of the bucket's identity, so a
     /// changed quota starts without debt.
     pub fn meter(
@@ -74,24 +85,26 @@ impl SharedQuotas {
         let quota = (key as usize, value.to_bits());
         let entity = (scope.by_user.then_some(user), scope.by_client.then_some(client_id));
         let id = self.hasher.hash_one((quota, entity));
-        let mut table = self.table.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut table = lock(&self.table);
         let is_overflow = !table.buckets.contains_key(&id) && !table.make_room(now_ns);
         let entry = match is_overflow {
             true => table.overflow.entry(self.hasher.hash_one((quota, user)) % OVERFLOW_BUCKETS),
             false => table.buckets.entry(id),
         };
-        Meter { rate: Rate::new(key, value), is_overflow, full_at_ns: Arc::clone(entry.or_default()) }
+        Meter {
+            rate: Rate::new(key, value, self.windows),
+            is_overflow,
+            bucket: Arc::clone(entry.or_default()),
+        }
     }
 }
 
 impl Table {
-    /// Evicts unused buckets that are full, and so equal to new ones. Returns whether there is room for one more.
+    /// Evicts buckets without a connection that are equal to new ones. Returns whether there is room for one more.
     fn make_room(&mut self, now_ns: u64) -> bool {
         if self.buckets.len() >= SWEEP_BUCKETS_MIN && now_ns >= self.next_sweep_ns {
             self.next_sweep_ns = now_ns + SWEEP_INTERVAL_NS;
-            self.buckets.retain(|_, full_at_ns| {
-                Arc::strong_count(full_at_ns) > 1 || full_at_ns.load(Ordering::Relaxed) > now_ns
-            });
+            self.buckets.retain(|_, bucket| Arc::strong_count(bucket) > 1 || !lock(bucket).is_unused(now_ns));
         }
         self.buckets.len() < BUCKETS_MAX
     }
@@ -100,6 +113,7 @@ impl Table {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::machine::config::security::SecurityConfig;
 
     const SECOND_NS: u64 = 1_000_000_000;
     const KEY: QuotaKey = QuotaKey::ProducerByteRate;
@@ -107,7 +121,7 @@ mod tests {
 
     #[test]
     fn the_scope_and_the_value_select_the_bucket() {
-        let quotas = SharedQuotas::default();
+        let quotas = SharedQuotas::new(SecurityConfig::default().quota_windows);
         for (by_user, by_client) in [(true, false), (false, true), (true, true)] {
             let meter = |value, client| quotas.meter(0, KEY, (value, Scope { by_user, by_client }), client);
             meter(1.0, ("alice", "a")).charge(0, 10);
@@ -121,19 +135,19 @@ mod tests {
 
     #[test]
     fn no_charge_is_lost_between_shards() {
-        let quotas = SharedQuotas::default();
+        let quotas = SharedQuotas::new(SecurityConfig::default().quota_windows);
         let meter = || quotas.meter(0, KEY, PER_CLIENT, ("alice", "a"));
         std::thread::scope(|scope| {
             for meter in [(); 4].map(|()| meter()) {
                 scope.spawn(move || (0..10_000).for_each(|_| _ = meter.charge(0, 1)));
             }
         });
-        assert_eq!(meter().bucket().full_at_ns, 40 * SECOND_NS);
+        assert_eq!(meter().charge(0, 0), (40 - 10) * SECOND_NS);
     }
 
     #[test]
     fn random_client_ids_take_bounded_memory_and_erase_no_debt() {
-        let quotas = SharedQuotas::default();
+        let quotas = SharedQuotas::new(SecurityConfig::default().quota_windows);
         let meter = |now_s, id: &str| quotas.meter(now_s * SECOND_NS, KEY, PER_CLIENT, ("alice", id));
         let size = || quotas.table.lock().unwrap().buckets.len();
         let connected = meter(0, "connected");
@@ -142,11 +156,12 @@ mod tests {
         assert_eq!(size(), BUCKETS_MAX);
         let late = meter(1, "late");
         assert!(late.is_overflow);
-        assert!(late.charge(SECOND_NS, 0) > 200 * SECOND_NS, "clients beyond the limit share one quota");
+        assert!(late.charge(SECOND_NS, 0) > 190 * SECOND_NS, "clients beyond the limit share one quota");
 
-        assert!(!meter(3, "later").is_overflow);
+        assert!(meter(3, "early").is_overflow, "usage counts until it leaves the window");
+        assert!(!meter(11, "later").is_overflow);
         assert_eq!(size(), 3, "refilled buckets are evicted");
-        assert_eq!(meter(3, "connected"), connected);
-        assert_eq!(meter(3, "debtor").bucket().full_at_ns, 1_000 * SECOND_NS);
+        assert_eq!(meter(11, "connected"), connected);
+        assert_eq!(meter(11, "debtor").charge(11 * SECOND_NS, 0), (1_000 - 2 * 11) * SECOND_NS);
     }
 }

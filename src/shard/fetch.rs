@@ -302,7 +302,7 @@ impl Fetch {
             if is_enough || !may_wait || is_over() {
                 let Round { parts, shards, reads, poll } = round;
                 drop(poll);
-                let (mut reads, held) = self.read_with_memory(plan, reads).await;
+                let (mut reads, held) = self.read_within_quota(plan, reads).await;
                 if !self.resumed.borrow_mut().complete(&mut reads) {
                     drop((reads, held));
                     glommio::yield_if_needed().await;
@@ -323,6 +323,28 @@ impl Fetch {
                 .await
                 .filter(|_| access::version(&self.shard) == acls);
             self.mark(Stage::Wait);
+        }
+    }
+
+    /// Reads again with a lower limit if other fetches have used the quota since this one began. Otherwise each of them
+    /// could take all that was left.
+    async fn read_within_quota(
+        &self,
+        plan: &Plan<TopicKey>,
+        mut planned: Vec<PartitionRead>,
+    ) -> (Vec<PartitionRead>, Option<Held>) {
+        let mut max_bytes = self.max_bytes;
+        loop {
+            let (reads, held) = self.read_with_memory(plan, planned).await;
+            let left = quotas::fetch_bytes_max(&self.shard, &self.conn);
+            // The tolerance keeps a stream of small fetches from restarting a large one again and again.
+            if left >= max_bytes - max_bytes / 8 || reads.iter().map(|read| read.bytes).sum::<usize>() <= left
+            {
+                return (reads, held);
+            }
+            drop((reads, held));
+            max_bytes = left;
+            planned = self.plan_reads(plan, max_bytes, false).await.reads;
         }
     }
 

@@ -177,7 +177,7 @@ pub(super) fn fetch_bytes_max(shard: &Shard, conn: &Conn) -> usize {
     if !is_active(shard) {
         return usize::MAX;
     }
-    let limit = |meter: &Meter| conn.quota.throttle.get().fetch_bytes_max(&meter.rate);
+    let limit = |meter: &Meter| meter.fetch_bytes_max(shard.timing.now_ns());
     let bytes = conn.quota.with_meter(QuotaKey::ConsumerByteRate, limit);
     bytes.and_then(|bytes| usize::try_from(bytes).ok()).unwrap_or(usize::MAX)
 }
@@ -186,8 +186,7 @@ pub(super) fn fetch_bytes_max(shard: &Shard, conn: &Conn) -> usize {
 #[inline]
 pub(super) fn charge_fetch(shard: &Rc<Shard>, conn: &Rc<Conn>, record_bytes: usize) -> i32 {
     if is_active(shard) && record_bytes > 0 {
-        let debt_ns = charge(shard, conn, QuotaKey::ConsumerByteRate, record_bytes as u64);
-        conn.quota.update(|throttle| throttle.on_fetched(record_bytes as u64, debt_ns));
+        charge(shard, conn, QuotaKey::ConsumerByteRate, record_bytes as u64);
     }
     throttle_ms(shard, conn)
 }
@@ -264,7 +263,7 @@ pub(super) fn admit_auto_created(call: &Call, mut topics: Vec<NewTopic>) -> Vec<
             if is_internal(&topic.name) {
                 return true;
             }
-            let is_admitted = meter.rate.debt_ns(meter.bucket(), now_ns) == 0;
+            let is_admitted = meter.rate.debt_ns(&meter.bucket(), now_ns) == 0;
             if is_admitted {
                 meter.charge(now_ns, quota::auto_created_partitions(topic, call.view(&image)));
             }
@@ -280,11 +279,10 @@ fn mutation_meter(call: &Call) -> Option<Meter> {
     find_meter(&call.shard, QuotaKey::ControllerMutationRate, user, client_id)
 }
 
-/// Charges one of the connection's buckets, and throttles the connection for the debt, which it returns.
-fn charge(shard: &Rc<Shard>, conn: &Rc<Conn>, key: QuotaKey, units: u64) -> u64 {
+/// Charges one of the connection's buckets, and throttles the connection for the debt.
+fn charge(shard: &Rc<Shard>, conn: &Rc<Conn>, key: QuotaKey, units: u64) {
     let debt_ns = conn.quota.with_meter(key, |meter| meter.charge(shard.timing.now_ns(), units)).unwrap_or(0);
     throttle(shard, conn, key, debt_ns);
-    debt_ns
 }
 
 /// Stops reading a connection until a debt is paid.

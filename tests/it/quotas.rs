@@ -52,7 +52,7 @@ fn one_quota_holds_for_acks_0_on_all_shards() {
     const BYTES: usize = 20_000;
     const REQUESTS: usize = 20;
     let data = folder();
-    let broker = Start::new(data.path()).shards(2).ready();
+    let broker = Start::new(data.path()).shards(2).set("quota.window.num", 1).ready();
     broker.client().create_topic("t", 4, &[]);
     set_quota(&broker, USER, "producer_byte_rate", Some(RATE as f64));
     let (clients, began_ms) = ([(); 4].map(|()| broker.client()), monotonic_ms());
@@ -67,9 +67,65 @@ fn one_quota_holds_for_acks_0_on_all_shards() {
             });
         }
     });
-    // The burst, and one request for each connection.
-    let allowed = RATE * (monotonic_ms() - began_ms + 200) / 1_000 + 4 * BYTES as u64;
+    // A window of one sample allows no burst, except for one request per connection and sample.
+    let elapsed_ms = monotonic_ms() - began_ms + 1;
+    let allowed = RATE * elapsed_ms / 1_000 + elapsed_ms.div_ceil(1_000) * 4 * BYTES as u64;
     assert!((4 * REQUESTS * BYTES) as u64 <= allowed, "only {allowed} bytes were allowed");
+    broker.stop();
+}
+
+fn batch_count(response: &FetchResponse) -> usize {
+    fetched(response).map(|(_, data)| batches(data.records.clone().unwrap_or_default()).len()).sum()
+}
+
+#[test]
+fn a_client_whose_average_is_below_its_quota_is_not_slowed() {
+    let data = folder();
+    let broker = Start::new(data.path()).ready();
+    let mut client = broker.client();
+    client.create_topic("t", 1, &[]);
+    for key in ["producer_byte_rate", "consumer_byte_rate"] {
+        set_quota(&broker, USER, key, Some(10_000.0));
+    }
+    // Nine seconds of the quota at once.
+    for _ in 0..9 {
+        client.call(&produce(-1, &[("t", 0, record(&[7; 10_000]))]), PRODUCE);
+    }
+    let response = client.call(&fetch(0, 1, &[("t", 0, 0)]), FETCH);
+    assert_eq!((batch_count(&response), response.throttle_time_ms), (9, 0));
+    assert_eq!(broker.metric("ringlog_throttle_seconds_total"), 0.0);
+    broker.stop();
+}
+
+#[test]
+fn the_window_settings_decide_how_much_clients_may_use_at_once() {
+    let data = folder();
+    let mut start = Start::new(data.path());
+    for prefix in ["quota.window", "controller.quota.window"] {
+        start = start.set(&format!("{prefix}.num"), 3).set(&format!("{prefix}.size.seconds"), 1_000);
+    }
+    let broker = start.ready();
+    set_quota(&broker, USER, "controller_mutation_rate", Some(0.001));
+    let codes =
+        ["t", "u", "v"].map(|name| broker.client().call(&create_topic(name, 2, &[]), 7).topics[0].error_code);
+    assert_eq!(codes, [0, 0, THROTTLING_QUOTA_EXCEEDED]);
+
+    // Each batch takes 450 s of a quota, and 2,000 s are available.
+    for key in ["producer_byte_rate", "consumer_byte_rate"] {
+        set_quota(&broker, USER, key, Some(100.0));
+    }
+    let (mut producer, request) = (broker.client(), produce(-1, &[("t", 0, record(&[7; 45_000]))]));
+    for is_throttled in [false, false, false, false, true] {
+        assert_eq!(producer.call(&request, PRODUCE).throttle_time_ms > 0, is_throttled);
+    }
+    // The second fetch begins while the first still waits for its minimum, and the quota is unused.
+    let mut consumer = broker.client();
+    let requests = [fetch(100, 1 << 20, &[("t", 0, 1)]), fetch(0, 1, &[("t", 0, 0)])];
+    consumer.send_raw(&requests.map(|request| frame(&request, FETCH, 1)).concat()).unwrap();
+    for expected in [(4, false), (1, true)] {
+        let response = consumer.receive::<FetchRequest>(FETCH, 1);
+        assert_eq!((batch_count(&response), response.throttle_time_ms > 0), expected);
+    }
     broker.stop();
 }
 

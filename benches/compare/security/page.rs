@@ -123,7 +123,7 @@ fn method(setup: &Setup, results: &Results) -> String {
          - **The baseline** is {}, in a process of its own, without TLS, ACLs or quotas on either side.\n\
          - **The quota** is {quota_mb_per_s} MB/s for one client id with {} connections to {} shards, which ignore \
          `throttle_time_ms`. They produce 64 KiB requests for {quota_s} s, and then read those records in responses of \
-         256 KiB. Each of {} rounds has a new client id, so the burst at the start is included.\n",
+         256 KiB. Each of {} rounds has a new client id. `quota.window.num` is 1, so that a run spans several windows.\n",
         rounds.div_ceil(2),
         kafka::version(),
         tls::KAFKA_WARMUP_PASSES,

@@ -19,7 +19,8 @@ pub fn size(scale: &Scale) -> (u32, u32) {
 
 pub fn measure(turn: &mut Turn) -> Outcome<()> {
     let (quota, seconds) = size(&turn.setup.scale);
-    let server = Server::start(turn.setup, Peer::Ringlog, Layout::Shards(SHARDS))?;
+    // The default window is longer than a run, and would allow all of its bytes at once.
+    let server = Server::start(turn.setup, Peer::Ringlog, Layout::ShortQuotaWindow(SHARDS))?;
     server.cli(&format!(
         "quota set --default-client-id producer_byte_rate={quota}MB consumer_byte_rate={quota}MB"
     ))?;
@@ -34,7 +35,7 @@ pub fn measure(turn: &mut Turn) -> Outcome<()> {
         turn.round = round;
         let topic = Topic::new(&server, ROW);
         for (name, options) in &loads {
-            // A new client id has a new bucket, so each run includes the burst at its start.
+            // A new client id has a new bucket, so no run inherits a debt.
             let report = topic
                 .run(&format!("{name} {options} --connections {CONNECTIONS} -X client.id=round-{round}"))?;
             turn.record(ROW, name, number(&report, "mb_per_s")? / f64::from(quota));

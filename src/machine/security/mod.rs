@@ -8,7 +8,7 @@
 //! | `authorizer` | whether the ACLs allow an action |
 //! | `sasl`, `scram` | the SASL exchange of one connection; SCRAM's messages and keys |
 //! | `admission` | which connections may wait to authenticate |
-//! | `throttle` | token buckets, and the division of a quota among shards |
+//! | `throttle` | the usage of a quota over its window, and the throttle that follows |
 
 pub mod acl;
 pub(crate) mod admission;

@@ -1,9 +1,12 @@
-//! Token buckets for client quotas, and the throttle of one connection.
+//! The usage of client quotas, and the throttle of one connection.
 //!
-//! A bucket is one number: the time at which it is full again. So it needs no refill, and all shards can charge the same
-//! bucket with a compare-and-swap. A request is served first and charged in full, which may leave the bucket in debt. Its
-//! connection is then not read until that debt is paid (KIP-219). Connections therefore take turns in the order of their
-//! requests, and a client exceeds its rate by at most the burst and one request per connection.
+//! Usage is counted as time: how long the quota's rate takes to pay for it. A request is served first and charged in full,
+//! which may leave its bucket in debt. Its connection is then not read for as long as that debt (KIP-219). The debt is the
+//! larger of two:
+//!
+//! - Kafka's: the usage in a sliding window of samples, minus the length of that window. Mutations have no samples.
+//! - That of a token bucket which holds one window. Samples expire whether or not they were paid for, so with them alone,
+//!   a client with large requests and many or new connections would stay above its rate.
 
 #[cfg(test)]
 mod tests;
@@ -12,73 +15,154 @@ use crate::machine::security::quota::QuotaKey;
 
 const MS_NS: u64 = 1_000_000;
 const SECOND_NS: u64 = 1_000 * MS_NS;
-/// The burst of a byte quota. It adds 2 % over the first 10 s.
-const BYTES_BURST_NS: u64 = 200 * MS_NS;
-/// The burst of `controller_mutation_rate`: Kafka's default of 11 windows of a second.
-const MUTATIONS_BURST_NS: u64 = 11 * SECOND_NS;
 /// Debt beyond this is forgiven, so that every bucket can be evicted in the end.
 const DEBT_NS_MAX: u64 = 3_600 * SECOND_NS;
-/// A consumer at its quota gets responses of this much of its rate.
-const FETCH_NS: u64 = 20 * MS_NS;
+/// A consumer that has used up its quota gets responses of this much of its rate.
+const FETCH_NS_MIN: u64 = 20 * MS_NS;
+/// The most samples in a bucket. A window with more is divided into this many longer ones.
+const SAMPLES_MAX: u64 = 64;
+/// A longer window is shortened to this, so that no sum overflows.
+const WINDOW_SECONDS_MAX: u64 = 365 * 86_400;
 
-/// A token bucket. The default is a full one.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Bucket {
-    pub full_at_ns: u64,
+/// The time over which usage is averaged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Window {
+    sample_ns: u64,
+    length_ns: u64,
 }
 
-/// The refill rate and the size of a bucket. Its unit is a byte, a nanosecond of work, or a partition.
+impl Window {
+    /// Both numbers are positive.
+    pub fn new(samples: u64, sample_seconds: u64) -> Window {
+        let length_ns = samples.saturating_mul(sample_seconds).min(WINDOW_SECONDS_MAX) * SECOND_NS;
+        Window { sample_ns: length_ns.div_ceil(samples.min(SAMPLES_MAX)), length_ns }
+    }
+}
+
+/// The windows of a broker.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Windows {
+    /// `quota.window.*`.
+    pub clients: Window,
+    /// `controller.quota.window.*`.
+    pub mutations: Window,
+}
+
+/// The usage of one quota by the clients that share it. The default is an unused one.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Bucket {
+    /// When all usage is paid for.
+    full_at_ns: u64,
+    /// Oldest first.
+    samples: Vec<Sample>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct Sample {
+    /// One window after its first charge.
+    expires_ns: u64,
+    used_ns: u64,
+}
+
+impl Bucket {
+    /// Whether it behaves like a new bucket from now on.
+    pub fn is_unused(&self, now_ns: u64) -> bool {
+        self.full_at_ns <= now_ns && self.live_samples(now_ns).next().is_none()
+    }
+
+    fn live_samples(&self, now_ns: u64) -> impl Iterator<Item = &Sample> {
+        self.samples.iter().filter(move |sample| sample.expires_ns > now_ns)
+    }
+}
+
+/// The rate and the window of a quota. Its unit is a byte, a nanosecond of work, or a partition.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Rate {
     ns_per_unit: f64,
-    burst_ns: u64,
+    window: Window,
+    has_samples: bool,
     debt_ns_max: u64,
 }
 
 impl Rate {
     /// The rate of a quota with this positive value.
-    pub fn new(key: QuotaKey, value: f64) -> Rate {
-        let per_second = SECOND_NS as f64 / value;
-        let (ns_per_unit, burst_ns, debt_ns_max) = match key {
-            QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate => {
-                (per_second, BYTES_BURST_NS, DEBT_NS_MAX)
+    pub fn new(key: QuotaKey, value: f64, windows: Windows) -> Rate {
+        let (ns_per_unit, window) = (SECOND_NS as f64 / value, windows.clients);
+        let rate = Rate { ns_per_unit, window, has_samples: true, debt_ns_max: DEBT_NS_MAX };
+        match key {
+            QuotaKey::ProducerByteRate | QuotaKey::ConsumerByteRate => rate,
+            // It delays heartbeats too, so Kafka limits this throttle to one sample (KIP-124).
+            QuotaKey::RequestPercentage => {
+                Rate { ns_per_unit: 100.0 / value, debt_ns_max: window.sample_ns, ..rate }
             }
-            // It delays heartbeats too, so Kafka limits this throttle to a second (KIP-124).
-            QuotaKey::RequestPercentage => (100.0 / value, SECOND_NS, SECOND_NS),
-            QuotaKey::ControllerMutationRate => (per_second, MUTATIONS_BURST_NS, DEBT_NS_MAX),
-        };
-        Rate { ns_per_unit, burst_ns, debt_ns_max }
+            QuotaKey::ControllerMutationRate => {
+                Rate { window: windows.mutations, has_samples: false, ..rate }
+            }
+        }
     }
 
-    /// The bucket after `units` were taken from it.
-    pub fn charge(&self, bucket: Bucket, now_ns: u64, units: u64) -> Bucket {
-        let cost_ns = (units as f64 * self.ns_per_unit).round() as u64;
-        let full_at_ns = bucket.full_at_ns.max(now_ns).saturating_add(cost_ns);
-        Bucket { full_at_ns: full_at_ns.min(now_ns + self.burst_ns + self.debt_ns_max) }
+    /// Adds `units` to the bucket's usage.
+    pub fn charge(&self, bucket: &mut Bucket, now_ns: u64, units: u64) {
+        let used_ns_max = self.window.length_ns + self.debt_ns_max;
+        let used_ns = ((units as f64 * self.ns_per_unit).round() as u64).min(used_ns_max);
+        bucket.full_at_ns = (bucket.full_at_ns.max(now_ns) + used_ns).min(now_ns + used_ns_max);
+        if !self.has_samples || used_ns == 0 {
+            return;
+        }
+        let expires_ns = now_ns + self.window.length_ns;
+        match bucket.samples.last_mut() {
+            Some(last) if expires_ns < last.expires_ns + self.window.sample_ns => {
+                last.used_ns = (last.used_ns + used_ns).min(used_ns_max);
+            }
+            _ => {
+                bucket.samples.retain(|sample| sample.expires_ns > now_ns);
+                bucket.samples.push(Sample { expires_ns, used_ns });
+            }
+        }
     }
 
-    /// For how long the bucket stays in debt; 0 if it is not.
-    pub fn debt_ns(&self, bucket: Bucket, now_ns: u64) -> u64 {
-        bucket.full_at_ns.saturating_sub(now_ns + self.burst_ns)
+    /// For how long a client of the bucket is throttled; 0 if it is within its quota.
+    pub fn debt_ns(&self, bucket: &Bucket, now_ns: u64) -> u64 {
+        self.used_ns(bucket, now_ns).saturating_sub(self.window.length_ns).min(self.debt_ns_max)
+    }
+
+    /// The limit for a fetch response: what is left of the quota. A response is charged after it is read, so one of
+    /// `fetch.max.bytes` could otherwise take minutes of the quota at once.
+    pub fn fetch_bytes_max(&self, bucket: &Bucket, now_ns: u64) -> u64 {
+        let left_ns = self.window.length_ns.saturating_sub(self.used_ns(bucket, now_ns));
+        ((left_ns.max(FETCH_NS_MIN) as f64 / self.ns_per_unit) as u64).max(1)
     }
 
     /// How many of `costs`, taken in order, begin before the bucket is in debt (KIP-599).
     pub fn admits(&self, mut bucket: Bucket, now_ns: u64, costs: impl Iterator<Item = u64>) -> usize {
         let is_admitted = |units: &u64| {
-            let has_tokens = self.debt_ns(bucket, now_ns) == 0;
-            bucket = self.charge(bucket, now_ns, *units);
+            let has_tokens = self.debt_ns(&bucket, now_ns) == 0;
+            self.charge(&mut bucket, now_ns, *units);
             has_tokens
         };
         costs.take_while(is_admitted).count()
     }
+
+    /// How much of the window is not available.
+    fn used_ns(&self, bucket: &Bucket, now_ns: u64) -> u64 {
+        let unpaid_ns = bucket.full_at_ns.saturating_sub(now_ns);
+        if !self.has_samples {
+            return unpaid_ns;
+        }
+        // As in Kafka, the window's last sample counts only as far as it has elapsed. The subtraction saturates because
+        // another shard may have charged with a later clock reading.
+        let Window { sample_ns, length_ns } = self.window;
+        let oldest = bucket.live_samples(now_ns).next();
+        let age_ns = oldest.map_or(0, |oldest| (now_ns + length_ns).saturating_sub(oldest.expires_ns));
+        let sampled_ns: u64 = bucket.live_samples(now_ns).map(|sample| sample.used_ns).sum();
+        unpaid_ns.max(sampled_ns + sample_ns - age_ns % sample_ns)
+    }
 }
 
-/// Until when one connection is not read, and how large its next fetch may be.
+/// Until when one connection is not read.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Throttle {
     until_ns: u64,
-    /// The size of the last fetch response, or 0 if that left the bucket in debt.
-    unthrottled_fetch_bytes: u64,
 }
 
 impl Throttle {
@@ -92,17 +176,5 @@ impl Throttle {
     /// What is left of the throttle, rounded up.
     pub fn remaining_ms(&self, now_ns: u64) -> u64 {
         self.until_ns.saturating_sub(now_ns).div_ceil(MS_NS)
-    }
-
-    /// The limit for the next fetch response. A response is charged after it is read, so one of `fetch.max.bytes` could
-    /// take a minute of the quota at once. The limit doubles while the client stays within its quota, so that a distant
-    /// client is not held below it.
-    pub fn fetch_bytes_max(&self, rate: &Rate) -> u64 {
-        ((FETCH_NS as f64 / rate.ns_per_unit) as u64).max(2 * self.unthrottled_fetch_bytes).max(1)
-    }
-
-    /// A fetch response of `bytes` has left the bucket with this debt.
-    pub fn on_fetched(&mut self, bytes: u64, debt_ns: u64) {
-        self.unthrottled_fetch_bytes = if debt_ns == 0 { bytes } else { 0 };
     }
 }

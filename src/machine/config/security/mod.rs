@@ -25,6 +25,7 @@ pub(crate) use scope::Invalid;
 use crate::machine::security::Secret;
 use crate::machine::security::acl::AclMode;
 use crate::machine::security::credential::ScramHash;
+use crate::machine::security::throttle::Windows;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
@@ -43,6 +44,7 @@ pub(crate) struct SecurityConfig {
     /// TLS on the HTTP port.
     pub http_tls: Option<TlsConfig>,
     pub acl: AclConfig,
+    pub quota_windows: Windows,
     pub audit: AuditConfig,
     /// `ringlog.bootstrap.user.file`: `NAME=PASSWORD` lines, for the users that a cluster creates once.
     pub bootstrap_user_file: Option<PathBuf>,

@@ -122,6 +122,11 @@ pub(crate) const SECURITY_OPTIONS: &[OptionDef] = &[
     text("super.users", "Users that ACLs do not restrict, separated by semicolons: User:admin;User:ops."),
     new("allow.everyone.if.no.acl.found", Boolean, "false", "Whether a resource without any ACL is open to all users."),
     new("ringlog.acl.allow.plaintext.peers", Boolean, "false", "Allows enforcing ACLs although the peer port accepts plaintext from other hosts, which bypasses them."),
+    // Quotas.
+    new("quota.window.num", Int, "11", "Number of samples over which byte rates and request time are averaged for quotas.").at_least(1),
+    new("quota.window.size.seconds", Int, "1", "Length of one sample for quotas of byte rates and request time.").at_least(1),
+    new("controller.quota.window.num", Int, "11", "Number of samples of controller_mutation_rate that a client may use at once.").at_least(1),
+    new("controller.quota.window.size.seconds", Int, "1", "Length of one sample for controller_mutation_rate.").at_least(1),
     // The audit log.
     new("ringlog.audit.enable", String, "auto", "With auto, the audit log is written while a listener has SASL or asks for client certificates, or ACLs are not off.")
         .one_of(&["auto", "true", "false"]),

@@ -10,6 +10,7 @@ use crate::machine::config::option::parse_bool;
 use crate::machine::config::validate::check_broker_value;
 use crate::machine::config::{Settings, broker_setting};
 use crate::machine::security::acl::AclMode;
+use crate::machine::security::throttle::{Window, Windows};
 
 const AUTHORIZER: &str = "authorizer.class.name";
 const SUPER_USERS: &str = "super.users";
@@ -61,6 +62,7 @@ impl SecurityConfig {
             peer_tls,
             http_tls,
             acl,
+            quota_windows: quota_windows(&scope),
             audit: AuditConfig {
                 is_enabled: parse_bool(scope.text("ringlog.audit.enable")),
                 file_bytes: scope.number("ringlog.audit.file.bytes"),
@@ -185,6 +187,14 @@ fn acl_mode(scope: &Scope<'_>) -> Result<AclMode, Invalid> {
         None if authorizer.is_none() => AclMode::Off,
         _ => AclMode::Enforce,
     })
+}
+
+fn quota_windows(scope: &Scope<'_>) -> Windows {
+    let window = |samples, seconds| Window::new(scope.number(samples), scope.number(seconds));
+    Windows {
+        clients: window("quota.window.num", "quota.window.size.seconds"),
+        mutations: window("controller.quota.window.num", "controller.quota.window.size.seconds"),
+    }
 }
 
 fn super_users(scope: &Scope<'_>) -> Result<Vec<String>, Invalid> {
