@@ -1,4 +1,4 @@
-"""The Go clients, franz-go and sarama: each test is a function in go/; they are an extra where Go is installed."""
+"""franz-go, kafka-go and sarama: each test is a function in go/; they are an extra where Go is installed."""
 
 import os
 
@@ -8,6 +8,8 @@ NAMES = {
     "franzCodecs": "franz-go: every codec, keys, headers, nulls, timestamps, offsets; from a time.",
     "franzGroup": "franz-go: three cooperative members, one leaves; partitions shared, all records read.",
     "franzTransactSession": "franz-go: an abort rewinds a group member, and its successor resumes after its commit.",
+    "kafkaGoCodecs": "kafka-go: every codec, keys, headers, timestamps, offsets; from a time.",
+    "kafkaGoGroup": "kafka-go: three range members, one leaves; partitions shared, all records read.",
     "saramaCodecs": "sarama, idempotent: every codec, keys, headers, timestamps, offsets; offset by time.",
     "saramaGroup": "sarama: three range members, one leaves; partitions shared, all records read.",
 }

@@ -171,3 +171,8 @@ if os.path.exists(f"{CACHE}/goclients"):
     def sarama(t, broker):
         """Sarama: every login."""
         run_logins(t, broker, f"{CACHE}/goclients", broker.admin.bootstrap, t.name(), "saramaLogins")
+
+    @secured
+    def kafka_go(t, broker):
+        """kafka-go: every login."""
+        run_logins(t, broker, f"{CACHE}/goclients", broker.admin.bootstrap, t.name(), "kafkaGoLogins")

@@ -200,6 +200,16 @@ if os.path.exists(f"{CACHE}/goclients"):
         """The same scenario."""
         scenario(t, external_client(f"{CACHE}/goclients", t.bootstrap, t.name(), "saramaServe"))
 
+    @test(timeout_s=60)
+    def kafka_go(t):
+        """kafka-go has no transactional producer and does not filter aborted records. It reads committed ones."""
+        topic, _, writer = open_transaction(t)
+        reader = external_client(f"{CACHE}/goclients", t.bootstrap, t.name(), "kafkaGoServe")
+        same(reader("read", "read_uncommitted", topic, 1), "open")
+        for command in (("commit", "p"), ("begin", "p"), ("send", "p", topic, "next"), ("commit", "p")):
+            writer(*command)
+        same(reader("read", "read_committed", topic, 2), "open next")
+
 
 def open_transaction(t):
     """Returns the topic, the transactional id, and the client, whose producer is named p."""

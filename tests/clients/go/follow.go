@@ -1,4 +1,4 @@
-// `goclients BOOTSTRAP PREFIX NAME TOPIC[,..] FETCH_BYTES` prints all records until it is killed, for test_compaction.py.
+// `goclients BOOTSTRAP PREFIX NAME TOPIC[,..] FETCH_BYTES` prints all committed records until it is killed, for test_compaction.py.
 
 package main
 
@@ -23,7 +23,8 @@ func followArguments() (topics []string, fetchBytes int32) {
 
 func franzFollow() {
 	topics, fetchBytes := followArguments()
-	c := franzClient(kgo.ConsumeTopics(topics...), kgo.FetchMaxPartitionBytes(fetchBytes), kgo.FetchMaxWait(50*time.Millisecond))
+	c := franzClient(kgo.ConsumeTopics(topics...), kgo.FetchMaxPartitionBytes(fetchBytes), kgo.FetchMaxWait(50*time.Millisecond),
+		kgo.FetchIsolationLevel(kgo.ReadCommitted()))
 	for {
 		fetches := c.PollFetches(background)
 		must(fetches.Err())
@@ -37,7 +38,7 @@ func saramaFollow() {
 	topics, fetchBytes := followArguments()
 	config := saramaConfig()
 	config.Consumer.Fetch.Default, config.Consumer.MaxWaitTime = fetchBytes, 100*time.Millisecond
-	config.Consumer.Return.Errors = true
+	config.Consumer.Return.Errors, config.Consumer.IsolationLevel = true, sarama.ReadCommitted
 	c, err := sarama.NewConsumer([]string{bootstrap}, config)
 	must(err)
 	failures := make(chan error)

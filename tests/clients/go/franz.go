@@ -22,7 +22,7 @@ func franzTopic(cl *kgo.Client, name string, partitions int32) {
 }
 
 func franzClient(options ...kgo.Opt) *kgo.Client {
-	cl, err := kgo.NewClient(append(options, kgo.SeedBrokers(bootstrap))...)
+	cl, err := kgo.NewClient(append(options, defaultLogin().franzOptions()...)...)
 	must(err)
 	return cl
 }

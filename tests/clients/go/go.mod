@@ -4,6 +4,7 @@ go 1.23.8
 
 require (
 	github.com/IBM/sarama v1.45.2
+	github.com/segmentio/kafka-go v0.4.51
 	github.com/twmb/franz-go v1.19.5
 	github.com/twmb/franz-go/pkg/kmsg v1.11.2
 	github.com/xdg-go/scram v1.1.2

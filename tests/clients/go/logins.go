@@ -30,7 +30,19 @@ func logins() (all []login) {
 	return all
 }
 
+// defaultLogin is the first of LOGINS, or plaintext without that variable.
+func defaultLogin() (l login) {
+	if os.Getenv("LOGINS") != "" {
+		l = logins()[0]
+	}
+	l.Bootstrap = bootstrap
+	return l
+}
+
 func (l login) tlsConfig() *tls.Config {
+	if l.CA == "" {
+		return nil
+	}
 	ca, err := os.ReadFile(l.CA)
 	must(err)
 	config := &tls.Config{RootCAs: x509.NewCertPool()}
@@ -43,21 +55,26 @@ func (l login) tlsConfig() *tls.Config {
 	return config
 }
 
+func (l login) franzOptions() []kgo.Opt {
+	options := []kgo.Opt{kgo.SeedBrokers(l.Bootstrap), kgo.DialTLSConfig(l.tlsConfig())}
+	switch l.Mechanism {
+	case "PLAIN":
+		options = append(options, kgo.SASL(plain.Auth{User: l.Name, Pass: l.Password}.AsMechanism()))
+	case "SCRAM-SHA-256":
+		options = append(options, kgo.SASL(scram.Auth{User: l.Name, Pass: l.Password}.AsSha256Mechanism()))
+	case "SCRAM-SHA-512":
+		options = append(options, kgo.SASL(scram.Auth{User: l.Name, Pass: l.Password}.AsSha512Mechanism()))
+	case "OAUTHBEARER":
+		options = append(options, kgo.SASL(oauth.Auth{Token: l.Token}.AsMechanism()))
+	}
+	return options
+}
+
 // franzLogins produces a record with each login, and consumes it in a group.
 func franzLogins() {
 	for _, l := range logins() {
-		options := []kgo.Opt{kgo.SeedBrokers(l.Bootstrap), kgo.DialTLSConfig(l.tlsConfig()), kgo.ConsumeTopics(l.Name),
-			kgo.ConsumerGroup(l.Name + "-" + prefix), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart())}
-		switch l.Mechanism {
-		case "PLAIN":
-			options = append(options, kgo.SASL(plain.Auth{User: l.Name, Pass: l.Password}.AsMechanism()))
-		case "SCRAM-SHA-256":
-			options = append(options, kgo.SASL(scram.Auth{User: l.Name, Pass: l.Password}.AsSha256Mechanism()))
-		case "SCRAM-SHA-512":
-			options = append(options, kgo.SASL(scram.Auth{User: l.Name, Pass: l.Password}.AsSha512Mechanism()))
-		case "OAUTHBEARER":
-			options = append(options, kgo.SASL(oauth.Auth{Token: l.Token}.AsMechanism()))
-		}
+		options := append(l.franzOptions(), kgo.ConsumeTopics(l.Name),
+			kgo.ConsumerGroup(l.Name+"-"+prefix), kgo.ConsumeResetOffset(kgo.NewOffset().AtStart()))
 		client, err := kgo.NewClient(options...)
 		must(err)
 		must(client.ProduceSync(background, &kgo.Record{Topic: l.Name, Value: []byte(prefix)}).FirstErr())
@@ -106,17 +123,21 @@ func (f saramaFinder) ConsumeClaim(_ sarama.ConsumerGroupSession, claim sarama.C
 	return nil
 }
 
+func (l login) configureSarama(config *sarama.Config) {
+	hashes := map[string]xdg.HashGeneratorFcn{"SCRAM-SHA-256": sha256.New, "SCRAM-SHA-512": sha512.New}
+	config.Net.TLS.Enable, config.Net.TLS.Config = l.CA != "", l.tlsConfig()
+	sasl := &config.Net.SASL
+	sasl.Enable, sasl.Mechanism = l.Mechanism != "", sarama.SASLMechanism(l.Mechanism)
+	sasl.User, sasl.Password, sasl.TokenProvider = l.Name, l.Password, saramaToken(l.Token)
+	sasl.SCRAMClientGeneratorFunc = func() sarama.SCRAMClient { return &saramaScram{hash: hashes[l.Mechanism]} }
+}
+
 // saramaLogins produces a record with each login, and consumes it in a group.
 func saramaLogins() {
-	hashes := map[string]xdg.HashGeneratorFcn{"SCRAM-SHA-256": sha256.New, "SCRAM-SHA-512": sha512.New}
 	for _, l := range logins() {
 		config := saramaConfig()
 		config.Consumer.MaxWaitTime = 100 * time.Millisecond
-		config.Net.TLS.Enable, config.Net.TLS.Config = true, l.tlsConfig()
-		sasl := &config.Net.SASL
-		sasl.Enable, sasl.Mechanism = l.Mechanism != "", sarama.SASLMechanism(l.Mechanism)
-		sasl.User, sasl.Password, sasl.TokenProvider = l.Name, l.Password, saramaToken(l.Token)
-		sasl.SCRAMClientGeneratorFunc = func() sarama.SCRAMClient { return &saramaScram{hash: hashes[l.Mechanism]} }
+		l.configureSarama(config)
 		client, err := sarama.NewClient([]string{l.Bootstrap}, config)
 		must(err)
 		producer, err := sarama.NewSyncProducerFromClient(client)

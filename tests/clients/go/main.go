@@ -22,6 +22,8 @@ var tests = map[string]func(){
 	"franzCodecs": franzCodecs, "franzGroup": franzGroup, "saramaCodecs": saramaCodecs, "saramaGroup": saramaGroup,
 	"franzLogins": franzLogins, "saramaLogins": saramaLogins, "franzFollow": franzFollow, "saramaFollow": saramaFollow,
 	"franzServe": franzServe, "saramaServe": saramaServe, "franzTransactSession": franzTransactSession,
+	"kafkaGoCodecs": kafkaGoCodecs, "kafkaGoGroup": kafkaGoGroup, "kafkaGoLogins": kafkaGoLogins, "kafkaGoFollow": kafkaGoFollow,
+	"kafkaGoServe": kafkaGoServe,
 }
 
 func main() {

@@ -16,6 +16,7 @@ func saramaConfig() *sarama.Config {
 	c.Consumer.Offsets.Initial = sarama.OffsetOldest
 	c.Consumer.Group.Heartbeat.Interval = 300 * time.Millisecond
 	c.Consumer.Group.Session.Timeout = 6 * time.Second
+	defaultLogin().configureSarama(c)
 	return c
 }
 
