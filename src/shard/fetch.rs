@@ -145,7 +145,7 @@ pub(super) fn start(
             read_committed: request.isolation_level == 1,
         },
         keeps_order: request.session_epoch >= INITIAL_EPOCH,
-        resumed: RefCell::default(),
+        resumed: RefCell::new(ResumedReads::new(context.version, request.session_epoch >= INITIAL_EPOCH)),
         traced: Cell::new(Some(traced)),
     };
     if request.replica_id >= 0 {
@@ -279,10 +279,11 @@ impl Fetch {
         &self,
         plan: &Plan<TopicKey>,
     ) -> (Vec<PartitionFetch>, Vec<PartitionRead>, Option<Held>) {
-        let deadline_ms = monotonic_ms() + self.max_wait_ms;
+        let requested_ms = monotonic_ms() + self.max_wait_ms;
+        let deadline_ms = || requested_ms + self.resumed.borrow().extra_wait_ms();
         let is_over = || {
             self.conn.is_closed()
-                || monotonic_ms() >= deadline_ms
+                || monotonic_ms() >= deadline_ms()
                 || self.shard.memory.is_held_up_by(&self.conn)
                 || self.conn.is_session_expired(self.shard.timing.now_ms())
         };
@@ -319,7 +320,7 @@ impl Fetch {
             self.mark(Stage::Read);
             // After a change of ACLs the reads are planned again, which authorizes them again.
             woken = self
-                .wait_for_records(round, deadline_ms)
+                .wait_for_records(round, deadline_ms())
                 .await
                 .filter(|_| access::version(&self.shard) == acls);
             self.mark(Stage::Wait);

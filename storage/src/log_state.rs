@@ -165,6 +165,9 @@ impl LogState {
         if info.is_transactional() && !info.is_control() {
             self.transactions.on_records(&info);
         }
+        if info.is_emptied() {
+            self.compaction.on_emptied_batch();
+        }
         Ok(SegmentChange::Append { info, rolls })
     }
 

@@ -166,3 +166,8 @@ if os.path.exists(f"{CACHE}/goclients"):
     def sarama(t):
         """The remaining records are unchanged, and the next appended record arrives."""
         follow(t, f"{CACHE}/goclients", t.bootstrap, t.name(), "saramaFollow")
+
+    @test(timeout_s=60)
+    def kafka_go(t):
+        """The remaining records are unchanged, and the next appended record arrives."""
+        follow(t, f"{CACHE}/goclients", t.bootstrap, t.name(), "kafkaGoFollow")

@@ -150,6 +150,8 @@ pub struct SegmentRead {
     pub max_bytes: usize,
     /// Whether a first batch above `max_bytes` is returned.
     pub allows_oversized: bool,
+    /// The log may have empty batches. Its records are copied, because nothing may search a mapping for them.
+    is_compacted: bool,
 }
 
 impl SegmentRead {
@@ -157,7 +159,7 @@ impl SegmentRead {
     #[must_use]
     pub fn reading(&self, consumer: &Consumer) -> Reading {
         Reading::new(self.segment.clone(), self.offset, self.limit, self.max_bytes)
-            .copied(consumer.copies_records)
+            .copied(consumer.copies_records || self.is_compacted)
             .skipping_empty()
     }
 }
@@ -221,16 +223,24 @@ impl PartitionRead {
 
     /// Takes the result of the read from a file: batches, and the offset after them.
     pub fn fill(&mut self, file: &SegmentRead, records: ColdRecords, end_offset: i64) {
-        let records = resume::trim_file(records);
         (self.bytes, self.memory) = (0, 0);
         if records.len() <= file.max_bytes || file.allows_oversized {
             (self.bytes, self.memory) = (records.len(), records.memory());
-            self.resume_offset = (records.len() == HEADER_BYTES).then_some(end_offset);
             self.records.push(RecordHandle::Cold(records));
+            self.trim(file.is_compacted, end_offset);
             self.aborted.iter_mut().for_each(|aborted| aborted.end_at(end_offset));
         } else {
             self.aborted = None;
         }
+    }
+
+    /// Leaves out empty batches. If that leaves no records, the read continues at `end_offset`.
+    fn trim(&mut self, is_compacted: bool, end_offset: i64) {
+        if is_compacted {
+            self.records = resume::trim(&self.records);
+            self.bytes = self.records.iter().map(|handle| handle.as_bytes().len()).sum();
+        }
+        self.resume_offset = (self.bytes == HEADER_BYTES).then_some(end_offset);
     }
 
     /// Whether a long poll with these results responds now.
@@ -282,14 +292,6 @@ impl<H: Host> ReplicaManager<H> {
         let (log_start_offset, high_watermark) =
             (store.start_offset(partition.ix), self.high_watermark(partition));
         let last_stable_offset = store.last_stable_offset(partition.ix, high_watermark);
-        let limit = if consumer.read_committed { last_stable_offset } else { high_watermark };
-        let aborted = |end| {
-            consumer
-                .read_committed
-                .then(|| store.aborted(partition.ix, offset..end))
-                .filter(|found| !found.is_empty())
-                .map(Box::new)
-        };
         let empty = PartitionRead {
             high_watermark,
             last_stable_offset,
@@ -311,37 +313,62 @@ impl<H: Host> ReplicaManager<H> {
         if let Some(diverging) = self.diverging_epoch(partition, &params) {
             return PartitionRead { diverging_epoch: Some(diverging), ..empty };
         }
+        if !(log_start_offset..=store.end_offset(partition.ix)).contains(&offset) {
+            return out_of_range(offset > log_start_offset);
+        }
+        self.read_records(partition, (&params, consumer), budget, is_disk_busy, empty)
+    }
 
+    /// Adds the records to a result that has the partition's offsets.
+    fn read_records(
+        &self,
+        partition: &Partition,
+        (params, consumer): (&FetchParams, &Consumer),
+        budget: FetchBudget,
+        is_disk_busy: impl FnOnce() -> bool,
+        empty: PartitionRead,
+    ) -> PartitionRead {
+        let (store, key, offset) = (&self.logs.store, partition.key, params.fetch_offset);
+        let limit = if consumer.read_committed { empty.last_stable_offset } else { empty.high_watermark };
+        let aborted = |end| {
+            consumer
+                .read_committed
+                .then(|| store.aborted(partition.ix, offset..end))
+                .filter(|found| !found.is_empty())
+                .map(Box::new)
+        };
         let mut max_bytes = usize::try_from(params.max_bytes).unwrap_or(0).min(budget.bytes);
         let plan = store.read(partition.ix, offset, limit, max_bytes);
         if matches!(&plan, ReadPlan::Cold(segment) if !segment.sealed) && is_disk_busy() {
             max_bytes = max_bytes.min(budget.active_segment_bytes);
         }
+        let is_compacted = partition.compaction.is_some() || store.compaction_state(partition.ix).is_used();
         match plan {
-            ReadPlan::OutOfRange => out_of_range(offset > log_start_offset),
+            ReadPlan::OutOfRange => PartitionRead::error(empty.index, ErrorCode::OFFSET_OUT_OF_RANGE),
             ReadPlan::Empty => empty,
             ReadPlan::Tail(tail) if tail.bytes <= max_bytes || budget.is_empty => {
-                let tail = resume::trim_tail(tail);
-                PartitionRead {
-                    resume_offset: (tail.bytes == HEADER_BYTES).then_some(tail.end_offset),
+                let mut read = PartitionRead {
                     bytes: tail.bytes,
                     memory: tail.bytes,
                     aborted: aborted(tail.end_offset),
                     has_more: tail.end_offset < limit,
                     records: tail.slices.into_iter().map(RecordHandle::Tail).collect(),
                     ..empty
-                }
+                };
+                read.trim(is_compacted, tail.end_offset);
+                read
             }
             ReadPlan::Cold(segment) if max_bytes > 0 || budget.is_empty => {
                 let bytes = max_bytes.max(1).min(usize::try_from(segment.bytes).unwrap_or(usize::MAX));
                 // A read ends with its segment.
                 let has_more = segment.end < limit || segment.bytes > bytes as u64;
                 let aborted = aborted(segment.end.min(limit));
-                let is_copied = segment.sealed && consumer.copies_records;
+                let is_copied = segment.sealed && (consumer.copies_records || is_compacted);
                 let memory =
                     if is_copied { Reading::memory_for_copy(bytes) } else { segment.memory_for(max_bytes) };
+                let allows_oversized = budget.is_empty;
                 let file =
-                    SegmentRead { key, segment, offset, limit, max_bytes, allows_oversized: budget.is_empty };
+                    SegmentRead { key, segment, offset, limit, max_bytes, allows_oversized, is_compacted };
                 PartitionRead { bytes, memory, has_more, from_file: Some(file), aborted, ..empty }
             }
             ReadPlan::Tail(_) | ReadPlan::Cold(_) => PartitionRead { has_more: true, ..empty },

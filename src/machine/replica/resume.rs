@@ -1,43 +1,89 @@
 //! Lets a consumer's fetch continue past batches that compaction has emptied, and past segments that it has replaced.
 //!
-//! A response never begins with an empty batch if records follow, because kafkajs does not advance on a response without
-//! records. If only empty batches remain, the last one is sent when the fetch's wait ends, so that other clients reach
-//! the end offset.
+//! A log has more empty batches than in Kafka, and not every client can read them. So a response has these shapes:
+//!
+//! | In the log | In the response | Reason |
+//! |---|---|---|
+//! | empty batches before the first records | none of them | kafkajs does not advance on a response without records |
+//! | several empty batches in a row | the last one | kafka-go panics on the second |
+//! | only empty batches up to the end | the last one, when the wait ends | the consumer's position reaches the end offset |
+//! | the same, [for kafka-go](ResumedReads::new) | none of them | it would go back to offset 1 |
 
 use super::{PartitionFetch, PartitionRead, RecordHandle};
-use ringlog_storage::batch::{HEADER_BYTES, peek};
+use ringlog_storage::batch::HEADER_BYTES;
 use ringlog_storage::reader::ColdRecords;
-use ringlog_storage::store::TailRead;
 use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
 
-/// Removes the leading empty batches of a read from memory, except for its last batch.
-pub(super) fn trim_tail(mut read: TailRead) -> TailRead {
-    // An empty batch has only a header, so its length field is known. The field may span two slices.
-    const LENGTH_AT: usize = 8;
-    const EMPTY_LENGTH: [u8; 4] = (HEADER_BYTES as u32 - 12).to_be_bytes();
-    while read.bytes > HEADER_BYTES
-        && read.slices.iter().flat_map(|slice| slice.as_bytes()).skip(LENGTH_AT).take(4).eq(&EMPTY_LENGTH)
-    {
-        let mut skipped = HEADER_BYTES;
-        while skipped >= read.slices[0].len() {
-            skipped -= read.slices.remove(0).len();
-        }
-        read.slices[0] = read.slices[0].part(skipped, read.slices[0].len());
-        read.bytes -= HEADER_BYTES;
-    }
-    read
+/// Where a batch has its length, which counts the bytes after this field.
+const LENGTH_FIELD: Range<usize> = 8..12;
+/// The highest Fetch version of kafka-go's reader.
+const KAFKA_GO_VERSION: i16 = 10;
+/// The client and the broker each round the wait down to milliseconds.
+const WAIT_ROUNDING_MS: u64 = 2;
+
+/// Leaves out the empty batches that a consumer must not get. `records` are whole batches that are not in a mapping.
+pub(super) fn trim(records: &[RecordHandle]) -> Vec<RecordHandle> {
+    let pieces: Vec<&[u8]> = records.iter().map(RecordHandle::as_bytes).collect();
+    let part = |(index, part): (usize, Range<usize>)| match &records[index] {
+        RecordHandle::Tail(slice) => RecordHandle::Tail(slice.part(part.start, part.end)),
+        RecordHandle::Cold(ColdRecords::Read(buffer, all)) => RecordHandle::Cold(ColdRecords::Read(
+            Arc::clone(buffer),
+            all.start + part.start..all.start + part.end,
+        )),
+        RecordHandle::Cold(ColdRecords::Mapped(..)) => unreachable!("a compacted log is copied"),
+    };
+    sent_parts(&pieces).into_iter().map(part).collect()
 }
 
-/// The same for a read from a file. The reader has done it for a mapping.
-pub(super) fn trim_file(mut records: ColdRecords) -> ColdRecords {
-    if let ColdRecords::Read(buffer, range) = &mut records {
-        while range.len() > HEADER_BYTES
-            && peek(&buffer[range.clone()]).is_ok_and(|info| info.size == HEADER_BYTES)
-        {
-            range.start += HEADER_BYTES;
+/// A position in batches that are divided into pieces at any byte.
+#[derive(Clone, Copy)]
+struct Cursor<'a> {
+    pieces: &'a [&'a [u8]],
+    index: usize,
+    at: usize,
+}
+
+impl Cursor<'_> {
+    /// Moves on by up to `bytes`, and passes each part to `visit` with the index of its piece.
+    fn advance(&mut self, mut bytes: usize, mut visit: impl FnMut(usize, Range<usize>)) {
+        while let Some(piece) = self.pieces.get(self.index).filter(|_| bytes > 0) {
+            let end = piece.len().min(self.at + bytes);
+            visit(self.index, self.at..end);
+            bytes -= end - self.at;
+            (self.index, self.at) = if end == piece.len() { (self.index + 1, 0) } else { (self.index, end) };
         }
     }
-    records
+
+    /// Moves past the next batch, and returns its size.
+    fn next_size(&mut self) -> Option<usize> {
+        let (pieces, mut length) = (self.pieces, 0);
+        pieces.get(self.index)?;
+        self.advance(LENGTH_FIELD.start, |_, _| ());
+        self.advance(LENGTH_FIELD.len(), |index, part| {
+            pieces[index][part].iter().for_each(|byte| length = (length << 8) | usize::from(*byte));
+        });
+        self.advance(length, |_, _| ());
+        Some(LENGTH_FIELD.end + length)
+    }
+}
+
+/// The parts that are sent, each with the index of its piece.
+fn sent_parts(pieces: &[&[u8]]) -> Vec<(usize, Range<usize>)> {
+    let [mut cursor, mut ahead] = [Cursor { pieces, index: 0, at: 0 }; 2];
+    let mut sizes = std::iter::from_fn(|| ahead.next_size()).peekable();
+    let mut parts: Vec<(usize, Range<usize>)> = Vec::new();
+    while let Some(size) = sizes.next() {
+        let is_sent = size != HEADER_BYTES
+            || sizes.peek().is_none_or(|next| *next != HEADER_BYTES && !parts.is_empty());
+        cursor.advance(size, |index, part| match parts.last_mut() {
+            _ if !is_sent => {}
+            Some((piece, last)) if (*piece, last.end) == (index, part.start) => last.end = part.end,
+            _ => parts.push((index, part)),
+        });
+    }
+    parts
 }
 
 #[derive(Default)]
@@ -48,13 +94,30 @@ struct Position {
 
 /// Where the partitions of one fetch request continue, by their index in the request.
 #[derive(Default)]
-pub struct ResumedReads(BTreeMap<usize, Position>);
+pub struct ResumedReads {
+    positions: BTreeMap<usize, Position>,
+    needs_records: bool,
+}
 
 impl ResumedReads {
+    /// Version 10 without a session is what kafka-go sends, and Sarama by default. Neither shows its position, so they
+    /// lose nothing without the last empty batch. Other clients use a session with that version.
+    pub(crate) fn new(version: i16, has_session: bool) -> ResumedReads {
+        ResumedReads {
+            positions: BTreeMap::new(),
+            needs_records: version == KAFKA_GO_VERSION && !has_session,
+        }
+    }
+
+    /// How much longer the fetch waits. Below the high watermark, kafka-go reconnects if an empty response comes early.
+    pub(crate) fn extra_wait_ms(&self) -> u64 {
+        if self.needs_records && !self.positions.is_empty() { WAIT_ROUNDING_MS } else { 0 }
+    }
+
     /// What to plan for a partition of the request.
     #[must_use]
     pub fn adjust(&self, mut fetch: PartitionFetch) -> PartitionFetch {
-        if let Some(position) = self.0.get(&fetch.index) {
+        if let Some(position) = self.positions.get(&fetch.index) {
             // The first plan has checked the consumer's last epoch, which does not apply to a later offset.
             (fetch.params.fetch_offset, fetch.params.last_fetched_epoch) = (position.offset, -1);
         }
@@ -66,18 +129,47 @@ impl ResumedReads {
         let mut is_complete = true;
         for read in reads.iter_mut() {
             let Some(offset) = read.resume_offset else { continue };
-            let position = self.0.entry(read.index).or_default();
+            let position = self.positions.entry(read.index).or_default();
             *position = Position { offset, last_empty_batch: std::mem::take(&mut read.records) };
             is_complete = false;
         }
-        if is_complete && !self.0.is_empty() {
+        if is_complete && !self.positions.is_empty() && !self.needs_records {
             for read in
                 reads.iter_mut().filter(|read| read.bytes == 0 && !read.error.is_error() && !read.has_more)
             {
-                read.records = self.0.remove(&read.index).unwrap_or_default().last_empty_batch;
+                read.records = self.positions.remove(&read.index).unwrap_or_default().last_empty_batch;
                 read.bytes = read.records.iter().map(|handle| handle.as_bytes().len()).sum();
             }
         }
         is_complete
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A batch per letter, filled with it. Those of lowercase letters are empty.
+    fn batches(letters: &str) -> Vec<u8> {
+        let batch = |letter: u8| {
+            let size = if letter.is_ascii_lowercase() { HEADER_BYTES } else { HEADER_BYTES + 256 };
+            let mut batch = vec![letter; size];
+            batch[LENGTH_FIELD].copy_from_slice(&((size - LENGTH_FIELD.end) as u32).to_be_bytes());
+            batch
+        };
+        letters.bytes().flat_map(batch).collect()
+    }
+
+    #[test]
+    fn empty_batches_are_left_out_wherever_the_pieces_end() {
+        for (stored, sent) in [("", ""), ("abc", "c"), ("abC", "C"), ("ABcD", "ABcD"), ("aBcdeFgh", "BeFh")] {
+            let bytes = batches(stored);
+            for piece_bytes in (1..80).chain([10_000]) {
+                let pieces: Vec<&[u8]> = bytes.chunks(piece_bytes).collect();
+                let parts = sent_parts(&pieces).into_iter().flat_map(|(index, part)| &pieces[index][part]);
+                assert!(parts.eq(&batches(sent)), "{stored} in pieces of {piece_bytes}");
+            }
+        }
+        assert_eq!(sent_parts(&[&batches("ABcD")]).len(), 1);
     }
 }

@@ -244,10 +244,15 @@ impl BatchInfo {
         self.base_sequence.wrapping_add(self.last_offset_delta) & i32::MAX
     }
 
+    /// Whether compaction has left only a header.
+    pub(crate) fn is_emptied(&self) -> bool {
+        self.size == HEADER_BYTES && self.record_count == 0
+    }
+
     /// Whether the batch only stands for offsets that compaction has removed.
     #[doc(hidden)]
     pub fn is_filler(&self) -> bool {
-        self.size == HEADER_BYTES && self.record_count == 0 && !self.has_producer_id()
+        self.is_emptied() && !self.has_producer_id()
     }
 
     /// Whether an idempotent producer sent the batch.

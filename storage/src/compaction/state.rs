@@ -47,6 +47,12 @@ impl CompactionState {
         *self != CompactionState::default()
     }
 
+    /// A follower has copied a batch that its leader has emptied. That counts as a pass, so that the state
+    /// [is used](Self::is_used) in every log with such batches, even if the topic is no longer compacted.
+    pub(crate) fn on_emptied_batch(&mut self) {
+        self.last_revision = self.last_revision.max(1);
+    }
+
     /// The files of the segment with this base offset.
     #[must_use]
     pub fn segment(&self, base: i64) -> SegmentId {

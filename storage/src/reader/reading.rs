@@ -76,8 +76,8 @@ impl Reading {
         Reading { is_copied, ..self }
     }
 
-    /// In a sealed segment, leaves out the leading batches without records, except for the last batch of the read. The caller
-    /// cannot do that itself, because it must not read a mapping.
+    /// In a sealed segment, leaves out the leading batches without records, except for the last batch of the read. They do not
+    /// count against the size limit.
     #[doc(hidden)]
     #[must_use]
     pub fn skipping_empty(self) -> Reading {

@@ -37,6 +37,6 @@ impl<B: CommitBuffer> Store<B> {
 
     /// Whether the append of a batch must wait for the format.
     pub fn must_wait_for_format(&mut self, ix: PartitionIx, info: &BatchInfo) -> bool {
-        info.is_transactional() && !info.is_control() && !self.request_format_8(ix)
+        (info.is_emptied() || (info.is_transactional() && !info.is_control())) && !self.request_format_8(ix)
     }
 }

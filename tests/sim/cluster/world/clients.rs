@@ -199,16 +199,27 @@ impl World {
         let (read, replica) = (self.read(id, key, from, false)?, self.nodes[id.at].replica(&key)?);
         let bytes = read.records.iter().map(RecordHandle::as_bytes).collect::<Vec<_>>().concat();
         let found = self.originals.borrow_mut().expand(key, &bytes);
-        // The first batch is the one at `from`, or a later one if only empty batches are skipped. It is not served yet if the
-        // high watermark is inside it.
-        let mut next = from;
-        while next < found.first().map_or(read.high_watermark, |batch| batch.base) {
-            let skipped;
-            (skipped, next) = replica.read_bytes(next, 1);
+        // Only empty batches are skipped. A batch is not served yet if the high watermark is inside it.
+        let starts = std::iter::once(from).chain(found.iter().map(|batch| batch.end));
+        let ends =
+            found.iter().map(|batch| batch.base).chain(found.is_empty().then_some(read.high_watermark));
+        for (mut next, end) in starts.zip(ends) {
+            while next < end {
+                let skipped;
+                (skipped, next) = replica.read_bytes(next, 1);
+                assert!(
+                    next > read.high_watermark || records(&skipped).is_empty(),
+                    "{key}: a fetch from {from} skips records below {next}"
+                );
+            }
+        }
+        let (mut rest, mut was_empty) = (&bytes[..], false);
+        while let Ok(info) = ringlog_storage::batch::peek(rest) {
             assert!(
-                next > read.high_watermark || records(&skipped).is_empty(),
-                "{key}: a fetch from {from} skips records below {next}"
+                !was_empty || info.record_count > 0,
+                "{key}: a fetch from {from} gets empty batches in a row"
             );
+            (rest, was_empty) = (&rest[info.size..], info.record_count == 0);
         }
         assert!(
             found.last().is_none_or(|batch| batch.end > from),
