@@ -10,6 +10,9 @@
 //! They expire once they have written nothing for long. The timestamps of their records do not count: those who copy old
 //! records send batches again, too. When a producer wrote is known in memory only: after a restart it was just now.
 //!
+//! Compaction removes the last batches of an expired producer, so a replica that copies the log finds an earlier sequence
+//! number. See [`Producers::may_be_stale`].
+//!
 //! ```text
 //! snapshot, little-endian: version u16 | producers u32 | producer ...        (the one that wrote longest ago first)
 //! producer: id i64 | last timestamp i64 | epoch i16 | batches u8 | batch ... (oldest first)
@@ -28,6 +31,8 @@ use crate::batch::BatchInfo;
 pub const BATCHES_KEPT: usize = 5;
 /// Version of the snapshot's format.
 const SNAPSHOT_VERSION: u16 = 1;
+/// Replaces a producer's last timestamp in a snapshot if a filler follows its last batch. That batch has the timestamp too.
+const BEFORE_FILLER: i64 = i64::MIN;
 /// End of the list of producers.
 const NIL: u32 = u32::MAX;
 
@@ -183,6 +188,8 @@ pub struct Producers {
     oldest: u32,
     newest: u32,
     max: u32,
+    /// A filler follows the batches that begin below this offset.
+    filler_offset: i64,
 }
 
 impl Producers {
@@ -193,7 +200,7 @@ impl Producers {
     pub fn new(max: u32) -> Producers {
         assert!((1..NIL).contains(&max), "room for at least one producer, and a number for none");
         let by_id = HashMap::with_hasher(foldhash::fast::RandomState::default());
-        Producers { entries: Vec::new(), by_id, oldest: NIL, newest: NIL, max }
+        Producers { entries: Vec::new(), by_id, oldest: NIL, newest: NIL, max, filler_offset: 0 }
     }
 
     /// Producers remembered.
@@ -244,6 +251,9 @@ impl Producers {
     /// Takes note of a batch that was appended at `base_offset`, or was found there by recovery or came from
     /// the leader: it is not questioned. Batches without sequence numbers and control batches leave no trace.
     pub fn apply(&mut self, batch: &BatchInfo, base_offset: i64) {
+        if batch.is_filler() {
+            self.filler_offset = base_offset;
+        }
         if !batch.has_producer_id() || batch.base_sequence < 0 || batch.is_control() {
             return;
         }
@@ -303,6 +313,7 @@ impl Producers {
     /// What a removed batch had displaced (a sixth batch, an older epoch) does not come back: whoever has a
     /// [snapshot](Producers::snapshot) from below `offset` does better to restore it and apply what follows.
     pub fn truncate(&mut self, offset: i64) {
+        self.filler_offset = self.filler_offset.min(offset);
         let mut at = 0;
         while let Some(entry) = self.entries.get_mut(index(at)) {
             let kept = entry.batches().iter().take_while(|batch| batch.last_offset() < offset).count();
@@ -357,9 +368,10 @@ impl Producers {
         let mut at = self.oldest;
         while let Some(entry) = self.entries.get(index(at)) {
             let newest = entry.batches().last().expect("a producer is remembered by its batches");
+            let is_before_filler = newest.base_offset < self.filler_offset;
             let head = SnapshotEntry {
                 producer_id: I64::new(entry.producer_id),
-                last_timestamp: I64::new(newest.timestamp),
+                last_timestamp: I64::new(if is_before_filler { BEFORE_FILLER } else { newest.timestamp }),
                 epoch: I16::new(entry.epoch),
                 batches: entry.kept,
             };
@@ -400,6 +412,11 @@ impl Producers {
             let at = producers.insert(id, entry.epoch.get());
             for batch in batches {
                 producers.at_mut(at).push(batch.appended().ok_or(SnapshotError::Content)?);
+            }
+            let newest = &batches[count - 1];
+            if entry.last_timestamp.get() == BEFORE_FILLER && newest.timestamp.get() != BEFORE_FILLER {
+                producers.filler_offset =
+                    producers.filler_offset.max(newest.base_offset.get().saturating_add(1));
             }
             rest = after;
         }
@@ -447,6 +464,15 @@ impl Producers {
     #[must_use]
     pub fn knows(&self, producer_id: i64) -> bool {
         self.by_id.contains_key(&producer_id)
+    }
+
+    /// Whether a producer may have written batches that this replica has never seen: it has copied a filler after the
+    /// producer's last batch, and that batch's timestamp is at most `expired_ms`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_be_stale(&self, producer_id: i64, expired_ms: i64) -> bool {
+        let newest = self.entry(producer_id).and_then(|entry| entry.batches().last());
+        newest.is_some_and(|batch| batch.base_offset < self.filler_offset && batch.timestamp <= expired_ms)
     }
 
     fn entry(&self, producer_id: i64) -> Option<&Entry> {

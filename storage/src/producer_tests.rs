@@ -269,3 +269,19 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn only_an_expired_producer_before_a_filler_may_be_stale_also_after_a_snapshot() {
+    let mut producers = Producers::new(10);
+    producers.apply(&batch(1, 0, 0, 1), 0);
+    producers.apply(&at(21, batch(2, 0, 0, 1)), 1);
+    producers.apply(&crate::batch::peek(&crate::batch::filler(2..5, 0)).unwrap(), 2);
+    producers.apply(&batch(3, 0, 0, 1), 5);
+    let mut snapshot = Vec::new();
+    producers.snapshot(&mut snapshot);
+    for mut producers in [producers, Producers::restore(&snapshot, 10).unwrap()] {
+        assert_eq!([1, 2, 3].map(|id| producers.may_be_stale(id, 20)), [true, false, false]);
+        producers.apply(&batch(1, 0, 4, 1), 6);
+        assert_eq!([1, 2, 3].map(|id| producers.may_be_stale(id, 21)), [false, true, false]);
+    }
+}

@@ -390,9 +390,10 @@ impl<H: Host> ReplicaManager<H> {
         if !info.has_producer_id() || info.base_sequence < 0 {
             return Verdict::Append;
         }
-        let store = &self.logs.store;
-        let result = store.judge(partition.ix, info);
-        if !matches!(result, Verdict::Append) || store.producers(partition.ix).knows(info.producer_id) {
+        let result = self.logs.store.judge(partition.ix, info);
+        let depends_on_order =
+            matches!(result, Verdict::Append | Verdict::Refused(SequenceError::OutOfOrder { .. }));
+        if !depends_on_order || self.knows_sequence(now, partition.ix, info.producer_id) {
             return result;
         }
         let (found, producer) = (info.base_sequence, (info.producer_id, info.producer_epoch));
@@ -403,7 +404,16 @@ impl<H: Host> ReplicaManager<H> {
                 .iter()
                 .find_map(|name| awaited.before(now.ms(), (name, partition.key.partition, producer), found))
         });
-        expected.map_or(result, |expected| Verdict::Refused(SequenceError::OutOfOrder { found, expected }))
+        expected.map_or(Verdict::Append, |expected| {
+            Verdict::Refused(SequenceError::OutOfOrder { found, expected })
+        })
+    }
+
+    /// Whether a log knows a producer's last sequence number. A copy of a compacted log may have an earlier one.
+    fn knows_sequence(&self, now: Time, ix: PartitionIx, producer_id: i64) -> bool {
+        let expired_ms = now.wall_ms.saturating_sub_unsigned(self.metadata.config.producer_id_expiration_ms);
+        let producers = self.logs.store.producers(ix);
+        producers.knows(producer_id) && !producers.may_be_stale(producer_id, expired_ms)
     }
 
     /// Records that a batch was rejected with a retriable error, so that its producer's later batches do not overtake it.
@@ -427,7 +437,7 @@ impl<H: Host> ReplicaManager<H> {
     ) {
         let partition = self.table.get(ix).expect("a deleted partition has no requests");
         // A log that knows the producer enforces the order itself, and would never clear the expectation.
-        if batch::peek(records).is_ok_and(|info| !self.logs.store.producers(ix).knows(info.producer_id)) {
+        if batch::peek(records).is_ok_and(|info| !self.knows_sequence(now, ix, info.producer_id)) {
             self.expect_retry(now, &partition.topic, partition.key.partition, records);
         }
         self.out.respond(ix, request.origin, Err(error));
