@@ -17,6 +17,9 @@ use std::fmt;
 /// An output below this fraction of `segment.bytes` takes the next input whatever its size. Otherwise segments that shrink
 /// to almost nothing would be merged only by a later pass.
 const SMALL_OUTPUT_PART: u64 = 16;
+/// An input that loses no records is rewritten for a merge only if it is at most this many times the later inputs.
+/// Otherwise each small segment would cost a copy of the large one before it.
+const MERGE_TIMES_MAX: u64 = 4;
 
 /// What a pass does.
 #[derive(Clone, Copy, Debug)]
@@ -295,11 +298,21 @@ impl Pass {
         self.first = self.current;
         match self.inputs.get(self.first) {
             None => Ok(Phase::Ended(Ok(()))),
-            Some(input) if self.can_merge(input.segment.bytes, self.first + 1, budget) => {
+            Some(input)
+                if self.can_merge(input.segment.bytes, self.first + 1, budget) && self.is_worth_merging() =>
+            {
                 self.begin_output(disk, budget)
             }
             Some(_) => Ok(Phase::Probe(self.filter.findings)),
         }
+    }
+
+    fn is_worth_merging(&self) -> bool {
+        let mut later_bytes = BLOCK as u64;
+        self.inputs[self.first + 1..].iter().any(|input| {
+            later_bytes += input.segment.bytes;
+            self.inputs[self.first].segment.bytes <= MERGE_TIMES_MAX * later_bytes
+        })
     }
 
     /// Whether input `next` joins an output of `bytes`.

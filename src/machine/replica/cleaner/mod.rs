@@ -167,7 +167,8 @@ impl Cleaner {
             else {
                 continue;
             };
-            if backlog.rolls(&cx.logs.store.active_segment(ix), &config, partition.has_coordinator(), wall_ms)
+            let (active, state) = (cx.logs.store.active_segment(ix), cx.logs.store.compaction_state(ix));
+            if backlog.rolls(&active, &config, partition.has_coordinator(), state.last_pass_ms, wall_ms)
                 && cx.cleanable(ix).is_some()
             {
                 cx.logs.store.roll(ix);
