@@ -1,21 +1,14 @@
 //! Carries out the log cleaner's effects.
 
-use super::Shard;
+use super::{Shard, decompress};
 use crate::machine::replica::CompactionEvent;
-use crate::runtime::blocking::blocking;
 use crate::runtime::perturb::{Step, pause};
 use ringlog_storage::compaction::{Budget, Failure, Pass, PassStatus};
 use std::rc::Rc;
-use std::sync::Arc;
 
 /// Runs one step of a pass on a worker thread.
-pub(super) async fn run_step(shard: Rc<Shard>, mut pass: Box<Pass>, budget: Budget) {
-    let disk = Arc::clone(&shard.node.disk);
-    let pass = blocking(move || {
-        pass.run(&*disk, budget);
-        pass
-    })
-    .await;
+pub(super) async fn run_step(shard: Rc<Shard>, pass: Box<Pass>, budget: Budget) {
+    let pass = decompress::compact(&shard, pass, budget).await;
     if let PassStatus::Ended(Err(Failure::Fatal(error))) = pass.status() {
         return shard.node.fatal(&format!("writing a compacted segment failed: {error}"));
     }

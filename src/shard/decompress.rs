@@ -1,4 +1,4 @@
-//! Batches that helper threads decompress: to validate and recompress them, and to search them by timestamp.
+//! Batches that helper threads decompress: to validate and recompress them, to search them by timestamp, and to compact them.
 //!
 //! Batches are decompressed as streams, but how much memory and work one needs is known only afterwards. So a batch gets
 //! up to three attempts, and each is charged to the memory budget before it starts:
@@ -20,6 +20,7 @@ use crate::shard::memory::Held;
 use crate::shard::storage_io::DmaCommit;
 use bytes::Bytes;
 use ringlog_storage::batch::{self, Checked, Refusal, RefusalKind, Rules};
+use ringlog_storage::compaction::{Budget, Pass};
 use ringlog_storage::compression::DecodeLimits;
 use ringlog_storage::reader::Found;
 use ringlog_storage::store::{PartitionIx, Store, TimeSearch, Unsearched};
@@ -37,6 +38,8 @@ const FIRST_TIMES: usize = 8;
 const FIRST_BYTES_MIN: usize = 1 << 20;
 /// What the first attempt at a search allows: its batches are not known yet.
 const SEARCH_BYTES: usize = 16 << 20;
+/// What the first attempt at a step of compaction allows for each batch.
+const COMPACTION_BYTES: usize = 2 << 20;
 
 // Concurrent searches leave memory for produce.
 const _: () = assert!(SEARCH_BYTES * SEARCHES_MAX < OPENED_BYTES_MAX);
@@ -95,6 +98,25 @@ pub(super) async fn validate(
         }
     }
     unreachable!("the last attempt has the highest limits")
+}
+
+/// Runs a step of a compaction pass, off the shard. Later attempts handle only the batch that needs them.
+pub(super) async fn compact(shard: &Rc<Shard>, mut pass: Box<Pass>, budget: Budget) -> Box<Pass> {
+    for limits in attempts(COMPACTION_BYTES) {
+        // Beside the window, a step holds a small batch's records, and the batch that it rewrites.
+        let batch_bytes = 2 * COMPACTION_BYTES + pass.deferred_batch_bytes().unwrap_or(0);
+        let _held = acquire_memory(shard, limits.window_bytes + batch_bytes).await;
+        let disk = shard.node.disk.clone();
+        let step = move || {
+            pass.run_within(&*disk, budget, limits);
+            pass
+        };
+        pass = run_attempt(limits, step).await;
+        if pass.deferred_batch_bytes().is_none() {
+            break;
+        }
+    }
+    pass
 }
 
 /// Searches the records of a partition below `limit`, off the shard.

@@ -41,7 +41,7 @@ pub use header::{
 pub use records::{Decompressed, Headers, OpenError, Record, RecordError, RecordIter, records_of};
 #[doc(hidden)]
 pub use retain::filler;
-pub(crate) use retain::{BatchRecords, Selection, committed, emptied};
+pub(crate) use retain::{BatchRecords, LimitsTooLow, Selection, committed, emptied};
 #[doc(hidden)]
 pub use stream::{RecordStream, StreamError};
 #[doc(hidden)]

@@ -3,7 +3,7 @@
 use super::header::{
     Attributes, BatchInfo, HEADER_BYTES, Header, MAGIC, NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP,
 };
-use super::stream::{KeyedRecord, RecordStream};
+use super::stream::{KeyedRecord, RecordStream, StreamError};
 use crate::compression::{Codec, DecodeLimits, Decoder, Encoder, decompress};
 use siphasher::sip128::SipHasher13;
 use std::borrow::Cow;
@@ -93,6 +93,9 @@ impl Selection {
     }
 }
 
+/// A batch cannot be decompressed within the given limits, but may be within higher ones.
+pub(crate) struct LimitsTooLow;
+
 /// The records of a batch whose checksum is valid.
 pub(crate) struct BatchRecords<'a> {
     info: &'a BatchInfo,
@@ -100,32 +103,45 @@ pub(crate) struct BatchRecords<'a> {
     /// The codec of `body`.
     codec: Codec,
     body: Cow<'a, [u8]>,
+    limits: DecodeLimits,
 }
 
 impl<'a> BatchRecords<'a> {
-    pub fn new(info: &'a BatchInfo, batch: &'a [u8]) -> BatchRecords<'a> {
+    pub fn new(info: &'a BatchInfo, batch: &'a [u8], limits: DecodeLimits) -> BatchRecords<'a> {
         let (codec, body) = (info.compression(), &batch[HEADER_BYTES..]);
-        let plain =
-            (codec != Codec::None).then(|| decompress(codec, body, BUFFERED_BYTES_MAX).ok()).flatten();
+        let bytes_max = BUFFERED_BYTES_MAX.min(limits.window_bytes);
+        let plain = (codec != Codec::None).then(|| decompress(codec, body, bytes_max).ok()).flatten();
         let (codec, body) = plain.map_or((codec, body.into()), |plain| (Codec::None, plain.into()));
-        BatchRecords { info, header: header_of(batch), codec, body }
+        BatchRecords { info, header: header_of(batch), codec, body, limits }
     }
 
-    /// Passes all records to `visit`, in order. If any is invalid, it passes none and returns false.
-    pub fn scan(&self, hasher: &SipHasher13, visit: impl FnMut(&[KeyedRecord])) -> bool {
+    /// Passes all records to `visit`, in order. If any is invalid, it passes none and returns false. It passes none
+    /// before an error either.
+    pub fn scan(
+        &self,
+        hasher: &SipHasher13,
+        visit: impl FnMut(&[KeyedRecord]),
+    ) -> Result<bool, LimitsTooLow> {
         let is_one_chunk = self.info.record_count as usize <= CHUNK_RECORDS;
-        (is_one_chunk || self.scan_chunks(hasher, |_| ())) && self.scan_chunks(hasher, visit)
+        Ok((is_one_chunk || self.scan_chunks(hasher, |_| ())?) && self.scan_chunks(hasher, visit)?)
     }
 
-    fn scan_chunks(&self, hasher: &SipHasher13, mut visit: impl FnMut(&[KeyedRecord])) -> bool {
-        let mut records =
-            RecordStream::new(self.codec, &self.body, self.info.record_count, DecodeLimits::MAX);
+    fn scan_chunks(
+        &self,
+        hasher: &SipHasher13,
+        mut visit: impl FnMut(&[KeyedRecord]),
+    ) -> Result<bool, LimitsTooLow> {
+        let mut records = RecordStream::new(self.codec, &self.body, self.info.record_count, self.limits);
         let mut chunk = Vec::with_capacity(CHUNK_RECORDS.min(self.info.record_count as usize));
         let mut previous_delta = -1;
         while let Some(record) = records.next_keyed(hasher) {
-            let Ok(record) = record else { return false };
+            let record = match record {
+                Ok(record) => record,
+                Err(StreamError::Decode(error)) if self.limits.can_raise(&error) => return Err(LimitsTooLow),
+                Err(_) => return Ok(false),
+            };
             if record.offset_delta <= previous_delta || record.offset_delta > self.info.last_offset_delta {
-                return false;
+                return Ok(false);
             }
             previous_delta = record.offset_delta;
             if chunk.len() == CHUNK_RECORDS {
@@ -135,7 +151,7 @@ impl<'a> BatchRecords<'a> {
             chunk.push(record);
         }
         visit(&chunk);
-        true
+        Ok(true)
     }
 
     /// The header and the body of the batch with only the selected records, in the same codec. `None` if it would be larger
@@ -143,7 +159,7 @@ impl<'a> BatchRecords<'a> {
     pub fn retain(&self, selection: &Selection, bytes_max: usize) -> Option<([u8; HEADER_BYTES], Vec<u8>)> {
         let (codec, kept_bytes) = (self.info.compression(), selection.ranges.iter().map(Range::len).sum());
         let mut encoder = Encoder::new(codec, codec.default_level(), kept_bytes);
-        let (mut decoder, mut position) = (Decoder::new(self.codec, &self.body, DecodeLimits::MAX), 0);
+        let (mut decoder, mut position) = (Decoder::new(self.codec, &self.body, self.limits), 0);
         for range in &selection.ranges {
             while position < range.end && encoder.output_bytes() <= bytes_max {
                 let piece = decoder.fill().expect("a scan has decoded these bytes");

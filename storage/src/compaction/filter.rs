@@ -5,7 +5,8 @@
 
 use super::key_map::KeyMap;
 use super::mutant::{self, Mutant};
-use crate::batch::{BatchInfo, BatchRecords, Selection};
+use crate::batch::{BatchInfo, BatchRecords, LimitsTooLow, Selection};
+use crate::compression::DecodeLimits;
 use crate::disk::Disk;
 use crate::producer::Producers;
 use crate::transactions::{self, AbortedLookup};
@@ -53,6 +54,8 @@ pub(crate) struct Filter {
     aborted: BTreeMap<(i64, i64), i64>,
     producers: BTreeMap<i64, KeptHeaders>,
     pub findings: Findings,
+    /// The limits of the current step. A batch beyond them can be passed again.
+    pub(super) limits: DecodeLimits,
 }
 
 impl Filter {
@@ -75,6 +78,7 @@ impl Filter {
             mapped,
             producers: producers.oldest_batches().map(kept_headers).collect(),
             findings: Findings::default(),
+            limits: DecodeLimits::MAX,
             unloaded: aborted,
             aborted: BTreeMap::new(),
         }
@@ -100,19 +104,19 @@ impl Filter {
     }
 
     /// Adds the keys of the next batch to the map.
-    pub(super) fn map_batch(&mut self, info: &BatchInfo, batch: &[u8]) {
+    pub(super) fn map_batch(&mut self, info: &BatchInfo, batch: &[u8]) -> Result<(), LimitsTooLow> {
         if info.last_offset() < self.mapped.start || info.base_offset >= self.mapped.end || info.is_control()
         {
-            return;
+            return Ok(());
         }
         if let Some(KeptHeaders::FromLastMapped(offset)) = self.producers.get_mut(&info.producer_id) {
             *offset = info.base_offset;
         }
         if self.is_aborted(info) {
-            return;
+            return Ok(());
         }
         // An undecodable batch supersedes nothing. `decide` reports it.
-        BatchRecords::new(info, batch).scan(&self.hasher, |records| {
+        BatchRecords::new(info, batch, self.limits).scan(&self.hasher, |records| {
             self.map.prefetch(records.iter().filter_map(|record| record.key_hash));
             for record in records {
                 let offset = info.base_offset + i64::from(record.offset_delta);
@@ -123,23 +127,32 @@ impl Filter {
                     self.mapped.end = offset;
                 }
             }
-        });
+        })?;
+        Ok(())
     }
 
     /// Filters the next batch. All keys are mapped before the first call.
-    pub(super) fn decide<'a>(&mut self, info: &'a BatchInfo, batch: &'a [u8]) -> Decision<'a> {
+    pub(super) fn decide<'a>(
+        &mut self,
+        info: &'a BatchInfo,
+        batch: &'a [u8],
+    ) -> Result<Decision<'a>, LimitsTooLow> {
         if info.base_offset >= self.mapped.end {
-            return Decision::Keep;
+            return Ok(Decision::Keep);
         }
         if info.is_control() {
-            return if self.keeps_tombstone(info.base_offset) { Decision::Keep } else { Decision::Remove };
+            return Ok(if self.keeps_tombstone(info.base_offset) {
+                Decision::Keep
+            } else {
+                Decision::Remove
+            });
         }
         if self.is_aborted(info) {
-            return if self.keeps_header(info) { Decision::KeepHeader } else { Decision::Remove };
+            return Ok(if self.keeps_header(info) { Decision::KeepHeader } else { Decision::Remove });
         }
         let keep_all = if info.is_transactional() { Decision::KeepCommitted } else { Decision::Keep };
         let (records, mut selection, hasher) =
-            (BatchRecords::new(info, batch), Selection::default(), self.hasher);
+            (BatchRecords::new(info, batch, self.limits), Selection::default(), self.hasher);
         let is_decoded = records.scan(&hasher, |records| {
             self.map.prefetch(records.iter().filter_map(|record| record.key_hash));
             for record in records {
@@ -147,18 +160,18 @@ impl Filter {
                 let is_kept = record.key_hash.is_none_or(|hash| self.keeps(hash, offset, record.has_value));
                 selection.push(info, record, is_kept);
             }
-        });
+        })?;
         if !is_decoded {
             self.findings.undecodable_batches = self.findings.undecodable_batches.saturating_add(1);
             self.findings.first_undecodable.get_or_insert(info.base_offset);
-            return keep_all;
+            return Ok(keep_all);
         }
-        match selection.count {
+        Ok(match selection.count {
             0 if !self.keeps_header(info) => Decision::Remove,
             count if count == info.record_count => keep_all,
             0 => Decision::KeepHeader,
             _ => Decision::KeepRecords(records, selection),
-        }
+        })
     }
 
     fn keeps(&mut self, hash: u128, offset: i64, has_value: bool) -> bool {

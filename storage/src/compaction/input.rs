@@ -7,6 +7,7 @@ use crate::chunk::AlignedBuffer;
 use crate::disk::{BLOCK, Disk, File, Open, block_ceil, block_floor, is_damage};
 use std::fmt::Display;
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// A segment that a pass reads.
@@ -41,6 +42,8 @@ pub(super) struct InputReader {
     /// The position and the base offset of the next batch.
     position: u64,
     pub next_offset: i64,
+    /// The end position of a batch that was put back.
+    pause_at: Option<u64>,
 }
 
 impl InputReader {
@@ -58,6 +61,7 @@ impl InputReader {
             buffer_end: 0,
             position: 0,
             next_offset,
+            pause_at: None,
         })
     }
 
@@ -65,8 +69,26 @@ impl InputReader {
         self.position == self.input.segment.bytes
     }
 
-    /// Reads up to `piece_bytes` more, which are whole blocks. Returns the bytes read.
+    /// Makes the last batch the only one of the next step, so that the higher limits that it needs are held briefly.
+    pub fn put_back(&mut self, info: &BatchInfo) {
+        self.pause_at = Some(self.position);
+        (self.position, self.next_offset) = (self.position - info.size as u64, info.base_offset);
+    }
+
+    /// The size of the batch that was put back.
+    pub fn put_back_bytes(&self) -> Option<usize> {
+        self.pause_at.map(|end| (end - self.position) as usize)
+    }
+
+    fn unused(&self) -> Range<usize> {
+        (self.position - self.buffer_start) as usize..(self.buffer_end - self.buffer_start) as usize
+    }
+
+    /// Reads up to `piece_bytes` more, which are whole blocks, unless a whole batch is left. Returns the bytes read.
     pub fn fill(&mut self, piece_bytes: usize) -> Result<u64, Failure> {
+        if peek(&self.buffer[self.unused()]).is_ok_and(|info| info.size <= self.unused().len()) {
+            return Ok(0);
+        }
         let wanted = (self.input.segment.bytes - self.buffer_end).min(piece_bytes as u64);
         if wanted == 0 {
             return Err(self.input.corrupt(self.next_offset, "the segment ends inside a batch"));
@@ -92,10 +114,8 @@ impl InputReader {
 
     /// The next batch, if all of it has been read.
     pub fn next_batch(&mut self) -> Result<Option<(BatchInfo, &[u8])>, Failure> {
-        let unused =
-            (self.position - self.buffer_start) as usize..(self.buffer_end - self.buffer_start) as usize;
-        let (bytes, segment) = (&self.buffer[unused], self.input.segment);
-        if bytes.len() < HEADER_BYTES {
+        let (bytes, segment) = (&self.buffer[self.unused()], self.input.segment);
+        if self.pause_at.take_if(|end| *end == self.position).is_some() || bytes.len() < HEADER_BYTES {
             return Ok(None);
         }
         let info = peek(bytes).map_err(|error| self.input.corrupt(self.next_offset, error))?;

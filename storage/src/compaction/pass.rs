@@ -8,6 +8,7 @@ use super::sweep;
 use crate::PartitionKey;
 use crate::batch::{HEADER_BYTES, committed, emptied};
 use crate::checkpoint::SegmentState;
+use crate::compression::DecodeLimits;
 use crate::disk::{BLOCK, Disk, block_floor, is_damage};
 use crate::index::SegmentIndex;
 use crate::job::remove_if_there;
@@ -214,6 +215,18 @@ impl Pass {
 
     /// Takes one step. Blocking.
     pub fn run(&mut self, disk: &dyn Disk, budget: Budget) {
+        self.run_within(disk, budget, DecodeLimits::MAX);
+    }
+
+    /// The size of the batch before which the last step has ended, because it needs higher limits.
+    #[must_use]
+    pub fn deferred_batch_bytes(&self) -> Option<usize> {
+        self.reader.as_ref()?.put_back_bytes()
+    }
+
+    /// Takes one step that decompresses within `limits`. Blocking.
+    pub fn run_within(&mut self, disk: &dyn Disk, budget: Budget, limits: DecodeLimits) {
+        self.filter.limits = limits;
         let piece_bytes = (block_floor(budget.piece_bytes as u64) as usize).max(BLOCK);
         let budget = Budget { piece_bytes, ..budget };
         let next = match std::mem::replace(&mut self.phase, Phase::Cancel) {
@@ -276,7 +289,10 @@ impl Pass {
     fn map(&mut self, disk: &dyn Disk, budget: Budget) -> Result<Phase, Failure> {
         let mut reader = self.read(disk, budget)?;
         while let Some((info, batch)) = reader.next_batch()? {
-            self.filter.map_batch(&info, batch);
+            if self.filter.map_batch(&info, batch).is_err() {
+                reader.put_back(&info);
+                break;
+            }
         }
         if reader.next_offset >= self.filter.mapped.end {
             return Ok(self.end_mapping());
@@ -329,7 +345,11 @@ impl Pass {
     fn probe(&mut self, disk: &dyn Disk, budget: Budget, before: Findings) -> Result<Phase, Failure> {
         let mut reader = self.read(disk, budget)?;
         while let Some((info, batch)) = reader.next_batch()? {
-            if !info.is_filler() && !matches!(self.filter.decide(&info, batch), Decision::Keep) {
+            let Ok(decision) = self.filter.decide(&info, batch) else {
+                reader.put_back(&info);
+                break;
+            };
+            if !info.is_filler() && !matches!(decision, Decision::Keep) {
                 self.filter.findings = before;
                 return self.begin_output(disk, budget);
             }
@@ -355,7 +375,11 @@ impl Pass {
                 let has_room = output.bytes() + (head.len() + rest.len()) as u64 <= budget.output_bytes;
                 if has_room { output.push(head, rest) } else { Err(Failure::NoSpace) }
             };
-            match self.filter.decide(&info, batch) {
+            let Ok(decision) = self.filter.decide(&info, batch) else {
+                reader.put_back(&info);
+                break;
+            };
+            match decision {
                 Decision::Keep => push(batch, &[])?,
                 Decision::KeepCommitted => push(&committed(batch), &batch[HEADER_BYTES..])?,
                 Decision::KeepRecords(records, selection) => {

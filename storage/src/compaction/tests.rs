@@ -3,7 +3,7 @@
 use super::{Budget, Failure, PassOptions, PassStatus};
 use crate::PartitionKey;
 use crate::batch::{BatchBuilder, BatchInfo, HEADER_BYTES, peek, records_of, stored};
-use crate::compression::Codec;
+use crate::compression::{Codec, DecodeLimits};
 use crate::disk::faulty::{Broken, Fault, FaultyDisk};
 use crate::disk::{Disk, read_file, replace_file};
 use crate::layout;
@@ -28,6 +28,8 @@ struct Log<'a> {
     ix: PartitionIx,
     options: PassOptions,
     budget: Budget,
+    /// The steps that have needed more than 1 MiB to decompress.
+    large_steps: usize,
 }
 
 fn with_log(test: impl FnOnce(Log<'_>)) {
@@ -50,7 +52,8 @@ impl<'a> Log<'a> {
             map_load_factor: 0.9,
             batch_bytes_max: 1 << 20,
         };
-        Log { disk, life, ix, options, budget: Budget { piece_bytes: 8192, output_bytes: u64::MAX } }
+        let budget = Budget { piece_bytes: 8192, output_bytes: u64::MAX };
+        Log { disk, life, ix, options, budget, large_steps: 0 }
     }
 
     fn crash(self) -> Log<'a> {
@@ -101,7 +104,13 @@ impl<'a> Log<'a> {
         let mut pass = store.begin_pass(ix, PassOptions { end_offset: store.end_offset(ix), ..self.options });
         loop {
             match pass.status() {
-                PassStatus::Working => pass.run(self.disk, self.budget),
+                PassStatus::Working if pass.deferred_batch_bytes().is_some() => {
+                    self.large_steps += 1;
+                    pass.run(self.disk, self.budget);
+                }
+                PassStatus::Working => {
+                    pass.run_within(self.disk, self.budget, DecodeLimits::new(1 << 20, 1 << 20))
+                }
                 PassStatus::Rewritten => assert!(store.install(ix, &mut pass)),
                 PassStatus::Ended(result) => {
                     store.end_pass(ix, &pass, 1);
@@ -192,6 +201,21 @@ fn a_batch_that_expands_beyond_the_buffer_is_streamed() {
             log.compacts_to(&[2, 3, 4]);
         });
     }
+}
+
+#[test]
+fn a_batch_beyond_the_limits_of_a_step_gets_a_step_of_its_own() {
+    let large = "x".repeat(1_100_000);
+    with_log(|mut log| {
+        for (key, value) in [(1, "a"), (2, &large), (3, &large), (4, "b")] {
+            let batch = log.build(BatchBuilder::new(Codec::Zstd), &[(key, value), (9, "old")]);
+            log.life.store.append(log.ix, &stored(&batch).unwrap(), 0, 0);
+        }
+        log.append(Codec::Zstd, &[(9, &large)]);
+        log.compacts_to(&[0, 2, 4, 6, 8]);
+        assert_eq!(log.large_steps, 6, "each large batch is mapped and filtered");
+        assert_eq!(log.life.store.compaction_state(log.ix).undecodable_batches, 0);
+    });
 }
 
 #[test]
