@@ -1,5 +1,8 @@
 //! Compacted topics shrink to the last value of each key, and no deleted key comes back.
 
+mod clients;
+mod cost;
+
 use crate::replication::{state, whole};
 use bytes::Bytes;
 use kafka_protocol::messages::{GroupId, OffsetFetchRequest};
