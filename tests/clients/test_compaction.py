@@ -170,4 +170,6 @@ if os.path.exists(f"{CACHE}/goclients"):
     @test(timeout_s=60)
     def kafka_go(t):
         """The remaining records are unchanged, and the next appended record arrives."""
-        follow(t, f"{CACHE}/goclients", t.bootstrap, t.name(), "kafkaGoFollow")
+        # On Kafka, it does not get past a lone compressed batch whose last records are removed.
+        sizes = FETCH_BYTES[:1] if t.against == "kafka" else FETCH_BYTES
+        follow(t, f"{CACHE}/goclients", t.bootstrap, t.name(), "kafkaGoFollow", sizes=sizes)

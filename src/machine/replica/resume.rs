@@ -10,7 +10,10 @@
 //! | the same, [for kafka-go](ResumedReads::new) | none of them | it would go back to offset 1 |
 
 use super::{PartitionFetch, PartitionRead, RecordHandle};
-use ringlog_storage::batch::HEADER_BYTES;
+use ringlog_storage::batch::{HEADER_BYTES, filler, peek};
+use ringlog_storage::chunk::Chunk;
+use ringlog_storage::compression::Codec;
+use ringlog_storage::disk::BLOCK;
 use ringlog_storage::reader::ColdRecords;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -86,6 +89,25 @@ fn sent_parts(pieces: &[&[u8]]) -> Vec<(usize, Range<usize>)> {
     parts
 }
 
+/// kafka-go gets past the removed last records of a compressed batch only if another batch follows in the response. So if
+/// such a batch is alone, this adds an empty batch for its last offset.
+fn close_lone_batch(read: &mut PartitionRead) {
+    if matches!(read.records.first(), None | Some(RecordHandle::Cold(ColdRecords::Mapped(..)))) {
+        return;
+    }
+    let mut bytes = read.records.iter().flat_map(RecordHandle::as_bytes).copied();
+    let header: [u8; HEADER_BYTES] = std::array::from_fn(|_| bytes.next().unwrap_or(0));
+    if let Ok(info) = peek(&header)
+        && info.size == read.bytes
+        && info.compression() != Codec::None
+        && info.record_count <= info.last_offset_delta
+    {
+        let chunk = Chunk::new(BLOCK);
+        read.bytes += chunk.append(&filler(info.last_offset()..info.last_offset() + 1, info.leader_epoch));
+        read.records.push(RecordHandle::Tail(chunk.slice(0, HEADER_BYTES)));
+    }
+}
+
 #[derive(Default)]
 struct Position {
     offset: i64,
@@ -96,7 +118,7 @@ struct Position {
 #[derive(Default)]
 pub struct ResumedReads {
     positions: BTreeMap<usize, Position>,
-    needs_records: bool,
+    may_be_kafka_go: bool,
 }
 
 impl ResumedReads {
@@ -105,13 +127,13 @@ impl ResumedReads {
     pub(crate) fn new(version: i16, has_session: bool) -> ResumedReads {
         ResumedReads {
             positions: BTreeMap::new(),
-            needs_records: version == KAFKA_GO_VERSION && !has_session,
+            may_be_kafka_go: version == KAFKA_GO_VERSION && !has_session,
         }
     }
 
     /// How much longer the fetch waits. Below the high watermark, kafka-go reconnects if an empty response comes early.
     pub(crate) fn extra_wait_ms(&self) -> u64 {
-        if self.needs_records && !self.positions.is_empty() { WAIT_ROUNDING_MS } else { 0 }
+        if self.may_be_kafka_go && !self.positions.is_empty() { WAIT_ROUNDING_MS } else { 0 }
     }
 
     /// What to plan for a partition of the request.
@@ -133,7 +155,9 @@ impl ResumedReads {
             *position = Position { offset, last_empty_batch: std::mem::take(&mut read.records) };
             is_complete = false;
         }
-        if is_complete && !self.positions.is_empty() && !self.needs_records {
+        if is_complete && self.may_be_kafka_go {
+            reads.iter_mut().for_each(close_lone_batch);
+        } else if is_complete && !self.positions.is_empty() {
             for read in
                 reads.iter_mut().filter(|read| read.bytes == 0 && !read.error.is_error() && !read.has_more)
             {
