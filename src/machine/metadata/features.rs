@@ -10,6 +10,7 @@
 //! | 6 | ACLs and their mode, SCRAM credentials, quotas |
 //! | 7 | nothing new; brokers compact logs, which needs data directory format 8 and a new replication frame |
 //! | 8 | nothing new; brokers serve transactions, and send each other verifications and markers |
+//! | 9 | settings that release 0.2.0 refuses |
 //!
 //! Level 1 is that of a folder which a version without Raft wrote. No broker of such a version can join a cluster, so what
 //! level 2 adds is written at either. From level 3 on whoever decides must look at the level first.
@@ -27,7 +28,7 @@ pub const METADATA_LEVEL: &str = "ringlog.metadata.level";
 /// The lowest level that this version can apply.
 pub const LEVEL_MIN: i16 = 1;
 /// The highest.
-pub const LEVEL_MAX: i16 = LEVEL_8;
+pub const LEVEL_MAX: i16 = LEVEL_9;
 /// The first level that release 0.1.0 cannot apply.
 pub(crate) const LEVEL_3: i16 = 3;
 /// The first level with shard keys and direct segment writes.
@@ -40,6 +41,8 @@ pub(crate) const LEVEL_6: i16 = 6;
 pub(crate) const LEVEL_7: i16 = 7;
 /// The first level with transactions.
 pub(crate) const LEVEL_8: i16 = 8;
+/// The first level that release 0.2.0 cannot apply.
+pub(crate) const LEVEL_9: i16 = 9;
 /// Kafka's feature for the transaction protocol. It is not stored: clients see level 2 from [`LEVEL_8`] on.
 pub(crate) const TRANSACTION_VERSION: &str = "transaction.version";
 
