@@ -10,14 +10,12 @@
 //! | `environment` | `RINGLOG_*` variables |
 //! | `keys` | the keys that stand for flags of `ringlog start` |
 //! | `listeners` | Kafka's lists of listeners |
-//! | `kafka` | Kafka's settings that Ringlog does not have: ignored or refused |
 //! | `settings` | validates entries against the table of settings |
 //! | `templates` | placeholders and empty values that a template left behind |
 //! | `units` | sizes and durations with units |
 
 pub(crate) mod environment;
 pub(crate) mod file;
-mod kafka;
 pub(crate) mod keys;
 pub(crate) mod listeners;
 mod properties;

@@ -7,8 +7,8 @@ use std::path::Path;
 
 use crate::machine::config::security::SECURITY_OPTIONS;
 use crate::machine::config::{
-    BROKER_OPTIONS, CLEANER_OPTIONS, Check, Kind, NO_EFFECT_BROKER_OPTIONS, OptionDef, TOPIC_OPTIONS,
-    TRANSACTION_OPTIONS, UNLISTED_TOPIC_OPTIONS, Unit, Update,
+    BROKER_OPTIONS, CLEANER_OPTIONS, Check, Kind, LEVEL_9_BROKER_OPTIONS, NO_EFFECT_BROKER_OPTIONS,
+    OptionDef, TOPIC_OPTIONS, TRANSACTION_OPTIONS, UNLISTED_TOPIC_OPTIONS, Unit, Update,
 };
 
 const HEAD: &str = "\
@@ -22,16 +22,16 @@ A default of `null` means that there is no value, and `\"\"` is the empty string
 
 ## Kafka's settings
 
-Ringlog accepts Kafka 4.3's topic settings and dynamic broker settings with Kafka's ranges and spellings (`FALSE`, `+07`,
+Ringlog accepts Kafka 4.4's topic settings and dynamic broker settings with Kafka's ranges and spellings (`FALSE`, `+07`,
 `0.5f`), and stores the canonical spelling. A setting whose description starts with *No effect* is checked and stored, and
 changes nothing; DescribeConfigs returns the same description. These are refused:
 
 | Setting | Why |
 |---|---|
 | `remote.storage.enable=true` | There is no remote storage. |
-| Listeners, `ssl.*` or `sasl.*` while the broker runs | They change only with a restart. Certificate files are reloaded when they change. |
+| Listeners, security plugins, or an `ssl.*` or `sasl.*` setting with an effect, while the broker runs | They change only with a restart. Certificate files are reloaded when they change. |
 | A connection limit of 0 while the broker runs or with overrides; an override below 1 | There are no lists of allowed or blocked hosts, and no client could undo the limit. |
-| An unknown broker setting, which Kafka stores for plugins | There are no plugins, so it is most likely a typo. |
+| An unknown broker setting in AlterConfigs, which Kafka stores for plugins | There are no plugins, so it is most likely a typo. |
 | A number written with digits other than 0 to 9 | Only ASCII digits are parsed. |
 
 For Kafka's other broker settings, see [Using Kafka's server.properties](configuration.md#using-kafkas-serverproperties).
@@ -40,7 +40,8 @@ For Kafka's other broker settings, see [Using Kafka's server.properties](configu
 With it, `max.connections` limits that listener, in addition to the broker's limit. The [TLS and SASL settings](configuration.md#security-settings) take the prefix too.
 
 A cluster that was upgraded from 0.1.0 refuses the topic and dynamic broker settings that 0.1.0 refused, such as
-`max.message.bytes` above 32 MiB, until `ringlog.metadata.level` is raised to 3. The error names the command. Raise the
+`max.message.bytes` above 32 MiB, until `ringlog.metadata.level` is raised to 3. Those that 0.2.0 refused, such as
+`remote.copy.lag.ms`, need level 9. The error names the command. Raise the
 level before migrating topics: MirrorMaker only logs a warning when it cannot create a topic with its settings.
 ";
 
@@ -51,7 +52,7 @@ Set them in the `--config` file, in the environment or with `--set NAME=VALUE`. 
 
 - *read-only*: only by a restart.
 - *cluster-wide*: also at runtime, for one broker or for all, with AlterConfigs or IncrementalAlterConfigs.
-- *per-broker*: only at runtime, for one broker.
+- *per-broker*: at runtime, for one broker. `cordoned.log.dirs` cannot be set at the start.
 - *agreed*: at runtime, for all brokers at once, because they must have the same value. The controller's own value applies while
   the cluster has none.
 - a flag of `ringlog start`: only by a restart; the flag overrides the setting.
@@ -79,6 +80,7 @@ fn render() -> String {
         .chain(TRANSACTION_OPTIONS)
         .chain(SECURITY_OPTIONS)
         .chain(NO_EFFECT_BROKER_OPTIONS)
+        .chain(LEVEL_9_BROKER_OPTIONS)
     {
         let update = option.flag.unwrap_or(match option.update {
             Update::ReadOnly => "read-only",

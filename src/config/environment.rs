@@ -3,9 +3,9 @@
 //! Scripts, the client commands and Kubernetes use the same prefix, so an unknown variable is never an error.
 
 use super::keys::{self, FLAGS};
+use super::settings;
 use super::source::{Entry, Origin, Problem};
-use super::{kafka, settings};
-use crate::machine::config::broker_setting;
+use crate::machine::config::{broker_setting, kafka};
 use std::ffi::OsString;
 use std::path::PathBuf;
 

@@ -1,11 +1,11 @@
 //! Validates entries against the table of broker settings.
 
 use super::source::{Entries, Entry, Origin, Problem};
-use super::{kafka, keys, units};
+use super::{keys, units};
 use crate::machine::config::security::{Invalid, SECURITY_OPTIONS};
 use crate::machine::config::{
     BROKER_OPTIONS, Layers, QuorumConfig, Settings, broker_setting, canonical, check_static_setting,
-    has_effect, nearest_broker_option, static_conflicts, topic_option, without_listener_prefix,
+    has_effect, kafka, nearest_broker_option, static_conflicts, topic_option, without_listener_prefix,
 };
 
 /// The valid entries.

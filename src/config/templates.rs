@@ -1,9 +1,8 @@
 //! Values that a template or one of Kafka's config providers should have filled in. Taken literally, they would start the
 //! broker on the wrong directory or with the wrong identity.
 
-use super::kafka;
 use super::source::{Entries, Entry, Problem};
-use crate::machine::config::{broker_setting, has_effect};
+use crate::machine::config::{broker_setting, has_effect, kafka};
 
 /// Keys whose default must not stand in for an empty value.
 const NEVER_EMPTY: &[&str] =

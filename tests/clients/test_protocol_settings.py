@@ -20,9 +20,13 @@ BOTH_REFUSE = {
 # Kafka also checks these against its current state: a thread pool may at most double, for example. It is sent only the
 # default. Ringlog accepts the whole range.
 KAFKA_NARROWS = (".threads", ".fetchers", ".thread.pool.size", ".assignment.interval.ms",
-                 "log.cleaner.dedupe.buffer.size", "log.local.retention.", "max.connection.creation.rate")
-# The per-broker settings configure listeners, TLS and SASL, which Ringlog refuses, except for this one.
-CORDONED = "cordoned.log.dirs"
+                 "log.cleaner.dedupe.buffer.size", "log.local.retention.", "max.connection.creation.rate",
+                 "log.remote.copy.lag.")
+# Ringlog changes these only with a restart.
+STATIC = ("listener", "ssl.keystore.", "ssl.truststore.", "ssl.key.", "ssl.client.auth", "ssl.enabled.protocols",
+          "ssl.cipher.suites", "ssl.engine.factory.class", "sasl.jaas.config", "sasl.enabled.mechanisms",
+          "principal.builder.class")
+INVALID_REQUEST = 42
 
 
 def kafkas_settings(t):
@@ -61,6 +65,14 @@ def check_ranges(t, c, settings):
     assert not wrong, f"{len(wrong)} wrong results:\n" + "\n".join(wrong)
 
 
+def check_not_cluster_wide(c, settings):
+    """A per-broker or read-only setting is refused as such, and not as an unknown one."""
+    given = {s["name"]: s["default"] for s in settings if s["scope"] == "per-broker"} | {"queued.max.requests": "500"}
+    for name, value in given.items():
+        result = alter(c, BROKER, "", {name: value}, validate=True)
+        same(result.ErrorCode, INVALID_REQUEST, f"{name}: {result.ErrorMessage}")
+
+
 def check_copy(t, c, settings):
     """MirrorMaker creates the target topic with the settings that the source describes."""
     given = {s["name"]: s["default"] for s in settings if s["scope"] == "topic"} | {
@@ -81,11 +93,12 @@ def check_copy(t, c, settings):
 @test(timeout_s=120)
 def every_setting_of_kafka(t):
     """Each setting accepts and refuses the values that Kafka's definition does; a topic is copied with all of them."""
-    settings = [s for s in kafkas_settings(t) if s["scope"] != "per-broker" or s["name"] == CORDONED]
+    settings = kafkas_settings(t)
     names = {s["name"] for s in settings}
-    assert {"local.retention.ms", "num.io.threads", CORDONED} <= names and len(names) > 80, sorted(names)
+    assert {"local.retention.ms", "num.io.threads", "cordoned.log.dirs"} <= names and len(names) > 80, sorted(names)
     with t.connect() as c:
-        check_ranges(t, c, settings)
+        check_ranges(t, c, [s for s in settings if not s["name"].startswith(STATIC)])
+        check_not_cluster_wide(c, settings)
         check_copy(t, c, settings)
 
 

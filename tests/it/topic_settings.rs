@@ -114,6 +114,32 @@ fn the_listeners_connection_limit_and_a_cordoned_directory_take_effect() {
 }
 
 #[test]
+fn settings_that_release_0_2_0_does_not_know_need_level_9() {
+    let data = folder();
+    Start::new(data.path()).ready().stop();
+    to_format_3(data.path());
+    let broker = Start::new(data.path()).ready();
+    let mut client = broker.client();
+    client.create_topic("t", 1, &[]);
+    for level in [8, 9] {
+        let _ =
+            broker.cli(&["cluster", "features", "--set", &format!("ringlog.metadata.level={level}")]).done();
+        for (resource, name) in [
+            ((Topic, "t"), "remote.copy.lag.ms"),
+            ((Broker, ""), "max.decompressed.message.bytes"),
+            ((Broker, "1"), "sasl.kerberos.min.time.before.relogin"),
+            ((Broker, "1"), "listener.name.plaintext.sasl.login.refresh.buffer.seconds"),
+        ] {
+            match set(&mut client, resource, name, "7") {
+                Err(why) => assert!(level == 8 && why.contains("ringlog.metadata.level=9"), "{why}"),
+                Ok(()) => assert_eq!((level, entry(&mut client, resource, name).value), (9, Some(text("7")))),
+            }
+        }
+    }
+    broker.stop();
+}
+
+#[test]
 fn an_upgraded_cluster_refuses_new_settings_until_its_level_is_raised() {
     let data = folder();
     Start::new(data.path()).ready().stop();

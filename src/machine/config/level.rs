@@ -1,12 +1,12 @@
-//! Settings that need `ringlog.metadata.level` 3.
+//! Settings that need `ringlog.metadata.level` 3 or 9.
 //!
 //! A broker that supports only level 2 ignores a setting whose name or value its own tables refuse, and uses the default
 //! instead. As the controller it then refuses every later change to that topic or broker. So below level 3 the metadata
-//! holds only what those tables accept.
+//! holds only what those tables accept. The same holds for level 8 and level 9.
 
 use super::cleaner::CLEANER_OPTIONS;
-use super::listener::listener_option;
-use super::no_effect::{NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
+use super::listener::{listener_option, without_listener_prefix};
+use super::no_effect::{LEVEL_9_BROKER_OPTIONS, NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
 use super::option::split_list;
 use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
 
@@ -27,4 +27,11 @@ pub(crate) fn needs_level_3(name: &str, value: &str) -> bool {
             added.any(|def| def.name == name) || listener_option(name).is_some()
         }
     }
+}
+
+/// Whether a level 8 broker does not know this topic or broker setting.
+pub(crate) fn needs_level_9(name: &str) -> bool {
+    let option = without_listener_prefix(name).unwrap_or(name);
+    option != "internal.segment.bytes"
+        && LEVEL_9_BROKER_OPTIONS.iter().chain(UNLISTED_TOPIC_OPTIONS).any(|def| def.name == option)
 }

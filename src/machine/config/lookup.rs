@@ -1,7 +1,7 @@
 //! Finding an option by name, and the nearest name for one that does not exist.
 
 use super::listener::listener_option;
-use super::no_effect::{NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
+use super::no_effect::{LEVEL_9_BROKER_OPTIONS, NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
 use super::security::SECURITY_OPTIONS;
 use super::{BROKER_OPTIONS, CLEANER_OPTIONS, OptionDef, TOPIC_OPTIONS, TRANSACTION_OPTIONS};
 use foldhash::fast::FixedState;
@@ -28,6 +28,7 @@ pub(super) fn broker_options() -> impl Iterator<Item = &'static OptionDef> {
         .chain(TRANSACTION_OPTIONS)
         .chain(SECURITY_OPTIONS)
         .chain(NO_EFFECT_BROKER_OPTIONS)
+        .chain(LEVEL_9_BROKER_OPTIONS)
 }
 
 /// The topic option of this name.

@@ -10,6 +10,7 @@ mod broker;
 mod broker_options;
 mod cleaner;
 pub mod describe;
+pub(crate) mod kafka;
 mod layers;
 mod level;
 mod listener;
@@ -33,14 +34,14 @@ pub use broker::BrokerConfig;
 pub use broker_options::BROKER_OPTIONS;
 pub(crate) use cleaner::{CLEANER_OPTIONS, CleanerConfig, CompactionConfig};
 pub use layers::{Layers, Settings};
-pub(crate) use level::needs_level_3;
+pub(crate) use level::{needs_level_3, needs_level_9};
 pub(crate) use listener::{
     ListenerEntry, listener_connections_max, listener_entries, without_listener_prefix,
 };
 pub use lookup::{broker_option, nearest_broker_option, nearest_topic_option, topic_option};
 pub(crate) use lookup::{broker_setting, has_effect};
 #[cfg(test)]
-pub(crate) use no_effect::{NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
+pub(crate) use no_effect::{LEVEL_9_BROKER_OPTIONS, NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
 pub(crate) use option::split_list;
 pub use option::{Check, Kind, OptionDef, Unit, Update};
 pub use quorum::QuorumConfig;

@@ -3,7 +3,7 @@
 //! "No effect".
 
 use super::option::{Kind, OptionDef, Unit};
-use Kind::{Boolean, Int, List, Long, String};
+use Kind::{Boolean, Double, Int, List, Long, String};
 use Unit::{Bytes, Milliseconds};
 
 const THREADS: &str =
@@ -13,6 +13,12 @@ pub(super) const REMOTE: &str =
 const ASSIGNMENT: &str =
     "No effect: only classic groups are served, and their members compute the assignment.";
 const PLUGINS: &str = "No effect: Ringlog loads no Java classes.";
+const SHARE_GROUPS: &str = "No effect: there are no share groups yet.";
+const KERBEROS: &str = "No effect: Kerberos is not supported.";
+const PEER_LOGIN: &str =
+    "No effect: brokers authenticate each other with certificates that name the node id.";
+const JAVA_TLS: &str =
+    "No effect: it configures Java's TLS library. See ssl.enabled.protocols and ssl.cipher.suites.";
 
 const LONG_MAX: &str = "9223372036854775807";
 
@@ -20,15 +26,32 @@ const fn new(name: &'static str, kind: Kind, default: &'static str, doc: &'stati
     OptionDef::new(name, kind, default, doc).dynamic()
 }
 
-/// Topic settings that Kafka accepts but does not list. DescribeConfigs shows them only where they are set.
-pub(crate) const UNLISTED_TOPIC_OPTIONS: &[OptionDef] = &[new(
-    "internal.segment.bytes",
+const DECOMPRESSED_BYTES: OptionDef = new(
+    "max.decompressed.message.bytes",
     Int,
-    "",
-    "No effect: Kafka has it for its own tests. Use segment.bytes.",
+    "2147483639",
+    "No effect: single records have no limit. ringlog.budget.decompression.bytes bounds the memory for decompression.",
 )
-.null()
-.unit(Bytes)];
+.unit(Bytes)
+.between(1, 2_147_483_639);
+
+/// Topic settings that DescribeConfigs shows only where they are set. Kafka does the same for the first. The others need
+/// metadata level 9, and a tool must be able to set all that is described at any level.
+pub(crate) const UNLISTED_TOPIC_OPTIONS: &[OptionDef] = &[
+    new("internal.segment.bytes", Int, "", "No effect: Kafka has it for its own tests. Use segment.bytes.")
+        .null()
+        .unit(Bytes),
+    new("errors.deadletterqueue.group.enable", Boolean, "false", SHARE_GROUPS),
+    DECOMPRESSED_BYTES.synonym("max.decompressed.message.bytes"),
+    new("remote.copy.lag.bytes", Long, "-1", REMOTE)
+        .unit(Bytes)
+        .at_least(-1)
+        .synonym("log.remote.copy.lag.bytes"),
+    new("remote.copy.lag.ms", Long, "0", REMOTE)
+        .unit(Milliseconds)
+        .at_least(-1)
+        .synonym("log.remote.copy.lag.ms"),
+];
 
 /// Broker settings without effect, with Kafka's types and bounds.
 pub(crate) const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
@@ -60,14 +83,9 @@ pub(crate) const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
     )
     .unit(Bytes)
     .at_least(512 * 1024),
-    new(
-        "share.coordinator.cached.buffer.max.bytes",
-        Int,
-        "1048588",
-        "No effect: there are no share groups yet.",
-    )
-    .unit(Bytes)
-    .at_least(512 * 1024),
+    new("share.coordinator.cached.buffer.max.bytes", Int, "1048588", SHARE_GROUPS)
+        .unit(Bytes)
+        .at_least(512 * 1024),
     new(
         "transaction.partition.verification.enable",
         Boolean,
@@ -97,6 +115,35 @@ pub(crate) const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
     .at_least(0),
     new("config.providers", List, "", PLUGINS),
     new("metric.reporters", List, "", PLUGINS),
+];
+
+/// More broker settings without effect. The metadata holds them only from level 9 on.
+pub(crate) const LEVEL_9_BROKER_OPTIONS: &[OptionDef] = &[
+    new("errors.deadletterqueue.auto.create.topics.enable", Boolean, "false", SHARE_GROUPS),
+    new("errors.deadletterqueue.topic.name.prefix", String, "dlq.", SHARE_GROUPS),
+    new("group.consumer.assignor.offload.enable", Boolean, "true", ASSIGNMENT),
+    new("group.share.assignor.offload.enable", Boolean, "true", ASSIGNMENT),
+    new("group.streams.assignor.offload.enable", Boolean, "true", ASSIGNMENT),
+    new("log.remote.copy.lag.bytes", Long, "-1", REMOTE).unit(Bytes).at_least(-1),
+    new("log.remote.copy.lag.ms", Long, "0", REMOTE).unit(Milliseconds).at_least(-1),
+    DECOMPRESSED_BYTES,
+    new("sasl.kerberos.kinit.cmd", String, "/usr/bin/kinit", KERBEROS).per_broker(),
+    new("sasl.kerberos.min.time.before.relogin", Long, "60000", KERBEROS).unit(Milliseconds).per_broker(),
+    new("sasl.kerberos.principal.to.local.rules", List, "DEFAULT", KERBEROS).per_broker(),
+    new("sasl.kerberos.service.name", String, "", KERBEROS).per_broker(),
+    new("sasl.kerberos.ticket.renew.jitter", Double, "0.05", KERBEROS).per_broker(),
+    new("sasl.kerberos.ticket.renew.window.factor", Double, "0.8", KERBEROS).per_broker(),
+    new("sasl.login.refresh.buffer.seconds", Int, "300", PEER_LOGIN).between(-32_768, 32_767).per_broker(),
+    new("sasl.login.refresh.min.period.seconds", Int, "60", PEER_LOGIN).between(-32_768, 32_767).per_broker(),
+    new("sasl.login.refresh.window.factor", Double, "0.8", PEER_LOGIN).per_broker(),
+    new("sasl.login.refresh.window.jitter", Double, "0.05", PEER_LOGIN).per_broker(),
+    new("sasl.mechanism.inter.broker.protocol", String, "GSSAPI", PEER_LOGIN).per_broker(),
+    new("ssl.endpoint.identification.algorithm", String, "https", PEER_LOGIN).per_broker(),
+    new("ssl.keymanager.algorithm", String, "SunX509", JAVA_TLS).per_broker(),
+    new("ssl.protocol", String, "TLSv1.3", JAVA_TLS).per_broker(),
+    new("ssl.provider", String, "", JAVA_TLS).per_broker(),
+    new("ssl.secure.random.implementation", String, "", JAVA_TLS).per_broker(),
+    new("ssl.trustmanager.algorithm", String, "PKIX", JAVA_TLS).per_broker(),
 ];
 
 #[cfg(test)]

@@ -5,7 +5,8 @@ use super::option::{OptionDef, Update};
 use super::security::ACL_MODE;
 use super::unsupported::{check_connection_overrides, check_lockout};
 use super::{
-    BrokerConfig, broker_option, broker_setting, nearest_broker_option, nearest_topic_option, topic_option,
+    BrokerConfig, broker_setting, has_effect, kafka, nearest_broker_option, nearest_topic_option,
+    topic_option,
 };
 use crate::machine::error::ErrorCode;
 
@@ -42,11 +43,12 @@ pub fn check_topic_settings(topic: &Settings, broker: Layers<'_>) -> Result<(), 
 pub fn check_broker_settings(settings: &Settings, changed: &[&str]) -> Result<(), (ErrorCode, String)> {
     let mut read_only = Vec::new();
     for name in changed {
-        let Some(def) = broker_setting(name) else {
-            return Err((ErrorCode::INVALID_CONFIG, unknown_broker_option(name)));
-        };
-        if def.update == Update::ReadOnly {
-            read_only.push(*name);
+        match broker_setting(name) {
+            Some(def) if def.update != Update::ReadOnly => {}
+            None if !kafka::is_known(name) => {
+                return Err((ErrorCode::INVALID_CONFIG, unknown_broker_option(name)));
+            }
+            _ => read_only.push(*name),
         }
     }
     if !read_only.is_empty() {
@@ -83,7 +85,7 @@ pub fn check_scope(changed: &[&str], is_one_broker: bool) -> Result<(), (ErrorCo
     };
     // Unlike other agreed settings, the ACL mode falls back on each broker's own file.
     let update = |def: &OptionDef| if def.name == ACL_MODE { Update::Agreed } else { def.update };
-    let is_refused = |name: &&&str| broker_option(name).is_some_and(|def| update(def) == refused);
+    let is_refused = |name: &&&str| broker_setting(name).is_some_and(|def| update(def) == refused);
     changed
         .iter()
         .find(is_refused)
@@ -105,7 +107,7 @@ pub(crate) fn check_static_setting(name: &str, value: &str) -> Result<(), String
     if let Some(flag) = def.flag {
         return Err(format!("{name}: set it with {flag}"));
     }
-    if def.update == Update::PerBroker {
+    if def.update == Update::PerBroker && has_effect(name) {
         return Err(format!(
             "{name} can only be set while the broker runs: use `ringlog cluster config set`"
         ));

@@ -4,12 +4,12 @@ use super::held::each_where;
 use super::{Context, repeated};
 use crate::machine::config::{
     BROKER_OPTIONS, Kind, OptionDef, Settings, Update, broker_option, broker_setting, canonical,
-    check_broker_settings, check_scope, check_topic_settings, is_balance_option, needs_level_3, split_list,
-    topic_option,
+    check_broker_settings, check_scope, check_topic_settings, is_balance_option, needs_level_3,
+    needs_level_9, split_list, topic_option,
 };
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::command::{AlterOp, ApiError, ConfigResource, GivenSettings, SettingChange};
-use crate::machine::metadata::features::{LEVEL_3, LEVEL_5, LEVEL_6, LEVEL_MIN, METADATA_LEVEL};
+use crate::machine::metadata::features::{LEVEL_3, LEVEL_5, LEVEL_6, LEVEL_9, LEVEL_MIN, METADATA_LEVEL};
 use crate::machine::metadata::image::Image;
 use crate::machine::metadata::record::{Partition, Record, Topic};
 use crate::machine::security::acl::AclMode;
@@ -225,6 +225,7 @@ pub(super) fn check_level<'a>(
 ) -> Result<(), ApiError> {
     let level = image.metadata_level();
     let needed = |name: &str, value: &str| match () {
+        () if needs_level_9(name) => LEVEL_9,
         () if name == AclMode::SETTING => LEVEL_6,
         () if is_balance_option(name) => LEVEL_5,
         () if needs_level_3(name, value) => LEVEL_3,

@@ -1,4 +1,4 @@
-//! Broker settings of Kafka 3.9 and 4.3 that are not in Ringlog's table. Most tune something that Ringlog does not have,
+//! Broker settings of Kafka 3.9 and 4.4 that are not in Ringlog's table. Most tune something that Ringlog does not have,
 //! and are ignored. Those that an operator relies on for protection are refused.
 
 use crate::machine::config::without_listener_prefix;
@@ -35,7 +35,7 @@ const IGNORED_PREFIXES: &[&str] = &[
 ];
 
 /// The other ignored settings.
-pub(super) const IGNORED: &[&str] = &[
+pub(crate) const IGNORED: &[&str] = &[
     "auto.include.jmx.reporter",
     "broker.id.generation.enable",
     "control.plane.listener.name",
@@ -88,7 +88,8 @@ pub(super) const IGNORED: &[&str] = &[
     "sasl.client.callback.handler.class",
     "sasl.mechanism",
     "sasl.mechanism.controller.protocol",
-    "sasl.mechanism.inter.broker.protocol",
+    "sasl.oauthbearer.allow.unverified.audience",
+    "sasl.oauthbearer.allow.unverified.issuer",
     "sasl.oauthbearer.header.urlencode",
     "sasl.oauthbearer.jwt.retriever.class",
     "sasl.oauthbearer.scope",
@@ -103,12 +104,6 @@ pub(super) const IGNORED: &[&str] = &[
     "socket.send.buffer.bytes",
     "ssl.allow.dn.changes",
     "ssl.allow.san.changes",
-    "ssl.endpoint.identification.algorithm",
-    "ssl.keymanager.algorithm",
-    "ssl.protocol",
-    "ssl.provider",
-    "ssl.secure.random.implementation",
-    "ssl.trustmanager.algorithm",
     "telemetry.max.bytes",
     "transaction.abort.timed.out.transaction.cleanup.interval.ms",
     "transaction.state.log.load.buffer.size",
@@ -165,13 +160,13 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
 ];
 
 /// Whether the name is one of these settings. It may have a listener prefix.
-pub(super) fn is_known(name: &str) -> bool {
+pub(crate) fn is_known(name: &str) -> bool {
     let option = without_listener_prefix(name).unwrap_or(name);
     is_ignored(option) || REFUSED.iter().any(|(refused, ..)| *refused == option)
 }
 
 /// Why a known setting cannot be ignored. The message leaves out the value, which may be a secret.
-pub(super) fn refusal(name: &str, value: &str) -> Option<String> {
+pub(crate) fn refusal(name: &str, value: &str) -> Option<String> {
     let option = without_listener_prefix(name).unwrap_or(name);
     let (_, harmless, why) = REFUSED.iter().find(|(refused, ..)| *refused == option)?;
     let is_harmless =
@@ -205,7 +200,7 @@ mod tests {
             ("listener.name.a.plain.sasl.server.callback.handler.class", "secret", true),
             ("listener.name.a.oauthbearer.sasl.login.callback.handler.class", "secret", false),
             ("ssl.engine.factory.class", "secret", true),
-            ("sasl.mechanism.inter.broker.protocol", "PLAIN", false),
+            ("sasl.mechanism.controller.protocol", "PLAIN", false),
             ("delegation.token.secret.key", "secret", false),
             ("create.topic.policy.class.name", "secret", true),
             ("remote.log.storage.system.enable", "true", true),
