@@ -129,3 +129,15 @@ def broker_settings_are_stored_and_deleted(t):
         eventually(lambda: stored() == settings, "the settings are described")
         same(alter(c, BROKER, "", dict.fromkeys(settings)).ErrorCode, 0, "delete")
         eventually(lambda: not stored(), "the settings are gone")
+
+
+@test()
+def unset_min_insync_replicas_is_a_cluster_default(t):
+    """With eligible leader replicas, the setting always has a cluster-wide value."""
+    topic, name = t.topic(), "min.insync.replicas"
+    with t.connect() as c:
+        node = str(c.call("Metadata", 12, {"Topics": []}).Brokers[0].NodeId)
+        for resource in ((TOPIC, topic), (BROKER, node)):
+            entry = described(c, *resource, [name])[1][name]
+            same((entry.ConfigSource, entry.Synonyms[0].Source, entry.Synonyms[-1].Source), (3, 3, 5))
+            same(entry.Synonyms[0].Value, entry.Value)

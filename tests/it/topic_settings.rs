@@ -269,11 +269,11 @@ fn computed_defaults_agree_with_their_synonyms() {
         [entry.value].into_iter().chain(synonyms).map(|value| value.unwrap().to_string()).collect()
     };
     let name = "min.insync.replicas";
-    assert_eq!(values(entry(&mut client, (Topic, "three"), name)), ["2", "2"]);
-    assert_eq!(values(entry(&mut client, (Topic, "one"), name)), ["1", "1"]);
-    assert_eq!(values(entry(&mut client, (Broker, "1"), name)), ["2", "2"]);
+    assert_eq!(values(entry(&mut client, (Topic, "three"), name)), ["2"; 3]);
+    assert_eq!(values(entry(&mut client, (Topic, "one"), name)), ["1"; 3]);
+    assert_eq!(values(entry(&mut client, (Broker, "1"), name)), ["2"; 3]);
     set(&mut client, (Topic, "three"), name, "3").unwrap();
-    assert_eq!(values(entry(&mut client, (Topic, "three"), name)), ["3", "3", "2"]);
+    assert_eq!(values(entry(&mut client, (Topic, "three"), name)), ["3", "3", "2", "2"]);
     for entry in describe(&mut client, (Broker, "1")).into_iter().filter(|entry| entry.value.is_some()) {
         let own = entry.synonyms.iter().find(|synonym| synonym.name == entry.name);
         assert_eq!(own.map(|synonym| &synonym.value), Some(&entry.value), "{:?}", entry.name);

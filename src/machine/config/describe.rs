@@ -72,13 +72,19 @@ pub fn topic<'a>(
 }
 
 /// The default of `min.insync.replicas` follows the replication factor: in the synonyms, and in the value if nothing sets it.
+/// It is reported as a cluster-wide value, which Kafka always has for this setting.
 fn with_default_for(replicas: usize, mut entry: Entry<'_>) -> Entry<'_> {
     if entry.name != "min.insync.replicas" {
         return entry;
     }
     let default = ["1", "2"][default_min_insync(replicas) - 1];
     entry.synonyms.last_mut().expect("the option has a default").value = default;
+    let source = Source::DynamicDefaultBroker;
+    if entry.synonyms.iter().all(|synonym| synonym.source != source) {
+        entry.synonyms.insert(entry.synonyms.len() - 1, Synonym { name: entry.name, value: default, source });
+    }
     if entry.source == Source::Default {
+        entry.source = source;
         entry.value = Some(default.to_owned());
     }
     entry
@@ -213,7 +219,14 @@ mod tests {
         let layers = Layers { broker: &none, cluster: &none, file: &none };
         let entries = topic(&none, layers, 3, None);
         assert_eq!(entries.len(), TOPIC_OPTIONS.len());
-        assert!(entries.iter().all(|entry| entry.source == Source::Default && entry.value.is_some()));
+        for entry in &entries {
+            let source = if entry.name == "min.insync.replicas" {
+                Source::DynamicDefaultBroker
+            } else {
+                Source::Default
+            };
+            assert!(entry.source == source && entry.value.is_some(), "{entry:?}");
+        }
         assert_eq!(find(&entries, "retention.ms").value.as_deref(), Some("604800000"));
         assert_eq!(find(&entries, "min.insync.replicas").value.as_deref(), Some("2"));
         let entries = broker(layers, None);
