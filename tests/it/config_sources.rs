@@ -280,3 +280,26 @@ fn tmpfs_needs_the_ephemeral_flag() {
     assert_serves(&broker.address);
     broker.stop();
 }
+
+/// Starts a single KRaft node with more properties, and returns it with its client address.
+fn kraft_node(directory: &Path, more: &str, variables: &[(&str, &str)]) -> (Configured, String) {
+    let properties = format!(
+        "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n\
+         listeners=PLAINTEXT://127.0.0.1:0,CONTROLLER://127.0.0.1:0\nlog.dirs=./data\n{more}"
+    );
+    let mut broker = Configured::start(directory, &properties, variables);
+    let address = broker.line("ringlog ready").split(' ').nth(2).unwrap().to_owned();
+    (broker, address)
+}
+
+#[test]
+fn kafkas_heartbeat_interval_alone_lengthens_the_session() {
+    let directory = folder();
+    let (mut broker, address) = kraft_node(directory.path(), "broker.heartbeat.interval.ms=2000", &[]);
+    assert_eq!(
+        described(&address, ["broker.heartbeat.interval.ms", "broker.session.timeout.ms"]),
+        ["2000", "6000"]
+    );
+    broker.line("lengthens the session timeout");
+    assert_serves(&address);
+}

@@ -9,6 +9,10 @@ pub(super) enum Notice {
     Ignored(Vec<String>),
     /// An unknown variable that resembles a known one.
     Misspelled { variable: String, nearest: String },
+    /// A value that Kafka accepts is replaced by the nearest safe one.
+    Adjusted { setting: String, given: String, used: u64 },
+    /// The heartbeat interval makes the session this long, in ms. Only the controller's session timeout counts.
+    LongerSession(u64),
     /// A ZooKeeper-era file starts a single broker.
     NoZooKeeper,
     /// A KRaft file names no quorum, and starts a single broker.
@@ -33,6 +37,14 @@ impl Notice {
             Notice::Misspelled { variable, nearest } => {
                 tracing::warn!(%variable, %nearest, "ignoring unknown environment variable");
             }
+            Notice::Adjusted { setting, given, used } => {
+                tracing::warn!(%setting, %given, used, "using the nearest safe value of a setting");
+            }
+            Notice::LongerSession(session_ms) => tracing::warn!(
+                session_ms,
+                fix = "set broker.session.timeout.ms on all voters: one with a shorter session fences this broker",
+                "broker.heartbeat.interval.ms lengthens the session timeout"
+            ),
             Notice::NoZooKeeper => tracing::warn!(
                 fix = "for a cluster, set controller.quorum.voters",
                 "Ringlog does not use ZooKeeper; this broker is a cluster of its own"

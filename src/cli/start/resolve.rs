@@ -10,8 +10,8 @@ use crate::config::listeners::ADVERTISED;
 use crate::config::source::{self, Entries, Entry, Origin, Problem};
 use crate::config::{environment, file, settings, templates};
 use crate::host;
-use crate::machine::config::Settings;
 use crate::machine::config::security::SecurityConfig;
+use crate::machine::config::{Layers, QuorumConfig, Settings};
 use std::ffi::OsString;
 
 /// A valid configuration.
@@ -86,10 +86,30 @@ pub(super) fn resolve(
     if !problems.is_empty() {
         return Err(Refused { errors: source::report(problems), is_usage });
     }
+    notices.extend(adjust_timing(&mut checked.settings));
     if !checked.ignored.is_empty() {
         notices.push(Notice::Ignored(checked.ignored));
     }
     Ok(Resolved { command, settings: checked.settings, notices })
+}
+
+/// Replaces the quorum's settings by the values in effect, which DescribeConfigs then reports.
+fn adjust_timing(settings: &mut Settings) -> Vec<Notice> {
+    let none = Settings::new();
+    let resolve = |file: &Settings| QuorumConfig::resolve(Layers { broker: &none, cluster: &none, file });
+    let (quorum, mut notices) = (resolve(settings), Vec::new());
+    for (name, value) in settings.iter_mut() {
+        if let Some(used) = quorum.value(name).filter(|used| used.to_string() != *value) {
+            let given = std::mem::replace(value, used.to_string());
+            notices.push(Notice::Adjusted { setting: name.clone(), given, used });
+        }
+    }
+    let mut others = settings.clone();
+    others.remove("broker.heartbeat.interval.ms");
+    if resolve(&others).broker_session_ms < quorum.broker_session_ms {
+        notices.push(Notice::LongerSession(quorum.broker_session_ms));
+    }
+    notices
 }
 
 fn variables_read(entries: &[Entry]) -> Option<Notice> {

@@ -139,11 +139,6 @@ fn files_that_cannot_work_are_refused_with_the_fix() {
     assert_refused("node.id=", 1, "the value is empty");
     assert_refused("config.providers=env\nlog.dirs=${env:DATA}", 2, "does not expand");
     assert_refused("log.dirs=/a\t# data", 1, "no trailing comments");
-    assert_refused(
-        "broker.heartbeat.interval.ms=2000\nbroker.session.timeout.ms=5990",
-        1,
-        "raise it to 6000",
-    );
     assert_refused("listeners=PLAINTEXT://0.0.0.0:9092", 1, "--advertise is advertised.listeners in a file");
     assert_refused("listeners=PLAINTEXT://h", 1, "HOST:PORT");
     assert_refused("zookeeper.connect=zk1:2181,zk2:2181/kafka", 1, "does not use ZooKeeper");
@@ -152,7 +147,19 @@ fn files_that_cannot_work_are_refused_with_the_fix() {
     assert_refused("ringlog.cores=4095", 1, "core 4095 does not exist");
     assert_refused("\ngroup.min.session.timeout.ms=1h", 2, "group.max.session.timeout.ms");
     assert_refused("\nringlog.raft.heartbeat.ms=40", 2, "10 heartbeats");
-    assert_refused("\nbroker.heartbeat.interval.ms=205", 2, "10 ms");
+}
+
+#[test]
+fn timeouts_are_adjusted_with_a_warning() {
+    let (heartbeat, session) = ("broker.heartbeat.interval.ms", "broker.session.timeout.ms");
+    assert_eq!(run(&format!("{heartbeat}=2000\n{session}=9000"), "", "").unwrap().notices, []);
+    for (other, name, given, used) in
+        [(format!("{session}=4500"), heartbeat, "2000", 1500), (String::new(), session, "500", 800)]
+    {
+        let resolved = run(&format!("{other}\n{name}={given}"), "", "").unwrap();
+        assert_eq!(resolved.notices, [Notice::Adjusted { setting: name.into(), given: given.into(), used }]);
+        assert_eq!(resolved.settings[name], used.to_string());
+    }
 }
 
 #[test]

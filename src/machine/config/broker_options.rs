@@ -52,7 +52,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
     )
     .null()
     .unit(Milliseconds)
-    .at_least(100),
+    .at_least(0),
     new(
         "ringlog.raft.proof.delay.ms",
         Int,
@@ -101,16 +101,16 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
     new("broker.heartbeat.interval.ms", Int, "", "Interval of a broker's heartbeats to the controller; defaults to the timing profile's value.")
         .null()
         .unit(Milliseconds)
-        .at_least(10),
+        .at_least(1),
     new(
         "broker.session.timeout.ms",
         Int,
         "",
-        "The controller fences a broker after this time without a heartbeat; defaults to the timing profile's value. At least two election timeouts plus a heartbeat.",
+        "The controller fences a broker after this time without a heartbeat; defaults to the timing profile's value. It is raised to two election timeouts plus a heartbeat.",
     )
     .null()
     .unit(Milliseconds)
-    .at_least(100),
+    .at_least(1),
     new(
         "ringlog.node.id.wait.ms",
         Int,
@@ -130,10 +130,10 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         "metadata.log.max.record.bytes.between.snapshots",
         Long,
         "20971520",
-        "Bytes of the metadata log after which a snapshot is taken.",
+        "Bytes of the metadata log after which a snapshot is taken. Less than 64 KiB counts as 64 KiB.",
     )
     .unit(Bytes)
-    .at_least(65_536),
+    .at_least(1),
     new(
         "metadata.log.max.snapshot.interval.ms",
         Long,
@@ -362,7 +362,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
     )
     .null()
     .unit(Milliseconds)
-    .at_least(100),
+    .at_least(1),
     new(
         "replica.fetch.max.bytes",
         Int,

@@ -5,6 +5,17 @@ use crate::machine::consensus::{Profile, TICK_MS, Timing, Wrong};
 
 /// A session is at least so many heartbeats of a broker, so that a lost one does not fence it.
 const SESSION_HEARTBEATS_MIN: u64 = 3;
+/// The bounds of the election timeout, and the Raft heartbeats in it, that [`Timing::check`] demands.
+const ELECTION_HEARTBEATS: u64 = 10;
+const ELECTION_MS_MIN: u64 = ELECTION_HEARTBEATS * TICK_MS;
+const ELECTION_MS_MAX: u64 = 600_000;
+const REPLICA_LAG_MS_MIN: u64 = 100;
+const SNAPSHOT_BYTES_MIN: u64 = 64 << 10;
+
+/// Rounds an interval down to whole ticks, but not to 0.
+fn whole_ticks(ms: u64) -> u64 {
+    (ms / TICK_MS).max(1) * TICK_MS
+}
 
 /// The shortest session. A controller that is cut off leads on for up to two election timeouts, and is not to fence the
 /// others meanwhile; what it heard last of them is up to a heartbeat's interval older.
@@ -32,7 +43,8 @@ pub struct QuorumConfig {
 }
 
 impl QuorumConfig {
-    /// Resolves the options. They are [checked](QuorumConfig::check) against each other afterwards.
+    /// Resolves the options. Kafka's options take any value, and are adjusted to the nearest safe one. Ringlog's own are
+    /// [checked](QuorumConfig::check) afterwards.
     #[must_use]
     pub fn resolve(layers: Layers<'_>) -> QuorumConfig {
         let name = layers.text("ringlog.raft.profile").expect("the option has a default");
@@ -46,35 +58,46 @@ impl QuorumConfig {
         };
         let mut timing = profile.timing();
         let given = |name, value: &mut u64| *value = layers.number_if_set(name).unwrap_or(*value);
-        given("ringlog.raft.heartbeat.ms", &mut timing.heartbeat_ms);
         if let Some(election_ms) = layers.number_if_set("controller.quorum.election.timeout.ms") {
+            let election_ms = election_ms.clamp(ELECTION_MS_MIN, ELECTION_MS_MAX).next_multiple_of(TICK_MS);
             timing.election_ms = election_ms;
             // What follows from it does, unless it is set itself.
+            timing.heartbeat_ms = timing.heartbeat_ms.min(whole_ticks(election_ms / ELECTION_HEARTBEATS));
             timing.grace_ms = election_ms;
             timing.stream_ms = 10 * election_ms;
             timing.stall_ms = timing.stall_ms.max(2 * election_ms);
         }
+        given("ringlog.raft.heartbeat.ms", &mut timing.heartbeat_ms);
         given("ringlog.raft.proof.delay.ms", &mut timing.proof_delay_ms_max);
         given("ringlog.raft.stall.ms", &mut timing.stall_ms);
         given("ringlog.raft.count.ms", &mut timing.count_ms);
         given("ringlog.raft.grace.ms", &mut timing.grace_ms);
         given("ringlog.raft.stream.ms", &mut timing.stream_ms);
-        let broker_heartbeat_ms =
-            layers.number_if_set("broker.heartbeat.interval.ms").unwrap_or(heartbeat_ms);
-        let session_ms = session_ms.max(session_ms_min(timing.election_ms, broker_heartbeat_ms));
+        let heartbeat_ms =
+            layers.number_if_set("broker.heartbeat.interval.ms").map_or(heartbeat_ms, whole_ticks);
+        // Extra heartbeats do no harm, so a session that is set grows only if more of them are not enough.
+        let broker_session_ms = layers
+            .number_if_set("broker.session.timeout.ms")
+            .unwrap_or(session_ms.max(SESSION_HEARTBEATS_MIN * heartbeat_ms))
+            .max(session_ms_min(timing.election_ms, heartbeat_ms.min(timing.election_ms)));
+        let broker_heartbeat_ms = heartbeat_ms.min(whole_ticks(broker_session_ms / SESSION_HEARTBEATS_MIN));
         let natural = |name| u64::try_from(layers.number(name)).expect("the option is at least 0");
         QuorumConfig {
             timing,
             broker_heartbeat_ms,
-            broker_session_ms: layers.number_if_set("broker.session.timeout.ms").unwrap_or(session_ms),
-            replica_lag_ms: layers.number_if_set("replica.lag.time.max.ms").unwrap_or(lag_ms),
+            broker_session_ms,
+            replica_lag_ms: layers
+                .number_if_set("replica.lag.time.max.ms")
+                .unwrap_or(lag_ms)
+                .max(REPLICA_LAG_MS_MIN),
             node_id_wait_ms: natural("ringlog.node.id.wait.ms"),
-            snapshot_bytes: natural("metadata.log.max.record.bytes.between.snapshots"),
+            snapshot_bytes: natural("metadata.log.max.record.bytes.between.snapshots")
+                .max(SNAPSHOT_BYTES_MIN),
             snapshot_interval_ms: Some(natural("metadata.log.max.snapshot.interval.ms")).filter(|ms| *ms > 0),
         }
     }
 
-    /// What an option comes to whose default is the profile's.
+    /// The value in effect of an option that follows the profile or is adjusted.
     pub(crate) fn value(&self, name: &str) -> Option<u64> {
         Some(match name {
             "ringlog.raft.heartbeat.ms" => self.timing.heartbeat_ms,
@@ -87,6 +110,7 @@ impl QuorumConfig {
             "broker.heartbeat.interval.ms" => self.broker_heartbeat_ms,
             "broker.session.timeout.ms" => self.broker_session_ms,
             "replica.lag.time.max.ms" => self.replica_lag_ms,
+            "metadata.log.max.record.bytes.between.snapshots" => self.snapshot_bytes,
             _ => return None,
         })
     }
@@ -213,17 +237,39 @@ mod tests {
     }
 
     #[test]
+    fn any_of_kafkas_timeouts_are_adjusted_to_sound_ones_that_stay() {
+        let names = [
+            "controller.quorum.election.timeout.ms",
+            "broker.heartbeat.interval.ms",
+            "broker.session.timeout.ms",
+        ];
+        // An empty value counts as not set.
+        let values = ["", "1", "205", "1000", "2000", "9000", "2147483647"];
+        for profile in ["lan", "dev", "wan"] {
+            for case in 0..values.len().pow(3) {
+                let value = |place| values[case / values.len().pow(place) % values.len()];
+                let mut set: Vec<_> = names.into_iter().zip((0..).map(value)).collect();
+                set.push(("ringlog.raft.profile", profile));
+                let adjusted = config(&set);
+                assert_eq!(adjusted.check(), Ok(()), "{set:?}");
+                let used = names.map(|name| adjusted.value(name).unwrap().to_string());
+                for (pair, used) in set.iter_mut().zip(&used).filter(|(pair, _)| !pair.1.is_empty()) {
+                    pair.1 = used;
+                }
+                assert_eq!(config(&set), adjusted, "{set:?}");
+            }
+        }
+    }
+
+    #[test]
     fn values_are_checked_against_each_other() {
-        for (set, part) in [
-            (&[("broker.session.timeout.ms", "500")][..], "3 times"),
-            (
-                &[("broker.session.timeout.ms", "1799"), ("controller.quorum.election.timeout.ms", "800")],
-                "less than 1800 ms",
-            ),
-            (&[("broker.heartbeat.interval.ms", "205")], "multiple of 10 ms"),
-            (&[("ringlog.raft.heartbeat.ms", "40")], "10 heartbeats"),
+        for (config, part) in [
+            (QuorumConfig { broker_session_ms: 500, ..config(&[]) }, "3 times"),
+            (QuorumConfig { broker_session_ms: 799, ..config(&[]) }, "less than 800 ms"),
+            (QuorumConfig { broker_heartbeat_ms: 205, ..config(&[]) }, "multiple of 10 ms"),
+            (config(&[("ringlog.raft.heartbeat.ms", "40")]), "10 heartbeats"),
         ] {
-            let said = config(set).check().unwrap_err();
+            let said = config.check().unwrap_err();
             assert!(said.iter().any(|line| line.contains(part)), "{part}: {said:?}");
         }
     }
