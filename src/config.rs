@@ -13,6 +13,7 @@
 //! | `settings` | validates entries against the table of settings |
 //! | `templates` | placeholders and empty values that a template left behind |
 //! | `units` | sizes and durations with units |
+//! | `unknown` | unknown keys: ignored or refused |
 
 pub(crate) mod environment;
 pub(crate) mod file;
@@ -24,6 +25,7 @@ pub(crate) mod source;
 pub(crate) mod templates;
 mod toml_file;
 mod units;
+pub(crate) mod unknown;
 
 use std::fmt;
 use std::path::Path;
@@ -103,6 +105,8 @@ fn with_overrides(
         }
     }
     let checked = settings::check(&entries, &mut problems);
+    // The result has no place for warnings.
+    problems.extend(checked.strays);
     if problems.is_empty() {
         Ok(checked.settings)
     } else {

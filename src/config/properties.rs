@@ -1,5 +1,6 @@
 //! Java properties, the format of Kafka's `server.properties`.
 
+use super::settings::is_used;
 use super::source::{Entry, Origin, Problem};
 use crate::machine::config::security::is_sensitive;
 use java_properties::{LineContent, PropertiesIter};
@@ -48,8 +49,8 @@ pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Problem>) -> Vec<E
 
 /// Reports quotes and trailing comments, which Java would make part of the value, and removes them.
 fn without_toml_syntax(mut entry: Entry, problems: &mut Vec<Problem>) -> Entry {
-    // A password may contain anything.
-    if is_sensitive(&entry.name) {
+    // A password or an ignored value may contain anything.
+    if is_sensitive(&entry.name) || !is_used(&entry.name) {
         return entry;
     }
     if let Some((value, _)) = entry.value.split_once(" #").or_else(|| entry.value.split_once("\t#")) {

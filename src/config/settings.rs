@@ -1,11 +1,11 @@
 //! Validates entries against the table of broker settings.
 
 use super::source::{Entries, Entry, Origin, Problem};
-use super::{keys, units};
+use super::{keys, units, unknown};
 use crate::machine::config::security::{Invalid, SECURITY_OPTIONS};
 use crate::machine::config::{
-    BROKER_OPTIONS, Layers, QuorumConfig, Settings, broker_setting, canonical, check_static_setting,
-    has_effect, kafka, nearest_broker_option, static_conflicts, topic_option, without_listener_prefix,
+    BROKER_OPTIONS, CLEANER_OPTIONS, Layers, QuorumConfig, Settings, TRANSACTION_OPTIONS, broker_setting,
+    canonical, check_static_setting, has_effect, kafka, static_conflicts,
 };
 
 /// The valid entries.
@@ -14,12 +14,14 @@ pub(crate) struct Checked {
     pub(crate) settings: Settings,
     /// Names of the Kafka settings that have no effect in Ringlog.
     pub(crate) ignored: Vec<String>,
+    /// Unknown keys that are ignored, as in Kafka.
+    pub(crate) strays: Vec<Problem>,
 }
 
 /// Checks every entry, and then the valid ones against each other.
 pub(crate) fn check(entries: &Entries, problems: &mut Vec<Problem>) -> Checked {
-    let (mut settings, mut ignored) = (Settings::new(), Vec::new());
-    for Entry { name, value, origin } in entries.iter() {
+    let (mut settings, mut ignored, mut strays) = (Settings::new(), Vec::new(), Vec::new());
+    for entry @ Entry { name, value, origin } in entries.iter() {
         let result = match broker_setting(name) {
             Some(def) => units::to_number(def, value).and_then(|value| {
                 let value = canonical(Some(def), &value);
@@ -28,7 +30,13 @@ pub(crate) fn check(entries: &Entries, problems: &mut Vec<Problem>) -> Checked {
                 Ok(())
             }),
             None if kafka::is_known(name) => kafka::refusal(name, value).map_or(Ok(()), Err),
-            None => Err(unknown(name)),
+            None => match unknown::check(entry) {
+                Ok(reason) => {
+                    strays.push(origin.problem(reason));
+                    continue;
+                }
+                Err(message) => Err(message),
+            },
         };
         match result {
             Ok(()) if has_effect(name) => {}
@@ -40,7 +48,7 @@ pub(crate) fn check(entries: &Entries, problems: &mut Vec<Problem>) -> Checked {
         let valid = entries.iter().filter(|entry| settings.contains_key(&entry.name));
         problems.push(first_named(valid, &message).unwrap_or(&Origin::CommandLine).problem(message));
     }
-    Checked { settings, ignored }
+    Checked { settings, ignored, strays }
 }
 
 /// The contradictions between the timeouts of the metadata quorum.
@@ -69,27 +77,11 @@ fn first_named<'a>(entries: impl Iterator<Item = &'a Entry>, message: &str) -> O
 
 /// The names of everything that has an effect.
 pub(super) fn names() -> impl Iterator<Item = String> {
-    BROKER_OPTIONS.iter().chain(SECURITY_OPTIONS).map(|def| def.name.to_owned()).chain(keys::all())
+    let tables = [BROKER_OPTIONS, CLEANER_OPTIONS, TRANSACTION_OPTIONS, SECURITY_OPTIONS];
+    tables.into_iter().flatten().map(|def| def.name.to_owned()).chain(keys::all())
 }
 
-fn unknown(name: &str) -> String {
-    if let Some(synonym) = topic_option(name).and_then(|def| def.synonym) {
-        return format!("{name} is a topic setting; its default for all topics is {synonym}");
-    }
-    if let Some(option) = without_listener_prefix(name) {
-        let nearest = nearest_broker_option(option);
-        let why = if nearest == option {
-            "it takes no listener prefix".to_owned()
-        } else {
-            format!("the nearest one is {nearest}")
-        };
-        return format!("Unknown broker config name: {name}; {why}");
-    }
-    let others = keys::all().chain(kafka::IGNORED.iter().map(|ignored| (*ignored).to_owned()));
-    let candidates = std::iter::once(nearest_broker_option(name).to_owned()).chain(others);
-    let nearest = candidates.min_by_key(|known| strsim::damerau_levenshtein(known, name)).unwrap_or_default();
-    if nearest == name {
-        return format!("{name} is read only by `ringlog start`");
-    }
-    format!("Unknown broker config name: {name}; the nearest one is {nearest}")
+/// Whether the broker uses the value of a key.
+pub(super) fn is_used(name: &str) -> bool {
+    has_effect(name) || name == "log.dir" || keys::all().any(|key| key == name)
 }

@@ -1,8 +1,8 @@
 //! Values that a template or one of Kafka's config providers should have filled in. Taken literally, they would start the
 //! broker on the wrong directory or with the wrong identity.
 
+use super::settings::is_used;
 use super::source::{Entries, Entry, Problem};
-use crate::machine::config::{broker_setting, has_effect, kafka};
 
 /// Keys whose default must not stand in for an empty value.
 const NEVER_EMPTY: &[&str] =
@@ -15,9 +15,7 @@ pub(crate) fn unfilled(entries: &Entries) -> Vec<Problem> {
             return Some(entry.problem("the value is empty: set it, or remove the key to use the default"));
         }
         let is_placeholder = entry.value.split_once("${").is_some_and(|(_, rest)| rest.contains('}'));
-        let is_ignored = kafka::is_known(&entry.name)
-            || (broker_setting(&entry.name).is_some() && !has_effect(&entry.name));
-        (is_placeholder && !is_ignored).then(|| {
+        (is_placeholder && is_used(&entry.name)).then(|| {
             entry
                 .problem("Ringlog does not expand ${...}: write the value, or set it in a RINGLOG_* variable")
         })

@@ -303,3 +303,15 @@ fn kafkas_heartbeat_interval_alone_lengthens_the_session() {
     broker.line("lengthens the session timeout");
     assert_serves(&address);
 }
+
+#[test]
+fn keys_of_other_programs_cause_a_warning() {
+    let directory = folder();
+    let strays =
+        "cluster.id=AAAAAAAAAAAAAAAAAAAAAg\nconfig.storage.replication.factor=1\nmax.request.size=20000000";
+    let (mut broker, address) = kraft_node(directory.path(), strays, &[]);
+    for place in [":6: cluster.id", ":7: config.storage.replication.factor", ":8: max.request.size"] {
+        assert!(broker.line(place).contains("WARN"));
+    }
+    assert_serves(&address);
+}

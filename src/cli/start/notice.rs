@@ -7,6 +7,8 @@ pub(super) enum Notice {
     Environment(Vec<String>),
     /// Kafka settings without effect.
     Ignored(Vec<String>),
+    /// An unknown key in the file, with its place.
+    Stray(String),
     /// An unknown variable that resembles a known one.
     Misspelled { variable: String, nearest: String },
     /// A value that Kafka accepts is replaced by the nearest safe one.
@@ -34,6 +36,7 @@ impl Notice {
             Notice::Ignored(settings) => {
                 tracing::info!(settings = %settings.join(","), "ignoring Kafka settings that Ringlog does not need");
             }
+            Notice::Stray(reason) => tracing::warn!(reason, "ignoring unknown configuration key"),
             Notice::Misspelled { variable, nearest } => {
                 tracing::warn!(%variable, %nearest, "ignoring unknown environment variable");
             }

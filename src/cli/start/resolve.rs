@@ -87,6 +87,7 @@ pub(super) fn resolve(
         return Err(Refused { errors: source::report(problems), is_usage });
     }
     notices.extend(adjust_timing(&mut checked.settings));
+    notices.extend(checked.strays.iter().map(|stray| Notice::Stray(stray.to_string())));
     if !checked.ignored.is_empty() {
         notices.push(Notice::Ignored(checked.ignored));
     }

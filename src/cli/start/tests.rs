@@ -254,3 +254,34 @@ fn an_address_without_a_host_listens_everywhere_and_advertises_the_host_name() {
     assert_eq!(nameless.command.args.advertise.as_deref(), Some("localhost:9092"));
     assert_eq!(nameless.notices, [Notice::NoHostName { flag: "--advertise" }]);
 }
+
+#[test]
+fn an_unknown_key_is_ignored_unless_it_asks_for_security_or_is_a_near_miss() {
+    let ignored = "cluster.id acks group.id fetch.min.bytes max.message.bytes port.9092.tcp.addr KAFKA_HEAP_OPTS \
+                   cruise.control.metrics.reporter.ssl.keystore.location listener.name.ssl.connections.max.idle.ms";
+    for name in ignored.split(' ') {
+        let notices = run(&format!("{name}=\"${{x}}\" # y"), "", "").unwrap().notices;
+        assert!(matches!(&notices[..], [Notice::Stray(why)] if why.contains(name)), "{notices:?}");
+        assert!(run("", "", &format!("--set {name}=1")).unwrap_err().is_usage);
+    }
+    for name in [
+        "ssl.crl.location",
+        "opa.authorizer.url",
+        "user_bob",
+        "listener.name.a.super.users",
+        "listener.name.ssl.cipher.suites",
+    ] {
+        assert_refused(&format!("{name}=x"), 1, "security setting");
+    }
+    for (name, meant) in [
+        ("auto.create.topic.enabled", "auto.create.topics.enable"),
+        ("KAFKA_CFG_LOG_DIRS", "log.dirs"),
+        ("log.retention.days", "log.retention."),
+        ("data.dir", "ringlog.data.dir"),
+    ] {
+        assert_refused(&format!("{name}=1"), 1, &format!("the nearest one is {meant}"));
+    }
+    for line in ["ringlog.anything=1", "MY_LISTENER://:9093", "2@b:9093", "services:", "export A=1"] {
+        assert_refused(line, 1, "Unknown broker config name");
+    }
+}
