@@ -11,6 +11,7 @@
 //! | `keys` | the keys that stand for flags of `ringlog start` |
 //! | `listeners` | Kafka's lists of listeners |
 //! | `settings` | validates entries against the table of settings |
+//! | `providers` | Kafka's config providers |
 //! | `templates` | placeholders and empty values that a template left behind |
 //! | `units` | sizes and durations with units |
 //! | `unknown` | unknown keys: ignored or refused |
@@ -20,6 +21,7 @@ pub(crate) mod file;
 pub(crate) mod keys;
 pub(crate) mod listeners;
 mod properties;
+pub(crate) mod providers;
 pub(crate) mod settings;
 pub(crate) mod source;
 pub(crate) mod templates;

@@ -23,7 +23,8 @@ pub(crate) fn read(path: &Path, problems: &mut Vec<Problem>) -> Result<Vec<Entry
     Ok(read(&name, &text, problems))
 }
 
-fn read_text(path: &Path) -> Result<String, String> {
+/// The text of a small file, in any encoding that properties files have.
+pub(crate) fn read_text(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     File::open(path)
         .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))

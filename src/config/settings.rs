@@ -1,7 +1,7 @@
 //! Validates entries against the table of broker settings.
 
 use super::source::{Entries, Entry, Origin, Problem};
-use super::{keys, units, unknown};
+use super::{keys, providers, units, unknown};
 use crate::machine::config::security::{Invalid, SECURITY_OPTIONS};
 use crate::machine::config::{
     BROKER_OPTIONS, CLEANER_OPTIONS, Layers, QuorumConfig, Settings, TRANSACTION_OPTIONS, broker_setting,
@@ -39,7 +39,7 @@ pub(crate) fn check(entries: &Entries, problems: &mut Vec<Problem>) -> Checked {
             },
         };
         match result {
-            Ok(()) if has_effect(name) => {}
+            Ok(()) if has_effect(name) || providers::is_declaration(name) => {}
             Ok(()) => ignored.push(name.clone()),
             Err(message) => problems.push(origin.problem(message)),
         }

@@ -1,24 +1,35 @@
 //! Values that a template or one of Kafka's config providers should have filled in. Taken literally, they would start the
 //! broker on the wrong directory or with the wrong identity.
 
+use super::providers::Providers;
 use super::settings::is_used;
 use super::source::{Entries, Entry, Problem};
+use std::ffi::OsString;
 
 /// Keys whose default must not stand in for an empty value.
 const NEVER_EMPTY: &[&str] =
     &["broker.id", "listeners", "log.dir", "log.dirs", "node.id", "ringlog.data.dir", "ringlog.node.id"];
 
-/// Reports placeholders in settings that have an effect, and empty values of the keys above.
-pub(crate) fn unfilled(entries: &Entries) -> Vec<Problem> {
-    let problem = |entry: &Entry| {
-        if entry.value.is_empty() && NEVER_EMPTY.contains(&entry.name.as_str()) {
-            return Some(entry.problem("the value is empty: set it, or remove the key to use the default"));
+const PLACEHOLDER: &str = "${...} names no provider in config.providers: declare one, write the value, or set it in a RINGLOG_* variable";
+
+/// Fills in values from config providers. An entry that keeps a placeholder is reported and removed, unless its value is
+/// not used. So is an empty value of the keys above.
+pub(crate) fn fill(entries: &mut Entries, variables: Vec<(OsString, OsString)>) -> Vec<Problem> {
+    let providers = Providers::new(entries.iter().map(|entry| (&*entry.name, &*entry.value)), variables);
+    let mut problems = Vec::new();
+    for entry in std::mem::take(entries).iter() {
+        let value = match providers.expand(&entry.value) {
+            Ok(expanded) if expanded.has_placeholder => Err(PLACEHOLDER.to_owned()),
+            Ok(expanded) if expanded.value.is_empty() && NEVER_EMPTY.contains(&entry.name.as_str()) => {
+                Err("the value is empty: set it, or remove the key to use the default".to_owned())
+            }
+            result => result.map(|expanded| expanded.value),
+        };
+        match value {
+            Ok(value) => entries.extend([Entry { value, ..entry.clone() }]),
+            Err(why) if is_used(&entry.name) => problems.push(entry.problem(why)),
+            Err(_) => entries.extend([entry.clone()]),
         }
-        let is_placeholder = entry.value.split_once("${").is_some_and(|(_, rest)| rest.contains('}'));
-        (is_placeholder && is_used(&entry.name)).then(|| {
-            entry
-                .problem("Ringlog does not expand ${...}: write the value, or set it in a RINGLOG_* variable")
-        })
-    };
-    entries.iter().filter_map(problem).collect()
+    }
+    problems
 }

@@ -315,3 +315,23 @@ fn keys_of_other_programs_cause_a_warning() {
     }
     assert_serves(&address);
 }
+
+#[test]
+fn config_providers_fill_in_the_file_but_not_values_from_clients() {
+    let directory = folder();
+    std::fs::write(directory.path().join("values"), "hours=12\n").unwrap();
+    std::fs::write(directory.path().join("partitions"), "5\n").unwrap();
+    let properties = "config.providers=env,file,dir
+config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider
+config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider
+config.providers.dir.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider
+broker.rack=zone-${env:RACK}
+log.retention.hours=${file:values:hours}
+num.partitions=${dir:.:partitions}";
+    let (_broker, address) = kraft_node(directory.path(), properties, &[("RACK", "a")]);
+    let reporters = [("metric.reporters", Some("${env:RACK}"))];
+    assert_eq!(Client::connect(&address).alter(Resource::Broker, "", &reporters), 0);
+    let values =
+        described(&address, ["broker.rack", "log.retention.hours", "num.partitions", "metric.reporters"]);
+    assert_eq!(values, ["zone-a", "12", "5", "${env:RACK}"]);
+}

@@ -39,7 +39,8 @@ pub(super) fn resolve(
     host_name: HostName,
 ) -> Result<Resolved, Refused> {
     let (mut entries, mut problems, mut notices) = (Entries::default(), Vec::new(), Vec::new());
-    let environment = environment::read(variables, &mut problems);
+    let variables: Vec<_> = variables.into_iter().collect();
+    let environment = environment::read(variables.clone(), &mut problems);
     // Problems after which a flag's value is unknown, so that checks of combinations would mislead.
     let mut flag_problems = Vec::new();
     if let Some(path) = command.args.config.as_ref().or(environment.file.as_ref()) {
@@ -56,7 +57,7 @@ pub(super) fn resolve(
         command.args.settings.iter().map(|(name, value)| Entry::new(name, value, Origin::CommandLine)),
     );
 
-    flag_problems.extend(templates::unfilled(&entries));
+    flag_problems.extend(templates::fill(&mut entries, variables));
     let chosen = flags::fill(&mut command, &mut entries, &mut flag_problems);
     flag_problems.extend(quorum::check_roles(&entries));
     let mut checked = settings::check(&entries, &mut problems);

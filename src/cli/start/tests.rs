@@ -137,7 +137,8 @@ fn files_that_cannot_work_are_refused_with_the_fix() {
     assert_refused("broker.id=-1", 1, "does not generate node ids");
     assert_refused("log.dirs=", 1, "the value is empty");
     assert_refused("node.id=", 1, "the value is empty");
-    assert_refused("config.providers=env\nlog.dirs=${env:DATA}", 2, "does not expand");
+    assert_refused("config.providers=env\nlog.dirs=${env:DATA}", 2, "set config.providers.env.class");
+    assert_refused("node.id=${env:ID}", 1, "names no provider");
     assert_refused("log.dirs=/a\t# data", 1, "no trailing comments");
     assert_refused("listeners=PLAINTEXT://0.0.0.0:9092", 1, "--advertise is advertised.listeners in a file");
     assert_refused("listeners=PLAINTEXT://h", 1, "HOST:PORT");

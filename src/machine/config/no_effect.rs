@@ -113,7 +113,12 @@ pub(crate) const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
         "No effect: a broker has one data directory.",
     )
     .at_least(0),
-    new("config.providers", List, "", PLUGINS),
+    new(
+        "config.providers",
+        List,
+        "",
+        "No effect at runtime. At the start, it names the providers that fill in `${...}` values.",
+    ),
     new("metric.reporters", List, "", PLUGINS),
 ];
 
