@@ -316,6 +316,7 @@ fn serve(
     let image = block_on(reached.registered).map_err(ended)??;
     // The mode may have changed during recovery. From now on the controller checks this broker's registration.
     security::check_peers(security, options, &image)?;
+    security::warn_of_unenforced_acls(&security.config, options, &image);
     // Before the shards append anything: a crash from now on may take records that were in memory alone.
     version_file::note_registered(&*node.disk).map_err(|e| format!("VERSION cannot be written: {e}"))?;
     let (ready, is_ready) = mpsc::channel();

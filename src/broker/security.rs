@@ -5,7 +5,7 @@ use super::listen::Taken;
 use super::peering;
 use crate::machine::config::Settings;
 use crate::machine::config::security::{
-    ACL_MODE, ListenerConfig, OPEN_PEER_PORT, SecurityConfig, is_sensitive,
+    ACL_MODE, Invalid, ListenerConfig, OPEN_PEER_PORT, SecurityConfig, is_sensitive,
 };
 use crate::machine::metadata::{BrokerState, Image};
 use crate::machine::peer;
@@ -55,9 +55,7 @@ pub(super) fn load(options: &Options) -> Result<Security, String> {
     let settings = options.settings_with_listeners();
     let config = SecurityConfig::resolve(&settings, options.has_open_peer_port())
         .map_err(|errors| errors.iter().map(ToString::to_string).collect::<Vec<_>>().join("; "))?;
-    for unused in config.unused(&settings) {
-        tracing::warn!(setting = unused.setting, reason = unused.reason, "a security setting has no effect");
-    }
+    config.unused(&settings).iter().for_each(warn_of_unused);
     config.listeners.iter().for_each(warn_of_open_user_list);
     Security::load(config, options.node_id)
 }
@@ -72,6 +70,15 @@ fn warn_of_open_user_list(listener: &ListenerConfig) {
             "unlike in Kafka, PLAIN also admits SCRAM users that sasl.jaas.config does not list"
         );
     }
+}
+
+fn warn_of_unused(unused: &Invalid) {
+    tracing::warn!(setting = unused.setting, reason = unused.reason, "a security setting has no effect");
+}
+
+/// The cluster-wide ACL mode overrides this broker's own.
+pub(super) fn warn_of_unenforced_acls(config: &SecurityConfig, options: &Options, image: &Image) {
+    config.unenforced(&options.settings, image.acl_mode(config.acl.mode)).iter().for_each(warn_of_unused);
 }
 
 /// Prepares the settings that the broker's threads share and describe: without secrets, and with the ACL mode that

@@ -1,13 +1,18 @@
 //! `RINGLOG_*` environment variables: a flag or a setting in upper case, with `_` for `-` and `.`.
 //!
-//! Scripts, the client commands and Kubernetes use the same prefix, so an unknown variable is never an error.
+//! Scripts, the client commands and Kubernetes use the same prefix, so an unknown variable is never an error. One that
+//! asks for security is reported, and so are the `KAFKA_*` variables that configure Kafka's container images.
 
 use super::keys::{self, FLAGS};
 use super::settings;
-use super::source::{Entry, Origin, Problem};
+use super::source::{Entries, Entry, Origin, Problem};
+use super::unknown::asks_for_security;
 use crate::machine::config::{broker_setting, kafka};
 use std::ffi::OsString;
 use std::path::PathBuf;
+
+/// The security variables of the client commands.
+const CLIENT_VARIABLES: [&str; 2] = ["RINGLOG_SASL_PASSWORD", "RINGLOG_SASL_TOKEN"];
 
 /// What the environment configures.
 #[derive(Debug, Default)]
@@ -52,7 +57,53 @@ pub(crate) fn read(
 /// Whether Kubernetes may have set the variable for a service whose name starts with `ringlog`: `RINGLOG_PORT`,
 /// `RINGLOG_SSL_SERVICE_HOST`, `RINGLOG_PORT_9092_TCP_ADDR`.
 fn is_service_link(suffix: &str) -> bool {
-    suffix.ends_with("SERVICE_HOST") || suffix.split('_').any(|word| word == "PORT")
+    let words = format!("_{suffix}_");
+    let is_port = |after: &str| after.chars().next().is_none_or(|c| c.is_ascii_digit());
+    let is_link = words.ends_with("_SERVICE_HOST_")
+        || words.contains("_SERVICE_PORT_")
+        || words.split("_PORT_").skip(1).any(is_port);
+    // A listener can have any name.
+    is_link && !suffix.starts_with("LISTENER_NAME_")
+}
+
+/// A variable that seems to be meant for the broker, but is not read.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) struct Unread {
+    pub(crate) variable: String,
+    pub(crate) is_security: bool,
+    pub(crate) fix: String,
+}
+
+/// The `KAFKA_*` variables that name a setting with an effect, and those of both prefixes that ask for security and have no effect.
+/// `entries` must still have their references to config providers.
+pub(crate) fn unread(variables: &[(OsString, OsString)], entries: &Entries) -> Vec<Unread> {
+    let check = |(variable, value): &(OsString, OsString)| {
+        let (variable, value) = (variable.to_str()?, value.to_string_lossy());
+        let suffix =
+            ["KAFKA_CFG_", "KAFKA_", "RINGLOG_"].iter().find_map(|prefix| variable.strip_prefix(prefix))?;
+        let own = format!("RINGLOG_{suffix}");
+        let key = key_of(&own, suffix);
+        let reference = format!(":{variable}}}");
+        let is_read = (own == variable && key.is_some())
+            || CLIENT_VARIABLES.contains(&variable)
+            || entries.iter().any(|entry| entry.value.contains(&reference));
+        if is_read || value.is_empty() || is_service_link(suffix) {
+            return None;
+        }
+        let has_jaas_file = value.contains("java.security.auth.login.config");
+        let is_security = asks_for_security(suffix)
+            || has_jaas_file
+            || value.contains("SSL://")
+            || value.contains("SASL_PLAINTEXT://");
+        let fix = match key.filter(|key| settings::is_used(key)) {
+            Some(_) => format!("rename it to {own}"),
+            None if has_jaas_file => "move the entries of the JAAS file into sasl.jaas.config".to_owned(),
+            None if is_security => "remove it, or use a setting from docs/options.md".to_owned(),
+            None => return None,
+        };
+        Some(Unread { variable: variable.to_owned(), is_security, fix })
+    };
+    variables.iter().filter_map(check).collect()
 }
 
 /// The key that a variable sets. `RINGLOG_LOG_DIR` is not `log.dir`: scripts use such a name for log files.
@@ -77,8 +128,10 @@ fn listener_key(rest: &str) -> String {
     let rest = rest.replace("scram.sha.", "scram-sha-");
     let key =
         |(at, _): (usize, &str)| format!("listener.name.{}{}", rest[..at].replace('.', "_"), &rest[at..]);
+    let keys = || rest.match_indices('.').map(key);
+    // Settings come first: the end of a listener's name can look like an ignored family, such as `share.`.
     let known =
-        rest.match_indices('.').map(key).find(|key| broker_setting(key).is_some() || kafka::is_known(key));
+        keys().find(|key| broker_setting(key).is_some()).or_else(|| keys().find(|key| kafka::is_known(key)));
     known.unwrap_or_else(|| format!("listener.name.{rest}"))
 }
 
@@ -117,6 +170,9 @@ mod tests {
             "ringlog.acl.mode",
             "ssl.keystore.location",
             "listener.name.sasl_ssl.ssl.client.auth",
+            "listener.name.node_port.ssl.client.auth",
+            "listener.name.service_port_9094.max.connections",
+            "listener.name.data_share.ssl.client.auth",
             "listener.name.out.scram-sha-256.sasl.jaas.config",
         ] {
             assert_eq!(key_of(&keys::variable(name)).as_deref(), Some(name));
@@ -132,6 +188,28 @@ mod tests {
             let read =
                 environment(&[(&format!("RINGLOG_{name}"), "tcp://10.0.0.1:9092"), ("RINGLOG_LISTEN", "")]);
             assert!(read.entries.is_empty() && read.misspelled.is_empty(), "{name}: {read:?}");
+        }
+    }
+
+    #[test]
+    fn variables_that_are_meant_for_the_broker_and_not_read_are_reported() {
+        let mut entries = Entries::default();
+        entries.extend([Entry::new("super.users", "${env:KAFKA_SUPER_USERS}", Origin::CommandLine)]);
+        for (variable, value, is_security) in [
+            ("KAFKA_CFG_SSL_CLIENT_AUTH", "required", Some(true)),
+            ("KAFKA_LISTENERS", "SASL_SSL://:9093", Some(true)),
+            ("KAFKA_OPTS", "-Djava.security.auth.login.config=jaas.conf", Some(true)),
+            ("RINGLOG_LISTENER_NODE_PORT_SSL_CLIENT_AUTH", "required", Some(true)),
+            ("KAFKA_NUM_PARTITIONS", "3", Some(false)),
+            ("KAFKA_SUPER_USERS", "User:admin", None),
+            ("KAFKA_HEAP_OPTS", "-Xmx1g", None),
+            ("KAFKA_SERVICE_PORT_TLS", "9093", None),
+            ("RINGLOG_SSL_PORT_9093_TCP_PROTO", "tcp", None),
+            ("RINGLOG_SASL_PASSWORD", "x", None),
+            ("RINGLOG_ACL_MODE", "enforce", None),
+        ] {
+            let found = unread(&[(variable.into(), value.into())], &entries).pop();
+            assert_eq!(found.map(|unread| unread.is_security), is_security, "{variable}");
         }
     }
 

@@ -335,3 +335,32 @@ num.partitions=${dir:.:partitions}";
         described(&address, ["broker.rack", "log.retention.hours", "num.partitions", "metric.reporters"]);
     assert_eq!(values, ["zone-a", "12", "5", "${env:RACK}"]);
 }
+
+#[test]
+fn a_variable_for_a_listener_with_port_in_its_name_applies() {
+    let data = folder();
+    let mut start = Start::new(data.path())
+        .args(&["--listen", "NODE_PORT://127.0.0.1:0"])
+        .set("listener.security.protocol.map", "NODE_PORT:SSL")
+        .set("ssl.keystore.location", "broker.pem");
+    start.command().env("RINGLOG_LISTENER_NAME_NODE_PORT_SSL_CLIENT_AUTH", "required");
+    crate::startup::refused(start, "listener.name.node_port.ssl.client.auth: client certificates need a CA");
+}
+
+#[test]
+fn security_settings_without_effect_are_reported_at_the_start() {
+    let directory = folder();
+    let (broker, address) = kraft_node(directory.path(), "", &[]);
+    assert_eq!(
+        Client::connect(&address).alter(Resource::Broker, "", &[("ringlog.acl.mode", Some("off"))]),
+        0
+    );
+    drop(broker);
+    let properties = "ringlog.acl.mode=enforce\nlistener.name.plaintext.ssl.client.auth=required";
+    let (mut broker, _) = kraft_node(directory.path(), properties, &[("KAFKA_SASL_JAAS_CONFIG", "hunter2")]);
+    for part in ["off overrides enforce", "named PLAINTEXT uses TLS", "rename it to RINGLOG_SASL_JAAS_CONFIG"]
+    {
+        let line = broker.line(part);
+        assert!(line.contains("a security setting has no effect") && !line.contains("hunter2"), "{line}");
+    }
+}

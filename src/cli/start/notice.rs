@@ -1,5 +1,7 @@
 //! What the broker logs about a valid configuration. The log starts only once the configuration is known.
 
+use crate::config::environment::Unread;
+
 /// One log message.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Notice {
@@ -11,6 +13,8 @@ pub(super) enum Notice {
     Stray(String),
     /// An unknown variable that resembles a known one.
     Misspelled { variable: String, nearest: String },
+    /// A variable that is not read.
+    Unread(Unread),
     /// A value that Kafka accepts is replaced by the nearest safe one.
     Adjusted { setting: String, given: String, used: u64 },
     /// The heartbeat interval makes the session this long, in ms. Only the controller's session timeout counts.
@@ -39,6 +43,12 @@ impl Notice {
             Notice::Stray(reason) => tracing::warn!(reason, "ignoring unknown configuration key"),
             Notice::Misspelled { variable, nearest } => {
                 tracing::warn!(%variable, %nearest, "ignoring unknown environment variable");
+            }
+            Notice::Unread(Unread { variable, is_security: true, fix }) => {
+                tracing::warn!(%variable, fix, "a security setting has no effect");
+            }
+            Notice::Unread(Unread { variable, fix, .. }) => {
+                tracing::warn!(%variable, fix, "ignoring Kafka's environment variable");
             }
             Notice::Adjusted { setting, given, used } => {
                 tracing::warn!(%setting, %given, used, "using the nearest safe value of a setting");

@@ -57,6 +57,7 @@ pub(super) fn resolve(
         command.args.settings.iter().map(|(name, value)| Entry::new(name, value, Origin::CommandLine)),
     );
 
+    notices.extend(environment::unread(&variables, &entries).into_iter().map(Notice::Unread));
     flag_problems.extend(templates::fill(&mut entries, variables));
     let chosen = flags::fill(&mut command, &mut entries, &mut flag_problems);
     flag_problems.extend(quorum::check_roles(&entries));

@@ -6,6 +6,7 @@
 //! | `scope` | reads a setting under a listener's prefixes |
 //! | `listeners`, `tls`, `sasl` | resolve the settings of those subjects |
 //! | `resolve` | the whole, and the checks across subjects |
+//! | `unused` | valid settings that protect nothing |
 //! | `jaas` | parses `sasl.jaas.config` |
 
 pub(crate) mod jaas;
@@ -15,6 +16,7 @@ mod resolve;
 mod sasl;
 mod scope;
 mod tls;
+mod unused;
 
 pub(crate) use listeners::addresses as listener_addresses;
 pub(super) use options::is_per_listener;

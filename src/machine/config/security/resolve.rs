@@ -4,7 +4,7 @@ use super::listeners::{self, Names};
 use super::options::ACL_MODE;
 use super::scope::{Invalid, Scope};
 use super::tls::{self, PEER_TLS};
-use super::{AclConfig, AuditConfig, PeerTlsMode, Protocol, SecurityConfig, sasl};
+use super::{AclConfig, AuditConfig, PeerTlsMode, Protocol, SecurityConfig};
 use crate::machine::config::listener::{listener_of, listener_option};
 use crate::machine::config::option::parse_bool;
 use crate::machine::config::validate::check_broker_value;
@@ -131,12 +131,7 @@ impl SecurityConfig {
                 set.map(|(name, _)| Invalid::new(name, "no listener has the protocol SSL or SASL_SSL")),
             );
         }
-        if !any(Protocol::has_sasl) && scope.find(sasl::MECHANISMS).is_some() {
-            unused.push(Invalid::new(
-                sasl::MECHANISMS,
-                "no listener has the protocol SASL_SSL or SASL_PLAINTEXT",
-            ));
-        }
+        unused.extend(self.misplaced(settings));
         if !any(|protocol| protocol == Protocol::Ssl) && scope.text(tls::CLIENT_AUTH) != "none" {
             let reason =
                 "it applies only to SSL listeners; for SASL_SSL set listener.name.<listener>.ssl.client.auth";

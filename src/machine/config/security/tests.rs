@@ -131,7 +131,7 @@ fn settings_that_no_listener_uses_are_reported() {
         |text: &str| resolve(text).unused(&settings(text)).into_iter().map(|u| u.setting).collect::<Vec<_>>();
     assert_eq!(
         unused(&format!("{FILES}sasl.enabled.mechanisms=PLAIN")),
-        ["ringlog.tls.cert.file", sasl::MECHANISMS]
+        ["ringlog.tls.cert.file", "sasl.enabled.mechanisms"]
     );
     assert_eq!(
         unused(&format!("listeners=SASL_SSL://h:1\n{FILES}ssl.client.auth=required")),
