@@ -10,7 +10,7 @@ use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use crate::machine::security::Secret;
 use crate::text;
 
-/// The longest file of properties or with a secret.
+/// The longest file with a secret.
 const FILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The text of a small file, in any encoding that [`text::decode`] knows.

@@ -364,3 +364,25 @@ fn security_settings_without_effect_are_reported_at_the_start() {
         assert!(line.contains("a security setting has no effect") && !line.contains("hunter2"), "{line}");
     }
 }
+
+#[test]
+fn a_client_file_may_have_providers_and_keys_of_other_programs() {
+    let directory = folder();
+    std::fs::write(directory.path().join("users"), "alice=hunter2-hunter2\n").unwrap();
+    let secured = "listeners=SASL_PLAINTEXT://127.0.0.1:0\nringlog.bootstrap.user.file=users";
+    let (_broker, address) = kraft_node(directory.path(), secured, &[]);
+    let properties = format!(
+        r#"bootstrap.servers={address} {address}
+config.providers=file
+config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider
+security.protocol=SASL_PLAINTEXT
+sasl.jaas.config=M required username=alice password="${{file:{}/users:alice}}" serviceName=kafka;
+value.converter.schemaName="${{file:none:name}}"
+"#,
+        directory.path().display()
+    );
+    let file = directory.path().join("client.properties");
+    std::fs::write(&file, [b"# Z\xfcrich\n", properties.as_bytes()].concat()).unwrap();
+    let warning = run(&["topic", "list", "--command-config", file.to_str().unwrap()]).done().err;
+    assert!(warning.contains(": value.converter.schemaName, serviceName in sasl.jaas.config\n"), "{warning}");
+}

@@ -20,7 +20,8 @@ use clap::Args;
 use super::client::profile::{CLIENT_ID, Profile};
 use super::failure::Failure;
 use super::output::warn;
-use super::{secret, units};
+use super::units;
+use crate::config::file;
 use crate::machine::config::security::{Mechanism, Protocol};
 use properties::Properties;
 
@@ -104,17 +105,24 @@ impl HttpSecurityArgs {
 
     fn properties(&self) -> Result<Properties, Failure> {
         let mut properties = match &self.command_config {
-            Some(path) => Properties::parse(&secret::read_text(path).map_err(Failure::failed)?)
-                .map_err(|why| Failure::failed(format!("{}: {why}", path.display())))?,
+            Some(path) => {
+                let text = file::read_text(path)
+                    .map_err(|why| Failure::failed(format!("cannot read {}: {why}", path.display())))?;
+                Properties::parse(&text)
+                    .map_err(|why| Failure::failed(format!("{}: {why}", path.display())))?
+            }
             None => Properties::default(),
         };
         self.command_properties.iter().for_each(|(name, value)| properties.add(name, value));
+        properties.expand().map_err(Failure::failed)?;
         Ok(properties)
     }
 }
 
 fn protocol(properties: &mut Properties) -> Result<Option<Protocol>, Failure> {
-    let Some(name) = properties.take(&["security.protocol"]) else { return Ok(None) };
+    let Some(name) = properties.take_unless_misspelled("security.protocol").map_err(Failure::failed)? else {
+        return Ok(None);
+    };
     let unknown = || format!("security.protocol is `{name}`; use PLAINTEXT, SSL, SASL_PLAINTEXT or SASL_SSL");
     Protocol::from_name(&name).map(Some).ok_or_else(|| Failure::failed(unknown()))
 }
@@ -124,6 +132,6 @@ fn bootstrap(properties: &mut Properties) -> Result<Vec<String>, Failure> {
     // As in Kafka, a prefix such as `SASL_SSL://` means nothing here.
     let address = |text: &str| units::broker_address(text.split_once("://").map_or(text, |(_, rest)| rest));
     let addresses: Result<_, _> =
-        list.split(',').filter(|text| !text.trim().is_empty()).map(address).collect();
+        list.split([',', ' ']).filter(|text| !text.trim().is_empty()).map(address).collect();
     addresses.map_err(|why| Failure::failed(format!("bootstrap.servers: {why}")))
 }

@@ -2,7 +2,23 @@
 
 use java_properties::{LineContent, PropertiesIter};
 
+use crate::config::providers::{self, Providers};
+use crate::config::unknown::is_misspelling;
 use crate::machine::security::Secret;
+
+/// How the names of the properties that commands read begin. The others may have any value.
+const USED: &[&str] = &[
+    "bootstrap.servers",
+    "client.id",
+    "https.ca.",
+    "isolation.level",
+    "metadata.broker.list",
+    "sasl.",
+    "security.protocol",
+    "ssl.",
+];
+/// Credentials that only librdkafka has. Its files have no escapes.
+const LIBRDKAFKA_CREDENTIALS: &[&str] = &["sasl.username", "sasl.password", "sasl.oauthbearer.client.secret"];
 
 /// The properties that have not been taken yet, in the order in which they were given.
 #[derive(Debug, Default)]
@@ -12,14 +28,12 @@ impl Properties {
     /// Parses a file. An error never quotes the text, which may be a password.
     pub(super) fn parse(text: &str) -> Result<Properties, String> {
         // The parser drops a last line that ends in a backslash.
-        let text = format!("{text}\n");
+        let text = text.lines().map(in_java_syntax).collect::<Vec<_>>().join("\n") + "\n\n";
         let mut properties = Properties::default();
         for line in PropertiesIter::new_with_encoding(text.as_bytes(), encoding_rs::UTF_8) {
             match line {
                 Ok(line) => match line.content() {
-                    LineContent::KVPair(name, value)
-                        if is_property(name, value) && is_quoted(name, value) =>
-                    {
+                    LineContent::KVPair(name, value) if is_used(name) && is_quoted(name, value) => {
                         let number = line.line_number();
                         return Err(format!(
                             "line {number}: {name}: values are not quoted; remove the quotes"
@@ -53,6 +67,7 @@ impl Properties {
 
     /// Adds a property, which overrides the earlier ones. As in Kafka, the value is trimmed.
     pub(super) fn add(&mut self, name: &str, value: &str) {
+        self.0.retain(|(earlier, _)| earlier != name);
         self.0.push((name.to_owned(), Secret::new(value.trim())));
     }
 
@@ -66,17 +81,59 @@ impl Properties {
         self.take_named(names).map(|(_, value)| value.expose().to_owned()).filter(|value| !value.is_empty())
     }
 
+    /// Like [`Properties::take`], for a property whose default is unsafe if the user meant to set it.
+    pub(super) fn take_unless_misspelled(&mut self, name: &str) -> Result<Option<String>, String> {
+        match (self.take(&[name]), self.names().into_iter().find(|other| is_misspelling(other, name))) {
+            (None, Some(other)) => Err(format!("unknown client property {other}; write {name}")),
+            (value, _) => Ok(value),
+        }
+    }
+
+    /// Fills in values from config providers, and removes their declarations. Any other `${...}` may be part of a password.
+    pub(super) fn expand(&mut self) -> Result<(), String> {
+        let pairs = self.0.iter().map(|(name, value)| (name.as_str(), value.expose()));
+        let providers = Providers::new(pairs, std::env::vars_os());
+        self.0.retain(|(name, _)| !providers::is_declaration(name));
+        for (name, value) in self.0.iter_mut().filter(|(name, _)| is_used(name)) {
+            *value =
+                Secret::new(providers.expand(value.expose()).map_err(|why| format!("{name}: {why}"))?.value);
+        }
+        Ok(())
+    }
+
     /// The names that are left.
     pub(super) fn names(&self) -> Vec<&str> {
         self.0.iter().map(|(name, _)| name.as_str()).collect()
     }
 }
 
+fn is_used(name: &str) -> bool {
+    USED.iter().any(|start| name.starts_with(start))
+}
+
+/// Doubles the backslashes in one of librdkafka's credentials, unless all are escapes that Java would write there.
+fn in_java_syntax(line: &str) -> String {
+    let is_credential =
+        line.split_once('=').is_some_and(|(name, _)| LIBRDKAFKA_CREDENTIALS.contains(&name.trim()));
+    let is_escape = |after: &str| match after.as_bytes() {
+        [] | [b'=' | b':' | b'#' | b'!' | b' ', ..] => true,
+        [b'u', digits @ ..] => digits.get(..4).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit)),
+        _ => false,
+    };
+    let is_literal = is_credential && !line.replace(r"\\", "").split('\\').skip(1).all(is_escape);
+    if is_literal { line.replace('\\', r"\\") } else { line.to_owned() }
+}
+
 /// Java takes any line for a property, also a bare password or a line of a PEM block.
 fn is_property(name: &str, value: &str) -> bool {
-    name.starts_with(|c: char| c.is_ascii_lowercase())
-        && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || "._-".contains(c))
-        && (name.contains('.') || !value.is_empty())
+    let is_plausible = if name.contains(|c: char| c.is_ascii_uppercase()) {
+        !value.trim_matches('=').is_empty()
+    } else {
+        name.contains('.') || !value.is_empty()
+    };
+    is_plausible
+        && name.starts_with(|c: char| c.is_ascii_alphabetic())
+        && name.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
 }
 
 /// Java makes quotes part of the value, which is plausible only for a secret.
@@ -100,9 +157,12 @@ mod tests {
 
     #[test]
     fn a_line_that_is_no_property_is_refused_without_quoting_it() {
-        for text in
-            ["a.b=1\nhunter2", "a.b=1\nHunter2==", "a.password='1'\nc.d='hunter2'", "a.b=1\nc.d=hunter2\\u"]
-        {
+        for text in [
+            "a.b=1\nhunter2",
+            "a.b=1\nHunter2==",
+            "ssl.password='1'\nssl.d='hunter2'",
+            "a.b=1\nc.d=hunter2\\u",
+        ] {
             let error = Properties::parse(text).unwrap_err();
             assert!(error.starts_with("line 2: ") && !error.contains("unter2"), "{error}");
         }

@@ -66,12 +66,24 @@ impl SaslArgs {
             }
             (chosen, _) => chosen.unwrap_or(Mechanism::ScramSha256),
         };
-        let options = match properties.take(&["sasl.jaas.config"]) {
+        let mut options = match properties.take(&["sasl.jaas.config"]) {
             Some(text) => {
                 jaas::parse(&text).map_err(|why| Failure::failed(format!("sasl.jaas.config: {why}")))?.options
             }
             None => JaasOptions::new(),
         };
+        let login = self.login(chosen, properties, &mut options)?;
+        // The options that are left, such as `tokenauth`, are reported with the unused properties.
+        options.keys().for_each(|name| properties.add(&format!("{name} in sasl.jaas.config"), ""));
+        Ok(login)
+    }
+
+    fn login(
+        &self,
+        chosen: Mechanism,
+        properties: &mut Properties,
+        options: &mut JaasOptions,
+    ) -> Result<Login, Failure> {
         let hash = match chosen {
             Mechanism::OAuthBearer => return self.token_source(properties, options).map(Login::OAuthBearer),
             Mechanism::Plain => None,
@@ -88,9 +100,9 @@ impl SaslArgs {
     fn user_and_password(
         &self,
         properties: &mut Properties,
-        mut options: JaasOptions,
+        options: &mut JaasOptions,
     ) -> Result<(String, Secret), Failure> {
-        let named = properties.take(&["sasl.username"]).or(take_option(&mut options, "username"));
+        let named = properties.take(&["sasl.username"]).or(take_option(options, "username"));
         let stored = properties.take(&["sasl.password"]).map(Secret::new).or(options.remove("password"));
         let user = self.sasl_user.clone().or(named.clone()).ok_or_else(|| {
             Failure::failed("SASL needs a user name; add --sasl-user, sasl.jaas.config or sasl.username")
@@ -114,7 +126,7 @@ impl SaslArgs {
     fn token_source(
         &self,
         properties: &mut Properties,
-        options: JaasOptions,
+        options: &mut JaasOptions,
     ) -> Result<TokenSource, Failure> {
         // These select the code with which other clients request a token.
         properties.take(&["sasl.login.callback.handler.class", "sasl.oauthbearer.method"]);
@@ -134,8 +146,12 @@ impl SaslArgs {
     }
 }
 
-fn endpoint(url: String, properties: &mut Properties, mut options: JaasOptions) -> Result<Endpoint, Failure> {
-    let id = properties.take(CLIENT_ID).or(take_option(&mut options, "clientId"));
+fn endpoint(
+    url: String,
+    properties: &mut Properties,
+    options: &mut JaasOptions,
+) -> Result<Endpoint, Failure> {
+    let id = properties.take(CLIENT_ID).or(take_option(options, "clientId"));
     let secret = properties.take(CLIENT_SECRET).map(Secret::new).or(options.remove("clientSecret"));
     let (Some(client_id), Some(client_secret)) = (id, secret) else {
         return Err(Failure::failed(format!(
@@ -143,8 +159,8 @@ fn endpoint(url: String, properties: &mut Properties, mut options: JaasOptions) 
             CLIENT_ID[0], CLIENT_SECRET[0]
         )));
     };
-    let scope = properties.take(&["sasl.oauthbearer.scope"]).or(take_option(&mut options, "scope"));
-    let in_jaas = take_option(&mut options, "ssl.truststore.location")
+    let scope = properties.take(&["sasl.oauthbearer.scope"]).or(take_option(options, "scope"));
+    let in_jaas = take_option(options, "ssl.truststore.location")
         .map(|path| PemSource::File { setting: "sasl.jaas.config".to_owned(), path: path.into() });
     let trust = take_pem(properties, &["https.ca.location", "https.ca.pem"]).or(in_jaas);
     let agent = crate::tls::http_agent(trust.as_ref()).map_err(Failure::failed)?;

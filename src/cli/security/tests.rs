@@ -76,6 +76,7 @@ fn a_token_endpoint_is_a_file_or_a_server_with_client_credentials() {
 #[test]
 fn a_wrong_property_is_named() {
     for (text, expected) in [
+        ("security_protocl=SSL", "write security.protocol"),
         ("security.protocol=TLS", "security.protocol is `TLS`"),
         (
             "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=GSSAPI",
@@ -90,5 +91,14 @@ fn a_wrong_property_is_named() {
     ] {
         let error = resolve(text, "").unwrap_err();
         assert!(error.contains(expected), "{text}: {error}");
+    }
+}
+
+#[test]
+fn a_backslash_in_librdkafkas_credentials_needs_no_escape() {
+    for (written, password) in [(r"a\tb\\", r"a\tb\\"), (r"a\\b\=\u00fc", r"a\b=ü"), ("${a:b}", "${a:b}")] {
+        let text =
+            format!("security.protocol=sasl_plaintext\nsasl.password={written}\nsasl.username=CORP\\user");
+        assert_eq!(credentials(&resolve(&text, "").unwrap()), ("SCRAM-SHA-256", r"CORP\user", password));
     }
 }
