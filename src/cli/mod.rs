@@ -151,6 +151,15 @@ const DEFAULT_BOOTSTRAP: &str = "127.0.0.1:9092";
 const COMMON: &str = "Client options";
 
 impl ConnectArgs {
+    /// A client with this isolation level, or else that of the properties.
+    fn consumer(&self, isolation: Option<&str>) -> Result<Client, Failure> {
+        let (settings, read_committed) = self.security.resolve_consumer(isolation)?;
+        self.settings.get_or_init(|| settings);
+        let mut client = self.client()?;
+        client.read_committed = read_committed;
+        Ok(client)
+    }
+
     fn client(&self) -> Result<Client, Failure> {
         let settings = match self.settings.get() {
             Some(settings) => settings,

@@ -1,5 +1,6 @@
 //! Configuration from properties files, TOML, the environment and flags.
 
+use crate::transactions::producer::Producer;
 use kafka_protocol::messages::DescribeConfigsRequest;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use ringlog_tests::broker::{Start, binary, eventually, folder};
@@ -385,4 +386,31 @@ value.converter.schemaName="${{file:none:name}}"
     std::fs::write(&file, [b"# Z\xfcrich\n", properties.as_bytes()].concat()).unwrap();
     let warning = run(&["topic", "list", "--command-config", file.to_str().unwrap()]).done().err;
     assert!(warning.contains(": value.converter.schemaName, serviceName in sasl.jaas.config\n"), "{warning}");
+}
+
+#[test]
+fn consume_takes_the_isolation_level_from_the_client_file() {
+    let directory = folder();
+    let (_broker, address) = kraft_node(directory.path(), "transaction.state.log.num.partitions=1", &[]);
+    let mut client = Client::connect(&address);
+    client.create_topic("t", 1, &[]);
+    let mut producer = Producer::init(&mut client, "x");
+    for (value, commits) in [("aborted", false), ("committed", true)] {
+        producer.write(&mut client, 0, value);
+        producer.end(&mut client, commits);
+    }
+    let file = directory.path().join("client.properties");
+    let first = |properties: &str, flags: &[&str]| {
+        std::fs::write(&file, properties).unwrap();
+        run(&[&["consume", "t", "--count", "1", "-b", &address, "-F", file.to_str().unwrap()], flags]
+            .concat())
+    };
+    let level = "isolation.level=read_committed";
+    let committed = first(level, &[]).done();
+    assert_eq!((&*committed.out, &*committed.err), ("committed\n", ""));
+    assert_eq!(first(level, &["--isolation", "read_uncommitted"]).done().out, "aborted\n");
+    for wrong in ["isolation.level=committed", "isolation-level=read_committed"] {
+        let refused = first(wrong, &[]);
+        assert!(refused.out.is_empty() && refused.err.contains("isolation.level"), "{}", refused.err);
+    }
 }

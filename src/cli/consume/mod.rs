@@ -70,10 +70,11 @@ pub struct ConsumeArgs {
     /// Exit at the end offsets that the partitions had when the command started
     #[arg(short, long, default_value_if("export", "true", "true"))]
     exit_at_end: bool,
-    /// With read_committed, skip aborted transactions and stop before the first open one
-    #[arg(long, visible_alias = "isolation-level", value_name = "LEVEL", default_value = "read_uncommitted",
+    /// With read_committed, skip aborted transactions and stop before the first open one; overrides isolation.level
+    /// [default: read_uncommitted]
+    #[arg(long, visible_alias = "isolation-level", value_name = "LEVEL",
         value_parser = ["read_uncommitted", "read_committed"])]
-    isolation: String,
+    isolation: Option<String>,
     /// Print the key and TEXT before each value; accepts escapes like \t and \x1f
     #[arg(short = 'K', long, value_name = "TEXT", value_parser = units::separator,
         conflicts_with_all = ["format", "json"])]
@@ -110,8 +111,7 @@ const LOOK_MS: u64 = 1_000;
 pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
     partition::check_topics(&args.partitions, args.topics())?;
     let stop = Stop::install()?;
-    let mut client = args.connect.client()?.with_short_tries();
-    client.read_committed = args.isolation == "read_committed";
+    let mut client = args.connect.consumer(args.isolation.as_deref())?.with_short_tries();
     for topic in args.topics() {
         client.retry(|client| client.topic(topic, false))?;
     }

@@ -66,7 +66,30 @@ pub(super) struct ClientSettings {
 impl SecurityArgs {
     /// Reads the files, and prompts for the password if no other source has it.
     pub(super) fn resolve(&self) -> Result<ClientSettings, Failure> {
+        self.resolve_with(self.http.properties()?)
+    }
+
+    /// The same for a consumer, and whether it reads only committed records. `isolation` overrides `isolation.level`.
+    pub(super) fn resolve_consumer(
+        &self,
+        isolation: Option<&str>,
+    ) -> Result<(ClientSettings, bool), Failure> {
         let mut properties = self.http.properties()?;
+        let property = properties.take_unless_misspelled("isolation.level");
+        let level = isolation.map_or(property, |flag| Ok(Some(flag.to_owned()))).map_err(Failure::failed)?;
+        let read_committed = match level.map(|level| level.to_ascii_lowercase()).as_deref() {
+            Some("read_committed") => true,
+            Some("read_uncommitted") | None => false,
+            Some(other) => {
+                return Err(Failure::failed(format!(
+                    "isolation.level is `{other}`; use read_committed or read_uncommitted"
+                )));
+            }
+        };
+        Ok((self.resolve_with(properties)?, read_committed))
+    }
+
+    fn resolve_with(&self, mut properties: Properties) -> Result<ClientSettings, Failure> {
         let bootstrap = bootstrap(&mut properties)?;
         let client_id = properties.take(&["client.id"]).unwrap_or_else(|| CLIENT_ID.to_owned());
         if client_id.len() > CLIENT_ID_BYTES_MAX {
