@@ -61,7 +61,7 @@ pub struct ActiveProducer {
     pub producer_id: i64,
     /// Its epoch.
     pub epoch: i16,
-    /// Last sequence number of its newest batch.
+    /// Last sequence number of its newest batch, or -1 if a marker has raised its epoch since.
     pub last_sequence: i32,
     /// Max timestamp of its newest batch, ms since 1970.
     pub last_timestamp: i64,
@@ -126,6 +126,16 @@ struct Appended {
 
 impl Appended {
     const NONE: Appended = Appended { base_offset: 0, timestamp: 0, last_sequence: -1, last_offset_delta: 0 };
+
+    /// A marker that has raised the epoch. As a batch that sequence number 0 follows, it needs no new snapshot format.
+    fn marker(offset: i64, timestamp: i64) -> Appended {
+        let timestamp = !timestamp.max(1);
+        Appended { base_offset: offset, timestamp, last_sequence: i32::MAX, last_offset_delta: 0 }
+    }
+
+    fn is_marker(&self) -> bool {
+        *self == Appended::marker(self.base_offset, !self.timestamp)
+    }
 
     fn first_sequence(&self) -> i32 {
         self.last_sequence.wrapping_sub(self.last_offset_delta) & i32::MAX
@@ -232,7 +242,7 @@ impl Producers {
         }
         let last = batch.last_sequence();
         let same = |kept: &&Appended| kept.first_sequence() == first && kept.last_sequence == last;
-        if let Some(original) = entry.batches().iter().find(same) {
+        if let Some(original) = entry.batches().iter().find(same).filter(|kept| !kept.is_marker()) {
             return Verdict::Duplicate {
                 base_offset: original.base_offset,
                 last_offset: original.last_offset(),
@@ -249,12 +259,16 @@ impl Producers {
     }
 
     /// Takes note of a batch that was appended at `base_offset`, or was found there by recovery or came from
-    /// the leader: it is not questioned. Batches without sequence numbers and control batches leave no trace.
+    /// the leader: it is not questioned. Batches without sequence numbers leave no trace, except for a transaction
+    /// marker that raises the epoch of a remembered producer.
     pub fn apply(&mut self, batch: &BatchInfo, base_offset: i64) {
         if batch.is_filler() {
             self.filler_offset = base_offset;
         }
-        if !batch.has_producer_id() || batch.base_sequence < 0 || batch.is_control() {
+        if batch.is_control() {
+            return self.apply_marker(batch, base_offset);
+        }
+        if !batch.has_producer_id() || batch.base_sequence < 0 {
             return;
         }
         let at = match self.by_id.get(&batch.producer_id) {
@@ -276,6 +290,16 @@ impl Producers {
         self.link_newest(at);
     }
 
+    fn apply_marker(&mut self, marker: &BatchInfo, offset: i64) {
+        let Some(&at) = self.by_id.get(&marker.producer_id) else { return };
+        let entry = self.at_mut(at);
+        if marker.producer_epoch > entry.epoch {
+            (entry.epoch, entry.kept) = (marker.producer_epoch, 0);
+            entry.push(Appended::marker(offset, marker.max_timestamp));
+            self.touch(marker.producer_id);
+        }
+    }
+
     /// The producers remembered, the one that wrote longest ago first.
     pub fn active(&self) -> impl Iterator<Item = ActiveProducer> {
         let mut at = self.oldest;
@@ -286,8 +310,8 @@ impl Producers {
             Some(ActiveProducer {
                 producer_id: entry.producer_id,
                 epoch: entry.epoch,
-                last_sequence: newest.last_sequence,
-                last_timestamp: newest.timestamp,
+                last_sequence: if newest.is_marker() { -1 } else { newest.last_sequence },
+                last_timestamp: if newest.is_marker() { !newest.timestamp } else { newest.timestamp },
             })
         })
     }

@@ -198,6 +198,11 @@ def zombies_are_fenced(t):
         for version, code in ((1, INVALID_PRODUCER_EPOCH), (2, PRODUCER_FENCED)):
             same([zombie.add(version), zombie.add_group(group, version), zombie.end(COMMIT, version)], [code] * 3)
         same([zombie.produce(), zombie.commit_offset(group, 1)], [INVALID_PRODUCER_EPOCH] * 2)
+        same(zombie.produce(attributes=0), INVALID_PRODUCER_EPOCH, "a batch outside of a transaction")
+        same(zombie.changed(sequence=0).produce(), INVALID_PRODUCER_EPOCH, "a retry of the aborted batch")
+        described = zombie.c.call("DescribeProducers", 0, {"Topics": [{"Name": zombie.topic, "PartitionIndexes": [0]}]})
+        [state] = described.Topics[0].Partitions[0].ActiveProducers
+        same((state.ProducerEpoch, state.LastSequence), (zombie.epoch + 1, -1), "the state after the marker")
         same([zombie.end(COMMIT), zombie.end(ABORT)], [PRODUCER_FENCED] * 2)
         same(zombie.fetch(), (2, [0, 1], [0]))
 

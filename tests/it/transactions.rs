@@ -1,5 +1,6 @@
 //! Transactions on real brokers. The simulator covers the races, and `tests/clients` the client libraries.
 
+mod coordinators;
 mod limits;
 pub(crate) mod producer;
 
