@@ -5,7 +5,7 @@ use super::markers::Markers;
 use super::state::{Decision, Epochs};
 use super::{
     Call, HOLD_MS, Producer, Reply, Request, Stamp, Status, TRANSACTION_TOPIC, TRANSACTIONAL_ID_BYTES_MAX,
-    TRANSACTIONAL_IDS_MAX, Transaction, records,
+    TRANSACTIONAL_IDS_MAX, Transaction, Verify, records,
 };
 use crate::machine::config::BrokerConfig;
 use crate::machine::coordinator::{Environment, Output, StateMachine};
@@ -22,6 +22,8 @@ use std::sync::Arc;
 pub(super) const WAITING_MAX: usize = 50_000;
 /// Likewise with this many bytes of records in flight. A record lists all partitions of its transaction.
 pub(super) const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
+/// From this many partitions on, a transaction's verifications share records. Smaller ones save the wait for that.
+const SHARED_RECORD_PARTITIONS: usize = 64;
 /// The ids that one tick checks for expiry.
 const EXPIRY_IDS_PER_TICK: usize = 1_000;
 
@@ -151,11 +153,54 @@ impl TransactionCoordinator {
         if let Err(error) = self.admit(env, &caller, &request) {
             return self.journal.fail(caller, error);
         }
-        let (decision, id) = (self.decide(now, env, &caller, &request), request.id());
-        if matches!(decision, Decision::Changed | Decision::AbortsFirst) {
-            self.log_change(now, id);
+        if let Caller::Leader(verify) = &caller
+            && let Some(append) = self.append_to_wait_for(verify)
+        {
+            return self.journal.defer(append, caller, request);
         }
-        let entry = self.entries.get(id);
+        let decision = self.decide(now, env, &caller, &request);
+        if matches!(decision, Decision::Changed | Decision::AbortsFirst) {
+            self.log_change(now, request.id());
+        }
+        self.respond(now, env, (caller, request), decision);
+    }
+
+    /// Each record lists all partitions of its transaction, so one record per added partition would take quadratic space.
+    /// A verification that adds to a large transaction therefore waits for the record in flight, like a late message.
+    fn append_to_wait_for(&self, verify: &Verify) -> Option<u64> {
+        let Entry { transaction, append, .. } = self.entries.get(&verify.id)?;
+        let adds_to_large = verify.adds
+            && transaction.status == Status::Ongoing
+            && transaction.partitions.len() >= SHARED_RECORD_PARTITIONS;
+        (adds_to_large && self.journal.is_in_flight(*append)).then_some(*append)
+    }
+
+    /// Serves the verifications that have waited for an append, with one record. They all name the same id.
+    fn serve_deferred(&mut self, now: Time, env: &Environment, append: u64) {
+        let mut decided = Vec::new();
+        for (caller, request) in self.journal.take_deferred(append) {
+            match self.admit(env, &caller, &request) {
+                Ok(()) => decided.push((self.decide(now, env, &caller, &request), caller, request)),
+                Err(error) => self.journal.fail(caller, error),
+            }
+        }
+        if let Some((.., request)) = decided.iter().find(|(decision, ..)| *decision == Decision::Changed) {
+            self.log_change(now, request.id());
+        }
+        for (decision, caller, request) in decided {
+            self.respond(now, env, (caller, request), decision);
+        }
+    }
+
+    /// Responds to a request whose change, if any, is appended.
+    fn respond(
+        &mut self,
+        now: Time,
+        env: &Environment,
+        (caller, request): (Caller, Request),
+        decision: Decision,
+    ) {
+        let entry = self.entries.get(request.id());
         // The smallest record that changes nothing: no id is empty.
         let mut confirm = || self.journal.append(vec![record("", None, now.wall_ms)]);
         let (reply, append) = match (decision, entry) {
@@ -320,6 +365,7 @@ impl StateMachine for TransactionCoordinator {
             return self.resign(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
         self.journal.on_committed(id);
+        self.serve_deferred(now, env, id);
         if let Some(id) = self.preparing.remove(&id) {
             self.send_markers(now, env, &id);
         }

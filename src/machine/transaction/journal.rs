@@ -1,6 +1,6 @@
 //! Numbers a coordinator's appends, and holds each response back until the records that it depends on are committed.
 
-use super::{Call, Reply, Stamp, Transaction, Verify, records};
+use super::{Call, Reply, Request, Stamp, Transaction, Verify, records};
 use crate::machine::coordinator::Output;
 use crate::machine::error::ErrorCode;
 use crate::machine::group::StateRecord;
@@ -18,6 +18,9 @@ pub(super) struct Journal {
     last_append: u64,
     committed: u64,
     waiting: BTreeMap<u64, Vec<(Caller, Reply, Stamp)>>,
+    /// Requests that are decided only once an append is committed.
+    deferred: BTreeMap<u64, Vec<(Caller, Request)>>,
+    /// The total of both.
     waiting_count: usize,
     /// The size of each uncommitted append, and their sum.
     in_flight: BTreeMap<u64, usize>,
@@ -46,7 +49,22 @@ impl Journal {
         self.in_flight_bytes
     }
 
-    /// The responses that wait.
+    pub fn is_in_flight(&self, append: u64) -> bool {
+        self.in_flight.contains_key(&append)
+    }
+
+    pub fn defer(&mut self, append: u64, caller: Caller, request: Request) {
+        self.waiting_count += 1;
+        self.deferred.entry(append).or_default().push((caller, request));
+    }
+
+    pub fn take_deferred(&mut self, append: u64) -> Vec<(Caller, Request)> {
+        let deferred = self.deferred.remove(&append).unwrap_or_default();
+        self.waiting_count -= deferred.len();
+        deferred
+    }
+
+    /// The responses and requests that wait.
     pub fn waiting(&self) -> usize {
         self.waiting_count
     }
@@ -82,6 +100,9 @@ impl Journal {
 
     pub fn fail_all(&mut self, error: ErrorCode) {
         self.waiting_count = 0;
+        for (caller, _) in std::mem::take(&mut self.deferred).into_values().flatten() {
+            self.fail(caller, error);
+        }
         std::mem::take(&mut self.waiting)
             .into_values()
             .flatten()
