@@ -23,6 +23,8 @@ use std::sync::Arc;
 /// The append id of a snapshot's batches. State machines count their ids up from zero.
 const SNAPSHOT_APPEND: u64 = u64::MAX;
 const LOAD_RETRY_MS: u64 = 1_000;
+/// The longest time between two attempts to bring an offline log back. Each failed one is logged.
+const OFFLINE_RETRY_MS_MAX: u64 = 60_000;
 
 pub(super) type Effects<M, H> =
     VecDeque<CoordinatorEffect<<H as Host>::RequestToken, <M as StateMachine>::Reply>>;
@@ -54,6 +56,8 @@ pub(super) struct Hosted<M: StateMachine, H: Host> {
     phase: Phase,
     /// Only the first of a series of load failures is logged.
     has_failed_to_load: bool,
+    /// Since when the log is offline, and when it is tried again.
+    offline_ms: Option<(u64, u64)>,
     /// The tokens of the requests that have no reply yet, by the id that the state machine knows.
     requests: BTreeMap<u64, H::RequestToken>,
     last_request: u64,
@@ -74,6 +78,7 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
             machine: M::new(cx.replicas.config()),
             phase: Phase::Resigned,
             has_failed_to_load: false,
+            offline_ms: None,
             requests: BTreeMap::new(),
             last_request: 0,
             unverified: BTreeMap::new(),
@@ -276,6 +281,20 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         }
         self.machine.tick(cx.now, &self.environment(cx));
         self.drain(cx, None);
+    }
+
+    /// An offline log fails every append. Without another replica to take over, only a retry ends that.
+    pub fn retry_offline(&mut self, cx: &mut Context<'_, M, H>) {
+        if !cx.replicas.store().is_offline(self.ix) {
+            self.offline_ms = None;
+            return;
+        }
+        let now_ms = cx.now.ms();
+        let (since_ms, due_ms) = self.offline_ms.get_or_insert((now_ms, now_ms));
+        if now_ms >= *due_ms {
+            *due_ms = now_ms + (now_ms - *since_ms).min(OFFLINE_RETRY_MS_MAX);
+            cx.replicas.store_mut().retry_offline(self.ix);
+        }
     }
 
     /// Carries out the state machine's outputs. `timing` is that of the append that caused them.

@@ -155,6 +155,7 @@ impl<M: StateMachine, H: Host> CoordinatorRuntime<M, H> {
         self.hosted.values_mut().for_each(|hosted| hosted.tick(&mut cx));
         if now.ms() >= self.next_snapshot_check_ms {
             self.next_snapshot_check_ms = now.ms() + self.policy.check_interval_ms;
+            self.hosted.values_mut().for_each(|hosted| hosted.retry_offline(&mut cx));
             self.check_snapshots(now, replicas, now.ms());
         }
     }

@@ -24,6 +24,8 @@ pub(super) const WAITING_MAX: usize = 50_000;
 pub(super) const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 /// From this many partitions on, a transaction's verifications share records. Smaller ones save the wait for that.
 const SHARED_RECORD_PARTITIONS: usize = 64;
+/// The time between a failed append and the next attempt.
+const REWRITE_MS: u64 = 500;
 /// The ids that one tick checks for expiry.
 const EXPIRY_IDS_PER_TICK: usize = 1_000;
 
@@ -45,7 +47,8 @@ struct Held {
 /// A transaction coordinator.
 ///
 /// # Contract
-/// - A change is applied when its record is appended, and is never rolled back. If an append fails, the coordinator resigns.
+/// - A change is applied when its record is appended, and is never rolled back. If an append fails, the coordinator is
+///   unavailable until it has committed the current state of the ids in that append.
 /// - No response and no marker leaves before the records that it depends on are committed.
 /// - A refusal or a repeated success also waits for an append, because a deposed coordinator may have decided it.
 /// - Every transaction ends: by request, by InitProducerId or by its timeout. Its markers are sent until they are committed.
@@ -62,6 +65,8 @@ pub struct TransactionCoordinator {
     /// When the search for expired ids continues, and after which id.
     expiry: (u64, Option<Arc<str>>),
     journal: Journal,
+    /// When the ids of failed appends are written again.
+    rewrite_ms: Option<u64>,
 }
 
 impl TransactionCoordinator {
@@ -235,6 +240,16 @@ impl TransactionCoordinator {
         self.update_timeout(now, id);
     }
 
+    /// Loading the log again would not do: the numbers of appends would restart, and leaders compare them within an epoch.
+    fn rewrite_failed(&mut self, now: Time) {
+        if self.rewrite_ms.take_if(|due_ms| now.ms() >= *due_ms).is_some() {
+            for id in self.journal.take_failed() {
+                let transaction = self.entries.get(&*id).map(|entry| &entry.transaction);
+                self.journal.append(vec![record(&id, transaction, now.wall_ms)]);
+            }
+        }
+    }
+
     fn update_timeout(&mut self, now: Time, id: &Arc<str>) {
         let Entry { transaction, deadline_ms, .. } = self.entries.get_mut(id).expect("the id is known");
         if transaction.status == Status::Ongoing {
@@ -309,6 +324,7 @@ impl StateMachine for TransactionCoordinator {
             held: VecDeque::new(),
             expiry: (0, None),
             journal: Journal::default(),
+            rewrite_ms: None,
         }
     }
 
@@ -362,9 +378,15 @@ impl StateMachine for TransactionCoordinator {
 
     fn on_appended(&mut self, now: Time, env: &Environment, id: u64, result: Result<(), ErrorCode>) {
         if result.is_err() {
-            return self.resign(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+            self.journal.on_failed(id);
+            self.resign(ErrorCode::COORDINATOR_NOT_AVAILABLE);
+            self.rewrite_ms = Some(now.ms() + REWRITE_MS);
+            return;
         }
         self.journal.on_committed(id);
+        if self.unavailable.is_some() && self.journal.is_settled() {
+            return self.activate(now, env);
+        }
         self.serve_deferred(now, env, id);
         if let Some(id) = self.preparing.remove(&id) {
             self.send_markers(now, env, &id);
@@ -376,6 +398,9 @@ impl StateMachine for TransactionCoordinator {
     }
 
     fn tick(&mut self, now: Time, env: &Environment) {
+        if self.unavailable.is_some() {
+            return self.rewrite_failed(now);
+        }
         while let Some((_, id)) =
             self.timeouts.first().filter(|(deadline_ms, _)| now.ms() >= *deadline_ms).cloned()
         {
@@ -401,7 +426,7 @@ impl StateMachine for TransactionCoordinator {
             self.markers.next_deadline(),
             Some(self.expiry.0),
         ];
-        deadlines.into_iter().flatten().min().filter(|_| self.unavailable.is_none())
+        deadlines.into_iter().flatten().min().filter(|_| self.unavailable.is_none()).or(self.rewrite_ms)
     }
 
     fn poll(&mut self) -> Option<Output<Reply>> {
@@ -413,7 +438,7 @@ impl StateMachine for TransactionCoordinator {
     }
 
     fn resign(&mut self, error: ErrorCode) {
-        (self.unavailable, self.markers) = (Some(error), Markers::default());
+        (self.unavailable, self.markers, self.rewrite_ms) = (Some(error), Markers::default(), None);
         self.preparing.clear();
         self.journal.fail_all(error);
         self.held.drain(..).for_each(|held| self.journal.fail(held.caller, error));

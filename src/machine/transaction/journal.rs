@@ -4,7 +4,8 @@ use super::{Call, Reply, Request, Stamp, Transaction, Verify, records};
 use crate::machine::coordinator::Output;
 use crate::machine::error::ErrorCode;
 use crate::machine::group::StateRecord;
-use std::collections::{BTreeMap, VecDeque};
+use bytes::Bytes;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 /// Where a response goes.
 pub(super) enum Caller {
@@ -22,9 +23,11 @@ pub(super) struct Journal {
     deferred: BTreeMap<u64, Vec<(Caller, Request)>>,
     /// The total of both.
     waiting_count: usize,
-    /// The size of each uncommitted append, and their sum.
-    in_flight: BTreeMap<u64, usize>,
+    /// The size and the keys of each append that has no result yet.
+    in_flight: BTreeMap<u64, (usize, Vec<Bytes>)>,
     in_flight_bytes: usize,
+    /// The ids whose records have failed, and were not appended again.
+    failed: BTreeSet<String>,
     pub outputs: VecDeque<Output<Reply>>,
 }
 
@@ -39,7 +42,7 @@ impl Journal {
         self.last_append += 1;
         let bytes =
             records.iter().map(|it| it.key.len() + it.value.as_ref().map_or(0, |value| value.len())).sum();
-        self.in_flight.insert(self.last_append, bytes);
+        self.in_flight.insert(self.last_append, (bytes, records.iter().map(|it| it.key.clone()).collect()));
         self.in_flight_bytes += bytes;
         self.outputs.push_back(Output::Append(self.last_append, records));
         self.last_append
@@ -90,12 +93,28 @@ impl Journal {
     }
 
     pub fn on_committed(&mut self, append: u64) {
-        self.in_flight_bytes -= self.in_flight.remove(&append).unwrap_or(0);
+        self.in_flight_bytes -= self.in_flight.remove(&append).map_or(0, |(bytes, _)| bytes);
         self.committed = self.committed.max(append);
         for (caller, reply, stamp) in self.waiting.remove(&append).unwrap_or_default() {
             self.waiting_count -= 1;
             self.respond(caller, reply, stamp);
         }
+    }
+
+    pub fn on_failed(&mut self, append: u64) {
+        let (bytes, keys) = self.in_flight.remove(&append).unwrap_or_default();
+        self.in_flight_bytes -= bytes;
+        let id = |key: &Bytes| records::decode_key(key).ok().flatten().expect("`record` has encoded it");
+        self.failed.extend(keys.iter().map(id));
+    }
+
+    pub fn take_failed(&mut self) -> BTreeSet<String> {
+        std::mem::take(&mut self.failed)
+    }
+
+    /// Whether the committed log has every change.
+    pub fn is_settled(&self) -> bool {
+        self.in_flight.is_empty() && self.failed.is_empty()
     }
 
     pub fn fail_all(&mut self, error: ErrorCode) {

@@ -159,3 +159,23 @@ fn a_full_disk_lets_transactions_end_but_not_begin() {
     assert_eq!(harness.call(add("idle", 0..1)), RETRY);
     assert_eq!(harness.call(end("open", Outcome::Abort)), DONE);
 }
+
+#[test]
+fn a_failed_record_is_appended_again_before_anything_that_depends_on_it_leaves() {
+    let mut harness = Harness::new(1);
+    [init("x"), add("x", 0..1)].into_iter().for_each(|it| assert_eq!(harness.call(it), DONE));
+    harness.send(end("x", Outcome::Commit));
+    for replies in [&[RETRY][..], &[]] {
+        let Some(Output::Append(id, written)) = harness.coordinator.poll() else { panic!("no append") };
+        let logged = records::decode_value(written[0].value.as_ref().unwrap()).unwrap().unwrap();
+        assert_eq!(logged.status, Status::Prepare(Outcome::Commit));
+        harness.coordinator.on_appended(harness.now, &harness.env, id, Err(ErrorCode::KAFKA_STORAGE_ERROR));
+        assert_eq!(harness.commit(), replies);
+        assert_eq!(harness.call(end("x", Outcome::Commit)), RETRY);
+        harness.now.monotonic_ns = harness.coordinator.next_deadline().unwrap() * 1_000_000;
+        harness.coordinator.tick(harness.now, &harness.env);
+    }
+    assert_eq!(harness.call(end("x", Outcome::Commit)), RETRY, "the record is still in flight");
+    assert_eq!(harness.call(end("x", Outcome::Commit)), DONE);
+    harness.coordinator.check();
+}

@@ -384,6 +384,19 @@ impl<B: CommitBuffer> Store<B> {
         if !self.log(ix).needs_block() {
             return false;
         }
+        self.read_last_block(ix);
+        true
+    }
+
+    /// Reads the last block of an [offline](Self::is_offline) partition again. If that succeeds, it takes appends again.
+    #[doc(hidden)]
+    pub fn retry_offline(&mut self, ix: PartitionIx) {
+        if self.log(ix).is_offline() && self.log(ix).truncation.is_none() {
+            self.read_last_block(ix);
+        }
+    }
+
+    fn read_last_block(&mut self, ix: PartitionIx) {
         if !self.loading.contains(&ix) {
             self.loading.push(ix);
             let log = self.log(ix);
@@ -396,7 +409,6 @@ impl<B: CommitBuffer> Store<B> {
             let base = log.active.base;
             self.start(work, Out::ReadBlock { partition: ix, base });
         }
-        true
     }
 
     /// Appends a batch. [`must_wait`](Self::must_wait) said no just before.

@@ -1,12 +1,15 @@
 //! What coordinators write, what their markers do to a log, and how they recover from a failed append.
 
-use super::producer::{Brokers, Producer};
+use super::producer::{Brokers, Producer, list, text};
 use super::{COMMIT, start, wait_committed};
+use kafka_protocol::messages::*;
 use ringlog::clock::wall_ms;
 use ringlog::machine::error::ErrorCode;
+use ringlog::machine::metadata::OFFSETS_TOPIC;
 use ringlog::machine::transaction::TRANSACTION_TOPIC;
-use ringlog_tests::broker::{Start, folder};
+use ringlog_tests::broker::{Start, eventually, folder};
 use ringlog_tests::client::Client;
+use ringlog_tests::files::{files, partition_folder};
 use ringlog_tests::requests::{PRODUCE, batch, produce, produced};
 use std::path::Path;
 
@@ -63,4 +66,51 @@ fn the_partitions_of_one_produce_request_share_their_state_records() {
     let broker = single(data.path()).ready();
     producer.end(&mut broker.client(), COMMIT);
     wait_committed(&broker, &["a"; PARTITIONS]);
+}
+
+fn commit_offset(client: &mut Client, producer: &Producer, group: &str, offset: i64) {
+    client.find_coordinator(group);
+    let request = producer.offset_commit(group, &["t"], offset);
+    assert_eq!(client.retry(&request, 5, |it| it.topics[0].partitions[0].error_code).0, ErrorCode::NONE);
+}
+
+fn offset_of(client: &mut Client, group: &str) -> Option<i64> {
+    let request = OffsetFetchRequest::default().with_group_id(text(group).into()).with_topics(None);
+    Some(client.retry(&request, 7, |it| it.error_code).1.topics.first()?.partitions[0].committed_offset)
+}
+
+#[test]
+fn coordinators_whose_appends_fail_continue_once_their_logs_are_readable() {
+    let data = folder();
+    let broker = single(data.path()).ready();
+    let mut client = broker.client();
+    client.create_topic("t", 1, &[]);
+    let mut producer = Producer::init(&mut client, "x");
+    producer.write(&mut client, 0, "a");
+    commit_offset(&mut client, &producer, "g", 7);
+    broker.stop();
+
+    let broker = single(data.path()).ready();
+    let mut client = broker.client();
+    assert_eq!((list(&mut client).transaction_states.len(), offset_of(&mut client, "g")), (1, None));
+    // Both have loaded. The first append to each log reads its last block.
+    let segments = [TRANSACTION_TOPIC, OFFSETS_TOPIC].map(|topic| {
+        let id = client.topic_id(topic);
+        let file = files(&partition_folder(data.path(), id, 0), "log").remove(0);
+        std::fs::rename(&file, data.path().join(topic)).unwrap();
+        (id, data.path().join(topic), file)
+    });
+    let failed = client.call(&producer.end_request(COMMIT), 5).error_code;
+    assert_eq!(ErrorCode(failed), ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    for (id, aside, file) in segments {
+        eventually("the log is offline", || {
+            broker.stderr().lines().any(|it| it.contains("last block") && it.contains(&id.to_string()))
+        });
+        std::fs::rename(aside, file).unwrap();
+    }
+    producer.end(&mut client, COMMIT);
+    eventually("the offset takes effect", || offset_of(&mut client, "g") == Some(7));
+    producer.write(&mut client, 0, "b");
+    producer.end(&mut client, COMMIT);
+    wait_committed(&broker, &["a", "b"]);
 }
