@@ -49,6 +49,8 @@ pub(crate) struct Filter {
     /// The offsets whose keys are mapped. The end falls if the map gets full.
     pub mapped: Range<i64>,
     purge_offset: i64,
+    /// Between this offset and the purge offset, only markers are removed.
+    pub(super) tombstones_kept_from: i64,
     unloaded: AbortedLookup,
     /// The first offset of each aborted transaction, by producer id and marker offset.
     aborted: BTreeMap<(i64, i64), i64>,
@@ -79,6 +81,7 @@ impl Filter {
             producers: producers.oldest_batches().map(kept_headers).collect(),
             findings: Findings::default(),
             limits: DecodeLimits::MAX,
+            tombstones_kept_from: i64::MAX,
             unloaded: aborted,
             aborted: BTreeMap::new(),
         }
@@ -141,7 +144,7 @@ impl Filter {
             return Ok(Decision::Keep);
         }
         if info.is_control() {
-            return Ok(if self.keeps_tombstone(info.base_offset) {
+            return Ok(if self.keeps_tombstone(info.base_offset, self.purge_offset) {
                 Decision::Keep
             } else {
                 Decision::Remove
@@ -175,18 +178,19 @@ impl Filter {
     }
 
     fn keeps(&mut self, hash: u128, offset: i64, has_value: bool) -> bool {
-        !self.map.supersedes(hash, offset) && (has_value || self.keeps_tombstone(offset))
+        let kept_from = self.purge_offset.min(self.tombstones_kept_from);
+        !self.map.supersedes(hash, offset) && (has_value || self.keeps_tombstone(offset, kept_from))
     }
 
-    fn keeps_tombstone(&mut self, offset: i64) -> bool {
+    fn keeps_tombstone(&mut self, offset: i64, kept_from: i64) -> bool {
         // A client may read values out of an undecodable batch, so the tombstones after one never expire.
         if offset >= self.mapped.end || self.findings.undecodable_batches > 0 {
             return true;
         }
-        if offset >= self.purge_offset {
+        if offset >= kept_from {
             self.findings.first_tombstone.get_or_insert(offset);
         }
-        offset >= self.purge_offset
+        offset >= kept_from
     }
 
     fn keeps_header(&self, info: &BatchInfo) -> bool {

@@ -130,6 +130,13 @@ pub struct Pass {
 }
 
 impl Pass {
+    /// Keeps the tombstones from an offset on, even below the purge offset. Markers are still removed there.
+    #[must_use]
+    pub fn keeping_tombstones_from(mut self, offset: i64) -> Pass {
+        self.filter.tombstones_kept_from = offset;
+        self
+    }
+
     pub(crate) fn new(
         key: PartitionKey,
         options: PassOptions,

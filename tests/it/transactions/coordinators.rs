@@ -1,16 +1,17 @@
 //! What coordinators write, what their markers do to a log, and how they recover from a failed append.
 
 use super::producer::{Brokers, Producer, list, text};
-use super::{COMMIT, start, wait_committed};
+use super::{ABORT, COMMIT, start, wait_committed};
 use kafka_protocol::messages::*;
 use ringlog::clock::wall_ms;
 use ringlog::machine::error::ErrorCode;
 use ringlog::machine::metadata::OFFSETS_TOPIC;
 use ringlog::machine::transaction::TRANSACTION_TOPIC;
+use ringlog_storage::batch::{peek, records_of};
 use ringlog_tests::broker::{Start, eventually, folder};
 use ringlog_tests::client::Client;
 use ringlog_tests::files::{files, partition_folder};
-use ringlog_tests::requests::{PRODUCE, batch, produce, produced};
+use ringlog_tests::requests::{PRODUCE, Resource, batch, produce, produced};
 use std::path::Path;
 
 /// A broker with one shard, and one coordinator of each kind.
@@ -113,4 +114,46 @@ fn coordinators_whose_appends_fail_continue_once_their_logs_are_readable() {
     producer.write(&mut client, 0, "b");
     producer.end(&mut client, COMMIT);
     wait_committed(&broker, &["a", "b"]);
+}
+
+/// The markers, values and tombstones that a group coordinator has to load.
+fn to_load(client: &mut Client) -> [usize; 3] {
+    let mut counts = [0; 3];
+    for stored in client.read_all(OFFSETS_TOPIC, 0, 0) {
+        let is_marker = peek(&stored.bytes).unwrap().is_control();
+        for record in &records_of(&stored.bytes, 1 << 20).unwrap() {
+            counts[if is_marker { 0 } else { 1 + usize::from(record.unwrap().value.is_none()) }] += 1;
+        }
+    }
+    counts
+}
+
+#[test]
+fn markers_leave_the_offsets_topic_long_before_its_tombstones() {
+    let data = folder();
+    let start = || single(data.path()).set("log.cleaner.backoff.ms", 100).ready();
+    let broker = start();
+    let mut client = broker.client();
+    client.create_topic("t", 1, &[]);
+    let mut producer = Producer::init(&mut client, "x");
+    for offset in 0..20 {
+        commit_offset(&mut client, &producer, if offset == 0 { "deleted" } else { "g" }, offset);
+        producer.end(&mut client, if offset % 2 == 0 { COMMIT } else { ABORT });
+    }
+    // This waits for the last marker.
+    Producer::init(&mut client, "x");
+    let delete = DeleteGroupsRequest::default().with_groups_names(vec![text("deleted").into()]);
+    assert_eq!(client.call(&delete, 2).results[0].error_code, 0);
+    let [markers, _, tombstones] = to_load(&mut client);
+    assert!(markers >= 20 && tombstones > 0);
+
+    assert_eq!(client.alter(Resource::Topic, OFFSETS_TOPIC, &[("max.compaction.lag.ms", Some("1"))]), 0);
+    eventually("the markers are removed", || to_load(&mut client) == [0, 1, tombstones]);
+    broker.stop();
+    let broker = start();
+    let mut client = broker.client();
+    assert_eq!(["g", "deleted"].map(|group| offset_of(&mut client, group)), [Some(18), None]);
+    assert_eq!(to_load(&mut client), [0, 1, tombstones]);
+    assert_eq!(client.alter(Resource::Topic, OFFSETS_TOPIC, &[("delete.retention.ms", Some("0"))]), 0);
+    eventually("the tombstones expire", || to_load(&mut client) == [0, 1, 0]);
 }

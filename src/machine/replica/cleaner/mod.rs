@@ -95,6 +95,7 @@ enum Unfinished {
 struct Plan {
     backlog: Backlog,
     purge_offset: i64,
+    tombstones_kept_from: i64,
 }
 
 #[derive(Default)]
@@ -194,18 +195,32 @@ impl Cleaner {
         let state = store.compaction_state(ix);
         let removes_tombstone = |offset: i64| state.first_tombstone.is_some_and(|first| first < offset);
         let expired = state.expired_offset(cx.now.wall_ms, config.delete_retention_ms);
+        // A coordinator replays every marker in its log, so there they expire as soon as they are clean.
+        let purges_markers = partition.has_coordinator() && store.transactions(ix).is_used();
+        let tombstones_kept_from = if purges_markers { expired } else { i64::MAX };
         // A loading coordinator may have read a value, and not yet its tombstone.
-        let allowed = (removes_tombstone(expired) && !partition.is_loading)
-            .then(|| expired.min(replication.purge_limit(ix, cx.now.ms(), self.config.replica_wait_ms)));
+        let mut allow = |offset: i64, wait_ms: u64| {
+            (removes_tombstone(offset) && !partition.is_loading)
+                .then(|| offset.min(replication.purge_limit(ix, cx.now.ms(), wait_ms)))
+        };
+        let wait_ms = self.config.replica_wait_ms;
+        let mut allowed = allow(expired, wait_ms);
+        if purges_markers {
+            // That is no reason to make an absent follower start over sooner.
+            allowed = allowed
+                .max(allow(state.clean_offset, wait_ms.max(config.delete_retention_ms.unsigned_abs())));
+        }
         // A higher offset without a tombstone below it would make absent followers start over for nothing.
         let purge_offset = allowed.filter(|offset| removes_tombstone(*offset)).unwrap_or(0);
+        let purges = purge_offset > state.purge_offset
+            || removes_tombstone(state.purge_offset.min(tombstones_kept_from));
         let is_due = backlog.is_due(&config)
             || (backlog.dirty_bytes > 0 && self.unfinished.contains_key(&ix))
-            || (backlog.end_offset > 0 && removes_tombstone(purge_offset.max(state.purge_offset)));
+            || (backlog.end_offset > 0 && purges);
         if !is_due {
             self.unfinished.remove(&ix);
         }
-        is_due.then_some(Plan { backlog, purge_offset })
+        is_due.then_some(Plan { backlog, purge_offset, tombstones_kept_from })
     }
 
     /// Continues the pass, or begins the next one. Every change pushes an effect.
@@ -252,8 +267,8 @@ impl Cleaner {
         }
         let dirty_offsets = end - state.clean_offset.max(store.start_offset(ix));
         let outrun_offset = end.saturating_add(dirty_offsets + 1);
-        self.running =
-            Some(Running::new(ix, store.begin_pass(ix, options), outrun_offset, cx.now.monotonic_ns));
+        let pass = store.begin_pass(ix, options).keeping_tombstones_from(plan.tombstones_kept_from);
+        self.running = Some(Running::new(ix, pass, outrun_offset, cx.now.monotonic_ns));
     }
 
     /// An [`Effect::Clean`] is done.
