@@ -6,8 +6,7 @@ use crate::machine::error::ErrorCode;
 use crate::machine::metadata::features::LEVEL_8;
 use crate::machine::metadata::{ApiError, Image, METADATA_LEVEL, NewTopic};
 use crate::machine::transaction::{
-    Producer, Request, TRANSACTION_PARTITIONS_MAX, TRANSACTION_TOPIC, TRANSACTIONAL_IDS_MAX,
-    coordinator_partition,
+    Producer, Request, TRANSACTION_PARTITIONS_MAX, TRANSACTION_TOPIC, coordinator_partition,
 };
 use ringlog_net::produce::PartitionResult;
 
@@ -76,9 +75,9 @@ pub(crate) fn mark_abortable(results: &mut [PartitionResult], image: &Image) {
 /// Why a coordinator has refused a request with POLICY_VIOLATION.
 pub(crate) fn limit_reason(request: &Request) -> String {
     match request {
-        Request::Init { .. } => format!(
-            "A partition of {TRANSACTION_TOPIC} holds at most {TRANSACTIONAL_IDS_MAX} transactional ids: reuse ids, or lower \
-             transactional.id.expiration.ms."
+        Request::Init { .. } => String::from(
+            "The transactional ids that were used within transaction.max.timeout.ms fill \
+             ringlog.transactional.ids.max.bytes: raise it, or reuse ids.",
         ),
         _ => format!("A transaction has at most {TRANSACTION_PARTITIONS_MAX} partitions."),
     }

@@ -7,8 +7,9 @@ use std::path::Path;
 
 use crate::machine::config::security::SECURITY_OPTIONS;
 use crate::machine::config::{
-    BROKER_OPTIONS, CLEANER_OPTIONS, Check, Kind, LEVEL_9_BROKER_OPTIONS, NO_EFFECT_BROKER_OPTIONS,
-    OptionDef, TOPIC_OPTIONS, TRANSACTION_OPTIONS, UNLISTED_TOPIC_OPTIONS, Unit, Update,
+    BROKER_OPTIONS, CLEANER_OPTIONS, COORDINATOR_OPTIONS, Check, Kind, LEVEL_9_BROKER_OPTIONS,
+    NO_EFFECT_BROKER_OPTIONS, OptionDef, TOPIC_OPTIONS, TRANSACTION_OPTIONS, UNLISTED_TOPIC_OPTIONS, Unit,
+    Update,
 };
 
 const HEAD: &str = "\
@@ -78,6 +79,7 @@ fn render() -> String {
         .iter()
         .chain(CLEANER_OPTIONS)
         .chain(TRANSACTION_OPTIONS)
+        .chain(COORDINATOR_OPTIONS)
         .chain(SECURITY_OPTIONS)
         .chain(NO_EFFECT_BROKER_OPTIONS)
         .chain(LEVEL_9_BROKER_OPTIONS)

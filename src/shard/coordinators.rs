@@ -1,11 +1,15 @@
-//! What the shell does alike for all coordinators: finds the shard of one, and reads its log.
+//! What the shell does alike for all coordinators: finds the shard of one, reads its log, and logs its limits.
 
-use super::{Shard, file_reads};
+use super::{Shard, file_reads, handlers};
+use crate::clock::monotonic_ms;
 use crate::machine::coordinator::{LoadId, LoadStep};
 use crate::machine::error::ErrorCode;
 use crate::machine::replica::{Place, SegmentRead};
 use ringlog_net::TopicRef;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::atomic::AtomicU64;
 
 /// The shard that a request for a partition of an internal topic goes to.
 pub(super) fn route(shard: &Shard, topic: &str, partition: i32) -> Result<usize, ErrorCode> {
@@ -17,6 +21,16 @@ pub(super) fn route(shard: &Shard, topic: &str, partition: i32) -> Result<usize,
         }
         Some(Place::OtherBrokers) => Err(ErrorCode::NOT_COORDINATOR),
         None => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
+    }
+}
+
+/// Each shard logs each limit at most once a minute.
+pub(super) fn log_limit(limit: &'static str, id: &str) {
+    thread_local! {
+        static DUE_MS: RefCell<BTreeMap<&'static str, AtomicU64>> = const { RefCell::new(BTreeMap::new()) };
+    }
+    if DUE_MS.with_borrow_mut(|due_ms| handlers::is_due(due_ms.entry(limit).or_default(), monotonic_ms())) {
+        tracing::warn!(id, limit, "a coordinator has reached a limit");
     }
 }
 

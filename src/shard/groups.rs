@@ -70,6 +70,7 @@ pub(super) fn carry_out(shard: &Rc<Shard>, effect: CoordinatorEffect<RequestToke
         CoordinatorEffect::LoadFailed { partition, error } => {
             tracing::error!(topic = %OFFSETS_TOPIC, partition, %error, "cannot load consumer groups");
         }
+        CoordinatorEffect::LimitReached { limit, id } => coordinators::log_limit(limit, &id),
         CoordinatorEffect::InvalidRecord { partition, error } => {
             tracing::warn!(topic = %OFFSETS_TOPIC, partition, %error, "skipping invalid group record");
         }

@@ -91,6 +91,7 @@ pub(super) fn carry_out(shard: &Rc<Shard>, effect: CoordinatorEffect<RequestToke
         CoordinatorEffect::LoadFailed { partition, error } => {
             tracing::error!(topic = %TRANSACTION_TOPIC, partition, %error, "cannot load transactions");
         }
+        CoordinatorEffect::LimitReached { limit, id } => coordinators::log_limit(limit, &id),
         CoordinatorEffect::InvalidRecord { partition, error } => {
             tracing::warn!(topic = %TRANSACTION_TOPIC, partition, %error, "skipping invalid transaction record");
         }

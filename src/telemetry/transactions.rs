@@ -22,10 +22,11 @@ pub(crate) struct TransactionSample {
 
 impl TransactionSample {
     pub fn add(&mut self, coordinator: &TransactionCoordinator, wall_ms: i64) {
-        for (_, transaction) in coordinator.list().into_iter().flatten() {
-            self.ids += 1;
+        let Ok(ids) = coordinator.list() else { return };
+        self.ids += ids.len() as u64;
+        for transaction in coordinator.open() {
             // An abort without partitions has the start time of the transaction before it.
-            if transaction.status.is_open() && !transaction.partitions.is_empty() {
+            if !transaction.partitions.is_empty() {
                 self.open += 1;
                 self.oldest_ms =
                     self.oldest_ms.max(u64::try_from(wall_ms - transaction.start_ms).unwrap_or(0));

@@ -30,6 +30,7 @@
 //! | `health` | what the broker says of itself and of its disk |
 //! | `hosts` | limits of the host: memory, locked memory, tasks, blocked system calls |
 //! | `kill` | kill -9 under load: what was acknowledged is there |
+//! | `large_groups` | groups with large subscriptions, and their limits |
 //! | `latency` | where the time of requests goes: told, recorded and drawn |
 //! | `limits` | connections, idle time, request size, memory budgets |
 //! | `listeners` | named listeners, and the security settings that a broker refuses |
@@ -95,6 +96,7 @@ mod healing;
 mod health;
 mod hosts;
 mod kill;
+mod large_groups;
 mod latency;
 mod limits;
 mod listeners;

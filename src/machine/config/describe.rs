@@ -247,6 +247,8 @@ mod tests {
             "offsets.topic.replication.factor",
             "transaction.state.log.replication.factor",
             "transaction.state.log.min.isr",
+            "ringlog.group.members.max.bytes",
+            "ringlog.transactional.ids.max.bytes",
         ];
         assert_eq!(nulls.collect::<Vec<_>>(), kafkas);
         for by_profile in ["broker.session.timeout.ms", "replica.lag.time.max.ms"] {

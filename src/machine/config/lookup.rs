@@ -3,7 +3,9 @@
 use super::listener::listener_option;
 use super::no_effect::{LEVEL_9_BROKER_OPTIONS, NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
 use super::security::SECURITY_OPTIONS;
-use super::{BROKER_OPTIONS, CLEANER_OPTIONS, OptionDef, TOPIC_OPTIONS, TRANSACTION_OPTIONS};
+use super::{
+    BROKER_OPTIONS, CLEANER_OPTIONS, COORDINATOR_OPTIONS, OptionDef, TOPIC_OPTIONS, TRANSACTION_OPTIONS,
+};
 use foldhash::fast::FixedState;
 use std::collections::HashMap;
 use std::sync::LazyLock;
@@ -26,6 +28,7 @@ pub(super) fn broker_options() -> impl Iterator<Item = &'static OptionDef> {
         .iter()
         .chain(CLEANER_OPTIONS)
         .chain(TRANSACTION_OPTIONS)
+        .chain(COORDINATOR_OPTIONS)
         .chain(SECURITY_OPTIONS)
         .chain(NO_EFFECT_BROKER_OPTIONS)
         .chain(LEVEL_9_BROKER_OPTIONS)

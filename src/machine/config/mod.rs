@@ -9,6 +9,7 @@ mod balance;
 mod broker;
 mod broker_options;
 mod cleaner;
+mod coordinators;
 pub mod describe;
 pub(crate) mod kafka;
 mod layers;
@@ -33,6 +34,7 @@ pub(crate) use balance::{BalanceConfig, is_balance_option};
 pub use broker::BrokerConfig;
 pub use broker_options::BROKER_OPTIONS;
 pub(crate) use cleaner::{CLEANER_OPTIONS, CleanerConfig, CompactionConfig};
+pub(crate) use coordinators::{COORDINATOR_OPTIONS, CoordinatorMemory};
 pub use layers::{Layers, Settings};
 pub(crate) use level::{needs_level_3, needs_level_9};
 pub(crate) use listener::{

@@ -77,6 +77,7 @@ impl StateMachine for Coordinator {
     }
 
     fn activate(&mut self, now: Time, env: &Environment) {
+        self.set_member_bytes_max(env.memory.member_bytes);
         self.loaded(clocks(now));
         // Topics may have been deleted while the partition had no active coordinator.
         self.topics_deleted(clocks(now), &|topic, offset| is_of_deleted_topic(&env.image, topic, offset));
@@ -140,6 +141,9 @@ impl StateMachine for Coordinator {
     }
 
     fn poll(&mut self) -> Option<Output<Reply>> {
+        if let Some((limit, group)) = self.take_reached_limit() {
+            return Some(Output::LimitReached(limit, group));
+        }
         Some(match self.next_action()? {
             Action::Append { id, records } => match self.producer_of(id) {
                 Some(producer) => Output::AppendInTransaction(id.0, records, producer),

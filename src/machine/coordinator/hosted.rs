@@ -225,6 +225,7 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
             is_under_min_isr: self.is_under_min_isr(cx),
             is_read_only: cx.replicas.is_read_only(),
             transactions: cx.replicas.transaction_config(),
+            memory: cx.replicas.coordinator_memory(),
             producer_epoch_max: cx.replicas.host().producer_epoch_max(),
         }
     }
@@ -307,6 +308,10 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
                 }
                 Output::Reply(id, reply) => {
                     self.reply(cx, id, reply, timing);
+                    continue;
+                }
+                Output::LimitReached(limit, id) => {
+                    cx.effects.push_back(CoordinatorEffect::LimitReached { limit, id });
                     continue;
                 }
                 Output::Call(to, call) => {

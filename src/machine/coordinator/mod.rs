@@ -31,7 +31,7 @@ pub use load::{LoadId, LoadStep};
 pub use runtime::CoordinatorRuntime;
 pub use snapshot::{HELD_REQUESTS_MAX, SnapshotPolicy};
 
-use crate::machine::config::{BrokerConfig, TransactionConfig};
+use crate::machine::config::{BrokerConfig, CoordinatorMemory, TransactionConfig};
 use crate::machine::error::ErrorCode;
 use crate::machine::group::StateRecord;
 use crate::machine::metadata::{Delta, Image};
@@ -50,6 +50,7 @@ pub struct Environment {
     pub(crate) is_under_min_isr: bool,
     pub(crate) is_read_only: bool,
     pub(crate) transactions: TransactionConfig,
+    pub(crate) memory: CoordinatorMemory,
     pub(crate) producer_epoch_max: i16,
 }
 
@@ -138,6 +139,8 @@ pub enum Output<R> {
     Call(Address, Call),
     /// The reply to the request with this id.
     Reply(u64, R),
+    /// Log that a request for this group or transactional id has met a limit.
+    LimitReached(&'static str, String),
 }
 
 /// Work for the host of a [`CoordinatorRuntime`].
@@ -157,6 +160,13 @@ pub enum CoordinatorEffect<T, R> {
         partition: i32,
         /// The cause.
         error: String,
+    },
+    /// A request has met a limit. Its response has no room for a message.
+    LimitReached {
+        /// The limit's name, and what to do about it.
+        limit: &'static str,
+        /// The group or the transactional id.
+        id: String,
     },
     /// A record was skipped while loading.
     InvalidRecord {

@@ -5,6 +5,7 @@ use std::rc::Rc;
 use crate::machine::error::ErrorCode;
 
 use super::coordinator::Cx;
+use super::limit;
 use super::offsets::{CommittedOffset, IsGone, NO_TOPIC_ID};
 use super::outbox::{AppendId, Change, Then};
 use super::pending::PendingOffsets;
@@ -36,6 +37,7 @@ impl Group {
             return cx.io.reply(token, Reply::Commit(commit.refuse(error)));
         }
         if record_bytes(commit) > APPEND_BYTES_MAX {
+            cx.io.report(limit::COMMIT_BYTES, &self.id);
             // Each record repeats the group: a small request may ask for more than there is memory.
             let refused = commit.refuse(ErrorCode::INVALID_COMMIT_OFFSET_SIZE);
             return cx.io.reply(token, Reply::Commit(refused));

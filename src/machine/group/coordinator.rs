@@ -10,6 +10,7 @@ use crate::machine::error::ErrorCode;
 
 use super::admin::describe_unknown;
 use super::commit::fetch_topic;
+use super::limit;
 use super::member::MemberBytes;
 use super::offsets::{CommittedOffset, IsGone};
 use super::outbox::{Action, AppendId, Change, InFlight, Outbox, Then};
@@ -193,6 +194,7 @@ impl Coordinator {
         if self.io.bytes_in_flight() >= self.settings.in_flight_bytes_max
             && let Some(refusal) = request.refuse_append()
         {
+            self.io.report(limit::IN_FLIGHT_BYTES, "");
             return self.io.reply(token, refusal);
         }
         let mut cx = Cx { now, settings: &self.settings, io: &mut self.io };
@@ -288,6 +290,7 @@ impl Coordinator {
             true => Ok(()),
             // Each pending offset may create a group when its transaction commits.
             false if producer.is_some() && self.pending.len() >= GROUPS_MAX => {
+                self.io.report(limit::PENDING_OFFSETS, &commit.group);
                 Err(ErrorCode::COORDINATOR_NOT_AVAILABLE)
             }
             // The offsets of a consumer that does without group management make a group of their own.
@@ -363,6 +366,7 @@ impl Coordinator {
             return Ok(());
         }
         if self.groups.len() >= GROUPS_MAX {
+            self.io.report(limit::GROUPS, id);
             return Err(ErrorCode::COORDINATOR_NOT_AVAILABLE);
         }
         let id: Rc<str> = Rc::from(id);
@@ -388,6 +392,9 @@ impl Coordinator {
             if touched.last() != Some(&group) {
                 touched.push(group);
             }
+        }
+        if result == Err(ErrorCode::MESSAGE_TOO_LARGE) {
+            touched.iter().for_each(|group| self.io.report(limit::RECORD_BYTES, group));
         }
         self.follow(now, &mut done, error);
         self.io.settle(&done, error);

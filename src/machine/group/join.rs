@@ -5,6 +5,7 @@ use std::rc::Rc;
 use crate::machine::error::ErrorCode;
 
 use super::coordinator::Cx;
+use super::limit;
 use super::member::{Member, pending_bytes, protocol_bytes};
 use super::outbox::{AppendId, Replacement, Then};
 use super::reply::{JoinReply, Reply, SyncReply};
@@ -45,6 +46,7 @@ impl Group {
             return cx.io.reply(token, refuse("", ErrorCode::GROUP_MAX_SIZE_REACHED));
         }
         if !self.has_memory_for(join, cx.settings.member_bytes_max) {
+            cx.io.report(limit::MEMBER_BYTES, &self.id);
             return cx.io.reply(token, refuse(&join.member_id, ErrorCode::GROUP_MAX_SIZE_REACHED));
         }
         if !self.supports(&join.protocol_type, &join.protocols) {
@@ -86,7 +88,7 @@ impl Group {
         let is_static = |id: &str| self.static_members.contains_key(id);
         let is_there =
             self.members.contains_key(&*join.member_id) || join.instance_id.as_deref().is_some_and(is_static);
-        let bytes_max = if is_there { MEMBERS_STAY_TIMES * bytes_max } else { bytes_max };
+        let bytes_max = if is_there { bytes_max.saturating_mul(MEMBERS_STAY_TIMES) } else { bytes_max };
         let before = self.members.get(&*join.member_id).map(|member| protocol_bytes(&member.protocols));
         self.member_bytes.get() < bytes_max
             || before.is_some_and(|before| protocol_bytes(&join.protocols) <= before)
@@ -106,6 +108,7 @@ impl Group {
         } else if join.instance_id.is_some() || !join.require_known_member_id {
             self.add_member(cx, token, member_id, join);
         } else if self.pending_joins.len() >= PENDING_MEMBERS_MAX {
+            cx.io.report(limit::PENDING_MEMBERS, &self.id);
             cx.io.reply(token, Reply::Join(JoinReply::refused("", ErrorCode::GROUP_MAX_SIZE_REACHED)));
         } else {
             // KIP-394: a client that gives up on its first JoinGroup must not leave a member behind.

@@ -13,6 +13,7 @@ mod commit;
 mod consumer_protocol;
 mod coordinator;
 mod join;
+mod limit;
 mod load;
 mod member;
 mod offsets;

@@ -100,6 +100,8 @@ struct Waiter {
 #[derive(Default)]
 pub(super) struct Outbox {
     pub(super) timers: Timers,
+    /// The last limit that a request has met, and its group.
+    pub(super) reached: Option<(&'static str, String)>,
     actions: VecDeque<Action>,
     in_flight: BTreeMap<AppendId, InFlight>,
     bytes_in_flight: usize,
@@ -111,6 +113,10 @@ pub(super) struct Outbox {
 impl Outbox {
     pub(super) fn reply(&mut self, token: u64, reply: Reply) {
         self.actions.push_back(Action::Reply { token, reply });
+    }
+
+    pub(super) fn report(&mut self, limit: &'static str, group: &str) {
+        self.reached = Some((limit, group.to_owned()));
     }
 
     pub(super) fn next_action(&mut self) -> Option<Action> {

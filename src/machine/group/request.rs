@@ -243,6 +243,8 @@ impl Request {
     pub(super) fn refuse_append(&self) -> Option<Reply> {
         match self {
             Request::Fetch(fetch) if !fetch.require_stable => None,
+            // A large group's own record can fill the limit. A follower that is refused would start another rebalance.
+            Request::Sync(sync) if sync.assignments.is_empty() => None,
             Request::Join(_) | Request::Sync(_) => Some(self.refuse(ErrorCode::COORDINATOR_NOT_AVAILABLE)),
             _ => self.late(),
         }

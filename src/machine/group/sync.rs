@@ -8,6 +8,7 @@ use bytes::Bytes;
 use crate::machine::error::ErrorCode;
 
 use super::coordinator::Cx;
+use super::limit;
 use super::outbox::Then;
 use super::reply::{JoinReply, LeaveReply, LeftMember, Reply, SyncReply};
 use super::request::{HeartbeatRequest, LeaveRequest, LeavingMember, SyncRequest};
@@ -25,6 +26,7 @@ impl Group {
         }
         let assigns = self.state == CompletingRebalance && self.is_leader(&sync.member_id);
         if assigns && !self.has_memory_to_assign(&sync, cx.settings.member_bytes_max) {
+            cx.io.report(limit::MEMBER_BYTES, &self.id);
             return cx.io.reply(token, Reply::Sync(SyncReply::refused(ErrorCode::GROUP_MAX_SIZE_REACHED)));
         }
         self.pending_syncs.remove(&*sync.member_id);
@@ -73,7 +75,7 @@ impl Group {
     fn has_memory_to_assign(&self, sync: &SyncRequest, bytes_max: usize) -> bool {
         let before: usize = self.members.values().map(|member| member.assignment.len()).sum();
         let after: usize = sync.assignments.iter().map(|(_, assignment)| assignment.len()).sum();
-        self.member_bytes.get() < MEMBERS_STAY_TIMES * bytes_max || after <= before
+        self.member_bytes.get() < bytes_max.saturating_mul(MEMBERS_STAY_TIMES) || after <= before
     }
 
     fn sync_reply(&self, member: &str) -> SyncReply {

@@ -11,7 +11,7 @@ use super::waits::{PendingAck, Waiter};
 use super::{
     Ack, AppendError, AppendTiming, Effect, Host, Partition, ReplicaManager, Time, Until, Validation,
 };
-use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
+use crate::limits::{LEVEL_2_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
 use crate::machine::budget::large_batch::{Capacity, SMALL_BYTES_MAX};
 use crate::machine::error::ErrorCode;
 use crate::machine::latency::Appended;
@@ -360,7 +360,9 @@ impl<H: Host> ReplicaManager<H> {
                 "The disk is full. Produce requests are rejected until space is freed.",
             ));
         }
-        if info.size as u64 > SMALL_BYTES_MAX && request.is_client() {
+        let unchecked_bytes_max =
+            if request.is_client() { SMALL_BYTES_MAX } else { LEVEL_2_MESSAGE_BYTES_MAX.unsigned_abs() };
+        if info.size as u64 > unchecked_bytes_max {
             let identity = &self.metadata.identity;
             let memory_bytes = identity.static_settings.get("ringlog.memory.total.bytes");
             let capacity = Capacity {
@@ -499,7 +501,7 @@ fn rules_for<H: Host>(partition: &Partition, request: &AppendRequest<H>) -> Rule
     }
     Rules {
         from_coordinator: true,
-        max_message_bytes: LEVEL_2_MESSAGE_BYTES_MAX as usize,
+        max_message_bytes: MESSAGE_BYTES_MAX as usize,
         before_max_ms: i64::MAX,
         after_max_ms: i64::MAX,
         ..rules

@@ -1,7 +1,8 @@
 //! The cluster's metadata as one shard sees it.
 
 use crate::machine::config::{
-    BrokerConfig, CleanerConfig, CompactionConfig, Settings, TopicConfig, TransactionConfig,
+    BrokerConfig, CleanerConfig, CompactionConfig, CoordinatorMemory, Settings, TopicConfig,
+    TransactionConfig,
 };
 use crate::machine::metadata::features::LEVEL_7;
 use crate::machine::metadata::sharding::{ShardMap, Sharding};
@@ -36,6 +37,7 @@ pub(super) struct Metadata {
     pub image: Arc<Image>,
     pub config: Rc<BrokerConfig>,
     pub transactions: TransactionConfig,
+    pub coordinator_memory: CoordinatorMemory,
     /// Each topic's throttled leaders and followers. A list may name thousands of partitions, so it is parsed once per
     /// image.
     throttled: BTreeMap<Uuid, [ThrottledPartitions; 2]>,
@@ -48,6 +50,7 @@ impl Metadata {
             image: Arc::default(),
             config: Rc::new(config),
             transactions: TransactionConfig::default(),
+            coordinator_memory: CoordinatorMemory::default(),
             throttled: BTreeMap::new(),
         }
     }
@@ -59,9 +62,9 @@ impl Metadata {
     }
 
     pub fn reload_config(&mut self) {
-        self.transactions = TransactionConfig::resolve(
-            self.image.layers(self.identity.node_id, &self.identity.static_settings),
-        );
+        let layers = self.image.layers(self.identity.node_id, &self.identity.static_settings);
+        self.transactions = TransactionConfig::resolve(layers);
+        self.coordinator_memory = CoordinatorMemory::resolve(layers);
         self.config =
             Rc::new(self.image.broker_config(self.identity.node_id, &self.identity.static_settings));
     }

@@ -55,7 +55,7 @@ pub use table::{Partition, PartitionTable, Place, TopicTraffic, TopicView, rules
 pub use transactions::InTransaction;
 pub use waits::Until;
 
-use crate::machine::config::{BrokerConfig, TransactionConfig};
+use crate::machine::config::{BrokerConfig, CoordinatorMemory, TransactionConfig};
 use crate::machine::metadata::Image;
 use crate::machine::partition::Replication;
 use effect::Outbox;
@@ -299,6 +299,10 @@ impl<H: Host> ReplicaManager<H> {
     /// The broker's settings in that image.
     pub fn config(&self) -> &Rc<BrokerConfig> {
         &self.metadata.config
+    }
+
+    pub(crate) fn coordinator_memory(&self) -> CoordinatorMemory {
+        self.metadata.coordinator_memory
     }
 
     pub(crate) fn transaction_config(&self) -> TransactionConfig {

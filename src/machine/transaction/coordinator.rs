@@ -3,9 +3,10 @@
 use super::journal::{Caller, Journal, record};
 use super::markers::Markers;
 use super::state::{Decision, Epochs};
+use super::usage::{EXPIRES_EARLY, Usage};
 use super::{
     Call, HOLD_MS, Producer, Reply, Request, Stamp, Status, TRANSACTION_TOPIC, TRANSACTIONAL_ID_BYTES_MAX,
-    TRANSACTIONAL_IDS_MAX, Transaction, Verify, records,
+    Transaction, Verify, records,
 };
 use crate::machine::config::BrokerConfig;
 use crate::machine::coordinator::{Environment, Output, StateMachine};
@@ -15,7 +16,6 @@ use crate::machine::metadata::Delta;
 use crate::machine::replica::Time;
 use ringlog_storage::transactions::mutant::{self, Mutant};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::ops::Bound;
 use std::sync::Arc;
 
 /// With this many requests waiting, further ones get a retriable error.
@@ -26,7 +26,7 @@ pub(super) const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 const SHARED_RECORD_PARTITIONS: usize = 64;
 /// The time between a failed append and the next attempt.
 const REWRITE_MS: u64 = 500;
-/// The ids that one tick checks for expiry.
+/// The ids that expire in one tick.
 const EXPIRY_IDS_PER_TICK: usize = 1_000;
 
 struct Entry {
@@ -62,8 +62,9 @@ pub struct TransactionCoordinator {
     markers: Markers,
     /// In the order of their deadlines.
     held: VecDeque<Held>,
-    /// When the search for expired ids continues, and after which id.
-    expiry: (u64, Option<Arc<str>>),
+    usage: Usage,
+    /// When expired ids are removed next.
+    expiry_ms: u64,
     journal: Journal,
     /// When the ids of failed appends are written again.
     rewrite_ms: Option<u64>,
@@ -88,6 +89,13 @@ impl TransactionCoordinator {
         Ok(self.entries.iter().map(|(id, entry)| (id, &entry.transaction)))
     }
 
+    /// The open transactions of an active coordinator. This does not visit the other ids, which may be millions.
+    pub(crate) fn open(&self) -> impl Iterator<Item = &Transaction> {
+        let ids =
+            self.timeouts.iter().map(|(_, id)| id).chain(self.preparing.values()).chain(self.markers.ids());
+        ids.map(|id| &self.entries[id].transaction)
+    }
+
     /// The checks that do not depend on the id's state.
     fn admit(&self, env: &Environment, caller: &Caller, request: &Request) -> Result<(), ErrorCode> {
         let require = |holds: bool, error| if holds { Ok(()) } else { Err(error) };
@@ -104,12 +112,7 @@ impl TransactionCoordinator {
                     (1..=env.transactions.max_timeout_ms).contains(timeout_ms),
                     ErrorCode::INVALID_TRANSACTION_TIMEOUT,
                 )?;
-                if self.entries.contains_key(id) {
-                    Ok(())
-                } else {
-                    has_room
-                        .and(require(self.entries.len() < TRANSACTIONAL_IDS_MAX, ErrorCode::POLICY_VIOLATION))
-                }
+                if self.entries.contains_key(id) { Ok(()) } else { has_room }
             }
             Request::Add { partitions, .. } => partitions.iter().try_for_each(|key| {
                 let partition = env
@@ -130,11 +133,7 @@ impl TransactionCoordinator {
         match (self.entries.get_mut(request.id()).map(|entry| &mut entry.transaction), request) {
             (None, Request::Init { unused_producer_id: None, .. }) => Decision::NeedsProducerId,
             (None, &Request::Init { timeout_ms, unused_producer_id: Some(id), .. }) => {
-                self.insert(
-                    Arc::clone(request.id()),
-                    Transaction::new(Producer { id, epoch: 0 }, timeout_ms),
-                );
-                Decision::Changed
+                self.create(now, env, request.id(), Transaction::new(Producer { id, epoch: 0 }, timeout_ms))
             }
             (None, _) => Decision::Refused(ErrorCode::INVALID_PRODUCER_ID_MAPPING),
             (Some(known), &Request::Init { producer, timeout_ms, unused_producer_id, .. }) => {
@@ -150,8 +149,28 @@ impl TransactionCoordinator {
         }
     }
 
+    fn create(&mut self, now: Time, env: &Environment, id: &Arc<str>, transaction: Transaction) -> Decision {
+        let Some(displaced) = self.usage.displaced_by(id, env, now.wall_ms) else {
+            return Decision::Refused(ErrorCode::POLICY_VIOLATION);
+        };
+        if !displaced.is_empty() {
+            self.journal.outputs.push_back(Output::LimitReached(EXPIRES_EARLY, id.to_string()));
+            self.delete(now, &displaced);
+        }
+        self.insert(Arc::clone(id), transaction);
+        Decision::Changed
+    }
+
     fn insert(&mut self, id: Arc<str>, transaction: Transaction) {
+        self.remove(&id);
+        self.usage.add(&id, &transaction);
         self.entries.insert(id, Entry { transaction, append: 0, deadline_ms: None });
+    }
+
+    fn remove(&mut self, id: &str) {
+        if let Some((id, entry)) = self.entries.remove_entry(id) {
+            self.usage.remove(&id, &entry.transaction);
+        }
     }
 
     fn serve(&mut self, now: Time, env: &Environment, caller: Caller, request: Request) {
@@ -231,8 +250,12 @@ impl TransactionCoordinator {
 
     /// Appends the changed state of an id.
     fn log_change(&mut self, now: Time, id: &Arc<str>) {
-        let entry = self.entries.get_mut(id).expect("the id has just changed");
+        // The stored key, so that the text is in memory once.
+        let (key, entry) =
+            self.entries.range_mut::<Arc<str>, _>(id..=id).next().expect("the id has just changed");
+        self.usage.remove(key, &entry.transaction);
         entry.transaction.updated_ms = now.wall_ms;
+        self.usage.add(key, &entry.transaction);
         entry.append = self.journal.append(vec![record(id, Some(&entry.transaction), now.wall_ms)]);
         if let Status::Prepare(_) = entry.transaction.status {
             self.preparing.insert(entry.append, Arc::clone(id));
@@ -286,26 +309,18 @@ impl TransactionCoordinator {
     }
 
     fn expire_ids(&mut self, now: Time, env: &Environment) {
-        let from = self.expiry.1.take().map_or(Bound::Unbounded, Bound::Excluded);
-        let next: Vec<_> = self.entries.range((from, Bound::Unbounded)).take(EXPIRY_IDS_PER_TICK).collect();
-        let last = next.get(EXPIRY_IDS_PER_TICK - 1).map(|(id, _)| Arc::clone(id));
-        self.expiry = (
-            now.ms().saturating_add(if last.is_some() { 1 } else { env.transactions.expiry_interval_ms }),
-            last,
-        );
-        let is_expired = |it: &Transaction| {
-            !it.status.is_open()
-                && now.wall_ms.saturating_sub(it.updated_ms) >= env.transactions.id_expiration_ms
-        };
-        let expired: Vec<_> = next
-            .into_iter()
-            .filter(|(_, entry)| is_expired(&entry.transaction))
-            .map(|(id, _)| Arc::clone(id))
-            .collect();
-        if !expired.is_empty() && !env.is_read_only {
-            self.journal.append(expired.iter().map(|id| record(id, None, now.wall_ms)).collect());
-            expired.iter().for_each(|id| drop(self.entries.remove(id)));
+        let expired = self.usage.idle_since(now.wall_ms - env.transactions.id_expiration_ms);
+        let expired: Vec<_> = expired.take(if env.is_read_only { 0 } else { EXPIRY_IDS_PER_TICK }).collect();
+        let has_more = expired.len() == EXPIRY_IDS_PER_TICK;
+        self.expiry_ms = now.ms() + if has_more { 1 } else { env.transactions.expiry_interval_ms };
+        if !expired.is_empty() {
+            self.delete(now, &expired);
         }
+    }
+
+    fn delete(&mut self, now: Time, ids: &[Arc<str>]) {
+        self.journal.append(ids.iter().map(|id| record(id, None, now.wall_ms)).collect());
+        ids.iter().for_each(|id| self.remove(id));
     }
 }
 
@@ -322,7 +337,8 @@ impl StateMachine for TransactionCoordinator {
             preparing: BTreeMap::new(),
             markers: Markers::default(),
             held: VecDeque::new(),
-            expiry: (0, None),
+            usage: Usage::default(),
+            expiry_ms: 0,
             journal: Journal::default(),
             rewrite_ms: None,
         }
@@ -334,7 +350,7 @@ impl StateMachine for TransactionCoordinator {
             Some(transaction) => {
                 self.insert(id.into(), transaction.ok_or("unknown value version or status")?)
             }
-            None => drop(self.entries.remove(&*id)),
+            None => self.remove(&id),
         }
         Ok(())
     }
@@ -413,7 +429,7 @@ impl StateMachine for TransactionCoordinator {
             self.journal.fail(held.caller, ErrorCode::CONCURRENT_TRANSACTIONS);
         }
         self.resend_markers(now, env);
-        if now.ms() >= self.expiry.0 {
+        if now.ms() >= self.expiry_ms {
             self.expire_ids(now, env);
         }
     }
@@ -424,7 +440,7 @@ impl StateMachine for TransactionCoordinator {
             timeout_ms,
             self.held.front().map(|held| held.deadline_ms),
             self.markers.next_deadline(),
-            Some(self.expiry.0),
+            Some(self.expiry_ms),
         ];
         deadlines.into_iter().flatten().min().filter(|_| self.unavailable.is_none()).or(self.rewrite_ms)
     }
@@ -465,6 +481,9 @@ impl StateMachine for TransactionCoordinator {
             );
             assert!(transaction.status.is_open() || transaction.partitions.is_empty());
         }
+        let mut usage = Usage::default();
+        self.entries.iter().for_each(|(id, entry)| usage.add(id, &entry.transaction));
+        assert_eq!(usage, self.usage);
         for held in &self.held {
             assert!(
                 matches!(self.entries[held.request.id()].transaction.status, Status::Prepare(_)),

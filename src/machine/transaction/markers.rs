@@ -23,6 +23,10 @@ pub(super) struct Markers {
 }
 
 impl Markers {
+    pub fn ids(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.by_id.keys()
+    }
+
     pub fn next_deadline(&self) -> Option<u64> {
         (!self.by_id.is_empty()).then_some(self.due_ms)
     }

@@ -17,6 +17,7 @@
 //! | `state` | one transactional id, and the tables for InitProducerId and EndTxn |
 //! | `records` | that state as a record of `__transaction_state` |
 //! | `coordinator` | all ids of one partition of that topic |
+//! | `usage` | their memory, and the order in which they expire |
 //! | `journal` | holds outputs back until the records before them are committed |
 //! | `markers` | sends the markers of prepared transactions until all are written |
 //!
@@ -31,6 +32,7 @@ mod request;
 mod state;
 #[cfg(test)]
 mod tests;
+mod usage;
 
 pub use call::{Address, Call, Marker, Stamp, Verify};
 pub use coordinator::TransactionCoordinator;
@@ -41,8 +43,6 @@ pub use state::{Status, Transaction};
 /// The topic that holds the coordinators' state.
 pub const TRANSACTION_TOPIC: &str = "__transaction_state";
 
-/// The most transactional ids in one partition of that topic.
-pub const TRANSACTIONAL_IDS_MAX: usize = 100_000;
 /// The longest transactional id.
 pub const TRANSACTIONAL_ID_BYTES_MAX: usize = 2_048;
 /// The most partitions in one transaction.

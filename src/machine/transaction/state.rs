@@ -151,7 +151,11 @@ impl Transaction {
             _ if is_retry && self.producer.epoch < epochs.max => Decision::Repeated,
             Status::Empty | Status::Complete(_) => {
                 let Some(next) = epochs.after(self.producer) else { return Decision::NeedsProducerId };
-                *self = Transaction { previous: named, ..Transaction::new(next, timeout_ms) };
+                *self = Transaction {
+                    previous: named,
+                    updated_ms: self.updated_ms,
+                    ..Transaction::new(next, timeout_ms)
+                };
                 Decision::Changed
             }
         }

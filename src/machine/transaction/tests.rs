@@ -2,7 +2,7 @@
 
 use super::coordinator::{IN_FLIGHT_BYTES_MAX, WAITING_MAX};
 use super::*;
-use crate::machine::config::{Settings, TransactionConfig};
+use crate::machine::config::{CoordinatorMemory, Settings, TransactionConfig};
 use crate::machine::coordinator::{Environment, Output, StateMachine};
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::{Image, Partition, Record};
@@ -46,6 +46,7 @@ impl Harness {
                 id_expiration_ms: EXPIRATION_MS as i64,
                 expiry_interval_ms: 1_000,
             },
+            memory: CoordinatorMemory::resolve(Image::default().layers(1, &Settings::default())),
             producer_epoch_max: i16::MAX,
         };
         let now = Time { monotonic_ns: 0, wall_ms: 0 };
@@ -64,7 +65,7 @@ impl Harness {
             match output {
                 Output::Append(id, _) => self.coordinator.on_appended(self.now, &self.env, id, Ok(())),
                 Output::Reply(_, reply) => replies.push(reply),
-                Output::AppendInTransaction(..) | Output::Call(..) => {}
+                Output::AppendInTransaction(..) | Output::Call(..) | Output::LimitReached(..) => {}
             }
         }
         replies
@@ -107,7 +108,14 @@ fn end(id: &str, outcome: Outcome) -> Request {
 #[test]
 fn ids_beyond_the_limit_are_refused_until_unused_ones_expire() {
     let mut harness = Harness::new(1);
-    (0..TRANSACTIONAL_IDS_MAX).for_each(|id| assert_eq!(harness.call(init(&id.to_string())), DONE));
+    let memory = &mut harness.env.memory;
+    assert_eq!(memory.transactional_ids_min, 100_000);
+    (memory.transactional_ids_min, memory.transactional_id_bytes) = (2_000, 1);
+    let taken = (0..9_000).take_while(|id| harness.call(init(&id.to_string())) == DONE).count();
+    assert_eq!(taken, 2_000);
+    harness.env.memory.transactional_id_bytes = 3_000 * (usage::ID_BYTES + 4);
+    let more = (taken..9_000).take_while(|id| harness.call(init(&id.to_string())) == DONE).count();
+    assert!((1_000..1_010).contains(&more), "{more}");
     assert_eq!(harness.call(init("new")), OVER_LIMIT);
     assert_eq!(harness.call(init("0")), Reply::Done(Producer { epoch: 1, ..PRODUCER }));
     assert_eq!(harness.call(add("1", 0..1)), DONE);
@@ -119,6 +127,23 @@ fn ids_beyond_the_limit_are_refused_until_unused_ones_expire() {
     assert_eq!(ids, ["1"], "an id with an open transaction stays");
     assert_eq!(harness.call(init("new")), DONE);
     assert_eq!(harness.call(add("2", 0..1)), Reply::Failed(ErrorCode::INVALID_PRODUCER_ID_MAPPING));
+}
+
+#[test]
+fn a_new_id_displaces_the_longest_unused_one_but_none_that_is_open_or_recent() {
+    let mut harness = Harness::new(1);
+    harness.env.memory.transactional_ids_min = 0;
+    harness.env.memory.transactional_id_bytes = 3 * (usage::ID_BYTES + 1);
+    for request in [init("a"), add("a", 0..1), init("b"), init("c"), init("b")] {
+        harness.now.wall_ms += 1;
+        assert!(matches!(harness.call(request), Reply::Done(_)));
+    }
+    harness.now.wall_ms += i64::from(TIMEOUT_MS);
+    for (id, reply, left) in [("d", DONE, "abd"), ("e", DONE, "ade"), ("f", OVER_LIMIT, "ade")] {
+        assert_eq!(harness.call(init(id)), reply);
+        assert_eq!(harness.coordinator.list().unwrap().map(|(id, _)| &**id).collect::<String>(), left);
+        harness.coordinator.check();
+    }
 }
 
 #[test]
@@ -178,4 +203,12 @@ fn a_failed_record_is_appended_again_before_anything_that_depends_on_it_leaves()
     assert_eq!(harness.call(end("x", Outcome::Commit)), RETRY, "the record is still in flight");
     assert_eq!(harness.call(end("x", Outcome::Commit)), DONE);
     harness.coordinator.check();
+}
+
+#[test]
+fn the_default_limits_follow_the_memory_total() {
+    let settings: Settings =
+        [("ringlog.memory.total.bytes".to_owned(), "17179869184".to_owned())].into_iter().collect();
+    let memory = CoordinatorMemory::resolve(Image::default().layers(1, &settings));
+    assert_eq!((memory.member_bytes, memory.transactional_id_bytes), (1 << 30, 2 << 30));
 }

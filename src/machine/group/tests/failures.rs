@@ -332,7 +332,7 @@ fn appends_that_never_end_take_so_much_memory_and_no_more() {
     let other = JoinRequest { group: "other".to_owned(), ..new_member("b") };
     let (join, sync, leave) = (lab.join(other), lab.sync(&id, 1, &[]), lab.leave(&[(&id, None)]));
     let errors = [lab.joined(join).error, lab.synced(sync).error, lab.left(leave).0];
-    assert_eq!(errors, [not_available; 3]);
+    assert_eq!(errors, [not_available, ErrorCode::NONE, not_available], "this SyncGroup appends nothing");
     let fetch = lab.send(fetch_request(None, true));
     let Reply::Fetch(fetched) = lab.reply(fetch) else { panic!("another reply") };
     assert_eq!(fetched.groups[0].error, ErrorCode::NOT_COORDINATOR);

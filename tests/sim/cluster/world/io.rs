@@ -139,8 +139,12 @@ impl World {
                 | ShardEffect::Transaction(CoordinatorEffect::Load(load)) => {
                     self.on_shard(id, 100, ShardEvent::Load(load, None))
                 }
-                ShardEffect::Group(CoordinatorEffect::Loaded { .. })
-                | ShardEffect::Transaction(CoordinatorEffect::Loaded { .. }) => {}
+                ShardEffect::Group(
+                    CoordinatorEffect::Loaded { .. } | CoordinatorEffect::LimitReached { .. },
+                )
+                | ShardEffect::Transaction(
+                    CoordinatorEffect::Loaded { .. } | CoordinatorEffect::LimitReached { .. },
+                ) => {}
                 ShardEffect::Group(CoordinatorEffect::LoadFailed { .. })
                 | ShardEffect::Transaction(CoordinatorEffect::LoadFailed { .. }) => {
                     self.counts.note("loads of groups that failed")
