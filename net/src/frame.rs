@@ -77,7 +77,14 @@ impl fmt::Display for FrameError {
             FrameError::Negative { len } => write!(f, "negative request size {len}"),
             FrameError::TooShort { len } => write!(f, "request of {len} bytes is too short for a header"),
             FrameError::TooLong { api_key, len, max } => {
-                write!(f, "request of {len} bytes for API key {api_key} exceeds the limit of {max} bytes")
+                let settings = match *api_key {
+                    guard::PRODUCE => "socket.request.max.bytes",
+                    _ => "the lower of ringlog.request.max.bytes and socket.request.max.bytes",
+                };
+                write!(
+                    f,
+                    "request of {len} bytes for API key {api_key} exceeds the limit of {max} bytes ({settings})"
+                )
             }
         }
     }
@@ -222,6 +229,7 @@ mod tests {
         assert_eq!(scan(&frame(0, 1001, 6), &LIMITS), Err(too_long));
         assert_eq!(scan(&frame(1, 100, 6), &LIMITS), Ok(Scan::Need(104)));
         let too_long = FrameError::TooLong { api_key: 1, len: 101, max: 100 };
+        assert!(too_long.to_string().contains("ringlog.request.max.bytes"));
         assert_eq!(scan(&frame(1, 101, 6), &LIMITS), Err(too_long));
         // A key that nobody knows has the small limit, whatever sign it carries.
         assert!(matches!(scan(&frame(-1, i32::MAX, 6), &LIMITS), Err(FrameError::TooLong { .. })));
