@@ -40,6 +40,13 @@ pub(super) fn look(
     check_repaired(disk, options, known.as_ref())?;
     let cannot = |e: std::io::Error| format!("the metadata cannot be read: {e}");
     let read = raft_log::read(disk).map_err(cannot)?;
+    if known.as_ref().is_some_and(|known| control::recovery::is_interrupted(known, &read.stored)) {
+        return Err(format!(
+            "a quorum recovery was interrupted; nothing was changed. Finish it with \
+             `ringlog recover-quorum --data-dir {} --accept-data-loss`",
+            options.data_dir.display()
+        ));
+    }
     let carried = if read.stored.is_fresh() { raft_log::carried_over(disk).map_err(cannot)? } else { None };
     let formed = read.stored.snapshot().map(|snapshot| snapshot.members.cluster);
     let cluster = formed.or(carried.as_ref().map(|carried| carried.cluster));

@@ -25,6 +25,7 @@ mod produce;
 mod property;
 mod quota;
 mod record_json;
+mod recover_quorum;
 mod secret;
 mod security;
 mod start;
@@ -94,6 +95,8 @@ enum Command {
     Bench(bench::BenchArgs),
     /// Verify or repair the data directory of a stopped broker
     Check(check::CheckArgs),
+    /// Form a new quorum from stopped brokers, after most voters are lost for good
+    RecoverQuorum(recover_quorum::RecoverQuorumArgs),
     /// Print a WAL, segment, index, checkpoint or metadata file
     Dump(dump::DumpArgs),
     /// Check that this host can run a broker
@@ -203,6 +206,7 @@ pub fn run() -> ExitCode {
         Command::Latency(args) => latency::run(&args),
         Command::Bench(args) => bench::run(args),
         Command::Check(args) => check::run(&args),
+        Command::RecoverQuorum(args) => recover_quorum::run(&args),
         Command::Dump(args) => dump::run(&args),
         Command::Doctor(args) => doctor::run(&args),
         Command::Tune(args) => tune::run(&args),

@@ -110,7 +110,8 @@ fn voters_fix(added: &[i32], missing: &[i32]) -> String {
 
 fn rejection_fix(refusal: Refusal) -> &'static str {
     if refusal == Refusal::WrongCluster {
-        "restart the peer with its original data directory, or with an empty one and --voters or --join"
+        "after a quorum recovery, stop the brokers that were not recovered; otherwise restart the peer with its original \
+         data directory, or with an empty one and --voters or --join"
     } else {
         "give the other process with this node id its own --node-id"
     }

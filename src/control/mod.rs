@@ -11,6 +11,7 @@
 //! | `writer`, `raft_log`, `log_file` | the Raft log's files, written on helper threads |
 //! | `metadata_dir` | where those files are: in the data directory, or in one of their own |
 //! | `metadata_log` | reads the metadata that a single node wrote before there was a Raft log |
+//! | `recovery` | offline: writes a quorum recovery to a data directory |
 //! | `signal` | the queue from this executor's tasks to its loop |
 //!
 //! [`ControlNode`]: crate::machine::control::ControlNode
@@ -23,6 +24,8 @@ pub mod metadata_log;
 mod metrics;
 pub mod peers;
 pub mod raft_log;
+#[doc(hidden)]
+pub mod recovery;
 mod signal;
 pub mod start;
 mod writer;

@@ -82,7 +82,7 @@ fn snapshot_path(number: u64) -> String {
     format!("{DIR}/{number:012}.snapshot")
 }
 
-fn sealed(magic: &[u8; 8], body: &[u8]) -> Vec<u8> {
+pub(super) fn sealed(magic: &[u8; 8], body: &[u8]) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(FILE_HEAD + body.len());
     bytes.extend_from_slice(magic);
     bytes.extend_from_slice(&crc32fast::hash(body).to_le_bytes());

@@ -35,6 +35,7 @@
 //! | `limits` | connections, idle time, request size, memory budgets |
 //! | `listeners` | named listeners, and the security settings that a broker refuses |
 //! | `log` | a log that nobody takes |
+//! | `lost_quorum` | `recover-quorum` after most voters are lost |
 //! | `man` | the generated man pages |
 //! | `members` | how brokers become members of a cluster, come back to it, and cease to be some |
 //! | `metadata_dir` | the metadata's log in a folder of its own, and on a disk that others have filled |
@@ -101,6 +102,7 @@ mod latency;
 mod limits;
 mod listeners;
 mod log;
+mod lost_quorum;
 mod man;
 mod members;
 mod metadata;

@@ -262,8 +262,9 @@ fn look_for_strangers(disk: &dyn Disk, folder: &Folder, report: &mut Report) -> 
     }
     for (name, is_dir) in names(disk, "metadata")? {
         let is_known = if is_dir { name == "raft" } else { name == "snapshot" || name.ends_with(".log") };
-        if !is_known {
-            strangers.push(format!("metadata/{name}"));
+        let path = format!("metadata/{name}");
+        if !is_known && path != control::recovery::EXPORT {
+            strangers.push(path);
         }
     }
     for (name, is_dir) in names(disk, "metadata/raft")? {

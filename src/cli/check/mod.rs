@@ -45,12 +45,7 @@ pub struct CheckArgs {
 /// Runs the subcommand.
 pub fn run(args: &CheckArgs) -> Result<(), Failure> {
     let dir = &args.data_dir;
-    if !is_data_folder(dir)? {
-        return Err(Failure::failed(format!(
-            "{} is not a Ringlog data directory (it has no VERSION or wal/): correct --data-dir",
-            dir.display()
-        )));
-    }
+    require_data_dir(dir)?;
     if args.repair {
         refuse_strangers(dir)?;
     }
@@ -77,6 +72,16 @@ pub fn run(args: &CheckArgs) -> Result<(), Failure> {
     verdict(&after).and(printed)
 }
 
+pub(super) fn require_data_dir(dir: &Path) -> Result<(), Failure> {
+    if !is_data_folder(dir)? {
+        return Err(Failure::failed(format!(
+            "{} is not a Ringlog data directory (it has no VERSION or wal/): correct --data-dir",
+            dir.display()
+        )));
+    }
+    Ok(())
+}
+
 /// Whether a broker ever ran on it. Who may not look does not know.
 fn is_data_folder(dir: &Path) -> Result<bool, Failure> {
     match std::fs::metadata(dir.join("VERSION")) {
@@ -86,7 +91,7 @@ fn is_data_folder(dir: &Path) -> Result<bool, Failure> {
 }
 
 /// A repair writes files anew. The broker could not remove those of another user, and would not start.
-fn refuse_strangers(dir: &Path) -> Result<(), Failure> {
+pub(super) fn refuse_strangers(dir: &Path) -> Result<(), Failure> {
     // The folder may be a mount, which is often not the broker's own.
     let made = std::fs::metadata(dir.join("LOCK")).or_else(|_| std::fs::metadata(dir));
     let owner = made.map_err(|e| Failure::failed(format!("{}: {e}", dir.display())))?.uid();

@@ -273,12 +273,13 @@ impl Astray {
     }
 
     /// Whether the member's own cluster may still be found. A folder that knows no other member has none to find: most likely
-    /// it was begun by mistake, beside the cluster that refuses it.
+    /// it was begun by mistake, beside the cluster that refuses it. A recovered cluster expects to meet its old voters.
     #[must_use]
     pub fn may_be_found(&self, me: Peer, members: &Members, is_up: impl Fn(i32) -> bool) -> bool {
         // One that has moved may have been found elsewhere.
         let is_lost = |node: i32| !is_up(node) && self.0.values().any(|lost| *lost == node);
-        members.directories.len() > 1 && is_majority(me, members, |node| !is_lost(node))
+        members.is_recovered()
+            || (members.directories.len() > 1 && is_majority(me, members, |node| !is_lost(node)))
     }
 }
 

@@ -36,7 +36,7 @@ use super::member::{Members, Peer};
 use super::mutant::{self, Mutant};
 use bytes::Bytes;
 use protobuf::Message as _;
-use raft::eraftpb::{Entry, EntryType};
+use raft::eraftpb::{ConfChangeType, ConfChangeV2, Entry, EntryType};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -290,9 +290,34 @@ impl Stored {
     /// with the same first entry, which holds the cluster's id and the voters' folders.
     #[must_use]
     pub fn founding(members: Members, data: Bytes) -> Stored {
-        let mut stored = Stored::new(Some(Snapshot { index: 1, term: 1, members, data }));
-        stored.hard = HardState { term: 1, vote: 0, commit: 1 };
-        stored
+        Stored::starting_with(Snapshot { index: 1, term: 1, members, data })
+    }
+
+    /// The log of a new cluster, which holds only this snapshot.
+    pub(crate) fn starting_with(snapshot: Snapshot) -> Stored {
+        let hard = HardState { term: snapshot.term, vote: 0, commit: snapshot.index };
+        Stored { hard, ..Stored::new(Some(snapshot)) }
+    }
+
+    /// Whether `me` is the snapshot's only voter, and no entry promotes another node.
+    pub(crate) fn has_only_voter(&self, me: Peer) -> bool {
+        let promotes = |entry: &Entry| {
+            entry.get_entry_type() == EntryType::EntryConfChangeV2
+                && ConfChangeV2::parse_from_bytes(&entry.data).is_ok_and(|change| {
+                    change.get_changes().iter().any(|one| one.get_change_type() == ConfChangeType::AddNode)
+                })
+        };
+        self.snapshot.as_ref().is_some_and(|it| it.members.voting().eq([me]))
+            && !self.entries.iter().any(promotes)
+    }
+
+    /// Whether a broker has started on this log.
+    pub(crate) fn was_started(&self) -> bool {
+        self.counts.own > 0
+    }
+
+    pub(crate) fn last_term(&self) -> u64 {
+        self.last().1
     }
 
     /// Whether there was never anything in the folder that belongs to a cluster.

@@ -68,6 +68,18 @@ impl Members {
         }
     }
 
+    /// The first members after a quorum recovery: one voter, and the other survivors as learners. There are no founders,
+    /// because no empty directory may adopt this cluster's first entry.
+    pub(crate) fn recovered(cluster: Uuid, voter: i32, directories: BTreeMap<i32, Uuid>) -> Members {
+        let learners = directories.keys().copied().filter(|node| *node != voter).collect();
+        Members { cluster, voters: [voter].into(), learners, directories, ..Members::default() }
+    }
+
+    /// Whether the cluster began with a quorum recovery.
+    pub(crate) fn is_recovered(&self) -> bool {
+        self.founders.is_empty() && !self.cluster.is_nil()
+    }
+
     /// Whether two majorities must agree to anything.
     #[must_use]
     pub fn is_joint(&self) -> bool {

@@ -202,7 +202,7 @@ pub(crate) fn stored_image(stored: &Stored) -> Result<Image, DecodeError> {
     Ok(image)
 }
 
-fn decode_snapshot(data: &Bytes) -> Result<Image, DecodeError> {
+pub(super) fn decode_snapshot(data: &Bytes) -> Result<Image, DecodeError> {
     if data.is_empty() { Ok(Image::default()) } else { Ok(Image::restore(&Batch::decode(data)?)) }
 }
 

@@ -28,6 +28,7 @@
 //! | `membership` | joining the Raft group, and admitting nodes that join |
 //! | `quorum` | the admin requests that describe the quorum and change its voters |
 //! | `rejections` | what to do when a peer rejects this node's connection |
+//! | `recovery` | offline: forms a new quorum from the survivors of a lost one |
 
 mod balancer;
 mod changes;
@@ -47,6 +48,7 @@ mod preferred;
 mod proposals;
 mod quorum;
 mod reads;
+pub mod recovery;
 mod rejections;
 mod requests;
 pub(crate) mod rpc;

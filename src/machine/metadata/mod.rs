@@ -43,6 +43,7 @@ pub(crate) mod security;
 #[doc(hidden)]
 pub mod sharding;
 mod snapshot;
+pub(crate) mod survivors;
 mod wire;
 
 pub use balance::{election_steps, restore_preferred_leaders};

@@ -1,0 +1,149 @@
+//! `ringlog recover-quorum`: forms a new quorum from stopped brokers after a majority of the voters is lost for good.
+
+mod report;
+
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use clap::Args;
+use ringlog_storage::disk::Disk;
+use ringlog_storage::survey::{Surveyed, survey};
+use ringlog_storage::{PartitionKey, layout};
+
+use super::check::{refuse_strangers, require_data_dir};
+use super::failure::Failure;
+use crate::control::log_file::random_draw;
+use crate::control::recovery::{EXPORT, install, is_interrupted};
+use crate::control::{metadata_dir, raft_log, usable_id};
+use crate::machine::consensus::Peer;
+use crate::machine::consensus::log::{Snapshot, Stored};
+use crate::machine::control::recovery::{self, Recovery, Refusal};
+use crate::version_file::VersionFile;
+use crate::{host, version_file};
+use report::Report;
+
+/// Options of `ringlog recover-quorum`.
+#[derive(Args, Debug)]
+#[command(after_help = "\
+Stop all surviving brokers first. Without --accept-data-loss the command only shows what may be lost.
+The procedure is in docs/quorum-recovery.md.")]
+pub struct RecoverQuorumArgs {
+    /// Data directory of a stopped broker that has survived
+    #[arg(long, value_name = "DIR", env = "RINGLOG_DATA_DIR", default_value = "./ringlog-data")]
+    data_dir: PathBuf,
+    /// Other brokers whose data directories have survived; they keep their replicas
+    #[arg(long, value_name = "NODE,...", value_delimiter = ',', value_parser = clap::value_parser!(i32).range(0..))]
+    survivors: Vec<i32>,
+    /// On one of those brokers: join the new quorum, with the file that its voter has written
+    #[arg(long, value_name = "FILE", conflicts_with = "survivors")]
+    import: Option<PathBuf>,
+    /// Carry out the recovery, and give up whatever only the lost brokers had
+    #[arg(long)]
+    accept_data_loss: bool,
+    /// Print the report as one JSON document
+    #[arg(long)]
+    json: bool,
+}
+
+/// Runs the subcommand.
+pub fn run(args: &RecoverQuorumArgs) -> Result<(), Failure> {
+    let dir = &args.data_dir;
+    require_data_dir(dir)?;
+    refuse_strangers(dir)?;
+    let _lock = host::lock(dir, host::explained).map_err(Failure::failed)?;
+    let disk: Arc<dyn Disk> = Arc::new(metadata_dir::disk_of(dir));
+    let version = version_file::read_any(&*disk).map_err(Failure::failed)?;
+    let version = version.ok_or_else(|| damaged(dir, "VERSION is missing"))?;
+    let read = raft_log::read(&*disk).map_err(|e| damaged(dir, e))?;
+    let is_resumed = is_interrupted(&version, &read.stored);
+    let recovery = match is_resumed {
+        true => recovery::resume(&read.stored).map_err(refused)?,
+        false => decide(args, &version, &read.stored)?,
+    };
+    let logs = logs(&*disk, dir)?;
+    let report =
+        Report { args, node: version.node_id, stored: &read.stored, recovery: &recovery, logs, is_resumed };
+    if !args.accept_data_loss {
+        // A closed standard output must not look like a recovery.
+        return match report.print() {
+            Ok(()) | Err(Failure::StdoutClosed) => Err(Failure::failed(
+                "nothing was changed: if the lost brokers cannot come back, repeat the command with --accept-data-loss",
+            )),
+            failed => failed,
+        };
+    }
+    install(&disk, &version, &read, &recovery.snapshot, random_draw()).map_err(|e| {
+        let cause = host::explained(dir, &e);
+        Failure::failed(format!(
+            "cannot write to {}: {cause}; fix that, and repeat the command",
+            dir.display()
+        ))
+    })?;
+    report.print()
+}
+
+fn decide(args: &RecoverQuorumArgs, version: &VersionFile, stored: &Stored) -> Result<Recovery, Failure> {
+    let cluster = stored.snapshot().map(|snapshot| snapshot.members.cluster);
+    if version.cluster_id.is_some() && version.cluster_id != cluster {
+        return Err(damaged(&args.data_dir, "the metadata log is missing or belongs to another cluster"));
+    }
+    let me = Peer { node: version.node_id, directory: version.directory_id };
+    let decided = match &args.import {
+        Some(path) => recovery::import(stored, me, read_export(path)?),
+        None => recovery::plan(stored, me, &args.survivors, usable_id()),
+    };
+    decided.map_err(refused)
+}
+
+fn read_export(path: &Path) -> Result<Snapshot, Failure> {
+    let bytes = std::fs::read(path).map_err(|e| Failure::unreadable(path, &e))?;
+    raft_log::snapshot_of(&bytes).ok_or_else(|| {
+        let path = path.display();
+        Failure::failed(format!(
+            "{path} is not an intact snapshot: copy {EXPORT} from the new voter's data directory"
+        ))
+    })
+}
+
+/// The logs in the directory, from its checkpoints and its WAL.
+fn logs(disk: &dyn Disk, dir: &Path) -> Result<BTreeMap<PartitionKey, Surveyed>, Failure> {
+    let current = layout::read_current(disk).map_err(|e| damaged(dir, e))?;
+    let current = current.ok_or_else(|| damaged(dir, format!("{} is missing", layout::CURRENT)))?;
+    let mut logs = BTreeMap::new();
+    for shard in 0..current.shards {
+        let survey = survey(disk, current.generation, shard).map_err(|e| damaged(dir, e))?;
+        if let Some(hole) = survey.hole {
+            return Err(damaged(dir, format!("{} is corrupt", hole.path)));
+        }
+        logs.extend(survey.partitions);
+    }
+    Ok(logs)
+}
+
+fn damaged(dir: &Path, cause: impl Display) -> Failure {
+    Failure::failed(format!("nothing was changed: {cause}; run `ringlog check --data-dir {}`", dir.display()))
+}
+
+fn refused(refusal: Refusal) -> Failure {
+    let cause = match refusal {
+        Refusal::Undecodable(error) => {
+            format!("cannot decode the metadata: {error}; use the Ringlog version that the brokers ran")
+        }
+        Refusal::NotRegistered => {
+            "no broker is registered with this data directory; use another survivor".to_owned()
+        }
+        Refusal::OnlyVoter => "this broker is already the only voter; start it".to_owned(),
+        Refusal::UnknownBroker(node) => {
+            format!("broker {node} is not in this broker's metadata; correct --survivors")
+        }
+        Refusal::NotListed => {
+            "the file is not from a recovery that had this broker in --survivors; use the right file, \
+                               or recover this directory as a cluster of its own and copy its records"
+                .to_owned()
+        }
+        Refusal::AlreadyImported => "this broker already belongs to the file's cluster; start it".to_owned(),
+    };
+    Failure::failed(format!("nothing was changed: {cause}"))
+}
