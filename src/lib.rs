@@ -22,7 +22,8 @@ pub mod telemetry;
 mod text;
 mod tls;
 mod transport;
-mod version_file;
+#[doc(hidden)]
+pub mod version_file;
 
 /// The version, and the commit if the build knew it: `0.3.0 (1a2b3c4)`.
 const VERSION: &str = env!("BUILD_VERSION");

@@ -163,6 +163,7 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
     ),
     ("tests/sim", "ringlog::control::metadata_log", "so do those that they take over from"),
     ("tests/sim", "ringlog::control::log_file", "and the framing of both"),
+    ("tests/sim", "ringlog::control::recovery", "a quorum recovery writes those files through the same disk"),
     ("tests/sim/seeds.rs", "ringlog::clock", "a run of many seeds ends when its time is up"),
     ("tests/sim/seeds.rs", "std::thread", "seeds run side by side, each of them on one thread"),
 ];

@@ -245,6 +245,26 @@ fn memory_lost_everywhere() {
     seeds::run_all::<OnlyUnsynced>();
 }
 
+/// A majority of the voters is lost for good.
+struct LostQuorum;
+
+impl Simulated for LostQuorum {
+    const SEEDS: u64 = 40;
+    const ENOUGH: u64 = 40;
+    const EXPECTED: &'static [&'static str] = world::lost_quorum::LOST_QUORUM_EXPECTED;
+    const REPEAT: &'static str =
+        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim cluster::lost_quorums";
+
+    fn run(seed: u64, counts: &mut Counts) -> u64 {
+        world::lost_quorum::a_lost_quorum(seed, counts)
+    }
+}
+
+#[test]
+fn lost_quorums() {
+    seeds::run_all::<LostQuorum>();
+}
+
 /// The balancer is on, and up to eight brokers join, drain and die.
 struct Elastic;
 

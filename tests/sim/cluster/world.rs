@@ -11,6 +11,7 @@
 //! | `moves`, `balanced` | check every move, and the state in which the balancer comes to rest |
 //! | `compaction`, `tombstones` | write and check compacted topics; directed histories for them |
 //! | `workers`, `transactions` | play transactional producers; carry their calls, and check atomicity |
+//! | `lost_quorum` | loses most voters for good, and recovers the survivors |
 //! | `security` | changes ACLs, and checks that acknowledged changes hold |
 
 mod admin;
@@ -25,6 +26,7 @@ mod groups;
 mod io;
 mod lasting;
 mod loads;
+pub mod lost_quorum;
 mod moves;
 mod node;
 mod operator;

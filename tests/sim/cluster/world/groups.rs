@@ -21,6 +21,13 @@ pub(super) struct Group {
     committed: BTreeMap<i32, i64>,
 }
 
+impl Group {
+    /// The operator has accepted the loss of its partition's records.
+    pub(super) fn forget_commits(&mut self) {
+        self.committed.clear();
+    }
+}
+
 /// An OffsetCommit request.
 #[derive(Debug)]
 pub struct Commit {
