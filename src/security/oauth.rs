@@ -4,6 +4,8 @@
 
 use crate::machine::config::security::OAuthConfig;
 use crate::machine::security::sasl::Token;
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{Jwk, KeyAlgorithm, PublicKeyUse};
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header, Validation};
@@ -29,7 +31,7 @@ struct Key {
 impl Key {
     /// `None` for a key that is symmetric, of an unknown type, or not meant for signatures.
     fn parse(jwk: &Value) -> Option<Key> {
-        let jwk: Jwk = serde_json::from_value(jwk.clone()).ok()?;
+        let jwk: Jwk = serde_json::from_value(normalized(jwk)).ok()?;
         let key = DecodingKey::from_jwk(&jwk).ok().filter(|key| key.family() != AlgorithmFamily::Hmac)?;
         let signs = matches!(jwk.common.public_key_use, None | Some(PublicKeyUse::Signature));
         signs.then_some(Key { id: jwk.common.key_id, algorithm: jwk.common.key_algorithm, key })
@@ -40,6 +42,27 @@ impl Key {
             && self.key.family() == header.alg.family()
             && self.algorithm.is_none_or(|algorithm| algorithm == header.alg.into())
     }
+}
+
+/// A key with its numbers in the form of RFC 7518. Some providers write Java's signed integers, which may have a leading zero,
+/// or use standard Base64.
+fn normalized(jwk: &Value) -> Value {
+    let (fields, bytes_min) = match (jwk["kty"].as_str(), jwk["crv"].as_str()) {
+        (Some("RSA"), _) => (["n", "e"], 0),
+        (Some("EC"), Some("P-256")) => (["x", "y"], 32),
+        (Some("EC"), Some("P-384")) => (["x", "y"], 48),
+        _ => return jwk.clone(),
+    };
+    let mut jwk = jwk.clone();
+    for field in fields {
+        let text =
+            jwk[field].as_str().map(|text| text.trim_end_matches('=').replace('+', "-").replace('/', "_"));
+        let Some(Ok(bytes)) = text.map(|text| URL_SAFE_NO_PAD.decode(text)) else { continue };
+        let digits: Vec<u8> = bytes.into_iter().skip_while(|byte| *byte == 0).collect();
+        let zeros = vec![0; usize::saturating_sub(bytes_min, digits.len())];
+        jwk[field] = URL_SAFE_NO_PAD.encode([zeros, digits].concat()).into();
+    }
+    jwk
 }
 
 /// Where the JWKS document comes from.
