@@ -18,6 +18,12 @@ const KEYWORDS: [(&str, &str); 9] = [
     ("0.9.2342.19200300.100.1.25", "DC"),
 ];
 
+/// The ASCII classes that Java writes as `\p{Name}`.
+const POSIX_CLASSES: [&str; 13] = [
+    "ASCII", "Alnum", "Alpha", "Blank", "Cntrl", "Digit", "Graph", "Lower", "Print", "Punct", "Space",
+    "Upper", "XDigit",
+];
+
 /// The subject of a certificate in the form of RFC 2253, on which Kafka's ACLs and rules rely.
 pub(super) fn subject(certificate: &[u8]) -> Option<String> {
     let (_, certificate) = parse_x509_certificate(certificate).ok()?;
@@ -115,9 +121,43 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), String> {
         Some(("U", rest)) => (str::to_uppercase, rest),
         _ => (str::to_owned, rest),
     };
-    let pattern = Regex::new(&format!("^(?:{pattern})$"))
+    let pattern = Regex::new(&format!("^(?:{})$", from_java(pattern)))
         .map_err(|error| format!("invalid pattern `{pattern}`: {error}"))?;
     Ok((Rule::Replace { pattern, replacement: replacement.to_owned(), convert }, rest))
+}
+
+/// Rewrites the parts of Java's pattern syntax that regex-lite refuses or reads differently.
+fn from_java(pattern: &str) -> String {
+    let (mut rewritten, mut characters, mut is_in_class) = (String::new(), pattern.chars(), false);
+    while let Some(character) = characters.next() {
+        if character != '\\' {
+            is_in_class = character == '[' || (is_in_class && character != ']');
+            rewritten.push(character);
+            continue;
+        }
+        let (escaped, rest) = (characters.next(), characters.as_str());
+        let named = rest.strip_prefix('{').and_then(|rest| rest.split_once('}'));
+        match (escaped, named) {
+            (Some('Q'), _) => {
+                let (quoted, rest) = rest.split_once(r"\E").unwrap_or((rest, ""));
+                rewritten.push_str(&regex_lite::escape(quoted));
+                characters = rest.chars();
+            }
+            (Some('p'), Some((name, rest))) if POSIX_CLASSES.contains(&name) => {
+                let class = format!("[:{}:]", name.to_ascii_lowercase());
+                rewritten.push_str(&if is_in_class { class } else { format!("[{class}]") });
+                characters = rest.chars();
+            }
+            // These would be word boundaries.
+            (Some(literal @ ('<' | '>')), _) => rewritten.push(literal),
+            _ => rewritten.extend(['\\'].into_iter().chain(escaped)),
+        }
+        // A hyphen after a class, as in `[\w-.]`, starts no range.
+        if escaped.is_some_and(|class| "dDsSwWp".contains(class)) && characters.as_str().starts_with('-') {
+            rewritten.push('\\');
+        }
+    }
+    rewritten
 }
 
 /// Splits at the first slash that no backslash escapes.
@@ -186,6 +226,22 @@ mod tests {
         assert_eq!(rules.apply("CN=ann,O=a/b,C=DE"), None);
         for text in ["", "DEFAULT", "RULE:x/y/ , DEFAULT"] {
             assert_eq!(Rules::parse(text).unwrap().apply("CN=ann").unwrap(), "CN=ann");
+        }
+    }
+
+    #[test]
+    fn patterns_have_javas_syntax() {
+        for (pattern, matching, other) in [
+            (r"[\w-.]+", "a-b.c", "a,b"),
+            (r"[\d-z]+\w-", "1-za-", "ya-"),
+            (r"[a-z0-9-_.]+", "a-_.", "A"),
+            (r"[\\w-z]+", r"\x", "-"),
+            (r"\Qa.[\E\p{Digit}", "a.[1", "ab[1"),
+            (r"[\p{Alpha}-.]+", "a-.", "1"),
+            (r"\<a\>\,\=\@", "<a>,=@", "a,=@"),
+        ] {
+            let rules = Rules::parse(&format!("RULE:{pattern}/x/")).unwrap();
+            assert!(rules.apply(matching).is_some() && rules.apply(other).is_none(), "{pattern}");
         }
     }
 

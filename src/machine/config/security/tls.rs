@@ -41,12 +41,14 @@ pub(super) fn listener(settings: &Settings, name: &str, protocol: Protocol) -> R
         let reason = "client certificates need a CA: set ringlog.tls.ca.file or ssl.truststore.location";
         return Err(scope.invalid(CLIENT_AUTH, reason));
     }
+    // SASL decides the principal, so a certificate that matches no rule is no reason to refuse the client.
+    let rules = if protocol.has_sasl() { "DEFAULT" } else { scope.text("ssl.principal.mapping.rules") };
     Ok(TlsConfig {
         certificate,
         key,
         trust,
         client_auth,
-        principal_rules: scope.text("ssl.principal.mapping.rules").to_owned(),
+        principal_rules: rules.to_owned(),
         protocols: versions(&scope)?,
         cipher_suites: split_list(scope.text("ssl.cipher.suites")).map(str::to_owned).collect(),
     })
