@@ -2,7 +2,7 @@
 
 use super::socket::{Io, drive};
 use crate::clock::monotonic_ms;
-use crate::tls::Stream;
+use crate::tls::{Stream, explain_io};
 use bytes::Bytes;
 use futures_lite::FutureExt;
 use http_body_util::{BodyExt, Empty};
@@ -44,7 +44,8 @@ pub(crate) fn get_with(
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).map_err(|e| fail(&e))?;
         let secured = Stream::client(config, name).and_then(|stream| io.secure(stream));
-        secured.map_err(|error| format!("the TLS handshake with {address} failed: {error}"))?;
+        secured
+            .map_err(|error| format!("the TLS handshake with {address} failed: {}", explain_io(&error)))?;
     }
     let request = Request::get(path).header(HOST, address).body(Empty::<Bytes>::new());
     let request = request.map_err(|e| e.to_string())?;

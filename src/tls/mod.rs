@@ -2,28 +2,38 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `pem` | reads certificates and keys, and explains what is wrong with a file |
+//! | `store` | reads certificates and keys, and explains what is wrong with a file |
+//! | `certificate` | the properties of one certificate |
+//! | `identity` | a key and its certificate chain |
+//! | `trust` | decides whether the other side's certificate is trusted |
+//! | `https` | the HTTP client for JWKS documents and OAuth tokens |
 //! | `server`, `peer`, `client` | the configuration of a listener, of mutual TLS between brokers, and of a client |
 //! | `reload` | replaces a configuration when its files change |
 //! | `principal` | the subject of a client certificate, and `ssl.principal.mapping.rules` |
 //! | `stream` | the records of one connection |
 //! | `testing` | configurations for tests |
 
+mod certificate;
 mod client;
+mod https;
+mod identity;
 mod peer;
-mod pem;
 mod principal;
 mod reload;
 mod server;
+mod store;
 mod stream;
 #[cfg(test)]
 pub(crate) mod testing;
+mod trust;
 
-pub(crate) use client::{client_config, http_agent};
+pub(crate) use client::client_config;
+pub(crate) use https::http_agent;
 pub(crate) use peer::{PeerTls, node_uri};
 pub(crate) use reload::Reloader;
 pub(crate) use server::ServerTls;
 pub(crate) use stream::Stream;
+pub(crate) use trust::{explain, explain_io};
 
 use crate::clock::monotonic_ms;
 use rustls::CipherSuite;
@@ -69,7 +79,7 @@ impl HandshakeError {
 impl From<io::Error> for HandshakeError {
     fn from(error: io::Error) -> HandshakeError {
         match error.kind() {
-            ErrorKind::InvalidData => HandshakeError::Refused(error.to_string()),
+            ErrorKind::InvalidData => HandshakeError::Refused(explain_io(&error)),
             _ => HandshakeError::Closed,
         }
     }

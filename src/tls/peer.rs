@@ -1,15 +1,15 @@
 //! Mutual TLS between brokers. A certificate names a node id, not a host, so a broker may change its address.
 
 use super::Stream;
-use super::client::{self, ChainVerifier};
-use super::pem::problem;
+use super::client;
 use super::reload::{Certificates, Parts, Reloadable, Sources};
 use super::server::server_config;
+use super::store::problem;
+use super::trust::{ClientVerifier, Role, explain};
 use crate::machine::config::security::{PeerTlsConfig, PeerTlsMode};
 use crate::runtime::pool::CryptoPool;
 use rustls::client::Resumption;
 use rustls::pki_types::UnixTime;
-use rustls::server::WebPkiClientVerifier;
 use rustls::version::TLS13;
 use rustls::{ClientConfig, ServerConfig};
 use std::collections::BTreeMap;
@@ -107,8 +107,8 @@ impl PeerTls {
     }
 }
 
-fn build(Parts { chain, resolver, roots }: Parts<'_>, node_id: i32) -> Result<Configs, String> {
-    let (roots, provider) = (roots.expect("peers always have a CA file"), Arc::new(super::provider()));
+fn build(Parts { chain, resolver, trust }: Parts<'_>, node_id: i32) -> Result<Configs, String> {
+    let (trust, provider) = (trust.expect("peers always have a CA file"), Arc::new(super::provider()));
     let (leaf, intermediates) = chain.split_first().expect("a chain has a certificate");
     if !names_node(leaf, node_id) {
         return Err(format!(
@@ -117,17 +117,14 @@ fn build(Parts { chain, resolver, roots }: Parts<'_>, node_id: i32) -> Result<Co
             node_uri(node_id)
         ));
     }
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider))
-        .build()
-        .expect("a trust file holds at least one CA");
-    let now = UnixTime::now();
-    let as_server = ChainVerifier::new(Arc::clone(&roots)).verify(leaf, intermediates, now);
-    as_server.and_then(|()| verifier.verify_client_cert(leaf, intermediates, now)).map_err(|error| {
-        format!(
-            "peers would refuse it ({error}); issue it from the peer CA, for both serverAuth and clientAuth"
-        )
-    })?;
-    let mut client = client::builder(roots, false).with_client_cert_resolver(resolver.clone());
+    for role in [Role::Server, Role::Client] {
+        trust.verify(role, leaf, intermediates, UnixTime::now()).map_err(|error| {
+            let cause = explain(&error);
+            format!("peers would refuse it ({cause}); issue it from the peer CA, for both serverAuth and clientAuth")
+        })?;
+    }
+    let verifier = Arc::new(ClientVerifier { trust: Arc::clone(&trust), is_required: true });
+    let mut client = client::builder(trust, false).with_client_cert_resolver(resolver.clone());
     client.resumption = Resumption::disabled();
     Ok((server_config(&provider, &[&TLS13], verifier, resolver)?, Arc::new(client)))
 }

@@ -1,10 +1,10 @@
 //! Replaces a TLS configuration when its files change. Established connections are not affected.
 
-use super::pem::{Identity, read_certificates, roots};
+use super::identity::Identity;
+use super::store::read_trusted;
+use super::trust::Trust;
 use crate::machine::config::security::PemSource;
 use crate::telemetry::security::SecurityMetrics;
-use rustls::RootCertStore;
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
 use std::io;
@@ -20,31 +20,31 @@ pub(super) struct Sources {
 }
 
 /// What the sources held when they were read.
-#[derive(PartialEq, Eq)]
+#[derive(PartialEq)]
 struct Contents {
     identity: Identity,
-    cas: Vec<CertificateDer<'static>>,
+    trusted: Vec<CertificateDer<'static>>,
 }
 
 /// The checked contents of the sources, from which a configuration is built.
 pub(super) struct Parts<'a> {
     pub chain: &'a [CertificateDer<'static>],
     pub resolver: Arc<SingleCertAndKey>,
-    pub roots: Option<Arc<RootCertStore>>,
+    pub trust: Option<Arc<Trust>>,
 }
 
 impl Sources {
     fn read(&self) -> Result<Contents, String> {
         let identity = Identity::read(&self.certificate, &self.key)?;
-        let cas = self.trust.as_ref().map(read_certificates).transpose()?;
-        Ok(Contents { identity, cas: cas.unwrap_or_default() })
+        let trusted = self.trust.as_ref().map(read_trusted).transpose()?;
+        Ok(Contents { identity, trusted: trusted.unwrap_or_default() })
     }
 
-    fn check<'a>(&self, contents: &'a Contents, provider: &CryptoProvider) -> Result<Parts<'a>, String> {
+    fn check<'a>(&self, contents: &'a Contents) -> Result<Parts<'a>, String> {
         Ok(Parts {
             chain: &contents.identity.chain,
-            resolver: contents.identity.resolver(&self.certificate, &self.key, provider)?,
-            roots: self.trust.as_ref().map(|trust| roots(trust, &contents.cas)).transpose()?,
+            resolver: Arc::clone(&contents.identity.resolver),
+            trust: self.trust.as_ref().map(|trust| Trust::new(Some(trust), &contents.trusted)).transpose()?,
         })
     }
 }
@@ -67,7 +67,7 @@ impl<T: Clone + Send + 'static> Reloadable<T> {
         let (contents, provider) = (sources.read()?, super::provider());
         // The first random bytes of a process are slow, because aws-lc collects entropy. No handshake should wait for that.
         provider.secure_random.fill(&mut [0]).map_err(|_| "cannot get random bytes from the system")?;
-        let config = build(sources.check(&contents, &provider)?)?;
+        let config = build(sources.check(&contents)?)?;
         Ok(Arc::new(Reloadable { sources, build: Box::new(build), current: Mutex::new((contents, config)) }))
     }
 
@@ -96,7 +96,7 @@ impl<T: Clone + Send + 'static> Reload for Reloadable<T> {
         if self.lock().0 == contents {
             return Ok(false);
         }
-        let config = (self.build)(self.sources.check(&contents, &super::provider())?)?;
+        let config = (self.build)(self.sources.check(&contents)?)?;
         *self.lock() = (contents, config);
         Ok(true)
     }

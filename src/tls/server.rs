@@ -2,6 +2,7 @@
 
 use super::principal::{Rules, subject};
 use super::reload::{Certificates, Parts, Reloadable, Sources};
+use super::trust::ClientVerifier;
 use super::{HandshakeError, Stream, suite_name};
 use crate::machine::config::security::{ClientAuth, TlsConfig};
 use rustls::crypto::CryptoProvider;
@@ -34,16 +35,11 @@ impl ServerTls {
             key: config.key.clone(),
             trust: config.trust.clone().filter(|_| client_auth != ClientAuth::None),
         };
-        let build = move |Parts { resolver, roots, .. }: Parts<'_>| {
-            let verifier = match roots {
+        let build = move |Parts { resolver, trust, .. }: Parts<'_>| {
+            let verifier = match trust {
                 None => WebPkiClientVerifier::no_client_auth(),
-                Some(roots) => {
-                    let mut builder =
-                        WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider));
-                    if client_auth == ClientAuth::Requested {
-                        builder = builder.allow_unauthenticated();
-                    }
-                    builder.build().expect("a trust file holds at least one CA")
+                Some(trust) => {
+                    Arc::new(ClientVerifier { trust, is_required: client_auth == ClientAuth::Required })
                 }
             };
             server_config(&provider, &versions, verifier, resolver)
@@ -63,8 +59,10 @@ impl ServerTls {
     /// The principal of a client whose handshake is complete. `None` if it has sent no certificate.
     pub(crate) fn principal(&self, stream: &Stream) -> Result<Option<String>, HandshakeError> {
         let Some(certificate) = stream.peer_certificate() else { return Ok(None) };
-        let subject = subject(certificate).unwrap_or_default();
-        match self.rules.apply(&subject).filter(|name| !name.is_empty()) {
+        let subject = subject(certificate)
+            .ok_or_else(|| HandshakeError::Refused("the certificate's subject is malformed".to_owned()))?;
+        // As in Kafka, an empty subject is the user with the empty name.
+        match self.rules.apply(&subject).filter(|name| !name.is_empty() || subject.is_empty()) {
             Some(name) => Ok(Some(name)),
             None => Err(HandshakeError::Refused(format!(
                 "ssl.principal.mapping.rules gives no name for the certificate subject {subject:?}"

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 pub(crate) fn file(path: &Path) -> PemSource {
-    PemSource::File { setting: "test.file".to_owned(), path: path.to_owned() }
+    PemSource::File { setting: "test.file".to_owned(), path: path.to_owned(), passwords: Default::default() }
 }
 
 /// A server for `localhost` with one protocol version, and a client that trusts it.

@@ -75,6 +75,7 @@ mod audit;
 mod authorization;
 mod balancing;
 mod batches;
+mod certificates;
 mod cli;
 mod cli_files;
 mod cli_silence;

@@ -59,7 +59,7 @@ fn encode(message: &Message) -> Vec<u8> {
 }
 
 /// Whether a hello in the name of `node_id` is welcomed.
-fn is_welcomed(mut client: impl Read + Write, node_id: i32) -> bool {
+pub(crate) fn is_welcomed(mut client: impl Read + Write, node_id: i32) -> bool {
     let hello = Hello {
         identity: identity(node_id),
         versions: VERSIONS,

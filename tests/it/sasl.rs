@@ -318,7 +318,7 @@ fn tokens_may_be_signed_with_rsa_or_ed25519() {
 }
 
 /// Responds to one HTTP request.
-fn serve_document(mut stream: impl Read + Write, body: &str) -> std::io::Result<()> {
+pub(crate) fn serve_document(mut stream: impl Read + Write, body: &str) -> std::io::Result<()> {
     for line in BufReader::new(&mut stream).lines() {
         if line?.is_empty() {
             break;

@@ -22,7 +22,7 @@ fn start(data: &Path, server: &Identity) -> Start {
         .set("ringlog.tls.key.file", server.key.display())
 }
 
-fn is_served(client: std::io::Result<Client>) -> bool {
+pub(crate) fn is_served(client: std::io::Result<Client>) -> bool {
     let request = frame(&ApiVersionsRequest::default(), 0, 1);
     client.is_ok_and(|mut client| client.send_raw(&request).is_ok() && client.read_frame().is_ok())
 }
@@ -145,7 +145,7 @@ fn changed_files_are_reloaded_unless_they_are_invalid() {
     let renewed = new.issue(&renewed);
 
     fs::rename(&renewed.certificate, &server.certificate).unwrap();
-    broker.wait_stderr("does not belong to the first certificate", 1);
+    broker.wait_stderr("does not belong to any certificate", 1);
     assert!(is_served(connect(&broker.address, &old, None)));
     assert_eq!(broker.metric("ringlog_tls_reload_failures_total"), 1.0);
 
@@ -169,7 +169,7 @@ fn a_bad_file_stops_the_start_with_one_line() {
         (&missing, &good.key, &missing, "check the path"),
         (&good.certificate, &other_key, &other_key, "use the matching key"),
         (&expired.certificate, &expired.key, &expired.certificate, "renew it"),
-        (&store, &store, &store, "keytool -importkeystore"),
+        (&store, &store, &store, "JKS store is truncated"),
     ] {
         let identity = Identity { certificate: certificate.clone(), key: key.clone() };
         let (code, errors) = start(data.path(), &identity).refused();

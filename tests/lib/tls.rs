@@ -8,6 +8,7 @@ use rcgen::{
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ClientConnection, RootCertStore};
 use std::io;
 use std::path::{Path, PathBuf};
@@ -55,6 +56,18 @@ pub fn params(name: &str) -> CertificateParams {
     params.distinguished_name.push(DnType::CommonName, name);
     params.use_authority_key_identifier_extension = true;
     params
+}
+
+/// The path of a file that OpenSSL or keytool wrote.
+#[must_use]
+pub fn sample(name: &str) -> String {
+    format!("{}/it/certificates/{name}", env!("CARGO_MANIFEST_DIR"))
+}
+
+/// The certificates that the server has sent.
+#[must_use]
+pub fn server_chain(client: &Client) -> &[CertificateDer<'static>] {
+    client.tls.as_ref().and_then(|tls| tls.peer_certificates()).unwrap_or_default()
 }
 
 impl Default for Ca {
@@ -154,14 +167,27 @@ impl Ca {
 /// # Panics
 /// If no server listens.
 pub fn connect(address: &str, ca: &Ca, identity: Option<&Identity>) -> io::Result<Client> {
+    let certify =
+        |(chain, key)| CertifiedKey::from_der(chain, key, &default_provider()).expect("the key matches");
+    connect_with(address, ca.path(), identity.map(Identity::load).map(certify))
+}
+
+/// As [`connect`], with a CA file and any certificate chain.
+///
+/// # Errors
+/// Why the handshake failed.
+///
+/// # Panics
+/// If no server listens.
+pub fn connect_with(address: &str, ca: &Path, identity: Option<CertifiedKey>) -> io::Result<Client> {
     let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(ca.path()).expect("a certificate")).expect("a CA");
+    roots.add(CertificateDer::from_pem_file(ca).expect("a certificate")).expect("a CA");
     let builder = ClientConfig::builder_with_provider(Arc::new(default_provider()))
         .with_safe_default_protocol_versions()
         .map_err(io::Error::other)?
         .with_root_certificates(roots);
-    let config = match identity.map(Identity::load) {
-        Some((chain, key)) => builder.with_client_auth_cert(chain, key).expect("the key matches"),
+    let config = match identity {
+        Some(key) => builder.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(key))),
         None => builder.with_no_client_auth(),
     };
     let name = "localhost".try_into().expect("a host name");

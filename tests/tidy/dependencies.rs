@@ -13,6 +13,8 @@ const TWICE: &[(&str, &str)] = &[
     ("base64", "hdrhistogram is on 0.22; jsonwebtoken, pem and ureq are on 0.23"),
     ("bit-vec", "yasna (by way of rcgen) is on 0.9; proptest is on 0.10"),
     ("bitflags", "build time only: raft-proto's build script is on 1"),
+    ("crypto-common", "as digest"),
+    ("digest", "crc-fast is on 0.10; p12-keystore is on 0.11"),
     (
         "getrandom",
         "ahash (by way of glommio) is on 0.3; rand, tempfile and uuid are on 0.4; raft's rand is on 0.2",

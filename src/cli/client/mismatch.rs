@@ -55,6 +55,9 @@ fn describe(error: &Error) -> (String, &'static str) {
         Error::InvalidCertificate(
             CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
         ) => (error.to_string(), "connect to a name in the certificate, or add this name to it"),
+        Error::InvalidCertificate(CertificateError::Other(_)) => {
+            (crate::tls::explain(error), "this is the server's certificate")
+        }
         Error::InvalidCertificate(_) => {
             (error.to_string(), "check the server's certificate and this host's clock")
         }
@@ -71,7 +74,7 @@ fn describe(error: &Error) -> (String, &'static str) {
             | Alert::UnsupportedCertificate),
         ) => (
             format!("the server refused the client certificate with the TLS alert {alert:?}"),
-            "use a valid certificate from a CA that the listener trusts",
+            "use a valid certificate from a CA that the listener trusts; the broker's log has the cause",
         ),
         Error::InvalidMessage(_) => ("the server does not speak TLS".to_owned(), REMOVE_TLS),
         _ => (format!("TLS failed: {error}"), "see the broker's log"),

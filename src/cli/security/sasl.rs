@@ -12,7 +12,7 @@ use crate::cli::client::profile::Login;
 use crate::cli::client::token::{Endpoint, TokenSource};
 use crate::cli::failure::Failure;
 use crate::cli::{escape, secret};
-use crate::machine::config::security::{Mechanism, PemSource, jaas};
+use crate::machine::config::security::{Mechanism, Passwords, PemSource, jaas};
 use crate::machine::security::Secret;
 use crate::machine::security::credential::ScramHash;
 
@@ -160,9 +160,14 @@ fn endpoint(
         )));
     };
     let scope = properties.take(&["sasl.oauthbearer.scope"]).or(take_option(options, "scope"));
-    let in_jaas = take_option(options, "ssl.truststore.location")
-        .map(|path| PemSource::File { setting: "sasl.jaas.config".to_owned(), path: path.into() });
-    let trust = take_pem(properties, &["https.ca.location", "https.ca.pem"]).or(in_jaas);
+    let passwords = Passwords::of_truststore(|name| options.remove(name));
+    let in_jaas = take_option(options, "ssl.truststore.location").map(|path| PemSource::File {
+        setting: "sasl.jaas.config".to_owned(),
+        path: path.into(),
+        passwords,
+    });
+    let trust =
+        take_pem(properties, &["https.ca.location", "https.ca.pem"], &Passwords::default()).or(in_jaas);
     let agent = crate::tls::http_agent(trust.as_ref()).map_err(Failure::failed)?;
     Ok(Endpoint { agent, url, client_id, client_secret, scope, cached: Default::default() })
 }

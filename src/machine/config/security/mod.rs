@@ -108,13 +108,34 @@ pub(crate) struct ListenerConfig {
     pub sasl: Option<SaslConfig>,
 }
 
-/// Where PEM text comes from.
+/// Where certificates or keys come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum PemSource {
-    /// A file, and the setting that names it.
-    File { setting: String, path: PathBuf },
+    /// A PEM, PKCS#12 or JKS file, and the setting that names it.
+    File { setting: String, path: PathBuf, passwords: Passwords },
     /// The value of a setting such as `ssl.keystore.key`. Its line breaks may have been replaced by spaces.
-    Inline { setting: String, text: Secret },
+    Inline { setting: String, text: Secret, passwords: Passwords },
+}
+
+/// The passwords of a [`PemSource`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Passwords {
+    /// `ssl.keystore.password` or `ssl.truststore.password`.
+    pub store: Option<Secret>,
+    /// `ssl.key.password`.
+    pub key: Option<Secret>,
+}
+
+impl Passwords {
+    /// Those of a keystore. `find` returns the value of a setting.
+    pub(crate) fn of_keystore(mut find: impl FnMut(&str) -> Option<Secret>) -> Passwords {
+        Passwords { store: find("ssl.keystore.password"), key: find("ssl.key.password") }
+    }
+
+    /// Those of a truststore.
+    pub(crate) fn of_truststore(find: impl FnOnce(&str) -> Option<Secret>) -> Passwords {
+        Passwords { store: find("ssl.truststore.password"), key: None }
+    }
 }
 
 /// `ssl.client.auth`.

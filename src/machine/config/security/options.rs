@@ -40,8 +40,7 @@ const fn text(name: &'static str, doc: &'static str) -> OptionDef {
     OptionDef::new(name, String, "", doc).null()
 }
 
-const STORE_TYPE: &str = "The store's content decides: PEM is read, and JKS or PKCS12 is refused with the command that converts it.";
-const NO_PASSWORD: &str = "No effect: PEM files have no store password, and an encrypted key is refused.";
+const STORE_TYPE: &str = "The store's content decides: PEM, PKCS12 and JKS are read.";
 const CLIENT_AUTH: &[&str] = &["none", "requested", "required"];
 
 /// Every security setting, by subject.
@@ -60,20 +59,20 @@ pub(crate) const SECURITY_OPTIONS: &[OptionDef] = &[
     // TLS for clients.
     text("ringlog.tls.cert.file", "PEM file with the certificate chain of the client listeners."),
     text("ringlog.tls.key.file", "PEM file with the private key of the client listeners."),
-    text("ringlog.tls.ca.file", "PEM file with the CAs that sign client certificates."),
+    text("ringlog.tls.ca.file", "PEM, PKCS#12 or JKS file with the trusted client certificates, or the CAs that sign them."),
     new("ringlog.tls.reload.interval.ms", Long, "10000", "Interval at which certificate and key files are checked for changes.")
         .unit(Milliseconds)
         .at_least(10),
     new("ssl.keystore.type", String, "PEM", STORE_TYPE),
-    text("ssl.keystore.location", "PEM file with both the private key and the certificate chain."),
+    text("ssl.keystore.location", "PEM, PKCS#12 or JKS file with both the private key and the certificate chain."),
     text("ssl.keystore.certificate.chain", "The certificate chain as PEM text."),
     text("ssl.keystore.key", "The private key as PEM text."),
-    text("ssl.keystore.password", NO_PASSWORD),
-    text("ssl.key.password", NO_PASSWORD),
+    text("ssl.keystore.password", "The password of a PKCS#12 or JKS keystore."),
+    text("ssl.key.password", "The password of a key in a JKS store or in PEM; defaults to ssl.keystore.password."),
     new("ssl.truststore.type", String, "PEM", STORE_TYPE),
     text("ssl.truststore.location", "The same as ringlog.tls.ca.file."),
     text("ssl.truststore.certificates", "The CAs that sign client certificates, as PEM text."),
-    text("ssl.truststore.password", NO_PASSWORD),
+    text("ssl.truststore.password", "The password of a PKCS#12 or JKS truststore."),
     new("ssl.client.auth", String, "none", "Whether clients must show a certificate. As in Kafka, a SASL_SSL listener takes it only with its listener prefix.")
         .one_of(CLIENT_AUTH),
     new("ssl.principal.mapping.rules", String, "DEFAULT", "Rules that turn a client certificate's subject into a user name."),

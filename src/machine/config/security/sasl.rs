@@ -53,6 +53,7 @@ pub(super) fn listener(settings: &Settings, name: &str, protocol: Protocol) -> R
                 let trust = options.get("ssl.truststore.location").map(|path| PemSource::File {
                     setting: format!("ssl.truststore.location in {JAAS}"),
                     path: path.expose().into(),
+                    passwords: super::Passwords::of_truststore(|name| options.get(name).cloned()),
                 });
                 config.oauth = Some(oauth(&scope, trust)?);
             }

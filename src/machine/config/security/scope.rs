@@ -1,6 +1,6 @@
 //! Reads settings as one listener sees them: with its prefixes first, then without.
 
-use super::PemSource;
+use super::{Passwords, PemSource};
 use crate::machine::config::option::parse_bool;
 use crate::machine::config::{Settings, broker_option};
 use crate::machine::security::Secret;
@@ -85,6 +85,16 @@ impl<'a> Scope<'a> {
         parse_bool(self.text(option)).expect("the value passed its check")
     }
 
+    /// The passwords for the store that a setting names. Those without a prefix apply in every scope.
+    fn passwords(&self, setting: &str) -> Passwords {
+        let find =
+            |option: &str| self.find(option).or(self.under("", option)).map(|(_, value)| Secret::new(value));
+        match setting.contains("ssl.truststore.") || setting.ends_with(".ca.file") {
+            true => Passwords::of_truststore(find),
+            false => Passwords::of_keystore(find),
+        }
+    }
+
     /// The PEM source that one of these alternatives names, under the strongest prefix that has any.
     pub(super) fn pem(&self, options: &[&str]) -> Result<Option<PemSource>, Invalid> {
         for prefix in &self.prefixes {
@@ -93,10 +103,10 @@ impl<'a> Scope<'a> {
             if let Some((other, _)) = set.next() {
                 return Err(Invalid::new(name, format!("{other} is set too: remove one of them")));
             }
-            let setting = name.to_owned();
+            let (setting, passwords) = (name.to_owned(), self.passwords(name));
             return Ok(Some(match super::is_sensitive(name) {
-                true => PemSource::Inline { setting, text: Secret::new(value) },
-                false => PemSource::File { setting, path: value.into() },
+                true => PemSource::Inline { setting, text: Secret::new(value), passwords },
+                false => PemSource::File { setting, path: value.into(), passwords },
             }));
         }
         Ok(None)

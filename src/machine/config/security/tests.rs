@@ -19,7 +19,7 @@ fn resolve(text: &str) -> SecurityConfig {
 }
 
 fn file(setting: &str, path: &str) -> PemSource {
-    PemSource::File { setting: setting.into(), path: path.into() }
+    PemSource::File { setting: setting.into(), path: path.into(), passwords: Default::default() }
 }
 
 #[test]
