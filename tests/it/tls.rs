@@ -251,3 +251,25 @@ fn init_adds_to_its_directory_and_overwrites_nothing() {
     fs::remove_file(root.join("ca.key")).unwrap();
     assert!(run(&["tls", "init", "--dir", dir, "--client", "dave"]).failed().contains("ca.pem has no key"));
 }
+
+#[test]
+fn init_reports_missing_files_and_changed_names() {
+    let directory = folder();
+    let root = directory.path();
+    let init = |options: &[&str]| run(&[&["tls", "init", "--dir", root.to_str().unwrap()], options].concat());
+    let options = ["--node", "1=a.example,*.a.example,::1", "--client", "carol"];
+    let _ = init(&options).done();
+    assert!(init(&options).done().out.contains("All files exist already"));
+    for (file, option) in [("node-1/server.pem", "--node 1="), ("client-carol.pem", "--client carol")] {
+        fs::remove_file(root.join(file)).unwrap();
+        let ran = init(&[]);
+        assert!(ran.failed().contains(&format!("{file} is missing")) && ran.failed().contains(option));
+        assert!(init(&options).done().out.contains(file));
+    }
+    for node in ["1=b.example", "1=a.example,b.example"] {
+        assert!(init(&["--node", node]).failed().contains("server.pem is not valid for b.example"));
+    }
+    let moved = init(&["--node", "1=a.example:9192"]).done();
+    assert!(moved.out.is_empty() && moved.err.contains("does not advertise a.example:9192"));
+    assert!(moved.err.contains("has node 1 at a.example:9093"));
+}

@@ -6,10 +6,12 @@
 //! | `files` | writes the files that do not exist yet |
 //! | `authority` | a CA, and the certificates that it signs |
 //! | `properties` | the settings of brokers and clients |
+//! | `review` | finds files that are missing or disagree with the options |
 
 mod authority;
 mod files;
 mod properties;
+mod review;
 
 use super::failure::Failure;
 use super::{output, units};
@@ -21,6 +23,8 @@ use std::path::{Path, PathBuf};
 use uuid::Uuid;
 
 const DEFAULT_PORT: u16 = 9092;
+/// In every server certificate, because commands connect to the loopback address by default.
+const LOOPBACK_NAMES: [&str; 2] = ["localhost", "127.0.0.1"];
 /// The first user, who is a super user.
 const ADMIN: &str = "admin";
 
@@ -79,8 +83,7 @@ fn parse_node(text: &str) -> Result<Node, String> {
     let (host, port) = address.rsplit_once(':').ok_or_else(malformed)?;
     let port = port.parse().ok().filter(|port| (1..u16::MAX - 1).contains(port)).ok_or_else(malformed)?;
     let mut names: Vec<String> = Vec::new();
-    // Commands connect to the loopback address by default.
-    for name in [host].into_iter().chain(parts).chain(["localhost", "127.0.0.1"]) {
+    for name in [host].into_iter().chain(parts).chain(LOOPBACK_NAMES) {
         let name = name.trim().trim_matches(['[', ']']);
         if ServerName::try_from(name.strip_prefix("*.").unwrap_or(name)).is_err() {
             return Err(format!("`{name}` is neither a host name nor an IP address"));
@@ -115,6 +118,7 @@ pub(super) fn run(Args { command: Command::Init(args) }: &Args) -> Result<(), Fa
                 "nodes {first} and {second} need different ids, and on one host ports at least 3 apart"
             )));
         }
+        review::check_names(&files, node).map_err(Failure::failed)?;
     }
     let authority = Authority::open(&files, "ca", "Ringlog CA")?;
     // A separate CA, so that no client certificate can pass for a broker's.
@@ -144,7 +148,16 @@ pub(super) fn run(Args { command: Command::Init(args) }: &Args) -> Result<(), Fa
         let settings = properties::client(&files.path("ca.pem"), &files.path(&store));
         files.copy(&format!("client-{client}.properties"), PUBLIC, &settings)?;
     }
-    report(&files, &args.dir, nodes.first().filter(|_| is_new))
+    let mut problems = review::missing_files(&files, voters.trim());
+    problems.extend(nodes.iter().flat_map(|node| review::stale_addresses(&files, node, voters.trim())));
+    // A run for some nodes or clients succeeds although the files of others have moved to their hosts.
+    let is_for_all = nodes.is_empty() && args.clients.is_empty();
+    let failure = problems.pop_if(|_| is_for_all);
+    if !files.created().is_empty() || (problems.is_empty() && failure.is_none()) {
+        report(&files, &args.dir, nodes.first().filter(|_| is_new))?;
+    }
+    problems.iter().for_each(output::warn);
+    failure.map_or(Ok(()), |problem| Err(Failure::failed(problem)))
 }
 
 /// Lists the new files, and after the first run the next steps.
@@ -152,7 +165,7 @@ fn report(files: &Files, directory: &Path, first: Option<&Node>) -> Result<(), F
     let created = files.created();
     if created.is_empty() {
         return output::print_line(
-            "All files exist already. To renew a certificate, delete it and run this again.",
+            "All files exist already. To renew a certificate, delete it and run this with its --node or --client.",
         );
     }
     for name in created {

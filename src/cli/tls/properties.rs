@@ -14,7 +14,7 @@ fn value(path: &Path) -> String {
 }
 
 /// The ids and peer addresses of a list of voters.
-fn parse_voters(voters: &str) -> impl Iterator<Item = (&str, &str)> {
+pub(super) fn parse_voters(voters: &str) -> impl Iterator<Item = (&str, &str)> {
     voters.split(',').filter_map(|voter| voter.split_once('@'))
 }
 
