@@ -92,8 +92,8 @@ pub(super) struct Part<'a> {
 pub(super) struct TopicParts<'a> {
     pub topic: &'a Topic,
     pub parts: Range<usize>,
-    /// Like [`Node::counts`], for each broker. Empty until a goal needs it.
-    counts: Vec<[u32; 2]>,
+    /// See [`Model::surplus`]. Empty for a topic of one partition, which is even wherever it is.
+    surpluses: Vec<[i32; 2]>,
 }
 
 /// A partition's first change since the last [`Model::take_steps`].
@@ -212,7 +212,25 @@ impl<'a> Model<'a> {
                 change: None,
             });
         }
-        self.topics.push(TopicParts { topic, parts: first..self.parts.len(), counts: Vec::new() });
+        let surpluses = self.surpluses(&self.parts[first..]);
+        self.topics.push(TopicParts { topic, parts: first..self.parts.len(), surpluses });
+    }
+
+    fn surpluses(&self, parts: &[Part<'_>]) -> Vec<[i32; 2]> {
+        if parts.len() == 1 {
+            return Vec::new();
+        }
+        let weight: f64 = self.nodes.iter().filter(|node| node.is_target).map(|node| node.weight).sum();
+        let totals = [parts.iter().map(|part| part.replicas.len()).sum(), parts.len()];
+        let without_any = |node: &Node| {
+            totals.map(|total| -((total as f64 * node.weight / weight.max(node.weight)) as i32))
+        };
+        let mut surpluses: Vec<[i32; 2]> = self.nodes.iter().map(without_any).collect();
+        for part in parts {
+            surpluses[part.replicas[0]][LEADERS] += 1;
+            part.replicas.iter().for_each(|node| surpluses[*node][REPLICAS] += 1);
+        }
+        surpluses
     }
 
     /// Accounts for the disk space that a move in progress will take and free.
@@ -260,22 +278,28 @@ impl<'a> Model<'a> {
         })
     }
 
-    /// A broker's replicas or leaders of a partition's topic, relative to its weight.
-    pub fn topic_level(&mut self, part: usize, node: usize, kind: usize) -> f64 {
-        let topic = &mut self.topics[self.parts[part].topic];
-        if topic.parts.len() == 1 {
-            let rank = self.parts[part].replicas.iter().position(|replica| *replica == node);
-            return f64::from(u8::from(rank.is_some_and(|rank| kind == REPLICAS || rank == 0)))
-                / self.nodes[node].weight;
-        }
-        if topic.counts.is_empty() {
-            topic.counts = vec![[0; 2]; self.nodes.len()];
-            for part in &self.parts[topic.parts.clone()] {
-                topic.counts[part.replicas[0]][LEADERS] += 1;
-                part.replicas.iter().for_each(|node| topic.counts[*node][REPLICAS] += 1);
-            }
-        }
-        f64::from(topic.counts[node][kind]) / self.nodes[node].weight
+    /// Whether the brokers' totals are no less even once a replica or leadership has moved.
+    pub fn keeps_totals_even(&self, from: usize, to: usize, kind: usize) -> bool {
+        self.nodes[from].level_below(kind) >= self.nodes[to].level_above(kind)
+    }
+
+    /// A broker's replicas or leaders of a topic, less its share rounded down. Any broker may hold the remainder: by
+    /// Webster's method, every small topic would belong on the largest brokers.
+    pub fn surplus(&self, topic: usize, node: usize, kind: usize) -> i32 {
+        self.topics[topic].surpluses.get(node).map_or(0, |surplus| surplus[kind])
+    }
+
+    /// Whether the surpluses of these brokers differ by one at most.
+    pub fn is_topic_even(&self, topic: usize, nodes: &[usize], kind: usize) -> bool {
+        let surpluses = || nodes.iter().map(|node| self.surplus(topic, *node, kind));
+        self.topics[topic].surpluses.is_empty()
+            || surpluses().max() <= surpluses().min().map(|least| least + 1)
+    }
+
+    /// Positive if moving a replica or leadership makes the partition's topic more even, and negative if less.
+    pub fn topic_gain(&self, part: usize, from: usize, to: usize, kind: usize) -> i32 {
+        let surpluses = &self.topics[self.parts[part].topic].surpluses;
+        if surpluses.is_empty() { 0 } else { surpluses[from][kind] - surpluses[to][kind] - 1 }
     }
 
     /// The partition's replicas in the rack of `node`, other than the one on `except`.
@@ -320,10 +344,16 @@ impl<'a> Model<'a> {
         is_moving && !state.isr.contains(&id) && !self.situation.image.is_unfenced(id)
     }
 
-    /// Moves a replica. The new one takes the old one's place in the order.
+    /// Moves a replica. The new one takes the old one's place in the order, or its own if this plan had removed it.
     pub fn replace(&mut self, part: usize, from: usize, to: usize, reason: Reason) {
+        let before = self.parts[part].change.map(|change| &self.changes[change].before);
+        let own_rank = before.and_then(|before| before.iter().position(|node| *node == to));
         self.change(part, reason, |replicas| {
-            *replicas.iter_mut().find(|node| **node == from).expect("it holds a replica") = to;
+            let rank = replicas.iter().position(|node| *node == from).expect("it holds a replica");
+            replicas[rank] = to;
+            if let Some(own_rank) = own_rank.filter(|_| reason == Reason::Replicas) {
+                replicas.swap(rank, own_rank);
+            }
         });
     }
 
@@ -343,7 +373,7 @@ impl<'a> Model<'a> {
         self.parts[part].freedom = Freedom::Evacuation;
     }
 
-    /// Changes a partition's replicas. Only the count goal changes one again in the same plan.
+    /// Changes a partition's replicas. Only the goals for replica counts change one again in the same plan.
     pub fn change(&mut self, part: usize, reason: Reason, edit: impl FnOnce(&mut Vec<usize>)) {
         assert!(self.parts[part].freedom > Freedom::None, "a partition without a leader is never moved");
         self.account(part, false);
@@ -368,8 +398,8 @@ impl<'a> Model<'a> {
             node.disk_used_bytes = node.disk_used_bytes.saturating_add_signed(sign * bytes as i64);
             for kind in if rank == 0 { &[REPLICAS, LEADERS][..] } else { &[REPLICAS] } {
                 node.counts[*kind] = node.counts[*kind].wrapping_add_signed(sign);
-                if let Some(counts) = self.topics[topic].counts.get_mut(*at) {
-                    counts[*kind] = counts[*kind].wrapping_add_signed(sign as i32);
+                if let Some(surplus) = self.topics[topic].surpluses.get_mut(*at) {
+                    surplus[*kind] += sign as i32;
                 }
             }
         }
@@ -412,6 +442,6 @@ impl<'a> Model<'a> {
                 partition_epoch: part.state.partition_epoch,
             }
         });
-        steps.collect()
+        steps.filter(|step| step.from != step.to || step.leader.is_some()).collect()
     }
 }

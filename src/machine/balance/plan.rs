@@ -6,11 +6,11 @@
 //! | 1 | no replicas on dead brokers, three replicas of internal topics | in the modes repair and full |
 //! | 2 | replicas on as many racks as possible | the same |
 //! | 3 | no disk over its limit | the same |
-//! | 4 | replica counts, then leader counts, in proportion to capacity | in the mode full, while no broker comes or goes |
+//! | 4 | replica counts, then leader counts, in proportion to capacity: each in total, then per topic | in the mode full, while no broker comes or goes |
 //! | 5 | even bytes and traffic | the same, when nothing else moves |
 //!
-//! An operator's rebalance pursues them all. Every step of goals 4 and 5 strictly reduces an imbalance, so under constant
-//! load the plan ends empty.
+//! An operator's rebalance pursues them all. Every move or swap of goals 4 and 5 strictly reduces one imbalance and raises
+//! none that comes before it, so under constant load the plan ends empty.
 
 use super::goals::{counts, disk, leaders, load, repair};
 use super::loads::Loads;

@@ -1,12 +1,14 @@
 //! The planner and the operator's changes, on real images. The cluster simulator adds faults.
 
+mod topics;
+
 use super::plan::BrokerView;
 use super::presence::Presence;
 use super::*;
 use crate::machine::metadata::fixture::{Cluster, registration};
 use crate::machine::metadata::{
-    ApiError, Command, ConfigResource, Image, IsrChange, LEVEL_MAX, METADATA_LEVEL, OFFSETS_TOPIC, Record,
-    Registration,
+    ApiError, Capacity, Command, ConfigResource, Image, IsrChange, LEVEL_MAX, METADATA_LEVEL, OFFSETS_TOPIC,
+    Record, Registration,
 };
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,9 +36,23 @@ impl Lab {
     }
 
     fn join(&mut self, id: i32, racks: i32) {
-        let rack = id.checked_rem(racks).map(|rack| rack.to_string());
+        self.register(id, id.checked_rem(racks), 1);
+    }
+
+    /// Starts a broker, or restarts it.
+    fn register(&mut self, id: i32, rack: Option<i32>, cores: u32) {
+        let (rack, capacity) = (rack.map(|rack| rack.to_string()), Capacity { cores, ..Capacity::default() });
+        let start = self.image().broker(id).map_or(1, |broker| broker.start + 1);
+        let incarnation = uuid::Uuid::from_u64_pair(start, id as u64);
         let features = crate::machine::metadata::supported_features();
-        self.cluster.run(&Command::RegisterBroker(Registration { rack, features, ..registration(id) }));
+        self.cluster.run(&Command::RegisterBroker(Registration {
+            rack,
+            features,
+            capacity,
+            start,
+            incarnation,
+            ..registration(id)
+        }));
     }
 
     fn image(&self) -> &Image {

@@ -1,7 +1,8 @@
 //! The replica count goal. Each step moves a replica from the most loaded broker that can give one to the least loaded, so
-//! a broker that joins gets its share and nothing else moves. The choice of the replica evens out each topic.
+//! a broker that joins gets its share and nothing else moves. The choice of the replica leaves little to do for
+//! `topic_replicas`.
 
-use super::lowest;
+use super::{lowest, topic_replicas};
 use crate::machine::balance::Reason;
 use crate::machine::balance::model::{Freedom, LEADERS, Model, REPLICAS};
 use crate::machine::balance::mutant::{self, Mutant};
@@ -18,11 +19,16 @@ enum Search {
 }
 
 pub(in crate::machine::balance) fn even_out(model: &mut Model<'_>) {
-    let nodes = model.targets();
-    let mut targets = nodes.clone();
+    let mut nodes = model.targets();
     if mutant::on(Mutant::SkipsEmptyBrokers) {
-        targets.retain(|node| model.nodes[*node].counts[REPLICAS] > 0);
+        nodes.retain(|node| model.nodes[*node].counts[REPLICAS] > 0);
     }
+    even_out_totals(model, &nodes);
+    topic_replicas::even_out(model, &nodes);
+}
+
+fn even_out_totals(model: &mut Model<'_>, nodes: &[usize]) {
+    let mut targets = nodes.to_vec();
     // For each target, the sources that have nothing to give it.
     let mut exhausted = vec![vec![false; model.nodes.len()]; model.nodes.len()];
     let mut cursors = vec![None; model.nodes.len()];
@@ -72,11 +78,12 @@ fn search(model: &mut Model<'_>, from: usize, to: usize, cursor: &mut usize) -> 
         }
     }
     // A preferred leader moves with its replica, which can save a step of the leader goal.
-    let wants_leader = model.nodes[from].level_below(LEADERS) > model.nodes[to].level_above(LEADERS);
+    let leads_more = model.nodes[from].level_below(LEADERS) > model.nodes[to].level_above(LEADERS);
     let best = lowest(sample, |&(_, part)| {
-        let topic_gap = model.topic_level(part, from, REPLICAS) - model.topic_level(part, to, REPLICAS);
+        let wants_leader = model.topic_gain(part, from, to, LEADERS) + i32::from(leads_more) > 0;
+        let gain = model.topic_gain(part, from, to, REPLICAS);
         let state = &model.parts[part];
-        (-topic_gap, (state.replicas[0] == from) != wants_leader, state.freedom != Freedom::Any)
+        (-gain, (state.replicas[0] == from) != wants_leader, state.freedom != Freedom::Any)
     });
     match best {
         Some((at, _)) => Search::Found(model.nodes[from].held.swap_remove(at)),

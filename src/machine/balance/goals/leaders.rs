@@ -1,6 +1,6 @@
 //! The goals that move only leaderships.
 
-use super::lowest;
+use super::{lowest, topic_leaders};
 use crate::machine::balance::model::{Freedom, LEADERS, Model};
 use crate::machine::balance::{BrokerMode, Reason};
 use std::collections::VecDeque;
@@ -33,7 +33,8 @@ pub(in crate::machine::balance) fn leave_maintenance(model: &mut Model<'_>) {
     }
 }
 
-/// Evens out the preferred leaders by reordering replicas. A requested rebalance also elects all preferred leaders.
+/// Evens out the preferred leaders by reordering replicas, in total and then for each topic. A requested rebalance also
+/// elects all preferred leaders.
 pub(in crate::machine::balance) fn even_out(model: &mut Model<'_>) {
     let nodes: Vec<usize> = model.targets().into_iter().filter(|node| model.nodes[*node].may_lead).collect();
     let mut graph = None;
@@ -50,6 +51,7 @@ pub(in crate::machine::balance) fn even_out(model: &mut Model<'_>) {
         }
         path.into_iter().for_each(|(from, to)| graph.hand_over(model, from, to));
     }
+    topic_leaders::even_out(model, &nodes);
     if model.situation.is_requested {
         elect_preferred(model);
     }
@@ -108,9 +110,7 @@ impl Graph {
     fn hand_over(&mut self, model: &mut Model<'_>, from: usize, to: usize) {
         let parts = &self.edges[from][to];
         let sample = parts.iter().copied().step_by(parts.len().div_ceil(SAMPLE));
-        let best = lowest(sample, |&part| {
-            model.topic_level(part, to, LEADERS) - model.topic_level(part, from, LEADERS)
-        });
+        let best = lowest(sample, |&part| -model.topic_gain(part, from, to, LEADERS));
         let part = best.expect("an edge has a partition");
         for follower in &model.parts[part].replicas[1..] {
             let parts = &mut self.edges[from][*follower];

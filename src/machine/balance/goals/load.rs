@@ -1,10 +1,11 @@
 //! The goal of even bytes and traffic. An overloaded broker swaps a heavy partition for a light one, so that no count
-//! changes. It swaps leaderships if that helps, and otherwise replicas.
+//! changes and no topic becomes less even. It swaps leaderships if that helps, and otherwise replicas.
 
 use super::lowest;
 use crate::machine::balance::Reason;
-use crate::machine::balance::model::{Freedom, Model, Part};
+use crate::machine::balance::model::{Freedom, LEADERS, Model, Part, REPLICAS};
 use crate::machine::balance::plan::Overloaded;
+use std::collections::BTreeMap;
 
 /// A broker is overloaded from this multiple of its share on...
 const START_RATIO: f64 = 1.2;
@@ -36,6 +37,12 @@ impl Swap {
             Swap::Follower => [bytes, received],
             Swap::Leader => [bytes, received + sent],
         }
+    }
+
+    /// Whether a partition's topic is no less even once `from` has given it to `to` in this way.
+    fn keeps_topic_even(self, model: &Model<'_>, part: usize, from: usize, to: usize) -> bool {
+        (self == Swap::Leadership || model.topic_gain(part, from, to, REPLICAS) >= 0)
+            && (self == Swap::Follower || model.topic_gain(part, from, to, LEADERS) >= 0)
     }
 
     /// The partitions that `from` can give to `to` in this way.
@@ -130,7 +137,8 @@ fn balances(model: &Model<'_>, nodes: &[usize]) -> Vec<Balance> {
     balances
 }
 
-/// The lightest partition of `to`, and the heaviest of `from` that can be swapped for it without overloading either broker.
+/// The heavy partition of `from` and the light one of `to` whose swap moves most without overloading either broker. They are
+/// of one topic, or each can move without making its topic less even.
 fn pair(
     model: &Model<'_>,
     balances: &[Balance],
@@ -140,14 +148,35 @@ fn pair(
     to: usize,
 ) -> Option<(usize, usize)> {
     let load = |part: usize| swap.load(&model.parts[part]);
-    let light = lowest(swap.candidates(model, to, from), |&part| load(part)[resource])?;
-    let helps = |heavy: &usize| {
-        let moved = [0, 1].map(|resource| load(*heavy)[resource] - load(light)[resource]);
+    let amount = |part: &usize| load(*part)[resource];
+    // The lightest partition of each topic. Either all candidates of a topic keep it even, or none does.
+    let mut lightest = BTreeMap::new();
+    for part in swap.candidates(model, to, from) {
+        let light = lightest.entry(model.parts[part].topic).or_insert(part);
+        if amount(&part) < amount(light) {
+            *light = part;
+        }
+    }
+    let spare = lowest(
+        lightest.values().copied().filter(|part| swap.keeps_topic_even(model, *part, to, from)),
+        amount,
+    );
+    let pairs = swap.candidates(model, from, to).flat_map(|heavy| {
+        let spare = spare.filter(|_| swap.keeps_topic_even(model, heavy, from, to));
+        lightest
+            .get(&model.parts[heavy].topic)
+            .copied()
+            .into_iter()
+            .chain(spare)
+            .map(move |light| (heavy, light))
+    });
+    let helps = |&(heavy, light): &(usize, usize)| {
+        let moved = [0, 1].map(|resource| load(heavy)[resource] - load(light)[resource]);
         let overloads = |resource: usize| {
             let receiver = if moved[resource] > 0.0 { to } else { from };
             moved[resource] != 0.0 && balances[receiver].exceeds(resource, moved[resource].abs(), STOP_RATIO)
         };
         moved[resource] >= GAIN_MIN * balances[from].excess(resource) && !overloads(0) && !overloads(1)
     };
-    Some((lowest(swap.candidates(model, from, to).filter(helps), |&part| -load(part)[resource])?, light))
+    lowest(pairs.filter(helps), |(heavy, light)| amount(light) - amount(heavy))
 }

@@ -5,6 +5,8 @@ pub(super) mod disk;
 pub(super) mod leaders;
 pub(super) mod load;
 pub(super) mod repair;
+mod topic_leaders;
+mod topic_replicas;
 
 /// The item with the lowest key, and of equal ones the first. Keys are never NaN.
 fn lowest<T, K: PartialOrd>(items: impl IntoIterator<Item = T>, mut key: impl FnMut(&T) -> K) -> Option<T> {

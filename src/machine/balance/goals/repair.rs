@@ -12,9 +12,10 @@ use uuid::Uuid;
 /// The replicas that an internal topic grows to, unless its replication factor is set.
 pub(in crate::machine::balance) const INTERNAL_FACTOR: usize = 3;
 
-/// The best broker for a new replica, which may replace the one on `from`: by rack, by disk, and then the least loaded.
+/// The best broker for a new replica, which may replace the one on `from`: by rack, by disk, and then the one with the
+/// fewest replicas of the topic and in total.
 pub(super) fn best_target(
-    model: &mut Model<'_>,
+    model: &Model<'_>,
     part: usize,
     from: Option<usize>,
     accepts: impl Fn(&Model<'_>, usize) -> bool,
@@ -30,7 +31,8 @@ pub(super) fn best_target(
     lowest(candidates, |&node| {
         let is_full = model.nodes[node].disk_usage(bytes) > model.disk_limit();
         let level = model.nodes[node].level_above(REPLICAS);
-        (model.rack_mates(part, node, from), is_full, level, model.topic_level(part, node, REPLICAS))
+        let surplus = model.surplus(model.parts[part].topic, node, REPLICAS);
+        (model.rack_mates(part, node, from), is_full, surplus, level)
     })
 }
 

@@ -168,7 +168,9 @@ impl World {
         let racks = self.rack_count(staying.iter().map(|at| *at as i32));
         let unmet = (0..self.nodes.len()).find_map(|at| self.unmet_by_broker(at));
         let unmet = unmet.or_else(|| self.keys.iter().find_map(|key| self.unmet_by_partition(key, racks)));
-        unmet.or_else(|| are_counts_even.then(|| self.uneven_counts(&staying))?)
+        unmet.or_else(|| {
+            are_counts_even.then(|| self.uneven_counts(&staying).or_else(|| self.uneven_topic(&staying)))?
+        })
     }
 
     fn unmet_by_broker(&self, at: usize) -> Option<String> {
@@ -203,6 +205,40 @@ impl World {
             return None;
         };
         Some(format!("{key} {problem}: {record:?}"))
+    }
+
+    /// Two equal brokers whose replicas or leaders of a topic differ by two, although a move or a swap would bring them closer
+    /// and leave their totals and the other topics as even as they are.
+    fn uneven_topic(&self, brokers: &[usize]) -> Option<String> {
+        let shards = |at: usize| self.nodes[at].control.config.shards;
+        for (noun, ranks) in [("replicas", usize::MAX), ("leaders", 1)] {
+            let mut held = vec![Vec::new(); self.nodes.len()];
+            for key in &self.keys {
+                self.record(key).replicas.iter().take(ranks).for_each(|id| held[*id as usize].push(key));
+            }
+            // A partition that `from` could give to `to`, of a topic of which it has at least `lead` more.
+            let spare = |from: usize, to: usize, lead: usize| {
+                held[from].iter().copied().find(|key| {
+                    let count = |at: usize| held[at].iter().filter(|other| other.topic == key.topic).count();
+                    count(from) >= count(to) + lead
+                        && !self.image.is_manual(key.topic, key.partition)
+                        && match ranks {
+                            1 => self.record(key).isr.contains(&(to as i32)),
+                            _ => self.could_move(key, from, to),
+                        }
+                })
+            };
+            let pairs = brokers.iter().flat_map(|from| brokers.iter().map(|to| (*from, *to)));
+            for (from, to) in pairs.filter(|(from, to)| shards(*from) == shards(*to)) {
+                let Some(key) = spare(from, to, 2) else { continue };
+                if held[from].len() > held[to].len() || spare(to, from, 1).is_some() {
+                    return Some(format!(
+                        "a topic's counts are uneven: of its {noun}, {key} could move from {from} to {to}"
+                    ));
+                }
+            }
+        }
+        None
     }
 
     /// Two equal brokers whose counts differ too much, although one step would bring them closer.
