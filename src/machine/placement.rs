@@ -121,12 +121,18 @@ fn place_one(
     // A rack that falls behind could not catch up: it gets at most one replica of each partition.
     let mut rack_replicas = vec![0; candidates.len()];
     racks.iter().zip(&*given).for_each(|(rack, given)| rack_replicas[*rack] += given.replicas);
+    let lacks_racks = candidates.iter().any(|candidate| candidate.rack.is_none());
     let mut chosen = vec![leader];
     for _ in 1..factor {
         let in_rack = |at: usize| chosen.iter().filter(|other| racks[**other] == racks[at]).count();
+        // A broker without a rack is no better than the best one with a rack, or it would get every partition.
+        let with_rack = (0..candidates.len())
+            .filter(|at| lacks_racks && candidates[*at].rack.is_some() && !chosen.contains(at));
+        let fewest = with_rack.map(in_rack).min().unwrap_or(0);
         // Whoever led more than others follows first, so that who led less stays free to lead the next.
         let order = |&at: &usize| {
-            let evenness = (in_rack(at), replicas(at), rack_replicas[racks[at]], Reverse(leaders(at)));
+            let evenness =
+                (in_rack(at).max(fewest), replicas(at), rack_replicas[racks[at]], Reverse(leaders(at)));
             (evenness, followed(at).0, load(at).1, rotated(at))
         };
         let next = (0..candidates.len()).filter(|at| !chosen.contains(at)).min_by_key(order);
@@ -280,6 +286,15 @@ mod tests {
             candidates[placed.last().unwrap()[0] as usize - 1].leaders += 1;
         }
         assert_eq!(heirs(&placed, 3), [10, 10], "topics of one partition");
+    }
+
+    #[test]
+    fn a_broker_without_a_rack_gets_only_its_share() {
+        let placed = place(brokers(7, |id| (id < 7).then(|| (id % 2).to_string())), 84, 3);
+        assert!(spread(placed.iter().flatten(), 7) <= 2, "{placed:?}");
+        for replicas in placed {
+            assert!((0..2).all(|rack| replicas.iter().any(|id| *id < 7 && id % 2 == rack)), "{replicas:?}");
+        }
     }
 
     #[test]

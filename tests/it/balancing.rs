@@ -99,6 +99,55 @@ fn a_new_broker_gets_its_share_but_no_manual_assignment() {
 }
 
 #[test]
+fn a_new_broker_leads_its_share_of_every_topic() {
+    let mut cluster = start();
+    // Each topic has one leader, and the totals are even.
+    for (name, order) in [("a", "1,2,3"), ("b", "2,3,1"), ("c", "3,1,2")] {
+        text(&cluster, &format!("topic create {name} --partitions 4"));
+        for partition in 0..4 {
+            text(&cluster, &format!("cluster move {name} {partition} --to {order} --no-wait"));
+        }
+    }
+    cluster.join(4);
+    cluster.agreed();
+    text(&cluster, "cluster rebalance --include-manual");
+    for name in ["a", "b", "c"] {
+        let replicas = replicas(&cluster, name);
+        for id in 1..=4 {
+            let held = || replicas.iter().filter(|replicas| replicas.contains(&id));
+            let led = held().filter(|replicas| replicas[0] == id);
+            assert_eq!((held().count(), led.count()), (3, 1), "{name}: {replicas:?}");
+        }
+    }
+}
+
+#[test]
+fn a_rolling_change_of_shards_waits_and_a_blocked_drain_names_its_cause() {
+    let mut cluster = start();
+    cluster.join(4);
+    cluster.agreed();
+    text(&cluster, "topic create t --partitions 12");
+    let before = replicas(&cluster, "t");
+    let is_blocked = |cluster: &Cluster, cause: &str| {
+        document(cluster, "cluster moves")["blocked"].to_string().contains(cause)
+    };
+
+    let controller = cluster.quorum(1).leader_id.0;
+    cluster.take(controller).stop();
+    cluster.use_shards(controller, 1);
+    cluster.start_again(&[controller]);
+    text(&cluster, "cluster config set ringlog.balance.mode=full");
+    eventually("the balancer waits", || is_blocked(&cluster, "the brokers differ in shards"));
+    assert_eq!(replicas(&cluster, "t"), before);
+
+    text(&cluster, "cluster maintenance 3 --force --no-wait");
+    text(&cluster, "cluster decommission 4 --no-wait");
+    eventually("the drain is blocked", || {
+        is_blocked(&cluster, "cannot be moved: broker 3 is in maintenance")
+    });
+}
+
+#[test]
 fn a_decommission_survives_an_interrupt_and_can_be_cancelled() {
     const RECORDS: i32 = 12;
     let mut cluster = start();

@@ -15,6 +15,7 @@
 //! | `goals/` | one file for each goal |
 //! | `observations` | what the active controller knows besides the image |
 //! | `presence` | how long each broker has been up or down |
+//! | `topology` | racks and capacities that are probably temporary |
 //! | `loads` | the sizes and traffic of partitions |
 //! | `moves` | the moves in progress, and those that have just ended |
 //! | `request` | the operator's requests and their responses |
@@ -40,6 +41,7 @@ pub(crate) mod retire;
 pub(crate) mod status;
 #[cfg(test)]
 mod tests;
+mod topology;
 
 pub use crate::machine::config::BalanceMode;
 pub use crate::machine::control::{PlanJob, Planned};

@@ -3,10 +3,10 @@
 
 use super::moves::Rest;
 use super::mutant::{self, Mutant};
-use super::plan::{Blocked, Situation, Step};
+use super::plan::{Blocked, Obstacle, Situation, Step};
 use super::presence::Presence;
 use super::{BrokerMode, Reason};
-use crate::machine::metadata::{Partition, Topic};
+use crate::machine::metadata::{Image, Partition, Topic};
 use crate::machine::placement::{self, Candidate};
 use std::ops::Range;
 
@@ -34,6 +34,8 @@ pub(super) enum Freedom {
 pub(super) struct Node {
     pub id: i32,
     pub rack: usize,
+    /// Whether it has no rack although other brokers do. It may be in any of theirs.
+    pub lacks_rack: bool,
     pub weight: f64,
     pub presence: Presence,
     pub mode: BrokerMode,
@@ -115,8 +117,8 @@ pub(super) struct Model<'a> {
     changes: Vec<Changed>,
 }
 
-fn nodes(situation: &Situation) -> Vec<Node> {
-    let image = &situation.image;
+/// Each broker's rack number and weight, in the order of their ids.
+pub(super) fn racks_and_weights(image: &Image) -> (Vec<usize>, Vec<u64>) {
     let candidates = image.brokers().map(|broker| Candidate {
         id: broker.id,
         rack: broker.rack.clone(),
@@ -125,13 +127,20 @@ fn nodes(situation: &Situation) -> Vec<Node> {
         capacity: broker.capacity,
     });
     let candidates: Vec<Candidate> = candidates.collect();
-    let (racks, weights) = (placement::rack_numbers(&candidates), placement::weights(&candidates));
-    let node = |(at, &Candidate { id, .. }): (usize, &Candidate)| {
+    (placement::rack_numbers(&candidates), placement::weights(&candidates))
+}
+
+fn nodes(situation: &Situation) -> Vec<Node> {
+    let image = &situation.image;
+    let (racks, weights) = racks_and_weights(image);
+    let has_racks = image.brokers().any(|broker| broker.rack.is_some());
+    let node = |(at, (id, has_rack)): (usize, (i32, bool))| {
         let (view, mode) = (situation.brokers[&id], image.broker_mode(id));
         let is_available = image.is_unfenced(id) && mode != BrokerMode::Maintenance;
         Node {
             id,
             rack: racks[at],
+            lacks_rack: has_racks && !has_rack,
             weight: weights[at] as f64,
             presence: view.presence,
             mode,
@@ -145,7 +154,7 @@ fn nodes(situation: &Situation) -> Vec<Node> {
             held: Vec::with_capacity(image.load(id).replicas as usize),
         }
     };
-    candidates.iter().enumerate().map(node).collect()
+    image.brokers().map(|broker| (broker.id, broker.rack.is_some())).enumerate().map(node).collect()
 }
 
 impl<'a> Model<'a> {
@@ -264,6 +273,20 @@ impl<'a> Model<'a> {
             Presence::Serving if node.mode == BrokerMode::Active => true,
             _ => node.counts[REPLICAS] == 0,
         })
+    }
+
+    /// Why a broker that stays takes no replica of this size.
+    pub fn obstacle(&self, at: usize, bytes: u64) -> Option<(i32, Obstacle)> {
+        let node = &self.nodes[at];
+        let obstacle = match node.mode {
+            BrokerMode::Draining => return None,
+            BrokerMode::Maintenance => Obstacle::Maintenance,
+            _ if !self.situation.image.is_unfenced(node.id) => Obstacle::OutOfService,
+            _ if !node.is_target => Obstacle::Cordoned,
+            _ if !self.has_room_for_repair(at, bytes) => Obstacle::FullDisk,
+            _ => return None,
+        };
+        Some((node.id, obstacle))
     }
 
     /// The largest distance of a broker from its share, for both counts.

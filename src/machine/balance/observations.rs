@@ -4,6 +4,7 @@ use super::loads::Loads;
 use super::moves::Moves;
 use super::plan::{BrokerView, Overloaded};
 use super::presence::{Presence, Presences};
+use super::topology::Topology;
 use super::{Event, LogSample, MoveStatus, Situation};
 use crate::machine::config::BalanceConfig;
 use crate::machine::controller::Sessions;
@@ -15,6 +16,7 @@ pub(crate) struct Observations {
     config: BalanceConfig,
     since_ms: u64,
     presences: Presences,
+    topology: Topology,
     /// Shared with the plan that is being made.
     loads: Arc<Loads>,
     /// The brokers that have reported their loads. `None` once the wait for them is over.
@@ -30,6 +32,7 @@ impl Observations {
             config,
             since_ms: now_ms,
             presences: Presences::default(),
+            topology: Topology::new(now_ms, image),
             loads: Arc::default(),
             reported: Some(BTreeSet::new()),
             moves: Moves::default(),
@@ -47,6 +50,7 @@ impl Observations {
     pub fn on_image(&mut self, now_ms: u64, image: &Image, config: BalanceConfig) -> Vec<Event> {
         self.config = config;
         self.presences.on_image(now_ms, image);
+        self.topology.on_image(now_ms, image);
         let mut ended = Vec::new();
         self.moves.on_image(now_ms, image, &self.loads, &mut ended);
         if !ended.is_empty() {
@@ -117,6 +121,7 @@ impl Observations {
             overloaded: overloaded.clone(),
             is_requested: image.is_rebalancing(),
             include_manual: false,
+            recent_changes: self.topology.recent_changes(now_ms, self.config.rest_ms),
             knows_traffic: now_ms - self.since_ms >= self.config.traffic_window_ms(),
         }
     }

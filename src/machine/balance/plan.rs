@@ -14,10 +14,11 @@
 
 use super::goals::{counts, disk, leaders, load, repair};
 use super::loads::Loads;
-use super::model::Model;
+use super::model::{Model, REPLICAS};
 use super::moves::Rest;
 use super::presence::Presence;
-use super::{BalanceMode, PartitionId, PlanSummary, Reason};
+use super::topology::{self, RecentChanges, Wait};
+use super::{BalanceMode, BrokerMode, PartitionId, PlanSummary, Reason};
 use crate::machine::config::{BalanceConfig, Settings};
 use crate::machine::metadata::Image;
 use serde::{Deserialize, Serialize};
@@ -37,6 +38,8 @@ const COPIES_MAX: usize = 32;
 const STARTED_MAX: usize = 500;
 /// The most steps that a dry run lists.
 const LISTED_MAX: usize = 10_000;
+/// The most brokers that one message names.
+const NAMED_MAX: usize = 5;
 
 /// Brokers that have passed the limit of a goal, and are not yet back at its lower mark.
 pub(crate) type Overloaded = BTreeSet<(Reason, i32)>;
@@ -68,6 +71,7 @@ pub struct Situation {
     /// Whether an operator has requested a rebalance.
     pub(crate) is_requested: bool,
     pub(crate) include_manual: bool,
+    pub(crate) recent_changes: RecentChanges,
     /// Whether traffic has been measured for a whole window.
     pub(crate) knows_traffic: bool,
 }
@@ -91,6 +95,7 @@ impl Situation {
             overloaded: Overloaded::new(),
             is_requested: true,
             include_manual: false,
+            recent_changes: RecentChanges::default(),
             knows_traffic: true,
             image,
         }
@@ -111,10 +116,31 @@ impl Situation {
             |rest: &Rest| matches!(rest, Rest::Cancelled(reason) if *reason >= Reason::Replicas);
         !self.is_requested && self.config.mode == BalanceMode::Full && self.rests.values().any(is_cancelled)
     }
+}
 
-    fn optimizes(&self, model: &Model<'_>) -> bool {
-        self.is_requested || (self.config.mode == BalanceMode::Full && model.is_steady() && !self.is_paused())
+/// Whether goals 4 and 5 are pursued. If the counts are uneven, it also reports what holds them back.
+fn optimizes(model: &mut Model<'_>, is_uneven: bool) -> bool {
+    let situation = model.situation;
+    if !situation.is_requested && situation.config.mode != BalanceMode::Full {
+        return false;
     }
+    let is_changing = !situation.is_requested && topology::are_capacities_changing(model);
+    if is_uneven {
+        // Even a requested rebalance cannot move a partition while one of its replicas is down.
+        let is_awaited = |at: &usize| {
+            let node = &model.nodes[*at];
+            let is_out = matches!(node.presence, Presence::Absent | Presence::Dead)
+                || (node.mode == BrokerMode::Maintenance && !situation.is_requested);
+            is_out && node.evacuation.is_none() && node.counts[REPLICAS] > 0
+        };
+        model.blocked.awaited =
+            (0..model.nodes.len()).filter(is_awaited).filter_map(|at| model.obstacle(at, 0)).collect();
+        if is_changing {
+            model.blocked.wait.get_or_insert(Wait::Capacities);
+        }
+    }
+    situation.is_requested
+        || (model.is_steady() && !situation.is_paused() && !is_changing && model.blocked.wait.is_none())
 }
 
 /// One change of one partition.
@@ -149,16 +175,45 @@ impl Step {
     }
 }
 
+/// Why a broker takes no replicas.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    Maintenance,
+    OutOfService,
+    Cordoned,
+    FullDisk,
+}
+
+/// The first few brokers, each with its obstacle and the fix. `None` if there are none.
+fn describe(obstacles: &BTreeMap<i32, Obstacle>) -> Option<String> {
+    let causes = obstacles.iter().take(NAMED_MAX).map(|(node, obstacle)| match obstacle {
+        Obstacle::Maintenance => {
+            format!("broker {node} is in maintenance (run `ringlog cluster recommission {node}`)")
+        }
+        Obstacle::OutOfService => format!("broker {node} is out of service (start or replace it)"),
+        Obstacle::Cordoned => format!("broker {node} is cordoned (unset its cordoned.log.dirs)"),
+        Obstacle::FullDisk => format!("broker {node} has a full disk (free space or add a broker)"),
+    });
+    causes.reduce(|all, next| format!("{all}; {next}"))
+}
+
 /// What keeps the balancer from its goals.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Blocked {
     pub(super) leaderless: u64,
     pub(super) cancelled: u64,
     pub(super) without_target: u64,
+    /// The brokers that could otherwise take those partitions.
+    pub(super) target_obstacles: BTreeMap<i32, Obstacle>,
     /// Only counted in a requested rebalance, which waits for them.
     pub(super) catching_up: u64,
     pub(super) is_paused: bool,
     pub(super) full_disks: Vec<i32>,
+    /// The brokers that might otherwise relieve those disks.
+    pub(super) disk_obstacles: BTreeMap<i32, Obstacle>,
+    /// The brokers that goals 4 and 5 wait for.
+    pub(super) awaited: BTreeMap<i32, Obstacle>,
+    pub(super) wait: Option<Wait>,
     pub(crate) is_repair_suspended: bool,
 }
 
@@ -170,17 +225,24 @@ impl Blocked {
     /// One message for each cause, with its fix.
     #[must_use]
     pub fn messages(&self) -> Vec<String> {
+        let (no_target, no_relief) = (describe(&self.target_obstacles), describe(&self.disk_obstacles));
+        let no_relief = no_relief.as_deref().unwrap_or("add a broker or free space");
         let partitions = [
             (self.leaderless, "they have no leader; start a broker that holds them"),
             (self.cancelled, "their moves were cancelled; run `ringlog cluster rebalance` to resume"),
-            (self.without_target, "no other broker in service has room for a replica; add or start a broker"),
+            (
+                self.without_target,
+                no_target
+                    .as_deref()
+                    .unwrap_or("no other broker is left for a replica; add or start a broker"),
+            ),
             (self.catching_up, "a replica has to catch up first"),
         ];
         let partitions = partitions.into_iter().filter(|(count, _)| *count > 0);
         let partitions =
             partitions.map(|(count, why)| format!("{count} partition(s) cannot be moved: {why}"));
         let disks = self.full_disks.iter().map(|node| {
-            format!("the disk of broker {node} is over its limit and no move can relieve it; add a broker or free space")
+            format!("the disk of broker {node} is over its limit and no move can relieve it; {no_relief}")
         });
         let suspended = self.is_repair_suspended.then(|| {
             "a third or more of the brokers are down, so none is replaced; start them or decommission them".to_owned()
@@ -188,7 +250,9 @@ impl Blocked {
         let paused = self.is_paused.then(|| {
             "balancing is paused after a cancel; run `ringlog cluster rebalance` to resume".to_owned()
         });
-        partitions.chain(disks).chain(suspended).chain(paused).collect()
+        let awaited = describe(&self.awaited).map(|causes| format!("balancing waits: {causes}"));
+        let wait = self.wait.as_ref().map(Wait::message);
+        partitions.chain(disks).chain(suspended).chain(paused).chain(awaited).chain(wait).collect()
     }
 }
 
@@ -251,7 +315,7 @@ pub fn plan(situation: &Situation) -> Plan {
         repair::spread_over_racks(&mut model);
         disk::relieve(&mut model, &mut overloaded);
     }
-    let optimizes = situation.optimizes(&model);
+    let optimizes = optimizes(&mut model, imbalance != [0, 0]);
     if optimizes {
         counts::even_out(&mut model);
     }

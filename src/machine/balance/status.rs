@@ -1,6 +1,6 @@
 //! The parts of the status that follow from the image alone.
 
-use super::{BrokerMode, BrokerStatus};
+use super::{BrokerMode, BrokerStatus, topology};
 use crate::machine::metadata::Image;
 use std::collections::BTreeSet;
 
@@ -29,7 +29,7 @@ pub(crate) fn brokers(image: &Image, voters: &BTreeSet<i32>, behind: &BTreeSet<i
     image.brokers().map(|broker| status(broker.id)).collect()
 }
 
-/// What would not survive the loss of one broker: one message for each kind of risk, with its fix.
+/// What would not survive the loss of one broker, and missing racks: one message for each kind of risk, with its fix.
 pub(crate) fn warnings(image: &Image, voters: &BTreeSet<i32>) -> Vec<String> {
     if image.brokers().count() == 1 {
         return vec!["the cluster has one broker, so nothing survives its loss; add two more".to_owned()];
@@ -42,7 +42,7 @@ pub(crate) fn warnings(image: &Image, voters: &BTreeSet<i32>) -> Vec<String> {
             at_min_isr.insert(&*topic.name);
         }
     }
-    let mut warnings = Vec::new();
+    let mut warnings = Vec::from_iter(topology::missing_racks(image).map(|wait| wait.message()));
     let serving = voters.iter().filter(|id| image.is_active(**id)).count();
     if serving <= voters.len() / 2 + 1 {
         let fix =

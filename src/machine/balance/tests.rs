@@ -1,6 +1,7 @@
 //! The planner and the operator's changes, on real images. The cluster simulator adds faults.
 
 mod topics;
+mod waits;
 
 use super::plan::BrokerView;
 use super::presence::Presence;
@@ -8,7 +9,7 @@ use super::*;
 use crate::machine::metadata::fixture::{Cluster, registration};
 use crate::machine::metadata::{
     ApiError, Capacity, Command, ConfigResource, Image, IsrChange, LEVEL_MAX, METADATA_LEVEL, OFFSETS_TOPIC,
-    Record, Registration,
+    Partition, Record, Registration,
 };
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -120,14 +121,16 @@ impl Lab {
     /// Lets this many moves catch up.
     fn finish(&mut self, count: usize) {
         let image = self.image().clone();
-        for ((topic, index), partition) in image.moving().take(count) {
-            let in_service = partition.replicas.iter().filter(|id| image.is_unfenced(**id));
-            let isr = in_service.map(|id| (*id, self.cluster.epoch(*id))).collect();
-            let (leader_epoch, partition_epoch) = (partition.leader_epoch, partition.partition_epoch);
-            let changes = vec![IsrChange { topic, index, leader_epoch, partition_epoch, isr }];
-            let broker = partition.leader.unwrap();
-            self.cluster.run(&Command::ChangeIsr { broker, epoch: self.cluster.epoch(broker), changes });
-        }
+        image.moving().take(count).for_each(|(id, partition)| self.catch_up(id, partition));
+    }
+
+    fn catch_up(&mut self, (topic, index): PartitionId, partition: &Partition) {
+        let in_service = partition.replicas.iter().filter(|id| self.image().is_unfenced(**id));
+        let isr = in_service.map(|id| (*id, self.cluster.epoch(*id))).collect();
+        let (leader_epoch, partition_epoch) = (partition.leader_epoch, partition.partition_epoch);
+        let changes = vec![IsrChange { topic, index, leader_epoch, partition_epoch, isr }];
+        let broker = partition.leader.unwrap();
+        self.cluster.run(&Command::ChangeIsr { broker, epoch: self.cluster.epoch(broker), changes });
     }
 
     /// Runs until the plan is empty, planning again while moves are in progress. Returns the steps.

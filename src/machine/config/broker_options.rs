@@ -462,7 +462,7 @@ pub const BROKER_OPTIONS: &[OptionDef] = &[
         Long,
         "1800000",
         "How long a moved partition is not moved again for bytes or traffic, and a cancelled one not at all. Traffic is \
-         averaged over a sixth of this time.",
+         averaged over a sixth of this time. Balancing also waits this long for a rolling change of racks or capacities.",
     )
     .unit(Milliseconds)
     .at_least(0)

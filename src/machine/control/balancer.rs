@@ -148,7 +148,7 @@ impl Balancer {
                 if outlook.blocked != balancer.planning.outlook.blocked {
                     report(cx, balance::Event::Blocked(outlook.blocked.messages()));
                 }
-                balancer.planning.end(cx.now_ms, actions.generation, outlook);
+                balancer.planning.end(cx.now_ms, actions.generation, *outlook);
                 balancer.waiting.push_back(Work::Plan(actions));
             }
             (None, Outcome::Act(..)) => {}

@@ -32,7 +32,7 @@ pub struct Planned {
 
 #[derive(Debug)]
 pub(super) enum Outcome {
-    Act(Actions, Outlook),
+    Act(Actions, Box<Outlook>),
     DryRun(Sender, PlanSummary),
 }
 
@@ -76,7 +76,7 @@ impl PlanJob {
                 let actions = Actions { generation, steps: ready, resized_topics, ends_rebalance };
                 Outcome::Act(
                     actions,
-                    Outlook { steps, bytes, blocked, imbalance, overloaded, has_new_brokers },
+                    Box::new(Outlook { steps, bytes, blocked, imbalance, overloaded, has_new_brokers }),
                 )
             }
         };

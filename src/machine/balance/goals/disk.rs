@@ -27,6 +27,9 @@ pub(in crate::machine::balance) fn relieve(model: &mut Model<'_>, overloaded: &m
             overloaded.insert((Reason::Disk, node.id));
         } else if node.disk_usage(0) > limit {
             model.blocked.full_disks.push(node.id);
+            let unavailable = (0..model.nodes.len()).filter(|to| *to != from && !model.nodes[*to].is_target);
+            let obstacles: Vec<_> = unavailable.filter_map(|to| model.obstacle(to, 0)).collect();
+            model.blocked.disk_obstacles.extend(obstacles);
         }
     }
 }

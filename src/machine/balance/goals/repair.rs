@@ -4,7 +4,7 @@
 use super::lowest;
 use crate::machine::balance::model::{Freedom, Model, Node, REPLICAS};
 use crate::machine::balance::presence::Presence;
-use crate::machine::balance::{BrokerMode, Reason};
+use crate::machine::balance::{BrokerMode, Reason, topology};
 use crate::machine::metadata::is_internal;
 use std::collections::BTreeSet;
 use uuid::Uuid;
@@ -28,11 +28,14 @@ pub(super) fn best_target(
             && accepts(model, *node)
     };
     let candidates: Vec<usize> = (0..model.nodes.len()).filter(may_take).collect();
+    // A broker that lacks a rack is no better than the best one with a rack, or it would get every replica.
+    let with_rack = candidates.iter().filter(|node| !model.nodes[**node].lacks_rack);
+    let fewest_mates = with_rack.map(|node| model.rack_mates(part, *node, from)).min().unwrap_or(0);
     lowest(candidates, |&node| {
         let is_full = model.nodes[node].disk_usage(bytes) > model.disk_limit();
         let level = model.nodes[node].level_above(REPLICAS);
         let surplus = model.surplus(model.parts[part].topic, node, REPLICAS);
-        (model.rack_mates(part, node, from), is_full, surplus, level)
+        (model.rack_mates(part, node, from).max(fewest_mates), is_full, surplus, level)
     })
 }
 
@@ -54,11 +57,23 @@ pub(in crate::machine::balance) fn evacuate(model: &mut Model<'_>) {
             let Some(reason) = reason_to_leave(model, part, from) else { continue };
             is_blocked |= model.parts[part].freedom == Freedom::None || !leave(model, part, from, reason);
         }
-        *match model.parts[part].freedom {
-            Freedom::None if model.parts[part].state.leader.is_none() => &mut model.blocked.leaderless,
-            Freedom::None => &mut model.blocked.cancelled,
-            _ => &mut model.blocked.without_target,
-        } += u64::from(is_blocked);
+        match model.parts[part].freedom {
+            _ if !is_blocked => {}
+            Freedom::None if model.parts[part].state.leader.is_none() => model.blocked.leaderless += 1,
+            Freedom::None => model.blocked.cancelled += 1,
+            _ => report_without_target(model, part),
+        }
+    }
+}
+
+/// Counts a partition that needs another broker, and records why the candidates cannot take it.
+fn report_without_target(model: &mut Model<'_>, part: usize) {
+    model.blocked.without_target += 1;
+    for node in 0..model.nodes.len() {
+        if !model.parts[part].replicas.contains(&node) {
+            let obstacle = model.obstacle(node, model.parts[part].bytes);
+            model.blocked.target_obstacles.extend(obstacle);
+        }
     }
 }
 
@@ -126,7 +141,9 @@ pub(in crate::machine::balance) fn resize(model: &mut Model<'_>) -> Vec<Uuid> {
             for part in parts {
                 if model.parts[part].freedom >= Freedom::Disk {
                     shrink(model, part, factor);
-                    model.blocked.without_target += u64::from(!grow(model, part, factor));
+                    if !grow(model, part, factor) {
+                        report_without_target(model, part);
+                    }
                 } else if model.parts[part].state.leader.is_none() {
                     model.blocked.leaderless += 1;
                 }
@@ -175,10 +192,17 @@ fn leads(model: &Model<'_>, part: usize, node: usize) -> bool {
     model.parts[part].state.leader == Some(model.nodes[node].id)
 }
 
-/// Moves one replica of each partition that has two in one rack and none in another.
+/// Moves one replica of each partition that has two in one rack and none in another, unless the racks look temporary.
 pub(in crate::machine::balance) fn spread_over_racks(model: &mut Model<'_>) {
     let is_requested = model.situation.is_requested;
-    let is_settled = |node: &Node| node.is_target && (is_requested || node.presence == Presence::Serving);
+    model.blocked.wait = topology::missing_racks(&model.situation.image).filter(|_| !is_requested);
+    if model.blocked.wait.is_some() {
+        return;
+    }
+    let small_rack = topology::small_rack(model).filter(|_| !is_requested);
+    let is_settled = |node: &Node| {
+        node.is_target && !node.lacks_rack && (is_requested || node.presence == Presence::Serving)
+    };
     let racks: BTreeSet<usize> =
         model.nodes.iter().filter(|node| is_settled(node)).map(|node| node.rack).collect();
     for part in 0..model.parts.len() {
@@ -194,6 +218,10 @@ pub(in crate::machine::balance) fn spread_over_racks(model: &mut Model<'_>) {
             is_settled(&model.nodes[node]) && model.rack_mates(part, node, None) == 0
         };
         if let Some(to) = best_target(model, part, Some(from), is_in_new_rack) {
+            if small_rack.is_some() {
+                model.blocked.wait = small_rack;
+                return;
+            }
             model.replace(part, from, to, Reason::Rack);
         }
     }
