@@ -109,7 +109,7 @@ pub fn to_create(wanted: &Wanted, request: &MetadataRequest, view: View<'_>) -> 
 /// The response.
 #[must_use]
 pub fn reply(version: i16, wanted: &Wanted, request: &MetadataRequest, view: View<'_>) -> MetadataResponse {
-    reply_to(version, wanted, request, ClientView::unrestricted(view))
+    reply_to(version, wanted, request, ClientView::unrestricted(view), &[])
 }
 
 /// Removes the topics that the client may not describe, and those that it may not create although the request would.
@@ -145,12 +145,13 @@ pub(crate) fn restrict(
     denied
 }
 
-/// The response to one client. `wanted` has passed [`restrict`].
+/// The response to one client. `wanted` has passed [`restrict`]. It lists `recently_fenced` with the brokers in service.
 pub(crate) fn reply_to(
     version: i16,
     wanted: &Wanted,
     request: &MetadataRequest,
     view: ClientView<'_>,
+    recently_fenced: &[i32],
 ) -> MetadataResponse {
     let asked = request.include_topic_authorized_operations && version >= 8;
     let known = |topic: &Topic| known_topic(version, topic, view);
@@ -188,7 +189,7 @@ pub(crate) fn reply_to(
     };
     let asked_cluster = request.include_cluster_authorized_operations && (8..=10).contains(&version);
     MetadataResponse::default()
-        .with_brokers(brokers(version, view))
+        .with_brokers(brokers(version, view, recently_fenced))
         .with_cluster_id(view.image.cluster_id().map(|id| text(&id_text(id))))
         .with_controller_id(BrokerId(controller(view)))
         .with_topics(topics.into_iter().map(allowed).collect())
@@ -197,7 +198,7 @@ pub(crate) fn reply_to(
         }))
 }
 
-fn brokers(version: i16, view: ClientView<'_>) -> Vec<MetadataResponseBroker> {
+fn brokers(version: i16, view: ClientView<'_>, recently_fenced: &[i32]) -> Vec<MetadataResponseBroker> {
     let broker = |(broker, endpoint): (&crate::machine::metadata::Broker, _)| {
         let endpoint: &crate::machine::metadata::Endpoint = endpoint;
         MetadataResponseBroker::default()
@@ -206,7 +207,9 @@ fn brokers(version: i16, view: ClientView<'_>) -> Vec<MetadataResponseBroker> {
             .with_port(i32::from(endpoint.port))
             .with_rack(if version >= 1 { some_text(broker.rack.as_deref()) } else { None })
     };
-    cluster::in_service(view.image, view.listener).map(broker).collect()
+    let listed =
+        view.image.brokers().filter(|it| view.image.is_active(it.id) || recently_fenced.contains(&it.id));
+    listed.filter_map(|it| Some((&**it, cluster::endpoint(it, view.listener)?))).map(broker).collect()
 }
 
 /// The broker whose node leads the metadata, where it is known and clients can reach it. Any broker takes requests that

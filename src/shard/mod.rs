@@ -76,7 +76,7 @@ pub use storage_io::DmaCommit as Commit;
 
 use crate::clock::monotonic_ms;
 use crate::machine::config::BrokerConfig;
-use crate::machine::controller::{QuorumAsk, QuorumTold};
+use crate::machine::controller::{QuorumAsk, QuorumTold, RecentlyFenced};
 use crate::machine::coordinator::SnapshotPolicy;
 use crate::machine::error::ErrorCode;
 use crate::machine::metadata::sharding::ShardMap;
@@ -141,6 +141,7 @@ struct Requests {
     outboxes: outbox::Outboxes,
     fetches: fetch::Fetches,
     producer_ids: handlers::ProducerIds,
+    recently_fenced: RefCell<RecentlyFenced>,
     errors: ErrorCounts,
     access: access::ShardAccess,
     quotas: quotas::ShardQuotas,
@@ -245,6 +246,7 @@ impl Shard {
             outboxes: outbox::Outboxes::new(node.shards),
             fetches: fetch::Fetches::new((config.fetch_session_slots as usize).div_ceil(node.shards)),
             producer_ids: handlers::ProducerIds::default(),
+            recently_fenced: RefCell::default(),
             errors: ErrorCounts::default(),
             access: access::ShardAccess::default(),
             quotas: quotas::ShardQuotas::default(),
@@ -290,6 +292,8 @@ impl Shard {
     }
 
     fn install_image(&self, image: &Arc<Image>) {
+        let session_ms = self.node.quorum.broker_session_ms;
+        self.requests.recently_fenced.borrow_mut().on_image(monotonic_ms(), session_ms, &self.image(), image);
         let open = || self.replicas().table().partitions().len();
         let open_before = open();
         let credentials_before = Arc::clone(self.image().credentials());

@@ -57,11 +57,16 @@ pub(crate) fn connect(address: &str) -> io::Result<TcpStream> {
     Ok(stream)
 }
 
+/// The brokers that are not fenced. Metadata also lists those that have just been fenced.
+pub(crate) fn serving(stream: &mut TcpStream) -> io::Result<BTreeSet<i32>> {
+    let cluster = ask(stream, &DescribeClusterRequest::default(), 0)?;
+    Ok(cluster.brokers.iter().map(|broker| broker.broker_id.0).collect())
+}
+
 /// Topics and brokers as a broker knows them.
 pub(crate) fn view(stream: &mut TcpStream) -> io::Result<View> {
-    let mut view = View::default();
+    let mut view = View { serving: serving(stream)?, ..View::default() };
     let metadata = ask(stream, &MetadataRequest::default().with_topics(None), 12)?;
-    view.serving = metadata.brokers.iter().map(|broker| broker.node_id.0).collect();
     for topic in metadata.topics {
         let name = topic.name.map(|name| name.to_string()).unwrap_or_default();
         for part in &topic.partitions {

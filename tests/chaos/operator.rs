@@ -1,6 +1,6 @@
 //! Drives a cluster that grows and shrinks: runs `ringlog` commands, starts and kills brokers, and waits for states.
 
-use crate::check::{Partition, ask, connect};
+use crate::check::{Partition, ask, connect, serving};
 use crate::cluster::Cluster;
 use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse};
 use ringlog::clock::monotonic_ms;
@@ -120,7 +120,12 @@ impl<'a> Operator<'a> {
 
     /// The brokers that are not fenced.
     pub(crate) fn serving(&self) -> Vec<usize> {
-        nodes(&self.metadata().brokers.iter().map(|broker| broker.node_id).collect::<Vec<_>>())
+        let mut ids = None;
+        eventually("a broker describes the cluster", || {
+            ids = connect(&self.address()).and_then(|mut stream| serving(&mut stream)).ok();
+            ids.is_some()
+        });
+        ids.unwrap().into_iter().map(|id| usize::try_from(id).unwrap()).collect()
     }
 
     pub(crate) fn controller(&self) -> usize {

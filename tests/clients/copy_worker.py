@@ -49,7 +49,7 @@ class Worker:
         time.sleep(STEP_S / 2)
         ends = {message.partition(): message.offset() + 1 for message in self.messages}
         offsets = [TopicPartition(self.source, *end) for end in ends.items()]
-        # This call can hang beyond its timeout after the group's coordinator was fenced (librdkafka #5456, #5511).
+        # This call can hang beyond its timeout after the group's coordinator left Metadata (librdkafka #5456, #5511).
         faulthandler.dump_traceback_later(TIMEOUT_S + 2, exit=True)
         self.producer.send_offsets_to_transaction(offsets, self.membership, TIMEOUT_S)
         faulthandler.cancel_dump_traceback_later()

@@ -140,6 +140,10 @@ class Run:
                 self.records.write()
             self.records.check()
 
+    def hangs(self) -> int:
+        """How often a copier has ended itself because send_offsets_to_transaction overran its timeout."""
+        return sum(copier.log.read_text().count("Timeout (0:") for copier in self.copiers)
+
     def load(self, seconds: float) -> None:
         end = time.monotonic() + seconds
         self.supervise_until(lambda: time.monotonic() >= end, writes=True)
@@ -194,7 +198,8 @@ def main() -> int:
                 began, faults = time.monotonic(), run.round()
                 passed += 1
                 results = sum(run.records.read.values())
-                print(f"ok round{passed} {time.monotonic() - began:.1f} s: {faults}; {results} exact results so far")
+                so_far = f"{results} exact results and {run.hangs()} librdkafka hangs so far"
+                print(f"ok round{passed} {time.monotonic() - began:.1f} s: {faults}; {so_far}")
     except Exception as error:
         traceback.print_exc()
         print(f"FAIL round{passed + 1} {error} (--seed {options.seed}; logs and data are in {directory})")

@@ -45,6 +45,7 @@
 //! | `order` | one connection's order over shards and acks |
 //! | `peer_port` | what a stranger may ask at the port for brokers |
 //! | `peer_tls` | TLS between brokers, and the move to it |
+//! | `paused_broker` | what clients and commands see of a paused broker |
 //! | `protocol_edges` | addresses, strings and timeouts as Kafka treats them |
 //! | `quorum` | how the quorum stands and changes, the command line of it, levels of the log |
 //! | `quotas` | client quotas hold |
@@ -111,6 +112,7 @@ mod metadata_dir;
 mod metrics;
 mod moving;
 mod order;
+mod paused_broker;
 mod peer_port;
 mod peer_tls;
 mod protocol_edges;

@@ -7,7 +7,8 @@ use crate::rng::Rng;
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
-    DescribeQuorumRequest, MetadataRequest, MetadataResponse, describe_quorum_response,
+    DescribeClusterRequest, DescribeQuorumRequest, MetadataRequest, MetadataResponse,
+    describe_quorum_response,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
@@ -349,12 +350,16 @@ impl Cluster {
         self.broker(id).client()
     }
 
-    /// What a broker says of a topic, or of all of them.
+    /// What a broker says of a topic, or of all of them. Brokers that are fenced but still listed are left out.
     #[must_use]
     pub fn metadata(&self, id: i32, name: Option<&str>) -> MetadataResponse {
         let wanted = name.map(|name| vec![MetadataRequestTopic::default().with_name(Some(topic(name)))]);
         let request = MetadataRequest::default().with_topics(wanted).with_allow_auto_topic_creation(false);
-        self.client(id).call(&request, METADATA)
+        let mut client = self.client(id);
+        let in_service = client.call(&DescribeClusterRequest::default(), 0).brokers;
+        let mut response = client.call(&request, METADATA);
+        response.brokers.retain(|listed| in_service.iter().any(|broker| broker.broker_id == listed.node_id));
+        response
     }
 
     /// How the quorum stands, as its leader says; any broker asks it.

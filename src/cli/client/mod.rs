@@ -25,7 +25,7 @@ use std::time::Duration;
 use base64::Engine;
 use kafka_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{MetadataRequest, TopicName};
+use kafka_protocol::messages::{DescribeClusterRequest, MetadataRequest, TopicName};
 use kafka_protocol::protocol::{Request, StrBytes};
 use uuid::Uuid;
 
@@ -265,7 +265,16 @@ impl Client {
     /// Node ids of the brokers in service.
     pub fn nodes(&mut self) -> Result<Vec<i32>> {
         self.refresh(Some(&[]), false)?;
-        Ok(self.brokers.keys().copied().collect())
+        let mut nodes: Vec<i32> = self.brokers.keys().copied().collect();
+        // Metadata still lists a broker that has just been fenced. Kafka before 2.8 has no DescribeCluster.
+        match self.call_any(&DescribeClusterRequest::default(), caps::ANY) {
+            Ok(cluster) if cluster.error_code == 0 => {
+                nodes.retain(|node| cluster.brokers.iter().any(|broker| broker.broker_id.0 == *node));
+            }
+            Ok(_) | Err(ClientError::Unsupported { .. }) => {}
+            Err(error) => return Err(error),
+        }
+        Ok(nodes)
     }
 
     /// The highest version of an API that the broker which answers first serves and this program speaks.

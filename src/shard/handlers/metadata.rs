@@ -40,7 +40,8 @@ pub(super) async fn metadata(call: &Call, request: Authorized<MetadataRequest>) 
         log_not_created(&auto_create(call, topics).await);
         image = call.shard.image();
     }
-    let mut response = metadata::reply_to(version, &wanted, &request, client_view(call, &image));
+    let fenced = call.shard.requests.recently_fenced.borrow().at(monotonic_ms());
+    let mut response = metadata::reply_to(version, &wanted, &request, client_view(call, &image), &fenced);
     response.topics.extend(denied);
     response
 }
