@@ -334,9 +334,13 @@ impl<'a> Model<'a> {
 
     /// Whether `to` can take the replica on `from` without reducing the partition's rack spread.
     pub fn can_take(&self, part: usize, from: usize, to: usize) -> bool {
-        !self.parts[part].replicas.contains(&to)
-            && (self.rack_mates(part, to, Some(from)) <= self.rack_mates(part, from, Some(from))
-                || mutant::on(Mutant::IgnoresRacks))
+        !self.parts[part].replicas.contains(&to) && self.keeps_racks(part, from, to)
+    }
+
+    /// The same for any broker in the rack of `to` that has no replica of the partition.
+    pub fn keeps_racks(&self, part: usize, from: usize, to: usize) -> bool {
+        self.rack_mates(part, to, Some(from)) <= self.rack_mates(part, from, Some(from))
+            || mutant::on(Mutant::IgnoresRacks)
     }
 
     /// The used share of a disk above which it is relieved.

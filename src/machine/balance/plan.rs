@@ -316,11 +316,15 @@ pub fn plan(situation: &Situation) -> Plan {
         disk::relieve(&mut model, &mut overloaded);
     }
     let optimizes = optimizes(&mut model, imbalance != [0, 0]);
-    if optimizes {
-        counts::even_out(&mut model);
+    let for_topics = if optimizes { counts::even_out(&mut model) } else { BTreeSet::new() };
+    // Steps for a topic wait until those for the totals have started: by then, many are no longer needed.
+    let (mut later, mut steps): (Vec<Step>, Vec<Step>) = model
+        .take_steps()
+        .into_iter()
+        .partition(|step| for_topics.contains(&(step.topic_id, step.partition)));
+    if !steps.iter().any(|step| step.reason == Reason::Replicas) {
+        steps.append(&mut later);
     }
-    let mut steps = model.take_steps();
-    let mut later = Vec::new();
     if optimizes {
         // Leaders are planned on the final replicas, so they wait until those are in place.
         let is_in_place = steps.is_empty() && !model.has_own_moves;
@@ -328,7 +332,7 @@ pub fn plan(situation: &Situation) -> Plan {
         if is_in_place && !model.has_steps() {
             load::even_out(&mut model, &mut overloaded);
         }
-        *(if is_in_place { &mut steps } else { &mut later }) = model.take_steps();
+        (if is_in_place { &mut steps } else { &mut later }).extend(model.take_steps());
     }
     let (ready, mut queued) = admit(situation, steps);
     queued.append(&mut later);

@@ -3,9 +3,10 @@
 //! `topic_replicas`.
 
 use super::{lowest, topic_replicas};
-use crate::machine::balance::Reason;
 use crate::machine::balance::model::{Freedom, LEADERS, Model, REPLICAS};
 use crate::machine::balance::mutant::{self, Mutant};
+use crate::machine::balance::{PartitionId, Reason};
+use std::collections::BTreeSet;
 
 /// How many movable replicas are compared for one step.
 const SAMPLE: usize = 32;
@@ -18,13 +19,14 @@ enum Search {
     Nothing,
 }
 
-pub(in crate::machine::balance) fn even_out(model: &mut Model<'_>) {
+/// Returns the partitions that it has changed to even out a topic.
+pub(in crate::machine::balance) fn even_out(model: &mut Model<'_>) -> BTreeSet<PartitionId> {
     let mut nodes = model.targets();
     if mutant::on(Mutant::SkipsEmptyBrokers) {
         nodes.retain(|node| model.nodes[*node].counts[REPLICAS] > 0);
     }
     even_out_totals(model, &nodes);
-    topic_replicas::even_out(model, &nodes);
+    topic_replicas::even_out(model, &nodes)
 }
 
 fn even_out_totals(model: &mut Model<'_>, nodes: &[usize]) {
@@ -53,7 +55,15 @@ fn even_out_totals(model: &mut Model<'_>, nodes: &[usize]) {
         match search(model, from, to, cursor) {
             Search::Found(part) => model.replace(part, from, to, Reason::Replicas),
             Search::Later => targets.retain(|node| *node != to),
-            Search::Nothing => exhausted[to][from] = true,
+            Search::Nothing
+                if model.nodes[from].held.iter().any(|part| model.keeps_racks(*part, from, to)) =>
+            {
+                exhausted[to][from] = true;
+            }
+            Search::Nothing => {
+                let in_rack = nodes.iter().filter(|node| model.nodes[**node].rack == model.nodes[to].rack);
+                in_rack.for_each(|node| exhausted[*node][from] = true);
+            }
         }
     }
 }
@@ -83,7 +93,9 @@ fn search(model: &mut Model<'_>, from: usize, to: usize, cursor: &mut usize) -> 
         let wants_leader = model.topic_gain(part, from, to, LEADERS) + i32::from(leads_more) > 0;
         let gain = model.topic_gain(part, from, to, REPLICAS);
         let state = &model.parts[part];
-        (-gain, (state.replicas[0] == from) != wants_leader, state.freedom != Freedom::Any)
+        // A source that falls below its share of the topic would need a replica back.
+        let surplus = model.surplus(state.topic, from, REPLICAS);
+        (-gain, -surplus, (state.replicas[0] == from) != wants_leader, state.freedom != Freedom::Any)
     });
     match best {
         Some((at, _)) => Search::Found(model.nodes[from].held.swap_remove(at)),

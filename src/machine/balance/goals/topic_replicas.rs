@@ -2,50 +2,67 @@
 //! of a topic that is no less even for it. So neither the count goal nor a later step has anything to undo.
 
 use super::lowest;
-use crate::machine::balance::Reason;
 use crate::machine::balance::model::{Freedom, Model, REPLICAS};
+use crate::machine::balance::{PartitionId, Reason};
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::ops::Range;
 
-pub(super) fn even_out(model: &mut Model<'_>, nodes: &[usize]) {
-    let mut all = None;
+/// Returns the partitions that it has changed.
+pub(super) fn even_out(model: &mut Model<'_>, nodes: &[usize]) -> BTreeSet<PartitionId> {
+    let (mut all, mut changed) = (None, Vec::new());
     for topic in 0..model.topics.len() {
         if !model.is_topic_even(topic, nodes, REPLICAS) {
             let all = all.get_or_insert_with(|| Movable::new(model, 0..model.parts.len()));
-            even_out_topic(model, topic, nodes, all);
+            changed.extend(even_out_topic(model, topic, nodes, all));
         }
     }
+    let parts = changed.into_iter().map(|part| &model.parts[part]);
+    parts.map(|part| (model.topics[part.topic].topic.id, part.index)).collect()
 }
 
-fn even_out_topic(model: &mut Model<'_>, topic: usize, nodes: &[usize], all: &mut Movable) {
+fn even_out_topic(model: &mut Model<'_>, topic: usize, nodes: &[usize], all: &mut Movable) -> Vec<usize> {
     let mut own = Movable::new(model, model.topics[topic].parts.clone());
-    let surplus = |model: &Model<'_>, node: usize| model.surplus(topic, node, REPLICAS);
-    let (mut sources, mut targets) = (nodes.to_vec(), nodes.to_vec());
-    while let Some(to) = lowest(targets.iter().copied(), |&node| {
-        (surplus(model, node), model.nodes[node].level_above(REPLICAS))
-    }) {
-        sources.sort_by_key(|node| Reverse((surplus(model, *node), model.nodes[*node].counts[REPLICAS])));
-        let gains = |from: &usize| surplus(model, *from) > surplus(model, to) + 1;
-        if !gains(&sources[0]) {
-            return;
+    let (mut targets, mut changed) = (nodes.to_vec(), Vec::new());
+    // Whether a broker has a replica that may go to a rack. Unequal racks keep every topic uneven for good, so a plan must
+    // not try every pair of brokers.
+    let mut may_enter = vec![None; model.nodes.len() * model.nodes.len()];
+    loop {
+        let surplus = |node: usize| model.surplus(topic, node, REPLICAS);
+        let to =
+            lowest(targets.iter().copied(), |&node| (surplus(node), model.nodes[node].level_above(REPLICAS)));
+        let Some(to) = to else { return changed };
+        let (rack, even) = (model.nodes[to].rack, surplus(to) + 1);
+        let mut sources: Vec<usize> = nodes.iter().copied().filter(|from| surplus(*from) > even).collect();
+        if sources.is_empty() {
+            return changed;
         }
-        let found = sources.iter().copied().take_while(gains).find_map(|from| {
+        sources.retain(|&from| {
+            let mut parts = own.0[from].planned.iter().chain(&own.0[from].stored);
+            *may_enter[rack * model.nodes.len() + from]
+                .get_or_insert_with(|| parts.any(|part| model.keeps_racks(*part, from, to)))
+        });
+        sources.sort_by_cached_key(|&from| {
+            Reverse((surplus(from), all.undo(model, to, from).is_some(), model.nodes[from].counts[REPLICAS]))
+        });
+        let found = sources.iter().find_map(|&from| {
             let part = own.find(model, from, to)?;
-            let returned = if model.keeps_totals_even(from, to, REPLICAS) {
-                None
-            } else {
-                Some(all.find(model, to, from)?)
-            };
-            Some((from, part, returned))
+            let is_one_way = model.keeps_totals_even(from, to, REPLICAS);
+            Some((
+                from,
+                part,
+                if is_one_way { all.undo(model, to, from) } else { Some(all.find(model, to, from)?) },
+            ))
         });
         let Some((from, part, returned)) = found else {
-            targets.retain(|node| *node != to);
+            targets.retain(|node| *node != to && !(sources.is_empty() && model.nodes[*node].rack == rack));
             continue;
         };
         model.replace(part, from, to, Reason::Replicas);
         if let Some(part) = returned {
             model.replace(part, to, from, Reason::Replicas);
         }
+        changed.extend(returned.into_iter().chain([part]));
     }
 }
 
@@ -58,7 +75,7 @@ struct Replicas {
     planned: Vec<usize>,
     stored: Vec<usize>,
     /// For each target, where each search continues. No plan examines a rejected replica again, which bounds its time.
-    cursors: Vec<[usize; 3]>,
+    cursors: Vec<[usize; 4]>,
 }
 
 impl Movable {
@@ -78,20 +95,39 @@ impl Movable {
         Movable(nodes)
     }
 
-    /// A replica that can move without making its topic less even. A planned one is best, then one whose topic gains.
-    fn find(&mut self, model: &Model<'_>, from: usize, to: usize) -> Option<usize> {
-        let Replicas { planned, stored, cursors } = &mut self.0[from];
-        cursors.resize(model.nodes.len(), [0; 3]);
-        let searches = [(&*planned, 0..=i32::MAX), (&*stored, 1..=i32::MAX), (&*stored, 0..=0)];
-        searches.into_iter().zip(&mut cursors[to]).find_map(|((parts, gains), cursor)| {
-            let fits = |part: usize| {
-                gains.contains(&model.topic_gain(part, from, to, REPLICAS))
-                    && model.can_take(part, from, to)
-                    && model.parts[part].replicas.contains(&from)
-                    && model.has_room_for_balance(from, to, model.parts[part].bytes)
-            };
-            *cursor += parts[*cursor..].iter().take_while(|part| !fits(**part)).count();
-            parts.get(*cursor).copied()
-        })
+    /// A replica that this plan takes from `to`, and that can stay there without making its topic less even.
+    fn undo(&mut self, model: &Model<'_>, from: usize, to: usize) -> Option<usize> {
+        self.search(model, from, to, Search::Undo)
     }
+
+    /// The cheapest replica that can move without making its topic less even.
+    fn find(&mut self, model: &Model<'_>, from: usize, to: usize) -> Option<usize> {
+        let searches = [Search::Undo, Search::Planned, Search::Gaining, Search::Neutral];
+        searches.into_iter().find_map(|search| self.search(model, from, to, search))
+    }
+
+    fn search(&mut self, model: &Model<'_>, from: usize, to: usize, search: Search) -> Option<usize> {
+        let Replicas { planned, stored, cursors } = &mut self.0[from];
+        let parts = if matches!(search, Search::Undo | Search::Planned) { planned } else { stored };
+        let fits = |part: usize| {
+            model.topic_gain(part, from, to, REPLICAS) >= i32::from(search == Search::Gaining)
+                && (search != Search::Undo || model.parts[part].state.replicas.contains(&model.nodes[to].id))
+                && model.can_take(part, from, to)
+                && model.parts[part].replicas.contains(&from)
+                && model.has_room_for_balance(from, to, model.parts[part].bytes)
+        };
+        cursors.resize(model.nodes.len(), [0; 4]);
+        let cursor = &mut cursors[to][search as usize];
+        *cursor += parts[*cursor..].iter().take_while(|part| !fits(**part)).count();
+        parts.get(*cursor).copied()
+    }
+}
+
+/// The kinds of movable replicas, cheapest first.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Search {
+    Undo,
+    Planned,
+    Gaining,
+    Neutral,
 }

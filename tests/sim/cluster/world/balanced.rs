@@ -211,7 +211,7 @@ impl World {
     /// and leave their totals and the other topics as even as they are.
     fn uneven_topic(&self, brokers: &[usize]) -> Option<String> {
         let shards = |at: usize| self.nodes[at].control.config.shards;
-        for (noun, ranks) in [("replicas", usize::MAX), ("leaders", 1)] {
+        for (noun, ranks) in [("replica", usize::MAX), ("leader", 1)] {
             let mut held = vec![Vec::new(); self.nodes.len()];
             for key in &self.keys {
                 self.record(key).replicas.iter().take(ranks).for_each(|id| held[*id as usize].push(key));
@@ -233,7 +233,7 @@ impl World {
                 let Some(key) = spare(from, to, 2) else { continue };
                 if held[from].len() > held[to].len() || spare(to, from, 1).is_some() {
                     return Some(format!(
-                        "a topic's counts are uneven: of its {noun}, {key} could move from {from} to {to}"
+                        "{noun} counts are uneven in a topic: {key} could move from {from} to {to}"
                     ));
                 }
             }
