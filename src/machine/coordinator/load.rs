@@ -91,8 +91,15 @@ impl Loader {
                     }
                     ReadPlan::Cold(segment) => {
                         let (key, max_bytes) = (self.key, READ_BYTES);
-                        let read =
-                            SegmentRead { key, segment, offset, limit, max_bytes, allows_oversized: true };
+                        let read = SegmentRead {
+                            key,
+                            segment,
+                            offset,
+                            limit,
+                            max_bytes,
+                            allows_oversized: true,
+                            is_compacted: false,
+                        };
                         return Ok(Progress::NeedsRead(read));
                     }
                     ReadPlan::Empty | ReadPlan::OutOfRange => {

@@ -83,7 +83,8 @@ pub(crate) fn version_of(features: &BTreeMap<String, (i16, i16)>) -> Option<&str
 
 /// Whether a feature of a registration only describes the broker.
 pub(crate) fn is_marker(name: &str) -> bool {
-    [FOUNDER_LEVEL, HASH_BASE, PEER_OFFSETS, PEERS_SECURED].contains(&name) || name.starts_with(VERSION_PREFIX)
+    [FOUNDER_LEVEL, HASH_BASE, PEER_OFFSETS, PEERS_SECURED].contains(&name)
+        || name.starts_with(VERSION_PREFIX)
 }
 
 impl Image {

@@ -151,7 +151,7 @@ pub struct SegmentRead {
     /// Whether a first batch above `max_bytes` is returned.
     pub allows_oversized: bool,
     /// The log may have empty batches. Its records are copied, because nothing may search a mapping for them.
-    is_compacted: bool,
+    pub(crate) is_compacted: bool,
 }
 
 impl SegmentRead {

@@ -48,7 +48,7 @@ impl SecurityConfig {
         let names = Names::resolve(settings).map_err(|error| vec![error])?;
         let mut errors = unknown_listeners(settings, &names);
         let mut listeners = listeners::resolve(settings, &names, &mut errors);
-        sasl::limit_plain_hashes(&mut listeners);
+        super::sasl::limit_plain_hashes(&mut listeners);
         let peer_tls = tls::peer(settings, &names).map_err(|error| errors.push(error)).unwrap_or_default();
         let http_tls = tls::http(settings).map_err(|error| errors.push(error)).unwrap_or_default();
         let acl = AclConfig {
