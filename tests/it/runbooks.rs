@@ -27,13 +27,26 @@ fn cli(broker: &Broker, line: &str) -> Ran {
 }
 
 fn start(data: &Path) -> Broker {
-    Start::new(data).set("transaction.state.log.num.partitions", 1).ready()
+    Start::new(data).set("transaction.state.log.num.partitions", 1).set("log.cleaner.backoff.ms", 100).ready()
 }
 
 fn spawn(broker: &Broker, line: &str, input: Stdio) -> Child {
     let mut command = Command::new(binary());
     command.args(line.split(' ')).args(["-b", &broker.address]);
     command.stdin(input).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap()
+}
+
+/// Writes the keys 0 to 59, which are more bytes than one fetch returns.
+fn fill(broker: &Broker) {
+    let lines: Vec<String> = (0..60).map(|key| format!("{key}:{}", "x".repeat(100_000))).collect();
+    let _ = broker.cli_fed(&["produce", "t", "-K", ":"], &lines.join("\n")).done();
+}
+
+/// Starts a consumer, which the full pipe holds in its first fetch.
+fn blocked(broker: &Broker, line: &str) -> Child {
+    let mut child = spawn(broker, line, Stdio::null());
+    child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
+    child
 }
 
 fn terminate(child: &Child) {
@@ -94,14 +107,8 @@ fn an_incomplete_export_or_restore_fails() {
     let (data, files) = (folder(), folder());
     let broker = start(data.path());
     broker.client().create_topic("t", 1, &[]);
-    // More than one fetch returns.
-    let _ = broker.cli_fed(&["produce", "t"], &("x".repeat(100_000) + "\n").repeat(60)).done();
-    // The full pipe holds the command in its first fetch.
-    let blocked = |line: &str| {
-        let mut child = spawn(&broker, line, Stdio::null());
-        child.stdout.as_mut().unwrap().read_exact(&mut [0]).unwrap();
-        child
-    };
+    fill(&broker);
+    let blocked = |line: &str| blocked(&broker, line);
     for line in ["consume t --exit-at-end", "consume t --export"] {
         let interrupted = blocked(line);
         terminate(&interrupted);
@@ -121,6 +128,21 @@ fn an_incomplete_export_or_restore_fails() {
     eventually("the restore has begun", || broker.client().list_offset("t", 0, -1).2 > 60);
     terminate(&restore);
     assert_fails(restore, "interrupted before the end of the input");
+    broker.stop();
+}
+
+#[test]
+fn an_export_keeps_a_key_that_is_compacted_meanwhile() {
+    let data = folder();
+    let broker = start(data.path());
+    broker.client().create_topic("t", 1, &[("cleanup.policy", "compact")]);
+    fill(&broker);
+    let export = blocked(&broker, "consume t --export");
+    let _ = broker.cli_fed(&["produce", "t", "-K", ":"], "59:replacement").done();
+    let _ = cli(&broker, "topic alter t --config max.compaction.lag.ms=1").done();
+    eventually("the old record is gone", || cli(&broker, "consume t -e -o 59 -f %o").done().out == "60");
+    let output = export.wait_with_output().unwrap();
+    assert!(output.status.success() && String::from_utf8_lossy(&output.stdout).contains("replacement"));
     broker.stop();
 }
 

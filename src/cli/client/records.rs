@@ -198,6 +198,8 @@ pub struct Batches {
     batches: Vec<(BatchHeader, Bytes)>,
     /// Offset to fetch next. It skips control batches and what compaction removed.
     pub next_offset: Option<i64>,
+    /// The records in all batches, including control records and aborted ones.
+    pub record_count: i64,
 }
 
 impl Batches {
@@ -212,6 +214,7 @@ impl Batches {
                 return Err(damaged(&header, "checksum mismatch"));
             }
             parsed.next_offset = Some(header.next_offset());
+            parsed.record_count += i64::from(header.count);
             let producer_id = i64::from_be_bytes(array(&batch, 43));
             let begun = (producer_id, i64::MIN)..=(producer_id, header.next_offset() - 1);
             if header.attributes & CONTROL != 0 {

@@ -45,6 +45,16 @@ impl Completeness {
     }
 }
 
+/// Compaction can replace an unread record by one that was written after the export began. Without that one, the export
+/// would have no value for the key.
+pub(super) fn extend_ends(ends: &mut Offsets, fetched: &BTreeMap<TopicPartition, Fetched>) {
+    for (at, one) in fetched {
+        if let (Some(end), Some(offset)) = (ends.get_mut(at), one.superseded_below) {
+            *end = offset.max(*end);
+        }
+    }
+}
+
 /// The failure of a command that was to read to the end and did not.
 pub(super) fn incomplete(cause: &str) -> Failure {
     Failure::failed(format!("the output is incomplete: {cause}"))

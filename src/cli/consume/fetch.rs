@@ -37,6 +37,8 @@ pub struct Fetched {
     pub next_offset: i64,
     /// The records before `next_offset` were deleted before they could be read.
     pub skips_deleted: bool,
+    /// If compaction has removed records from this range, their keys have later records below this offset.
+    pub superseded_below: Option<i64>,
 }
 
 impl Fetched {
@@ -192,7 +194,8 @@ fn unpack(peer: &str, at: &TopicPartition, data: &PartitionData, from: i64) -> R
         return Err(malformed(peer, at, &what));
     }
     let next_offset = batches.next_offset.unwrap_or(from).max(from);
-    Ok(Fetched { peer: peer.to_owned(), batches, from, next_offset, skips_deleted: false })
+    let superseded_below = (batches.record_count < next_offset - from).then_some(data.last_stable_offset);
+    Ok(Fetched { peer: peer.to_owned(), batches, from, next_offset, skips_deleted: false, superseded_below })
 }
 
 /// The log was trimmed past what we were about to read: go on at its start and say so. An offset beyond

@@ -369,8 +369,9 @@ fn read_round(client: &mut Client, progress: &mut Progress, printer: &mut Printe
     let unread = progress.unread();
     let fetched: BTreeMap<TopicPartition, Fetched> =
         fetch::round(client, &unread, &mut progress.failing, progress.ends.is_none())?;
-    if let Some(completeness) = &mut progress.completeness {
+    if let (Some(completeness), Some(ends)) = (&mut progress.completeness, &mut progress.ends) {
         completeness.check(monotonic_ms(), &unread, &fetched)?;
+        export::extend_ends(ends, &fetched);
     }
     for (at, fetched) in fetched {
         let end = progress.ends.as_ref().map(|ends| ends[&at]);
