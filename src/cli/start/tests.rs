@@ -172,7 +172,7 @@ fn a_kraft_file_without_a_quorum_starts_with_a_warning() {
 
 #[test]
 fn an_ignored_setting_is_also_ignored_for_one_listener() {
-    let name = "listener.name.plaintext.ssl.protocol";
+    let name = "listener.name.removed.ssl.protocol";
     assert_eq!(run(&format!("{name}=0"), "", "").unwrap().notices, [Notice::Ignored(vec![name.to_owned()])]);
 }
 

@@ -107,7 +107,7 @@ pub(crate) fn check_static_setting(name: &str, value: &str) -> Result<(), String
     if let Some(flag) = def.flag {
         return Err(format!("{name}: set it with {flag}"));
     }
-    if def.update == Update::PerBroker && has_effect(name) {
+    if def.update == Update::PerBroker && has_effect(name) && def.default != Some(value) {
         return Err(format!(
             "{name} can only be set while the broker runs: use `ringlog cluster config set`"
         ));
@@ -206,6 +206,7 @@ mod tests {
     fn what_is_set_for_one_broker_is_set_for_it_alone_and_while_it_runs() {
         let (name, value) = ("cordoned.log.dirs", settings(&[("cordoned.log.dirs", "*")]));
         assert!(check_static_settings(&value).unwrap_err().contains("while the broker runs"));
+        assert_eq!(check_static_settings(&settings(&[(name, "")])), Ok(()));
         assert_eq!(check_broker_settings(&value, &[name]), Ok(()));
         assert_eq!(check_scope(&[name], true), Ok(()));
         assert_eq!(check_scope(&[name], false).unwrap_err().0, ErrorCode::INVALID_REQUEST);
