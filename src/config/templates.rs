@@ -10,11 +10,18 @@ use std::ffi::OsString;
 const NEVER_EMPTY: &[&str] =
     &["broker.id", "listeners", "log.dir", "log.dirs", "node.id", "ringlog.data.dir", "ringlog.node.id"];
 
+const STORE_PASSWORDS: [&str; 3] = ["ssl.key.password", "ssl.keystore.password", "ssl.truststore.password"];
+
 const PLACEHOLDER: &str = "${...} names no provider in config.providers: declare one, write the value, or set it in a RINGLOG_* variable";
 
 /// Fills in values from config providers. An entry that keeps a placeholder is reported and removed, unless its value is
-/// not used. So is an empty value of the keys above.
-pub(crate) fn fill(entries: &mut Entries, variables: Vec<(OsString, OsString)>) -> Vec<Problem> {
+/// not used. So is an empty value of the keys above. A store's password only causes a warning: plain PEM files do not use it,
+/// and a store refuses a wrong one.
+pub(crate) fn fill(
+    entries: &mut Entries,
+    variables: Vec<(OsString, OsString)>,
+    mut warn: impl FnMut(String),
+) -> Vec<Problem> {
     let providers = Providers::new(entries.iter().map(|entry| (&*entry.name, &*entry.value)), variables);
     let mut problems = Vec::new();
     for entry in std::mem::take(entries).iter() {
@@ -27,6 +34,10 @@ pub(crate) fn fill(entries: &mut Entries, variables: Vec<(OsString, OsString)>) 
         };
         match value {
             Ok(value) => entries.extend([Entry { value, ..entry.clone() }]),
+            Err(why) if STORE_PASSWORDS.iter().any(|name| entry.name.ends_with(*name)) => {
+                warn(entry.problem(why).to_string());
+                entries.extend([entry.clone()]);
+            }
             Err(why) if is_used(&entry.name) => problems.push(entry.problem(why)),
             Err(_) => entries.extend([entry.clone()]),
         }

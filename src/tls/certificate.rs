@@ -9,7 +9,8 @@ use x509_parser::x509::X509Version;
 
 /// The fix for a certificate with the wrong version, extensions or signature algorithm. It keeps the subject and the key.
 pub(super) const REISSUE: &str = "reissue it with `openssl x509 -x509toreq -in OLD.pem -key KEY.pem | openssl x509 -req \
-    -CA CA.pem -CAkey CA.key -days 365 -extfile <(echo subjectAltName=DNS:HOST) -out NEW.pem`";
+    -CA CA.pem -CAkey CA.key -days 365 -extfile FILE -out NEW.pem`, where FILE has its extendedKeyUsage, such as \
+    `extendedKeyUsage=clientAuth`, and any subjectAltName";
 /// The shortest RSA modulus that rustls accepts.
 const RSA_BYTES_MIN: usize = 2048 / 8;
 

@@ -19,6 +19,7 @@ use rustls::{
 use std::sync::Arc;
 use std::{fmt, io};
 use x509_parser::certificate::X509Certificate;
+use x509_parser::x509::X509Version;
 
 /// Why a certificate is refused, and the fix.
 #[derive(Debug)]
@@ -89,6 +90,13 @@ impl Trust {
         for (number, der) in (1..).zip(listed) {
             let added = certificate::parse(der).and_then(|parsed| {
                 if is_ca(&parsed) {
+                    if let Some(source) = source.filter(|_| parsed.version() == X509Version::V1) {
+                        tracing::warn!(
+                            certificate = problem(source, parsed.subject()),
+                            fix = "unless it is a CA, replace it with a certificate that has CA:FALSE",
+                            "a self-signed X.509 version 1 certificate can sign certificates for any name"
+                        );
+                    }
                     issuers.push(parsed.subject().as_raw().to_vec());
                     roots.add(der.clone()).ok()?;
                 } else {

@@ -120,6 +120,7 @@ fn a_listed_certificate_admits_its_holder_and_only_a_ca_vouches_for_others() {
         assert_eq!(admitted, [false; 3], "{name}");
     }
     broker.wait_stderr(REFUSED[0].1, 1);
+    broker.wait_stderr("trust.pem: CN=v1-root", 1);
     let without_its_key = Some(certified("listed", "keytool"));
     assert!(!is_served(connect_with(&broker.address, sample("ca.crt").as_ref(), without_its_key)));
     for name in ADMITTED {
@@ -197,6 +198,14 @@ fn a_store_that_does_not_open_names_the_password_setting() {
         let (_, errors) = start(data.path(), keystore, truststore).set(setting, "hunter2").refused();
         assert!(errors.contains(expected) && !errors.contains("hunter2"), "{keystore}: {errors}");
     }
+}
+
+#[test]
+fn a_placeholder_in_an_unused_password_is_only_a_warning() {
+    let data = folder();
+    let broker =
+        start(data.path(), "server.pem", "ca.crt").set("ssl.keystore.password", "${PASSWORD}").ready();
+    broker.wait_stderr("using a password as it is written", 1);
 }
 
 #[test]

@@ -58,7 +58,8 @@ pub(super) fn resolve(
     );
 
     notices.extend(environment::unread(&variables, &entries).into_iter().map(Notice::Unread));
-    flag_problems.extend(templates::fill(&mut entries, variables));
+    let warn = |reason| notices.push(Notice::LiteralPassword(reason));
+    flag_problems.extend(templates::fill(&mut entries, variables, warn));
     let chosen = flags::fill(&mut command, &mut entries, &mut flag_problems);
     flag_problems.extend(quorum::check_roles(&entries));
     let mut checked = settings::check(&entries, &mut problems);
