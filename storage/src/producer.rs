@@ -137,6 +137,10 @@ impl Appended {
         *self == Appended::marker(self.base_offset, !self.timestamp)
     }
 
+    fn max_timestamp(&self) -> i64 {
+        if self.is_marker() { !self.timestamp } else { self.timestamp }
+    }
+
     fn first_sequence(&self) -> i32 {
         self.last_sequence.wrapping_sub(self.last_offset_delta) & i32::MAX
     }
@@ -311,7 +315,7 @@ impl Producers {
                 producer_id: entry.producer_id,
                 epoch: entry.epoch,
                 last_sequence: if newest.is_marker() { -1 } else { newest.last_sequence },
-                last_timestamp: if newest.is_marker() { !newest.timestamp } else { newest.timestamp },
+                last_timestamp: newest.max_timestamp(),
             })
         })
     }
@@ -496,7 +500,9 @@ impl Producers {
     #[must_use]
     pub fn may_be_stale(&self, producer_id: i64, expired_ms: i64) -> bool {
         let newest = self.entry(producer_id).and_then(|entry| entry.batches().last());
-        newest.is_some_and(|batch| batch.base_offset < self.filler_offset && batch.timestamp <= expired_ms)
+        newest.is_some_and(|batch| {
+            batch.base_offset < self.filler_offset && batch.max_timestamp() <= expired_ms
+        })
     }
 
     fn entry(&self, producer_id: i64) -> Option<&Entry> {

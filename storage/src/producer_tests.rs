@@ -285,3 +285,12 @@ fn only_an_expired_producer_before_a_filler_may_be_stale_also_after_a_snapshot()
         assert_eq!([1, 2, 3].map(|id| producers.may_be_stale(id, 21)), [false, true, false]);
     }
 }
+
+#[test]
+fn a_fenced_producer_expires_by_the_timestamp_of_its_marker() {
+    let mut producers = Producers::new(10);
+    producers.apply(&batch(1, 0, 0, 1), 0);
+    producers.apply_marker(&at(30, batch(1, 1, -1, 1)), 1);
+    producers.apply(&crate::batch::peek(&crate::batch::filler(2..5, 0)).unwrap(), 2);
+    assert_eq!([29, 30].map(|expired_ms| producers.may_be_stale(1, expired_ms)), [false, true]);
+}
