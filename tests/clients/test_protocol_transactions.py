@@ -283,14 +283,16 @@ def offsets_are_pending_until_the_end(t):
     classic, group = Producer(t), t.name("g")
     producers = classic, Producer(t, kip_890=True)
     member, generation = joined(classic.c, group)
-    own = {"MemberId": member, "GenerationId": generation}
+    own = {"MemberId": member, "GenerationIdOrMemberEpoch": generation}
+    stale = {**own, "GenerationIdOrMemberEpoch": generation + 1}
+    heartbeat = {"GroupId": group, "MemberId": member, "GenerationId": generation}
     for p in producers:
         for offset, result, before in ((5, COMMIT, -1), (6, ABORT, 5)):
-            same(p.c.call("Heartbeat", 3, {"GroupId": group, **own}).ErrorCode, NONE)
+            same(p.c.call("Heartbeat", 3, heartbeat).ErrorCode, NONE)
             same(NONE if p.kip_890 else p.add_group(group), NONE)
             same(p.commit_offset(group, offset, **own), NONE)
             same(p.commit_offset(group, 9, **{**own, "MemberId": "other"}), UNKNOWN_MEMBER_ID)
-            same(p.commit_offset(group, 9, **{**own, "GenerationId": generation + 1}), ILLEGAL_GENERATION)
+            same(p.commit_offset(group, 9, **stale), ILLEGAL_GENERATION)
             same([p.group_offset(group), p.group_offset(group, False)], [(UNSTABLE_OFFSET_COMMIT, -1), (NONE, before)])
             p.finish(result)
             same(p.group_offset(group), (NONE, 5))
