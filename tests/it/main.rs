@@ -62,6 +62,7 @@
 //! | `startup` | what the broker refuses to start with, each in one line, and what it takes |
 //! | `throttles` | replication throttles select replicas and apply on both sides |
 //! | `tls` | TLS on the client and HTTP ports, and `tls init` |
+//! | `certificates` | truststores, store formats, and certificates from OpenSSL and keytool |
 //! | `topic_settings` | Kafka's topic and broker settings are accepted |
 //! | `transactions` | commits, aborts and `read_committed` through kills and a full disk; the `transaction` command |
 //! | `tune` | `ringlog tune` against a fake `/sys` and `/proc` |
