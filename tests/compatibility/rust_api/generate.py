@@ -161,7 +161,7 @@ class Uses:
                 render = replace(self.render, elided="'this")
                 render = replace(render, self_type=render.type(block["for"]))
                 bound = self.trait_with_types(render, block)
-                if has_unnameable(render.self_type + bound):
+                if has_unnameable(f"{render.self_type} {bound}"):
                     continue
                 added = ["'this"] if "'this" in render.self_type + bound else []
                 # Derived implementations of zerocopy have bounds on its internals, which hold for a concrete type.

@@ -61,6 +61,8 @@ class Renderer:
     """The name that elided lifetimes get."""
 
     def path(self, path: Json) -> str:
+        if str(path["id"]) not in self.paths:  # defined in a hidden module
+            return "_"
         parts = self.paths[str(path["id"])]["path"]
         name = self.public.get("::".join(parts)) if parts[0].startswith("ringlog") else foreign_path(parts)
         return name + self.arguments(path.get("args")) if name else "_"
