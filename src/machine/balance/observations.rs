@@ -22,8 +22,8 @@ pub(crate) struct Observations {
     /// The brokers that have reported their loads. `None` once the wait for them is over.
     reported: Option<BTreeSet<i32>>,
     pub moves: Moves,
-    /// At the last refresh: each broker's presence, and whether its disk was over the limit.
-    last_seen: Vec<(Presence, bool)>,
+    /// At the last refresh: each broker's presence, and whether its disk was over the limit, if known.
+    last_seen: Vec<(Presence, Option<bool>)>,
 }
 
 impl Observations {
@@ -84,8 +84,8 @@ impl Observations {
     /// Advances the timers. Returns whether the next plan may differ because of them, or because of a disk.
     pub fn refresh(&mut self, now_ms: u64, sessions: &Sessions) -> bool {
         let is_over_limit = |id: i32| {
-            let load = sessions.load(now_ms, id).unwrap_or_default();
-            load.disk_free_bytes < load.disk_bytes / 100 * (100 - self.config.disk_percent_max)
+            let load = sessions.load(now_ms, id).filter(|load| load.disk_bytes > 0)?;
+            Some(load.disk_free_bytes < load.disk_bytes / 100 * (100 - self.config.disk_percent_max))
         };
         let seen =
             self.presences.at(now_ms, &self.config).map(|(id, presence)| (presence, is_over_limit(id)));

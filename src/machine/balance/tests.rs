@@ -296,6 +296,9 @@ fn a_full_disk_is_relieved_to_seventy_percent() {
     let mut lab = Lab::new(2, 0);
     let topics: Vec<_> = (0..17).map(|at| lab.cluster.on(&format!("t{at}"), &[1])).collect();
     (lab.loads, lab.disk_bytes) = (topics.iter().map(|topic| ((*topic, 0), (5 * GB, 0))).collect(), 100 * GB);
+    let mut unreported = lab.situation();
+    unreported.brokers.get_mut(&2).unwrap().disk_bytes = 0;
+    assert!(plan(&unreported).ready.is_empty(), "an unknown disk is not an empty one");
     assert!(lab.converge().iter().all(|step| step.reason == Reason::Disk));
     assert_eq!(lab.used_bytes(1), 70 * GB, "manual assignments move for nothing else");
     lab.disk_bytes = 18 * GB;

@@ -55,10 +55,11 @@ fn relieve_one(model: &mut Model<'_>, from: usize) -> bool {
         if !may_move || (bytes > excess && !may_overshoot) {
             continue;
         }
-        // The target must not come close to the limit itself.
+        // The target must not come close to the limit itself. A disk that is not reported yet may be just as full.
         let has_room = |model: &Model<'_>, to: usize| {
             let target = &model.nodes[to];
             !target.is_being_relieved
+                && target.disk_bytes > 0
                 && target.disk_usage(bytes)
                     <= (limit - DISK_MARGIN / 2.0).min(model.nodes[from].disk_usage(0))
                 && model.can_take(part, from, to)
