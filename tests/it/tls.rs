@@ -272,4 +272,6 @@ fn init_reports_missing_files_and_changed_names() {
     let moved = init(&["--node", "1=a.example:9192"]).done();
     assert!(moved.out.is_empty() && moved.err.contains("does not advertise a.example:9192"));
     assert!(moved.err.contains("has node 1 at a.example:9093"));
+    fs::remove_file(root.join("ca.pem")).unwrap();
+    assert!(init(&options).done().err.contains("does not trust the existing certificates"));
 }

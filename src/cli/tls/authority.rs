@@ -2,6 +2,7 @@
 
 use super::files::{Files, PRIVATE, PUBLIC};
 use crate::cli::failure::Failure;
+use crate::cli::output::warn;
 use crate::clock::wall_ms;
 use crate::tls::node_uri;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
@@ -37,6 +38,12 @@ impl Authority {
     pub fn open(files: &Files, name: &str, title: &str) -> Result<Authority, Failure> {
         let (key, file) = (key_of(files, name)?, format!("{name}.pem"));
         let pem = files.keep_or_create(&file, PUBLIC, || {
+            if files.path("voters").exists() {
+                warn(format_args!(
+                    "warning: {file} was missing, and the new one does not trust the existing certificates; \
+                     restore it from a node's directory, or delete and reissue them"
+                ));
+            }
             // A unique subject lets two generations of a CA share a trust file.
             let mut params = params(&format!("{title} {}", Uuid::new_v4().simple()), CA_DAYS);
             params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
