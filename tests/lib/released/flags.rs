@@ -29,7 +29,9 @@ pub(super) fn collect(command: &[&str], lines: &mut Lines) {
     let help = run(&[command, &["-h"]].concat()).done().out;
     let name = [&["ringlog"], command].concat().join(" ");
     lines.insert(format!("command {name}"));
-    for entry in entries(&help, |heading| heading != "Commands:" && !heading.starts_with("Usage:")) {
+    let has_flags =
+        |heading: &str| !["Commands:", "Usage:", "Example"].iter().any(|it| heading.starts_with(it));
+    for entry in entries(&help, has_flags) {
         let syntax = entry.split("  ").next().unwrap_or_default();
         let flags: Vec<&str> = syntax.split([' ', ',']).filter(|word| word.starts_with('-')).collect();
         let value = if syntax.contains('<') { " VALUE" } else { "" };
