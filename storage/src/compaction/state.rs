@@ -47,10 +47,13 @@ impl CompactionState {
         *self != CompactionState::default()
     }
 
-    /// A follower has copied a batch that its leader has emptied. That counts as a pass, so that the state
-    /// [is used](Self::is_used) in every log with such batches, even if the topic is no longer compacted.
+    /// A follower has copied a batch that its leader has emptied. An entry without effect makes the state
+    /// [used](Self::is_used) in every log with such batches, even if the topic is no longer compacted. The revision must not
+    /// change: the next pass removes the files of an interrupted one by that number.
     pub(crate) fn on_emptied_batch(&mut self) {
-        self.last_revision = self.last_revision.max(1);
+        if self.history.is_empty() {
+            self.history.push((0, 0));
+        }
     }
 
     /// The files of the segment with this base offset.
