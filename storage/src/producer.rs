@@ -128,17 +128,18 @@ impl Appended {
     const NONE: Appended = Appended { base_offset: 0, timestamp: 0, last_sequence: -1, last_offset_delta: 0 };
 
     /// A marker that has raised the epoch. As a batch that sequence number 0 follows, it needs no new snapshot format.
+    /// Its timestamp gets the sign bit, which puts it millions of years before that of any record.
     fn marker(offset: i64, timestamp: i64) -> Appended {
-        let timestamp = !timestamp.max(1);
+        let timestamp = timestamp.clamp(1, i64::MAX / 2) | i64::MIN;
         Appended { base_offset: offset, timestamp, last_sequence: i32::MAX, last_offset_delta: 0 }
     }
 
     fn is_marker(&self) -> bool {
-        *self == Appended::marker(self.base_offset, !self.timestamp)
+        *self == Appended::marker(self.base_offset, self.timestamp & i64::MAX)
     }
 
     fn max_timestamp(&self) -> i64 {
-        if self.is_marker() { !self.timestamp } else { self.timestamp }
+        if self.is_marker() { self.timestamp & i64::MAX } else { self.timestamp }
     }
 
     fn first_sequence(&self) -> i32 {

@@ -294,3 +294,10 @@ fn a_fenced_producer_expires_by_the_timestamp_of_its_marker() {
     producers.apply(&crate::batch::peek(&crate::batch::filler(2..5, 0)).unwrap(), 2);
     assert_eq!([29, 30].map(|expired_ms| producers.may_be_stale(1, expired_ms)), [false, true]);
 }
+
+#[test]
+fn a_batch_with_the_last_sequence_number_and_a_negative_timestamp_is_no_marker() {
+    let (mut producers, last) = (Producers::new(10), at(-46, batch(1, 0, i32::MAX, 1)));
+    producers.apply(&last, 1);
+    assert_eq!(producers.check(&last), Verdict::Duplicate { base_offset: 1, last_offset: 1, timestamp: -46 });
+}
