@@ -28,8 +28,6 @@ use crate::control::start::Start;
 use crate::control::{self, ControlMessage, Milestones};
 use crate::host;
 use crate::host::file_system::Medium;
-use crate::machine::config::{BrokerConfig, Layers, QuorumConfig, Settings};
-use crate::machine::metadata::{Capacity, Image};
 use crate::node::{NOBODY, Node};
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::watchdog::{Pulse, Watchdog};
@@ -46,6 +44,8 @@ use executors::{Placements, not_started, start_control, start_shards, wait_for_s
 use futures_channel::oneshot;
 use futures_lite::future::block_on;
 use glommio::ExecutorJoinHandle;
+use ringlog_machine::config::{BrokerConfig, Layers, QuorumConfig, Settings};
+use ringlog_machine::metadata::{Capacity, Image};
 use ringlog_storage::disk::{Disk, RealDisk};
 use ringlog_storage::job::Files;
 use ringlog_storage::reader::Segments;
@@ -410,7 +410,7 @@ fn make_node(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::config::describe;
+    use ringlog_machine::config::describe;
     use ringlog_tests::broker::folder;
     use std::path::Path;
 

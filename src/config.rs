@@ -32,8 +32,8 @@ pub(crate) mod unknown;
 use std::fmt;
 use std::path::Path;
 
-use crate::machine::config::Settings;
-use crate::machine::config::security::SecurityConfig;
+use ringlog_machine::config::Settings;
+use ringlog_machine::config::security::SecurityConfig;
 use source::{Entries, Entry, Origin, Problem};
 
 /// Why the settings cannot be used: one line with every mistake and its fix.

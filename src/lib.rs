@@ -9,11 +9,10 @@ pub mod api;
 pub mod broker;
 pub mod cli;
 pub mod clock;
+mod compat;
 pub mod config;
 pub mod control;
 pub mod host;
-pub mod limits;
-pub mod machine;
 pub mod node;
 mod runtime;
 mod security;
@@ -24,6 +23,9 @@ mod tls;
 mod transport;
 #[doc(hidden)]
 pub mod version_file;
+
+pub use compat::machine;
+pub use ringlog_machine::limits;
 
 /// The version, and the commit if the build knew it: `0.3.0 (1a2b3c4)`.
 const VERSION: &str = env!("BUILD_VERSION");

@@ -3,10 +3,6 @@
 mod control_message;
 
 use crate::host;
-use crate::machine::awaited::Awaited;
-use crate::machine::config::{BrokerConfig, QuorumConfig, Settings};
-use crate::machine::metadata::Capacity;
-use crate::machine::partition::shard_of;
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::perturb::Source;
 use crate::runtime::watchdog::Pulse;
@@ -18,6 +14,10 @@ use crate::telemetry::stderr;
 #[doc(hidden)]
 pub use control_message::ControlMessage;
 pub(crate) use control_message::{ControllerCall, Forwarded};
+use ringlog_machine::awaited::Awaited;
+use ringlog_machine::config::{BrokerConfig, QuorumConfig, Settings};
+use ringlog_machine::metadata::Capacity;
+use ringlog_machine::partition::shard_of;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::Disk;
 use ringlog_storage::job::Files;

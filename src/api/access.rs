@@ -16,16 +16,16 @@ mod rules;
 mod topics;
 mod transactions;
 
-pub(crate) use crate::machine::security::authorizer::Action;
+pub(crate) use ringlog_machine::security::authorizer::Action;
 pub(crate) use rules::AUTO_CREATE;
 
 use crate::api::table::ApiRequest;
 use crate::api::wire::text;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{ApiError, Image};
-use crate::machine::security::acl::{CLUSTER_NAME, Operation, ResourceType, WILDCARD};
-use crate::machine::security::authorizer::Authorizer;
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{ApiError, Image};
+use ringlog_machine::security::acl::{CLUSTER_NAME, Operation, ResourceType, WILDCARD};
+use ringlog_machine::security::authorizer::Authorizer;
 use std::ops::Deref;
 
 /// One clause of an access rule: the operation that is required on each named resource of a type.

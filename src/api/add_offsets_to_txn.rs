@@ -3,10 +3,10 @@
 use crate::api::find_coordinator::{offsets_partition, offsets_topic};
 use crate::api::transactions::error_code;
 use crate::api::{OFFSETS_TOPIC, View};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{Image, NewTopic};
-use crate::machine::transaction::{Producer, Request};
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{Image, NewTopic};
+use ringlog_machine::transaction::{Producer, Request};
 use ringlog_storage::PartitionKey;
 
 const FENCED_SINCE: i16 = 2;

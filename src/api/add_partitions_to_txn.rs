@@ -2,14 +2,14 @@
 
 use crate::api::partitions::find;
 use crate::api::transactions::error_code;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{Image, Topic, is_internal};
-use crate::machine::transaction::{Producer, Request};
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
 use kafka_protocol::messages::add_partitions_to_txn_response::{
     AddPartitionsToTxnPartitionResult, AddPartitionsToTxnTopicResult,
 };
 use kafka_protocol::messages::{AddPartitionsToTxnRequest, AddPartitionsToTxnResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{Image, Topic, is_internal};
+use ringlog_machine::transaction::{Producer, Request};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
 use std::sync::Arc;

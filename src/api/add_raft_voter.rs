@@ -3,9 +3,9 @@
 
 use crate::api::quorum;
 use crate::api::wire::outcome;
-use crate::machine::controller::VoterChange;
-use crate::machine::metadata::{ApiError, Image};
 use kafka_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
+use ringlog_machine::controller::VoterChange;
+use ringlog_machine::metadata::{ApiError, Image};
 
 /// The change.
 ///

@@ -2,12 +2,12 @@
 
 use crate::api::create_acls::invalid;
 use crate::api::wire::outcome;
-use crate::machine::metadata::ApiError;
-use crate::machine::security::quota::{CLIENT_ID, Entity, QuotaKey, Selector, USER};
-use crate::machine::security::request::{ItemResult, NAME_BYTES_MAX, QuotaChange};
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::alter_client_quotas_response as response;
 use kafka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
+use ringlog_machine::metadata::ApiError;
+use ringlog_machine::security::quota::{CLIENT_ID, Entity, QuotaKey, Selector, USER};
+use ringlog_machine::security::request::{ItemResult, NAME_BYTES_MAX, QuotaChange};
 use std::collections::BTreeMap;
 
 /// Kafka's entity type for connection rates, which Ringlog does not limit.

@@ -3,9 +3,9 @@
 use crate::api::Outcomes;
 use crate::api::resource::{self, Changes};
 use crate::api::wire::outcome;
-use crate::machine::metadata::{Command, ConfigResource};
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
+use ringlog_machine::metadata::{Command, ConfigResource};
 use std::path::Path;
 
 /// The settings that a resource is to have.
@@ -60,9 +60,9 @@ pub fn reply(changes: Changes<Settings>, results: Outcomes<ConfigResource, ()>) 
 mod tests {
     use super::*;
     use crate::api::wire::text;
-    use crate::machine::error::ErrorCode;
-    use crate::machine::metadata::ApiError;
     use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
+    use ringlog_machine::error::ErrorCode;
+    use ringlog_machine::metadata::ApiError;
 
     #[test]
     fn results_meet_their_resources() {

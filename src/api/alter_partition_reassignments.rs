@@ -2,12 +2,12 @@
 
 use crate::api::partitions::check_names;
 use crate::api::wire::{outcome, topic_name};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{ApiError, Command, PartitionResult, Reassign};
 use kafka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
 use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{ApiError, Command, PartitionResult, Reassign};
 
 /// The command.
 ///

@@ -3,11 +3,11 @@
 
 use crate::api::View;
 use crate::api::partitions::find_here;
-use crate::machine::error::ErrorCode;
 use kafka_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
 use kafka_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
+use ringlog_machine::error::ErrorCode;
 
 /// The response; `log_dir` is the data folder as DescribeLogDirs names it.
 #[must_use]

@@ -1,13 +1,13 @@
 //! AlterUserScramCredentials (51): sets and deletes SCRAM credentials. The salted password goes no further than this file.
 
 use crate::api::wire::{outcome, text};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::ApiError;
-use crate::machine::security::credential::{Credential, ITERATIONS_MAX, ITERATIONS_MIN, ScramHash};
-use crate::machine::security::request::{CredentialChange, ItemResult, NAME_BYTES_MAX};
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use kafka_protocol::messages::{AlterUserScramCredentialsRequest, AlterUserScramCredentialsResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::ApiError;
+use ringlog_machine::security::credential::{Credential, ITERATIONS_MAX, ITERATIONS_MIN, ScramHash};
+use ringlog_machine::security::request::{CredentialChange, ItemResult, NAME_BYTES_MAX};
 use std::collections::BTreeMap;
 
 /// The distinct users of the request, and the change of each or why it is invalid. As in Kafka, a request changes at most

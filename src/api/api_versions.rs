@@ -9,10 +9,10 @@
 use crate::api::View;
 use crate::api::table::{ApiId, ApiSpec, kafka_specs};
 use crate::api::wire::text;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::features::{LEVEL_8, TRANSACTION_VERSION, is_marker};
 use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::features::{LEVEL_8, TRANSACTION_VERSION, is_marker};
 
 /// The first version that may name features whose lowest level is 0 (KIP-1022): earlier clients fail on them.
 const FEATURE_LEVEL_ZERO_SINCE: i16 = 4;

@@ -6,10 +6,10 @@ use crate::api::balance::{AlterBalanceRequest, DescribeBalanceRequest};
 use crate::api::describe_compaction::DescribeCompactionRequest;
 use crate::api::resource::{BROKER, BROKER_LOGGER, TOPIC};
 use crate::api::wire::owned;
-use crate::machine::config::{Update, broker_setting, topic_option};
-use crate::machine::security::acl::{Operation, PatternType, Permission, ResourceType};
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::config::{Update, broker_setting, topic_option};
+use ringlog_machine::security::acl::{Operation, PatternType, Permission, ResourceType};
 use serde_json::{Value, json};
 use std::fmt::Display;
 

@@ -3,11 +3,11 @@
 //!
 //! The headers are Kafka's, without tagged fields. A body is one JSON document.
 
-use crate::machine::balance::{Change, Request as BalanceRequest, Response};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::ApiError;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
+use ringlog_machine::balance::{Change, Request as BalanceRequest, Response};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::ApiError;
 use serde::{Deserialize, Serialize};
 
 /// The largest request body.

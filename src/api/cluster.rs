@@ -1,8 +1,8 @@
 //! Brokers and partitions as clients see them: where a broker can be reached, and what a client may know of a
 //! partition's leader and replicas.
 
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{Broker, BrokerState, Endpoint, Image, Partition, check_topic_name};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{Broker, BrokerState, Endpoint, Image, Partition, check_topic_name};
 
 /// The name of a listener that is given as a bare address.
 pub(super) const DEFAULT_LISTENER: &str = "PLAINTEXT";

@@ -5,7 +5,7 @@ use std::cell::OnceCell;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-pub(crate) use crate::machine::security::Principal;
+pub(crate) use ringlog_machine::security::Principal;
 
 /// The security state of one client connection.
 #[derive(Clone, Debug, PartialEq, Eq)]

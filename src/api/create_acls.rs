@@ -1,15 +1,15 @@
 //! CreateAcls (30): validates new ACLs as Kafka does.
 
 use crate::api::wire::outcome;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::ApiError;
-use crate::machine::security::acl::{Acl, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
-use crate::machine::security::authorizer::is_valid_range;
-use crate::machine::security::request::{ItemResult, NAME_BYTES_MAX};
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
 use kafka_protocol::messages::{CreateAclsRequest, CreateAclsResponse};
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::ApiError;
+use ringlog_machine::security::acl::{Acl, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
+use ringlog_machine::security::authorizer::is_valid_range;
+use ringlog_machine::security::request::{ItemResult, NAME_BYTES_MAX};
 
 /// What Kafka says without an authorizer to who would change ACLs.
 pub(super) const NO_AUTHORIZER: &str = "No Authorizer is configured.";

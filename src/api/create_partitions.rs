@@ -2,9 +2,9 @@
 
 use crate::api::Outcomes;
 use crate::api::wire::{outcome, topic_name};
-use crate::machine::metadata::{ApiError, Command, MorePartitions};
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
+use ringlog_machine::metadata::{ApiError, Command, MorePartitions};
 use std::collections::HashSet;
 
 /// The command.
@@ -40,12 +40,12 @@ pub fn reply(request: &CreatePartitionsRequest, results: Outcomes<String, ()>) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::error::ErrorCode;
-    use crate::machine::metadata::ApiError;
     use kafka_protocol::messages::BrokerId;
     use kafka_protocol::messages::create_partitions_request::{
         CreatePartitionsAssignment, CreatePartitionsTopic,
     };
+    use ringlog_machine::error::ErrorCode;
+    use ringlog_machine::metadata::ApiError;
 
     #[test]
     fn there_and_back() {

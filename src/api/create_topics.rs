@@ -3,13 +3,13 @@
 use crate::api::access::Access;
 use crate::api::wire::{outcome, owned, text, topic_name};
 use crate::api::{Outcomes, View};
-use crate::machine::config::describe;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{ApiError, Command, CreatedTopic, NewTopic};
-use crate::machine::security::acl::{Operation, ResourceType};
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
+use ringlog_machine::config::describe;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{ApiError, Command, CreatedTopic, NewTopic};
+use ringlog_machine::security::acl::{Operation, ResourceType};
 use std::collections::HashSet;
 use uuid::Uuid;
 
@@ -98,10 +98,10 @@ fn topic(
 mod tests {
     use super::*;
     use crate::api::fixture::Fixture;
-    use crate::machine::config::Settings;
-    use crate::machine::error::ErrorCode;
     use kafka_protocol::messages::BrokerId;
     use kafka_protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopicConfig};
+    use ringlog_machine::config::Settings;
+    use ringlog_machine::error::ErrorCode;
 
     fn request(names: &[&str]) -> CreateTopicsRequest {
         let topic = |name: &&str| {

@@ -3,13 +3,13 @@
 use crate::api::create_acls::{NO_AUTHORIZER, invalid};
 use crate::api::describe_acls::parse_filter;
 use crate::api::wire::{outcome, text};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::ApiError;
-use crate::machine::security::acl::{Acl, AclFilter};
-use crate::machine::security::request::ItemResult;
 use kafka_protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAclsMatchingAcl};
 use kafka_protocol::messages::{DeleteAclsRequest, DeleteAclsResponse};
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::ApiError;
+use ringlog_machine::security::acl::{Acl, AclFilter};
+use ringlog_machine::security::request::ItemResult;
 
 /// The response while the ACL mode is off.
 #[must_use]

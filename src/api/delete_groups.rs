@@ -2,9 +2,9 @@
 
 use crate::api::groups::once;
 use crate::api::wire::group_id;
-use crate::machine::error::ErrorCode;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
+use ringlog_machine::error::ErrorCode;
 
 /// The groups, each once, to be dealt out to their coordinators.
 #[must_use]

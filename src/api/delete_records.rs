@@ -3,12 +3,12 @@
 use crate::api::View;
 use crate::api::partitions::{About, Plan, find};
 use crate::api::wire::topic_name;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{Topic, is_internal};
 use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{Topic, is_internal};
 
 /// What to ask of each partition: the offset below which everything goes, -1 for the high watermark.
 #[must_use]

@@ -1,10 +1,10 @@
 //! DeleteTopics (20): by name, from version 6 on also by id.
 
 use crate::api::wire::{outcome, topic_name};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{ApiError, Command, DeletedTopic, TopicRef};
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{ApiError, Command, DeletedTopic, TopicRef};
 
 /// The topics to delete.
 #[must_use]
@@ -60,8 +60,8 @@ pub fn reply(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::metadata::ApiError;
     use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
+    use ringlog_machine::metadata::ApiError;
     use uuid::Uuid;
 
     #[test]

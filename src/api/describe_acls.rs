@@ -3,15 +3,15 @@
 
 use crate::api::create_acls::{invalid, known};
 use crate::api::wire::{outcome, owned, text};
-use crate::machine::error::ErrorCode;
-use crate::machine::security::acl::{
-    ANY_CODE, Acl, AclFilter, Acls, MATCH_CODE, Operation, PatternFilter, PatternType, Permission,
-    ResourceType,
-};
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use kafka_protocol::messages::{DescribeAclsRequest, DescribeAclsResponse};
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::security::acl::{
+    ANY_CODE, Acl, AclFilter, Acls, MATCH_CODE, Operation, PatternFilter, PatternType, Permission,
+    ResourceType,
+};
 
 /// The response while the ACL mode is off.
 #[must_use]

@@ -3,12 +3,12 @@
 use crate::api::alter_client_quotas::IP;
 use crate::api::create_acls::invalid;
 use crate::api::wire::{outcome, some_text, text};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::ApiError;
-use crate::machine::security::quota::{CLIENT_ID, Entity, QuotaKey, Quotas, USER};
 use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
 use kafka_protocol::messages::describe_client_quotas_response::{EntityData, EntryData, ValueData};
 use kafka_protocol::messages::{DescribeClientQuotasRequest, DescribeClientQuotasResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::ApiError;
+use ringlog_machine::security::quota::{CLIENT_ID, Entity, QuotaKey, Quotas, USER};
 
 /// The match type that selects one name.
 const EXACT: i8 = 0;
@@ -71,7 +71,7 @@ fn entry((entity, values): (Entity, Vec<(QuotaKey, f64)>)) -> EntryData {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::security::quota::Selector;
+    use ringlog_machine::security::quota::Selector;
 
     #[test]
     fn filters_select_as_in_kafka() {

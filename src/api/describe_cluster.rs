@@ -3,10 +3,10 @@
 use crate::api::metadata::controller;
 use crate::api::wire::{some_text, text};
 use crate::api::{ClientView, View, cluster, operations};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{BrokerState, id_text};
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{BrokerState, id_text};
 
 /// Kafka's numbers for the ends that a client may want (KIP-919).
 const BROKERS: i8 = 1;

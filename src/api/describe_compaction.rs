@@ -2,11 +2,11 @@
 //! [balancer's APIs](super::balance). A broker serves it if it supports metadata level 7.
 
 use super::balance::json_messages;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::ApiError;
-use crate::machine::replica::CompactionStatus;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::ApiError;
+use ringlog_machine::replica::CompactionStatus;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 

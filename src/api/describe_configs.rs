@@ -2,17 +2,17 @@
 
 use crate::api::wire::text;
 use crate::api::{OFFSETS_TOPIC, View, resource};
-use crate::machine::config::describe::{self, Entry, Source};
-use crate::machine::config::security::is_sensitive;
-use crate::machine::config::{Layers, ListenerEntry, Settings, Update, listener_entries};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{ApiError, check_topic_name};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::config::describe::{self, Entry, Source};
+use ringlog_machine::config::security::is_sensitive;
+use ringlog_machine::config::{Layers, ListenerEntry, Settings, Update, listener_entries};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{ApiError, check_topic_name};
 use std::collections::HashSet;
 
 /// Kafka's number for the source of a level that is the broker's own and can be changed.

@@ -4,9 +4,9 @@ use crate::api::access::Access;
 use crate::api::groups::once;
 use crate::api::operations;
 use crate::api::wire::{group_id, some_text, text};
-use crate::machine::group::{DescribeRequest, DescribedMember, GroupDescription};
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
+use ringlog_machine::group::{DescribeRequest, DescribedMember, GroupDescription};
 
 /// The groups, each once, to be dealt out to their coordinators.
 #[must_use]
@@ -69,7 +69,7 @@ fn member(version: i16, member: &DescribedMember) -> DescribedGroupMember {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::error::ErrorCode;
+    use ringlog_machine::error::ErrorCode;
 
     #[test]
     fn each_group_once() {

@@ -3,12 +3,12 @@
 use crate::api::View;
 use crate::api::partitions::{About, Plan, find_here};
 use crate::api::wire::{text, topic_name};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::Topic;
 use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::Topic;
 use std::sync::Arc;
 
 /// The data folder.

@@ -3,11 +3,11 @@
 use crate::api::View;
 use crate::api::partitions::{About, Plan, find_here};
 use crate::api::wire::topic_name;
-use crate::machine::error::ErrorCode;
 use kafka_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
 use kafka_protocol::messages::{DescribeProducersRequest, DescribeProducersResponse, ProducerId};
+use ringlog_machine::error::ErrorCode;
 use ringlog_storage::producer::ActiveProducer;
 use ringlog_storage::transactions::Transactions;
 use std::collections::{BTreeMap, HashMap, HashSet};

@@ -3,16 +3,16 @@
 use crate::api::cluster::bare_host;
 use crate::api::quorum::{METADATA_TOPIC, log_end};
 use crate::api::wire::{text, topic_name};
-use crate::machine::controller::{FIGURES_TAG, QuorumReplica, QuorumState};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::features::version_of;
-use crate::machine::metadata::{ApiError, Image};
-use crate::machine::peer::plan::LISTENER;
 use bytes::Bytes;
 use kafka_protocol::messages::describe_quorum_response::{
     Listener, Node, PartitionData, ReplicaState, TopicData,
 };
 use kafka_protocol::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse};
+use ringlog_machine::controller::{FIGURES_TAG, QuorumReplica, QuorumState};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::features::version_of;
+use ringlog_machine::metadata::{ApiError, Image};
+use ringlog_machine::peer::plan::LISTENER;
 use serde::Serialize;
 use std::collections::BTreeMap;
 use uuid::Uuid;
@@ -115,8 +115,8 @@ fn replica_state(version: i16, replica: &QuorumReplica) -> ReplicaState {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::controller::{BrokerLoad, LogFigures, MemberFigures};
     use kafka_protocol::messages::describe_quorum_request as asked;
+    use ringlog_machine::controller::{BrokerLoad, LogFigures, MemberFigures};
 
     fn request(topic: &str, partitions: &[i32]) -> DescribeQuorumRequest {
         let partition = |index: &i32| asked::PartitionData::default().with_partition_index(*index);

@@ -2,9 +2,6 @@
 
 use crate::api::wire::{broker_ids, topic_name};
 use crate::api::{ClientView, View, cluster, operations};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{Partition, Topic, is_internal};
-use crate::machine::security::acl::ResourceType;
 use kafka_protocol::messages::describe_topic_partitions_request::Cursor as AskedCursor;
 use kafka_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
@@ -12,6 +9,9 @@ use kafka_protocol::messages::describe_topic_partitions_response::{
 use kafka_protocol::messages::{
     BrokerId, DescribeTopicPartitionsRequest, DescribeTopicPartitionsResponse, TopicName,
 };
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{Partition, Topic, is_internal};
+use ringlog_machine::security::acl::ResourceType;
 use std::collections::BTreeSet;
 
 /// Most partitions in one answer (Kafka: `max.request.partition.size.limit`).

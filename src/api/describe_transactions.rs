@@ -2,11 +2,11 @@
 
 use crate::api::access::Access;
 use crate::api::wire::{text, topic_name};
-use crate::machine::error::ErrorCode;
-use crate::machine::security::acl::ResourceType;
-use crate::machine::transaction::Transaction;
 use kafka_protocol::messages::describe_transactions_response::{TopicData, TransactionState};
 use kafka_protocol::messages::{DescribeTransactionsRequest, ProducerId, TransactionalId};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::security::acl::ResourceType;
+use ringlog_machine::transaction::Transaction;
 use std::collections::{BTreeMap, HashSet};
 
 /// Each id once, because its state may be far longer than the id.

@@ -1,13 +1,13 @@
 //! DescribeUserScramCredentials (50): lists the mechanisms and iteration counts of users. Salts and keys are never sent.
 
 use crate::api::wire::{outcome, text};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::ApiError;
-use crate::machine::security::credential::{Credentials, ScramHash};
 use kafka_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
 };
 use kafka_protocol::messages::{DescribeUserScramCredentialsRequest, DescribeUserScramCredentialsResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::ApiError;
+use ringlog_machine::security::credential::{Credentials, ScramHash};
 use std::collections::BTreeMap;
 
 /// The response, with one result for each distinct user. A request that names no user lists all.

@@ -2,11 +2,11 @@
 
 use crate::api::partitions::check_names;
 use crate::api::wire::{outcome, text, topic_name};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{ApiError, Command, Image, PartitionResult as Elected, election_steps};
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
 use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaElectionResult};
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{ApiError, Command, Image, PartitionResult as Elected, election_steps};
 
 /// The commands, to be asked one after the other. Where the request means all partitions, they name those that need an
 /// election.
@@ -97,7 +97,7 @@ fn refused(topic: &TopicPartitions, error: &ApiError) -> ReplicaElectionResult {
 mod tests {
     use super::*;
     use crate::api::fixture::Fixture;
-    use crate::machine::metadata::Reply;
+    use ringlog_machine::metadata::Reply;
 
     #[test]
     fn there_and_back() {

@@ -1,9 +1,9 @@
 //! EndTxn (26): commits or aborts a transaction.
 
 use crate::api::transactions::error_code;
-use crate::machine::error::ErrorCode;
-use crate::machine::transaction::{Outcome, Producer, Request};
 use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::transaction::{Outcome, Producer, Request};
 
 const FENCED_SINCE: i16 = 2;
 /// From this version on, every transaction has its own epoch (KIP-890).

@@ -2,8 +2,8 @@
 //!
 //! Produce and Fetch have their own encoders and are not listed.
 
-use crate::machine::error::ErrorCode;
 use kafka_protocol::messages::*;
+use ringlog_machine::error::ErrorCode;
 
 /// A response whose error codes can be counted.
 pub(crate) trait ErrorCodes {

@@ -9,13 +9,13 @@
 
 use crate::api::wire::text;
 use crate::api::{ClientView, OFFSETS_TOPIC, View, cluster, transactions};
-use crate::machine::config::BrokerConfig;
-use crate::machine::error::ErrorCode;
-use crate::machine::group::partition_for;
-use crate::machine::metadata::{ApiError, Image, NewTopic};
-use crate::machine::transaction::TRANSACTION_TOPIC;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
+use ringlog_machine::config::BrokerConfig;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::group::partition_for;
+use ringlog_machine::metadata::{ApiError, Image, NewTopic};
+use ringlog_machine::transaction::TRANSACTION_TOPIC;
 
 /// Kafka's numbers for what is coordinated.
 pub(super) const GROUP: i8 = 0;

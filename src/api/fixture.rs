@@ -2,8 +2,8 @@
 //! `__consumer_offsets`. Everything in it was decided and applied by the metadata machine.
 
 use crate::api::View;
-use crate::machine::config::Settings;
-use crate::machine::metadata::{
+use ringlog_machine::config::Settings;
+use ringlog_machine::metadata::{
     Batch, Capacity, Command, Context, Decision, Endpoint, Image, NewTopic, Reassign, Registration, Reports,
     decide,
 };

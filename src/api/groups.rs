@@ -2,8 +2,8 @@
 //! answers put back in the order asked.
 
 use crate::api::find_coordinator::offsets_partition;
-use crate::machine::metadata::Image;
 use kafka_protocol::messages::GroupId;
+use ringlog_machine::metadata::Image;
 use std::collections::{BTreeMap, HashSet};
 
 /// What goes to one partition of `__consumer_offsets`.
@@ -68,7 +68,7 @@ pub fn join<R>(parts: impl IntoIterator<Item = (Places, Vec<R>)>) -> Vec<R> {
 mod tests {
     use super::*;
     use crate::api::fixture::Fixture;
-    use crate::machine::group::partition_for;
+    use ringlog_machine::group::partition_for;
 
     #[test]
     fn split_and_joined_in_the_order_asked() {

@@ -1,9 +1,9 @@
 //! Heartbeat (12): a member says that it is alive, and learns whether its group rebalances.
 
 use crate::api::wire::owned;
-use crate::machine::error::ErrorCode;
-use crate::machine::group::HeartbeatRequest as Asked;
 use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::group::HeartbeatRequest as Asked;
 
 /// What the coordinator is asked.
 #[must_use]

@@ -3,10 +3,10 @@
 use crate::api::Outcomes;
 use crate::api::resource::{self, Changes};
 use crate::api::wire::{outcome, owned};
-use crate::machine::metadata::{AlterOp, ApiError, Command, ConfigResource, SettingChange};
 use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
+use ringlog_machine::metadata::{AlterOp, ApiError, Command, ConfigResource, SettingChange};
 use std::path::Path;
 
 /// What to decide, and what is refused or done at once: levels of loggers are the broker's own, `alter` changes those
@@ -95,8 +95,8 @@ pub fn reply(
 mod tests {
     use super::*;
     use crate::api::wire::text;
-    use crate::machine::error::ErrorCode;
     use kafka_protocol::messages::incremental_alter_configs_request::AlterableConfig;
+    use ringlog_machine::error::ErrorCode;
 
     #[test]
     fn operations_and_refusals() {

@@ -1,9 +1,9 @@
 //! InitProducerId (22): an id for an idempotent producer, or the next epoch of a transactional id.
 
 use crate::api::transactions::error_code;
-use crate::machine::error::ErrorCode;
-use crate::machine::transaction::{Producer, Request};
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::transaction::{Producer, Request};
 
 const FENCED_SINCE: i16 = 4;
 

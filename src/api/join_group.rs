@@ -2,10 +2,10 @@
 
 use crate::api::Client;
 use crate::api::wire::{owned, some_text, text};
-use crate::machine::group::{JoinReply, JoinRequest};
 use bytes::Bytes;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
+use ringlog_machine::group::{JoinReply, JoinRequest};
 use uuid::Uuid;
 
 /// What the coordinator is asked. `uuid` is fresh and random: a member id is made of it if one is needed.
@@ -59,8 +59,8 @@ pub fn reply(version: i16, reply: &JoinReply) -> JoinGroupResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::error::ErrorCode;
-    use crate::machine::group::Request;
+    use ringlog_machine::error::ErrorCode;
+    use ringlog_machine::group::Request;
 
     #[test]
     fn what_a_version_can_do() {
@@ -80,7 +80,7 @@ mod tests {
     fn a_refusal_has_an_empty_protocol_before_version_7() {
         let client = Client { id: Some("c"), host: "/" };
         let join = plan(4, &JoinGroupRequest::default(), client, Uuid::nil());
-        let crate::machine::group::Reply::Join(refused) =
+        let ringlog_machine::group::Reply::Join(refused) =
             Request::Join(join).refuse(ErrorCode::NOT_COORDINATOR)
         else {
             panic!()

@@ -2,8 +2,8 @@
 //! that the client need not ask for metadata first (KIP-951).
 
 use crate::api::cluster;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::Image;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::Image;
 use ringlog_net::{NodeEndpoint, TopicRef};
 
 /// The leaders that a response names.

@@ -1,10 +1,10 @@
 //! LeaveGroup (13): members leave their group, or an administrator removes them (from version 3 on, KIP-345).
 
 use crate::api::wire::{owned, some_text, text};
-use crate::machine::error::ErrorCode;
-use crate::machine::group::{LeaveReply, LeaveRequest, LeavingMember};
 use kafka_protocol::messages::leave_group_response::MemberResponse;
 use kafka_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::group::{LeaveReply, LeaveRequest, LeavingMember};
 
 /// The first version that names several members.
 const MEMBERS_SINCE: i16 = 3;
@@ -47,8 +47,8 @@ pub fn reply(version: i16, reply: &LeaveReply) -> LeaveGroupResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::group::LeftMember;
     use kafka_protocol::messages::leave_group_request::MemberIdentity;
+    use ringlog_machine::group::LeftMember;
 
     #[test]
     fn one_member_until_2_and_several_from_3() {

@@ -2,9 +2,9 @@
 
 use crate::api::wire::text;
 use crate::api::{View, resource};
-use crate::machine::error::ErrorCode;
 use kafka_protocol::messages::list_config_resources_response::ConfigResource;
 use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
+use ringlog_machine::error::ErrorCode;
 use std::collections::BTreeSet;
 
 /// What an empty filter asks for.

@@ -2,11 +2,11 @@
 
 use crate::api::access::Access;
 use crate::api::wire::{group_id, text};
-use crate::machine::error::ErrorCode;
-use crate::machine::group::{ListReply, ListRequest};
-use crate::machine::security::acl::ResourceType;
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::group::{ListReply, ListRequest};
+use ringlog_machine::security::acl::ResourceType;
 
 /// What each coordinator is asked.
 #[must_use]
@@ -50,7 +50,7 @@ pub fn reply(version: i16, replies: &[ListReply]) -> ListGroupsResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::group::ListedGroup as Listed;
+    use ringlog_machine::group::ListedGroup as Listed;
 
     fn list(error: ErrorCode, names: &[&str]) -> ListReply {
         let group = |name: &&str| Listed {

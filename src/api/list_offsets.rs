@@ -2,12 +2,12 @@
 
 use crate::api::partitions::{About, Plan, find};
 use crate::api::wire::topic_name;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::Image;
 use kafka_protocol::messages::list_offsets_response::{
     ListOffsetsPartitionResponse, ListOffsetsTopicResponse,
 };
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::Image;
 use std::collections::{HashMap, HashSet};
 
 /// What a partition answers.

@@ -2,11 +2,11 @@
 
 use crate::api::View;
 use crate::api::wire::{broker_ids, topic_name};
-use crate::machine::metadata::Partition;
 use kafka_protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 use kafka_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
+use ringlog_machine::metadata::Partition;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// The response: of the partitions that were asked for, or of all, those that are on their way.

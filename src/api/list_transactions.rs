@@ -3,12 +3,12 @@
 
 use crate::api::access::Access;
 use crate::api::wire::text;
-use crate::machine::error::ErrorCode;
-use crate::machine::security::acl::ResourceType;
-use crate::machine::transaction::{Status, TransactionCoordinator};
 use kafka_protocol::messages::list_transactions_response::TransactionState;
 use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse, ProducerId};
 use regex_lite::{Regex, RegexBuilder};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::security::acl::ResourceType;
+use ringlog_machine::transaction::{Status, TransactionCoordinator};
 use std::collections::HashSet;
 use std::sync::Arc;
 

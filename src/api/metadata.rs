@@ -9,14 +9,14 @@ use crate::api::access::AUTO_CREATE;
 use crate::api::find_coordinator::offsets_topic;
 use crate::api::wire::{broker_ids, some_text, text, topic_name};
 use crate::api::{ClientView, OFFSETS_TOPIC, View, cluster, operations, transactions};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{NewTopic, Partition, Topic, check_topic_name, id_text, is_internal};
-use crate::machine::security::acl::ResourceType;
-use crate::machine::transaction::TRANSACTION_TOPIC;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{NewTopic, Partition, Topic, check_topic_name, id_text, is_internal};
+use ringlog_machine::security::acl::ResourceType;
+use ringlog_machine::transaction::TRANSACTION_TOPIC;
 use std::cell::LazyCell;
 use std::collections::HashSet;
 use uuid::Uuid;
@@ -199,8 +199,8 @@ pub(crate) fn reply_to(
 }
 
 fn brokers(version: i16, view: ClientView<'_>, recently_fenced: &[i32]) -> Vec<MetadataResponseBroker> {
-    let broker = |(broker, endpoint): (&crate::machine::metadata::Broker, _)| {
-        let endpoint: &crate::machine::metadata::Endpoint = endpoint;
+    let broker = |(broker, endpoint): (&ringlog_machine::metadata::Broker, _)| {
+        let endpoint: &ringlog_machine::metadata::Endpoint = endpoint;
         MetadataResponseBroker::default()
             .with_node_id(BrokerId(broker.id))
             .with_host(text(cluster::bare_host(&endpoint.host)))

@@ -82,11 +82,11 @@ mod versions;
 mod wire;
 
 use crate::api::access::Access;
-use crate::machine::config::{BrokerConfig, Settings};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{ApiError, Image};
+use ringlog_machine::config::{BrokerConfig, Settings};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{ApiError, Image};
 
-pub use crate::machine::metadata::OFFSETS_TOPIC;
+pub use ringlog_machine::metadata::OFFSETS_TOPIC;
 
 /// The metadata as this broker sees it, for answers that are made of nothing else.
 #[derive(Clone, Copy, Debug)]

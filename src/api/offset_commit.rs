@@ -3,14 +3,14 @@
 
 use crate::api::partitions::{Outline, find};
 use crate::api::wire::{owned, partition_results, topic_id, topic_name};
-use crate::machine::error::ErrorCode;
-use crate::machine::group::{CommitPartition, CommitReply, CommitRequest, CommitTopic};
-use crate::machine::metadata::Image;
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
 use kafka_protocol::messages::offset_commit_response::{
     OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::group::{CommitPartition, CommitReply, CommitRequest, CommitTopic};
+use ringlog_machine::metadata::Image;
 use ringlog_net::guard;
 
 /// What the coordinator is asked, none if every partition was refused, and what becomes of each partition.

@@ -2,13 +2,13 @@
 
 use crate::api::partitions::{Outline, find};
 use crate::api::wire::{partition_results, topic_name};
-use crate::machine::error::ErrorCode;
-use crate::machine::group::{OffsetDeleteReply, OffsetDeleteRequest as Asked};
-use crate::machine::metadata::Image;
 use kafka_protocol::messages::offset_delete_response::{
     OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
 use kafka_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::group::{OffsetDeleteReply, OffsetDeleteRequest as Asked};
+use ringlog_machine::metadata::Image;
 
 /// What the coordinator is asked, none if every partition was refused, and what becomes of each partition.
 #[must_use]
@@ -56,10 +56,10 @@ mod tests {
     use super::*;
     use crate::api::fixture::Fixture;
     use crate::api::wire::group_id;
-    use crate::machine::group::TopicErrors;
     use kafka_protocol::messages::offset_delete_request::{
         OffsetDeleteRequestPartition, OffsetDeleteRequestTopic,
     };
+    use ringlog_machine::group::TopicErrors;
 
     #[test]
     fn unknown_partitions_are_refused_and_the_groups_error_is_for_all() {

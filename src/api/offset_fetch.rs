@@ -3,18 +3,18 @@
 
 use crate::api::access::Access;
 use crate::api::wire::{group_id, text, topic_id, topic_name};
-use crate::machine::error::ErrorCode;
-use crate::machine::group::{
-    FetchGroup, FetchRequest, FetchTopic, FetchedGroup, FetchedPartition, FetchedTopic, NO_TOPIC_ID,
-};
-use crate::machine::metadata::Image;
-use crate::machine::security::acl::ResourceType;
 use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
 use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::group::{
+    FetchGroup, FetchRequest, FetchTopic, FetchedGroup, FetchedPartition, FetchedTopic, NO_TOPIC_ID,
+};
+use ringlog_machine::metadata::Image;
+use ringlog_machine::security::acl::ResourceType;
 use std::collections::{HashMap, HashSet};
 
 /// The first version with an error for the group as a whole.

@@ -3,12 +3,12 @@
 
 use crate::api::partitions::{About, Plan, find};
 use crate::api::wire::topic_name;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::Image;
 use kafka_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
 use kafka_protocol::messages::{OffsetForLeaderEpochRequest, OffsetForLeaderEpochResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::Image;
 
 /// The largest epoch not above the one asked about, and the offset after its last record; -1 in both if unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

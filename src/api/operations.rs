@@ -2,8 +2,8 @@
 //! of the resource's type.
 
 use crate::api::access::Access;
-use crate::machine::security::acl::Operation::{self, *};
-use crate::machine::security::acl::{CLUSTER_NAME, ResourceType};
+use ringlog_machine::security::acl::Operation::{self, *};
+use ringlog_machine::security::acl::{CLUSTER_NAME, ResourceType};
 
 /// The answer where the client did not ask.
 pub(super) const NOT_ASKED: i32 = i32::MIN;

@@ -6,11 +6,11 @@ use crate::api::describe_compaction::{DescribeCompactionRequest, DescribeCompact
 use crate::api::table::{ApiId, ApiRequest};
 use crate::api::wire::{text, topic_name};
 use crate::api::{View, delete_topics};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::NewTopic;
-use crate::machine::security::quota::QuotaKey;
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::NewTopic;
+use ringlog_machine::security::quota::QuotaKey;
 use std::collections::HashSet;
 use uuid::Uuid;
 

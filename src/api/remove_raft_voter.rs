@@ -2,9 +2,9 @@
 
 use crate::api::quorum;
 use crate::api::wire::outcome;
-use crate::machine::controller::VoterChange;
-use crate::machine::metadata::{ApiError, Image};
 use kafka_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
+use ringlog_machine::controller::VoterChange;
+use ringlog_machine::metadata::{ApiError, Image};
 
 /// The change.
 ///

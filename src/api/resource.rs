@@ -1,10 +1,10 @@
 //! Config resources: Kafka's numbers for their kinds, and which of them can be changed here.
 
 use crate::api::Outcomes;
-use crate::machine::config::split_list;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{ApiError, ConfigResource, Image};
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::config::split_list;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{ApiError, ConfigResource, Image};
 use std::path::Path;
 
 /// A topic, by name.

@@ -2,13 +2,13 @@
 
 use crate::api::table::ApiId;
 use crate::api::wire::text;
-use crate::machine::config::security::Mechanism;
-use crate::machine::security::sasl::Failure;
 use bytes::Bytes;
 use kafka_protocol::messages::{
     ApiVersionsRequest, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
     SaslHandshakeResponse,
 };
+use ringlog_machine::config::security::Mechanism;
+use ringlog_machine::security::sasl::Failure;
 use ringlog_net::frame::RequestHead;
 use ringlog_net::guard;
 

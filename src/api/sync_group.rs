@@ -1,10 +1,10 @@
 //! SyncGroup (14): the leader hands out the assignments, each member gets its own.
 
 use crate::api::wire::{owned, some_text};
-use crate::machine::error::ErrorCode;
-use crate::machine::group::{SyncReply, SyncRequest};
 use bytes::Bytes;
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::group::{SyncReply, SyncRequest};
 
 /// What the coordinator is asked.
 ///

@@ -1,11 +1,11 @@
 //! What the APIs of transactions share: the metadata level, the coordinators' topic, and error codes.
 
 use crate::api::View;
-use crate::machine::config::TransactionLogConfig;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::features::LEVEL_8;
-use crate::machine::metadata::{ApiError, Image, METADATA_LEVEL, NewTopic};
-use crate::machine::transaction::{
+use ringlog_machine::config::TransactionLogConfig;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::features::LEVEL_8;
+use ringlog_machine::metadata::{ApiError, Image, METADATA_LEVEL, NewTopic};
+use ringlog_machine::transaction::{
     Producer, Request, TRANSACTION_PARTITIONS_MAX, TRANSACTION_TOPIC, coordinator_partition,
 };
 use ringlog_net::produce::PartitionResult;

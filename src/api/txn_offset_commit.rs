@@ -4,12 +4,6 @@ use crate::api::offset_commit;
 use crate::api::partitions::Outline;
 use crate::api::transactions::check_level;
 use crate::api::wire::partition_results;
-use crate::machine::coordinator::GroupRequest;
-use crate::machine::error::ErrorCode;
-use crate::machine::group::CommitReply;
-use crate::machine::metadata::Image;
-use crate::machine::replica::InTransaction;
-use crate::machine::transaction::{Producer, TRANSACTION_PARTITIONS_MAX};
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -20,6 +14,12 @@ use kafka_protocol::messages::txn_offset_commit_response::{
 use kafka_protocol::messages::{
     OffsetCommitRequest, TopicName, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
+use ringlog_machine::coordinator::GroupRequest;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::group::CommitReply;
+use ringlog_machine::metadata::Image;
+use ringlog_machine::replica::InTransaction;
+use ringlog_machine::transaction::{Producer, TRANSACTION_PARTITIONS_MAX};
 use ringlog_storage::transactions::OPEN_TRANSACTIONS_MAX;
 
 /// Earlier clients do not retry COORDINATOR_LOAD_IN_PROGRESS (KAFKA-7296).

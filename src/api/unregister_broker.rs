@@ -1,8 +1,8 @@
 //! UnregisterBroker (64): a broker that is gone for good is forgotten, and leaves the group that keeps the metadata.
 
 use crate::api::wire::outcome;
-use crate::machine::metadata::{ApiError, Command};
 use kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use ringlog_machine::metadata::{ApiError, Command};
 
 /// The command.
 #[must_use]
@@ -20,8 +20,8 @@ pub fn reply(result: &Result<(), ApiError>) -> UnregisterBrokerResponse {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::error::ErrorCode;
     use kafka_protocol::messages::BrokerId;
+    use ringlog_machine::error::ErrorCode;
 
     #[test]
     fn there_and_back() {

@@ -1,11 +1,11 @@
 //! UpdateFeatures (57): levels of what the whole cluster agrees on (KIP-584). All of them change, or none.
 
 use crate::api::wire::text;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{ApiError, Command, FeatureUpdate, UpgradeType};
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::update_features_response::UpdatableFeatureResult;
 use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{ApiError, Command, FeatureUpdate, UpgradeType};
 
 /// The command.
 #[must_use]

@@ -1,10 +1,10 @@
 //! Small conversions between the machines' types and those of `kafka-protocol`.
 
-use crate::machine::error::ErrorCode;
-use crate::machine::group::{NO_TOPIC_ID, TopicErrors};
-use crate::machine::metadata::{ApiError, Image};
 use kafka_protocol::messages::{BrokerId, GroupId, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::group::{NO_TOPIC_ID, TopicErrors};
+use ringlog_machine::metadata::{ApiError, Image};
 use uuid::Uuid;
 
 /// Text on the wire. An error message that quotes a long string is truncated to the most that a string can hold.

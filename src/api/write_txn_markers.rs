@@ -3,12 +3,12 @@
 
 use crate::api::View;
 use crate::api::partitions::find_here;
-use crate::machine::error::ErrorCode;
-use crate::machine::transaction::Producer;
 use kafka_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
 use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::transaction::Producer;
 use ringlog_storage::PartitionKey;
 
 /// The most partitions of a request. Each waits for its marker, and an operator aborts one at a time.

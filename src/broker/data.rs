@@ -8,16 +8,16 @@ use crate::control::metadata_dir::MetadataDir;
 use crate::control::raft_log;
 use crate::control::start::DataFolder;
 use crate::host::memory::backlog_cache_bytes;
-use crate::machine::config::BrokerConfig;
-use crate::machine::metadata::features::{
-    FOUNDER_LEVEL, LEVEL_MAX, METADATA_LEVEL, PEER_OFFSETS, PEERS_SECURED, version_marker,
-};
-use crate::machine::metadata::sharding::{SHARDS_MAX, Sharding};
-use crate::machine::metadata::{Endpoint, Image, Registration, supported_features};
-use crate::machine::peer;
 use crate::node::Node;
 use crate::security::Security;
 use crate::version_file::{self, BASE_FORMAT, IN_MEMORY_FORMAT, RAFT_FORMAT, UNFINISHED_REPAIR, VersionFile};
+use ringlog_machine::config::BrokerConfig;
+use ringlog_machine::metadata::features::{
+    FOUNDER_LEVEL, LEVEL_MAX, METADATA_LEVEL, PEER_OFFSETS, PEERS_SECURED, version_marker,
+};
+use ringlog_machine::metadata::sharding::{SHARDS_MAX, Sharding};
+use ringlog_machine::metadata::{Endpoint, Image, Registration, supported_features};
+use ringlog_machine::peer;
 use ringlog_storage::disk::{Disk, Open};
 use ringlog_storage::layout;
 use ringlog_storage::recovery::{self, Error, FIRST_FILE_BYTES, Loss, Plan, Recovered, Unreadable};

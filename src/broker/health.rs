@@ -2,13 +2,13 @@
 
 use crate::api::table::slot_name;
 use crate::clock::monotonic_ms;
-use crate::machine::metadata::{Image, Partition};
 use crate::node::Node;
 use crate::shard::Message;
 use crate::telemetry::http::Source;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::probe::Probe;
 use crate::telemetry::report::Report;
+use ringlog_machine::metadata::{Image, Partition};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 

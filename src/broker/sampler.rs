@@ -6,8 +6,6 @@
 
 use crate::api::table;
 use crate::clock::{monotonic_ms, wall_ms};
-use crate::machine::config::broker_option;
-use crate::machine::metadata::{Image, Topic};
 use crate::node::Node;
 use crate::shard::sample::{ShardSample, request_ranges};
 use crate::telemetry::consumer_lag::{ConsumedTopic, ConsumerLags, OffsetRange, Ranges};
@@ -18,6 +16,8 @@ use crate::telemetry::{compaction, errors};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
+use ringlog_machine::config::broker_option;
+use ringlog_machine::metadata::{Image, Topic};
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;

@@ -3,16 +3,16 @@
 use super::Options;
 use super::listen::Taken;
 use super::peering;
-use crate::machine::config::Settings;
-use crate::machine::config::security::{
-    ACL_MODE, Invalid, ListenerConfig, OPEN_PEER_PORT, SecurityConfig, is_sensitive,
-};
-use crate::machine::metadata::{BrokerState, Image};
-use crate::machine::peer;
-use crate::machine::security::acl::AclMode;
 use crate::node::Node;
 use crate::security::Security;
 use crate::tls::Reloader;
+use ringlog_machine::config::Settings;
+use ringlog_machine::config::security::{
+    ACL_MODE, Invalid, ListenerConfig, OPEN_PEER_PORT, SecurityConfig, is_sensitive,
+};
+use ringlog_machine::metadata::{BrokerState, Image};
+use ringlog_machine::peer;
+use ringlog_machine::security::acl::AclMode;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::sync::Arc;

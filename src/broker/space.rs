@@ -4,11 +4,11 @@
 use super::Options;
 use crate::clock::wall_ms;
 use crate::host;
-use crate::machine::disk_space::{DiskSpace, Plan, Sample, file_bytes_min};
 use crate::node::Node;
 use crate::shard::Message;
 use crate::shard::disk_share::{self, DiskShare};
 use crate::version_file;
+use ringlog_machine::disk_space::{DiskSpace, Plan, Sample, file_bytes_min};
 use ringlog_storage::disk::{Disk, Open, beside, is_full};
 use ringlog_storage::recovery::{self, Error};
 use std::io;

@@ -19,7 +19,7 @@ use super::output::{self, Table};
 use crate::clock::monotonic_us;
 use crate::host;
 use crate::host::sizing::Limits;
-use crate::machine::config::Settings;
+use ringlog_machine::config::Settings;
 
 /// How long the disk's flush latency is measured.
 const MEASURE_US: u64 = 1_000_000;

@@ -5,8 +5,8 @@ use super::failure::Failure;
 use super::output::{counted, progress, warn};
 use super::stop::Stop;
 use crate::clock::monotonic_ms;
-use crate::machine::balance::Status;
 use indicatif::{DecimalBytes, HumanDuration};
+use ringlog_machine::balance::Status;
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -5,8 +5,8 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use crate::machine::config::security::SECURITY_OPTIONS;
-use crate::machine::config::{
+use ringlog_machine::config::security::SECURITY_OPTIONS;
+use ringlog_machine::config::{
     BROKER_OPTIONS, CLEANER_OPTIONS, COORDINATOR_OPTIONS, Check, Kind, LEVEL_9_BROKER_OPTIONS,
     NO_EFFECT_BROKER_OPTIONS, OptionDef, TOPIC_OPTIONS, TRANSACTION_OPTIONS, UNLISTED_TOPIC_OPTIONS, Unit,
     Update,

@@ -13,7 +13,7 @@ use super::failure::Failure;
 use super::output::{Table, print_escaped, print_json};
 use super::user::user_name;
 use super::{ConnectArgs, units};
-use crate::machine::security::quota::{CLIENT_ID, QuotaKey, USER};
+use ringlog_machine::security::quota::{CLIENT_ID, QuotaKey, USER};
 
 /// Names by entity type. `None` is the type's default.
 type Entity = BTreeMap<String, Option<String>>;

@@ -7,8 +7,8 @@ use std::path::Path;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 
-use crate::machine::security::Secret;
 use crate::text;
+use ringlog_machine::security::Secret;
 
 /// The longest file with a secret.
 const FILE_BYTES_MAX: u64 = 1 << 20;

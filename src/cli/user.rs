@@ -18,10 +18,10 @@ use super::cluster::config;
 use super::failure::Failure;
 use super::output::{Table, print_escaped, print_json, warn};
 use super::{ConnectArgs, secret};
-use crate::machine::error::ErrorCode;
-use crate::machine::security::Secret;
-use crate::machine::security::credential::ScramHash;
-use crate::machine::security::scram::salted_password;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::security::Secret;
+use ringlog_machine::security::credential::ScramHash;
+use ringlog_machine::security::scram::salted_password;
 
 /// Options of `ringlog user`.
 #[derive(Args, Debug)]

@@ -7,7 +7,7 @@ use super::keys::{self, FLAGS};
 use super::settings;
 use super::source::{Entries, Entry, Origin, Problem};
 use super::unknown::asks_for_security;
-use crate::machine::config::{broker_setting, kafka};
+use ringlog_machine::config::{broker_setting, kafka};
 use std::ffi::OsString;
 use std::path::PathBuf;
 
@@ -147,7 +147,7 @@ fn nearest(variable: &str, suffix: &str) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::config::BROKER_OPTIONS;
+    use ringlog_machine::config::BROKER_OPTIONS;
 
     fn environment(variables: &[(&str, &str)]) -> Environment {
         let mut problems = Vec::new();

@@ -1,7 +1,7 @@
 //! Kafka's lists of listeners. The controller listener becomes the peer listener, and the others are for clients.
 
 use super::source::{Entries, Entry, Problem};
-use crate::machine::config::split_list;
+use ringlog_machine::config::split_list;
 
 pub(crate) const LISTENERS: &str = "listeners";
 pub(crate) const ADVERTISED: &str = "advertised.listeners";

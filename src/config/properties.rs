@@ -2,8 +2,8 @@
 
 use super::settings::is_used;
 use super::source::{Entry, Origin, Problem};
-use crate::machine::config::security::is_sensitive;
 use java_properties::{LineContent, PropertiesIter};
+use ringlog_machine::config::security::is_sensitive;
 
 /// The entries in the order of the file. As in Java, the last entry of a name counts.
 pub(super) fn read(path: &str, text: &str, problems: &mut Vec<Problem>) -> Vec<Entry> {

@@ -3,9 +3,9 @@
 //! Only local configuration is expanded, never a value from the admin API: a client could read any file that way.
 
 use super::file;
-use crate::machine::config::split_list;
 use java_properties::{LineContent, PropertiesIter};
 use regex_lite::Regex;
+use ringlog_machine::config::split_list;
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 use std::path::Path;

@@ -2,7 +2,7 @@
 //! Kafka's plain numbers.
 
 use crate::cli::units::{bytes, duration_ms};
-use crate::machine::config::{Kind, OptionDef, Unit};
+use ringlog_machine::config::{Kind, OptionDef, Unit};
 
 /// The value as a plain number in the setting's own unit. A value without a unit is returned unchanged.
 ///
@@ -42,7 +42,7 @@ pub(super) fn to_number(def: &OptionDef, value: &str) -> Result<String, String> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::config::broker_option;
+    use ringlog_machine::config::broker_option;
 
     fn convert(name: &str, value: &str) -> Result<String, String> {
         to_number(broker_option(name).unwrap(), value)

@@ -3,7 +3,7 @@
 
 use super::settings;
 use super::source::{Entry, Origin};
-use crate::machine::config::{kafka, nearest_broker_option, topic_option, without_listener_prefix};
+use ringlog_machine::config::{kafka, nearest_broker_option, topic_option, without_listener_prefix};
 
 /// A key asks for security if one of its words starts with one of these.
 const SECURITY_WORDS: &[&str] = &[

@@ -7,18 +7,6 @@ use super::start::{self, Started};
 use super::writer::{Writer, Written};
 use super::{ControlMessage, Milestones, messages, wire_request, wire_response};
 use crate::clock::{monotonic_ms, wall_ms};
-use crate::machine::balance::{self, LogSample, PlanJob, Planned};
-use crate::machine::consensus::{Peer, SnapshotPoint};
-use crate::machine::control::rpc::Code;
-use crate::machine::control::{
-    Call, ControlNode, Description, DiskState, Effect, Event, Exit, PeerView, Rejection, Request, Sample,
-    Token, Usage, encode_snapshot,
-};
-use crate::machine::controller::QuorumTold;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{ApiError, Image, Reply};
-use crate::machine::peer::action::Hint;
-use crate::machine::security::request as security;
 use crate::node::{ControllerCall, Forwarded, NOBODY, Node};
 use crate::runtime::blocking::blocking;
 use crate::runtime::mailbox::Mailbox;
@@ -29,6 +17,18 @@ use crate::shard::{self, Message, Shard};
 use bytes::Bytes;
 use futures_channel::oneshot::Sender;
 use futures_lite::FutureExt;
+use ringlog_machine::balance::{self, LogSample, PlanJob, Planned};
+use ringlog_machine::consensus::{Peer, SnapshotPoint};
+use ringlog_machine::control::rpc::Code;
+use ringlog_machine::control::{
+    Call, ControlNode, Description, DiskState, Effect, Event, Exit, PeerView, Rejection, Request, Sample,
+    Token, Usage, encode_snapshot,
+};
+use ringlog_machine::controller::QuorumTold;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{ApiError, Image, Reply};
+use ringlog_machine::peer::action::Hint;
+use ringlog_machine::security::request as security;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;

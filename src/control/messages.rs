@@ -1,11 +1,11 @@
 //! The text of the control plane's log and exit messages.
 
-use crate::machine::balance;
-use crate::machine::consensus::{Part, RefusedFolder, Role};
-use crate::machine::control::{DiskState, Event, Exit, Rejection};
-use crate::machine::error::ErrorCode;
-use crate::machine::peer::admit::Refusal;
 use crate::node::Node;
+use ringlog_machine::balance;
+use ringlog_machine::consensus::{Part, RefusedFolder, Role};
+use ringlog_machine::control::{DiskState, Event, Exit, Rejection};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::peer::admit::Refusal;
 use tracing::{debug, info, warn};
 
 /// Logs an event of node `me`.

@@ -2,11 +2,11 @@
 
 use crate::api::table::{FAILOVER_SLOT, METADATA_SLOT, RAFT_SLOT};
 use crate::clock::{monotonic_ns, monotonic_us};
-use crate::machine::consensus::{Part, PeerStatus, Persist, Proposed, Role, Status};
-use crate::machine::control::{ControlNode, Event, Token};
-use crate::machine::controller::{Failover, LogFigures};
-use crate::machine::latency::{Stage, TICK_NS, Trace};
 use crate::telemetry::cluster::ClusterCounters;
+use ringlog_machine::consensus::{Part, PeerStatus, Persist, Proposed, Role, Status};
+use ringlog_machine::control::{ControlNode, Event, Token};
+use ringlog_machine::controller::{Failover, LogFigures};
+use ringlog_machine::latency::{Stage, TICK_NS, Trace};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 

@@ -14,7 +14,7 @@
 //! | `recovery` | offline: writes a quorum recovery to a data directory |
 //! | `signal` | the queue from this executor's tasks to its loop |
 //!
-//! [`ControlNode`]: crate::machine::control::ControlNode
+//! [`ControlNode`]: ringlog_machine::control::ControlNode
 
 mod executor;
 pub mod log_file;
@@ -30,8 +30,6 @@ mod signal;
 pub mod start;
 mod writer;
 
-use crate::machine::control::stored_image;
-use crate::machine::metadata::{COMMAND_BYTES_MAX, Image, is_usable_id};
 pub use crate::node::ControlMessage;
 use crate::runtime::watchdog::Pulse;
 use crate::runtime::{blocking, perturb};
@@ -39,6 +37,8 @@ use crate::security::Security;
 use bytes::Bytes;
 use executor::Executor;
 use futures_channel::oneshot;
+use ringlog_machine::control::stored_image;
+use ringlog_machine::metadata::{COMMAND_BYTES_MAX, Image, is_usable_id};
 use ringlog_net::peer::{Answer, REQUEST_BYTES_MAX, Request};
 use ringlog_storage::disk::Disk;
 use start::Start;

@@ -5,16 +5,6 @@ use super::peers::{Event, Peers, Setup};
 use super::raft_log::{self, CarriedOver, RaftLog, Read};
 use super::{ControlMessage, messages, wire_request, wire_response};
 use crate::clock::monotonic_ms;
-use crate::machine::consensus::formation::{Answer, Folder, Refused, Verdict, WaitFor, decide, hold_back};
-use crate::machine::consensus::log::Stored;
-use crate::machine::consensus::{Journal, Level, Limits, Members, Peer};
-use crate::machine::control::rpc::{self, Code};
-use crate::machine::control::{
-    Config, ControlNode, IdConflict, Rejection, encode_snapshot, founding_snapshot,
-};
-use crate::machine::metadata::{Batch, Image, LEVEL_MAX, LEVEL_MIN};
-use crate::machine::peer::Identity;
-use crate::machine::peer::discovery::Place;
 use crate::node::Node;
 use crate::runtime::blocking::blocking;
 use crate::runtime::watchdog::Pulse;
@@ -23,6 +13,16 @@ use crate::version_file::{self, VersionFile};
 use bytes::Bytes;
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
+use ringlog_machine::consensus::formation::{Answer, Folder, Refused, Verdict, WaitFor, decide, hold_back};
+use ringlog_machine::consensus::log::Stored;
+use ringlog_machine::consensus::{Journal, Level, Limits, Members, Peer};
+use ringlog_machine::control::rpc::{self, Code};
+use ringlog_machine::control::{
+    Config, ControlNode, IdConflict, Rejection, encode_snapshot, founding_snapshot,
+};
+use ringlog_machine::metadata::{Batch, Image, LEVEL_MAX, LEVEL_MIN};
+use ringlog_machine::peer::Identity;
+use ringlog_machine::peer::discovery::Place;
 use ringlog_net::peer::VersionRange;
 use ringlog_storage::disk::Disk;
 use std::cell::RefCell;
@@ -155,7 +155,7 @@ fn outcome(folder: &DataFolder, verdict: &Verdict) -> Result<Option<Stored>, Str
 }
 
 fn refused(why: &Refused) -> String {
-    let id = |id: &Uuid| crate::machine::metadata::id_text(*id);
+    let id = |id: &Uuid| ringlog_machine::metadata::id_text(*id);
     match why {
         Refused::WrongCluster { peer, theirs, ours } => format!(
             "wrong cluster id: broker {peer} belongs to cluster {}, but this data directory to cluster {}; correct --voters, \

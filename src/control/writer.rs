@@ -2,8 +2,8 @@
 //! come meanwhile are the next batch. The control loop never waits for the disk.
 
 use super::raft_log::RaftLog;
-use crate::machine::consensus::Persist;
 use crate::runtime::blocking::blocking;
+use ringlog_machine::consensus::Persist;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;

@@ -10,7 +10,7 @@
 //! together towards their minimums. The backlog cache gets what is left after all defaults, up to a quarter of the total.
 
 use super::cgroup::Groups;
-use crate::machine::config::{Settings, broker_option};
+use ringlog_machine::config::{Settings, broker_option};
 use std::fmt;
 use std::sync::OnceLock;
 
@@ -302,7 +302,7 @@ impl Plan {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::config::check_static_settings;
+    use ringlog_machine::config::check_static_settings;
 
     fn total(mib: u64) -> Total {
         Total { bytes: mib * MIB, source: Source::Cgroup }

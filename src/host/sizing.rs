@@ -3,7 +3,7 @@
 use super::locked;
 use super::memory::{Plan, Total};
 use super::tasks::TaskLimit;
-use crate::machine::config::Settings;
+use ringlog_machine::config::Settings;
 
 /// The sizes that a broker runs with.
 pub(crate) struct Sizing {

@@ -24,7 +24,7 @@ mod order;
 
 use std::collections::VecDeque;
 
-use crate::machine::budget::Class;
+use crate::budget::Class;
 pub use arrival::Arrival;
 use order::Order;
 pub use order::{Access, RequestId};

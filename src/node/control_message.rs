@@ -1,12 +1,12 @@
 //! Messages to the control executor. They are defined here so that shards do not depend on `control`.
 
-use crate::machine::balance;
-use crate::machine::controller::{QuorumAsk, QuorumTold};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{ApiError, Command, Registration, Reply};
-use crate::machine::partition::Leader;
-use crate::machine::security::request as security;
 use futures_channel::oneshot;
+use ringlog_machine::balance;
+use ringlog_machine::controller::{QuorumAsk, QuorumTold};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{ApiError, Command, Registration, Reply};
+use ringlog_machine::partition::Leader;
+use ringlog_machine::security::request as security;
 use std::net::TcpStream;
 
 /// A message to the control executor.

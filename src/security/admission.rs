@@ -2,7 +2,7 @@
 //! the log messages that they cause.
 
 use crate::clock::monotonic_ms;
-use crate::machine::security::admission::{Admitted, LoginTable, Ticket};
+use ringlog_machine::security::admission::{Admitted, LoginTable, Ticket};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Condvar, Mutex, PoisonError};

@@ -1,8 +1,8 @@
 //! One client listener of a running broker.
 
 use super::oauth::TokenValidator;
-use crate::machine::config::security::ListenerConfig;
 use crate::tls::ServerTls;
+use ringlog_machine::config::security::ListenerConfig;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 

@@ -16,11 +16,11 @@ pub(crate) mod quotas;
 
 pub(crate) use listener::Listener;
 
-use crate::machine::config::security::SecurityConfig;
-use crate::machine::config::{Layers, listener_connections_max};
 use crate::runtime::pool::CryptoPool;
 use crate::telemetry::security::SecurityMetrics;
 use crate::tls::{PeerTls, ServerTls};
+use ringlog_machine::config::security::SecurityConfig;
+use ringlog_machine::config::{Layers, listener_connections_max};
 use std::sync::Arc;
 
 /// The security state that all threads of a broker share.

@@ -2,13 +2,13 @@
 //!
 //! A thread reloads the document periodically, and early when a token names an unknown key. A login never waits for it.
 
-use crate::machine::config::security::OAuthConfig;
-use crate::machine::security::sasl::Token;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use jsonwebtoken::errors::ErrorKind;
 use jsonwebtoken::jwk::{Jwk, KeyAlgorithm, PublicKeyUse};
 use jsonwebtoken::{AlgorithmFamily, DecodingKey, Header, Validation};
+use ringlog_machine::config::security::OAuthConfig;
+use ringlog_machine::security::sasl::Token;
 use serde_json::Value;
 use std::io::Read;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, SyncSender};

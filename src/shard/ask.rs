@@ -2,7 +2,7 @@
 //! there is one way to do each thing.
 
 use crate::api::describe_log_dirs::OnDisk;
-use crate::machine::error::ErrorCode;
+use ringlog_machine::error::ErrorCode;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::producer::ActiveProducer;
 

@@ -6,9 +6,9 @@ use crate::api::access::Action;
 use crate::api::audit::Audited;
 use crate::api::context::{RequestContext, Session};
 use crate::clock::wall_ms;
-use crate::machine::security::acl::AclMode;
 use crate::runtime::reactor;
 use crate::security::audit::{AccessEvent, AdminEvent, Client, Outcome, clip};
+use ringlog_machine::security::acl::AclMode;
 use std::net::{IpAddr, SocketAddr};
 
 fn client(session: &Session, address: IpAddr, client_id: Option<&str>) -> Client {

@@ -3,15 +3,15 @@
 
 use super::{Message, PROPOSAL_MS, Shard, outbox};
 use crate::clock::monotonic_ms;
-use crate::machine::balance::{LogSample, Request, Response};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::ApiError;
-use crate::machine::security::request as security;
 use crate::node::{ControllerCall, Forwarded, Node};
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::reactor;
 use crate::runtime::task::begin_later;
 use futures_channel::oneshot;
+use ringlog_machine::balance::{LogSample, Request, Response};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::ApiError;
+use ringlog_machine::security::request as security;
 use ringlog_storage::PartitionKey;
 use std::rc::Rc;
 use std::sync::Arc;

@@ -6,17 +6,17 @@
 
 use super::{Message, Shard, balancer};
 use crate::clock::monotonic_ms;
-use crate::machine::config::security::SecurityConfig;
-use crate::machine::metadata::Image;
-use crate::machine::security::acl::AclMode;
-use crate::machine::security::credential::{Credential, ITERATIONS_MIN, LoginSecret, ScramHash};
-use crate::machine::security::request::{CredentialChange, NAME_BYTES_MAX, Request};
-use crate::machine::security::{Secret, scram};
 use crate::node::Node;
 use crate::runtime::reactor;
 use crate::runtime::task::begin_later;
 use crate::text;
 use futures_channel::oneshot;
+use ringlog_machine::config::security::SecurityConfig;
+use ringlog_machine::metadata::Image;
+use ringlog_machine::security::acl::AclMode;
+use ringlog_machine::security::credential::{Credential, ITERATIONS_MIN, LoginSecret, ScramHash};
+use ringlog_machine::security::request::{CredentialChange, NAME_BYTES_MAX, Request};
+use ringlog_machine::security::{Secret, scram};
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::Path;

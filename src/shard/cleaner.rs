@@ -1,8 +1,8 @@
 //! Carries out the log cleaner's effects.
 
 use super::{Shard, decompress};
-use crate::machine::replica::CompactionEvent;
 use crate::runtime::perturb::{Step, pause};
+use ringlog_machine::replica::CompactionEvent;
 use ringlog_storage::compaction::{Budget, Failure, Pass, PassStatus};
 use std::rc::Rc;
 

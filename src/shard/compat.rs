@@ -1,7 +1,7 @@
 //! The paths and methods of release 0.1.0 that the broker itself no longer uses. Each delegates to its replacement.
 
-pub use crate::machine::replica::rules;
 pub use crate::runtime::{blocking, mailbox, perturb, watchdog};
+pub use ringlog_machine::replica::rules;
 
 use super::ask::{Ask, Told};
 use super::connection::Conn;
@@ -13,18 +13,18 @@ use super::timing::{Doing, Traced};
 use super::watch::Watcher;
 use super::{Shard, dispatch, groups, produce, queries, timing, watch};
 use crate::api::table::ApiId;
-use crate::machine::budget::{Class, Grant, Reservation};
-use crate::machine::connection::RequestId;
-use crate::machine::error::ErrorCode;
-use crate::machine::group::Request;
-use crate::machine::latency::{Appended, Done};
-use crate::machine::metadata::{Delta, Image, OFFSETS_TOPIC, Topic};
-use crate::machine::replica::{
-    AppendError, AppendOptions, AppendTiming, CoordinatorEvent, Origin, Records, Until,
-};
 use crate::telemetry::requests::Tally;
 use bytes::Bytes;
 use futures_channel::oneshot::Receiver;
+use ringlog_machine::budget::{Class, Grant, Reservation};
+use ringlog_machine::connection::RequestId;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::group::Request;
+use ringlog_machine::latency::{Appended, Done};
+use ringlog_machine::metadata::{Delta, Image, OFFSETS_TOPIC, Topic};
+use ringlog_machine::replica::{
+    AppendError, AppendOptions, AppendTiming, CoordinatorEvent, Origin, Records, Until,
+};
 use ringlog_net::TopicRef;
 use ringlog_net::fetch::FetchRequest;
 use ringlog_net::frame::{FrameLimits, RequestHead};

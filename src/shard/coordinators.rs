@@ -2,9 +2,9 @@
 
 use super::{Shard, file_reads, handlers};
 use crate::clock::monotonic_ms;
-use crate::machine::coordinator::{LoadId, LoadStep};
-use crate::machine::error::ErrorCode;
-use crate::machine::replica::{Place, SegmentRead};
+use ringlog_machine::coordinator::{LoadId, LoadStep};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::replica::{Place, SegmentRead};
 use ringlog_net::TopicRef;
 use std::cell::RefCell;
 use std::collections::BTreeMap;

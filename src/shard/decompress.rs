@@ -10,8 +10,6 @@
 //! | largest | 256 MiB, for large zstd windows and snappy blocks | 4 GiB | more than the budget; one runs at a time in the whole process |
 
 use crate::clock::wall_ms;
-use crate::machine::budget::Class;
-use crate::machine::replica::TimestampTarget;
 use crate::runtime::blocking::blocking;
 use crate::runtime::perturb::{Step, pause};
 use crate::shard::Shard;
@@ -19,6 +17,8 @@ use crate::shard::file_reads::SEARCHES_MAX;
 use crate::shard::memory::Held;
 use crate::shard::storage_io::DmaCommit;
 use bytes::Bytes;
+use ringlog_machine::budget::Class;
+use ringlog_machine::replica::TimestampTarget;
 use ringlog_storage::batch::{self, Checked, Refusal, RefusalKind, Rules};
 use ringlog_storage::compaction::{Budget, Pass};
 use ringlog_storage::compression::DecodeLimits;

@@ -4,10 +4,10 @@
 
 use super::host::{ShardHost, WaitToken};
 use super::{Shard, cleaner, decompress, groups, outbox, peers, produce, storage_io, transactions, watch};
-use crate::machine::replica::{Effect, LogEvent, Time, Validation};
-use crate::machine::shard::{ShardEffect, ShardMachine};
 use crate::runtime::signal::Signal;
 use crate::runtime::task::begin_later;
+use ringlog_machine::replica::{Effect, LogEvent, Time, Validation};
+use ringlog_machine::shard::{ShardEffect, ShardMachine};
 use std::cell::{Ref, RefCell, RefMut};
 use std::rc::Rc;
 

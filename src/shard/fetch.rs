@@ -14,17 +14,17 @@ use super::timing::{self, Traced};
 use super::{ById, Shard, access, queries, quotas};
 use crate::api::context::RequestContext;
 use crate::clock::monotonic_ms;
-use crate::machine::budget::Class;
-use crate::machine::config::BrokerConfig;
-use crate::machine::connection::RequestId;
-use crate::machine::error::ErrorCode;
-use crate::machine::fetch_session::{
+use read::Round;
+use ringlog_machine::budget::Class;
+use ringlog_machine::config::BrokerConfig;
+use ringlog_machine::connection::RequestId;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::fetch_session::{
     FetchParams, FetchPartition, FetchRequest as SessionRequest, FetchSessions, INITIAL_EPOCH, NO_SESSION,
     PartitionResult, Plan, owner_shard, session_id_candidate,
 };
-use crate::machine::latency::Stage;
-use crate::machine::replica::{Consumer, PartitionFetch, PartitionRead, ResumedReads};
-use read::Round;
+use ringlog_machine::latency::Stage;
+use ringlog_machine::replica::{Consumer, PartitionFetch, PartitionRead, ResumedReads};
 use ringlog_net::fetch::FetchRequest;
 use ringlog_net::{TopicRef, guard};
 use ringlog_storage::random::SplitMix;

@@ -2,12 +2,12 @@
 
 use super::Shard;
 use crate::clock::monotonic_ms;
-use crate::machine::error::ErrorCode;
 use crate::runtime::blocking::blocking;
 use crate::runtime::perturb::{Step, pause};
 use crate::runtime::reactor;
 use crate::runtime::task::begin_later;
 use glommio::sync::{Permit, Semaphore};
+use ringlog_machine::error::ErrorCode;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::{Disk, is_damage};
 use ringlog_storage::reader::{ColdRecords, Reading, Segments};

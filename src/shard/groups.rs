@@ -2,13 +2,13 @@
 
 use super::host::RequestToken;
 use super::{Shard, coordinators, queries};
-use crate::machine::coordinator::{CoordinatorEffect, GroupRequest, StateMachine};
-use crate::machine::error::ErrorCode;
-use crate::machine::group::{Coordinator, FetchRequest, Reply};
-use crate::machine::latency::Done;
-use crate::machine::metadata::OFFSETS_TOPIC;
-use crate::machine::transaction::TRANSACTION_TOPIC;
 use crate::runtime::task::begin_later;
+use ringlog_machine::coordinator::{CoordinatorEffect, GroupRequest, StateMachine};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::group::{Coordinator, FetchRequest, Reply};
+use ringlog_machine::latency::Done;
+use ringlog_machine::metadata::OFFSETS_TOPIC;
+use ringlog_machine::transaction::TRANSACTION_TOPIC;
 use std::rc::Rc;
 
 /// A coordinator's reply, and the times of the append that it waited for, if any.

@@ -8,17 +8,17 @@ use super::produce::ProducePart;
 use super::transactions::TransactionResponse;
 use super::watch::Watcher;
 use super::{Commit, Shard};
-use crate::machine::awaited::Awaited;
-use crate::machine::error::ErrorCode;
-use crate::machine::partition::Quotas;
-use crate::machine::replica::{CleanerLimits, Host, Time};
 use crate::node::Node;
 use futures_channel::oneshot;
+use ringlog_machine::awaited::Awaited;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::partition::Quotas;
+use ringlog_machine::replica::{CleanerLimits, Host, Time};
 use std::cell::OnceCell;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
-/// What waits for an [`Effect::Completed`](crate::machine::replica::Effect::Completed).
+/// What waits for an [`Effect::Completed`](ringlog_machine::replica::Effect::Completed).
 pub enum WaitToken {
     /// A long poll.
     Poll(Watcher),

@@ -3,13 +3,13 @@
 use super::timing::{self, Doing};
 use super::{Shard, clients, disk_share, effects, storage_io};
 use crate::clock::monotonic_ms;
-use crate::machine::budget::Class;
-use crate::machine::connection::CloseReason;
-use crate::machine::replica::{TICK_INTERVAL_MS_MAX, TIMEOUT_RESOLUTION_MS};
 use crate::runtime::busy_timer::BusyTimer;
 use crate::runtime::reactor;
 use crate::telemetry::replication::{NAMED_MAX, ReplicaLag};
 use futures_lite::FutureExt;
+use ringlog_machine::budget::Class;
+use ringlog_machine::connection::CloseReason;
+use ringlog_machine::replica::{TICK_INTERVAL_MS_MAX, TIMEOUT_RESOLUTION_MS};
 use std::cmp::Reverse;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;

@@ -1,7 +1,7 @@
 //! Messages to a shard from other shards, the control executor and plain threads.
 
-use crate::machine::metadata::Image;
 use crate::shard::Shard;
+use ringlog_machine::metadata::Image;
 use std::net::{SocketAddr, TcpStream};
 use std::rc::Rc;
 use std::sync::Arc;

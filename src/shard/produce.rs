@@ -11,18 +11,18 @@ use super::{Shard, quotas, transactions};
 use crate::api::context::RequestContext;
 use crate::api::leaders::Leaders;
 use crate::api::transactions::{check_level, mark_abortable};
-use crate::machine::budget::Reservation;
-use crate::machine::connection::{CloseReason, RequestId};
-use crate::machine::error::ErrorCode;
-use crate::machine::latency::Done;
-use crate::machine::metadata::is_internal;
-use crate::machine::replica::{
-    Ack, Acks, AppendError, AppendOptions, InTransaction, Origin, Place, Records, Time, TopicView,
-};
 use crate::runtime::perturb::{Rule, Step, pause, undone};
 use crate::runtime::task::begin_later;
 use bytes::{Bytes, BytesMut};
 use forward::SharedProduce;
+use ringlog_machine::budget::Reservation;
+use ringlog_machine::connection::{CloseReason, RequestId};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::latency::Done;
+use ringlog_machine::metadata::is_internal;
+use ringlog_machine::replica::{
+    Ack, Acks, AppendError, AppendOptions, InTransaction, Origin, Place, Records, Time, TopicView,
+};
 use ringlog_net::produce::{PartitionResult, ProduceRequest, ProduceResponseWriter};
 use ringlog_net::{TopicRef, guard};
 use ringlog_storage::PartitionKey;

@@ -2,9 +2,6 @@
 //! error counts. It is taken only when a scrape requests it.
 
 use crate::clock::wall_ms;
-use crate::machine::group::{CommittedOffset, NO_TOPIC_ID};
-use crate::machine::metadata::Image;
-use crate::machine::replica::{CompactionStatus, TopicView};
 use crate::node::Node;
 use crate::runtime::task::begin_later;
 use crate::shard::peers::offsets;
@@ -14,6 +11,9 @@ use crate::telemetry::consumer_lag::{Commits, OffsetRange, Ranges};
 use crate::telemetry::errors::ErrorCounts;
 use crate::telemetry::topics::TopicUsage;
 use crate::telemetry::transactions::TransactionSample;
+use ringlog_machine::group::{CommittedOffset, NO_TOPIC_ID};
+use ringlog_machine::metadata::Image;
+use ringlog_machine::replica::{CompactionStatus, TopicView};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;
 use std::rc::Rc;

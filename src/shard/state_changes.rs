@@ -1,8 +1,8 @@
 //! The state-change log: leader and ISR changes of a shard's replicated partitions. A metadata update logs one message per
 //! kind of change, whether it affects one partition or thousands.
 
-use crate::machine::metadata::{Delta, Image, Partition as PartitionRecord, PartitionDelta, TopicDelta};
 use crate::shard::Shard;
+use ringlog_machine::metadata::{Delta, Image, Partition as PartitionRecord, PartitionDelta, TopicDelta};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
 use tracing::field;

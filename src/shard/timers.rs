@@ -2,11 +2,11 @@
 //! may stall for seconds when glommio first holds 257 timers (see `settle_timers` in `broker::executors`).
 
 use crate::clock::monotonic_ms;
-use crate::machine::deadlines::Deadlines;
-use crate::machine::error::ErrorCode;
-use crate::machine::replica::TICK_INTERVAL_MS_MAX;
 use crate::runtime::signal::Signal;
 use futures_lite::FutureExt;
+use ringlog_machine::deadlines::Deadlines;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::replica::TICK_INTERVAL_MS_MAX;
 use std::cell::{Cell, RefCell};
 use std::rc::{Rc, Weak};
 

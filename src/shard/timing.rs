@@ -5,14 +5,14 @@
 
 use crate::api::table::{FAILOVER_SLOT, REPLICA_SLOT, slot_name};
 use crate::clock::{monotonic_ms, monotonic_ns, wall_ms};
-use crate::machine::latency::{AnyStage, Appended, Commits, Done, KEPT_MINUTES, Slowest, Stage, Trace};
-use crate::machine::replica::{AppendTiming, Time, Until};
 use crate::shard::Shard;
 use crate::shard::connection::Conn;
 use crate::shard::rings::Rings;
 use crate::telemetry::metrics::ShardCounters;
 use crate::telemetry::report::{SlowRequest, Stall, ticks_us};
 use crate::telemetry::requests::{SLOTS, Tally};
+use ringlog_machine::latency::{AnyStage, Appended, Commits, Done, KEPT_MINUTES, Slowest, Stage, Trace};
+use ringlog_machine::replica::{AppendTiming, Time, Until};
 use ringlog_net::TopicRef;
 use ringlog_storage::wal::Lsn;
 use std::cell::{Cell, RefCell};

@@ -5,14 +5,14 @@ use super::host::RequestToken;
 use super::produce::forward::Item;
 use super::{Shard, coordinators, handlers, outbox, peers};
 use crate::clock::monotonic_ms;
-use crate::machine::coordinator::CoordinatorEffect;
-use crate::machine::error::ErrorCode;
-use crate::machine::latency::Done;
-use crate::machine::replica::TIMEOUT_RESOLUTION_MS;
-use crate::machine::transaction::{
+use crate::runtime::task::begin_later;
+use ringlog_machine::coordinator::CoordinatorEffect;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::latency::Done;
+use ringlog_machine::replica::TIMEOUT_RESOLUTION_MS;
+use ringlog_machine::transaction::{
     Address, Call, HOLD_MS, Producer, Reply, Request, TRANSACTION_TOPIC, TransactionCoordinator,
 };
-use crate::runtime::task::begin_later;
 use ringlog_storage::PartitionKey;
 use std::rc::Rc;
 use std::sync::atomic::AtomicU64;

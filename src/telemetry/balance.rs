@@ -1,9 +1,9 @@
 //! The balancer's metrics. Only the control executor writes them.
 
 use super::metrics::Counter;
-use crate::machine::balance::{Event, Gauges, Reason};
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::MetricType;
+use ringlog_machine::balance::{Event, Gauges, Reason};
 use std::fmt;
 use std::sync::{Mutex, PoisonError};
 

@@ -11,7 +11,7 @@ use super::balance::BalanceMetrics;
 use super::latency::Latency;
 use super::metrics::{Counter, Gauge};
 use super::requests::RequestTimes;
-use crate::machine::metadata::Cause;
+use ringlog_machine::metadata::Cause;
 
 macro_rules! cluster_counters {
     ($($name:ident: $kind:ident = $help:literal,)*) => {

@@ -1,8 +1,8 @@
 //! The metrics of log compaction, for the whole broker.
 
-use crate::machine::replica::{CleanerTotals, CompactionStatus};
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
+use ringlog_machine::replica::{CleanerTotals, CompactionStatus};
 use std::fmt;
 
 /// One shard's cleaner and compacted replicas.

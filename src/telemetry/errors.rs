@@ -1,8 +1,8 @@
 //! Error codes in responses, counted by API and code. Both come from fixed tables, which bounds the number of series.
 
-use crate::machine::error::ErrorCode;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
+use ringlog_machine::error::ErrorCode;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;

@@ -3,7 +3,7 @@
 
 use super::histogram::{bucket_at, range_of};
 use super::requests::ALIKE_BUCKETS;
-use crate::machine::latency::{AnyStage, Stage, TICK_NS};
+use ringlog_machine::latency::{AnyStage, Stage, TICK_NS};
 use serde::{Deserialize, Serialize};
 
 /// All that a broker tells.

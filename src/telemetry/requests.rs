@@ -3,9 +3,9 @@
 use super::histogram::{BUCKETS, Histogram, bucket_of};
 use super::latency;
 use super::report::{ApiReport, Counts, ExecutorReport, SlowRequest, Stall};
-use crate::machine::latency::{AnyStage, TICK_NS, Trace};
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder};
 use prometheus_client::metrics::MetricType;
+use ringlog_machine::latency::{AnyStage, TICK_NS, Trace};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -168,8 +168,8 @@ fn write(encoder: MetricEncoder<'_>, counts: &Counts) -> fmt::Result {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::latency::Stage;
     use proptest::prelude::*;
+    use ringlog_machine::latency::Stage;
 
     #[test]
     fn what_is_recorded_is_told_by_api_and_stage() {

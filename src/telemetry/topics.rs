@@ -1,8 +1,8 @@
 //! Traffic and size per topic, with a limit on the number of topics that get series of their own.
 
-use crate::machine::replica::TopicTraffic;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
+use ringlog_machine::replica::TopicTraffic;
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::fmt;

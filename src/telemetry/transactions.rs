@@ -3,9 +3,9 @@
 //! A coordinator knows when each of its transactions began. A hanging one has no coordinator, and the timestamps of its
 //! records are the client's choice, so its age counts from the first scrape that saw it in a partition.
 
-use crate::machine::transaction::TransactionCoordinator;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
+use ringlog_machine::transaction::TransactionCoordinator;
 use ringlog_storage::PartitionKey;
 use std::collections::HashMap;
 use std::fmt;

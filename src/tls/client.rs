@@ -2,7 +2,7 @@
 
 use super::identity::Identity;
 use super::trust::{ServerVerifier, Trust};
-use crate::machine::config::security::PemSource;
+use ringlog_machine::config::security::PemSource;
 use rustls::client::{Resumption, WantsClientCert};
 use rustls::{ClientConfig, ConfigBuilder};
 use std::sync::Arc;

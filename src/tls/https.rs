@@ -1,7 +1,7 @@
 //! The HTTP client for JWKS documents and OAuth tokens. ureq's own TLS connector takes no certificate verifier.
 
 use super::trust::{Trust, explain_io};
-use crate::machine::config::security::PemSource;
+use ringlog_machine::config::security::PemSource;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use std::fmt;

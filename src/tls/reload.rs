@@ -3,8 +3,8 @@
 use super::identity::Identity;
 use super::store::read_trusted;
 use super::trust::Trust;
-use crate::machine::config::security::PemSource;
 use crate::telemetry::security::SecurityMetrics;
+use ringlog_machine::config::security::PemSource;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
 use std::io;

@@ -4,7 +4,7 @@ use super::principal::{Rules, subject};
 use super::reload::{Certificates, Parts, Reloadable, Sources};
 use super::trust::ClientVerifier;
 use super::{HandshakeError, Stream, suite_name};
-use crate::machine::config::security::{ClientAuth, TlsConfig};
+use ringlog_machine::config::security::{ClientAuth, TlsConfig};
 use rustls::crypto::CryptoProvider;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, ResolvesServerCert, WebPkiClientVerifier};

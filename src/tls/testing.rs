@@ -1,7 +1,7 @@
 //! Configurations for tests.
 
 use super::{ServerTls, client_config};
-use crate::machine::config::security::{ClientAuth, PemSource, TlsConfig};
+use ringlog_machine::config::security::{ClientAuth, PemSource, TlsConfig};
 use ringlog_tests::tls::Ca;
 use std::path::Path;
 use std::sync::Arc;

@@ -16,8 +16,8 @@ use kafka_protocol::messages::offset_commit_request::{
 use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
-use ringlog::machine::security::acl::Operation::{self, *};
-use ringlog::machine::security::acl::{CLUSTER_NAME, PatternType, Permission, ResourceType};
+use ringlog_machine::security::acl::Operation::{self, *};
+use ringlog_machine::security::acl::{CLUSTER_NAME, PatternType, Permission, ResourceType};
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::client::Client;
 use ringlog_tests::requests::{Resource, create_topic, record, topic};

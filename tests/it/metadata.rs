@@ -1,7 +1,7 @@
 //! Metadata on the disk: damaged or gone, the start is refused in one line and changes nothing; their snapshots, and the
 //! level of an older version's.
 
-use ringlog::machine::metadata::METADATA_LEVEL;
+use ringlog_machine::metadata::METADATA_LEVEL;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::run;
 use ringlog_tests::files::{contents, files, flip, unchanged};

@@ -7,7 +7,7 @@ pub(crate) mod producer;
 use crate::{disk_full, replication};
 use kafka_protocol::messages::*;
 use producer::{Brokers, Producer, find_coordinator, text};
-use ringlog::machine::error::ErrorCode;
+use ringlog_machine::error::ErrorCode;
 use ringlog_storage::disk::{Disk, RealDisk};
 use ringlog_storage::{PartitionKey, layout};
 use ringlog_tests::broker::{Broker, Start, eventually, folder};

@@ -1,7 +1,7 @@
 //! Metadata as a single node wrote them before there was a Raft log (formats 1 to 3 of the data folder): files by hand,
 //! for what carries them over.
 
-use ringlog::machine::metadata::{Batch, Broker, METADATA_LEVEL, Record};
+use ringlog_machine::metadata::{Batch, Broker, METADATA_LEVEL, Record};
 use ringlog_storage::disk::{BLOCK, RealDisk};
 use ringlog_storage::wal::format::{COMMIT_HEAD, CommitInfo, FileUse, seal_commit};
 use std::path::Path;

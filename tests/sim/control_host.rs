@@ -23,16 +23,16 @@
 //! The test at the end of this file is a complete small world.
 
 use bytes::Bytes;
-use ringlog::machine::config::{QuorumConfig, Settings};
-use ringlog::machine::consensus::log::{Snapshot, Stored};
-use ringlog::machine::consensus::{Journal, Limits, Members, Peer, Persist, Profile, Write};
-use ringlog::machine::control::{
+use ringlog_machine::config::{QuorumConfig, Settings};
+use ringlog_machine::consensus::log::{Snapshot, Stored};
+use ringlog_machine::consensus::{Journal, Limits, Members, Peer, Persist, Profile, Write};
+use ringlog_machine::control::{
     Call, Config, ControlNode, DiskState, Effect, IdConflict, Request, Sample, Token, Usage, encode_snapshot,
     founding_snapshot,
 };
-use ringlog::machine::metadata::{Capacity, Endpoint as Listener, Registration, supported_features};
-use ringlog::machine::peer::Identity;
-use ringlog::machine::peer::plan::LISTENER;
+use ringlog_machine::metadata::{Capacity, Endpoint as Listener, Registration, supported_features};
+use ringlog_machine::peer::Identity;
+use ringlog_machine::peer::plan::LISTENER;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use uuid::Uuid;
 
@@ -330,9 +330,9 @@ impl ControlHost {
 mod tests {
     use super::*;
     use crate::rng::Rng;
-    use ringlog::machine::consensus::TICK_MS;
-    use ringlog::machine::controller::Stage;
-    use ringlog::machine::metadata::{Command, Reply};
+    use ringlog_machine::consensus::TICK_MS;
+    use ringlog_machine::controller::Stage;
+    use ringlog_machine::metadata::{Command, Reply};
 
     /// Nodes with one shard each, on a network that takes a millisecond.
     struct Cluster {

@@ -2,7 +2,7 @@
 
 use crate::counts::Counts;
 use ringlog::clock::monotonic_ms;
-use ringlog::machine::rows::{self, Row};
+use ringlog_machine::rows::{self, Row};
 use std::cell::Cell;
 use std::fmt::Debug;
 use std::io::Write;

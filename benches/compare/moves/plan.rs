@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ringlog::clock::monotonic_ns;
-use ringlog::machine::balance::{PlanSummary, Situation, plan};
-use ringlog::machine::config::Settings;
-use ringlog::machine::metadata::{
+use ringlog_machine::balance::{PlanSummary, Situation, plan};
+use ringlog_machine::config::Settings;
+use ringlog_machine::metadata::{
     Batch, Capacity, Command, Context, Endpoint, Image, NewTopic, Registration, Reports, decide,
     supported_features,
 };

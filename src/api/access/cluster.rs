@@ -4,7 +4,6 @@ use super::{Restrict, Restricted, Scope, api_error, message, whole};
 use crate::api::balance::{AlterBalanceRequest, BalanceResponse, DescribeBalanceRequest};
 use crate::api::describe_compaction::{DescribeCompactionRequest, DescribeCompactionResponse};
 use crate::api::{add_raft_voter, elect_leaders, remove_raft_voter, unregister_broker, update_features};
-use crate::machine::error::ErrorCode;
 use kafka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
 };
@@ -12,6 +11,7 @@ use kafka_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
 use kafka_protocol::messages::*;
+use ringlog_machine::error::ErrorCode;
 use std::collections::BTreeSet;
 
 /// Implements [`Restrict`] for requests that always reach their handler.

@@ -3,10 +3,10 @@
 use super::rules::ALTER_ACL_MODE;
 use super::{Access, Restrict, Restricted, Scope, message, split};
 use crate::api::resource;
-use crate::machine::error::ErrorCode;
-use crate::machine::security::acl::{AclMode, CLUSTER_NAME};
 use kafka_protocol::messages::describe_configs_response::DescribeConfigsResult;
 use kafka_protocol::messages::*;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::security::acl::{AclMode, CLUSTER_NAME};
 
 /// Brokers, their loggers and client metrics belong to the cluster.
 fn check(access: Access<'_>, kind: i8, name: &str) -> Result<(), ErrorCode> {

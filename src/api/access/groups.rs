@@ -4,8 +4,6 @@ use super::{Restrict, Restricted, Scope, message, remove_denied, split, whole};
 use crate::api::find_coordinator::{GROUP, KEYS_SINCE, TRANSACTION};
 use crate::api::offset_fetch::{self, GROUPS_SINCE};
 use crate::api::{heartbeat, sync_group};
-use crate::machine::error::ErrorCode;
-use crate::machine::security::acl::ResourceType;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::describe_groups_response::DescribedGroup;
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
@@ -21,6 +19,8 @@ use kafka_protocol::messages::offset_fetch_response::{
 };
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::security::acl::ResourceType;
 use std::collections::{HashMap, HashSet};
 
 impl Restrict for FindCoordinatorRequest {

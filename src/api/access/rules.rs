@@ -3,8 +3,8 @@
 use super::{AccessRule, Permission};
 use crate::api::balance::{AlterBalanceRequest, DescribeBalanceRequest};
 use crate::api::describe_compaction::DescribeCompactionRequest;
-use crate::machine::security::acl::{Operation, ResourceType};
 use kafka_protocol::messages::*;
+use ringlog_machine::security::acl::{Operation, ResourceType};
 use ringlog_net::fetch::FetchRequest;
 use ringlog_net::produce::ProduceRequest;
 

@@ -4,8 +4,6 @@ use super::rules::DELETE_BY_NAME;
 use super::{Restrict, Restricted, Scope, message, remove_denied, split, whole};
 use crate::api::init_producer_id;
 use crate::api::wire::topic_name;
-use crate::machine::error::ErrorCode;
-use crate::machine::security::acl::{CLUSTER_NAME, Operation, ResourceType};
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::delete_records_response::{
@@ -21,6 +19,8 @@ use kafka_protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderTopicResult,
 };
 use kafka_protocol::messages::*;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::security::acl::{CLUSTER_NAME, Operation, ResourceType};
 use std::collections::HashSet;
 
 impl Restrict for ListOffsetsRequest {

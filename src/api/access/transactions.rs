@@ -5,8 +5,8 @@ use crate::api::{
     add_offsets_to_txn, add_partitions_to_txn, describe_transactions, end_txn, txn_offset_commit,
     write_txn_markers,
 };
-use crate::machine::error::ErrorCode;
 use kafka_protocol::messages::*;
+use ringlog_machine::error::ErrorCode;
 
 /// One denied topic fails the whole request.
 impl Restrict for AddPartitionsToTxnRequest {

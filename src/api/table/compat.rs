@@ -2,7 +2,7 @@
 //! table, and the broker does not use it.
 
 use super::ApiId;
-use crate::machine::connection::Access;
+use ringlog_machine::connection::Access;
 
 macro_rules! kinds {
     ($($name:ident)*) => {

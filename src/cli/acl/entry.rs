@@ -3,7 +3,7 @@
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use serde_json::{Map, Value};
 
-use crate::machine::security::acl::{Operation, PatternType, Permission, ResourceType};
+use ringlog_machine::security::acl::{Operation, PatternType, Permission, ResourceType};
 
 /// The table's header. In lower case, these are the JSON keys.
 pub(super) const COLUMNS: [&str; 7] =

@@ -22,8 +22,8 @@ use super::client::{Client, caps, check, wire_text};
 use super::cluster::config;
 use super::failure::Failure;
 use super::output::{Table, counted, print_escaped, print_json, print_line};
-use crate::machine::security::acl::ANY_CODE;
 use entry::{COLUMNS, Entry};
+use ringlog_machine::security::acl::ANY_CODE;
 use selection::Selection;
 
 const MODE_SETTING: &str = "ringlog.acl.mode";

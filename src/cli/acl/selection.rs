@@ -8,7 +8,7 @@ use clap::Args;
 use super::entry::Entry;
 use crate::cli::failure::Failure;
 use crate::cli::user::user_name;
-use crate::machine::security::acl::{CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
+use ringlog_machine::security::acl::{CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
 
 #[derive(Args, Debug)]
 pub(super) struct Selection {

@@ -26,7 +26,7 @@ use crate::cli::output::{counted, print_json, progress};
 use crate::cli::stop::Stop;
 use crate::cli::topic::partitions_of;
 use crate::clock::monotonic_ns;
-use crate::machine::error::ErrorCode;
+use ringlog_machine::error::ErrorCode;
 
 /// A fetch that is not answered for so long ends its connection.
 const ANSWER_NS: u64 = 30_000_000_000;

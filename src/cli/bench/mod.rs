@@ -32,7 +32,7 @@ use super::client::{Client, TopicPartition, caps, check, topic_name};
 use super::failure::Failure;
 use super::{ConnectArgs, units};
 use crate::clock::monotonic_ms;
-use crate::machine::error::ErrorCode;
+use ringlog_machine::error::ErrorCode;
 
 /// Options of `ringlog bench`.
 #[derive(Args, Debug)]

@@ -26,7 +26,7 @@ use crate::cli::output::{counted, progress};
 use crate::cli::stop::Stop;
 use crate::cli::units::Rate;
 use crate::clock::{monotonic_ns, sleep_until_ns};
-use crate::machine::error::ErrorCode;
+use ringlog_machine::error::ErrorCode;
 
 /// After the measured time answers are waited for so long.
 const DRAIN_NS: u64 = 30_000_000_000;

@@ -16,8 +16,8 @@ use super::transactions;
 use super::unfinished::{self, Unfinished};
 use crate::cli::output;
 use crate::control;
-use crate::machine::metadata::Image;
 use crate::version_file::{RAFT_FORMAT, VersionFile};
+use ringlog_machine::metadata::Image;
 
 const RESTORE: &str = "restore it from a backup; or, if every partition has another in-sync replica, start this \
                        broker with an empty data directory";

@@ -35,8 +35,8 @@ use super::{transactions, unfinished};
 use crate::cli::failure::Failure;
 use crate::cli::partition;
 use crate::clock::wall_ms;
-use crate::machine::metadata::Image;
 use crate::version_file;
+use ringlog_machine::metadata::Image;
 
 const RETRY: &str = "fix the cause and run the same command again; do not change stray/damaged/ until then";
 

@@ -4,7 +4,7 @@ use ringlog_storage::PartitionKey;
 use serde_json::{Value, json};
 
 use crate::cli::escape;
-use crate::machine::metadata::Image;
+use ringlog_machine::metadata::Image;
 
 /// Offsets of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]

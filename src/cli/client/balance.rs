@@ -3,11 +3,11 @@
 use super::error::{ClientError, Result};
 use super::{Client, caps, topic_name};
 use crate::api::balance::{AlterBalanceRequest, BalanceResponse, DescribeBalanceRequest};
-use crate::machine::balance::{Change, PlanSummary, Response, Status};
-use crate::machine::error::ErrorCode;
 use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::protocol::Request;
+use ringlog_machine::balance::{Change, PlanSummary, Response, Status};
+use ringlog_machine::error::ErrorCode;
 use std::collections::BTreeMap;
 
 impl Client {

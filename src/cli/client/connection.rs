@@ -20,8 +20,8 @@ use super::{login, mismatch};
 use crate::api::balance::{AlterBalanceRequest, DescribeBalanceRequest};
 use crate::api::describe_compaction::DescribeCompactionRequest;
 use crate::clock::monotonic_ms;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::features::{LEVEL_5, LEVEL_7, METADATA_LEVEL};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::features::{LEVEL_5, LEVEL_7, METADATA_LEVEL};
 
 /// Longest answer read. A frame that announces more is not read at all: it is either no Kafka or an attack.
 pub const RESPONSE_BYTES_MAX: usize = 256 << 20;

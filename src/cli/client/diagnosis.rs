@@ -14,7 +14,7 @@ use super::connection::Connection;
 use super::error::ClientError;
 use super::profile::Profile;
 use super::{Client, caps, login, topic_name};
-use crate::machine::error::ErrorCode;
+use ringlog_machine::error::ErrorCode;
 
 /// Time for a broker to accept a connection and respond to ApiVersions.
 const CONNECT_MS: u64 = 1_000;

@@ -4,7 +4,7 @@ use std::fmt;
 use std::io;
 
 use crate::cli::failure::Failure;
-use crate::machine::error::ErrorCode;
+use ringlog_machine::error::ErrorCode;
 
 /// Result of a client call.
 pub type Result<T> = std::result::Result<T, ClientError>;

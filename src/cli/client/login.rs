@@ -9,8 +9,8 @@ use super::connection::Connection;
 use super::error::{ClientError, Result};
 use super::profile::Login;
 use crate::cli::secret;
-use crate::machine::error::ErrorCode;
-use crate::machine::security::scram::ScramClient;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::security::scram::ScramClient;
 
 /// Authenticates, or re-authenticates. Returns the session's lifetime in milliseconds, if it is limited.
 pub fn log_in(connection: &mut Connection, login: &Login, timeout_ms: u64) -> Result<Option<u64>> {

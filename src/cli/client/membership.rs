@@ -26,7 +26,7 @@ use super::error::{ClientError, Result};
 use super::offsets::Committer;
 use super::profile::Profile;
 use super::{Client, TopicPartition, caps, check, topic_name};
-use crate::machine::error::ErrorCode;
+use ringlog_machine::error::ErrorCode;
 
 const PROTOCOL_TYPE: &str = "consumer";
 const ASSIGNOR: &str = "range";

@@ -30,10 +30,10 @@ use kafka_protocol::protocol::{Request, StrBytes};
 use uuid::Uuid;
 
 use crate::clock::monotonic_ms;
-use crate::machine::error::ErrorCode;
 use connection::Connection;
 use error::{ClientError, Result};
 use profile::Profile;
+use ringlog_machine::error::ErrorCode;
 
 /// The highest version of each API used here: names instead of topic ids, one group or key a request.
 pub mod caps {

@@ -217,7 +217,7 @@ impl Client {
 mod tests {
     use super::*;
     use crate::cli::client::fake;
-    use crate::machine::error::ErrorCode;
+    use ringlog_machine::error::ErrorCode;
 
     #[test]
     fn what_is_appended_during_a_search_by_time_is_not_older() {

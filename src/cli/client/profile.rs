@@ -3,9 +3,9 @@
 use std::sync::Arc;
 
 use super::token::TokenSource;
-use crate::machine::config::security::Mechanism;
-use crate::machine::security::Secret;
-use crate::machine::security::credential::ScramHash;
+use ringlog_machine::config::security::Mechanism;
+use ringlog_machine::security::Secret;
+use ringlog_machine::security::credential::ScramHash;
 
 /// The default `client.id`.
 pub const CLIENT_ID: &str = "ringlog-cli";

@@ -9,7 +9,7 @@ use serde::Deserialize;
 
 use crate::cli::secret;
 use crate::clock::monotonic_ms;
-use crate::machine::security::Secret;
+use ringlog_machine::security::Secret;
 
 /// The longest response of a token endpoint.
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;

@@ -5,9 +5,9 @@ use crate::cli::ConnectArgs;
 use crate::cli::failure::Failure;
 use crate::cli::move_progress::wait;
 use crate::cli::output::{Table, counted, print_escaped, print_json, print_line, warn};
-use crate::machine::balance::{BrokerMode, BrokerStatus, Change, PlanSummary, Status};
 use clap::Args;
 use indicatif::DecimalBytes;
+use ringlog_machine::balance::{BrokerMode, BrokerStatus, Change, PlanSummary, Status};
 use serde_json::{Value, json};
 
 /// The most steps of a dry run that are shown without `--json`.

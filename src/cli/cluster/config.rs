@@ -5,12 +5,12 @@ use crate::cli::client::{Client, caps, check};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Table, print_escaped, print_json};
 use crate::cli::{ConnectArgs, units};
-use crate::machine::config::nearest_broker_option;
 use clap::{Args, Subcommand};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest};
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::config::nearest_broker_option;
 use serde::Serialize;
 use serde_json::json;
 

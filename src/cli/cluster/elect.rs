@@ -5,10 +5,10 @@ use crate::cli::client::{caps, check, topic_name};
 use crate::cli::failure::Failure;
 use crate::cli::output::{counted, print_json, print_line};
 use crate::cli::topic::partitions_of;
-use crate::machine::error::ErrorCode;
 use clap::Args;
 use kafka_protocol::messages::ElectLeadersRequest;
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
+use ringlog_machine::error::ErrorCode;
 use serde_json::json;
 
 #[derive(Args, Debug)]

@@ -5,9 +5,9 @@ use crate::cli::client::Client;
 use crate::cli::failure::Failure;
 use crate::cli::move_progress::{summary, wait};
 use crate::cli::output::{Table, print_escaped, print_json, print_line};
-use crate::machine::balance::{Change, Status};
 use clap::Args;
 use indicatif::{DecimalBytes, FormattedDuration};
+use ringlog_machine::balance::{Change, Status};
 use serde_json::json;
 use std::time::Duration;
 

@@ -17,9 +17,9 @@ use crate::cli::ConnectArgs;
 use crate::cli::client::{Client, PartitionInfo, TopicInfo, TopicPartition, bracketed, shown_id};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Table, counted, print_escaped, print_json, print_line};
-use crate::machine::balance::BrokerMode;
-use crate::machine::controller::{BrokerLoad, FIGURES_TAG, LinkFigures, LogFigures, MemberFigures};
-use crate::machine::error::ErrorCode;
+use ringlog_machine::balance::BrokerMode;
+use ringlog_machine::controller::{BrokerLoad, FIGURES_TAG, LinkFigures, LogFigures, MemberFigures};
+use ringlog_machine::error::ErrorCode;
 
 /// Most partitions of a kind that are named to people.
 const NAMED_MAX: usize = 20;

@@ -14,7 +14,7 @@ use crate::cli::client::error::{ClientError, Result};
 use crate::cli::client::{Client, caps, check, shown_id, topic_name};
 use crate::cli::failure::Failure;
 use crate::cli::output::{print_json, print_line};
-use crate::machine::error::ErrorCode;
+use ringlog_machine::error::ErrorCode;
 
 const METADATA_TOPIC: &str = "__cluster_metadata";
 

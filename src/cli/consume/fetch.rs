@@ -14,8 +14,8 @@ use crate::cli::client::records::{Batches, Record};
 use crate::cli::client::{Client, TopicPartition, caps, check_led, topic_name};
 use crate::cli::failure::Failure;
 use crate::clock::monotonic_ms;
-use crate::machine::error::ErrorCode;
 use crate::telemetry::stderr::say;
+use ringlog_machine::error::ErrorCode;
 
 /// So long a broker may hold a fetch that finds nothing; with several brokers less, because their answers
 /// are read one after the other.

@@ -24,12 +24,12 @@ use super::stop::Stop;
 use super::topic::partitions_of;
 use super::units::{self, Position};
 use crate::clock::monotonic_ms;
-use crate::machine::error::ErrorCode;
 use crate::telemetry::stderr::say;
 use export::{Completeness, incomplete};
 use fetch::{FailingSince, Fetched};
 use format::Style;
 use printer::Printer;
+use ringlog_machine::error::ErrorCode;
 
 const EXAMPLES: &str = r"Examples:
   ringlog consume orders --exit-at-end

@@ -3,7 +3,7 @@
 use super::{Finding, Level};
 use crate::host::sizing::Limits;
 use crate::host::{file_system, syscalls, tasks};
-use crate::machine::config::Settings;
+use ringlog_machine::config::Settings;
 use serde_json::{Map, Value, json};
 use std::fs::File;
 use std::os::fd::AsRawFd;

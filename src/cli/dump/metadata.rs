@@ -9,8 +9,8 @@ use crate::cli::escape;
 use crate::cli::failure::Failure;
 use crate::control::metadata_log::{SNAPSHOT_MAGIC, snapshot_body};
 use crate::control::raft_log;
-use crate::machine::consensus::log::{HardState, LogRecord, Snapshot};
-use crate::machine::metadata::{Batch, Broker, BrokerState, DecodeError, Partition, Record, security};
+use ringlog_machine::consensus::log::{HardState, LogRecord, Snapshot};
+use ringlog_machine::metadata::{Batch, Broker, BrokerState, DecodeError, Partition, Record, security};
 
 /// Prints a snapshot, a log file, or which of them count, whichever it is.
 pub fn dump(source: &Source, out: &mut Lines) -> Result<(), Failure> {

@@ -8,7 +8,7 @@ use crate::cli::client::error::Result;
 use crate::cli::client::membership::decode_assignment;
 use crate::cli::client::{Client, TopicPartition};
 use crate::cli::output::{counted, warn};
-use crate::machine::error::ErrorCode;
+use ringlog_machine::error::ErrorCode;
 
 /// A group's position in one partition.
 #[derive(Debug, Default, Clone, Copy)]

@@ -12,8 +12,8 @@ use crate::cli::output::{Table, counted, print_json};
 use crate::cli::partition;
 use crate::cli::topic::partitions_of;
 use crate::cli::units::Position;
-use crate::machine::error::ErrorCode;
 use crate::telemetry::stderr::say;
+use ringlog_machine::error::ErrorCode;
 
 /// `group reset`.
 pub fn run(connect: &ConnectArgs, args: &ResetArgs) -> Result<(), Failure> {

@@ -14,7 +14,7 @@ use crate::cli::client::error::{ClientError, Result};
 use crate::cli::client::{Client, caps, check};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Table, counted, print_escaped, print_json, print_line, warn};
-use crate::machine::error::ErrorCode;
+use ringlog_machine::error::ErrorCode;
 
 /// DescribeGroups' state of a group that does not exist.
 const DEAD: &str = "Dead";

@@ -147,7 +147,7 @@ fn watch(args: &WatchArgs) -> Result<(), Failure> {
 
 #[cfg(test)]
 mod tests {
-    use crate::machine::latency::Stage;
+    use ringlog_machine::latency::Stage;
 
     #[test]
     fn the_document_says_the_same_of_each_stage() {

@@ -18,10 +18,10 @@ use hdrhistogram::serialization::interval_log::Tag;
 
 use crate::cli::failure::Failure;
 use crate::cli::hdr::{self, new_histogram};
-use crate::machine::latency::{AnyStage, TICK_NS};
 use crate::telemetry::histogram::{bucket_of, range_of};
 use crate::telemetry::report::{ApiReport, Counts, Report};
 use crate::telemetry::requests::ALIKE_BUCKETS;
+use ringlog_machine::latency::{AnyStage, TICK_NS};
 
 /// The quantiles at which stages are told together, and their names.
 const QUANTILES: [(f64, &str); 3] = [(0.5, "p50"), (0.99, "p99"), (0.999, "p99.9")];

@@ -7,8 +7,8 @@ use serde_json::{Map, Value, json};
 use crate::cli::escape;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Table, print_json, print_line};
-use crate::machine::latency::Stage;
 use crate::telemetry::report::{ApiReport, Counts, Report, SlowRequest, Stall};
+use ringlog_machine::latency::Stage;
 
 /// Clears a terminal, so that the next table takes the place of the one before.
 const CLEAR: &str = "\x1b[H\x1b[2J";

@@ -15,7 +15,7 @@ use crate::cli::client::{Client, PartitionInfo, TopicPartition, caps, check, che
 use crate::cli::failure::Failure;
 use crate::cli::record_json::Line;
 use crate::clock::monotonic_ms;
-use crate::machine::error::ErrorCode;
+use ringlog_machine::error::ErrorCode;
 
 /// The topic's partitions are counted so often: some may have been added.
 const COUNT_MS: u64 = 60_000;

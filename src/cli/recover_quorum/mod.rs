@@ -17,12 +17,12 @@ use super::failure::Failure;
 use crate::control::log_file::random_draw;
 use crate::control::recovery::{EXPORT, install, is_interrupted};
 use crate::control::{metadata_dir, raft_log, usable_id};
-use crate::machine::consensus::Peer;
-use crate::machine::consensus::log::{Snapshot, Stored};
-use crate::machine::control::recovery::{self, Recovery, Refusal};
 use crate::version_file::VersionFile;
 use crate::{host, version_file};
 use report::Report;
+use ringlog_machine::consensus::Peer;
+use ringlog_machine::consensus::log::{Snapshot, Stored};
+use ringlog_machine::control::recovery::{self, Recovery, Refusal};
 
 /// Options of `ringlog recover-quorum`.
 #[derive(Args, Debug)]

@@ -12,9 +12,9 @@ use super::RecoverQuorumArgs;
 use crate::cli::failure::Failure;
 use crate::cli::output::{self, Table, counted};
 use crate::control::recovery::EXPORT;
-use crate::machine::consensus::log::Stored;
-use crate::machine::control::recovery::{Recovery, Survival};
-use crate::machine::metadata::{id_text, is_internal};
+use ringlog_machine::consensus::log::Stored;
+use ringlog_machine::control::recovery::{Recovery, Survival};
+use ringlog_machine::metadata::{id_text, is_internal};
 
 /// The name of a partition's state, and its meaning.
 type State = (&'static str, &'static str);

@@ -22,8 +22,8 @@ use super::failure::Failure;
 use super::output::warn;
 use super::units;
 use crate::config::file;
-use crate::machine::config::security::{Mechanism, Protocol};
 use properties::Properties;
+use ringlog_machine::config::security::{Mechanism, Protocol};
 
 /// The heading of these options in `--help`.
 const HEADING: &str = "Security options";

@@ -4,7 +4,7 @@ use java_properties::{LineContent, PropertiesIter};
 
 use crate::config::providers::{self, Providers};
 use crate::config::unknown::is_misspelling;
-use crate::machine::security::Secret;
+use ringlog_machine::security::Secret;
 
 /// How the names of the properties that commands read begin. The others may have any value.
 const USED: &[&str] = &[

@@ -12,9 +12,9 @@ use crate::cli::client::profile::Login;
 use crate::cli::client::token::{Endpoint, TokenSource};
 use crate::cli::failure::Failure;
 use crate::cli::{escape, secret};
-use crate::machine::config::security::{Mechanism, Passwords, PemSource, jaas};
-use crate::machine::security::Secret;
-use crate::machine::security::credential::ScramHash;
+use ringlog_machine::config::security::{Mechanism, Passwords, PemSource, jaas};
+use ringlog_machine::security::Secret;
+use ringlog_machine::security::credential::ScramHash;
 
 const PASSWORD_VARIABLE: &str = "RINGLOG_SASL_PASSWORD";
 const TOKEN_VARIABLE: &str = "RINGLOG_SASL_TOKEN";

@@ -8,8 +8,8 @@ use clap::Args;
 use super::HEADING;
 use super::properties::Properties;
 use crate::cli::failure::Failure;
-use crate::machine::config::security::{Passwords, PemSource};
-use crate::machine::security::Secret;
+use ringlog_machine::config::security::{Passwords, PemSource};
+use ringlog_machine::security::Secret;
 
 const TRUST: &[&str] =
     &["ssl.truststore.location", "ssl.truststore.certificates", "ssl.ca.location", "ssl.ca.pem"];

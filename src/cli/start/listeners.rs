@@ -4,7 +4,7 @@ use super::flags::Chosen;
 use crate::cli::start_args::StartArgs;
 use crate::config::listeners::{ADVERTISED, LISTENERS};
 use crate::config::source::{Origin, Problem};
-use crate::machine::config::{Settings, split_list};
+use ringlog_machine::config::{Settings, split_list};
 
 /// The name of a listener whose address has none.
 const UNNAMED: &str = "PLAINTEXT";

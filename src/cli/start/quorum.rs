@@ -15,7 +15,7 @@ use super::notice::Notice;
 use crate::cli::start_args::StartArgs;
 use crate::config::keys::{BOOTSTRAP_SERVERS, VOTERS};
 use crate::config::source::{Entries, Entry, Problem};
-use crate::machine::config::split_list;
+use ringlog_machine::config::split_list;
 
 const ROLES: &str = "process.roles";
 

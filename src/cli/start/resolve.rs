@@ -10,8 +10,8 @@ use crate::config::listeners::ADVERTISED;
 use crate::config::source::{self, Entries, Entry, Origin, Problem};
 use crate::config::{environment, file, settings, templates};
 use crate::host;
-use crate::machine::config::security::SecurityConfig;
-use crate::machine::config::{Layers, QuorumConfig, Settings};
+use ringlog_machine::config::security::SecurityConfig;
+use ringlog_machine::config::{Layers, QuorumConfig, Settings};
 use std::ffi::OsString;
 
 /// A valid configuration.

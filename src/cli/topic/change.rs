@@ -22,8 +22,8 @@ use crate::cli::failure::Failure;
 use crate::cli::move_progress::wait;
 use crate::cli::output::{Table, counted, print_escaped, print_json, warn};
 use crate::cli::partition;
-use crate::machine::balance::Change;
-use crate::machine::error::ErrorCode;
+use ringlog_machine::balance::Change;
+use ringlog_machine::error::ErrorCode;
 
 /// Resource type of topics in the config APIs.
 pub const TOPIC_RESOURCE: i8 = 2;

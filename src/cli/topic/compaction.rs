@@ -5,7 +5,7 @@ use crate::cli::client::{Client, PartitionInfo, TopicInfo, caps};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Table, print_escaped};
 use crate::clock::wall_ms;
-use crate::machine::replica::CompactionStatus;
+use ringlog_machine::replica::CompactionStatus;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -12,8 +12,8 @@ use crate::cli::client::{Client, TopicPartition, caps, check, wire_text};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Table, counted, print_escaped, print_json, warn};
 use crate::clock::wall_ms;
-use crate::machine::error::ErrorCode;
-use crate::machine::transaction::{Status, TRANSACTION_TOPIC};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::transaction::{Status, TRANSACTION_TOPIC};
 
 /// `transaction list`.
 pub fn list(connect: &ConnectArgs, states: &[String]) -> Result<(), Failure> {

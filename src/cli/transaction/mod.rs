@@ -9,7 +9,7 @@ use super::ConnectArgs;
 use super::client::TopicPartition;
 use super::failure::Failure;
 use super::partition::{self, Partition};
-use crate::machine::transaction::Status;
+use ringlog_machine::transaction::Status;
 
 /// Options of `ringlog transaction`.
 #[derive(Args, Debug)]

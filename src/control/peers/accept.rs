@@ -8,16 +8,16 @@ use super::inbox::{Account, Event, UNREAD_BYTES_MAX};
 use super::shell::Shell;
 use super::socket;
 use super::wire::{End, Reader, Wire};
-use crate::machine::consensus;
-use crate::machine::metadata::{BrokerState, Image};
-use crate::machine::peer::admit::{self, Known, Own, Refusal, Service};
-use crate::machine::peer::keepalive::{Due, Keepalive};
-use crate::machine::peer::link::HANDSHAKE_MS;
-use crate::machine::peer::table::Peer;
-use crate::machine::peer::{Identity, Stream};
 use futures_lite::FutureExt;
 use glommio::io::PollableFd;
 use glommio::timer::sleep;
+use ringlog_machine::consensus;
+use ringlog_machine::metadata::{BrokerState, Image};
+use ringlog_machine::peer::admit::{self, Known, Own, Refusal, Service};
+use ringlog_machine::peer::keepalive::{Due, Keepalive};
+use ringlog_machine::peer::link::HANDSHAKE_MS;
+use ringlog_machine::peer::table::Peer;
+use ringlog_machine::peer::{Identity, Stream};
 use ringlog_net::peer as wire;
 use ringlog_net::peer::{Expect, Message, Welcome};
 use std::cell::{Cell, RefCell};
@@ -160,7 +160,7 @@ async fn talk(shell: &Rc<Shell>, accepted: &Rc<Accepted>) -> End {
     let mut reader = Reader::new(wire, Expect::Hello, &shell.scratch);
     let late = async {
         sleep(Duration::from_millis(HANDSHAKE_MS)).await;
-        Err(End::Failed(crate::machine::peer::line::Failure::TimedOut))
+        Err(End::Failed(ringlog_machine::peer::line::Failure::TimedOut))
     };
     let first = async {
         shell.tls.accept(wire, &shell.pulse).await?;

@@ -2,8 +2,8 @@
 
 use super::BULK_QUEUE_BYTES_MAX;
 use super::dial::Dialled;
-use crate::machine::consensus::Peer;
 use bytes::Bytes;
+use ringlog_machine::consensus::Peer;
 use ringlog_net::peer::Message;
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -5,12 +5,12 @@
 
 use super::exchange::Responder;
 use super::wire::Wire;
-use crate::machine::consensus;
-use crate::machine::peer::Identity;
-use crate::machine::peer::action::Hint;
-use crate::machine::peer::admit::Refusal;
 use crate::runtime::signal::Signal;
 use bytes::Bytes;
+use ringlog_machine::consensus;
+use ringlog_machine::peer::Identity;
+use ringlog_machine::peer::action::Hint;
+use ringlog_machine::peer::admit::Refusal;
 use ringlog_net::peer::Request;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;

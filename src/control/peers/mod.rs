@@ -34,10 +34,6 @@ mod tls;
 mod wire;
 
 use crate::clock::monotonic_ms;
-use crate::machine::consensus;
-use crate::machine::metadata::Image;
-use crate::machine::peer::discovery::Place;
-use crate::machine::peer::{Identity, Stream};
 use crate::runtime::watchdog::Pulse;
 use crate::telemetry::peers::PeerMetrics;
 use crate::tls::PeerTls;
@@ -45,6 +41,10 @@ use bytes::Bytes;
 use dial::Dialled;
 use futures_lite::FutureExt;
 use glommio::timer::sleep;
+use ringlog_machine::consensus;
+use ringlog_machine::metadata::Image;
+use ringlog_machine::peer::discovery::Place;
+use ringlog_machine::peer::{Identity, Stream};
 use ringlog_net::peer::{Answer, Message, RAFT_BYTES_MAX, REQUEST_BYTES_MAX, Request, VersionRange};
 use shell::Shell;
 use std::collections::BTreeSet;
@@ -173,7 +173,7 @@ impl Peers {
         if shell.route(to.node, Stream::Bulk).is_some() {
             self.send(to, Stream::Bulk, frame, BULK_QUEUE_BYTES_MAX);
         } else if !shell.bulk.hold(to, frame) {
-            shell.book(crate::machine::peer::table::Peer::Node(to.node), Stream::Bulk).drop_frame();
+            shell.book(ringlog_machine::peer::table::Peer::Node(to.node), Stream::Bulk).drop_frame();
         }
         if is_new {
             shell.replan();
@@ -267,7 +267,7 @@ impl Peers {
         let wires = shell.wires();
         wires
             .iter()
-            .for_each(|wire| accept::refuse(shell, wire, crate::machine::peer::admit::Refusal::Stopping));
+            .for_each(|wire| accept::refuse(shell, wire, ringlog_machine::peer::admit::Refusal::Stopping));
         let deadline_ms = monotonic_ms() + STOP_MS;
         while wires.iter().any(|wire| !wire.is_closed()) && monotonic_ms() < deadline_ms {
             sleep(Duration::from_millis(1)).await;

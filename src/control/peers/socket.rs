@@ -1,8 +1,8 @@
 //! Sockets between brokers: connecting without blocking, and what the kernel is told about them.
 
-use crate::machine::peer::line::Failure;
 use nix::sys::socket::getsockopt;
 use nix::{getsockopt_impl, sockopt_impl};
+use ringlog_machine::peer::line::Failure;
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpStream};

@@ -1,10 +1,10 @@
 //! How the peers stand, for metrics and people.
 
 use super::shell::Shell;
-use crate::machine::controller::LinkFigures;
-use crate::machine::peer::table::{Peer, Standing};
-use crate::machine::peer::{Identity, Stream};
 use crate::telemetry::peers::{PeerFigures, StreamFigures};
+use ringlog_machine::controller::LinkFigures;
+use ringlog_machine::peer::table::{Peer, Standing};
+use ringlog_machine::peer::{Identity, Stream};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 

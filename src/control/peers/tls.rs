@@ -5,9 +5,9 @@
 //! peer's process is gone, and neither delivers a refusal that could stop this broker.
 
 use super::wire::{End, Wire};
-use crate::machine::peer::line::Failure;
 use crate::runtime::watchdog::Pulse;
 use crate::tls::{FailureLog, HandshakeError, PeerTls};
+use ringlog_machine::peer::line::Failure;
 use ringlog_net::peer::Message;
 use std::io;
 use std::net::TcpStream;

@@ -5,13 +5,13 @@
 
 use super::book::{Book, Pings};
 use super::socket::{failure_of_connection, set_up};
-use crate::machine::peer::line::Failure;
 use crate::runtime::signal::Signal;
 use crate::runtime::watchdog::Pulse;
 use crate::tls::Stream;
 use crate::transport::{IoError, QueuedTransport, Transport};
 use bytes::Bytes;
 use glommio::io::PollableFd;
+use ringlog_machine::peer::line::Failure;
 use ringlog_net::peer::{Decoder, Expect, Frame, FrameError, Message, VERSION_HIGHEST};
 use std::cell::{Cell, RefCell};
 use std::io;

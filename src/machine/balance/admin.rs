@@ -3,12 +3,12 @@
 
 use super::goals::repair::INTERNAL_FACTOR;
 use super::{BalanceMode, BrokerMode, Change, Reason, Step};
-use crate::machine::config::BalanceConfig;
-use crate::machine::config::min_insync;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::balancing::{StoredMode, factor_record, mode_record, rebalance_record};
-use crate::machine::metadata::features::LEVEL_5;
-use crate::machine::metadata::{
+use crate::config::BalanceConfig;
+use crate::config::min_insync;
+use crate::error::ErrorCode;
+use crate::metadata::balancing::{StoredMode, factor_record, mode_record, rebalance_record};
+use crate::metadata::features::LEVEL_5;
+use crate::metadata::{
     ApiError, Context, Image, METADATA_LEVEL, Reassign, Record, Topic, is_internal, move_leader, reassign_one,
 };
 use std::collections::BTreeSet;

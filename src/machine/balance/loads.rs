@@ -1,7 +1,7 @@
 //! The sizes and traffic of partitions, from the brokers' reports. They are not stored.
 
 use super::PartitionId;
-use crate::machine::metadata::Image;
+use crate::metadata::Image;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use uuid::Uuid;

@@ -43,9 +43,9 @@ pub(crate) mod status;
 mod tests;
 mod topology;
 
-pub use crate::machine::config::BalanceMode;
-pub use crate::machine::control::{PlanJob, Planned};
-pub use crate::machine::metadata::balancing::{BrokerMode, Move, PartitionId, Reason};
+pub use crate::config::BalanceMode;
+pub use crate::control::{PlanJob, Planned};
+pub use crate::metadata::balancing::{BrokerMode, Move, PartitionId, Reason};
 pub use loads::LogSample;
 pub(crate) use observations::Observations;
 pub(crate) use plan::Overloaded;

@@ -6,8 +6,8 @@ use super::mutant::{self, Mutant};
 use super::plan::{Blocked, Obstacle, Situation, Step};
 use super::presence::Presence;
 use super::{BrokerMode, Reason};
-use crate::machine::metadata::{Image, Partition, Topic};
-use crate::machine::placement::{self, Candidate};
+use crate::metadata::{Image, Partition, Topic};
+use crate::placement::{self, Candidate};
 use std::ops::Range;
 
 /// Relief of a disk ends this far below its limit.

@@ -2,7 +2,7 @@
 
 use super::loads::Loads;
 use super::{Event, Move, MoveStatus, PartitionId, Reason, Step};
-use crate::machine::metadata::{Image, Partition};
+use crate::metadata::{Image, Partition};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// How long a removed replica may still count in its broker's disk usage.

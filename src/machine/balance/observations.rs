@@ -6,9 +6,9 @@ use super::plan::{BrokerView, Overloaded};
 use super::presence::{Presence, Presences};
 use super::topology::Topology;
 use super::{Event, LogSample, MoveStatus, Situation};
-use crate::machine::config::BalanceConfig;
-use crate::machine::controller::Sessions;
-use crate::machine::metadata::Image;
+use crate::config::BalanceConfig;
+use crate::controller::Sessions;
+use crate::metadata::Image;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 

@@ -10,10 +10,10 @@
 //! | is unregistered, but a member | remove the member |
 
 use super::BrokerMode;
-use crate::machine::consensus::{Members, Peer};
-use crate::machine::controller::VoterChange;
-use crate::machine::metadata::Image;
-use crate::machine::metadata::balancing::StoredMode;
+use crate::consensus::{Members, Peer};
+use crate::controller::VoterChange;
+use crate::metadata::Image;
+use crate::metadata::balancing::StoredMode;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Retirement {

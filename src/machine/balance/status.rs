@@ -1,7 +1,7 @@
 //! The parts of the status that follow from the image alone.
 
 use super::{BrokerMode, BrokerStatus, topology};
-use crate::machine::metadata::Image;
+use crate::metadata::Image;
 use std::collections::BTreeSet;
 
 /// The most topics that one warning names.

@@ -3,9 +3,9 @@
 //! A budget admits a request above its limit alone, and the WAL creates a file for a commit above its file size. So only
 //! the host and the other brokers bound a batch, and one that exceeds them is refused before it is appended.
 
+use crate::error::ErrorCode;
 use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::features::{LEVEL_3, METADATA_LEVEL};
+use crate::metadata::features::{LEVEL_3, METADATA_LEVEL};
 
 /// Batches up to this size always fit the smallest budgets and the disk's reserve.
 pub(crate) const SMALL_BYTES_MAX: u64 = 2 << 20;

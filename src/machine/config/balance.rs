@@ -1,8 +1,8 @@
 //! The balancer's settings.
 
 use super::layers::Layers;
-use crate::machine::metadata::OFFSETS_TOPIC;
-use crate::machine::transaction::TRANSACTION_TOPIC;
+use crate::metadata::OFFSETS_TOPIC;
+use crate::transaction::TRANSACTION_TOPIC;
 use serde::{Deserialize, Serialize};
 
 /// What the balancer does without a command.

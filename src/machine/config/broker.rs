@@ -179,7 +179,7 @@ impl BrokerConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::config::{BROKER_OPTIONS, Check, Kind, Settings};
+    use crate::config::{BROKER_OPTIONS, Check, Kind, Settings};
 
     #[test]
     fn defaults_and_settings() {
@@ -219,7 +219,7 @@ mod tests {
                 let layers = Layers { broker: &none, cluster: &cluster, file: &none };
                 assert_eq!(layers.set(def.name), Some(value.to_string().as_str()));
                 let _ = BrokerConfig::resolve(layers);
-                let _ = crate::machine::config::TopicConfig::resolve(&none, layers);
+                let _ = crate::config::TopicConfig::resolve(&none, layers);
             }
         }
     }

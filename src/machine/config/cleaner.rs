@@ -96,7 +96,7 @@ impl CompactionConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::metadata::Image;
+    use crate::metadata::Image;
 
     #[test]
     fn a_disabled_cleaner_runs_no_pass() {

@@ -231,7 +231,7 @@ mod tests {
         assert_eq!(find(&entries, "min.insync.replicas").value.as_deref(), Some("2"));
         let entries = broker(layers, None);
         let nulls = entries.iter().filter(|entry| entry.value.is_none()).map(|entry| entry.name);
-        let nulls = nulls.filter(|name| !crate::machine::config::security::is_security_option(name));
+        let nulls = nulls.filter(|name| !crate::config::security::is_security_option(name));
         // Kafka's are null as well, but for the last, which goes by the cluster.
         let kafkas = [
             "broker.rack",

@@ -1,7 +1,7 @@
 //! Broker settings of Kafka 3.9 and 4.4 that are not in Ringlog's table. Most tune something that Ringlog does not have,
 //! and are ignored. Those that an operator relies on for protection are refused.
 
-use crate::machine::config::without_listener_prefix;
+use crate::config::without_listener_prefix;
 
 /// Prefixes of whole families that are ignored. No setting that has an effect starts with one.
 const IGNORED_PREFIXES: &[&str] = &[
@@ -181,8 +181,8 @@ fn is_ignored(option: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::config::security::SECURITY_OPTIONS;
-    use crate::machine::config::{BROKER_OPTIONS, TRANSACTION_OPTIONS};
+    use crate::config::security::SECURITY_OPTIONS;
+    use crate::config::{BROKER_OPTIONS, TRANSACTION_OPTIONS};
 
     #[test]
     fn no_prefix_hides_a_typo_in_a_setting_with_effect() {

@@ -154,8 +154,8 @@ pub(crate) const LEVEL_9_BROKER_OPTIONS: &[OptionDef] = &[
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::config::lookup::broker_options;
-    use crate::machine::config::{
+    use crate::config::lookup::broker_options;
+    use crate::config::{
         BalanceConfig, BrokerConfig, Check, CleanerConfig, CompactionConfig, Layers, Settings, TOPIC_OPTIONS,
         TopicConfig, Update, min_insync,
     };

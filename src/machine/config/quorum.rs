@@ -1,7 +1,7 @@
 //! The options of the metadata quorum as typed fields: a profile, and single values over it.
 
 use super::layers::Layers;
-use crate::machine::consensus::{Profile, TICK_MS, Timing, Wrong};
+use crate::consensus::{Profile, TICK_MS, Timing, Wrong};
 
 /// A session is at least so many heartbeats of a broker, so that a lost one does not fence it.
 const SESSION_HEARTBEATS_MIN: u64 = 3;
@@ -147,7 +147,7 @@ impl QuorumConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::config::{BrokerConfig, Settings};
+    use crate::config::{BrokerConfig, Settings};
 
     fn settings(pairs: &[(&str, &str)]) -> Settings {
         pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()

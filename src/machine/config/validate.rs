@@ -8,7 +8,7 @@ use super::{
     BrokerConfig, broker_setting, has_effect, kafka, nearest_broker_option, nearest_topic_option,
     topic_option,
 };
-use crate::machine::error::ErrorCode;
+use crate::error::ErrorCode;
 
 const PER_IP: &str = "max.connections.per.ip";
 const PER_IP_OVERRIDES: &str = "max.connections.per.ip.overrides";
@@ -235,7 +235,7 @@ mod tests {
 
     #[test]
     fn of_the_security_settings_only_the_acl_mode_is_dynamic_and_only_cluster_wide() {
-        for name in crate::machine::config::security::SECURITY_OPTIONS.iter().map(|def| def.name) {
+        for name in crate::config::security::SECURITY_OPTIONS.iter().map(|def| def.name) {
             assert_eq!(check_broker_settings(&settings(&[(name, "log")]), &[name]).is_ok(), name == ACL_MODE);
         }
         assert_eq!(check_scope(&[ACL_MODE], false), Ok(()));

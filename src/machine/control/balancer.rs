@@ -1,4 +1,4 @@
-//! Runs the [balancer](crate::machine::balance) on the active controller: it serves the operator's requests, has plans made,
+//! Runs the [balancer](crate::balance) on the active controller: it serves the operator's requests, has plans made,
 //! and turns both into batches of records, one at a time.
 //!
 //! It is created when the controller becomes active and dropped when it resigns. Whatever must outlive a term is in the
@@ -9,15 +9,15 @@ use super::context::Context;
 use super::planning::{Actions, Outcome, Planned, Planning};
 use super::preferred::PreferredLeaders;
 use super::requests::{BalanceResult, Sender, not_controller};
-use crate::machine::balance::retire::{self, Retirement};
-use crate::machine::balance::{
+use crate::balance::retire::{self, Retirement};
+use crate::balance::{
     self, BalanceMode, BrokerMode, Change, Gauges, LogSample, Observations, Presence, Request, Response,
     Status, admin,
 };
-use crate::machine::controller::{Sessions, VoterChange};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::balancing::{StoredMode, factor_record, rebalance_record};
-use crate::machine::metadata::{self, ApiError, Command, Image, Record, Reply};
+use crate::controller::{Sessions, VoterChange};
+use crate::error::ErrorCode;
+use crate::metadata::balancing::{StoredMode, factor_record, rebalance_record};
+use crate::metadata::{self, ApiError, Command, Image, Record, Reply};
 use std::collections::{BTreeSet, VecDeque};
 
 /// The interval of the checks that no image triggers: timers, disks, and the next steps of retiring brokers.
@@ -311,7 +311,7 @@ impl Balancer {
     }
 }
 
-fn config(cx: &Context) -> crate::machine::config::BalanceConfig {
+fn config(cx: &Context) -> crate::config::BalanceConfig {
     cx.image().balance_config(cx.node_id(), &cx.config.settings)
 }
 

@@ -2,9 +2,9 @@
 
 use super::context::Context;
 use super::{Effect, Event};
-use crate::machine::config::{BROKER_OPTIONS, Update};
-use crate::machine::metadata::features::LEVEL_7;
-use crate::machine::metadata::{Cause, Delta, Image, Topic, is_internal};
+use crate::config::{BROKER_OPTIONS, Update};
+use crate::metadata::features::LEVEL_7;
+use crate::metadata::{Cause, Delta, Image, Topic, is_internal};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use uuid::Uuid;

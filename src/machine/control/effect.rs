@@ -1,15 +1,13 @@
 //! What a [`ControlNode`](super::ControlNode) returns to its host.
 
 use super::{Call, Description, DiskState, PlanJob, Rejection, Request, Token};
-use crate::machine::balance;
-use crate::machine::consensus::{
-    Committed, Members, Peer, Persist, Proposed, RefusedFolder, Role, SnapshotPoint,
-};
-use crate::machine::controller::{Failover, QuorumTold};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{ApiError, Cause, Image, Reply};
-use crate::machine::peer::discovery::Place;
-use crate::machine::security::request as security;
+use crate::balance;
+use crate::consensus::{Committed, Members, Peer, Persist, Proposed, RefusedFolder, Role, SnapshotPoint};
+use crate::controller::{Failover, QuorumTold};
+use crate::error::ErrorCode;
+use crate::metadata::{ApiError, Cause, Image, Reply};
+use crate::peer::discovery::Place;
+use crate::security::request as security;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! Values that the host passes to a [`ControlNode`](super::ControlNode).
 
 use super::{IdConflict, Usage};
-use crate::machine::config::{QuorumConfig, Settings};
-use crate::machine::consensus::{Journal, Limits, Peer};
+use crate::config::{QuorumConfig, Settings};
+use crate::consensus::{Journal, Limits, Peer};
 use std::collections::BTreeSet;
 use uuid::Uuid;
 

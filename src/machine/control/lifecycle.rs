@@ -8,9 +8,9 @@ use super::proposals::{Caller, Proposals};
 use super::reads::{Reader, Reads};
 use super::rpc::{self, Purpose};
 use super::{Effect, Event, Exit, Sample};
-use crate::machine::controller::life::Action;
-use crate::machine::controller::{Beat, Beaten, Life, Stage, Timing};
-use crate::machine::metadata::{ApiError, Command, Registration, Reply};
+use crate::controller::life::Action;
+use crate::controller::{Beat, Beaten, Life, Stage, Timing};
+use crate::metadata::{ApiError, Command, Registration, Reply};
 use std::sync::Arc;
 
 /// The timeout of one attempt to register.

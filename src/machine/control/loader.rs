@@ -3,9 +3,9 @@
 //! One image is on its way to the shards at a time. Whatever changes meanwhile reaches them together in the next one.
 
 use super::Effect;
-use crate::machine::consensus::Committed;
-use crate::machine::consensus::log::{Snapshot, Stored};
-use crate::machine::metadata::{Batch, DecodeError, Image, METADATA_LEVEL, Record};
+use crate::consensus::Committed;
+use crate::consensus::log::{Snapshot, Stored};
+use crate::metadata::{Batch, DecodeError, Image, METADATA_LEVEL, Record};
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::Arc;

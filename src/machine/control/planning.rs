@@ -3,7 +3,7 @@
 use super::Effect;
 use super::context::Context;
 use super::requests::Sender;
-use crate::machine::balance::{self, Blocked, Overloaded, PlanSummary, Presence, Situation, Step};
+use crate::balance::{self, Blocked, Overloaded, PlanSummary, Presence, Situation, Step};
 use uuid::Uuid;
 
 /// The shortest pause between two plans. A plan that takes longer is followed by a pause of its own length.

@@ -1,9 +1,9 @@
 //! Moves leaderships back to the preferred replicas (`auto.leader.rebalance.enable`).
 
 use super::context::Context;
-use crate::machine::config::BrokerConfig;
-use crate::machine::controller::Sessions;
-use crate::machine::metadata::{Command, Reply, restore_preferred_leaders};
+use crate::config::BrokerConfig;
+use crate::controller::Sessions;
+use crate::metadata::{Command, Reply, restore_preferred_leaders};
 
 pub(super) struct PreferredLeaders {
     next_check_ms: u64,

@@ -3,9 +3,9 @@
 use super::context::Context;
 use super::rpc::{CommandResponse, Purpose};
 use super::{Effect, Event, Token};
-use crate::machine::controller::requester::Action;
-use crate::machine::controller::{Refused, Requester, Ticket};
-use crate::machine::metadata::{ApiError, Asked, Command, Origin, Reply};
+use crate::controller::requester::Action;
+use crate::controller::{Refused, Requester, Ticket};
+use crate::metadata::{ApiError, Asked, Command, Origin, Reply};
 use std::collections::{BTreeMap, VecDeque};
 
 /// The source of a command.

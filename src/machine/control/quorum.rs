@@ -7,10 +7,10 @@ use super::membership::Membership;
 use super::reads::{Reader, Reads};
 use super::rpc::{self, Purpose};
 use super::{Effect, Token};
-use crate::machine::consensus::{Part, Role};
-use crate::machine::controller::{Followers, QuorumAsk, QuorumState, QuorumTold, VoterChange, Wishes};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::ApiError;
+use crate::consensus::{Part, Role};
+use crate::controller::{Followers, QuorumAsk, QuorumState, QuorumTold, VoterChange, Wishes};
+use crate::error::ErrorCode;
+use crate::metadata::ApiError;
 use std::collections::BTreeMap;
 
 /// The most requests of this node that wait for the leader. Any more time out at once.

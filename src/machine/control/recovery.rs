@@ -5,10 +5,10 @@
 //! handshake, so no old directory can vote, lead or replicate there, whatever term it has reached.
 
 use super::loader::{decode_snapshot, encode_snapshot, stored_image};
-use crate::machine::consensus::log::{Snapshot, Stored};
-use crate::machine::consensus::{Members, Peer};
-pub use crate::machine::metadata::survivors::Survival;
-use crate::machine::metadata::{DecodeError, Image};
+use crate::consensus::log::{Snapshot, Stored};
+use crate::consensus::{Members, Peer};
+pub use crate::metadata::survivors::Survival;
+use crate::metadata::{DecodeError, Image};
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;

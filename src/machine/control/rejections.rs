@@ -9,9 +9,9 @@
 
 use super::context::Context;
 use super::{Effect, Event, Exit};
-use crate::machine::consensus::formation::Astray;
-use crate::machine::peer::Identity;
-use crate::machine::peer::admit::Refusal;
+use crate::consensus::formation::Astray;
+use crate::peer::Identity;
+use crate::peer::admit::Refusal;
 use core::net::SocketAddr;
 use std::collections::BTreeSet;
 use uuid::Uuid;

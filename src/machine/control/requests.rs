@@ -5,10 +5,10 @@ use super::context::Context;
 use super::controller::ActiveController;
 use super::rpc::{self, Purpose};
 use super::{Effect, Token};
-use crate::machine::balance;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{ApiError, COMMAND_BYTES_MAX};
-use crate::machine::security::request as security;
+use crate::balance;
+use crate::error::ErrorCode;
+use crate::metadata::{ApiError, COMMAND_BYTES_MAX};
+use crate::security::request as security;
 use serde::Serialize;
 use std::collections::BTreeMap;
 

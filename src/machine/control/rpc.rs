@@ -2,10 +2,10 @@
 //! names are therefore part of the wire format.
 
 use super::Token;
-use crate::machine::consensus::Peer;
-use crate::machine::controller::Refused;
-use crate::machine::metadata::{Asked, Origin, Reply};
-use crate::machine::peer::discovery::Place;
+use crate::consensus::Peer;
+use crate::controller::Refused;
+use crate::metadata::{Asked, Origin, Reply};
+use crate::peer::discovery::Place;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -1,9 +1,9 @@
 //! On the active controller: the queue of changes to ACLs, credentials and quotas. Each request is one batch of records.
 
 use super::requests::{SecurityResult, Sender, not_controller};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{ApiError, Image, Record};
-use crate::machine::security::request::{self, Request, Response};
+use crate::error::ErrorCode;
+use crate::metadata::{ApiError, Image, Record};
+use crate::security::request::{self, Request, Response};
 use std::collections::VecDeque;
 
 /// The most requests that wait for their turn. Further ones are refused, and their brokers retry them.

@@ -3,8 +3,8 @@
 //! commands, and never two decisions on one image.
 
 use super::{Mutant, Refused, mutant};
-use crate::machine::consensus::{Part, Proposed, Refusal, Role};
-use crate::machine::metadata::{self, Asked, Context, Image, Origin, Record, Reply};
+use crate::consensus::{Part, Proposed, Refusal, Role};
+use crate::metadata::{self, Asked, Context, Image, Origin, Record, Reply};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use uuid::Uuid;

@@ -1,8 +1,8 @@
 //! Tests of the controller.
 
 use super::*;
-use crate::machine::config::Settings;
-use crate::machine::metadata::{Batch, Capacity, Command, MorePartitions, NewTopic, Registration, Reports};
+use crate::config::Settings;
+use crate::metadata::{Batch, Capacity, Command, MorePartitions, NewTopic, Registration, Reports};
 use std::collections::BTreeSet;
 
 const ENTRY_BYTES_MAX: usize = 1 << 20;

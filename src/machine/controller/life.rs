@@ -13,8 +13,8 @@
 
 use super::heart::{Beat, Heard, Heart, Timing};
 use super::{Beaten, BrokerLoad, Wants};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::ApiError;
+use crate::error::ErrorCode;
+use crate::metadata::ApiError;
 
 /// Between two attempts to register, in milliseconds.
 const REGISTER_AGAIN_MS: u64 = 500;

@@ -22,7 +22,7 @@ pub mod requester;
 mod sessions;
 mod voters;
 
-use crate::machine::metadata::mutant::{self, Mutant};
+use crate::metadata::mutant::{self, Mutant};
 use serde::{Deserialize, Serialize};
 
 pub use decider::Controller;

@@ -1,7 +1,7 @@
 //! The fenced brokers that Metadata still lists. Ringlog fences a failed broker much sooner than Kafka, and librdkafka can
 //! hang when a coordinator disappears from the list. So only the leaderships move early.
 
-use crate::machine::metadata::Image;
+use crate::metadata::Image;
 use std::collections::BTreeMap;
 
 /// Kafka's default `broker.session.timeout.ms`: how long it lists a broker after the last heartbeat.
@@ -30,7 +30,7 @@ impl RecentlyFenced {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::metadata::fixture::Cluster;
+    use crate::metadata::fixture::Cluster;
 
     #[test]
     fn only_a_failed_broker_is_listed_and_only_until_kafka_would_fence_it() {

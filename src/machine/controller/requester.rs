@@ -4,8 +4,8 @@
 //! effect once.
 
 use super::{Mutant, Refused, mutant};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{ApiError, Asked, COMMAND_BYTES_MAX, Command, OUTCOMES_MAX, Origin, Reply};
+use crate::error::ErrorCode;
+use crate::metadata::{ApiError, Asked, COMMAND_BYTES_MAX, Command, OUTCOMES_MAX, Origin, Reply};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 

@@ -1,7 +1,7 @@
 //! Tests of asking the controller.
 
 use super::*;
-use crate::machine::metadata::TopicRef;
+use crate::metadata::TopicRef;
 use proptest::prelude::*;
 use std::collections::BTreeSet;
 

@@ -5,8 +5,8 @@
 
 use super::life::REST_MS;
 use super::{Beaten, BrokerLoad, Heartbeat, Mutant, Wants, mutant};
-use crate::machine::metadata::balancing::StoredMode;
-use crate::machine::metadata::{Broker, BrokerState, Command, Image, Partition, Reports};
+use crate::metadata::balancing::StoredMode;
+use crate::metadata::{Broker, BrokerState, Command, Image, Partition, Reports};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A broker that is further behind than this (entries of the metadata log) does not go into service yet; one that is in

@@ -1,8 +1,8 @@
 //! Tests of sessions.
 
 use super::*;
-use crate::machine::config::Settings;
-use crate::machine::metadata::{Capacity, Context, NewTopic, Registration, decide};
+use crate::config::Settings;
+use crate::metadata::{Capacity, Context, NewTopic, Registration, decide};
 use std::collections::BTreeSet;
 use uuid::Uuid;
 
@@ -72,7 +72,7 @@ impl Leader {
         let records = decide(&self.image, &mut context, &command).records;
         let base = self.image.offset();
         let offset = base.map_or(0, |offset| offset + 1);
-        let batch = crate::machine::metadata::Batch { offset, base, timestamp_ms: 0, records };
+        let batch = crate::metadata::Batch { offset, base, timestamp_ms: 0, records };
         self.image.apply_batch(&batch);
         self.sessions.observe(self.now_ms, &self.image);
         self.sessions.check(&self.image);

@@ -1,15 +1,15 @@
 //! Consumer groups as a [`StateMachine`] in `__consumer_offsets`.
 
 use super::{Environment, Output, StateMachine};
-use crate::machine::config::BrokerConfig;
-use crate::machine::error::ErrorCode;
-use crate::machine::group::{
+use crate::config::BrokerConfig;
+use crate::error::ErrorCode;
+use crate::group::{
     Action, AppendId, CommitRequest, CommittedOffset, Coordinator, FetchRequest, GroupSettings, NO_TOPIC_ID,
     Now, Reply, Request, StateRecord,
 };
-use crate::machine::metadata::{Delta, Image, OFFSETS_TOPIC};
-use crate::machine::replica::{InTransaction, Time};
-use crate::machine::transaction::{Outcome, Producer};
+use crate::metadata::{Delta, Image, OFFSETS_TOPIC};
+use crate::replica::{InTransaction, Time};
+use crate::transaction::{Outcome, Producer};
 use ringlog_storage::transactions::mutant::{self, Mutant};
 use std::collections::BTreeMap;
 

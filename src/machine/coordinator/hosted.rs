@@ -4,13 +4,13 @@ use super::load::{Loader, Progress};
 use super::mutant::{self, Mutant};
 use super::snapshot::{Snapshots, batches};
 use super::{CoordinatorEffect, Environment, LoadId, LoadStep, Output, SnapshotPolicy, StateMachine};
-use crate::machine::error::ErrorCode;
-use crate::machine::group::StateRecord;
-use crate::machine::metadata::Delta;
-use crate::machine::replica::{
+use crate::error::ErrorCode;
+use crate::group::StateRecord;
+use crate::metadata::Delta;
+use crate::replica::{
     Acks, AppendOptions, AppendTiming, Host, Origin, Records, ReplicaManager, SegmentRead, Time,
 };
-use crate::machine::transaction::{Call, Outcome, Producer};
+use crate::transaction::{Call, Outcome, Producer};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{BatchBuilder, NO_SEQUENCE};
 use ringlog_storage::compression::Codec;

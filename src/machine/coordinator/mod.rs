@@ -31,12 +31,12 @@ pub use load::{LoadId, LoadStep};
 pub use runtime::CoordinatorRuntime;
 pub use snapshot::{HELD_REQUESTS_MAX, SnapshotPolicy};
 
-use crate::machine::config::{BrokerConfig, CoordinatorMemory, TransactionConfig};
-use crate::machine::error::ErrorCode;
-use crate::machine::group::StateRecord;
-use crate::machine::metadata::{Delta, Image};
-use crate::machine::replica::{AppendTiming, InTransaction, Time};
-use crate::machine::transaction::{Address, Call, Outcome, Producer};
+use crate::config::{BrokerConfig, CoordinatorMemory, TransactionConfig};
+use crate::error::ErrorCode;
+use crate::group::StateRecord;
+use crate::metadata::{Delta, Image};
+use crate::replica::{AppendTiming, InTransaction, Time};
+use crate::transaction::{Address, Call, Outcome, Producer};
 use ringlog_storage::PartitionKey;
 use std::sync::Arc;
 

@@ -2,10 +2,10 @@
 
 use super::hosted::{Context, Effects, Hosted};
 use super::{CoordinatorEffect, LoadId, LoadStep, SnapshotPolicy, StateMachine};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::Delta;
-use crate::machine::replica::{CoordinatorEvent, Host, Place, ReplicaManager, SegmentRead, Time};
-use crate::machine::transaction::Call;
+use crate::error::ErrorCode;
+use crate::metadata::Delta;
+use crate::replica::{CoordinatorEvent, Host, Place, ReplicaManager, SegmentRead, Time};
+use crate::transaction::Call;
 use ringlog_storage::store::PartitionIx;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;

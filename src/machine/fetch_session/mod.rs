@@ -23,8 +23,8 @@ use std::hash::{BuildHasher, Hash};
 use hashbrown::HashTable;
 use hashbrown::hash_table::Entry;
 
-use crate::machine::error::ErrorCode;
-use crate::machine::security::Principal;
+use crate::error::ErrorCode;
+use crate::security::Principal;
 use cache::Cache;
 use session::Session;
 

@@ -1,6 +1,6 @@
 //! DescribeGroups and ListGroups.
 
-use crate::machine::error::ErrorCode;
+use crate::error::ErrorCode;
 
 use super::reply::{DescribedMember, GroupDescription, ListedGroup};
 use super::request::ListRequest;

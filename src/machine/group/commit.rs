@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use crate::machine::error::ErrorCode;
+use crate::error::ErrorCode;
 
 use super::coordinator::Cx;
 use super::limit;

@@ -6,7 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use crate::machine::error::ErrorCode;
+use crate::error::ErrorCode;
 
 use super::admin::describe_unknown;
 use super::commit::fetch_topic;

@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::machine::error::ErrorCode;
+use crate::error::ErrorCode;
 
 /// The answer to a [`Request`](super::Request) of the same name.
 #[derive(Clone, PartialEq, Eq, Debug)]

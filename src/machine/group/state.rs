@@ -16,7 +16,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use crate::machine::error::ErrorCode;
+use crate::error::ErrorCode;
 
 use super::consumer_protocol::{CONSUMER_PROTOCOL_TYPE, add_subscribed_topics};
 use super::coordinator::Cx;

@@ -10,7 +10,7 @@ use super::record::{Partition, Record, Topic};
 use super::replaced;
 use super::security;
 use super::sharding::keys;
-use crate::machine::config::Settings;
+use crate::config::Settings;
 use ringlog_storage::PartitionKey;
 use uuid::Uuid;
 

@@ -75,7 +75,7 @@ impl Batch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::metadata::record_codec::tests::record;
+    use crate::metadata::record_codec::tests::record;
     use proptest::prelude::*;
 
     proptest! {

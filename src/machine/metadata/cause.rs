@@ -81,8 +81,8 @@ impl Cause {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::metadata::decide::fixture::{Cluster, registration};
-    use crate::machine::metadata::{Command, Reassign, Registration};
+    use crate::metadata::decide::fixture::{Cluster, registration};
+    use crate::metadata::{Command, Reassign, Registration};
     use uuid::Uuid;
 
     /// The cause that is seen over what `happens` to the partition `t-0` on brokers 1 and 2, the first of which leads.

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::record::{Capacity, Endpoint};
-use crate::machine::config::Settings;
-use crate::machine::error::ErrorCode;
+use crate::config::Settings;
+use crate::error::ErrorCode;
 
 /// Why something was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -6,7 +6,7 @@
 
 use super::mutant::{self, Mutant};
 use super::record::Partition;
-use crate::machine::rows;
+use crate::rows;
 use std::collections::BTreeSet;
 
 /// How a broker lost its place in a partition.

@@ -17,7 +17,7 @@ use super::replaced::Claims;
 use super::security::SecurityState;
 use super::sharding::keys::TopicKeys;
 use super::sharding::loads::ShardLoads;
-use crate::machine::config::{
+use crate::config::{
     BalanceConfig, BrokerConfig, Durability, Layers, Settings, TopicConfig, min_insync, split_list,
 };
 

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::origin::Origin;
-use crate::machine::config::Settings;
+use crate::config::Settings;
 
 /// Where a broker can be reached under a listener's name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

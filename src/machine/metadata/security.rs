@@ -14,9 +14,9 @@
 use super::features::{FOUNDER_LEVEL, LEVEL_6, METADATA_LEVEL, PEERS_SECURED};
 use super::image::Image;
 use super::record::Record;
-use crate::machine::security::acl::{Acl, AclMode, Acls};
-use crate::machine::security::credential::{Credential, Credentials, LoginSecret, ScramHash};
-use crate::machine::security::quota::{Entity, QuotaKey, Quotas};
+use crate::security::acl::{Acl, AclMode, Acls};
+use crate::security::credential::{Credential, Credentials, LoginSecret, ScramHash};
+use crate::security::quota::{Entity, QuotaKey, Quotas};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::Serialize;

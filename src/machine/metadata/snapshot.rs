@@ -5,7 +5,7 @@ use super::image::Image;
 use super::mutant::{self, Mutant};
 use super::record::{Record, Topic};
 use super::replaced;
-use crate::machine::config::Settings;
+use crate::config::Settings;
 
 impl Image {
     /// The batch that makes an equal image out of an empty one; none while nothing was applied yet.

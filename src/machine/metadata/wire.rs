@@ -77,7 +77,7 @@ fn decode<T: DeserializeOwned>(bytes: &[u8], what: &'static str, max: usize) -> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::metadata::{Origin, TopicRef};
+    use crate::metadata::{Origin, TopicRef};
     use uuid::Uuid;
 
     fn deletion() -> Command {

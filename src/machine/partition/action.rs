@@ -1,7 +1,7 @@
 //! What the replicas of a shard are told they are, and what they have the shell do.
 
 use super::message::{Ask, Head, Tell};
-use crate::machine::metadata::{IsrChange, Partition as PartitionRecord};
+use crate::metadata::{IsrChange, Partition as PartitionRecord};
 use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::store::{ColdRead, PartitionIx};
 

@@ -2,7 +2,7 @@
 
 use super::super::{Lane, Role, Settings, fixture};
 use super::*;
-use crate::machine::metadata::Partition as PartitionRecord;
+use crate::metadata::Partition as PartitionRecord;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::compression::Codec;

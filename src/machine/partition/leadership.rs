@@ -27,8 +27,8 @@
 
 use super::mutant::{self, Mutant};
 use super::replication::LOOK_MS;
-use crate::machine::metadata::Partition as PartitionRecord;
-use crate::machine::rows;
+use crate::metadata::Partition as PartitionRecord;
+use crate::rows;
 use std::collections::{BTreeMap, VecDeque};
 
 /// The table's name.

@@ -2,7 +2,7 @@
 
 use super::super::{LOOK_MS, Role, fixture};
 use super::*;
-use crate::machine::metadata::Partition as PartitionRecord;
+use crate::metadata::Partition as PartitionRecord;
 use ringlog_storage::batch;
 
 #[test]

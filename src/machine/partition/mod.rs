@@ -83,7 +83,7 @@ pub use replication::{LOOK_MS, Replication, Settings};
 pub use throttle_settings::ThrottleRates;
 pub(crate) use throttle_settings::ThrottledPartitions;
 
-use crate::machine::metadata::sharding;
+use crate::metadata::sharding;
 use ringlog_storage::PartitionKey;
 
 /// The shard of a partition below metadata level 4, on a broker with so many shards: a stable hash of topic id and

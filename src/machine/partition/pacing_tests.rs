@@ -2,7 +2,7 @@
 
 use super::super::{Action, Ask, FetchFrom, Head, Lane, Leader, Mark, Role, Settings, fixture};
 use super::*;
-use crate::machine::metadata::Partition as PartitionRecord;
+use crate::metadata::Partition as PartitionRecord;
 use ringlog_storage::{PartitionKey, batch};
 
 const BATCH_BYTES: u64 = 10_000;

@@ -10,7 +10,7 @@ use super::action::Leader;
 use super::following::Stage;
 use super::parting::Step;
 use super::replication::{Place, Replication};
-use crate::machine::rows;
+use crate::rows;
 use ringlog_storage::compaction::mutant::{self, Mutant};
 use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::wal::writer::CommitBuffer;

@@ -150,7 +150,7 @@ impl Replication {
 mod tests {
     use super::super::{Ask, FetchFrom, Head, Lane, Leader, Mark, Role, Tell, fixture};
     use super::*;
-    use crate::machine::metadata::Partition as PartitionRecord;
+    use crate::metadata::Partition as PartitionRecord;
     use ringlog_storage::batch::BatchBuilder;
     use ringlog_storage::compression::Codec;
     use ringlog_storage::job::Output;

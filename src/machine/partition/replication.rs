@@ -12,7 +12,7 @@ use super::purge::PurgeOffset;
 use super::repair::Lost;
 use super::source::Source;
 use super::throttle::Throttle;
-use crate::machine::metadata::IsrChange;
+use crate::metadata::IsrChange;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::{Event, PartitionIx, Store};
 use ringlog_storage::wal::Lsn;

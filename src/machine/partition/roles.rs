@@ -5,7 +5,7 @@ use super::following::Following;
 use super::leadership::Leadership;
 use super::mutant::{self, Mutant};
 use super::replication::{Led, Place, Replication};
-use crate::machine::metadata::Partition as PartitionRecord;
+use crate::metadata::Partition as PartitionRecord;
 use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::wal::writer::CommitBuffer;
 use std::collections::BTreeMap;

@@ -14,7 +14,7 @@ use super::message::Head;
 use super::quota::{Quotas, Share, Traffic};
 use super::replication::{Place, Replication};
 use super::throttle_settings::ThrottleRates;
-use crate::machine::rows;
+use crate::rows;
 use bytes::Bytes;
 use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::wal::writer::CommitBuffer;

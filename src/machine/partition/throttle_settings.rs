@@ -1,6 +1,6 @@
 //! The resolved replication throttles of a broker and of a topic.
 
-use crate::machine::config::{Layers, Settings};
+use crate::config::{Layers, Settings};
 use std::collections::BTreeSet;
 
 /// A broker's rates in bytes a second; none for no limit.

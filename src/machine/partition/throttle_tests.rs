@@ -2,7 +2,7 @@
 
 use super::super::{Action, Ask, FetchFrom, LOOK_MS, Mark, Role, Settings, fixture};
 use super::*;
-use crate::machine::metadata::Partition as PartitionRecord;
+use crate::metadata::Partition as PartitionRecord;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch;
 

@@ -16,7 +16,7 @@ use super::Stream;
 use super::discovery::{Discovery, Host, Place, Source};
 use super::mutant::{self, Mutant};
 use super::table::{PEERS_MAX, Peer, Wanted};
-use crate::machine::metadata::{Broker, BrokerState, Image};
+use crate::metadata::{Broker, BrokerState, Image};
 use core::net::SocketAddr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

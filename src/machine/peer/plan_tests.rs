@@ -1,7 +1,7 @@
 //! Who is wanted, case by case.
 
 use super::*;
-use crate::machine::metadata::{Broker, BrokerState, Capacity, Endpoint, Record};
+use crate::metadata::{Broker, BrokerState, Capacity, Endpoint, Record};
 use std::collections::BTreeMap;
 use uuid::Uuid;
 

@@ -11,11 +11,11 @@ use super::waits::{PendingAck, Waiter};
 use super::{
     Ack, AppendError, AppendTiming, Effect, Host, Partition, ReplicaManager, Time, Until, Validation,
 };
+use crate::budget::large_batch::{Capacity, SMALL_BYTES_MAX};
+use crate::error::ErrorCode;
+use crate::latency::Appended;
 use crate::limits::{LEVEL_2_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
-use crate::machine::budget::large_batch::{Capacity, SMALL_BYTES_MAX};
-use crate::machine::error::ErrorCode;
-use crate::machine::latency::Appended;
-use crate::machine::transaction::Marker;
+use crate::transaction::Marker;
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, BatchInfo, Checked, Refusal, RefusalKind, Rules, TimestampType};

@@ -1,11 +1,11 @@
 //! The outputs of a [`ReplicaManager`](super::ReplicaManager).
 
 use super::{CompactionEvent, Host, Origin, Until};
-use crate::machine::error::ErrorCode;
-use crate::machine::latency::Appended;
-use crate::machine::metadata::Command;
-use crate::machine::partition::{Ask, Head, Leader, PurgeOffset, Tell};
-use crate::machine::transaction::{Address, Call, Outcome};
+use crate::error::ErrorCode;
+use crate::latency::Appended;
+use crate::metadata::Command;
+use crate::partition::{Ask, Head, Leader, PurgeOffset, Tell};
+use crate::transaction::{Address, Call, Outcome};
 use bytes::Bytes;
 use ringlog_storage::batch::Rules;
 use ringlog_storage::chunk::ChunkSlice;
@@ -109,7 +109,7 @@ pub struct Validation {
 
 /// I/O for replication. Connections from followers are identified by the number that the host gave them.
 pub enum PeerEffect {
-    /// Connect to a leader, and reconnect for as long as [`Replication::wants`](crate::machine::partition::Replication::wants) it.
+    /// Connect to a leader, and reconnect for as long as [`Replication::wants`](crate::partition::Replication::wants) it.
     Connect(Leader),
     /// Close the connection to a leader.
     Disconnect(Leader),

@@ -2,9 +2,9 @@
 //! that the host can reserve memory before it reads them.
 
 use super::{Effect, Host, Partition, ReplicaManager, resume};
-use crate::machine::error::ErrorCode;
-use crate::machine::fetch_session::{FetchParams, PartitionResult};
-use crate::machine::metadata::BrokerState;
+use crate::error::ErrorCode;
+use crate::fetch_session::{FetchParams, PartitionResult};
+use crate::metadata::BrokerState;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::HEADER_BYTES;
 use ringlog_storage::chunk::ChunkSlice;

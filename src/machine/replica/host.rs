@@ -1,8 +1,8 @@
 //! What a [`ReplicaManager`](super::ReplicaManager) needs from the process that runs it: a shard, or the simulator.
 
 use super::CleanerLimits;
-use crate::machine::awaited::Awaited;
-use crate::machine::partition::{Quotas, Settings};
+use crate::awaited::Awaited;
+use crate::partition::{Quotas, Settings};
 use ringlog_storage::store::LogSettings;
 use ringlog_storage::wal::writer::CommitBuffer;
 

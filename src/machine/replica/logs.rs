@@ -4,8 +4,8 @@
 //! machine's maps on every append, and log watermarks that it can derive. This file hides the difference.
 
 use super::{Partition, PartitionTable, Time, Until};
-use crate::machine::config::BrokerConfig;
-use crate::machine::partition::{Actions, Leadership, Replication, Role, Settings};
+use crate::config::BrokerConfig;
+use crate::partition::{Actions, Leadership, Replication, Role, Settings};
 use ringlog_storage::batch::Checked;
 use ringlog_storage::store::{Appended, Event, Store};
 use ringlog_storage::wal::Lsn;

@@ -1,13 +1,13 @@
 //! The cluster's metadata as one shard sees it.
 
-use crate::machine::config::{
+use crate::config::{
     BrokerConfig, CleanerConfig, CompactionConfig, CoordinatorMemory, Settings, TopicConfig,
     TransactionConfig,
 };
-use crate::machine::metadata::features::LEVEL_7;
-use crate::machine::metadata::sharding::{ShardMap, Sharding};
-use crate::machine::metadata::{Image, Partition as PartitionRecord, Topic};
-use crate::machine::partition::{Role, ThrottleRates, ThrottledPartitions};
+use crate::metadata::features::LEVEL_7;
+use crate::metadata::sharding::{ShardMap, Sharding};
+use crate::metadata::{Image, Partition as PartitionRecord, Topic};
+use crate::partition::{Role, ThrottleRates, ThrottledPartitions};
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -55,9 +55,9 @@ pub use table::{Partition, PartitionTable, Place, TopicTraffic, TopicView, rules
 pub use transactions::InTransaction;
 pub use waits::Until;
 
-use crate::machine::config::{BrokerConfig, CoordinatorMemory, TransactionConfig};
-use crate::machine::metadata::Image;
-use crate::machine::partition::Replication;
+use crate::config::{BrokerConfig, CoordinatorMemory, TransactionConfig};
+use crate::metadata::Image;
+use crate::partition::Replication;
 use effect::Outbox;
 use logs::Logs;
 use metadata::Metadata;

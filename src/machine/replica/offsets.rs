@@ -1,7 +1,7 @@
 //! Offset lookups: ListOffsets and OffsetForLeaderEpoch.
 
 use super::{Host, Partition, ReplicaManager};
-use crate::machine::error::ErrorCode;
+use crate::error::ErrorCode;
 
 /// The special timestamps of ListOffsets.
 const LATEST: i64 = -1;

@@ -1,12 +1,10 @@
-//! Connects [`Replication`](crate::machine::partition::Replication) to the host's connections and files, and to the other
+//! Connects [`Replication`](crate::partition::Replication) to the host's connections and files, and to the other
 //! parts of the manager.
 
 use super::logs::Logs;
 use super::{CompactionEvent, Effect, FileCheck, FileRead, Host, LogEvent, PeerEffect, ReplicaManager, Time};
-use crate::machine::metadata::BrokerState;
-use crate::machine::partition::{
-    Action, Ask, Broken, Delays, Head, LOOK_MS, Lane, Leader, PurgeOffset, Tell,
-};
+use crate::metadata::BrokerState;
+use crate::partition::{Action, Ask, Broken, Delays, Head, LOOK_MS, Lane, Leader, PurgeOffset, Tell};
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::is_damage;
@@ -193,7 +191,7 @@ impl<H: Host> ReplicaManager<H> {
 
     /// Lets tests drive replication without an image.
     #[cfg(test)]
-    pub(crate) fn assign(&mut self, ix: PartitionIx, role: crate::machine::partition::Role<'_>) {
+    pub(crate) fn assign(&mut self, ix: PartitionIx, role: crate::partition::Role<'_>) {
         self.logs.replication.assign(ix, role, &mut self.logs.store, &mut self.logs.actions);
     }
 }

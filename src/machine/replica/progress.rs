@@ -2,7 +2,7 @@
 
 use super::waits::{Entry, PendingAck, Waiter, WalWaiter};
 use super::{Acks, CoordinatorEvent, Effect, Host, Origin, ReplicaManager, Time, Until};
-use crate::machine::error::ErrorCode;
+use crate::error::ErrorCode;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;
 use ringlog_storage::wal::Lsn;

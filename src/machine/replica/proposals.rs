@@ -6,8 +6,8 @@
 //! controller; after that, the image is at least as new as the request.
 
 use super::{AppendError, Effect, Host, Origin, ReplicaManager, Time};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{Command, IsrChange, Reply};
+use crate::error::ErrorCode;
+use crate::metadata::{Command, IsrChange, Reply};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;
 use std::collections::{BTreeMap, VecDeque};

@@ -3,8 +3,8 @@
 use super::queue::Queued;
 use super::waits::{Waiter, WalWaiter};
 use super::{Effect, Host, LogEvent, Partition, ReplicaManager, SECOND_MS, Time, Until};
-use crate::machine::config::BrokerConfig;
-use crate::machine::error::ErrorCode;
+use crate::config::BrokerConfig;
+use crate::error::ErrorCode;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::checkpoint::SegmentState;
 use ringlog_storage::store::PartitionIx;

@@ -4,10 +4,10 @@ use super::table::log_settings;
 use super::{
     CoordinatorEvent, Effect, Host, Partition, PeerEffect, Place, ReplicaManager, Time, TopicView, logs,
 };
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{Delta, Image, PartitionDelta, Topic};
-use crate::machine::partition::{Lane, Leader, Role};
-use crate::machine::transaction::TRANSACTION_TOPIC;
+use crate::error::ErrorCode;
+use crate::metadata::{Delta, Image, PartitionDelta, Topic};
+use crate::partition::{Lane, Leader, Role};
+use crate::transaction::TRANSACTION_TOPIC;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;
 use std::rc::Rc;

@@ -1,11 +1,11 @@
 //! Where each partition is, and the settings and leader epoch of those on this shard.
 
 use super::Map;
-use crate::machine::config::{CompactionConfig, Compression, Durability, TimestampType, TopicConfig};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::OFFSETS_TOPIC;
-use crate::machine::transaction::TRANSACTION_TOPIC;
-use crate::machine::unsynced::Unsynced;
+use crate::config::{CompactionConfig, Compression, Durability, TimestampType, TopicConfig};
+use crate::error::ErrorCode;
+use crate::metadata::OFFSETS_TOPIC;
+use crate::transaction::TRANSACTION_TOPIC;
+use crate::unsynced::Unsynced;
 use hashbrown::HashMap;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, Rules};

@@ -2,7 +2,7 @@
 
 use super::retention::Deletion;
 use super::{Ack, Acks, Host, Map, Origin, PartitionTable};
-use crate::machine::deadlines::Deadlines;
+use crate::deadlines::Deadlines;
 use ringlog_storage::store::PartitionIx;
 use ringlog_storage::wal::Lsn;
 use std::collections::VecDeque;

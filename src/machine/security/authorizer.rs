@@ -12,7 +12,7 @@
 
 use super::Principal;
 use super::acl::{Acl, Acls, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType, WILDCARD};
-use crate::machine::config::security::AclConfig;
+use crate::config::security::AclConfig;
 use core::net::IpAddr;
 use std::fmt;
 
@@ -146,7 +146,7 @@ fn parse_range(pattern: &str) -> Option<(IpAddr, u32)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::security::acl::AclMode;
+    use crate::security::acl::AclMode;
     use Operation::*;
     use Permission::{Allow, Deny};
 

@@ -6,9 +6,9 @@
 use super::acl::{Acl, AclFilter, AclMode};
 use super::credential::{Credential, LoginSecret, ScramHash};
 use super::quota::{Entity, QuotaKey};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::security::{acl_record, credential_record, quota_record, secret_record};
-use crate::machine::metadata::{ApiError, Image, Record};
+use crate::error::ErrorCode;
+use crate::metadata::security::{acl_record, credential_record, quota_record, secret_record};
+use crate::metadata::{ApiError, Image, Record};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
@@ -228,13 +228,13 @@ fn store_enforce(image: &Image, records: &mut Vec<Record>) -> ItemResult {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::metadata::features::PEERS_SECURED;
-    use crate::machine::metadata::fixture::{Cluster, registration};
-    use crate::machine::metadata::{
+    use crate::metadata::features::PEERS_SECURED;
+    use crate::metadata::fixture::{Cluster, registration};
+    use crate::metadata::{
         Batch, Command, ConfigResource, LEVEL_MAX, METADATA_LEVEL, Registration, Reply, supported_features,
     };
-    use crate::machine::security::acl::PatternType;
-    use crate::machine::security::quota::Selector;
+    use crate::security::acl::PatternType;
+    use crate::security::quota::Selector;
     use std::sync::Arc;
 
     fn at_level(level: i16) -> Image {

@@ -19,8 +19,8 @@ pub(crate) use users::{PasswordCheck, Users};
 use super::Secret;
 use super::credential::{Credential, ScramHash};
 use super::scram::{self, ClientFirst, ProofError, ScramServer};
-use crate::machine::config::security::{Mechanism, SaslConfig};
-use crate::machine::error::ErrorCode;
+use crate::config::security::{Mechanism, SaslConfig};
+use crate::error::ErrorCode;
 
 /// The longest message of OAUTHBEARER, and the largest frame before a login.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 10;

@@ -11,7 +11,7 @@
 #[cfg(test)]
 mod tests;
 
-use crate::machine::security::quota::QuotaKey;
+use crate::security::quota::QuotaKey;
 
 const MS_NS: u64 = 1_000_000;
 const SECOND_NS: u64 = 1_000 * MS_NS;

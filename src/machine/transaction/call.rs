@@ -2,9 +2,9 @@
 //! lost, repeated, reordered or late. A response repeats its request, so neither side needs a connection's state.
 
 use super::{Outcome, Producer};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::Image;
-use crate::machine::metadata::sharding::Sharding;
+use crate::error::ErrorCode;
+use crate::metadata::Image;
+use crate::metadata::sharding::Sharding;
 use ringlog_storage::PartitionKey;
 use std::sync::Arc;
 

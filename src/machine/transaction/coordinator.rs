@@ -8,12 +8,12 @@ use super::{
     Call, HOLD_MS, Producer, Reply, Request, Stamp, Status, TRANSACTION_TOPIC, TRANSACTIONAL_ID_BYTES_MAX,
     Transaction, Verify, records,
 };
-use crate::machine::config::BrokerConfig;
-use crate::machine::coordinator::{Environment, Output, StateMachine};
-use crate::machine::error::ErrorCode;
-use crate::machine::group::StateRecord;
-use crate::machine::metadata::Delta;
-use crate::machine::replica::Time;
+use crate::config::BrokerConfig;
+use crate::coordinator::{Environment, Output, StateMachine};
+use crate::error::ErrorCode;
+use crate::group::StateRecord;
+use crate::metadata::Delta;
+use crate::replica::Time;
 use ringlog_storage::transactions::mutant::{self, Mutant};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

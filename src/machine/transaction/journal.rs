@@ -1,9 +1,9 @@
 //! Numbers a coordinator's appends, and holds each response back until the records that it depends on are committed.
 
 use super::{Call, Reply, Request, Stamp, Transaction, Verify, records};
-use crate::machine::coordinator::Output;
-use crate::machine::error::ErrorCode;
-use crate::machine::group::StateRecord;
+use crate::coordinator::Output;
+use crate::error::ErrorCode;
+use crate::group::StateRecord;
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,7 +1,7 @@
 //! Clients' requests to a transaction coordinator, and their replies.
 
 use super::{Outcome, Producer};
-use crate::machine::error::ErrorCode;
+use crate::error::ErrorCode;
 use ringlog_storage::PartitionKey;
 use std::sync::Arc;
 

@@ -7,8 +7,8 @@
 //! ```
 
 use super::{Outcome, Producer, TRANSACTION_PARTITIONS_MAX};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::Image;
+use crate::error::ErrorCode;
+use crate::metadata::Image;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 use std::sync::Arc;

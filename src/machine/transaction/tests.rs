@@ -2,11 +2,11 @@
 
 use super::coordinator::{IN_FLIGHT_BYTES_MAX, WAITING_MAX};
 use super::*;
-use crate::machine::config::{CoordinatorMemory, Settings, TransactionConfig};
-use crate::machine::coordinator::{Environment, Output, StateMachine};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{Image, Partition, Record};
-use crate::machine::replica::Time;
+use crate::config::{CoordinatorMemory, Settings, TransactionConfig};
+use crate::coordinator::{Environment, Output, StateMachine};
+use crate::error::ErrorCode;
+use crate::metadata::{Image, Partition, Record};
+use crate::replica::Time;
 use ringlog_storage::PartitionKey;
 use std::ops::Range;
 use std::sync::Arc;

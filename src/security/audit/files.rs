@@ -3,7 +3,7 @@
 //! A file is preallocated without changing its size, so it holds only lines and can still grow on a full disk.
 
 use super::DIRECTORY;
-use crate::machine::config::security::AuditConfig;
+use ringlog_machine::config::security::AuditConfig;
 use ringlog_storage::disk::{Disk, Open, RealDisk};
 use std::fs::{DirBuilder, File};
 use std::io::{self, Write};

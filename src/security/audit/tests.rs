@@ -1,8 +1,8 @@
 //! Rotation, aggregation and failures of the audit log, on real files.
 
 use super::*;
-use crate::machine::config::security::AuditConfig;
 use futures_lite::future::block_on;
+use ringlog_machine::config::security::AuditConfig;
 use serde_json::{Value, json};
 use std::fs;
 use std::os::unix::fs::MetadataExt;

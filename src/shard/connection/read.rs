@@ -3,14 +3,14 @@
 
 use super::{Conn, SCRATCH_BYTES, login};
 use crate::clock::monotonic_ms;
-use crate::machine::budget::{Class, Reservation};
-use crate::machine::connection::CloseReason;
 use crate::security::admission::Problem;
 use crate::shard::timing::{self, Doing};
 use crate::shard::{Shard, dispatch, quotas};
 use crate::tls;
 use crate::transport::IoError;
 use bytes::{Buf, Bytes};
+use ringlog_machine::budget::{Class, Reservation};
+use ringlog_machine::connection::CloseReason;
 use ringlog_net::frame::{self, Scan};
 use std::rc::Rc;
 

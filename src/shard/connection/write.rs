@@ -1,14 +1,14 @@
 //! The writer of a client connection: it sends responses in request order, with vectored writes.
 
 use super::{Answer, Conn, Response};
-use crate::machine::connection::CloseReason;
-use crate::machine::latency::Stage;
-use crate::machine::replica::RecordHandle;
 use crate::shard::Shard;
 use crate::shard::file_reads::is_disk_busy;
 use crate::shard::memory::Held;
 use crate::shard::timing::{self, Doing, Traced};
 use crate::transport::IoError;
+use ringlog_machine::connection::CloseReason;
+use ringlog_machine::latency::Stage;
+use ringlog_machine::replica::RecordHandle;
 use ringlog_net::fetch::Part;
 use ringlog_storage::reader::ColdRecords;
 use std::collections::VecDeque;

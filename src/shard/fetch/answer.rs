@@ -2,13 +2,13 @@
 
 use super::{Fetch, TopicKey};
 use crate::api::leaders::Leaders;
-use crate::machine::error::ErrorCode;
-use crate::machine::fetch_session::NO_SESSION;
-use crate::machine::metadata::Image;
-use crate::machine::replica::{PartitionRead, RecordHandle};
 use crate::shard::connection::Response;
 use crate::shard::memory::Held;
 use crate::shard::quotas;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::fetch_session::NO_SESSION;
+use ringlog_machine::metadata::Image;
+use ringlog_machine::replica::{PartitionRead, RecordHandle};
 use ringlog_net::fetch::{FetchResponseHead, FetchResponseWriter, PartitionData, RecordSlice};
 
 /// From this version on, a response has the addresses of the leaders that it names (KIP-951).

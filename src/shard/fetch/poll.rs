@@ -5,9 +5,9 @@
 
 use super::Fetch;
 use super::read::{Round, ShardFetch};
-use crate::machine::replica::PartitionRead;
 use crate::shard::Shard;
 use crate::shard::watch::{self, Signal, Watcher};
+use ringlog_machine::replica::PartitionRead;
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::sync::Arc;

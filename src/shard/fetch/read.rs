@@ -8,15 +8,15 @@ use super::poll::{self, LongPoll};
 use super::{Fetch, TopicKey};
 use crate::api::context::RequestContext;
 use crate::api::table::ApiId;
-use crate::machine::error::ErrorCode;
-use crate::machine::fetch_session::Plan;
-use crate::machine::replica::{
-    Consumer, FetchBudget, PartitionFetch, PartitionRead, Place, SegmentRead, TopicView,
-};
 use crate::runtime::join::all;
 use crate::shard::access::{self, TopicGate};
 use crate::shard::file_reads::{self, Reader};
 use crate::shard::{Shard, watch};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::fetch_session::Plan;
+use ringlog_machine::replica::{
+    Consumer, FetchBudget, PartitionFetch, PartitionRead, Place, SegmentRead, TopicView,
+};
 use ringlog_storage::PartitionKey;
 use std::rc::Rc;
 use std::sync::Arc;

@@ -5,10 +5,6 @@ mod unreadable;
 
 use super::OFFSETS_TOPIC;
 use crate::clock::monotonic_ms;
-use crate::machine::config::Durability;
-use crate::machine::coordinator::SnapshotPolicy;
-use crate::machine::group::{CommitPartition, CommitRequest, CommitTopic, Request};
-use crate::machine::metadata::{Partition as PartitionRecord, Record};
 use crate::runtime::perturb::{Perturbation, Step};
 use crate::shard::Shard;
 use crate::shard::compat::Partition;
@@ -28,6 +24,10 @@ use kafka_protocol::messages::{
     OffsetFetchRequest, SyncGroupRequest,
 };
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::config::Durability;
+use ringlog_machine::coordinator::SnapshotPolicy;
+use ringlog_machine::group::{CommitPartition, CommitRequest, CommitTopic, Request};
+use ringlog_machine::metadata::{Partition as PartitionRecord, Record};
 use ringlog_tests::broker::folder;
 use ringlog_tests::client::Client;
 use ringlog_tests::requests::{LONG_MS, Resource, topic};

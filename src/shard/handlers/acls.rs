@@ -6,11 +6,11 @@ use crate::api::{
     alter_client_quotas, alter_user_scram_credentials, create_acls, delete_acls, describe_acls,
     describe_client_quotas, describe_user_scram_credentials,
 };
-use crate::machine::metadata::ApiError;
-use crate::machine::security::credential::LoginSecret;
-use crate::machine::security::request::{ItemResult, Request};
 use crate::shard::{access, balancer, bootstrap};
 use kafka_protocol::messages::*;
+use ringlog_machine::metadata::ApiError;
+use ringlog_machine::security::credential::LoginSecret;
+use ringlog_machine::security::request::{ItemResult, Request};
 
 pub(super) async fn describe_acls(
     call: &Call,

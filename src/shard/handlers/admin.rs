@@ -6,12 +6,12 @@ use crate::api::{
     Outcomes, alter_configs, create_partitions, create_topics, delete_topics, describe_configs,
     incremental_alter_configs, list_config_resources,
 };
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{Command, ConfigResource, CreatedTopic, NewTopic, Reply};
 use crate::shard::memory::Held;
 use crate::shard::{access, quotas};
 use crate::telemetry::levels;
 use kafka_protocol::messages::*;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{Command, ConfigResource, CreatedTopic, NewTopic, Reply};
 
 /// The least time that a metadata change gets, in ms: a client that sends a timeout of 0 still wants the change made.
 const CHANGE_MS_MIN: u64 = 1_000;

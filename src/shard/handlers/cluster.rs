@@ -9,12 +9,12 @@ use crate::api::{
     list_partition_reassignments, remove_raft_voter, unregister_broker, update_features,
 };
 use crate::clock::monotonic_ms;
-use crate::machine::balance;
-use crate::machine::controller::{QuorumAsk, QuorumTold, VoterChange};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{ApiError, Command, PartitionResult, Reply};
 use crate::shard::{PROPOSAL_MS, balancer};
 use kafka_protocol::messages::*;
+use ringlog_machine::balance;
+use ringlog_machine::controller::{QuorumAsk, QuorumTold, VoterChange};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{ApiError, Command, PartitionResult, Reply};
 
 /// The timeout of a request to the quorum's leader that carries none, in ms: half as long as Kafka's clients wait.
 const QUORUM_MS: u64 = PROPOSAL_MS / 2;

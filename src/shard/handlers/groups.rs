@@ -10,13 +10,13 @@ use crate::api::{
     Client, delete_groups, describe_groups, find_coordinator, heartbeat, join_group, leave_group,
     list_groups, sync_group,
 };
-use crate::machine::coordinator::{GroupRequest, StateMachine};
-use crate::machine::error::ErrorCode;
-use crate::machine::group::{Coordinator, ListReply, Reply, Request};
-use crate::machine::metadata::NewTopic;
 use crate::runtime::join::all;
 use crate::shard::access;
 use kafka_protocol::messages::*;
+use ringlog_machine::coordinator::{GroupRequest, StateMachine};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::group::{Coordinator, ListReply, Reply, Request};
+use ringlog_machine::metadata::NewTopic;
 
 /// Calls the coordinator of a partition. There is no partition before the topic exists.
 async fn coordinator(call: &Call, partition: Option<i32>, request: impl Into<GroupRequest>) -> Reply {

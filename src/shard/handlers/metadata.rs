@@ -5,10 +5,10 @@ use super::admin::auto_create;
 use crate::api::access::Authorized;
 use crate::api::{ClientView, Outcomes, api_versions, describe_cluster, describe_topic_partitions, metadata};
 use crate::clock::monotonic_ms;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::Image;
 use crate::shard::access;
 use kafka_protocol::messages::*;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::Image;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The least time between two warnings of one kind, in ms.

@@ -4,10 +4,10 @@ use super::groups::{call_group, call_groups};
 use super::{Call, MISMATCH};
 use crate::api::access::Authorized;
 use crate::api::{offset_commit, offset_delete, offset_fetch, txn_offset_commit};
-use crate::machine::coordinator::GroupRequest;
-use crate::machine::group::{FetchRequest, Reply, Request};
 use crate::shard::{access, transactions};
 use kafka_protocol::messages::*;
+use ringlog_machine::coordinator::GroupRequest;
+use ringlog_machine::group::{FetchRequest, Reply, Request};
 
 pub(super) async fn offset_commit(
     call: &Call,

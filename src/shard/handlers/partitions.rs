@@ -10,13 +10,13 @@ use crate::api::{
 };
 use crate::clock::wall_ms;
 use crate::host;
-use crate::machine::error::ErrorCode;
-use crate::machine::replica::CompactionStatus;
 use crate::runtime::blocking::blocking;
 use crate::runtime::join::all;
 use crate::shard::ask::{Ask, Question, Told};
 use crate::shard::{Shard, queries};
 use kafka_protocol::messages::*;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::replica::CompactionStatus;
 use std::rc::Rc;
 use std::sync::Arc;
 

@@ -3,11 +3,11 @@
 use super::{Call, transactions};
 use crate::api::access::Authorized;
 use crate::api::init_producer_id;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{Command, Reply};
 use crate::runtime::signal::Signal;
 use crate::shard::Shard;
 use kafka_protocol::messages::*;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{Command, Reply};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
@@ -84,10 +84,10 @@ async fn allocate_producer_ids(shard: Rc<Shard>) {
 
 #[cfg(test)]
 mod tests {
-    use crate::machine::error::ErrorCode;
     use crate::runtime::perturb::{Perturbation, Step};
     use crate::shard::tests::lab::Lab;
     use kafka_protocol::messages::InitProducerIdRequest;
+    use ringlog_machine::error::ErrorCode;
 
     #[test]
     fn a_producer_that_gets_no_id_in_time_asks_again_and_no_block_is_lost() {

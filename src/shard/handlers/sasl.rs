@@ -2,11 +2,11 @@
 
 use super::Call;
 use crate::api::sasl as api;
-use crate::machine::security::sasl::Failure;
 use crate::shard::connection::sasl;
 use kafka_protocol::messages::{
     SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
+use ringlog_machine::security::sasl::Failure;
 
 const NO_CONNECTION: &str = "the connection is closed";
 

@@ -12,10 +12,10 @@ use crate::api::{
     add_offsets_to_txn, add_partitions_to_txn, describe_transactions, end_txn, list_transactions,
     write_txn_markers,
 };
-use crate::machine::error::ErrorCode;
-use crate::machine::transaction::{Producer, Reply, Request, TransactionCoordinator};
 use crate::shard::{Shard, access, queries, transactions};
 use kafka_protocol::messages::*;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::transaction::{Producer, Reply, Request, TransactionCoordinator};
 use std::rc::Rc;
 use std::sync::Arc;
 

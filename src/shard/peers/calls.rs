@@ -5,11 +5,11 @@
 
 use super::connection::Connection;
 use super::{dial, frame};
-use crate::machine::partition::{Broken, Lane, Leader};
-use crate::machine::transaction::{Address, Call};
 use crate::runtime::task::begin_later;
 use crate::shard::Shard;
 use bytes::Bytes;
+use ringlog_machine::partition::{Broken, Lane, Leader};
+use ringlog_machine::transaction::{Address, Call};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;

@@ -1,12 +1,12 @@
 //! A connection between shards of two brokers, for replication or for the calls of transactions.
 
 use super::frame::{self, Message};
-use crate::machine::partition::Broken;
 use crate::shard::Shard;
 use crate::shard::timing::{self, Doing};
 use crate::transport::{IoError, QueuedTransport, Transport};
 use bytes::Bytes;
 use glommio::io::PollableFd;
+use ringlog_machine::partition::Broken;
 use std::net::TcpStream;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -155,8 +155,8 @@ fn decode_frames(
 mod tests {
     use super::super::frame::ask;
     use super::*;
-    use crate::machine::partition::Ask;
     use crate::transport::tests::{pair, run};
+    use ringlog_machine::partition::Ask;
     use std::io::Write;
 
     #[test]

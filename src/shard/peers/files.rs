@@ -1,10 +1,10 @@
 //! Reads segment files for followers.
 
-use crate::machine::partition::is_whole_at;
-use crate::machine::replica::{FileCheck, FileRead};
 use crate::shard::Shard;
 use crate::shard::file_reads::{self, Reader};
 use bytes::Bytes;
+use ringlog_machine::partition::is_whole_at;
+use ringlog_machine::replica::{FileCheck, FileRead};
 use ringlog_storage::disk::is_damage;
 use ringlog_storage::reader::Reading;
 use std::rc::Rc;
@@ -40,11 +40,11 @@ pub(super) async fn check(shard: Rc<Shard>, check: FileCheck) {
 mod tests {
     use super::*;
     use crate::clock::wall_ms;
-    use crate::machine::partition::{Head, Mark};
     use crate::runtime::perturb::Perturbation;
     use crate::runtime::task::begin_later;
     use crate::shard::tests::lab::Lab;
     use crate::shard::tests::leadership::replicate;
+    use ringlog_machine::partition::{Head, Mark};
     use ringlog_storage::store::{ColdRead, PartitionIx, ReadPlan};
     use ringlog_tests::broker::{PATIENCE, folder};
     use ringlog_tests::files::{files, flip, partition_folder};

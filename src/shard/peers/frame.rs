@@ -22,11 +22,11 @@
 
 mod call;
 
-use crate::limits::MESSAGE_BYTES_MAX;
-use crate::machine::partition::{Ask, Broken, DurableEnd, FetchFrom, Head, Mark, PurgeOffset, Tell};
-use crate::machine::transaction::Call;
 use crate::telemetry::consumer_lag::OffsetRange;
 use bytes::Bytes;
+use ringlog_machine::limits::MESSAGE_BYTES_MAX;
+use ringlog_machine::partition::{Ask, Broken, DurableEnd, FetchFrom, Head, Mark, PurgeOffset, Tell};
+use ringlog_machine::transaction::Call;
 use ringlog_storage::PartitionKey;
 use uuid::Uuid;
 use zerocopy::little_endian::{I32, I64, U64};

@@ -7,10 +7,10 @@
 use super::connection::Connection;
 use super::dial;
 use super::frame::{self, ENTRIES_MAX, Message};
-use crate::machine::metadata::features::PEER_OFFSETS;
-use crate::machine::partition::{Broken, Lane, Leader};
 use crate::shard::Shard;
 use crate::telemetry::consumer_lag::{OffsetRange, Ranges};
+use ringlog_machine::metadata::features::PEER_OFFSETS;
+use ringlog_machine::partition::{Broken, Lane, Leader};
 use ringlog_storage::PartitionKey;
 use std::rc::Rc;
 use std::sync::Arc;

@@ -1,11 +1,11 @@
 //! What a stop puts an end to.
 
 use super::*;
-use crate::machine::partition::{LOOK_MS, Lane, Role};
-use crate::machine::replica::Time;
 use crate::runtime::perturb::Perturbation;
 use crate::shard::tests::lab::Lab;
 use crate::shard::tests::leadership::replicate;
+use ringlog_machine::partition::{LOOK_MS, Lane, Role};
+use ringlog_machine::replica::Time;
 use ringlog_storage::store::PartitionIx;
 use ringlog_tests::requests::record;
 

@@ -5,12 +5,12 @@
 //! message home. So a request wakes its home at most once, however many shards it touches.
 
 use super::{Produce, ProducePart};
-use crate::machine::latency::Done;
-use crate::machine::replica::{AppendOptions, InTransaction, Records};
-use crate::machine::transaction::Call;
 use crate::shard::scratch::Lent;
 use crate::shard::{ById, Shard, outbox, transactions};
 use bytes::Bytes;
+use ringlog_machine::latency::Done;
+use ringlog_machine::replica::{AppendOptions, InTransaction, Records};
+use ringlog_machine::transaction::Call;
 use ringlog_net::produce::PartitionResult;
 use ringlog_storage::PartitionKey;
 use std::cell::Cell;

@@ -2,9 +2,9 @@
 
 use super::Shard;
 use crate::clock::monotonic_ms;
-use crate::machine::metadata::features::LEVEL_4;
 use crate::runtime::blocking::{Lane, blocking_in};
 use crate::version_file::{COMPACTION_FORMAT, DIRECT_FORMAT, raise_format};
+use ringlog_machine::metadata::features::LEVEL_4;
 use ringlog_storage::store::DIRECT_RUN_BYTES;
 use std::rc::Rc;
 use std::sync::Arc;

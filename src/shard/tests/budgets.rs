@@ -4,9 +4,6 @@ use super::held::is_unanswered;
 use super::lab::{Lab, wait};
 use super::leadership::{ME, OTHER, replicate};
 use crate::clock::{monotonic_ms, wall_ms};
-use crate::machine::budget::Class;
-use crate::machine::connection::CloseReason;
-use crate::machine::replica::Until;
 use crate::runtime::perturb::{Perturbation, Step};
 use crate::shard::connection::SHARES;
 use crate::shard::decompress::{OPENED_BYTES_MAX, STREAMING};
@@ -19,6 +16,9 @@ use kafka_protocol::messages::{
     ProduceRequest,
 };
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::budget::Class;
+use ringlog_machine::connection::CloseReason;
+use ringlog_machine::replica::Until;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
 use ringlog_tests::client::{Client, frame};

@@ -1,7 +1,6 @@
 //! Produce and Fetch requests whose partitions are on other shards, while one of those shards stalls.
 
 use super::lab::{Lab, wait};
-use crate::machine::budget::Class;
 use crate::node::ControlMessage;
 use crate::runtime::perturb::{Perturbation, Step};
 use crate::shard::produce::forward::Item;
@@ -10,6 +9,7 @@ use bytes::Bytes;
 use futures_lite::future::{block_on, poll_once};
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::{DescribeProducersRequest, FetchRequest, FetchResponse, ProduceRequest};
+use ringlog_machine::budget::Class;
 use ringlog_tests::client::{Client, frame};
 use ringlog_tests::requests::{
     FETCH, KEPT_FROM, LONG_MS, PRODUCE, batch, batches, fetch, fetched, produce, produced, record, topic,

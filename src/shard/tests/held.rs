@@ -1,15 +1,15 @@
 //! What is done off the shard held still: who waits for it, and who goes on.
 
 use super::lab::{Lab, wait};
-use crate::machine::budget::Class;
-use crate::machine::partition::{Head, Mark};
-use crate::machine::replica::FileRead;
 use crate::runtime::perturb::{Perturbation, Step};
 use crate::runtime::task::begin_later;
 use crate::shard::COLD_READS_MAX;
 use crate::shard::Message;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{FetchRequest, FindCoordinatorRequest, MetadataRequest, ProduceRequest};
+use ringlog_machine::budget::Class;
+use ringlog_machine::partition::{Head, Mark};
+use ringlog_machine::replica::FileRead;
 use ringlog_storage::store::ReadPlan;
 use ringlog_tests::broker::folder;
 use ringlog_tests::client::Client;

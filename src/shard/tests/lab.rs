@@ -2,13 +2,13 @@
 
 use crate::broker::{Broker, Options};
 use crate::clock::monotonic_ms;
-use crate::machine::budget::Class;
-use crate::machine::config::Settings;
-use crate::machine::replica::Until;
 use crate::node::Node;
 use crate::runtime::perturb::{Perturbation, Source};
 use crate::shard::compat::Partition;
 use crate::shard::{Message, Shard};
+use ringlog_machine::budget::Class;
+use ringlog_machine::config::Settings;
+use ringlog_machine::replica::Until;
 use ringlog_tests::broker::{PATIENCE, folder};
 use ringlog_tests::client::Client;
 use std::io::{Read, Write};

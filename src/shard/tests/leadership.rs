@@ -3,8 +3,6 @@
 
 use super::held::is_unanswered;
 use super::lab::{Lab, wait};
-use crate::machine::metadata::{Batch, Broker, Image, Partition, Record};
-use crate::machine::replica::Until;
 use crate::runtime::perturb::{Perturbation, Step};
 use crate::shard::Shard;
 use crate::shard::watch::{Watcher, watch};
@@ -16,6 +14,8 @@ use kafka_protocol::messages::{
     BrokerId, DescribeLogDirsRequest, FetchRequest, OffsetForLeaderEpochRequest, ProduceRequest,
 };
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::metadata::{Batch, Broker, Image, Partition, Record};
+use ringlog_machine::replica::Until;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
 use ringlog_tests::client::Client;

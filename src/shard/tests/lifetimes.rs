@@ -1,12 +1,12 @@
 //! What a connection holds goes back when it is done or closed: memory, turns, watchers, and the right to be read.
 
 use super::lab::{Lab, wait};
-use crate::machine::budget::Class;
 use crate::runtime::perturb::{Perturbation, Step};
 use crate::shard::connection::Conn;
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::{FetchRequest, JoinGroupRequest, ProduceRequest};
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::budget::Class;
 use ringlog_tests::client::{Client, frame};
 use ringlog_tests::requests::{FETCH, LONG_MS, PRODUCE, create_topic, fetch, produce, produced, record};
 use std::cell::RefCell;

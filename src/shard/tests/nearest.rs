@@ -1,13 +1,13 @@
 //! Consumers that are redirected to a replica in their rack (KIP-392).
 
-use crate::machine::budget::Class;
-use crate::machine::metadata::{Broker, Record};
-use crate::machine::partition::{Ask, FetchFrom};
 use crate::runtime::perturb::Perturbation;
 use crate::shard::tests::lab::{Lab, wait};
 use crate::shard::tests::leadership::{ME, OTHER, publish, replicate};
 use kafka_protocol::messages::FetchRequest;
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::budget::Class;
+use ringlog_machine::metadata::{Broker, Record};
+use ringlog_machine::partition::{Ask, FetchFrom};
 use ringlog_tests::requests::{FETCH, fetch, fetched, record};
 
 /// A broker that leads the topic `t`, of which another one in the rack `near` has everything, and the topic `alone`.

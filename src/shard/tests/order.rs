@@ -5,8 +5,8 @@
 
 use super::lab::{Lab, wait};
 use super::peer::{Peer, Record, TOPICS};
-use crate::machine::budget::Class;
 use crate::runtime::perturb::{Perturbation, Rule};
+use ringlog_machine::budget::Class;
 use ringlog_storage::batch::{peek, records_of};
 use ringlog_tests::client::Client;
 use ringlog_tests::rng::Rng;

@@ -1,12 +1,12 @@
 //! Proposals that come while an image is on its way to the shards.
 
 use super::lab::{Lab, wait};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::{Command, NewTopic, Reply};
 use crate::node::ControlMessage;
 use crate::runtime::perturb::Perturbation;
 use crate::shard::Message;
 use futures_channel::oneshot::{self, Receiver};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{Command, NewTopic, Reply};
 use std::sync::mpsc;
 
 type Outcome = Result<Reply, ErrorCode>;

@@ -3,9 +3,9 @@
 
 use super::lab::{Lab, wait};
 use crate::clock::{monotonic_ms, wall_ms};
-use crate::machine::replica::FIRST_RETENTION_MS;
-use crate::machine::replica::Time;
 use crate::runtime::perturb::Perturbation;
+use ringlog_machine::replica::FIRST_RETENTION_MS;
+use ringlog_machine::replica::Time;
 use ringlog_tests::broker::folder;
 use ringlog_tests::client::Client;
 use ringlog_tests::requests::batch;

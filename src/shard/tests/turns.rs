@@ -1,12 +1,12 @@
 //! Requests that wait for their turn behind one that goes alone, and what each then finds.
 
 use super::lab::{Lab, wait};
-use crate::machine::replica::Until;
 use crate::runtime::perturb::{Perturbation, Step};
 use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kafka_protocol::messages::{
     CreateTopicsRequest, DeleteRecordsRequest, FetchRequest, MetadataRequest, ProduceRequest,
 };
+use ringlog_machine::replica::Until;
 use ringlog_tests::client::Client;
 use ringlog_tests::requests::{
     FETCH, LONG_MS, PRODUCE, create_topic, fetch, fetched, produce, produced, record, topic,

@@ -8,8 +8,8 @@ mod jks;
 mod pem;
 mod pkcs12;
 
-use crate::machine::config::security::{Passwords, PemSource};
-use crate::machine::security::Secret;
+use ringlog_machine::config::security::{Passwords, PemSource};
+use ringlog_machine::security::Secret;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use std::fmt::Display;
 use std::fs::File;

@@ -2,9 +2,9 @@
 
 use super::seed;
 use bytes::Bytes;
-use ringlog::machine::consensus::log::{LogRecord, Snapshot, Stored};
-use ringlog::machine::consensus::{Members, Peer};
-use ringlog::machine::metadata::{
+use ringlog_machine::consensus::log::{LogRecord, Snapshot, Stored};
+use ringlog_machine::consensus::{Members, Peer};
+use ringlog_machine::metadata::{
     Asked, Batch, Broker, BrokerState, Capacity, Command, Endpoint, NewTopic, Origin, Partition, Record,
     Reply,
 };

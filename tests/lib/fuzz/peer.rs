@@ -2,8 +2,8 @@
 
 use super::{put_u32, seed};
 use bytes::Bytes;
-use ringlog::machine::consensus;
 use ringlog::shard::reencode_replication_frame;
+use ringlog_machine::consensus;
 use ringlog_net::peer::{
     Answer, Decoder, Expect, Frame, FrameError, HEAD_BYTES, Hello, Identity, Message, Refusal, RefusalReason,
     Request, Stream, VERSION_HIGHEST, VERSIONS, Welcome,

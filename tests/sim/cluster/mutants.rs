@@ -4,11 +4,11 @@ use super::world::{World, a_leader_is_emptied_before_a_log_begins_anew, directed
 use super::{Compacted, Elastic, OnlyLosses, OnlyUnclean, Transactional};
 use crate::counts::Counts;
 use crate::seeds::{Simulated, must_be_caught};
-use ringlog::machine::balance::mutant as balance;
-use ringlog::machine::coordinator::mutant as coordinator;
-use ringlog::machine::metadata::mutant as metadata;
-use ringlog::machine::metadata::sharding::mutant as sharding;
-use ringlog::machine::partition::mutant as partition;
+use ringlog_machine::balance::mutant as balance;
+use ringlog_machine::coordinator::mutant as coordinator;
+use ringlog_machine::metadata::mutant as metadata;
+use ringlog_machine::metadata::sharding::mutant as sharding;
+use ringlog_machine::partition::mutant as partition;
 use ringlog_storage::compaction::mutant as compaction;
 use ringlog_storage::mutant as storage;
 use ringlog_storage::transactions::mutant as transactions;

@@ -3,10 +3,10 @@
 
 use super::check::acknowledged::Acknowledged;
 use super::world::{World, running};
-use ringlog::machine::control::Token;
-use ringlog::machine::controller::{QuorumAsk, QuorumTold};
-use ringlog::machine::error::ErrorCode;
-use ringlog::machine::metadata::{
+use ringlog_machine::control::Token;
+use ringlog_machine::controller::{QuorumAsk, QuorumTold};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{
     AlterOp, ApiError, Command, ConfigResource, MorePartitions, NewTopic, Reply, SettingChange, TopicRef,
 };
 

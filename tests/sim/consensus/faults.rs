@@ -4,8 +4,8 @@
 use super::world::{World, running};
 use crate::disk::{SimDisk, Survives};
 use ringlog::control::raft_log;
-use ringlog::machine::consensus::Members;
-use ringlog::machine::consensus::membership::Change;
+use ringlog_machine::consensus::Members;
+use ringlog_machine::consensus::membership::Change;
 
 impl World {
     pub fn fault(&mut self) {

@@ -6,8 +6,8 @@ use crate::unreserved::Unreserved;
 use bytes::Bytes;
 use ringlog::control::log_file;
 use ringlog::control::raft_log::{self, RaftLog};
-use ringlog::machine::consensus::log::{HardState, Stored};
-use ringlog::machine::consensus::{
+use ringlog_machine::consensus::log::{HardState, Stored};
+use ringlog_machine::consensus::{
     Action, Consensus, Journal, Limits, Members, Peer, Persist, Profile, Settings,
 };
 use ringlog_storage::disk::Disk;

@@ -4,9 +4,9 @@ use super::counts;
 use super::world::World;
 use crate::counts::Counts;
 use crate::seeds::{Simulated, must_be_caught};
-use ringlog::machine::consensus::mutant::{self, Mutant};
-use ringlog::machine::metadata::mutant as above;
-use ringlog::machine::peer::mutant as peer;
+use ringlog_machine::consensus::mutant::{self, Mutant};
+use ringlog_machine::metadata::mutant as above;
+use ringlog_machine::peer::mutant as peer;
 
 macro_rules! bugs {
     ($($name:ident: $bug:ident, $check:literal $(, from $seed:literal)?;)*) => {

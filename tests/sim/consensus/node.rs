@@ -7,14 +7,14 @@ use crate::control_host::{self, Endpoint};
 use crate::disk::SimDisk;
 use crate::rng::Rng;
 use ringlog::control::raft_log::{self, RaftLog};
-use ringlog::machine::config::QuorumConfig;
-use ringlog::machine::consensus::formation::{self, Answer, Folder, Verdict};
-use ringlog::machine::consensus::log::Stored;
-use ringlog::machine::consensus::{
+use ringlog_machine::config::QuorumConfig;
+use ringlog_machine::consensus::formation::{self, Answer, Folder, Verdict};
+use ringlog_machine::consensus::log::Stored;
+use ringlog_machine::consensus::{
     Consensus, Journal, Level, Limits, Members, Peer, Persist, Profile, SnapshotPoint, Timing,
 };
-use ringlog::machine::control::{Config, ControlNode, Token, founding_snapshot};
-use ringlog::machine::metadata::Image;
+use ringlog_machine::control::{Config, ControlNode, Token, founding_snapshot};
+use ringlog_machine::metadata::Image;
 use ringlog_storage::disk::{is_full, read_file, replace_file};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;

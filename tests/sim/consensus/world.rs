@@ -18,11 +18,11 @@ use crate::counts::Counts;
 use crate::disk::Survives;
 use crate::rng::Rng;
 use crate::trace::Trace;
-use ringlog::machine::consensus::membership::Change;
-use ringlog::machine::consensus::mutant::{self, Mutant};
-use ringlog::machine::consensus::{Part, Peer};
-use ringlog::machine::controller::Stage;
-use ringlog::machine::metadata::{BrokerState, Standing};
+use ringlog_machine::consensus::membership::Change;
+use ringlog_machine::consensus::mutant::{self, Mutant};
+use ringlog_machine::consensus::{Part, Peer};
+use ringlog_machine::controller::Stage;
+use ringlog_machine::metadata::{BrokerState, Standing};
 use std::collections::BTreeSet;
 
 /// Time that the cluster has, after the last fault, to do all that it should.

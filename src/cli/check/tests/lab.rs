@@ -5,13 +5,13 @@ use crate::cli::check::look::look;
 use crate::cli::check::repair::repair;
 use crate::cli::check::report::Finding;
 use crate::control::raft_log::{self, RaftLog};
-use crate::machine::consensus::log::Stored;
-use crate::machine::consensus::{Members, Peer};
-use crate::machine::metadata::{
+use crate::version_file::{self, BASE_FORMAT, VersionFile};
+use ringlog_machine::consensus::log::Stored;
+use ringlog_machine::consensus::{Members, Peer};
+use ringlog_machine::metadata::{
     Batch, Broker, BrokerState, Capacity, Image, Partition, Record, supported_features,
 };
-use crate::machine::partition::shard_of;
-use crate::version_file::{self, BASE_FORMAT, VersionFile};
+use ringlog_machine::partition::shard_of;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{BatchBuilder, Compression, Rules, TimestampType, check};
 use ringlog_storage::compression::Codec;

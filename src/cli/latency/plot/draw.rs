@@ -10,7 +10,7 @@ use super::canvas::{Canvas, LABEL, Stroke, Symbol};
 use super::chart::{Chart, LEFT, XAxis, YAxis, duration_text};
 use super::read::{Interval, Percentile, Run};
 use super::text::text_width;
-use crate::machine::latency::{AnyStage, Stage};
+use ringlog_machine::latency::{AnyStage, Stage};
 
 const TITLE: i32 = 27;
 const HEADING: i32 = 21;

@@ -12,7 +12,7 @@ use hdrhistogram::serialization::interval_log::{
 
 use crate::cli::hdr::{self, new_histogram};
 use crate::cli::latency::record::{BY_LATENCY, STALLS, band_of};
-use crate::machine::latency::{AnyStage, Stage};
+use ringlog_machine::latency::{AnyStage, Stage};
 
 /// The percentiles that are marked on the curve and broken down by stage, with the samples that each needs.
 const PERCENTILES: [(&str, f64, u64); 4] =
@@ -172,9 +172,9 @@ mod tests {
     use super::*;
     use crate::cli::latency::plot::draw;
     use crate::cli::latency::record;
-    use crate::machine::latency::Trace;
     use crate::telemetry::report::Report;
     use crate::telemetry::requests::RequestTimes;
+    use ringlog_machine::latency::Trace;
 
     /// A count of requests, and the microseconds that each spent in each stage.
     type Requests<'a> = (u64, &'a [(Stage, u64)]);

@@ -3,11 +3,11 @@
 use super::Shell;
 use crate::control::peers::accept::{self, Accepted};
 use crate::control::peers::{Situation, resolver};
-use crate::machine::peer::admit::Refusal;
-use crate::machine::peer::discovery::{self, Discovery, Line, Place};
-use crate::machine::peer::line::Level;
-use crate::machine::peer::plan;
-use crate::machine::peer::table::Peer;
+use ringlog_machine::peer::admit::Refusal;
+use ringlog_machine::peer::discovery::{self, Discovery, Line, Place};
+use ringlog_machine::peer::line::Level;
+use ringlog_machine::peer::plan;
+use ringlog_machine::peer::table::Peer;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 
 use super::lab::*;
 use super::strangers::{Proxy, dial, receive, send, skip_until_heard};
-use crate::machine::peer::Stream;
-use crate::machine::peer::action::{Hint, Proof};
+use ringlog_machine::peer::Stream;
+use ringlog_machine::peer::action::{Hint, Proof};
 use ringlog_net::peer as net;
 use ringlog_net::peer::{Expect, Message};
 

@@ -2,11 +2,6 @@
 
 use crate::control::peers::inbox::Event;
 use crate::control::peers::{Lost, PeerState, Peers, Responder, Setup, Situation};
-use crate::machine::consensus;
-use crate::machine::metadata::{Broker, BrokerState, Capacity, Endpoint, Image, Record};
-use crate::machine::peer::action::Hint;
-use crate::machine::peer::admit::Refusal;
-use crate::machine::peer::{Identity, Stream, plan};
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::watchdog::{Pulse, Watchdog, Watched};
 use crate::telemetry::peers::PeerMetrics;
@@ -14,6 +9,11 @@ use crate::tls::PeerTls;
 use bytes::Bytes;
 use futures_lite::FutureExt;
 use glommio::{ExecutorJoinHandle, LocalExecutorBuilder, Placement};
+use ringlog_machine::consensus;
+use ringlog_machine::metadata::{Broker, BrokerState, Capacity, Endpoint, Image, Record};
+use ringlog_machine::peer::action::Hint;
+use ringlog_machine::peer::admit::Refusal;
+use ringlog_machine::peer::{Identity, Stream, plan};
 use ringlog_net::peer::{Answer, Request, VersionRange};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

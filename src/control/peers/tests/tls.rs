@@ -1,10 +1,10 @@
 //! Brokers with TLS between them.
 
 use super::lab::*;
-use crate::machine::config::security::{PeerTlsConfig, PeerTlsMode};
-use crate::machine::peer::action::Hint;
 use crate::tls::PeerTls;
 use crate::tls::testing::file;
+use ringlog_machine::config::security::{PeerTlsConfig, PeerTlsMode};
+use ringlog_machine::peer::action::Hint;
 use ringlog_tests::tls::Ca;
 use std::sync::Arc;
 

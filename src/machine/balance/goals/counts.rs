@@ -3,9 +3,9 @@
 //! `topic_replicas`.
 
 use super::{lowest, topic_replicas};
-use crate::machine::balance::model::{Freedom, LEADERS, Model, REPLICAS};
-use crate::machine::balance::mutant::{self, Mutant};
-use crate::machine::balance::{PartitionId, Reason};
+use crate::balance::model::{Freedom, LEADERS, Model, REPLICAS};
+use crate::balance::mutant::{self, Mutant};
+use crate::balance::{PartitionId, Reason};
 use std::collections::BTreeSet;
 
 /// How many movable replicas are compared for one step.
@@ -20,7 +20,7 @@ enum Search {
 }
 
 /// Returns the partitions that it has changed to even out a topic.
-pub(in crate::machine::balance) fn even_out(model: &mut Model<'_>) -> BTreeSet<PartitionId> {
+pub(in crate::balance) fn even_out(model: &mut Model<'_>) -> BTreeSet<PartitionId> {
     let mut nodes = model.targets();
     if mutant::on(Mutant::SkipsEmptyBrokers) {
         nodes.retain(|node| model.nodes[*node].counts[REPLICAS] > 0);

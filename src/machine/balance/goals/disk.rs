@@ -1,12 +1,12 @@
 //! The disk goal: a disk over its limit loses replicas until it is [`DISK_MARGIN`] lower, or no other disk has room.
 
 use super::repair::best_target;
-use crate::machine::balance::Reason;
-use crate::machine::balance::model::{DISK_MARGIN, Freedom, Model};
-use crate::machine::balance::plan::Overloaded;
+use crate::balance::Reason;
+use crate::balance::model::{DISK_MARGIN, Freedom, Model};
+use crate::balance::plan::Overloaded;
 use std::cmp::Reverse;
 
-pub(in crate::machine::balance) fn relieve(model: &mut Model<'_>, overloaded: &mut Overloaded) {
+pub(in crate::balance) fn relieve(model: &mut Model<'_>, overloaded: &mut Overloaded) {
     let limit = model.disk_limit();
     for node in &mut model.nodes {
         let was_overloaded = overloaded.remove(&(Reason::Disk, node.id));

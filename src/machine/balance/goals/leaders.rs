@@ -1,15 +1,15 @@
 //! The goals that move only leaderships.
 
 use super::{lowest, topic_leaders};
-use crate::machine::balance::model::{Freedom, LEADERS, Model};
-use crate::machine::balance::{BrokerMode, Reason};
+use crate::balance::model::{Freedom, LEADERS, Model};
+use crate::balance::{BrokerMode, Reason};
 use std::collections::VecDeque;
 
 /// How many partitions are compared for one step.
 const SAMPLE: usize = 16;
 
 /// Moves leaderships off brokers in maintenance. The order of the replicas stays, so that they return afterwards.
-pub(in crate::machine::balance) fn leave_maintenance(model: &mut Model<'_>) {
+pub(in crate::balance) fn leave_maintenance(model: &mut Model<'_>) {
     let image = &model.situation.image;
     let mut leaders: Vec<u64> = model.nodes.iter().map(|node| image.load(node.id).leaders).collect();
     for from in 0..model.nodes.len() {
@@ -35,7 +35,7 @@ pub(in crate::machine::balance) fn leave_maintenance(model: &mut Model<'_>) {
 
 /// Evens out the preferred leaders by reordering replicas, in total and then for each topic. A requested rebalance also
 /// elects all preferred leaders.
-pub(in crate::machine::balance) fn even_out(model: &mut Model<'_>) {
+pub(in crate::balance) fn even_out(model: &mut Model<'_>) {
     let nodes: Vec<usize> = model.targets().into_iter().filter(|node| model.nodes[*node].may_lead).collect();
     let mut graph = None;
     let mut sources = nodes.clone();

@@ -2,9 +2,9 @@
 //! changes and no topic becomes less even. It swaps leaderships if that helps, and otherwise replicas.
 
 use super::lowest;
-use crate::machine::balance::Reason;
-use crate::machine::balance::model::{Freedom, LEADERS, Model, Part, REPLICAS};
-use crate::machine::balance::plan::Overloaded;
+use crate::balance::Reason;
+use crate::balance::model::{Freedom, LEADERS, Model, Part, REPLICAS};
+use crate::balance::plan::Overloaded;
 use std::collections::BTreeMap;
 
 /// A broker is overloaded from this multiple of its share on...
@@ -84,7 +84,7 @@ impl Balance {
 }
 
 /// Plans one swap at most for each broker. The model must have no other changes.
-pub(in crate::machine::balance) fn even_out(model: &mut Model<'_>, overloaded: &mut Overloaded) {
+pub(in crate::balance) fn even_out(model: &mut Model<'_>, overloaded: &mut Overloaded) {
     let mut free: Vec<usize> =
         model.targets().into_iter().filter(|node| model.nodes[*node].may_lead).collect();
     let (nodes, balances) = (free.clone(), balances(model, &free));

@@ -2,15 +2,15 @@
 //! as many racks as possible.
 
 use super::lowest;
-use crate::machine::balance::model::{Freedom, Model, Node, REPLICAS};
-use crate::machine::balance::presence::Presence;
-use crate::machine::balance::{BrokerMode, Reason, topology};
-use crate::machine::metadata::is_internal;
+use crate::balance::model::{Freedom, Model, Node, REPLICAS};
+use crate::balance::presence::Presence;
+use crate::balance::{BrokerMode, Reason, topology};
+use crate::metadata::is_internal;
 use std::collections::BTreeSet;
 use uuid::Uuid;
 
 /// The replicas that an internal topic grows to, unless its replication factor is set.
-pub(in crate::machine::balance) const INTERNAL_FACTOR: usize = 3;
+pub(in crate::balance) const INTERNAL_FACTOR: usize = 3;
 
 /// The best broker for a new replica, which may replace the one on `from`: by rack, by disk, and then the one with the
 /// fewest replicas of the topic and in total.
@@ -40,7 +40,7 @@ pub(super) fn best_target(
 }
 
 /// Moves replicas off dead and draining brokers, and finds other targets for moves to absent ones.
-pub(in crate::machine::balance) fn evacuate(model: &mut Model<'_>) {
+pub(in crate::balance) fn evacuate(model: &mut Model<'_>) {
     if model.situation.repairs() {
         mark_dead(model);
     }
@@ -130,7 +130,7 @@ fn leave(model: &mut Model<'_>, part: usize, from: usize, reason: Reason) -> boo
 }
 
 /// Gives topics their requested replication factor, and grows internal topics. Returns the topics whose request is met.
-pub(in crate::machine::balance) fn resize(model: &mut Model<'_>) -> Vec<Uuid> {
+pub(in crate::balance) fn resize(model: &mut Model<'_>) -> Vec<Uuid> {
     let (situation, mut resized) = (model.situation, Vec::new());
     for at in 0..model.topics.len() {
         let (topic, parts) = (model.topics[at].topic, model.topics[at].parts.clone());
@@ -193,7 +193,7 @@ fn leads(model: &Model<'_>, part: usize, node: usize) -> bool {
 }
 
 /// Moves one replica of each partition that has two in one rack and none in another, unless the racks look temporary.
-pub(in crate::machine::balance) fn spread_over_racks(model: &mut Model<'_>) {
+pub(in crate::balance) fn spread_over_racks(model: &mut Model<'_>) {
     let is_requested = model.situation.is_requested;
     model.blocked.wait = topology::missing_racks(&model.situation.image).filter(|_| !is_requested);
     if model.blocked.wait.is_some() {

@@ -3,8 +3,8 @@
 //! neither the leader goal nor a later step has anything to undo.
 
 use super::lowest;
-use crate::machine::balance::Reason;
-use crate::machine::balance::model::{Freedom, LEADERS, Model};
+use crate::balance::Reason;
+use crate::balance::model::{Freedom, LEADERS, Model};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 

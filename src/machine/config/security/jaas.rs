@@ -1,6 +1,6 @@
 //! The value of `sasl.jaas.config`: `MODULE FLAG NAME=VALUE ... ;`. Errors never quote it, since it holds passwords.
 
-use crate::machine::security::Secret;
+use crate::security::Secret;
 use std::collections::BTreeMap;
 use std::str::Chars;
 

@@ -2,8 +2,8 @@
 
 use super::scope::{Invalid, Scope};
 use super::{ListenerConfig, Protocol, sasl, tls};
-use crate::machine::config::{Settings, split_list};
-use crate::machine::peer;
+use crate::config::{Settings, split_list};
+use crate::peer;
 
 pub(super) const LISTENERS: &str = "listeners";
 pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";

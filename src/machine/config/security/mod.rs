@@ -24,10 +24,10 @@ pub(crate) use options::{ACL_MODE, SECURITY_OPTIONS, is_sensitive};
 pub(crate) use resolve::OPEN_PEER_PORT;
 pub(crate) use scope::Invalid;
 
-use crate::machine::security::Secret;
-use crate::machine::security::acl::AclMode;
-use crate::machine::security::credential::ScramHash;
-use crate::machine::security::throttle::Windows;
+use crate::security::Secret;
+use crate::security::acl::AclMode;
+use crate::security::credential::ScramHash;
+use crate::security::throttle::Windows;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 

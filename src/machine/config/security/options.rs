@@ -1,7 +1,7 @@
 //! The security settings. All but `ringlog.acl.mode` are static, so that no client can set a path, a URL, a listener or a
 //! super user.
 
-use crate::machine::config::option::{Kind, OptionDef, Unit};
+use crate::config::option::{Kind, OptionDef, Unit};
 use Kind::{Boolean, Int, List, Long, String};
 use Unit::{Bytes, Milliseconds};
 
@@ -25,7 +25,7 @@ pub(crate) fn is_sensitive(name: &str) -> bool {
 }
 
 /// Whether a setting may have the prefix `listener.name.<listener>.`.
-pub(in crate::machine::config) fn is_per_listener(option: &str) -> bool {
+pub(in crate::config) fn is_per_listener(option: &str) -> bool {
     ["ssl.", "sasl.", "ringlog.sasl.", "ringlog.oauth."].iter().any(|prefix| option.starts_with(prefix))
         || (option.starts_with("ringlog.tls.") && option.ends_with(".file"))
         || option == "connections.max.reauth.ms"

@@ -5,12 +5,12 @@ use super::options::ACL_MODE;
 use super::scope::{Invalid, Scope};
 use super::tls::{self, PEER_TLS};
 use super::{AclConfig, AuditConfig, PeerTlsMode, Protocol, SecurityConfig};
-use crate::machine::config::listener::{listener_of, listener_option};
-use crate::machine::config::option::parse_bool;
-use crate::machine::config::validate::check_broker_value;
-use crate::machine::config::{Settings, broker_setting};
-use crate::machine::security::acl::AclMode;
-use crate::machine::security::throttle::{Window, Windows};
+use crate::config::listener::{listener_of, listener_option};
+use crate::config::option::parse_bool;
+use crate::config::validate::check_broker_value;
+use crate::config::{Settings, broker_setting};
+use crate::security::acl::AclMode;
+use crate::security::throttle::{Window, Windows};
 
 const AUTHORIZER: &str = "authorizer.class.name";
 const SUPER_USERS: &str = "super.users";

@@ -3,8 +3,8 @@
 use super::jaas::{self, Jaas};
 use super::scope::{Invalid, Scope};
 use super::{ListenerConfig, Mechanism, OAuthConfig, PemSource, Protocol, SaslConfig};
-use crate::machine::config::{Settings, split_list};
-use crate::machine::security::credential::ScramHash;
+use crate::config::{Settings, split_list};
+use crate::security::credential::ScramHash;
 use std::collections::BTreeMap;
 
 pub(super) const MECHANISMS: &str = "sasl.enabled.mechanisms";

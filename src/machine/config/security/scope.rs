@@ -1,9 +1,9 @@
 //! Reads settings as one listener sees them: with its prefixes first, then without.
 
 use super::{Passwords, PemSource};
-use crate::machine::config::option::parse_bool;
-use crate::machine::config::{Settings, broker_option};
-use crate::machine::security::Secret;
+use crate::config::option::parse_bool;
+use crate::config::{Settings, broker_option};
+use crate::security::Secret;
 
 /// A setting that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! Tests of resolving the security settings.
 
 use super::*;
-use crate::machine::config::security::{ClientAuth, Mechanism, PemSource};
+use crate::config::security::{ClientAuth, Mechanism, PemSource};
 
 const FILES: &str = "ringlog.tls.cert.file=c\nringlog.tls.key.file=k\n";
 const PEER_FILES: &str =

@@ -3,9 +3,9 @@
 use super::listeners::Names;
 use super::scope::{Invalid, Scope};
 use super::{ACL_MODE, ListenerConfig, Mechanism, SecurityConfig};
-use crate::machine::config::listener::listener_of;
-use crate::machine::config::{Settings, broker_setting, has_effect};
-use crate::machine::security::acl::AclMode;
+use crate::config::listener::listener_of;
+use crate::config::{Settings, broker_setting, has_effect};
+use crate::security::acl::AclMode;
 
 impl SecurityConfig {
     /// The settings for a listener, a mechanism or the peer port that does not use them.

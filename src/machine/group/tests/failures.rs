@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use crate::machine::error::ErrorCode;
+use crate::error::ErrorCode;
 
 use super::super::*;
 use super::lab::*;

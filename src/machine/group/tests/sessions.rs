@@ -1,6 +1,6 @@
 //! SyncGroup, Heartbeat, LeaveGroup and silence.
 
-use crate::machine::error::ErrorCode;
+use crate::error::ErrorCode;
 
 use super::super::*;
 use super::lab::*;

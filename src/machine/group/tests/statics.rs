@@ -1,6 +1,6 @@
 //! Static membership (KIP-345, KIP-814).
 
-use crate::machine::error::ErrorCode;
+use crate::error::ErrorCode;
 
 use super::super::*;
 use super::lab::*;

@@ -2,12 +2,12 @@
 //! before is answered again and does nothing.
 
 use super::{Context, decide};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::batch::Batch;
-use crate::machine::metadata::command::{ApiError, Command, Reply};
-use crate::machine::metadata::image::Image;
-use crate::machine::metadata::origin::{Asked, OUTCOMES_MAX, Origin, Standing};
-use crate::machine::metadata::record::Record;
+use crate::error::ErrorCode;
+use crate::metadata::batch::Batch;
+use crate::metadata::command::{ApiError, Command, Reply};
+use crate::metadata::image::Image;
+use crate::metadata::origin::{Asked, OUTCOMES_MAX, Origin, Standing};
+use crate::metadata::record::Record;
 
 /// No command is decided any more in a batch whose commands have made so many records, kept or not, or took as long: while the
 /// leader makes them, and encodes them for each follower, it says nothing, and must not be taken for gone. One command may make
@@ -109,8 +109,8 @@ fn answered(reply: &[u8]) -> Reply {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::metadata::Registration;
-    use crate::machine::metadata::decide::fixture::{Cluster, registration, topic};
+    use crate::metadata::Registration;
+    use crate::metadata::decide::fixture::{Cluster, registration, topic};
     use bytes::Bytes;
     use uuid::Uuid;
 

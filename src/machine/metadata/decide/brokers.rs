@@ -10,16 +10,16 @@ use super::features::{check_supported, raise_for_founders};
 use super::held::{Held, each_held, has_lost};
 use super::reassign::complete;
 use super::settings::agree;
-use crate::machine::config::Durability;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::balancing::{StoredMode, founded_record, mode_record};
-use crate::machine::metadata::command::{ApiError, Registration};
-use crate::machine::metadata::election::{Departure, depart, elect};
-use crate::machine::metadata::features::LEVEL_5;
-use crate::machine::metadata::id_text;
-use crate::machine::metadata::image::Image;
-use crate::machine::metadata::mutant::{self, Mutant};
-use crate::machine::metadata::record::{Broker, BrokerState, Record};
+use crate::config::Durability;
+use crate::error::ErrorCode;
+use crate::metadata::balancing::{StoredMode, founded_record, mode_record};
+use crate::metadata::command::{ApiError, Registration};
+use crate::metadata::election::{Departure, depart, elect};
+use crate::metadata::features::LEVEL_5;
+use crate::metadata::id_text;
+use crate::metadata::image::Image;
+use crate::metadata::mutant::{self, Mutant};
+use crate::metadata::record::{Broker, BrokerState, Record};
 
 /// Registers a broker. A new process (incarnation) gives up everything that the one before led, in new leader
 /// epochs, in the same batch, so that no broker leads twice in one epoch; where it may, it is elected again at once.
@@ -174,8 +174,8 @@ fn broker(registration: &Registration, epoch: i64, lost: BTreeSet<(Uuid, i32)>) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::metadata::decide::fixture::{Cluster, registration};
-    use crate::machine::metadata::{Command, Reassign, Reply};
+    use crate::metadata::decide::fixture::{Cluster, registration};
+    use crate::metadata::{Command, Reassign, Reply};
 
     fn restarted(id: i32, incarnation: u128) -> Registration {
         Registration { incarnation: Uuid::from_u128(incarnation), ..registration(id) }

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use super::settings::check_level;
 use super::shard_keys::KeyChooser;
 use super::{Context, partitions, repeated};
-use crate::limits::{PARTITIONS_PER_COMMAND_MAX, PARTITIONS_PER_TOPIC_MAX};
-use crate::machine::config::{
+use crate::config::{
     BrokerConfig, Settings, TransactionLogConfig, canonical, check_topic_settings, topic_option,
 };
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::balancing::manual_record;
-use crate::machine::metadata::command::{ApiError, CreatedTopic, NewTopic};
-use crate::machine::metadata::image::Image;
-use crate::machine::metadata::names::{OFFSETS_TOPIC, check_topic_name, fold};
-use crate::machine::metadata::record::{Partition, Record};
-use crate::machine::placement::Candidate;
-use crate::machine::transaction::TRANSACTION_TOPIC;
+use crate::error::ErrorCode;
+use crate::limits::{PARTITIONS_PER_COMMAND_MAX, PARTITIONS_PER_TOPIC_MAX};
+use crate::metadata::balancing::manual_record;
+use crate::metadata::command::{ApiError, CreatedTopic, NewTopic};
+use crate::metadata::image::Image;
+use crate::metadata::names::{OFFSETS_TOPIC, check_topic_name, fold};
+use crate::metadata::record::{Partition, Record};
+use crate::placement::Candidate;
+use crate::transaction::TRANSACTION_TOPIC;
 
 /// What holds for the whole command, and what its topics before this one took up.
 struct Progress<'a> {
@@ -233,8 +233,8 @@ fn assigned(image: &Image, topic: &NewTopic) -> Result<Vec<Vec<i32>>, ApiError> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::metadata::decide::fixture::{Cluster, registration, topic};
-    use crate::machine::metadata::{Command, Registration, Reply};
+    use crate::metadata::decide::fixture::{Cluster, registration, topic};
+    use crate::metadata::{Command, Registration, Reply};
 
     type Results = Vec<(String, Result<CreatedTopic, ApiError>)>;
 

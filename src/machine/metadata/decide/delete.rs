@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use super::{Context, repeated};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::command::{ApiError, DeletedTopic, TopicRef};
-use crate::machine::metadata::image::Image;
-use crate::machine::metadata::names::is_internal;
-use crate::machine::metadata::record::Record;
+use crate::error::ErrorCode;
+use crate::metadata::command::{ApiError, DeletedTopic, TopicRef};
+use crate::metadata::image::Image;
+use crate::metadata::names::is_internal;
+use crate::metadata::record::Record;
 
 pub(super) fn delete_topics(
     image: &Image,
@@ -83,8 +83,8 @@ fn delete(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::metadata::decide::fixture::Cluster;
-    use crate::machine::metadata::{Command, Reply};
+    use crate::metadata::decide::fixture::Cluster;
+    use crate::metadata::{Command, Reply};
 
     fn by_name(name: &str) -> TopicRef {
         TopicRef { name: Some(name.into()), id: None }

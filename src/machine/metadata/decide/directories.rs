@@ -1,9 +1,9 @@
 //! What a registration does to the claims of a node's replaced data directories ([`replaced`]).
 
-use crate::machine::metadata::command::Registration;
-use crate::machine::metadata::image::Image;
-use crate::machine::metadata::record::Record;
-use crate::machine::metadata::replaced::{self, Claim, Claims};
+use crate::metadata::command::Registration;
+use crate::metadata::image::Image;
+use crate::metadata::record::Record;
+use crate::metadata::replaced::{self, Claim, Claims};
 
 /// The claims that the registering directory takes up again: it was replaced, and no broker has led these partitions since.
 pub(super) fn reclaimed(image: &Image, registration: &Registration) -> Claims {
@@ -45,8 +45,8 @@ fn holding(image: &Image, claims: &Claims) -> Claims {
 
 #[cfg(test)]
 mod tests {
-    use crate::machine::metadata::decide::fixture::{Cluster, registration};
-    use crate::machine::metadata::{Command, Image, Registration, Reply};
+    use crate::metadata::decide::fixture::{Cluster, registration};
+    use crate::metadata::{Command, Image, Registration, Reply};
     use uuid::Uuid;
 
     const WRONG: Uuid = Uuid::from_u128(7);

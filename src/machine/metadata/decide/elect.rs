@@ -5,11 +5,11 @@ use std::collections::BTreeSet;
 use super::Context;
 use super::held::{has_lost, partition_record};
 use super::reassign::complete;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::command::{ApiError, PartitionResult};
-use crate::machine::metadata::election::elect;
-use crate::machine::metadata::image::Image;
-use crate::machine::metadata::record::{Partition, Record, Topic};
+use crate::error::ErrorCode;
+use crate::metadata::command::{ApiError, PartitionResult};
+use crate::metadata::election::elect;
+use crate::metadata::image::Image;
+use crate::metadata::record::{Partition, Record, Topic};
 
 /// Elects leaders for some partitions, or for all that need one.
 pub(super) fn elect_leaders(
@@ -108,8 +108,8 @@ fn elect_one(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::metadata::decide::fixture::{Cluster, registration};
-    use crate::machine::metadata::{Command, Registration, Reply};
+    use crate::metadata::decide::fixture::{Cluster, registration};
+    use crate::metadata::{Command, Registration, Reply};
     use uuid::Uuid;
 
     fn run(

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use super::{Context, repeated};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::command::{ApiError, FeatureUpdate, Registration, UpgradeType};
-use crate::machine::metadata::features::{
+use crate::error::ErrorCode;
+use crate::metadata::command::{ApiError, FeatureUpdate, Registration, UpgradeType};
+use crate::metadata::features::{
     FOUNDER_LEVEL, LEVEL_8, METADATA_LEVEL, TRANSACTION_VERSION, is_marker, supported_features,
 };
-use crate::machine::metadata::image::Image;
-use crate::machine::metadata::record::Record;
+use crate::metadata::image::Image;
+use crate::metadata::record::Record;
 
 /// Changes the levels of features, all or none.
 pub(super) fn update(
@@ -138,8 +138,8 @@ pub(super) fn check_supported(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::metadata::decide::fixture::{Cluster, registration};
-    use crate::machine::metadata::{Command, LEVEL_MAX, Reply};
+    use crate::metadata::decide::fixture::{Cluster, registration};
+    use crate::metadata::{Command, LEVEL_MAX, Reply};
     use uuid::Uuid;
 
     const F: &str = "group.version";

@@ -1,7 +1,7 @@
 //! A small cluster to decide on, for tests.
 
 use super::*;
-use crate::machine::metadata::{Asked, Batch, Capacity, ConfigResource, Endpoint, Registration};
+use crate::metadata::{Asked, Batch, Capacity, ConfigResource, Endpoint, Registration};
 use std::collections::BTreeMap;
 
 pub(crate) struct Cluster {
@@ -106,17 +106,8 @@ impl Cluster {
     }
 }
 
-pub(crate) fn topic(
-    name: &str,
-    partitions: i32,
-    replication_factor: i16,
-) -> crate::machine::metadata::NewTopic {
-    crate::machine::metadata::NewTopic {
-        name: name.into(),
-        partitions,
-        replication_factor,
-        ..Default::default()
-    }
+pub(crate) fn topic(name: &str, partitions: i32, replication_factor: i16) -> crate::metadata::NewTopic {
+    crate::metadata::NewTopic { name: name.into(), partitions, replication_factor, ..Default::default() }
 }
 
 pub(crate) fn registration(id: i32) -> Registration {
@@ -180,7 +171,7 @@ impl Cluster {
     /// A partition on these brokers, all in service.
     pub(crate) fn on(&mut self, name: &str, replicas: &[i32]) -> Uuid {
         let assignments = vec![(0, replicas.to_vec())];
-        let topic = crate::machine::metadata::NewTopic { assignments, ..topic(name, -1, -1) };
+        let topic = crate::metadata::NewTopic { assignments, ..topic(name, -1, -1) };
         let Reply::Created(results) =
             self.run(&Command::CreateTopics { topics: vec![topic], validate_only: false })
         else {

@@ -2,10 +2,10 @@
 
 use super::Context;
 use super::reassign::complete;
-use crate::machine::config::{Settings, TopicConfig};
-use crate::machine::metadata::election::{elect, trim_eligible, with_epochs};
-use crate::machine::metadata::image::Image;
-use crate::machine::metadata::record::{Partition, Record, Topic};
+use crate::config::{Settings, TopicConfig};
+use crate::metadata::election::{elect, trim_eligible, with_epochs};
+use crate::metadata::image::Image;
+use crate::metadata::record::{Partition, Record, Topic};
 use std::collections::BTreeSet;
 
 /// A partition and what holds for it.

@@ -14,12 +14,12 @@ use super::Context;
 use super::held::partition_record;
 use super::life::registered;
 use super::reassign::complete;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::command::{ApiError, IsrChange};
-use crate::machine::metadata::image::Image;
-use crate::machine::metadata::mutant::{self, Mutant};
-use crate::machine::metadata::record::{Broker, BrokerState, Record};
-use crate::machine::rows;
+use crate::error::ErrorCode;
+use crate::metadata::command::{ApiError, IsrChange};
+use crate::metadata::image::Image;
+use crate::metadata::mutant::{self, Mutant};
+use crate::metadata::record::{Broker, BrokerState, Record};
+use crate::rows;
 
 /// The table's name.
 const TABLE: &str = "ISR change";
@@ -85,8 +85,8 @@ fn change_one(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::metadata::decide::fixture::Cluster;
-    use crate::machine::metadata::{Command, Reassign, Reply};
+    use crate::metadata::decide::fixture::Cluster;
+    use crate::metadata::{Command, Reassign, Reply};
     use uuid::Uuid;
 
     fn ask(cluster: &mut Cluster, topic: Uuid, isr: &[i32], alter: fn(&mut IsrChange)) -> Option<ErrorCode> {

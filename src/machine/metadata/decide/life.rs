@@ -2,13 +2,13 @@
 
 use super::Context;
 use super::held::each_held;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::balancing::{BrokerMode, StoredMode, mode_record};
-use crate::machine::metadata::command::ApiError;
-use crate::machine::metadata::election::{Departure, depart, elect};
-use crate::machine::metadata::image::{CORDONED, Image};
-use crate::machine::metadata::mutant::{self, Mutant};
-use crate::machine::metadata::record::{Broker, BrokerState, Record};
+use crate::error::ErrorCode;
+use crate::metadata::balancing::{BrokerMode, StoredMode, mode_record};
+use crate::metadata::command::ApiError;
+use crate::metadata::election::{Departure, depart, elect};
+use crate::metadata::image::{CORDONED, Image};
+use crate::metadata::mutant::{self, Mutant};
+use crate::metadata::record::{Broker, BrokerState, Record};
 
 /// Takes a broker out of service: out of every leadership and every ISR. One that is heard of stays: whoever asks had not
 /// heard of it yet.
@@ -166,8 +166,8 @@ fn enter(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::metadata::decide::fixture::{Cluster, registration};
-    use crate::machine::metadata::{Command, Registration, Reply};
+    use crate::metadata::decide::fixture::{Cluster, registration};
+    use crate::metadata::{Command, Registration, Reply};
     use uuid::Uuid;
 
     #[test]

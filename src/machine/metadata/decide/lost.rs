@@ -15,12 +15,12 @@
 use super::Context;
 use super::held::partition_record;
 use super::life::registered;
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::command::ApiError;
-use crate::machine::metadata::election::{Departure, depart, elect};
-use crate::machine::metadata::image::Image;
-use crate::machine::metadata::mutant::{self, Mutant};
-use crate::machine::metadata::record::Record;
+use crate::error::ErrorCode;
+use crate::metadata::command::ApiError;
+use crate::metadata::election::{Departure, depart, elect};
+use crate::metadata::image::Image;
+use crate::metadata::mutant::{self, Mutant};
+use crate::metadata::record::Record;
 use uuid::Uuid;
 
 /// See the file's documentation. Gives for each partition the leader epoch since which the broker is out.
@@ -76,8 +76,8 @@ pub(super) fn lose(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::metadata::decide::fixture::Cluster;
-    use crate::machine::metadata::{AlterOp, Command, ConfigResource, IsrChange, Reply, SettingChange};
+    use crate::metadata::decide::fixture::Cluster;
+    use crate::metadata::{AlterOp, Command, ConfigResource, IsrChange, Reply, SettingChange};
 
     /// So many replicas must have what is acknowledged from now on.
     fn set_min_isr(cluster: &mut Cluster, to: &str) {

@@ -25,9 +25,9 @@ use uuid::Uuid;
 use super::command::{ApiError, Command, Registration, Reply};
 use super::image::Image;
 use super::record::{Record, Topic};
+use crate::config::{Settings, TopicConfig};
+use crate::error::ErrorCode;
 use crate::limits::PRODUCER_ID_BLOCK;
-use crate::machine::config::{Settings, TopicConfig};
-use crate::machine::error::ErrorCode;
 
 pub use all::{Decided, decide_all};
 pub(crate) use elect::move_leader;
@@ -187,7 +187,7 @@ fn repeated<'a, T: Ord + ?Sized + 'a>(items: impl Iterator<Item = &'a T>) -> BTr
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::metadata::decide::fixture::Cluster;
+    use crate::metadata::decide::fixture::Cluster;
 
     #[test]
     fn a_cluster_is_formed_once() {

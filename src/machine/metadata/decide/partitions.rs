@@ -5,14 +5,14 @@ use std::collections::BTreeMap;
 use super::create::new_partition;
 use super::shard_keys::KeyChooser;
 use super::{Context, repeated};
+use crate::error::ErrorCode;
 use crate::limits::{PARTITIONS_PER_COMMAND_MAX, PARTITIONS_PER_TOPIC_MAX};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::balancing::manual_record;
-use crate::machine::metadata::command::{ApiError, MorePartitions};
-use crate::machine::metadata::image::Image;
-use crate::machine::metadata::names::is_internal;
-use crate::machine::metadata::record::{Broker, BrokerState, Record};
-use crate::machine::placement::{self, Candidate};
+use crate::metadata::balancing::manual_record;
+use crate::metadata::command::{ApiError, MorePartitions};
+use crate::metadata::image::Image;
+use crate::metadata::names::is_internal;
+use crate::metadata::record::{Broker, BrokerState, Record};
+use crate::placement::{self, Candidate};
 
 /// Brokers in service that may get new replicas, with what they carry.
 pub(super) fn candidates(image: &Image) -> Vec<Candidate> {
@@ -246,8 +246,8 @@ fn check_count(name: &str, have: usize, count: i32) -> Result<usize, ApiError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::metadata::decide::fixture::Cluster;
-    use crate::machine::metadata::{Command, Reply};
+    use crate::metadata::decide::fixture::Cluster;
+    use crate::metadata::{Command, Reply};
 
     fn more(name: &str, count: i32, assignments: Option<&[&[i32]]>) -> MorePartitions {
         let assignments = assignments.map(|lists| lists.iter().map(|list| list.to_vec()).collect());

@@ -10,13 +10,13 @@ use super::elect::find;
 use super::held::partition_record;
 use super::partitions::check_cordoned;
 use super::repeated;
-use crate::machine::balance::mutant::{self, Mutant};
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::balancing::{Move, Reason, manual_record, move_record};
-use crate::machine::metadata::command::{ApiError, PartitionResult, Reassign};
-use crate::machine::metadata::election::elect;
-use crate::machine::metadata::image::Image;
-use crate::machine::metadata::record::{Partition, Record};
+use crate::balance::mutant::{self, Mutant};
+use crate::error::ErrorCode;
+use crate::metadata::balancing::{Move, Reason, manual_record, move_record};
+use crate::metadata::command::{ApiError, PartitionResult, Reassign};
+use crate::metadata::election::elect;
+use crate::metadata::image::Image;
+use crate::metadata::record::{Partition, Record};
 
 /// Starts, changes or gives up reassignments, each for itself.
 pub(super) fn reassign(
@@ -183,8 +183,8 @@ fn is_stranded(before: &Partition, after: &Partition) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::metadata::decide::fixture::{Cluster, registration};
-    use crate::machine::metadata::{Command, Registration, Reply};
+    use crate::metadata::decide::fixture::{Cluster, registration};
+    use crate::metadata::{Command, Registration, Reply};
     use uuid::Uuid;
 
     fn run(cluster: &mut Cluster, replicas: Option<&[i32]>, allow_factor_change: bool) -> Option<ErrorCode> {

@@ -2,17 +2,17 @@
 
 use super::held::each_where;
 use super::{Context, repeated};
-use crate::machine::config::{
+use crate::config::{
     BROKER_OPTIONS, Kind, OptionDef, Settings, Update, broker_option, broker_setting, canonical,
     check_broker_settings, check_scope, check_topic_settings, is_balance_option, needs_level_3,
     needs_level_9, split_list, topic_option,
 };
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::command::{AlterOp, ApiError, ConfigResource, GivenSettings, SettingChange};
-use crate::machine::metadata::features::{LEVEL_3, LEVEL_5, LEVEL_6, LEVEL_9, LEVEL_MIN, METADATA_LEVEL};
-use crate::machine::metadata::image::Image;
-use crate::machine::metadata::record::{Partition, Record, Topic};
-use crate::machine::security::acl::AclMode;
+use crate::error::ErrorCode;
+use crate::metadata::command::{AlterOp, ApiError, ConfigResource, GivenSettings, SettingChange};
+use crate::metadata::features::{LEVEL_3, LEVEL_5, LEVEL_6, LEVEL_9, LEVEL_MIN, METADATA_LEVEL};
+use crate::metadata::image::Image;
+use crate::metadata::record::{Partition, Record, Topic};
+use crate::security::acl::AclMode;
 use std::collections::BTreeSet;
 
 /// Options by which partitions are judged: who is eligible to lead them, and who may for want of others.
@@ -304,8 +304,8 @@ pub(super) fn agree(image: &Image, context: &Context<'_>, records: &mut Vec<Reco
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::machine::metadata::decide::fixture::{Cluster, registration};
-    use crate::machine::metadata::{Command, Registration, Reply};
+    use crate::metadata::decide::fixture::{Cluster, registration};
+    use crate::metadata::{Command, Registration, Reply};
     use uuid::Uuid;
 
     fn change(name: &str, op: AlterOp, value: &str) -> SettingChange {

@@ -10,8 +10,8 @@
 //! ```
 
 use super::mutant::{self, Mutant};
-use crate::machine::metadata::image::Image;
-use crate::machine::metadata::record::Record;
+use crate::metadata::image::Image;
+use crate::metadata::record::Record;
 use ringlog_storage::PartitionKey;
 use std::fmt::Write;
 use std::sync::Arc;
@@ -56,7 +56,7 @@ impl Image {
         topic.keys.get(usize::try_from(partition.partition).ok()?.checked_sub(topic.first)?).copied()
     }
 
-    pub(in crate::machine::metadata) fn apply_shard_keys(&mut self, topic: Uuid, value: Option<&str>) {
+    pub(in crate::metadata) fn apply_shard_keys(&mut self, topic: Uuid, value: Option<&str>) {
         let added = value.and_then(TopicKeys::parse).expect("the controller writes valid shard keys");
         let existing = self.topic(topic).expect("shard keys follow their topic").partitions.len();
         assert!(added.first >= existing, "an existing partition keeps its shard");
@@ -70,12 +70,12 @@ impl Image {
     }
 
     /// The record that restores a topic's keys from a snapshot.
-    pub(in crate::machine::metadata) fn shard_keys_record(&self, topic: Uuid) -> Option<Record> {
+    pub(in crate::metadata) fn shard_keys_record(&self, topic: Uuid) -> Option<Record> {
         let known = self.shard_keys.get(&topic).filter(|_| !mutant::on(Mutant::KeysNotInSnapshot))?;
         Some(record(topic, known.first, &known.keys))
     }
 
-    pub(in crate::machine::metadata) fn check_shard_keys(&self) {
+    pub(in crate::metadata) fn check_shard_keys(&self) {
         for (topic, known) in self.shard_keys.iter() {
             let partitions = self.topic(*topic).map(|topic| topic.partitions.len());
             assert_eq!(partitions, Some(known.first + known.keys.len()), "shard keys end with their topic");

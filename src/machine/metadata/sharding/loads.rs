@@ -4,8 +4,8 @@
 //! because a shard key outlasts any failover.
 
 use super::Sharding;
-use crate::machine::metadata::image::{Image, Load};
-use crate::machine::metadata::record::Broker;
+use crate::metadata::image::{Image, Load};
+use crate::metadata::record::Broker;
 use ringlog_storage::PartitionKey;
 use std::sync::Arc;
 
@@ -38,14 +38,14 @@ impl ShardLoads {
 
 impl Image {
     /// Counts a broker's partitions again if its record changes their shards.
-    pub(in crate::machine::metadata) fn update_shard_loads(&mut self, broker: &Broker) {
+    pub(in crate::metadata) fn update_shard_loads(&mut self, broker: &Broker) {
         if self.shard_loads.get(&broker.id).is_none_or(|known| known.sharding != Sharding::of(broker)) {
             self.shard_loads.insert(broker.id, Arc::new(ShardLoads::count(self, broker)));
         }
     }
 
     /// Adds a partition's replicas to the counts if `sign` is 1, and subtracts them if it is -1.
-    pub(in crate::machine::metadata) fn count_on_shards(
+    pub(in crate::metadata) fn count_on_shards(
         &mut self,
         partition: &PartitionKey,
         replicas: &[i32],
@@ -63,7 +63,7 @@ impl Image {
         }
     }
 
-    pub(in crate::machine::metadata) fn check_shard_loads(&self) {
+    pub(in crate::metadata) fn check_shard_loads(&self) {
         assert!(self.shard_loads.keys().eq(self.brokers.keys()), "every broker has shard loads");
         for (broker, known) in self.brokers().zip(self.shard_loads.values()) {
             assert_eq!(**known, ShardLoads::count(self, broker), "the shard loads of broker {}", broker.id);

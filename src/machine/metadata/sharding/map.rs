@@ -10,7 +10,7 @@
 
 use super::Sharding;
 use super::mutant::{self, Mutant};
-use crate::machine::metadata::image::Image;
+use crate::metadata::image::Image;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 

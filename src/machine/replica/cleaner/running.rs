@@ -1,8 +1,8 @@
 //! Drives one pass: paces its steps, keeps it within the free disk space, and installs its outputs.
 
 use super::Context;
-use crate::machine::config::CleanerConfig;
-use crate::machine::replica::{Effect, Host};
+use crate::config::CleanerConfig;
+use crate::replica::{Effect, Host};
 use ringlog_storage::compaction::{Budget, Pass, PassStatus};
 use ringlog_storage::store::PartitionIx;
 

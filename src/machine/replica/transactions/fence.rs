@@ -12,7 +12,7 @@
 //! A transaction from an earlier leadership has no verification here. No older marker can reach it, because a marker names
 //! one leader epoch, and a coordinator that knows that epoch verifies for no earlier one.
 
-use crate::machine::transaction::{Producer, Stamp, Verify};
+use crate::transaction::{Producer, Stamp, Verify};
 use ringlog_storage::store::PartitionIx;
 use ringlog_storage::transactions::mutant::{self, Mutant};
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ pub(super) struct Asked<W> {
     pub waiting: Vec<W>,
 }
 
-pub(in crate::machine::replica) struct Fence<W> {
+pub(in crate::replica) struct Fence<W> {
     /// The producer epoch and the stamp of each verification, until its transaction's marker.
     verified: BTreeMap<Key, (i16, Stamp)>,
     pub(super) asked: BTreeMap<Key, Asked<W>>,

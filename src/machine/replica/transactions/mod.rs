@@ -12,9 +12,9 @@ use super::{
     Acks, AppendError, AppendOptions, CoordinatorEvent, Effect, Host, Origin, Partition, Records,
     ReplicaManager, Time,
 };
-use crate::machine::error::ErrorCode;
-use crate::machine::metadata::features::LEVEL_8;
-use crate::machine::transaction::{
+use crate::error::ErrorCode;
+use crate::metadata::features::LEVEL_8;
+use crate::transaction::{
     Address, Call, HOLD_MS, Marker, Outcome, Producer, Stamp, TRANSACTION_TOPIC, Verify,
     coordinator_partition,
 };

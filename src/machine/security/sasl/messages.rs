@@ -1,6 +1,6 @@
 //! The messages of PLAIN (RFC 4616) and OAUTHBEARER (RFC 7628).
 
-use crate::machine::security::scram;
+use crate::security::scram;
 
 /// The authorization id, which may be empty, the user name and the password.
 pub(super) fn parse_plain(message: &[u8]) -> Option<(&str, &str, &str)> {

@@ -4,13 +4,13 @@ use super::{
     COMMIT, FETCH, GROUP, LOADING, NOT_COORDINATOR, ONE, about_to_compact, asked, commit, commit_of,
     committed, fetch, fetched, held, look, send, text,
 };
-use crate::machine::coordinator::{CoordinatorEffect, HELD_REQUESTS_MAX};
-use crate::machine::group::{ListRequest, Request};
-use crate::machine::replica::CoordinatorEvent;
 use crate::runtime::perturb::{Perturbation, Step};
 use crate::shard::coordinators::load;
 use crate::shard::tests::lab::{Lab, wait};
 use kafka_protocol::messages::DeleteGroupsRequest;
+use ringlog_machine::coordinator::{CoordinatorEffect, HELD_REQUESTS_MAX};
+use ringlog_machine::group::{ListRequest, Request};
+use ringlog_machine::replica::CoordinatorEvent;
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Context, Waker};

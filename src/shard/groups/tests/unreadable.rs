@@ -3,10 +3,10 @@
 use super::{
     COMMIT, FETCH, GROUP, LOADING, NOT_AVAILABLE, ONE, commit, committed, fetch, fetched, loaded_again,
 };
-use crate::machine::metadata::OFFSETS_TOPIC;
 use crate::runtime::perturb::{Perturbation, Step};
 use crate::shard::tests::lab::{Lab, wait};
 use crate::shard::tests::leadership::lead;
+use ringlog_machine::metadata::OFFSETS_TOPIC;
 use ringlog_storage::batch::peek;
 use ringlog_tests::broker::folder;
 use ringlog_tests::files::{files, partition_folder};

@@ -4,9 +4,9 @@ use super::groups::Commit;
 use super::producers::Produce;
 use super::{Event, ShardEvent, ShardId, World};
 use crate::cluster::originals::records;
-use ringlog::machine::error::ErrorCode;
-use ringlog::machine::fetch_session::FetchParams;
-use ringlog::machine::replica::{
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::fetch_session::FetchParams;
+use ringlog_machine::replica::{
     Consumer, FetchBudget, OffsetLookup, PartitionFetch, PartitionRead, RecordHandle, ResumedReads,
 };
 use ringlog_storage::PartitionKey;

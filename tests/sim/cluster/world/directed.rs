@@ -9,7 +9,7 @@ pub use super::tombstones::{
 use super::wires::pair;
 use super::{Promise, World};
 use crate::disk::Survives;
-use ringlog::machine::metadata::{Command, OFFSETS_TOPIC};
+use ringlog_machine::metadata::{Command, OFFSETS_TOPIC};
 use ringlog_storage::PartitionKey;
 
 pub(super) const A: usize = 0;

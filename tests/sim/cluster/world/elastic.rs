@@ -5,10 +5,10 @@ use super::moves::MoveChecker;
 use super::{CALM_US, Event, Fault, Promise, World};
 use crate::counts::Counts;
 use crate::rng::Rng;
-use ringlog::machine::balance::Response;
-use ringlog::machine::consensus::Members;
-use ringlog::machine::control::Token;
-use ringlog::machine::metadata::{ApiError, NewTopic, OFFSETS_TOPIC};
+use ringlog_machine::balance::Response;
+use ringlog_machine::consensus::Members;
+use ringlog_machine::control::Token;
+use ringlog_machine::metadata::{ApiError, NewTopic, OFFSETS_TOPIC};
 
 /// Everything that a run of the default size meets.
 pub const ELASTIC_EXPECTED: &[&str] = &[

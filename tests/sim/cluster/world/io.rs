@@ -6,15 +6,15 @@ use crate::cluster::broker::{Replica, SimHost};
 use crate::seeds::is_repeated;
 use crate::trace::Trace;
 use bytes::Bytes;
-use ringlog::machine::coordinator::{CoordinatorEffect, LoadId, LoadStep};
-use ringlog::machine::error::ErrorCode;
-use ringlog::machine::metadata::{Command, Image, IsrChange, Reply};
-use ringlog::machine::partition::Leader;
-use ringlog::machine::replica::{
+use ringlog_machine::coordinator::{CoordinatorEffect, LoadId, LoadStep};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{Command, Image, IsrChange, Reply};
+use ringlog_machine::partition::Leader;
+use ringlog_machine::replica::{
     Effect, FileCheck, FileRead, LogEvent, PeerEffect, SegmentRead, TICK_INTERVAL_MS_MAX, Validation,
 };
-use ringlog::machine::shard::ShardEffect;
-use ringlog::machine::transaction::Call;
+use ringlog_machine::shard::ShardEffect;
+use ringlog_machine::transaction::Call;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, Checked};
 use ringlog_storage::compaction::{Budget, Pass};

@@ -4,10 +4,10 @@ use super::elastic::{MANUAL_TOPIC, RESIZED_TOPIC};
 use super::wires::pair;
 use super::{Event, World};
 use crate::disk::Survives;
-use ringlog::machine::balance::{BrokerMode, Change, Request, Response};
-use ringlog::machine::control::Token;
-use ringlog::machine::error::ErrorCode;
-use ringlog::machine::metadata::{Command, TopicRef};
+use ringlog_machine::balance::{BrokerMode, Change, Request, Response};
+use ringlog_machine::control::Token;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{Command, TopicRef};
 use ringlog_storage::PartitionKey;
 
 const TIMEOUT_MS: u64 = 1_000;

@@ -3,8 +3,8 @@
 use super::{Promise, ShardId, World};
 use crate::cluster::broker::{Observed, Replica};
 use crate::cluster::history::Batch;
-use ringlog::machine::latency::{Appended, Stage, TICK_NS, Trace};
-use ringlog::machine::metadata::{BrokerState, Image, Partition};
+use ringlog_machine::latency::{Appended, Stage, TICK_NS, Trace};
+use ringlog_machine::metadata::{BrokerState, Image, Partition};
 use ringlog_storage::PartitionKey;
 use std::cmp::Ordering;
 use std::sync::Arc;

@@ -1,10 +1,10 @@
 //! An administrator who creates and deletes ACLs during the faults, and the checks that acknowledged changes hold.
 
 use super::World;
-use ringlog::machine::control::Token;
-use ringlog::machine::metadata::{ApiError, Image};
-use ringlog::machine::security::acl::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
-use ringlog::machine::security::request::{Request, Response};
+use ringlog_machine::control::Token;
+use ringlog_machine::metadata::{ApiError, Image};
+use ringlog_machine::security::acl::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
+use ringlog_machine::security::request::{Request, Response};
 use std::collections::BTreeMap;
 
 const TIMEOUT_MS: u64 = 300;

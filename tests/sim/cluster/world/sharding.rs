@@ -1,8 +1,8 @@
 //! Checks which shards hold each partition.
 
 use super::World;
-use ringlog::machine::metadata::Image;
-use ringlog::machine::metadata::sharding::Sharding;
+use ringlog_machine::metadata::Image;
+use ringlog_machine::metadata::sharding::Sharding;
 use ringlog_storage::PartitionKey;
 
 impl World {

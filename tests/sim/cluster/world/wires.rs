@@ -2,7 +2,7 @@
 
 use super::{Event, ShardEvent, ShardId, World};
 
-use ringlog::machine::partition::{Ask, Head, Leader, PurgeOffset, Tell};
+use ringlog_machine::partition::{Ask, Head, Leader, PurgeOffset, Tell};
 use std::collections::BTreeSet;
 
 /// The time between two attempts to connect.

@@ -3,12 +3,12 @@
 
 use super::transactions::{Attempt, OUTPUT_TOPIC};
 use super::{Event, Request, ShardId, World};
-use ringlog::machine::coordinator::GroupRequest;
-use ringlog::machine::error::ErrorCode;
-use ringlog::machine::group::{self, CommitPartition, CommitRequest, CommitTopic, FetchGroup, FetchRequest};
-use ringlog::machine::metadata::OFFSETS_TOPIC;
-use ringlog::machine::replica::{Acks, AppendOptions, InTransaction, Records};
-use ringlog::machine::transaction::{
+use ringlog_machine::coordinator::GroupRequest;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::group::{self, CommitPartition, CommitRequest, CommitTopic, FetchGroup, FetchRequest};
+use ringlog_machine::metadata::OFFSETS_TOPIC;
+use ringlog_machine::replica::{Acks, AppendOptions, InTransaction, Records};
+use ringlog_machine::transaction::{
     self, Outcome, Producer, Reply, TRANSACTION_TOPIC, coordinator_partition,
 };
 use ringlog_storage::PartitionKey;

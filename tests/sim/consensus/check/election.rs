@@ -1,6 +1,6 @@
 //! Election safety: at most one leader in a term.
 
-use ringlog::machine::consensus::Peer;
+use ringlog_machine::consensus::Peer;
 use std::collections::BTreeMap;
 
 /// Who led in each term.

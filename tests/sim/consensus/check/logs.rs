@@ -3,7 +3,7 @@
 
 use super::history::History;
 use bytes::Bytes;
-use ringlog::machine::consensus::Consensus;
+use ringlog_machine::consensus::Consensus;
 use std::collections::BTreeMap;
 
 /// Every entry ever seen in a log, by index and term: its content, and the term before it.

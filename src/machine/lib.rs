@@ -19,6 +19,7 @@ pub mod error;
 pub mod fetch_session;
 pub mod group;
 pub mod latency;
+pub mod limits;
 pub mod metadata;
 pub mod partition;
 pub mod peer;

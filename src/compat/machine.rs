@@ -1,0 +1,58 @@
+//! The pure state machines, at their released paths.
+//!
+//! They live in the crate `ringlog-machine`. Where a type had to grow there, a module here shadows it with its frozen view.
+
+pub use ringlog_machine::awaited;
+
+#[doc(hidden)]
+pub use ringlog_machine::balance;
+
+pub use ringlog_machine::budget;
+
+pub use ringlog_machine::config;
+
+pub use ringlog_machine::connection;
+
+pub use ringlog_machine::consensus;
+
+#[doc(hidden)]
+pub use ringlog_machine::control;
+
+pub use ringlog_machine::controller;
+
+#[doc(hidden)]
+pub use ringlog_machine::coordinator;
+
+pub use ringlog_machine::deadlines;
+
+pub use ringlog_machine::error;
+
+pub use ringlog_machine::fetch_session;
+
+pub use ringlog_machine::group;
+
+pub use ringlog_machine::latency;
+
+pub use ringlog_machine::metadata;
+
+pub use ringlog_machine::partition;
+
+pub use ringlog_machine::peer;
+
+pub use ringlog_machine::placement;
+
+#[doc(hidden)]
+pub use ringlog_machine::replica;
+
+pub use ringlog_machine::rows;
+
+#[doc(hidden)]
+pub use ringlog_machine::security;
+
+#[doc(hidden)]
+pub use ringlog_machine::shard;
+
+#[doc(hidden)]
+pub use ringlog_machine::transaction;
+
+pub use ringlog_machine::unsynced;

@@ -1,0 +1,3 @@
+//! Released items that the broker itself no longer uses.
+
+pub mod machine;
