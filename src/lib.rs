@@ -1,6 +1,6 @@
 //! Ringlog: a durable message broker that speaks the Apache Kafka protocol.
 //!
-//! The library holds everything but `main`; `docs/architecture.md` has the code map and the invariants.
+//! The library holds everything but `main`; `docs/internals/architecture.md` has the code map and the invariants.
 
 // `eprintln!` panics where standard error cannot be written; `telemetry::stderr` does not.
 #![deny(clippy::print_stderr)]

@@ -1,15 +1,15 @@
 //! Ringlog, Kafka and other peers in turn, on one machine and under the same load generator (`ringlog bench`).
 //!
 //! ```sh
-//! cargo bench --bench compare -- --report docs                 # five rounds of every step: docs/performance.md
-//! cargo bench --bench compare -- --sustained --report docs     # five minutes per broker, added to the same page
+//! cargo bench --bench compare -- --report docs/benchmarks                 # five rounds of every step: performance.md
+//! cargo bench --bench compare -- --sustained --report docs/benchmarks     # five minutes per broker, added to the same page
 //! cargo bench --bench compare -- --baseline DIR --peers ringlog,baseline --only produce-64k
 //! cargo bench --bench compare -- --add --rounds 1              # one more round
-//! cargo bench --bench compare -- --replicated --report docs    # three brokers each: docs/performance-replicated.md
-//! cargo bench --bench compare -- --moves --report docs         # replica moves: docs/performance-moves.md
-//! cargo bench --bench compare -- --security --report docs      # TLS, ACLs, quotas: docs/performance-security.md
-//! cargo bench --bench compare -- --compaction --report docs    # the log cleaner: docs/performance-compaction.md
-//! cargo bench --bench compare -- --transactions --report docs  # docs/performance-transactions.md
+//! cargo bench --bench compare -- --replicated --report docs/benchmarks    # three brokers each: performance-replicated.md
+//! cargo bench --bench compare -- --moves --report docs/benchmarks         # replica moves: performance-moves.md
+//! cargo bench --bench compare -- --security --report docs/benchmarks      # TLS, ACLs, quotas: performance-security.md
+//! cargo bench --bench compare -- --compaction --report docs/benchmarks    # the log cleaner: performance-compaction.md
+//! cargo bench --bench compare -- --transactions --report docs/benchmarks  # performance-transactions.md
 //! cargo bench --bench compare -- --quick                       # only checks that the steps run
 //! ```
 //!

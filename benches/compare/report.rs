@@ -186,7 +186,7 @@ fn sustained_section(setup: &Setup, plots: Option<&Path>) -> Outcome<String> {
         format!("Sustained load: {rate} MB/s for {seconds} s, with retention and consumers at the tail");
     let mut text = format!(
         "\n## {title}\n\nOne run per broker, from `cargo bench --bench compare -- --sustained {seconds} --sustained-rate \
-         {rate} --report docs`. Requests of 64 KiB go to {} partitions, each of which keeps {} MB in segments of {} MB. \
+         {rate} --report docs/benchmarks`. Requests of 64 KiB go to {} partitions, each of which keeps {} MB in segments of {} MB. \
          Latency is from when a batch was due until a consumer had it.\n\n{}",
         runs[0].partitions,
         runs[0].retention_bytes / 1_000_000,

@@ -1,4 +1,4 @@
-//! The table of the APIs that Ringlog serves. ApiVersions, dispatch and the table in `docs/protocol.md` come from it.
+//! The table of the APIs that Ringlog serves. ApiVersions, dispatch and the table in `docs/reference/protocol.md` come from it.
 //!
 //! A row names the API's request and response types. It compiles only if the request type has an access rule.
 
@@ -45,7 +45,7 @@ pub(crate) struct ApiSpec {
     pub ordering: Access,
     /// The permissions that a request can need. Empty for an API that is open to every client.
     pub permissions: &'static [Permission],
-    /// The description in `docs/protocol.md`.
+    /// The description in `docs/reference/protocol.md`.
     pub purpose: &'static str,
 }
 
@@ -298,7 +298,7 @@ fn by_key() -> Vec<&'static ApiSpec> {
     apis
 }
 
-/// The table as `docs/protocol.md` shows it.
+/// The table as `docs/reference/protocol.md` shows it.
 #[must_use]
 pub fn markdown() -> String {
     let mut text = String::from(
@@ -367,17 +367,17 @@ mod tests {
     fn the_document_shows_this_table() {
         const BEGIN: &str = "<!-- table: made from src/api/table.rs -->\n";
         const END: &str = "<!-- end of table -->\n";
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/protocol.md");
-        let text = std::fs::read_to_string(&path).expect("docs/protocol.md is there");
+        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/protocol.md");
+        let text = std::fs::read_to_string(&path).expect("docs/reference/protocol.md is there");
         let (before, rest) = text.split_once(BEGIN).expect("the document marks where the table begins");
         let (_, after) = rest.split_once(END).expect("the document marks where the table ends");
         let right = format!("{before}{BEGIN}{}{END}{after}", markdown());
         if std::env::var_os("RINGLOG_BLESS").is_some() {
-            std::fs::write(&path, &right).expect("docs/protocol.md can be written");
+            std::fs::write(&path, &right).expect("docs/reference/protocol.md can be written");
         }
         assert!(
             text == right || std::env::var_os("RINGLOG_BLESS").is_some(),
-            "docs/protocol.md differs from src/api/table.rs; RINGLOG_BLESS=1 cargo test rewrites it"
+            "docs/reference/protocol.md differs from src/api/table.rs; RINGLOG_BLESS=1 cargo test rewrites it"
         );
     }
 }

@@ -31,7 +31,7 @@ fn refuse_kafka(dir: &Path, setting: &str) -> Result<(), String> {
     let Some(entry) = KAFKA_ENTRIES.iter().find(|entry| dir.join(entry).exists()) else { return Ok(()) };
     Err(format!(
         "{} is a Kafka log directory (it has {entry}), which Ringlog cannot read; nothing was changed. Set {setting} \
-         to an empty directory, and copy the topics as docs/migrating.md describes",
+         to an empty directory, and copy the topics as docs/operating/migrating.md describes",
         dir.display()
     ))
 }

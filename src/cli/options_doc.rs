@@ -1,4 +1,4 @@
-//! Checks that `docs/options.md`, the reference of what `--set` and `--config` take, says of every option what the
+//! Checks that `docs/reference/options.md`, the reference of what `--set` and `--config` take, says of every option what the
 //! tables say. With `RINGLOG_BLESS=1` the file is written anew. It is here and not beside the tables because those are
 //! pure and know no files.
 
@@ -17,7 +17,7 @@ const HEAD: &str = "\
 
 This file is generated from the tables in `src/machine/config/`, and a test
 checks it. After a change, regenerate it with `RINGLOG_BLESS=1 cargo test -p ringlog --lib options_doc`.
-[Configuration](configuration.md) explains how to set them and which matter most.
+[Configuration](../operating/configuration.md) explains how to set them and which matter most.
 
 A default of `null` means that there is no value, and `\"\"` is the empty string.
 
@@ -35,10 +35,10 @@ changes nothing; DescribeConfigs returns the same description. These are refused
 | An unknown broker setting in AlterConfigs, which Kafka stores for plugins | There are no plugins, so it is most likely a typo. |
 | A number written with digits other than 0 to 9 | Only ASCII digits are parsed. |
 
-For Kafka's other broker settings, see [Using Kafka's server.properties](configuration.md#using-kafkas-serverproperties).
+For Kafka's other broker settings, see [Using Kafka's server.properties](../operating/configuration.md#using-kafkas-serverproperties).
 
 `max.connections`, `max.connection.creation.rate` and `num.network.threads` may have the prefix `listener.name.<listener>.`.
-With it, `max.connections` limits that listener, in addition to the broker's limit. The [TLS and SASL settings](configuration.md#security-settings) take the prefix too.
+With it, `max.connections` limits that listener, in addition to the broker's limit. The [TLS and SASL settings](../operating/configuration.md#security-settings) take the prefix too.
 
 A cluster that was upgraded from 0.1.0 refuses the topic and dynamic broker settings that 0.1.0 refused, such as
 `max.message.bytes` above 32 MiB, until `ringlog.metadata.level` is raised to 3. Those that 0.2.0 refused, such as
@@ -154,19 +154,24 @@ fn default(option: &OptionDef) -> String {
 
 #[test]
 fn the_reference_says_what_the_tables_say() {
-    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/options.md");
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/reference/options.md");
     let wanted = render();
     if std::env::var_os("RINGLOG_BLESS").is_some_and(|value| value == "1") {
-        std::fs::write(&path, &wanted).expect("docs/options.md can be written");
+        std::fs::write(&path, &wanted).expect("docs/reference/options.md can be written");
     }
     let found = std::fs::read_to_string(&path).unwrap_or_default();
     for (number, (found, wanted)) in found.lines().zip(wanted.lines()).enumerate() {
-        assert_eq!(found, wanted, "docs/options.md:{}: regenerate it with RINGLOG_BLESS=1", number + 1);
+        assert_eq!(
+            found,
+            wanted,
+            "docs/reference/options.md:{}: regenerate it with RINGLOG_BLESS=1",
+            number + 1
+        );
     }
     assert_eq!(
         found.len(),
         wanted.len(),
-        "docs/options.md has other lines: regenerate it with RINGLOG_BLESS=1"
+        "docs/reference/options.md has other lines: regenerate it with RINGLOG_BLESS=1"
     );
 }
 

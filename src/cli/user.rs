@@ -165,7 +165,7 @@ fn confirm_lockout(
     }
     warn(format_args!(
         "warning: deleting {} leaves no super user with a SCRAM credential. Regaining access can take a broker \
-         restart: see docs/runbooks.md#the-admin-password-is-lost",
+         restart: see docs/operating/runbooks.md#the-admin-password-is-lost",
         super_users.join(", ")
     ));
     if has_consent || !std::io::stdin().is_terminal() || !std::io::stderr().is_terminal() {

@@ -98,7 +98,7 @@ pub(crate) fn unread(variables: &[(OsString, OsString)], entries: &Entries) -> V
         let fix = match key.filter(|key| settings::is_used(key)) {
             Some(_) => format!("rename it to {own}"),
             None if has_jaas_file => "move the entries of the JAAS file into sasl.jaas.config".to_owned(),
-            None if is_security => "remove it, or use a setting from docs/options.md".to_owned(),
+            None if is_security => "remove it, or use a setting from docs/reference/options.md".to_owned(),
             None => return None,
         };
         Some(Unread { variable: variable.to_owned(), is_security, fix })

@@ -1,4 +1,4 @@
-"""Security, transactions, compaction and balancing at once, on a cluster that is set up as docs/security.md says."""
+"""Security, transactions, compaction and balancing at once, on a cluster that is set up as docs/operating/security.md says."""
 
 import asyncio
 import dataclasses

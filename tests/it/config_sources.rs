@@ -259,7 +259,7 @@ fn a_kafka_log_directory_is_refused_untouched() {
     let (kafka, data) = (folder(), folder());
     std::fs::write(kafka.path().join("meta.properties"), "version=1\nnode.id=1\n").unwrap();
     let before = contents(kafka.path());
-    crate::startup::refused(Start::new(kafka.path()), "docs/migrating.md");
+    crate::startup::refused(Start::new(kafka.path()), "docs/operating/migrating.md");
     let as_metadata = Start::new(data.path()).set("metadata.log.dir", kafka.path().display());
     crate::startup::refused(as_metadata, "Set metadata.log.dir to an empty directory");
     assert_eq!(contents(kafka.path()), before);

@@ -83,7 +83,7 @@ fn kill(cluster: &mut Cluster, id: i32) {
     eventually("it is out of service", || cluster.metadata(1, None).brokers.len() == 2);
 }
 
-/// As docs/cluster.md has it, from a broker that was alone on.
+/// As docs/operating/cluster.md has it, from a broker that was alone on.
 #[test]
 fn one_node_becomes_three() {
     let alone = folder();

@@ -354,7 +354,10 @@ fn every_alert_has_a_summary_and_points_to_a_section_of_the_manual() {
     for alert in alerts {
         let name = alert["alert"].as_str().unwrap();
         assert!(alert["annotations"]["summary"].is_string(), "{name}");
-        assert!(read("docs/monitoring.md").contains(&format!("`{name}`")), "{name} is not documented");
+        assert!(
+            read("docs/operating/monitoring.md").contains(&format!("`{name}`")),
+            "{name} is not documented"
+        );
         let (page, anchor) = alert["annotations"]["runbook"].as_str().unwrap().split_once('#').unwrap();
         let is_heading = |line: &str| {
             line.starts_with('#')

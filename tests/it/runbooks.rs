@@ -1,4 +1,4 @@
-//! Runs the commands of `docs/runbooks.md` as they are written.
+//! Runs the commands of `docs/operating/runbooks.md` as they are written.
 
 use crate::transactions::producer::Producer;
 use ringlog_tests::broker::{Broker, Start, binary, eventually, folder};
@@ -10,7 +10,7 @@ use std::process::{Child, Command, Stdio};
 
 /// The first code block that contains `text`.
 fn code_block(text: &str) -> &'static str {
-    let mut blocks = include_str!("../../docs/runbooks.md").split("```").skip(1).step_by(2);
+    let mut blocks = include_str!("../../docs/operating/runbooks.md").split("```").skip(1).step_by(2);
     blocks.find(|block| block.contains(text)).unwrap().split_once('\n').unwrap().1
 }
 

@@ -1,4 +1,4 @@
-//! Power cuts under the real binary, on ext4 and XFS. `docs/testing.md` has the commands and the limits.
+//! Power cuts under the real binary, on ext4 and XFS. `docs/internals/testing.md` has the commands and the limits.
 //!
 //! | Module | Contents |
 //! |---|---|

@@ -103,7 +103,8 @@ fn unmapped(folders: &[&str], mapped: &[String]) -> Vec<String> {
 #[test]
 fn the_code_map_names_every_folder() {
     let files = files::all();
-    let page = files.iter().find(|file| file.path == "docs/architecture.md").expect("the page exists");
+    let page =
+        files.iter().find(|file| file.path == "docs/internals/architecture.md").expect("the page exists");
     let map = page.text.split_once("## Code map").expect("it has a code map").1;
     let mapped = mapped(map.split_once("\n## ").map_or(map, |(map, _)| map));
     let mut folders: Vec<&str> = Vec::new();

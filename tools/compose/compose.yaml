@@ -13,7 +13,7 @@
 # PLAINTEXT. Clients in other containers use ringlog-N:9092, the listener INSIDE.
 #
 # No port is encrypted or authenticated, so only localhost can reach them, and the peer port 7000 is not published.
-# docs/security.md shows how to secure them. For three hosts, run one of these services on each and use the hosts' addresses.
+# docs/operating/security.md shows how to secure them. For three hosts, run one of these services on each and use the hosts' addresses.
 name: ringlog
 
 x-broker: &broker

@@ -6,7 +6,7 @@
 #   for n in 0 1 2; do kubectl port-forward ringlog-$n 290$n:9094 & done
 #   ringlog cluster status --bootstrap localhost:2900
 #
-# docs/deploying.md shows how to secure and publish it. Each node must provide:
+# docs/operating/deploying.md shows how to secure and publish it. Each node must provide:
 # - tools/compose/seccomp.json, installed as /var/lib/kubelet/seccomp/ringlog.json. The runtime's default profile blocks
 #   io_uring, and this one adds only its three system calls. Without the file the container is not created.
 # - Volumes on ext4 or XFS (O_DIRECT). Network file systems are not supported.
@@ -102,7 +102,7 @@ spec:
             - start
             - --data-dir=/var/lib/ringlog/data
             - --node-id=$(NODE_ID)
-            # The default is the node's cores minus one, as far as the memory limit allows: see docs/configuration.md.
+            # The default is the node's cores minus one, as far as the memory limit allows: see docs/operating/configuration.md.
             - --shards=2
             - --listen=0.0.0.0:9092
             - --advertise=$(POD_NAME).ringlog-peers.$(POD_NAMESPACE).svc:9092

@@ -12,7 +12,7 @@ groups:
           severity: critical
         annotations:
           summary: Broker {{ $labels.instance }} does not respond to scrapes.
-          runbook: docs/runbooks.md#a-broker-is-down
+          runbook: docs/operating/runbooks.md#a-broker-is-down
 
       - alert: RinglogBrokerFenced
         expr: max by (job) (ringlog_brokers_registered - ringlog_brokers_unfenced) > 0
@@ -21,7 +21,7 @@ groups:
           severity: warning
         annotations:
           summary: "Fenced brokers in {{ $labels.job }}: {{ $value }}."
-          runbook: docs/runbooks.md#a-broker-is-down
+          runbook: docs/operating/runbooks.md#a-broker-is-down
 
       - alert: RinglogNoActiveController
         expr: sum by (job) (ringlog_raft_state{state="leader"}) == 0
@@ -30,7 +30,7 @@ groups:
           severity: critical
         annotations:
           summary: No broker of {{ $labels.job }} is the active controller. Without a quorum, partitions cannot fail over.
-          runbook: docs/runbooks.md#the-quorum-is-lost
+          runbook: docs/operating/runbooks.md#the-quorum-is-lost
 
       - alert: RinglogBrokerCutOff
         expr: ringlog_raft_has_leader == 0 and on (job) sum by (job) (ringlog_raft_state{state="leader"}) > 0
@@ -39,7 +39,7 @@ groups:
           severity: warning
         annotations:
           summary: Broker {{ $labels.instance }} cannot reach the active controller.
-          runbook: docs/runbooks.md#a-broker-is-cut-off
+          runbook: docs/operating/runbooks.md#a-broker-is-cut-off
 
   - name: ringlog-replication
     rules:
@@ -50,7 +50,7 @@ groups:
           severity: critical
         annotations:
           summary: "Partitions without a leader in {{ $labels.job }}: {{ $value }}."
-          runbook: docs/runbooks.md#check-the-cluster
+          runbook: docs/operating/runbooks.md#check-the-cluster
 
       - alert: RinglogUnderMinIsrPartitions
         expr: sum by (job) (ringlog_partitions_under_min_isr) > 0
@@ -59,7 +59,7 @@ groups:
           severity: critical
         annotations:
           summary: "Partitions under min ISR in {{ $labels.job }}: {{ $value }}. They refuse acks=all."
-          runbook: docs/runbooks.md#a-broker-is-down
+          runbook: docs/operating/runbooks.md#a-broker-is-down
 
       - alert: RinglogUnderReplicatedPartitions
         expr: sum by (job) (ringlog_partitions_under_replicated) > 0
@@ -68,7 +68,7 @@ groups:
           severity: warning
         annotations:
           summary: "Under-replicated partitions in {{ $labels.job }}: {{ $value }}."
-          runbook: docs/runbooks.md#check-the-cluster
+          runbook: docs/operating/runbooks.md#check-the-cluster
 
       # One restart shrinks many ISRs at once, but not in every 5 minutes of a quarter of an hour.
       - alert: RinglogIsrChurn
@@ -78,7 +78,7 @@ groups:
           severity: warning
         annotations:
           summary: Followers in {{ $labels.job }} keep dropping out of the ISR.
-          runbook: docs/runbooks.md#packets-are-lost
+          runbook: docs/operating/runbooks.md#packets-are-lost
 
   # Only the active controller exports values other than 0.
   - name: ringlog-balancing
@@ -90,7 +90,7 @@ groups:
           severity: critical
         annotations:
           summary: So many brokers of {{ $labels.job }} are down that their replicas are not copied elsewhere.
-          runbook: docs/runbooks.md#repair-is-blocked-or-suspended
+          runbook: docs/operating/runbooks.md#repair-is-blocked-or-suspended
 
       - alert: RinglogRepairBlocked
         expr: max by (job) (ringlog_balance_blocked_partitions) > 0
@@ -99,7 +99,7 @@ groups:
           severity: warning
         annotations:
           summary: "Partitions in {{ $labels.job }} that must move but cannot: {{ $value }}."
-          runbook: docs/runbooks.md#repair-is-blocked-or-suspended
+          runbook: docs/operating/runbooks.md#repair-is-blocked-or-suspended
 
   - name: ringlog-compaction
     rules:
@@ -110,7 +110,7 @@ groups:
           severity: warning
         annotations:
           summary: "Partitions that broker {{ $labels.instance }} cannot compact: {{ $value }}."
-          runbook: docs/runbooks.md#compaction-fails-or-falls-behind
+          runbook: docs/operating/runbooks.md#compaction-fails-or-falls-behind
 
       # A long pass keeps reading, so it does not count.
       - alert: RinglogCompactionStalled
@@ -120,7 +120,7 @@ groups:
           severity: warning
         annotations:
           summary: "The cleaner of broker {{ $labels.instance }} is idle. Partitions that are due: {{ $value }}."
-          runbook: docs/runbooks.md#compaction-fails-or-falls-behind
+          runbook: docs/operating/runbooks.md#compaction-fails-or-falls-behind
 
       - alert: RinglogUndecodableBatches
         expr: ringlog_compaction_undecodable_batches > 0
@@ -129,7 +129,7 @@ groups:
           severity: warning
         annotations:
           summary: "Batches that the cleaner of broker {{ $labels.instance }} cannot decode: {{ $value }}."
-          runbook: docs/runbooks.md#compaction-fails-or-falls-behind
+          runbook: docs/operating/runbooks.md#compaction-fails-or-falls-behind
 
   - name: ringlog-host
     rules:
@@ -142,7 +142,7 @@ groups:
           severity: warning
         annotations:
           summary: The disk of broker {{ $labels.instance }} is filling up, with {{ $value | humanizePercentage }} free.
-          runbook: docs/runbooks.md#a-disk-is-full
+          runbook: docs/operating/runbooks.md#a-disk-is-full
 
       - alert: RinglogDiskFull
         expr: ringlog_disk_full == 1
@@ -151,7 +151,7 @@ groups:
           severity: critical
         annotations:
           summary: The disk of broker {{ $labels.instance }} is full, and the broker refuses produce requests.
-          runbook: docs/runbooks.md#a-disk-is-full
+          runbook: docs/operating/runbooks.md#a-disk-is-full
 
       - alert: RinglogDiskStalled
         expr: ringlog_disk_stalled == 1
@@ -160,7 +160,7 @@ groups:
           severity: critical
         annotations:
           summary: The disk of broker {{ $labels.instance }} does not complete writes.
-          runbook: docs/runbooks.md#a-disk-stalls
+          runbook: docs/operating/runbooks.md#a-disk-stalls
 
       - alert: RinglogDamagedReplicas
         expr: sum by (job, instance) (ringlog_partitions_offline) > 0
@@ -169,7 +169,7 @@ groups:
           severity: critical
         annotations:
           summary: "Replicas with an unreadable log end on broker {{ $labels.instance }}: {{ $value }}."
-          runbook: docs/recovery.md#damage-in-a-segment
+          runbook: docs/internals/recovery.md#damage-in-a-segment
 
       - alert: RinglogFileDescriptors
         expr: process_open_fds{job=~"ringlog.*"} / process_max_fds > 0.7
@@ -178,7 +178,7 @@ groups:
           severity: warning
         annotations:
           summary: Broker {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its file descriptors.
-          runbook: docs/monitoring.md#file-descriptors-run-out
+          runbook: docs/operating/monitoring.md#file-descriptors-run-out
 
   - name: ringlog-clients
     rules:
@@ -191,7 +191,7 @@ groups:
           severity: warning
         annotations:
           summary: Group {{ $labels.group }} is {{ $value | humanize }} records behind in topic {{ $labels.topic }}.
-          runbook: docs/monitoring.md#consumers-lag
+          runbook: docs/operating/monitoring.md#consumers-lag
 
       - alert: RinglogConsumerLagIncomplete
         expr: ringlog_consumer_lag_unknown_partitions > 0
@@ -200,7 +200,7 @@ groups:
           severity: warning
         annotations:
           summary: "Partitions missing from the consumer lag of broker {{ $labels.instance }}: {{ $value }}."
-          runbook: docs/monitoring.md#consumer-lag
+          runbook: docs/operating/monitoring.md#consumer-lag
 
       # The excluded codes are steps of the protocol, not failures.
       - alert: RinglogErrorRate
@@ -214,7 +214,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.api }} in {{ $labels.job }} returns {{ $labels.code }} {{ $value | humanize }} times a second."
-          runbook: docs/monitoring.md#clients-get-errors
+          runbook: docs/operating/monitoring.md#clients-get-errors
 
       - alert: RinglogProduceLatency
         expr: >-
@@ -224,7 +224,7 @@ groups:
           severity: warning
         annotations:
           summary: The p99 produce latency of broker {{ $labels.instance }} is {{ $value | humanizeDuration }}.
-          runbook: docs/latency.md#finding-the-cause
+          runbook: docs/operating/latency.md#finding-the-cause
 
       # No transaction outlives transaction.max.timeout.ms, 15 minutes by default, unless it hangs or a partition is offline.
       - alert: RinglogTransactionStuck
@@ -234,7 +234,7 @@ groups:
           severity: warning
         annotations:
           summary: "A transaction on broker {{ $labels.instance }} has been open for {{ $value | humanizeDuration }}."
-          runbook: docs/transactions.md#a-transaction-stays-open
+          runbook: docs/operating/transactions.md#a-transaction-stays-open
 
       - alert: RinglogCertificateExpiring
         expr: (ringlog_tls_certificate_expiry_seconds - time()) / 86400 < 14
@@ -243,7 +243,7 @@ groups:
           severity: warning
         annotations:
           summary: Certificate {{ $labels.certificate }} of broker {{ $labels.instance }} expires in {{ $value | printf "%.1f" }} days.
-          runbook: docs/monitoring.md#a-certificate-expires
+          runbook: docs/operating/monitoring.md#a-certificate-expires
 
       - alert: RinglogAuditLinesDropped
         expr: increase(ringlog_audit_dropped_lines_total[15m]) > 0
@@ -252,4 +252,4 @@ groups:
           severity: warning
         annotations:
           summary: The audit log of broker {{ $labels.instance }} has lost {{ $value | humanize }} lines.
-          runbook: docs/audit.md#dropped-lines
+          runbook: docs/operating/audit.md#dropped-lines

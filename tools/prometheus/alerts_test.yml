@@ -117,4 +117,4 @@ tests:
           - exp_labels: {severity: warning, job: ringlog, group: g, topic: t}
             exp_annotations:
               summary: Group g is 20k records behind in topic t.
-              runbook: docs/monitoring.md#consumers-lag
+              runbook: docs/operating/monitoring.md#consumers-lag

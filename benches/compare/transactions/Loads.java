@@ -67,7 +67,7 @@ public final class Loads {
                 for (; System.nanoTime() - beganNs < durationNs; commits++) {
                     producer.beginTransaction();
                     producer.send(new ProducerRecord<>(topic, (first + commits) % partitions, null, VALUE));
-                    // Without this, the client can send EndTxn before the record: see docs/transactions.md.
+                    // Without this, the client can send EndTxn before the record: see docs/operating/transactions.md.
                     producer.flush();
                     producer.commitTransaction();
                 }

@@ -151,11 +151,11 @@ mod tests {
 
     #[test]
     fn the_document_says_the_same_of_each_stage() {
-        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/latency.md");
+        let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/operating/latency.md");
         let text = std::fs::read_to_string(path).expect("the document is there");
         for stage in Stage::ALL {
             let row = format!("| `{}` | {} |", stage.name(), stage.what());
-            assert!(text.lines().any(|line| line == row), "{row} is missing in docs/latency.md");
+            assert!(text.lines().any(|line| line == row), "{row} is missing in docs/operating/latency.md");
         }
     }
 }

@@ -28,7 +28,7 @@ use ringlog_machine::control::recovery::{self, Recovery, Refusal};
 #[derive(Args, Debug)]
 #[command(after_help = "\
 Stop all surviving brokers first. Without --accept-data-loss the command only shows what may be lost.
-The procedure is in docs/quorum-recovery.md.")]
+The procedure is in docs/operating/quorum-recovery.md.")]
 pub struct RecoverQuorumArgs {
     /// Data directory of a stopped broker that has survived
     #[arg(long, value_name = "DIR", env = "RINGLOG_DATA_DIR", default_value = "./ringlog-data")]

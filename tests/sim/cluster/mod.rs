@@ -106,7 +106,7 @@ const EXPECTED: &[&str] = &[
 ];
 
 /// Rows of the decision tables that it meets. The stories below meet the other elections; what else is missing here is so rare that
-/// it takes a long run, or is met by no broker that keeps the rules: docs/testing.md.
+/// it takes a long run, or is met by no broker that keeps the rules: docs/internals/testing.md.
 const ROWS: &[Row] = &[
     ("ISR change", "A replica that is to be in sync is not in service."),
     ("ISR change", "So it is."),

@@ -168,7 +168,7 @@ fn led_anew_after_its_end(seed: u64, is_controller: bool) -> u64 {
 
 #[test]
 fn what_a_broker_led_that_is_gone_is_led_by_others_as_soon_as_stated() {
-    // What docs/replication.md states for the settings of a local network, which these are.
+    // What docs/internals/replication.md states for the settings of a local network, which these are.
     for (is_controller, stated_us) in [(false, 1_500_000), (true, 2_500_000)] {
         let longest = (1..=40).map(|seed| led_anew_after_its_end(seed, is_controller)).max();
         println!("controller: {is_controller}, longest: {longest:?} us");

@@ -298,7 +298,7 @@ mod tests {
         }
     }
 
-    /// The steps of docs/runbooks.md. Broker 2 is in service and lacks more.
+    /// The steps of docs/operating/runbooks.md. Broker 2 is in service and lacks more.
     #[test]
     fn who_gave_up_records_can_be_elected_once_it_is_started_again_and_put_first() {
         let mut cluster = Cluster::of(2);
