@@ -5,10 +5,8 @@ use std::path::Path;
 
 use crate::Outcome;
 use crate::report::{cell, markdown};
-use crate::results::{Results, Spread};
+use crate::results::Results;
 
-/// A label, the measured value, and the bounds "must" and "aim". More is better only if the aim is the higher one.
-pub type Target<'a> = (&'a str, Option<Spread>, f64, f64);
 /// A title, a row of the results, and its metrics with their labels.
 pub type Section<'a> = (&'a str, &'a str, &'a [(&'a str, &'a str)]);
 
@@ -19,28 +17,6 @@ pub fn write(dir: &Path, name: &str, text: &str) -> Outcome<()> {
     fs::write(&page, text)?;
     eprintln!("wrote {}", page.display());
     Ok(())
-}
-
-/// The section "Targets".
-pub fn targets(targets: &[Target]) -> String {
-    let mut table = vec![["", "Measured", "Must", "Aim", "Meets"].map(str::to_owned).to_vec()];
-    for (label, measured, must, aim) in targets.iter().copied() {
-        let meets = |median: f64, bound: f64| if aim > must { median >= bound } else { median <= bound };
-        let result = match measured {
-            None => "not measured",
-            Some(spread) if meets(spread.median, aim) => "aim",
-            Some(spread) if meets(spread.median, must) => "must",
-            Some(_) => "**neither**",
-        };
-        table.push(vec![
-            label.to_owned(),
-            cell(measured, 1.0),
-            must.to_string(),
-            aim.to_string(),
-            result.to_owned(),
-        ]);
-    }
-    format!("\n## Targets\n\n{}", markdown(&table))
 }
 
 /// The sections that have figures, with a column for each peer.

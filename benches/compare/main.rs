@@ -29,7 +29,7 @@
 //! | `transactions/` | the steps and the page of `--transactions` |
 //! | `disk`, `throttle` | the device's counters and streaming rate; a write limit on it |
 //! | `bare` | a minimal durable server |
-//! | `results`, `targets` | the figures of all rounds; the ratios that have a target |
+//! | `results` | the figures of all rounds |
 //! | `report`, `labels`, `method`, `plot`, `feature_page` | the generated pages |
 
 mod backlog;
@@ -58,7 +58,6 @@ mod server;
 mod shards;
 mod steps;
 mod sustained;
-mod targets;
 mod throttle;
 mod transactions;
 mod warm;
@@ -131,7 +130,7 @@ struct Args {
     /// Compare with another commit: a directory with its executables `ringlog` and `compare`
     #[arg(long, value_name = "DIR")]
     baseline: Option<PathBuf>,
-    /// The baseline's commit or version, for the report [default: what its `ringlog --version` prints]
+    /// The baseline's commit or version, for the printed tables [default: what its `ringlog --version` prints]
     #[arg(long, value_name = "TEXT", requires = "baseline")]
     baseline_name: Option<String>,
     /// Directory for results, and for the brokers' data while they run
@@ -237,7 +236,7 @@ fn measure(setup: &Setup) -> Outcome<()> {
     if args.sustained.is_some() || (args.quick && args.only.is_empty() && is_main_page) {
         runner.sustained();
     }
-    let (results, failures) = runner.finish();
+    let (mut results, failures) = runner.finish();
     let tables = match args {
         Args { moves: true, .. } => moves::page::tables(&results),
         Args { security: true, .. } => security::page::tables(&results),
@@ -248,6 +247,8 @@ fn measure(setup: &Setup) -> Outcome<()> {
     fs::write(args.out.join("compare.md"), &tables)?;
     print!("{tables}");
     eprintln!("the results are in {}", args.out.display());
+    // The manual describes one build. The comparison with another is only in the tables above.
+    results.remove_baseline();
     match &args.report {
         Some(dir) if args.moves => moves::page::write(dir, setup, &results)?,
         Some(dir) if args.security => security::page::write(dir, setup, &results)?,

@@ -9,7 +9,7 @@ use super::peers::Peer;
 use super::results::{Results, Spread, latency_log, shown};
 use super::run::Setup;
 use super::server::ringlog;
-use super::{Outcome, labels, method, plot, process, shards, sustained, targets};
+use super::{Outcome, labels, method, plot, process, shards, sustained};
 
 /// A broker whose p50 is above this in any round has fallen behind a fixed rate.
 const BACKLOG_P50_US: f64 = 100_000.0;
@@ -38,7 +38,6 @@ pub fn write(dir: &Path, setup: &Setup, results: &Results) -> Outcome<()> {
 pub fn tables(setup: &Setup, results: &Results, plots: Option<&Path>) -> Outcome<String> {
     let mut text = String::new();
     if !setup.args.replicated {
-        text += &format!("\n## Targets\n\n{}", markdown(&targets::table(results)));
         text += &by_shard_count(setup, results);
         text += &sustained_section(setup, plots)?;
     }
@@ -48,6 +47,9 @@ pub fn tables(setup: &Setup, results: &Results, plots: Option<&Path>) -> Outcome
         if let Some(dir) = plots.filter(|_| FIXED_RATE.contains(&row)) {
             text += &latency_plot(dir, setup, results, row, &title)?;
         }
+    }
+    for (row, reason) in &results.skipped {
+        text += &format!("\nNot fully measured: `{row}` ({reason}).\n");
     }
     Ok(text)
 }
@@ -138,6 +140,7 @@ fn by_shard_count(setup: &Setup, results: &Results) -> String {
 
 /// The figures that are worse than the baseline's.
 fn regressions(setup: &Setup, results: &Results) -> String {
+    let Some(baseline) = &results.baseline else { return String::new() };
     let mut rows: Vec<(String, String)> =
         rows(setup, results).into_iter().map(|(row, title)| (row.into(), title)).collect();
     rows.push((shards::scaling_row(2), "64 KiB requests on 2 shards".to_owned()));
@@ -155,7 +158,8 @@ fn regressions(setup: &Setup, results: &Results) -> String {
             }
         }
     }
-    let head = format!("\n## Against the baseline\n\nOf {compared} figures that both builds have,");
+    let head =
+        format!("\n## Against the baseline, {baseline}\n\nOf {compared} figures that both builds have,");
     let tolerance = TOLERANCE * 100.0;
     match table.len() - 1 {
         _ if compared == 0 => String::new(),

@@ -16,7 +16,7 @@ pub struct Step {
     pub action: Action,
     /// The peers of every round.
     every_round: &'static [Peer],
-    /// The peers of rounds 1, 3, 5 and so on: no target depends on them here.
+    /// The peers of rounds 1, 3, 5 and so on: their figures are secondary.
     odd_rounds: &'static [Peer],
     /// The peers of the single pass: they are slow here, or serve only as a reference.
     pub once: &'static [Peer],

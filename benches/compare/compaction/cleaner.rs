@@ -59,7 +59,7 @@ pub fn measure(turn: &mut Turn) -> Outcome<()> {
     }
     for mut server in servers {
         server.resume()?;
-        // Kafka is slow here, and no target depends on it.
+        // Kafka is slow here, and its figure is secondary.
         for round in 1..=if server.peer.is_kafka() { 1 } else { setup.args.rounds } {
             (turn.peer, turn.round) = (server.peer, round);
             keys(turn, &mut server)?;

@@ -6,7 +6,6 @@ use super::cleaner::{self, KEYS, LATENCY, LOAD, MAP_MIB, SPEED};
 use super::dirty_log::{BATCH_KIB, POLL, SEGMENT_MIB};
 use super::{BACKOFF_MS, coordinator};
 use crate::feature_page::{self, Section};
-use crate::peers::Peer::{Kafka, Ringlog};
 use crate::results::Results;
 use crate::run::Setup;
 use crate::{Outcome, kafka, method};
@@ -60,20 +59,7 @@ pub fn write(dir: &Path, setup: &Setup, results: &Results) -> Outcome<()> {
 
 /// All sections with figures.
 pub fn tables(results: &Results) -> String {
-    let to_kafka = |metric| results.ratio((SPEED, metric, Ringlog), (SPEED, metric, Kafka));
-    let ratio =
-        |row, numerator, denominator| results.ratio((row, numerator, Ringlog), (row, denominator, Ringlog));
-    let (memory, configured) = (results.spread((KEYS, "many_mib", Ringlog)), (MAP_MIB + BUFFERS_MIB) as f64);
-    let loading = ratio(coordinator::ROW, "many", "few");
-    let targets = [
-        ("MB/s cleaned / Kafka's", to_kafka("mb_per_s"), 1.0, 2.0),
-        ("MB cleaned per CPU second / Kafka's", to_kafka("mb_per_cpu_s"), 1.0, 2.0),
-        ("produce p99 while cleaning / without", ratio(LATENCY, "p99_during_ms", "p99_without_ms"), 2.0, 1.3),
-        ("time for 10 million keys / 1 million", ratio(KEYS, "many_s", "few_s"), 12.0, 10.0),
-        ("added memory for 10 million keys, MiB", memory, configured, configured),
-        ("loading a coordinator after 10 million commits / 10,000", loading, 3.0, 1.5),
-    ];
-    feature_page::targets(&targets) + &feature_page::sections(results, &SECTIONS)
+    feature_page::sections(results, &SECTIONS)
 }
 
 fn method(setup: &Setup) -> String {

@@ -3,12 +3,11 @@
 use std::path::Path;
 
 use super::{idle, plan, rebalance};
-use crate::peers::Peer::{Kafka, Ringlog};
-use crate::results::{Results, Spread};
+use crate::results::Results;
 use crate::run::Setup;
 use crate::{Outcome, feature_page, kafka, method};
 
-const REBALANCE: [(&str, &str); 13] = [
+const REBALANCE: [(&str, &str); 16] = [
     ("load_mb_per_s", "produce rate, MB/s"),
     ("p50_before_ms", "produce p50 before, ms"),
     ("p50_during_ms", "produce p50 during, ms"),
@@ -22,6 +21,9 @@ const REBALANCE: [(&str, &str); 13] = [
     ("complete", "completed under load (1) or not (0)"),
     ("redirected_percent", "requests sent to a former leader, %"),
     ("moved", "replicas moved"),
+    ("moved_least", "... the least possible"),
+    ("replica_spread", "most minus fewest replicas of a broker afterwards"),
+    ("leader_spread", "most minus fewest leaders of a broker afterwards"),
 ];
 const IDLE: [(&str, &str); 2] = [("mb_per_s", "MB/s"), ("cpu_s_per_gb", "CPU of all brokers, s/GB")];
 const PLAN: [(&str, &str); 5] = [
@@ -54,31 +56,7 @@ pub fn tables(results: &Results) -> String {
         ("A move on an idle cluster", idle::ROW, &IDLE),
         ("Planning", plan::ROW, &PLAN),
     ];
-    targets(results) + &feature_page::sections(results, &sections)
-}
-
-fn targets(results: &Results) -> String {
-    let of = |row, metric| results.spread((row, metric, Ringlog));
-    let ratio =
-        |row, numerator, denominator| results.ratio((row, numerator, Ringlog), (row, denominator, Ringlog));
-    let speed = results.ratio((idle::ROW, "mb_per_s", Ringlog), (idle::ROW, "mb_per_s", Kafka));
-    let joins = rebalance::ROW;
-    let rows: [(&str, Option<Spread>, f64, f64); 8] = [
-        (
-            "produce p99 during a rebalance / before it",
-            ratio(joins, "p99_during_ms", "p99_before_ms"),
-            2.0,
-            1.3,
-        ),
-        ("replication lag p99.9 of in-sync followers meanwhile, ms", of(joins, "lag_during_ms"), 100.0, 10.0),
-        ("speed of a move on an idle cluster / Kafka's", speed, 1.0, 2.0),
-        ("most minus fewest replicas of a broker afterwards", of(joins, "replica_spread"), 2.0, 1.0),
-        ("most minus fewest leaders of a broker afterwards", of(joins, "leader_spread"), 2.0, 1.0),
-        ("replicas moved / the least possible", ratio(joins, "moved", "moved_least"), 1.2, 1.05),
-        ("planning for a balanced cluster, ms", of(plan::ROW, "balanced_ms"), 1_000.0, 200.0),
-        ("planning after a join, ms", of(plan::ROW, "joined_ms"), 1_000.0, 200.0),
-    ];
-    feature_page::targets(&rows)
+    feature_page::sections(results, &sections)
 }
 
 fn method(setup: &Setup) -> String {

@@ -1,6 +1,6 @@
 //! The steps of `--security`, and their page.
 //!
-//! Some targets are a few percent, which is less than the noise of one run. So a step keeps its brokers running and
+//! Some costs are a few percent, which is less than the noise of one run. So a step keeps its brokers running and
 //! alternates short runs between its subjects, and the page reports the median of the ratios within each round.
 //!
 //! | file | what it does |

@@ -37,7 +37,7 @@ pub fn measure(turn: &mut Turn) -> Outcome<()> {
     }
     let ringlog = start(Peer::Ringlog)?;
     let subjects: &[&str] = if kafka.is_some() { &[PLAINTEXT, TLS, KAFKA] } else { &[PLAINTEXT, TLS] };
-    // These targets are far above the noise, so half of the rounds are enough.
+    // These costs are far above the noise, so half of the rounds are enough.
     alternate(turn, setup.args.rounds.div_ceil(2), &LOADS, subjects, |load, subject| match &kafka {
         Some(kafka) if subject == KAFKA => {
             kafka.resume()?;

@@ -11,7 +11,7 @@ pub const ROW: &str = "plain";
 /// A metric, and the generator's options.
 pub const LOADS: [(&str, &str); 2] =
     [("large", "--batch-bytes 64KiB --in-flight 4"), ("small", "--records-per-request 1 --in-flight 64")];
-/// The target is below the noise of one run, so each round has this many short ones.
+/// The difference is below the noise of one run, so each round has this many short ones.
 pub const RUNS_PER_ROUND: usize = 4;
 pub const RUN_MS: u64 = 500;
 const TOPIC: &str = "bench-plain";
