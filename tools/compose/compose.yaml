@@ -32,7 +32,7 @@ x-broker: &broker
     - ALL
   read_only: true
   ulimits:
-    # io_uring rings and WAL buffers count as locked memory.
+    # io_uring rings count as locked memory.
     memlock: -1
     nofile: 1048576
   healthcheck:
