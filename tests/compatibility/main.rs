@@ -6,6 +6,7 @@
 mod roll;
 
 use ringlog_tests::broker::use_binary;
+use ringlog_tests::released::contents::Lines;
 use ringlog_tests::released::fixture::{CLUSTER, SINGLE};
 use ringlog_tests::released::{RELEASES, Release, interface};
 use std::path::Path;
@@ -21,7 +22,7 @@ fn record(release: Release, released: &str) {
     CLUSTER.of(release).record();
     let runs = (1..=RUNS).map(|run| {
         println!("recording the interface, run {run} of {RUNS}");
-        interface::collect()
+        interface::collect(&Lines::new())
     });
     let common = runs.reduce(|common, lines| &common & &lines).expect("there was a run");
     let text: String = common.into_iter().map(|line| line + "\n").collect();

@@ -89,9 +89,11 @@ fn cluster_status_tells_upgraded_brokers_from_those_of_each_release() {
 
 #[test]
 fn the_released_interface_is_still_there() {
-    let current = interface::collect();
-    for release in RELEASES {
-        let released = std::fs::read_to_string(release.recorded(interface::FILE)).unwrap();
+    let recorded =
+        RELEASES.map(|release| std::fs::read_to_string(release.recorded(interface::FILE)).unwrap());
+    let expected = recorded.iter().flat_map(|text| text.lines()).map(str::to_owned).collect();
+    let current = interface::collect(&expected);
+    for (release, released) in RELEASES.iter().zip(&recorded) {
         assert!(!released.is_empty(), "the list was recorded");
         let missing: Vec<&str> = released.lines().filter(|line| !current.contains(*line)).collect();
         assert!(missing.is_empty(), "in {}, and missing now:\n{}", release.version, missing.join("\n"));

@@ -2,12 +2,14 @@
 
 use super::contents::{Contents, Lines};
 use super::{V0_2, features, flags, outputs};
-use crate::broker::{Broker, eventually};
+use crate::broker::{Broker, PATIENCE, eventually};
 use crate::cluster::Cluster;
 use crate::requests::Resource;
 use kafka_protocol::messages::ApiVersionsRequest;
+use ringlog::clock::monotonic_ms;
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::time::Duration;
 
 /// The name of the recorded list.
 pub const FILE: &str = "interface.txt";
@@ -60,12 +62,28 @@ fn metrics(broker: &Broker, lines: &mut Lines) {
     lines.extend(families.map(|family| format!("metric-family {family}")));
 }
 
-/// The interface of the binary under test.
+/// Scrapes until the expected metrics have appeared, or [`PATIENCE`] is over. Some exist only on the controller or on a
+/// coordinator, and some only after an event, such as the first ping on an idle peer connection.
+fn await_metrics(cluster: &Cluster, expected: &Lines, lines: &mut Lines) {
+    let deadline_ms = monotonic_ms() + PATIENCE.as_secs() * 1000;
+    loop {
+        for id in cluster.ids() {
+            metrics(cluster.broker(id), lines);
+        }
+        let is_missing = expected.difference(lines).any(|line| line.starts_with("metric"));
+        if !is_missing || monotonic_ms() >= deadline_ms {
+            return;
+        }
+        std::thread::sleep(Duration::from_millis(250));
+    }
+}
+
+/// The interface of the binary under test. It waits for the metrics among the `expected` lines.
 ///
 /// # Panics
 /// When a broker does not start, or refuses a request.
 #[must_use]
-pub fn collect() -> Lines {
+pub fn collect(expected: &Lines) -> Lines {
     let mut lines = Lines::new();
     flags::collect(&[], &mut lines);
     outputs::of_file_commands(&mut lines);
@@ -80,11 +98,10 @@ pub fn collect() -> Lines {
     api_versions(broker, &mut lines);
     settings(broker, &mut lines);
     outputs::of_client_commands(broker, &mut lines);
-    // Some metrics exist only on the controller, or only on a coordinator.
     for id in cluster.ids() {
         routes(cluster.broker(id), &mut lines);
-        metrics(cluster.broker(id), &mut lines);
     }
+    await_metrics(&cluster, expected, &mut lines);
     outputs::of_quorum_commands(&cluster, &mut lines);
     outputs::of_single_broker(&mut lines);
     lines
