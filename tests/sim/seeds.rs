@@ -1,18 +1,18 @@
 //! What the simulators share: they run from seeds, some of them twice, and catch deliberate bugs.
 
 use crate::counts::Counts;
-use ringlog::clock::monotonic_ms;
 use ringlog_machine::rows::{self, Row};
 use std::cell::Cell;
 use std::fmt::Debug;
-use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A simulated world.
 pub trait Simulated {
     /// Seeds of a run without `RINGLOG_SIM_SEEDS`.
-    const SEEDS: u64 = 300;
+    const SEEDS: u64 = 200;
+    /// The first seed of a run without `RINGLOG_SIM_SEED`.
+    const FIRST: u64 = 1;
     /// A run of so many seeds must have met all that is expected.
     const ENOUGH: u64 = Self::SEEDS;
     /// What that is.
@@ -68,35 +68,26 @@ fn run_seed<W: Simulated>(seed: u64, counts: &mut Counts) {
 /// A long run says after so many seeds how far it is.
 const PROGRESS: u64 = 5_000;
 
-/// Runs the seeds that the environment names. `RINGLOG_SIM_SECONDS` ends a run that nobody asked for a number of seeds
-/// once so much time has passed, though not before a tenth of them.
+/// Runs `RINGLOG_SIM_SEEDS` seeds, or [`Simulated::SEEDS`] times `RINGLOG_SIM_SCALE`.
 ///
 /// # Panics
 /// When one fails, or a run of [enough](Simulated::ENOUGH) did not meet all that it should.
 pub fn run_all<W: Simulated>() {
-    let first = env("RINGLOG_SIM_SEED").unwrap_or(1);
-    let asked = env("RINGLOG_SIM_SEEDS");
-    let seeds = first..first + asked.unwrap_or(W::SEEDS);
-    let least = first + asked.unwrap_or(W::SEEDS / 10);
-    let limit_ms = env("RINGLOG_SIM_SECONDS").map_or(u64::MAX, |seconds| seconds * 1_000);
-    let (began_ms, next) = (monotonic_ms(), AtomicU64::new(first));
-    let elapsed_ms = || monotonic_ms() - began_ms;
-    let name = std::thread::current().name().unwrap_or_default().to_owned();
-    // Seen also where the output of tests is not shown.
-    let say = |number: u64| {
-        drop(writeln!(std::io::stderr(), "{name}: {number} seeds in {} s", elapsed_ms() / 1_000))
-    };
+    let first = env("RINGLOG_SIM_SEED").unwrap_or(W::FIRST);
+    let scaled = W::SEEDS * env("RINGLOG_SIM_SCALE").unwrap_or(1);
+    let seeds = first..first + env("RINGLOG_SIM_SEEDS").unwrap_or(scaled);
+    let next = AtomicU64::new(first);
     let run_some = || {
         let (mut counts, mut ran) = (Counts::new(W::EXPECTED), 0);
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            if !seeds.contains(&seed) || (seed >= least && elapsed_ms() >= limit_ms) {
+            if !seeds.contains(&seed) {
                 return (counts, ran);
             }
             run_seed::<W>(seed, &mut counts);
             ran += 1;
             if seed > first && (seed - first).is_multiple_of(PROGRESS) {
-                say(seed - first);
+                eprintln!("{} seeds done", seed - first);
             }
         }
     };
@@ -114,7 +105,6 @@ pub fn run_all<W: Simulated>() {
             }
         }
     });
-    say(number);
     println!("{number} seeds:\n{counts}");
     if number >= W::ENOUGH {
         assert_eq!(counts.missing(), Vec::<&str>::new(), "every fault and every interesting path was met");

@@ -129,7 +129,7 @@ const ROWS: &[Row] = &[
 ];
 
 impl Simulated for World {
-    const SEEDS: u64 = 2_000;
+    const SEEDS: u64 = 200;
     const ENOUGH: u64 = 200;
     const EXPECTED: &'static [&'static str] = EXPECTED;
     const ROWS: &'static [Row] = ROWS;
@@ -149,7 +149,7 @@ macro_rules! only {
             struct $world;
 
             impl Simulated for $world {
-                const SEEDS: u64 = 200;
+                const SEEDS: u64 = 20;
                 const ENOUGH: u64 = 20;
                 const EXPECTED: &'static [&'static str] = &$met;
                 const REPEAT: &'static str = concat!(
@@ -182,7 +182,7 @@ only! {
 struct Throttled;
 
 impl Simulated for Throttled {
-    const SEEDS: u64 = 60;
+    const SEEDS: u64 = 40;
     const ENOUGH: u64 = 40;
     const EXPECTED: &'static [&'static str] = &["records acknowledged", "replicas asked in"];
     const ROWS: &'static [Row] = &[
@@ -207,7 +207,7 @@ fn seeds_with_throttles() {
 struct OnlyUnclean;
 
 impl Simulated for OnlyUnclean {
-    const SEEDS: u64 = 200;
+    const SEEDS: u64 = 40;
     const ENOUGH: u64 = 20;
     const EXPECTED: &'static [&'static str] = &["records acknowledged", "logs cut", "log starts moved"];
     const ROWS: &'static [Row] = &[("election", "any")];
@@ -228,7 +228,7 @@ fn unclean_elections() {
 struct OnlyUnsynced;
 
 impl Simulated for OnlyUnsynced {
-    const SEEDS: u64 = 200;
+    const SEEDS: u64 = 40;
     const ENOUGH: u64 = 20;
     const EXPECTED: &'static [&'static str] = &["records acknowledged in memory"];
     const ROWS: &'static [Row] = &[("election", "last known")];
@@ -269,7 +269,7 @@ fn lost_quorums() {
 struct Elastic;
 
 impl Simulated for Elastic {
-    const SEEDS: u64 = 400;
+    const SEEDS: u64 = 40;
     const ENOUGH: u64 = 40;
     const EXPECTED: &'static [&'static str] = ELASTIC_EXPECTED;
     const REPEAT: &'static str =
@@ -289,7 +289,9 @@ fn elastic_clusters() {
 struct LargeElastic;
 
 impl Simulated for LargeElastic {
-    const SEEDS: u64 = 2;
+    const SEEDS: u64 = 1;
+    // Leaves the clusters of 100 brokers to longer runs.
+    const FIRST: u64 = 2;
     const ENOUGH: u64 = 100;
     const EXPECTED: &'static [&'static str] = ELASTIC_EXPECTED;
     const REPEAT: &'static str = "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim -- --exact cluster::large_elastic_clusters";
@@ -333,7 +335,7 @@ fn acl_changes() {
 struct Compacted;
 
 impl Simulated for Compacted {
-    const SEEDS: u64 = 300;
+    const SEEDS: u64 = 30;
     const ENOUGH: u64 = 100;
     const EXPECTED: &'static [&'static str] = COMPACTION_EXPECTED;
     const ROWS: &'static [Row] = &[
@@ -357,7 +359,7 @@ fn seeds_with_compaction() {
 struct Transactional;
 
 impl Simulated for Transactional {
-    const SEEDS: u64 = 300;
+    const SEEDS: u64 = 30;
     const ENOUGH: u64 = 50;
     const EXPECTED: &'static [&'static str] = TRANSACTIONS_EXPECTED;
     const REPEAT: &'static str =

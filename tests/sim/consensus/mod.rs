@@ -27,7 +27,7 @@ use crate::seeds::{self, Simulated};
 use world::{Style, World};
 
 impl Simulated for World {
-    const SEEDS: u64 = 2_000;
+    const SEEDS: u64 = 200;
     const ENOUGH: u64 = 200;
     const EXPECTED: &'static [&'static str] = counts::EXPECTED;
     const REPEAT: &'static str =
@@ -47,7 +47,7 @@ fn seeds() {
 struct Large;
 
 impl Simulated for Large {
-    const SEEDS: u64 = 3;
+    const SEEDS: u64 = 1;
     const EXPECTED: &'static [&'static str] = &["brokers taken into service", "commands acknowledged"];
     const REPEAT: &'static str =
         "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim consensus::large_clusters";

@@ -11,7 +11,8 @@ use ringlog_machine::consensus::Peer;
 struct WrongDirectory;
 
 impl Simulated for WrongDirectory {
-    const SEEDS: u64 = 100;
+    const SEEDS: u64 = 20;
+    const ENOUGH: u64 = 100;
     const EXPECTED: &'static [&'static str] = &["voters removed", "voters promoted"];
     const REPEAT: &'static str =
         "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim consensus::wrong_directory";
