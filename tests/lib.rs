@@ -18,6 +18,8 @@ pub mod fuzz;
 pub mod loop_device;
 #[path = "lib/old_metadata.rs"]
 pub mod old_metadata;
+#[path = "lib/ports.rs"]
+pub mod ports;
 #[path = "lib/released/mod.rs"]
 pub mod released;
 #[path = "lib/requests.rs"]

@@ -3,15 +3,17 @@
 use clap::ValueEnum;
 use ringlog_tests::client::Client;
 use ringlog_tests::cluster::Cluster;
+use ringlog_tests::ports;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::sync::LazyLock;
 use std::time::Duration;
 
 /// Data shards of Ringlog's brokers: one each, for they share the machine.
 pub const SHARDS: [usize; 3] = [1; 3];
 /// The first port of Kafka's; below the range that outgoing connections use.
-const KAFKA_PORT: i32 = 28_192;
+static KAFKA_PORT: LazyLock<i32> = LazyLock::new(|| ports::reserve(&[0, 1, 2, 100, 101, 102]).into());
 /// So often at most idle brokers are measured, while they take a whole core or less and less.
 const IDLE_LOOKS: usize = 30;
 /// Lines of a broker's log that are shown.
@@ -72,7 +74,7 @@ impl Nodes {
     pub fn address(&self, id: i32) -> String {
         match self {
             Nodes::Ringlog(cluster) => cluster.broker(id).address.clone(),
-            Nodes::Kafka(..) => format!("127.0.0.1:{}", KAFKA_PORT + id - 1),
+            Nodes::Kafka(..) => format!("127.0.0.1:{}", *KAFKA_PORT + id - 1),
         }
     }
 

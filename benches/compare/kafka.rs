@@ -1,14 +1,14 @@
 //! Kafka, through the script `tools/peers/kafka/kafka`.
 
 use std::fs;
-use std::net::TcpListener;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::process::Command;
 
 use ringlog::clock::wall_ms;
+use ringlog_tests::ports;
 
-use super::server::{TlsListener, free_port};
+use super::server::TlsListener;
 use super::{Outcome, process};
 
 const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tools/peers/kafka/kafka");
@@ -22,8 +22,6 @@ const SETTINGS: [&str; 3] = [
 ];
 /// Keeps the controller from fencing a single broker after a pause.
 const LONG_SESSION: &str = "broker.session.timeout.ms=86400000";
-/// Linux's default. An outgoing connection may take such a port before Kafka binds it.
-const EPHEMERAL_PORTS_FROM: u16 = 32_768;
 
 /// The version that is measured.
 pub fn version() -> &'static str {
@@ -33,11 +31,7 @@ pub fn version() -> &'static str {
 /// Formats `dir` and starts the nodes. Returns the bootstrap addresses.
 pub fn start(dir: &Path, nodes: u16, tls: Option<&TlsListener>) -> Outcome<String> {
     // Node n listens on port + n and port + 100 + n.
-    let is_free = |port: &u16| {
-        (0..nodes).flat_map(|n| [n, n + 100]).all(|n| TcpListener::bind(("127.0.0.1", port + n)).is_ok())
-    };
-    let mut ports = (0..100).map(|_| free_port()).filter(|port| *port < EPHEMERAL_PORTS_FROM - 100 - nodes);
-    let port = ports.find(is_free).ok_or("found no free ports for Kafka")?;
+    let port = ports::reserve(&(0..nodes).flat_map(|n| [n, n + 100]).collect::<Vec<_>>());
     let mut command = script();
     command.args(["start", "--port", &port.to_string(), "--nodes", &nodes.to_string(), "--dir"]).arg(dir);
     for setting in SETTINGS.into_iter().chain((nodes == 1).then_some(LONG_SESSION)) {

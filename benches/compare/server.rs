@@ -9,8 +9,7 @@ use std::thread;
 use std::time::Duration;
 
 use ringlog::clock::monotonic_ns;
-use ringlog_tests::cluster::free_address;
-use ringlog_tests::rng::Rng;
+use ringlog_tests::ports::free_address;
 use serde_json::Value;
 
 use super::counts::COUNTS_FILE;
@@ -58,7 +57,7 @@ impl TlsListener {
             &keystore,
             [fs::read(node.join("server.key"))?, fs::read(node.join("server.pem"))?].concat(),
         )?;
-        Ok(TlsListener { address: address(), ca: dir.join("ca.pem"), keystore })
+        Ok(TlsListener { address: free_address(), ca: dir.join("ca.pem"), keystore })
     }
 
     /// The broker settings, which are the same for Ringlog and Kafka.
@@ -137,9 +136,9 @@ impl Server {
             return Ok(server);
         }
         let addresses: Vec<String> =
-            (0..if layout == Layout::Three { 3 } else { 1 }).map(|_| address()).collect();
+            (0..if layout == Layout::Three { 3 } else { 1 }).map(|_| free_address()).collect();
         server.bootstrap = addresses.join(",");
-        server.peer_addresses = addresses.iter().map(|_| address()).collect();
+        server.peer_addresses = addresses.iter().map(|_| free_address()).collect();
         server.commands = server.commands_for(setup, &addresses)?;
         server.launch()?;
         if peer != Peer::Bare {
@@ -152,8 +151,8 @@ impl Server {
     pub fn add_broker(&mut self, setup: &Setup) -> Outcome<i32> {
         let index = self.commands.len();
         let options =
-            format!("{} --join {}", cluster_options(setup, index, &address()), self.peer_addresses[0]);
-        self.commands.push(self.start_command(Command::new(ringlog()), index, &address(), &options));
+            format!("{} --join {}", cluster_options(setup, index, &free_address()), self.peer_addresses[0]);
+        self.commands.push(self.start_command(Command::new(ringlog()), index, &free_address(), &options));
         self.launch()?;
         Ok(index as i32 + 1)
     }
@@ -339,13 +338,4 @@ fn cluster_options(setup: &Setup, index: usize, peer_address: &str) -> String {
         index + 1,
         (setup.scale.cores / 4).max(1),
     )
-}
-
-/// A free port on loopback, below the ephemeral range.
-pub fn free_port() -> u16 {
-    address().rsplit(':').next().and_then(|port| port.parse().ok()).expect("an address has a port")
-}
-
-fn address() -> String {
-    free_address(&mut Rng::new(monotonic_ns()))
 }

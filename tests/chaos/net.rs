@@ -4,17 +4,19 @@
 //! one end to another is a wrong link address: what is sent goes out and reaches nobody, and nobody is told, as with a
 //! switch that has failed. It needs `ip` alone, and nothing of the kernel's packet filters.
 
+use ringlog_tests::ports::try_lock;
 use std::io::Write;
+use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 use std::process::{Command, Stdio};
-use std::sync::{Mutex, PoisonError};
+use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Where the clients are: the side of the test itself. Nodes are numbered from 1.
 pub(crate) const CLIENTS: usize = 0;
 /// All that is made is named by this, the process that made it, the network's number there, and its own in the network.
 const PREFIX: &str = "rlc";
-/// How many networks this process has made. One is made at a time, or two would take the same addresses.
-static MADE: Mutex<u32> = Mutex::new(0);
+/// How many networks this process has made.
+static MADE: AtomicU32 = AtomicU32::new(0);
 
 /// See the module's documentation. It goes with the value.
 pub(crate) struct Net {
@@ -22,6 +24,7 @@ pub(crate) struct Net {
     /// The first three numbers of the addresses.
     subnet: String,
     nodes: usize,
+    _subnet_lock: UnixDatagram,
 }
 
 /// Runs a program, with these lines to read.
@@ -92,16 +95,16 @@ impl Net {
     /// With one line that says what is missing.
     pub(crate) fn new(nodes: usize) -> Net {
         if let Err(why) = run("ip", &["-V"], "") {
-            panic!("NOT RUN: the program ip is missing ({why}): install the package iproute2");
+            panic!("the program ip is missing ({why}): install the package iproute2");
         }
-        let mut made = MADE.lock().unwrap_or_else(PoisonError::into_inner);
-        *made += 1;
+        let made = MADE.fetch_add(1, Ordering::Relaxed);
         sweep();
         let pid = std::process::id();
-        let net = Net { name: format!("{PREFIX}{pid}-{made}"), subnet: free_subnet(pid), nodes };
+        let (subnet, _subnet_lock) = free_subnet(pid);
+        let net = Net { name: format!("{PREFIX}{pid}-{made}"), subnet, nodes, _subnet_lock };
         if let Err(why) = net.make() {
             panic!(
-                "NOT RUN: no network namespaces can be made here ({why}): run it as root, or leave the part out \
+                "no network namespaces can be made here ({why}): run it as root, or leave the part out \
                  with RINGLOG_CHAOS=off"
             );
         }
@@ -209,13 +212,14 @@ impl Drop for Net {
     }
 }
 
-/// A private network that this host does not use.
-fn free_subnet(pid: u32) -> String {
+/// A private network that this host does not use, and the lock that keeps other tests from it.
+fn free_subnet(pid: u32) -> (String, UnixDatagram) {
     let used = run("ip", &["-o", "-4", "addr", "show"], "").unwrap_or_default();
     let candidates =
         (0..).map(|n| pid.wrapping_add(n)).map(|n| format!("10.{}.{}", 192 + n / 256 % 32, n % 256));
     let is_free = |subnet: &String| !used.contains(&format!(" {subnet}."));
-    candidates.take(8192).find(is_free).expect("a host does not use all private networks")
+    let lock = |subnet: String| try_lock(&format!("subnet-{subnet}")).map(|lock| (subnet, lock));
+    candidates.take(8192).filter(is_free).find_map(lock).expect("a host does not use all private networks")
 }
 
 #[test]

@@ -21,8 +21,9 @@ from typing import Any
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
 from harness import HERE, ROOT, Case, eventually, same
+from ports import reserve
 from secured import BINARY
-from test_authorization import arguments, free_port
+from test_authorization import arguments
 
 PARTITIONS = 3
 KEYS = [f"k{n}" for n in range(12)]
@@ -67,9 +68,7 @@ class Process:
 
 
 def start_brokers(stack: contextlib.ExitStack, directory: Path) -> tuple[str, list[Process]]:
-    ports: list[int] = []
-    while len({port + offset for port in ports for offset in (0, 1)}) < 6:
-        ports = [free_port() for _ in range(3)]
+    ports = [reserve((0, 1)) for _ in range(3)]
     voters = ",".join(f"{node}@127.0.0.1:{port + 1}" for node, port in enumerate(ports, 1))
     brokers = []
     for node, port in enumerate(ports, 1):

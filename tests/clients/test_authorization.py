@@ -6,14 +6,13 @@ User:ANONYMOUS on the listener PLAINTEXT, and the users under test log in on the
 
 import contextlib
 import os
-import random
-import socket
 import subprocess
 import tempfile
 
 import batches
 import wire
 from harness import PEER, ROOT, create_topic, eventually, same, test
+from ports import reserve
 from protocol import NONE, UNKNOWN_TOPIC_OR_PARTITION, coordinator, fetch_body, offset_of, produce_body
 
 BINARY = os.environ.get("RINGLOG_BIN") or os.path.join(ROOT, "target/release/ringlog")
@@ -46,20 +45,10 @@ ANY_ACL = {
 }
 
 
-def free_port(offsets=(0, 1, 100)):
-    """A port below the ephemeral range. Those at these offsets are free; Kafka's quorum uses offset 100."""
-    while True:
-        port = random.randrange(10_000, 30_000)
-        with contextlib.ExitStack() as stack, contextlib.suppress(OSError):
-            for offset in offsets:
-                stack.enter_context(socket.socket()).bind(("127.0.0.1", port + offset))
-            return port
-
-
 @contextlib.contextmanager
 def secured_broker(t):
     """Yields the addresses of the listeners PLAINTEXT and USERS."""
-    port = free_port()
+    port = reserve((0, 1, 100))  # Kafka's quorum uses offset 100
     admin, users = f"127.0.0.1:{port}", f"127.0.0.1:{port + 1}"
     listeners = f"USERS://{users},PLAINTEXT://{admin}"
     passwords = " ".join(f'user_{user}="pw"' for user in USERS)

@@ -9,6 +9,7 @@ import tempfile
 import urllib.request
 
 from harness import CACHE, ROOT, eventually, same, test
+from ports import reserve
 from test_hdr import BINARY
 
 PROMETHEUS = f"{CACHE}/prometheus/usr/bin/prometheus"
@@ -16,29 +17,11 @@ PROMTOOL = f"{CACHE}/prometheus/usr/bin/promtool"
 BROKERS = 3
 
 
-def free_ports(count):
-    """Ports that nobody listens on, below those that outgoing connections use."""
-    import random
-    import socket
-    found = []
-    while len(found) < count:
-        port = random.randrange(20_000, 32_000)
-        if port in found:
-            continue
-        with socket.socket() as s:
-            try:
-                s.bind(("127.0.0.1", port))
-                found.append(port)
-            except OSError:
-                pass
-    return found
-
-
 class Cluster:
     """Brokers over folders of their own, ended with the test."""
 
     def __init__(self, folder):
-        ports = free_ports(3 * BROKERS)
+        ports = [reserve() for _ in range(3 * BROKERS)]
         self.clients, self.https, peers = ports[:BROKERS], ports[BROKERS:2 * BROKERS], ports[2 * BROKERS:]
         self.voters = ",".join(f"{n + 1}@127.0.0.1:{port}" for n, port in enumerate(peers))
         self.peers, self.folder = peers, folder
@@ -80,7 +63,7 @@ def board(t):
     """After some work, and a broker that was killed, each query of the board has an answer."""
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(folder)
-        [port] = free_ports(1)
+        port = reserve()
         url = f"http://127.0.0.1:{port}"
         targets = [f"127.0.0.1:{http}" for http in cluster.https]
         with open(f"{folder}/prometheus.yml", "w") as file:

@@ -15,8 +15,8 @@ import aiokafka
 import confluent_kafka
 import kafka
 from harness import CACHE, HERE, JAVA_FLAGS, PEER, eventually, same, test
+from ports import reserve
 from secured import BINARY, PASSWORD, Broker, Login
-from test_authorization import free_port
 from test_security import librdkafka_settings
 
 TOPIC, PARTITIONS = "orders", 8
@@ -129,7 +129,7 @@ def every_client_reads_after_a_broker_joins(t, directory):
     def admin(line, **options):
         return t.run(BINARY, *line.split(), "--command-config", f"{directory}/admin.properties", **options).out
 
-    port = free_port(range(12))
+    port = reserve(range(12))
     brokers = start(t, directory, {node: port + 3 * (node - 1) for node in (1, 2, 3)})
     eventually(lambda: "admin" in admin("user list"), "the admin can log in")
     admin("user create app", input=PASSWORD)

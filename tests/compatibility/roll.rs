@@ -4,12 +4,12 @@
 use ringlog::clock::monotonic_ms;
 use ringlog_storage::batch::records_of;
 use ringlog_tests::broker::{binary, eventually, folder};
-use ringlog_tests::cluster::{Cluster, free_address};
+use ringlog_tests::cluster::Cluster;
+use ringlog_tests::ports::free_address;
 use ringlog_tests::released::contents::{Contents, UNREAD_PREFIX};
 use ringlog_tests::released::fixture::format_of;
 use ringlog_tests::released::{Release, features};
 use ringlog_tests::requests::{Stored, batches};
-use ringlog_tests::rng::Rng;
 use ringlog_tests::writer::{Writer, value};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
@@ -93,8 +93,7 @@ impl Load {
 pub fn run(release: Release, released: &Path) {
     let (current, started_ms) = (binary(), monotonic_ms());
     println!("released: {}\ncurrent:  {}", released.display(), current.display());
-    let mut rng = Rng::from_env("ports of the cluster");
-    let places = IDS.map(|_| (folder(), free_address(&mut rng), Some(free_address(&mut rng))));
+    let places = IDS.map(|_| (folder(), free_address(), Some(free_address())));
     let addresses = places.each_ref().map(|(_, address, _)| address.clone());
     let mut cluster = Cluster::stopped(places, &release.settings());
     IDS.iter().for_each(|id| cluster.use_binary(*id, released));

@@ -9,9 +9,8 @@ use jsonwebtoken::{Algorithm, EncodingKey};
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::{Ran, run};
 use ringlog_tests::client::Client;
-use ringlog_tests::cluster::free_address;
+use ringlog_tests::ports::free_address;
 use ringlog_tests::requests::record;
-use ringlog_tests::rng::Rng;
 use ringlog_tests::sasl::{Issuer, login};
 use ringlog_tests::tls::{connect_with, sample, server_chain};
 use rustls::crypto::aws_lc_rs::default_provider;
@@ -102,7 +101,7 @@ fn gets_http_response(broker: &Broker, name: &str) -> bool {
 
 #[test]
 fn a_listed_certificate_admits_its_holder_and_only_a_ca_vouches_for_others() {
-    let (data, peer_address) = (folder(), free_address(&mut Rng::from_env("a peer port")));
+    let (data, peer_address) = (folder(), free_address());
     let mut start = start(data.path(), "server.pem", "trust.pem")
         .args(&["--peer-listen", &peer_address])
         .set("ringlog.peer.tls", "require")

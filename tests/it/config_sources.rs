@@ -6,10 +6,9 @@ use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use ringlog_tests::broker::{Start, binary, eventually, folder};
 use ringlog_tests::cli::run;
 use ringlog_tests::client::Client;
-use ringlog_tests::cluster::free_address;
 use ringlog_tests::files::contents;
+use ringlog_tests::ports::free_address;
 use ringlog_tests::requests::{Resource, record};
-use ringlog_tests::rng::Rng;
 use std::fs::File;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command};
@@ -60,8 +59,7 @@ impl Drop for Configured {
 }
 
 fn free_addresses<const N: usize>() -> [String; N] {
-    let mut rng = Rng::new(u64::from(std::process::id()));
-    std::array::from_fn(|_| free_address(&mut rng))
+    std::array::from_fn(|_| free_address())
 }
 
 /// The values that DescribeConfigs reports for broker 1.

@@ -5,9 +5,9 @@ use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{DescribeLogDirsRequest, FindCoordinatorRequest, MetadataRequest};
 use kafka_protocol::protocol::StrBytes;
 use ringlog_tests::broker::{Start, eventually, folder, get};
-use ringlog_tests::cluster::{Cluster, free_address};
+use ringlog_tests::cluster::Cluster;
+use ringlog_tests::ports::free_address;
 use ringlog_tests::requests::{Resource, record, topic};
-use ringlog_tests::rng::Rng;
 use std::net::TcpStream;
 use std::process::Stdio;
 
@@ -68,8 +68,8 @@ fn the_log_says_why_groups_have_no_coordinator() {
 /// Who watches over it must not end it for that.
 #[test]
 fn a_voter_that_waits_for_the_others_lives_and_is_not_ready() {
-    let (data, mut rng) = (folder(), Rng::from_env("ports of a voter"));
-    let [http, peer, other] = [(); 3].map(|()| free_address(&mut rng));
+    let data = folder();
+    let [http, peer, other] = [(); 3].map(|()| free_address());
     let voters = format!("1@{peer},2@{other}");
     let args = ["--listen", "127.0.0.1:0", "--http", &http, "--peer-listen", &peer, "--voters", &voters];
     let mut start = Start::new(data.path()).args(&args);

@@ -2,8 +2,8 @@
 
 use ringlog_tests::broker::{PATIENCE, Start, eventually, folder};
 use ringlog_tests::cli::run;
-use ringlog_tests::cluster::{Cluster, SHARDS, free_address};
-use ringlog_tests::rng::Rng;
+use ringlog_tests::cluster::{Cluster, SHARDS};
+use ringlog_tests::ports::free_address;
 use ringlog_tests::writer::Writer;
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -141,7 +141,7 @@ fn an_empty_folder_that_lists_only_itself_finds_the_cluster_that_it_began() {
 /// As the first of several pods does, whose common name leads nowhere else yet.
 #[test]
 fn a_broker_that_finds_only_itself_begins_a_cluster() {
-    let (data, own) = (folder(), free_address(&mut Rng::from_env("port of a first broker")));
+    let (data, own) = (folder(), free_address());
     let voters = format!("1@{own}");
     let args = ["--peer-listen", &own, "--voters", &voters, "--join", &own];
     Start::new(data.path()).args(&args).ready().client().create_topic("t", 1, &[]);
@@ -169,8 +169,7 @@ fn a_voter_among_others_is_not_started_without_a_peer_port() {
 #[test]
 fn a_newcomer_without_metadata_keeps_no_other_out() {
     let (cluster, data) = (Cluster::over(folder()), [folder(), folder()]);
-    let mut rng = Rng::from_env("ports of two brokers that join");
-    let [second, third, nowhere] = [(); 3].map(|()| free_address(&mut rng));
+    let [second, third, nowhere] = [(); 3].map(|()| free_address());
     let voters = format!("1@{},2@{second},3@{third}", cluster.peer_address(1));
     let start = |id: &str, data: &Path, peer: &str| {
         Start::new(data).args(&["--node-id", id, "--peer-listen", peer, "--voters", &voters])

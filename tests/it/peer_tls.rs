@@ -6,9 +6,9 @@ use ringlog_net::peer::{
 };
 use ringlog_tests::broker::{Broker, PATIENCE, Start, eventually, folder};
 use ringlog_tests::client::Client;
-use ringlog_tests::cluster::{Cluster, free_address};
+use ringlog_tests::cluster::Cluster;
+use ringlog_tests::ports::free_address;
 use ringlog_tests::requests::create_topic;
-use ringlog_tests::rng::Rng;
 use ringlog_tests::tls::{Ca, Identity, connect, params};
 use ringlog_tests::writer::Writer;
 use rustls::crypto::aws_lc_rs::default_provider;
@@ -112,7 +112,7 @@ fn a_peer_needs_a_certificate_of_the_peer_ca_that_names_its_node_id() {
     // Only the test's client needs a host name in the certificate.
     let mut own = params("node-1");
     own.subject_alt_names.push(rcgen::SanType::URI("urn:ringlog:node:1".try_into().unwrap()));
-    let (own, address) = (ca.issue(&own), free_address(&mut Rng::from_env("a peer port")));
+    let (own, address) = (ca.issue(&own), free_address());
     let broker = Start::new(data.path())
         .shards(1)
         .args(&["--peer-listen", &address])

@@ -13,10 +13,10 @@ use ringlog_storage::{PartitionKey, layout};
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::{Ran, run};
 use ringlog_tests::client::Client;
-use ringlog_tests::cluster::{Cluster, free_address};
+use ringlog_tests::cluster::Cluster;
+use ringlog_tests::ports::free_address;
 use ringlog_tests::released::fixture::{FORMAT, SINGLE, format_of};
 use ringlog_tests::requests::{FETCH, LONG_MS, PREFERRED, PRODUCE, fetch, record, topic};
-use ringlog_tests::rng::Rng;
 use ringlog_tests::small_disk::{self, SmallDisk, with_small_disk, with_small_disks};
 use ringlog_tests::tls::Ca;
 use serde_json::json;
@@ -336,10 +336,9 @@ fn fill_to_reserve(disk: &SmallDisk, broker: &Broker) -> PathBuf {
 #[test]
 fn transactions_end_with_one_of_three_disks_full_and_outlast_a_second() {
     with_small_disks(3, |disks| {
-        let mut rng = Rng::from_env("ports of the cluster");
         let places = disks.iter().map(|disk| {
             let data = tempfile::tempdir_in(disk.mount_point()).unwrap();
-            (data, free_address(&mut rng), Some(free_address(&mut rng)))
+            (data, free_address(), Some(free_address()))
         });
         let settings = ["transaction.state.log.num.partitions=1", "wal.max.bytes=16777216"];
         let mut cluster = Cluster::stopped(places, &settings);

@@ -2,22 +2,18 @@
 
 use crate::broker::{Broker, Start, binary, eventually, folder};
 use crate::client::Client;
+use crate::ports::free_address;
 use crate::requests::topic;
-use crate::rng::Rng;
 use kafka_protocol::messages::describe_quorum_request::{PartitionData, TopicData};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{
     DescribeClusterRequest, DescribeQuorumRequest, MetadataRequest, MetadataResponse,
     describe_quorum_response,
 };
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::TcpListener;
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 use tempfile::TempDir;
 
-/// The first port of a cluster's brokers.
-const PORT_FIRST: u16 = 1_100;
 /// Data shards of a broker that is given no other number. Clients are dealt out over them in turn.
 pub const SHARDS: usize = 2;
 /// The version in which Metadata is asked for.
@@ -42,8 +38,8 @@ struct Node {
 }
 
 impl Node {
-    fn new(rng: &mut Rng, folder: TempDir) -> Node {
-        Node::at(folder, free_address(rng), free_address(rng))
+    fn new(folder: TempDir) -> Node {
+        Node::at(folder, free_address(), free_address())
     }
 
     fn at(folder: TempDir, listen: String, peer: String) -> Node {
@@ -90,31 +86,6 @@ pub struct Cluster {
     settings: Vec<String>,
 }
 
-/// The end of the ports that the system gives to nobody who asks for any: a broker that starts again finds its own free.
-fn port_end() -> u16 {
-    let range = std::fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").expect("Linux has it");
-    let first = range.split_whitespace().next().and_then(|first| first.parse().ok());
-    first.filter(|first| *first > PORT_FIRST).expect("some ports are below those that the system gives away")
-}
-
-/// An address that nobody listens at, and that no other cluster of this process has: it is still free when a broker that
-/// listened there starts again.
-///
-/// # Panics
-/// When the system says nothing of its ports.
-pub fn free_address(rng: &mut Rng) -> String {
-    static TAKEN: Mutex<BTreeSet<u16>> = Mutex::new(BTreeSet::new());
-    let span = u64::from(port_end() - PORT_FIRST);
-    loop {
-        let port = PORT_FIRST + u16::try_from(rng.next_u64() % span).expect("it is below the end");
-        let address = format!("127.0.0.1:{port}");
-        let is_new = TAKEN.lock().unwrap_or_else(PoisonError::into_inner).insert(port);
-        if is_new && TcpListener::bind(&address).is_ok() {
-            return address;
-        }
-    }
-}
-
 impl Cluster {
     /// Starts this many brokers at the same time and waits until all of them are ready.
     ///
@@ -154,9 +125,8 @@ impl Cluster {
     }
 
     fn of(shards: &[usize], settings: &[&str], folder: impl Fn() -> TempDir) -> Cluster {
-        let mut rng = Rng::from_env("ports of a cluster");
         let settings: Vec<String> = settings.iter().map(|setting| (*setting).to_owned()).collect();
-        let node = |shards: &usize| Node { shards: *shards, ..Node::new(&mut rng, folder()) };
+        let node = |shards: &usize| Node { shards: *shards, ..Node::new(folder()) };
         let nodes = (1..).zip(shards.iter().map(node));
         let mut cluster = Cluster { nodes: nodes.collect(), settings };
         let ids: Vec<i32> = cluster.nodes.keys().copied().collect();
@@ -203,7 +173,7 @@ impl Cluster {
     /// When it does not get ready.
     #[must_use]
     pub fn over(folder: TempDir) -> Cluster {
-        let node = Node::new(&mut Rng::from_env("ports of a broker that is joined"), folder);
+        let node = Node::new(folder);
         let mut cluster = Cluster { nodes: BTreeMap::from([(1, node)]), settings: Vec::new() };
         cluster.names_nobody(1);
         cluster.start_again(&[1]);
@@ -229,7 +199,7 @@ impl Cluster {
     /// # Panics
     /// As [`join`](Self::join).
     pub fn join_in_rack(&mut self, id: i32, rack: &str) {
-        let mut node = Node::new(&mut Rng::from_env("ports of a broker that joins"), folder());
+        let mut node = Node::new(folder());
         node.rack = Some(rack.to_owned());
         node.finds = ["--join".to_owned(), self.nodes[&1].peer.clone()];
         assert!(self.nodes.insert(id, node).is_none(), "there is a broker {id}");
@@ -267,7 +237,7 @@ impl Cluster {
     pub fn moves(&mut self, id: i32) {
         let node = self.nodes.get_mut(&id).expect("it is of the cluster");
         assert!(node.broker.is_none(), "broker {id} runs");
-        node.peer = free_address(&mut Rng::from_env("another port"));
+        node.peer = free_address();
     }
 
     /// Gives a broker that was ended another folder. Returns the one that it had.
@@ -283,7 +253,7 @@ impl Cluster {
     /// One more process that takes itself for this broker, on a folder of its own.
     #[must_use]
     pub fn twin(&self, id: i32, data: &Path) -> Start {
-        let peer = free_address(&mut Rng::from_env("ports of a twin"));
+        let peer = free_address();
         let args = ["--node-id", &id.to_string(), "--peer-listen", &peer, "--join", &self.nodes[&1].peer];
         Start::new(data).args(&args)
     }

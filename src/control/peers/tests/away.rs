@@ -68,6 +68,16 @@ fn shards_are_dialled_where_their_broker_is_whatever_a_list_says() {
     assert_eq!(way(&one), Some(two.address));
 }
 
+/// The kernel tears down a killed node's ring asynchronously, and the ring holds the old listener until then.
+fn listen_again(address: std::net::SocketAddr) -> std::net::TcpListener {
+    let mut listener = None;
+    ringlog_tests::broker::eventually("the old listener is closed", || {
+        listener = std::net::TcpListener::bind(address).ok();
+        listener.is_some()
+    });
+    listener.expect("it was bound")
+}
+
 #[test]
 fn one_that_is_away_costs_few_attempts_and_one_line_each_way() {
     let (one, two) = pair();
@@ -92,13 +102,7 @@ fn one_that_is_away_costs_few_attempts_and_one_line_each_way() {
     assert!((5..=7).contains(&attempts), "{attempts} attempts\n{}", one.log());
     assert_eq!((one.lines("WARN", ""), one.lines("ERROR", "")), (1, 0), "{}", one.log());
     assert!(one.status()[0].is_given_up);
-    let at = loop {
-        // The port may be in use for a moment by whoever was given it to dial from.
-        match std::net::TcpListener::bind(address) {
-            Ok(at) => break at,
-            Err(_) => std::thread::yield_now(),
-        }
-    };
+    let at = listen_again(address);
     let back = Node::start(identity(2, 2), at, &listed(&[(1, one.address)]));
     one.is_connected_to(back.identity);
     one.skip(2_000);
@@ -161,12 +165,7 @@ fn a_new_process_at_the_same_address_replaces_the_connections_of_the_old_one() {
     let (old, address) = (two.identity, two.address);
     two.kill();
     one.sees("it go", |seen| *seen == Seen::Gone(2));
-    let at = loop {
-        match std::net::TcpListener::bind(address) {
-            Ok(at) => break at,
-            Err(_) => std::thread::yield_now(),
-        }
-    };
+    let at = listen_again(address);
     let back = Node::start(identity(2, 2), at, &listed(&[(1, one.address)]));
     // Its contact closes the breaker: nobody waits for a probe.
     one.is_connected_to(back.identity);

@@ -92,8 +92,9 @@ pub fn identity(id: i32, process: u128) -> Identity {
     }
 }
 
+/// Its port is reserved, so that no other socket gets it after the listener is closed.
 pub fn listener() -> TcpListener {
-    TcpListener::bind("127.0.0.1:0").unwrap()
+    TcpListener::bind(ringlog_tests::ports::free_address()).unwrap()
 }
 
 /// The static list that names these nodes at these addresses.
