@@ -1,7 +1,7 @@
 //! Limits: connections, idle time, request size, and each memory budget filled while work goes on.
 
 use kafka_protocol::messages::{ApiVersionsRequest, FetchRequest, FetchResponse, ProduceRequest};
-use ringlog_tests::broker::{Start, folder};
+use ringlog_tests::broker::{Start, eventually, folder};
 use ringlog_tests::client::{Client, frame, read_frame};
 use ringlog_tests::confine;
 use ringlog_tests::requests::{
@@ -28,11 +28,10 @@ fn connections_beyond_the_limit_are_closed() {
     // One leaves: there is room for another, once the broker has seen it.
     clients.pop();
     let ping = [0, 0, 0, 10, 0, 18, 0, 0, 0, 0, 0, 1, 0xff, 0xff];
-    let came_in = (0..10_000).any(|_| {
+    eventually("there is room after a client left", || {
         let mut client = broker.client();
         client.send_raw(&ping).is_ok() && !client.is_closed()
     });
-    assert!(came_in, "no room after a client left");
     broker.stop();
 }
 

@@ -187,22 +187,13 @@ fn a_newcomer_without_metadata_keeps_no_other_out() {
 #[test]
 fn a_disk_is_replaced_by_a_broker_that_is_killed_on_its_way() {
     let mut cluster = Cluster::start(3);
-    let folder_of_3 = |cluster: &Cluster| {
-        let voters = cluster.quorum(1).current_voters;
-        voters.iter().find(|voter| voter.replica_id.0 == 3).map(|voter| voter.replica_directory_id)
-    };
     kill(&mut cluster, 3);
-    // A host that stands still may let the moment pass: the next folder tries again.
-    let is_caught = (0..20).any(|_| {
-        let old = folder_of_3(&cluster);
-        cluster.change_folder(3, folder());
-        let newcomer = cluster.begun(3);
-        eventually("the old folder votes no more", || folder_of_3(&cluster) != old);
-        newcomer.kill();
-        eventually("it is out of service", || cluster.metadata(1, None).brokers.len() == 2);
-        folder_of_3(&cluster).is_none()
-    });
-    assert!(is_caught, "it is never seen on its way");
+    // The leader cannot reach the advertised address, so the new directory never catches up and stays a learner.
+    let data = folder();
+    let newcomer = cluster.twin(3, data.path()).args(&["--peer-advertise", &free_address()]).begun();
+    eventually("the old directory has lost its vote", || members(&cluster) == ([1, 2].into(), [3].into()));
+    newcomer.kill();
+    cluster.change_folder(3, data);
     cluster.start_again(&[3]);
     eventually("the new folder votes", || members(&cluster) == ([1, 2, 3].into(), [].into()));
 }
