@@ -27,6 +27,7 @@ SETTINGS = [
     "log.cleaner.backoff.ms=200",
     "offsets.topic.num.partitions=3",
     "ringlog.balance.delay.ms=0",
+    "ringlog.balance.disk.max.percent=100",
     "transaction.state.log.num.partitions=3",
 ]
 

@@ -12,8 +12,6 @@ fn start() -> Cluster {
     let settings = [
         "ringlog.balance.mode=off",
         "ringlog.balance.delay.ms=0",
-        // The disk of the host may be nearly full.
-        "ringlog.balance.disk.max.percent=100",
         // A busy host must not fence a broker, which would change what is refused.
         "broker.session.timeout.ms=10000",
         "replica.lag.time.max.ms=10000",

@@ -61,6 +61,10 @@ impl Node {
         let (id, rack) = (id.to_string(), self.rack.clone().unwrap_or_else(|| rack(id)));
         let args = ["--node-id", &id, "--rack", &rack];
         let mut start = Start::with_binary(&self.binary, self.folder.path()).shards(self.shards).args(&args);
+        // The balancer must work however full the host's disk is. Release 0.1.0 lacks the setting.
+        if self.binary == binary() {
+            start = start.set("ringlog.balance.disk.max.percent", 100);
+        }
         for setting in settings {
             start = start.args(&["--set", &setting.replace("{id}", &id).replace("{listen}", &self.listen)]);
         }
