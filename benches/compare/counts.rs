@@ -35,7 +35,7 @@ const ONE_IN_FLIGHT: Shapes = &[(
 const PIPELINED: Shapes = &[
     ("request-one-record", "produce --records-per-request 1 --in-flight 64"),
     ("request-64k", "produce --batch-bytes 64KiB --in-flight 4"),
-    ("request-fetch", "consume --passes 1000 --max-bytes 1MiB --partition-max-bytes 256KiB"),
+    ("request-fetch", "consume --max-bytes 1MiB --partition-max-bytes 256KiB"),
 ];
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
@@ -181,7 +181,8 @@ fn count_shapes(turn: &mut Turn, shapes: Shapes) -> Outcome<()> {
         let is_read = shape.starts_with("consume");
         let timing = if is_read {
             topic.run(&format!("produce --rate {} --duration 1s --warmup 0s", scale.rate))?;
-            String::new()
+            // In the smoke test the reader ends by itself: on a busy host, a signal could precede its first fetch.
+            format!("--passes {}", if scale.is_full { 1000 } else { 3 })
         } else {
             format!("--duration {}s --warmup 0s", scale.seconds)
         };
@@ -190,7 +191,7 @@ fn count_shapes(turn: &mut Turn, shapes: Shapes) -> Outcome<()> {
         let before = Counts::read(&server)?;
         let syscalls = syscalls(server.pids[0], counted_s);
         let after = Counts::read(&server)?;
-        if is_read {
+        if is_read && scale.is_full {
             load.interrupt()?;
         }
         let requests_per_s = number(&load.finish()?, "requests_per_s")?;

@@ -1,5 +1,6 @@
 //! Topics, and `ringlog bench` on them.
 
+use std::ffi::OsStr;
 use std::io::Read;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -9,6 +10,9 @@ use serde_json::Value;
 
 use super::server::{Server, ringlog};
 use super::{Outcome, kafka, process};
+
+/// The duration of a smoke test's load that was too short to measure a request.
+const EXTENDED_DURATION: &str = "8s";
 
 /// A topic on a server.
 pub struct Topic<'a> {
@@ -52,13 +56,15 @@ impl<'a> Topic<'a> {
 
     /// Starts `ringlog bench`.
     pub fn spawn(&self, options: &str) -> Outcome<Load> {
-        Ok(Load(self.command(options).spawn()?))
+        Load::spawn(self.command(options), self.server.is_smoke_test)
     }
 
     /// Starts `ringlog bench`, which writes its latencies to `log`.
     pub fn spawn_logged(&self, options: &str, log: &Path) -> Outcome<Load> {
         std::fs::create_dir_all(log.parent().ok_or("the log path has no parent directory")?)?;
-        Ok(Load(self.command(options).arg("--hdr").arg(log).spawn()?))
+        let mut command = self.command(options);
+        command.arg("--hdr").arg(log);
+        Load::spawn(command, self.server.is_smoke_test)
     }
 
     /// Deletes it. For Kafka this waits until the files are gone, so that their dirty pages are never written.
@@ -71,7 +77,7 @@ impl<'a> Topic<'a> {
 
     fn command(&self, options: &str) -> Command {
         let mut command = Command::new(ringlog());
-        command.arg("bench").args(options.split_whitespace()).stdout(Stdio::piped());
+        command.arg("bench").args(options.split_whitespace());
         command.args(["--json", "--topic", &self.name, "--bootstrap"]);
         match self.server.tls.as_ref().filter(|_| self.uses_tls) {
             Some(tls) => command.args([&tls.address, "--tls-ca"]).arg(&tls.ca),
@@ -85,27 +91,45 @@ impl<'a> Topic<'a> {
 }
 
 /// A running `ringlog bench`. Dropping it kills the process.
-pub struct Load(Child);
+pub struct Load {
+    child: Child,
+    /// The same load with a long duration. The smoke test's short one can end before a busy host's first response.
+    longer: Option<Command>,
+}
 
 impl Load {
+    fn spawn(mut command: Command, may_extend: bool) -> Outcome<Load> {
+        let mut args: Vec<&OsStr> = command.get_args().collect();
+        let duration = args.iter().position(|arg| *arg == "--duration").filter(|_| may_extend);
+        let longer = duration.map(|at| {
+            args[at + 1] = OsStr::new(EXTENDED_DURATION);
+            let mut longer = Command::new(command.get_program());
+            longer.args(args);
+            longer
+        });
+        Ok(Load { child: command.stdout(Stdio::piped()).spawn()?, longer })
+    }
+
     pub fn is_running(&mut self) -> Outcome<bool> {
-        Ok(self.0.try_wait()?.is_none())
+        Ok(self.child.try_wait()?.is_none())
     }
 
     /// Ends it early; it still prints its report.
     pub fn interrupt(&mut self) -> Outcome<()> {
-        if self.is_running()? { process::signal(&[self.0.id()], "INT") } else { Ok(()) }
+        if self.is_running()? { process::signal(&[self.child.id()], "INT") } else { Ok(()) }
     }
 
     /// Waits for its JSON, which may count failed requests in `errors`.
     pub fn finish(mut self) -> Outcome<Value> {
         let mut printed = String::new();
-        self.0.stdout.take().expect("it is piped").read_to_string(&mut printed)?;
-        let status = self.0.wait()?;
+        self.child.stdout.take().expect("it is piped").read_to_string(&mut printed)?;
+        let status = self.child.wait()?;
         let report: Value = serde_json::from_str(&printed).unwrap_or_default();
         let is_measured = report["requests"].as_u64() > Some(0) && report["p99_us"].is_number();
         if status.success() || is_measured {
             Ok(report)
+        } else if let Some(longer) = self.longer.take().filter(|_| report["errors"] == 0) {
+            Load::spawn(longer, false)?.finish()
         } else {
             Err(format!("`ringlog bench` failed: {status}").into())
         }
@@ -115,8 +139,8 @@ impl Load {
 impl Drop for Load {
     fn drop(&mut self) {
         // Both do nothing if the process has been waited for.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
+        let _ = self.child.kill();
+        let _ = self.child.wait();
     }
 }
 

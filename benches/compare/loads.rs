@@ -102,8 +102,8 @@ pub fn run(turn: &mut Turn, server: &mut Server) -> Outcome<()> {
     }
     let before = disk::written_bytes(&server.dir).filter(|_| counts_bytes);
     let options = format!(
-        "{options} --duration {}s --warmup {}ms",
-        scale.seconds,
+        "{options} --duration {}ms --warmup {}ms",
+        scale.load_ms(),
         if counts_bytes { 0 } else { warmup_ms }
     );
     let report = if FIXED_RATE.contains(&row) {

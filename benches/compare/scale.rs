@@ -67,7 +67,12 @@ impl Scale {
 
     /// The generator's options for the duration of a load.
     pub fn timing(&self) -> String {
-        format!("--duration {}s --warmup {}ms", self.seconds, self.warmup_ms)
+        format!("--duration {}ms --warmup {}ms", self.load_ms(), self.warmup_ms)
+    }
+
+    /// The measured time of a plain load.
+    pub fn load_ms(&self) -> u64 {
+        if self.is_full { self.seconds * 1000 } else { 300 }
     }
 
     /// Connections of the loads that follow the machine. The generator runs a thread for each.

@@ -90,6 +90,8 @@ pub struct Server {
     peer_addresses: Vec<String>,
     /// Whether steps wait for the disk to be quiet.
     settles: bool,
+    /// Whether its figures do not matter.
+    pub is_smoke_test: bool,
     /// One per broker. Kafka has none: its script starts it.
     commands: Vec<Command>,
     children: Vec<Child>,
@@ -122,6 +124,7 @@ impl Server {
             layout,
             peer_addresses: Vec::new(),
             // A counted broker writes its counts all the time, so the disk is never quiet.
+            is_smoke_test: !setup.scale.is_full,
             settles: setup.scale.is_full && !peer.is_counted(),
             commands: Vec::new(),
             children: Vec::new(),

@@ -42,8 +42,8 @@ def logs(t):
             latency = subprocess.Popen([BINARY, "latency", "--http", http, "--interval", "300ms", "--json", "--record",
                                         f"{folder}/latency.hdr"], stdout=subprocess.PIPE, text=True)
             told = [json.loads(latency.stdout.readline())]  # it watches from here on
-            bench = t.run(BINARY, "bench", "produce", "--bootstrap", address, "--rate", "300/s", "--records-per-request", 1,
-                          "--duration", "1s", "--warmup", "0s", "--json", "--hdr", f"{folder}/bench.hdr").json_lines()[0]
+            bench = t.run(BINARY, "bench", "produce", "--bootstrap", address, "--rate", "60/s", "--records-per-request", 1,
+                          "--duration", "5s", "--warmup", "0s", "--json", "--hdr", f"{folder}/bench.hdr").json_lines()[0]
             while produced(told) < bench["requests"]:
                 told.append(json.loads(latency.stdout.readline()))
             latency.send_signal(signal.SIGINT)

@@ -3,7 +3,7 @@
 //! that is no terminal.
 
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
-use ringlog_tests::cli::{Ran, Running, run};
+use ringlog_tests::cli::{Ran, Running, measured, run};
 use serde_json::{Value, json};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
@@ -334,13 +334,21 @@ fn a_benchmark_of_one_second_reports_what_it_promises() {
     let common = ["--topic", "load", "--broker-pid", &pid, "--json", "--connections", "2"];
     let promised =
         ["records_per_s", "mb_per_s", "p50_us", "p99_us", "p999_us", "max_us", "broker_cpu_s_per_gb"];
-    let rate = ["--rate", "20/s", "--record-size", "512", "--partitions", "2", "--duration", "1s"];
+    let rate = ["--rate", "20/s", "--record-size", "512", "--partitions", "2"];
     let rest =
         ["--warmup", "0s", "--acks", "all", "--records-per-request", "1", "--hdr", hdr.to_str().unwrap()];
-    let produced =
-        done(broker.cli(&[&["bench", "produce"], &rate[..], &rest[..], &common[..]].concat())).json();
+    let bench = |kind: &str, seconds: u64| {
+        let duration = format!("--duration={seconds}s");
+        broker.cli(&[&["bench", kind, duration.as_str()], &rate[..], &rest[..], &common[..]].concat())
+    };
+    let mut sent = 0_u64;
+    let produced = measured(|seconds| {
+        sent += 20 * seconds;
+        bench("produce", seconds)
+    });
+    let produced = done(produced).json();
     let consumed = done(broker.cli(&[&["bench", "consume", "--passes", "2"], &common[..]].concat())).json();
-    let both = done(broker.cli(&[&["bench", "e2e"], &rate[..], &rest[..], &common[..]].concat())).json();
+    let both = done(measured(|seconds| bench("e2e", seconds))).json();
     for report in [&produced, &consumed, &both] {
         assert_eq!(report["errors"], 0, "{report}");
         for name in promised {
@@ -348,16 +356,18 @@ fn a_benchmark_of_one_second_reports_what_it_promises() {
         }
     }
     assert_eq!(fields(&produced, &["unanswered", "record_bytes", "partitions"]), [0, 512, 2]);
-    // A response that arrives after the measured second is not counted. The consumer shows that all 20 were sent.
-    assert!(produced["records"].as_u64().is_some_and(|records| records <= 20), "{produced}");
+    // A response that arrives after the measured second is not counted. The consumer shows that all were sent.
+    assert!(produced["records"].as_u64().is_some_and(|records| records <= sent), "{produced}");
     assert_eq!(both["unanswered"], 0, "behind what was there, each was read");
     let read: Vec<_> = column(&consumed["passes"], "records");
-    assert_eq!(read, [20, 20], "each pass reads all of it");
+    assert_eq!(read, [sent, sent], "each pass reads all of it");
     let log = std::fs::read_to_string(&hdr).unwrap();
     assert!(log.starts_with('#') && log.lines().any(|line| line.contains("HIST")), "{log}");
-    let closed =
-        ["bench", "produce", "--duration", "1s", "--warmup", "0s", "--rate", "max", "--topic", "max"];
-    let text = done(broker.cli(&closed)).out;
+    let closed = measured(|seconds| {
+        let duration = format!("--duration={seconds}s");
+        broker.cli(&["bench", "produce", &duration, "--warmup=0s", "--rate=max", "--topic=max"])
+    });
+    let text = done(closed).out;
     assert!(text.contains(" records/s ") && text.contains("errors 0"), "{text}");
     let empty = broker.cli(&["bench", "consume", "--topic", "nope"]);
     assert!(empty.failed().contains("UNKNOWN_TOPIC_OR_PARTITION"), "{empty:?}");

@@ -3,7 +3,7 @@
 use crate::cluster::commit;
 use kafka_protocol::messages::FetchRequest;
 use ringlog_tests::broker::{Start, eventually, folder};
-use ringlog_tests::cli::{Running, run};
+use ringlog_tests::cli::{Running, measured, run};
 use ringlog_tests::requests::{FETCH, fetch, record};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -98,9 +98,10 @@ fn what_is_recorded_can_be_drawn() {
         [&log, &other, &picture, &bitmap].map(|path| path.to_str().expect("a path of the test"));
     let recording = Running::start(&["latency", "--http", &broker.http, "--interval=300ms", "--record", log]);
     recording.wait_out("no request");
-    let load =
-        ["bench", "produce", "--bootstrap", &broker.address, "--rate=200/s", "--duration=1s", "--warmup=0s"];
-    let _ = run(&[&load[..], &["--hdr", other]].concat()).done();
+    let load = ["bench", "produce", "--bootstrap", &broker.address, "--rate=200/s", "--warmup=0s"];
+    let _ =
+        measured(|seconds| run(&[&load[..], &["--hdr", other, &format!("--duration={seconds}s")]].concat()))
+            .done();
     recording.wait_out("Produce");
     recording.interrupt();
     let _ = recording.end().done();

@@ -2,7 +2,7 @@
 
 use crate::cli::{column, done};
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
-use ringlog_tests::cli::{Ran, Running, run};
+use ringlog_tests::cli::{Ran, Running, measured, run};
 use ringlog_tests::sasl::Issuer;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -165,11 +165,13 @@ fn a_properties_file_serves_streaming_commands_and_the_http_port() {
 #[test]
 fn bench_runs_over_tls_and_sasl() {
     let secured = Secured::start(&[]);
-    let timing = "--warmup 0s --duration 300ms";
-    for load in
-        [format!("produce --rate 5MB/s {timing}"), format!("e2e --rate 5MB/s {timing}"), "consume".to_owned()]
-    {
-        let report = done(secured.run("SASL_SSL", &format!("bench {load} --json {ALICE}"))).json();
+    for load in ["produce", "e2e", "consume"] {
+        let ran = measured(|seconds| {
+            let timing = format!(" --rate 2MB/s --warmup 0s --duration {seconds}s");
+            let timing = if load == "consume" { "" } else { &timing };
+            secured.run("SASL_SSL", &format!("bench {load}{timing} --json {ALICE}"))
+        });
+        let report = done(ran).json();
         assert!(report["records"].as_u64() > Some(0) && report["errors"] == 0, "{load}: {report}");
     }
 }

@@ -29,6 +29,14 @@ pub fn run(args: &[&str]) -> Ran {
     Running::start(args).end()
 }
 
+/// Runs a `ringlog bench` whose duration in seconds is the argument. The benchmark fails if no response arrives in that
+/// time, which depends on the host, so the duration grows until one does.
+pub fn measured(mut bench: impl FnMut(u64) -> Ran) -> Ran {
+    let mut short = [1, 4, 16].into_iter().map(&mut bench);
+    let ran = short.find(|ran| !ran.err.contains("no request completed"));
+    ran.unwrap_or_else(|| bench(64))
+}
+
 /// A process that runs, killed when the value goes.
 pub struct Running {
     line: String,

@@ -3,7 +3,7 @@
 use super::contents::Lines;
 use super::fixture::SINGLE;
 use crate::broker::{Broker, Start, eventually, folder};
-use crate::cli::{Ran, run};
+use crate::cli::{Ran, measured, run};
 use crate::cluster::Cluster;
 use crate::files::{files, flip};
 use crate::requests::record;
@@ -104,7 +104,11 @@ fn with_json<'a>(command: &'a str, more: &[&'a str]) -> Vec<&'a str> {
 
 pub(super) fn of_client_commands(broker: &Broker, lines: &mut Lines) {
     for command in CLIENT_COMMANDS {
-        add(command, &broker.cli_fed(&with_json(command, &[]), "value\n"), lines);
+        let ran = measured(|seconds| {
+            let command = command.replace("--duration 1s", &format!("--duration {seconds}s"));
+            broker.cli_fed(&with_json(&command, &[]), "value\n")
+        });
+        add(command, &ran, lines);
     }
     let member = broker.cli_started(&["consume", "compacted", "--group", "active", "--from", "earliest"]);
     member.wait_out("round 0");
