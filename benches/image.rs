@@ -95,7 +95,8 @@ fn median<T>(mut run: impl FnMut() -> T) -> u64 {
 }
 
 fn main() {
-    let topics = if std::env::args().any(|arg| arg == "--bench") { 2000 } else { 20 };
+    let topics =
+        if ringlog_tests::runner::bench_args().iter().any(|arg| arg == "--bench") { 2000 } else { 20 };
     let empty = resident();
     let mut cluster = Cluster { image: Image::default(), ids: 100 };
     (1..=BROKERS).for_each(|id| cluster.run(&Command::RegisterBroker(registration(id))));

@@ -26,6 +26,8 @@ pub mod released;
 pub mod requests;
 #[path = "lib/rng.rs"]
 pub mod rng;
+#[path = "lib/runner.rs"]
+pub mod runner;
 #[path = "lib/sasl.rs"]
 pub mod sasl;
 #[path = "lib/small_disk.rs"]

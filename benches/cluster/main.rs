@@ -77,7 +77,7 @@ struct Args {
 type Row<'a> = (&'a str, Vec<u64>);
 
 fn main() {
-    let mut args = Args::parse();
+    let mut args = Args::parse_from(ringlog_tests::runner::bench_args());
     if !args.bench {
         args = Args {
             peers: vec![PeerKind::Ringlog],
@@ -89,7 +89,9 @@ fn main() {
             ..args
         };
     }
-    use_binary(env!("CARGO_BIN_EXE_ringlog"));
+    if std::env::var_os("RINGLOG_BIN").is_none() {
+        use_binary(env!("CARGO_BIN_EXE_ringlog"));
+    }
     if let Some(seconds) = args.stable {
         return stable::run(seconds);
     }

@@ -157,7 +157,7 @@ fn main() -> ExitCode {
     if let Some(file) = std::env::var_os(counts::COUNTS_FILE) {
         return counts::serve(file.into());
     }
-    let args = Args::parse();
+    let args = Args::parse_from(ringlog_tests::runner::bench_args());
     let outcome = match &args.bare {
         Some(address) => bare::run(address, &args.out),
         None => complete(args).and_then(|setup| measure(&setup)),

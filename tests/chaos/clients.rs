@@ -4,11 +4,27 @@
 use crate::records::create;
 use crate::work::Book;
 use ringlog_tests::broker::eventually;
+use ringlog_tests::runner::skip_unless_ci;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use tempfile::NamedTempFile;
 
 const CLIENTS: [&str; 2] = ["librdkafka", "java"];
+
+/// The exit code of `tests/setup` when the host lacks something that it may not install.
+const MISSING: i32 = 77;
+
+/// Installs these components of `tests/setup`. If the host does not permit that, the test is reported as skipped.
+pub(crate) fn install(components: &[&str]) -> bool {
+    let setup =
+        Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/setup")).args(components).output().unwrap();
+    if setup.status.code() == Some(MISSING) {
+        skip_unless_ci(&String::from_utf8_lossy(&setup.stdout));
+        return false;
+    }
+    assert!(setup.status.success(), "{setup:?}");
+    true
+}
 
 /// A running `tests/clients/steady`. Dropping it kills the process.
 struct Client {
@@ -22,8 +38,6 @@ impl Client {
     /// Returns once a record is acknowledged, so that no fault precedes the client.
     fn start(name: &'static str, topic: &str, addresses: &[String]) -> Client {
         let tests = Path::new(env!("CARGO_MANIFEST_DIR"));
-        let installed = Command::new(tests.join("setup")).status();
-        assert!(installed.is_ok_and(|status| status.success()), "tests/setup installs the clients");
         let output = NamedTempFile::new().unwrap();
         let file = || output.as_file().try_clone().unwrap();
         let mut command = Command::new(tests.join("clients/steady"));
@@ -40,7 +54,7 @@ impl Client {
         std::fs::read_to_string(self.output.path()).unwrap()
     }
 
-    /// The end of its output without stack frames. It is one line, because `tests/run` reports only one per test.
+    /// The end of its output without stack frames.
     fn summary(&self) -> String {
         let output = self.output();
         let lines: Vec<&str> = output.lines().filter(|line| !line.starts_with(char::is_whitespace)).collect();

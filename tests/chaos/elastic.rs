@@ -239,6 +239,9 @@ fn round(number: usize, disks: &[SmallDisk]) {
 
 #[test]
 fn growing_and_shrinking_under_faults() {
+    if !crate::clients::install(&["python"]) {
+        return;
+    }
     let given = std::env::var("RINGLOG_ELASTIC_ROUNDS").ok();
     let rounds: usize = given.map_or(1, |text| text.parse().expect("RINGLOG_ELASTIC_ROUNDS is a number"));
     let (next, passed) = (AtomicUsize::new(0), AtomicUsize::new(0));

@@ -294,6 +294,9 @@ const ANY: [Fault; 12] = [
 /// What one fault leaves behind meets the next one. Where brokers have disks of their own these fill up and stand still too.
 fn in_any_order(size: usize, disks: &[SmallDisk]) {
     const FULL: Fault = Fault { name: "a full disk", make: fill_the_controllers, heal: make_room };
+    if !crate::clients::install(&["python", "java"]) {
+        return;
+    }
     let all: Vec<&Fault> = ANY.iter().chain((!disks.is_empty()).then_some(&FULL)).collect();
     let which = Cell::new(None);
     let make = |run: &mut Run, controller| {

@@ -1,9 +1,9 @@
 //! A small ext4 of a test's own, mounted from a file, to be filled or to fail.
 //!
-//! Where this user may not mount, the test fails and says so, unless `RINGLOG_NO_MOUNT=1` says that it may be left
-//! out.
+//! Where this user may not mount, the test is skipped. In CI it fails, unless `RINGLOG_NO_MOUNT=1` is set.
 
 use crate::broker::{eventually, folder};
+use crate::runner::{skip, skip_unless_ci};
 use std::path::PathBuf;
 use std::process::Command;
 use tempfile::TempDir;
@@ -139,7 +139,7 @@ impl Drop for SmallDisk {
 /// Runs a test with one.
 ///
 /// # Panics
-/// When this user may not mount, and `RINGLOG_NO_MOUNT` does not say that the test may be left out.
+/// In CI, when this user may not mount and `RINGLOG_NO_MOUNT` is not set.
 pub fn with_small_disk(test: impl FnOnce(&SmallDisk)) {
     with_small_disks(1, |disks| test(&disks[0]));
 }
@@ -163,11 +163,10 @@ pub fn with_memory_disks(count: usize, test: impl FnOnce(&[SmallDisk])) {
 fn with_disks(count: usize, is_in_memory: bool, test: impl FnOnce(&[SmallDisk])) {
     match (0..count).map(|_| SmallDisk::create(DISK_BYTES, is_in_memory)).collect::<Result<Vec<_>, _>>() {
         Ok(disks) => test(&disks),
-        Err(why) if std::env::var_os("RINGLOG_NO_MOUNT").is_some() => {
-            println!("NOT RUN: no small file system can be mounted here: {why}");
+        Err(error) => {
+            println!("{error}");
+            let report = if std::env::var_os("RINGLOG_NO_MOUNT").is_some() { skip } else { skip_unless_ci };
+            report("cannot mount a loop device: run the tests as root");
         }
-        Err(why) => panic!(
-            "NOT RUN: no small file system can be mounted here ({why}); RINGLOG_NO_MOUNT=1 leaves it out"
-        ),
     }
 }

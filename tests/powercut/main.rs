@@ -26,6 +26,7 @@ use rig::Scenario::{self, Idle, KillLoad, KillReady, KillRecovery, Load, Recover
 use rig::{Rig, Stats};
 use ringlog::clock::monotonic_ms;
 use ringlog_tests::broker::{binary, folder};
+use ringlog_tests::runner::skip;
 use std::env;
 use std::io::Write;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -105,7 +106,7 @@ fn survives(file_system: FileSystem, mixes: &'static [Mix], cuts_default: usize)
     if let Ok(only) = env::var("RINGLOG_POWERCUT_FS") {
         assert!([EXT4.name, XFS.name].contains(&only.as_str()), "RINGLOG_POWERCUT_FS is ext4 or xfs");
         if only != file_system.name {
-            return println!("NOT RUN: RINGLOG_POWERCUT_FS={only}");
+            return skip(&format!("RINGLOG_POWERCUT_FS={only}"));
         }
     }
     if !is_available(file_system) {
@@ -131,7 +132,7 @@ fn survives(file_system: FileSystem, mixes: &'static [Mix], cuts_default: usize)
 fn is_available(file_system: FileSystem) -> bool {
     let disk = Disk::new(Image::zeroed(), Survivors::All, 0);
     let mount = Mount::new(&disk, file_system, file_system.mkfs, Duration::ZERO);
-    mount.inspect_err(|reason| println!("NOT RUN: {reason}")).is_ok()
+    mount.inspect_err(|reason| skip(&format!("cannot mount the disk, which needs root: {reason}"))).is_ok()
 }
 
 fn seed() -> u64 {
@@ -165,7 +166,7 @@ impl Run {
         scenarios: &'static [Scenario],
     ) -> Option<Run> {
         let Some(path) = env::var_os("RINGLOG_MUTANT_BIN") else {
-            println!("NOT RUN: RINGLOG_MUTANT_BIN does not name a binary with the feature `mutants`");
+            skip("RINGLOG_MUTANT_BIN does not name a binary with the feature `mutants`");
             return None;
         };
         let binary = Binary { path: path.into(), mutant: Some(mutant) };

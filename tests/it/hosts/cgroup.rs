@@ -2,6 +2,7 @@
 
 use ringlog_tests::broker::eventually;
 use ringlog_tests::confine;
+use ringlog_tests::runner::skip;
 use std::fs;
 use std::io;
 use std::path::PathBuf;
@@ -13,8 +14,9 @@ pub(super) struct MemoryCgroup(PathBuf);
 impl MemoryCgroup {
     /// Creates one with this limit and without swap. If the host does not permit that, the test is reported as skipped.
     pub(super) fn new(bytes: u64) -> Option<MemoryCgroup> {
-        let skip = |error: &io::Error| println!("NOT RUN: no memory cgroup can be created here: {error}");
-        MemoryCgroup::create(bytes).inspect_err(skip).ok()
+        let report =
+            |error: &io::Error| skip(&format!("cannot create a memory cgroup, which needs root: {error}"));
+        MemoryCgroup::create(bytes).inspect_err(report).ok()
     }
 
     fn create(bytes: u64) -> io::Result<MemoryCgroup> {

@@ -1,0 +1,41 @@
+//! How tests and benchmarks cooperate with `tests/run` and cargo-nextest.
+
+use std::env;
+use std::fs::File;
+use std::io::Write;
+
+/// Reports that the current test cannot run on this host. The test then returns, which nextest counts as a pass, so
+/// `tests/run` subtracts the tests in the file that `SKIPPED_TESTS_FILE` names.
+///
+/// # Panics
+/// When that file cannot be written.
+pub fn skip(reason: &str) {
+    println!("NOT RUN: {reason}");
+    if let (Some(path), Ok(test)) = (env::var_os("SKIPPED_TESTS_FILE"), env::var("NEXTEST_TEST_NAME")) {
+        let line = format!("SKIP {test} {}\n", reason.trim().replace('\n', "; "));
+        let mut file = File::options().create(true).append(true).open(path).expect("the list can be opened");
+        file.write_all(line.as_bytes()).expect("the list can be written");
+    }
+}
+
+/// As [`skip`], for a requirement that CI must meet.
+///
+/// # Panics
+/// With `CI=true`.
+pub fn skip_unless_ci(reason: &str) {
+    assert!(!env::var("CI").is_ok_and(|value| value == "true"), "{reason}");
+    skip(reason);
+}
+
+/// The command line of a benchmark. To nextest, a benchmark lists the single test `smoke`, which is a run without arguments.
+#[must_use]
+pub fn bench_args() -> Vec<String> {
+    let has = |flag: &str| env::args().any(|arg| arg == flag);
+    if has("--list") {
+        if !has("--ignored") {
+            println!("smoke: test");
+        }
+        std::process::exit(0);
+    }
+    env::args().take(if has("--exact") { 1 } else { usize::MAX }).collect()
+}
