@@ -315,6 +315,7 @@ fn in_any_order(size: usize, disks: &[SmallDisk]) {
     let data: Vec<PathBuf> = disks.iter().map(|disk| disk.data()).collect();
     let explained = if disks.is_empty() { &[] } else { DISK_FULL };
     let mut run = Run::over("faults in any order", size, &data, Some(Clocks::new(size)));
+    run.rounds_min = 3;
     let clients = run.with_clients();
     run.rounds(explained, make, heal);
     clients.end();

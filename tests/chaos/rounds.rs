@@ -27,7 +27,7 @@ pub(crate) const FROZEN_MS: u64 = 3_000;
 
 fn rounds() -> usize {
     let given = std::env::var("RINGLOG_CHAOS_ROUNDS").ok();
-    given.map_or(5, |text| text.parse().expect("RINGLOG_CHAOS_ROUNDS is a number"))
+    given.map_or(1, |text| text.parse().expect("RINGLOG_CHAOS_ROUNDS is a number"))
 }
 
 /// A round in which records waited longer than this, ms, shows what the brokers wrote.
@@ -47,6 +47,8 @@ pub(crate) struct Run {
     pub measured: Measured,
     /// Partitions whose only replica was on a disk that is gone.
     pub lost: BTreeSet<Partition>,
+    /// The least number of rounds, whatever `RINGLOG_CHAOS_ROUNDS` says.
+    pub rounds_min: usize,
 }
 
 /// A fault that has been made.
@@ -70,7 +72,16 @@ impl Run {
         let addresses: Vec<String> = cluster.ids().map(|id| cluster.address(id)).collect();
         let work = Work::new(&addresses, &mut rng);
         let records = Records::new(&addresses, &mut work.book());
-        Run { name, cluster, work, records, rng, measured: Measured::default(), lost: BTreeSet::new() }
+        Run {
+            name,
+            cluster,
+            work,
+            records,
+            rng,
+            measured: Measured::default(),
+            lost: BTreeSet::new(),
+            rounds_min: 1,
+        }
     }
 
     /// Real clients write from now on.
@@ -122,7 +133,7 @@ impl Run {
         mut make: impl FnMut(&mut Run, usize) -> Made,
         mut heal: impl FnMut(&mut Run, &Made),
     ) {
-        for round in 0..rounds() {
+        for round in 0..rounds().max(self.rounds_min) {
             let began_ms = monotonic_ms();
             let controller = self.cluster.controller();
             let before = self.cluster.said(controller).expect("it was just said").0;

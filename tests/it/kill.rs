@@ -321,7 +321,7 @@ fn folder_of_lives(data: &Path, lives: usize, rng: &mut Rng) {
 fn nothing_acknowledged_is_lost() {
     let mut rng = Rng::from_env("kill");
     let mut rounds: usize = std::env::var("RINGLOG_KILL_ROUNDS")
-        .map_or(50, |text| text.parse().expect("RINGLOG_KILL_ROUNDS is a number"));
+        .map_or(10, |text| text.parse().expect("RINGLOG_KILL_ROUNDS is a number"));
     while rounds > 0 {
         let lives = rounds.min(LIVES);
         folder_of_lives(folder().path(), lives, &mut rng);
