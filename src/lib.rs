@@ -21,10 +21,10 @@ pub mod telemetry;
 mod text;
 mod tls;
 mod transport;
-#[doc(hidden)]
-pub mod version_file;
 
 pub use compat::machine;
+#[doc(hidden)]
+pub use ringlog_machine::files::version_file;
 pub use ringlog_machine::limits;
 
 /// The version, and the commit if the build knew it: `0.3.0 (1a2b3c4)`.

@@ -8,27 +8,24 @@
 //! | `messages` | the text of log and exit messages |
 //! | `metrics` | the Raft and cluster metrics |
 //! | `peers/` | the connections between brokers |
-//! | `writer`, `raft_log`, `log_file` | the Raft log's files, written on helper threads |
+//! | `writer` | writes the Raft log's files on helper threads |
 //! | `metadata_dir` | where those files are: in the data directory, or in one of their own |
-//! | `metadata_log` | reads the metadata that a single node wrote before there was a Raft log |
-//! | `recovery` | offline: writes a quorum recovery to a data directory |
 //! | `signal` | the queue from this executor's tasks to its loop |
 //!
 //! [`ControlNode`]: ringlog_machine::control::ControlNode
 
 mod executor;
-pub mod log_file;
 mod messages;
 pub mod metadata_dir;
-pub mod metadata_log;
 mod metrics;
 pub mod peers;
-pub mod raft_log;
-#[doc(hidden)]
-pub mod recovery;
 mod signal;
 pub mod start;
 mod writer;
+
+#[doc(hidden)]
+pub use ringlog_machine::files::recovery;
+pub use ringlog_machine::files::{log_file, metadata_log, raft_log};
 
 pub use crate::node::ControlMessage;
 use crate::runtime::watchdog::Pulse;

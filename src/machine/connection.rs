@@ -189,7 +189,8 @@ impl<R> Connection<R> {
     }
 
     /// Whether the only request in flight is an exclusive one that is still running.
-    pub(crate) fn runs_one_exclusive_request(&self) -> bool {
+    #[doc(hidden)]
+    pub fn runs_one_exclusive_request(&self) -> bool {
         self.in_flight() == 1 && self.order.runs_exclusive()
     }
 
@@ -357,7 +358,8 @@ impl<R> Connection<R> {
     /// Whether the client has long read nothing while later requests of it are in flight. Those may hold memory of
     /// [`Class::Requests`] until it reads on: if others wait for that, the shell closes the connection with
     /// [`CloseReason::ReadingSlowly`].
-    pub(crate) fn holds_up_requests(&self, now_ms: u64) -> bool {
+    #[doc(hidden)]
+    pub fn holds_up_requests(&self, now_ms: u64) -> bool {
         self.writing_bytes > 0 && self.in_flight() > 0 && now_ms >= self.write_progress_ms + TAKEN_MS
     }
 

@@ -36,7 +36,7 @@ const FILL_BYTES_PER_MS: u64 = 2 << 20;
 
 /// The state of the volume, in bytes.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Sample {
+pub struct Sample {
     /// Size of the volume.
     pub total: u64,
     pub free: u64,
@@ -52,7 +52,7 @@ pub(crate) struct Sample {
 
 /// What follows from a [`Sample`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Plan {
+pub struct Plan {
     /// Produce is refused.
     pub is_low: bool,
     /// Bytes that can be written before produce is refused.
@@ -66,14 +66,14 @@ pub(crate) struct Plan {
 }
 
 /// See the module's documentation.
-pub(crate) struct DiskSpace {
+pub struct DiskSpace {
     shards: u64,
     is_low: bool,
     share: u64,
 }
 
 /// Smallest size of the RESERVE file on a volume of `total` bytes.
-pub(crate) fn file_bytes_min(total: u64) -> u64 {
+pub fn file_bytes_min(total: u64) -> u64 {
     block_ceil(FILE_BYTES.min(total / FILE_PART).max(1))
 }
 

@@ -14,9 +14,11 @@ pub mod controller;
 #[doc(hidden)]
 pub mod coordinator;
 pub mod deadlines;
-pub(crate) mod disk_space;
+#[doc(hidden)]
+pub mod disk_space;
 pub mod error;
 pub mod fetch_session;
+pub mod files;
 pub mod group;
 pub mod latency;
 pub mod limits;

@@ -59,7 +59,7 @@ impl<H: Host> ShardMachine<H> {
     }
 
     /// Gives the group coordinators an input, once they have seen every earlier event.
-    pub(crate) fn with_groups<T>(
+    pub fn with_groups<T>(
         &mut self,
         now: Time,
         input: impl FnOnce(&mut Groups<H>, &mut ReplicaManager<H>) -> T,

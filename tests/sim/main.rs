@@ -16,6 +16,8 @@ mod inode;
 mod kill_tests;
 mod model;
 mod mutants;
+#[path = "../lib/old_metadata_files.rs"]
+mod old_metadata;
 mod reference_tests;
 mod rng;
 mod seeds;

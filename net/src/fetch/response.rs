@@ -131,7 +131,7 @@ pub struct FetchResponseWriter<R> {
     partitions_left: usize,
 }
 
-impl<R: RecordSlice> FetchResponseWriter<R> {
+impl<R> FetchResponseWriter<R> {
     /// Starts a response. Topics are named as in the request of this version.
     ///
     /// # Panics
@@ -175,7 +175,16 @@ impl<R: RecordSlice> FetchResponseWriter<R> {
     }
 
     /// Writes the topic's next partition and takes its records.
-    pub fn partition(&mut self, data: PartitionData<R>) {
+    pub fn partition(&mut self, data: PartitionData<R>)
+    where
+        R: RecordSlice,
+    {
+        self.partition_with(data, R::byte_len);
+    }
+
+    /// Like [`Self::partition`], for records whose crate cannot implement [`RecordSlice`].
+    #[doc(hidden)]
+    pub fn partition_with(&mut self, data: PartitionData<R>, byte_len: impl Fn(&R) -> usize) {
         self.partitions_left =
             self.partitions_left.checked_sub(1).expect("no more partitions than were announced");
         let flexible = self.flexible();
@@ -190,7 +199,7 @@ impl<R: RecordSlice> FetchResponseWriter<R> {
         if self.version >= 11 {
             self.buf.put_i32(data.preferred_read_replica);
         }
-        self.records(data.records);
+        self.records(data.records, byte_len);
         if flexible {
             self.partition_tags(data.diverging_epoch, data.current_leader);
         }
@@ -243,14 +252,14 @@ impl<R: RecordSlice> FetchResponseWriter<R> {
         }
     }
 
-    fn records(&mut self, records: Vec<R>) {
+    fn records(&mut self, records: Vec<R>, byte_len: impl Fn(&R) -> usize) {
         let flexible = self.flexible();
-        let total: usize = records.iter().map(R::byte_len).sum();
+        let total: usize = records.iter().map(&byte_len).sum();
         // A byte string and an array have the same form of length.
         wire::array_len(&mut self.buf, flexible, total);
         self.record_bytes += total;
         let at = self.buf.len();
-        self.records.extend(records.into_iter().filter(|r| r.byte_len() > 0).map(|r| (at, r)));
+        self.records.extend(records.into_iter().filter(|r| byte_len(r) > 0).map(|r| (at, r)));
     }
 
     fn partition_tags(&mut self, diverging: Option<(i32, i64)>, leader: Option<(i32, i32)>) {

@@ -32,7 +32,7 @@ pub(crate) fn check_level(image: &Image) -> Result<(), ApiError> {
 }
 
 /// Decides an operator's change.
-pub(crate) fn decide(image: &Image, context: &Context<'_>, change: &Change) -> Records {
+pub fn decide(image: &Image, context: &Context<'_>, change: &Change) -> Records {
     check_level(image)?;
     match change {
         Change::Rebalance { include_manual } => {

@@ -218,7 +218,7 @@ pub struct Blocked {
 }
 
 impl Blocked {
-    pub(crate) fn partitions(&self) -> u64 {
+    pub fn partitions(&self) -> u64 {
         self.leaderless + self.cancelled + self.without_target
     }
 

@@ -16,7 +16,8 @@ const DISK_TIMES: u64 = 3;
 
 /// What bounds a batch on one shard.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Capacity {
+#[doc(hidden)]
+pub struct Capacity {
     pub metadata_level: i16,
     /// The memory total of the broker.
     pub memory_bytes: u64,

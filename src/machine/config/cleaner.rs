@@ -10,7 +10,8 @@ const DEDUPE_BUFFER: &str = "log.cleaner.dedupe.buffer.size";
 const MEMORY_TOTAL_PART: usize = 16;
 
 /// The cleaner's broker settings. Those with Kafka's names have its types and bounds.
-pub(crate) const CLEANER_OPTIONS: &[OptionDef] = &[
+#[doc(hidden)]
+pub const CLEANER_OPTIONS: &[OptionDef] = &[
     OptionDef::new("log.cleaner.backoff.ms", Long, "15000", "How often an idle cleaner looks for logs to compact.")
         .unit(Milliseconds).at_least(0).dynamic(),
     OptionDef::new(DEDUPE_BUFFER, Long, "134217728",
@@ -36,7 +37,8 @@ fn double(text: &str) -> f64 {
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(crate) struct CleanerConfig {
+#[doc(hidden)]
+pub struct CleanerConfig {
     pub backoff_ms: u64,
     /// Of the whole broker.
     pub passes_max: usize,
@@ -74,7 +76,8 @@ impl CleanerConfig {
 
 /// The settings of a topic with `cleanup.policy=compact`.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct CompactionConfig {
+#[doc(hidden)]
+pub struct CompactionConfig {
     pub min_dirty_ratio: f64,
     pub min_lag_ms: i64,
     pub max_lag_ms: i64,

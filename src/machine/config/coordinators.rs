@@ -13,7 +13,8 @@ const DEFAULT_BYTES_MIN: u64 = 64 << 20;
 const DEFAULT_IDS_MIN: usize = 100_000;
 
 /// The static broker settings for it.
-pub(crate) const COORDINATOR_OPTIONS: &[OptionDef] = &[
+#[doc(hidden)]
+pub const COORDINATOR_OPTIONS: &[OptionDef] = &[
     OptionDef::new(
         MEMBERS,
         Long,
@@ -38,7 +39,8 @@ pub(crate) const COORDINATOR_OPTIONS: &[OptionDef] = &[
 
 /// Their values.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct CoordinatorMemory {
+#[doc(hidden)]
+pub struct CoordinatorMemory {
     pub member_bytes: usize,
     pub transactional_id_bytes: usize,
     /// A partition takes this many ids whatever their memory is.

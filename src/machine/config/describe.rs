@@ -98,7 +98,8 @@ pub fn broker<'a>(layers: Layers<'a>, keys: Option<&[String]>) -> Vec<Entry<'a>>
 }
 
 /// Like [`broker`], in a cluster whose new topics get `automatic_factor` replicas if nothing sets their number.
-pub(crate) fn broker_with_factor<'a>(
+#[doc(hidden)]
+pub fn broker_with_factor<'a>(
     layers: Layers<'a>,
     automatic_factor: i16,
     keys: Option<&[String]>,

@@ -35,7 +35,8 @@ const IGNORED_PREFIXES: &[&str] = &[
 ];
 
 /// The other ignored settings.
-pub(crate) const IGNORED: &[&str] = &[
+#[doc(hidden)]
+pub const IGNORED: &[&str] = &[
     "auto.include.jmx.reporter",
     "broker.id.generation.enable",
     "control.plane.listener.name",
@@ -160,13 +161,15 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
 ];
 
 /// Whether the name is one of these settings. It may have a listener prefix.
-pub(crate) fn is_known(name: &str) -> bool {
+#[doc(hidden)]
+pub fn is_known(name: &str) -> bool {
     let option = without_listener_prefix(name).unwrap_or(name);
     is_ignored(option) || REFUSED.iter().any(|(refused, ..)| *refused == option)
 }
 
 /// Why a known setting cannot be ignored. The message leaves out the value, which may be a secret.
-pub(crate) fn refusal(name: &str, value: &str) -> Option<String> {
+#[doc(hidden)]
+pub fn refusal(name: &str, value: &str) -> Option<String> {
     let option = without_listener_prefix(name).unwrap_or(name);
     let (_, harmless, why) = REFUSED.iter().find(|(refused, ..)| *refused == option)?;
     let is_harmless =

@@ -57,7 +57,8 @@ impl<'a> Layers<'a> {
     }
 
     /// Whether any layer sets this option.
-    pub(crate) fn is_set(&self, name: &str) -> bool {
+    #[doc(hidden)]
+    pub fn is_set(&self, name: &str) -> bool {
         self.set(name).is_some()
     }
 

@@ -21,7 +21,8 @@ pub(super) fn listener_of(name: &str) -> Option<&str> {
 }
 
 /// What follows the listener and the mechanism, if the name has a listener prefix.
-pub(crate) fn without_listener_prefix(name: &str) -> Option<&str> {
+#[doc(hidden)]
+pub fn without_listener_prefix(name: &str) -> Option<&str> {
     let (_, rest) = split(name)?;
     let is_sasl = |option: &str| option.starts_with("sasl.") || option == "connections.max.reauth.ms";
     let split = rest.split_once('.').filter(|(first, option)| MECHANISMS.contains(first) && is_sasl(option));
@@ -35,21 +36,27 @@ pub(super) fn listener_option(name: &str) -> Option<&'static OptionDef> {
 }
 
 /// The connection limit of a listener, if one is set. It applies in addition to the broker's.
-pub(crate) fn listener_connections_max(layers: Layers<'_>, listener: &str) -> Option<u32> {
+#[doc(hidden)]
+pub fn listener_connections_max(layers: Layers<'_>, listener: &str) -> Option<u32> {
     let name = format!("listener.name.{}.max.connections", listener.to_ascii_lowercase());
     layers.sources().iter().find_map(|(settings, _)| settings.get(&name)?.parse().ok())
 }
 
 /// A per-listener setting as DescribeConfigs reports it.
-pub(crate) struct ListenerEntry<'a> {
-    pub(crate) name: &'a str,
-    pub(crate) def: &'static OptionDef,
+#[doc(hidden)]
+pub struct ListenerEntry<'a> {
+    #[doc(hidden)]
+    pub name: &'a str,
+    #[doc(hidden)]
+    pub def: &'static OptionDef,
     /// The value in each layer that sets it, strongest first. Never empty.
-    pub(crate) values: Vec<(&'a str, Source)>,
+    #[doc(hidden)]
+    pub values: Vec<(&'a str, Source)>,
 }
 
 /// The per-listener settings that any layer sets, by name.
-pub(crate) fn listener_entries(layers: Layers<'_>) -> impl Iterator<Item = ListenerEntry<'_>> {
+#[doc(hidden)]
+pub fn listener_entries(layers: Layers<'_>) -> impl Iterator<Item = ListenerEntry<'_>> {
     let mut entries = BTreeMap::new();
     for (settings, source) in layers.sources() {
         for (name, value) in settings {

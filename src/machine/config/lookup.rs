@@ -47,12 +47,14 @@ pub fn broker_option(name: &str) -> Option<&'static OptionDef> {
 }
 
 /// The broker option that a setting of this name sets. The name may have a listener prefix.
-pub(crate) fn broker_setting(name: &str) -> Option<&'static OptionDef> {
+#[doc(hidden)]
+pub fn broker_setting(name: &str) -> Option<&'static OptionDef> {
     broker_option(name).or_else(|| listener_option(name))
 }
 
 /// Whether a broker setting of this name changes anything.
-pub(crate) fn has_effect(name: &str) -> bool {
+#[doc(hidden)]
+pub fn has_effect(name: &str) -> bool {
     broker_setting(name).is_some_and(|def| !def.doc.starts_with("No effect"))
 }
 

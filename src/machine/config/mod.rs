@@ -11,7 +11,8 @@ mod broker_options;
 mod cleaner;
 mod coordinators;
 pub mod describe;
-pub(crate) mod kafka;
+#[doc(hidden)]
+pub mod kafka;
 mod layers;
 mod level;
 mod listener;
@@ -33,23 +34,29 @@ pub use balance::BalanceMode;
 pub(crate) use balance::{BalanceConfig, is_balance_option};
 pub use broker::BrokerConfig;
 pub use broker_options::BROKER_OPTIONS;
-pub(crate) use cleaner::{CLEANER_OPTIONS, CleanerConfig, CompactionConfig};
-pub(crate) use coordinators::{COORDINATOR_OPTIONS, CoordinatorMemory};
+#[doc(hidden)]
+pub use cleaner::{CLEANER_OPTIONS, CleanerConfig, CompactionConfig};
+#[doc(hidden)]
+pub use coordinators::{COORDINATOR_OPTIONS, CoordinatorMemory};
 pub use layers::{Layers, Settings};
 pub(crate) use level::{needs_level_3, needs_level_9};
-pub(crate) use listener::{
-    ListenerEntry, listener_connections_max, listener_entries, without_listener_prefix,
-};
+#[doc(hidden)]
+pub use listener::{ListenerEntry, listener_connections_max, listener_entries, without_listener_prefix};
 pub use lookup::{broker_option, nearest_broker_option, nearest_topic_option, topic_option};
-pub(crate) use lookup::{broker_setting, has_effect};
-#[cfg(test)]
-pub(crate) use no_effect::{LEVEL_9_BROKER_OPTIONS, NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
-pub(crate) use option::split_list;
+#[doc(hidden)]
+pub use lookup::{broker_setting, has_effect};
+#[doc(hidden)]
+pub use no_effect::{LEVEL_9_BROKER_OPTIONS, NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
+#[doc(hidden)]
+pub use option::split_list;
 pub use option::{Check, Kind, OptionDef, Unit, Update};
 pub use quorum::QuorumConfig;
-pub(crate) use spelling::canonical;
+#[doc(hidden)]
+pub use spelling::canonical;
 pub use topic::{CleanupPolicy, Compression, Durability, TimestampType, TopicConfig, min_insync};
 pub use topic_options::TOPIC_OPTIONS;
-pub(crate) use transactions::{TRANSACTION_OPTIONS, TransactionConfig, TransactionLogConfig};
+#[doc(hidden)]
+pub use transactions::{TRANSACTION_OPTIONS, TransactionConfig, TransactionLogConfig};
 pub use validate::{check_broker_settings, check_scope, check_static_settings, check_topic_settings};
-pub(crate) use validate::{check_static_setting, static_conflicts};
+#[doc(hidden)]
+pub use validate::{check_static_setting, static_conflicts};

@@ -37,7 +37,8 @@ const DECOMPRESSED_BYTES: OptionDef = new(
 
 /// Topic settings that DescribeConfigs shows only where they are set. Kafka does the same for the first. The others need
 /// metadata level 9, and a tool must be able to set all that is described at any level.
-pub(crate) const UNLISTED_TOPIC_OPTIONS: &[OptionDef] = &[
+#[doc(hidden)]
+pub const UNLISTED_TOPIC_OPTIONS: &[OptionDef] = &[
     new("internal.segment.bytes", Int, "", "No effect: Kafka has it for its own tests. Use segment.bytes.")
         .null()
         .unit(Bytes),
@@ -54,7 +55,8 @@ pub(crate) const UNLISTED_TOPIC_OPTIONS: &[OptionDef] = &[
 ];
 
 /// Broker settings without effect, with Kafka's types and bounds.
-pub(crate) const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
+#[doc(hidden)]
+pub const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
     new("background.threads", Int, "10", THREADS).at_least(1),
     new("num.io.threads", Int, "8", THREADS).at_least(1),
     new("num.network.threads", Int, "3", THREADS).at_least(1),
@@ -123,7 +125,8 @@ pub(crate) const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
 ];
 
 /// More broker settings without effect. The metadata holds them only from level 9 on.
-pub(crate) const LEVEL_9_BROKER_OPTIONS: &[OptionDef] = &[
+#[doc(hidden)]
+pub const LEVEL_9_BROKER_OPTIONS: &[OptionDef] = &[
     new("errors.deadletterqueue.auto.create.topics.enable", Boolean, "false", SHARE_GROUPS),
     new("errors.deadletterqueue.topic.name.prefix", String, "dlq.", SHARE_GROUPS),
     new("group.consumer.assignor.offload.enable", Boolean, "true", ASSIGNMENT),

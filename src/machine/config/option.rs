@@ -262,7 +262,8 @@ pub(super) fn parse_bool(value: &str) -> Option<bool> {
 }
 
 /// The elements of a list value; none for empty text.
-pub(crate) fn split_list(value: &str) -> impl Iterator<Item = &str> {
+#[doc(hidden)]
+pub fn split_list(value: &str) -> impl Iterator<Item = &str> {
     value.split(',').map(str::trim).filter(|word| !word.is_empty())
 }
 

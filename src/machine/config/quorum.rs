@@ -98,7 +98,8 @@ impl QuorumConfig {
     }
 
     /// The value in effect of an option that follows the profile or is adjusted.
-    pub(crate) fn value(&self, name: &str) -> Option<u64> {
+    #[doc(hidden)]
+    pub fn value(&self, name: &str) -> Option<u64> {
         Some(match name {
             "ringlog.raft.heartbeat.ms" => self.timing.heartbeat_ms,
             "controller.quorum.election.timeout.ms" => self.timing.election_ms,

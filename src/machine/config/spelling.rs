@@ -5,7 +5,8 @@ use super::option::{Kind, OptionDef, parse_bool, split_list};
 use std::collections::BTreeSet;
 
 /// The canonical spelling of a value. An unknown option or an invalid value is left for validation to refuse.
-pub(crate) fn canonical(def: Option<&OptionDef>, value: &str) -> String {
+#[doc(hidden)]
+pub fn canonical(def: Option<&OptionDef>, value: &str) -> String {
     let Some(def) = def else { return value.to_owned() };
     // Java trims control characters too.
     let value = value.trim_matches(|c: char| c <= ' ' || c.is_whitespace());

@@ -6,7 +6,8 @@ use super::option::OptionDef;
 use super::option::Unit::{Bytes, Milliseconds};
 
 /// Kafka's static broker settings for transactions.
-pub(crate) const TRANSACTION_OPTIONS: &[OptionDef] = &[
+#[doc(hidden)]
+pub const TRANSACTION_OPTIONS: &[OptionDef] = &[
     OptionDef::new(
         "transaction.max.timeout.ms",
         Int,
@@ -66,7 +67,8 @@ pub(crate) const TRANSACTION_OPTIONS: &[OptionDef] = &[
 
 /// The settings of a transaction coordinator.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct TransactionConfig {
+#[doc(hidden)]
+pub struct TransactionConfig {
     pub max_timeout_ms: i32,
     pub id_expiration_ms: i64,
     pub expiry_interval_ms: u64,
@@ -86,7 +88,8 @@ impl TransactionConfig {
 }
 
 /// How `__transaction_state` is created.
-pub(crate) struct TransactionLogConfig {
+#[doc(hidden)]
+pub struct TransactionLogConfig {
     pub partitions: i32,
     pub min_isr: Option<u64>,
     pub segment_bytes: i64,

@@ -102,7 +102,8 @@ pub fn check_static_settings(file: &Settings) -> Result<(), String> {
 }
 
 /// Checks one static setting by itself.
-pub(crate) fn check_static_setting(name: &str, value: &str) -> Result<(), String> {
+#[doc(hidden)]
+pub fn check_static_setting(name: &str, value: &str) -> Result<(), String> {
     let def = broker_setting(name).ok_or_else(|| unknown_broker_option(name))?;
     if let Some(flag) = def.flag {
         return Err(format!("{name}: set it with {flag}"));
@@ -116,7 +117,8 @@ pub(crate) fn check_static_setting(name: &str, value: &str) -> Result<(), String
 }
 
 /// Every contradiction between static settings that are each valid.
-pub(crate) fn static_conflicts(file: &Settings) -> Vec<String> {
+#[doc(hidden)]
+pub fn static_conflicts(file: &Settings) -> Vec<String> {
     let (none, mut conflicts) = (Settings::new(), Vec::new());
     let config = BrokerConfig::resolve(Layers { broker: &none, cluster: &none, file });
     if let Some(limit) = file.get(PER_IP).filter(|_| file.contains_key(PER_IP_OVERRIDES)) {

@@ -316,7 +316,8 @@ impl Stored {
         self.counts.own > 0
     }
 
-    pub(crate) fn last_term(&self) -> u64 {
+    #[doc(hidden)]
+    pub fn last_term(&self) -> u64 {
         self.last().1
     }
 

@@ -191,7 +191,7 @@ pub fn founding_snapshot(cluster: Uuid) -> Bytes {
 
 /// The image in a stopped broker's log, with every entry that the broker may have acknowledged. The cluster's image may be
 /// newer, and may lack the last of these entries.
-pub(crate) fn stored_image(stored: &Stored) -> Result<Image, DecodeError> {
+pub fn stored_image(stored: &Stored) -> Result<Image, DecodeError> {
     let mut image = match stored.snapshot() {
         Some(snapshot) => decode_snapshot(&snapshot.data)?,
         None => Image::default(),

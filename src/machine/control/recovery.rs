@@ -30,7 +30,6 @@ pub struct Recovery {
 
 /// Why a directory is not recovered.
 #[derive(Debug)]
-#[non_exhaustive]
 pub enum Refusal {
     /// The metadata cannot be decoded.
     Undecodable(DecodeError),

@@ -38,7 +38,7 @@ pub struct IdConflict {
 
 impl IdConflict {
     /// Whether to ignore this rejection and keep waiting. Calls `report` when the wait begins.
-    pub(crate) fn may_wait(
+    pub fn may_wait(
         &mut self,
         now_ms: u64,
         refusal: Refusal,

@@ -12,19 +12,19 @@ use serde::{Deserialize, Serialize};
 
 /// The kind of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Code {
+pub enum Code {
     /// `()`, answered with `Option<formation::Answer>`, also before there is a cluster. A joining node that does not know
     /// its cluster yet answers `None`.
     Identify = 1,
-    /// [`Asked`], answered with [`CommandResponse`].
+    /// [`Asked`], answered with `CommandResponse`.
     Command = 2,
     /// `Heartbeat`, answered with `Option<Beaten>`: `None` from a node that is not the active controller.
     Heartbeat = 3,
-    /// [`JoinRequest`], answered with [`JoinResponse`].
+    /// `JoinRequest`, answered with `JoinResponse`.
     Join = 4,
     /// `QuorumAsk`, answered with `QuorumTold`.
     Quorum = 5,
-    /// An index, answered by any node with the committed [`Entries`] after it.
+    /// An index, answered by any node with the committed `Entries` after it.
     Fetch = 6,
     /// A `balance::Request`, answered with a `Result<balance::Response, ApiError>`.
     Balance = 7,
@@ -36,7 +36,7 @@ pub(crate) enum Code {
 
 impl Code {
     /// `None` if this version does not know the code.
-    pub(crate) fn of(number: u16) -> Option<Code> {
+    pub fn of(number: u16) -> Option<Code> {
         use Code::*;
         let all = [Identify, Command, Heartbeat, Join, Quorum, Fetch, Balance, LoadReport, Security];
         all.into_iter().find(|code| *code as u16 == number)
@@ -71,7 +71,7 @@ pub struct Call {
 }
 
 impl Call {
-    pub(crate) fn code(&self) -> Code {
+    pub fn code(&self) -> Code {
         self.purpose.code()
     }
 }
@@ -146,14 +146,14 @@ pub(super) struct JoinResponse {
     pub(super) voters: Vec<Address>,
 }
 
-pub(crate) fn encode(body: &impl Serialize) -> Bytes {
+pub fn encode(body: &impl Serialize) -> Bytes {
     rmp_serde::to_vec_named(body)
         .expect("these types can be serialized, and writing to memory cannot fail")
         .into()
 }
 
 /// `None` if the bytes are not exactly one `T`.
-pub(crate) fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
+pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
     let mut rest = bytes;
     let value = rmp_serde::from_read(&mut rest).ok()?;
     rest.is_empty().then_some(value)

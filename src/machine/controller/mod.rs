@@ -31,7 +31,8 @@ pub use heart::{Beat, Heard, Heart, Timing};
 pub use heartbeat::{Beaten, BrokerLoad, Heartbeat, Wants};
 pub use life::{Life, Stage};
 pub use quorum::{Followers, QuorumAsk, QuorumReplica, QuorumState, QuorumTold};
-pub(crate) use recently_fenced::RecentlyFenced;
+#[doc(hidden)]
+pub use recently_fenced::RecentlyFenced;
 pub use requester::{Requester, Ticket};
 pub use sessions::{BEHIND_MAX, Failover, Sessions, is_awaited};
 pub use voters::{VoterChange, WISHES_MAX, Wishes};

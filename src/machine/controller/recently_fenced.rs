@@ -9,7 +9,8 @@ const KAFKA_SESSION_MS: u64 = 9_000;
 
 /// Each shard derives this from the images that it applies.
 #[derive(Default)]
-pub(crate) struct RecentlyFenced {
+#[doc(hidden)]
+pub struct RecentlyFenced {
     until_ms: BTreeMap<i32, u64>,
 }
 

@@ -17,7 +17,6 @@ use std::collections::BTreeMap;
 const IMAGE_LAG_MS_MAX: i64 = 60_000;
 
 /// A request to a group coordinator.
-#[non_exhaustive]
 pub enum GroupRequest {
     /// One that has nothing to do with transactions.
     Plain(Request),

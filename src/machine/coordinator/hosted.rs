@@ -425,12 +425,12 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         self.machine.check();
     }
 
-    #[cfg(test)]
+    #[cfg(feature = "mutants")]
     pub fn unanswered_requests(&self) -> usize {
         self.requests.len()
     }
 
-    #[cfg(test)]
+    #[cfg(feature = "mutants")]
     pub fn snapshots(&self) -> &Snapshots<M::Request> {
         &self.snapshots
     }

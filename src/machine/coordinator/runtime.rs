@@ -161,7 +161,7 @@ impl<M: StateMachine, H: Host> CoordinatorRuntime<M, H> {
     }
 
     /// Starts the snapshots, and deletes the logs, that are due at `due_ms`.
-    pub(crate) fn check_snapshots(&mut self, now: Time, replicas: &mut ReplicaManager<H>, due_ms: u64) {
+    pub fn check_snapshots(&mut self, now: Time, replicas: &mut ReplicaManager<H>, due_ms: u64) {
         let mut cx = Context { now, replicas, policy: self.policy, effects: &mut self.effects };
         self.hosted.values_mut().for_each(|hosted| hosted.check_snapshot(&mut cx, due_ms));
     }
@@ -195,21 +195,21 @@ impl<M: StateMachine, H: Host> CoordinatorRuntime<M, H> {
 }
 
 /// The inside of the only coordinator, for tests.
-#[cfg(test)]
+#[cfg(feature = "mutants")]
 impl<M: StateMachine, H: Host> CoordinatorRuntime<M, H> {
     fn only(&self) -> &Hosted<M, H> {
         self.hosted.values().next().expect("there is a coordinator")
     }
 
-    pub(crate) fn unanswered_requests(&self) -> usize {
+    pub fn unanswered_requests(&self) -> usize {
         self.only().unanswered_requests()
     }
 
-    pub(crate) fn held_requests(&self) -> Option<usize> {
+    pub fn held_requests(&self) -> Option<usize> {
         self.only().snapshots().held_requests()
     }
 
-    pub(crate) fn deletion_due_ms(&self) -> Option<u64> {
+    pub fn deletion_due_ms(&self) -> Option<u64> {
         self.only().snapshots().deletion_due_ms()
     }
 }

@@ -220,7 +220,8 @@ impl<K: TopicKey> FetchSessions<K> {
     }
 
     /// [`close`](Self::close) for a client that may have authenticated.
-    pub(crate) fn close_as(&mut self, principal: &Principal, session_id: i32) {
+    #[doc(hidden)]
+    pub fn close_as(&mut self, principal: &Principal, session_id: i32) {
         if self.cache.get_mut(session_id).is_some_and(|session| session.principal == *principal) {
             self.cache.remove(session_id);
         }
@@ -238,7 +239,8 @@ impl<K: TopicKey> FetchSessions<K> {
     }
 
     /// [`begin`](Self::begin) for a client that may have authenticated. The session of another principal is not found.
-    pub(crate) fn begin_as(
+    #[doc(hidden)]
+    pub fn begin_as(
         &mut self,
         principal: Principal,
         now_ms: u64,

@@ -136,14 +136,16 @@ impl Coordinator {
     }
 
     /// The first group id that sorts after `after`. `None` after the last group, and while the coordinator is not active.
-    pub(crate) fn next_group(&self, after: Option<&str>) -> Option<&str> {
+    #[doc(hidden)]
+    pub fn next_group(&self, after: Option<&str>) -> Option<&str> {
         let from = after.map_or(Bound::Unbounded, Bound::Excluded);
         let (id, _) = self.groups.range::<str, _>((from, Bound::Unbounded)).next()?;
         (self.phase == Phase::Active).then_some(id)
     }
 
     /// A group's durable offsets, by topic and partition.
-    pub(crate) fn durable_offsets(
+    #[doc(hidden)]
+    pub fn durable_offsets(
         &self,
         group: &str,
     ) -> impl Iterator<Item = (&str, impl Iterator<Item = (i32, &CommittedOffset)>)> {

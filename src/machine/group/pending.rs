@@ -170,7 +170,8 @@ impl Coordinator {
     }
 
     /// Whether a group has members. Their generation is committed, which proves that this coordinator led at that time.
-    pub(crate) fn has_members(&self, group: &str) -> bool {
+    #[doc(hidden)]
+    pub fn has_members(&self, group: &str) -> bool {
         self.groups.get(group).is_some_and(|group| !group.members.is_empty())
     }
 }

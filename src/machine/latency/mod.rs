@@ -8,8 +8,10 @@ mod commits;
 mod slowest;
 mod trace;
 
-pub(crate) use arrivals::Arrivals;
+#[doc(hidden)]
+pub use arrivals::Arrivals;
 pub use commits::{Appended, Commits, Done};
 pub use slowest::{KEPT_MINUTES, Slowest};
-pub(crate) use trace::AnyStage;
+#[doc(hidden)]
+pub use trace::AnyStage;
 pub use trace::{Stage, TICK_NS, Trace};

@@ -48,29 +48,34 @@ stages! {
 
 /// Every stage that is reported. [`Stage`] is a released enum and cannot gain variants, so later stages are added here.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AnyStage {
+#[doc(hidden)]
+pub enum AnyStage {
     /// Waiting in the socket until the shard reads it.
     Socket,
     Released(Stage),
 }
 
 impl AnyStage {
-    pub(crate) const COUNT: usize = Stage::ALL.len() + 1;
+    #[doc(hidden)]
+    pub const COUNT: usize = Stage::ALL.len() + 1;
 
     /// All stages, in the order in which a request usually passes them.
-    pub(crate) fn all() -> impl Iterator<Item = AnyStage> {
+    #[doc(hidden)]
+    pub fn all() -> impl Iterator<Item = AnyStage> {
         std::iter::once(AnyStage::Socket).chain(Stage::ALL.iter().copied().map(AnyStage::Released))
     }
 
     /// Its position in arrays of all stages. `/latency` has such arrays, so the released stages keep their positions.
-    pub(crate) const fn index(self) -> usize {
+    #[doc(hidden)]
+    pub const fn index(self) -> usize {
         match self {
             AnyStage::Socket => Stage::ALL.len(),
             AnyStage::Released(stage) => stage as usize,
         }
     }
 
-    pub(crate) const fn name(self) -> &'static str {
+    #[doc(hidden)]
+    pub const fn name(self) -> &'static str {
         match self {
             AnyStage::Socket => "socket",
             AnyStage::Released(stage) => stage.name(),
@@ -95,7 +100,8 @@ impl Trace {
     }
 
     /// A request that reached the socket at `arrived_ns`, and whose first byte was read at `read_ns`.
-    pub(crate) fn from_socket(arrived_ns: u64, read_ns: u64) -> Trace {
+    #[doc(hidden)]
+    pub fn from_socket(arrived_ns: u64, read_ns: u64) -> Trace {
         let mut trace = Trace::new(arrived_ns.min(read_ns));
         trace.mark_any(AnyStage::Socket, read_ns);
         trace
@@ -121,7 +127,8 @@ impl Trace {
     }
 
     /// The ticks of every stage, by [`AnyStage::index`].
-    pub(crate) fn all_spent(&self) -> &[u32; AnyStage::COUNT] {
+    #[doc(hidden)]
+    pub fn all_spent(&self) -> &[u32; AnyStage::COUNT] {
         &self.spent
     }
 

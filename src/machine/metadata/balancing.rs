@@ -283,7 +283,8 @@ impl Balancing {
 
 impl Image {
     /// Whether the metadata level allows the balancer's records.
-    pub(crate) fn has_balancer(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_balancer(&self) -> bool {
         self.metadata_level() >= LEVEL_5
     }
 
@@ -316,7 +317,8 @@ impl Image {
     }
 
     /// The partitions that are being reassigned. Unlike [`Image::reassignments`], it does not visit the others.
-    pub(crate) fn moving(&self) -> impl Iterator<Item = (PartitionId, &Partition)> {
+    #[doc(hidden)]
+    pub fn moving(&self) -> impl Iterator<Item = (PartitionId, &Partition)> {
         let partition = |(topic, index)| &**self.partition(topic, index).expect("a move ends with its topic");
         self.balancing.moves.keys().map(move |id| (*id, partition(*id)))
     }

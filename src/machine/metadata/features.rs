@@ -32,23 +32,29 @@ pub const LEVEL_MAX: i16 = LEVEL_9;
 /// The first level that release 0.1.0 cannot apply.
 pub(crate) const LEVEL_3: i16 = 3;
 /// The first level with shard keys and direct segment writes.
-pub(crate) const LEVEL_4: i16 = 4;
+#[doc(hidden)]
+pub const LEVEL_4: i16 = 4;
 /// The first level with a balancer.
-pub(crate) const LEVEL_5: i16 = 5;
+#[doc(hidden)]
+pub const LEVEL_5: i16 = 5;
 /// The first level with ACLs, SCRAM credentials and quotas.
 pub(crate) const LEVEL_6: i16 = 6;
 /// The first level with log compaction.
-pub(crate) const LEVEL_7: i16 = 7;
+#[doc(hidden)]
+pub const LEVEL_7: i16 = 7;
 /// The first level with transactions.
-pub(crate) const LEVEL_8: i16 = 8;
+#[doc(hidden)]
+pub const LEVEL_8: i16 = 8;
 /// The first level that release 0.2.0 cannot apply.
 pub(crate) const LEVEL_9: i16 = 9;
 /// Kafka's feature for the transaction protocol. It is not stored: clients see level 2 from [`LEVEL_8`] on.
-pub(crate) const TRANSACTION_VERSION: &str = "transaction.version";
+#[doc(hidden)]
+pub const TRANSACTION_VERSION: &str = "transaction.version";
 
 /// Listed among the features of a founder's registration until the cluster has reached the level that it names: the highest
 /// that the founder supported when the cluster was created. It is never finalized, and clients do not see it.
-pub(crate) const FOUNDER_LEVEL: &str = "ringlog.founder.level";
+#[doc(hidden)]
+pub const FOUNDER_LEVEL: &str = "ringlog.founder.level";
 
 /// Listed among the features of a registration whose hash base is not its number of shards: see [`super::sharding`]. It is
 /// never finalized, and clients do not see it.
@@ -56,23 +62,27 @@ pub(crate) const HASH_BASE: &str = "ringlog.shard.hash.base";
 
 /// Listed among the features of a registration if the broker serves offset ranges on its peer port. Its range is 0 to 0, so
 /// that an older controller cannot finalize it either. Clients do not see it.
-pub(crate) const PEER_OFFSETS: &str = "ringlog.peers.offsets";
+#[doc(hidden)]
+pub const PEER_OFFSETS: &str = "ringlog.peers.offsets";
 
 /// Listed among the features of a registration, with any range, if the broker's peer port is safe for enforcing ACLs. It is
 /// never finalized, and clients do not see it.
-pub(crate) const PEERS_SECURED: &str = "ringlog.peers.secured";
+#[doc(hidden)]
+pub const PEERS_SECURED: &str = "ringlog.peers.secured";
 
 /// The prefix of a registration's feature whose name continues with the broker's version. It is never finalized.
 const VERSION_PREFIX: &str = "ringlog.version=";
 
 /// The feature by which a registration states the broker's version.
-pub(crate) fn version_marker(version: &str) -> (String, (i16, i16)) {
+#[doc(hidden)]
+pub fn version_marker(version: &str) -> (String, (i16, i16)) {
     (format!("{VERSION_PREFIX}{version}"), (0, 0))
 }
 
 /// The version of a broker that registered with these features. Releases before 0.3.0 state none, and are recognized by their
 /// highest level.
-pub(crate) fn version_of(features: &BTreeMap<String, (i16, i16)>) -> Option<&str> {
+#[doc(hidden)]
+pub fn version_of(features: &BTreeMap<String, (i16, i16)>) -> Option<&str> {
     let stated = features.keys().find_map(|name| name.strip_prefix(VERSION_PREFIX));
     stated.or(match features.get(METADATA_LEVEL) {
         Some((_, 2)) => Some("0.1.0"),
@@ -82,14 +92,16 @@ pub(crate) fn version_of(features: &BTreeMap<String, (i16, i16)>) -> Option<&str
 }
 
 /// Whether a feature of a registration only describes the broker.
-pub(crate) fn is_marker(name: &str) -> bool {
+#[doc(hidden)]
+pub fn is_marker(name: &str) -> bool {
     [FOUNDER_LEVEL, HASH_BASE, PEER_OFFSETS, PEERS_SECURED].contains(&name)
         || name.starts_with(VERSION_PREFIX)
 }
 
 impl Image {
     /// The finalized level of [`METADATA_LEVEL`].
-    pub(crate) fn metadata_level(&self) -> i16 {
+    #[doc(hidden)]
+    pub fn metadata_level(&self) -> i16 {
         self.features.get(METADATA_LEVEL).copied().unwrap_or(LEVEL_MIN)
     }
 }

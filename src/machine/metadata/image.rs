@@ -244,7 +244,8 @@ impl Image {
 
     /// The replication factor of a new topic where `default.replication.factor` is not set: 3 in a cluster of three or
     /// more, as far as cordoned brokers allow. Voters count before they have registered.
-    pub(crate) fn automatic_replication_factor(&self, voters: usize) -> i16 {
+    #[doc(hidden)]
+    pub fn automatic_replication_factor(&self, voters: usize) -> i16 {
         let brokers = self.brokers.len().max(voters);
         let cordoned = self.brokers.keys().filter(|id| self.is_cordoned(**id)).count();
         if brokers >= 3 { (brokers - cordoned).clamp(1, 3) as i16 } else { 1 }

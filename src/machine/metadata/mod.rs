@@ -23,7 +23,8 @@ mod cow;
 mod decide;
 mod delta;
 mod election;
-pub(crate) mod features;
+#[doc(hidden)]
+pub mod features;
 mod ids;
 mod image;
 #[cfg(feature = "mutants")]
@@ -39,7 +40,8 @@ mod props_asked;
 mod record;
 mod record_codec;
 mod replaced;
-pub(crate) mod security;
+#[doc(hidden)]
+pub mod security;
 #[doc(hidden)]
 pub mod sharding;
 mod snapshot;

@@ -84,7 +84,7 @@ impl Broker {
 
 /// The replicas of a partition and who leads them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(test, derive(Default))]
+#[cfg_attr(any(test, feature = "mutants"), derive(Default))]
 pub struct Partition {
     /// Brokers that hold it; the first is the preferred leader.
     pub replicas: Vec<i32>,

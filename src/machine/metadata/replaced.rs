@@ -120,14 +120,16 @@ impl Image {
     }
 
     /// Whether the metadata count on records in this directory: it is the node's registered one, or has claims.
-    pub(crate) fn relies_on_directory(&self, node: i32, directory: Uuid) -> bool {
+    #[doc(hidden)]
+    pub fn relies_on_directory(&self, node: i32, directory: Uuid) -> bool {
         self.broker(node).is_some_and(|broker| broker.directory == directory)
             || self.replaced.contains_key(&(node, directory))
     }
 
     /// The partitions, as `topic-index`, whose only known complete copy is in the node's registered directory. Users' topics
     /// come first.
-    pub(crate) fn sole_copies(&self, node: i32) -> Vec<String> {
+    #[doc(hidden)]
+    pub fn sole_copies(&self, node: i32) -> Vec<String> {
         let is_sole = |partition: &Partition| {
             let mut complete = partition.isr.iter().chain(&partition.elr);
             let has_copy = is_complete(partition, node) || partition.last_known_leader == Some(node);

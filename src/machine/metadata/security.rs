@@ -79,7 +79,8 @@ pub(super) fn is_reserved(name: &str) -> bool {
 }
 
 /// Whether the value of a setting with this name must not be printed.
-pub(crate) fn is_secret(name: &str) -> bool {
+#[doc(hidden)]
+pub fn is_secret(name: &str) -> bool {
     name.strip_prefix(PREFIX).is_some_and(|name| name == "secret" || name.starts_with("scram:"))
 }
 
@@ -147,16 +148,19 @@ impl Image {
     }
 
     /// A random secret that all brokers share. It is stored with the first credential, and never changes.
-    pub(crate) fn login_secret(&self) -> Option<&[u8]> {
+    #[doc(hidden)]
+    pub fn login_secret(&self) -> Option<&[u8]> {
         self.security.login_secret.as_ref().map(|secret| &secret.0[..])
     }
 
     /// The cluster's ACL mode, or the mode of the broker's own settings if none is stored.
-    pub(crate) fn acl_mode(&self, file_mode: AclMode) -> AclMode {
+    #[doc(hidden)]
+    pub fn acl_mode(&self, file_mode: AclMode) -> AclMode {
         self.stored_acl_mode().unwrap_or(file_mode)
     }
 
-    pub(crate) fn stored_acl_mode(&self) -> Option<AclMode> {
+    #[doc(hidden)]
+    pub fn stored_acl_mode(&self) -> Option<AclMode> {
         AclMode::from_name(self.cluster_settings.get(AclMode::SETTING)?)
     }
 
@@ -166,23 +170,27 @@ impl Image {
     }
 
     /// Whether every registered broker supports that level.
-    pub(crate) fn do_brokers_support_security(&self) -> bool {
+    #[doc(hidden)]
+    pub fn do_brokers_support_security(&self) -> bool {
         self.brokers().all(|broker| broker.features.get(METADATA_LEVEL).is_some_and(|it| it.1 >= LEVEL_6))
     }
 
     /// Whether this is a new cluster that will reach that level by itself, once all founders have registered.
-    pub(crate) fn is_founding_with_security(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_founding_with_security(&self) -> bool {
         let mut wanted = self.brokers().filter_map(|broker| broker.features.get(FOUNDER_LEVEL));
         !self.has_security() && self.do_brokers_support_security() && wanted.any(|it| it.1 >= LEVEL_6)
     }
 
     /// Whether the cluster has ever had a SCRAM user, from a bootstrap file or from the admin API.
-    pub(crate) fn has_had_users(&self) -> bool {
+    #[doc(hidden)]
+    pub fn has_had_users(&self) -> bool {
         self.security.login_secret.is_some()
     }
 
     /// Explains why the metadata level forbids security state, if it does.
-    pub(crate) fn check_security_level(&self) -> Result<(), String> {
+    #[doc(hidden)]
+    pub fn check_security_level(&self) -> Result<(), String> {
         if self.has_security() {
             return Ok(());
         }

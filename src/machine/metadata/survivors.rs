@@ -26,7 +26,6 @@ const PRODUCER_ID_GAP: i64 = 1_000_000_000_000;
 
 /// What is left of a partition, according to the survivor's metadata.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Survival {
     /// A surviving replica has every record that was acknowledged with `acks=all`.
     InSync,

@@ -195,7 +195,8 @@ impl Replication {
     }
 
     /// For metrics: the bytes of all copies so far, and the rate while it holds copies back.
-    pub(crate) fn copy_stats(&self) -> (u64, Option<u64>) {
+    #[doc(hidden)]
+    pub fn copy_stats(&self) -> (u64, Option<u64>) {
         (self.pacing.copied_bytes_total, self.pacing.rate.filter(|_| self.pacing.was_limited))
     }
 

@@ -93,7 +93,8 @@ impl Replication {
     }
 
     /// A leader has sent its purge offset.
-    pub(crate) fn on_purge_offset<B: CommitBuffer>(
+    #[doc(hidden)]
+    pub fn on_purge_offset<B: CommitBuffer>(
         &mut self,
         leader: Leader,
         message: PurgeOffset,

@@ -14,7 +14,8 @@ pub struct ThrottleRates {
 }
 
 impl ThrottleRates {
-    pub(crate) fn resolve(layers: Layers<'_>) -> ThrottleRates {
+    #[doc(hidden)]
+    pub fn resolve(layers: Layers<'_>) -> ThrottleRates {
         let rate = |name: &str| {
             let set = |layer: &Settings| layer.get(name)?.trim().parse::<u64>().ok();
             let rate = [layers.broker, layers.cluster, layers.file].into_iter().find_map(set);
@@ -36,7 +37,8 @@ pub(crate) enum ThrottledPartitions {
 
 impl ThrottledPartitions {
     /// Returns the leader's list and the follower's.
-    pub(crate) fn resolve(topic: &Settings, id: i32) -> [ThrottledPartitions; 2] {
+    #[doc(hidden)]
+    pub fn resolve(topic: &Settings, id: i32) -> [ThrottledPartitions; 2] {
         ["leader.replication.throttled.replicas", "follower.replication.throttled.replicas"]
             .map(|name| ThrottledPartitions::parse(topic.get(name).map_or("", String::as_str), id))
     }
@@ -53,7 +55,8 @@ impl ThrottledPartitions {
         ThrottledPartitions::Listed(list.split(',').filter_map(pair).collect())
     }
 
-    pub(crate) fn contains(&self, partition: i32) -> bool {
+    #[doc(hidden)]
+    pub fn contains(&self, partition: i32) -> bool {
         match self {
             ThrottledPartitions::All => true,
             ThrottledPartitions::Listed(partitions) => partitions.contains(&partition),

@@ -96,7 +96,8 @@ impl Line {
     }
 
     /// The cause, if the event is a failure.
-    pub(crate) fn failure(self) -> Option<Failure> {
+    #[doc(hidden)]
+    pub fn failure(self) -> Option<Failure> {
         match self {
             Line::Gone(failure)
             | Line::NotReached(failure)

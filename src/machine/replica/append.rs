@@ -182,7 +182,7 @@ impl<H: Host> ReplicaManager<H> {
     }
 
     /// Works through a partition's queue until it is empty or blocks again.
-    pub(crate) fn resume_queue(&mut self, now: Time, ix: PartitionIx) {
+    pub fn resume_queue(&mut self, now: Time, ix: PartitionIx) {
         while let Some(queued) = self.queues.pop_ready(ix) {
             match queued {
                 Queued::Deletion(deletion) => self.continue_deletion(now, ix, deletion),
@@ -447,7 +447,7 @@ impl<H: Host> ReplicaManager<H> {
 
     /// Fails the queued requests of a partition. This closes the connection of an `acks=0` producer, which is its only
     /// way to learn of a new leader.
-    pub(crate) fn fail_queue(&mut self, now: Time, ix: PartitionIx, error: ErrorCode) {
+    pub fn fail_queue(&mut self, now: Time, ix: PartitionIx, error: ErrorCode) {
         for queued in self.queues.take_all(ix) {
             match queued {
                 Queued::Append(request, records, _) => {

@@ -60,7 +60,7 @@ impl FetchBudget {
     }
 
     /// Whether a read that was planned with a larger budget fits into this one.
-    pub(crate) fn admits(
+    pub fn admits(
         self,
         fetch: &PartitionFetch,
         read: &PartitionRead,
@@ -74,7 +74,7 @@ impl FetchBudget {
 
     /// Takes the records out of a read that this budget does not [admit](Self::admits). Returns what is left.
     #[must_use]
-    pub(crate) fn fit(
+    pub fn fit(
         self,
         fetch: &PartitionFetch,
         read: &mut PartitionRead,

@@ -38,7 +38,7 @@ mod transactions;
 mod waits;
 
 pub use append::{Acks, AppendOptions, Origin, Records};
-pub(crate) use cleaner::{Backlog, Cleaner, CleanerTotals, CompactionStatus};
+pub use cleaner::{Backlog, Cleaner, CleanerTotals, CompactionStatus};
 pub use cleaner::{CleanerLimits, CompactionEvent};
 pub use effect::{
     Ack, AppendError, AppendTiming, CoordinatorEvent, Effect, FileCheck, FileRead, LogEvent, PeerEffect,
@@ -329,7 +329,7 @@ impl<H: Host> ReplicaManager<H> {
         &self.logs.replication
     }
 
-    pub(crate) fn cleaner(&self) -> &Cleaner {
+    pub fn cleaner(&self) -> &Cleaner {
         &self.cleaner
     }
 

@@ -109,7 +109,7 @@ impl<H: Host> ReplicaManager<H> {
     }
 
     /// Finds followers that must leave or may join an ISR, refills the throttles, and reports corrupt replicas.
-    pub(crate) fn check_followers(&mut self, now: Time) {
+    pub fn check_followers(&mut self, now: Time) {
         let has_room = !self.is_read_only();
         let Logs { store, replication, actions } = &mut self.logs;
         replication.set_room(has_room, (store, now.wall_ms), actions);
@@ -190,8 +190,8 @@ impl<H: Host> ReplicaManager<H> {
     }
 
     /// Lets tests drive replication without an image.
-    #[cfg(test)]
-    pub(crate) fn assign(&mut self, ix: PartitionIx, role: crate::partition::Role<'_>) {
+    #[cfg(feature = "mutants")]
+    pub fn assign(&mut self, ix: PartitionIx, role: crate::partition::Role<'_>) {
         self.logs.replication.assign(ix, role, &mut self.logs.store, &mut self.logs.actions);
     }
 }

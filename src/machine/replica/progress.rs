@@ -70,7 +70,7 @@ impl<H: Host> ReplicaManager<H> {
     }
 
     /// An offset of a partition may have moved: completes the waits that it has passed.
-    pub(crate) fn complete_waits(&mut self, now: Time, ix: PartitionIx) {
+    pub fn complete_waits(&mut self, now: Time, ix: PartitionIx) {
         let offset = |manager: &Self, until| Some(manager.logs.offset(manager.table.get(ix)?, until));
         if let Some(partition) = self.table.get(ix)
             && self.logs.store.transactions(ix).has_unsettled()
@@ -112,7 +112,7 @@ impl<H: Host> ReplicaManager<H> {
         }
     }
 
-    pub(crate) fn wake_polls(&mut self, ix: PartitionIx) {
+    pub fn wake_polls(&mut self, ix: PartitionIx) {
         for token in self.waits.take_polls(ix) {
             self.out.push(Effect::Completed(token, Ok(-1)));
         }
@@ -132,7 +132,7 @@ impl<H: Host> ReplicaManager<H> {
     }
 
     /// Fails every wait for an offset of a partition.
-    pub(crate) fn fail_waits(&mut self, ix: PartitionIx, error: ErrorCode) {
+    pub fn fail_waits(&mut self, ix: PartitionIx, error: ErrorCode) {
         for until in Until::ALL {
             for entry in self.waits.take(ix, until, |_| true) {
                 self.fail(ix, entry.waiter, error);
@@ -142,7 +142,7 @@ impl<H: Host> ReplicaManager<H> {
 
     /// Fails the client appends that wait for followers. A coordinator keeps waiting, because it needs a definite result:
     /// its records are in the log, and will either be committed or be truncated by another leader.
-    pub(crate) fn fail_unreplicated(&mut self, ix: PartitionIx, error: ErrorCode) {
+    pub fn fail_unreplicated(&mut self, ix: PartitionIx, error: ErrorCode) {
         let is_client = |waiter: &Waiter<H>| {
             matches!(waiter, Waiter::Append(PendingAck { origin: Origin::Client(_), .. }))
         };
@@ -166,7 +166,7 @@ impl<H: Host> ReplicaManager<H> {
 
     /// Releases the request memory of appends that wait only for followers. Those may be down for long, and without a
     /// majority of the voters the ISR cannot shrink.
-    pub(crate) fn release_request_memory(&mut self) {
+    pub fn release_request_memory(&mut self) {
         if !self.logs.replication.is_restless() {
             // No follower is behind.
             return;

@@ -166,7 +166,7 @@ impl<H: Host> ReplicaManager<H> {
     }
 
     /// Fails an append with a non-retriable error, once it is certain that no other broker has continued the log.
-    pub(crate) fn reject_if_still_leader(
+    pub fn reject_if_still_leader(
         &mut self,
         now: Time,
         ix: PartitionIx,

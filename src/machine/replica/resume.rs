@@ -124,7 +124,7 @@ pub struct ResumedReads {
 impl ResumedReads {
     /// Version 10 without a session is what kafka-go sends, and Sarama by default. Neither shows its position, so they
     /// lose nothing without the last empty batch. Other clients use a session with that version.
-    pub(crate) fn new(version: i16, has_session: bool) -> ResumedReads {
+    pub fn new(version: i16, has_session: bool) -> ResumedReads {
         ResumedReads {
             positions: BTreeMap::new(),
             may_be_kafka_go: version == KAFKA_GO_VERSION && !has_session,
@@ -132,7 +132,7 @@ impl ResumedReads {
     }
 
     /// How much longer the fetch waits. Below the high watermark, kafka-go reconnects if an empty response comes early.
-    pub(crate) fn extra_wait_ms(&self) -> u64 {
+    pub fn extra_wait_ms(&self) -> u64 {
         if self.may_be_kafka_go && !self.positions.is_empty() { WAIT_ROUNDING_MS } else { 0 }
     }
 

@@ -35,7 +35,7 @@ pub struct Partition {
     /// Whether it has had several replicas since it was opened.
     pub is_replicated: bool,
     /// Set if the topic is compacted, and the metadata level allows that.
-    pub(crate) compaction: Option<CompactionConfig>,
+    pub compaction: Option<CompactionConfig>,
     /// Whether a coordinator is replaying the log.
     pub(super) is_loading: bool,
     pub(super) rules: Rules,

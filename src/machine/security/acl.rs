@@ -294,7 +294,7 @@ impl Acls {
     }
 
     /// The ACLs that a filter has to be compared with. It visits all of them unless the filter has a name.
-    pub(crate) fn candidates<'a>(&'a self, filter: &'a AclFilter) -> Box<dyn Iterator<Item = &'a Acl> + 'a> {
+    pub fn candidates<'a>(&'a self, filter: &'a AclFilter) -> Box<dyn Iterator<Item = &'a Acl> + 'a> {
         let types = ResourceType::ALL.into_iter();
         let types = types.filter(move |it| filter.resource_type.is_none_or(|wanted| wanted == *it));
         match &filter.name {
@@ -338,10 +338,10 @@ impl FromIterator<Acl> for Acls {
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "mutants"))]
 impl Acl {
     /// Allows `User:alice` to read the topics of a pattern.
-    pub(crate) fn example(pattern_type: PatternType, name: &str) -> Acl {
+    pub fn example(pattern_type: PatternType, name: &str) -> Acl {
         Acl {
             resource_type: ResourceType::Topic,
             pattern_type,

@@ -13,7 +13,7 @@ const GRACE_MS: u64 = 1_000;
 
 /// A place in the table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Ticket {
+pub struct Ticket {
     /// Ascending in the order of admission.
     pub id: u64,
     /// The shard that serves the connection.
@@ -24,14 +24,14 @@ pub(crate) struct Ticket {
 
 /// An admitted connection, and the one that must be closed for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Admitted {
+pub struct Admitted {
     pub ticket: Ticket,
     pub evicted: Option<Ticket>,
 }
 
 /// The unauthenticated connections of a broker.
 #[derive(Debug)]
-pub(crate) struct LoginTable {
+pub struct LoginTable {
     count_max: usize,
     count: usize,
     last_id: u64,
@@ -40,13 +40,13 @@ pub(crate) struct LoginTable {
 }
 
 impl LoginTable {
-    pub(crate) fn new(count_max: usize) -> LoginTable {
+    pub fn new(count_max: usize) -> LoginTable {
         assert!(count_max > 0, "some connection must be able to log in");
         LoginTable { count_max, count: 0, last_id: 0, by_source: BTreeMap::new() }
     }
 
     /// Admits a connection, or returns the time at which to try again if no ticket is released before.
-    pub(crate) fn admit(&mut self, now_ms: u64, address: IpAddr, shard: usize) -> Result<Admitted, u64> {
+    pub fn admit(&mut self, now_ms: u64, address: IpAddr, shard: usize) -> Result<Admitted, u64> {
         let evicted = if self.count < self.count_max { None } else { self.next_to_evict() };
         if let Some(oldest) = evicted {
             if now_ms < oldest.admitted_ms + GRACE_MS {
@@ -61,7 +61,7 @@ impl LoginTable {
     }
 
     /// Frees a place. It does nothing for a ticket that was evicted.
-    pub(crate) fn release(&mut self, ticket: Ticket) {
+    pub fn release(&mut self, ticket: Ticket) {
         let Some(tickets) = self.by_source.get_mut(&ticket.source) else { return };
         self.count -= usize::from(tickets.remove(&ticket.id).is_some());
         if tickets.is_empty() {

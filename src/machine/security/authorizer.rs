@@ -18,14 +18,14 @@ use std::fmt;
 
 /// An operation on a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Action<'a> {
+pub struct Action<'a> {
     pub operation: Operation,
     pub resource_type: ResourceType,
     pub name: &'a str,
 }
 
 impl Action<'_> {
-    pub(crate) fn on_cluster(operation: Operation) -> Action<'static> {
+    pub fn on_cluster(operation: Operation) -> Action<'static> {
         Action { operation, resource_type: ResourceType::Cluster, name: CLUSTER_NAME }
     }
 }
@@ -38,7 +38,7 @@ impl fmt::Display for Action<'_> {
 
 /// The ACLs as they apply to one client.
 #[derive(Clone, Copy)]
-pub(crate) struct Authorizer<'a> {
+pub struct Authorizer<'a> {
     acls: &'a Acls,
     allows_without_acl: bool,
     is_super_user: bool,
@@ -47,7 +47,7 @@ pub(crate) struct Authorizer<'a> {
 }
 
 impl<'a> Authorizer<'a> {
-    pub(crate) fn new(acls: &'a Acls, config: &AclConfig, principal: &'a Principal, host: IpAddr) -> Self {
+    pub fn new(acls: &'a Acls, config: &AclConfig, principal: &'a Principal, host: IpAddr) -> Self {
         let user: &str = &principal.name;
         Authorizer {
             acls,
@@ -59,7 +59,7 @@ impl<'a> Authorizer<'a> {
         }
     }
 
-    pub(crate) fn allows(&self, action: Action<'_>) -> bool {
+    pub fn allows(&self, action: Action<'_>) -> bool {
         if self.is_super_user {
             return true;
         }
@@ -77,7 +77,7 @@ impl<'a> Authorizer<'a> {
     }
 
     /// Whether the operation is allowed on at least one resource of the type, which need not exist.
-    pub(crate) fn allows_any(&self, operation: Operation, resource_type: ResourceType) -> bool {
+    pub fn allows_any(&self, operation: Operation, resource_type: ResourceType) -> bool {
         // A name that only a wildcard ACL or the default can decide.
         if self.allows(Action { operation, resource_type, name: "" }) {
             return true;
@@ -129,7 +129,7 @@ fn host_matches(pattern: &str, host: IpAddr) -> bool {
 }
 
 /// Whether the host of an ACL is an IP address or a range in CIDR notation (KIP-1276).
-pub(crate) fn is_valid_range(host: &str) -> bool {
+pub fn is_valid_range(host: &str) -> bool {
     parse_range(host).is_some()
 }
 

@@ -11,8 +11,8 @@
 //! | `throttle` | the usage of a quota over its window, and the throttle that follows |
 
 pub mod acl;
-pub(crate) mod admission;
-pub(crate) mod authorizer;
+pub mod admission;
+pub mod authorizer;
 pub mod credential;
 mod principal;
 pub mod quota;
@@ -20,7 +20,7 @@ pub mod request;
 pub mod sasl;
 pub mod scram;
 mod secret;
-pub(crate) mod throttle;
+pub mod throttle;
 
 pub use principal::Principal;
 pub use secret::Secret;

@@ -19,7 +19,7 @@ const USERS_MAX: usize = 20_000;
 /// The most quota values in a cluster.
 const QUOTAS_MAX: usize = 50_000;
 /// The longest resource name, principal, host, user name, client id or salt.
-pub(crate) const NAME_BYTES_MAX: usize = 1_024;
+pub const NAME_BYTES_MAX: usize = 1_024;
 /// The most ACLs that one request creates or deletes, as in Kafka.
 const ACLS_PER_REQUEST_MAX: usize = 10_000;
 /// The most comparisons of a filter with an ACL in one request. The controller does nothing else meanwhile.
@@ -86,7 +86,7 @@ pub type ItemResult = Result<Vec<Acl>, ApiError>;
 pub type Response = Vec<ItemResult>;
 
 /// Decides a request on the newest image. The response holds once the records are committed.
-pub(crate) fn decide(image: &Image, request: &Request) -> Result<(Vec<Record>, Response), ApiError> {
+pub fn decide(image: &Image, request: &Request) -> Result<(Vec<Record>, Response), ApiError> {
     check_level(image)?;
     let mut records = Vec::new();
     let response = match request {
@@ -118,7 +118,7 @@ pub(crate) fn decide(image: &Image, request: &Request) -> Result<(Vec<Record>, R
 }
 
 /// Refuses every change below metadata level 6.
-pub(crate) fn check_level(image: &Image) -> Result<(), ApiError> {
+pub fn check_level(image: &Image) -> Result<(), ApiError> {
     image.check_security_level().map_err(|why| ApiError::new(ErrorCode::UNSUPPORTED_VERSION, why))
 }
 

@@ -14,7 +14,7 @@ mod users;
 
 #[doc(hidden)]
 pub use messages::parse_messages;
-pub(crate) use users::{PasswordCheck, Users};
+pub use users::{PasswordCheck, Users};
 
 use super::Secret;
 use super::credential::{Credential, ScramHash};
@@ -23,14 +23,14 @@ use crate::config::security::{Mechanism, SaslConfig};
 use crate::error::ErrorCode;
 
 /// The longest message of OAUTHBEARER, and the largest frame before a login.
-pub(crate) const MESSAGE_BYTES_MAX: usize = 64 << 10;
+pub const MESSAGE_BYTES_MAX: usize = 64 << 10;
 /// The longest message of PLAIN and SCRAM. The machine keeps copies of it.
 const PASSWORD_MESSAGE_BYTES_MAX: usize = 4 << 10;
 /// A client's text is truncated to this length in a failure, which gets logged.
 const QUOTED_BYTES_MAX: usize = 256;
 
 /// What a step depends on besides the client's message.
-pub(crate) struct Context<'a> {
+pub struct Context<'a> {
     pub config: &'a SaslConfig,
     pub users: Users<'a>,
     /// Fresh random text for SCRAM: printable ASCII without commas.
@@ -39,14 +39,14 @@ pub(crate) struct Context<'a> {
 
 /// A valid bearer token.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Token {
+pub struct Token {
     pub subject: String,
     /// Never zero.
     pub lifetime_ms: u64,
 }
 
 /// What the shell does next.
-pub(crate) enum Step {
+pub enum Step {
     /// Send this, and wait for the client's next message.
     Challenge(Vec<u8>),
     /// Run the check on another thread, and call [`Sasl::password_checked`].
@@ -59,7 +59,7 @@ pub(crate) enum Step {
 
 /// A refused request.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Failure {
+pub struct Failure {
     pub code: ErrorCode,
     /// For the client. It never reveals whether a user exists.
     pub message: String,
@@ -87,7 +87,7 @@ impl Failure {
     }
 
     /// A request that does not fit the state of the connection, which stays usable.
-    pub(crate) fn misplaced(reason: &str) -> Failure {
+    pub fn misplaced(reason: &str) -> Failure {
         Failure { is_fatal: false, ..Failure::public(ErrorCode::ILLEGAL_SASL_STATE, "", reason) }
     }
 }
@@ -123,7 +123,7 @@ struct Login {
 
 /// The SASL state of one connection.
 #[derive(Default)]
-pub(crate) struct Sasl {
+pub struct Sasl {
     state: State,
     mechanism: Option<Mechanism>,
     login: Option<Login>,
@@ -131,17 +131,17 @@ pub(crate) struct Sasl {
 
 impl Sasl {
     /// The mechanism of the latest accepted handshake.
-    pub(crate) fn mechanism(&self) -> Option<Mechanism> {
+    pub fn mechanism(&self) -> Option<Mechanism> {
         self.mechanism
     }
 
     /// The user whose deletion ends the session.
-    pub(crate) fn stored_user(&self) -> Option<&str> {
+    pub fn stored_user(&self) -> Option<&str> {
         self.login.as_ref().filter(|login| login.is_stored).map(|login| login.user.as_str())
     }
 
     /// Begins an exchange.
-    pub(crate) fn handshake(&mut self, config: &SaslConfig, version: i16, name: &str) -> Result<(), Failure> {
+    pub fn handshake(&mut self, config: &SaslConfig, version: i16, name: &str) -> Result<(), Failure> {
         let is_idle = matches!(self.state, State::Idle);
         if is_idle && self.login.as_ref().is_some_and(|login| !login.expires || version == 0) {
             return Err(Failure::misplaced("the connection has already authenticated"));
@@ -159,7 +159,7 @@ impl Sasl {
     }
 
     /// Handles the client's next message.
-    pub(crate) fn authenticate(&mut self, context: &Context<'_>, message: &[u8]) -> Result<Step, Failure> {
+    pub fn authenticate(&mut self, context: &Context<'_>, message: &[u8]) -> Result<Step, Failure> {
         if matches!(self.state, State::Idle) && self.login.is_some() {
             return Err(Failure::misplaced("the connection has already authenticated"));
         }
@@ -182,7 +182,7 @@ impl Sasl {
     }
 
     /// Takes the result of [`PasswordCheck::run`].
-    pub(crate) fn password_checked(
+    pub fn password_checked(
         &mut self,
         context: &Context<'_>,
         matched: &[(ScramHash, Credential)],
@@ -197,7 +197,7 @@ impl Sasl {
     }
 
     /// Takes the result of validating a token.
-    pub(crate) fn token_checked(
+    pub fn token_checked(
         &mut self,
         context: &Context<'_>,
         token: Result<Token, String>,

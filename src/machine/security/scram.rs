@@ -178,7 +178,7 @@ pub(super) fn parse_server_final(message: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// The client's side of an exchange.
-pub(crate) struct ScramClient {
+pub struct ScramClient {
     hash: ScramHash,
     password: Secret,
     nonce: String,
@@ -188,19 +188,19 @@ pub(crate) struct ScramClient {
 
 impl ScramClient {
     /// `nonce` must be random, printable ASCII without commas.
-    pub(crate) fn new(hash: ScramHash, user: &str, password: &Secret, nonce: &str) -> ScramClient {
+    pub fn new(hash: ScramHash, user: &str, password: &Secret, nonce: &str) -> ScramClient {
         let first_bare = format!("n={},r={nonce}", user.replace('=', "=3D").replace(',', "=2C"));
         let (password, nonce) = (password.clone(), nonce.to_owned());
         ScramClient { hash, password, nonce, first_bare, server_signature: None }
     }
 
     /// The client's first message.
-    pub(crate) fn first(&self) -> Vec<u8> {
+    pub fn first(&self) -> Vec<u8> {
         format!("n,,{}", self.first_bare).into_bytes()
     }
 
     /// The client's final message.
-    pub(crate) fn respond(&mut self, server_first: &[u8]) -> Result<Vec<u8>, String> {
+    pub fn respond(&mut self, server_first: &[u8]) -> Result<Vec<u8>, String> {
         let (nonce, salt, iterations) =
             parse_server_first(server_first).ok_or("the broker's SCRAM challenge is malformed")?;
         if nonce.strip_prefix(&self.nonce).is_none_or(str::is_empty) {
@@ -220,7 +220,7 @@ impl ScramClient {
     }
 
     /// Checks that the server's final message proves that it has the user's credential.
-    pub(crate) fn verify(&self, server_final: &[u8]) -> Result<(), String> {
+    pub fn verify(&self, server_final: &[u8]) -> Result<(), String> {
         match (parse_server_final(server_final), &self.server_signature) {
             (Some(signature), Some(expected)) if is_equal(&signature, expected) => Ok(()),
             _ => Err("the broker's SCRAM signature is wrong: it lacks this user's credential".to_owned()),

@@ -26,7 +26,7 @@ const WINDOW_SECONDS_MAX: u64 = 365 * 86_400;
 
 /// The time over which usage is averaged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Window {
+pub struct Window {
     sample_ns: u64,
     length_ns: u64,
 }
@@ -41,7 +41,7 @@ impl Window {
 
 /// The windows of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Windows {
+pub struct Windows {
     /// `quota.window.*`.
     pub clients: Window,
     /// `controller.quota.window.*`.
@@ -50,7 +50,7 @@ pub(crate) struct Windows {
 
 /// The usage of one quota by the clients that share it. The default is an unused one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Bucket {
+pub struct Bucket {
     /// When all usage is paid for.
     full_at_ns: u64,
     /// Oldest first.
@@ -77,7 +77,7 @@ impl Bucket {
 
 /// The rate and the window of a quota. Its unit is a byte, a nanosecond of work, or a partition.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Rate {
+pub struct Rate {
     ns_per_unit: f64,
     window: Window,
     has_samples: bool,
@@ -161,7 +161,7 @@ impl Rate {
 
 /// Until when one connection is not read.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Throttle {
+pub struct Throttle {
     until_ns: u64,
 }
 

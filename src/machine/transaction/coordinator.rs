@@ -90,7 +90,7 @@ impl TransactionCoordinator {
     }
 
     /// The open transactions of an active coordinator. This does not visit the other ids, which may be millions.
-    pub(crate) fn open(&self) -> impl Iterator<Item = &Transaction> {
+    pub fn open(&self) -> impl Iterator<Item = &Transaction> {
         let ids =
             self.timeouts.iter().map(|(_, id)| id).chain(self.preparing.values()).chain(self.markers.ids());
         ids.map(|id| &self.entries[id].transaction)

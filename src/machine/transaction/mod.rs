@@ -48,7 +48,7 @@ pub const TRANSACTIONAL_ID_BYTES_MAX: usize = 2_048;
 /// The most partitions in one transaction.
 pub const TRANSACTION_PARTITIONS_MAX: usize = 10_000;
 /// How long a request waits for the previous transaction's markers before it gets CONCURRENT_TRANSACTIONS.
-pub(crate) const HOLD_MS: u64 = 1_000;
+pub const HOLD_MS: u64 = 1_000;
 
 /// The partition of [`TRANSACTION_TOPIC`] that coordinates a transactional id, by Kafka's hash.
 #[must_use]

@@ -9,16 +9,10 @@ use ringlog_machine::error::ErrorCode;
 use ringlog_machine::fetch_session::NO_SESSION;
 use ringlog_machine::metadata::Image;
 use ringlog_machine::replica::{PartitionRead, RecordHandle};
-use ringlog_net::fetch::{FetchResponseHead, FetchResponseWriter, PartitionData, RecordSlice};
+use ringlog_net::fetch::{FetchResponseHead, FetchResponseWriter, PartitionData};
 
 /// From this version on, a response has the addresses of the leaders that it names (KIP-951).
 const ENDPOINTS_SINCE: i16 = 16;
-
-impl RecordSlice for RecordHandle {
-    fn byte_len(&self) -> usize {
-        self.as_bytes().len()
-    }
-}
 
 impl Fetch {
     /// Charges the response to the client's quota, which decides its throttle time.
@@ -74,7 +68,9 @@ impl Fetch {
         for topic in order {
             let partitions = by_topic.remove(&topic).expect("every topic of the order has its partitions");
             writer.topic(topic.as_ref(), partitions.len());
-            partitions.into_iter().for_each(|data| writer.partition(data));
+            for data in partitions {
+                writer.partition_with(data, |records| records.as_bytes().len());
+            }
         }
         let frame = writer.finish(leaders.endpoints());
         self.complete(Response::Parts(frame.into_parts(), held));

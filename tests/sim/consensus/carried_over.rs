@@ -3,14 +3,14 @@
 
 use super::files::{ME, draw};
 use crate::disk::SimDisk;
+use crate::old_metadata::{log_file, log_path, snapshot_file};
 use crate::rng::Rng;
-use ringlog::control::metadata_log;
-use ringlog::control::raft_log::{self, RaftLog};
 use ringlog_machine::consensus::Members;
 use ringlog_machine::consensus::log::Stored;
+use ringlog_machine::files::metadata_log;
+use ringlog_machine::files::raft_log::{self, RaftLog};
 use ringlog_machine::metadata::{Batch, Image, Record};
 use ringlog_storage::disk::{Disk, make_dirs_durably, replace_file};
-use ringlog_tests::old_metadata::{log_file, log_path, snapshot_file};
 use std::io::ErrorKind;
 use std::sync::Arc;
 use uuid::Uuid;

@@ -6,7 +6,6 @@ use super::dials;
 use crate::control_host::{self, Endpoint};
 use crate::disk::SimDisk;
 use crate::rng::Rng;
-use ringlog::control::raft_log::{self, RaftLog};
 use ringlog_machine::config::QuorumConfig;
 use ringlog_machine::consensus::formation::{self, Answer, Folder, Verdict};
 use ringlog_machine::consensus::log::Stored;
@@ -14,6 +13,7 @@ use ringlog_machine::consensus::{
     Consensus, Journal, Level, Limits, Members, Peer, Persist, Profile, SnapshotPoint, Timing,
 };
 use ringlog_machine::control::{Config, ControlNode, Token, founding_snapshot};
+use ringlog_machine::files::raft_log::{self, RaftLog};
 use ringlog_machine::metadata::Image;
 use ringlog_storage::disk::{is_full, read_file, replace_file};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

@@ -9,7 +9,7 @@ const FORM: &str = "write MODULE required NAME=\"VALUE\" ...;";
 
 /// One login module with its options.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Jaas {
+pub struct Jaas {
     /// The Java class name.
     pub module: String,
     pub options: BTreeMap<String, Secret>,
@@ -25,7 +25,7 @@ enum Token {
 ///
 /// # Errors
 /// What is wrong, and the fix.
-pub(crate) fn parse(text: &str) -> Result<Jaas, String> {
+pub fn parse(text: &str) -> Result<Jaas, String> {
     let tokens = tokens(text)?;
     let [Token::Text(module), Token::Text(flag), rest @ ..] = &tokens[..] else {
         return Err(format!("the login module or its flag is missing: {FORM}"));

@@ -53,7 +53,7 @@ impl Names {
 }
 
 /// The client listeners in the settings `listeners` and `advertised.listeners`, which hold no controller listener.
-pub(crate) fn addresses(settings: &Settings) -> Vec<(String, &str, Option<&str>)> {
+pub fn addresses(settings: &Settings) -> Vec<(String, &str, Option<&str>)> {
     let scope = Scope::broker(settings);
     let list = |option| split_list(scope.text(option)).filter_map(|item| item.split_once("://"));
     let listener = |(name, bind)| {

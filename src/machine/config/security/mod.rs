@@ -9,7 +9,7 @@
 //! | `unused` | valid settings that protect nothing |
 //! | `jaas` | parses `sasl.jaas.config` |
 
-pub(crate) mod jaas;
+pub mod jaas;
 mod listeners;
 mod options;
 mod resolve;
@@ -18,11 +18,11 @@ mod scope;
 mod tls;
 mod unused;
 
-pub(crate) use listeners::addresses as listener_addresses;
+pub use listeners::addresses as listener_addresses;
 pub(super) use options::is_per_listener;
-pub(crate) use options::{ACL_MODE, SECURITY_OPTIONS, is_sensitive};
-pub(crate) use resolve::OPEN_PEER_PORT;
-pub(crate) use scope::Invalid;
+pub use options::{ACL_MODE, SECURITY_OPTIONS, is_sensitive};
+pub use resolve::OPEN_PEER_PORT;
+pub use scope::Invalid;
 
 use crate::security::Secret;
 use crate::security::acl::AclMode;
@@ -38,7 +38,7 @@ pub(super) fn is_security_option(name: &str) -> bool {
 
 /// The security settings of one broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SecurityConfig {
+pub struct SecurityConfig {
     /// The client listeners. Never empty.
     pub listeners: Vec<ListenerConfig>,
     /// TLS between brokers. `None` is `ringlog.peer.tls=off`.
@@ -62,7 +62,7 @@ pub(crate) struct SecurityConfig {
 
 /// Kafka's `SecurityProtocol`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Protocol {
+pub enum Protocol {
     Plaintext,
     Ssl,
     SaslPlaintext,
@@ -70,31 +70,31 @@ pub(crate) enum Protocol {
 }
 
 impl Protocol {
-    pub(crate) const ALL: [Protocol; 4] =
+    pub const ALL: [Protocol; 4] =
         [Protocol::Plaintext, Protocol::Ssl, Protocol::SaslPlaintext, Protocol::SaslSsl];
 
     /// Kafka's name.
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"][self as usize]
     }
 
     /// The protocol with this name, in any case.
-    pub(crate) fn from_name(name: &str) -> Option<Protocol> {
+    pub fn from_name(name: &str) -> Option<Protocol> {
         Protocol::ALL.into_iter().find(|protocol| protocol.name().eq_ignore_ascii_case(name))
     }
 
-    pub(crate) fn has_tls(self) -> bool {
+    pub fn has_tls(self) -> bool {
         matches!(self, Protocol::Ssl | Protocol::SaslSsl)
     }
 
-    pub(crate) fn has_sasl(self) -> bool {
+    pub fn has_sasl(self) -> bool {
         matches!(self, Protocol::SaslPlaintext | Protocol::SaslSsl)
     }
 }
 
 /// A listener for clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct ListenerConfig {
+pub struct ListenerConfig {
     /// In upper case.
     pub name: String,
     pub protocol: Protocol,
@@ -110,7 +110,7 @@ pub(crate) struct ListenerConfig {
 
 /// Where certificates or keys come from.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum PemSource {
+pub enum PemSource {
     /// A PEM, PKCS#12 or JKS file, and the setting that names it.
     File { setting: String, path: PathBuf, passwords: Passwords },
     /// The value of a setting such as `ssl.keystore.key`. Its line breaks may have been replaced by spaces.
@@ -119,7 +119,7 @@ pub(crate) enum PemSource {
 
 /// The passwords of a [`PemSource`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Passwords {
+pub struct Passwords {
     /// `ssl.keystore.password` or `ssl.truststore.password`.
     pub store: Option<Secret>,
     /// `ssl.key.password`.
@@ -128,19 +128,19 @@ pub(crate) struct Passwords {
 
 impl Passwords {
     /// Those of a keystore. `find` returns the value of a setting.
-    pub(crate) fn of_keystore(mut find: impl FnMut(&str) -> Option<Secret>) -> Passwords {
+    pub fn of_keystore(mut find: impl FnMut(&str) -> Option<Secret>) -> Passwords {
         Passwords { store: find("ssl.keystore.password"), key: find("ssl.key.password") }
     }
 
     /// Those of a truststore.
-    pub(crate) fn of_truststore(find: impl FnOnce(&str) -> Option<Secret>) -> Passwords {
+    pub fn of_truststore(find: impl FnOnce(&str) -> Option<Secret>) -> Passwords {
         Passwords { store: find("ssl.truststore.password"), key: None }
     }
 }
 
 /// `ssl.client.auth`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ClientAuth {
+pub enum ClientAuth {
     None,
     Requested,
     Required,
@@ -148,7 +148,7 @@ pub(crate) enum ClientAuth {
 
 /// The server side of TLS on one port.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct TlsConfig {
+pub struct TlsConfig {
     /// The certificate chain. With `ssl.keystore.location` it is the same file as `key`.
     pub certificate: PemSource,
     pub key: PemSource,
@@ -165,7 +165,7 @@ pub(crate) struct TlsConfig {
 
 /// The steps by which a running cluster moves to TLS between brokers: `ringlog.peer.tls`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum PeerTlsMode {
+pub enum PeerTlsMode {
     /// Accept TLS and plaintext, and dial in plaintext.
     Accept,
     /// Accept both, and dial with TLS.
@@ -176,7 +176,7 @@ pub(crate) enum PeerTlsMode {
 
 /// Mutual TLS between brokers.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PeerTlsConfig {
+pub struct PeerTlsConfig {
     pub mode: PeerTlsMode,
     pub certificate: PemSource,
     pub key: PemSource,
@@ -186,7 +186,6 @@ pub(crate) struct PeerTlsConfig {
 
 /// A SASL mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
 pub enum Mechanism {
     /// RFC 4616.
     Plain,
@@ -218,7 +217,7 @@ impl Mechanism {
 
 /// SASL on one listener.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SaslConfig {
+pub struct SaslConfig {
     /// `sasl.enabled.mechanisms`. Never empty.
     pub mechanisms: Vec<Mechanism>,
     /// `connections.max.reauth.ms`. `None` where it is 0.
@@ -242,7 +241,7 @@ impl SaslConfig {
 
 /// The settings `sasl.oauthbearer.*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct OAuthConfig {
+pub struct OAuthConfig {
     /// A `file:`, `https:` or `http:` URL.
     pub jwks_url: String,
     pub jwks_refresh_ms: u64,
@@ -258,7 +257,7 @@ pub(crate) struct OAuthConfig {
 
 /// The part of authorization that is not in the metadata.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct AclConfig {
+pub struct AclConfig {
     /// `ringlog.acl.mode` or `authorizer.class.name`. It applies while the metadata holds no mode.
     pub mode: AclMode,
     /// `super.users`, without the `User:` prefix.
@@ -271,7 +270,7 @@ pub(crate) struct AclConfig {
 
 /// The settings `ringlog.audit.*`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct AuditConfig {
+pub struct AuditConfig {
     /// `ringlog.audit.enable`. `None` is `auto`: on while a listener authenticates or ACLs are not off.
     pub is_enabled: Option<bool>,
     /// `ringlog.audit.file.bytes`.

@@ -6,7 +6,7 @@ use Kind::{Boolean, Int, List, Long, String};
 use Unit::{Bytes, Milliseconds};
 
 /// The one security setting that the metadata can hold.
-pub(crate) const ACL_MODE: &str = "ringlog.acl.mode";
+pub const ACL_MODE: &str = "ringlog.acl.mode";
 
 /// The settings whose values are never shown.
 const SENSITIVE: [&str; 7] = [
@@ -20,7 +20,7 @@ const SENSITIVE: [&str; 7] = [
 ];
 
 /// Whether the value of a setting is a secret. The name may have a listener prefix.
-pub(crate) fn is_sensitive(name: &str) -> bool {
+pub fn is_sensitive(name: &str) -> bool {
     SENSITIVE.iter().any(|sensitive| name.ends_with(sensitive))
 }
 
@@ -44,7 +44,7 @@ const STORE_TYPE: &str = "The store's content decides: PEM, PKCS12 and JKS are r
 const CLIENT_AUTH: &[&str] = &["none", "requested", "required"];
 
 /// Every security setting, by subject.
-pub(crate) const SECURITY_OPTIONS: &[OptionDef] = &[
+pub const SECURITY_OPTIONS: &[OptionDef] = &[
     // Listeners.
     new(
         "listener.security.protocol.map",

@@ -23,7 +23,7 @@ const AUTHORIZERS: [&str; 3] = [
 ];
 
 /// Why a broker whose peers are not secured must not enforce ACLs.
-pub(crate) const OPEN_PEER_PORT: &str = "ACLs are enforced, but any host that reaches the peer port could bypass them: set \
+pub const OPEN_PEER_PORT: &str = "ACLs are enforced, but any host that reaches the peer port could bypass them: set \
     ringlog.peer.tls=require, or ringlog.acl.allow.plaintext.peers=true if a firewall protects that port";
 
 impl Default for SecurityConfig {
@@ -39,10 +39,7 @@ impl SecurityConfig {
     ///
     /// # Errors
     /// The settings that cannot be used. Never empty.
-    pub(crate) fn resolve(
-        settings: &Settings,
-        has_open_peer_port: bool,
-    ) -> Result<SecurityConfig, Vec<Invalid>> {
+    pub fn resolve(settings: &Settings, has_open_peer_port: bool) -> Result<SecurityConfig, Vec<Invalid>> {
         let settings = &valid(settings)?;
         let scope = Scope::broker(settings);
         let names = Names::resolve(settings).map_err(|error| vec![error])?;
@@ -82,12 +79,12 @@ impl SecurityConfig {
     }
 
     /// Whether any listener has TLS or SASL.
-    pub(crate) fn authenticates(&self) -> bool {
+    pub fn authenticates(&self) -> bool {
         self.listeners.iter().any(|listener| listener.protocol != Protocol::Plaintext)
     }
 
     /// Whether ACLs may be enforced: other hosts cannot use the peer port to bypass them, or the operator accepts that.
-    pub(crate) fn secures_peers(&self, has_open_peer_port: bool) -> bool {
+    pub fn secures_peers(&self, has_open_peer_port: bool) -> bool {
         let requires_tls = self.peer_tls.as_ref().is_some_and(|tls| tls.mode == PeerTlsMode::Require);
         !has_open_peer_port || requires_tls || self.acl.allows_plaintext_peers
     }
@@ -121,7 +118,7 @@ impl SecurityConfig {
     }
 
     /// Settings that are valid, as in Kafka, but that no listener uses, each with the reason.
-    pub(crate) fn unused(&self, settings: &Settings) -> Vec<Invalid> {
+    pub fn unused(&self, settings: &Settings) -> Vec<Invalid> {
         let scope = Scope::broker(settings);
         let any = |has: fn(Protocol) -> bool| self.listeners.iter().any(|listener| has(listener.protocol));
         let mut unused = Vec::new();

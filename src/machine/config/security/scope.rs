@@ -7,7 +7,7 @@ use crate::security::Secret;
 
 /// A setting that cannot be used.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Invalid {
+pub struct Invalid {
     /// The full name of the setting at fault.
     pub setting: String,
     /// The cause and the fix. It never quotes a secret.

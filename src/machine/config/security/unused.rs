@@ -39,7 +39,7 @@ impl SecurityConfig {
     }
 
     /// The static setting that asks for more authorization than `mode`, the one in effect, provides.
-    pub(crate) fn unenforced(&self, settings: &Settings, mode: AclMode) -> Option<Invalid> {
+    pub fn unenforced(&self, settings: &Settings, mode: AclMode) -> Option<Invalid> {
         if (mode as u8) < (self.acl.mode as u8) {
             let (wanted, mode) = (self.acl.mode.name(), mode.name());
             let reason = format!(

@@ -51,7 +51,8 @@ use std::collections::BTreeMap;
 /// The number of distinct positions.
 pub(super) const POSITIONS: usize = 1 << ShardKey::BITS;
 /// The most shards that a broker can have. A registration states the hash base as an `i16`.
-pub(crate) const SHARDS_MAX: usize = i16::MAX as usize;
+#[doc(hidden)]
+pub const SHARDS_MAX: usize = i16::MAX as usize;
 
 const _: () = assert!(SHARDS_MAX <= POSITIONS, "every shard has a shard key");
 

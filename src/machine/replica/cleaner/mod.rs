@@ -12,8 +12,8 @@ mod running;
 mod status;
 
 pub use limits::CleanerLimits;
-pub(crate) use policy::Backlog;
-pub(crate) use status::CompactionStatus;
+pub use policy::Backlog;
+pub use status::CompactionStatus;
 
 use super::effect::Outbox;
 use super::logs::Logs;
@@ -76,7 +76,7 @@ pub(super) fn backlog<B: CommitBuffer>(
 
 /// What a cleaner has done since the process started.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct CleanerTotals {
+pub struct CleanerTotals {
     /// Passes that have succeeded.
     pub passes: u64,
     /// The duration of the passes that have ended, with their pauses.
@@ -99,7 +99,7 @@ struct Plan {
 }
 
 #[derive(Default)]
-pub(crate) struct Cleaner {
+pub struct Cleaner {
     shard: usize,
     config: CleanerConfig,
     is_stopped: bool,

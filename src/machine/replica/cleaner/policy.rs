@@ -12,7 +12,7 @@ const CHEAP_PASS_TIMES: u64 = 16;
 
 /// The sealed segments of a log, divided at its clean offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Backlog {
+pub struct Backlog {
     pub clean_bytes: u64,
     /// Committed, at least `min.compaction.lag.ms` old, and not compacted yet.
     pub dirty_bytes: u64,

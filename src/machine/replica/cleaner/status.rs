@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 /// The field names are keys of DescribeCompaction and of `topic describe --json`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct CompactionStatus {
+pub struct CompactionStatus {
     pub clean_offset: i64,
     pub purge_offset: i64,
     pub dirty_ratio: f64,

@@ -331,7 +331,7 @@ impl<H: Host> ReplicaManager<H> {
         Address { node: self.metadata.identity.node_id, shard: self.metadata.identity.shard }
     }
 
-    pub(crate) fn send_call(&mut self, to: Address, call: Call) {
+    pub fn send_call(&mut self, to: Address, call: Call) {
         self.out.push(Effect::Call(to, Box::new(call)));
     }
 }

@@ -12,7 +12,7 @@ const BASE_36: &[u8; 36] = b"0123456789abcdefghijklmnopqrstuvwxyz";
 
 /// The users in the metadata.
 #[derive(Clone, Copy)]
-pub(crate) struct Users<'a> {
+pub struct Users<'a> {
     pub credentials: &'a Credentials,
     /// The cluster's secret. It keeps a decoy's salt the same on every broker, and unpredictable.
     pub secret: &'a [u8],
@@ -99,7 +99,7 @@ fn needs_all(config: &SaslConfig) -> bool {
 }
 
 /// A password, and the credentials that it may match.
-pub(crate) struct PasswordCheck {
+pub struct PasswordCheck {
     password: Secret,
     candidates: Vec<(ScramHash, Credential)>,
     needs_all: bool,
@@ -107,7 +107,7 @@ pub(crate) struct PasswordCheck {
 
 impl PasswordCheck {
     /// Returns the credentials that match, or the first if one is enough. This takes milliseconds.
-    pub(crate) fn run(self) -> Vec<(ScramHash, Credential)> {
+    pub fn run(self) -> Vec<(ScramHash, Credential)> {
         let password = self.password.expose().as_bytes();
         let needed = if self.needs_all { self.candidates.len() } else { 1 };
         let candidates = self.candidates.into_iter();

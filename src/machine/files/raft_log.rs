@@ -18,10 +18,10 @@ mod mutant;
 
 use super::log_file::{Draw, bodies, damaged};
 use super::metadata_log;
+use crate::consensus::log::{Snapshot, Stored};
+use crate::consensus::{Persist, Write};
 use bytes::Bytes;
 use mutant::Mutant;
-use ringlog_machine::consensus::log::{Snapshot, Stored};
-use ringlog_machine::consensus::{Persist, Write};
 use ringlog_storage::chunk::AlignedBuffer;
 use ringlog_storage::disk::{
     BLOCK, Disk, File, Open, block_ceil, block_floor, is_damage, is_full, make_dirs_durably, read_file,

@@ -14,9 +14,9 @@ use uuid::Uuid;
 /// the state of compaction and of transactions.
 pub const FORMAT: u32 = 8;
 /// From this format on, checkpoints and the WAL may hold compaction and transaction state.
-pub(crate) const COMPACTION_FORMAT: u32 = 8;
+pub const COMPACTION_FORMAT: u32 = 8;
 /// From this format on the WAL may hold direct frames.
-pub(crate) const DIRECT_FORMAT: u32 = 7;
+pub const DIRECT_FORMAT: u32 = 7;
 /// The format that every start writes, and so the one that new and older directories get. It stays that of release 0.1.0,
 /// so that a rollback works. A higher format goes into `VERSION` only just before the first write that needs it, and only
 /// at a metadata level that rules out a rollback.
@@ -137,7 +137,7 @@ pub fn upgrade(disk: &dyn Disk) -> io::Result<()> {
 ///
 /// # Errors
 /// What the disk says; `InvalidData` where the file is damaged.
-pub(crate) fn raise_format(disk: &dyn Disk, format: u32) -> io::Result<()> {
+pub fn raise_format(disk: &dyn Disk, format: u32) -> io::Result<()> {
     static WRITER: Mutex<()> = Mutex::new(());
     let _only_writer = WRITER.lock().unwrap_or_else(PoisonError::into_inner);
     let file = read_own(disk)?;

@@ -1,0 +1,17 @@
+//! The files that hold a broker's metadata and identity. They block, but only on a
+//! [`Disk`](ringlog_storage::disk::Disk), so the simulators run them over their own disk. No machine calls them.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `raft_log`, `log_file` | the Raft log's files |
+//! | `metadata_log` | reads the metadata that a single node wrote before there was a Raft log |
+//! | `recovery` | offline: writes a quorum recovery to a data directory |
+//! | `version_file` | `VERSION`: the format and identity of a data directory |
+
+pub mod log_file;
+pub mod metadata_log;
+pub mod raft_log;
+#[doc(hidden)]
+pub mod recovery;
+#[doc(hidden)]
+pub mod version_file;
