@@ -19,6 +19,7 @@ import traceback
 
 import differences
 import harness
+import installed
 
 MODULES = ["test_protocol", "test_protocol_topics", "test_protocol_log", "test_protocol_groups",
            "test_protocol_settings", "test_protocol_transactions",
@@ -27,6 +28,8 @@ MODULES = ["test_protocol", "test_protocol_topics", "test_protocol_log", "test_p
            "test_go", "test_compaction", "test_transactions", "test_hdr", "test_prometheus", "test_security", "test_authorization",
            "test_together"]
 TAIL_LINES = 40
+# The exit code of a test whose client is missing.
+SKIPPED = 77
 # The value of each fixture that is entered, or the exception that it raised.
 FIXTURES = {}
 
@@ -61,7 +64,9 @@ def selected(only):
 
 def child(test, case, log):
     """The forked side: runs one test and never returns."""
-    os.setsid()
+    # Not a new session: the kernel compares nice values only within one, and tests/run compiles beside these tests.
+    os.setpgid(0, 0)
+    os.dup2(os.open(os.devnull, os.O_RDONLY), 0)
     out = os.open(log, os.O_WRONLY | os.O_CREAT | os.O_TRUNC)
     os.dup2(out, 1)
     os.dup2(out, 2)
@@ -75,6 +80,10 @@ def child(test, case, log):
             raise FIXTURES[test.fixture]
         else:
             test.run(case, FIXTURES[test.fixture])
+    except installed.Missing as missing:
+        with open(log + ".skipped", "w") as reason:
+            reason.write(str(missing))
+        code = SKIPPED
     except BaseException:
         traceback.print_exc()
         code = 1
@@ -91,7 +100,7 @@ class Running:
             child(test, case, log)
 
     def outcome(self):
-        """None while it runs, else (passed, note)."""
+        """None while it runs, else its result (ok, FAIL or SKIP) and a note."""
         # Not reaped before its group is ended: until then nobody else can have its number.
         ended = os.waitid(os.P_PID, self.pid, os.WEXITED | os.WNOHANG | os.WNOWAIT)
         late = time.monotonic() - self.began > self.test.timeout_s
@@ -99,8 +108,8 @@ class Running:
             return None
         status = self.end()
         if ended is None:
-            return False, f"not done after {self.test.timeout_s:g} s"
-        return os.waitstatus_to_exitcode(status) == 0, ""
+            return "FAIL", f"not done after {self.test.timeout_s:g} s"
+        return {0: "ok", SKIPPED: "SKIP"}.get(os.waitstatus_to_exitcode(status), "FAIL"), ""
 
     def end(self):
         """Ends the test and whatever it started; returns its wait status."""
@@ -111,14 +120,18 @@ class Running:
         return os.waitpid(self.pid, 0)[1]
 
 
-def report(running, passed, note):
+def report(running, result, note):
+    if result == "SKIP":
+        with open(running.log + ".skipped") as reason:
+            print(f"SKIP {running.test.name} {reason.read()}", flush=True)
+        return
     seconds, tail = time.monotonic() - running.began, []
-    if not passed:
+    if result == "FAIL":
         with open(running.log, errors="replace") as log:
             tail = log.read().splitlines()[-TAIL_LINES:]
         # The last line of a traceback says what was raised.
         note = note or (tail[-1] if tail else "")
-    print(f"{'ok' if passed else 'FAIL'} {running.test.name} {seconds:.1f} s{' ' + note if note else ''}", flush=True)
+    print(f"{result} {running.test.name} {seconds:.1f} s{' ' + note if note else ''}", flush=True)
     for line in tail:
         print(f"    {line}", flush=True)
 
@@ -126,7 +139,7 @@ def report(running, passed, note):
 def run_all(tests, options, logs):
     """Runs the tests, as many at a time as asked for; returns how many passed and failed."""
     run_id = "".join(random.choices(string.ascii_lowercase, k=5))
-    waiting, running, counts = list(tests), [], {True: 0, False: 0}
+    waiting, running, counts = list(tests), [], {"ok": 0, "FAIL": 0, "SKIP": 0}
     try:
         while waiting or running:
             while waiting and len(running) < options.jobs:
@@ -144,7 +157,7 @@ def run_all(tests, options, logs):
     finally:
         for one in running:  # only when interrupted
             one.end()
-    return counts[True], counts[False]
+    return counts["ok"], counts["FAIL"]
 
 
 def run_with_fixtures(tests, options, logs):
@@ -160,6 +173,7 @@ def run_with_fixtures(tests, options, logs):
 
 def main():
     options = arguments()
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # so that the running tests are ended
     for module in MODULES:
         importlib.import_module(module)
     tests = selected(options.only)
@@ -182,8 +196,6 @@ def main():
         print(f"differs {name} only on {broker}: {why}")
     if not options.logs:
         shutil.rmtree(logs, ignore_errors=True)
-    for why in harness.MISSING:
-        print(f"without {why}")
     print(f"{len(elsewhere)} differences, {time.monotonic() - began:.0f} s")
     print(f"{passed} passed, {failed} failed")
     return 1 if failed else 0

@@ -11,11 +11,11 @@ import time
 from dataclasses import dataclass, field
 
 import wire
+from confluent_kafka.admin import AdminClient, NewTopic
+from installed import CACHE, has, kafka_libs, need
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 ROOT = os.path.dirname(os.path.dirname(HERE))
-CACHE = os.environ.get("RINGLOG_TEST_CACHE") or os.path.join(
-    os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "ringlog-tests")
 PEER = os.path.join(ROOT, "tools/peers/kafka/kafka")
 # Short runs: no optimising compiler, no parallel collector, classes from the archive that tests/setup dumped.
 JAVA_FLAGS = (f"-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:SharedArchiveFile={CACHE}/kafka.jsa -Xshare:auto "
@@ -34,8 +34,8 @@ TESTS: list[Test] = []
 # Where tests say of when records are: a day ago. Those of years ago are old enough for the default retention, and go
 # whenever a broker looks for such.
 STAMP = int(time.time()) * 1000 - 86_400_000
-# Clients that cannot run on this machine, with the reason; printed with every result.
-MISSING: list[str] = []
+# Multiplies every time limit. A limit only ends a test that hangs, so a busy host must not reach it.
+PATIENCE = int(os.environ.get("RINGLOG_TEST_PATIENCE") or 3)
 
 
 def test(timeout_s=40, fixture=None):
@@ -46,7 +46,7 @@ def test(timeout_s=40, fixture=None):
     """
     def register(function):
         module = function.__module__.removeprefix("test_")
-        TESTS.append(Test(f"{module}.{function.__name__}", function, timeout_s, fixture))
+        TESTS.append(Test(f"{module}.{function.__name__}", function, timeout_s * PATIENCE, fixture))
         return function
     return register
 
@@ -84,17 +84,24 @@ class Case:
     def topic(self, what="t", partitions=1, **configs):
         """Creates a topic and waits until every partition has a leader. Configs as `max_message_bytes=1000`."""
         name = self.name(what)
-        with self.connect() as c:
-            create_topic(c, name, partitions, {k.replace("_", "."): str(v) for k, v in configs.items()})
+        configs = {k.replace("_", "."): str(v) for k, v in configs.items()}
+        if has("java"):
+            with self.connect() as c:
+                create_topic(c, name, partitions, configs)
+        else:  # the raw client reads its schemas from Kafka's jar
+            admin = AdminClient({"bootstrap.servers": self.bootstrap})
+            admin.create_topics([NewTopic(name, partitions, config=configs)])[name].result()
+            eventually(lambda: name in admin.list_topics().topics, f"{name} is listed")
         return name
 
     def run(self, *command, input=None, timeout_s=30, check=True, env=None):
         """Runs a program to its end; its output goes to the test's log as well."""
+        need(command[0])
         shown = " ".join(str(c) for c in command)
         print(f"$ {shown[:400]}", flush=True)
         try:
             result = subprocess.run([str(c) for c in command], input=input, capture_output=True, text=True,
-                                    timeout=timeout_s, env={**os.environ, **(env or {})})
+                                    timeout=timeout_s * PATIENCE, env={**os.environ, **(env or {})})
         except subprocess.TimeoutExpired as late:
             for said in (late.stdout, late.stderr):
                 print(_clip((said or b"").decode(errors="replace")), flush=True)
@@ -107,7 +114,7 @@ class Case:
 
     def java(self, method, **properties):
         """The command that runs `Class.method` of java/ with these system properties."""
-        classes = f"{os.environ['RINGLOG_KAFKA_LIBS']}/*:{CACHE}/streams/*:{CACHE}/clients.jar"
+        classes = f"{kafka_libs()}/*:{CACHE}/streams/*:{CACHE}/clients.jar"
         if "directory" in properties:
             properties["java.io.tmpdir"] = properties["directory"]  # RocksDB unpacks its library there
         return ["java", *JAVA_FLAGS.split(), *(f"-D{name}={value}" for name, value in properties.items()),
@@ -119,6 +126,7 @@ class Case:
 
     def start_tool(self, name, *args):
         """A tool that is left running; ended at the latest with the test."""
+        need("java")
         print(f"$ {name} {' '.join(map(str, args))} &", flush=True)
         return subprocess.Popen([PEER, "tool", name, *map(str, args)], stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
                                 text=True, env={**os.environ, "JDK_JAVA_OPTIONS": JAVA_FLAGS})
@@ -168,7 +176,7 @@ def leads(address, name, partitions, leader):
 
 def eventually(condition, what, timeout_s=20, every_s=0.05):
     """Waits until `condition` is true and returns what it gave; a condition may also fail by AssertionError meanwhile."""
-    deadline, last = time.monotonic() + timeout_s, None
+    deadline, last = time.monotonic() + timeout_s * PATIENCE, None
     while True:
         try:
             value = condition()
@@ -177,7 +185,7 @@ def eventually(condition, what, timeout_s=20, every_s=0.05):
         except AssertionError as error:
             last = error
         if time.monotonic() > deadline:
-            raise AssertionError(f"not within {timeout_s} s: {what}" + (f" ({last})" if last else ""))
+            raise AssertionError(f"not within {timeout_s * PATIENCE} s: {what}" + (f" ({last})" if last else ""))
         time.sleep(every_s)
 
 

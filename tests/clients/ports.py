@@ -17,7 +17,8 @@ _HELD: list[contextlib.ExitStack] = []
 def reserve(offsets: Sequence[int] = (0,)) -> int:
     """Reserves the ports at these offsets from the returned one, until this process ends."""
     low, high = map(int, Path("/proc/sys/net/ipv4/ip_local_port_range").read_text().split())
-    bases = [*range(PORT_MIN, low - max(offsets)), *range(max(PORT_MIN, high + 1), 65_536 - max(offsets))]
+    span = max(offsets)
+    bases = [base for base in range(PORT_MIN, 65_536 - span) if base + span < low or base > high]
     random.shuffle(bases)
     for base in bases:
         with contextlib.ExitStack() as locks, contextlib.suppress(OSError):

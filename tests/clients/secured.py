@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from harness import ROOT, eventually
+from installed import need
 
 BINARY = os.environ.get("RINGLOG_BIN") or f"{ROOT}/target/release/ringlog"
 # SCRAM escapes these two punctuation marks in names, but not in passwords.
@@ -99,6 +100,7 @@ class Broker:
 
 
 def _run(*command: str | Path, stdin: bytes = b"") -> bytes:
+    need(command[0])
     done = subprocess.run(command, input=stdin, capture_output=True, timeout=60)
     assert done.returncode == 0, f"{command}: {done.stderr.decode()}"
     return done.stdout

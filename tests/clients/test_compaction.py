@@ -12,6 +12,7 @@ from aiokafka import AIOKafkaConsumer, TopicPartition
 from compacted import PARTITIONS, line
 from confluent_kafka import KafkaError
 from harness import CACHE, HERE, eventually, same, test
+from installed import need
 from protocol import produced
 from secured import BINARY
 
@@ -122,6 +123,7 @@ def follow(t, *command, sizes=FETCH_BYTES):
 
     The command prints the records of some topics until it is killed.
     """
+    need(command[0])
     logs = _, own = compacted.shared(t), compacted.prepare(t, t.name(), 2)
     topics, env = ",".join(log.topic for log in logs), {**os.environ, "NODE_PATH": f"{CACHE}/node/node_modules"}
     clients = [
@@ -155,21 +157,21 @@ def kafkajs(t):
     follow(t, "node", f"{HERE}/kafkajs/follow.js", t.bootstrap, t.name(), sizes=sizes)
 
 
-if os.path.exists(f"{CACHE}/goclients"):
+@test(timeout_s=60)
+def franz_go(t):
+    """The remaining records are unchanged, and the next appended record arrives."""
+    follow(t, f"{CACHE}/goclients", t.bootstrap, t.name(), "franzFollow")
 
-    @test(timeout_s=60)
-    def franz_go(t):
-        """The remaining records are unchanged, and the next appended record arrives."""
-        follow(t, f"{CACHE}/goclients", t.bootstrap, t.name(), "franzFollow")
 
-    @test(timeout_s=60)
-    def sarama(t):
-        """The remaining records are unchanged, and the next appended record arrives."""
-        follow(t, f"{CACHE}/goclients", t.bootstrap, t.name(), "saramaFollow")
+@test(timeout_s=60)
+def sarama(t):
+    """The remaining records are unchanged, and the next appended record arrives."""
+    follow(t, f"{CACHE}/goclients", t.bootstrap, t.name(), "saramaFollow")
 
-    @test(timeout_s=60)
-    def kafka_go(t):
-        """The remaining records are unchanged, and the next appended record arrives."""
-        # On Kafka, it does not get past a lone compressed batch whose last records are removed.
-        sizes = FETCH_BYTES[:1] if t.against == "kafka" else FETCH_BYTES
-        follow(t, f"{CACHE}/goclients", t.bootstrap, t.name(), "kafkaGoFollow", sizes=sizes)
+
+@test(timeout_s=60)
+def kafka_go(t):
+    """The remaining records are unchanged, and the next appended record arrives."""
+    # On Kafka, it does not get past a lone compressed batch whose last records are removed.
+    sizes = FETCH_BYTES[:1] if t.against == "kafka" else FETCH_BYTES
+    follow(t, f"{CACHE}/goclients", t.bootstrap, t.name(), "kafkaGoFollow", sizes=sizes)

@@ -1,8 +1,6 @@
-"""franz-go, kafka-go and sarama: each test is a function in go/; they are an extra where Go is installed."""
+"""franz-go, kafka-go and sarama: each test is a function in go/."""
 
-import os
-
-from harness import CACHE, MISSING, test
+from harness import CACHE, test
 
 NAMES = {
     "franzCodecs": "franz-go: every codec, keys, headers, nulls, timestamps, offsets; from a time.",
@@ -22,8 +20,5 @@ def _register(name, what):
     test(timeout_s=60)(run)
 
 
-if os.path.exists(f"{CACHE}/goclients"):
-    for _name, _what in NAMES.items():
-        _register(_name, _what)
-else:
-    MISSING.append("the Go clients: no Go toolchain when tests/setup ran")
+for _name, _what in NAMES.items():
+    _register(_name, _what)

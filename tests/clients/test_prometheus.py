@@ -9,6 +9,7 @@ import tempfile
 import urllib.request
 
 from harness import CACHE, ROOT, eventually, same, test
+from installed import need
 from ports import reserve
 from test_hdr import BINARY
 
@@ -55,12 +56,14 @@ class Cluster:
 @test()
 def alert_rules(t):
     """The alert rules are valid and pass their unit tests."""
+    need("prometheus")
     t.run(os.path.join(ROOT, "tools/prometheus/check"), env={"PROMTOOL": PROMTOOL})
 
 
 @test(timeout_s=120)
 def board(t):
     """After some work, and a broker that was killed, each query of the board has an answer."""
+    need("prometheus")
     with tempfile.TemporaryDirectory() as folder:
         cluster = Cluster(folder)
         port = reserve()

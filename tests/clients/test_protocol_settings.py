@@ -1,8 +1,8 @@
 """Kafka's own list of topic settings and dynamic broker settings, read from its jars, against the broker."""
 
-import os
 
 from harness import HERE, JAVA_FLAGS, create_topic, eventually, same, test
+from installed import kafka_libs
 from test_protocol_topics import described
 
 TOPIC, BROKER = 2, 4
@@ -30,7 +30,7 @@ INVALID_REQUEST = 42
 
 
 def kafkas_settings(t):
-    libs = os.environ["RINGLOG_KAFKA_LIBS"]
+    libs = kafka_libs()
     return t.run("java", *JAVA_FLAGS.split(), "-cp", f"{libs}/*", f"{HERE}/settings/ListSettings.java",
                  timeout_s=80).json_lines()
 

@@ -2,7 +2,6 @@
 
 import dataclasses
 import json
-import os
 import time
 
 import confluent_kafka
@@ -159,20 +158,19 @@ def kafkajs(t, broker):
     run_logins(t, broker, "node", script, t.name(), NODE_PATH=modules, KAFKAJS_NO_PARTITIONER_WARNING="1")
 
 
-# test_go.py reports it when the Go clients are missing.
-if os.path.exists(f"{CACHE}/goclients"):
+@secured
+def franz_go(t, broker):
+    """franz-go: every login."""
+    run_logins(t, broker, f"{CACHE}/goclients", broker.admin.bootstrap, t.name(), "franzLogins")
 
-    @secured
-    def franz_go(t, broker):
-        """franz-go: every login."""
-        run_logins(t, broker, f"{CACHE}/goclients", broker.admin.bootstrap, t.name(), "franzLogins")
 
-    @secured
-    def sarama(t, broker):
-        """Sarama: every login."""
-        run_logins(t, broker, f"{CACHE}/goclients", broker.admin.bootstrap, t.name(), "saramaLogins")
+@secured
+def sarama(t, broker):
+    """Sarama: every login."""
+    run_logins(t, broker, f"{CACHE}/goclients", broker.admin.bootstrap, t.name(), "saramaLogins")
 
-    @secured
-    def kafka_go(t, broker):
-        """kafka-go: every login."""
-        run_logins(t, broker, f"{CACHE}/goclients", broker.admin.bootstrap, t.name(), "kafkaGoLogins")
+
+@secured
+def kafka_go(t, broker):
+    """kafka-go: every login."""
+    run_logins(t, broker, f"{CACHE}/goclients", broker.admin.bootstrap, t.name(), "kafkaGoLogins")

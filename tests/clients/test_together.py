@@ -1,4 +1,4 @@
-"""Security, transactions, compaction and balancing at once, on a cluster that is set up as docs/operating/security.md says."""
+"""Security, transactions, compaction and balancing at once, on the cluster of docs/operating/security.md."""
 
 import asyncio
 import dataclasses
@@ -15,6 +15,7 @@ import aiokafka
 import confluent_kafka
 import kafka
 from harness import CACHE, HERE, JAVA_FLAGS, PEER, eventually, same, test
+from installed import need
 from ports import reserve
 from secured import BINARY, PASSWORD, Broker, Login
 from test_security import librdkafka_settings
@@ -110,8 +111,7 @@ def readers(directory, login):
     java = ["--bootstrap-server", login.bootstrap, "--command-config", properties, "--topic", TOPIC]
     java += ["--group", "app-java", "--from-beginning", "--isolation-level", "read_committed"]
     kcat = [f"-X{name}={value}" for name, value in librdkafka_settings(login).items()]
-    # test_go.py reports it when the Go clients are missing.
-    go = ["franz", "sarama", "kafkaGo"] if os.path.exists(f"{CACHE}/goclients") else []
+    go = ["franz", "sarama", "kafkaGo"]
     return {
         "java": printed(PEER, "tool", "org.apache.kafka.tools.consumer.ConsoleConsumer", *java),
         "kcat": printed("kcat", *kcat, "-Cqu", "-t", TOPIC),
@@ -130,6 +130,7 @@ def every_client_reads_after_a_broker_joins(t, directory):
     def admin(line, **options):
         return t.run(BINARY, *line.split(), "--command-config", f"{directory}/admin.properties", **options).out
 
+    need("java", "kcat", "node", "go")
     port = reserve(range(12))
     brokers = start(t, directory, {node: port + 3 * (node - 1) for node in (1, 2, 3)})
     eventually(lambda: "admin" in admin("user list"), "the admin can log in")

@@ -23,6 +23,7 @@ import test_kafka_python
 import test_kcat
 import test_librdkafka
 from harness import CACHE, HERE, raises, same, test
+from installed import need
 from kafka.structs import OffsetAndMetadata, TopicPartition
 
 SHORT_MS, LONG_MS = 4000, 60000
@@ -74,6 +75,7 @@ def scenario(t, client, has_offsets=True, nests_aborts=True):
 
 def external_client(*program):
     env = {**os.environ, "NODE_PATH": f"{CACHE}/node/node_modules", "KAFKAJS_NO_PARTITIONER_WARNING": "1"}
+    need(program[0])
     process = subprocess.Popen(program, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=env)
 
     def run(*command):
@@ -188,27 +190,27 @@ def kafkajs(t):
     scenario(t, client, nests_aborts=t.against == "ringlog")
 
 
-if os.path.exists(f"{CACHE}/goclients"):
+@test(timeout_s=90)
+def franz_go(t):
+    """The same scenario without offsets, which only a group member can commit: see go.franzTransactSession."""
+    scenario(t, external_client(f"{CACHE}/goclients", t.bootstrap, t.name(), "franzServe"), has_offsets=False)
 
-    @test(timeout_s=90)
-    def franz_go(t):
-        """The same scenario without offsets, which only a group member can commit: see go.franzTransactSession."""
-        scenario(t, external_client(f"{CACHE}/goclients", t.bootstrap, t.name(), "franzServe"), has_offsets=False)
 
-    @test(timeout_s=90)
-    def sarama(t):
-        """The same scenario."""
-        scenario(t, external_client(f"{CACHE}/goclients", t.bootstrap, t.name(), "saramaServe"))
+@test(timeout_s=90)
+def sarama(t):
+    """The same scenario."""
+    scenario(t, external_client(f"{CACHE}/goclients", t.bootstrap, t.name(), "saramaServe"))
 
-    @test(timeout_s=60)
-    def kafka_go(t):
-        """kafka-go has no transactional producer and does not filter aborted records. It reads committed ones."""
-        topic, _, writer = open_transaction(t)
-        reader = external_client(f"{CACHE}/goclients", t.bootstrap, t.name(), "kafkaGoServe")
-        same(reader("read", "read_uncommitted", topic, 1), "open")
-        for command in (("commit", "p"), ("begin", "p"), ("send", "p", topic, "next"), ("commit", "p")):
-            writer(*command)
-        same(reader("read", "read_committed", topic, 2), "open next")
+
+@test(timeout_s=60)
+def kafka_go(t):
+    """kafka-go has no transactional producer and does not filter aborted records. It reads committed ones."""
+    topic, _, writer = open_transaction(t)
+    reader = external_client(f"{CACHE}/goclients", t.bootstrap, t.name(), "kafkaGoServe")
+    same(reader("read", "read_uncommitted", topic, 1), "open")
+    for command in (("commit", "p"), ("begin", "p"), ("send", "p", topic, "next"), ("commit", "p")):
+        writer(*command)
+    same(reader("read", "read_committed", topic, 2), "open next")
 
 
 def open_transaction(t):

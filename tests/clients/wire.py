@@ -14,6 +14,8 @@ import struct
 import uuid
 import zipfile
 
+from installed import kafka_libs
+
 NO_UUID = uuid.UUID(int=0)
 
 
@@ -35,7 +37,7 @@ class Body(dict):
 
 @functools.cache
 def _jar():
-    libs = os.environ["RINGLOG_KAFKA_LIBS"]
+    libs = kafka_libs()
     name = next(n for n in sorted(os.listdir(libs)) if re.fullmatch(r"kafka-clients-[\d.]+\.jar", n))
     return zipfile.ZipFile(os.path.join(libs, name))
 

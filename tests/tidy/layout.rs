@@ -60,6 +60,7 @@ const TESTS: &[&str] = &[
     "lib.rs",
     "lib",
     "lint",
+    "nextest.toml",
     "powercut",
     "run",
     "setup",
