@@ -21,6 +21,7 @@ pub mod telemetry;
 mod text;
 mod tls;
 mod transport;
+mod units;
 
 pub use compat::machine;
 #[doc(hidden)]

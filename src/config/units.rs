@@ -1,7 +1,7 @@
 //! Sizes and durations with units, such as `512MiB` and `7d`. Only the static configuration takes them: the admin API keeps
 //! Kafka's plain numbers.
 
-use crate::cli::units::{bytes, duration_ms};
+use crate::units::{bytes, duration_ms};
 use ringlog_machine::config::{Kind, OptionDef, Unit};
 
 /// The value as a plain number in the setting's own unit. A value without a unit is returned unchanged.
