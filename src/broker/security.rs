@@ -5,7 +5,7 @@ use super::listen::Taken;
 use super::peering;
 use crate::node::Node;
 use crate::security::Security;
-use crate::tls::Reloader;
+use crate::tls::{ReloadEvent, Reloader};
 use ringlog_machine::config::Settings;
 use ringlog_machine::config::security::{
     ACL_MODE, Invalid, ListenerConfig, OPEN_PEER_PORT, SecurityConfig, is_sensitive,
@@ -131,7 +131,12 @@ pub(super) fn start_reloader(security: &Security) -> Result<Reloader, String> {
     let peer = security.peer_tls.iter().map(|tls| ("peer".to_owned(), tls.certificates()));
     let http = security.http_tls.iter().map(|tls| ("http".to_owned(), tls.certificates()));
     let ports = clients.chain(peer).chain(http).collect();
-    Reloader::start(ports, security.config.tls_reload_interval_ms, Arc::clone(&security.metrics))
+    let metrics = Arc::clone(&security.metrics);
+    let report = move |event: ReloadEvent<'_>| match event {
+        ReloadEvent::Loaded { port, expiry_s } => metrics.set_certificate_expiry(port, expiry_s),
+        ReloadEvent::Failed => _ = metrics.tls_reload_failures.inc(),
+    };
+    Reloader::start(ports, security.config.tls_reload_interval_ms, report)
         .map_err(|e| format!("cannot start the thread that reloads certificates: {e}"))
 }
 

@@ -30,7 +30,7 @@ mod trust;
 pub(crate) use client::client_config;
 pub(crate) use https::http_agent;
 pub(crate) use peer::{PeerTls, node_uri};
-pub(crate) use reload::Reloader;
+pub(crate) use reload::{ReloadEvent, Reloader};
 pub(crate) use server::ServerTls;
 pub(crate) use stream::Stream;
 pub(crate) use trust::{explain, explain_io};

@@ -3,7 +3,6 @@
 use super::identity::Identity;
 use super::store::read_trusted;
 use super::trust::Trust;
-use crate::telemetry::security::SecurityMetrics;
 use ringlog_machine::config::security::PemSource;
 use rustls::pki_types::CertificateDer;
 use rustls::sign::SingleCertAndKey;
@@ -109,21 +108,29 @@ impl<T: Clone + Send + 'static> Reload for Reloadable<T> {
 /// The certificates of one port, for the [`Reloader`].
 pub(crate) struct Certificates(Arc<dyn Reload>);
 
+/// The result of loading a port's certificates.
+pub(crate) enum ReloadEvent<'a> {
+    /// The port now uses a certificate that expires at this Unix time.
+    Loaded { port: &'a str, expiry_s: i64 },
+    /// The files are invalid, and the port keeps its certificates.
+    Failed,
+}
+
 /// A thread that reloads certificates until this value is dropped.
 pub(crate) struct Reloader {
     _stop: mpsc::Sender<()>,
 }
 
 impl Reloader {
-    /// Starts the thread, unless there are no `ports`. Their names appear in logs and metrics.
+    /// Starts the thread, unless there are no `ports`. Their names appear in logs and events.
     pub(crate) fn start(
         ports: Vec<(String, Certificates)>,
         interval_ms: u64,
-        metrics: Arc<SecurityMetrics>,
+        report: impl Fn(ReloadEvent<'_>) + Send + 'static,
     ) -> io::Result<Reloader> {
         let (stop, stopped) = mpsc::channel();
         for (name, certificates) in &ports {
-            metrics.set_certificate_expiry(name, certificates.0.expiry_s());
+            report(ReloadEvent::Loaded { port: name, expiry_s: certificates.0.expiry_s() });
         }
         if !ports.is_empty() {
             std::thread::Builder::new().name("tls-reload".to_owned()).spawn(move || {
@@ -132,7 +139,7 @@ impl Reloader {
                     == Err(RecvTimeoutError::Timeout)
                 {
                     for ((name, certificates), last_error) in ports.iter().zip(&mut errors) {
-                        *last_error = reload(name, certificates, last_error.as_ref(), &metrics);
+                        *last_error = reload(name, certificates, last_error.as_ref(), &report);
                     }
                 }
             })?;
@@ -146,16 +153,16 @@ fn reload(
     name: &str,
     Certificates(certificates): &Certificates,
     last_error: Option<&String>,
-    metrics: &SecurityMetrics,
+    report: &impl Fn(ReloadEvent<'_>),
 ) -> Option<String> {
     let result = certificates.reload();
     match &result {
         Ok(true) => {
-            metrics.set_certificate_expiry(name, certificates.expiry_s());
+            report(ReloadEvent::Loaded { port: name, expiry_s: certificates.expiry_s() });
             tracing::info!(certificate = name, "reloaded TLS certificates");
         }
         Err(error) if last_error != Some(error) => {
-            metrics.tls_reload_failures.inc();
+            report(ReloadEvent::Failed);
             tracing::warn!(certificate = name, error, "cannot reload TLS certificates; keeping the old ones");
         }
         Ok(false) | Err(_) => {}
