@@ -24,19 +24,17 @@ mod space;
 use crate::api::table::slot_name;
 use crate::clock::monotonic_ms;
 use crate::control::metadata_dir::{self, MetadataDir};
-use crate::control::start::Start;
 use crate::control::{self, ControlMessage, Milestones};
 use crate::host;
 use crate::host::file_system::Medium;
-use crate::node::{NOBODY, Node};
-use crate::runtime::mailbox::Mailbox;
-use crate::runtime::watchdog::{Pulse, Watchdog};
+use crate::node::{DataDir, Identity, StaticSettings};
+use crate::runtime::watchdog::Watchdog;
 use crate::security::Security;
 use crate::security::audit::AuditLog;
-use crate::shard::Message;
 use crate::shard::bootstrap::{self, Bootstrap};
+use crate::shard::{Message, NodeState};
 use crate::telemetry::http::{self, HttpServer, Source};
-use crate::telemetry::metrics::{Metrics, ShardCounters};
+use crate::telemetry::metrics::Metrics;
 use crate::tls::Reloader;
 use crate::version_file::{self, VersionFile};
 use acceptor::accept_clients;
@@ -47,13 +45,11 @@ use glommio::ExecutorJoinHandle;
 use ringlog_machine::config::{BrokerConfig, Layers, QuorumConfig, Settings};
 use ringlog_machine::metadata::{Capacity, Image};
 use ringlog_storage::disk::{Disk, RealDisk};
-use ringlog_storage::job::Files;
-use ringlog_storage::reader::Segments;
 use socket2::SockRef;
 use space::{Space, make_room_for_recovery, start_space_watch};
 use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 
@@ -91,17 +87,15 @@ pub struct Options {
 
 /// A running broker.
 pub struct Broker {
-    node: Arc<Node>,
+    node: Arc<NodeState>,
     address: SocketAddr,
     /// Where clients are accepted.
     listeners: Vec<TcpListener>,
-    security: Arc<Security>,
     _reloader: Reloader,
     http: Option<HttpServer>,
     shards: Vec<ExecutorJoinHandle<bool>>,
     control: ExecutorJoinHandle<()>,
     threads: Vec<JoinHandle<()>>,
-    stopping: Arc<AtomicBool>,
     _watchdog: Watchdog,
     _lock: std::fs::File,
     /// Locked, too.
@@ -131,7 +125,7 @@ impl Broker {
         data_dir::prepare(&options.data_dir, metadata_log_dir, medium)?;
         let lock = host::lock(&options.data_dir, host::explained_to_broker)?;
         let clients = security::bind(&mut security)?;
-        let (address, advertised) = (clients[0].1, security.listeners[0].advertised.clone());
+        let address = clients[0].1;
         let http_listener = options.http.as_deref().map(listen::http).transpose()?;
         let elsewhere = metadata_dir::find_on(&options.data_dir, options.node_id, metadata_log_dir, medium)?;
         let disk: Arc<dyn Disk> = Arc::new(match &elsewhere {
@@ -142,49 +136,40 @@ impl Broker {
         space.give_up_reserve(&*disk);
         let (peering, peer_address) = peering::bind(&options)?.unzip();
         let folder = data::look(&*disk, &options, elsewhere.as_ref())?;
-        let node = Arc::new(make_node(&options, &disk, advertised, peer_address, config, sizing.shards)?);
-        security.audit =
-            AuditLog::start(&security.config, &node.data_dir, node.node_id, Arc::clone(&security.metrics));
-        let security = Arc::new(security);
-        let reloader = security::start_reloader(&security)?;
+        let node = Arc::new(make_node(&options, &disk, security, peer_address, config, sizing.shards)?);
+        let reloader = security::start_reloader(&node.security)?;
         let watchdog =
             Watchdog::start(watched(&node)).map_err(|e| format!("cannot start the watchdog thread: {e}"))?;
         space.look(&node);
-        let is_serving = Arc::<AtomicBool>::default();
-        let http =
-            http_listener.map(|listener| start_http(listener, &node, &security, &is_serving)).transpose()?;
+        let http = http_listener.map(|listener| start_http(listener, &node)).transpose()?;
         // As it was before `data::look` wrote it in this version's format.
         let found = VersionFile { format: folder.was_format, ..folder.version.clone() };
         let (milestones, reached) = milestones();
-        let start = Start { node: Arc::clone(&node), folder, peering };
-        let control = start_control(start, milestones, Arc::clone(&security), &placements)?;
-        let shards = match serve(&node, &security, bootstrap, &options, &found, &placements, reached) {
+        let control = start_control(Arc::clone(&node), folder, peering, milestones, &placements)?;
+        let shards = match serve(&node, bootstrap, &options, &found, &placements, reached) {
             Ok(shards) => shards,
             Err(why) => {
                 node.control.send(ControlMessage::Stop);
                 let ended = control.join();
                 http.into_iter().for_each(HttpServer::stop);
-                security.audit.stop();
+                node.security.audit.stop();
                 // One that could not begin is the reason for all else.
                 return Err(ended.map_or_else(|e| not_started("the control executor", &e), |()| why));
             }
         };
-        let stopping = Arc::new(AtomicBool::new(false));
-        let (listeners, mut threads) = accept_clients(clients, &node, &security, &stopping)?;
-        threads.push(start_space_watch(&node, space, &stopping)?);
-        is_serving.store(true, Ordering::Release);
+        let (listeners, mut threads) = accept_clients(clients, &node)?;
+        threads.push(start_space_watch(&node, space)?);
+        node.lifecycle.is_serving.store(true, Ordering::Release);
         sizing.log();
         Ok(Broker {
             node,
             address,
             listeners,
-            security,
             _reloader: reloader,
             http,
             shards,
             control,
             threads,
-            stopping,
             _watchdog: watchdog,
             _lock: lock,
             _elsewhere: elsewhere,
@@ -201,22 +186,22 @@ impl Broker {
             self.address,
             self.node.node_id,
             self.node.shards,
-            self.node.partitions.load(Ordering::Relaxed),
-            self.node.data_dir.display(),
+            self.node.replicas.partitions.load(Ordering::Relaxed),
+            self.node.data_dir.path.display(),
             self.started_ms
         )
     }
 
     /// What its threads share, and where clients connect.
     #[cfg(test)]
-    pub(crate) fn parts(&self) -> (&Arc<Node>, SocketAddr) {
+    pub(crate) fn parts(&self) -> (&Arc<NodeState>, SocketAddr) {
         (&self.node, self.address)
     }
 
     /// Stops in order: answers what is in flight, writes everything out, ends all threads.
     pub fn stop(self) {
         tracing::info!("stopping");
-        self.stopping.store(true, Ordering::Release);
+        self.node.lifecycle.is_stopping.store(true, Ordering::Release);
         // Wakes the acceptor, which then sees that it is over. Not by a connection: the address may have left the host.
         for listener in &self.listeners {
             if let Err(error) = SockRef::from(listener).shutdown(Shutdown::Both) {
@@ -227,7 +212,7 @@ impl Broker {
         let (tell, left) = oneshot::channel();
         self.node.control.send(ControlMessage::Leave { tell });
         let _ = block_on(left);
-        for mailbox in &self.node.mailboxes {
+        for mailbox in self.node.mailboxes.iter() {
             mailbox.send(Message::Stop);
         }
         let mut is_clean = true;
@@ -247,35 +232,26 @@ impl Broker {
         if let Some(http) = self.http {
             http.stop();
         }
-        self.security.audit.stop();
+        self.node.security.audit.stop();
         // A full disk kept something from being written out.
-        is_clean &= !self.node.is_disk_full();
-        if is_clean && let Err(error) = version_file::mark_clean(&*self.node.disk) {
+        is_clean &= !self.node.data_dir.is_full();
+        if is_clean && let Err(error) = version_file::mark_clean(&*self.node.data_dir.disk) {
             tracing::warn!(%error, "cannot record the clean shutdown; the next start treats it as a crash");
         }
         tracing::info!("stopped");
     }
 }
 
-fn start_http(
-    listener: TcpListener,
-    node: &Arc<Node>,
-    security: &Security,
-    is_serving: &Arc<AtomicBool>,
-) -> Result<HttpServer, String> {
-    let metrics = Metrics::new(node.counters.clone(), &node.cluster)
-        .with_peers(Arc::clone(&node.peer_metrics))
-        .with_disk(Arc::clone(&node.disk_room))
-        .with_collector(sampler::Sampler::new(node, is_serving))
-        .with_collector(Arc::clone(&security.metrics))
-        .with_requests(node.counters.clone(), Arc::clone(&node.cluster), slot_name);
-    let source: Arc<dyn Source> = Arc::new(health::Health {
-        node: Arc::clone(node),
-        is_serving: Arc::clone(is_serving),
-        metrics,
-        catch_up: Mutex::default(),
-    });
-    http::serve_with(listener, source, security.http_tls.clone())
+fn start_http(listener: TcpListener, node: &Arc<NodeState>) -> Result<HttpServer, String> {
+    let metrics = Metrics::new(node.counters.clone(), &node.control_plane.counters)
+        .with_peers(Arc::clone(&node.control_plane.peers))
+        .with_disk(Arc::clone(&node.data_dir.room))
+        .with_collector(sampler::Sampler::new(node))
+        .with_collector(Arc::clone(&node.security.metrics))
+        .with_requests(node.counters.clone(), Arc::clone(&node.control_plane.counters), slot_name);
+    let source: Arc<dyn Source> =
+        Arc::new(health::Health { node: Arc::clone(node), metrics, catch_up: Mutex::default() });
+    http::serve_with(listener, source, node.security.http_tls.clone())
         .map_err(|e| format!("cannot start the HTTP server: {e}"))
 }
 
@@ -297,30 +273,32 @@ fn milestones() -> (Milestones, Reached) {
 /// Recovers the data with metadata that are current, starts the shards with an image in which this process is
 /// registered, and waits until it is in service.
 fn serve(
-    node: &Arc<Node>,
-    security: &Arc<Security>,
+    node: &Arc<NodeState>,
     bootstrap: Option<Bootstrap>,
     options: &Options,
     found: &VersionFile,
     placements: &Placements,
     reached: Reached,
 ) -> Result<Vec<ExecutorJoinHandle<bool>>, String> {
+    let security = &node.security;
     let ended = |_| "the control executor stopped during startup".to_owned();
     let image = block_on(reached.current).map_err(ended)??;
     security::check_peers(security, options, &image)?;
     security::warn_of_missing_listeners(&security.config, options, &image);
-    make_room_for_recovery(&*node.disk, options)?;
-    let recovered = data::recover(&*node.disk, options, found, (&node.config, node.shards), &image)?;
-    let registration = data::registration(found, &recovered, node, &image, security, options);
+    make_room_for_recovery(&*node.data_dir.disk, options)?;
+    let recovered =
+        data::recover(&*node.data_dir.disk, options, found, (&node.settings.broker, node.shards), &image)?;
+    let registration = data::registration(found, &recovered, node, &image, options);
     node.control.send(ControlMessage::Recovered(Box::new(registration)));
     let image = block_on(reached.registered).map_err(ended)??;
     // The mode may have changed during recovery. From now on the controller checks this broker's registration.
     security::check_peers(security, options, &image)?;
     security::warn_of_unenforced_acls(&security.config, options, &image);
     // Before the shards append anything: a crash from now on may take records that were in memory alone.
-    version_file::note_registered(&*node.disk).map_err(|e| format!("VERSION cannot be written: {e}"))?;
+    version_file::note_registered(&*node.data_dir.disk)
+        .map_err(|e| format!("VERSION cannot be written: {e}"))?;
     let (ready, is_ready) = mpsc::channel();
-    let mut shards = start_shards(node, security, &image, recovered, placements, &ready)?;
+    let mut shards = start_shards(node, &image, recovered, placements, &ready)?;
     drop(ready);
     wait_for_shards(&mut shards, &is_ready)?;
     block_on(reached.serving).map_err(ended)?;
@@ -348,63 +326,29 @@ fn settings(options: &Options) -> Settings {
     options.settings_with_listeners().into_iter().chain(told).collect()
 }
 
-/// Segments that may be open for writing where clients may have so many connections. The broker keeps a third as many
-/// descriptors for itself, or more: a quarter of those.
-fn written_files_max(clients: u64) -> usize {
-    (clients / 3 / 4).clamp(512, 4096) as usize
-}
-
 fn make_node(
     options: &Options,
     disk: &Arc<dyn Disk>,
-    advertised: (String, u16),
+    mut security: Security,
     peer_address: Option<(String, u16)>,
     config: BrokerConfig,
     shards: usize,
-) -> Result<Node, String> {
+) -> Result<NodeState, String> {
     let none = Settings::new();
     let quorum = QuorumConfig::resolve(Layers { broker: &none, cluster: &none, file: &options.settings });
     quorum.check().map_err(|wrong| wrong.join("; "))?;
-    Ok(Node {
-        node_id: options.node_id,
-        incarnation: control::usable_id(),
-        advertised,
-        peer_address,
-        rack: options.rack.clone(),
-        file: settings(options),
-        config,
-        quorum,
-        shards,
-        capacity: Capacity {
-            cores: u32::try_from(shards).unwrap_or(u32::MAX),
-            disk_bytes: host::file_system_bytes(&options.data_dir).unwrap_or(0),
-            network_bytes_per_s: host::network_bytes_per_s().unwrap_or(0),
-        },
-        data_dir: options.data_dir.clone(),
-        disk: Arc::clone(disk),
-        files: Arc::new(Files::new(written_files_max(host::clients_max().unwrap_or(0)))),
-        segments: Arc::new(Segments::new(512)),
-        mailboxes: (0..shards).map(|_| Mailbox::default()).collect(),
-        control: Mailbox::default(),
-        counters: (0..shards).map(|_| Arc::new(ShardCounters::default())).collect(),
-        peer_metrics: Arc::default(),
-        cluster: Arc::default(),
-        pulses: (0..=shards).map(|_| Arc::new(Pulse::default())).collect(),
-        metadata_leader: AtomicI32::new(NOBODY),
-        disk_room: Arc::default(),
-        disk_low: AtomicBool::new(false),
-        stores_full: (0..shards).map(|_| AtomicBool::new(false)).collect(),
-        stores_stuck: (0..shards).map(|_| AtomicBool::new(false)).collect(),
-        shards_copying: (0..shards).map(|_| AtomicBool::new(false)).collect(),
-        committed_ms: AtomicU64::new(0),
-        partitions: AtomicUsize::new(0),
-        connections: (0..shards).map(|_| AtomicUsize::new(0)).collect(),
-        connections_max: Default::default(),
-        clients: Mutex::default(),
-        awaited: Mutex::default(),
-        stopped: AtomicUsize::new(0),
-        perturb: crate::runtime::perturb::Source::current(),
-    })
+    let capacity = Capacity {
+        cores: u32::try_from(shards).unwrap_or(u32::MAX),
+        disk_bytes: host::file_system_bytes(&options.data_dir).unwrap_or(0),
+        network_bytes_per_s: host::network_bytes_per_s().unwrap_or(0),
+    };
+    let identity =
+        Identity { incarnation: control::usable_id(), peer_address, rack: options.rack.clone(), capacity };
+    let settings = StaticSettings { file: settings(options), broker: config, quorum };
+    let data_dir = DataDir::new(options.data_dir.clone(), Arc::clone(disk), shards);
+    security.audit =
+        AuditLog::start(&security.config, &data_dir.path, options.node_id, Arc::clone(&security.metrics));
+    Ok(NodeState::new(options.node_id, shards, identity, settings, data_dir, security))
 }
 
 #[cfg(test)]
@@ -465,16 +409,11 @@ mod tests {
     }
 
     /// What the threads of such a node share.
-    pub(super) fn node(data_dir: &Path, shards: usize) -> Arc<Node> {
+    pub(super) fn node(data_dir: &Path, shards: usize) -> Arc<NodeState> {
         let options = Options { data_dir: data_dir.to_owned(), ..options() };
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(data_dir));
-        let address = ("localhost".to_owned(), 1);
-        Arc::new(make_node(&options, &disk, address, None, resolve(&options), shards).unwrap())
-    }
-
-    #[test]
-    fn more_segments_are_open_for_writing_where_more_files_may_be() {
-        assert_eq!([512, 12_288, 49_152, u64::MAX].map(written_files_max), [512, 1024, 4096, 4096]);
+        let security = Security::plaintext(1, ("localhost".to_owned(), 1));
+        Arc::new(make_node(&options, &disk, security, None, resolve(&options), shards).unwrap())
     }
 
     #[test]

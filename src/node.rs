@@ -1,218 +1,176 @@
-//! What all threads of one broker process share.
+//! The state that all threads of one broker process share, grouped by owner.
+//!
+//! | file | what it holds |
+//! |---|---|
+//! | `connections` | the counts and limits of client connections |
+//! | `data_dir` | a data directory: its files, its space and its health |
+//! | `control_message` | the messages to the control executor |
+//! | `exit` | ends the process |
+//! | `slot` | a value that an embedding program may own |
+//! | `compat` | the released [`Node`] |
 
+pub(crate) mod compat;
+mod connections;
 mod control_message;
+mod data_dir;
+mod exit;
+mod slot;
 
-use crate::host;
-use crate::runtime::mailbox::Mailbox;
-use crate::runtime::perturb::Source;
-use crate::runtime::watchdog::Pulse;
-use crate::shard::Message;
-use crate::telemetry::cluster::ClusterCounters;
-use crate::telemetry::metrics::{DiskRoom, ShardCounters};
-use crate::telemetry::peers::PeerMetrics;
-use crate::telemetry::stderr;
+pub use compat::Node;
 #[doc(hidden)]
 pub use control_message::ControlMessage;
 pub(crate) use control_message::{ControllerCall, Forwarded};
+pub(crate) use data_dir::{DataDir, DiskShare};
+
+use crate::runtime::mailbox::Mailbox;
+use crate::runtime::perturb::Source;
+use crate::runtime::watchdog::Pulse;
+use crate::security::Security;
+use crate::telemetry::cluster::ClusterCounters;
+use crate::telemetry::metrics::ShardCounters;
+use crate::telemetry::peers::PeerMetrics;
+use connections::Connections;
 use ringlog_machine::awaited::Awaited;
 use ringlog_machine::config::{BrokerConfig, QuorumConfig, Settings};
 use ringlog_machine::metadata::Capacity;
-use ringlog_machine::partition::shard_of;
-use ringlog_storage::PartitionKey;
-use ringlog_storage::disk::Disk;
-use ringlog_storage::job::Files;
-use ringlog_storage::reader::Segments;
-use std::collections::HashMap;
-use std::net::IpAddr;
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32, AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use ringlog_machine::partition::Quotas;
+use ringlog_machine::replica::CleanerLimits;
+use slot::Slot;
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use uuid::Uuid;
 
 /// No node: ids are not negative.
 pub const NOBODY: i32 = -1;
 
-/// One broker process.
-pub struct Node {
+/// The shared state of one broker process. `M` is the shards' message type: it is a parameter because messages name the
+/// shard, which holds this state. Other modules use the alias `shard::NodeState`.
+pub(crate) struct SharedState<M> {
     /// `node.id`.
     pub node_id: i32,
-    /// Names this process.
-    pub incarnation: Uuid,
-    /// Where clients reach it.
-    pub advertised: (String, u16),
-    /// Where other brokers reach it; none where none can.
-    pub peer_address: Option<(String, u16)>,
-    /// Its rack.
-    pub rack: Option<String>,
-    /// What it was started with: file and command line.
-    pub file: Settings,
-    /// Its options as they were at the start.
-    pub config: BrokerConfig,
-    /// How the cluster's metadata are kept.
-    pub quorum: QuorumConfig,
-    /// Number of data shards.
+    /// The number of data shards.
     pub shards: usize,
-    /// What its host offers.
-    pub capacity: Capacity,
-    /// The data folder.
-    pub data_dir: PathBuf,
-    /// The data folder's file system.
-    pub disk: Arc<dyn Disk>,
-    /// Handles of segment files being written.
-    pub files: Arc<Files>,
-    /// Segment files being read.
-    pub segments: Arc<Segments>,
+    pub identity: Identity,
+    pub settings: StaticSettings,
     /// One for each shard.
-    pub mailboxes: Vec<Mailbox<Message>>,
-    /// The control executor's.
+    pub mailboxes: Slot<Vec<Mailbox<M>>>,
+    /// The control executor's mailbox.
     pub control: Mailbox<ControlMessage>,
     /// One for each shard.
     pub counters: Vec<Arc<ShardCounters>>,
-    /// How the connections to other brokers stand.
-    pub peer_metrics: Arc<PeerMetrics>,
-    /// The control executor's.
-    pub cluster: Arc<ClusterCounters>,
-    /// One for each shard, and the control executor's last.
+    /// One for each shard, and then the control executor's.
     pub pulses: Vec<Arc<Pulse>>,
-    /// The node that leads the metadata, as far as this one knows; [`NOBODY`] where it knows none.
-    pub metadata_leader: AtomicI32,
-    /// Room on the data folder's file system, as it was looked at last.
-    pub disk_room: Arc<DiskRoom>,
-    /// The file system is so full that produce is refused.
-    pub disk_low: AtomicBool,
-    /// Whether each shard's store found no room lately.
-    pub stores_full: Vec<AtomicBool>,
-    /// Whether the disk keeps a commit of each shard waiting for longer than `replica.lag.time.max.ms`.
-    pub stores_stuck: Vec<AtomicBool>,
-    /// Whether each shard copies what its replicas that are out of sync lack.
-    pub shards_copying: Vec<AtomicBool>,
-    /// When the disk ended the last commit of any shard.
-    pub committed_ms: AtomicU64,
-    /// Partitions open on all shards.
-    pub partitions: AtomicUsize,
-    /// Client connections of each shard.
-    pub connections: Vec<AtomicUsize>,
-    /// Most connections of clients, in all and of one address: they may change while the broker runs.
-    pub connections_max: [AtomicU32; 2],
-    /// How many connections each client address has. Touched only when one comes or goes.
-    pub clients: Mutex<HashMap<IpAddr, usize>>,
-    /// Batches that must come before others of their producers. Touched only when one is refused, and when a log does not know
-    /// a producer.
-    pub awaited: Mutex<Awaited>,
-    /// Shards that have no connections left and wait for the others.
-    pub stopped: AtomicUsize,
+    pub control_plane: ControlPlane,
+    pub data_dir: DataDir,
+    pub replicas: Replicas,
+    pub connections: Connections,
+    pub security: Arc<Security>,
+    pub lifecycle: Lifecycle,
     /// What tests pause and reorder.
-    pub perturb: Source,
+    pub perturb: Slot<Source>,
 }
 
-impl Node {
-    /// The shard of a partition below metadata level 4. The broker itself asks a shard's `ReplicaManager`, which also knows
-    /// shard keys.
-    #[must_use]
-    pub fn shard_of(&self, key: &PartitionKey) -> usize {
-        shard_of(key, self.shards)
-    }
+/// What this process registers with the controller, apart from its listeners.
+pub(crate) struct Identity {
+    pub incarnation: Uuid,
+    /// `None` on a single node without a peer listener.
+    pub peer_address: Option<(String, u16)>,
+    pub rack: Option<String>,
+    pub capacity: Capacity,
+}
 
-    /// Ends the process at once, with one line: what is on the disk is unknowable, or a promise cannot be kept any more.
-    /// A disk that fails is met by several threads at the same time: only the first says so.
-    pub fn fatal(&self, what: &str) {
-        stderr::last(&format!(
-            "ringlog: fatal: {what}; stopping the broker to avoid acknowledging data that may be lost"
-        ));
-        // Before the line is written: clients must not wait for whoever reads it.
-        hang_up_all();
-        stderr::flush();
-        std::process::exit(1);
-    }
+/// The configuration at the start, without the dynamic settings in the metadata.
+pub(crate) struct StaticSettings {
+    /// From the file, the environment and the command line.
+    pub file: Settings,
+    pub broker: BrokerConfig,
+    pub quorum: QuorumConfig,
+}
 
-    /// Ends the process, with one line: the cluster does not take it, and its operator has to do something.
-    pub fn refused(&self, why: &str) {
-        stderr::last(&format!("ringlog: {why}"));
-        stderr::flush();
-        std::process::exit(1);
-    }
+/// What the control executor publishes.
+pub(crate) struct ControlPlane {
+    /// The Raft leader, or [`NOBODY`] while it is unknown.
+    pub leader: Slot<AtomicI32>,
+    pub counters: Arc<ClusterCounters>,
+    pub peers: Arc<PeerMetrics>,
+}
 
-    /// Takes over the limits of connections from the settings as they are now, as far as the host allows so many.
-    /// Connections there are stay.
-    pub fn limit_connections(&self, config: &BrokerConfig) {
-        let possible = host::clients_max().ok().and_then(|max| u32::try_from(max).ok()).unwrap_or(u32::MAX);
-        let limits = [config.max_connections.min(possible), config.max_connections_per_ip];
-        for (limit, value) in self.connections_max.iter().zip(limits) {
-            limit.store(value, Ordering::Relaxed);
+/// What the replica managers of all shards share.
+#[derive(Default)]
+pub(crate) struct Replicas {
+    /// The number of open partitions.
+    pub partitions: Slot<AtomicUsize>,
+    /// Whether each shard is catching up a replica outside the ISR.
+    pub shards_copying: Slot<Vec<AtomicBool>>,
+    /// Batches that must precede others of their producers. Locked only when a batch is refused, and when a log does not
+    /// know a producer.
+    pub awaited: Slot<Mutex<Awaited>>,
+    /// The replication quotas. A shard locks them ten times a second, and twice as often while it has throttled traffic.
+    pub quotas: Mutex<Quotas>,
+    /// Locked for each step of a compaction pass.
+    pub cleaner_limits: Mutex<CleanerLimits>,
+}
+
+/// The progress of startup and shutdown.
+#[derive(Default)]
+pub(crate) struct Lifecycle {
+    /// Set once clients are accepted. Until then the shards may not be running.
+    pub is_serving: AtomicBool,
+    /// Set when the shutdown begins.
+    pub is_stopping: AtomicBool,
+    /// The shards that have no connections left, and wait for the others.
+    pub shards_drained: Slot<AtomicUsize>,
+}
+
+impl<M> SharedState<M> {
+    pub fn new(
+        node_id: i32,
+        shards: usize,
+        identity: Identity,
+        settings: StaticSettings,
+        data_dir: DataDir,
+        security: Security,
+    ) -> SharedState<M> {
+        assert_eq!(data_dir.shares.len(), shards, "every shard has a share of the data directory");
+        SharedState {
+            node_id,
+            shards,
+            identity,
+            settings,
+            mailboxes: per_shard(shards).into(),
+            control: Mailbox::default(),
+            counters: per_shard(shards),
+            pulses: per_shard(shards + 1),
+            control_plane: ControlPlane {
+                leader: AtomicI32::new(NOBODY).into(),
+                counters: Arc::default(),
+                peers: Arc::default(),
+            },
+            data_dir,
+            replicas: Replicas { shards_copying: per_shard(shards).into(), ..Replicas::default() },
+            connections: Connections::new(shards),
+            security: Arc::new(security),
+            lifecycle: Lifecycle::default(),
+            perturb: Source::current().into(),
         }
     }
 
-    /// Counts one more connection of this address, unless there are too many, in all or of the address.
-    ///
-    /// # Errors
-    /// How many there are: in all, and of the address.
-    pub fn client_comes(&self, address: IpAddr) -> Result<(), (usize, usize)> {
-        let [total_max, of_address_max] =
-            self.connections_max.each_ref().map(|max| max.load(Ordering::Relaxed) as usize);
-        let total = self.connections.iter().map(|count| count.load(Ordering::Relaxed)).sum();
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
-        let of_address = clients.get(&address).copied().unwrap_or(0);
-        if total >= total_max || of_address >= of_address_max {
-            return Err((total, of_address));
-        }
-        clients.insert(address, of_address + 1);
-        Ok(())
-    }
-
-    /// A connection of this address is gone.
-    pub fn client_left(&self, address: IpAddr) {
-        let mut clients = self.clients.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(count) = clients.get_mut(&address) {
-            *count -= 1;
-            if *count == 0 {
-                clients.remove(&address);
-            }
-        }
-    }
-
-    /// Whether produce is refused for want of disk space.
-    #[must_use]
+    /// Whether produce requests are refused for lack of disk space.
     pub fn is_disk_low(&self) -> bool {
-        self.disk_low.load(Ordering::Relaxed) || self.perturb.disk_is_full()
+        self.data_dir.is_low.load(Ordering::Relaxed) || self.perturb.disk_is_full()
     }
 
-    /// Whether a shard found no room lately, or produce is refused before any does.
-    #[must_use]
-    pub fn is_disk_full(&self) -> bool {
-        let is_full = |full: &AtomicBool| full.load(Ordering::Relaxed);
-        is_full(&self.disk_low) || self.stores_full.iter().any(is_full)
+    /// Ends the process at once, because the state of the disk is unknown or a guarantee cannot be kept.
+    pub fn fatal(&self, what: &str) {
+        exit::fatal(what);
     }
 
-    /// Whether a shard waits for the disk for longer than a replica may lag.
-    #[must_use]
-    pub fn is_disk_stuck(&self) -> bool {
-        self.stores_stuck.iter().any(|stuck| stuck.load(Ordering::Relaxed))
-    }
-
-    /// How many shards copy what replicas out of sync lack: they share the limit on that.
-    #[must_use]
-    pub fn copying(&self) -> usize {
-        self.shards_copying.iter().filter(|copying| copying.load(Ordering::Relaxed)).count()
-    }
-
-    /// Why the disk takes no records, if it does not.
-    #[must_use]
-    pub fn disk_ails(&self) -> Option<&'static str> {
-        match (self.is_disk_full(), self.is_disk_stuck()) {
-            (true, _) => Some("the disk is full"),
-            (_, true) => Some("the disk is stalled"),
-            _ => None,
-        }
+    /// Ends the process, because the cluster does not admit it and the operator has to act.
+    pub fn refused(&self, why: &str) {
+        exit::refused(why);
     }
 }
 
-/// Ends every connection, and refuses new ones. The kernel does so behind the end of a process, but keeps that there for as
-/// long as one of its threads hangs on a disk that does not answer: clients would wait for nobody.
-fn hang_up_all() {
-    let open = std::fs::read_dir("/proc/self/fd").into_iter().flatten().flatten();
-    let numbers = open.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
-    for number in numbers.filter(|number| *number > libc::STDERR_FILENO) {
-        // All else than sockets it leaves alone.
-        let _ = nix::sys::socket::shutdown(number, nix::sys::socket::Shutdown::Both);
-    }
+fn per_shard<T: Default>(shards: usize) -> Vec<T> {
+    (0..shards).map(|_| T::default()).collect()
 }

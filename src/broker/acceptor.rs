@@ -1,27 +1,24 @@
 //! The threads that accept clients, one for each listener: glommio's own listener shares its port, which would hide that it is in use.
 
 use super::listen::Taken;
-use crate::node::Node;
-use crate::security::{Listener, Security};
-use crate::shard;
+use crate::security::Listener;
+use crate::shard::{self, NodeState};
 use socket2::SockRef;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 /// Listens on the bound socket of each listener, and starts its thread.
 pub(super) fn accept_clients(
     bound: Vec<(Taken, SocketAddr)>,
-    node: &Arc<Node>,
-    security: &Arc<Security>,
-    stopping: &Arc<AtomicBool>,
+    node: &Arc<NodeState>,
 ) -> Result<(Vec<TcpListener>, Vec<JoinHandle<()>>), String> {
     let (mut sockets, mut threads) = (Vec::new(), Vec::new());
-    for ((socket, address), listener) in bound.into_iter().zip(&security.listeners) {
+    for ((socket, address), listener) in bound.into_iter().zip(&node.security.listeners) {
         let socket = socket.listen()?;
-        threads.push(start_acceptor(node, security, listener, &socket, stopping)?);
+        threads.push(start_acceptor(node, listener, &socket)?);
         sockets.push(socket);
         tracing::info!(listener = %listener.name, %address, protocol = %listener.config.protocol.name(), "listening");
     }
@@ -30,26 +27,23 @@ pub(super) fn accept_clients(
 
 /// Accepts clients and deals them out evenly over the shards.
 fn start_acceptor(
-    node: &Arc<Node>,
-    security: &Arc<Security>,
+    node: &Arc<NodeState>,
     listener: &Arc<Listener>,
     socket: &TcpListener,
-    stopping: &Arc<AtomicBool>,
 ) -> Result<JoinHandle<()>, String> {
-    let (node, stopping) = (Arc::clone(node), Arc::clone(stopping));
-    let (security, listener) = (Arc::clone(security), Arc::clone(listener));
+    let (node, listener) = (Arc::clone(node), Arc::clone(listener));
     let listening = socket.try_clone().map_err(|e| e.to_string())?;
     let run = move || {
         let mut turn = 0;
         loop {
             let accepted = listening.accept();
-            if stopping.load(Ordering::Acquire) {
+            if node.lifecycle.is_stopping.load(Ordering::Acquire) {
                 return;
             }
             match accepted {
                 Ok((socket, peer)) => {
                     turn += 1;
-                    deal(&node, &security, &listener, socket, peer, turn);
+                    deal(&node, &listener, socket, peer, turn);
                 }
                 Err(error) => {
                     // Out of descriptors, or the client went away: wait a little, not for ever.
@@ -62,20 +56,13 @@ fn start_acceptor(
     std::thread::Builder::new().name("acceptor".into()).spawn(run).map_err(|e| e.to_string())
 }
 
-fn deal(
-    node: &Node,
-    security: &Security,
-    listener: &Arc<Listener>,
-    socket: TcpStream,
-    peer: SocketAddr,
-    turn: usize,
-) {
+fn deal(node: &NodeState, listener: &Arc<Listener>, socket: TcpStream, peer: SocketAddr, turn: usize) {
     if listener.is_full() {
         tracing::warn!(client = %peer, listener = %listener.name, "rejecting client connection: the listener's max.connections is reached");
         return;
     }
-    let counts: Vec<usize> = node.connections.iter().map(|c| c.load(Ordering::Relaxed)).collect();
-    if let Err((total, of_peer)) = node.client_comes(peer.ip()) {
+    let counts: Vec<usize> = node.connections.by_shard.iter().map(|c| c.load(Ordering::Relaxed)).collect();
+    if let Err((total, of_peer)) = node.connections.admit(peer.ip()) {
         tracing::warn!(
             client = %peer,
             connections = total,
@@ -89,7 +76,7 @@ fn deal(
         tracing::debug!(client = %peer, %error, "cannot enable TCP keepalive");
     }
     let shard = (0..node.shards).map(|i| (i + turn) % node.shards).min_by_key(|i| counts[*i]).unwrap_or(0);
-    node.connections[shard].fetch_add(1, Ordering::Relaxed);
+    node.connections.by_shard[shard].fetch_add(1, Ordering::Relaxed);
     listener.connection_opened();
-    shard::accept(node, security, shard, socket, peer, Arc::clone(listener));
+    shard::accept(node, shard, socket, peer, Arc::clone(listener));
 }

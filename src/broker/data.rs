@@ -8,8 +8,7 @@ use crate::control::metadata_dir::MetadataDir;
 use crate::control::raft_log;
 use crate::control::start::DataFolder;
 use crate::host::memory::backlog_cache_bytes;
-use crate::node::Node;
-use crate::security::Security;
+use crate::shard::NodeState;
 use crate::version_file::{self, BASE_FORMAT, IN_MEMORY_FORMAT, RAFT_FORMAT, UNFINISHED_REPAIR, VersionFile};
 use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::metadata::features::{
@@ -210,9 +209,8 @@ fn report(recovered: &Recovered, was_clean: bool) {
 pub(super) fn registration(
     found: &VersionFile,
     recovered: &Recovered,
-    node: &Node,
+    node: &NodeState,
     image: &Image,
-    security: &Security,
     options: &Options,
 ) -> Registration {
     let endpoint = |listener: &str, (host, port): &(String, u16)| Endpoint {
@@ -220,10 +218,12 @@ pub(super) fn registration(
         host: host.clone(),
         port: *port,
     };
-    let mut endpoints: Vec<_> = security.listeners.iter().map(|l| endpoint(&l.name, &l.advertised)).collect();
-    endpoints.extend(node.peer_address.iter().map(|address| endpoint(peer::plan::LISTENER, address)));
+    let mut endpoints: Vec<_> =
+        node.security.listeners.iter().map(|l| endpoint(&l.name, &l.advertised)).collect();
+    endpoints
+        .extend(node.identity.peer_address.iter().map(|address| endpoint(peer::plan::LISTENER, address)));
     let mut features = features(node, image);
-    if security.config.secures_peers(options.has_open_peer_port()) {
+    if node.security.config.secures_peers(options.has_open_peer_port()) {
         features.insert(PEERS_SECURED.to_owned(), (1, 1));
     }
     features.insert(PEER_OFFSETS.to_owned(), (0, 0));
@@ -241,12 +241,12 @@ pub(super) fn registration(
         id: node.node_id,
         cluster_id: image.cluster_id(),
         directory: found.directory_id,
-        incarnation: node.incarnation,
+        incarnation: node.identity.incarnation,
         start: 0,
         endpoints,
-        rack: node.rack.clone(),
+        rack: node.identity.rack.clone(),
         features,
-        capacity: node.capacity,
+        capacity: node.identity.capacity,
         lost,
         // A folder of an older format does not say where.
         clean: unsynced.is_empty() && (found.clean || found.format >= IN_MEMORY_FORMAT),
@@ -256,12 +256,13 @@ pub(super) fn registration(
 }
 
 /// Warns when the node registers with another data directory than last time, which may be a mistake.
-fn warn_if_replacing(found: &VersionFile, node: &Node, image: &Image) {
+fn warn_if_replacing(found: &VersionFile, node: &NodeState, image: &Image) {
     let Some(known) = image.broker(node.node_id).filter(|known| known.directory != found.directory_id) else {
         return;
     };
     let sole = image.sole_copies(node.node_id);
-    let (node, data_dir, previous_directory_id) = (node.node_id, node.data_dir.display(), known.directory);
+    let (node, data_dir, previous_directory_id) =
+        (node.node_id, node.data_dir.path.display(), known.directory);
     if sole.is_empty() {
         tracing::warn!(
             node, %data_dir, %previous_directory_id,
@@ -280,9 +281,10 @@ fn warn_if_replacing(found: &VersionFile, node: &Node, image: &Image) {
 
 /// The features to register with. A founder of a new cluster also asks for the metadata level to be raised; in an upgraded
 /// cluster the operator is reminded to.
-fn features(node: &Node, image: &Image) -> BTreeMap<String, (i16, i16)> {
+fn features(node: &NodeState, image: &Image) -> BTreeMap<String, (i16, i16)> {
     // Read again: the control executor writes the level when it founds the cluster.
-    let wanted = version_file::read_any(&*node.disk).ok().flatten().and_then(|file| file.founder_level);
+    let wanted =
+        version_file::read_any(&*node.data_dir.disk).ok().flatten().and_then(|file| file.founder_level);
     let wanted = wanted.filter(|level| *level > image.metadata_level());
     if wanted.is_none() && image.metadata_level() < LEVEL_MAX {
         tracing::warn!(

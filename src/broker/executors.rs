@@ -1,16 +1,14 @@
 //! The executors: one for each shard, one for control, and the watchdog over all.
 
 use super::Options;
-use crate::control::start::Start;
+use crate::control::start::{DataFolder, Peering};
 use crate::control::{self, Milestones};
 use crate::host;
 use crate::host::locked::{self, Reserved};
 use crate::host::sizing::Sizing;
-use crate::node::Node;
 use crate::runtime::reactor;
 use crate::runtime::watchdog::{Pulse, Watched};
-use crate::security::Security;
-use crate::shard::{self, Commit, ShardStart};
+use crate::shard::{self, Commit, NodeState, Shard};
 use glommio::timer::Timer;
 use glommio::{ExecutorJoinHandle, GlommioError, LocalExecutorBuilder, Placement};
 use ringlog_machine::metadata::Image;
@@ -131,7 +129,7 @@ fn spawn<F: Future<Output: Send + 'static> + 'static>(
 }
 
 /// All executors, the control executor last.
-pub(super) fn watched(node: &Arc<Node>) -> Vec<Watched> {
+pub(super) fn watched(node: &Arc<NodeState>) -> Vec<Watched> {
     let watch = |(id, pulse): (usize, &Arc<Pulse>)| {
         let node = Arc::clone(node);
         let has_mail = move || match node.mailboxes.get(id) {
@@ -168,12 +166,13 @@ pub(super) fn not_started(who: &str, error: &GlommioError<()>) -> String {
 
 /// Starts the control executor.
 pub(super) fn start_control(
-    start: Start,
+    node: Arc<NodeState>,
+    folder: DataFolder,
+    peering: Option<Peering>,
     milestones: Milestones,
-    security: Arc<Security>,
     placements: &Placements,
 ) -> Result<ExecutorJoinHandle<()>, String> {
-    let pulse = Arc::clone(&start.node.pulses[start.node.shards]);
+    let pulse = Arc::clone(&node.pulses[node.shards]);
     let shards = placements.shards.len();
     // The kernel charges even a small buffer as a whole huge page for each ring: 6 MiB of the usual limit of 8 MiB, which
     // the user's other brokers then lack. A buffer that exceeds the limit is not registered at all.
@@ -181,7 +180,7 @@ pub(super) fn start_control(
     let control = executor("control", placements.control.clone(), registered);
     let run = move || {
         settle_timers();
-        control::run_with(start, milestones, pulse, security)
+        control::serve(node, folder, peering, milestones, pulse)
     };
     spawn(control, Reserved::for_rings(shards, shards + 1), run)
         .map_err(|e| not_started("the control executor", &e))
@@ -194,20 +193,19 @@ fn wal_file_bytes(wal_max: u64) -> u64 {
 
 /// Starts the shards; [`wait_for_shards`] finds out whether they run. Each says in the end whether it left nothing unwritten.
 pub(super) fn start_shards(
-    node: &Arc<Node>,
-    security: &Arc<Security>,
+    node: &Arc<NodeState>,
     image: &Arc<Image>,
     recovered: Recovered,
     placements: &Placements,
     ready: &mpsc::Sender<usize>,
 ) -> Result<Vec<ExecutorJoinHandle<bool>>, String> {
-    let memory = usize::try_from(node.config.memory_bytes).unwrap_or(usize::MAX);
-    let wal_max = node.config.wal_max_bytes;
+    let memory = usize::try_from(node.settings.broker.memory_bytes).unwrap_or(usize::MAX);
+    let wal_max = node.settings.broker.wal_max_bytes;
     let settings = StoreSettings {
         wal: WalSettings {
             file_bytes: wal_file_bytes(wal_max),
             max_bytes: wal_max,
-            commits_in_flight: node.config.wal_commits_in_flight as usize,
+            commits_in_flight: node.settings.broker.wal_commits_in_flight as usize,
         },
         memory_bytes: memory,
         write_bytes: 256 << 10,
@@ -222,19 +220,18 @@ pub(super) fn start_shards(
     for (id, state) in recovered.shards.into_iter().enumerate() {
         let (node, image, map, ready) =
             (Arc::clone(node), Arc::clone(image), Arc::clone(&map), ready.clone());
-        let security = Arc::clone(security);
         let store_seed = Uuid::new_v4().as_u64_pair().0;
         let reserved = Reserved::for_rings(node.shards - 1 - id, node.shards + 1);
         let shard = executor(&format!("shard-{id}"), placements.shards[id].clone(), REGISTERED_BYTES);
         let run = move || {
             let mut store = Store::<Commit>::new(settings, state, store_seed);
-            store.set_bulk_sync(node.disk.bulk_sync_files_min());
+            store.set_bulk_sync(node.data_dir.disk.bulk_sync_files_min());
             let reactor = reactor::start().inspect_err(|error| {
                 tracing::warn!(shard = id, %error, "cannot create the shard's own io_uring; requests will use more CPU");
             });
             async move {
                 let _reactor = reactor;
-                shard::run_with(ShardStart { id, node, store, image, ready }, map, security).await
+                shard::serve(Shard::new(id, node, store, &image, map), image, ready).await
             }
         };
         let handle = spawn(shard, reserved, run).map_err(|e| not_started(&format!("shard {id}"), &e))?;
@@ -275,16 +272,17 @@ mod tests {
     fn a_shard_that_cannot_begin_is_named_and_not_waited_for() {
         let folder = folder();
         let (node, options, image) = (node(folder.path(), 2), options(), Arc::<Image>::default());
-        let version = data::look(&*node.disk, &options, None).unwrap().version;
-        let recovered = data::recover(&*node.disk, &options, &version, (&node.config, 2), &image).unwrap();
+        let version = data::look(&*node.data_dir.disk, &options, None).unwrap().version;
+        let recovered =
+            data::recover(&*node.data_dir.disk, &options, &version, (&node.settings.broker, 2), &image)
+                .unwrap();
         let nowhere = CpuLocation { cpu: 1023, core: 0, package: 0, numa_node: 0, cache_domain: 0 };
         let gone = Placement::Fenced(CpuSet::from_iter([nowhere]));
         let placements = Placements { shards: vec![Placement::Unbound, gone], control: Placement::Unbound };
         let watched = Watched::new(Arc::clone(&node.pulses[0]), || true);
         let watchdog = Watchdog::start(vec![watched]).unwrap();
         let (ready, is_ready) = mpsc::channel();
-        let mut shards =
-            start_shards(&node, &Security::plaintext(&node), &image, recovered, &placements, &ready).unwrap();
+        let mut shards = start_shards(&node, &image, recovered, &placements, &ready).unwrap();
         drop(ready);
         let (tell, told) = mpsc::channel();
         std::thread::spawn(move || tell.send((wait_for_shards(&mut shards, &is_ready), shards)));
@@ -292,7 +290,7 @@ mod tests {
         let why = outcome.unwrap_err();
         assert!(why.starts_with("cannot start shard 1: "), "{why}");
         // The other one stops once both do.
-        node.stopped.fetch_add(1, Ordering::AcqRel);
+        node.lifecycle.shards_drained.fetch_add(1, Ordering::AcqRel);
         node.mailboxes[0].send(Message::Stop);
         shards.remove(0).join().unwrap();
         drop(watchdog);

@@ -2,14 +2,13 @@
 
 use crate::api::table::slot_name;
 use crate::clock::monotonic_ms;
-use crate::node::Node;
-use crate::shard::Message;
+use crate::shard::{Message, NodeState};
 use crate::telemetry::http::Source;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::probe::Probe;
 use crate::telemetry::report::Report;
 use ringlog_machine::metadata::{Image, Partition};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// How long a shard may be seen without a turn before the process counts as dead, ms. A turn takes a quarter of a second
@@ -21,9 +20,7 @@ const NOT_SERVING: &str = "the broker is not in service yet";
 
 /// See the module's documentation.
 pub(super) struct Health {
-    pub node: Arc<Node>,
-    /// Whether clients are accepted.
-    pub is_serving: Arc<AtomicBool>,
+    pub node: Arc<NodeState>,
     pub metrics: Metrics,
     pub catch_up: Mutex<CatchUp>,
 }
@@ -44,7 +41,7 @@ impl Source for Health {
     fn latency(&self) -> String {
         let shards = self.node.counters.iter().enumerate();
         let shards = shards.map(|(id, shard)| shard.times.report(format!("shard {id}"), slot_name));
-        let control = self.node.cluster.times.report("control".to_owned(), slot_name);
+        let control = self.node.control_plane.counters.times.report("control".to_owned(), slot_name);
         let report = Report {
             node_id: self.node.node_id,
             uptime_ms: monotonic_ms(),
@@ -54,12 +51,12 @@ impl Source for Health {
     }
 
     fn ready(&self) -> Result<(), String> {
-        if !self.is_serving.load(Ordering::Acquire) {
+        if !self.node.lifecycle.is_serving.load(Ordering::Acquire) {
             return Err(NOT_SERVING.to_owned());
         }
-        let full = self.node.stores_full.iter().map(|full| full.load(Ordering::Relaxed));
+        let full = self.node.data_dir.stores_full.iter().map(|full| full.load(Ordering::Relaxed));
         ready(self.node.is_disk_low(), full)?;
-        match self.node.is_disk_stuck() {
+        match self.node.data_dir.is_stalled() {
             true => Err("the disk is stalled: writes are not completing".to_owned()),
             false => Ok(()),
         }
@@ -75,7 +72,7 @@ impl Source for Health {
         if state.is_done {
             return Ok(());
         }
-        if self.is_serving.load(Ordering::Acquire) {
+        if self.node.lifecycle.is_serving.load(Ordering::Acquire) {
             state.image.start(|reply| {
                 self.node.mailboxes[0]
                     .send(Message::Run(Box::new(move |shard| drop(reply.send(shard.image())))));

@@ -6,7 +6,7 @@
 
 use crate::api::table;
 use crate::clock::{monotonic_ms, wall_ms};
-use crate::node::Node;
+use crate::shard::NodeState;
 use crate::shard::sample::{ShardSample, request_ranges};
 use crate::telemetry::consumer_lag::{ConsumedTopic, ConsumerLags, OffsetRange, Ranges};
 use crate::telemetry::probe::Probe;
@@ -21,7 +21,7 @@ use ringlog_machine::metadata::{Image, Topic};
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeSet, HashMap};
 use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use uuid::Uuid;
 
@@ -33,9 +33,7 @@ const LEADERS_WAIT_MS: u64 = 2_000;
 
 /// Collects the metrics by topic, group and error code for each scrape.
 pub(super) struct Sampler {
-    node: Arc<Node>,
-    /// Until this is set, the shards may not be running.
-    is_serving: Arc<AtomicBool>,
+    node: Arc<NodeState>,
     cardinality_max: usize,
     state: Mutex<State>,
 }
@@ -48,13 +46,12 @@ struct State {
 }
 
 impl Sampler {
-    pub(super) fn new(node: &Arc<Node>, is_serving: &Arc<AtomicBool>) -> Sampler {
-        let set = node.file.get(CARDINALITY_MAX).and_then(|value| value.trim().parse().ok());
+    pub(super) fn new(node: &Arc<NodeState>) -> Sampler {
+        let set = node.settings.file.get(CARDINALITY_MAX).and_then(|value| value.trim().parse().ok());
         let default = || broker_option(CARDINALITY_MAX)?.default?.parse().ok();
         let shards = (0..node.shards).map(|_| Probe::default()).collect();
         Sampler {
             node: Arc::clone(node),
-            is_serving: Arc::clone(is_serving),
             cardinality_max: set.or_else(default).expect("the setting has a numeric default"),
             state: Mutex::new(State {
                 shards,
@@ -70,9 +67,13 @@ impl Sampler {
             (
                 "disk_full",
                 "1 while produce requests are refused for lack of space.",
-                self.node.is_disk_full(),
+                self.node.data_dir.is_full(),
             ),
-            ("disk_stalled", "1 while a write has been pending for too long.", self.node.is_disk_stuck()),
+            (
+                "disk_stalled",
+                "1 while a write has been pending for too long.",
+                self.node.data_dir.is_stalled(),
+            ),
         ];
         for (name, help, is_set) in flags {
             encoder
@@ -95,7 +96,7 @@ impl Collector for Sampler {
         let began_ms = monotonic_ms();
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         let State { shards, leaders, topics, transactions } = &mut *state;
-        if self.is_serving.load(Ordering::Acquire) {
+        if self.node.lifecycle.is_serving.load(Ordering::Acquire) {
             for (shard, probe) in shards.iter_mut().enumerate() {
                 probe.start(|reply| ShardSample::request(&self.node, shard, reply));
             }
@@ -144,7 +145,7 @@ fn consumed_topics(
     samples: &[&ShardSample],
     image: &Image,
     leaders: &mut Leaders,
-    node: &Node,
+    node: &NodeState,
     deadline_ms: u64,
 ) -> HashMap<Uuid, ConsumedTopic> {
     let commits = samples.iter().flat_map(|sample| &sample.commits);
@@ -184,7 +185,7 @@ struct Leaders {
 
 impl Leaders {
     /// Queries all leaders at once, and waits for them until the deadline.
-    fn refresh(&mut self, node: &Node, wanted: HashMap<i32, Vec<PartitionKey>>, deadline_ms: u64) {
+    fn refresh(&mut self, node: &NodeState, wanted: HashMap<i32, Vec<PartitionKey>>, deadline_ms: u64) {
         self.ranges.retain(|leader, _| wanted.contains_key(leader));
         for (leader, keys) in wanted {
             self.ranges.entry(leader).or_default().start(|reply| request_ranges(node, leader, keys, reply));

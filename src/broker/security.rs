@@ -3,7 +3,6 @@
 use super::Options;
 use super::listen::Taken;
 use super::peering;
-use crate::node::Node;
 use crate::security::Security;
 use crate::tls::{ReloadEvent, Reloader};
 use ringlog_machine::config::Settings;
@@ -37,16 +36,6 @@ impl Options {
             );
         }
         settings
-    }
-}
-
-// Here, so that `security` does not import `node`, which would close an import cycle through `shard`.
-impl Security {
-    /// One `PLAINTEXT` listener that advertises the node's address, and nothing else.
-    pub(crate) fn plaintext(node: &Node) -> Arc<Security> {
-        let mut security = Security::load(SecurityConfig::default(), node.node_id).expect("it reads no file");
-        security.advertise([node.advertised.clone()]);
-        Arc::new(security)
     }
 }
 

@@ -4,16 +4,15 @@
 use super::Options;
 use crate::clock::wall_ms;
 use crate::host;
-use crate::node::Node;
-use crate::shard::Message;
-use crate::shard::disk_share::{self, DiskShare};
+use crate::node::DiskShare;
+use crate::shard::{Message, NodeState, disk_share};
 use crate::version_file;
 use ringlog_machine::disk_space::{DiskSpace, Plan, Sample, file_bytes_min};
 use ringlog_storage::disk::{Disk, Open, beside, is_full};
 use ringlog_storage::recovery::{self, Error};
 use std::io;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -109,23 +108,23 @@ impl Space {
     }
 
     /// Samples the volume before the shards run.
-    pub fn look(&self, node: &Node) {
+    pub fn look(&self, node: &NodeState) {
         self.sample(node, &mut DiskSpace::new(node.shards), &[]);
     }
 
     /// Samples the volume, gives the shards their shares, and refuses or accepts produce.
-    fn sample(&self, node: &Node, machine: &mut DiskSpace, shards: &[Arc<DiskShare>]) -> Option<Plan> {
+    fn sample(&self, node: &NodeState, machine: &mut DiskSpace, shards: &[DiskShare]) -> Option<Plan> {
         let each = |value: fn(&DiskShare) -> &AtomicU64| {
             shards.iter().map(move |shard| value(shard).load(Ordering::Relaxed))
         };
         // Before the free space: a record that is written in between then counts twice, and not never.
         let unwritten = each(|shard| &shard.unwritten).sum();
-        let free = node.disk.free_bytes().ok()?;
-        node.disk_room.free_bytes.set(free);
+        let free = node.data_dir.disk.free_bytes().ok()?;
+        node.data_dir.room.free_bytes.set(free);
         // Anew each time: a disk may grow while the broker runs.
-        let total = host::file_system_bytes(&node.data_dir).unwrap_or(node.capacity.disk_bytes);
-        node.disk_room.bytes.set(total);
-        let is_inherited = self.held == 0 && node.disk.open(RESERVE_FILE, Open::Read).is_ok();
+        let total = host::file_system_bytes(&node.data_dir.path).unwrap_or(node.identity.capacity.disk_bytes);
+        node.data_dir.room.bytes.set(total);
+        let is_inherited = self.held == 0 && node.data_dir.disk.open(RESERVE_FILE, Open::Read).is_ok();
         let plan = machine.plan(Sample {
             total,
             free,
@@ -136,9 +135,9 @@ impl Space {
         });
         for shard in shards {
             shard.share.store(plan.share, Ordering::Relaxed);
-            shard.headroom.store(plan.headroom, Ordering::Relaxed);
         }
-        if node.disk_low.swap(plan.is_low, Ordering::Relaxed) != plan.is_low {
+        node.data_dir.headroom.store(plan.headroom, Ordering::Relaxed);
+        if node.data_dir.is_low.swap(plan.is_low, Ordering::Relaxed) != plan.is_low {
             if plan.is_low {
                 tracing::error!(
                     free_bytes = free,
@@ -182,30 +181,20 @@ impl Space {
 }
 
 /// Watches the space on the volume once the broker serves.
-pub(super) fn start_space_watch(
-    node: &Arc<Node>,
-    mut space: Space,
-    stopping: &Arc<AtomicBool>,
-) -> Result<JoinHandle<()>, String> {
+pub(super) fn start_space_watch(node: &Arc<NodeState>, mut space: Space) -> Result<JoinHandle<()>, String> {
     /// Until the next attempt where the volume cannot be sampled, ms.
     const RETRY_MS: u64 = 100;
-    let (node, stopping) = (Arc::clone(node), Arc::clone(stopping));
+    let node = Arc::clone(node);
     let mut machine = DiskSpace::new(node.shards);
-    let headroom = Arc::new(AtomicU64::new(u64::MAX));
-    let unlimited = |_| {
-        let (share, headroom) = (AtomicU64::new(u64::MAX), Arc::clone(&headroom));
-        Arc::new(DiskShare { share, headroom, ..DiskShare::default() })
-    };
-    let shards: Vec<Arc<DiskShare>> = (0..node.shards).map(unlimited).collect();
-    space.sample(&node, &mut machine, &shards);
-    for (mailbox, share) in node.mailboxes.iter().zip(shards.clone()) {
-        mailbox.send(Message::Run(Box::new(move |shard| disk_share::follow(shard, share))));
+    space.sample(&node, &mut machine, &node.data_dir.shares);
+    for mailbox in node.mailboxes.iter() {
+        mailbox.send(Message::Run(Box::new(|shard| disk_share::exchange(shard))));
     }
     let run = move || {
-        while !stopping.load(Ordering::Acquire) {
-            let plan = space.sample(&node, &mut machine, &shards);
+        while !node.lifecycle.is_stopping.load(Ordering::Acquire) {
+            let plan = space.sample(&node, &mut machine, &node.data_dir.shares);
             if let Some(plan) = plan {
-                space.keep_reserve(&*node.disk, plan.file);
+                space.keep_reserve(&*node.data_dir.disk, plan.file);
             }
             std::thread::sleep(Duration::from_millis(plan.map_or(RETRY_MS, |plan| plan.period_ms)));
         }
@@ -323,7 +312,7 @@ mod tests {
         // As before recovery.
         space.look(&node);
         assert!(names(&folder).is_empty(), "recovery may need the room");
-        space.keep_reserve(&*node.disk, FILE);
+        space.keep_reserve(&*node.data_dir.disk, FILE);
         assert_eq!(names(&folder), [RESERVE_FILE]);
     }
 }

@@ -7,13 +7,12 @@ use super::start::{self, Started};
 use super::writer::{Writer, Written};
 use super::{ControlMessage, Milestones, messages, wire_request, wire_response};
 use crate::clock::{monotonic_ms, wall_ms};
-use crate::node::{ControllerCall, Forwarded, NOBODY, Node};
+use crate::node::{ControllerCall, Forwarded, NOBODY};
 use crate::runtime::blocking::blocking;
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::perturb::{Step, pause};
 use crate::runtime::watchdog::Pulse;
-use crate::security::Security;
-use crate::shard::{self, Message, Shard};
+use crate::shard::{self, Message, NodeState, Shard};
 use bytes::Bytes;
 use futures_channel::oneshot::Sender;
 use futures_lite::FutureExt;
@@ -82,8 +81,7 @@ fn notify<T>(sender: Option<Sender<T>>, value: T) {
 }
 
 pub(super) struct Executor {
-    node: Arc<Node>,
-    security: Arc<Security>,
+    node: Arc<NodeState>,
     me: Peer,
     machine: ControlNode,
     /// `None` on a single node without a peer listener.
@@ -101,12 +99,7 @@ pub(super) struct Executor {
 }
 
 impl Executor {
-    pub(super) fn new(
-        node: Arc<Node>,
-        security: Arc<Security>,
-        started: Started,
-        milestones: Milestones,
-    ) -> Executor {
+    pub(super) fn new(node: Arc<NodeState>, started: Started, milestones: Milestones) -> Executor {
         let Started { me, machine, log, peers } = started;
         let Milestones { current, registered, serving } = milestones;
         let written = Rc::<Inbox<Written>>::default();
@@ -124,11 +117,10 @@ impl Executor {
                 serving: Some(serving),
                 ..Waiters::default()
             },
-            metrics: Metrics::new(Arc::clone(&node.cluster)),
+            metrics: Metrics::new(Arc::clone(&node.control_plane.counters)),
             has_worked: false,
             is_stopping: false,
             node,
-            security,
         }
     }
 
@@ -226,8 +218,8 @@ impl Executor {
             log_bytes: self.writer.bytes(),
             log_has_reserve: self.writer.has_reserve(),
             disk: DiskState {
-                is_full: node.is_disk_full(),
-                is_stalled: node.is_disk_stuck(),
+                is_full: node.data_dir.is_full(),
+                is_stalled: node.data_dir.is_stalled(),
                 is_slow: node.pulses.iter().any(|pulse| pulse.is_disk_slow()),
             },
             usage: usage(node),
@@ -352,7 +344,7 @@ impl Executor {
                     notify(self.waiters.registered.take(), Ok(image));
                 }
                 Effect::PublishImage(image) => {
-                    for mailbox in &self.node.mailboxes {
+                    for mailbox in self.node.mailboxes.iter() {
                         mailbox.send(Message::Image(Arc::clone(&image)));
                     }
                 }
@@ -436,8 +428,8 @@ impl Executor {
     }
 
     fn reconfigure(&self, image: &Image) {
-        self.node.limit_connections(&image.broker_config(self.node.node_id, &self.node.file));
-        self.security.limit_listeners(image.layers(self.node.node_id, &self.node.file));
+        self.node.connections.configure(&image.broker_config(self.node.node_id, &self.node.settings.file));
+        self.node.security.limit_listeners(image.layers(self.node.node_id, &self.node.settings.file));
     }
 
     fn describe(&mut self, mut description: Description) {
@@ -453,7 +445,7 @@ impl Executor {
 
     fn report(&mut self, event: &Event) {
         if let Event::RoleChanged(role) = event {
-            self.node.metadata_leader.store(role.leader.unwrap_or(NOBODY), Ordering::Relaxed);
+            self.node.control_plane.leader.store(role.leader.unwrap_or(NOBODY), Ordering::Relaxed);
         }
         self.metrics.on_event(event);
         messages::log(self.me.node, event);
@@ -479,11 +471,11 @@ fn is_routine(input: &Input) -> bool {
     }
 }
 
-fn usage(node: &Node) -> Usage {
+fn usage(node: &NodeState) -> Usage {
     let shards = || node.counters.iter();
     Usage {
-        disk_bytes: node.disk_room.bytes.get(),
-        disk_free_bytes: node.disk_room.free_bytes.get(),
+        disk_bytes: node.data_dir.room.bytes.get(),
+        disk_free_bytes: node.data_dir.room.free_bytes.get(),
         received_bytes: shards().map(|shard| shard.produce_bytes.get()).sum(),
         sent_bytes: shards().map(|shard| shard.fetch_bytes.get() + shard.replicated_bytes.get()).sum(),
     }

@@ -1,6 +1,6 @@
 //! The text of the control plane's log and exit messages.
 
-use crate::node::Node;
+use crate::shard::NodeState;
 use ringlog_machine::balance;
 use ringlog_machine::consensus::{Part, RefusedFolder, Role};
 use ringlog_machine::control::{DiskState, Event, Exit, Rejection};
@@ -118,7 +118,7 @@ fn rejection_fix(refusal: Refusal) -> &'static str {
 }
 
 /// The message with which the process exits.
-pub(super) fn exit(node: &Node, exit: &Exit) -> String {
+pub(super) fn exit(node: &NodeState, exit: &Exit) -> String {
     match exit {
         Exit::StaleDirectory(RefusedFolder::OlderCopy { peer, remembered, count }) => format!(
             "the data directory is a stale copy, or another process is running on a copy of it: broker {peer} has seen run \
@@ -135,7 +135,7 @@ pub(super) fn exit(node: &Node, exit: &Exit) -> String {
         Exit::Replaced => format!(
             "another process took node id {} with a data directory other than {}: give each broker its own --node-id",
             node.node_id,
-            node.data_dir.display()
+            node.data_dir.path.display()
         ),
         Exit::Rejected(rejection) => format!("{}; nothing was changed", rejected(rejection)),
         Exit::RegistrationRefused(error) => {

@@ -30,7 +30,7 @@ pub use ringlog_machine::files::{log_file, metadata_log, raft_log};
 pub use crate::node::ControlMessage;
 use crate::runtime::watchdog::Pulse;
 use crate::runtime::{blocking, perturb};
-use crate::security::Security;
+use crate::shard::NodeState;
 use bytes::Bytes;
 use executor::Executor;
 use futures_channel::oneshot;
@@ -38,7 +38,8 @@ use ringlog_machine::control::stored_image;
 use ringlog_machine::metadata::{COMMAND_BYTES_MAX, Image, is_usable_id};
 use ringlog_net::peer::{Answer, REQUEST_BYTES_MAX, Request};
 use ringlog_storage::disk::Disk;
-use start::Start;
+pub use start::compat::run;
+use start::{DataFolder, Peering};
 use std::io;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -59,23 +60,17 @@ pub struct Milestones {
 }
 
 /// Runs the control executor until it receives [`ControlMessage::Stop`].
-pub async fn run(start: Start, milestones: Milestones, pulse: Arc<Pulse>) {
-    let security = Security::plaintext(&start.node);
-    run_with(start, milestones, pulse, security).await;
-}
-
-/// [`run`], with the broker's TLS settings for the connections between brokers.
-pub(crate) async fn run_with(
-    start: Start,
+pub(crate) async fn serve(
+    node: Arc<NodeState>,
+    folder: DataFolder,
+    peering: Option<Peering>,
     milestones: Milestones,
     pulse: Arc<Pulse>,
-    security: Arc<Security>,
 ) {
     pulse.register();
-    let node = Arc::clone(&start.node);
     perturb::enter(&node.perturb, None);
-    match start::open(start, &pulse, &security).await {
-        Ok(Some(started)) => Executor::new(node, security, started, milestones).run(&pulse).await,
+    match start::open(&node, folder, peering, &pulse).await {
+        Ok(Some(started)) => Executor::new(node, started, milestones).run(&pulse).await,
         // Stopped before there was a cluster.
         Ok(None) => {}
         Err(why) => drop(milestones.current.send(Err(why))),

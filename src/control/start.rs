@@ -1,14 +1,17 @@
 //! How the control executor begins: what the folder is decides whether it goes on, or a cluster begins with it.
 
+pub(super) mod compat;
+
+pub use compat::Start;
+
 use super::log_file::random_draw;
 use super::peers::{Event, Peers, Setup};
 use super::raft_log::{self, CarriedOver, RaftLog, Read};
 use super::{ControlMessage, messages, wire_request, wire_response};
 use crate::clock::monotonic_ms;
-use crate::node::Node;
 use crate::runtime::blocking::blocking;
 use crate::runtime::watchdog::Pulse;
-use crate::security::Security;
+use crate::shard::NodeState;
 use crate::version_file::{self, VersionFile};
 use bytes::Bytes;
 use futures_lite::FutureExt;
@@ -43,16 +46,6 @@ const ANSWER_MS: u64 = 1_000;
 const QUIET_MS: u64 = 5_000;
 /// The longest that a controlled shutdown waits until every broker knows the new leaders.
 const SHUTDOWN_TIMEOUT_MS: u64 = 30_000;
-
-/// What the control executor is started with.
-pub struct Start {
-    /// What all threads share.
-    pub node: Arc<Node>,
-    /// What the data folder says of itself, and its metadata.
-    pub folder: DataFolder,
-    /// How this broker finds others; none for a single node.
-    pub peering: Option<Peering>,
-}
 
 /// How a broker finds others, and they it.
 pub struct Peering {
@@ -124,12 +117,12 @@ impl DataFolder {
 
 /// Who this broker is to others.
 pub(super) fn identity(
-    node: &Node,
+    node: &NodeState,
     me: Peer,
     cluster_id: Option<Uuid>,
     broker_epoch: Option<i64>,
 ) -> Identity {
-    let (node_id, directory, incarnation) = (me.node, me.directory, node.incarnation);
+    let (node_id, directory, incarnation) = (me.node, me.directory, node.identity.incarnation);
     Identity { node_id, cluster_id, directory, incarnation, broker_epoch }
 }
 
@@ -188,7 +181,7 @@ pub fn begin(folder: &DataFolder, me: Peer) -> Result<Stored, String> {
 
 /// Finds out with whom this folder begins, or that it need not. None where the executor is told to stop.
 async fn form(
-    node: &Node,
+    node: &NodeState,
     folder: &DataFolder,
     me: Peer,
     voters: &BTreeSet<i32>,
@@ -231,7 +224,7 @@ async fn form(
             }
             Some(Event::Refused { by, node: expected, address, refusal }) => {
                 let log = |event| messages::log(me.node, &event);
-                if !id_conflict.may_wait(monotonic_ms(), refusal, node.quorum.node_id_wait_ms, log) {
+                if !id_conflict.may_wait(monotonic_ms(), refusal, node.settings.quorum.node_id_wait_ms, log) {
                     return Err(messages::rejected(&Rejection { by, node: expected, address, refusal }));
                 }
                 // A cluster is there, and may admit this node later.
@@ -310,50 +303,50 @@ pub fn open_log(disk: &Arc<dyn Disk>, folder: DataFolder, stored: &Stored) -> Re
 /// # Errors
 /// One line that says what is wrong.
 pub(super) async fn open(
-    start: Start,
+    node: &NodeState,
+    folder: DataFolder,
+    peering: Option<Peering>,
     pulse: &Arc<Pulse>,
-    security: &Security,
 ) -> Result<Option<Started>, String> {
-    let Start { node, folder, peering } = start;
     let me = Peer { node: node.node_id, directory: folder.version.directory_id };
     let places = || peering.iter().flat_map(|peering| &peering.places);
     let listed_voters = places().filter_map(Place::node).collect();
     let knows_others = places().any(|place| place.node() != Some(me.node));
     let peers = peering.map(|Peering { listener, places, voters }| {
         let setup = Setup {
-            identity: identity(&node, me, folder.version.cluster_id, None),
+            identity: identity(node, me, folder.version.cluster_id, None),
             listener: Some(listener),
             listed: places,
             shards: u32::try_from(node.shards).unwrap_or(u32::MAX),
             metadata: VersionRange { lowest: level(LEVEL_MIN), highest: level(LEVEL_MAX) },
             seed: Uuid::new_v4().as_u64_pair().0,
             pulse: Arc::clone(pulse),
-            metrics: Arc::clone(&node.peer_metrics),
+            metrics: Arc::clone(&node.control_plane.peers),
         };
-        (Peers::start_with(setup, security.peer_tls.clone()), voters)
+        (Peers::start_with(setup, node.security.peer_tls.clone()), voters)
     });
     let mut id_conflict = IdConflict::default();
     let mut stored = match &peers {
         Some((peers, voters)) if knows_others && folder.carried.is_none() => {
-            let formed = form(&node, &folder, me, voters, peers, &mut id_conflict, pulse).await?;
+            let formed = form(node, &folder, me, voters, peers, &mut id_conflict, pulse).await?;
             let Some(stored) = formed else { return Ok(None) };
             stored
         }
         _ => begin(&folder, me)?,
     };
     stored.count_up();
-    let disk = Arc::clone(&node.disk);
+    let disk = Arc::clone(&node.data_dir.disk);
     let opened = move || open_log(&disk, folder, &stored).map(|log| (log, stored));
     let (log, stored) = blocking(opened).await?;
     let config = Config {
         me,
-        incarnation: node.incarnation,
+        incarnation: node.identity.incarnation,
         seed: Uuid::new_v4().as_u64_pair().0,
         shards: node.shards,
-        peer_address: node.peer_address.clone(),
+        peer_address: node.identity.peer_address.clone(),
         listed_voters,
-        settings: node.file.clone(),
-        quorum: node.quorum,
+        settings: node.settings.file.clone(),
+        quorum: node.settings.quorum,
         shutdown_timeout_ms: SHUTDOWN_TIMEOUT_MS,
         limits: Limits::default(),
         journal: JOURNAL,

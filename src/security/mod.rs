@@ -60,6 +60,13 @@ impl Security {
         })
     }
 
+    /// One `PLAINTEXT` listener with this address, and nothing else.
+    pub(crate) fn plaintext(node_id: i32, advertised: (String, u16)) -> Security {
+        let mut security = Security::load(SecurityConfig::default(), node_id).expect("it reads no file");
+        security.advertise([advertised]);
+        security
+    }
+
     /// Sets each listener's advertised address, which may depend on the port that the kernel chose.
     pub(crate) fn advertise(&mut self, addresses: impl IntoIterator<Item = (String, u16)>) {
         for (listener, address) in self.listeners.iter_mut().zip(addresses) {

@@ -1,9 +1,9 @@
 //! Passes requests for the active controller to the control executor: the balancer's, and security changes. It also samples
 //! the shard's logs for the balancer.
 
-use super::{Message, PROPOSAL_MS, Shard, outbox};
+use super::{Message, NodeState, PROPOSAL_MS, Shard, outbox};
 use crate::clock::monotonic_ms;
-use crate::node::{ControllerCall, Forwarded, Node};
+use crate::node::{ControllerCall, Forwarded};
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::reactor;
 use crate::runtime::task::begin_later;
@@ -23,8 +23,8 @@ const REQUEST_TIMEOUT_MS: u64 = 5_000;
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Gives every shard the mailbox for its requests. It must be called before they accept clients.
-pub(crate) fn connect(node: &Node, calls: &Arc<Mailbox<ControllerCall>>) {
-    for mailbox in &node.mailboxes {
+pub(crate) fn connect(node: &NodeState, calls: &Arc<Mailbox<ControllerCall>>) {
+    for mailbox in node.mailboxes.iter() {
         let calls = Arc::clone(calls);
         mailbox.send(Message::Run(Box::new(move |shard| _ = shard.requests.balancer.set(calls))));
     }
@@ -74,7 +74,7 @@ async fn forward<Q, R>(
 }
 
 /// Samples the logs that the broker leads or is adding. A shard that has stopped contributes nothing.
-pub(crate) async fn sample_logs(node: &Node, only_moving: bool) -> Vec<LogSample> {
+pub(crate) async fn sample_logs(node: &NodeState, only_moving: bool) -> Vec<LogSample> {
     let request = |mailbox: &Mailbox<Message>| {
         let (reply, samples) = oneshot::channel();
         mailbox.send(Message::Run(Box::new(move |shard| {

@@ -4,9 +4,8 @@
 //! before that. An upgraded cluster below metadata level 6 serves with its static mode, and is bootstrapped when the operator
 //! raises the level.
 
-use super::{Message, Shard, balancer};
+use super::{Message, NodeState, Shard, balancer};
 use crate::clock::monotonic_ms;
-use crate::node::Node;
 use crate::runtime::reactor;
 use crate::runtime::task::begin_later;
 use crate::text;
@@ -112,7 +111,7 @@ fn parse(text: &str) -> Result<BTreeMap<String, Secret>, String> {
 }
 
 /// Starts the bootstrap on the first shard. The receiver resolves when the broker may accept clients.
-pub(crate) fn run(node: &Node, bootstrap: Bootstrap) -> oneshot::Receiver<()> {
+pub(crate) fn run(node: &NodeState, bootstrap: Bootstrap) -> oneshot::Receiver<()> {
     let (ready, receiver) = oneshot::channel();
     node.mailboxes[0].send(Message::Run(Box::new(move |shard| {
         begin_later(apply(Rc::clone(shard), bootstrap, ready));

@@ -3,33 +3,26 @@
 use super::connection::login::{self, Logins};
 use super::connection::{self, Conn, SHARES};
 use super::scratch::Scratch;
-use super::{ById, Message, Shard};
-use crate::node::Node;
-use crate::security::{Listener, Security};
+use super::{ById, Message, NodeState, Shard};
+use crate::security::Listener;
 use glommio::io::PollableFd;
 use ringlog_machine::budget::Class;
 use ringlog_machine::connection::{CloseReason, Limits};
 use ringlog_machine::security::admission::Admitted;
-use std::cell::RefCell;
 use std::cmp::Reverse;
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
+#[derive(Default)]
 pub(super) struct Clients {
     pub connections: ById<Rc<Conn>>,
     pub scratch: Scratch,
     pub logins: Logins,
-    pub security: Arc<Security>,
 }
 
 impl Clients {
-    pub fn new(security: Arc<Security>) -> Clients {
-        let (scratch, logins) = (Scratch::default(), Logins::default());
-        Clients { connections: RefCell::default(), scratch, logins, security }
-    }
-
     /// A copy of the list, because closing a connection may change it.
     pub fn all(&self) -> Vec<Rc<Conn>> {
         self.connections.borrow().values().cloned().collect()
@@ -39,8 +32,7 @@ impl Clients {
 /// Passes a new connection to a shard. Called by an acceptor's thread, which it blocks for up to a second if the listener
 /// authenticates and too many connections are unauthenticated.
 pub(crate) fn accept(
-    node: &Node,
-    security: &Security,
+    node: &NodeState,
     shard: usize,
     socket: TcpStream,
     peer: SocketAddr,
@@ -48,7 +40,7 @@ pub(crate) fn accept(
 ) {
     let protocol = listener.config.protocol;
     let needs_login = protocol.has_tls() || protocol.has_sasl();
-    let admitted = needs_login.then(|| security.admission.admit(peer.ip(), shard));
+    let admitted = needs_login.then(|| node.security.admission.admit(peer.ip(), shard));
     if let Some(evicted) = admitted.and_then(|admitted| admitted.evicted) {
         node.mailboxes[evicted.shard]
             .send(Message::Run(Box::new(move |shard| login::evict(shard, evicted.id))));
@@ -133,8 +125,8 @@ fn release_slot(shard: &Shard, address: IpAddr, listener: Option<&Arc<Listener>>
     if let Some(listener) = listener {
         listener.connection_closed();
     }
-    shard.node.client_left(address);
-    shard.node.connections[shard.id].fetch_sub(1, Ordering::Relaxed);
+    shard.shared.connections.release(address);
+    shard.shared.connections.by_shard[shard.id].fetch_sub(1, Ordering::Relaxed);
 }
 
 /// Closes connections that are idle, or that hold memory which others need.

@@ -1,4 +1,4 @@
-//! The paths and methods of release 0.1.0 that the broker itself no longer uses. Each delegates to its replacement.
+//! Legacy: the released paths and methods that the broker itself no longer uses. Each delegates to its replacement.
 
 pub use crate::runtime::{blocking, mailbox, perturb, watchdog};
 pub use ringlog_machine::replica::rules;
@@ -11,8 +11,9 @@ use super::memory::Held;
 use super::produce::{Produce, ProducePart};
 use super::timing::{Doing, Traced};
 use super::watch::Watcher;
-use super::{Shard, dispatch, groups, produce, queries, timing, watch};
+use super::{Commit, Shard, dispatch, groups, produce, queries, timing, watch};
 use crate::api::table::ApiId;
+use crate::node::compat::{Node, state};
 use crate::telemetry::requests::Tally;
 use bytes::Bytes;
 use futures_channel::oneshot::Receiver;
@@ -21,6 +22,7 @@ use ringlog_machine::connection::RequestId;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::group::Request;
 use ringlog_machine::latency::{Appended, Done};
+use ringlog_machine::metadata::sharding::ShardMap;
 use ringlog_machine::metadata::{Delta, Image, OFFSETS_TOPIC, Topic};
 use ringlog_machine::replica::{
     AppendError, AppendOptions, AppendTiming, CoordinatorEvent, Origin, Records, Until,
@@ -30,11 +32,46 @@ use ringlog_net::fetch::FetchRequest;
 use ringlog_net::frame::{FrameLimits, RequestHead};
 use ringlog_net::produce::ProduceRequest;
 use ringlog_storage::PartitionKey;
-use ringlog_storage::store::PartitionIx;
+use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::wal::Lsn;
 use std::fmt::Display;
 use std::rc::Rc;
 use std::sync::Arc;
+
+/// Legacy: what a shard's thread is started with.
+pub struct ShardStart {
+    /// The shard's number.
+    pub id: usize,
+    /// What all threads share.
+    pub node: Arc<Node>,
+    /// The recovered store.
+    pub store: Store<Commit>,
+    /// The metadata at the start.
+    pub image: Arc<Image>,
+    /// Receives the shard's number once it serves. The shard then drops it, so that one that never starts is noticed.
+    pub ready: std::sync::mpsc::Sender<usize>,
+}
+
+/// Legacy: runs a shard until [`Message::Stop`](super::Message::Stop). Returns whether everything was written out; a full disk may prevent that.
+///
+/// # Panics
+/// If recovery gave this shard a log that the image assigns to another one, which would open it empty. From metadata level 4
+/// on, the hash of [`Node::shard_of`] does not name a partition's shard.
+pub async fn run(start: ShardStart) -> bool {
+    let map = ShardMap::new(&start.image, start.node.node_id, start.node.shards, []);
+    for topic in start.image.topics() {
+        let keys = (0..)
+            .zip(topic.partitions.iter())
+            .map(|(partition, _)| PartitionKey { topic: topic.id, partition });
+        for key in keys.filter(|key| start.store.holds(key)) {
+            assert_eq!(map.owner(&start.image, &key), start.id, "{key} was recovered for another shard");
+        }
+    }
+    let ShardStart { id, node, store, image, ready } = start;
+    let mut shard = Shard::new(id, state(&node), store, &image, Arc::new(map));
+    shard.node = node;
+    super::serve(shard, image, ready).await
+}
 
 /// A handle to a partition, returned by [`Shard::led`].
 pub struct Partition {

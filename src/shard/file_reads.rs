@@ -70,7 +70,7 @@ impl FileReads {
 
 /// Whether this shard is writing commits, or any shard was a moment ago: they share the disk.
 pub(super) fn is_disk_busy(shard: &Shard) -> bool {
-    let until_ms = shard.node.committed_ms.load(Ordering::Relaxed) + COMMIT_GAP_MS;
+    let until_ms = shard.shared.data_dir.committed_ms.load(Ordering::Relaxed) + COMMIT_GAP_MS;
     shard.storage.commits_in_flight.get() > 0 || monotonic_ms() < until_ms
 }
 

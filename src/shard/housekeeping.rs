@@ -34,7 +34,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
         disk_share::exchange(&shard);
         effects::tick(&shard);
         storage_io::check_disk(&shard, now_ms, now_ms - std::mem::replace(&mut last_tick_ms, now_ms));
-        shard.node.shards_copying[shard.id]
+        shard.shared.replicas.shards_copying[shard.id]
             .store(shard.replicas().replication().is_copying(), Ordering::Relaxed);
         shard.timers.fire(now_ms);
         if now_ms >= next_second_ms {
@@ -123,8 +123,9 @@ pub(super) async fn stop(shard: &Rc<Shard>) -> bool {
         .await;
     shard.clients.all().iter().for_each(|conn| conn.close(CloseReason::Shutdown));
     // Clients of other shards may still need this one.
-    shard.node.stopped.fetch_add(1, Ordering::AcqRel);
-    serve_while(shard, || shard.node.stopped.load(Ordering::Acquire) < shard.node.shards).await;
+    shard.shared.lifecycle.shards_drained.fetch_add(1, Ordering::AcqRel);
+    serve_while(shard, || shard.shared.lifecycle.shards_drained.load(Ordering::Acquire) < shard.node.shards)
+        .await;
     shard.peers.disconnect_all();
     shard.input().replicas.stop();
 
@@ -149,7 +150,7 @@ async fn serve_while(shard: &Rc<Shard>, goes_on: impl Fn() -> bool) {
     while goes_on() {
         shard.timing.read_clock();
         shard.pulse().beat();
-        std::iter::from_fn(|| shard.node.mailboxes[shard.id].try_receive())
+        std::iter::from_fn(|| shard.shared.mailboxes[shard.id].try_receive())
             .for_each(|message| shard.handle(message));
         reactor::sleep(Duration::from_millis(2)).await;
     }
@@ -173,7 +174,7 @@ mod tests {
             let mut is_stuck_after = |ms: u64| {
                 now += ms;
                 storage_io::check_disk(shard, now, ms);
-                shard.node.is_disk_stuck()
+                shard.shared.data_dir.is_stalled()
             };
             let stood_still = is_stuck_after(10 * PATIENCE_MS);
             let looks = (1..=PATIENCE_MS).find(|_| is_stuck_after(BUSY_TICK_MS));

@@ -4,7 +4,7 @@ use super::ById;
 use super::connection::{Conn, Share};
 use super::decompress::OPENED_BYTES_MAX;
 use crate::host::memory::decompression_budget;
-use crate::node::Node;
+use crate::shard::NodeState;
 use crate::telemetry::metrics::ShardCounters;
 use futures_channel::oneshot;
 use ringlog_machine::budget::{Budget, Class, Grant, Limits, Reservation};
@@ -64,13 +64,13 @@ impl Drop for Held {
 }
 
 impl Memory {
-    pub fn new(node: &Node, shard: usize, config: &BrokerConfig) -> Rc<Memory> {
+    pub fn new(node: &NodeState, shard: usize, config: &BrokerConfig) -> Rc<Memory> {
         let bytes = |n: u64| usize::try_from(n).unwrap_or(usize::MAX);
         let limits = Limits {
             produce: bytes(config.budget_produce_bytes),
             responses: bytes(config.budget_response_bytes),
             requests: bytes(config.budget_request_bytes),
-            opened: decompression_budget(&node.file).map_or(OPENED_BYTES_MAX, bytes),
+            opened: decompression_budget(&node.settings.file).map_or(OPENED_BYTES_MAX, bytes),
         };
         Rc::new(Memory {
             budget: RefCell::new(Budget::new(limits)),

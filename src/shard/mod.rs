@@ -24,7 +24,7 @@
 //! | `memory`, `backlog_cache`, `disk_share` | the memory budget; resizes the backlog cache; the shard's share of the free disk space |
 //! | `timers`, `housekeeping` | timeouts; ticks, idle connections and shutdown |
 //! | `timing`, `rings`, `sample`, `state_changes` | latencies and stalls; io_uring depths; `/metrics`; the state-change log |
-//! | `compat` | methods of release 0.1.0 that the broker no longer calls |
+//! | `compat` | released functions and methods that the broker no longer calls |
 
 mod access;
 pub mod ask;
@@ -67,7 +67,7 @@ mod transactions;
 pub mod watch;
 
 pub(crate) use clients::accept;
-pub use compat::{blocking, mailbox, perturb, rules, watchdog};
+pub use compat::{ShardStart, blocking, mailbox, perturb, rules, run, watchdog};
 pub use file_reads::COLD_READS_MAX;
 pub use message::Message;
 #[doc(hidden)]
@@ -75,7 +75,7 @@ pub use peers::reencode_replication_frame;
 pub use storage_io::DmaCommit as Commit;
 
 use crate::clock::monotonic_ms;
-use crate::node::{ControlMessage, Node};
+use crate::node::{ControlMessage, SharedState};
 use crate::runtime::perturb::{Step, pause};
 use crate::runtime::reactor;
 use crate::runtime::watchdog::Pulse;
@@ -100,7 +100,6 @@ pub(crate) use ringlog_machine::replica::PROPOSAL_TIMEOUT_MS as PROPOSAL_MS;
 use ringlog_machine::replica::{ReplicaManager, ShardIdentity, TopicView};
 use ringlog_machine::shard::ShardMachine;
 use ringlog_net::TopicRef;
-use ringlog_storage::PartitionKey;
 use ringlog_storage::store::Store;
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::net::TcpStream;
@@ -115,14 +114,18 @@ use uuid::Uuid;
 /// The most messages handled before other tasks get a turn.
 const MESSAGES_PER_TURN: usize = 128;
 
+/// The state that all threads of the broker share.
+pub(crate) type NodeState = SharedState<Message>;
+
 type ById<T> = RefCell<hashbrown::HashMap<u64, T, foldhash::fast::RandomState>>;
 
 /// One core's share of the broker: its partitions, and the client connections that were assigned to it.
 pub struct Shard {
     /// The shard's number.
     pub id: usize,
-    /// What all threads share.
-    pub node: Arc<Node>,
+    /// Legacy: the node that [`run`] was given.
+    pub node: Arc<crate::node::Node>,
+    shared: Arc<NodeState>,
     driver: Driver,
     storage: StorageIo,
     file_reads: FileReads,
@@ -166,53 +169,20 @@ pub struct Context {
     pub connection: u64,
 }
 
-/// What a shard's thread is started with.
-pub struct ShardStart {
-    /// The shard's number.
-    pub id: usize,
-    /// What all threads share.
-    pub node: Arc<Node>,
-    /// The recovered store.
-    pub store: Store<Commit>,
-    /// The metadata at the start.
-    pub image: Arc<Image>,
-    /// Receives the shard's number once it serves. The shard then drops it, so that one that never starts is noticed.
-    pub ready: std::sync::mpsc::Sender<usize>,
-}
-
 /// Runs a shard until [`Message::Stop`]. Returns whether everything was written out; a full disk may prevent that.
 ///
-/// # Panics
-/// If recovery gave this shard a log that the image assigns to another one, which would open it empty. From metadata level 4
-/// on, the hash of [`Node::shard_of`] does not name a partition's shard.
-pub async fn run(start: ShardStart) -> bool {
-    let map = ShardMap::new(&start.image, start.node.node_id, start.node.shards, []);
-    for topic in start.image.topics() {
-        let keys = (0..)
-            .zip(topic.partitions.iter())
-            .map(|(partition, _)| PartitionKey { topic: topic.id, partition });
-        for key in keys.filter(|key| start.store.holds(key)) {
-            assert_eq!(map.owner(&start.image, &key), start.id, "{key} was recovered for another shard");
-        }
-    }
-    let security = Security::plaintext(&start.node);
-    run_with(start, Arc::new(map), security).await
-}
-
-/// [`run`] with the map and the security state that all shards of the process share.
-pub(crate) async fn run_with(start: ShardStart, map: Arc<ShardMap>, security: Arc<Security>) -> bool {
-    let ShardStart { id, node, store, image, ready } = start;
-    crate::runtime::perturb::enter(&node.perturb, Some(id));
-    let shard = Rc::new(Shard::new(id, node, store, &image, map, security));
+/// `ready` receives the shard's number once it serves. It is then dropped, so that a shard that never starts is noticed.
+pub(crate) async fn serve(shard: Shard, image: Arc<Image>, ready: std::sync::mpsc::Sender<usize>) -> bool {
+    let (id, shard) = (shard.id, Rc::new(shard));
+    crate::runtime::perturb::enter(&shard.shared.perturb, Some(id));
     shard.pulse().register();
-    host::share_quotas(&shard);
     shard.handle(Message::Image(image));
     glommio::spawn_local(effects::run(Rc::clone(&shard))).detach();
     let _ = ready.send(id);
     drop(ready);
     glommio::spawn_local(housekeeping::run(Rc::clone(&shard))).detach();
     glommio::spawn_local(backlog_cache::run(Rc::clone(&shard))).detach();
-    let mailbox = &shard.node.mailboxes[id];
+    let mailbox = &shard.shared.mailboxes[id];
     while !shard.is_stopping.get() {
         pause(Step::Mail).await;
         let first = reactor::remote(mailbox.receive()).await;
@@ -230,15 +200,14 @@ pub(crate) async fn run_with(start: ShardStart, map: Arc<ShardMap>, security: Ar
 }
 
 impl Shard {
-    fn new(
+    pub(crate) fn new(
         id: usize,
-        node: Arc<Node>,
+        node: Arc<NodeState>,
         store: Store<Commit>,
         image: &Image,
         map: Arc<ShardMap>,
-        security: Arc<Security>,
     ) -> Shard {
-        let config = image.broker_config(node.node_id, &node.file);
+        let config = image.broker_config(node.node_id, &node.settings.file);
         let timing = Timing::new(Arc::clone(&node.counters[id]));
         let memory = Memory::new(&node, id, &config);
         let requests = Requests {
@@ -254,22 +223,23 @@ impl Shard {
         };
         let identity = ShardIdentity {
             node_id: node.node_id,
-            incarnation: node.incarnation,
+            incarnation: node.identity.incarnation,
             shard: id,
             shards: node.shards,
             map,
-            static_settings: node.file.clone(),
+            static_settings: node.settings.file.clone(),
         };
         let replicas =
             ReplicaManager::new(timing.read_time(), ShardHost::new(&node), identity, config, store);
         Shard {
             id,
-            node,
+            node: Arc::new((&*node).into()),
+            shared: node,
             driver: Driver::new(ShardMachine::new(replicas, SnapshotPolicy::DEFAULT)),
             storage: StorageIo::default(),
             file_reads: FileReads::new(),
             peers: Peers::default(),
-            clients: Clients::new(security),
+            clients: Clients::default(),
             requests,
             memory,
             timers: Timers::default(),
@@ -284,7 +254,7 @@ impl Shard {
             Message::Connection(socket, peer) => clients::serve_plaintext(self, socket, peer),
             Message::Image(image) => {
                 self.install_image(&image);
-                self.node.control.send(ControlMessage::Applied { shard: self.id, offset: image.offset() });
+                self.shared.control.send(ControlMessage::Applied { shard: self.id, offset: image.offset() });
             }
             Message::Run(work) => work(self),
             Message::Stop => self.is_stopping.set(true),
@@ -303,8 +273,8 @@ impl Shard {
         if !Arc::ptr_eq(&credentials_before, image.credentials()) {
             connection::sasl::close_deleted_users(self);
         }
-        self.node.partitions.fetch_add(open(), Ordering::Relaxed);
-        self.node.partitions.fetch_sub(open_before, Ordering::Relaxed);
+        self.shared.replicas.partitions.fetch_add(open(), Ordering::Relaxed);
+        self.shared.replicas.partitions.fetch_sub(open_before, Ordering::Relaxed);
         state_changes::report(self, image, &delta);
     }
 
@@ -347,7 +317,7 @@ impl Shard {
     }
 
     fn security(&self) -> &Arc<Security> {
-        &self.clients.security
+        &self.shared.security
     }
 
     fn counters(&self) -> &ShardCounters {
@@ -361,7 +331,7 @@ impl Shard {
     /// Runs `work` on a shard, behind all that this shard has sent there. Produce and transactions have another way: `outbox`.
     fn send(&self, to: usize, work: impl FnOnce(&Rc<Shard>) + Send + 'static) {
         outbox::flush(self);
-        self.node.mailboxes[to].send(Message::Run(Box::new(work)));
+        self.shared.mailboxes[to].send(Message::Run(Box::new(work)));
     }
 
     /// Runs `work` on a shard, at once if it is this one, and waits for the value that `work` sends.
@@ -458,7 +428,7 @@ impl Shard {
     ) -> Result<T, ErrorCode> {
         let (sender, receiver) = oneshot::channel();
         outbox::flush(self);
-        self.node.control.send(message(sender));
+        self.shared.control.send(message(sender));
         let result = reactor::remote(receiver).await;
         pause(Step::Proposal).await;
         result.unwrap_or(Err(ErrorCode::BROKER_NOT_AVAILABLE))

@@ -61,7 +61,7 @@ pub(super) fn flush(shard: &Shard) {
     let (outboxes, from) = (&shard.requests.outboxes, shard.id);
     for to in outboxes.filled.borrow_mut().drain(..) {
         let items = std::mem::take(&mut outboxes.items.borrow_mut()[to]);
-        shard.node.mailboxes[to].send(Message::Run(Box::new(move |shard| receive(shard, from, items))));
+        shard.shared.mailboxes[to].send(Message::Run(Box::new(move |shard| receive(shard, from, items))));
     }
 }
 

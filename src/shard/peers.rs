@@ -133,7 +133,7 @@ async fn connect(shard: &Shard, leader: Leader) -> Option<Rc<Connection>> {
 async fn dial(shard: &Shard, leader: Leader) -> Option<TcpStream> {
     let broker_epoch = shard.replicas().broker_epoch()?;
     let (tell, socket) = oneshot::channel();
-    shard.node.control.send(ControlMessage::Dial { leader, broker_epoch, tell });
+    shard.shared.control.send(ControlMessage::Dial { leader, broker_epoch, tell });
     let socket = reactor::remote(socket).await.ok().flatten();
     socket.filter(|_| shard.replicas().broker_epoch() == Some(broker_epoch))
 }

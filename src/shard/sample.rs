@@ -2,10 +2,9 @@
 //! error counts. It is taken only when a scrape requests it.
 
 use crate::clock::wall_ms;
-use crate::node::Node;
 use crate::runtime::task::begin_later;
 use crate::shard::peers::offsets;
-use crate::shard::{Message, Shard};
+use crate::shard::{Message, NodeState, Shard};
 use crate::telemetry::compaction::CompactionSample;
 use crate::telemetry::consumer_lag::{Commits, OffsetRange, Ranges};
 use crate::telemetry::errors::ErrorCounts;
@@ -39,7 +38,7 @@ pub(crate) struct ShardSample {
 
 impl ShardSample {
     /// Makes a shard send its sample to `reply`. Any thread may call this.
-    pub(crate) fn request(node: &Node, shard: usize, reply: Sender<ShardSample>) {
+    pub(crate) fn request(node: &NodeState, shard: usize, reply: Sender<ShardSample>) {
         node.mailboxes[shard].send(Message::Run(Box::new(move |shard| {
             let shard = Rc::clone(shard);
             begin_later(async move { drop(reply.send(ShardSample::take(&shard).await)) });
@@ -131,7 +130,7 @@ impl ShardSample {
 
 /// Makes a shard query another broker for the ranges of partitions that it leads. A failure drops `reply`. Any thread may
 /// call this.
-pub(crate) fn request_ranges(node: &Node, leader: i32, keys: Vec<PartitionKey>, reply: Sender<Ranges>) {
+pub(crate) fn request_ranges(node: &NodeState, leader: i32, keys: Vec<PartitionKey>, reply: Sender<Ranges>) {
     node.mailboxes[leader.unsigned_abs() as usize % node.shards].send(Message::Run(Box::new(move |shard| {
         let shard = Rc::clone(shard);
         begin_later(async move {

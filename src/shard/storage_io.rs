@@ -104,7 +104,7 @@ async fn write_commit(
     }
     let now = shard.timing.read_time();
     io.progress_ms.set(now.ms());
-    shard.node.committed_ms.store(now.ms(), Ordering::Relaxed);
+    shard.shared.data_dir.committed_ms.store(now.ms(), Ordering::Relaxed);
     shard.input().replicas.on_commit(now, commit);
     shard.timing.commits_end(shard.store().wal().durable());
     shard.timing.heard_from(shard.node.node_id);
@@ -212,7 +212,7 @@ pub(super) fn check_disk(shard: &Shard, now_ms: u64, since_ms: u64) {
         io.last_full_ms.set(Some(now_ms));
     }
     let is_full = io.last_full_ms.get().is_some_and(|at_ms| now_ms < at_ms + FULL_HOLD_MS);
-    shard.node.stores_full[shard.id].store(is_full, Ordering::Relaxed);
+    shard.shared.data_dir.stores_full[shard.id].store(is_full, Ordering::Relaxed);
     // A pause of the whole machine does not count against the disk.
     io.progress_ms.update(|at_ms| now_ms.min(at_ms + since_ms.saturating_sub(TICK_INTERVAL_MS_MAX)));
     let is_waiting = io.commits_in_flight.get() > 0 || shard.store().wal().is_held();
@@ -222,5 +222,5 @@ pub(super) fn check_disk(shard: &Shard, now_ms: u64, since_ms: u64) {
     let has_waited = |ms: u64| is_waiting && now_ms >= io.progress_ms.get() + ms;
     let lag_ms = shard.config().replica_lag_time_max_ms;
     shard.pulse().set_disk_slow(has_waited(lag_ms / 2));
-    shard.node.stores_stuck[shard.id].store(has_waited(lag_ms), Ordering::Relaxed);
+    shard.shared.data_dir.stores_stalled[shard.id].store(has_waited(lag_ms), Ordering::Relaxed);
 }

@@ -128,10 +128,10 @@ impl Call {
 
 /// The metadata in `image` as the shard's broker sees it.
 pub(super) fn view<'a>(shard: &'a Shard, image: &'a Image) -> View<'a> {
-    let node = &shard.node;
-    let leader = node.metadata_leader.load(Ordering::Relaxed);
+    let node = &shard.shared;
+    let leader = node.control_plane.leader.load(Ordering::Relaxed);
     let controller = (leader != NOBODY).then_some(leader);
-    View { node_id: node.node_id, controller, file: &node.file, image }
+    View { node_id: node.node_id, controller, file: &node.settings.file, image }
 }
 
 /// Serves a request with the handler of its API. Returns the response frame, length prefix included.

@@ -2,10 +2,9 @@
 
 use crate::broker::{Broker, Options};
 use crate::clock::monotonic_ms;
-use crate::node::Node;
 use crate::runtime::perturb::{Perturbation, Source};
 use crate::shard::compat::Partition;
-use crate::shard::{Message, Shard};
+use crate::shard::{Message, NodeState, Shard};
 use ringlog_machine::budget::Class;
 use ringlog_machine::config::Settings;
 use ringlog_machine::replica::Until;
@@ -73,7 +72,7 @@ impl Lab {
     }
 
     /// What the broker's threads share.
-    pub fn node(&self) -> &Arc<Node> {
+    pub fn node(&self) -> &Arc<NodeState> {
         self.broker.as_ref().expect("it runs until it is dropped").parts().0
     }
 

@@ -1,0 +1,99 @@
+//! A data directory: its open files, and what the shards and the space thread publish about its volume.
+
+use super::per_shard;
+use super::slot::Slot;
+use crate::host;
+use crate::telemetry::metrics::DiskRoom;
+use ringlog_storage::disk::Disk;
+use ringlog_storage::job::Files;
+use ringlog_storage::reader::Segments;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+
+/// The most segments that are open for reading.
+const READ_FILES_MAX: usize = 512;
+
+pub(crate) struct DataDir {
+    pub path: PathBuf,
+    pub disk: Arc<dyn Disk>,
+    /// The segments that are open for writing.
+    pub files: Arc<Files>,
+    /// The segments that are open for reading.
+    pub segments: Arc<Segments>,
+    /// The volume's size and free space at the last sample.
+    pub room: Arc<DiskRoom>,
+    /// Whether the volume is so full that produce requests are refused.
+    pub is_low: Slot<AtomicBool>,
+    /// In bytes. The space thread sets it at each sample, and shards subtract the large batches that they admit in between.
+    pub headroom: AtomicU64,
+    /// One for each shard.
+    pub shares: Vec<DiskShare>,
+    /// Whether each shard's store has recently run out of space.
+    pub stores_full: Slot<Vec<AtomicBool>>,
+    /// Whether a commit of each shard has been pending for longer than `replica.lag.time.max.ms`.
+    pub stores_stalled: Slot<Vec<AtomicBool>>,
+    /// When the last commit of any shard completed.
+    pub committed_ms: Slot<AtomicU64>,
+}
+
+/// One shard's share of the free space, and its usage. All values are bytes.
+#[derive(Default)]
+pub(crate) struct DiskShare {
+    /// Set by the space thread: see [`Store::set_disk_share`](ringlog_storage::store::Store::set_disk_share).
+    pub share: AtomicU64,
+    /// Set by the shard, like the fields below: see [`DiskUsage`](ringlog_storage::store::DiskUsage).
+    pub wal: AtomicU64,
+    pub unwritten: AtomicU64,
+    pub recovery: AtomicU64,
+}
+
+impl DataDir {
+    /// The headroom and the shares are unlimited until the space thread starts.
+    pub fn new(path: PathBuf, disk: Arc<dyn Disk>, shards: usize) -> DataDir {
+        let unlimited = |_| DiskShare { share: AtomicU64::new(u64::MAX), ..DiskShare::default() };
+        DataDir {
+            path,
+            disk,
+            files: Arc::new(Files::new(written_files_max(host::clients_max().unwrap_or(0)))),
+            segments: Arc::new(Segments::new(READ_FILES_MAX)),
+            room: Arc::default(),
+            is_low: Slot::default(),
+            headroom: AtomicU64::new(u64::MAX),
+            shares: (0..shards).map(unlimited).collect(),
+            stores_full: per_shard(shards).into(),
+            stores_stalled: per_shard(shards).into(),
+            committed_ms: Slot::default(),
+        }
+    }
+
+    /// Whether a shard has run out of space, or produce requests are refused to prevent that.
+    pub fn is_full(&self) -> bool {
+        self.is_low.load(Ordering::Relaxed) || is_any_set(&self.stores_full)
+    }
+
+    /// Whether a shard has waited for the disk for longer than a replica may lag.
+    pub fn is_stalled(&self) -> bool {
+        is_any_set(&self.stores_stalled)
+    }
+}
+
+pub(super) fn is_any_set(flags: &[AtomicBool]) -> bool {
+    flags.iter().any(|flag| flag.load(Ordering::Relaxed))
+}
+
+/// The most segments that are open for writing, given the limit on client connections. The broker keeps at least a third as
+/// many descriptors for itself, and a quarter of those are for these segments.
+fn written_files_max(clients: u64) -> usize {
+    (clients / 3 / 4).clamp(512, 4096) as usize
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn more_segments_are_open_for_writing_where_more_files_may_be() {
+        assert_eq!([512, 12_288, 49_152, u64::MAX].map(written_files_max), [512, 1024, 4096, 4096]);
+    }
+}
