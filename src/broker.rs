@@ -13,6 +13,8 @@
 mod acceptor;
 mod data;
 mod data_dir;
+#[cfg(test)]
+mod embedding_tests;
 mod executors;
 mod health;
 mod listen;

@@ -11,6 +11,7 @@ use crate::runtime::watchdog::{Pulse, Watched};
 use crate::shard::{self, Commit, NodeState, Shard};
 use glommio::timer::Timer;
 use glommio::{ExecutorJoinHandle, GlommioError, LocalExecutorBuilder, Placement};
+use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::metadata::Image;
 use ringlog_machine::metadata::sharding::ShardMap;
 use ringlog_storage::disk::block_floor;
@@ -191,6 +192,23 @@ fn wal_file_bytes(wal_max: u64) -> u64 {
     block_floor(WAL_FILE_BYTES.min(wal_max / 4)).max(1 << 20)
 }
 
+pub(super) fn store_settings(config: &BrokerConfig) -> StoreSettings {
+    let memory = usize::try_from(config.memory_bytes).unwrap_or(usize::MAX);
+    let wal_max = config.wal_max_bytes;
+    StoreSettings {
+        wal: WalSettings {
+            file_bytes: wal_file_bytes(wal_max),
+            max_bytes: wal_max,
+            commits_in_flight: config.wal_commits_in_flight as usize,
+        },
+        memory_bytes: memory,
+        write_bytes: 256 << 10,
+        checkpoint_bytes: wal_max / 4,
+        checkpoint_ms: 30_000,
+        deltas_max: DELTAS_MAX,
+    }
+}
+
 /// Starts the shards; [`wait_for_shards`] finds out whether they run. Each says in the end whether it left nothing unwritten.
 pub(super) fn start_shards(
     node: &Arc<NodeState>,
@@ -199,20 +217,7 @@ pub(super) fn start_shards(
     placements: &Placements,
     ready: &mpsc::Sender<usize>,
 ) -> Result<Vec<ExecutorJoinHandle<bool>>, String> {
-    let memory = usize::try_from(node.settings.broker.memory_bytes).unwrap_or(usize::MAX);
-    let wal_max = node.settings.broker.wal_max_bytes;
-    let settings = StoreSettings {
-        wal: WalSettings {
-            file_bytes: wal_file_bytes(wal_max),
-            max_bytes: wal_max,
-            commits_in_flight: node.settings.broker.wal_commits_in_flight as usize,
-        },
-        memory_bytes: memory,
-        write_bytes: 256 << 10,
-        checkpoint_bytes: wal_max / 4,
-        checkpoint_ms: 30_000,
-        deltas_max: DELTAS_MAX,
-    };
+    let settings = store_settings(&node.settings.broker);
     let logs = recovered.shards.iter().enumerate();
     let logs = logs.flat_map(|(shard, state)| state.partitions.iter().map(move |log| (log.key, shard)));
     let map = Arc::new(ShardMap::new(image, node.node_id, node.shards, logs));
