@@ -35,7 +35,7 @@ fn refusal(topic: &Topic, view: View<'_>) -> Option<ErrorCode> {
         return Some(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
     // What is kept of a compacted topic is decided by keys, not by offsets.
-    let policy = view.image.topic_config(topic, view.node_id, view.file).cleanup_policy;
+    let policy = view.image.resolve_topic_config(topic, view.node_id, view.file).cleanup_policy;
     (policy.compact && !policy.delete).then_some(ErrorCode::POLICY_VIOLATION)
 }
 

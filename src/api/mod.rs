@@ -105,7 +105,7 @@ impl View<'_> {
     /// This broker's options as they are now.
     #[must_use]
     pub fn config(&self) -> BrokerConfig {
-        self.image.broker_config(self.node_id, self.file)
+        self.image.resolve_broker_config(self.node_id, self.file)
     }
 }
 

@@ -7,7 +7,6 @@ use crate::control;
 use crate::control::metadata_dir::MetadataDir;
 use crate::control::raft_log;
 use crate::control::start::DataFolder;
-use crate::host::memory::backlog_cache_bytes;
 use crate::shard::NodeState;
 use crate::version_file::{self, BASE_FORMAT, IN_MEMORY_FORMAT, RAFT_FORMAT, UNFINISHED_REPAIR, VersionFile};
 use ringlog_machine::config::BrokerConfig;
@@ -140,7 +139,7 @@ pub(super) fn recover(
         first_file_bytes: FIRST_FILE_BYTES.min(config.wal_max_bytes / 4).max(1 << 20),
     };
     // The shards' caches are still empty, so recovery can use their memory.
-    let caches = config.memory_bytes.saturating_add(backlog_cache_bytes(&options.settings));
+    let caches = config.memory_bytes.saturating_add(config.backlog_cache_bytes);
     let memory_bytes = caches.saturating_mul(u64::from(shards_u32));
     let recovered = recovery::recover_within(disk, &mut plan, memory_bytes).map_err(|error| match error {
         Error::Io(e) => format!("recovery of the data directory failed: {e}"),

@@ -16,7 +16,6 @@ use crate::telemetry::{compaction, errors};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
-use ringlog_machine::config::broker_option;
 use ringlog_machine::metadata::{Image, Topic};
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeSet, HashMap};
@@ -25,7 +24,6 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use uuid::Uuid;
 
-const CARDINALITY_MAX: &str = "ringlog.metrics.cardinality.max";
 /// Time from the start of a scrape until it stops waiting for shards.
 const SHARDS_WAIT_MS: u64 = 1_000;
 /// Time from the start of a scrape until it stops waiting for other brokers.
@@ -47,12 +45,10 @@ struct State {
 
 impl Sampler {
     pub(super) fn new(node: &Arc<NodeState>) -> Sampler {
-        let set = node.settings.file.get(CARDINALITY_MAX).and_then(|value| value.trim().parse().ok());
-        let default = || broker_option(CARDINALITY_MAX)?.default?.parse().ok();
         let shards = (0..node.shards).map(|_| Probe::default()).collect();
         Sampler {
             node: Arc::clone(node),
-            cardinality_max: set.or_else(default).expect("the setting has a numeric default"),
+            cardinality_max: node.settings.broker.metrics_cardinality_max,
             state: Mutex::new(State {
                 shards,
                 leaders: Leaders::default(),

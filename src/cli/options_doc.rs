@@ -5,11 +5,9 @@
 use std::fmt::Write;
 use std::path::Path;
 
-use ringlog_machine::config::security::SECURITY_OPTIONS;
 use ringlog_machine::config::{
-    BROKER_OPTIONS, CLEANER_OPTIONS, COORDINATOR_OPTIONS, Check, Kind, LEVEL_9_BROKER_OPTIONS,
-    NO_EFFECT_BROKER_OPTIONS, OptionDef, TOPIC_OPTIONS, TRANSACTION_OPTIONS, UNLISTED_TOPIC_OPTIONS, Unit,
-    Update,
+    BROKER_OPTIONS, Check, Kind, OptionDef, TOPIC_OPTIONS, UNLISTED_TOPIC_OPTIONS, Unit, Update,
+    broker_options,
 };
 
 const HEAD: &str = "\
@@ -75,15 +73,7 @@ broker option in the last column gives its default.
 fn render() -> String {
     let mut out = String::from(HEAD);
     out.push_str(BROKER);
-    for option in BROKER_OPTIONS
-        .iter()
-        .chain(CLEANER_OPTIONS)
-        .chain(TRANSACTION_OPTIONS)
-        .chain(COORDINATOR_OPTIONS)
-        .chain(SECURITY_OPTIONS)
-        .chain(NO_EFFECT_BROKER_OPTIONS)
-        .chain(LEVEL_9_BROKER_OPTIONS)
-    {
+    for option in broker_options() {
         let update = option.flag.unwrap_or(match option.update {
             Update::ReadOnly => "read-only",
             Update::ClusterWide => "cluster-wide",

@@ -9,7 +9,13 @@ pub use ringlog_machine::balance;
 
 pub use ringlog_machine::budget;
 
-pub use ringlog_machine::config;
+/// Topic and broker options: their tables, their layers and their parsed values.
+pub mod config {
+    pub use ringlog_machine::config::compat::{
+        BROKER_OPTIONS, BrokerConfig, OptionDef, TOPIC_OPTIONS, TopicConfig, broker_option, topic_option,
+    };
+    pub use ringlog_machine::config::*;
+}
 
 pub use ringlog_machine::connection;
 

@@ -4,8 +4,9 @@ use super::source::{Entries, Entry, Origin, Problem};
 use super::{keys, providers, units, unknown};
 use ringlog_machine::config::security::{Invalid, SECURITY_OPTIONS};
 use ringlog_machine::config::{
-    BROKER_OPTIONS, CLEANER_OPTIONS, Layers, QuorumConfig, Settings, TRANSACTION_OPTIONS, broker_setting,
-    canonical, check_static_setting, has_effect, kafka, static_conflicts,
+    BROKER_OPTIONS, CLEANER_OPTIONS, Layers, QuorumConfig, Settings, TRANSACTION_LOG_OPTIONS,
+    TRANSACTION_OPTIONS, broker_setting, canonical, check_static_setting, has_effect, kafka,
+    static_conflicts,
 };
 
 /// The valid entries.
@@ -77,7 +78,8 @@ fn first_named<'a>(entries: impl Iterator<Item = &'a Entry>, message: &str) -> O
 
 /// The names of everything that has an effect.
 pub(super) fn names() -> impl Iterator<Item = String> {
-    let tables = [BROKER_OPTIONS, CLEANER_OPTIONS, TRANSACTION_OPTIONS, SECURITY_OPTIONS];
+    let tables =
+        [BROKER_OPTIONS, CLEANER_OPTIONS, TRANSACTION_OPTIONS, TRANSACTION_LOG_OPTIONS, SECURITY_OPTIONS];
     tables.into_iter().flatten().map(|def| def.name.to_owned()).chain(keys::all())
 }
 

@@ -428,7 +428,9 @@ impl Executor {
     }
 
     fn reconfigure(&self, image: &Image) {
-        self.node.connections.configure(&image.broker_config(self.node.node_id, &self.node.settings.file));
+        self.node
+            .connections
+            .configure(&image.resolve_broker_config(self.node.node_id, &self.node.settings.file));
         self.node.security.limit_listeners(image.layers(self.node.node_id, &self.node.settings.file));
     }
 

@@ -77,13 +77,8 @@ fn value(settings: &Settings, name: &str) -> u64 {
     number(settings, name).or_else(default).expect("the option has a numeric default")
 }
 
-/// Bytes that each shard may hold of batches that are being decompressed, unless that is the default.
-pub(crate) fn decompression_budget(settings: &Settings) -> Option<u64> {
-    number(settings, DECOMPRESSION)
-}
-
 /// The limit of each shard's backlog cache, once a [`Plan`] has been applied.
-pub(crate) fn backlog_cache_bytes(settings: &Settings) -> u64 {
+fn backlog_cache_bytes(settings: &Settings) -> u64 {
     number(settings, BACKLOG_CACHE).unwrap_or(0)
 }
 

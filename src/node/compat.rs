@@ -194,7 +194,7 @@ fn borrow(node: &Arc<Node>) -> NodeState {
         capacity: node.capacity,
     };
     let settings =
-        StaticSettings { file: node.file.clone(), broker: node.config.clone(), quorum: node.quorum };
+        StaticSettings { file: node.file.clone(), broker: node.config.clone().into(), quorum: node.quorum };
     let data_dir = DataDir {
         files: Arc::clone(&node.files),
         segments: Arc::clone(&node.segments),
@@ -238,7 +238,7 @@ impl From<&NodeState> for Node {
             peer_address: state.identity.peer_address.clone(),
             rack: state.identity.rack.clone(),
             file: state.settings.file.clone(),
-            config: state.settings.broker.clone(),
+            config: state.settings.broker.clone().into(),
             data_dir: state.data_dir.path.clone(),
             counters: state.counters.clone(),
             pulses: state.pulses.clone(),

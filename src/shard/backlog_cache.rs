@@ -3,7 +3,7 @@
 
 use super::{Shard, file_reads};
 use crate::clock::monotonic_ms;
-use crate::host::memory::{HostMemory, backlog_cache_bytes};
+use crate::host::memory::HostMemory;
 use crate::runtime::blocking::blocking;
 use std::rc::Rc;
 
@@ -19,7 +19,7 @@ fn bytes_sent(shard: &Shard) -> u64 {
 
 /// Runs until the shard stops.
 pub(super) async fn run(shard: Rc<Shard>) {
-    let limit = usize::try_from(backlog_cache_bytes(&shard.node.file)).unwrap_or(usize::MAX);
+    let limit = usize::try_from(shard.config().backlog_cache_bytes).unwrap_or(usize::MAX);
     if limit == 0 {
         return;
     }

@@ -1,7 +1,7 @@
 //! Legacy: the released paths and methods that the broker itself no longer uses. Each delegates to its replacement.
 
 pub use crate::runtime::{blocking, mailbox, perturb, watchdog};
-pub use ringlog_machine::replica::rules;
+pub use ringlog_machine::config::compat::rules;
 
 use super::ask::{Ask, Told};
 use super::connection::Conn;

@@ -28,7 +28,7 @@ use std::io::{self, ErrorKind};
 use std::rc::Rc;
 use std::sync::{Mutex, PoisonError};
 
-/// Memory of one shard for decompression, unless a lone batch needs more: two streaming attempts with the default of
+/// The default of `ringlog.budget.decompression.bytes`: two streaming attempts with the default of
 /// `max.message.bytes`, and some first attempts.
 pub const OPENED_BYTES_MAX: usize = 80 << 20;
 /// The limits of the streaming attempt. The window covers zstd up to level 20.

@@ -2,8 +2,6 @@
 
 use super::ById;
 use super::connection::{Conn, Share};
-use super::decompress::OPENED_BYTES_MAX;
-use crate::host::memory::decompression_budget;
 use crate::shard::NodeState;
 use crate::telemetry::metrics::ShardCounters;
 use futures_channel::oneshot;
@@ -70,7 +68,7 @@ impl Memory {
             produce: bytes(config.budget_produce_bytes),
             responses: bytes(config.budget_response_bytes),
             requests: bytes(config.budget_request_bytes),
-            opened: decompression_budget(&node.settings.file).map_or(OPENED_BYTES_MAX, bytes),
+            opened: bytes(config.budget_decompression_bytes),
         };
         Rc::new(Memory {
             budget: RefCell::new(Budget::new(limits)),

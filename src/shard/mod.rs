@@ -207,7 +207,7 @@ impl Shard {
         image: &Image,
         map: Arc<ShardMap>,
     ) -> Shard {
-        let config = image.broker_config(node.node_id, &node.settings.file);
+        let config = image.resolve_broker_config(node.node_id, &node.settings.file);
         let timing = Timing::new(Arc::clone(&node.counters[id]));
         let memory = Memory::new(&node, id, &config);
         let requests = Requests {

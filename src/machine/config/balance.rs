@@ -1,7 +1,6 @@
 //! The balancer's settings.
 
-use super::layers::Layers;
-use crate::metadata::OFFSETS_TOPIC;
+use super::{BrokerConfig, Layers, TransactionLogConfig};
 use crate::transaction::TRANSACTION_TOPIC;
 use serde::{Deserialize, Serialize};
 
@@ -16,6 +15,16 @@ pub enum BalanceMode {
     Repair,
     /// It also evens out the load.
     Full,
+}
+
+impl BalanceMode {
+    pub(super) fn from_setting(value: &str) -> BalanceMode {
+        match value {
+            "full" => BalanceMode::Full,
+            "repair" => BalanceMode::Repair,
+            _ => BalanceMode::Off,
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,22 +43,15 @@ pub(crate) struct BalanceConfig {
 impl BalanceConfig {
     /// `is_new_cluster` decides the default of the mode.
     pub fn resolve(layers: Layers<'_>, is_new_cluster: bool) -> BalanceConfig {
-        let number = |name| layers.number_if_set(name).expect("it has a default");
-        let factor = |topic| layers.number_if_set(Self::factor_option(topic)).map(|n| n as usize);
-        let mode = match layers.text("ringlog.balance.mode") {
-            Some("full") => BalanceMode::Full,
-            None if is_new_cluster => BalanceMode::Full,
-            Some("repair") => BalanceMode::Repair,
-            _ => BalanceMode::Off,
-        };
+        let default_mode = if is_new_cluster { BalanceMode::Full } else { BalanceMode::Off };
         BalanceConfig {
-            mode,
-            delay_ms: number("ringlog.balance.delay.ms"),
-            dead_timeout_ms: number("ringlog.balance.dead.timeout.ms"),
-            disk_percent_max: number("ringlog.balance.disk.max.percent"),
-            rest_ms: number("ringlog.balance.rest.ms"),
-            offsets_factor: factor(OFFSETS_TOPIC),
-            transactions_factor: factor(TRANSACTION_TOPIC),
+            mode: BrokerConfig::balance_mode(layers).unwrap_or(default_mode),
+            delay_ms: BrokerConfig::balance_delay_ms(layers),
+            dead_timeout_ms: BrokerConfig::balance_dead_timeout_ms(layers),
+            disk_percent_max: BrokerConfig::balance_disk_percent_max(layers),
+            rest_ms: BrokerConfig::balance_rest_ms(layers),
+            offsets_factor: BrokerConfig::offsets_topic_replication_factor(layers).map(|n| n as usize),
+            transactions_factor: TransactionLogConfig::replication_factor(layers).map(|n| n as usize),
         }
     }
 
@@ -75,9 +77,4 @@ impl BalanceConfig {
     pub fn traffic_window_ms(&self) -> u64 {
         self.rest_ms / 6
     }
-}
-
-/// Whether a setting is one of the balancer's, which need metadata level 5.
-pub(crate) fn is_balance_option(name: &str) -> bool {
-    name.starts_with("ringlog.balance.")
 }

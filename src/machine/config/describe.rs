@@ -144,10 +144,10 @@ fn topic_entry<'a>(def: &'static OptionDef, own: &'a Settings, layers: &TopicLay
         synonyms.insert(0, Synonym { name: def.name, value, source: Source::DynamicTopic });
     }
     let value = match def.kind {
-        Kind::Int | Kind::Long => layers.number(def.name).to_string(),
-        Kind::Boolean | Kind::Double | Kind::String | Kind::List => layers.word(def.name).to_owned(),
+        Kind::Int | Kind::Long => Some(layers.number(def.name).to_string()),
+        Kind::Boolean | Kind::Double | Kind::String | Kind::List => layers.text(def.name).map(str::to_owned),
     };
-    entry(def, Some(value), synonyms, false)
+    entry(def, value, synonyms, false)
 }
 
 fn entry<'a>(

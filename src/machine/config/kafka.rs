@@ -185,11 +185,16 @@ fn is_ignored(option: &str) -> bool {
 mod tests {
     use super::*;
     use crate::config::security::SECURITY_OPTIONS;
-    use crate::config::{BROKER_OPTIONS, TRANSACTION_OPTIONS};
+    use crate::config::{BROKER_OPTIONS, TRANSACTION_LOG_OPTIONS, TRANSACTION_OPTIONS};
 
     #[test]
     fn no_prefix_hides_a_typo_in_a_setting_with_effect() {
-        for def in BROKER_OPTIONS.iter().chain(SECURITY_OPTIONS).chain(TRANSACTION_OPTIONS) {
+        for def in BROKER_OPTIONS
+            .iter()
+            .chain(SECURITY_OPTIONS)
+            .chain(TRANSACTION_OPTIONS)
+            .chain(TRANSACTION_LOG_OPTIONS)
+        {
             assert!(!is_ignored(def.name), "{}", def.name);
         }
     }

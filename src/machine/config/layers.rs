@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::aliases::{Alias, aliases};
 use super::describe::Source;
-use super::option::{Check, OptionDef, Update, parse_bool};
+use super::option::{Check, OptionDef, Update};
 use super::{broker_option, topic_option};
 
 /// Option names with their values as text. Ordered, so that everything made from it is deterministic.
@@ -85,15 +85,6 @@ impl<'a> Layers<'a> {
         }
         Some(number.saturating_mul(scale))
     }
-
-    /// The number of an option that has no default.
-    pub(super) fn number_if_set(&self, name: &str) -> Option<u64> {
-        self.text(name).map(|value| u64::try_from(parse_number(value)).expect("the option is at least 0"))
-    }
-
-    pub(super) fn boolean(&self, name: &str) -> bool {
-        self.text(name).and_then(parse_bool).expect("booleans have a default")
-    }
 }
 
 /// The settings of one topic over those of its broker.
@@ -115,11 +106,9 @@ impl<'a> TopicLayers<'a> {
         own.or_else(|| def.synonym.and_then(|synonym| self.broker.set(synonym)))
     }
 
-    pub(super) fn word(&self, name: &str) -> &'a str {
+    pub(super) fn text(&self, name: &str) -> Option<&'a str> {
         let (def, own) = self.own(name);
-        own.or_else(|| def.synonym.and_then(|synonym| self.broker.text(synonym)))
-            .or(def.default)
-            .expect("topic options have defaults")
+        own.or_else(|| def.synonym.and_then(|synonym| self.broker.text(synonym))).or(def.default)
     }
 
     pub(super) fn number(&self, name: &str) -> i64 {
@@ -132,10 +121,6 @@ impl<'a> TopicLayers<'a> {
             (OptionDef { synonym: Some(synonym), .. }, None) => self.broker.number(synonym),
             (def, None) => parse_number(def.default.expect("topic options have defaults")),
         }
-    }
-
-    pub(super) fn boolean(&self, name: &str) -> bool {
-        parse_bool(self.word(name)).expect("the value passed its check")
     }
 }
 

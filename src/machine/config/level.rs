@@ -1,17 +1,23 @@
-//! Settings that need `ringlog.metadata.level` 3 or 9.
+//! The `ringlog.metadata.level` that a stored setting needs.
 //!
-//! A broker that supports only level 2 ignores a setting whose name or value its own tables refuse, and uses the default
-//! instead. As the controller it then refuses every later change to that topic or broker. So below level 3 the metadata
-//! holds only what those tables accept. The same holds for level 8 and level 9.
+//! A broker ignores a setting whose name or value its own tables refuse, and uses the default instead. As the controller
+//! it then refuses every later change to that topic or broker. So the metadata holds only what every broker of its level
+//! accepts.
 
-use super::cleaner::CLEANER_OPTIONS;
-use super::listener::{listener_option, without_listener_prefix};
-use super::no_effect::{LEVEL_9_BROKER_OPTIONS, NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
+use super::listener::listener_option;
 use super::option::split_list;
+use super::{broker_setting, topic_option};
 use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
+use crate::metadata::features::{LEVEL_3, LEVEL_MIN};
 
-/// Whether a level 2 broker refuses this valid, canonically spelled topic or broker setting.
-pub(crate) fn needs_level_3(name: &str, value: &str) -> bool {
+/// The lowest level that may hold this valid, canonically spelled topic or broker setting.
+pub(crate) fn needed_level(name: &str, value: &str) -> i16 {
+    let of_option = topic_option(name).or_else(|| broker_setting(name)).map_or(LEVEL_MIN, |def| def.level);
+    if needs_level_3(name, value) { of_option.max(LEVEL_3) } else { of_option }
+}
+
+/// Whether a level 2 broker refuses the value or the listener prefix.
+fn needs_level_3(name: &str, value: &str) -> bool {
     let number = value.parse::<i64>();
     match name {
         "max.message.bytes" | "message.max.bytes" => number.is_ok_and(|n| n > LEVEL_2_MESSAGE_BYTES_MAX),
@@ -21,17 +27,31 @@ pub(crate) fn needs_level_3(name: &str, value: &str) -> bool {
         "log.flush.interval.ms" => number.is_ok_and(|n| n < 0),
         "leader.replication.throttled.rate" | "follower.replication.throttled.rate" => value == "0",
         "cordoned.log.dirs" => split_list(value).any(|directory| directory != "*"),
-        _ => {
-            let mut added =
-                NO_EFFECT_BROKER_OPTIONS.iter().chain(CLEANER_OPTIONS).chain(UNLISTED_TOPIC_OPTIONS);
-            added.any(|def| def.name == name) || listener_option(name).is_some()
-        }
+        _ => listener_option(name).is_some(),
     }
 }
 
-/// Whether a level 8 broker does not know this topic or broker setting.
-pub(crate) fn needs_level_9(name: &str) -> bool {
-    let option = without_listener_prefix(name).unwrap_or(name);
-    option != "internal.segment.bytes"
-        && LEVEL_9_BROKER_OPTIONS.iter().chain(UNLISTED_TOPIC_OPTIONS).any(|def| def.name == option)
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_level_follows_the_row_the_value_and_the_prefix() {
+        for (name, value, level) in [
+            ("max.connections", "5", 1),
+            ("listener.name.a.max.connections", "5", 3),
+            ("local.retention.ms", "-2", 1),
+            ("local.retention.ms", "5", 3),
+            ("internal.segment.bytes", "5", 3),
+            ("log.cleaner.threads", "2", 3),
+            ("num.io.threads", "2", 3),
+            ("ringlog.balance.mode", "off", 5),
+            ("ringlog.acl.mode", "off", 6),
+            ("remote.copy.lag.ms", "5", 9),
+            ("max.decompressed.message.bytes", "5", 9),
+            ("listener.name.a.ssl.protocol", "TLSv1.2", 9),
+        ] {
+            assert_eq!(needed_level(name, value), level, "{name}={value}");
+        }
+    }
 }

@@ -4,7 +4,8 @@ use super::listener::listener_option;
 use super::no_effect::{LEVEL_9_BROKER_OPTIONS, NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
 use super::security::SECURITY_OPTIONS;
 use super::{
-    BROKER_OPTIONS, CLEANER_OPTIONS, COORDINATOR_OPTIONS, OptionDef, TOPIC_OPTIONS, TRANSACTION_OPTIONS,
+    BROKER_OPTIONS, CLEANER_OPTIONS, COORDINATOR_OPTIONS, OptionDef, TOPIC_OPTIONS, TRANSACTION_LOG_OPTIONS,
+    TRANSACTION_OPTIONS,
 };
 use foldhash::fast::FixedState;
 use std::collections::HashMap;
@@ -23,11 +24,12 @@ fn by_name(
 }
 
 /// Every broker option, with or without effect.
-pub(super) fn broker_options() -> impl Iterator<Item = &'static OptionDef> {
+pub fn broker_options() -> impl Iterator<Item = &'static OptionDef> {
     BROKER_OPTIONS
         .iter()
         .chain(CLEANER_OPTIONS)
         .chain(TRANSACTION_OPTIONS)
+        .chain(TRANSACTION_LOG_OPTIONS)
         .chain(COORDINATOR_OPTIONS)
         .chain(SECURITY_OPTIONS)
         .chain(NO_EFFECT_BROKER_OPTIONS)
@@ -55,7 +57,7 @@ pub fn broker_setting(name: &str) -> Option<&'static OptionDef> {
 /// Whether a broker setting of this name changes anything.
 #[doc(hidden)]
 pub fn has_effect(name: &str) -> bool {
-    broker_setting(name).is_some_and(|def| !def.doc.starts_with("No effect"))
+    broker_setting(name).is_some_and(|def| def.has_effect)
 }
 
 /// The topic option whose name comes closest.
@@ -101,6 +103,7 @@ mod tests {
                 def.validate(default).unwrap();
             }
             assert!(def.doc.ends_with('.'), "{} is documented in sentences", def.name);
+            assert_eq!(def.doc.starts_with("No effect"), !def.has_effect, "the help text of {}", def.name);
             if let Some(synonym) = def.synonym {
                 assert!(broker_option(synonym).is_some(), "{synonym}");
             }

@@ -2,13 +2,15 @@
 //! documentation; the layers that set them; and the typed views that the data path reads.
 //!
 //! A value is text in every layer, as in Kafka. It is checked once, where it enters (the file, `--set`, a
-//! CreateTopics or AlterConfigs request), and parsed when a typed view is resolved.
+//! CreateTopics or AlterConfigs request), and parsed when a typed view is resolved. `table` shows how to add a setting.
 
 mod aliases;
 mod balance;
 mod broker;
 mod broker_options;
 mod cleaner;
+#[doc(hidden)]
+pub mod compat;
 mod coordinators;
 pub mod describe;
 #[doc(hidden)]
@@ -23,40 +25,42 @@ mod quorum;
 #[doc(hidden)]
 pub mod security;
 mod spelling;
+mod table;
 mod topic;
 mod topic_options;
 mod transactions;
 mod unsupported;
 mod validate;
 
+pub(crate) use balance::BalanceConfig;
 #[doc(hidden)]
 pub use balance::BalanceMode;
-pub(crate) use balance::{BalanceConfig, is_balance_option};
-pub use broker::BrokerConfig;
-pub use broker_options::BROKER_OPTIONS;
+pub use broker_options::{BROKER_OPTIONS, BrokerConfig};
 #[doc(hidden)]
 pub use cleaner::{CLEANER_OPTIONS, CleanerConfig, CompactionConfig};
 #[doc(hidden)]
 pub use coordinators::{COORDINATOR_OPTIONS, CoordinatorMemory};
 pub use layers::{Layers, Settings};
-pub(crate) use level::{needs_level_3, needs_level_9};
+pub(crate) use level::needed_level;
 #[doc(hidden)]
 pub use listener::{ListenerEntry, listener_connections_max, listener_entries, without_listener_prefix};
 pub use lookup::{broker_option, nearest_broker_option, nearest_topic_option, topic_option};
 #[doc(hidden)]
-pub use lookup::{broker_setting, has_effect};
+pub use lookup::{broker_options, broker_setting, has_effect};
 #[doc(hidden)]
-pub use no_effect::{LEVEL_9_BROKER_OPTIONS, NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
+pub use no_effect::UNLISTED_TOPIC_OPTIONS;
 #[doc(hidden)]
 pub use option::split_list;
 pub use option::{Check, Kind, OptionDef, Unit, Update};
 pub use quorum::QuorumConfig;
 #[doc(hidden)]
 pub use spelling::canonical;
-pub use topic::{CleanupPolicy, Compression, Durability, TimestampType, TopicConfig, min_insync};
-pub use topic_options::TOPIC_OPTIONS;
+pub use topic::{CleanupPolicy, Compression, Durability, TimestampType, min_insync};
+pub use topic_options::{TOPIC_OPTIONS, TopicConfig};
 #[doc(hidden)]
-pub use transactions::{TRANSACTION_OPTIONS, TransactionConfig, TransactionLogConfig};
+pub use transactions::{
+    TRANSACTION_LOG_OPTIONS, TRANSACTION_OPTIONS, TransactionConfig, TransactionLogConfig,
+};
 pub use validate::{check_broker_settings, check_scope, check_static_settings, check_topic_settings};
 #[doc(hidden)]
 pub use validate::{check_static_setting, static_conflicts};

@@ -1,6 +1,5 @@
 //! Kafka's topic settings and dynamic broker settings that configure something Ringlog does not have. They are checked,
-//! stored and described, so that tools can copy a Kafka configuration whole. The documentation of each starts with
-//! "No effect".
+//! stored and described, so that tools can copy a Kafka configuration whole.
 
 use super::option::{Kind, OptionDef, Unit};
 use Kind::{Boolean, Double, Int, List, Long, String};
@@ -22,11 +21,15 @@ const JAVA_TLS: &str =
 
 const LONG_MAX: &str = "9223372036854775807";
 
-const fn new(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> OptionDef {
-    OptionDef::new(name, kind, default, doc).dynamic()
+const fn level_3(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> OptionDef {
+    OptionDef::new(name, kind, default, doc).dynamic().no_effect().since_level(3)
 }
 
-const DECOMPRESSED_BYTES: OptionDef = new(
+const fn level_9(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> OptionDef {
+    level_3(name, kind, default, doc).since_level(9)
+}
+
+const DECOMPRESSED_BYTES: OptionDef = level_9(
     "max.decompressed.message.bytes",
     Int,
     "2147483639",
@@ -39,16 +42,21 @@ const DECOMPRESSED_BYTES: OptionDef = new(
 /// metadata level 9, and a tool must be able to set all that is described at any level.
 #[doc(hidden)]
 pub const UNLISTED_TOPIC_OPTIONS: &[OptionDef] = &[
-    new("internal.segment.bytes", Int, "", "No effect: Kafka has it for its own tests. Use segment.bytes.")
-        .null()
-        .unit(Bytes),
-    new("errors.deadletterqueue.group.enable", Boolean, "false", SHARE_GROUPS),
+    level_3(
+        "internal.segment.bytes",
+        Int,
+        "",
+        "No effect: Kafka has it for its own tests. Use segment.bytes.",
+    )
+    .null()
+    .unit(Bytes),
+    level_9("errors.deadletterqueue.group.enable", Boolean, "false", SHARE_GROUPS),
     DECOMPRESSED_BYTES.synonym("max.decompressed.message.bytes"),
-    new("remote.copy.lag.bytes", Long, "-1", REMOTE)
+    level_9("remote.copy.lag.bytes", Long, "-1", REMOTE)
         .unit(Bytes)
         .at_least(-1)
         .synonym("log.remote.copy.lag.bytes"),
-    new("remote.copy.lag.ms", Long, "0", REMOTE)
+    level_9("remote.copy.lag.ms", Long, "0", REMOTE)
         .unit(Milliseconds)
         .at_least(-1)
         .synonym("log.remote.copy.lag.ms"),
@@ -57,27 +65,29 @@ pub const UNLISTED_TOPIC_OPTIONS: &[OptionDef] = &[
 /// Broker settings without effect, with Kafka's types and bounds.
 #[doc(hidden)]
 pub const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
-    new("background.threads", Int, "10", THREADS).at_least(1),
-    new("num.io.threads", Int, "8", THREADS).at_least(1),
-    new("num.network.threads", Int, "3", THREADS).at_least(1),
-    new("num.recovery.threads.per.data.dir", Int, "2", THREADS).at_least(1),
-    new("num.replica.fetchers", Int, "1", THREADS).at_least(1),
-    new("follower.fetch.last.tiered.offset.enable", Boolean, "false", REMOTE),
-    new("log.local.retention.bytes", Long, "-2", REMOTE).unit(Bytes).at_least(-2),
-    new("log.local.retention.ms", Long, "-2", REMOTE).unit(Milliseconds).at_least(-2),
-    new("remote.fetch.max.wait.ms", Int, "500", REMOTE).unit(Milliseconds).at_least(1),
-    new("remote.list.offsets.request.timeout.ms", Long, "30000", REMOTE).unit(Milliseconds).at_least(1),
-    new("remote.log.index.file.cache.total.size.bytes", Long, "1073741824", REMOTE).unit(Bytes).at_least(1),
-    new("remote.log.manager.copier.thread.pool.size", Int, "10", REMOTE).at_least(1),
-    new("remote.log.manager.copy.max.bytes.per.second", Long, LONG_MAX, REMOTE).at_least(1),
-    new("remote.log.manager.expiration.thread.pool.size", Int, "10", REMOTE).at_least(1),
-    new("remote.log.manager.fetch.max.bytes.per.second", Long, LONG_MAX, REMOTE).at_least(1),
-    new("remote.log.manager.follower.thread.pool.size", Int, "2", REMOTE).at_least(1),
-    new("remote.log.reader.threads", Int, "10", REMOTE).at_least(1),
-    new("group.consumer.assignment.interval.ms", Int, "1000", ASSIGNMENT).unit(Milliseconds).at_least(0),
-    new("group.share.assignment.interval.ms", Int, "1000", ASSIGNMENT).unit(Milliseconds).at_least(0),
-    new("group.streams.assignment.interval.ms", Int, "1000", ASSIGNMENT).unit(Milliseconds).at_least(0),
-    new(
+    level_3("background.threads", Int, "10", THREADS).at_least(1),
+    level_3("num.io.threads", Int, "8", THREADS).at_least(1),
+    level_3("num.network.threads", Int, "3", THREADS).at_least(1),
+    level_3("num.recovery.threads.per.data.dir", Int, "2", THREADS).at_least(1),
+    level_3("num.replica.fetchers", Int, "1", THREADS).at_least(1),
+    level_3("follower.fetch.last.tiered.offset.enable", Boolean, "false", REMOTE),
+    level_3("log.local.retention.bytes", Long, "-2", REMOTE).unit(Bytes).at_least(-2),
+    level_3("log.local.retention.ms", Long, "-2", REMOTE).unit(Milliseconds).at_least(-2),
+    level_3("remote.fetch.max.wait.ms", Int, "500", REMOTE).unit(Milliseconds).at_least(1),
+    level_3("remote.list.offsets.request.timeout.ms", Long, "30000", REMOTE).unit(Milliseconds).at_least(1),
+    level_3("remote.log.index.file.cache.total.size.bytes", Long, "1073741824", REMOTE)
+        .unit(Bytes)
+        .at_least(1),
+    level_3("remote.log.manager.copier.thread.pool.size", Int, "10", REMOTE).at_least(1),
+    level_3("remote.log.manager.copy.max.bytes.per.second", Long, LONG_MAX, REMOTE).at_least(1),
+    level_3("remote.log.manager.expiration.thread.pool.size", Int, "10", REMOTE).at_least(1),
+    level_3("remote.log.manager.fetch.max.bytes.per.second", Long, LONG_MAX, REMOTE).at_least(1),
+    level_3("remote.log.manager.follower.thread.pool.size", Int, "2", REMOTE).at_least(1),
+    level_3("remote.log.reader.threads", Int, "10", REMOTE).at_least(1),
+    level_3("group.consumer.assignment.interval.ms", Int, "1000", ASSIGNMENT).unit(Milliseconds).at_least(0),
+    level_3("group.share.assignment.interval.ms", Int, "1000", ASSIGNMENT).unit(Milliseconds).at_least(0),
+    level_3("group.streams.assignment.interval.ms", Int, "1000", ASSIGNMENT).unit(Milliseconds).at_least(0),
+    level_3(
         "group.coordinator.cached.buffer.max.bytes",
         Int,
         "1048588",
@@ -85,73 +95,77 @@ pub const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
     )
     .unit(Bytes)
     .at_least(512 * 1024),
-    new("share.coordinator.cached.buffer.max.bytes", Int, "1048588", SHARE_GROUPS)
+    level_3("share.coordinator.cached.buffer.max.bytes", Int, "1048588", SHARE_GROUPS)
         .unit(Bytes)
         .at_least(512 * 1024),
-    new(
+    level_3(
         "transaction.partition.verification.enable",
         Boolean,
         "true",
         "No effect: transactional writes are always verified.",
     ),
-    new(
+    level_3(
         "max.connection.creation.rate",
         Int,
         "2147483647",
         "No effect: the rate of new connections is not limited.",
     )
     .at_least(0),
-    new(
+    level_3(
         "max.connections.per.ip.overrides",
         String,
         "",
         "No effect: max.connections.per.ip applies to every address. An entry that blocks a host (a limit below 1) is \
          refused.",
     ),
-    new(
+    level_3(
         "replica.alter.log.dirs.io.max.bytes.per.second",
         Long,
         LONG_MAX,
         "No effect: a broker has one data directory.",
     )
     .at_least(0),
-    new(
+    level_3(
         "config.providers",
         List,
         "",
         "No effect at runtime. At the start, it names the providers that fill in `${...}` values.",
     ),
-    new("metric.reporters", List, "", PLUGINS),
+    level_3("metric.reporters", List, "", PLUGINS),
 ];
 
 /// More broker settings without effect. The metadata holds them only from level 9 on.
 #[doc(hidden)]
 pub const LEVEL_9_BROKER_OPTIONS: &[OptionDef] = &[
-    new("errors.deadletterqueue.auto.create.topics.enable", Boolean, "false", SHARE_GROUPS),
-    new("errors.deadletterqueue.topic.name.prefix", String, "dlq.", SHARE_GROUPS),
-    new("group.consumer.assignor.offload.enable", Boolean, "true", ASSIGNMENT),
-    new("group.share.assignor.offload.enable", Boolean, "true", ASSIGNMENT),
-    new("group.streams.assignor.offload.enable", Boolean, "true", ASSIGNMENT),
-    new("log.remote.copy.lag.bytes", Long, "-1", REMOTE).unit(Bytes).at_least(-1),
-    new("log.remote.copy.lag.ms", Long, "0", REMOTE).unit(Milliseconds).at_least(-1),
+    level_9("errors.deadletterqueue.auto.create.topics.enable", Boolean, "false", SHARE_GROUPS),
+    level_9("errors.deadletterqueue.topic.name.prefix", String, "dlq.", SHARE_GROUPS),
+    level_9("group.consumer.assignor.offload.enable", Boolean, "true", ASSIGNMENT),
+    level_9("group.share.assignor.offload.enable", Boolean, "true", ASSIGNMENT),
+    level_9("group.streams.assignor.offload.enable", Boolean, "true", ASSIGNMENT),
+    level_9("log.remote.copy.lag.bytes", Long, "-1", REMOTE).unit(Bytes).at_least(-1),
+    level_9("log.remote.copy.lag.ms", Long, "0", REMOTE).unit(Milliseconds).at_least(-1),
     DECOMPRESSED_BYTES,
-    new("sasl.kerberos.kinit.cmd", String, "/usr/bin/kinit", KERBEROS).per_broker(),
-    new("sasl.kerberos.min.time.before.relogin", Long, "60000", KERBEROS).unit(Milliseconds).per_broker(),
-    new("sasl.kerberos.principal.to.local.rules", List, "DEFAULT", KERBEROS).per_broker(),
-    new("sasl.kerberos.service.name", String, "", KERBEROS).per_broker(),
-    new("sasl.kerberos.ticket.renew.jitter", Double, "0.05", KERBEROS).per_broker(),
-    new("sasl.kerberos.ticket.renew.window.factor", Double, "0.8", KERBEROS).per_broker(),
-    new("sasl.login.refresh.buffer.seconds", Int, "300", PEER_LOGIN).between(-32_768, 32_767).per_broker(),
-    new("sasl.login.refresh.min.period.seconds", Int, "60", PEER_LOGIN).between(-32_768, 32_767).per_broker(),
-    new("sasl.login.refresh.window.factor", Double, "0.8", PEER_LOGIN).per_broker(),
-    new("sasl.login.refresh.window.jitter", Double, "0.05", PEER_LOGIN).per_broker(),
-    new("sasl.mechanism.inter.broker.protocol", String, "GSSAPI", PEER_LOGIN).per_broker(),
-    new("ssl.endpoint.identification.algorithm", String, "https", PEER_LOGIN).per_broker(),
-    new("ssl.keymanager.algorithm", String, "SunX509", JAVA_TLS).per_broker(),
-    new("ssl.protocol", String, "TLSv1.3", JAVA_TLS).per_broker(),
-    new("ssl.provider", String, "", JAVA_TLS).per_broker(),
-    new("ssl.secure.random.implementation", String, "", JAVA_TLS).per_broker(),
-    new("ssl.trustmanager.algorithm", String, "PKIX", JAVA_TLS).per_broker(),
+    level_9("sasl.kerberos.kinit.cmd", String, "/usr/bin/kinit", KERBEROS).per_broker(),
+    level_9("sasl.kerberos.min.time.before.relogin", Long, "60000", KERBEROS).unit(Milliseconds).per_broker(),
+    level_9("sasl.kerberos.principal.to.local.rules", List, "DEFAULT", KERBEROS).per_broker(),
+    level_9("sasl.kerberos.service.name", String, "", KERBEROS).per_broker(),
+    level_9("sasl.kerberos.ticket.renew.jitter", Double, "0.05", KERBEROS).per_broker(),
+    level_9("sasl.kerberos.ticket.renew.window.factor", Double, "0.8", KERBEROS).per_broker(),
+    level_9("sasl.login.refresh.buffer.seconds", Int, "300", PEER_LOGIN)
+        .between(-32_768, 32_767)
+        .per_broker(),
+    level_9("sasl.login.refresh.min.period.seconds", Int, "60", PEER_LOGIN)
+        .between(-32_768, 32_767)
+        .per_broker(),
+    level_9("sasl.login.refresh.window.factor", Double, "0.8", PEER_LOGIN).per_broker(),
+    level_9("sasl.login.refresh.window.jitter", Double, "0.05", PEER_LOGIN).per_broker(),
+    level_9("sasl.mechanism.inter.broker.protocol", String, "GSSAPI", PEER_LOGIN).per_broker(),
+    level_9("ssl.endpoint.identification.algorithm", String, "https", PEER_LOGIN).per_broker(),
+    level_9("ssl.keymanager.algorithm", String, "SunX509", JAVA_TLS).per_broker(),
+    level_9("ssl.protocol", String, "TLSv1.3", JAVA_TLS).per_broker(),
+    level_9("ssl.provider", String, "", JAVA_TLS).per_broker(),
+    level_9("ssl.secure.random.implementation", String, "", JAVA_TLS).per_broker(),
+    level_9("ssl.trustmanager.algorithm", String, "PKIX", JAVA_TLS).per_broker(),
 ];
 
 #[cfg(test)]
@@ -159,8 +173,8 @@ mod tests {
     use super::*;
     use crate::config::lookup::broker_options;
     use crate::config::{
-        BalanceConfig, BrokerConfig, Check, CleanerConfig, CompactionConfig, Layers, Settings, TOPIC_OPTIONS,
-        TopicConfig, Update, min_insync,
+        BalanceConfig, BrokerConfig, Check, CleanerConfig, Layers, Settings, TOPIC_OPTIONS, TopicConfig,
+        Update, min_insync,
     };
 
     /// A valid value that is not the default.
@@ -171,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn a_setting_changes_the_resolved_configuration_or_is_documented_to_have_no_effect() {
+    fn a_setting_changes_the_resolved_configuration_or_is_declared_to_have_no_effect() {
         let resolve = |topic: &Settings, cluster: &Settings| {
             let none = Settings::new();
             let layers = Layers { broker: &none, cluster, file: &none };
@@ -181,7 +195,6 @@ mod tests {
                 min_insync(topic, cluster, 3),
                 BalanceConfig::resolve(layers, true),
                 CleanerConfig::resolve(layers, 2),
-                CompactionConfig::resolve(topic, layers),
             )
         };
         let topic = TOPIC_OPTIONS.iter().chain(UNLISTED_TOPIC_OPTIONS).map(|def| (def, true));
@@ -200,7 +213,7 @@ mod tests {
             let mut changed = base.clone();
             changed.insert(def.name.into(), other_value(def).into());
             let after = if is_topic { resolve(&changed, &base) } else { resolve(&base, &changed) };
-            assert_eq!(after == resolve(&base, &base), def.doc.starts_with("No effect"), "{}", def.name);
+            assert_eq!(after == resolve(&base, &base), !def.has_effect, "{}", def.name);
         }
     }
 }

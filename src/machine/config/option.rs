@@ -1,6 +1,7 @@
 //! What an option is: its name, type, unit, default, bounds and documentation, and the check of a value
 //! against them. Messages are worded as Kafka words them, since tools show them as they are.
 
+use crate::metadata::LEVEL_MIN;
 use std::collections::BTreeSet;
 
 /// Type of an option's value, as DescribeConfigs names it.
@@ -108,6 +109,10 @@ pub struct OptionDef {
     pub flag: Option<&'static str>,
     /// What it does, for DescribeConfigs and the reference.
     pub doc: &'static str,
+    /// False for a setting of Kafka that is only checked, stored and described.
+    pub has_effect: bool,
+    /// The lowest `ringlog.metadata.level` at which the metadata may hold it.
+    pub level: i16,
 }
 
 impl OptionDef {
@@ -120,7 +125,19 @@ impl OptionDef {
     ) -> Self {
         let default = Some(default);
         let (unit, check, update) = (Unit::None, Check::Any, Update::ReadOnly);
-        OptionDef { name, kind, unit, default, check, update, synonym: None, flag: None, doc }
+        OptionDef {
+            name,
+            kind,
+            unit,
+            default,
+            check,
+            update,
+            synonym: None,
+            flag: None,
+            doc,
+            has_effect: true,
+            level: LEVEL_MIN,
+        }
     }
 
     pub(super) const fn null(mut self) -> Self {
@@ -172,6 +189,17 @@ impl OptionDef {
 
     pub(super) const fn agreed(mut self) -> Self {
         self.update = Update::Agreed;
+        self
+    }
+
+    pub(super) const fn no_effect(mut self) -> Self {
+        self.has_effect = false;
+        self
+    }
+
+    /// Every new topic setting or dynamic broker setting needs this, with the next unreleased level.
+    pub(super) const fn since_level(mut self, level: i16) -> Self {
+        self.level = level;
         self
     }
 

@@ -1,6 +1,7 @@
 //! The options of the metadata quorum as typed fields: a profile, and single values over it.
 
-use super::layers::Layers;
+use super::table::Value;
+use super::{BrokerConfig, Layers};
 use crate::consensus::{Profile, TICK_MS, Timing, Wrong};
 
 /// A session is at least so many heartbeats of a broker, so that a lost one does not fence it.
@@ -21,6 +22,16 @@ fn whole_ticks(ms: u64) -> u64 {
 /// others meanwhile; what it heard last of them is up to a heartbeat's interval older.
 fn session_ms_min(election_ms: u64, heartbeat_ms: u64) -> u64 {
     2 * election_ms + heartbeat_ms
+}
+
+/// `replica.lag.time.max.ms`, whose default follows the profile. Between regions, an idle connection can need more than a
+/// second for its first megabyte, and development machines stall for longer.
+pub(super) fn replica_lag_ms(value: Value<Layers<'_>>) -> u64 {
+    let default_ms = match BrokerConfig::raft_profile(value.layers) {
+        Profile::Lan => 1_000,
+        Profile::Dev | Profile::Wan => 10_000,
+    };
+    value.get::<Option<u64>>().unwrap_or(default_ms).max(REPLICA_LAG_MS_MIN)
 }
 
 /// How the cluster's metadata are kept.
@@ -47,18 +58,15 @@ impl QuorumConfig {
     /// [checked](QuorumConfig::check) afterwards.
     #[must_use]
     pub fn resolve(layers: Layers<'_>) -> QuorumConfig {
-        let name = layers.text("ringlog.raft.profile").expect("the option has a default");
-        let profile = Profile::named(name).expect("the option is one of the profiles");
-        // Between regions a connection that was idle may take more than a second for its first megabyte, and machines that
-        // stall do so for longer.
-        let (heartbeat_ms, session_ms, lag_ms) = match profile {
-            Profile::Lan => (200, 1_000, 1_000),
-            Profile::Dev => (1_000, 6_000, 10_000),
-            Profile::Wan => (1_000, 7_000, 10_000),
+        let profile = BrokerConfig::raft_profile(layers);
+        let (heartbeat_ms, session_ms) = match profile {
+            Profile::Lan => (200, 1_000),
+            Profile::Dev => (1_000, 6_000),
+            Profile::Wan => (1_000, 7_000),
         };
         let mut timing = profile.timing();
-        let given = |name, value: &mut u64| *value = layers.number_if_set(name).unwrap_or(*value);
-        if let Some(election_ms) = layers.number_if_set("controller.quorum.election.timeout.ms") {
+        let given = |set: Option<u64>, value: &mut u64| *value = set.unwrap_or(*value);
+        if let Some(election_ms) = BrokerConfig::raft_election_ms(layers) {
             let election_ms = election_ms.clamp(ELECTION_MS_MIN, ELECTION_MS_MAX).next_multiple_of(TICK_MS);
             timing.election_ms = election_ms;
             // What follows from it does, unless it is set itself.
@@ -67,33 +75,26 @@ impl QuorumConfig {
             timing.stream_ms = 10 * election_ms;
             timing.stall_ms = timing.stall_ms.max(2 * election_ms);
         }
-        given("ringlog.raft.heartbeat.ms", &mut timing.heartbeat_ms);
-        given("ringlog.raft.proof.delay.ms", &mut timing.proof_delay_ms_max);
-        given("ringlog.raft.stall.ms", &mut timing.stall_ms);
-        given("ringlog.raft.count.ms", &mut timing.count_ms);
-        given("ringlog.raft.grace.ms", &mut timing.grace_ms);
-        given("ringlog.raft.stream.ms", &mut timing.stream_ms);
-        let heartbeat_ms =
-            layers.number_if_set("broker.heartbeat.interval.ms").map_or(heartbeat_ms, whole_ticks);
+        given(BrokerConfig::raft_heartbeat_ms(layers), &mut timing.heartbeat_ms);
+        given(BrokerConfig::raft_proof_delay_ms(layers), &mut timing.proof_delay_ms_max);
+        given(BrokerConfig::raft_stall_ms(layers), &mut timing.stall_ms);
+        given(BrokerConfig::raft_count_ms(layers), &mut timing.count_ms);
+        given(BrokerConfig::raft_grace_ms(layers), &mut timing.grace_ms);
+        given(BrokerConfig::raft_stream_ms(layers), &mut timing.stream_ms);
+        let heartbeat_ms = BrokerConfig::broker_heartbeat_ms(layers).map_or(heartbeat_ms, whole_ticks);
         // Extra heartbeats do no harm, so a session that is set grows only if more of them are not enough.
-        let broker_session_ms = layers
-            .number_if_set("broker.session.timeout.ms")
+        let broker_session_ms = BrokerConfig::broker_session_ms(layers)
             .unwrap_or(session_ms.max(SESSION_HEARTBEATS_MIN * heartbeat_ms))
             .max(session_ms_min(timing.election_ms, heartbeat_ms.min(timing.election_ms)));
         let broker_heartbeat_ms = heartbeat_ms.min(whole_ticks(broker_session_ms / SESSION_HEARTBEATS_MIN));
-        let natural = |name| u64::try_from(layers.number(name)).expect("the option is at least 0");
         QuorumConfig {
             timing,
             broker_heartbeat_ms,
             broker_session_ms,
-            replica_lag_ms: layers
-                .number_if_set("replica.lag.time.max.ms")
-                .unwrap_or(lag_ms)
-                .max(REPLICA_LAG_MS_MIN),
-            node_id_wait_ms: natural("ringlog.node.id.wait.ms"),
-            snapshot_bytes: natural("metadata.log.max.record.bytes.between.snapshots")
-                .max(SNAPSHOT_BYTES_MIN),
-            snapshot_interval_ms: Some(natural("metadata.log.max.snapshot.interval.ms")).filter(|ms| *ms > 0),
+            replica_lag_ms: BrokerConfig::replica_lag_time_max_ms(layers),
+            node_id_wait_ms: BrokerConfig::node_id_wait_ms(layers),
+            snapshot_bytes: BrokerConfig::metadata_snapshot_bytes(layers).max(SNAPSHOT_BYTES_MIN),
+            snapshot_interval_ms: BrokerConfig::metadata_snapshot_interval_ms(layers),
         }
     }
 
@@ -148,7 +149,7 @@ impl QuorumConfig {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::{BrokerConfig, Settings};
+    use crate::config::Settings;
 
     fn settings(pairs: &[(&str, &str)]) -> Settings {
         pairs.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect()

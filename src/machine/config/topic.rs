@@ -1,8 +1,8 @@
-//! The resolved options of a topic, as plain typed fields for the data path.
+//! The types of a topic's parsed settings.
 
+use super::TopicConfig;
 use super::layers::{Layers, Settings, TopicLayers};
-use super::option::split_list;
-use crate::limits::MESSAGE_BYTES_MAX;
+use super::table::Value;
 
 /// What happens to old records (`cleanup.policy`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,79 +48,11 @@ pub enum Durability {
     Async,
 }
 
-/// The options of one topic on one broker. Sizes are bytes, times milliseconds; none means no limit.
-#[derive(Clone, Debug, PartialEq)]
-pub struct TopicConfig {
-    /// `cleanup.policy`
-    pub cleanup_policy: CleanupPolicy,
-    /// `compression.type` and the level that goes with it
-    pub compression: Compression,
-    /// `max.message.bytes`, capped at the largest batch that Ringlog stores
-    pub max_message_bytes: u32,
-    /// `message.timestamp.type`
-    pub timestamp_type: TimestampType,
-    /// `message.timestamp.before.max.ms`
-    pub timestamp_before_max_ms: i64,
-    /// `message.timestamp.after.max.ms`
-    pub timestamp_after_max_ms: i64,
-    /// `retention.ms`
-    pub retention_ms: Option<u64>,
-    /// `retention.bytes`
-    pub retention_bytes: Option<u64>,
-    /// `segment.bytes`
-    pub segment_bytes: u32,
-    /// `segment.ms`
-    pub segment_ms: u64,
-    /// `segment.jitter.ms`
-    pub segment_jitter_ms: u64,
-    /// `segment.index.bytes`
-    pub segment_index_bytes: u32,
-    /// `index.interval.bytes`
-    pub index_interval_bytes: u32,
-    /// `ringlog.durability`
-    pub durability: Durability,
-    /// `flush.ms`; none where it is Kafka's "never" (the largest number).
-    pub flush_ms: Option<u64>,
-    /// `unclean.leader.election.enable`
-    pub unclean_leader_election: bool,
-}
-
 impl TopicConfig {
     /// Resolves a topic's own settings over those of its broker.
     #[must_use]
     pub fn resolve(topic: &Settings, broker: Layers<'_>) -> TopicConfig {
-        let layers = TopicLayers { topic, broker };
-        let natural = |name| u64::try_from(layers.number(name)).expect("the option is at least 0");
-        let small = |name| u32::try_from(layers.number(name)).expect("the option is an Int of at least 0");
-        let limit = |name| u64::try_from(layers.number(name)).ok();
-        let is = |name, word| split_list(layers.word(name)).any(|each| each == word);
-        TopicConfig {
-            cleanup_policy: CleanupPolicy {
-                delete: is("cleanup.policy", "delete"),
-                compact: is("cleanup.policy", "compact"),
-            },
-            compression: compression(&layers),
-            max_message_bytes: small("max.message.bytes").min(MESSAGE_BYTES_MAX as u32),
-            timestamp_type: match layers.word("message.timestamp.type") {
-                "LogAppendTime" => TimestampType::LogAppendTime,
-                _ => TimestampType::CreateTime,
-            },
-            timestamp_before_max_ms: layers.number("message.timestamp.before.max.ms"),
-            timestamp_after_max_ms: layers.number("message.timestamp.after.max.ms"),
-            retention_ms: limit("retention.ms"),
-            retention_bytes: limit("retention.bytes"),
-            segment_bytes: small("segment.bytes"),
-            segment_ms: natural("segment.ms"),
-            segment_jitter_ms: natural("segment.jitter.ms"),
-            segment_index_bytes: small("segment.index.bytes"),
-            index_interval_bytes: small("index.interval.bytes"),
-            durability: match layers.word("ringlog.durability") {
-                "async" => Durability::Async,
-                _ => Durability::Commit,
-            },
-            flush_ms: Some(natural("flush.ms")).filter(|ms| *ms != i64::MAX as u64),
-            unclean_leader_election: layers.boolean("unclean.leader.election.enable"),
-        }
+        TopicConfig::from_layers(TopicLayers { topic, broker })
     }
 }
 
@@ -141,14 +73,13 @@ pub(super) fn default_min_insync(replicas: usize) -> usize {
     if replicas >= 3 { 2 } else { 1 }
 }
 
-fn compression(layers: &TopicLayers<'_>) -> Compression {
-    let level = |name| i32::try_from(layers.number(name)).expect("levels are Ints");
-    match layers.word("compression.type") {
+pub(super) fn compression(value: Value<TopicLayers<'_>>) -> Compression {
+    match value.text().unwrap_or_default() {
         "uncompressed" => Compression::Uncompressed,
-        "gzip" => Compression::Gzip(u32::try_from(level("compression.gzip.level")).ok()),
+        "gzip" => Compression::Gzip(u32::try_from(TopicConfig::gzip_level(value.layers)).ok()),
         "snappy" => Compression::Snappy,
-        "lz4" => Compression::Lz4(level("compression.lz4.level")),
-        "zstd" => Compression::Zstd(level("compression.zstd.level")),
+        "lz4" => Compression::Lz4(TopicConfig::lz4_level(value.layers)),
+        "zstd" => Compression::Zstd(TopicConfig::zstd_level(value.layers)),
         _ => Compression::Producer,
     }
 }

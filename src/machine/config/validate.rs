@@ -5,8 +5,8 @@ use super::option::{OptionDef, Update};
 use super::security::ACL_MODE;
 use super::unsupported::{check_connection_overrides, check_lockout};
 use super::{
-    BrokerConfig, broker_setting, has_effect, kafka, nearest_broker_option, nearest_topic_option,
-    topic_option,
+    BrokerConfig, TopicConfig, broker_setting, has_effect, kafka, nearest_broker_option,
+    nearest_topic_option, topic_option,
 };
 use crate::error::ErrorCode;
 
@@ -26,7 +26,7 @@ pub fn check_topic_settings(topic: &Settings, broker: Layers<'_>) -> Result<(), 
         def.validate(value)?;
     }
     let layers = TopicLayers { topic, broker };
-    let (min, max) = (layers.number("min.compaction.lag.ms"), layers.number("max.compaction.lag.ms"));
+    let (min, max) = (TopicConfig::min_compaction_lag_ms(layers), TopicConfig::max_compaction_lag_ms(layers));
     if min > max {
         return Err(format!(
             "conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max})"

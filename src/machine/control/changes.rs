@@ -45,7 +45,7 @@ impl Changes {
             return;
         }
         for topic in topics {
-            let config = cx.image().topic_config(topic, cx.node_id(), &cx.config.settings);
+            let config = cx.image().resolve_topic_config(topic, cx.node_id(), &cx.config.settings);
             if config.cleanup_policy.compact && !is_internal(&topic.name) && self.compacted.insert(topic.id) {
                 cx.report(Event::CompactionDisabled(Arc::clone(&topic.name)));
             }

@@ -12,7 +12,7 @@ pub(super) struct PreferredLeaders {
 }
 
 fn config(cx: &Context) -> BrokerConfig {
-    cx.image().broker_config(cx.node_id(), &cx.config.settings)
+    cx.image().resolve_broker_config(cx.node_id(), &cx.config.settings)
 }
 
 impl PreferredLeaders {

@@ -233,7 +233,8 @@ impl Image {
 
     /// A broker's options as they are now.
     #[must_use]
-    pub fn broker_config(&self, broker: i32, file: &Settings) -> BrokerConfig {
+    #[doc(hidden)]
+    pub fn resolve_broker_config(&self, broker: i32, file: &Settings) -> BrokerConfig {
         BrokerConfig::resolve(self.layers(broker, file))
     }
 
@@ -254,7 +255,8 @@ impl Image {
     /// A topic's options as they are now on this broker. What the broker's own topics hold is durable before anybody is
     /// answered, whatever is set.
     #[must_use]
-    pub fn topic_config(&self, topic: &Topic, broker: i32, file: &Settings) -> TopicConfig {
+    #[doc(hidden)]
+    pub fn resolve_topic_config(&self, topic: &Topic, broker: i32, file: &Settings) -> TopicConfig {
         let config = TopicConfig::resolve(&topic.settings, self.layers(broker, file));
         let durability = if is_internal(&topic.name) { Durability::Commit } else { config.durability };
         TopicConfig { durability, ..config }

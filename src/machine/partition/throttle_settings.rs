@@ -1,6 +1,6 @@
 //! The resolved replication throttles of a broker and of a topic.
 
-use crate::config::{Layers, Settings};
+use crate::config::{BrokerConfig, Settings};
 use std::collections::BTreeSet;
 
 /// A broker's rates in bytes a second; none for no limit.
@@ -14,17 +14,8 @@ pub struct ThrottleRates {
 }
 
 impl ThrottleRates {
-    #[doc(hidden)]
-    pub fn resolve(layers: Layers<'_>) -> ThrottleRates {
-        let rate = |name: &str| {
-            let set = |layer: &Settings| layer.get(name)?.trim().parse::<u64>().ok();
-            let rate = [layers.broker, layers.cluster, layers.file].into_iter().find_map(set);
-            rate.filter(|rate| *rate < i64::MAX as u64)
-        };
-        ThrottleRates {
-            leader: rate("leader.replication.throttled.rate"),
-            follower: rate("follower.replication.throttled.rate"),
-        }
+    pub(crate) fn of(config: &BrokerConfig) -> ThrottleRates {
+        ThrottleRates { leader: config.leader_throttled_rate, follower: config.follower_throttled_rate }
     }
 }
 
@@ -67,6 +58,7 @@ impl ThrottledPartitions {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Layers;
 
     #[test]
     fn a_list_selects_the_partitions_that_are_paired_with_this_broker() {
@@ -88,7 +80,11 @@ mod tests {
     fn each_side_has_its_own_rate() {
         let none = Settings::new();
         let broker = Settings::from([("leader.replication.throttled.rate".to_owned(), "5".to_owned())]);
-        let rates = ThrottleRates::resolve(Layers { broker: &broker, cluster: &none, file: &none });
+        let rates = ThrottleRates::of(&BrokerConfig::resolve(Layers {
+            broker: &broker,
+            cluster: &none,
+            file: &none,
+        }));
         assert_eq!(rates, ThrottleRates { leader: Some(5), follower: None });
     }
 }

@@ -364,10 +364,9 @@ impl<H: Host> ReplicaManager<H> {
             if request.is_client() { SMALL_BYTES_MAX } else { LEVEL_2_MESSAGE_BYTES_MAX.unsigned_abs() };
         if info.size as u64 > unchecked_bytes_max {
             let identity = &self.metadata.identity;
-            let memory_bytes = identity.static_settings.get("ringlog.memory.total.bytes");
             let capacity = Capacity {
                 metadata_level: self.metadata.image.metadata_level(),
-                memory_bytes: memory_bytes.and_then(|total| total.parse().ok()).unwrap_or(u64::MAX),
+                memory_bytes: self.metadata.config.memory_total_bytes.unwrap_or(u64::MAX),
                 shards: identity.shards as u64,
                 disk_free_bytes: self.host.disk_headroom(),
                 backlog_bytes: self.logs.store.wal().backlog_bytes(),

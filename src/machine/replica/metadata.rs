@@ -66,18 +66,16 @@ impl Metadata {
         self.transactions = TransactionConfig::resolve(layers);
         self.coordinator_memory = CoordinatorMemory::resolve(layers);
         self.config =
-            Rc::new(self.image.broker_config(self.identity.node_id, &self.identity.static_settings));
+            Rc::new(self.image.resolve_broker_config(self.identity.node_id, &self.identity.static_settings));
     }
 
     pub fn topic_config(&self, topic: &Topic) -> Rc<TopicConfig> {
-        Rc::new(self.image.topic_config(topic, self.identity.node_id, &self.identity.static_settings))
+        Rc::new(self.image.resolve_topic_config(topic, self.identity.node_id, &self.identity.static_settings))
     }
 
     /// `None` if the topic is not compacted.
-    pub fn compaction_config(&self, topic: &Topic, config: &TopicConfig) -> Option<CompactionConfig> {
-        let layers = self.image.layers(self.identity.node_id, &self.identity.static_settings);
-        (config.cleanup_policy.compact && self.image.metadata_level() >= LEVEL_7)
-            .then(|| CompactionConfig::resolve(&topic.settings, layers))
+    pub fn compaction_config(&self, config: &TopicConfig) -> Option<CompactionConfig> {
+        (config.cleanup_policy.compact && self.image.metadata_level() >= LEVEL_7).then(|| config.into())
     }
 
     pub fn cleaner_config(&self) -> CleanerConfig {
@@ -86,7 +84,7 @@ impl Metadata {
     }
 
     pub fn throttle_rates(&self) -> ThrottleRates {
-        ThrottleRates::resolve(self.image.layers(self.identity.node_id, &self.identity.static_settings))
+        ThrottleRates::of(&self.config)
     }
 
     /// Whether this broker's replica is throttled as a leader, and as a follower.

@@ -81,7 +81,7 @@ impl<H: Host> ReplicaManager<H> {
     /// the broker was down, so that their logs are deleted. A partition stays open until its topic is deleted.
     fn open_topic(&mut self, topic: &Topic) -> Rc<TopicView> {
         let config = self.metadata.topic_config(topic);
-        let compaction = self.metadata.compaction_config(topic, &config);
+        let compaction = self.metadata.compaction_config(&config);
         let identity = &self.metadata.identity;
         let mut view = match self.table.topic(topic.id) {
             Some(known) => TopicView::clone(known),
@@ -135,7 +135,7 @@ impl<H: Host> ReplicaManager<H> {
     fn configure_topic(&mut self, now: Time, topic: &Topic) {
         let Some(view) = self.table.topic(topic.id).cloned() else { return };
         let config = self.metadata.topic_config(topic);
-        let compaction = self.metadata.compaction_config(topic, &config);
+        let compaction = self.metadata.compaction_config(&config);
         for ix in view.local() {
             self.table.get_mut(ix).expect("a local partition is open").configure(&config, compaction);
             self.logs.store.configure(ix, self.host.tune_log(log_settings(&config)));

@@ -33,7 +33,8 @@ impl Harness {
         for index in 0..partitions {
             image.apply(&Record::Partition { topic: TOPIC, index, partition: Partition::default() });
         }
-        let mut coordinator = TransactionCoordinator::new(&image.broker_config(1, &Settings::default()));
+        let mut coordinator =
+            TransactionCoordinator::new(&image.resolve_broker_config(1, &Settings::default()));
         let env = Environment {
             image: Arc::new(image),
             address: Address { node: 1, shard: 0 },

@@ -41,7 +41,7 @@ pub(super) fn create_topics(
         partitions: 0,
         candidates: partitions::candidates(image),
         keys: KeyChooser::new(image),
-        defaults: image.broker_config(context.node_id, context.settings),
+        defaults: image.resolve_broker_config(context.node_id, context.settings),
     };
     topics
         .iter()

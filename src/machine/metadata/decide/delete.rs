@@ -19,7 +19,7 @@ pub(super) fn delete_topics(
 ) -> Vec<DeletedTopic> {
     let names = repeated(topics.iter().filter_map(|topic| topic.name.as_deref()));
     let ids = repeated(topics.iter().filter_map(|topic| topic.id.as_ref()));
-    let enabled = image.broker_config(context.node_id, context.settings).delete_topics;
+    let enabled = image.resolve_broker_config(context.node_id, context.settings).delete_topics;
     let mut gone = BTreeSet::new();
     topics
         .iter()

@@ -66,7 +66,7 @@ pub struct Context<'a> {
 
 impl Context<'_> {
     fn topic_config(&self, image: &Image, topic: &Topic) -> TopicConfig {
-        image.topic_config(topic, self.node_id, self.settings)
+        image.resolve_topic_config(topic, self.node_id, self.settings)
     }
 }
 

@@ -4,12 +4,11 @@ use super::held::each_where;
 use super::{Context, repeated};
 use crate::config::{
     BROKER_OPTIONS, Kind, OptionDef, Settings, Update, broker_option, broker_setting, canonical,
-    check_broker_settings, check_scope, check_topic_settings, is_balance_option, needs_level_3,
-    needs_level_9, split_list, topic_option,
+    check_broker_settings, check_scope, check_topic_settings, needed_level, split_list, topic_option,
 };
 use crate::error::ErrorCode;
 use crate::metadata::command::{AlterOp, ApiError, ConfigResource, GivenSettings, SettingChange};
-use crate::metadata::features::{LEVEL_3, LEVEL_5, LEVEL_6, LEVEL_9, LEVEL_MIN, METADATA_LEVEL};
+use crate::metadata::features::METADATA_LEVEL;
 use crate::metadata::image::Image;
 use crate::metadata::record::{Partition, Record, Topic};
 use crate::security::acl::AclMode;
@@ -224,17 +223,10 @@ pub(super) fn check_level<'a>(
     mut settings: impl Iterator<Item = (&'a String, &'a String)>,
 ) -> Result<(), ApiError> {
     let level = image.metadata_level();
-    let needed = |name: &str, value: &str| match () {
-        () if needs_level_9(name) => LEVEL_9,
-        () if name == AclMode::SETTING => LEVEL_6,
-        () if is_balance_option(name) => LEVEL_5,
-        () if needs_level_3(name, value) => LEVEL_3,
-        () => LEVEL_MIN,
-    };
-    let Some((name, value)) = settings.find(|(name, value)| level < needed(name, value)) else {
+    let Some((name, value)) = settings.find(|(name, value)| level < needed_level(name, value)) else {
         return Ok(());
     };
-    let needed = needed(name, value);
+    let needed = needed_level(name, value);
     let message = format!(
         "{name}={value} needs {METADATA_LEVEL} {needed}, but the cluster is at level {level}. Upgrade all brokers, then \
          run `ringlog cluster features --set {METADATA_LEVEL}={needed}`; after that the cluster cannot be rolled back."
@@ -412,7 +404,7 @@ mod tests {
         let id = cluster.topic("t", 1, 1);
         let max = |cluster: &Cluster| {
             let topic = cluster.image.topic(id).unwrap();
-            cluster.image.topic_config(topic, 1, &cluster.settings).max_message_bytes
+            cluster.image.resolve_topic_config(topic, 1, &cluster.settings).max_message_bytes
         };
         let set = |value| vec![change("message.max.bytes", AlterOp::Set, value)];
         incremental(&mut cluster, ConfigResource::Cluster, set("2000")).unwrap();

@@ -313,7 +313,7 @@ impl World {
         for (shard, state) in states.into_iter().enumerate() {
             let (map, static_settings) = (Arc::clone(&map), self.settings.clone());
             let identity = ShardIdentity { node_id, incarnation, shard, shards, map, static_settings };
-            let config = image.broker_config(node_id, &self.settings);
+            let config = image.resolve_broker_config(node_id, &self.settings);
             let mut store = Store::new(self.sizes.store, state, self.rng.next());
             // Every batch that is large enough goes direct.
             store.enable_direct_writes(1);
