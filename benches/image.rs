@@ -43,7 +43,7 @@ impl Cluster {
 
     fn run(&mut self, command: &Command) {
         let batch = self.decide(command);
-        self.image.apply_batch(&batch);
+        self.image.replay(&batch);
     }
 
     fn create(&mut self, name: String) {
@@ -62,7 +62,7 @@ fn registration(id: i32) -> Registration {
         start: 1,
         endpoints: vec![Endpoint { listener: "PLAINTEXT".into(), host: "127.0.0.1".into(), port: 9092 }],
         rack: Some(format!("rack{}", id % 3)),
-        features: supported_features(),
+        features: supported_features().into(),
         capacity: Capacity::default(),
         lost: Vec::new(),
         unsynced: Vec::new(),
@@ -118,11 +118,11 @@ fn main() {
     let fence = cluster.decide(&Command::FenceBroker { id: 1, epoch: 0 });
     let applied = |batch: &Batch| {
         let mut after = before.clone();
-        after.apply_batch(batch);
+        after.replay(batch);
         after
     };
     let (small, large) = (applied(&one), applied(&fence));
-    let bytes = before.snapshot().expect("there is something").encode();
+    let bytes = before.to_snapshot().expect("there is something").encode();
     let rows = [
         ("clone the image", median(|| before.clone())),
         ("apply: create one partition", median(|| applied(&one))),
@@ -130,10 +130,10 @@ fn main() {
         ("decide: fence a broker", median(|| cluster.decide(&Command::FenceBroker { id: 1, epoch: 0 }))),
         ("apply: fence a broker", median(|| applied(&fence))),
         ("delta: fence a broker", median(|| Delta::between(&before, &large))),
-        ("encode a snapshot", median(|| before.snapshot().map(|snapshot| snapshot.encode()))),
+        ("encode a snapshot", median(|| before.to_snapshot().map(|snapshot| snapshot.encode()))),
         (
             "restore from a snapshot",
-            median(|| Batch::decode(&bytes).map(|snapshot| Image::restore(&snapshot))),
+            median(|| Batch::decode(&bytes).map(|snapshot| Image::from_snapshot(&snapshot))),
         ),
     ];
     println!(

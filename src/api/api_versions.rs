@@ -12,7 +12,7 @@ use crate::api::wire::text;
 use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::features::{LEVEL_8, TRANSACTION_VERSION, is_marker};
+use ringlog_machine::metadata::features::{LEVEL_8, TRANSACTION_VERSION};
 
 /// The first version that may name features whose lowest level is 0 (KIP-1022): earlier clients fail on them.
 const FEATURE_LEVEL_ZERO_SINCE: i16 = 4;
@@ -29,10 +29,8 @@ pub fn reply(version: i16, request: &ApiVersionsRequest, view: View<'_>) -> ApiV
     if version < 3 {
         return response;
     }
-    let supported = view.image.broker(view.node_id).into_iter().flat_map(|broker| &broker.features);
+    let supported = view.image.broker(view.node_id).into_iter().flat_map(|broker| broker.feature_levels());
     let implied = (view.image.metadata_level() >= LEVEL_8).then_some((TRANSACTION_VERSION, 2));
-    let supported =
-        supported.map(|(name, range)| (name.as_str(), *range)).filter(|(name, _)| !is_marker(name));
     let supported = supported.chain(implied.map(|(name, level)| (name, (0, level))));
     let supported = supported.filter(|(_, (min, _))| *min > 0 || version >= FEATURE_LEVEL_ZERO_SINCE).map(
         |(name, (min, max))| {

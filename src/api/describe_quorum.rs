@@ -10,7 +10,6 @@ use kafka_protocol::messages::describe_quorum_response::{
 use kafka_protocol::messages::{BrokerId, DescribeQuorumRequest, DescribeQuorumResponse};
 use ringlog_machine::controller::{FIGURES_TAG, QuorumReplica, QuorumState};
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::features::version_of;
 use ringlog_machine::metadata::{ApiError, Image};
 use ringlog_machine::peer::plan::LISTENER;
 use serde::Serialize;
@@ -86,7 +85,7 @@ pub fn reply(version: i16, state: Result<QuorumState, ErrorCode>) -> DescribeQuo
 /// Adds the version with which each broker last registered.
 pub(crate) fn with_versions(mut response: DescribeQuorumResponse, image: &Image) -> DescribeQuorumResponse {
     let versions: BTreeMap<i32, &str> =
-        image.brokers().filter_map(|broker| Some((broker.id, version_of(&broker.features)?))).collect();
+        image.brokers().filter_map(|broker| Some((broker.id, broker.version()?))).collect();
     for partition in response.topics.iter_mut().flat_map(|topic| &mut topic.partitions) {
         let json = serde_json::to_vec(&versions).expect("integers are valid keys");
         partition.unknown_tagged_fields.insert(VERSIONS_TAG, json.into());

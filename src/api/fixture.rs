@@ -135,7 +135,7 @@ impl Fixture {
         let base = self.image.offset();
         let offset = base.map_or(0, |offset| offset + 1);
         let batch = Batch { offset, base, timestamp_ms: 0, records: decision.records };
-        self.image.apply_batch(&batch);
+        self.image.replay(&batch);
     }
 }
 
@@ -153,7 +153,7 @@ fn registration(id: i32) -> Registration {
             port: 9091 + u16::try_from(id).expect("ids are small"),
         }],
         rack: Some("a".into()),
-        features: BTreeMap::from([("group.version".into(), (0, 1))]),
+        features: BTreeMap::from([("group.version".into(), (0, 1))]).into(),
         capacity: Capacity::default(),
         lost: vec![],
         unsynced: Vec::new(),

@@ -10,16 +10,13 @@ use crate::control::start::DataFolder;
 use crate::shard::NodeState;
 use crate::version_file::{self, BASE_FORMAT, IN_MEMORY_FORMAT, RAFT_FORMAT, UNFINISHED_REPAIR, VersionFile};
 use ringlog_machine::config::BrokerConfig;
-use ringlog_machine::metadata::features::{
-    FOUNDER_LEVEL, LEVEL_MAX, METADATA_LEVEL, PEER_OFFSETS, PEERS_SECURED, version_marker,
-};
+use ringlog_machine::metadata::features::{BrokerFeatures, LEVEL_MAX, METADATA_LEVEL};
 use ringlog_machine::metadata::sharding::{SHARDS_MAX, Sharding};
 use ringlog_machine::metadata::{Endpoint, Image, Registration, supported_features};
 use ringlog_machine::peer;
 use ringlog_storage::disk::{Disk, Open};
 use ringlog_storage::layout;
 use ringlog_storage::recovery::{self, Error, FIRST_FILE_BYTES, Loss, Plan, Recovered, Unreadable};
-use std::collections::BTreeMap;
 use uuid::Uuid;
 
 /// Most partitions that the refusal to start for damage names: it is one line. `ringlog check` names all of them.
@@ -221,11 +218,7 @@ pub(super) fn registration(
         node.security.listeners.iter().map(|l| endpoint(&l.name, &l.advertised)).collect();
     endpoints
         .extend(node.identity.peer_address.iter().map(|address| endpoint(peer::plan::LISTENER, address)));
-    let mut features = features(node, image);
-    if node.security.config.secures_peers(options.has_open_peer_port()) {
-        features.insert(PEERS_SECURED.to_owned(), (1, 1));
-    }
-    features.insert(PEER_OFFSETS.to_owned(), (0, 0));
+    let features = features(node, image, node.security.config.secures_peers(options.has_open_peer_port()));
     warn_if_replacing(found, node, image);
     let unsynced = if found.clean { Vec::new() } else { unsynced(recovered, node.node_id, image) };
     let lost = shared(&found.lost, node.node_id, image);
@@ -280,7 +273,7 @@ fn warn_if_replacing(found: &VersionFile, node: &NodeState, image: &Image) {
 
 /// The features to register with. A founder of a new cluster also asks for the metadata level to be raised; in an upgraded
 /// cluster the operator is reminded to.
-fn features(node: &NodeState, image: &Image) -> BTreeMap<String, (i16, i16)> {
+fn features(node: &NodeState, image: &Image, has_secured_peers: bool) -> BrokerFeatures {
     // Read again: the control executor writes the level when it founds the cluster.
     let wanted =
         version_file::read_any(&*node.data_dir.disk).ok().flatten().and_then(|file| file.founder_level);
@@ -294,12 +287,15 @@ fn features(node: &NodeState, image: &Image) -> BTreeMap<String, (i16, i16)> {
              rolled back after that"
         );
     }
-    let mut features = supported_features();
-    features.extend([version_marker(crate::VERSION)]);
-    features.extend(wanted.map(|level| (FOUNDER_LEVEL.to_owned(), (level, level))));
-    // From the same image as in `recover`: followers must find each partition on the shard that has its log.
-    features.extend(Sharding::for_start(image, node.node_id, node.shards).feature());
-    features
+    BrokerFeatures {
+        levels: supported_features(),
+        founder_level: wanted,
+        // From the same image as in `recover`: followers must find each partition on the shard that has its log.
+        hash_base: Sharding::for_start(image, node.node_id, node.shards).stated_hash_base(),
+        has_secured_peers,
+        serves_peer_offsets: true,
+        version: Some(crate::VERSION.to_owned()),
+    }
 }
 
 /// Partitions of which a crash may have taken records that were acknowledged. Where the end of a log cannot be read, these may

@@ -180,7 +180,7 @@ fn what_a_repair_gave_up_is_told_where_there_are_other_replicas() {
         records.push(Record::Partition { topic, index, partition });
     }
     let mut image = Image::default();
-    image.apply_batch(&Batch { offset: 1, base: None, timestamp_ms: 1, records });
+    image.replay(&Batch { offset: 1, base: None, timestamp_ms: 1, records });
     let unknown = Uuid::from_u128(8);
     assert_eq!(shared(&[(topic, 0), (topic, 1), (unknown, 0)], 1, &image), [(topic, 0)]);
 }
@@ -194,7 +194,7 @@ fn where_the_end_of_a_log_cannot_be_read_records_of_any_partition_may_be_missing
         records.push(Record::Partition { topic, index, partition });
     }
     let mut image = Image::default();
-    image.apply_batch(&Batch { offset: 1, base: None, timestamp_ms: 1, records });
+    image.replay(&Batch { offset: 1, base: None, timestamp_ms: 1, records });
     for (is_at_end, expected) in [(false, vec![]), (true, vec![(topic, 0), (topic, 2)])] {
         let file = Unreadable { path: "wal/1/0/00000000.wal".to_owned(), blocks: vec![4096], is_at_end };
         let report = recovery::Report { unreadable: vec![file], ..recovery::Report::default() };
@@ -214,7 +214,7 @@ fn a_generation_is_missed_only_in_a_folder_that_was_registered() {
         let broker = registered_broker(options.node_id, directory);
         let topic = Record::Topic { id: Uuid::from_u128(7), name: "t".to_owned() };
         let mut image = Image::default();
-        image.apply_batch(&Batch { offset: 1, base: None, timestamp_ms: 1, records: vec![broker, topic] });
+        image.replay(&Batch { offset: 1, base: None, timestamp_ms: 1, records: vec![broker, topic] });
         image
     };
     let version = VersionFile {

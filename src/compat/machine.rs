@@ -39,7 +39,11 @@ pub use ringlog_machine::group;
 
 pub use ringlog_machine::latency;
 
-pub use ringlog_machine::metadata;
+/// The metadata state machine: brokers, topics, partitions and settings of the cluster.
+pub mod metadata {
+    pub use ringlog_machine::metadata::compat::{Batch, Record, Registration};
+    pub use ringlog_machine::metadata::*;
+}
 
 pub use ringlog_machine::partition;
 

@@ -102,7 +102,7 @@ pub(super) fn level(level: i16) -> u16 {
 fn carried_image(carried: &CarriedOver) -> Result<Bytes, String> {
     let batch = Batch::decode(&carried.image)
         .map_err(|e| format!("cannot migrate the metadata to the Raft log: {e}"))?;
-    let image = Image::restore(&Batch { offset: 1, ..batch });
+    let image = Image::from_snapshot(&Batch { offset: 1, ..batch });
     Ok(encode_snapshot(&image))
 }
 

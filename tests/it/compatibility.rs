@@ -1,5 +1,8 @@
 //! What the releases wrote and offered still works. `tests/compatibility/` holds the recordings.
 
+use ringlog::control::raft_log;
+use ringlog_machine::metadata::{Batch, BrokerFeatures, METADATA_LEVEL, Record};
+use ringlog_storage::disk::RealDisk;
 use ringlog_tests::broker::eventually;
 use ringlog_tests::cli::run;
 use ringlog_tests::released::contents::Contents;
@@ -60,6 +63,28 @@ fn the_directory_of_a_killed_released_broker_opens_whole() {
 #[test]
 fn the_directories_of_a_killed_released_cluster_open_whole() {
     opens_whole(CLUSTER);
+}
+
+#[test]
+fn the_metadata_of_0_2_decode_to_typed_records_with_the_same_bytes() {
+    let directory = CLUSTER.of(V0_2).extract(1);
+    let stored = raft_log::read(&RealDisk::new(directory.path())).unwrap().stored;
+    let mut records = Vec::new();
+    for bytes in stored.proposed().map(|(_, bytes)| bytes).chain([&stored.snapshot().unwrap().data]) {
+        let batch = Batch::decode(bytes).unwrap();
+        assert_eq!(batch.encode(), bytes[..]);
+        records.extend(batch.records);
+    }
+    assert!(records.iter().any(|record| matches!(record, Record::ShardKeys { .. })));
+    assert!(records.iter().any(|record| matches!(record, Record::Acl { .. })));
+    assert!(records.iter().any(|record| matches!(record, Record::Credential { .. })));
+    assert!(records.iter().any(|record| matches!(record, Record::Quota { .. })));
+    for record in records {
+        let Record::Broker(broker) = record else { continue };
+        let features = BrokerFeatures::from(broker.features.clone());
+        assert!(features.levels.keys().eq([METADATA_LEVEL]), "{features:?}");
+        assert_eq!(broker.features, features.into());
+    }
 }
 
 #[test]

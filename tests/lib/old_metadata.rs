@@ -14,8 +14,13 @@ pub use files::{log_file, log_path, snapshot_file};
 fn as_then(record: Record) -> Option<Record> {
     match record {
         Record::Outcome { .. } | Record::BrokerEpochs { .. } => None,
-        Record::TopicSetting { name, .. } if name == "ringlog.shard.keys" => None,
-        Record::BrokerSetting { name, .. } if name.starts_with("ringlog.balancer.") => None,
+        Record::ShardKeys { .. }
+        | Record::FoundedWithBalancer(_)
+        | Record::Rebalancing(_)
+        | Record::BrokerMode { .. }
+        | Record::Move { .. }
+        | Record::ManualPartitions { .. }
+        | Record::TargetFactor { .. } => None,
         Record::Feature { name, .. } if name == METADATA_LEVEL => Some(Record::Feature { name, level: 1 }),
         Record::Broker(broker) => Some(Record::Broker(Broker { start: 0, ..broker })),
         other => Some(other),
@@ -28,7 +33,7 @@ fn as_then(record: Record) -> Option<Record> {
 /// When the folder is none.
 pub fn to_format_3(data: &Path) {
     let image = ringlog::control::read_image(&RealDisk::new(data)).expect("the metadata are whole");
-    let snapshot = image.snapshot().expect("a cluster has metadata");
+    let snapshot = image.to_snapshot().expect("a cluster has metadata");
     let records = snapshot.records.into_iter().filter_map(as_then).collect();
     let batch = Batch { offset: 0, base: None, records, ..snapshot };
     std::fs::remove_dir_all(data.join("metadata/raft")).expect("a folder of the Raft log");

@@ -73,7 +73,7 @@ pub fn registration(config: &Config) -> Registration {
         start: 0,
         endpoints: config.peer_address.clone().map(listener).into_iter().collect(),
         rack: None,
-        features: supported_features(),
+        features: supported_features().into(),
         capacity: Capacity::default(),
         lost: Vec::new(),
         unsynced: Vec::new(),

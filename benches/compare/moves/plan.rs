@@ -75,12 +75,7 @@ impl Cluster {
         };
         let records = decide(&self.image, &mut context, command).records;
         let base = self.image.offset();
-        self.image.apply_batch(&Batch {
-            offset: base.map_or(0, |base| base + 1),
-            base,
-            timestamp_ms: 0,
-            records,
-        });
+        self.image.replay(&Batch { offset: base.map_or(0, |base| base + 1), base, timestamp_ms: 0, records });
     }
 
     fn register(&mut self, id: i32) {
@@ -92,7 +87,7 @@ impl Cluster {
             start: 1,
             endpoints: vec![Endpoint { listener: "PLAINTEXT".into(), host: "127.0.0.1".into(), port: 9092 }],
             rack: Some(format!("rack{}", id % RACKS)),
-            features: supported_features(),
+            features: supported_features().into(),
             capacity: Capacity::default(),
             lost: Vec::new(),
             unsynced: Vec::new(),

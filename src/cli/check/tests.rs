@@ -244,7 +244,7 @@ fn the_log_of_groups_is_cut_where_its_first_segments_are_missing() {
     let (folder, _) = look(&lab.disk).unwrap();
     let records = vec![Record::Topic { id: TOPIC, name: OFFSETS_TOPIC.to_owned() }];
     let (mut image, mut report) = (Image::default(), Report::default());
-    image.apply_batch(&Batch { offset: 1, base: None, timestamp_ms: 1, records });
+    image.replay(&Batch { offset: 1, base: None, timestamp_ms: 1, records });
     let partition = &folder.partitions[&key(0)];
     check_partition(&lab.disk, &image, partition, &ProgressBar::hidden(), &mut report).unwrap();
     let repairs: Vec<_> = report.findings.into_iter().map(|finding| finding.repair).collect();

@@ -10,7 +10,7 @@ use crate::cli::failure::Failure;
 use crate::control::metadata_log::{SNAPSHOT_MAGIC, snapshot_body};
 use crate::control::raft_log;
 use ringlog_machine::consensus::log::{HardState, LogRecord, Snapshot};
-use ringlog_machine::metadata::{Batch, Broker, BrokerState, DecodeError, Partition, Record, security};
+use ringlog_machine::metadata::{Batch, DecodeError, Record};
 
 /// Prints a snapshot, a log file, or which of them count, whichever it is.
 pub fn dump(source: &Source, out: &mut Lines) -> Result<(), Failure> {
@@ -177,58 +177,13 @@ fn record_text(record: &Record) -> String {
 }
 
 fn record_json(record: &Record) -> Value {
-    let fields = match record {
-        Record::Cluster { id } => json!({ "kind": "cluster", "cluster_id": id }),
-        Record::Feature { name, level } => json!({ "kind": "feature", "name": name, "level": level }),
-        Record::Broker(broker) => broker_json(broker),
-        Record::Topic { id, name } => json!({ "kind": "topic", "topic_id": id, "name": name }),
-        Record::Partition { topic, index, partition } => partition_json(topic, *index, partition),
-        Record::TopicDeleted { id } => json!({ "kind": "topic_deleted", "topic_id": id }),
-        Record::TopicSetting { topic, name, value } => {
-            json!({ "kind": "topic_setting", "topic_id": topic, "name": name, "value": value })
-        }
-        Record::BrokerSetting { broker, name, value } => {
-            let value =
-                value.as_deref().map(|value| if security::is_secret(name) { "[hidden]" } else { value });
-            json!({ "kind": "broker_setting", "broker": broker, "name": name, "value": value })
-        }
-        Record::BrokerUnregistered { id } => json!({ "kind": "broker_unregistered", "node_id": id }),
-        Record::BrokerEpochs { next } => json!({ "kind": "broker_epochs", "next": next }),
-        Record::Outcome { origin, reply } => json!({ "kind": "outcome", "node_id": origin.node,
-            "incarnation": origin.incarnation, "sequence": origin.sequence, "low": origin.low,
-            "reply_bytes": reply.len() }),
-        Record::ProducerIds { next } => json!({ "kind": "producer_ids", "next": next }),
-    };
+    let fields = record.to_json();
     let mut object = Map::new();
     object.insert("type".into(), json!("record"));
     if let Value::Object(fields) = fields {
         object.extend(fields);
     }
     Value::Object(object)
-}
-
-fn broker_json(broker: &Broker) -> Value {
-    let state = match broker.state {
-        BrokerState::Fenced => "fenced",
-        BrokerState::Unfenced => "unfenced",
-        BrokerState::Stopping => "stopping",
-    };
-    let endpoints: Vec<Value> = broker
-        .endpoints
-        .iter()
-        .map(|e| json!({ "listener": e.listener, "host": e.host, "port": e.port }))
-        .collect();
-    json!({ "kind": "broker", "node_id": broker.id, "epoch": broker.epoch, "state": state,
-        "directory_id": broker.directory, "incarnation": broker.incarnation, "start": broker.start, "rack": broker.rack,
-        "endpoints": endpoints, "lost_partitions": broker.lost.len() })
-}
-
-fn partition_json(topic: &uuid::Uuid, index: i32, partition: &Partition) -> Value {
-    json!({ "kind": "partition", "topic_id": topic, "partition": index, "replicas": partition.replicas,
-        "isr": partition.isr, "elr": partition.elr, "adding": partition.adding, "removing": partition.removing,
-        "leader": partition.leader,
-        "last_known_leader": partition.last_known_leader, "leader_epoch": partition.leader_epoch,
-        "partition_epoch": partition.partition_epoch })
 }
 
 #[cfg(test)]

@@ -8,8 +8,8 @@ use super::presence::Presence;
 use super::*;
 use crate::metadata::fixture::{Cluster, registration};
 use crate::metadata::{
-    ApiError, Capacity, Command, ConfigResource, Image, IsrChange, LEVEL_MAX, METADATA_LEVEL, OFFSETS_TOPIC,
-    Partition, Record, Registration,
+    ApiError, BrokerFeatures, Capacity, Command, ConfigResource, Image, IsrChange, LEVEL_MAX, METADATA_LEVEL,
+    OFFSETS_TOPIC, Partition, Record, Registration,
 };
 use proptest::prelude::*;
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,7 +45,7 @@ impl Lab {
         let (rack, capacity) = (rack.map(|rack| rack.to_string()), Capacity { cores, ..Capacity::default() });
         let start = self.image().broker(id).map_or(1, |broker| broker.start + 1);
         let incarnation = uuid::Uuid::from_u64_pair(start, id as u64);
-        let features = crate::metadata::supported_features();
+        let features = BrokerFeatures::from(crate::metadata::supported_features());
         self.cluster.run(&Command::RegisterBroker(Registration {
             rack,
             features,
@@ -114,7 +114,7 @@ impl Lab {
             Ok(records)
         };
         self.cluster.record(start).unwrap();
-        assert_eq!(Image::restore(&self.image().snapshot().unwrap()), *self.image());
+        assert_eq!(Image::from_snapshot(&self.image().to_snapshot().unwrap()), *self.image());
         plan
     }
 
@@ -430,7 +430,7 @@ fn what_cannot_be_met_is_refused() {
 fn a_removed_broker_that_restarts_is_still_draining() {
     let mut lab = Lab::new(2, 0);
     lab.change(Change::Decommission { node: 2, force: false }).unwrap();
-    let features = crate::metadata::supported_features();
+    let features = BrokerFeatures::from(crate::metadata::supported_features());
     for (at, directory, mode) in
         [(1, registration(2).directory, BrokerMode::Draining), (2, uuid::Uuid::max(), BrokerMode::Active)]
     {

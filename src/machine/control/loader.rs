@@ -79,7 +79,7 @@ impl Loader {
             if !entry.data.is_empty() {
                 let batch = decode_entry(entry.index, &entry.data);
                 let batch = batch.expect("an entry of the metadata that this version can read");
-                image.get_or_insert_with(|| Image::clone(&self.image)).apply_batch(&batch);
+                image.get_or_insert_with(|| Image::clone(&self.image)).replay(&batch);
             }
         }
         image.map(|image| self.replace(image))
@@ -103,7 +103,7 @@ impl Loader {
         let mut image = Image::clone(self.newest());
         for (index, data) in batches {
             let Ok(batch) = decode_entry(*index, data) else { return };
-            image.apply_batch(&batch);
+            image.replay(&batch);
         }
         self.lookahead = Some(Arc::new(image));
     }
@@ -176,7 +176,7 @@ impl Loader {
 /// The data of a snapshot of this image. Empty if nothing was applied to it.
 #[must_use]
 pub fn encode_snapshot(image: &Image) -> Bytes {
-    image.snapshot().map(|batch| Bytes::from(batch.encode())).unwrap_or_default()
+    image.to_snapshot().map(|batch| Bytes::from(batch.encode())).unwrap_or_default()
 }
 
 /// The data of the snapshot that every founding voter starts with: the cluster id and the metadata level.
@@ -185,7 +185,7 @@ pub fn founding_snapshot(cluster: Uuid) -> Bytes {
     let mut image = Image::default();
     let level = Record::Feature { name: METADATA_LEVEL.to_owned(), level: FOUNDING_LEVEL };
     let records = vec![Record::Cluster { id: cluster }, level];
-    image.apply_batch(&Batch { offset: 1, base: None, timestamp_ms: 0, records });
+    image.replay(&Batch { offset: 1, base: None, timestamp_ms: 0, records });
     encode_snapshot(&image)
 }
 
@@ -197,13 +197,13 @@ pub fn stored_image(stored: &Stored) -> Result<Image, DecodeError> {
         None => Image::default(),
     };
     for (index, data) in stored.proposed() {
-        image.apply_batch(&decode_entry(index, data)?);
+        image.replay(&decode_entry(index, data)?);
     }
     Ok(image)
 }
 
 pub(super) fn decode_snapshot(data: &Bytes) -> Result<Image, DecodeError> {
-    if data.is_empty() { Ok(Image::default()) } else { Ok(Image::restore(&Batch::decode(data)?)) }
+    if data.is_empty() { Ok(Image::default()) } else { Ok(Image::from_snapshot(&Batch::decode(data)?)) }
 }
 
 fn decode_entry(index: u64, data: &Bytes) -> Result<Batch, DecodeError> {

@@ -8,6 +8,7 @@ use super::loader::{decode_snapshot, encode_snapshot, stored_image};
 use crate::consensus::log::{Snapshot, Stored};
 use crate::consensus::{Members, Peer};
 pub use crate::metadata::survivors::Survival;
+use crate::metadata::survivors::for_survivors;
 use crate::metadata::{DecodeError, Image};
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,7 +66,7 @@ pub fn plan(stored: &Stored, me: Peer, others: &[i32], cluster: Uuid) -> Result<
     let directories = survivors.iter().map(directory).collect::<Result<_, Refusal>>()?;
     let members = Members::recovered(cluster, me.node, directories);
     let (index, term) = (stored.last_index() + 1, stored.last_term() + 1);
-    let (after, partitions) = before.for_survivors((cluster, index.cast_signed()), me.node, &survivors);
+    let (after, partitions) = for_survivors(&before, (cluster, index.cast_signed()), me.node, &survivors);
     let snapshot = Snapshot { index, term, members, data: encode_snapshot(&after) };
     Ok(Recovery { snapshot, before, after, partitions, drops_metadata: false })
 }

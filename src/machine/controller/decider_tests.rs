@@ -35,7 +35,7 @@ fn registration(rack: Option<String>) -> Registration {
         start: 1,
         endpoints: Vec::new(),
         rack,
-        features: std::collections::BTreeMap::new(),
+        features: Default::default(),
         capacity: Capacity::default(),
         lost: Vec::new(),
         unsynced: Vec::new(),
@@ -108,7 +108,7 @@ impl Voter {
         if let Some(entry) = entry {
             let mut batch = Batch::decode(&entry).expect("it is one");
             batch.offset = self.index as i64;
-            self.image.apply_batch(&batch);
+            self.image.replay(&batch);
         }
         self.controller.applied(self.index, term, &mut self.out);
         self.controller.check();

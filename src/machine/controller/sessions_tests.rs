@@ -27,7 +27,7 @@ fn registration(id: i32, incarnation: u128) -> Registration {
         start: incarnation as u64,
         endpoints: Vec::new(),
         rack: None,
-        features: std::collections::BTreeMap::new(),
+        features: Default::default(),
         capacity: Capacity::default(),
         lost: Vec::new(),
         unsynced: Vec::new(),
@@ -73,7 +73,7 @@ impl Leader {
         let base = self.image.offset();
         let offset = base.map_or(0, |offset| offset + 1);
         let batch = crate::metadata::Batch { offset, base, timestamp_ms: 0, records };
-        self.image.apply_batch(&batch);
+        self.image.replay(&batch);
         self.sessions.observe(self.now_ms, &self.image);
         self.sessions.check(&self.image);
     }

@@ -49,7 +49,8 @@ pub fn read(disk: &dyn Disk) -> io::Result<Image> {
         Ok(bytes) => {
             let body =
                 snapshot_body(&bytes).ok_or_else(|| damaged(SNAPSHOT, "the metadata snapshot is corrupt"))?;
-            image = Image::restore(&Batch::decode(body).map_err(|e| damaged(SNAPSHOT, &e.to_string()))?);
+            image =
+                Image::from_snapshot(&Batch::decode(body).map_err(|e| damaged(SNAPSHOT, &e.to_string()))?);
         }
         Err(e) if e.kind() == io::ErrorKind::NotFound => {}
         Err(e) => return Err(e),
@@ -95,7 +96,7 @@ fn replay(disk: &dyn Disk, path: &str, image: &mut Image) -> io::Result<()> {
             });
         }
         if batch.offset >= due {
-            image.apply_batch(&batch);
+            image.replay(&batch);
         }
     }
     Ok(())

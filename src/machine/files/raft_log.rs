@@ -193,7 +193,7 @@ pub struct CarriedOver {
 /// What the disk says; `InvalidData` where they are damaged.
 pub fn carried_over(disk: &dyn Disk) -> io::Result<Option<CarriedOver>> {
     let image = metadata_log::read(disk)?;
-    let parts = image.cluster_id().zip(image.snapshot());
+    let parts = image.cluster_id().zip(image.to_snapshot());
     Ok(parts.map(|(cluster, batch)| CarriedOver { cluster, image: Bytes::from(batch.encode()) }))
 }
 

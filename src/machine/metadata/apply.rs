@@ -1,26 +1,24 @@
-//! Applying records and batches to an image. The one way in which an image changes.
+//! Records to an image and back: applying them, which is the only way an image changes, and making a snapshot.
 
 use std::sync::Arc;
 
-use super::balancing::is_reserved;
 use super::batch::Batch;
 use super::image::Image;
-use super::names::fold;
-use super::record::{Partition, Record, Topic};
-use super::replaced;
-use super::security;
-use super::sharding::keys;
+use super::mutant::{self, Mutant};
+use super::record::{Broker, Partition, Record, Topic};
+use super::sharding::loads::ShardLoads;
 use crate::config::Settings;
 use ringlog_storage::PartitionKey;
 use uuid::Uuid;
 
 impl Image {
-    /// Applies a batch: all its records, then its offset. For a snapshot see [`Image::restore`].
+    /// Applies a batch: all its records, then its offset. For a snapshot see [`Image::from_snapshot`].
     ///
     /// # Panics
     /// Where the batch does not follow what the image holds, that is, where the log is not the one that the image
-    /// was made from: see [`Image::apply`].
-    pub fn apply_batch(&mut self, batch: &Batch) {
+    /// was made from: see [`Image::apply_record`].
+    #[doc(hidden)]
+    pub fn replay(&mut self, batch: &Batch) {
         assert_eq!(batch.base, self.offset, "a batch applies to the image that it was decided on");
         assert!(
             self.offset.is_none_or(|last| last < batch.offset),
@@ -29,9 +27,9 @@ impl Image {
         self.apply_records(batch);
     }
 
-    pub(super) fn apply_records(&mut self, batch: &Batch) {
+    fn apply_records(&mut self, batch: &Batch) {
         for record in &batch.records {
-            self.apply(record);
+            self.apply_record(record);
         }
         self.offset = Some(batch.offset);
         self.timestamp_ms = batch.timestamp_ms;
@@ -42,7 +40,8 @@ impl Image {
     /// # Panics
     /// Where the record cannot follow what the image holds (a partition of a topic that is not there, an epoch
     /// that goes back). Records come from `decide` through a log with checksums, so that would be a bug.
-    pub fn apply(&mut self, record: &Record) {
+    #[doc(hidden)]
+    pub fn apply_record(&mut self, record: &Record) {
         match record {
             Record::Cluster { id } => {
                 assert!(self.cluster_id.is_none_or(|known| known == *id), "a cluster keeps its id");
@@ -54,45 +53,14 @@ impl Image {
             Record::Feature { name, level } => {
                 self.features.insert(name.clone(), *level);
             }
-            Record::Broker(broker) => {
-                self.next_broker_epoch = self.next_broker_epoch.max(broker.epoch + 1);
-                let before = self.brokers.insert(broker.id, Arc::new(broker.clone()));
-                assert!(
-                    before.is_none_or(|before| before.epoch <= broker.epoch),
-                    "broker epochs never go back"
-                );
-                self.update_shard_loads(broker);
-            }
-            Record::BrokerUnregistered { id } => {
-                assert!(!self.loads.contains_key(id), "who holds replicas is not forgotten");
-                self.brokers.remove(id).expect("only a registered broker is forgotten");
-                self.shard_loads.remove(id);
-                if let Some(window) = self.windows.get_mut(id) {
-                    Arc::make_mut(window).retire();
-                }
-            }
+            Record::Broker(broker) => self.apply_broker(broker),
+            Record::BrokerUnregistered { id } => self.apply_unregistration(*id),
             Record::BrokerEpochs { next } => {
                 self.next_broker_epoch = self.next_broker_epoch.max(*next);
             }
             Record::Topic { id, name } => self.apply_topic(*id, name),
             Record::Partition { topic, index, partition } => self.apply_partition(*topic, *index, partition),
             Record::TopicDeleted { id } => self.apply_deletion(*id),
-            Record::TopicSetting { topic, name, value } if name == keys::SETTING => {
-                self.apply_shard_keys(*topic, value.as_deref());
-            }
-            Record::TopicSetting { topic, name, value } if is_reserved(name) => {
-                let applied = self.balancing.set_for_topic(*topic, name, value.as_deref());
-                applied.expect("the controller writes valid balancer state");
-            }
-            Record::BrokerSetting { broker, name, value } if is_reserved(name) => {
-                let applied = self.balancing.set_for_broker(*broker, name, value.as_deref());
-                applied.expect("the controller writes valid balancer state");
-            }
-            Record::BrokerSetting { broker: None, name, value } if security::is_reserved(name) => {
-                self.security
-                    .set(name, value.as_deref())
-                    .expect("the controller writes valid security state");
-            }
             Record::TopicSetting { topic, name, value } => {
                 let topic = self.topics.get_mut(topic).expect("settings follow their topic");
                 set(&mut Arc::make_mut(topic).settings, name, value.as_deref());
@@ -111,17 +79,100 @@ impl Image {
                 let window = self.windows.entry(origin.node).or_default();
                 Arc::make_mut(window).note(origin, reply.clone());
             }
+            Record::ShardKeys { topic, first, keys } => {
+                let existing = self.topic(*topic).expect("shard keys follow their topic").partitions.len();
+                assert!(*first >= existing, "an existing partition keeps its shard");
+                self.shards.add_keys(*topic, *first, keys);
+            }
+            Record::ReplacedDirectory { node, directory, claims } => {
+                self.replaced.set(*node, *directory, claims)
+            }
+            Record::FoundedWithBalancer(is_set) => self.balancing.is_founded = *is_set,
+            Record::Rebalancing(is_set) => self.balancing.is_rebalancing = *is_set,
+            Record::BrokerMode { node, mode } => self.balancing.set_mode(*node, *mode),
+            Record::Move { topic, index, reason, original } => {
+                self.balancing.set_move((*topic, *index), *reason, original)
+            }
+            Record::ManualPartitions { topic, added } => {
+                self.balancing.update_manual(*topic, added.as_deref())
+            }
+            Record::TargetFactor { topic, factor } => self.balancing.set_factor(*topic, *factor),
+            Record::Acl { acl, exists } => self.security.set_acl(acl, *exists),
+            Record::Credential { user, hash, credential } => {
+                self.security.set_credential(user, *hash, credential.as_ref())
+            }
+            Record::Quota { entity, key, value } => self.security.set_quota(entity, *key, *value),
+            Record::LoginSecret(secret) => self.security.set_login_secret(*secret),
+        }
+    }
+
+    /// The batch that makes an equal image out of an empty one; none while nothing was applied yet.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn to_snapshot(&self) -> Option<Batch> {
+        let offset = self.offset?;
+        let mut records =
+            Vec::with_capacity(self.partitions + 2 * self.topic_count() + self.brokers.len() + 8);
+        records.extend(self.cluster_id.map(|id| Record::Cluster { id }));
+        records.extend(
+            self.features.iter().map(|(name, level)| Record::Feature { name: name.clone(), level: *level }),
+        );
+        records.extend(self.brokers.values().map(|broker| Record::Broker((**broker).clone())));
+        let derived = self.brokers.values().map(|broker| broker.epoch + 1).max().unwrap_or(0);
+        if self.next_broker_epoch > derived {
+            records.push(Record::BrokerEpochs { next: self.next_broker_epoch });
+        }
+        records.extend(broker_settings(None, &self.cluster_settings));
+        for (id, settings) in &self.broker_settings {
+            records.extend(broker_settings(Some(*id), settings));
+        }
+        self.replaced.snapshot(&mut records);
+        for topic in self.topics_by_name() {
+            topic_records(self, topic, &mut records);
+        }
+        self.balancing.snapshot(&mut records);
+        self.security.snapshot(&mut records);
+        for (node, window) in self.windows.iter().filter(|_| !mutant::on(Mutant::WindowNotInSnapshot)) {
+            records.extend(window.records(*node));
+        }
+        if self.next_producer_id > 0 {
+            records.push(Record::ProducerIds { next: self.next_producer_id });
+        }
+        Some(Batch { offset, base: None, timestamp_ms: self.timestamp_ms, records })
+    }
+
+    /// The image that a snapshot was made of.
+    ///
+    /// # Panics
+    /// As [`Image::replay`] does, where the batch is no snapshot.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn from_snapshot(snapshot: &Batch) -> Image {
+        let mut image = Image::default();
+        // Snapshots of old do not say that they were decided on nothing: the base is that of a batch in a log there.
+        image.apply_records(snapshot);
+        image
+    }
+
+    fn apply_broker(&mut self, broker: &Broker) {
+        self.next_broker_epoch = self.next_broker_epoch.max(broker.epoch + 1);
+        let before = self.brokers.insert(broker.id, Arc::new(broker.clone()));
+        assert!(before.is_none_or(|before| before.epoch <= broker.epoch), "broker epochs never go back");
+        if self.shards.needs_recount(broker) {
+            self.shards.loads.insert(broker.id, Arc::new(ShardLoads::count(self, broker)));
+        }
+    }
+
+    fn apply_unregistration(&mut self, id: i32) {
+        assert!(!self.loads.contains_key(&id), "who holds replicas is not forgotten");
+        self.brokers.remove(&id).expect("only a registered broker is forgotten");
+        self.shards.loads.remove(&id);
+        if let Some(window) = self.windows.get_mut(&id) {
+            Arc::make_mut(window).retire();
         }
     }
 
     fn apply_broker_setting(&mut self, id: i32, name: &str, value: Option<&str>) {
-        if let Some(directory) = replaced::directory_named(name) {
-            match value.and_then(replaced::parse) {
-                Some(claims) => self.replaced.insert((id, directory), Arc::new(claims)),
-                None => self.replaced.remove(&(id, directory)),
-            };
-            return;
-        }
         let settings = self.broker_settings.entry(id).or_default();
         set(Arc::make_mut(settings), name, value);
         if settings.is_empty() {
@@ -133,9 +184,7 @@ impl Image {
         let name: Arc<str> = name.into();
         let topic = Topic { id, name: name.clone(), partitions: Vec::new(), settings: Settings::new() };
         assert!(self.topics.insert(id, Arc::new(topic)).is_none(), "a topic id is used once");
-        assert!(self.names.insert(name.clone(), id).is_none(), "a topic name is used once at a time");
-        let folded = self.folded_names.insert(fold(&name), name);
-        assert!(folded.is_none(), "names that differ in '.' and '_' alone do not coexist");
+        self.names.insert(name, id);
     }
 
     fn apply_partition(&mut self, id: Uuid, index: i32, partition: &Partition) {
@@ -153,8 +202,8 @@ impl Image {
         let replicas_before = before.as_ref().map_or(&[][..], |before| &before.replicas);
         if replicas_before != partition.replicas {
             let key = PartitionKey { topic: id, partition: index };
-            self.count_on_shards(&key, replicas_before, -1);
-            self.count_on_shards(&key, &partition.replicas, 1);
+            self.shards.count_replicas(&key, replicas_before, -1);
+            self.shards.count_replicas(&key, &partition.replicas, 1);
         }
         if let Some(before) = before {
             assert!(before.leader_epoch <= partition.leader_epoch, "leader epochs never go back");
@@ -183,13 +232,16 @@ impl Image {
 
     fn apply_deletion(&mut self, id: Uuid) {
         let topic = self.topics.remove(&id).expect("only a topic that exists is deleted");
-        self.names.remove(&*topic.name).expect("every topic has its name");
-        self.folded_names.remove(&fold(&topic.name)).expect("every name is there folded");
+        self.names.remove(&topic.name);
         for (index, partition) in (0..).zip(&topic.partitions) {
             self.count(partition, -1);
-            self.count_on_shards(&PartitionKey { topic: id, partition: index }, &partition.replicas, -1);
+            self.shards.count_replicas(
+                &PartitionKey { topic: id, partition: index },
+                &partition.replicas,
+                -1,
+            );
         }
-        self.shard_keys.remove(&id);
+        self.shards.keys.remove(&id);
         self.balancing.on_topic_deleted(id);
     }
 
@@ -214,4 +266,27 @@ fn set(settings: &mut Settings, name: &str, value: Option<&str>) {
         Some(value) => settings.insert(name.to_owned(), value.to_owned()),
         None => settings.remove(name),
     };
+}
+
+fn broker_settings(broker: Option<i32>, settings: &Settings) -> impl Iterator<Item = Record> {
+    settings.iter().map(move |(name, value)| Record::BrokerSetting {
+        broker,
+        name: name.clone(),
+        value: Some(value.clone()),
+    })
+}
+
+fn topic_records(image: &Image, topic: &Topic, records: &mut Vec<Record>) {
+    records.push(Record::Topic { id: topic.id, name: topic.name.to_string() });
+    records.extend(topic.settings.iter().map(|(name, value)| Record::TopicSetting {
+        topic: topic.id,
+        name: name.clone(),
+        value: Some(value.clone()),
+    }));
+    records.extend(image.shards.keys_record(topic.id));
+    records.extend((0..).zip(&topic.partitions).map(|(index, partition)| Record::Partition {
+        topic: topic.id,
+        index,
+        partition: (**partition).clone(),
+    }));
 }

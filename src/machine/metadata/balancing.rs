@@ -1,15 +1,4 @@
 //! The balancer's state in the image and in the metadata log. It needs metadata level 5.
-//!
-//! It travels as settings under reserved names, which clients neither see nor change:
-//!
-//! | `ringlog.balancer.` | of | value |
-//! |---|---|---|
-//! | `founded` | the cluster | empty; the cluster was created with a balancer, which is then on by default |
-//! | `rebalance` | the cluster | empty; an operator's rebalance is in progress |
-//! | `mode` | a broker | `maintenance`, `draining:<voters>` or `removed:<directory id>` |
-//! | `move` | a topic | `<partition>:<reason>:<original replicas>`; it ends with the reassignment |
-//! | `manual` | a topic | partitions that were assigned by hand, added to the earlier ones |
-//! | `factor` | a topic | the replication factor that it is changing to |
 
 use super::cow::CowMap;
 use super::features::LEVEL_5;
@@ -17,11 +6,8 @@ use super::image::Image;
 use super::record::{Partition, Record};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::str::FromStr;
 use std::sync::Arc;
 use uuid::Uuid;
-
-const PREFIX: &str = "ringlog.balancer.";
 
 /// A topic id and a partition index.
 pub type PartitionId = (Uuid, i32);
@@ -53,7 +39,7 @@ impl BrokerMode {
 
 /// The stored mode of a node that is not active. It survives registration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum StoredMode {
+pub enum StoredMode {
     Maintenance,
     /// `voters` is the size that the quorum is to keep.
     Draining {
@@ -133,8 +119,8 @@ pub struct Move {
 /// The balancer's part of an image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Balancing {
-    is_founded: bool,
-    is_rebalancing: bool,
+    pub(super) is_founded: bool,
+    pub(super) is_rebalancing: bool,
     modes: BTreeMap<i32, StoredMode>,
     /// Every reassignment in progress. One that began below level 5 has no record.
     moves: Arc<BTreeMap<PartitionId, Option<Move>>>,
@@ -142,116 +128,67 @@ pub(super) struct Balancing {
     factors: BTreeMap<Uuid, usize>,
 }
 
-fn cluster_record(name: &str, is_set: bool) -> Record {
-    Record::BrokerSetting { broker: None, name: format!("{PREFIX}{name}"), value: is_set.then(String::new) }
-}
-
-fn topic_record(topic: Uuid, name: &str, value: Option<String>) -> Record {
-    Record::TopicSetting { topic, name: format!("{PREFIX}{name}"), value }
-}
-
 /// Turns the balancer on by default.
 pub(super) fn founded_record() -> Record {
-    cluster_record("founded", true)
+    Record::FoundedWithBalancer(true)
 }
 
 /// Begins or ends an operator's rebalance.
 pub(crate) fn rebalance_record(is_rebalancing: bool) -> Record {
-    cluster_record("rebalance", is_rebalancing)
+    Record::Rebalancing(is_rebalancing)
 }
 
 /// Sets a node's mode. `None` makes it active.
 pub(crate) fn mode_record(node: i32, mode: Option<StoredMode>) -> Record {
-    let value = mode.map(|mode| match mode {
-        StoredMode::Maintenance => "maintenance".to_owned(),
-        StoredMode::Draining { voters } => format!("draining:{voters}"),
-        StoredMode::Removed { directory } => format!("removed:{directory}"),
-    });
-    Record::BrokerSetting { broker: Some(node), name: format!("{PREFIX}mode"), value }
+    Record::BrokerMode { node, mode }
 }
 
 /// Describes a reassignment. It must follow the partition's record.
 pub(super) fn move_record((topic, index): PartitionId, Move { reason, original }: &Move) -> Record {
-    topic_record(topic, "move", Some(format!("{index}:{}:{}", reason.name(), join(original.iter().copied()))))
+    Record::Move { topic, index, reason: *reason, original: original.clone() }
 }
 
 /// Marks partitions as assigned by hand. There must be at least one.
 pub(super) fn manual_record(topic: Uuid, indexes: impl Iterator<Item = i32>) -> Record {
-    topic_record(topic, "manual", Some(join(indexes)))
+    Record::ManualPartitions { topic, added: Some(indexes.collect()) }
 }
 
 /// Sets or clears the replication factor that a topic is changing to.
 pub(crate) fn factor_record(topic: Uuid, factor: Option<usize>) -> Record {
-    topic_record(topic, "factor", factor.map(|factor| factor.to_string()))
-}
-
-fn join(numbers: impl Iterator<Item = i32>) -> String {
-    numbers.map(|number| number.to_string()).collect::<Vec<_>>().join(",")
-}
-
-fn split<T: FromIterator<i32>>(numbers: &str) -> Option<T> {
-    numbers.split(',').map(|number| number.parse().ok()).collect()
-}
-
-impl FromStr for StoredMode {
-    type Err = ();
-
-    fn from_str(value: &str) -> Result<StoredMode, ()> {
-        match value.split_once(':').unwrap_or((value, "")) {
-            ("maintenance", _) => Ok(StoredMode::Maintenance),
-            ("draining", voters) => Ok(StoredMode::Draining { voters: voters.parse().map_err(drop)? }),
-            ("removed", id) => Ok(StoredMode::Removed { directory: id.parse().map_err(drop)? }),
-            _ => Err(()),
-        }
-    }
-}
-
-/// Whether a setting of this name holds the balancer's state.
-pub(super) fn is_reserved(name: &str) -> bool {
-    name.starts_with(PREFIX)
+    Record::TargetFactor { topic, factor }
 }
 
 impl Balancing {
-    /// Applies a broker or cluster setting with a reserved name. Returns `None` if it is invalid.
-    pub(super) fn set_for_broker(
-        &mut self,
-        broker: Option<i32>,
-        name: &str,
-        value: Option<&str>,
-    ) -> Option<()> {
-        match (name.strip_prefix(PREFIX)?, broker, value) {
-            ("founded", None, _) => self.is_founded = value.is_some(),
-            ("rebalance", None, _) => self.is_rebalancing = value.is_some(),
-            ("mode", Some(node), Some(mode)) => _ = self.modes.insert(node, mode.parse().ok()?),
-            ("mode", Some(node), None) => _ = self.modes.remove(&node),
-            _ => return None,
-        }
-        Some(())
+    pub(super) fn set_mode(&mut self, node: i32, mode: Option<StoredMode>) {
+        match mode {
+            Some(mode) => self.modes.insert(node, mode),
+            None => self.modes.remove(&node),
+        };
     }
 
-    /// Applies a topic setting with a reserved name. Returns `None` if it is invalid.
-    pub(super) fn set_for_topic(&mut self, topic: Uuid, name: &str, value: Option<&str>) -> Option<()> {
-        match (name.strip_prefix(PREFIX)?, value) {
-            ("move", Some(value)) => {
-                let (index, rest) = value.split_once(':')?;
-                let (reason, original) = rest.split_once(':')?;
-                let reason = Reason::ALL.iter().find(|(_, name)| *name == reason)?.0;
-                let entry = Arc::make_mut(&mut self.moves).get_mut(&(topic, index.parse().ok()?))?;
-                *entry = Some(Move { reason, original: split(original)? });
-            }
-            ("manual", Some(indexes)) => {
-                let indexes: BTreeSet<i32> = split(indexes)?;
-                match self.manual.get_mut(&topic) {
-                    Some(known) => Arc::make_mut(known).extend(indexes),
-                    None => _ = self.manual.insert(topic, Arc::new(indexes)),
-                }
-            }
-            ("manual", None) => _ = self.manual.remove(&topic),
-            ("factor", Some(factor)) => _ = self.factors.insert(topic, factor.parse().ok()?),
-            ("factor", None) => _ = self.factors.remove(&topic),
-            _ => return None,
+    pub(super) fn set_move(&mut self, id: PartitionId, reason: Reason, original: &[i32]) {
+        assert!(!original.is_empty(), "a partition had replicas before its move");
+        let entry = Arc::make_mut(&mut self.moves).get_mut(&id).expect("a move follows its reassignment");
+        *entry = Some(Move { reason, original: original.to_vec() });
+    }
+
+    pub(super) fn update_manual(&mut self, topic: Uuid, added: Option<&[i32]>) {
+        let Some(added) = added else {
+            self.manual.remove(&topic);
+            return;
+        };
+        assert!(!added.is_empty(), "a record marks at least one partition");
+        match self.manual.get_mut(&topic) {
+            Some(known) => Arc::make_mut(known).extend(added),
+            None => _ = self.manual.insert(topic, Arc::new(added.iter().copied().collect())),
         }
-        Some(())
+    }
+
+    pub(super) fn set_factor(&mut self, topic: Uuid, factor: Option<usize>) {
+        match factor {
+            Some(factor) => self.factors.insert(topic, factor),
+            None => self.factors.remove(&topic),
+        };
     }
 
     pub(super) fn on_partition(&mut self, id: PartitionId, partition: &Partition) {
@@ -347,7 +284,7 @@ impl Image {
 
     /// The records that hand all manual assignments to the balancer.
     pub(crate) fn release_manual_records(&self) -> impl Iterator<Item = Record> {
-        self.balancing.manual.iter().map(|(topic, _)| topic_record(*topic, "manual", None))
+        self.balancing.manual.iter().map(|(topic, _)| Record::ManualPartitions { topic: *topic, added: None })
     }
 
     /// The topics whose replication factor is changing, each with the new one.

@@ -51,6 +51,13 @@ impl Batch {
     /// # Errors
     /// The bytes are no batch, or one of a newer version.
     pub fn decode(bytes: &[u8]) -> Result<Batch, DecodeError> {
+        Batch::decode_with(bytes, Record::decode)
+    }
+
+    pub(super) fn decode_with(
+        bytes: &[u8],
+        decode_record: fn(&[u8]) -> Result<Record, DecodeError>,
+    ) -> Result<Batch, DecodeError> {
         let r = &mut Reader(bytes);
         let version = r.u8()?;
         if version > VERSION {
@@ -66,7 +73,7 @@ impl Batch {
             _ => r.option(Reader::signed)?,
         };
         let timestamp_ms = r.signed()?;
-        let records = r.list(|r| Record::decode(r.bytes()?))?;
+        let records = r.list(|r| decode_record(r.bytes()?))?;
         r.end()?;
         Ok(Batch { offset, base, timestamp_ms, records })
     }
@@ -75,7 +82,7 @@ impl Batch {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::record_codec::tests::record;
+    use crate::metadata::record::tests::record;
     use proptest::prelude::*;
 
     proptest! {

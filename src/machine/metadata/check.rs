@@ -12,14 +12,14 @@ impl Image {
     /// # Panics
     /// Where one does not hold.
     pub fn check(&self) {
-        assert_eq!(self.topics.len(), self.names.len(), "names and ids are one to one");
-        assert_eq!(self.topics.len(), self.folded_names.len(), "no two names collide");
+        assert_eq!(self.topics.len(), self.names.ids.len(), "names and ids are one to one");
+        assert_eq!(self.topics.len(), self.names.folded.len(), "no two names collide");
         let mut loads: BTreeMap<i32, Load> = BTreeMap::new();
         let mut partitions = 0;
         for topic in self.topics() {
             assert_eq!(self.topic_id(&topic.name), Some(topic.id), "every topic is found by name");
             assert_eq!(
-                self.folded_names.get(&fold(&topic.name)),
+                self.names.folded.get(&fold(&topic.name)),
                 Some(&topic.name),
                 "and by its folded name"
             );
@@ -41,8 +41,8 @@ impl Image {
             assert_eq!(*id, broker.id, "brokers are found by id");
             assert!(broker.epoch < self.next_broker_epoch, "broker epochs are given once");
         }
-        self.check_shard_keys();
-        self.check_shard_loads();
+        self.shards.check_keys(self);
+        self.shards.check_loads(self);
         self.check_balancing();
         self.check_security();
         self.windows.values().for_each(|window| window.check());

@@ -2,11 +2,10 @@
 //!
 //! These travel between brokers (`wire.rs`): a field that is added later has a default.
 
-use std::collections::BTreeMap;
-
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::features::BrokerFeatures;
 use super::record::{Capacity, Endpoint};
 use crate::config::Settings;
 use crate::error::ErrorCode;
@@ -68,8 +67,8 @@ pub struct Registration {
     pub endpoints: Vec<Endpoint>,
     /// Its rack.
     pub rack: Option<String>,
-    /// Feature levels that its version supports, lowest and highest.
-    pub features: BTreeMap<String, (i16, i16)>,
+    /// What the process supports.
+    pub features: BrokerFeatures,
     /// What its host offers.
     pub capacity: Capacity,
     /// Partitions (topic id, index) of which a repair gave up acknowledged records, and that have other replicas.

@@ -16,10 +16,10 @@
 //! level 2 adds is written at either. From level 3 on whoever decides must look at the level first.
 //!
 //! Every cluster is founded at level 2, so that all versions write the same first entry. A new cluster then raises the level
-//! itself, when its last founder registers ([`FOUNDER_LEVEL`]). An upgraded cluster waits for the operator, and can be rolled
+//! itself, when its last founder registers (`founder_level`). An upgraded cluster waits for the operator, and can be rolled
 //! back until then.
 
-use super::image::Image;
+use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 
 /// The feature that says what the metadata log may hold.
@@ -51,59 +51,22 @@ pub(crate) const LEVEL_9: i16 = 9;
 #[doc(hidden)]
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 
-/// Listed among the features of a founder's registration until the cluster has reached the level that it names: the highest
-/// that the founder supported when the cluster was created. It is never finalized, and clients do not see it.
-#[doc(hidden)]
-pub const FOUNDER_LEVEL: &str = "ringlog.founder.level";
-
-/// Listed among the features of a registration whose hash base is not its number of shards: see [`super::sharding`]. It is
-/// never finalized, and clients do not see it.
-pub(crate) const HASH_BASE: &str = "ringlog.shard.hash.base";
-
-/// Listed among the features of a registration if the broker serves offset ranges on its peer port. Its range is 0 to 0, so
-/// that an older controller cannot finalize it either. Clients do not see it.
-#[doc(hidden)]
-pub const PEER_OFFSETS: &str = "ringlog.peers.offsets";
-
-/// Listed among the features of a registration, with any range, if the broker's peer port is safe for enforcing ACLs. It is
-/// never finalized, and clients do not see it.
-#[doc(hidden)]
-pub const PEERS_SECURED: &str = "ringlog.peers.secured";
-
-/// The prefix of a registration's feature whose name continues with the broker's version. It is never finalized.
-const VERSION_PREFIX: &str = "ringlog.version=";
-
-/// The feature by which a registration states the broker's version.
-#[doc(hidden)]
-pub fn version_marker(version: &str) -> (String, (i16, i16)) {
-    (format!("{VERSION_PREFIX}{version}"), (0, 0))
-}
-
-/// The version of a broker that registered with these features. Releases before 0.3.0 state none, and are recognized by their
-/// highest level.
-#[doc(hidden)]
-pub fn version_of(features: &BTreeMap<String, (i16, i16)>) -> Option<&str> {
-    let stated = features.keys().find_map(|name| name.strip_prefix(VERSION_PREFIX));
-    stated.or(match features.get(METADATA_LEVEL) {
-        Some((_, 2)) => Some("0.1.0"),
-        Some((_, LEVEL_8)) => Some("0.2.0"),
-        _ => None,
-    })
-}
-
-/// Whether a feature of a registration only describes the broker.
-#[doc(hidden)]
-pub fn is_marker(name: &str) -> bool {
-    [FOUNDER_LEVEL, HASH_BASE, PEER_OFFSETS, PEERS_SECURED].contains(&name)
-        || name.starts_with(VERSION_PREFIX)
-}
-
-impl Image {
-    /// The finalized level of [`METADATA_LEVEL`].
-    #[doc(hidden)]
-    pub fn metadata_level(&self) -> i16 {
-        self.features.get(METADATA_LEVEL).copied().unwrap_or(LEVEL_MIN)
-    }
+/// What a registering process supports. It is sent and stored as one map: see `reserved/features.rs`.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "BTreeMap<String, (i16, i16)>", into = "BTreeMap<String, (i16, i16)>")]
+pub struct BrokerFeatures {
+    /// The lowest and highest level of each feature. Clients see only these, and only these can be finalized.
+    pub levels: BTreeMap<String, (i16, i16)>,
+    /// The highest metadata level that a founder supported when the cluster was created, until the cluster has reached it.
+    pub founder_level: Option<i16>,
+    /// The hash base, unless it is the number of shards: see [`super::sharding`].
+    pub hash_base: Option<i16>,
+    /// Whether the peer port is safe for enforcing ACLs.
+    pub has_secured_peers: bool,
+    /// Whether the peer port serves offset ranges.
+    pub serves_peer_offsets: bool,
+    /// The version of Ringlog. Releases before 0.3.0 state none.
+    pub version: Option<String>,
 }
 
 /// The levels that this version of Ringlog supports, lowest and highest, as a broker registers with them.

@@ -6,17 +6,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ringlog_storage::PartitionKey;
 use uuid::Uuid;
 
 use super::balancing::{Balancing, BrokerMode};
 use super::cow::CowMap;
-use super::names::is_internal;
+use super::features::{LEVEL_MIN, METADATA_LEVEL};
+use super::names::{TopicNames, is_internal};
 use super::origin::{Origin, Standing, Window};
 use super::record::{Broker, BrokerState, Partition, Topic};
-use super::replaced::Claims;
+use super::replaced::{ReplacedDirectories, has_sole_copy};
 use super::security::SecurityState;
-use super::sharding::keys::TopicKeys;
-use super::sharding::loads::ShardLoads;
+use super::sharding::{ShardKey, ShardState};
 use crate::config::{
     BalanceConfig, BrokerConfig, Durability, Layers, Settings, TopicConfig, min_insync, split_list,
 };
@@ -45,21 +46,17 @@ pub struct Image {
     pub(super) brokers: BTreeMap<i32, Arc<Broker>>,
     pub(super) next_broker_epoch: i64,
     pub(super) topics: CowMap<Uuid, Arc<Topic>>,
-    /// By topic id, for the topics that have any.
-    pub(super) shard_keys: CowMap<Uuid, Arc<TopicKeys>>,
+    pub(super) shards: ShardState,
     pub(super) cluster_settings: Arc<Settings>,
     pub(super) broker_settings: BTreeMap<i32, Arc<Settings>>,
-    /// By node and directory id.
-    pub(super) replaced: BTreeMap<(i32, Uuid), Arc<Claims>>,
+    pub(super) replaced: ReplacedDirectories,
     pub(super) balancing: Balancing,
     pub(super) security: SecurityState,
     pub(super) next_producer_id: i64,
     pub(super) windows: BTreeMap<i32, Arc<Window>>,
     // Derived from the above, kept so that nothing has to walk all topics.
-    pub(super) names: CowMap<Arc<str>, Uuid>,
-    pub(super) folded_names: CowMap<String, Arc<str>>,
+    pub(super) names: TopicNames,
     pub(super) loads: BTreeMap<i32, Load>,
-    pub(super) shard_loads: BTreeMap<i32, Arc<ShardLoads>>,
     pub(super) partitions: usize,
 }
 
@@ -86,6 +83,12 @@ impl Image {
     #[must_use]
     pub fn features(&self) -> &BTreeMap<String, i16> {
         &self.features
+    }
+
+    /// The finalized level of [`METADATA_LEVEL`].
+    #[doc(hidden)]
+    pub fn metadata_level(&self) -> i16 {
+        self.features.get(METADATA_LEVEL).copied().unwrap_or(LEVEL_MIN)
     }
 
     /// Every registered broker, by id.
@@ -182,7 +185,7 @@ impl Image {
     /// The id of the topic with this name.
     #[must_use]
     pub fn topic_id(&self, name: &str) -> Option<Uuid> {
-        self.names.get(name).copied()
+        self.names.ids.get(name).copied()
     }
 
     /// The topic with this name.
@@ -195,6 +198,30 @@ impl Image {
     #[must_use]
     pub fn partition(&self, topic: Uuid, index: i32) -> Option<&Arc<Partition>> {
         self.topic(topic)?.partitions.get(usize::try_from(index).ok()?)
+    }
+
+    /// A partition's shard key. `None` if the partition is unknown, or was created below metadata level 4.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shard_key(&self, partition: &PartitionKey) -> Option<ShardKey> {
+        self.shards.key(partition)
+    }
+
+    /// Whether the metadata count on records in this directory: it is the node's registered one, or has claims.
+    #[doc(hidden)]
+    pub fn relies_on_directory(&self, node: i32, directory: Uuid) -> bool {
+        self.broker(node).is_some_and(|broker| broker.directory == directory)
+            || self.replaced.contains(node, directory)
+    }
+
+    /// The partitions, as `topic-index`, whose only known complete copy is in the node's registered directory. Users' topics
+    /// come first.
+    #[doc(hidden)]
+    pub fn sole_copies(&self, node: i32) -> Vec<String> {
+        let mut sole: Vec<_> =
+            self.partitions().filter(|(_, _, partition)| has_sole_copy(partition, node)).collect();
+        sole.sort_by_key(|(topic, index, _)| (is_internal(&topic.name), &topic.name, *index));
+        sole.iter().map(|(topic, index, _)| format!("{}-{index}", topic.name)).collect()
     }
 
     /// What is set while running for all brokers.

@@ -1,7 +1,7 @@
 //! The metadata state machine: brokers, topics, partitions, settings and producer-id blocks of the cluster.
 //!
 //! Inputs are [`Command`]s, decided by [`decide()`] on an [`Image`] into [`Record`]s and a [`Reply`]. The records of
-//! one decision are one [`Batch`], one entry of the log: all or nothing. [`Image::apply`] is the only thing that
+//! one decision are one [`Batch`], one entry of the log: all or nothing. [`Image::apply_record`] is the only thing that
 //! changes an image, so that restart, replica and simulator agree. A reply leaves only once its batch is durable
 //! and applied. [`Delta`] says what changed from one image to the next; [`Image::check`] asserts every invariant.
 //!
@@ -19,6 +19,8 @@ mod cause;
 mod check;
 mod codec;
 mod command;
+#[doc(hidden)]
+pub mod compat;
 mod cow;
 mod decide;
 mod delta;
@@ -38,13 +40,12 @@ mod props;
 #[cfg(test)]
 mod props_asked;
 mod record;
-mod record_codec;
 mod replaced;
+mod reserved;
 #[doc(hidden)]
 pub mod security;
 #[doc(hidden)]
 pub mod sharding;
-mod snapshot;
 pub(crate) mod survivors;
 mod wire;
 
@@ -63,6 +64,8 @@ pub(crate) use decide::fixture;
 pub use decide::{Context, Decided, Decision, Reports, decide, decide_all};
 pub(crate) use decide::{move_leader, reassign_one};
 pub use delta::{Delta, PartitionDelta, TopicDelta};
+#[doc(hidden)]
+pub use features::BrokerFeatures;
 pub use features::{LEVEL_MAX, LEVEL_MIN, METADATA_LEVEL, supported_features};
 pub use ids::{id_text, is_usable_id};
 pub use image::{Image, Load};

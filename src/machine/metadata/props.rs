@@ -345,7 +345,7 @@ fn check_reply(reply: &Reply, after: &Image) {
 fn replay(cluster: &Cluster) -> Result<(), TestCaseError> {
     let mut again = Image::default();
     for batch in &cluster.log {
-        again.apply_batch(&Batch::decode(&batch.encode()).expect("what was written can be read"));
+        again.replay(&Batch::decode(&batch.encode()).expect("what was written can be read"));
     }
     prop_assert_eq!(&again, &cluster.image);
     check_restored(&cluster.image)
@@ -354,8 +354,9 @@ fn replay(cluster: &Cluster) -> Result<(), TestCaseError> {
 /// A snapshot makes the image again, all of it.
 pub(super) fn check_restored(image: &Image) -> Result<(), TestCaseError> {
     let mut restored = Image::default();
-    if let Some(snapshot) = image.snapshot() {
-        restored = Image::restore(&Batch::decode(&snapshot.encode()).expect("what was written can be read"));
+    if let Some(snapshot) = image.to_snapshot() {
+        restored =
+            Image::from_snapshot(&Batch::decode(&snapshot.encode()).expect("what was written can be read"));
     }
     restored.check();
     prop_assert_eq!(&restored, image);

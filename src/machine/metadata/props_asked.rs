@@ -76,7 +76,7 @@ impl World {
     fn restart(&mut self, id: i32) {
         let start = self.nodes[&id].start + 1;
         self.nodes.insert(id, Node { start, ..Node::default() });
-        let (incarnation, features) = (incarnation(id, start), supported_features());
+        let (incarnation, features) = (incarnation(id, start), supported_features().into());
         let registration = Registration { incarnation, start, features, ..registration(id) };
         self.send(id, Command::RegisterBroker(registration));
     }
@@ -206,8 +206,8 @@ proptest! {
                 Step::Arrive(which, answered) => world.arrive(&which, answered)?,
                 Step::Snapshot => {
                     check_restored(&world.cluster.image)?;
-                    if let Some(snapshot) = world.cluster.image.snapshot() {
-                        world.cluster.image = Image::restore(&snapshot);
+                    if let Some(snapshot) = world.cluster.image.to_snapshot() {
+                        world.cluster.image = Image::from_snapshot(&snapshot);
                     }
                 }
             }

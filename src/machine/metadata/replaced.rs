@@ -8,35 +8,25 @@
 //! Claims travel as broker settings under a reserved name. Release 0.1.0 stores such a setting and ignores it, so they can
 //! be written at every metadata level. A claim is checked when it is used, so it is safe under a controller that ignores
 //! it. Such a controller refuses a non-incremental AlterConfigs for that broker, which would delete the unknown setting.
-//!
-//! ```text
-//! name    ringlog.replaced.directory.<directory id>
-//! value   <topic id>=<claim>,<claim>;<topic id>=...
-//! claim   <partition index>:<leader epoch>:<e if eligible><l if it led last>
-//! ```
 
-use super::image::Image;
-use super::names::is_internal;
 use super::record::{Partition, Record};
 use std::collections::BTreeMap;
-use std::fmt::Write;
+use std::sync::Arc;
 use uuid::Uuid;
-
-const NAME_PREFIX: &str = "ringlog.replaced.directory.";
 
 /// The place that a replaced directory had in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Claim {
+pub struct Claim {
     /// The partition's leader epoch once the directory was replaced.
-    leader_epoch: i32,
+    pub(super) leader_epoch: i32,
     /// It was in the ISR or the ELR, so it holds every acknowledged record.
-    is_eligible: bool,
+    pub(super) is_eligible: bool,
     /// It was the leader, or the last known leader.
-    led_last: bool,
+    pub(super) led_last: bool,
 }
 
 /// The claims of one directory, by topic id and partition index.
-pub(super) type Claims = BTreeMap<(Uuid, i32), Claim>;
+pub type Claims = BTreeMap<(Uuid, i32), Claim>;
 
 impl Claim {
     /// The claim that `node` leaves when its new directory changes a partition from `before` to `after`.
@@ -74,69 +64,39 @@ fn is_complete(partition: &Partition, node: i32) -> bool {
 
 /// The record that stores a directory's claims, or drops them if there are none.
 pub(super) fn record(node: i32, directory: Uuid, claims: &Claims) -> Record {
-    let mut value = String::new();
-    let mut current = None;
-    for ((topic, index), claim) in claims {
-        let before = match current.replace(topic) {
-            None => format!("{topic}="),
-            Some(last) if last == topic => ",".to_owned(),
-            Some(_) => format!(";{topic}="),
-        };
-        let (eligible, led) =
-            (if claim.is_eligible { "e" } else { "" }, if claim.led_last { "l" } else { "" });
-        write!(value, "{before}{index}:{}:{eligible}{led}", claim.leader_epoch).expect("a string grows");
-    }
-    let value = Some(value).filter(|value| !value.is_empty());
-    Record::BrokerSetting { broker: Some(node), name: format!("{NAME_PREFIX}{directory}"), value }
+    Record::ReplacedDirectory { node, directory, claims: claims.clone() }
 }
 
-/// The directory whose claims a broker setting of this name holds.
-pub(super) fn directory_named(name: &str) -> Option<Uuid> {
-    name.strip_prefix(NAME_PREFIX)?.parse().ok()
+/// Whether the node has the only copy of a partition that is known to be complete.
+pub(super) fn has_sole_copy(partition: &Partition, node: i32) -> bool {
+    let has_copy = is_complete(partition, node) || partition.last_known_leader == Some(node);
+    has_copy && partition.isr.iter().chain(&partition.elr).all(|id| *id == node)
 }
 
-/// The claims in a value that [`record`] wrote.
-pub(super) fn parse(value: &str) -> Option<Claims> {
-    let mut claims = Claims::new();
-    for topic in value.split(';') {
-        let (topic, partitions) = topic.split_once('=')?;
-        let topic: Uuid = topic.parse().ok()?;
-        for partition in partitions.split(',') {
-            let (index, rest) = partition.split_once(':')?;
-            let (epoch, flags) = rest.split_once(':')?;
-            let (is_eligible, led_last) = (flags.contains('e'), flags.contains('l'));
-            let claim = Claim { leader_epoch: epoch.parse().ok()?, is_eligible, led_last };
-            claims.insert((topic, index.parse().ok()?), claim);
-        }
-    }
-    Some(claims)
-}
+/// The replaced directories that have claims, by node and directory id. Some claims may no longer hold.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct ReplacedDirectories(BTreeMap<(i32, Uuid), Arc<Claims>>);
 
-impl Image {
-    /// The replaced directories of a node that have claims. Some of those may no longer hold.
-    pub(super) fn replaced_directories(&self, node: i32) -> impl Iterator<Item = (Uuid, &Claims)> {
-        let of_node = self.replaced.range((node, Uuid::nil())..=(node, Uuid::max()));
+impl ReplacedDirectories {
+    pub(super) fn of_node(&self, node: i32) -> impl Iterator<Item = (Uuid, &Claims)> {
+        let of_node = self.0.range((node, Uuid::nil())..=(node, Uuid::max()));
         of_node.map(|((_, directory), claims)| (*directory, &**claims))
     }
 
-    /// Whether the metadata count on records in this directory: it is the node's registered one, or has claims.
-    #[doc(hidden)]
-    pub fn relies_on_directory(&self, node: i32, directory: Uuid) -> bool {
-        self.broker(node).is_some_and(|broker| broker.directory == directory)
-            || self.replaced.contains_key(&(node, directory))
+    pub(super) fn contains(&self, node: i32, directory: Uuid) -> bool {
+        self.0.contains_key(&(node, directory))
     }
 
-    /// The partitions, as `topic-index`, whose only known complete copy is in the node's registered directory. Users' topics
-    /// come first.
-    #[doc(hidden)]
-    pub fn sole_copies(&self, node: i32) -> Vec<String> {
-        let is_sole = |partition: &Partition| {
-            let mut complete = partition.isr.iter().chain(&partition.elr);
-            let has_copy = is_complete(partition, node) || partition.last_known_leader == Some(node);
-            has_copy && complete.all(|id| *id == node)
-        };
-        let mut sole: Vec<_> = self.partitions().filter(|(_, _, partition)| is_sole(partition)).collect();
-        sole.sort_by_key(|(topic, index, _)| (is_internal(&topic.name), &topic.name, *index));
-        sole.iter().map(|(topic, index, _)| format!("{}-{index}", topic.name)).collect()
+    pub(super) fn set(&mut self, node: i32, directory: Uuid, claims: &Claims) {
+        if claims.is_empty() {
+            self.0.remove(&(node, directory));
+        } else {
+            self.0.insert((node, directory), Arc::new(claims.clone()));
+        }
+    }
+
+    /// The records that restore them from a snapshot.
+    pub(super) fn snapshot(&self, records: &mut Vec<Record>) {
+        records.extend(self.0.iter().map(|((node, directory), claims)| record(*node, *directory, claims)));
     }
 }

@@ -1,28 +1,29 @@
 //! ACLs, SCRAM credentials and quotas in the image and in the metadata log. They need metadata level 6.
 //!
-//! They travel as cluster settings under reserved names, which clients neither see nor change. Keys are JSON arrays.
-//!
-//! | `ringlog.security.` | value |
-//! |---|---|
-//! | `acl:<ACL>` | empty |
-//! | `scram:<user and hash>` | `<iterations>:<salt>:<stored key>:<server key>`, in base64 |
-//! | `quota:<entity and key>` | a decimal number |
-//! | `secret` | the login secret, in base64; written with the first credential, and never removed |
-//!
 //! The ACL mode is the ordinary cluster setting `ringlog.acl.mode`.
 
-use super::features::{FOUNDER_LEVEL, LEVEL_6, METADATA_LEVEL, PEERS_SECURED};
+use super::features::{LEVEL_6, METADATA_LEVEL};
 use super::image::Image;
 use super::record::Record;
 use crate::security::acl::{Acl, AclMode, Acls};
 use crate::security::credential::{Credential, Credentials, LoginSecret, ScramHash};
 use crate::security::quota::{Entity, QuotaKey, Quotas};
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD as BASE64;
-use serde::Serialize;
 use std::sync::Arc;
 
-const PREFIX: &str = "ringlog.security.";
+/// The value of a quota. It holds the bits of an `f64`, so that records are `Eq`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct QuotaValue(u64);
+
+impl QuotaValue {
+    pub(super) fn new(value: f64) -> QuotaValue {
+        // The stored text has only one NaN.
+        QuotaValue(if value.is_nan() { f64::NAN } else { value }.to_bits())
+    }
+
+    pub(super) fn get(self) -> f64 {
+        f64::from_bits(self.0)
+    }
+}
 
 /// The security state of an image. Each part is shared between images until it changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -33,84 +34,42 @@ pub(super) struct SecurityState {
     login_secret: Option<LoginSecret>,
 }
 
-fn record(name: &str, value: Option<String>) -> Record {
-    Record::BrokerSetting { broker: None, name: format!("{PREFIX}{name}"), value }
-}
-
-fn keyed_record(kind: &str, key: &impl Serialize, value: Option<String>) -> Record {
-    record(&format!("{kind}:{}", serde_json::to_string(key).expect("a key holds no map")), value)
-}
-
 /// Creates or deletes an ACL.
 pub(crate) fn acl_record(acl: &Acl, exists: bool) -> Record {
-    let Acl { resource_type, pattern_type, name, principal, host, operation, permission } = acl;
-    let key = (resource_type, pattern_type, name, principal, host, operation, permission);
-    keyed_record("acl", &key, exists.then(String::new))
+    Record::Acl { acl: acl.clone(), exists }
 }
 
 /// Sets or deletes a credential.
 pub(crate) fn credential_record(user: &str, hash: ScramHash, credential: Option<&Credential>) -> Record {
-    let value = credential.map(|Credential { salt, iterations, stored_key, server_key }| {
-        format!("{iterations}:{}", [salt, stored_key, server_key].map(|part| BASE64.encode(part)).join(":"))
-    });
-    keyed_record("scram", &(user, hash), value)
-}
-
-fn parse_credential(value: &str) -> Option<Credential> {
-    let (iterations, rest) = value.split_once(':')?;
-    let mut parts = rest.split(':').map(|part| BASE64.decode(part).ok());
-    let (salt, stored_key, server_key) = (parts.next()??, parts.next()??, parts.next()??);
-    Some(Credential { salt, iterations: iterations.parse().ok()?, stored_key, server_key })
+    Record::Credential { user: user.to_owned(), hash, credential: credential.cloned() }
 }
 
 /// Sets or removes a quota.
 pub(crate) fn quota_record(entity: &Entity, key: QuotaKey, value: Option<f64>) -> Record {
-    keyed_record("quota", &(entity, key), value.map(|value| value.to_string()))
+    Record::Quota { entity: entity.clone(), key, value: value.map(QuotaValue::new) }
 }
 
 /// Sets the login secret.
 pub(crate) fn secret_record(secret: &LoginSecret) -> Record {
-    record("secret", Some(BASE64.encode(secret.0)))
-}
-
-/// Whether a setting of this name holds security state.
-pub(super) fn is_reserved(name: &str) -> bool {
-    name.starts_with(PREFIX)
-}
-
-/// Whether the value of a setting with this name must not be printed.
-#[doc(hidden)]
-pub fn is_secret(name: &str) -> bool {
-    name.strip_prefix(PREFIX).is_some_and(|name| name == "secret" || name.starts_with("scram:"))
+    Record::LoginSecret(*secret)
 }
 
 impl SecurityState {
-    /// Applies a cluster setting with a reserved name. Returns `None` if it is invalid.
-    pub(super) fn set(&mut self, name: &str, value: Option<&str>) -> Option<()> {
-        let name = name.strip_prefix(PREFIX)?;
-        match name.split_once(':').unwrap_or((name, "")) {
-            ("acl", key) => {
-                let (resource_type, pattern_type, name, principal, host, operation, permission) =
-                    serde_json::from_str(key).ok()?;
-                let acl = Acl { resource_type, pattern_type, name, principal, host, operation, permission };
-                let acls = Arc::make_mut(&mut self.acls);
-                if value.is_some() { acls.insert(acl) } else { acls.remove(&acl) }
-            }
-            ("scram", key) => {
-                let (user, hash): (String, ScramHash) = serde_json::from_str(key).ok()?;
-                let credential = value.map(|value| parse_credential(value).ok_or(())).transpose().ok()?;
-                Arc::make_mut(&mut self.credentials).set(&user, hash, credential);
-            }
-            ("quota", key) => {
-                let (entity, key): (Entity, QuotaKey) = serde_json::from_str(key).ok()?;
-                Arc::make_mut(&mut self.quotas).set(&entity, key, value.map(str::parse).transpose().ok()?);
-            }
-            ("secret", _) => {
-                self.login_secret = Some(LoginSecret(BASE64.decode(value?).ok()?.try_into().ok()?))
-            }
-            _ => return None,
-        }
-        Some(())
+    pub(super) fn set_acl(&mut self, acl: &Acl, exists: bool) {
+        let acls = Arc::make_mut(&mut self.acls);
+        if exists { acls.insert(acl.clone()) } else { acls.remove(acl) }
+    }
+
+    pub(super) fn set_credential(&mut self, user: &str, hash: ScramHash, credential: Option<&Credential>) {
+        Arc::make_mut(&mut self.credentials).set(user, hash, credential.cloned());
+    }
+
+    pub(super) fn set_quota(&mut self, entity: &Entity, key: QuotaKey, value: Option<QuotaValue>) {
+        Arc::make_mut(&mut self.quotas).set(entity, key, value.map(QuotaValue::get));
+    }
+
+    pub(super) fn set_login_secret(&mut self, secret: LoginSecret) {
+        self.login_secret = Some(secret);
     }
 
     /// The records that restore it from a snapshot.
@@ -178,8 +137,8 @@ impl Image {
     /// Whether this is a new cluster that will reach that level by itself, once all founders have registered.
     #[doc(hidden)]
     pub fn is_founding_with_security(&self) -> bool {
-        let mut wanted = self.brokers().filter_map(|broker| broker.features.get(FOUNDER_LEVEL));
-        !self.has_security() && self.do_brokers_support_security() && wanted.any(|it| it.1 >= LEVEL_6)
+        let mut wanted = self.brokers().filter_map(|broker| broker.founder_level());
+        !self.has_security() && self.do_brokers_support_security() && wanted.any(|level| level >= LEVEL_6)
     }
 
     /// Whether the cluster has ever had a SCRAM user, from a bootstrap file or from the admin API.
@@ -204,7 +163,7 @@ impl Image {
 
     /// Explains why ACLs cannot be enforced, if a broker accepts unauthenticated peers: any peer can change the metadata.
     pub(crate) fn check_peers_secured(&self) -> Result<(), String> {
-        let Some(open) = self.brokers().find(|broker| !broker.features.contains_key(PEERS_SECURED)) else {
+        let Some(open) = self.brokers().find(|broker| !broker.has_secured_peers()) else {
             return Ok(());
         };
         Err(format!(

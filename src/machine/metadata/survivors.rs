@@ -14,6 +14,7 @@
 use super::balancing::{factor_record, mode_record};
 use super::image::Image;
 use super::record::{Broker, BrokerState, Partition, Record, Topic};
+use super::replaced::ReplacedDirectories;
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
@@ -37,51 +38,49 @@ pub enum Survival {
     Lost,
 }
 
-impl Image {
-    /// The first image of the new cluster, at `offset`. `survivors` are registered brokers and include `voter`.
-    pub(crate) fn for_survivors(
-        &self,
-        (cluster, offset): (Uuid, i64),
-        voter: i32,
-        survivors: &BTreeSet<i32>,
-    ) -> (Image, BTreeMap<PartitionKey, Survival>) {
-        let (mut image, mut outcomes) = (self.clone(), BTreeMap::new());
-        for (topic, index, before) in self.partitions() {
-            let (partition, survival) = surviving(before, voter, survivors);
-            image.apply(&Record::Partition { topic: topic.id, index, partition });
-            outcomes.insert(PartitionKey { topic: topic.id, partition: index }, survival);
-        }
-        self.topics().filter_map(|topic| self.regrowth(topic, survivors)).for_each(|it| image.apply(&it));
-        // A decommission must not drain one of the few brokers that are left.
-        self.stored_modes().keys().for_each(|node| image.apply(&mode_record(*node, None)));
-        for broker in self.brokers() {
-            // The run counters start again with the new Raft log.
-            let fenced = || Broker { state: BrokerState::Fenced, start: 0, ..Broker::clone(broker) };
-            image.apply(&match survivors.contains(&broker.id) {
-                true => Record::Broker(fenced()),
-                false => Record::BrokerUnregistered { id: broker.id },
-            });
-        }
-        image.broker_settings.retain(|id, _| survivors.contains(id));
-        image.replaced.clear();
-        image.windows.clear();
-        image.next_broker_epoch += i64::from(EPOCH_GAP);
-        image.next_producer_id += PRODUCER_ID_GAP;
-        (image.cluster_id, image.offset) = (Some(cluster), Some(offset));
-        image.check();
-        (image, outcomes)
+/// The first image of the new cluster, at `offset`. `survivors` are registered brokers and include `voter`.
+pub(crate) fn for_survivors(
+    old: &Image,
+    (cluster, offset): (Uuid, i64),
+    voter: i32,
+    survivors: &BTreeSet<i32>,
+) -> (Image, BTreeMap<PartitionKey, Survival>) {
+    let (mut image, mut outcomes) = (old.clone(), BTreeMap::new());
+    for (topic, index, before) in old.partitions() {
+        let (partition, survival) = surviving(before, voter, survivors);
+        image.apply_record(&Record::Partition { topic: topic.id, index, partition });
+        outcomes.insert(PartitionKey { topic: topic.id, partition: index }, survival);
     }
+    old.topics().filter_map(|topic| regrowth(old, topic, survivors)).for_each(|it| image.apply_record(&it));
+    // A decommission must not drain one of the few brokers that are left.
+    old.stored_modes().keys().for_each(|node| image.apply_record(&mode_record(*node, None)));
+    for broker in old.brokers() {
+        // The run counters start again with the new Raft log.
+        let fenced = || Broker { state: BrokerState::Fenced, start: 0, ..Broker::clone(broker) };
+        image.apply_record(&match survivors.contains(&broker.id) {
+            true => Record::Broker(fenced()),
+            false => Record::BrokerUnregistered { id: broker.id },
+        });
+    }
+    image.broker_settings.retain(|id, _| survivors.contains(id));
+    image.replaced = ReplacedDirectories::default();
+    image.windows.clear();
+    image.next_broker_epoch += i64::from(EPOCH_GAP);
+    image.next_producer_id += PRODUCER_ID_GAP;
+    (image.cluster_id, image.offset) = (Some(cluster), Some(offset));
+    image.check();
+    (image, outcomes)
+}
 
-    /// The record that makes the balancer restore a topic's replication factor as brokers join.
-    fn regrowth(&self, topic: &Topic, survivors: &BTreeSet<i32>) -> Option<Record> {
-        let is_intact =
-            |it: &Partition| !it.is_reassigning() && it.replicas.iter().all(|id| survivors.contains(id));
-        let is_needed = self.has_balancer()
-            && !self.target_factors().contains_key(&topic.id)
-            && !topic.partitions.iter().all(|it| is_intact(it));
-        let factor = topic.partitions.iter().map(|it| it.replication_factor()).max();
-        is_needed.then(|| factor_record(topic.id, factor))
-    }
+/// The record that makes the balancer restore a topic's replication factor as brokers join.
+fn regrowth(old: &Image, topic: &Topic, survivors: &BTreeSet<i32>) -> Option<Record> {
+    let is_intact =
+        |it: &Partition| !it.is_reassigning() && it.replicas.iter().all(|id| survivors.contains(id));
+    let is_needed = old.has_balancer()
+        && !old.target_factors().contains_key(&topic.id)
+        && !topic.partitions.iter().all(|it| is_intact(it));
+    let factor = topic.partitions.iter().map(|it| it.replication_factor()).max();
+    is_needed.then(|| factor_record(topic.id, factor))
 }
 
 /// The table at the top of the file.

@@ -9,14 +9,14 @@ const CONTROL: [Stream; 2] = [Stream::Raft, Stream::Requests];
 
 fn image(brokers: &[i32]) -> Image {
     let mut image = Image::default();
-    image.apply(&Record::Cluster { id: Uuid::from_u128(9) });
+    image.apply_record(&Record::Cluster { id: Uuid::from_u128(9) });
     for id in brokers {
         let endpoint = |listener: &str, port| Endpoint {
             listener: listener.to_owned(),
             host: format!("10.0.0.{id}"),
             port,
         };
-        image.apply(&Record::Broker(Broker {
+        image.apply_record(&Record::Broker(Broker {
             id: *id,
             directory: Uuid::from_u128(1),
             incarnation: Uuid::from_u128(2),

@@ -107,11 +107,7 @@ pub fn decide(image: &Image, request: &Request) -> Result<(Vec<Record>, Response
             vec![if *enforces { store_enforce(image, &mut records) } else { Ok(Vec::new()) }]
         }
     };
-    let bytes = |record: &Record| match record {
-        Record::BrokerSetting { name, value, .. } => name.len() + value.as_ref().map_or(0, String::len),
-        _ => unreachable!("security state is stored as settings"),
-    };
-    if records.iter().map(bytes).sum::<usize>() > RECORD_BYTES_MAX {
+    if records.iter().map(Record::setting_bytes).sum::<usize>() > RECORD_BYTES_MAX {
         return Err(too_large());
     }
     Ok((records, response))
@@ -228,7 +224,7 @@ fn store_enforce(image: &Image, records: &mut Vec<Record>) -> ItemResult {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::features::PEERS_SECURED;
+    use crate::metadata::features::BrokerFeatures;
     use crate::metadata::fixture::{Cluster, registration};
     use crate::metadata::{
         Batch, Command, ConfigResource, LEVEL_MAX, METADATA_LEVEL, Registration, Reply, supported_features,
@@ -239,16 +235,16 @@ mod tests {
 
     fn at_level(level: i16) -> Image {
         let records = vec![Record::Feature { name: METADATA_LEVEL.to_owned(), level }];
-        Image::restore(&Batch { offset: 1, base: None, timestamp_ms: 0, records })
+        Image::from_snapshot(&Batch { offset: 1, base: None, timestamp_ms: 0, records })
     }
 
     /// Decides and applies a request, and checks that a snapshot restores the result.
     fn run(image: &mut Image, request: &Request) -> Result<Response, ErrorCode> {
         let (records, response) = decide(image, request).map_err(|error| error.code)?;
-        records.iter().for_each(|record| image.apply(record));
+        records.iter().for_each(|record| image.apply_record(record));
         image.check();
-        let snapshot = bytes::Bytes::from(image.snapshot().unwrap().encode());
-        assert_eq!(Image::restore(&Batch::decode(&snapshot).unwrap()), *image);
+        let snapshot = bytes::Bytes::from(image.to_snapshot().unwrap().encode());
+        assert_eq!(Image::from_snapshot(&Batch::decode(&snapshot).unwrap()), *image);
         Ok(response)
     }
 
@@ -295,7 +291,7 @@ mod tests {
         let names: Vec<String> = (0..max).map(|number| number.to_string()).collect();
         for names in names.chunks(ACLS_PER_REQUEST_MAX) {
             let (records, _) = decide(&image, &create(names.to_vec())).unwrap();
-            records.iter().for_each(|record| image.apply(record));
+            records.iter().for_each(|record| image.apply_record(record));
         }
         decide(&image, &create(vec!["0".to_owned()])).unwrap();
         let refused = decide(&image, &create(vec!["new".to_owned()])).unwrap_err();
@@ -327,11 +323,15 @@ mod tests {
         for is_secured in [false, true] {
             let mut cluster = Cluster::unformed();
             for id in [1, 2] {
-                let mut features = supported_features();
-                features.extend((id == 1 || is_secured).then(|| (PEERS_SECURED.to_owned(), (1, 1))));
+                let features = BrokerFeatures {
+                    has_secured_peers: id == 1 || is_secured,
+                    ..supported_features().into()
+                };
                 cluster.run(&Command::RegisterBroker(Registration { features, ..registration(id) }));
             }
-            cluster.image.apply(&Record::Feature { name: METADATA_LEVEL.to_owned(), level: LEVEL_MAX });
+            cluster
+                .image
+                .apply_record(&Record::Feature { name: METADATA_LEVEL.to_owned(), level: LEVEL_MAX });
             let bootstrap =
                 Request::Bootstrap { users: Vec::new(), secret: LoginSecret([1; 32]), enforces: true };
             let (records, mut bootstrapped) = decide(&cluster.image, &bootstrap).unwrap();

@@ -29,9 +29,9 @@ struct Harness {
 impl Harness {
     fn new(partitions: i32) -> Harness {
         let mut image = Image::default();
-        image.apply(&Record::Topic { id: TOPIC, name: "t".into() });
+        image.apply_record(&Record::Topic { id: TOPIC, name: "t".into() });
         for index in 0..partitions {
-            image.apply(&Record::Partition { topic: TOPIC, index, partition: Partition::default() });
+            image.apply_record(&Record::Partition { topic: TOPIC, index, partition: Partition::default() });
         }
         let mut coordinator =
             TransactionCoordinator::new(&image.resolve_broker_config(1, &Settings::default()));

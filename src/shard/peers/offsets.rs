@@ -9,7 +9,6 @@ use super::dial;
 use super::frame::{self, ENTRIES_MAX, Message};
 use crate::shard::Shard;
 use crate::telemetry::consumer_lag::{OffsetRange, Ranges};
-use ringlog_machine::metadata::features::PEER_OFFSETS;
 use ringlog_machine::partition::{Broken, Lane, Leader};
 use ringlog_storage::PartitionKey;
 use std::rc::Rc;
@@ -24,7 +23,7 @@ pub(in crate::shard) async fn query(
     node: i32,
     keys: &[PartitionKey],
 ) -> Result<Ranges, &'static str> {
-    if !shard.image().broker(node).is_some_and(|broker| broker.features.contains_key(PEER_OFFSETS)) {
+    if !shard.image().broker(node).is_some_and(|broker| broker.serves_peer_offsets()) {
         return Err("the leader runs a release before 0.3.0");
     }
     let mut ranges = Ranges::new();

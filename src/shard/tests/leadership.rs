@@ -41,7 +41,7 @@ pub fn publish(lab: &Lab, record: impl Fn(&Image) -> Record + Send + Clone + 'st
         let offset = base.expect("the broker is registered") + 1;
         let mut image = Image::clone(&before);
         let records = vec![record(&before)];
-        image.apply_batch(&Batch { offset, base, timestamp_ms: 0, records });
+        image.replay(&Batch { offset, base, timestamp_ms: 0, records });
         shard.install_image(&Arc::new(image));
         shard.pump();
     });

@@ -4,10 +4,12 @@ use super::seed;
 use bytes::Bytes;
 use ringlog_machine::consensus::log::{LogRecord, Snapshot, Stored};
 use ringlog_machine::consensus::{Members, Peer};
+use ringlog_machine::metadata::balancing::Reason;
 use ringlog_machine::metadata::{
     Asked, Batch, Broker, BrokerState, Capacity, Command, Endpoint, NewTopic, Origin, Partition, Record,
     Reply,
 };
+use ringlog_machine::security::credential::ScramHash;
 use uuid::Uuid;
 
 /// The values of the input's first byte.
@@ -134,6 +136,9 @@ fn records() -> Vec<Record> {
         Record::Topic { id: ID, name: text("orders") },
         Record::Partition { topic: ID, index: 0, partition },
         Record::TopicSetting { topic: ID, name: text("retention.ms"), value: Some(text("1")) },
+        Record::ShardKeys { topic: ID, first: 0, keys: vec![1, 40_000] },
+        Record::Move { topic: ID, index: 0, reason: Reason::Drain, original: vec![1, 2] },
+        Record::Credential { user: text("ann"), hash: ScramHash::Sha256, credential: None },
         Record::TopicDeleted { id: ID },
         Record::BrokerSetting { broker: Some(1), name: text("num.partitions"), value: None },
         Record::ProducerIds { next: 1_000 },

@@ -33,7 +33,7 @@ fn batches(offsets: std::ops::Range<i64>) -> Vec<Batch> {
 
 fn image(batches: &[Batch]) -> Image {
     let mut image = Image::default();
-    batches.iter().for_each(|batch| image.apply_batch(batch));
+    batches.iter().for_each(|batch| image.replay(batch));
     image
 }
 
@@ -51,7 +51,7 @@ fn disk<const FILES: usize>(files: [(String, Vec<u8>); FILES]) -> SimDisk {
 fn reaches(disk: &SimDisk) -> Option<i64> {
     let found = metadata_log::read(disk).expect("it is whole");
     let due = image(&batches(0..found.offset().map_or(0, |offset| offset + 1)));
-    assert_eq!(found.snapshot(), due.snapshot());
+    assert_eq!(found.to_snapshot(), due.to_snapshot());
     found.offset()
 }
 
@@ -65,12 +65,12 @@ fn refused(disk: &SimDisk, what: &str) {
 #[test]
 fn metadata_of_a_single_node_are_carried_over() {
     assert!(raft_log::carried_over(&disk([])).expect("nothing is no error").is_none());
-    let snapshot = image(&batches(0..3)).snapshot().expect("it is not empty");
+    let snapshot = image(&batches(0..3)).to_snapshot().expect("it is not empty");
     let disk =
         disk([(SNAPSHOT.to_owned(), snapshot_file(&snapshot)), (log_path(7), log_file(7, &batches(1..5)))]);
     assert_eq!(reaches(&disk), Some(4), "what the snapshot holds too is passed over");
     let carried = raft_log::carried_over(&disk).expect("it is whole").expect("there is some");
-    let snapshot = image(&batches(0..5)).snapshot().expect("it is not empty");
+    let snapshot = image(&batches(0..5)).to_snapshot().expect("it is not empty");
     assert_eq!(carried.cluster, CLUSTER);
     assert_eq!(Batch::decode(&carried.image).expect("it is a batch"), snapshot);
 
@@ -125,7 +125,7 @@ fn damage_is_told_from_what_a_crash_left() {
     let begun = disk([(path.clone(), log), (log_path(2), log_file(2, &[])[..4096].to_vec())]);
     begun.flip(&log_path(2), 9, 3);
     assert_eq!(reaches(&begun), Some(2));
-    let snapshot = image(&batches(0..2)).snapshot().expect("it is not empty");
+    let snapshot = image(&batches(0..2)).to_snapshot().expect("it is not empty");
     let damaged = disk([(SNAPSHOT.to_owned(), snapshot_file(&snapshot))]);
     damaged.flip(SNAPSHOT, 30, 0);
     refused(&damaged, "metadata/snapshot: the metadata snapshot is corrupt");

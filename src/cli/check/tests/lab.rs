@@ -88,9 +88,9 @@ impl Lab {
             records.push(Record::Partition { topic: TOPIC, index, partition });
         }
         let mut image = Image::default();
-        image.apply_batch(&Batch { offset: 1, base: None, timestamp_ms: 1, records });
+        image.replay(&Batch { offset: 1, base: None, timestamp_ms: 1, records });
         let me = Peer { node: 1, directory: version.directory_id };
-        let data = image.snapshot().unwrap().encode();
+        let data = image.to_snapshot().unwrap().encode();
         let stored = Stored::founding(Members::founding(CLUSTER, &[me]), data.into());
         let on = Arc::new(RealDisk::new(dir.path()));
         RaftLog::open(on, &raft_log::read(&disk).unwrap(), &stored, Box::new(|| 1)).unwrap();

@@ -105,9 +105,9 @@ pub fn listed(places: &[(i32, SocketAddr)]) -> Vec<String> {
 /// The metadata of a cluster with these brokers.
 pub fn image(brokers: &[(Identity, SocketAddr, i64)]) -> Image {
     let mut image = Image::default();
-    image.apply(&Record::Cluster { id: Uuid::from_u128(CLUSTER) });
+    image.apply_record(&Record::Cluster { id: Uuid::from_u128(CLUSTER) });
     for (identity, address, epoch) in brokers {
-        image.apply(&Record::Broker(Broker {
+        image.apply_record(&Record::Broker(Broker {
             lost: Default::default(),
             start: 0,
             id: identity.node_id,

@@ -59,7 +59,7 @@ pub fn decide_all(image: &Image, context: &mut Context<'_>, timestamp_ms: i64, a
                 let outcome = is_kept(&after, origin, command, &decision.reply)
                     .then(|| Record::Outcome { origin: *origin, reply: decision.reply.encode() });
                 for record in outcome.into_iter().chain(decision.records) {
-                    after.apply(&record);
+                    after.apply_record(&record);
                     records.push(record);
                 }
                 decision.reply
@@ -232,10 +232,10 @@ mod tests {
         cluster.ask(&(0..most).map(|sequence| ids(sequence, 0)).collect::<Vec<_>>());
         assert_eq!(refused(&cluster.ask(&[ids(most, 0)])[0]), ErrorCode::THROTTLING_QUOTA_EXCEEDED);
         cluster.ask(&[ids(most, 1)]);
-        let snapshot = cluster.image.snapshot().expect("there is something");
+        let snapshot = cluster.image.to_snapshot().expect("there is something");
         let kept = |record: &&Record| matches!(record, Record::Outcome { .. });
         assert_eq!(snapshot.records.iter().filter(kept).count(), OUTCOMES_MAX);
-        assert_eq!(Image::restore(&snapshot), cluster.image);
+        assert_eq!(Image::from_snapshot(&snapshot), cluster.image);
     }
 
     #[test]
@@ -284,6 +284,6 @@ mod tests {
     fn a_batch_applies_to_no_other_image() {
         let mut cluster = Cluster::of(1);
         let batch = Batch { offset: 9, base: Some(7), timestamp_ms: 0, records: Vec::new() };
-        cluster.image.apply_batch(&batch);
+        cluster.image.replay(&batch);
     }
 }

@@ -35,7 +35,7 @@ pub(super) fn register(
     records: &mut Vec<Record>,
 ) -> Result<i64, ApiError> {
     check_identity(image, context, registration)?;
-    check_supported(image, &registration.features)?;
+    check_supported(image, &registration.features.levels)?;
     let before = image.broker(registration.id);
     if let Some(known) = before.filter(|known| known.incarnation == registration.incarnation) {
         // The same registration again: its answer got lost.
@@ -164,7 +164,7 @@ fn broker(registration: &Registration, epoch: i64, lost: BTreeSet<(Uuid, i32)>) 
         epoch,
         endpoints: registration.endpoints.clone(),
         rack: registration.rack.clone(),
-        features: registration.features.clone(),
+        features: registration.features.clone().into(),
         capacity: registration.capacity,
         state: if registration.unfenced { BrokerState::Unfenced } else { BrokerState::Fenced },
         lost,

@@ -130,7 +130,7 @@ fn check_name(image: &Image, topic: &NewTopic, progress: &Progress<'_>) -> Resul
         return Err(ApiError::new(ErrorCode::TOPIC_ALREADY_EXISTS, message));
     }
     let folded = fold(name);
-    let existing = image.folded_names.get(&folded).map(Arc::as_ref);
+    let existing = image.names.folded.get(&folded).map(Arc::as_ref);
     if let Some(other) = existing.or_else(|| progress.folded.get(&folded).map(String::as_str)) {
         let message = format!("Topic '{name}' collides with existing topic: {other}");
         return Err(ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, message));

@@ -10,7 +10,7 @@ pub(super) fn reclaimed(image: &Image, registration: &Registration) -> Claims {
     let Registration { id, directory, .. } = *registration;
     // A controller that ignores claims may have registered it already, and consumed its report of lost records.
     let is_back = image.broker(id).is_some_and(|known| known.directory != directory);
-    let own = image.replaced_directories(id).find(|(replaced, _)| is_back && *replaced == directory);
+    let own = image.replaced.of_node(id).find(|(replaced, _)| is_back && *replaced == directory);
     own.map_or_else(Claims::new, |(_, claims)| holding(image, claims))
 }
 
@@ -19,7 +19,7 @@ pub(super) fn reclaimed(image: &Image, registration: &Registration) -> Claims {
 pub(super) fn update(image: &Image, registration: &Registration, partitions: &[Record]) -> Vec<Record> {
     let Registration { id, directory, .. } = *registration;
     let mut records = Vec::new();
-    for (replaced, claims) in image.replaced_directories(id) {
+    for (replaced, claims) in image.replaced.of_node(id) {
         if replaced == directory || holding(image, claims).is_empty() {
             records.push(replaced::record(id, replaced, &Claims::new()));
         }
@@ -57,7 +57,7 @@ mod tests {
         let registration = Registration { incarnation, unfenced: false, ..registration };
         assert!(matches!(cluster.run(&Command::RegisterBroker(registration)), Reply::Registered(Ok(_))));
         cluster.unfence(id);
-        assert_eq!(Image::restore(&cluster.image.snapshot().unwrap()), cluster.image);
+        assert_eq!(Image::from_snapshot(&cluster.image.to_snapshot().unwrap()), cluster.image);
     }
 
     fn start_wrong(cluster: &mut Cluster, id: i32) {
@@ -78,7 +78,7 @@ mod tests {
         start_with(&mut cluster, registration(3));
         assert_eq!([alone, other].map(|id| cluster.led(id).0), [Some(3); 2]);
         assert_eq!(cluster.led(shared), (Some(1), vec![1], vec![]), "it has to catch up first");
-        assert!(cluster.image.replaced.is_empty());
+        assert_eq!(cluster.image.replaced, Default::default());
     }
 
     #[test]

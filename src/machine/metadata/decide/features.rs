@@ -5,9 +5,7 @@ use std::collections::BTreeMap;
 use super::{Context, repeated};
 use crate::error::ErrorCode;
 use crate::metadata::command::{ApiError, FeatureUpdate, Registration, UpgradeType};
-use crate::metadata::features::{
-    FOUNDER_LEVEL, LEVEL_8, METADATA_LEVEL, TRANSACTION_VERSION, is_marker, supported_features,
-};
+use crate::metadata::features::{LEVEL_8, METADATA_LEVEL, TRANSACTION_VERSION, supported_features};
 use crate::metadata::image::Image;
 use crate::metadata::record::Record;
 
@@ -73,7 +71,7 @@ fn check(image: &Image, controller: i32, update: &FeatureUpdate, before: i16) ->
 /// Who does not support a level of a feature. Every broker can do without a feature, but for the metadata's level.
 fn who_lacks(image: &Image, controller: i32, name: &str, level: i16) -> Option<String> {
     let own = supported_features();
-    let is_registered = !is_marker(name) && image.brokers().any(|broker| broker.features.contains_key(name));
+    let is_registered = image.brokers().any(|broker| broker.feature_levels().any(|(known, _)| known == name));
     if !own.contains_key(name) && !is_registered {
         let unknown = format!("Local controller {controller} does not support this feature.");
         return Some(if level == 0 { format!("Feature {name} not found.") } else { unknown });
@@ -107,10 +105,13 @@ pub(super) fn raise_for_founders(
     registration: &Registration,
 ) -> Option<Record> {
     let features_of = |id: i32| match id == registration.id {
-        true => Some(&registration.features),
+        true => Some(&registration.features.levels),
         false => image.broker(id).map(|broker| &broker.features),
     };
-    let wanted_by = |id: &i32| Some(features_of(*id)?.get(FOUNDER_LEVEL)?.1);
+    let wanted_by = |id: &i32| match *id == registration.id {
+        true => registration.features.founder_level,
+        false => image.broker(*id)?.founder_level(),
+    };
     // `None` sorts first: one voter that asks for nothing keeps the level as it is.
     let level = context.voters.iter().map(wanted_by).min()??;
     let supports = |id| features_of(id).is_some_and(|own| unsupported(own, METADATA_LEVEL, level).is_none());
@@ -139,7 +140,7 @@ pub(super) fn check_supported(
 mod tests {
     use super::*;
     use crate::metadata::decide::fixture::{Cluster, registration};
-    use crate::metadata::{Command, LEVEL_MAX, Reply};
+    use crate::metadata::{BrokerFeatures, Command, LEVEL_MAX, Reply};
     use uuid::Uuid;
 
     const F: &str = "group.version";
@@ -149,7 +150,7 @@ mod tests {
         for (id, range) in (1..).zip(ranges) {
             let mut features = supported_features();
             features.insert(F.into(), *range);
-            let registration = Registration { features, ..registration(id) };
+            let registration = Registration { features: features.into(), ..registration(id) };
             assert!(matches!(cluster.run(&Command::RegisterBroker(registration)), Reply::Registered(Ok(_))));
         }
         cluster
@@ -208,10 +209,9 @@ mod tests {
 
     #[test]
     fn only_a_cluster_of_new_founders_raises_its_level_itself() {
-        let upgraded = supported_features();
-        let mut founder = supported_features();
-        founder.insert(FOUNDER_LEVEL.to_owned(), (LEVEL_MAX, LEVEL_MAX));
-        let released = BTreeMap::from([(METADATA_LEVEL.to_owned(), (1, 2))]);
+        let upgraded = BrokerFeatures::from(supported_features());
+        let founder = BrokerFeatures { founder_level: Some(LEVEL_MAX), ..upgraded.clone() };
+        let released = BrokerFeatures::from(BTreeMap::from([(METADATA_LEVEL.to_owned(), (1, 2))]));
         // Brokers 1 and 2 vote. The levels after brokers 3, 1 and 2 have registered, in that order.
         let cases = [
             ([&upgraded, &founder, &founder], [1, 1, LEVEL_MAX]),
@@ -221,7 +221,7 @@ mod tests {
         for (features, expected) in cases {
             let mut cluster = Cluster::unformed();
             cluster.voters = [1, 2].into();
-            let register = |(id, features): (i32, &BTreeMap<String, (i16, i16)>)| {
+            let register = |(id, features): (i32, &BrokerFeatures)| {
                 let registration = Registration { features: features.clone(), ..registration(id) };
                 cluster.run(&Command::RegisterBroker(registration));
                 cluster.image.metadata_level()
@@ -250,13 +250,17 @@ mod tests {
         update(&mut cluster, &[(METADATA_LEVEL, 2, UpgradeType::Upgrade)]).unwrap();
         let old = BTreeMap::from([(METADATA_LEVEL.to_owned(), (1, 1))]);
         for features in [BTreeMap::new(), old] {
-            let registration = Registration { features, incarnation: Uuid::from_u128(71), ..registration(2) };
+            let registration = Registration {
+                features: features.into(),
+                incarnation: Uuid::from_u128(71),
+                ..registration(2)
+            };
             let Reply::Registered(Err(error)) = cluster.run(&Command::RegisterBroker(registration)) else {
                 panic!()
             };
             assert_eq!(error.code, ErrorCode::UNSUPPORTED_VERSION);
         }
-        let fits = Registration { features: supported_features(), ..registration(2) };
+        let fits = Registration { features: supported_features().into(), ..registration(2) };
         assert!(matches!(cluster.run(&Command::RegisterBroker(fits)), Reply::Registered(Ok(_))));
     }
 }

@@ -2,7 +2,6 @@
 
 use super::*;
 use crate::metadata::{Asked, Batch, Capacity, ConfigResource, Endpoint, Registration};
-use std::collections::BTreeMap;
 
 pub(crate) struct Cluster {
     pub(crate) image: Image,
@@ -84,7 +83,7 @@ impl Cluster {
     }
 
     fn append(&mut self, batch: Batch) {
-        self.image.apply_batch(&batch);
+        self.image.replay(&batch);
         self.image.check();
         self.log.push(batch);
     }
@@ -119,7 +118,7 @@ pub(crate) fn registration(id: i32) -> Registration {
         start: 0,
         endpoints: vec![Endpoint { listener: "PLAINTEXT".into(), host: "127.0.0.1".into(), port: 9092 }],
         rack: None,
-        features: BTreeMap::new(),
+        features: Default::default(),
         capacity: Capacity::default(),
         lost: Vec::new(),
         unsynced: Vec::new(),

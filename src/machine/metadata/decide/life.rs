@@ -382,7 +382,7 @@ mod tests {
         cluster.voters.clear();
         assert_eq!(run(&mut cluster, 2), Ok(()));
         assert_eq!(run(&mut cluster, 2), Err(ErrorCode::BROKER_ID_NOT_REGISTERED));
-        let restored = Image::restore(&cluster.image.snapshot().unwrap());
+        let restored = Image::from_snapshot(&cluster.image.to_snapshot().unwrap());
         assert_eq!(restored, cluster.image);
         cluster.run(&Command::RegisterBroker(registration(2)));
         assert_eq!(cluster.epoch(2), newest + 1, "an epoch is given once");

@@ -208,7 +208,7 @@ mod tests {
                 Reply::ProducerIds(Ok((block * 1000, 1000)))
             );
         }
-        cluster.image.apply(&Record::ProducerIds { next: i64::MAX - 5 });
+        cluster.image.apply_record(&Record::ProducerIds { next: i64::MAX - 5 });
         let Reply::ProducerIds(Err(error)) = cluster.run(&Command::AllocateProducerIds) else { panic!() };
         assert_eq!(error.code, ErrorCode::UNKNOWN_SERVER_ERROR);
     }

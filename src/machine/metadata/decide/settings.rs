@@ -269,7 +269,7 @@ fn judge_anew(image: &Image, context: &Context<'_>, records: &mut Vec<Record>) {
     }
     let mut after = image.clone();
     for record in records.iter() {
-        after.apply(record);
+        after.apply_record(record);
     }
     let is_open = |partition: &Partition| {
         partition.leader.is_none() || !partition.elr.is_empty() || partition.is_reassigning()

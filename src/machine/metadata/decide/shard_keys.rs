@@ -47,7 +47,7 @@ struct Shard {
 
 impl<'a> KeyChooser<'a> {
     pub(super) fn new(image: &'a Image) -> KeyChooser<'a> {
-        let brokers = image.shard_loads.iter().map(|(id, broker)| {
+        let brokers = image.shards.loads.iter().map(|(id, broker)| {
             let shards = broker.loads.iter().enumerate().map(|(shard, total)| Shard {
                 end: broker.sharding.end_of(shard),
                 total: *total,

@@ -3,7 +3,7 @@
 //! The image keeps these counts so that creating a topic does not walk all partitions. `leaders` counts preferred leaders,
 //! because a shard key outlasts any failover.
 
-use super::Sharding;
+use super::{ShardState, Sharding};
 use crate::metadata::image::{Image, Load};
 use crate::metadata::record::Broker;
 use ringlog_storage::PartitionKey;
@@ -19,7 +19,7 @@ pub struct ShardLoads {
 
 impl ShardLoads {
     /// Counts the partitions of an image that a broker holds.
-    fn count(image: &Image, broker: &Broker) -> ShardLoads {
+    pub fn count(image: &Image, broker: &Broker) -> ShardLoads {
         let sharding = Sharding::of(broker);
         let mut loads = vec![Load::default(); sharding.shards()];
         if image.load(broker.id).replicas > 0 {
@@ -36,25 +36,18 @@ impl ShardLoads {
     }
 }
 
-impl Image {
-    /// Counts a broker's partitions again if its record changes their shards.
-    pub(in crate::metadata) fn update_shard_loads(&mut self, broker: &Broker) {
-        if self.shard_loads.get(&broker.id).is_none_or(|known| known.sharding != Sharding::of(broker)) {
-            self.shard_loads.insert(broker.id, Arc::new(ShardLoads::count(self, broker)));
-        }
+impl ShardState {
+    /// Whether a broker's record changes the shards of its partitions, so that they must be counted again.
+    pub fn needs_recount(&self, broker: &Broker) -> bool {
+        self.loads.get(&broker.id).is_none_or(|known| known.sharding != Sharding::of(broker))
     }
 
     /// Adds a partition's replicas to the counts if `sign` is 1, and subtracts them if it is -1.
-    pub(in crate::metadata) fn count_on_shards(
-        &mut self,
-        partition: &PartitionKey,
-        replicas: &[i32],
-        sign: i64,
-    ) {
+    pub fn count_replicas(&mut self, partition: &PartitionKey, replicas: &[i32], sign: i64) {
         let add = |count: &mut u64| *count = count.checked_add_signed(sign).expect("it was counted before");
-        let key = self.shard_key(partition);
+        let key = self.key(partition);
         for id in replicas {
-            let Some(broker) = self.shard_loads.get_mut(id).map(Arc::make_mut) else { continue };
+            let Some(broker) = self.loads.get_mut(id).map(Arc::make_mut) else { continue };
             let load = &mut broker.loads[broker.sharding.shard_with(key, partition)];
             add(&mut load.replicas);
             if *id == replicas[0] {
@@ -63,10 +56,10 @@ impl Image {
         }
     }
 
-    pub(in crate::metadata) fn check_shard_loads(&self) {
-        assert!(self.shard_loads.keys().eq(self.brokers.keys()), "every broker has shard loads");
-        for (broker, known) in self.brokers().zip(self.shard_loads.values()) {
-            assert_eq!(**known, ShardLoads::count(self, broker), "the shard loads of broker {}", broker.id);
+    pub fn check_loads(&self, image: &Image) {
+        assert!(self.loads.keys().eq(image.brokers.keys()), "every broker has shard loads");
+        for (broker, known) in image.brokers().zip(self.loads.values()) {
+            assert_eq!(**known, ShardLoads::count(image, broker), "the shard loads of broker {}", broker.id);
         }
     }
 }

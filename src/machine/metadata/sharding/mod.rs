@@ -41,12 +41,15 @@ mod tests;
 pub use keys::ShardKey;
 pub use map::ShardMap;
 
-use super::features::{HASH_BASE, LEVEL_4};
+use super::cow::CowMap;
+use super::features::LEVEL_4;
 use super::image::Image;
 use super::record::Broker;
 use mutant::Mutant;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use uuid::Uuid;
 
 /// The number of distinct positions.
 pub(super) const POSITIONS: usize = 1 << ShardKey::BITS;
@@ -55,6 +58,15 @@ pub(super) const POSITIONS: usize = 1 << ShardKey::BITS;
 pub const SHARDS_MAX: usize = i16::MAX as usize;
 
 const _: () = assert!(SHARDS_MAX <= POSITIONS, "every shard has a shard key");
+
+/// The shard keys of an image, and the loads that follow from them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct ShardState {
+    /// By topic id, for the topics that have any.
+    pub keys: CowMap<Uuid, Arc<keys::TopicKeys>>,
+    /// By broker id.
+    pub loads: BTreeMap<i32, Arc<loads::ShardLoads>>,
+}
 
 /// How one broker process maps partitions to its shards.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -75,7 +87,7 @@ impl Sharding {
     #[must_use]
     pub fn of(broker: &Broker) -> Sharding {
         let own = Sharding::new(broker.capacity.cores as usize);
-        let stated = broker.features.get(HASH_BASE).and_then(|(base, _)| usize::try_from(*base).ok());
+        let stated = broker.hash_base().and_then(|base| usize::try_from(base).ok());
         Sharding { hash_base: stated.filter(|base| *base > 0).unwrap_or(own.hash_base), ..own }
     }
 
@@ -97,11 +109,11 @@ impl Sharding {
         Sharding { hash_base: most_used.map_or(own.hash_base, |(base, _)| base), ..own }
     }
 
-    /// The entry of a registration's features from which [`Sharding::of`] reads the hash base, if one is needed.
+    /// The hash base that a registration states for [`Sharding::of`], if one is needed.
     #[must_use]
-    pub fn feature(self) -> Option<(String, (i16, i16))> {
+    pub fn stated_hash_base(self) -> Option<i16> {
         let base = i16::try_from(self.hash_base).expect("a hash base is at most SHARDS_MAX");
-        (self.hash_base != self.shards).then(|| (HASH_BASE.to_owned(), (base, base)))
+        (self.hash_base != self.shards).then_some(base)
     }
 
     /// The number of shards.

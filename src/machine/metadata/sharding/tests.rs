@@ -3,8 +3,8 @@
 use super::*;
 use crate::metadata::decide::fixture::{Cluster, registration, topic};
 use crate::metadata::{
-    Batch, Capacity, Command, ConfigResource, FeatureUpdate, METADATA_LEVEL, MorePartitions, NewTopic,
-    Reassign, Registration, Reply, TopicRef, UpgradeType, supported_features,
+    Batch, BrokerFeatures, Capacity, Command, ConfigResource, FeatureUpdate, METADATA_LEVEL, MorePartitions,
+    NewTopic, Reassign, Registration, Reply, TopicRef, UpgradeType, supported_features,
 };
 use crate::partition::shard_of;
 use proptest::prelude::*;
@@ -37,7 +37,7 @@ fn restart(cluster: &mut Cluster, id: i32, shards: usize) {
 fn register(cluster: &mut Cluster, id: i32, sharding: Sharding) {
     let registration = Registration {
         incarnation: Uuid::from_u128(5_000 + cluster.log.len() as u128),
-        features: supported_features().into_iter().chain(sharding.feature()).collect(),
+        features: BrokerFeatures { hash_base: sharding.stated_hash_base(), ..supported_features().into() },
         capacity: Capacity { cores: sharding.shards() as u32, ..Capacity::default() },
         ..registration(id)
     };
@@ -58,7 +58,7 @@ fn shard(image: &Image, id: i32, topic: Uuid, partition: i32) -> usize {
 /// The largest difference between two shards of a broker: in preferred leaders, and in replicas.
 fn imbalance(image: &Image) -> (u64, u64) {
     let of = |count: fn(&crate::metadata::Load) -> u64| {
-        let spreads = image.shard_loads.values().map(|broker| {
+        let spreads = image.shards.loads.values().map(|broker| {
             let counts = broker.loads.iter().map(count);
             counts.clone().max().unwrap() - counts.min().unwrap()
         });
@@ -180,22 +180,22 @@ fn keys_outlast_reassignments_settings_and_snapshots_and_go_with_their_topic() {
     let reassign = |index| Reassign { topic: "t".into(), index, replicas: Some(vec![3, 1]) };
     let partitions = (0..7).map(reassign).collect();
     cluster.run(&Command::AlterPartitionReassignments { partitions, allow_factor_change: true });
-    for settings in [vec![], vec![(keys::SETTING.to_owned(), Some("7:1".to_owned()))]] {
+    for settings in [vec![], vec![("ringlog.shard.keys".to_owned(), Some("7:1".to_owned()))]] {
         let resources = vec![(ConfigResource::Topic("t".into()), settings)];
         cluster.run(&Command::AlterConfigs { resources, validate_only: false });
     }
     assert_eq!(keys(&cluster.image), before);
 
-    let snapshot = Batch::decode(&cluster.image.snapshot().unwrap().encode()).unwrap();
-    assert_eq!(Image::restore(&snapshot), cluster.image);
+    let snapshot = Batch::decode(&cluster.image.to_snapshot().unwrap().encode()).unwrap();
+    assert_eq!(Image::from_snapshot(&snapshot), cluster.image);
     cluster.run(&Command::DeleteTopics { topics: vec![TopicRef { id: Some(topic), name: None }] });
-    assert!(cluster.image.shard_keys.is_empty());
+    assert!(cluster.image.shards.keys.is_empty());
 }
 
 #[test]
 fn a_client_cannot_create_a_topic_with_keys() {
     let mut cluster = keyed(&[2]);
-    let settings = vec![(keys::SETTING.to_owned(), Some("0:1".to_owned()))];
+    let settings = vec![("ringlog.shard.keys".to_owned(), Some("0:1".to_owned()))];
     let topics = vec![NewTopic { settings, ..topic("t", 1, 1) }];
     cluster.run(&Command::CreateTopics { topics, validate_only: false });
     assert_eq!(cluster.image.topic_count(), 0);
@@ -226,8 +226,8 @@ fn a_restart_at_level_4_makes_the_pairs_of_hashed_partitions_linear() {
 fn the_hash_base_cannot_be_finalized() {
     let mut cluster = keyed(&[2, 2]);
     (1..=2).for_each(|id| restart(&mut cluster, id, 4));
-    assert!(cluster.image.brokers().all(|broker| broker.features[HASH_BASE] == (2, 2)));
-    assert!(!finalize(&mut cluster, HASH_BASE, 2));
+    assert!(cluster.image.brokers().all(|broker| broker.hash_base() == Some(2)));
+    assert!(!finalize(&mut cluster, "ringlog.shard.hash.base", 2));
 }
 
 /// The metadata were restored from a copy that lacks the last partitions, which are then created again.

@@ -295,7 +295,7 @@ impl World {
             rack: node.rack.clone(),
             ..registration(&node.control.config)
         };
-        registration.features.extend(sharding.feature());
+        registration.features.hash_base = sharding.stated_hash_base();
         node.control.node().on_recovered(now.ms(), registration);
         self.process(at).recovered = recovered.shards;
     }

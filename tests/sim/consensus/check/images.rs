@@ -19,7 +19,7 @@ impl Images {
     pub fn applies(&mut self, index: u64, data: &Bytes) -> Batch {
         let batch =
             Batch { offset: index as i64, ..Batch::decode(data).expect("the controller proposes batches") };
-        self.latest.apply_batch(&batch);
+        self.latest.replay(&batch);
         self.remember();
         batch
     }

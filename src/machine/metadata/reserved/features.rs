@@ -1,0 +1,102 @@
+//! [`BrokerFeatures`] as one map of feature ranges, in a forwarded registration and in [`Broker::features`].
+//!
+//! | name | range | field |
+//! |---|---|---|
+//! | `ringlog.founder.level` | the level, twice | `founder_level` |
+//! | `ringlog.shard.hash.base` | the base, twice | `hash_base` |
+//! | `ringlog.peers.secured` | 1 to 1 | `has_secured_peers` |
+//! | `ringlog.peers.offsets` | 0 to 0 | `serves_peer_offsets` |
+//! | `ringlog.version=<version>` | 0 to 0 | `version` |
+//!
+//! A controller stores the entries that it does not know unchanged. It cannot finalize one whose range is 0 to 0, so such an
+//! entry is safe at every metadata level.
+
+use crate::metadata::features::{BrokerFeatures, LEVEL_8, METADATA_LEVEL};
+use crate::metadata::record::Broker;
+use std::collections::BTreeMap;
+
+const FOUNDER_LEVEL: &str = "ringlog.founder.level";
+const HASH_BASE: &str = "ringlog.shard.hash.base";
+const PEERS_SECURED: &str = "ringlog.peers.secured";
+const PEER_OFFSETS: &str = "ringlog.peers.offsets";
+const VERSION_PREFIX: &str = "ringlog.version=";
+
+impl From<BrokerFeatures> for BTreeMap<String, (i16, i16)> {
+    fn from(features: BrokerFeatures) -> Self {
+        let BrokerFeatures {
+            mut levels,
+            founder_level,
+            hash_base,
+            has_secured_peers,
+            serves_peer_offsets,
+            version,
+        } = features;
+        let entry = |name: &str, level| (name.to_owned(), (level, level));
+        levels.extend(founder_level.map(|level| entry(FOUNDER_LEVEL, level)));
+        levels.extend(hash_base.map(|base| entry(HASH_BASE, base)));
+        levels.extend(has_secured_peers.then(|| entry(PEERS_SECURED, 1)));
+        levels.extend(serves_peer_offsets.then(|| entry(PEER_OFFSETS, 0)));
+        levels.extend(version.map(|version| entry(&format!("{VERSION_PREFIX}{version}"), 0)));
+        levels
+    }
+}
+
+impl From<BTreeMap<String, (i16, i16)>> for BrokerFeatures {
+    fn from(entries: BTreeMap<String, (i16, i16)>) -> Self {
+        let mut features = BrokerFeatures::default();
+        for (name, range) in entries {
+            match (name.as_str(), range) {
+                (FOUNDER_LEVEL, (low, high)) if low == high => features.founder_level = Some(low),
+                (HASH_BASE, (low, high)) if low == high => features.hash_base = Some(low),
+                (PEERS_SECURED, (1, 1)) => features.has_secured_peers = true,
+                (PEER_OFFSETS, (0, 0)) => features.serves_peer_offsets = true,
+                (_, (0, 0)) if features.version.is_none() && name.starts_with(VERSION_PREFIX) => {
+                    features.version = name.strip_prefix(VERSION_PREFIX).map(str::to_owned);
+                }
+                _ => _ = features.levels.insert(name, range),
+            }
+        }
+        features
+    }
+}
+
+/// The fields of the broker's [`BrokerFeatures`], read without allocating.
+#[doc(hidden)]
+impl Broker {
+    /// The features that it supports, each with its lowest and highest level.
+    pub fn feature_levels(&self) -> impl Iterator<Item = (&str, (i16, i16))> {
+        self.features.iter().map(|(name, range)| (name.as_str(), *range)).filter(|(name, _)| {
+            ![FOUNDER_LEVEL, HASH_BASE, PEERS_SECURED, PEER_OFFSETS].contains(name)
+                && !name.starts_with(VERSION_PREFIX)
+        })
+    }
+
+    /// Whether it serves offset ranges on its peer port.
+    #[must_use]
+    pub fn serves_peer_offsets(&self) -> bool {
+        self.features.contains_key(PEER_OFFSETS)
+    }
+
+    /// Its version. Releases before 0.3.0 state none, and are recognized by their highest metadata level.
+    #[must_use]
+    pub fn version(&self) -> Option<&str> {
+        let stated = self.features.keys().find_map(|name| name.strip_prefix(VERSION_PREFIX));
+        stated.or(match self.features.get(METADATA_LEVEL) {
+            Some((_, 2)) => Some("0.1.0"),
+            Some((_, LEVEL_8)) => Some("0.2.0"),
+            _ => None,
+        })
+    }
+
+    pub(crate) fn founder_level(&self) -> Option<i16> {
+        self.features.get(FOUNDER_LEVEL).map(|(_, level)| *level)
+    }
+
+    pub(crate) fn hash_base(&self) -> Option<i16> {
+        self.features.get(HASH_BASE).map(|(base, _)| *base)
+    }
+
+    pub(crate) fn has_secured_peers(&self) -> bool {
+        self.features.contains_key(PEERS_SECURED)
+    }
+}
