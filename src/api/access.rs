@@ -1,31 +1,21 @@
 //! Authorization of requests.
 //!
-//! Each row of the API table has an [`AccessRule`]: the operation that it needs on each type of resource. [`Access`] applies
-//! that rule to one client. [`authorize`] splits a request into its allowed and denied items, and is the only source of the
+//! [`Api::PERMISSIONS`] is an API's rule: the operation that it needs on each type of resource. [`Access`] applies that
+//! rule to one client. [`authorize`] splits a request into its allowed and denied items, and is the only source of the
 //! [`Authorized`] request that a handler accepts. A response that lists resources filters them with the same [`Access`].
 //!
-//! | file | what it does |
-//! |---|---|
-//! | `rules` | the rule of every API |
-//! | `topics`, `groups`, `transactions`, `configs`, `cluster` | how each request is split, and Kafka's errors for what is denied |
-
-mod cluster;
-mod configs;
-mod groups;
-mod rules;
-mod topics;
-mod transactions;
+//! The rules are those of Kafka's brokers and controllers. A denied topic gets the same error whether or not it exists.
 
 pub(crate) use ringlog_machine::security::authorizer::Action;
-pub(crate) use rules::AUTO_CREATE;
 
-use crate::api::table::ApiRequest;
+use crate::api::Api;
 use crate::api::wire::text;
 use kafka_protocol::protocol::StrBytes;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Image};
 use ringlog_machine::security::acl::{CLUSTER_NAME, Operation, ResourceType, WILDCARD};
 use ringlog_machine::security::authorizer::Authorizer;
+use std::collections::HashSet;
 use std::ops::Deref;
 
 /// One clause of an access rule: the operation that is required on each named resource of a type.
@@ -57,11 +47,22 @@ impl Permission {
     }
 }
 
-/// What a request needs permission for. Every row of the API table requires one.
-pub(crate) trait AccessRule {
-    /// At most one clause for each type of resource. Empty only for an API that is open to every client.
-    const PERMISSIONS: &'static [Permission];
+/// A [`Permission`], written `Operation on ResourceType`. With `or Other`, the operation `Other` on the cluster suffices too.
+macro_rules! permission {
+    ($operation:ident on $type:ident) => {
+        $crate::api::access::Permission::new(
+            ringlog_machine::security::acl::Operation::$operation,
+            ringlog_machine::security::acl::ResourceType::$type,
+        )
+    };
+    ($operation:ident on $type:ident or $other:ident) => {
+        $crate::api::access::Permission {
+            or_on_cluster: Some(ringlog_machine::security::acl::Operation::$other),
+            ..permission!($operation on $type)
+        }
+    };
 }
+pub(super) use permission;
 
 /// Receives the actions that the ACLs deny.
 pub(crate) trait Denials {
@@ -121,24 +122,24 @@ impl<'a> Access<'a> {
         self.0.map_or(Ok(()), |checks| self.require(checks.clause(resource_type), name))
     }
 
-    fn check_topic(self, name: &str) -> Result<(), ErrorCode> {
+    pub(super) fn check_topic(self, name: &str) -> Result<(), ErrorCode> {
         self.check(ResourceType::Topic, name)
     }
 
-    fn check_group(self, name: &str) -> Result<(), ErrorCode> {
+    pub(super) fn check_group(self, name: &str) -> Result<(), ErrorCode> {
         self.check(ResourceType::Group, name)
     }
 
-    fn check_transactional_id(self, id: &str) -> Result<(), ErrorCode> {
+    pub(super) fn check_transactional_id(self, id: &str) -> Result<(), ErrorCode> {
         self.check(ResourceType::TransactionalId, id)
     }
 
-    fn check_cluster(self) -> Result<(), ErrorCode> {
+    pub(super) fn check_cluster(self) -> Result<(), ErrorCode> {
         self.check(ResourceType::Cluster, CLUSTER_NAME)
     }
 
     /// Checks that the API's rule holds for at least one resource of the type.
-    fn check_any(self, resource_type: ResourceType) -> Result<(), ErrorCode> {
+    pub(super) fn check_any(self, resource_type: ResourceType) -> Result<(), ErrorCode> {
         let Some(checks) = self.0 else { return Ok(()) };
         let clause = checks.clause(resource_type);
         if checks.has_on_cluster(clause) || checks.authorizer.allows_any(clause.operation, resource_type) {
@@ -174,19 +175,7 @@ impl<'a> Access<'a> {
     }
 }
 
-/// A request whose items can be authorized one by one. Produce and Fetch borrow their frame and cannot be split: the shard
-/// checks each of their topics when it looks it up.
-pub(crate) trait Restrict: ApiRequest {
-    /// Removes the items that the client may not touch.
-    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<Self::Response>;
-
-    /// Adds the errors of [`Restricted::Partly`] to the handler's response.
-    fn merge(_response: &mut Self::Response, _denied: Self::Response) {
-        unreachable!("a request of this API is allowed or denied as a whole");
-    }
-}
-
-/// What [`Restrict::restrict`] decides with.
+/// What [`Api::restrict`] decides with.
 #[derive(Clone, Copy)]
 pub(crate) struct Scope<'a> {
     pub access: Access<'a>,
@@ -205,12 +194,12 @@ pub(crate) enum Restricted<T> {
 }
 
 /// Allows or denies a request as a whole.
-fn whole<T>(result: Result<(), ErrorCode>, refuse: impl FnOnce(ErrorCode) -> T) -> Restricted<T> {
+pub(super) fn whole<T>(result: Result<(), ErrorCode>, refuse: impl FnOnce(ErrorCode) -> T) -> Restricted<T> {
     result.map_or_else(|error| Restricted::Wholly(refuse(error)), |()| Restricted::No)
 }
 
 /// Removes the items that fail `check`, and returns what `refuse` makes of each.
-fn remove_denied<I, E>(
+pub(super) fn remove_denied<I, E>(
     items: &mut Vec<I>,
     check: impl Fn(&I) -> Result<(), ErrorCode>,
     refuse: impl Fn(&I, ErrorCode) -> E,
@@ -221,7 +210,7 @@ fn remove_denied<I, E>(
 }
 
 /// Splits a request that is a list of items. `respond` wraps the results of the denied ones.
-fn split<I, E, T>(
+pub(super) fn split<I, E, T>(
     items: &mut Vec<I>,
     check: impl Fn(&I) -> Result<(), ErrorCode>,
     refuse: impl Fn(&I, ErrorCode) -> E,
@@ -235,8 +224,15 @@ fn split<I, E, T>(
     }
 }
 
+/// Keeps one result for a topic that the request repeats, as the handlers do.
+pub(super) fn dedup<E, K: Eq + std::hash::Hash>(mut results: Vec<E>, key: impl Fn(&E) -> K) -> Vec<E> {
+    let mut seen = HashSet::new();
+    results.retain(|result| seen.insert(key(result)));
+    results
+}
+
 /// The error of a denial. Its message names neither the resource nor the principal.
-fn api_error(code: ErrorCode) -> ApiError {
+pub(super) fn api_error(code: ErrorCode) -> ApiError {
     let message = match code {
         ErrorCode::TOPIC_AUTHORIZATION_FAILED => "Topic authorization failed.",
         ErrorCode::GROUP_AUTHORIZATION_FAILED => "Group authorization failed.",
@@ -249,7 +245,7 @@ fn api_error(code: ErrorCode) -> ApiError {
     ApiError::new(code, message)
 }
 
-fn message(code: ErrorCode) -> Option<StrBytes> {
+pub(super) fn message(code: ErrorCode) -> Option<StrBytes> {
     Some(text(&api_error(code).message))
 }
 
@@ -264,7 +260,7 @@ impl<R> Authorized<R> {
     }
 
     /// Lets a later step remove items. It must not add any.
-    pub(crate) fn narrow<T>(&mut self, remove: impl FnOnce(&mut R) -> T) -> T {
+    pub(super) fn narrow<T>(&mut self, remove: impl FnOnce(&mut R) -> T) -> T {
         remove(&mut self.0)
     }
 }
@@ -278,15 +274,15 @@ impl<R> Deref for Authorized<R> {
 }
 
 /// The result of [`authorize`].
-pub(crate) enum Decision<R: Restrict> {
-    /// Run the handler, and [`Restrict::merge`] the errors of the denied items, if there are any.
+pub(super) enum Decision<R: Api> {
+    /// Run the handler, and [`Api::merge`] the errors of the denied items, if there are any.
     Handle(Authorized<R>, Option<R::Response>),
     /// Send this response.
     Respond(R::Response),
 }
 
 /// Splits a request by the rule of its API.
-pub(crate) fn authorize<R: Restrict>(mut request: R, scope: Scope<'_>) -> Decision<R> {
+pub(super) fn authorize<R: Api>(mut request: R, scope: Scope<'_>) -> Decision<R> {
     let restricted = if scope.access.0.is_some() { request.restrict(scope) } else { Restricted::No };
     match restricted {
         Restricted::No => Decision::Handle(Authorized(request), None),

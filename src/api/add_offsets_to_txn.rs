@@ -1,8 +1,10 @@
 //! AddOffsetsToTxn (25): adds a group's partition of `__consumer_offsets` to a transaction.
 
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
 use crate::api::find_coordinator::{offsets_partition, offsets_topic};
 use crate::api::transactions::error_code;
-use crate::api::{OFFSETS_TOPIC, View};
+use crate::api::{Api, OFFSETS_TOPIC, View};
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{Image, NewTopic};
@@ -28,4 +30,24 @@ pub(crate) fn plan(request: &AddOffsetsToTxnRequest, image: &Image) -> Result<Re
 
 pub(crate) fn reply(version: i16, result: Result<Producer, ErrorCode>) -> AddOffsetsToTxnResponse {
     AddOffsetsToTxnResponse::default().with_error_code(error_code(result, version >= FENCED_SINCE).0)
+}
+
+impl Api for AddOffsetsToTxnRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Write on TransactionalId), permission!(Read on Group)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<AddOffsetsToTxnResponse> {
+        let id = scope.access.check_transactional_id(&self.transactional_id);
+        access::whole(id.and_then(|()| scope.access.check_group(&self.group_id)), |error| {
+            reply(scope.version, Err(error))
+        })
+    }
+
+    fn set_throttle_ms(response: &mut AddOffsetsToTxnResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &AddOffsetsToTxnResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(ErrorCode(response.error_code));
+    }
 }

@@ -1,5 +1,8 @@
 //! AddPartitionsToTxn (24): adds all of its partitions to a transaction, or none. Versions from 4 on are for Kafka's brokers.
 
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
 use crate::api::partitions::find;
 use crate::api::transactions::error_code;
 use kafka_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
@@ -56,7 +59,7 @@ pub(crate) fn reply(
     AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(topics.collect())
 }
 
-pub(super) fn topic_result(
+fn topic_result(
     topic: &AddPartitionsToTxnTopic,
     error: impl Fn(i32) -> ErrorCode,
 ) -> AddPartitionsToTxnTopicResult {
@@ -68,6 +71,36 @@ pub(super) fn topic_result(
     AddPartitionsToTxnTopicResult::default()
         .with_name(topic.name.clone())
         .with_results_by_partition(results.collect())
+}
+
+impl Api for AddPartitionsToTxnRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Write on TransactionalId), permission!(Write on Topic)];
+    const AUDIT: Audit<Self> = None;
+
+    /// One denied topic fails the whole request.
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<AddPartitionsToTxnResponse> {
+        let id = scope.access.check_transactional_id(&self.v3_and_below_transactional_id);
+        let topics = &self.v3_and_below_topics;
+        let checks: Vec<_> =
+            topics.iter().map(|topic| id.and_then(|()| scope.access.check_topic(&topic.name))).collect();
+        access::whole(id.and(checks.iter().copied().collect()), |_| {
+            let results = topics.iter().zip(&checks).map(|(topic, check)| {
+                let error = check.err().unwrap_or(ErrorCode::OPERATION_NOT_ATTEMPTED);
+                topic_result(topic, |_| error)
+            });
+            AddPartitionsToTxnResponse::default().with_results_by_topic_v3_and_below(results.collect())
+        })
+    }
+
+    fn set_throttle_ms(response: &mut AddPartitionsToTxnResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &AddPartitionsToTxnResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        let results =
+            response.results_by_topic_v3_and_below.iter().flat_map(|topic| &topic.results_by_partition);
+        results.for_each(|result| visit(ErrorCode(result.partition_error_code)));
+    }
 }
 
 #[cfg(test)]

@@ -1,11 +1,15 @@
 //! AddRaftVoter (80): a learner becomes a voter of the metadata log (KIP-853). The listeners that a request names are not
 //! looked at: a broker registers where it is.
 
-use crate::api::quorum;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
 use crate::api::wire::outcome;
+use crate::api::{Api, quorum};
 use kafka_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use ringlog_machine::controller::VoterChange;
+use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Image};
+use serde_json::{Value, json};
 
 /// The change.
 ///
@@ -22,4 +26,25 @@ pub fn plan(request: &AddRaftVoterRequest, image: &Image) -> Result<VoterChange,
 pub fn reply(result: &Result<(), ApiError>) -> AddRaftVoterResponse {
     let (code, message) = outcome(result);
     AddRaftVoterResponse::default().with_error_code(code).with_error_message(message)
+}
+
+impl Api for AddRaftVoterRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Alter on Cluster)];
+    const AUDIT: Audit<Self> = Some(audit_items);
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<AddRaftVoterResponse> {
+        access::whole(scope.access.check_cluster(), |error| reply(&Err(access::api_error(error))))
+    }
+
+    fn set_throttle_ms(response: &mut AddRaftVoterResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &AddRaftVoterResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(ErrorCode(response.error_code));
+    }
+}
+
+fn audit_items(request: &AddRaftVoterRequest, visit: &mut dyn FnMut(Value)) {
+    visit(json!({"node": request.voter_id}));
 }

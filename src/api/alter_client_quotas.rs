@@ -1,13 +1,19 @@
 //! AlterClientQuotas (49): sets and removes the quotas of users and client ids.
 
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::{Audit, Listed};
 use crate::api::create_acls::invalid;
-use crate::api::wire::outcome;
+use crate::api::definition::error_codes;
+use crate::api::wire::{outcome, owned};
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::alter_client_quotas_response as response;
 use kafka_protocol::messages::{AlterClientQuotasRequest, AlterClientQuotasResponse};
+use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::ApiError;
 use ringlog_machine::security::quota::{CLIENT_ID, Entity, QuotaKey, Selector, USER};
 use ringlog_machine::security::request::{ItemResult, NAME_BYTES_MAX, QuotaChange};
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 /// Kafka's entity type for connection rates, which Ringlog does not limit.
@@ -104,6 +110,53 @@ fn check_value(key: QuotaKey, value: f64) -> Result<f64, String> {
         Err(format!("Quota {} must be a whole number of at most {}.", key.name(), i64::MAX))
     } else {
         Ok(value)
+    }
+}
+
+impl Api for AlterClientQuotasRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(AlterConfigs on Cluster)];
+    const AUDIT: Audit<Self> = Some(audit_items);
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<AlterClientQuotasResponse> {
+        access::whole(scope.access.check_cluster(), |error| {
+            let result = response::EntryData::default()
+                .with_error_code(error.0)
+                .with_error_message(access::message(error));
+            let entries = self.entries.iter().map(|entry| {
+                let entity = entry.entity.iter().map(|part| {
+                    response::EntityData::default()
+                        .with_entity_type(part.entity_type.clone())
+                        .with_entity_name(part.entity_name.clone())
+                });
+                result.clone().with_entity(entity.collect())
+            });
+            AlterClientQuotasResponse::default().with_entries(entries.collect())
+        })
+    }
+
+    fn is_validate_only(&self) -> bool {
+        self.validate_only
+    }
+
+    fn set_throttle_ms(response: &mut AlterClientQuotasResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &AlterClientQuotasResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: entries [code]);
+    }
+}
+
+fn audit_items(request: &AlterClientQuotasRequest, visit: &mut dyn FnMut(Value)) {
+    for entry in &request.entries {
+        visit(json!({
+            "entity": entry.entity.iter().map(|part| {
+                json!({"type": part.entity_type.as_str(), "name": owned(part.entity_name.as_ref())})
+            }).listed(),
+            "quotas": entry.ops.iter().map(|change| {
+                json!({"name": change.key.as_str(), "value": (!change.remove).then_some(change.value)})
+            }).listed(),
+        }));
     }
 }
 

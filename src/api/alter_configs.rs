@@ -1,11 +1,17 @@
 //! AlterConfigs (33): what is set on a resource becomes exactly what is given. Kafka prefers IncrementalAlterConfigs.
 
-use crate::api::Outcomes;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::{self, Audit};
+use crate::api::definition::error_codes;
 use crate::api::resource::{self, Changes};
 use crate::api::wire::outcome;
+use crate::api::{Api, Outcomes};
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
+use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{Command, ConfigResource};
+use ringlog_machine::security::acl::AclMode;
+use serde_json::{Value, json};
 use std::path::Path;
 
 /// The settings that a resource is to have.
@@ -54,6 +60,69 @@ pub fn reply(changes: Changes<Settings>, results: Outcomes<ConfigResource, ()>) 
             .with_resource_name(name)
     });
     AlterConfigsResponse::default().with_responses(responses.collect())
+}
+
+impl Api for AlterConfigsRequest {
+    const PERMISSIONS: &[Permission] = &[
+        permission!(AlterConfigs on Topic),
+        permission!(AlterConfigs on Group),
+        permission!(AlterConfigs on Cluster),
+    ];
+    const AUDIT: Audit<Self> = Some(audit_items);
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<AlterConfigsResponse> {
+        access::split(
+            &mut self.resources,
+            |of| {
+                resource::authorize(scope.access, of.resource_type, &of.resource_name)?;
+                // Clients of this API send back the settings that they have read. Leaving the mode out keeps it.
+                let stored = scope.image.cluster_settings().get(AclMode::SETTING).map(String::as_str);
+                let mut given = of.configs.iter().filter(|config| config.name.as_str() == AclMode::SETTING);
+                if of.resource_type == resource::BROKER
+                    && given.any(|config| config.value.as_deref() != stored)
+                {
+                    resource::authorize_mode_change(scope.access)?;
+                }
+                Ok(())
+            },
+            |of, error| {
+                AlterConfigsResourceResponse::default()
+                    .with_resource_type(of.resource_type)
+                    .with_resource_name(of.resource_name.clone())
+                    .with_error_code(error.0)
+                    .with_error_message(access::message(error))
+            },
+            |responses| AlterConfigsResponse::default().with_responses(responses),
+        )
+    }
+
+    fn merge(response: &mut AlterConfigsResponse, denied: AlterConfigsResponse) {
+        response.responses.extend(denied.responses);
+    }
+
+    fn is_validate_only(&self) -> bool {
+        self.validate_only
+    }
+
+    fn set_throttle_ms(response: &mut AlterConfigsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &AlterConfigsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: responses [code]);
+    }
+}
+
+fn audit_items(request: &AlterConfigsRequest, visit: &mut dyn FnMut(Value)) {
+    for resource in &request.resources {
+        let settings = resource.configs.iter().map(|config| {
+            json!({
+                "name": config.name.as_str(),
+                "value": audit::shown(resource.resource_type, &config.name, config.value.as_ref()),
+            })
+        });
+        visit(audit::config_resource(resource.resource_type, &resource.resource_name, settings));
+    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,9 @@
 //! AlterPartitionReassignments (45): partitions move to other brokers, or get more or fewer replicas (KIP-455, KIP-860).
 
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::{self, Audit, Listed};
+use crate::api::definition::error_codes;
 use crate::api::partitions::check_names;
 use crate::api::wire::{outcome, topic_name};
 use kafka_protocol::messages::alter_partition_reassignments_response::{
@@ -8,6 +12,7 @@ use kafka_protocol::messages::alter_partition_reassignments_response::{
 use kafka_protocol::messages::{AlterPartitionReassignmentsRequest, AlterPartitionReassignmentsResponse};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Command, PartitionResult, Reassign};
+use serde_json::{Value, json};
 
 /// The command.
 ///
@@ -50,6 +55,50 @@ pub fn reply(results: Result<Vec<PartitionResult>, ErrorCode>) -> AlterPartition
         topics.last_mut().expect("just made").partitions.push(partition);
     }
     response.with_responses(topics)
+}
+
+impl Api for AlterPartitionReassignmentsRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Alter on Cluster)];
+    const AUDIT: Audit<Self> = Some(audit_items);
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<AlterPartitionReassignmentsResponse> {
+        access::whole(scope.access.check_cluster(), |error| {
+            let result = ReassignablePartitionResponse::default()
+                .with_error_code(error.0)
+                .with_error_message(access::message(error));
+            let topics = self.topics.iter().map(|topic| {
+                let results =
+                    topic.partitions.iter().map(|p| result.clone().with_partition_index(p.partition_index));
+                ReassignableTopicResponse::default()
+                    .with_name(topic.name.clone())
+                    .with_partitions(results.collect())
+            });
+            AlterPartitionReassignmentsResponse::default()
+                .with_error_code(error.0)
+                .with_error_message(access::message(error))
+                .with_responses(topics.collect())
+        })
+    }
+
+    fn set_throttle_ms(response: &mut AlterPartitionReassignmentsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &AlterPartitionReassignmentsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: code responses [partitions [code]]);
+    }
+}
+
+fn audit_items(request: &AlterPartitionReassignmentsRequest, visit: &mut dyn FnMut(Value)) {
+    for topic in &request.topics {
+        visit(json!({
+            "topic": topic.name.as_str(),
+            "assignments": topic.partitions.iter().map(|partition| {
+                let replicas = partition.replicas.as_deref().map(audit::ids);
+                json!({"partition": partition.partition_index, "replicas": replicas})
+            }).listed(),
+        }));
+    }
 }
 
 #[cfg(test)]

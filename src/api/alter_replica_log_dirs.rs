@@ -1,13 +1,17 @@
 //! AlterReplicaLogDirs (34): replicas move to another data folder of their broker. Here it has one, so that nothing moves.
 //! `kafka-reassign-partitions.sh` asks for it where its plan names folders, as the one for the way back does.
 
-use crate::api::View;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::{Audit, Listed};
+use crate::api::definition::error_codes;
 use crate::api::partitions::find_here;
+use crate::api::{Api, View};
 use kafka_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
 use kafka_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 use ringlog_machine::error::ErrorCode;
+use serde_json::{Value, json};
 
 /// The response; `log_dir` is the data folder as DescribeLogDirs names it.
 #[must_use]
@@ -37,6 +41,44 @@ pub fn reply(
         }
     }
     AlterReplicaLogDirsResponse::default().with_results(results)
+}
+
+impl Api for AlterReplicaLogDirsRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Alter on Cluster)];
+    const AUDIT: Audit<Self> = Some(audit_items);
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<AlterReplicaLogDirsResponse> {
+        access::whole(scope.access.check_cluster(), |error| {
+            let result = AlterReplicaLogDirPartitionResult::default().with_error_code(error.0);
+            let topics = self.dirs.iter().flat_map(|dir| &dir.topics).map(|topic| {
+                let results =
+                    topic.partitions.iter().map(|index| result.clone().with_partition_index(*index));
+                AlterReplicaLogDirTopicResult::default()
+                    .with_topic_name(topic.name.clone())
+                    .with_partitions(results.collect())
+            });
+            AlterReplicaLogDirsResponse::default().with_results(topics.collect())
+        })
+    }
+
+    fn set_throttle_ms(response: &mut AlterReplicaLogDirsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &AlterReplicaLogDirsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: results [partitions [code]]);
+    }
+}
+
+fn audit_items(request: &AlterReplicaLogDirsRequest, visit: &mut dyn FnMut(Value)) {
+    for dir in &request.dirs {
+        visit(json!({
+            "directory": dir.path.as_str(),
+            "topics": dir.topics.iter().map(|topic| {
+                json!({"topic": topic.name.as_str(), "partitions": topic.partitions.iter().copied().listed()})
+            }).listed(),
+        }));
+    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,9 @@
 //! AlterUserScramCredentials (51): sets and deletes SCRAM credentials. The salted password goes no further than this file.
 
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::{self, Audit};
+use crate::api::definition::error_codes;
 use crate::api::wire::{outcome, text};
 use kafka_protocol::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
@@ -8,7 +12,11 @@ use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::ApiError;
 use ringlog_machine::security::credential::{Credential, ITERATIONS_MAX, ITERATIONS_MIN, ScramHash};
 use ringlog_machine::security::request::{CredentialChange, ItemResult, NAME_BYTES_MAX};
-use std::collections::BTreeMap;
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The audit log's names of the mechanisms, by wire code.
+const MECHANISMS: &[&str] = &["UNKNOWN", "SCRAM-SHA-256", "SCRAM-SHA-512"];
 
 /// The distinct users of the request, and the change of each or why it is invalid. As in Kafka, a request changes at most
 /// one credential of a user.
@@ -75,4 +83,41 @@ fn derive(hash: ScramHash, upsertion: &ScramCredentialUpsertion) -> Result<Crede
         )));
     }
     Ok(Credential::from_salted_password(hash, salted_password, salt, iterations))
+}
+
+impl Api for AlterUserScramCredentialsRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Alter on Cluster)];
+    const AUDIT: Audit<Self> = Some(audit_items);
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<AlterUserScramCredentialsResponse> {
+        access::whole(scope.access.check_cluster(), |error| {
+            let deleted = self.deletions.iter().map(|deletion| &deletion.name);
+            let users: BTreeSet<_> =
+                deleted.chain(self.upsertions.iter().map(|upsertion| &upsertion.name)).collect();
+            let result = AlterUserScramCredentialsResult::default()
+                .with_error_code(error.0)
+                .with_error_message(access::message(error));
+            let results = users.into_iter().map(|user| result.clone().with_user(user.clone()));
+            AlterUserScramCredentialsResponse::default().with_results(results.collect())
+        })
+    }
+
+    fn set_throttle_ms(response: &mut AlterUserScramCredentialsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &AlterUserScramCredentialsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: results [code]);
+    }
+}
+
+fn audit_items(request: &AlterUserScramCredentialsRequest, visit: &mut dyn FnMut(Value)) {
+    for user in &request.deletions {
+        let mechanism = audit::name(MECHANISMS, user.mechanism);
+        visit(json!({"operation": "delete", "user": user.name.as_str(), "mechanism": mechanism}));
+    }
+    for user in &request.upsertions {
+        let mechanism = audit::name(MECHANISMS, user.mechanism);
+        visit(json!({"operation": "set", "user": user.name.as_str(), "mechanism": mechanism}));
+    }
 }

@@ -6,9 +6,11 @@
 //! and `kraft.version` speak of Kafka's own metadata log and are never there. Kafka UI takes the version of Kafka from the
 //! first one: without it, it shows "Unknown"; with it, it would offer what is not served here, such as quotas.
 
-use crate::api::View;
+use crate::api::access::{Permission, Restricted, Scope};
+use crate::api::audit::Audit;
 use crate::api::table::{ApiId, ApiSpec, kafka_specs};
 use crate::api::wire::text;
+use crate::api::{Api, View};
 use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_machine::error::ErrorCode;
@@ -71,6 +73,24 @@ fn is_software_name(name: &str) -> bool {
     ends(bytes.first())
         && ends(bytes.last())
         && bytes.iter().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-'))
+}
+
+impl Api for ApiVersionsRequest {
+    /// Open to every client: it is needed to bootstrap.
+    const PERMISSIONS: &[Permission] = &[];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, _: Scope<'_>) -> Restricted<ApiVersionsResponse> {
+        Restricted::No
+    }
+
+    fn set_throttle_ms(response: &mut ApiVersionsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &ApiVersionsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(ErrorCode(response.error_code));
+    }
 }
 
 #[cfg(test)]

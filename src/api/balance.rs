@@ -3,12 +3,16 @@
 //!
 //! The headers are Kafka's, without tagged fields. A body is one JSON document.
 
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
 use ringlog_machine::balance::{Change, Request as BalanceRequest, Response};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::ApiError;
 use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
 
 /// The largest request body.
 pub(crate) const REQUEST_BYTES_MAX: usize = 64 << 10;
@@ -31,12 +35,6 @@ impl DescribeBalanceRequest {
     pub fn plan(self) -> BalanceRequest {
         let DescribeBalanceRequest { dry_run, include_manual } = self;
         if dry_run { BalanceRequest::DryRun { include_manual } } else { BalanceRequest::Describe }
-    }
-}
-
-impl super::error_codes::ErrorCodes for BalanceResponse {
-    fn visit_error_codes(&self, visit: &mut impl FnMut(ErrorCode)) {
-        visit(self.0.as_ref().map_or_else(|error| error.code, |_| ErrorCode::NONE));
     }
 }
 
@@ -88,4 +86,40 @@ impl Request for DescribeBalanceRequest {
 impl Request for AlterBalanceRequest {
     const KEY: i16 = 20_001;
     type Response = BalanceResponse;
+}
+
+impl Api for DescribeBalanceRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Describe on Cluster)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<BalanceResponse> {
+        access::whole(scope.access.check_cluster(), |error| BalanceResponse(Err(access::api_error(error))))
+    }
+
+    /// The response has no throttle time.
+    fn set_throttle_ms(_: &mut BalanceResponse, _: i32) {}
+
+    fn visit_error_codes(response: &BalanceResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(response.0.as_ref().map_or_else(|error| error.code, |_| ErrorCode::NONE));
+    }
+}
+
+impl Api for AlterBalanceRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Alter on Cluster)];
+    const AUDIT: Audit<Self> = Some(audit_items);
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<BalanceResponse> {
+        access::whole(scope.access.check_cluster(), |error| BalanceResponse(Err(access::api_error(error))))
+    }
+
+    /// The response has no throttle time.
+    fn set_throttle_ms(_: &mut BalanceResponse, _: i32) {}
+
+    fn visit_error_codes(response: &BalanceResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(response.0.as_ref().map_or_else(|error| error.code, |_| ErrorCode::NONE));
+    }
+}
+
+fn audit_items(request: &AlterBalanceRequest, visit: &mut dyn FnMut(Value)) {
+    visit(json!(request.0));
 }

@@ -1,5 +1,9 @@
 //! CreateAcls (30): validates new ACLs as Kafka does.
 
+use crate::api::Api;
+use crate::api::access::{self, Restricted, Scope, permission};
+use crate::api::audit::{self, Audit};
+use crate::api::definition::error_codes;
 use crate::api::wire::outcome;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
@@ -10,6 +14,7 @@ use ringlog_machine::metadata::ApiError;
 use ringlog_machine::security::acl::{Acl, CLUSTER_NAME, Operation, PatternType, Permission, ResourceType};
 use ringlog_machine::security::authorizer::is_valid_range;
 use ringlog_machine::security::request::{ItemResult, NAME_BYTES_MAX};
+use serde_json::{Value, json};
 
 /// What Kafka says without an authorizer to who would change ACLs.
 pub(super) const NO_AUTHORIZER: &str = "No Authorizer is configured.";
@@ -71,4 +76,40 @@ fn parse(creation: &AclCreation) -> Result<Acl, String> {
         operation: known("operation", creation.operation, Operation::from_code)?,
         permission: known("permission type", creation.permission_type, Permission::from_code)?,
     })
+}
+
+impl Api for CreateAclsRequest {
+    const PERMISSIONS: &[access::Permission] = &[permission!(Alter on Cluster)];
+    const AUDIT: Audit<Self> = Some(audit_items);
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<CreateAclsResponse> {
+        access::whole(scope.access.check_cluster(), |error| {
+            let result = AclCreationResult::default()
+                .with_error_code(error.0)
+                .with_error_message(access::message(error));
+            CreateAclsResponse::default().with_results(vec![result; self.creations.len()])
+        })
+    }
+
+    fn set_throttle_ms(response: &mut CreateAclsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &CreateAclsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: results [code]);
+    }
+}
+
+fn audit_items(request: &CreateAclsRequest, visit: &mut dyn FnMut(Value)) {
+    for acl in &request.creations {
+        visit(json!({
+            "principal": acl.principal.as_str(),
+            "host": acl.host.as_str(),
+            "permission": audit::acl_name::<Permission>(acl.permission_type),
+            "operation": audit::acl_name::<Operation>(acl.operation),
+            "resource_type": audit::acl_name::<ResourceType>(acl.resource_type),
+            "pattern_type": audit::acl_name::<PatternType>(acl.resource_pattern_type),
+            "resource": acl.resource_name.as_str(),
+        }));
+    }
 }

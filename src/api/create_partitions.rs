@@ -1,10 +1,17 @@
 //! CreatePartitions (37): topics get more partitions.
 
-use crate::api::Outcomes;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
+use crate::api::definition::error_codes;
+use crate::api::quota::{Mutation, MutationQuota};
 use crate::api::wire::{outcome, topic_name};
+use crate::api::{Api, Outcomes, View};
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
+use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Command, MorePartitions};
+use serde_json::{Value, json};
 use std::collections::HashSet;
 
 /// The command.
@@ -35,6 +42,74 @@ pub fn reply(request: &CreatePartitionsRequest, results: Outcomes<String, ()>) -
             .with_error_message(message)
     });
     CreatePartitionsResponse::default().with_results(once.collect())
+}
+
+impl Api for CreatePartitionsRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Alter on Topic)];
+    const AUDIT: Audit<Self> = Some(audit_items);
+    const MUTATION_QUOTA: Option<MutationQuota<Self>> = Some(MutationQuota {
+        refuses_since: 3,
+        mutations,
+        truncate: |request, topics| request.topics.truncate(topics),
+        results: |response| {
+            response.results.iter().map(|topic| (Some(&topic.name), topic.error_code)).collect()
+        },
+        add_error,
+    });
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<CreatePartitionsResponse> {
+        access::split(
+            &mut self.topics,
+            |topic| scope.access.check_topic(&topic.name),
+            |topic, error| {
+                let result = CreatePartitionsTopicResult::default().with_name(topic.name.clone());
+                result.with_error_code(error.0).with_error_message(access::message(error))
+            },
+            |topics| {
+                CreatePartitionsResponse::default()
+                    .with_results(access::dedup(topics, |topic| topic.name.clone()))
+            },
+        )
+    }
+
+    fn merge(response: &mut CreatePartitionsResponse, denied: CreatePartitionsResponse) {
+        response.results.extend(denied.results);
+    }
+
+    fn is_validate_only(&self) -> bool {
+        self.validate_only
+    }
+
+    fn set_throttle_ms(response: &mut CreatePartitionsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &CreatePartitionsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: results [code]);
+    }
+}
+
+fn audit_items(request: &CreatePartitionsRequest, visit: &mut dyn FnMut(Value)) {
+    for topic in &request.topics {
+        visit(json!({"topic": topic.name.as_str(), "partitions": topic.count}));
+    }
+}
+
+fn mutations(request: &CreatePartitionsRequest, _: i16, view: View<'_>) -> Vec<Mutation> {
+    let topics = request.topics.iter().filter(|_| !request.validate_only).map(|topic| {
+        let count = u64::try_from(topic.count).unwrap_or(0);
+        let existing = view.image.topic_named(&topic.name).map(|topic| topic.partitions.len() as u64);
+        Mutation::named(&topic.name, existing.map_or(0, |existing| count.saturating_sub(existing)))
+    });
+    topics.collect()
+}
+
+fn add_error(response: &mut CreatePartitionsResponse, topic: &Mutation, code: i16, message: StrBytes) {
+    let result = CreatePartitionsTopicResult::default()
+        .with_name(topic.name.clone().unwrap_or_default())
+        .with_error_code(code)
+        .with_error_message(Some(message));
+    response.results.push(result);
 }
 
 #[cfg(test)]

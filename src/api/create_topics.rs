@@ -1,15 +1,20 @@
 //! CreateTopics (19).
 
-use crate::api::access::Access;
+use crate::api::access::{self, Access, Permission, Restricted, Scope, permission};
+use crate::api::audit::{self, Audit, Listed};
+use crate::api::definition::error_codes;
+use crate::api::quota::{Mutation, MutationQuota, new_partitions};
 use crate::api::wire::{outcome, owned, text, topic_name};
-use crate::api::{Outcomes, View};
+use crate::api::{Api, Outcomes, View, resource};
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
+use kafka_protocol::protocol::StrBytes;
 use ringlog_machine::config::describe;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Command, CreatedTopic, NewTopic};
 use ringlog_machine::security::acl::{Operation, ResourceType};
+use serde_json::{Value, json};
 use std::collections::HashSet;
 use uuid::Uuid;
 
@@ -92,6 +97,88 @@ fn topic(
         .with_num_partitions(created.partitions)
         .with_replication_factor(created.replication_factor)
         .with_configs(Some(configs.collect()))
+}
+
+impl Api for CreateTopicsRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Create on Topic or Create)];
+    const AUDIT: Audit<Self> = Some(audit_items);
+    const MUTATION_QUOTA: Option<MutationQuota<Self>> = Some(MutationQuota {
+        refuses_since: 6,
+        mutations,
+        truncate: |request, topics| request.topics.truncate(topics),
+        results: |response| {
+            response.topics.iter().map(|topic| (Some(&topic.name), topic.error_code)).collect()
+        },
+        add_error,
+    });
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<CreateTopicsResponse> {
+        access::split(
+            &mut self.topics,
+            |topic| scope.access.check_topic(&topic.name),
+            |topic, error| {
+                let result = CreatableTopicResult::default().with_name(topic.name.clone());
+                result.with_error_code(error.0).with_error_message(access::message(error))
+            },
+            |topics| {
+                CreateTopicsResponse::default().with_topics(access::dedup(topics, |topic| topic.name.clone()))
+            },
+        )
+    }
+
+    fn merge(response: &mut CreateTopicsResponse, denied: CreateTopicsResponse) {
+        response.topics.extend(denied.topics);
+    }
+
+    fn is_validate_only(&self) -> bool {
+        self.validate_only
+    }
+
+    fn set_throttle_ms(response: &mut CreateTopicsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &CreateTopicsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: topics [code]);
+    }
+}
+
+fn audit_items(request: &CreateTopicsRequest, visit: &mut dyn FnMut(Value)) {
+    for topic in &request.topics {
+        visit(json!({
+            "topic": topic.name.as_str(),
+            "partitions": topic.num_partitions,
+            "replication_factor": topic.replication_factor,
+            "assignments": topic.assignments.iter().map(|partition| {
+                json!({"partition": partition.partition_index, "replicas": audit::ids(&partition.broker_ids)})
+            }).listed(),
+            "settings": topic.configs.iter().map(|config| {
+                let value = audit::shown(resource::TOPIC, &config.name, config.value.as_ref());
+                json!({"name": config.name.as_str(), "value": value})
+            }).listed(),
+        }));
+    }
+}
+
+fn mutations(request: &CreateTopicsRequest, _: i16, view: View<'_>) -> Vec<Mutation> {
+    let default = view.config().num_partitions;
+    let topics = request.topics.iter().filter(|_| !request.validate_only).map(|topic| {
+        let partitions = match view.image.topic_id(&topic.name) {
+            Some(_) => 0,
+            None => new_partitions(topic.num_partitions, topic.assignments.len(), || default),
+        };
+        Mutation::named(&topic.name, partitions)
+    });
+    topics.collect()
+}
+
+fn add_error(response: &mut CreateTopicsResponse, topic: &Mutation, code: i16, message: StrBytes) {
+    let result = CreatableTopicResult::default()
+        .with_name(topic.name.clone().unwrap_or_default())
+        .with_error_code(code)
+        .with_error_message(Some(message))
+        .with_configs(None);
+    response.topics.push(result);
 }
 
 #[cfg(test)]

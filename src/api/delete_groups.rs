@@ -1,10 +1,15 @@
 //! DeleteGroups (42).
 
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
+use crate::api::definition::error_codes;
 use crate::api::groups::once;
 use crate::api::wire::group_id;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 use ringlog_machine::error::ErrorCode;
+use serde_json::{Value, json};
 
 /// The groups, each once, to be dealt out to their coordinators.
 #[must_use]
@@ -19,6 +24,40 @@ pub fn reply(results: &[(String, ErrorCode)]) -> DeleteGroupsResponse {
         DeletableGroupResult::default().with_group_id(group_id(group)).with_error_code(error.0)
     });
     DeleteGroupsResponse::default().with_results(results.collect())
+}
+
+impl Api for DeleteGroupsRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Delete on Group)];
+    const AUDIT: Audit<Self> = Some(audit_items);
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<DeleteGroupsResponse> {
+        access::split(
+            &mut self.groups_names,
+            |group| scope.access.check_group(group),
+            |group, error| {
+                DeletableGroupResult::default().with_group_id(group.clone()).with_error_code(error.0)
+            },
+            |results| DeleteGroupsResponse::default().with_results(results),
+        )
+    }
+
+    fn merge(response: &mut DeleteGroupsResponse, denied: DeleteGroupsResponse) {
+        response.results.extend(denied.results);
+    }
+
+    fn set_throttle_ms(response: &mut DeleteGroupsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &DeleteGroupsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: results [code]);
+    }
+}
+
+fn audit_items(request: &DeleteGroupsRequest, visit: &mut dyn FnMut(Value)) {
+    for group in &request.groups_names {
+        visit(json!({"group": group.as_str()}));
+    }
 }
 
 #[cfg(test)]

@@ -1,14 +1,18 @@
 //! DeleteRecords (21): everything below an offset goes.
 
-use crate::api::View;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::{Audit, Listed};
+use crate::api::definition::error_codes;
 use crate::api::partitions::{About, Plan, find};
 use crate::api::wire::topic_name;
+use crate::api::{Api, View};
 use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{Topic, is_internal};
+use serde_json::{Value, json};
 
 /// What to ask of each partition: the offset below which everything goes, -1 for the high watermark.
 #[must_use]
@@ -54,6 +58,51 @@ pub fn reply(plan: Plan<i64>, answers: Vec<Result<i64, ErrorCode>>) -> DeleteRec
             .with_partitions(partitions.into_iter().map(partition).collect())
     });
     DeleteRecordsResponse::default().with_topics(topics.collect())
+}
+
+impl Api for DeleteRecordsRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Delete on Topic)];
+    const AUDIT: Audit<Self> = Some(audit_items);
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<DeleteRecordsResponse> {
+        access::split(
+            &mut self.topics,
+            |topic| scope.access.check_topic(&topic.name),
+            |topic, error| {
+                let result =
+                    DeleteRecordsPartitionResult::default().with_low_watermark(-1).with_error_code(error.0);
+                let results =
+                    topic.partitions.iter().map(|p| result.clone().with_partition_index(p.partition_index));
+                DeleteRecordsTopicResult::default()
+                    .with_name(topic.name.clone())
+                    .with_partitions(results.collect())
+            },
+            |topics| DeleteRecordsResponse::default().with_topics(topics),
+        )
+    }
+
+    fn merge(response: &mut DeleteRecordsResponse, denied: DeleteRecordsResponse) {
+        response.topics.extend(denied.topics);
+    }
+
+    fn set_throttle_ms(response: &mut DeleteRecordsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &DeleteRecordsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: topics [partitions [code]]);
+    }
+}
+
+fn audit_items(request: &DeleteRecordsRequest, visit: &mut dyn FnMut(Value)) {
+    for topic in &request.topics {
+        visit(json!({
+            "topic": topic.name.as_str(),
+            "partitions": topic.partitions.iter().map(|partition| {
+                json!({"partition": partition.partition_index, "offset": partition.offset})
+            }).listed(),
+        }));
+    }
 }
 
 #[cfg(test)]

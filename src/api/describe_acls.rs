@@ -1,6 +1,9 @@
 //! DescribeAcls (29): lists the ACLs that a filter selects. While the ACL mode is off it is refused, as by a Kafka without an
 //! authorizer; MirrorMaker 2, which copies ACLs by default, then continues without them.
 
+use crate::api::Api;
+use crate::api::access::{self, Restricted, Scope, permission};
+use crate::api::audit::Audit;
 use crate::api::create_acls::{invalid, known};
 use crate::api::wire::{outcome, owned, text};
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
@@ -77,4 +80,25 @@ pub(super) fn parse_filter(filter: &DeleteAclsFilter) -> Result<AclFilter, Strin
         operation: or_any("operation", filter.operation, Operation::from_code)?,
         permission: or_any("permission type", filter.permission_type, Permission::from_code)?,
     })
+}
+
+impl Api for DescribeAclsRequest {
+    const PERMISSIONS: &[access::Permission] = &[permission!(Describe on Cluster)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<DescribeAclsResponse> {
+        access::whole(scope.access.check_cluster(), |error| {
+            DescribeAclsResponse::default()
+                .with_error_code(error.0)
+                .with_error_message(access::message(error))
+        })
+    }
+
+    fn set_throttle_ms(response: &mut DescribeAclsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &DescribeAclsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(ErrorCode(response.error_code));
+    }
 }

@@ -1,6 +1,9 @@
 //! DescribeClientQuotas (48): lists the quotas of the entities that a filter selects.
 
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
 use crate::api::alter_client_quotas::IP;
+use crate::api::audit::Audit;
 use crate::api::create_acls::invalid;
 use crate::api::wire::{outcome, some_text, text};
 use kafka_protocol::messages::describe_client_quotas_request::ComponentData;
@@ -66,6 +69,28 @@ fn entry((entity, values): (Entity, Vec<(QuotaKey, f64)>)) -> EntryData {
         |(key, value): (QuotaKey, f64)| ValueData::default().with_key(text(key.name())).with_value(value);
     let parts = entity.parts().map(part).collect();
     EntryData::default().with_entity(parts).with_values(values.into_iter().map(value).collect())
+}
+
+impl Api for DescribeClientQuotasRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(DescribeConfigs on Cluster)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<DescribeClientQuotasResponse> {
+        access::whole(scope.access.check_cluster(), |error| {
+            DescribeClientQuotasResponse::default()
+                .with_error_code(error.0)
+                .with_error_message(access::message(error))
+                .with_entries(None)
+        })
+    }
+
+    fn set_throttle_ms(response: &mut DescribeClientQuotasResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &DescribeClientQuotasResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(ErrorCode(response.error_code));
+    }
 }
 
 #[cfg(test)]

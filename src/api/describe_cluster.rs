@@ -1,8 +1,10 @@
 //! DescribeCluster (60): the cluster's id and its brokers (KIP-700).
 
+use crate::api::access::{Permission, Restricted, Scope};
+use crate::api::audit::Audit;
 use crate::api::metadata::controller;
 use crate::api::wire::{some_text, text};
-use crate::api::{ClientView, View, cluster, operations};
+use crate::api::{Api, ClientView, View, cluster, operations};
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
 use ringlog_machine::error::ErrorCode;
@@ -66,6 +68,24 @@ fn refuse(error: ErrorCode, message: &str) -> DescribeClusterResponse {
         .with_endpoint_type(BROKERS)
         .with_controller_id(BrokerId(-1))
         .with_cluster_authorized_operations(operations::NOT_ASKED)
+}
+
+impl Api for DescribeClusterRequest {
+    /// Open to every client: it is needed to bootstrap.
+    const PERMISSIONS: &[Permission] = &[];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, _: Scope<'_>) -> Restricted<DescribeClusterResponse> {
+        Restricted::No
+    }
+
+    fn set_throttle_ms(response: &mut DescribeClusterResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &DescribeClusterResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(ErrorCode(response.error_code));
+    }
 }
 
 #[cfg(test)]

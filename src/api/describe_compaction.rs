@@ -2,6 +2,9 @@
 //! [balancer's APIs](super::balance). A broker serves it if it supports metadata level 7.
 
 use super::balance::json_messages;
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
 use ringlog_machine::error::ErrorCode;
@@ -19,12 +22,6 @@ pub(crate) struct DescribeCompactionRequest {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct DescribeCompactionResponse(pub Result<BTreeMap<i32, CompactionStatus>, ApiError>);
 
-impl super::error_codes::ErrorCodes for DescribeCompactionResponse {
-    fn visit_error_codes(&self, visit: &mut impl FnMut(ErrorCode)) {
-        visit(self.0.as_ref().map_or_else(|error| error.code, |_| ErrorCode::NONE));
-    }
-}
-
 json_messages! {
     DescribeCompactionRequest: 1;
     DescribeCompactionResponse: 0;
@@ -33,4 +30,22 @@ json_messages! {
 impl Request for DescribeCompactionRequest {
     const KEY: i16 = 20_002;
     type Response = DescribeCompactionResponse;
+}
+
+impl Api for DescribeCompactionRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Describe on Cluster)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<DescribeCompactionResponse> {
+        access::whole(scope.access.check_cluster(), |error| {
+            DescribeCompactionResponse(Err(access::api_error(error)))
+        })
+    }
+
+    /// The response has no throttle time.
+    fn set_throttle_ms(_: &mut DescribeCompactionResponse, _: i32) {}
+
+    fn visit_error_codes(response: &DescribeCompactionResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(response.0.as_ref().map_or_else(|error| error.code, |_| ErrorCode::NONE));
+    }
 }

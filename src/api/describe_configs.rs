@@ -1,7 +1,10 @@
 //! DescribeConfigs (32): settings of topics and brokers, with where each comes from.
 
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
+use crate::api::definition::error_codes;
 use crate::api::wire::text;
-use crate::api::{OFFSETS_TOPIC, View, resource};
+use crate::api::{Api, OFFSETS_TOPIC, View, resource};
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -215,6 +218,42 @@ fn config(version: i16, request: &DescribeConfigsRequest, entry: Entry<'_>) -> D
     result
         .with_config_type(if is_sensitive { TYPE_PASSWORD } else { entry.kind.id() })
         .with_documentation(request.include_documentation.then(|| StrBytes::from_static_str(entry.doc)))
+}
+
+impl Api for DescribeConfigsRequest {
+    const PERMISSIONS: &[Permission] = &[
+        permission!(DescribeConfigs on Topic),
+        permission!(DescribeConfigs on Group),
+        permission!(DescribeConfigs on Cluster),
+    ];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<DescribeConfigsResponse> {
+        access::split(
+            &mut self.resources,
+            |of| resource::authorize(scope.access, of.resource_type, &of.resource_name),
+            |of, error| {
+                DescribeConfigsResult::default()
+                    .with_resource_type(of.resource_type)
+                    .with_resource_name(of.resource_name.clone())
+                    .with_error_code(error.0)
+                    .with_error_message(access::message(error))
+            },
+            |results| DescribeConfigsResponse::default().with_results(results),
+        )
+    }
+
+    fn merge(response: &mut DescribeConfigsResponse, denied: DescribeConfigsResponse) {
+        response.results.extend(denied.results);
+    }
+
+    fn set_throttle_ms(response: &mut DescribeConfigsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &DescribeConfigsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: results [code]);
+    }
 }
 
 #[cfg(test)]

@@ -1,11 +1,14 @@
 //! DescribeGroups (15): state and members of groups.
 
-use crate::api::access::Access;
+use crate::api::access::{self, Access, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
+use crate::api::definition::error_codes;
 use crate::api::groups::once;
-use crate::api::operations;
 use crate::api::wire::{group_id, some_text, text};
+use crate::api::{Api, operations};
 use kafka_protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use kafka_protocol::messages::{DescribeGroupsRequest, DescribeGroupsResponse};
+use ringlog_machine::error::ErrorCode;
 use ringlog_machine::group::{DescribeRequest, DescribedMember, GroupDescription};
 
 /// The groups, each once, to be dealt out to their coordinators.
@@ -64,6 +67,32 @@ fn member(version: i16, member: &DescribedMember) -> DescribedGroupMember {
         .with_client_host(text(&member.client_host))
         .with_member_metadata(member.metadata.clone())
         .with_member_assignment(member.assignment.clone())
+}
+
+impl Api for DescribeGroupsRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Describe on Group)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<DescribeGroupsResponse> {
+        access::split(
+            &mut self.groups,
+            |group| scope.access.check_group(group),
+            |group, error| DescribedGroup::default().with_group_id(group.clone()).with_error_code(error.0),
+            |groups| DescribeGroupsResponse::default().with_groups(groups),
+        )
+    }
+
+    fn merge(response: &mut DescribeGroupsResponse, denied: DescribeGroupsResponse) {
+        response.groups.extend(denied.groups);
+    }
+
+    fn set_throttle_ms(response: &mut DescribeGroupsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &DescribeGroupsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: groups [code]);
+    }
 }
 
 #[cfg(test)]

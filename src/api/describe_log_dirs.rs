@@ -1,8 +1,11 @@
 //! DescribeLogDirs (35): the data folder, how large each partition in it is, and how full its file system.
 
-use crate::api::View;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
+use crate::api::definition::error_codes;
 use crate::api::partitions::{About, Plan, find_here};
 use crate::api::wire::{text, topic_name};
+use crate::api::{Api, View};
 use kafka_protocol::messages::describe_log_dirs_response::{
     DescribeLogDirsPartition, DescribeLogDirsResult, DescribeLogDirsTopic,
 };
@@ -96,6 +99,26 @@ pub fn reply(
 
 fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
+}
+
+impl Api for DescribeLogDirsRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Describe on Cluster)];
+    const AUDIT: Audit<Self> = None;
+
+    /// Versions below 3 have no error code, so the client sees no directories.
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<DescribeLogDirsResponse> {
+        access::whole(scope.access.check_cluster(), |error| {
+            DescribeLogDirsResponse::default().with_error_code(error.0)
+        })
+    }
+
+    fn set_throttle_ms(response: &mut DescribeLogDirsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &DescribeLogDirsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: code results [code]);
+    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,11 @@
 //! DescribeProducers (61): the producers that partitions know, and their open transactions (KIP-664).
 
-use crate::api::View;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
+use crate::api::definition::error_codes;
 use crate::api::partitions::{About, Plan, find_here};
 use crate::api::wire::topic_name;
+use crate::api::{Api, View};
 use kafka_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
@@ -84,6 +87,37 @@ fn state(producer: &ActiveProducer) -> ProducerState {
         .with_last_timestamp(producer.last_timestamp)
         .with_coordinator_epoch(-1)
         .with_current_txn_start_offset(-1)
+}
+
+impl Api for DescribeProducersRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Read on Topic)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<DescribeProducersResponse> {
+        access::split(
+            &mut self.topics,
+            |topic| scope.access.check_topic(&topic.name),
+            |topic, error| {
+                let result = PartitionResponse::default().with_error_code(error.0);
+                let results =
+                    topic.partition_indexes.iter().map(|index| result.clone().with_partition_index(*index));
+                TopicResponse::default().with_name(topic.name.clone()).with_partitions(results.collect())
+            },
+            |topics| DescribeProducersResponse::default().with_topics(topics),
+        )
+    }
+
+    fn merge(response: &mut DescribeProducersResponse, denied: DescribeProducersResponse) {
+        response.topics.extend(denied.topics);
+    }
+
+    fn set_throttle_ms(response: &mut DescribeProducersResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &DescribeProducersResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: topics [partitions [code]]);
+    }
 }
 
 #[cfg(test)]

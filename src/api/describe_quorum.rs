@@ -1,6 +1,10 @@
 //! DescribeQuorum (55): leader, voters and learners of the metadata log, and how far each has come (KIP-595, KIP-836).
 
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
 use crate::api::cluster::bare_host;
+use crate::api::definition::error_codes;
 use crate::api::quorum::{METADATA_TOPIC, log_end};
 use crate::api::wire::{text, topic_name};
 use bytes::Bytes;
@@ -109,6 +113,25 @@ fn replica_state(version: i16, replica: &QuorumReplica) -> ReplicaState {
         state.last_caught_up_timestamp = replica.caught_up_ms.unwrap_or(-1);
     }
     state.with_replica_directory_id(if version >= 2 { replica.directory } else { Uuid::nil() })
+}
+
+impl Api for DescribeQuorumRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Describe on Cluster)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<DescribeQuorumResponse> {
+        access::whole(scope.access.check_cluster(), |error| {
+            let response = DescribeQuorumResponse::default().with_error_code(error.0);
+            response.with_error_message(access::message(error).filter(|_| scope.version >= 2))
+        })
+    }
+
+    /// The response has no throttle time.
+    fn set_throttle_ms(_: &mut DescribeQuorumResponse, _: i32) {}
+
+    fn visit_error_codes(response: &DescribeQuorumResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: code topics [partitions [code]]);
+    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,10 @@
 //! DescribeTopicPartitions (75): topics and partitions page by page (KIP-966).
 
+use crate::api::access::{Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
+use crate::api::definition::error_codes;
 use crate::api::wire::{broker_ids, topic_name};
-use crate::api::{ClientView, View, cluster, operations};
+use crate::api::{Api, ClientView, View, cluster, operations};
 use kafka_protocol::messages::describe_topic_partitions_request::Cursor as AskedCursor;
 use kafka_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
@@ -153,6 +156,24 @@ fn partition(
         .with_eligible_leader_replicas(Some(broker_ids(&state.elr)))
         .with_last_known_elr(Some(broker_ids(&last_known)))
         .with_offline_replicas(broker_ids(&cluster::offline(view.image, view.listener, state)))
+}
+
+impl Api for DescribeTopicPartitionsRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Describe on Topic)];
+    const AUDIT: Audit<Self> = None;
+
+    /// The handler applies the permissions to each resource of the response.
+    fn restrict(&mut self, _: Scope<'_>) -> Restricted<DescribeTopicPartitionsResponse> {
+        Restricted::No
+    }
+
+    fn set_throttle_ms(response: &mut DescribeTopicPartitionsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &DescribeTopicPartitionsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: topics [code partitions [code]]);
+    }
 }
 
 #[cfg(test)]

@@ -1,9 +1,14 @@
 //! DescribeTransactions (65): the state of transactional ids (KIP-664).
 
-use crate::api::access::Access;
+use crate::api::Api;
+use crate::api::access::{self, Access, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
+use crate::api::definition::error_codes;
 use crate::api::wire::{text, topic_name};
 use kafka_protocol::messages::describe_transactions_response::{TopicData, TransactionState};
-use kafka_protocol::messages::{DescribeTransactionsRequest, ProducerId, TransactionalId};
+use kafka_protocol::messages::{
+    DescribeTransactionsRequest, DescribeTransactionsResponse, ProducerId, TransactionalId,
+};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::security::acl::ResourceType;
 use ringlog_machine::transaction::Transaction;
@@ -40,4 +45,31 @@ pub(crate) fn state(
         .with_producer_id(ProducerId(transaction.producer.id))
         .with_producer_epoch(transaction.producer.epoch)
         .with_topics(topics.into_iter().map(topic).collect())
+}
+
+impl Api for DescribeTransactionsRequest {
+    const PERMISSIONS: &[Permission] =
+        &[permission!(Describe on TransactionalId), permission!(Describe on Topic)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<DescribeTransactionsResponse> {
+        access::split(
+            &mut self.transactional_ids,
+            |id| scope.access.check_transactional_id(id),
+            |id, error| state(id, Err(error), scope.access),
+            |states| DescribeTransactionsResponse::default().with_transaction_states(states),
+        )
+    }
+
+    fn merge(response: &mut DescribeTransactionsResponse, denied: DescribeTransactionsResponse) {
+        response.transaction_states.extend(denied.transaction_states);
+    }
+
+    fn set_throttle_ms(response: &mut DescribeTransactionsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &DescribeTransactionsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: transaction_states [code]);
+    }
 }

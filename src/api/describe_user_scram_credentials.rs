@@ -1,5 +1,9 @@
 //! DescribeUserScramCredentials (50): lists the mechanisms and iteration counts of users. Salts and keys are never sent.
 
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
+use crate::api::definition::error_codes;
 use crate::api::wire::{outcome, text};
 use kafka_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
@@ -48,4 +52,30 @@ fn describe(credentials: &Credentials, user: &str, count: usize) -> Result<Vec<C
         Some(CredentialInfo::default().with_mechanism(hash.code()).with_iterations(iterations))
     };
     Ok(ScramHash::ALL.into_iter().filter_map(info).collect())
+}
+
+impl Api for DescribeUserScramCredentialsRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Describe on Cluster)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<DescribeUserScramCredentialsResponse> {
+        access::whole(scope.access.check_cluster(), |error| {
+            let result = DescribeUserScramCredentialsResult::default()
+                .with_error_code(error.0)
+                .with_error_message(access::message(error));
+            let results = self.users.iter().flatten().map(|user| result.clone().with_user(user.name.clone()));
+            DescribeUserScramCredentialsResponse::default()
+                .with_error_code(error.0)
+                .with_error_message(access::message(error))
+                .with_results(results.collect())
+        })
+    }
+
+    fn set_throttle_ms(response: &mut DescribeUserScramCredentialsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &DescribeUserScramCredentialsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: code results [code]);
+    }
 }

@@ -1,5 +1,9 @@
 //! ElectLeaders (43): preferred leaders lead again, or any replica leads where none may (KIP-183, KIP-460).
 
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::{self, Audit, Listed};
+use crate::api::definition::error_codes;
 use crate::api::partitions::check_names;
 use crate::api::wire::{outcome, text, topic_name};
 use kafka_protocol::messages::elect_leaders_request::TopicPartitions;
@@ -7,6 +11,10 @@ use kafka_protocol::messages::elect_leaders_response::{PartitionResult, ReplicaE
 use kafka_protocol::messages::{ElectLeadersRequest, ElectLeadersResponse};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Command, Image, PartitionResult as Elected, election_steps};
+use serde_json::{Value, json};
+
+/// The audit log's names of the election types, by wire code.
+const ELECTIONS: &[&str] = &["preferred", "unclean"];
 
 /// The commands, to be asked one after the other. Where the request means all partitions, they name those that need an
 /// election.
@@ -91,6 +99,34 @@ fn refused(topic: &TopicPartitions, error: &ApiError) -> ReplicaElectionResult {
     ReplicaElectionResult::default()
         .with_topic(topic.topic.clone())
         .with_partition_result(partitions.collect())
+}
+
+impl Api for ElectLeadersRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Alter on Cluster)];
+    const AUDIT: Audit<Self> = Some(audit_items);
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<ElectLeadersResponse> {
+        access::whole(scope.access.check_cluster(), |error| {
+            reply(scope.version, self, Err(access::api_error(error)))
+        })
+    }
+
+    fn set_throttle_ms(response: &mut ElectLeadersResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &ElectLeadersResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: code replica_election_results [partition_result [code]]);
+    }
+}
+
+fn audit_items(request: &ElectLeadersRequest, visit: &mut dyn FnMut(Value)) {
+    visit(json!({
+        "election": audit::name(ELECTIONS, request.election_type),
+        "topics": request.topic_partitions.as_ref().map(|topics| topics.iter().map(|topic| {
+            json!({"topic": topic.topic.as_str(), "partitions": topic.partitions.iter().copied().listed()})
+        }).listed()),
+    }));
 }
 
 #[cfg(test)]

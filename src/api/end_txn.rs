@@ -1,5 +1,8 @@
 //! EndTxn (26): commits or aborts a transaction.
 
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
 use crate::api::transactions::error_code;
 use kafka_protocol::messages::{EndTxnRequest, EndTxnResponse, ProducerId};
 use ringlog_machine::error::ErrorCode;
@@ -24,5 +27,24 @@ pub(crate) fn reply(version: i16, result: Result<Producer, ErrorCode>) -> EndTxn
     match result {
         Ok(next) => response.with_producer_id(ProducerId(next.id)).with_producer_epoch(next.epoch),
         Err(_) => response,
+    }
+}
+
+impl Api for EndTxnRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Write on TransactionalId)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<EndTxnResponse> {
+        access::whole(scope.access.check_transactional_id(&self.transactional_id), |error| {
+            reply(scope.version, Err(error))
+        })
+    }
+
+    fn set_throttle_ms(response: &mut EndTxnResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &EndTxnResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(ErrorCode(response.error_code));
     }
 }

@@ -7,22 +7,26 @@
 //! that is not retriable it gives up and shows the message. So versions from 4 on, which Java uses, get
 //! INVALID_REQUEST, Kafka's own answer to a kind of coordinator that it does not have.
 
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
+use crate::api::definition::error_codes;
 use crate::api::wire::text;
-use crate::api::{ClientView, OFFSETS_TOPIC, View, cluster, transactions};
+use crate::api::{Api, ClientView, OFFSETS_TOPIC, View, cluster, transactions};
 use kafka_protocol::messages::find_coordinator_response::Coordinator;
 use kafka_protocol::messages::{BrokerId, FindCoordinatorRequest, FindCoordinatorResponse};
 use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::group::partition_for;
 use ringlog_machine::metadata::{ApiError, Image, NewTopic};
+use ringlog_machine::security::acl::ResourceType;
 use ringlog_machine::transaction::TRANSACTION_TOPIC;
 
 /// Kafka's numbers for what is coordinated.
-pub(super) const GROUP: i8 = 0;
-pub(super) const TRANSACTION: i8 = 1;
+const GROUP: i8 = 0;
+const TRANSACTION: i8 = 1;
 
 /// The first version that asks for several keys.
-pub(super) const KEYS_SINCE: i16 = 4;
+const KEYS_SINCE: i16 = 4;
 
 /// Where a coordinator is.
 struct Found {
@@ -144,6 +148,51 @@ fn leader_of(topic: &str, partition: i32, image: &Image, listener: &str) -> Opti
         host: cluster::bare_host(&endpoint.host).to_owned(),
         port: i32::from(endpoint.port),
     })
+}
+
+impl Api for FindCoordinatorRequest {
+    const PERMISSIONS: &[Permission] =
+        &[permission!(Describe on Group), permission!(Describe on TransactionalId)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<FindCoordinatorResponse> {
+        let resource_type = match self.key_type {
+            GROUP => ResourceType::Group,
+            TRANSACTION => ResourceType::TransactionalId,
+            // The handler refuses it.
+            _ => return Restricted::No,
+        };
+        if scope.version < KEYS_SINCE {
+            return access::whole(scope.access.check(resource_type, &self.key), |error| {
+                let response = FindCoordinatorResponse::default().with_node_id(BrokerId(-1)).with_port(-1);
+                response
+                    .with_error_code(error.0)
+                    .with_error_message(access::message(error).filter(|_| scope.version >= 1))
+            });
+        }
+        access::split(
+            &mut self.coordinator_keys,
+            |key| scope.access.check(resource_type, key),
+            |key, error| {
+                let result =
+                    Coordinator::default().with_key(key.clone()).with_node_id(BrokerId(-1)).with_port(-1);
+                result.with_error_code(error.0).with_error_message(access::message(error))
+            },
+            |coordinators| FindCoordinatorResponse::default().with_coordinators(coordinators),
+        )
+    }
+
+    fn merge(response: &mut FindCoordinatorResponse, denied: FindCoordinatorResponse) {
+        response.coordinators.extend(denied.coordinators);
+    }
+
+    fn set_throttle_ms(response: &mut FindCoordinatorResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &FindCoordinatorResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: code coordinators [code]);
+    }
 }
 
 #[cfg(test)]

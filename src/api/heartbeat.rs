@@ -1,5 +1,8 @@
 //! Heartbeat (12): a member says that it is alive, and learns whether its group rebalances.
 
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
 use crate::api::wire::owned;
 use kafka_protocol::messages::{HeartbeatRequest, HeartbeatResponse};
 use ringlog_machine::error::ErrorCode;
@@ -20,6 +23,23 @@ pub fn plan(request: &HeartbeatRequest) -> Asked {
 #[must_use]
 pub fn reply(error: ErrorCode) -> HeartbeatResponse {
     HeartbeatResponse::default().with_error_code(error.0)
+}
+
+impl Api for HeartbeatRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Read on Group)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<HeartbeatResponse> {
+        access::whole(scope.access.check_group(&self.group_id), reply)
+    }
+
+    fn set_throttle_ms(response: &mut HeartbeatResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &HeartbeatResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(ErrorCode(response.error_code));
+    }
 }
 
 #[cfg(test)]

@@ -1,13 +1,22 @@
 //! IncrementalAlterConfigs (44): single settings are set, deleted, appended to or subtracted from (KIP-339).
 
-use crate::api::Outcomes;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::{self, Audit};
+use crate::api::definition::error_codes;
 use crate::api::resource::{self, Changes};
 use crate::api::wire::{outcome, owned};
+use crate::api::{Api, Outcomes};
 use kafka_protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use kafka_protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{IncrementalAlterConfigsRequest, IncrementalAlterConfigsResponse};
+use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{AlterOp, ApiError, Command, ConfigResource, SettingChange};
+use ringlog_machine::security::acl::AclMode;
+use serde_json::{Value, json};
 use std::path::Path;
+
+/// The audit log's names of the operations, by wire code.
+const CONFIG_OPERATIONS: &[&str] = &["set", "delete", "append", "subtract"];
 
 /// What to decide, and what is refused or done at once: levels of loggers are the broker's own, `alter` changes those
 /// of this one.
@@ -89,6 +98,69 @@ pub fn reply(
             .with_resource_name(name)
     });
     IncrementalAlterConfigsResponse::default().with_responses(responses.collect())
+}
+
+impl Api for IncrementalAlterConfigsRequest {
+    const PERMISSIONS: &[Permission] = &[
+        permission!(AlterConfigs on Topic),
+        permission!(AlterConfigs on Group),
+        permission!(AlterConfigs on Cluster),
+    ];
+    const AUDIT: Audit<Self> = Some(audit_items);
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<IncrementalAlterConfigsResponse> {
+        access::split(
+            &mut self.resources,
+            |of| {
+                let modes =
+                    of.configs.iter().filter(|config| config.name.as_str() == AclMode::SETTING).count();
+                if of.resource_type == resource::BROKER && modes > 0 {
+                    resource::authorize_mode_change(scope.access)?;
+                    if modes == of.configs.len() {
+                        return Ok(());
+                    }
+                }
+                resource::authorize(scope.access, of.resource_type, &of.resource_name)
+            },
+            |of, error| {
+                AlterConfigsResourceResponse::default()
+                    .with_resource_type(of.resource_type)
+                    .with_resource_name(of.resource_name.clone())
+                    .with_error_code(error.0)
+                    .with_error_message(access::message(error))
+            },
+            |responses| IncrementalAlterConfigsResponse::default().with_responses(responses),
+        )
+    }
+
+    fn merge(response: &mut IncrementalAlterConfigsResponse, denied: IncrementalAlterConfigsResponse) {
+        response.responses.extend(denied.responses);
+    }
+
+    fn is_validate_only(&self) -> bool {
+        self.validate_only
+    }
+
+    fn set_throttle_ms(response: &mut IncrementalAlterConfigsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &IncrementalAlterConfigsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: responses [code]);
+    }
+}
+
+fn audit_items(request: &IncrementalAlterConfigsRequest, visit: &mut dyn FnMut(Value)) {
+    for resource in &request.resources {
+        let settings = resource.configs.iter().map(|config| {
+            json!({
+                "name": config.name.as_str(),
+                "operation": audit::name(CONFIG_OPERATIONS, config.config_operation),
+                "value": audit::shown(resource.resource_type, &config.name, config.value.as_ref()),
+            })
+        });
+        visit(audit::config_resource(resource.resource_type, &resource.resource_name, settings));
+    }
 }
 
 #[cfg(test)]

@@ -1,8 +1,12 @@
 //! InitProducerId (22): an id for an idempotent producer, or the next epoch of a transactional id.
 
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
 use crate::api::transactions::error_code;
 use kafka_protocol::messages::{InitProducerIdRequest, InitProducerIdResponse, ProducerId};
 use ringlog_machine::error::ErrorCode;
+use ringlog_machine::security::acl::ResourceType;
 use ringlog_machine::transaction::{Producer, Request};
 
 const FENCED_SINCE: i16 = 4;
@@ -49,6 +53,28 @@ pub(crate) fn respond(version: i16, result: Result<Producer, ErrorCode>) -> Init
         .with_error_code(error_code(result, version >= FENCED_SINCE).0)
         .with_producer_id(ProducerId(id))
         .with_producer_epoch(epoch)
+}
+
+impl Api for InitProducerIdRequest {
+    const PERMISSIONS: &[Permission] =
+        &[permission!(Write on TransactionalId), permission!(Write on Topic or IdempotentWrite)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<InitProducerIdResponse> {
+        let result = match &self.transactional_id {
+            Some(id) => scope.access.check(ResourceType::TransactionalId, id),
+            None => scope.access.check_any(ResourceType::Topic),
+        };
+        access::whole(result, |error| reply(Err(error)))
+    }
+
+    fn set_throttle_ms(response: &mut InitProducerIdResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &InitProducerIdResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(ErrorCode(response.error_code));
+    }
 }
 
 #[cfg(test)]

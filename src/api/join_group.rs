@@ -1,10 +1,14 @@
 //! JoinGroup (11): a client becomes, or stays, a member of a group.
 
-use crate::api::Client;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
 use crate::api::wire::{owned, some_text, text};
+use crate::api::{Api, Client};
 use bytes::Bytes;
 use kafka_protocol::messages::join_group_response::JoinGroupResponseMember;
 use kafka_protocol::messages::{JoinGroupRequest, JoinGroupResponse};
+use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::error::ErrorCode;
 use ringlog_machine::group::{JoinReply, JoinRequest};
 use uuid::Uuid;
 
@@ -54,6 +58,27 @@ pub fn reply(version: i16, reply: &JoinReply) -> JoinGroupResponse {
         .with_skip_assignment(version >= 9 && reply.skip_assignment)
         .with_member_id(text(&reply.member_id))
         .with_members(members.collect())
+}
+
+impl Api for JoinGroupRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Read on Group)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<JoinGroupResponse> {
+        access::whole(scope.access.check_group(&self.group_id), |error| {
+            // Versions below 7 have no null for the protocol.
+            let protocol = (scope.version < 7).then(StrBytes::default);
+            JoinGroupResponse::default().with_error_code(error.0).with_protocol_name(protocol)
+        })
+    }
+
+    fn set_throttle_ms(response: &mut JoinGroupResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &JoinGroupResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(ErrorCode(response.error_code));
+    }
 }
 
 #[cfg(test)]

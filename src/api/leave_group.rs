@@ -1,5 +1,9 @@
 //! LeaveGroup (13): members leave their group, or an administrator removes them (from version 3 on, KIP-345).
 
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
+use crate::api::definition::error_codes;
 use crate::api::wire::{owned, some_text, text};
 use kafka_protocol::messages::leave_group_response::MemberResponse;
 use kafka_protocol::messages::{LeaveGroupRequest, LeaveGroupResponse};
@@ -42,6 +46,25 @@ pub fn reply(version: i16, reply: &LeaveReply) -> LeaveGroupResponse {
             .with_error_code(member.error.0)
     });
     LeaveGroupResponse::default().with_error_code(reply.error.0).with_members(members.collect())
+}
+
+impl Api for LeaveGroupRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Read on Group)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<LeaveGroupResponse> {
+        access::whole(scope.access.check_group(&self.group_id), |error| {
+            LeaveGroupResponse::default().with_error_code(error.0)
+        })
+    }
+
+    fn set_throttle_ms(response: &mut LeaveGroupResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &LeaveGroupResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: code members [code]);
+    }
 }
 
 #[cfg(test)]

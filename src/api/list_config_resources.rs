@@ -1,7 +1,9 @@
 //! ListConfigResources (74): names of what has settings (KIP-1142). Version 0 is ListClientMetricsResources.
 
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
 use crate::api::wire::text;
-use crate::api::{View, resource};
+use crate::api::{Api, View, resource};
 use kafka_protocol::messages::list_config_resources_response::ConfigResource;
 use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
 use ringlog_machine::error::ErrorCode;
@@ -36,6 +38,25 @@ pub fn reply(
         );
     }
     ListConfigResourcesResponse::default().with_config_resources(resources)
+}
+
+impl Api for ListConfigResourcesRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(DescribeConfigs on Cluster)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<ListConfigResourcesResponse> {
+        access::whole(scope.access.check_cluster(), |error| {
+            ListConfigResourcesResponse::default().with_error_code(error.0)
+        })
+    }
+
+    fn set_throttle_ms(response: &mut ListConfigResourcesResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &ListConfigResourcesResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(ErrorCode(response.error_code));
+    }
 }
 
 #[cfg(test)]

@@ -1,6 +1,8 @@
 //! ListGroups (16): all groups of all coordinators of this broker, by state (KIP-518) and type (KIP-848).
 
-use crate::api::access::Access;
+use crate::api::Api;
+use crate::api::access::{Access, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
 use crate::api::wire::{group_id, text};
 use kafka_protocol::messages::list_groups_response::ListedGroup;
 use kafka_protocol::messages::{ListGroupsRequest, ListGroupsResponse};
@@ -45,6 +47,24 @@ pub fn reply(version: i16, replies: &[ListReply]) -> ListGroupsResponse {
             .with_group_type(text(if version >= 5 { group.group_type } else { "" }))
     });
     ListGroupsResponse::default().with_groups(groups.collect())
+}
+
+impl Api for ListGroupsRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Describe on Group or Describe)];
+    const AUDIT: Audit<Self> = None;
+
+    /// The handler applies the permissions to each resource of the response.
+    fn restrict(&mut self, _: Scope<'_>) -> Restricted<ListGroupsResponse> {
+        Restricted::No
+    }
+
+    fn set_throttle_ms(response: &mut ListGroupsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &ListGroupsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(ErrorCode(response.error_code));
+    }
 }
 
 #[cfg(test)]

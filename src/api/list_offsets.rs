@@ -1,5 +1,9 @@
 //! ListOffsets (2): the first, last or timestamped offset of partitions.
 
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
+use crate::api::definition::error_codes;
 use crate::api::partitions::{About, Plan, find};
 use crate::api::wire::topic_name;
 use kafka_protocol::messages::list_offsets_response::{
@@ -92,6 +96,39 @@ pub fn reply(version: i16, plan: Plan<i64>, answers: Vec<Result<Found, ErrorCode
             .with_partitions(partitions.into_iter().map(partition).collect())
     });
     ListOffsetsResponse::default().with_topics(topics.collect())
+}
+
+impl Api for ListOffsetsRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Describe on Topic)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<ListOffsetsResponse> {
+        access::split(
+            &mut self.topics,
+            |topic| scope.access.check_topic(&topic.name),
+            |topic, error| {
+                let result = ListOffsetsPartitionResponse::default().with_error_code(error.0);
+                let results =
+                    topic.partitions.iter().map(|p| result.clone().with_partition_index(p.partition_index));
+                ListOffsetsTopicResponse::default()
+                    .with_name(topic.name.clone())
+                    .with_partitions(results.collect())
+            },
+            |topics| ListOffsetsResponse::default().with_topics(topics),
+        )
+    }
+
+    fn merge(response: &mut ListOffsetsResponse, denied: ListOffsetsResponse) {
+        response.topics.extend(denied.topics);
+    }
+
+    fn set_throttle_ms(response: &mut ListOffsetsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &ListOffsetsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: topics [partitions [code]]);
+    }
 }
 
 #[cfg(test)]

@@ -1,11 +1,14 @@
 //! ListPartitionReassignments (46): which partitions are on their way to other brokers (KIP-455).
 
-use crate::api::View;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
 use crate::api::wire::{broker_ids, topic_name};
+use crate::api::{Api, View};
 use kafka_protocol::messages::list_partition_reassignments_response::{
     OngoingPartitionReassignment, OngoingTopicReassignment,
 };
 use kafka_protocol::messages::{ListPartitionReassignmentsRequest, ListPartitionReassignmentsResponse};
+use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::Partition;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -40,6 +43,27 @@ fn describe(index: i32, partition: &Partition) -> OngoingPartitionReassignment {
         .with_replicas(broker_ids(&partition.replicas))
         .with_adding_replicas(broker_ids(&partition.adding))
         .with_removing_replicas(broker_ids(&partition.removing))
+}
+
+impl Api for ListPartitionReassignmentsRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Describe on Cluster)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<ListPartitionReassignmentsResponse> {
+        access::whole(scope.access.check_cluster(), |error| {
+            ListPartitionReassignmentsResponse::default()
+                .with_error_code(error.0)
+                .with_error_message(access::message(error))
+        })
+    }
+
+    fn set_throttle_ms(response: &mut ListPartitionReassignmentsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &ListPartitionReassignmentsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(ErrorCode(response.error_code));
+    }
 }
 
 #[cfg(test)]

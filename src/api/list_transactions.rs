@@ -1,7 +1,9 @@
 //! ListTransactions (66): the transactional ids that this broker coordinates, by state and producer id (KIP-664), duration
 //! (KIP-994) and pattern (KIP-1152).
 
-use crate::api::access::Access;
+use crate::api::Api;
+use crate::api::access::{Access, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
 use crate::api::wire::text;
 use kafka_protocol::messages::list_transactions_response::TransactionState;
 use kafka_protocol::messages::{ListTransactionsRequest, ListTransactionsResponse, ProducerId};
@@ -80,6 +82,24 @@ pub(crate) fn reply(
     match listed {
         Ok(states) => response.with_transaction_states(states),
         Err(error) => response.with_error_code(error.0),
+    }
+}
+
+impl Api for ListTransactionsRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Describe on TransactionalId)];
+    const AUDIT: Audit<Self> = None;
+
+    /// The handler applies the permissions to each resource of the response.
+    fn restrict(&mut self, _: Scope<'_>) -> Restricted<ListTransactionsResponse> {
+        Restricted::No
+    }
+
+    fn set_throttle_ms(response: &mut ListTransactionsResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &ListTransactionsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(ErrorCode(response.error_code));
     }
 }
 

@@ -5,10 +5,12 @@
 //! a topic is created on every shard before the answer is made, so the answer has it at once; where that takes longer than a
 //! second, or the controller refuses it, the client is told the same and asks again.
 
-use crate::api::access::AUTO_CREATE;
+use crate::api::access::{Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
+use crate::api::definition::error_codes;
 use crate::api::find_coordinator::offsets_topic;
 use crate::api::wire::{broker_ids, some_text, text, topic_name};
-use crate::api::{ClientView, OFFSETS_TOPIC, View, cluster, operations, transactions};
+use crate::api::{Api, ClientView, OFFSETS_TOPIC, View, cluster, operations, transactions};
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
@@ -20,6 +22,9 @@ use ringlog_machine::transaction::TRANSACTION_TOPIC;
 use std::cell::LazyCell;
 use std::collections::HashSet;
 use uuid::Uuid;
+
+/// For a topic that the request would create.
+const AUTO_CREATE: Permission = permission!(Create on Topic or Create);
 
 /// The first version in which topics may be named by id.
 const TOPIC_IDS_SINCE: i16 = 12;
@@ -254,6 +259,24 @@ fn partition(version: i16, index: i32, state: &Partition, view: ClientView<'_>) 
         .with_isr_nodes(broker_ids(&reachable(&state.isr)));
     let response = if version >= 5 { response.with_offline_replicas(broker_ids(&offline)) } else { response };
     if version >= 7 { response.with_leader_epoch(state.leader_epoch) } else { response }
+}
+
+impl Api for MetadataRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Describe on Topic)];
+    const AUDIT: Audit<Self> = None;
+
+    /// The handler applies the permissions to each resource of the response.
+    fn restrict(&mut self, _: Scope<'_>) -> Restricted<MetadataResponse> {
+        Restricted::No
+    }
+
+    fn set_throttle_ms(response: &mut MetadataResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &MetadataResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: code topics [code partitions [code]]);
+    }
 }
 
 #[cfg(test)]

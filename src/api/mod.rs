@@ -3,8 +3,15 @@
 //!
 //! Everything is pure. `plan` turns a decoded request into questions and commands and refuses what can be refused
 //! at once; `reply` turns the answers into the response of the version that was asked for. Between the two the
-//! handlers in `shard` wait. [`table`] lists every API that is served. `context`, `access` and `quota` hold what all
-//! APIs share: the sender of a request, its authorization and its throttle.
+//! handlers in `shard` wait. Each file's `impl Api` holds the API's access rules, audit items, quotas and error codes.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | [`table`] | lists every served API, and generates decoding and routing |
+//! | `definition` | the `Api` trait |
+//! | `exchange` | a request and its response without their types, for the pipeline |
+//! | `context` | the sender of a request |
+//! | `access`, `audit`, `quota` | what the APIs share for authorization, the audit log and quotas |
 
 pub(crate) mod access;
 pub(crate) mod add_offsets_to_txn;
@@ -16,7 +23,6 @@ pub mod alter_partition_reassignments;
 pub mod alter_replica_log_dirs;
 pub(crate) mod alter_user_scram_credentials;
 pub mod api_versions;
-pub(crate) mod audit;
 pub(crate) mod balance;
 pub(crate) mod context;
 pub mod create_acls;
@@ -40,7 +46,7 @@ pub(crate) mod describe_transactions;
 pub(crate) mod describe_user_scram_credentials;
 pub mod elect_leaders;
 pub(crate) mod end_txn;
-pub(crate) mod error_codes;
+pub(crate) mod exchange;
 pub mod find_coordinator;
 pub mod groups;
 pub mod heartbeat;
@@ -71,7 +77,9 @@ pub mod unregister_broker;
 pub mod update_features;
 pub(crate) mod write_txn_markers;
 
+mod audit;
 mod cluster;
+mod definition;
 #[cfg(test)]
 mod fixture;
 mod operations;
@@ -86,6 +94,7 @@ use ringlog_machine::config::{BrokerConfig, Settings};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Image};
 
+pub(crate) use definition::Api;
 pub use ringlog_machine::metadata::OFFSETS_TOPIC;
 
 /// The metadata as this broker sees it, for answers that are made of nothing else.

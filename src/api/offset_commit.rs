@@ -1,6 +1,10 @@
 //! OffsetCommit (8): a group's offsets are stored. Partitions that do not exist are refused here; the others go to
 //! the coordinator.
 
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
+use crate::api::definition::error_codes;
 use crate::api::partitions::{Outline, find};
 use crate::api::wire::{owned, partition_results, topic_id, topic_name};
 use kafka_protocol::messages::offset_commit_request::OffsetCommitRequestPartition;
@@ -72,6 +76,41 @@ pub fn reply(outline: Outline, committed: Option<&CommitReply>) -> OffsetCommitR
             .with_partitions(partitions.collect())
     });
     OffsetCommitResponse::default().with_topics(topics.collect())
+}
+
+impl Api for OffsetCommitRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Read on Group), permission!(Read on Topic)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<OffsetCommitResponse> {
+        // The response has no error for the group, so each partition carries it.
+        let group = scope.access.check_group(&self.group_id);
+        access::split(
+            &mut self.topics,
+            |topic| group.and_then(|()| scope.access.check_topic(&topic.name)),
+            |topic, error| {
+                let result = OffsetCommitResponsePartition::default().with_error_code(error.0);
+                let results =
+                    topic.partitions.iter().map(|p| result.clone().with_partition_index(p.partition_index));
+                OffsetCommitResponseTopic::default()
+                    .with_name(topic.name.clone())
+                    .with_partitions(results.collect())
+            },
+            |topics| OffsetCommitResponse::default().with_topics(topics),
+        )
+    }
+
+    fn merge(response: &mut OffsetCommitResponse, denied: OffsetCommitResponse) {
+        response.topics.extend(denied.topics);
+    }
+
+    fn set_throttle_ms(response: &mut OffsetCommitResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &OffsetCommitResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: topics [partitions [code]]);
+    }
 }
 
 #[cfg(test)]

@@ -1,5 +1,9 @@
 //! OffsetDelete (47): an administrator deletes offsets of a group (KIP-496).
 
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::{Audit, Listed};
+use crate::api::definition::error_codes;
 use crate::api::partitions::{Outline, find};
 use crate::api::wire::{partition_results, topic_name};
 use kafka_protocol::messages::offset_delete_response::{
@@ -9,6 +13,7 @@ use kafka_protocol::messages::{OffsetDeleteRequest, OffsetDeleteResponse};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::group::{OffsetDeleteReply, OffsetDeleteRequest as Asked};
 use ringlog_machine::metadata::Image;
+use serde_json::{Value, json};
 
 /// What the coordinator is asked, none if every partition was refused, and what becomes of each partition.
 #[must_use]
@@ -49,6 +54,54 @@ pub fn reply(outline: Outline, deleted: Option<&OffsetDeleteReply>) -> OffsetDel
             .with_partitions(partitions.collect())
     });
     OffsetDeleteResponse::default().with_topics(topics.collect())
+}
+
+impl Api for OffsetDeleteRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Delete on Group), permission!(Read on Topic)];
+    const AUDIT: Audit<Self> = Some(audit_items);
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<OffsetDeleteResponse> {
+        if let Err(error) = scope.access.check_group(&self.group_id) {
+            return Restricted::Wholly(OffsetDeleteResponse::default().with_error_code(error.0));
+        }
+        access::split(
+            &mut self.topics,
+            |topic| scope.access.check_topic(&topic.name),
+            |topic, error| {
+                let result = OffsetDeleteResponsePartition::default().with_error_code(error.0);
+                let results =
+                    topic.partitions.iter().map(|p| result.clone().with_partition_index(p.partition_index));
+                OffsetDeleteResponseTopic::default()
+                    .with_name(topic.name.clone())
+                    .with_partitions(results.collect())
+            },
+            |topics| OffsetDeleteResponse::default().with_topics(topics),
+        )
+    }
+
+    fn merge(response: &mut OffsetDeleteResponse, denied: OffsetDeleteResponse) {
+        if response.error_code == ErrorCode::NONE.0 {
+            response.topics.extend(denied.topics);
+        }
+    }
+
+    fn set_throttle_ms(response: &mut OffsetDeleteResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &OffsetDeleteResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: code topics [partitions [code]]);
+    }
+}
+
+fn audit_items(request: &OffsetDeleteRequest, visit: &mut dyn FnMut(Value)) {
+    visit(json!({
+        "group": request.group_id.as_str(),
+        "topics": request.topics.iter().map(|topic| json!({
+            "topic": topic.name.as_str(),
+            "partitions": topic.partitions.iter().map(|partition| partition.partition_index).listed(),
+        })).listed(),
+    }));
 }
 
 #[cfg(test)]

@@ -1,14 +1,17 @@
 //! OffsetFetch (9): the offsets that groups have committed. An unknown group, topic or partition is no error: its
 //! offset is -1.
 
-use crate::api::access::Access;
+use crate::api::Api;
+use crate::api::access::{self, Access, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
+use crate::api::definition::error_codes;
 use crate::api::wire::{group_id, text, topic_id, topic_name};
-use kafka_protocol::messages::offset_fetch_request::OffsetFetchRequestTopic;
+use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopic};
 use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
-use kafka_protocol::messages::{OffsetFetchRequest, OffsetFetchResponse};
+use kafka_protocol::messages::{GroupId, OffsetFetchRequest, OffsetFetchResponse};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::group::{
     FetchGroup, FetchRequest, FetchTopic, FetchedGroup, FetchedPartition, FetchedTopic, NO_TOPIC_ID,
@@ -20,7 +23,7 @@ use std::collections::{HashMap, HashSet};
 /// The first version with an error for the group as a whole.
 const GROUP_ERROR_SINCE: i16 = 2;
 /// The first version that asks for several groups.
-pub(super) const GROUPS_SINCE: i16 = 8;
+const GROUPS_SINCE: i16 = 8;
 
 /// The groups, each once, to be dealt out to their coordinators.
 #[must_use]
@@ -139,7 +142,7 @@ fn single_topic(version: i16, topic: &FetchedTopic) -> OffsetFetchResponseTopic 
 }
 
 /// The response of a version below 8 that fails the group. Version 1 has no error for it, so each partition carries it.
-pub(super) fn refuse(version: i16, request: &OffsetFetchRequest, error: ErrorCode) -> OffsetFetchResponse {
+fn refuse(version: i16, request: &OffsetFetchRequest, error: ErrorCode) -> OffsetFetchResponse {
     if version >= GROUP_ERROR_SINCE {
         return OffsetFetchResponse::default().with_error_code(error.0);
     }
@@ -147,7 +150,7 @@ pub(super) fn refuse(version: i16, request: &OffsetFetchRequest, error: ErrorCod
     OffsetFetchResponse::default().with_topics(topics.collect())
 }
 
-pub(super) fn refused_topic(topic: &OffsetFetchRequestTopic, error: ErrorCode) -> OffsetFetchResponseTopic {
+fn refused_topic(topic: &OffsetFetchRequestTopic, error: ErrorCode) -> OffsetFetchResponseTopic {
     let partition = |index: &i32| {
         OffsetFetchResponsePartition::default()
             .with_partition_index(*index)
@@ -158,6 +161,83 @@ pub(super) fn refused_topic(topic: &OffsetFetchRequestTopic, error: ErrorCode) -
     OffsetFetchResponseTopic::default()
         .with_name(topic.name.clone())
         .with_partitions(topic.partition_indexes.iter().map(partition).collect())
+}
+
+impl Api for OffsetFetchRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Describe on Group), permission!(Describe on Topic)];
+    const AUDIT: Audit<Self> = None;
+
+    /// The handler filters the offsets of a group whose topics are not named.
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<OffsetFetchResponse> {
+        if scope.version >= GROUPS_SINCE {
+            return restrict_groups(&mut self.groups, scope);
+        }
+        if let Err(error) = scope.access.check_group(&self.group_id) {
+            return Restricted::Wholly(refuse(scope.version, self, error));
+        }
+        let Some(topics) = &mut self.topics else { return Restricted::No };
+        let denied =
+            access::remove_denied(topics, |topic| scope.access.check_topic(&topic.name), refused_topic);
+        Restricted::Partly(OffsetFetchResponse::default().with_topics(denied))
+    }
+
+    /// The error of a group replaces those of its topics.
+    fn merge(response: &mut OffsetFetchResponse, denied: OffsetFetchResponse) {
+        if response.error_code == ErrorCode::NONE.0 {
+            response.topics.extend(denied.topics);
+        }
+        let (allowed, refused): (Vec<_>, Vec<_>) =
+            denied.groups.into_iter().partition(|group| group.error_code == ErrorCode::NONE.0);
+        let mut topics: HashMap<_, _> =
+            allowed.into_iter().map(|group| (group.group_id, group.topics)).collect();
+        for group in response.groups.iter_mut().filter(|group| group.error_code == ErrorCode::NONE.0) {
+            group.topics.extend(topics.remove(&group.group_id).unwrap_or_default());
+        }
+        response.groups.extend(refused);
+    }
+
+    fn set_throttle_ms(response: &mut OffsetFetchResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &OffsetFetchResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: code topics [partitions [code]] groups [code topics [partitions [code]]]);
+    }
+}
+
+/// The response holds each denied group, and each allowed group with its denied topics.
+fn restrict_groups(
+    groups: &mut Vec<OffsetFetchRequestGroup>,
+    scope: Scope<'_>,
+) -> Restricted<OffsetFetchResponse> {
+    // The handler serves only the first entry of a group.
+    let mut seen = HashSet::new();
+    groups.retain(|group| seen.insert(group.group_id.clone()));
+    let result = |id: &GroupId| OffsetFetchResponseGroup::default().with_group_id(id.clone());
+    let mut denied = access::remove_denied(
+        groups,
+        |group| scope.access.check_group(&group.group_id),
+        |group, error| result(&group.group_id).with_error_code(error.0),
+    );
+    for group in groups {
+        let Some(topics) = &mut group.topics else { continue };
+        let topics = access::remove_denied(
+            topics,
+            |topic| scope.access.check_topic(&topic.name),
+            |topic, error| {
+                let result = OffsetFetchResponsePartitions::default()
+                    .with_committed_offset(-1)
+                    .with_error_code(error.0);
+                let results =
+                    topic.partition_indexes.iter().map(|index| result.clone().with_partition_index(*index));
+                OffsetFetchResponseTopics::default()
+                    .with_name(topic.name.clone())
+                    .with_partitions(results.collect())
+            },
+        );
+        denied.push(result(&group.group_id).with_topics(topics));
+    }
+    Restricted::Partly(OffsetFetchResponse::default().with_groups(denied))
 }
 
 #[cfg(test)]

@@ -1,6 +1,10 @@
 //! OffsetForLeaderEpoch (23): where a leader epoch ends, so that a consumer finds out what it read of a log that was
 //! truncated (KIP-320).
 
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
+use crate::api::definition::error_codes;
 use crate::api::partitions::{About, Plan, find};
 use crate::api::wire::topic_name;
 use kafka_protocol::messages::offset_for_leader_epoch_response::{
@@ -53,6 +57,38 @@ pub fn reply(plan: Plan<i32>, answers: Vec<Result<EpochEnd, ErrorCode>>) -> Offs
             .with_partitions(partitions.into_iter().map(partition).collect())
     });
     OffsetForLeaderEpochResponse::default().with_topics(topics.collect())
+}
+
+impl Api for OffsetForLeaderEpochRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Describe on Topic or ClusterAction)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<OffsetForLeaderEpochResponse> {
+        access::split(
+            &mut self.topics,
+            |topic| scope.access.check_topic(&topic.topic),
+            |topic, error| {
+                let result = EpochEndOffset::default().with_error_code(error.0);
+                let results = topic.partitions.iter().map(|p| result.clone().with_partition(p.partition));
+                OffsetForLeaderTopicResult::default()
+                    .with_topic(topic.topic.clone())
+                    .with_partitions(results.collect())
+            },
+            |topics| OffsetForLeaderEpochResponse::default().with_topics(topics),
+        )
+    }
+
+    fn merge(response: &mut OffsetForLeaderEpochResponse, denied: OffsetForLeaderEpochResponse) {
+        response.topics.extend(denied.topics);
+    }
+
+    fn set_throttle_ms(response: &mut OffsetForLeaderEpochResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &OffsetForLeaderEpochResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: topics [partitions [code]]);
+    }
 }
 
 #[cfg(test)]

@@ -1,10 +1,14 @@
 //! RemoveRaftVoter (81): a voter stops being a voter of the metadata log (KIP-853). A broker of the cluster goes on as a learner.
 
-use crate::api::quorum;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
 use crate::api::wire::outcome;
+use crate::api::{Api, quorum};
 use kafka_protocol::messages::{RemoveRaftVoterRequest, RemoveRaftVoterResponse};
 use ringlog_machine::controller::VoterChange;
+use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Image};
+use serde_json::{Value, json};
 
 /// The change.
 ///
@@ -21,4 +25,25 @@ pub fn plan(request: &RemoveRaftVoterRequest, image: &Image) -> Result<VoterChan
 pub fn reply(result: &Result<(), ApiError>) -> RemoveRaftVoterResponse {
     let (code, message) = outcome(result);
     RemoveRaftVoterResponse::default().with_error_code(code).with_error_message(message)
+}
+
+impl Api for RemoveRaftVoterRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Alter on Cluster)];
+    const AUDIT: Audit<Self> = Some(audit_items);
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<RemoveRaftVoterResponse> {
+        access::whole(scope.access.check_cluster(), |error| reply(&Err(access::api_error(error))))
+    }
+
+    fn set_throttle_ms(response: &mut RemoveRaftVoterResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &RemoveRaftVoterResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(ErrorCode(response.error_code));
+    }
+}
+
+fn audit_items(request: &RemoveRaftVoterRequest, visit: &mut dyn FnMut(Value)) {
+    visit(json!({"node": request.voter_id}));
 }

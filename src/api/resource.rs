@@ -1,10 +1,12 @@
 //! Config resources: Kafka's numbers for their kinds, and which of them can be changed here.
 
 use crate::api::Outcomes;
+use crate::api::access::{Access, permission};
 use kafka_protocol::protocol::StrBytes;
 use ringlog_machine::config::split_list;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, ConfigResource, Image};
+use ringlog_machine::security::acl::CLUSTER_NAME;
 use std::path::Path;
 
 /// A topic, by name.
@@ -19,6 +21,20 @@ pub(super) const CLIENT_METRICS: i8 = 16;
 pub(super) const GROUP: i8 = 32;
 
 const CORDONED: &str = "cordoned.log.dirs";
+
+/// Checks the API's permission on a resource. Brokers, their loggers and client metrics belong to the cluster.
+pub(super) fn authorize(access: Access<'_>, kind: i8, name: &str) -> Result<(), ErrorCode> {
+    match kind {
+        TOPIC => access.check_topic(name),
+        GROUP => access.check_group(name),
+        _ => access.check_cluster(),
+    }
+}
+
+/// Checks the permission to change `ringlog.acl.mode`, which has the same power as a change of ACLs.
+pub(super) fn authorize_mode_change(access: Access<'_>) -> Result<(), ErrorCode> {
+    access.require(permission!(Alter on Cluster), CLUSTER_NAME)
+}
 
 /// An error of INVALID_REQUEST.
 pub(super) fn invalid(message: impl Into<String>) -> ApiError {

@@ -1,5 +1,8 @@
 //! SaslHandshake (17) and SaslAuthenticate (36), and the requests that a client may send before it has authenticated.
 
+use crate::api::Api;
+use crate::api::access::{Permission, Restricted, Scope};
+use crate::api::audit::Audit;
 use crate::api::table::ApiId;
 use crate::api::wire::text;
 use bytes::Bytes;
@@ -8,6 +11,7 @@ use kafka_protocol::messages::{
     SaslHandshakeResponse,
 };
 use ringlog_machine::config::security::Mechanism;
+use ringlog_machine::error::ErrorCode;
 use ringlog_machine::security::sasl::Failure;
 use ringlog_net::frame::RequestHead;
 use ringlog_net::guard;
@@ -68,5 +72,43 @@ pub(crate) fn authenticate_response(
         Err(failure) => {
             response.with_error_code(failure.code.0).with_error_message(Some(text(&failure.message)))
         }
+    }
+}
+
+impl Api for SaslHandshakeRequest {
+    /// Open to every client: it is needed to log in.
+    const PERMISSIONS: &[Permission] = &[];
+    /// Logins have audit events of their own.
+    const AUDIT: Audit<Self> = None;
+    const IS_HANDLER_TIMED: bool = false;
+
+    fn restrict(&mut self, _: Scope<'_>) -> Restricted<SaslHandshakeResponse> {
+        Restricted::No
+    }
+
+    /// The response has no throttle time.
+    fn set_throttle_ms(_: &mut SaslHandshakeResponse, _: i32) {}
+
+    fn visit_error_codes(response: &SaslHandshakeResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(ErrorCode(response.error_code));
+    }
+}
+
+impl Api for SaslAuthenticateRequest {
+    /// Open to every client: it is needed to log in.
+    const PERMISSIONS: &[Permission] = &[];
+    /// Logins have audit events of their own.
+    const AUDIT: Audit<Self> = None;
+    const IS_HANDLER_TIMED: bool = false;
+
+    fn restrict(&mut self, _: Scope<'_>) -> Restricted<SaslAuthenticateResponse> {
+        Restricted::No
+    }
+
+    /// The response has no throttle time.
+    fn set_throttle_ms(_: &mut SaslAuthenticateResponse, _: i32) {}
+
+    fn visit_error_codes(response: &SaslAuthenticateResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(ErrorCode(response.error_code));
     }
 }

@@ -1,5 +1,8 @@
 //! SyncGroup (14): the leader hands out the assignments, each member gets its own.
 
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
 use crate::api::wire::{owned, some_text};
 use bytes::Bytes;
 use kafka_protocol::messages::{SyncGroupRequest, SyncGroupResponse};
@@ -44,6 +47,23 @@ pub fn reply(version: i16, reply: &SyncReply) -> SyncGroupResponse {
 #[must_use]
 pub fn refuse(error: ErrorCode) -> SyncGroupResponse {
     SyncGroupResponse::default().with_error_code(error.0)
+}
+
+impl Api for SyncGroupRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Read on Group)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<SyncGroupResponse> {
+        access::whole(scope.access.check_group(&self.group_id), refuse)
+    }
+
+    fn set_throttle_ms(response: &mut SyncGroupResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &SyncGroupResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(ErrorCode(response.error_code));
+    }
 }
 
 #[cfg(test)]

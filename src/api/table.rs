@@ -1,28 +1,22 @@
 //! The table of the APIs that Ringlog serves. ApiVersions, dispatch and the table in `docs/reference/protocol.md` come from it.
 //!
-//! A row names the API's request and response types. It compiles only if the request type has an access rule.
+//! A row names the API's request type and its handler. It compiles only if the request type implements `api::Api`, which
+//! holds its access rules.
 
 mod compat;
 
 pub use compat::{APIS, Api, Kind, find};
 
-use crate::api::access::{AccessRule, Permission};
-use crate::api::balance::{AlterBalanceRequest, BalanceResponse, DescribeBalanceRequest};
-use crate::api::describe_compaction::{DescribeCompactionRequest, DescribeCompactionResponse};
+use crate::api::access::{Permission, permission};
+use crate::api::balance::{AlterBalanceRequest, DescribeBalanceRequest};
+use crate::api::describe_compaction::DescribeCompactionRequest;
+use crate::api::exchange::{self, Messages, Steps};
 use bytes::Bytes;
 use kafka_protocol::messages::*;
 use ringlog_machine::connection::Access;
-use ringlog_net::fetch::{FetchRequest, FetchResponseWriter};
-use ringlog_net::produce::{ProduceRequest, ProduceResponseWriter};
+use ringlog_machine::metadata::features::{LEVEL_5, LEVEL_7};
+use ringlog_net::GuardError;
 use std::fmt::Write;
-
-/// The decoded request of a served API.
-pub(crate) trait ApiRequest: AccessRule {
-    /// The API's row.
-    const API: ApiId;
-    /// What the API's handler responds with.
-    type Response;
-}
 
 /// One row of the table.
 #[derive(Clone, Copy, Debug)]
@@ -45,6 +39,12 @@ pub(crate) struct ApiSpec {
     pub ordering: Access,
     /// The permissions that a request can need. Empty for an API that is open to every client.
     pub permissions: &'static [Permission],
+    /// For an API that creates or deletes partitions: the first version that can return THROTTLING_QUOTA_EXCEEDED.
+    pub refuses_mutations_since: Option<i16>,
+    /// Whether the handler's work after its first wait counts against `request_percentage`.
+    pub is_handler_timed: bool,
+    /// For one of Ringlog's own APIs: a broker serves it if it supports this metadata level.
+    pub since_level: Option<i16>,
     /// The description in `docs/reference/protocol.md`.
     pub purpose: &'static str,
 }
@@ -61,6 +61,9 @@ const fn versions(min: i16, max: i16) -> ApiSpec {
         flexible_since: None,
         ordering: Access::Shared,
         permissions: &[],
+        refuses_mutations_since: None,
+        is_handler_timed: true,
+        since_level: None,
         purpose: "",
     }
 }
@@ -72,7 +75,7 @@ impl ApiSpec {
     }
 
     /// Whether Kafka defines it. Ringlog's own APIs have keys from 20,000 on, and ApiVersions does not list them.
-    pub(crate) fn is_kafkas(&self) -> bool {
+    pub(crate) const fn is_kafkas(&self) -> bool {
         self.key < 20_000
     }
 
@@ -95,15 +98,43 @@ impl ApiSpec {
     const fn exclusive(self) -> ApiSpec {
         ApiSpec { ordering: Access::Exclusive, ..self }
     }
+
+    const fn since_level(self, level: i16) -> ApiSpec {
+        ApiSpec { since_level: Some(level), ..self }
+    }
+
+    /// Completes a row from the API's definition. The assertions fail at compile time.
+    const fn of<R: super::Api>(self) -> ApiSpec {
+        assert!(self.key == R::KEY, "the row names the request of another API");
+        assert!(
+            R::AUDIT.is_none() || matches!(self.ordering, Access::Exclusive),
+            "an audited API is exclusive"
+        );
+        assert!(self.is_kafkas() == self.since_level.is_none(), "exactly Ringlog's own APIs have a level");
+        let refuses_mutations_since = match R::MUTATION_QUOTA {
+            Some(quota) => Some(quota.refuses_since),
+            None => None,
+        };
+        ApiSpec {
+            permissions: R::PERMISSIONS,
+            refuses_mutations_since,
+            is_handler_timed: R::IS_HANDLER_TIMED,
+            ..self
+        }
+    }
 }
 
-/// Defines [`ApiId`], [`SPECS`] and each [`ApiRequest`] from rows of the form
-/// `key Name(Request => Response): versions, purpose;`.
+/// Defines [`ApiId`], [`SPECS`], [`Exchange`] and the macro `route!`. A row has the form
+/// `key Name(Request) => handler, versions, purpose;`, where the handler's path starts at `shard::handlers`.
 macro_rules! apis {
-    ($($key:literal $name:ident($request:ty => $response:ty): $versions:expr, $purpose:literal;)*) => {
+    (
+        in_place { $($hot_key:literal $hot:ident($permissions:expr), $hot_versions:expr, $hot_purpose:literal;)* }
+        $($key:literal $name:ident($request:ty) => $handler:path, $versions:expr, $purpose:literal;)*
+    ) => {
         /// Names a served API. The discriminant is its slot: its index in [`SPECS`].
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(crate) enum ApiId {
+            $($hot,)*
             $($name,)*
         }
 
@@ -111,6 +142,7 @@ macro_rules! apis {
             /// The API with this key, if it is served.
             pub(crate) fn from_key(key: i16) -> Option<ApiId> {
                 match key {
+                    $($hot_key => Some(ApiId::$hot),)*
                     $($key => Some(ApiId::$name),)*
                     _ => None,
                 }
@@ -123,143 +155,184 @@ macro_rules! apis {
         }
 
         /// Every served API.
-        pub(crate) const SPECS: &[ApiSpec] = &[$(ApiSpec {
-            key: $key,
-            name: stringify!($name),
-            permissions: <$request as AccessRule>::PERMISSIONS,
-            purpose: $purpose,
-            ..$versions
-        },)*];
+        pub(crate) const SPECS: &[ApiSpec] = &[
+            $(ApiSpec {
+                key: $hot_key,
+                name: stringify!($hot),
+                permissions: &$permissions,
+                purpose: $hot_purpose,
+                ..$hot_versions
+            },)*
+            $(ApiSpec { key: $key, name: stringify!($name), purpose: $purpose, ..$versions }.of::<$request>(),)*
+        ];
 
-        $(impl ApiRequest for $request {
-            const API: ApiId = ApiId::$name;
-            type Response = $response;
-        })*
+        /// A request of any API that has a handler, and later its response. It is an enum to avoid an allocation.
+        pub(crate) enum Exchange {
+            $($name(Messages<$request>),)*
+        }
+
+        impl Exchange {
+            /// Decodes the body of a request.
+            pub(crate) fn decode(api: ApiId, version: i16, body: Bytes) -> Result<Exchange, GuardError> {
+                let body = &mut exchange::checked_body(api.spec(), version, body)?;
+                let decoded = match api {
+                    $(ApiId::$hot)|* => unreachable!("{api:?} is decoded in place"),
+                    $(ApiId::$name => Messages::decode(body, version, Exchange::$name),)*
+                };
+                decoded.map_err(|_| exchange::UNDECODABLE)
+            }
+
+            /// The messages without their types.
+            pub(crate) fn steps(&mut self) -> &mut dyn Steps {
+                match self {
+                    $(Exchange::$name(messages) => messages,)*
+                }
+            }
+        }
+
+        /// Awaits the handler of an authorized `&mut Exchange`, and stores its response. It is a macro because `api` may
+        /// not import the handlers.
+        macro_rules! route {
+            ($call:ident, $exchange:ident) => {
+                match $exchange {
+                    $(Exchange::$name(messages) => {
+                        let response = $handler($call, messages.take_request()).await;
+                        messages.set_response(response);
+                    })*
+                }
+            };
+        }
+        pub(crate) use route;
     };
 }
 
 // Add new rows at the end, whatever their key, so that the slots of `APIS` stay.
-// Produce and Fetch use the codecs of `ringlog_net`, which borrow the request and write the response in place.
 apis! {
-    // As in Kafka: older librdkafka takes a broker without version 0 for one without batches (KAFKA-18659).
-    0 Produce(ProduceRequest<'_> => ProduceResponseWriter<'static>):
-        versions(3, 13).advertised_from(0).flexible_since(9), "append records";
-    1 Fetch(FetchRequest<'_> => FetchResponseWriter<Bytes>):
-        versions(4, 18).flexible_since(12), "read records, waiting for new ones";
-    2 ListOffsets(ListOffsetsRequest => ListOffsetsResponse):
+    // These use the codecs of `ringlog_net`, which borrow the request and write the response in place. The shard checks
+    // each of their topics when it looks it up.
+    in_place {
+        // As in Kafka: older librdkafka takes a broker without version 0 for one without batches (KAFKA-18659).
+        0 Produce([permission!(Write on Topic), permission!(Write on TransactionalId)]),
+            versions(3, 13).advertised_from(0).flexible_since(9), "append records";
+        // Followers replicate over the peer port, so a replica id in the request grants nothing.
+        1 Fetch([permission!(Read on Topic)]),
+            versions(4, 18).flexible_since(12), "read records, waiting for new ones";
+    }
+    2 ListOffsets(ListOffsetsRequest) => partitions::list_offsets,
         versions(1, 11).flexible_since(6).served_up_to(10), "first, last and timestamped offsets";
-    3 Metadata(MetadataRequest => MetadataResponse):
+    3 Metadata(MetadataRequest) => metadata::metadata,
         versions(0, 13).flexible_since(9).exclusive(), "brokers, topics and leaders; creates topics";
-    8 OffsetCommit(OffsetCommitRequest => OffsetCommitResponse):
+    8 OffsetCommit(OffsetCommitRequest) => offsets::offset_commit,
         versions(2, 10).flexible_since(8).served_up_to(9), "store a group's offsets";
-    9 OffsetFetch(OffsetFetchRequest => OffsetFetchResponse):
+    9 OffsetFetch(OffsetFetchRequest) => offsets::offset_fetch,
         versions(1, 10).flexible_since(6).served_up_to(9), "read groups' offsets";
-    10 FindCoordinator(FindCoordinatorRequest => FindCoordinatorResponse):
+    10 FindCoordinator(FindCoordinatorRequest) => groups::find_coordinator,
         versions(0, 6).flexible_since(3).exclusive(), "which broker coordinates a group or a transaction";
-    11 JoinGroup(JoinGroupRequest => JoinGroupResponse):
+    11 JoinGroup(JoinGroupRequest) => groups::join_group,
         versions(0, 9).flexible_since(6), "become a member of a group";
-    12 Heartbeat(HeartbeatRequest => HeartbeatResponse):
+    12 Heartbeat(HeartbeatRequest) => groups::heartbeat,
         versions(0, 4).flexible_since(4), "stay a member";
-    13 LeaveGroup(LeaveGroupRequest => LeaveGroupResponse):
+    13 LeaveGroup(LeaveGroupRequest) => groups::leave_group,
         versions(0, 5).flexible_since(4), "leave a group, or remove its members";
-    14 SyncGroup(SyncGroupRequest => SyncGroupResponse):
+    14 SyncGroup(SyncGroupRequest) => groups::sync_group,
         versions(0, 5).flexible_since(4), "distribute partition assignments";
-    15 DescribeGroups(DescribeGroupsRequest => DescribeGroupsResponse):
+    15 DescribeGroups(DescribeGroupsRequest) => groups::describe_groups,
         versions(0, 6).flexible_since(5), "state and members of groups";
-    16 ListGroups(ListGroupsRequest => ListGroupsResponse):
+    16 ListGroups(ListGroupsRequest) => groups::list_groups,
         versions(0, 5).flexible_since(3), "all groups, by state and type";
-    18 ApiVersions(ApiVersionsRequest => ApiVersionsResponse):
+    18 ApiVersions(ApiVersionsRequest) => metadata::api_versions,
         versions(0, 5).flexible_since(3).served_up_to(4), "this table";
-    19 CreateTopics(CreateTopicsRequest => CreateTopicsResponse):
+    19 CreateTopics(CreateTopicsRequest) => admin::create_topics,
         versions(2, 7).flexible_since(5).exclusive(), "create topics";
-    20 DeleteTopics(DeleteTopicsRequest => DeleteTopicsResponse):
+    20 DeleteTopics(DeleteTopicsRequest) => admin::delete_topics,
         versions(1, 6).flexible_since(4).exclusive(), "delete topics, by name or id";
-    21 DeleteRecords(DeleteRecordsRequest => DeleteRecordsResponse):
+    21 DeleteRecords(DeleteRecordsRequest) => partitions::delete_records,
         versions(0, 2).flexible_since(2).exclusive(), "delete records below an offset";
-    22 InitProducerId(InitProducerIdRequest => InitProducerIdResponse):
+    22 InitProducerId(InitProducerIdRequest) => producers::init_producer_id,
         versions(0, 5).flexible_since(2), "an id for an idempotent or transactional producer";
-    23 OffsetForLeaderEpoch(OffsetForLeaderEpochRequest => OffsetForLeaderEpochResponse):
+    23 OffsetForLeaderEpoch(OffsetForLeaderEpochRequest) => partitions::offset_for_leader_epoch,
         versions(2, 4).flexible_since(4), "where a leader epoch ends";
-    29 DescribeAcls(DescribeAclsRequest => DescribeAclsResponse):
+    29 DescribeAcls(DescribeAclsRequest) => acls::describe_acls,
         versions(1, 3).flexible_since(2), "list ACLs";
-    30 CreateAcls(CreateAclsRequest => CreateAclsResponse):
+    30 CreateAcls(CreateAclsRequest) => acls::create_acls,
         versions(1, 3).flexible_since(2).exclusive(), "create ACLs";
-    31 DeleteAcls(DeleteAclsRequest => DeleteAclsResponse):
+    31 DeleteAcls(DeleteAclsRequest) => acls::delete_acls,
         versions(1, 3).flexible_since(2).exclusive(), "delete ACLs";
-    32 DescribeConfigs(DescribeConfigsRequest => DescribeConfigsResponse):
+    32 DescribeConfigs(DescribeConfigsRequest) => admin::describe_configs,
         versions(1, 4).flexible_since(4), "settings of topics and brokers";
-    33 AlterConfigs(AlterConfigsRequest => AlterConfigsResponse):
+    33 AlterConfigs(AlterConfigsRequest) => admin::alter_configs,
         versions(0, 2).flexible_since(2).exclusive(), "replace settings";
-    34 AlterReplicaLogDirs(AlterReplicaLogDirsRequest => AlterReplicaLogDirsResponse):
+    34 AlterReplicaLogDirs(AlterReplicaLogDirsRequest) => partitions::alter_replica_log_dirs,
         versions(1, 2).flexible_since(2).exclusive(),
         "move replicas between log directories (a broker has only one)";
-    35 DescribeLogDirs(DescribeLogDirsRequest => DescribeLogDirsResponse):
+    35 DescribeLogDirs(DescribeLogDirsRequest) => partitions::describe_log_dirs,
         versions(1, 5).flexible_since(2).served_up_to(4), "log directory and partition sizes";
-    37 CreatePartitions(CreatePartitionsRequest => CreatePartitionsResponse):
+    37 CreatePartitions(CreatePartitionsRequest) => admin::create_partitions,
         versions(0, 3).flexible_since(2).exclusive(), "give topics more partitions";
-    42 DeleteGroups(DeleteGroupsRequest => DeleteGroupsResponse):
+    42 DeleteGroups(DeleteGroupsRequest) => groups::delete_groups,
         versions(0, 3).flexible_since(2).served_up_to(2).exclusive(), "delete empty groups";
-    43 ElectLeaders(ElectLeadersRequest => ElectLeadersResponse):
+    43 ElectLeaders(ElectLeadersRequest) => cluster::elect_leaders,
         versions(0, 2).flexible_since(2).exclusive(), "elect partitions' leaders";
-    44 IncrementalAlterConfigs(IncrementalAlterConfigsRequest => IncrementalAlterConfigsResponse):
+    44 IncrementalAlterConfigs(IncrementalAlterConfigsRequest) => admin::incremental_alter_configs,
         versions(0, 1).flexible_since(1).exclusive(), "change single settings";
-    45 AlterPartitionReassignments(AlterPartitionReassignmentsRequest => AlterPartitionReassignmentsResponse):
+    45 AlterPartitionReassignments(AlterPartitionReassignmentsRequest) => cluster::alter_partition_reassignments,
         versions(0, 1).flexible_since(0).exclusive(),
         "move partitions, and change how many replicas they have";
-    46 ListPartitionReassignments(ListPartitionReassignmentsRequest => ListPartitionReassignmentsResponse):
+    46 ListPartitionReassignments(ListPartitionReassignmentsRequest) => cluster::list_partition_reassignments,
         versions(0, 0).flexible_since(0), "partitions that are being moved";
-    47 OffsetDelete(OffsetDeleteRequest => OffsetDeleteResponse):
+    47 OffsetDelete(OffsetDeleteRequest) => offsets::offset_delete,
         versions(0, 0).exclusive(), "delete a group's offsets";
-    55 DescribeQuorum(DescribeQuorumRequest => DescribeQuorumResponse):
+    55 DescribeQuorum(DescribeQuorumRequest) => cluster::describe_quorum,
         versions(0, 2).flexible_since(0), "the metadata log's leader and voters";
-    57 UpdateFeatures(UpdateFeaturesRequest => UpdateFeaturesResponse):
+    57 UpdateFeatures(UpdateFeaturesRequest) => cluster::update_features,
         versions(0, 2).flexible_since(0).exclusive(), "change cluster feature levels";
-    60 DescribeCluster(DescribeClusterRequest => DescribeClusterResponse):
+    60 DescribeCluster(DescribeClusterRequest) => metadata::describe_cluster,
         versions(0, 2).flexible_since(0), "brokers and cluster id";
-    61 DescribeProducers(DescribeProducersRequest => DescribeProducersResponse):
+    61 DescribeProducers(DescribeProducersRequest) => partitions::describe_producers,
         versions(0, 0).flexible_since(0), "producers and open transactions of partitions";
-    64 UnregisterBroker(UnregisterBrokerRequest => UnregisterBrokerResponse):
+    64 UnregisterBroker(UnregisterBrokerRequest) => cluster::unregister_broker,
         versions(0, 0).flexible_since(0).exclusive(), "remove a broker's registration";
-    74 ListConfigResources(ListConfigResourcesRequest => ListConfigResourcesResponse):
+    74 ListConfigResources(ListConfigResourcesRequest) => admin::list_config_resources,
         versions(0, 1).flexible_since(0), "list configurable resources";
-    75 DescribeTopicPartitions(DescribeTopicPartitionsRequest => DescribeTopicPartitionsResponse):
+    75 DescribeTopicPartitions(DescribeTopicPartitionsRequest) => metadata::describe_topic_partitions,
         versions(0, 0).flexible_since(0), "topics and partitions, page by page";
-    80 AddRaftVoter(AddRaftVoterRequest => AddRaftVoterResponse):
+    80 AddRaftVoter(AddRaftVoterRequest) => cluster::add_raft_voter,
         versions(0, 1).flexible_since(0).served_up_to(0).exclusive(),
         "make a learner of the metadata log a voter";
-    81 RemoveRaftVoter(RemoveRaftVoterRequest => RemoveRaftVoterResponse):
+    81 RemoveRaftVoter(RemoveRaftVoterRequest) => cluster::remove_raft_voter,
         versions(0, 0).flexible_since(0).exclusive(), "make a voter a learner";
-    20_000 DescribeBalance(DescribeBalanceRequest => BalanceResponse):
-        versions(0, 0).exclusive(), "the balancer's moves and plans";
-    20_001 AlterBalance(AlterBalanceRequest => BalanceResponse):
-        versions(0, 0).exclusive(), "rebalance, decommission, maintenance, moves and replication factors";
-    20_002 DescribeCompaction(DescribeCompactionRequest => DescribeCompactionResponse):
-        versions(0, 0), "the compaction status of a topic's replicas";
-    17 SaslHandshake(SaslHandshakeRequest => SaslHandshakeResponse):
+    20_000 DescribeBalance(DescribeBalanceRequest) => cluster::describe_balance,
+        versions(0, 0).since_level(LEVEL_5).exclusive(), "the balancer's moves and plans";
+    20_001 AlterBalance(AlterBalanceRequest) => cluster::alter_balance,
+        versions(0, 0).since_level(LEVEL_5).exclusive(),
+        "rebalance, decommission, maintenance, moves and replication factors";
+    20_002 DescribeCompaction(DescribeCompactionRequest) => partitions::describe_compaction,
+        versions(0, 0).since_level(LEVEL_7), "the compaction status of a topic's replicas";
+    17 SaslHandshake(SaslHandshakeRequest) => sasl::handshake,
         versions(0, 1).exclusive(), "choose a SASL mechanism";
-    36 SaslAuthenticate(SaslAuthenticateRequest => SaslAuthenticateResponse):
+    36 SaslAuthenticate(SaslAuthenticateRequest) => sasl::authenticate,
         versions(0, 2).flexible_since(2).exclusive(), "authenticate or re-authenticate";
-    48 DescribeClientQuotas(DescribeClientQuotasRequest => DescribeClientQuotasResponse):
+    48 DescribeClientQuotas(DescribeClientQuotasRequest) => acls::describe_client_quotas,
         versions(0, 1).flexible_since(1), "list quotas";
-    49 AlterClientQuotas(AlterClientQuotasRequest => AlterClientQuotasResponse):
+    49 AlterClientQuotas(AlterClientQuotasRequest) => acls::alter_client_quotas,
         versions(0, 1).flexible_since(1).exclusive(), "set and remove quotas";
-    50 DescribeUserScramCredentials(DescribeUserScramCredentialsRequest => DescribeUserScramCredentialsResponse):
+    50 DescribeUserScramCredentials(DescribeUserScramCredentialsRequest) => acls::describe_user_scram_credentials,
         versions(0, 0).flexible_since(0), "list SCRAM users";
-    51 AlterUserScramCredentials(AlterUserScramCredentialsRequest => AlterUserScramCredentialsResponse):
+    51 AlterUserScramCredentials(AlterUserScramCredentialsRequest) => acls::alter_user_scram_credentials,
         versions(0, 0).flexible_since(0).exclusive(), "set and delete SCRAM credentials";
-    24 AddPartitionsToTxn(AddPartitionsToTxnRequest => AddPartitionsToTxnResponse):
+    24 AddPartitionsToTxn(AddPartitionsToTxnRequest) => transactions::add_partitions_to_txn,
         versions(0, 5).flexible_since(3).served_up_to(3), "add partitions to a transaction";
-    25 AddOffsetsToTxn(AddOffsetsToTxnRequest => AddOffsetsToTxnResponse):
+    25 AddOffsetsToTxn(AddOffsetsToTxnRequest) => transactions::add_offsets_to_txn,
         versions(0, 4).flexible_since(3), "add a group to a transaction";
-    26 EndTxn(EndTxnRequest => EndTxnResponse):
+    26 EndTxn(EndTxnRequest) => transactions::end_txn,
         versions(0, 5).flexible_since(3), "commit or abort a transaction";
-    27 WriteTxnMarkers(WriteTxnMarkersRequest => WriteTxnMarkersResponse):
+    27 WriteTxnMarkers(WriteTxnMarkersRequest) => transactions::write_txn_markers,
         versions(1, 2).flexible_since(1).served_up_to(1).exclusive(), "abort a hanging transaction";
-    28 TxnOffsetCommit(TxnOffsetCommitRequest => TxnOffsetCommitResponse):
+    28 TxnOffsetCommit(TxnOffsetCommitRequest) => offsets::txn_offset_commit,
         versions(0, 6).flexible_since(3).served_up_to(5), "store a group's offsets in a transaction";
-    65 DescribeTransactions(DescribeTransactionsRequest => DescribeTransactionsResponse):
+    65 DescribeTransactions(DescribeTransactionsRequest) => transactions::describe_transactions,
         versions(0, 0).flexible_since(0), "state and partitions of transactions";
-    66 ListTransactions(ListTransactionsRequest => ListTransactionsResponse):
+    66 ListTransactions(ListTransactionsRequest) => transactions::list_transactions,
         versions(0, 2).flexible_since(0), "transactional ids, by state, duration and pattern";
 }
 

@@ -1,9 +1,12 @@
 //! TxnOffsetCommit (28): offsets that take effect if a transaction commits. They are checked like those of OffsetCommit.
 
-use crate::api::offset_commit;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
+use crate::api::definition::error_codes;
 use crate::api::partitions::Outline;
 use crate::api::transactions::check_level;
 use crate::api::wire::partition_results;
+use crate::api::{Api, offset_commit};
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -99,10 +102,7 @@ pub(crate) fn limit_reason(reply: &CommitReply) -> Option<String> {
     })
 }
 
-pub(super) fn refused_topic(
-    topic: &TxnOffsetCommitRequestTopic,
-    error: ErrorCode,
-) -> TxnOffsetCommitResponseTopic {
+fn refused_topic(topic: &TxnOffsetCommitRequestTopic, error: ErrorCode) -> TxnOffsetCommitResponseTopic {
     topic_result(topic.name.clone(), topic.partitions.iter().map(|it| (it.partition_index, error)))
 }
 
@@ -114,4 +114,33 @@ fn topic_result(
         TxnOffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(error.0)
     });
     TxnOffsetCommitResponseTopic::default().with_name(name).with_partitions(partitions.collect())
+}
+
+impl Api for TxnOffsetCommitRequest {
+    const PERMISSIONS: &[Permission] =
+        &[permission!(Write on TransactionalId), permission!(Read on Group), permission!(Read on Topic)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<TxnOffsetCommitResponse> {
+        let id = scope.access.check_transactional_id(&self.transactional_id);
+        let group = id.and_then(|()| scope.access.check_group(&self.group_id));
+        access::split(
+            &mut self.topics,
+            |topic| group.and_then(|()| scope.access.check_topic(&topic.name)),
+            refused_topic,
+            |topics| TxnOffsetCommitResponse::default().with_topics(topics),
+        )
+    }
+
+    fn merge(response: &mut TxnOffsetCommitResponse, denied: TxnOffsetCommitResponse) {
+        response.topics.extend(denied.topics);
+    }
+
+    fn set_throttle_ms(response: &mut TxnOffsetCommitResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &TxnOffsetCommitResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: topics [partitions [code]]);
+    }
 }

@@ -1,8 +1,13 @@
 //! UnregisterBroker (64): a broker that is gone for good is forgotten, and leaves the group that keeps the metadata.
 
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
 use crate::api::wire::outcome;
 use kafka_protocol::messages::{UnregisterBrokerRequest, UnregisterBrokerResponse};
+use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Command};
+use serde_json::{Value, json};
 
 /// The command.
 #[must_use]
@@ -15,6 +20,27 @@ pub fn plan(request: &UnregisterBrokerRequest) -> Command {
 pub fn reply(result: &Result<(), ApiError>) -> UnregisterBrokerResponse {
     let (code, message) = outcome(result);
     UnregisterBrokerResponse::default().with_error_code(code).with_error_message(message)
+}
+
+impl Api for UnregisterBrokerRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Alter on Cluster)];
+    const AUDIT: Audit<Self> = Some(audit_items);
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<UnregisterBrokerResponse> {
+        access::whole(scope.access.check_cluster(), |error| reply(&Err(access::api_error(error))))
+    }
+
+    fn set_throttle_ms(response: &mut UnregisterBrokerResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &UnregisterBrokerResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        visit(ErrorCode(response.error_code));
+    }
+}
+
+fn audit_items(request: &UnregisterBrokerRequest, visit: &mut dyn FnMut(Value)) {
+    visit(json!({"node": request.broker_id.0}));
 }
 
 #[cfg(test)]

@@ -1,11 +1,16 @@
 //! UpdateFeatures (57): levels of what the whole cluster agrees on (KIP-584). All of them change, or none.
 
+use crate::api::Api;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
+use crate::api::definition::error_codes;
 use crate::api::wire::text;
 use kafka_protocol::messages::update_features_request::FeatureUpdateKey;
 use kafka_protocol::messages::update_features_response::UpdatableFeatureResult;
 use kafka_protocol::messages::{UpdateFeaturesRequest, UpdateFeaturesResponse};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Command, FeatureUpdate, UpgradeType};
+use serde_json::{Value, json};
 
 /// The command.
 #[must_use]
@@ -48,6 +53,35 @@ pub fn reply(
         UpdatableFeatureResult::default().with_feature(asked.feature.clone()).with_error_message(None)
     });
     UpdateFeaturesResponse::default().with_error_message(None).with_results(results.collect())
+}
+
+impl Api for UpdateFeaturesRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Alter on Cluster)];
+    const AUDIT: Audit<Self> = Some(audit_items);
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<UpdateFeaturesResponse> {
+        access::whole(scope.access.check_cluster(), |error| {
+            reply(scope.version, self, Err(access::api_error(error)))
+        })
+    }
+
+    fn is_validate_only(&self) -> bool {
+        self.validate_only
+    }
+
+    fn set_throttle_ms(response: &mut UpdateFeaturesResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &UpdateFeaturesResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: code results [code]);
+    }
+}
+
+fn audit_items(request: &UpdateFeaturesRequest, visit: &mut dyn FnMut(Value)) {
+    for update in &request.feature_updates {
+        visit(json!({"feature": update.feature.as_str(), "level": update.max_version_level}));
+    }
 }
 
 #[cfg(test)]

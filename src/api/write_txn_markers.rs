@@ -1,8 +1,11 @@
 //! WriteTxnMarkers (27): an operator aborts a hanging transaction (KIP-664). Coordinators send their markers over the peer
 //! port, so a commit is refused.
 
-use crate::api::View;
+use crate::api::access::{self, Permission, Restricted, Scope, permission};
+use crate::api::audit::{Audit, Listed};
+use crate::api::definition::error_codes;
 use crate::api::partitions::find_here;
+use crate::api::{Api, View};
 use kafka_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
@@ -10,6 +13,7 @@ use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::transaction::Producer;
 use ringlog_storage::PartitionKey;
+use serde_json::{Value, json};
 
 /// The most partitions of a request. Each waits for its marker, and an operator aborts one at a time.
 const PARTITIONS_MAX: usize = 1_000;
@@ -59,4 +63,32 @@ pub(crate) fn reply(
         WritableTxnMarkerResult::default().with_producer_id(marker.producer_id).with_topics(topics.collect())
     });
     WriteTxnMarkersResponse::default().with_markers(markers.collect())
+}
+
+impl Api for WriteTxnMarkersRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Alter on Cluster or ClusterAction)];
+    const AUDIT: Audit<Self> = Some(audit_items);
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<WriteTxnMarkersResponse> {
+        access::whole(scope.access.check_cluster(), |error| reply(self, std::iter::repeat(Err(error))))
+    }
+
+    /// The response has no throttle time.
+    fn set_throttle_ms(_: &mut WriteTxnMarkersResponse, _: i32) {}
+
+    fn visit_error_codes(response: &WriteTxnMarkersResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: markers [topics [partitions [code]]]);
+    }
+}
+
+fn audit_items(request: &WriteTxnMarkersRequest, visit: &mut dyn FnMut(Value)) {
+    for marker in &request.markers {
+        visit(json!({
+            "producer_id": marker.producer_id.0,
+            "topics": marker.topics.iter().map(|topic| {
+                let partitions = topic.partition_indexes.iter().copied().listed();
+                json!({"topic": topic.name.as_str(), "partitions": partitions})
+            }).listed(),
+        }));
+    }
 }

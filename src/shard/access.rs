@@ -1,4 +1,4 @@
-//! Applies the ACLs to the requests of this shard's connections. The rules are in `api::access`.
+//! Applies the ACLs to the requests of this shard's connections. The rules are in each API's `impl Api`.
 //!
 //! Produce and Fetch remember on their connection which topics are allowed, until the ACLs or the mode change. So their
 //! cost does not depend on the number of ACLs.
@@ -6,8 +6,9 @@
 use super::connection::Conn;
 use super::handlers::Call;
 use super::{Shard, audit, fetch};
-use crate::api::access::{self, Access, Action, Authorized, Checks, Decision, Denials, Restrict, Scope};
+use crate::api::access::{Access, Action, Checks, Denials, Scope};
 use crate::api::context::{RequestContext, Session};
+use crate::api::exchange::Steps;
 use crate::api::table::ApiId;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::Image;
@@ -92,27 +93,11 @@ impl Denials for Call {
     }
 }
 
-/// Runs a handler on the allowed part of a request, and adds the errors of the rest to its response.
-pub(super) async fn guarded<R: Restrict>(
-    call: &Call,
-    request: R,
-    handler: impl AsyncFnOnce(&Call, Authorized<R>) -> R::Response,
-) -> R::Response {
-    let decision = {
-        let replicas = call.shard.replicas();
-        let image = replicas.image();
-        access::authorize(request, Scope { access: of(call, image), version: call.version, image })
-    };
-    match decision {
-        Decision::Respond(response) => response,
-        Decision::Handle(request, denied) => {
-            let mut response = handler(call, request).await;
-            if let Some(denied) = denied {
-                R::merge(&mut response, denied);
-            }
-            response
-        }
-    }
+/// Removes the denied items of a request. Returns whether its handler must run.
+pub(super) fn authorize(call: &Call, steps: &mut dyn Steps) -> bool {
+    let replicas = call.shard.replicas();
+    let image = replicas.image();
+    steps.authorize(Scope { access: of(call, image), version: call.version, image })
 }
 
 /// Authorizes the topics of one Produce or Fetch request while ACLs are not off.

@@ -3,8 +3,8 @@
 use super::Shard;
 use super::handlers::Call;
 use crate::api::access::Action;
-use crate::api::audit::Audited;
 use crate::api::context::{RequestContext, Session};
+use crate::api::exchange::Steps;
 use crate::clock::wall_ms;
 use crate::runtime::reactor;
 use crate::security::audit::{AccessEvent, AdminEvent, Client, Outcome, clip};
@@ -21,15 +21,15 @@ fn client(session: &Session, address: IpAddr, client_id: Option<&str>) -> Client
 }
 
 /// If a request changes the cluster, waits until its line is on the disk or has been dropped.
-pub(super) async fn admin<R: Audited>(call: &Call, request: &R) {
+pub(super) async fn admin(call: &Call, steps: &dyn Steps) {
     let security = call.shard.security();
     let has_acls = || call.shard.image().acl_mode(security.config.acl.mode) != AclMode::Off;
-    if !request.is_change() || !security.audit.is_enabled(has_acls) {
+    if !steps.is_audited() || !security.audit.is_enabled(has_acls) {
         return;
     }
     let client = client(&call.session, call.client_address, call.client_id.as_deref());
     let mut event = AdminEvent::new(client, call.api.spec().name);
-    request.visit_items(&mut |item| event.add_item(item));
+    steps.visit_audit_items(&mut |item| event.add_item(item));
     // The channel closes when the write has ended.
     let _ = reactor::remote(security.audit.admin(wall_ms(), &event)).await;
 }

@@ -225,7 +225,7 @@ fn start_handler(
         if undone(Rule::HandlersInOrder) {
             pause(Step::Answer).await;
         }
-        let (shard, response) = (&call.shard, handlers::route(&call, body).await);
+        let (shard, response) = (&call.shard, handlers::serve(&call, body).await);
         drop(memory);
         if let Some(conn) = call.conn.upgrade() {
             if is_exclusive(api) {

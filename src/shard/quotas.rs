@@ -6,8 +6,8 @@
 use super::Shard;
 use super::connection::Conn;
 use super::handlers::Call;
-use crate::api::access::Authorized;
-use crate::api::quota::{self, Metered, Throttled};
+use crate::api::exchange::Steps;
+use crate::api::quota::{self, Mutation};
 use crate::api::table::ApiId;
 use crate::runtime::signal::Signal;
 use crate::security::quotas::Meter;
@@ -17,7 +17,7 @@ use ringlog_machine::security::throttle::Throttle;
 use ringlog_net::frame::{LENGTH_BYTES, RequestHead};
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -200,58 +200,65 @@ pub(super) fn throttle_ms(shard: &Shard, conn: &Conn) -> i32 {
     i32::try_from(conn.quota.throttle.get().remaining_ms(shard.timing.read_clock())).unwrap_or(i32::MAX)
 }
 
-/// Sets the throttle time of a response.
-pub(super) fn stamp(call: &Call, response: &mut impl Throttled) {
-    if is_active(&call.shard)
-        && let Some(conn) = call.conn.upgrade()
-    {
-        response.set_throttle_ms(throttle_ms(&call.shard, &conn));
-    }
+/// The throttle time for a handler's response. `None` if the cluster has no quotas or the client has disconnected.
+pub(super) fn response_throttle_ms(call: &Call) -> Option<i32> {
+    let conn = is_active(&call.shard).then(|| call.conn.upgrade())??;
+    Some(throttle_ms(&call.shard, &conn))
 }
 
-/// Runs a handler within the quotas of request time and partition mutations.
-pub(super) async fn metered<R: Metered>(
-    call: &Call,
-    mut request: Authorized<R>,
-    handler: impl AsyncFnOnce(&Call, Authorized<R>) -> R::Response,
-) -> R::Response {
-    let (shard, can_refuse) = (&call.shard, quota::can_refuse_mutations(call.api, call.version));
-    let mutations = can_refuse.and_then(|can_refuse| {
-        let meter = mutation_meter(call)?;
-        let topics = request.mutations(call.version, call.view(&shard.image()));
-        let mut admitted = topics.len();
-        if can_refuse {
-            let costs = topics.iter().map(|topic| topic.partitions);
-            admitted = meter.rate.admits(meter.bucket(), shard.timing.read_clock(), costs);
-        }
-        if admitted < topics.len() {
-            request.narrow(|request| request.truncate(admitted));
-        }
-        Some((meter, topics, admitted))
-    });
-
+/// Runs a handler, and charges the time of its steps as request time.
+pub(super) async fn time_handler(call: &Call, mut handler: Pin<&mut impl Future<Output = ()>>) {
     // The first step runs when the task is spawned, and `dispatch` times that.
-    let (mut work, mut is_resumed) = (pin!(handler(call, request)), false);
+    let (shard, mut is_resumed) = (&call.shard, false);
     let step = |cx: &mut std::task::Context<'_>| {
-        let is_timed = std::mem::replace(&mut is_resumed, true) && is_active(shard);
+        let is_timed =
+            std::mem::replace(&mut is_resumed, true) && is_active(shard) && call.api.spec().is_handler_timed;
         match is_timed.then(|| call.conn.upgrade()).flatten() {
-            Some(conn) => timed(shard, &conn, || work.as_mut().poll(cx)),
-            None => work.as_mut().poll(cx),
+            Some(conn) => timed(shard, &conn, || handler.as_mut().poll(cx)),
+            None => handler.as_mut().poll(cx),
         }
     };
-    let mut response = poll_fn(step).await;
+    poll_fn(step).await;
+}
 
-    if let Some((meter, topics, admitted)) = mutations {
-        let partitions = quota::settle::<R>(&mut response, &topics, admitted);
-        let debt_ns = meter.charge(shard.timing.read_clock(), partitions);
-        // As in Kafka, a client that can be refused is throttled only once it has been.
-        if (can_refuse == Some(false) || admitted < topics.len())
-            && let Some(conn) = call.conn.upgrade()
-        {
-            throttle(shard, &conn, QuotaKey::ControllerMutationRate, debt_ns);
-        }
+/// What the mutation quota has decided about a request.
+pub(super) struct Admission {
+    meter: Meter,
+    topics: Vec<Mutation>,
+    /// How many of the first `topics` reach the handler.
+    admitted: usize,
+    /// Whether the request's version can return THROTTLING_QUOTA_EXCEEDED.
+    can_refuse: bool,
+}
+
+/// Removes the topics of a request that exceed the mutation quota. Returns `None` if no such quota applies.
+pub(super) fn admit_mutations(call: &Call, steps: &mut dyn Steps) -> Option<Admission> {
+    let can_refuse = quota::can_refuse_mutations(call.api, call.version)?;
+    let (meter, request) = (mutation_meter(call)?, steps.metered()?);
+    let topics = request.mutations(call.version, call.view(&call.shard.image()));
+    let mut admitted = topics.len();
+    if can_refuse {
+        let costs = topics.iter().map(|topic| topic.partitions);
+        admitted = meter.rate.admits(meter.bucket(), call.shard.timing.read_clock(), costs);
     }
-    response
+    if admitted < topics.len() {
+        request.truncate(admitted);
+    }
+    Some(Admission { meter, topics, admitted, can_refuse })
+}
+
+/// Charges the partitions that the handler has changed, and adds the refused topics to its response.
+pub(super) fn charge_mutations(call: &Call, steps: &mut dyn Steps, admission: &Admission) {
+    let Admission { meter, topics, admitted, can_refuse } = admission;
+    let partitions =
+        steps.metered().expect("only a metered request has an admission").settle(topics, *admitted);
+    let debt_ns = meter.charge(call.shard.timing.read_clock(), partitions);
+    // As in Kafka, a client that can be refused is throttled only once it has been.
+    if (!can_refuse || *admitted < topics.len())
+        && let Some(conn) = call.conn.upgrade()
+    {
+        throttle(&call.shard, &conn, QuotaKey::ControllerMutationRate, debt_ns);
+    }
 }
 
 /// Charges topics that a request creates as a side effect, and returns those that the mutation quota admits.

@@ -17,11 +17,10 @@ use super::error::{ClientError, Result};
 use super::profile::Profile;
 use super::stream::Stream;
 use super::{login, mismatch};
-use crate::api::balance::{AlterBalanceRequest, DescribeBalanceRequest};
-use crate::api::describe_compaction::DescribeCompactionRequest;
+use crate::api::table::SPECS;
 use crate::clock::monotonic_ms;
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::features::{LEVEL_5, LEVEL_7, METADATA_LEVEL};
+use ringlog_machine::metadata::features::METADATA_LEVEL;
 
 /// Longest answer read. A frame that announces more is not read at all: it is either no Kafka or an attack.
 pub const RESPONSE_BYTES_MAX: usize = 256 << 20;
@@ -193,13 +192,9 @@ impl Connection {
             response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect();
         // Ringlog's own APIs are not listed.
         let levels = response.supported_features.iter().find(|it| it.name.as_str() == METADATA_LEVEL);
-        for (key, level) in [
-            (DescribeBalanceRequest::KEY, LEVEL_5),
-            (AlterBalanceRequest::KEY, LEVEL_5),
-            (DescribeCompactionRequest::KEY, LEVEL_7),
-        ] {
-            if levels.is_some_and(|levels| levels.max_version >= level) {
-                self.versions.insert(key, (0, 0));
+        for api in SPECS {
+            if levels.zip(api.since_level).is_some_and(|(levels, since)| levels.max_version >= since) {
+                self.versions.insert(api.key, (api.min, api.max));
             }
         }
         Ok(())

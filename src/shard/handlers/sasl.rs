@@ -1,6 +1,7 @@
 //! SaslHandshake and SaslAuthenticate after the login: re-authentication (KIP-368). `connection::login` serves them before.
 
 use super::Call;
+use crate::api::access::Authorized;
 use crate::api::sasl as api;
 use crate::shard::connection::sasl;
 use kafka_protocol::messages::{
@@ -10,14 +11,20 @@ use ringlog_machine::security::sasl::Failure;
 
 const NO_CONNECTION: &str = "the connection is closed";
 
-pub(super) async fn handshake(call: &Call, request: SaslHandshakeRequest) -> SaslHandshakeResponse {
+pub(super) async fn handshake(
+    call: &Call,
+    request: Authorized<SaslHandshakeRequest>,
+) -> SaslHandshakeResponse {
     match call.conn.upgrade() {
         Some(conn) => sasl::handshake(&call.shard, &conn, call.version, &request).await,
         None => api::handshake_response(&[], &Err(Failure::misplaced(NO_CONNECTION))),
     }
 }
 
-pub(super) async fn authenticate(call: &Call, request: SaslAuthenticateRequest) -> SaslAuthenticateResponse {
+pub(super) async fn authenticate(
+    call: &Call,
+    request: Authorized<SaslAuthenticateRequest>,
+) -> SaslAuthenticateResponse {
     let result = match call.conn.upgrade() {
         Some(conn) => sasl::authenticate(&call.shard, &conn, &request.auth_bytes).await,
         None => Err(Failure::misplaced(NO_CONNECTION)),
