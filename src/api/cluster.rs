@@ -4,9 +4,6 @@
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{Broker, BrokerState, Endpoint, Image, Partition, check_topic_name};
 
-/// The name of a listener that is given as a bare address.
-pub(super) const DEFAULT_LISTENER: &str = "PLAINTEXT";
-
 /// What is said of a topic that is not there, whatever kept it from being created. Clients do not ask again after another
 /// error, and what keeps a topic from being created may pass.
 pub(super) fn missing(topic: &str) -> ErrorCode {

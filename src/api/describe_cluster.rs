@@ -1,10 +1,12 @@
 //! DescribeCluster (60): the cluster's id and its brokers (KIP-700).
 
+pub use crate::api::compat::describe_cluster_reply as reply;
+
 use crate::api::access::{Permission, Restricted, Scope};
 use crate::api::audit::Audit;
 use crate::api::metadata::controller;
 use crate::api::wire::{some_text, text};
-use crate::api::{Api, ClientView, View, cluster, operations};
+use crate::api::{Api, ClientView, cluster, operations};
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{BrokerId, DescribeClusterRequest, DescribeClusterResponse};
 use ringlog_machine::error::ErrorCode;
@@ -16,12 +18,6 @@ const CONTROLLERS: i8 = 2;
 
 const MISMATCHED_ENDPOINT_TYPE: ErrorCode = ErrorCode(114);
 const UNSUPPORTED_ENDPOINT_TYPE: ErrorCode = ErrorCode(115);
-
-/// The response.
-#[must_use]
-pub fn reply(version: i16, request: &DescribeClusterRequest, view: View<'_>) -> DescribeClusterResponse {
-    reply_to(version, request, ClientView::unrestricted(view))
-}
 
 /// The response to one client.
 pub(crate) fn reply_to(

@@ -1,5 +1,7 @@
 //! DescribeGroups (15): state and members of groups.
 
+pub use crate::api::compat::describe_groups_reply as reply;
+
 use crate::api::access::{self, Access, Permission, Restricted, Scope, permission};
 use crate::api::audit::Audit;
 use crate::api::definition::error_codes;
@@ -21,16 +23,6 @@ pub fn groups(request: &DescribeGroupsRequest) -> Vec<String> {
 #[must_use]
 pub fn plan(version: i16, groups: Vec<String>) -> DescribeRequest {
     DescribeRequest { groups, not_found_is_error: version >= 6 }
-}
-
-/// The response; `groups` are in the order asked.
-#[must_use]
-pub fn reply(
-    version: i16,
-    request: &DescribeGroupsRequest,
-    groups: &[GroupDescription],
-) -> DescribeGroupsResponse {
-    reply_to(version, request, groups, Access::UNRESTRICTED)
 }
 
 /// The response to one client.

@@ -1,5 +1,7 @@
 //! DescribeProducers (61): the producers that partitions know, and their open transactions (KIP-664).
 
+pub use crate::api::compat::describe_producers_reply as reply;
+
 use crate::api::access::{self, Permission, Restricted, Scope, permission};
 use crate::api::audit::Audit;
 use crate::api::definition::error_codes;
@@ -33,15 +35,6 @@ pub fn plan(request: &DescribeProducersRequest, view: View<'_>) -> Plan<()> {
     plan
 }
 
-/// The response; `answers` are in the order of the plan's questions.
-#[must_use]
-pub fn reply(
-    plan: Plan<()>,
-    answers: Vec<Result<Vec<ActiveProducer>, ErrorCode>>,
-) -> DescribeProducersResponse {
-    respond(plan, answers.into_iter().map(|found| Ok(found?.iter().map(state).collect())).collect())
-}
-
 /// A partition's producers. One that commits offsets has a transaction but no sequence numbers.
 pub(crate) fn states(
     producers: impl Iterator<Item = ActiveProducer>,
@@ -60,6 +53,7 @@ pub(crate) fn states(
     states.into_values().collect()
 }
 
+/// The response. `answers` are in the order of the plan's questions.
 pub(crate) fn respond(
     plan: Plan<()>,
     answers: Vec<Result<Vec<ProducerState>, ErrorCode>>,
@@ -79,7 +73,7 @@ pub(crate) fn respond(
     DescribeProducersResponse::default().with_topics(topics.collect())
 }
 
-fn state(producer: &ActiveProducer) -> ProducerState {
+pub(super) fn state(producer: &ActiveProducer) -> ProducerState {
     ProducerState::default()
         .with_producer_id(ProducerId(producer.producer_id))
         .with_producer_epoch(i32::from(producer.epoch))

@@ -1,10 +1,12 @@
 //! DescribeTopicPartitions (75): topics and partitions page by page (KIP-966).
 
+pub use crate::api::compat::describe_topic_partitions_reply as reply;
+
 use crate::api::access::{Permission, Restricted, Scope, permission};
 use crate::api::audit::Audit;
 use crate::api::definition::error_codes;
 use crate::api::wire::{broker_ids, topic_name};
-use crate::api::{Api, ClientView, View, cluster, operations};
+use crate::api::{Api, ClientView, cluster, operations};
 use kafka_protocol::messages::describe_topic_partitions_request::Cursor as AskedCursor;
 use kafka_protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponsePartition, DescribeTopicPartitionsResponseTopic,
@@ -19,12 +21,6 @@ use std::collections::BTreeSet;
 
 /// Most partitions in one answer (Kafka: `max.request.partition.size.limit`).
 const PARTITIONS_MAX: i32 = 2000;
-
-/// The response.
-#[must_use]
-pub fn reply(request: &DescribeTopicPartitionsRequest, view: View<'_>) -> DescribeTopicPartitionsResponse {
-    reply_to(request, ClientView::unrestricted(view))
-}
 
 /// The response to one client. Topics are filtered before they are paged, so that the cursor names no hidden topic.
 pub(crate) fn reply_to(

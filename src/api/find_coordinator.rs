@@ -7,6 +7,8 @@
 //! that is not retriable it gives up and shows the message. So versions from 4 on, which Java uses, get
 //! INVALID_REQUEST, Kafka's own answer to a kind of coordinator that it does not have.
 
+pub use crate::api::compat::find_coordinator_reply as reply;
+
 use crate::api::access::{self, Permission, Restricted, Scope, permission};
 use crate::api::audit::Audit;
 use crate::api::definition::error_codes;
@@ -77,12 +79,6 @@ pub fn to_create(request: &FindCoordinatorRequest, view: View<'_>) -> Option<New
         }
         _ => None,
     }
-}
-
-/// The response.
-#[must_use]
-pub fn reply(version: i16, request: &FindCoordinatorRequest, view: View<'_>) -> FindCoordinatorResponse {
-    reply_to(version, request, ClientView::unrestricted(view))
 }
 
 /// The response to one client.

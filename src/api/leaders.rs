@@ -15,13 +15,7 @@ pub struct Leaders<'a> {
 }
 
 impl<'a> Leaders<'a> {
-    /// None is named yet.
-    #[must_use]
-    pub fn new(image: &'a Image) -> Leaders<'a> {
-        Leaders::on_listener(image, cluster::DEFAULT_LISTENER)
-    }
-
-    /// The same for a client of this listener.
+    /// An empty set, for a client of this listener.
     pub(crate) fn on_listener(image: &'a Image, listener: &'a str) -> Leaders<'a> {
         Leaders { image, listener, named: Vec::new() }
     }

@@ -5,6 +5,8 @@
 //! a topic is created on every shard before the answer is made, so the answer has it at once; where that takes longer than a
 //! second, or the controller refuses it, the client is told the same and asks again.
 
+pub use crate::api::compat::metadata_reply as reply;
+
 use crate::api::access::{Permission, Restricted, Scope, permission};
 use crate::api::audit::Audit;
 use crate::api::definition::error_codes;
@@ -109,12 +111,6 @@ pub fn to_create(wanted: &Wanted, request: &MetadataRequest, view: View<'_>) -> 
             },
         })
         .collect()
-}
-
-/// The response.
-#[must_use]
-pub fn reply(version: i16, wanted: &Wanted, request: &MetadataRequest, view: View<'_>) -> MetadataResponse {
-    reply_to(version, wanted, request, ClientView::unrestricted(view), &[])
 }
 
 /// Removes the topics that the client may not describe, and those that it may not create although the request would.

@@ -12,6 +12,7 @@
 //! | `exchange` | a request and its response without their types, for the pipeline |
 //! | `context` | the sender of a request |
 //! | `access`, `audit`, `quota` | what the APIs share for authorization, the audit log and quotas |
+//! | `compat` | released functions that the broker no longer uses |
 
 pub(crate) mod access;
 pub(crate) mod add_offsets_to_txn;
@@ -79,6 +80,7 @@ pub(crate) mod write_txn_markers;
 
 mod audit;
 mod cluster;
+mod compat;
 mod definition;
 #[cfg(test)]
 mod fixture;
@@ -125,13 +127,6 @@ pub(crate) struct ClientView<'a> {
     /// The name of the listener that the client is connected to.
     pub listener: &'a str,
     pub access: Access<'a>,
-}
-
-impl<'a> ClientView<'a> {
-    /// The view of a client on the default listener of a broker without ACLs.
-    fn unrestricted(view: View<'a>) -> ClientView<'a> {
-        ClientView { view, listener: cluster::DEFAULT_LISTENER, access: Access::UNRESTRICTED }
-    }
 }
 
 impl<'a> std::ops::Deref for ClientView<'a> {

@@ -1,5 +1,5 @@
-//! The public view of the API table. [`Kind`] is exhaustive and cannot gain variants, so this view does not grow with the
-//! table, and the broker does not use it.
+//! Legacy: the released view of the API table. [`Kind`] is exhaustive and cannot gain variants, so this view does not grow
+//! with the table, and the broker does not use it.
 
 use super::ApiId;
 use ringlog_machine::connection::Access;

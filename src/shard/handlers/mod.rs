@@ -7,6 +7,7 @@
 mod acls;
 mod admin;
 mod cluster;
+mod compat;
 mod groups;
 mod metadata;
 mod offsets;
@@ -15,13 +16,14 @@ mod producers;
 mod sasl;
 mod transactions;
 
+pub use compat::handle;
 pub(super) use metadata::is_due;
 pub(super) use producers::ProducerIds;
 
 use super::connection::Conn;
-use super::{Context, Shard, access, audit, quotas};
+use super::{Shard, access, audit, quotas};
 use crate::api::context::{RequestContext, Session};
-use crate::api::table::{ApiId, Exchange, Kind, route};
+use crate::api::table::{ApiId, Exchange, route};
 use crate::api::{View, api_versions};
 use crate::node::NOBODY;
 use bytes::Bytes;
@@ -31,7 +33,7 @@ use ringlog_machine::metadata::Image;
 use ringlog_net::{GuardError, response};
 use std::cell::Cell;
 use std::fmt;
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
 use std::pin::pin;
 use std::rc::{Rc, Weak};
 use std::sync::atomic::Ordering;
@@ -78,23 +80,6 @@ pub(super) struct Call {
 }
 
 impl Call {
-    /// A call by an anonymous client.
-    fn anonymous(shard: Rc<Shard>, api: ApiId, context: Context) -> Call {
-        let address = context.client_host.trim_start_matches('/').parse();
-        Call {
-            shard,
-            connection: context.connection,
-            conn: Weak::new(),
-            session: Rc::new(Session::plaintext()),
-            api,
-            version: context.api_version,
-            correlation_id: context.correlation_id,
-            client_id: context.client_id,
-            client_address: address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
-            written: Cell::default(),
-        }
-    }
-
     pub(super) fn context(&self) -> RequestContext<'_> {
         RequestContext {
             api: self.api,
@@ -154,25 +139,6 @@ pub(super) async fn serve(call: &Call, body: Bytes) -> Result<Bytes, HandlerErro
 /// Runs the handler that the API's row names.
 async fn run_handler(call: &Call, exchange: &mut Exchange) {
     route!(call, exchange);
-}
-
-/// Serves one request of an anonymous client, outside any connection's order. Returns the response frame, length prefix
-/// included, and the timing of the coordinator write that the request waited for.
-///
-/// # Errors
-/// [`HandlerError`]: the caller must close the connection.
-///
-/// # Panics
-/// For Produce and Fetch.
-pub async fn handle(
-    shard: Rc<Shard>,
-    context: Context,
-    kind: Kind,
-    body: Bytes,
-) -> (Result<Bytes, HandlerError>, Done) {
-    let call = Call::anonymous(shard, kind.into(), context);
-    let response = serve(&call, body).await;
-    (response, call.written.get())
 }
 
 /// The response frame, in version 0, to an ApiVersions request of a version that is not served.

@@ -1,0 +1,91 @@
+//! Legacy: released functions that the broker no longer uses. Each API's module re-exports its own under the released name.
+
+use crate::api::access::Access;
+use crate::api::leaders::Leaders;
+use crate::api::metadata::Wanted;
+use crate::api::partitions::Plan;
+use crate::api::{
+    ClientView, View, describe_cluster, describe_groups, describe_producers, describe_topic_partitions,
+    find_coordinator, metadata,
+};
+use kafka_protocol::messages::*;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::group::GroupDescription;
+use ringlog_machine::metadata::Image;
+use ringlog_storage::producer::ActiveProducer;
+
+const DEFAULT_LISTENER: &str = "PLAINTEXT";
+
+/// Legacy: the response to a client of a broker without ACLs, on the default listener.
+#[must_use]
+pub fn describe_cluster_reply(
+    version: i16,
+    request: &DescribeClusterRequest,
+    view: View<'_>,
+) -> DescribeClusterResponse {
+    describe_cluster::reply_to(version, request, unrestricted(view))
+}
+
+/// Legacy: the response without open transactions. `groups` are in the order asked.
+#[must_use]
+pub fn describe_groups_reply(
+    version: i16,
+    request: &DescribeGroupsRequest,
+    groups: &[GroupDescription],
+) -> DescribeGroupsResponse {
+    describe_groups::reply_to(version, request, groups, Access::UNRESTRICTED)
+}
+
+/// Legacy: the response without open transactions. `answers` are in the order of the plan's questions.
+#[must_use]
+pub fn describe_producers_reply(
+    plan: Plan<()>,
+    answers: Vec<Result<Vec<ActiveProducer>, ErrorCode>>,
+) -> DescribeProducersResponse {
+    describe_producers::respond(
+        plan,
+        answers.into_iter().map(|found| Ok(found?.iter().map(describe_producers::state).collect())).collect(),
+    )
+}
+
+/// Legacy: the response to a client of a broker without ACLs, on the default listener.
+#[must_use]
+pub fn describe_topic_partitions_reply(
+    request: &DescribeTopicPartitionsRequest,
+    view: View<'_>,
+) -> DescribeTopicPartitionsResponse {
+    describe_topic_partitions::reply_to(request, unrestricted(view))
+}
+
+/// Legacy: the response to a client of a broker without ACLs, on the default listener.
+#[must_use]
+pub fn find_coordinator_reply(
+    version: i16,
+    request: &FindCoordinatorRequest,
+    view: View<'_>,
+) -> FindCoordinatorResponse {
+    find_coordinator::reply_to(version, request, unrestricted(view))
+}
+
+/// Legacy: the response to a client of a broker without ACLs, on the default listener.
+#[must_use]
+pub fn metadata_reply(
+    version: i16,
+    wanted: &Wanted,
+    request: &MetadataRequest,
+    view: View<'_>,
+) -> MetadataResponse {
+    metadata::reply_to(version, wanted, request, unrestricted(view), &[])
+}
+
+impl<'a> Leaders<'a> {
+    /// Legacy: an empty set, for a client of the default listener.
+    #[must_use]
+    pub fn new(image: &'a Image) -> Leaders<'a> {
+        Leaders::on_listener(image, DEFAULT_LISTENER)
+    }
+}
+
+fn unrestricted(view: View<'_>) -> ClientView<'_> {
+    ClientView { view, listener: DEFAULT_LISTENER, access: Access::UNRESTRICTED }
+}
