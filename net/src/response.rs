@@ -37,17 +37,31 @@ pub fn encode<T: Encodable + HeaderVersion>(
     correlation_id: i32,
     response: &T,
 ) -> Result<Bytes, EncodeError> {
-    let refused = |error: &dyn fmt::Display| EncodeError(error.to_string());
-    let size = response.compute_size(api_version).map_err(|e| refused(&e))?;
+    let size = response.compute_size(api_version).map_err(refused)?;
+    let (mut buf, start) = begin(size, T::header_version(api_version) >= 1, correlation_id)?;
+    response.encode(&mut buf, api_version).map_err(refused)?;
+    Ok(end(buf, start))
+}
+
+// The parts of `encode` that do not depend on the message, so that they are compiled once.
+
+fn begin(size: usize, flexible: bool, correlation_id: i32) -> Result<(BytesMut, usize), EncodeError> {
     if size > RESPONSE_BYTES_MAX {
         return Err(EncodeError(format!("{size} bytes exceed the limit of {RESPONSE_BYTES_MAX} bytes")));
     }
-    let flexible = T::header_version(api_version) >= 1;
     let mut buf = BytesMut::with_capacity(4 + 4 + usize::from(flexible) + size);
     let start = wire::begin_frame(&mut buf, flexible, correlation_id);
-    response.encode(&mut buf, api_version).map_err(|e| refused(&e))?;
+    Ok((buf, start))
+}
+
+fn end(mut buf: BytesMut, start: usize) -> Bytes {
     wire::end_frame(&mut buf, start, 0);
-    Ok(buf.freeze())
+    buf.freeze()
+}
+
+#[cold]
+fn refused(error: impl fmt::Display) -> EncodeError {
+    EncodeError(error.to_string())
 }
 
 #[cfg(test)]

@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::{
     ApiKey, ApiVersionsRequest, ApiVersionsResponse, RequestHeader, ResponseHeader,
 };
-use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes};
+use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes, VersionRange};
 
 use super::error::{ClientError, Result};
 use super::profile::Profile;
@@ -27,6 +27,25 @@ pub const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
 /// The share of a session's lifetime after which the client re-authenticates.
 const SESSION_PERCENT: u64 = 80;
+
+/// A request without its type, so that the code that sends it is compiled once and not for every API.
+trait Outgoing {
+    fn key(&self) -> i16;
+
+    /// Appends the header and the body.
+    fn write(&self, header: &RequestHeader, frame: &mut BytesMut) -> anyhow::Result<()>;
+}
+
+impl<R: Request> Outgoing for R {
+    fn key(&self) -> i16 {
+        R::KEY
+    }
+
+    fn write(&self, header: &RequestHeader, frame: &mut BytesMut) -> anyhow::Result<()> {
+        header.encode(frame, R::header_version(header.request_api_version))?;
+        self.encode(frame, header.request_api_version)
+    }
+}
 
 /// A connection whose API versions are agreed.
 pub struct Connection {
@@ -89,9 +108,12 @@ impl Connection {
 
     /// The highest version of `R` that both sides speak and that is at most `cap`.
     pub fn version<R: Request>(&self, cap: i16) -> Result<i16> {
-        let ours = R::VERSIONS;
-        let unsupported = || ClientError::Unsupported { peer: self.peer.clone(), api: api_name(R::KEY) };
-        let (low, high) = self.versions.get(&R::KEY).copied().ok_or_else(unsupported)?;
+        self.common_version(R::KEY, R::VERSIONS, cap)
+    }
+
+    fn common_version(&self, key: i16, ours: VersionRange, cap: i16) -> Result<i16> {
+        let unsupported = || ClientError::Unsupported { peer: self.peer.clone(), api: api_name(key) };
+        let (low, high) = self.versions.get(&key).copied().ok_or_else(unsupported)?;
         let version = ours.max.min(high).min(cap);
         if version < ours.min.max(low) { Err(unsupported()) } else { Ok(version) }
     }
@@ -110,6 +132,11 @@ impl Connection {
     /// Sends a request; [`Self::receive`] takes its answer. Returns the version used.
     pub fn send<R: Request>(&mut self, request: &R, cap: i16, timeout_ms: u64) -> Result<i16> {
         let version = self.version::<R>(cap)?;
+        self.send_when_allowed(request, version, timeout_ms)
+    }
+
+    /// Sends a request after the throttle has ended and a login that is due has succeeded. Returns `version`.
+    fn send_when_allowed(&mut self, request: &dyn Outgoing, version: i16, timeout_ms: u64) -> Result<i16> {
         thread::sleep(Duration::from_millis(self.throttled_until_ms.saturating_sub(monotonic_ms())));
         if self.login_due_ms.is_some_and(|due_ms| monotonic_ms() >= due_ms) {
             self.log_in(timeout_ms)?;
@@ -134,29 +161,34 @@ impl Connection {
 
     /// Reads the answer to the request sent last.
     pub fn receive<R: Request>(&mut self, version: i16, timeout_ms: u64) -> Result<R::Response> {
-        let mut frame = self.read_frame(monotonic_ms() + timeout_ms, timeout_ms)?;
-        self.check_header(&mut frame, R::Response::header_version(version))?;
-        R::Response::decode(&mut frame, version)
-            .map_err(|error| self.malformed(format!("{} version {version}: {error}", api_name(R::KEY))))
+        let mut body = self.read_body(R::Response::header_version(version), timeout_ms)?;
+        R::Response::decode(&mut body, version).map_err(|error| self.undecodable(R::KEY, version, &error))
     }
 
-    fn send_version<R: Request>(&mut self, request: &R, version: i16, timeout_ms: u64) -> Result<()> {
+    fn read_body(&mut self, header_version: i16, timeout_ms: u64) -> Result<Bytes> {
+        let mut frame = self.read_frame(monotonic_ms() + timeout_ms, timeout_ms)?;
+        self.check_header(&mut frame, header_version)?;
+        Ok(frame)
+    }
+
+    fn undecodable(&self, key: i16, version: i16, error: &anyhow::Error) -> ClientError {
+        self.malformed(format!("{} version {version}: {error}", api_name(key)))
+    }
+
+    fn send_version(&mut self, request: &dyn Outgoing, version: i16, timeout_ms: u64) -> Result<()> {
         self.correlation_id = self.correlation_id.wrapping_add(1);
         let header = RequestHeader::default()
-            .with_request_api_key(R::KEY)
+            .with_request_api_key(request.key())
             .with_request_api_version(version)
             .with_correlation_id(self.correlation_id)
             .with_client_id(Some(StrBytes::from_string(self.profile.client_id.clone())));
         let mut frame = BytesMut::zeroed(4);
-        header
-            .encode(&mut frame, R::header_version(version))
-            .and_then(|()| request.encode(&mut frame, version))
-            .map_err(|error| {
-                self.malformed(format!(
-                    "cannot encode the request as {} version {version}: {error}",
-                    api_name(R::KEY)
-                ))
-            })?;
+        request.write(&header, &mut frame).map_err(|error| {
+            self.malformed(format!(
+                "cannot encode the request as {} version {version}: {error}",
+                api_name(request.key())
+            ))
+        })?;
         let length =
             i32::try_from(frame.len() - 4).map_err(|_| self.malformed("request over 2 GiB".into()))?;
         frame[..4].copy_from_slice(&length.to_be_bytes());

@@ -195,16 +195,22 @@ impl Client {
         let mut backoff = BACKOFF_MS.0;
         loop {
             match attempt(self) {
-                Err(error) if error.is_retriable() && monotonic_ms() + backoff < deadline => {
-                    thread::sleep(Duration::from_millis(backoff));
-                    backoff = (backoff * 2).min(BACKOFF_MS.1);
-                    self.coordinators.clear();
-                    self.topics.clear();
-                    self.controller = -1;
-                }
-                done => return done.map_err(|error| self.diagnose(error)),
+                Ok(done) => return Ok(done),
+                Err(error) => backoff = self.back_off(error, backoff, deadline)?,
             }
         }
+    }
+
+    /// Prepares the next attempt and returns the next backoff, or fails if `error` is final.
+    fn back_off(&mut self, error: ClientError, backoff_ms: u64, deadline_ms: u64) -> Result<u64> {
+        if !error.is_retriable() || monotonic_ms() + backoff_ms >= deadline_ms {
+            return Err(self.diagnose(error));
+        }
+        thread::sleep(Duration::from_millis(backoff_ms));
+        self.coordinators.clear();
+        self.topics.clear();
+        self.controller = -1;
+        Ok((backoff_ms * 2).min(BACKOFF_MS.1))
     }
 
     /// Calls the broker `node`.
@@ -215,6 +221,16 @@ impl Client {
 
     /// Calls any broker that answers, known ones first.
     pub fn call_any<R: Request>(&mut self, request: &R, cap: i16) -> Result<R::Response> {
+        let mut response = None;
+        self.try_peers(&mut |client, peer| {
+            response = Some(client.call_peer(peer, request, cap)?);
+            Ok(())
+        })?;
+        Ok(response.expect("a call has succeeded"))
+    }
+
+    /// Runs `call` for one broker after the other until one responds. It is not generic, so it is compiled once.
+    fn try_peers(&mut self, call: &mut dyn FnMut(&mut Client, &str) -> Result<()>) -> Result<()> {
         let mut last = None;
         let mut peers: Vec<String> = self.connections.keys().cloned().collect();
         peers.extend(self.bootstrap.iter().cloned());
@@ -229,7 +245,7 @@ impl Client {
             }
             let share = left / (peers.len() - tried) as u64;
             let opened = self.open(peer, share.min(self.silence_ms)).map(drop);
-            match opened.and_then(|()| self.call_peer(peer, request, cap)) {
+            match opened.and_then(|()| call(self, peer)) {
                 // When no broker is reachable, report an address that the user gave.
                 Err(ClientError::Unreachable { node: Some(_), .. }) if last.is_some() => {}
                 Err(error) if error.ends_connection() => last = Some(error),
