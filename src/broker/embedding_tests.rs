@@ -4,10 +4,10 @@ use super::{Options, data, executors, milestones, tests};
 use crate::control::start::Start;
 use crate::control::{self, ControlMessage};
 use crate::node::compat::{Node, state};
+use crate::runtime::executor::{Builder, Placement};
 use crate::runtime::watchdog::Watchdog;
 use crate::shard::{self, Message, ShardStart};
 use futures_lite::future::block_on;
-use glommio::LocalExecutorBuilder;
 use ringlog_machine::error::ErrorCode;
 use ringlog_storage::store::Store;
 use ringlog_tests::broker::{PATIENCE, folder};
@@ -57,7 +57,9 @@ fn the_released_executors_serve_a_client_with_the_callers_node() {
     let (version, (milestones, reached)) = (folder.version.clone(), milestones());
     let (start, pulse) =
         (Start { node: Arc::clone(&node), folder, peering: None }, Arc::clone(&node.pulses[1]));
-    let control = LocalExecutorBuilder::default().spawn(|| control::run(start, milestones, pulse)).unwrap();
+    let control = Builder::new("embedded", Placement::Unbound, 8 << 20)
+        .spawn(None, || control::run(start, milestones, pulse))
+        .unwrap();
 
     let (config, image) = (&shared.settings.broker, block_on(reached.current).unwrap().unwrap());
     let mut recovered = data::recover(&*node.disk, &options, &version, (config, 1), &image).unwrap();
@@ -69,7 +71,7 @@ fn the_released_executors_serve_a_client_with_the_callers_node() {
         let store = Store::new(settings, recovered.shards.remove(0), 1);
         shard::run(ShardStart { id: 0, node: own, store, image, ready: mpsc::channel().0 })
     };
-    let shard = LocalExecutorBuilder::default().spawn(run).unwrap();
+    let shard = Builder::new("embedded", Placement::Unbound, 8 << 20).spawn(None, run).unwrap();
     block_on(reached.serving).unwrap();
 
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -6,11 +6,10 @@ use crate::control::{self, Milestones};
 use crate::host;
 use crate::host::locked::{self, Reserved};
 use crate::host::sizing::Sizing;
-use crate::runtime::reactor;
+use crate::runtime::executor::{self, Builder, ExecutorError, ExecutorJoinHandle, Placement};
 use crate::runtime::watchdog::{Pulse, Watched};
+use crate::runtime::{reactor, timer};
 use crate::shard::{self, Commit, NodeState, Shard};
-use glommio::timer::Timer;
-use glommio::{ExecutorJoinHandle, GlommioError, LocalExecutorBuilder, Placement};
 use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::metadata::Image;
 use ringlog_machine::metadata::sharding::ShardMap;
@@ -18,20 +17,11 @@ use ringlog_storage::disk::block_floor;
 use ringlog_storage::recovery::Recovered;
 use ringlog_storage::store::{DELTAS_MAX, Store, StoreSettings};
 use ringlog_storage::wal::writer::WalSettings;
-use std::pin::Pin;
 use std::sync::{Arc, mpsc};
-use std::task::{Context, Waker};
-use std::time::Duration;
 use uuid::Uuid;
 
-/// Preempt timer of every executor: shorter ones make glommio lose wake-ups (see `runtime::watchdog`).
-const PREEMPT: Duration = Duration::from_millis(10);
 /// Memory of each executor that the kernel knows beforehand, for WAL commits.
 const REGISTERED_BYTES: usize = 8 << 20;
-/// Timers at a time for which glommio makes a wheel.
-const WHEEL_TIMERS: usize = 257;
-/// Longer than it takes to make them.
-const FAR_OFF: Duration = Duration::from_secs(3600);
 /// Bytes of one WAL file at most.
 const WAL_FILE_BYTES: u64 = 64 << 20;
 /// Cores from which on executors are pinned.
@@ -102,33 +92,6 @@ impl Options {
     }
 }
 
-fn executor(name: &str, placement: Placement, registered: usize) -> LocalExecutorBuilder {
-    LocalExecutorBuilder::new(placement)
-        .name(name)
-        .preempt_timer(PREEMPT)
-        .io_memory(registered)
-        // The fewest that glommio allows. `runtime::blocking` starts other workers when they are needed.
-        .blocking_thread_pool_placement(glommio::PoolPlacement::Unbound(1))
-}
-
-/// Starts an executor. If locked memory is `reserved` for later executors, waits until this one has its rings or has failed.
-fn spawn<F: Future<Output: Send + 'static> + 'static>(
-    executor: LocalExecutorBuilder,
-    reserved: Option<Reserved>,
-    main: impl FnOnce() -> F + Send + 'static,
-) -> Result<ExecutorJoinHandle<F::Output>, GlommioError<()>> {
-    let (creating, created) = mpsc::channel::<()>();
-    let handle = executor.spawn(move || {
-        let future = main();
-        drop(creating);
-        future
-    })?;
-    if reserved.is_some() {
-        let _ = created.recv();
-    }
-    Ok(handle)
-}
-
 /// All executors, the control executor last.
 pub(super) fn watched(node: &Arc<NodeState>) -> Vec<Watched> {
     let watch = |(id, pulse): (usize, &Arc<Pulse>)| {
@@ -142,27 +105,9 @@ pub(super) fn watched(node: &Arc<NodeState>) -> Vec<Watched> {
     node.pulses.iter().enumerate().map(watch).collect()
 }
 
-/// Has this thread's new executor keep its timers in a wheel from the start. glommio-ng 0.12 makes one only once so many wait
-/// at a time, which connections of peers may bring about on any day. Then it turns the wheel through every millisecond since the
-/// executor began, and the thread stands still meanwhile: 1.1 s for each day (its wheel turned by 6 hours: 0.28 s).
-/// Shards have few timers (`shard::timers`) and no need of it. This can go once glommio's wheels begin at the time at which
-/// they are made.
-fn settle_timers() {
-    let mut timers: Vec<Timer> = (0..WHEEL_TIMERS).map(|_| Timer::new(FAR_OFF)).collect();
-    let mut context = Context::from_waker(Waker::noop());
-    for timer in &mut timers {
-        assert!(Pin::new(timer).poll(&mut context).is_pending(), "it waits until it is dropped");
-    }
-}
-
 /// The line for an executor that could not begin. Its core may go while a start waits for others, or recovers.
-pub(super) fn not_started(who: &str, error: &GlommioError<()>) -> String {
-    let why = match error {
-        GlommioError::IoError(e) if e.raw_os_error() == Some(libc::ENOMEM) => locked::exhausted(),
-        GlommioError::IoError(e) if e.raw_os_error() == Some(libc::EAGAIN) => host::tasks::explained(e),
-        _ => format!("{error}; CPUs may have been taken from the process, or a resource limit is too low"),
-    };
-    format!("cannot start {who}: {why}")
+pub(super) fn not_started(who: &str, error: &ExecutorError) -> String {
+    format!("cannot start {who}: {}", executor::explain(error))
 }
 
 /// Starts the control executor.
@@ -178,12 +123,13 @@ pub(super) fn start_control(
     // The kernel charges even a small buffer as a whole huge page for each ring: 6 MiB of the usual limit of 8 MiB, which
     // the user's other brokers then lack. A buffer that exceeds the limit is not registered at all.
     let registered = if locked::is_at_most(REGISTERED_BYTES as u64) { REGISTERED_BYTES } else { 64 << 10 };
-    let control = executor("control", placements.control.clone(), registered);
+    let control = Builder::new("control", placements.control.clone(), registered);
     let run = move || {
-        settle_timers();
+        timer::create_wheel();
         control::serve(node, folder, peering, milestones, pulse)
     };
-    spawn(control, Reserved::for_rings(shards, shards + 1), run)
+    control
+        .spawn(Reserved::for_rings(shards, shards + 1), run)
         .map_err(|e| not_started("the control executor", &e))
 }
 
@@ -227,7 +173,7 @@ pub(super) fn start_shards(
             (Arc::clone(node), Arc::clone(image), Arc::clone(&map), ready.clone());
         let store_seed = Uuid::new_v4().as_u64_pair().0;
         let reserved = Reserved::for_rings(node.shards - 1 - id, node.shards + 1);
-        let shard = executor(&format!("shard-{id}"), placements.shards[id].clone(), REGISTERED_BYTES);
+        let shard = Builder::new(&format!("shard-{id}"), placements.shards[id].clone(), REGISTERED_BYTES);
         let run = move || {
             let mut store = Store::<Commit>::new(settings, state, store_seed);
             store.set_bulk_sync(node.data_dir.disk.bulk_sync_files_min());
@@ -239,7 +185,7 @@ pub(super) fn start_shards(
                 shard::serve(Shard::new(id, node, store, &image, map), image, ready).await
             }
         };
-        let handle = spawn(shard, reserved, run).map_err(|e| not_started(&format!("shard {id}"), &e))?;
+        let handle = shard.spawn(reserved, run).map_err(|e| not_started(&format!("shard {id}"), &e))?;
         handles.push(handle);
     }
     Ok(handles)
@@ -266,8 +212,6 @@ mod tests {
     use crate::broker::tests::{node, options};
     use crate::runtime::watchdog::Watchdog;
     use crate::shard::Message;
-    use glommio::timer::staged_wheel::StagedWheel;
-    use glommio::{CpuLocation, CpuSet};
     use ringlog_storage::disk::BLOCK;
     use ringlog_tests::broker::{PATIENCE, folder};
     use std::sync::atomic::Ordering;
@@ -281,8 +225,7 @@ mod tests {
         let recovered =
             data::recover(&*node.data_dir.disk, &options, &version, (&node.settings.broker, 2), &image)
                 .unwrap();
-        let nowhere = CpuLocation { cpu: 1023, core: 0, package: 0, numa_node: 0, cache_domain: 0 };
-        let gone = Placement::Fenced(CpuSet::from_iter([nowhere]));
+        let gone = executor::missing_core();
         let placements = Placements { shards: vec![Placement::Unbound, gone], control: Placement::Unbound };
         let watched = Watched::new(Arc::clone(&node.pulses[0]), || true);
         let watchdog = Watchdog::start(vec![watched]).unwrap();
@@ -299,21 +242,6 @@ mod tests {
         node.mailboxes[0].send(Message::Stop);
         shards.remove(0).join().unwrap();
         drop(watchdog);
-    }
-
-    #[test]
-    fn so_many_timers_make_a_wheel_that_stays() {
-        let mut timers = StagedWheel::new();
-        let far_off = timers.current_time() + FAR_OFF;
-        let ids = [(); WHEEL_TIMERS].map(|()| timers.insert(far_off, Waker::noop().clone()));
-        assert!(ids.into_iter().all(|id| timers.remove(id)));
-        assert_eq!((timers.len(), timers.storage_mode()), (0, "wheel"));
-        // Also on an executor, whose timers go on.
-        let run = || async {
-            settle_timers();
-            glommio::timer::sleep(Duration::from_millis(1)).await;
-        };
-        LocalExecutorBuilder::default().spawn(run).unwrap().join().unwrap();
     }
 
     #[test]

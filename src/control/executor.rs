@@ -10,11 +10,13 @@ use crate::clock::{monotonic_ms, wall_ms};
 use crate::node::{ControllerCall, Forwarded, NOBODY};
 use crate::runtime::blocking::blocking;
 use crate::runtime::mailbox::Mailbox;
+use crate::runtime::oneshot::Sender;
 use crate::runtime::perturb::{Step, pause};
+use crate::runtime::task;
+use crate::runtime::timer;
 use crate::runtime::watchdog::Pulse;
 use crate::shard::{self, Message, NodeState, Shard};
 use bytes::Bytes;
-use futures_channel::oneshot::Sender;
 use futures_lite::FutureExt;
 use ringlog_machine::balance::{self, LogSample, PlanJob, Planned};
 use ringlog_machine::consensus::{Peer, SnapshotPoint};
@@ -176,7 +178,7 @@ impl Executor {
         let message = async { Input::Message(self.node.control.receive().await) };
         let call = async { Input::Call(self.controller_calls.receive().await) };
         let tick = async {
-            glommio::timer::sleep(Duration::from_millis(until_tick_ms)).await;
+            timer::sleep(Duration::from_millis(until_tick_ms)).await;
             Input::Tick
         };
         written.or(self.finished.next()).or(peer).or(message).or(call).or(tick).await
@@ -249,10 +251,9 @@ impl Executor {
             ControlMessage::Applied { shard, offset } => self.machine.on_shard_applied(now_ms, shard, offset),
             ControlMessage::Dial { leader, broker_epoch, tell } => {
                 let Some(peers) = self.peers.clone() else { return };
-                glommio::spawn_local(async move {
+                task::spawn(async move {
                     let _ = tell.send(peers.dial_data(leader.node, leader.shard, broker_epoch).await);
-                })
-                .detach();
+                });
             }
             ControlMessage::Leave { tell } => {
                 self.waiters.shutdown = Some(tell);
@@ -378,37 +379,33 @@ impl Executor {
     fn spawn_snapshot(&mut self, point: SnapshotPoint, image: Arc<Image>) {
         self.metrics.on_snapshot_begun();
         let finished = Rc::clone(&self.finished);
-        glommio::spawn_local(async move {
+        task::spawn(async move {
             pause(Step::Snapshot).await;
             let data = blocking(move || encode_snapshot(&image)).await;
             finished.push(Input::Snapshot(point, data));
-        })
-        .detach();
+        });
     }
 
     fn spawn_plan(&self, job: PlanJob) {
         let finished = Rc::clone(&self.finished);
-        glommio::spawn_local(async move { finished.push(Input::Planned(blocking(move || job.run()).await)) })
-            .detach();
+        task::spawn(async move { finished.push(Input::Planned(blocking(move || job.run()).await)) });
     }
 
     fn spawn_load_sample(&self, only_moving: bool) {
         let (node, finished) = (Arc::clone(&self.node), Rc::clone(&self.finished));
-        glommio::spawn_local(async move {
+        task::spawn(async move {
             finished.push(Input::LoadSampled(shard::balancer::sample_logs(&node, only_moving).await));
-        })
-        .detach();
+        });
     }
 
     fn spawn_request(&self, to: i32, call: Call, request: Request) {
         let Some(peers) = self.peers.clone() else { return self.finished.push(Input::Response(call, None)) };
         let finished = Rc::clone(&self.finished);
         let deadline_ms = monotonic_ms().saturating_add(request.timeout_ms);
-        glommio::spawn_local(async move {
+        task::spawn(async move {
             let response = peers.request(to, wire_request(request.code, request.body), deadline_ms).await;
             finished.push(Input::Response(call, response.ok().map(|response| response.body)));
-        })
-        .detach();
+        });
     }
 
     fn update_peers(&self, view: PeerView) {

@@ -28,12 +28,12 @@ pub use ringlog_machine::files::recovery;
 pub use ringlog_machine::files::{log_file, metadata_log, raft_log};
 
 pub use crate::node::ControlMessage;
+use crate::runtime::oneshot;
 use crate::runtime::watchdog::Pulse;
 use crate::runtime::{blocking, perturb};
 use crate::shard::NodeState;
 use bytes::Bytes;
 use executor::Executor;
-use futures_channel::oneshot;
 use ringlog_machine::control::stored_image;
 use ringlog_machine::metadata::{COMMAND_BYTES_MAX, Image, is_usable_id};
 use ringlog_net::peer::{Answer, REQUEST_BYTES_MAX, Request};

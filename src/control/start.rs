@@ -10,12 +10,13 @@ use super::raft_log::{self, CarriedOver, RaftLog, Read};
 use super::{ControlMessage, messages, wire_request, wire_response};
 use crate::clock::monotonic_ms;
 use crate::runtime::blocking::blocking;
+use crate::runtime::task;
+use crate::runtime::timer::sleep;
 use crate::runtime::watchdog::Pulse;
 use crate::shard::NodeState;
 use crate::version_file::{self, VersionFile};
 use bytes::Bytes;
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 use ringlog_machine::consensus::formation::{Answer, Folder, Refused, Verdict, WaitFor, decide, hold_back};
 use ringlog_machine::consensus::log::Stored;
 use ringlog_machine::consensus::{Journal, Level, Limits, Members, Peer};
@@ -244,7 +245,7 @@ async fn form(
 fn ask_all(peers: &Peers, answers: &Rc<RefCell<BTreeMap<i32, Answer>>>) {
     for to in peers.connected() {
         let (peers, answers) = (peers.clone(), Rc::clone(answers));
-        glommio::spawn_local(async move {
+        task::spawn(async move {
             let request = wire_request(Code::Identify as u16, rpc::encode(&()));
             let answer = peers.request(to, request, monotonic_ms() + ANSWER_MS).await.ok();
             let answer = answer.and_then(|answer| rpc::decode::<Option<Answer>>(&answer.body).flatten());
@@ -252,8 +253,7 @@ fn ask_all(peers: &Peers, answers: &Rc<RefCell<BTreeMap<i32, Answer>>>) {
                 Some(answer) => drop(answers.borrow_mut().insert(to, answer)),
                 None => drop(answers.borrow_mut().remove(&to)),
             }
-        })
-        .detach();
+        });
     }
 }
 

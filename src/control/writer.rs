@@ -3,6 +3,8 @@
 
 use super::raft_log::RaftLog;
 use crate::runtime::blocking::blocking;
+use crate::runtime::task;
+use crate::runtime::timer;
 use ringlog_machine::consensus::Persist;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -82,7 +84,7 @@ impl Writer {
 
     fn begin(self: &Rc<Self>) {
         let Some(log) = self.log.take() else { return };
-        glommio::spawn_local(Rc::clone(self).run(log)).detach();
+        task::spawn(Rc::clone(self).run(log));
     }
 
     /// Writes until nothing is left to write and the disk was told so.
@@ -117,7 +119,7 @@ impl Writer {
                     }
                     self.put_back(batch.into_iter().skip(done));
                     if is_full {
-                        glommio::timer::sleep(FULL_RETRY).await;
+                        timer::sleep(FULL_RETRY).await;
                     }
                 }
                 // The loop ends the process: the log stays away, so that nothing is written after it.
@@ -141,7 +143,7 @@ impl Writer {
     /// waited for.
     pub async fn finish(self: &Rc<Self>) {
         while self.log.borrow().is_none() && !self.is_full.get() && !self.has_failed.get() {
-            glommio::timer::sleep(FINISH_LOOK).await;
+            timer::sleep(FINISH_LOOK).await;
         }
         self.state_durable().await;
     }
@@ -149,11 +151,10 @@ impl Writer {
     /// Tells the disk what is durable, unless more is written soon.
     fn state_when_idle(self: &Rc<Self>) {
         let writer = Rc::clone(self);
-        glommio::spawn_local(async move {
-            glommio::timer::sleep(IDLE).await;
+        task::spawn(async move {
+            timer::sleep(IDLE).await;
             writer.state_durable().await;
-        })
-        .detach();
+        });
     }
 
     /// Tells the disk what is durable. Where it has no room for that, the next write tells it.

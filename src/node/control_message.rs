@@ -1,6 +1,6 @@
 //! Messages to the control executor. They are defined here so that shards do not depend on `control`.
 
-use futures_channel::oneshot;
+use crate::runtime::oneshot;
 use ringlog_machine::balance;
 use ringlog_machine::controller::{QuorumAsk, QuorumTold};
 use ringlog_machine::error::ErrorCode;

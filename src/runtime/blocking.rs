@@ -5,9 +5,8 @@
 //! has ended first, and no job may touch the data directory after a stop.
 
 use crate::host::workers::Pool;
-use crate::runtime::reactor;
 use crate::runtime::task::spawn_detached;
-use futures_channel::oneshot;
+use crate::runtime::{oneshot, reactor, timer};
 use std::cell::Cell;
 use std::future::pending;
 use std::thread::LocalKey;
@@ -75,13 +74,13 @@ async fn run_on<T: Send + 'static>(
     pool.with(|pool| pool.submit(move || drop(sender.send(work()))));
     // A worker can finish before the first poll. Callers rely on other tasks running before a job completes.
     futures_lite::future::yield_now().await;
-    reactor::remote(result).await.expect("a job does not panic")
+    result.await.expect("a job does not panic")
 }
 
 /// The last thing that an executor does: waits until its helper threads have nothing left to do.
 pub async fn finish() {
     while UNDER_WAY.get() > 0 {
-        reactor::sleep(FINISH_LOOK).await;
+        timer::sleep(FINISH_LOOK).await;
     }
     IS_OVER.set(true);
 }
@@ -89,6 +88,7 @@ pub async fn finish() {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::runtime::task::spawn;
     use futures_lite::FutureExt;
     use glommio::LocalExecutorBuilder;
     use std::sync::Arc;
@@ -102,7 +102,7 @@ mod tests {
             for lane in [[Lane::Store; 30], [Lane::General; 30]].concat() {
                 let (release, released) = std::sync::mpsc::channel::<()>();
                 releases.push(release);
-                glommio::spawn_local(blocking_in(lane, move || released.recv())).detach();
+                spawn(blocking_in(lane, move || assert!(released.recv().is_err())));
             }
             while UNDER_WAY.get() < releases.len() {
                 futures_lite::future::yield_now().await;
@@ -125,7 +125,7 @@ mod tests {
             });
             // The work has begun, and its outcome is not wanted.
             work.or(async { futures_lite::future::yield_now().await }).await;
-            glommio::spawn_local(async move { tell.send(()) }).detach();
+            spawn(async move { tell.send(()).unwrap() });
             finish().await;
             let late = blocking(|| panic!("the executor is over"));
             late.or(async { futures_lite::future::yield_now().await }).await;

@@ -49,7 +49,7 @@ mod tests {
                 true
             };
             let is_given_up = async {
-                glommio::timer::sleep(20 * soon).await;
+                crate::runtime::timer::sleep(20 * soon).await;
                 false
             };
             assert!(!fires.or(is_given_up).await, "that it fired before is forgotten");

@@ -3,6 +3,7 @@
 //! of another message comes behind it, which keeps a new image behind the requests sent before it was proposed.
 
 use super::perturb::Queue;
+use super::reactor;
 use atomic_waker::AtomicWaker;
 use std::future::poll_fn;
 use std::task::Poll;
@@ -43,7 +44,7 @@ impl<T> Mailbox<T> {
             if let Some(message) = self.messages.pop() {
                 return Poll::Ready(message);
             }
-            self.owner.register(cx.waker());
+            self.owner.register(&reactor::remote_waker(cx.waker()));
             // A message may have come between the look and the registration.
             self.messages.pop().map_or(Poll::Pending, Poll::Ready)
         })

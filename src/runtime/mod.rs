@@ -1,25 +1,38 @@
 //! What every executor needs, whether it runs a shard or the control plane. Nothing here knows about partitions or
 //! metadata.
 //!
+//! Only this module uses glommio. Its channels, timers and I/O cooperate with a shard's `reactor`; a busy shard would
+//! notice the raw ones up to 20 ms late, so `clippy.toml` bans them.
+//!
 //! | file | what it does |
 //! |---|---|
-//! | `mailbox` | a queue that any thread can send to |
-//! | `signal` | a wake-up for one task |
+//! | `executor` | starts an executor on a thread of its own |
+//! | `mailbox`, `oneshot` | a queue, and a single value, that any thread can send |
+//! | `fd`, `file` | readiness of sockets; direct writes to files |
+//! | `signal`, `semaphore` | a wake-up for one task; a limit on concurrent tasks |
 //! | `task`, `join` | spawning tasks safely, and waiting for many futures |
 //! | `blocking` | runs blocking work on helper threads |
 //! | `pool` | threads for TLS handshakes and password hashing |
 //! | `reactor` | a shard's own io_uring, which makes its sleeps cheap |
-//! | `busy_timer` | a timer that is cheap while the executor is busy |
+//! | `rings` | the queue depths of an executor's rings |
+//! | `timer`, `busy_timer` | sleeping; a timer that is cheap while the executor is busy |
 //! | `watchdog` | bounds glommio's lost wake-up |
 //! | `perturb` | lets tests pause and reorder work that leaves an executor |
 
 pub mod blocking;
 pub(crate) mod busy_timer;
+pub(crate) mod executor;
+pub(crate) mod fd;
+pub(crate) mod file;
 pub(crate) mod join;
 pub mod mailbox;
+pub(crate) mod oneshot;
 pub mod perturb;
 pub(crate) mod pool;
 pub(crate) mod reactor;
+pub(crate) mod rings;
+pub(crate) mod semaphore;
 pub(crate) mod signal;
 pub(crate) mod task;
+pub(crate) mod timer;
 pub mod watchdog;

@@ -1,6 +1,6 @@
 //! Threads for TLS handshakes and password hashing. They are separate from the helper threads, on which the WAL waits.
 
-use futures_channel::oneshot;
+use super::oneshot;
 use std::sync::{Arc, Mutex, PoisonError, mpsc};
 
 /// A pool has one thread for this many cores, within [`THREADS_MIN`] and [`THREADS_MAX`].
@@ -40,7 +40,7 @@ impl CryptoPool {
     }
 
     /// Queues `work`, and resolves to its result, or to `None` if the pool has no thread. Dropping the future skips work
-    /// that has not started. A shard must await it through [`remote`](super::reactor::remote).
+    /// that has not started.
     pub(crate) fn run<T: Send + 'static, F: FnOnce() -> T + Send + 'static>(
         &self,
         work: F,

@@ -5,12 +5,12 @@
 //! shard submits socket polls, its timer and WAL commits to a ring of its own. One task, the *driver*, runs when no other
 //! task can. It submits and sleeps in a single `io_uring_enter`, and wakes the tasks whose operations have completed.
 //!
-//! glommio's reactor then runs only when its preemption timer fires. Two kinds of future depend on that reactor, and a
-//! shard must wrap them. Without the wrapper they still complete, but up to [`SLEEP_MAX`] plus a preemption period late.
+//! glommio's reactor then runs only when its preemption timer fires. Two kinds of future depend on that reactor, and the
+//! runtime wraps them. Without the wrapper they still complete, but up to [`SLEEP_MAX`] plus a preemption period late.
 //!
 //! | future | wrapper | effect |
 //! |---|---|---|
-//! | woken by another thread | [`remote()`] | the wake-up goes to the driver |
+//! | woken by another thread | [`remote_waker`] | the wake-up goes to the driver |
 //! | glommio's timers, files and blocking pool | [`on_glommio`] | the executor sleeps in glommio until it completes |
 //!
 //! An idle shard sleeps in glommio too, which cancels the preemption timer. On a thread without a reactor, every function
@@ -34,6 +34,7 @@ use glommio::GlommioError;
 use glommio::io::{DmaBuffer, DmaFile, PollState, PollableFd};
 use remote::RemoteWakes;
 use ring::{OperationId, Ring};
+use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::io;
@@ -98,6 +99,7 @@ fn current() -> Option<Rc<Reactor>> {
 }
 
 /// Waits until `fd` is readable, or has an error.
+#[expect(clippy::disallowed_methods, reason = "this is the wrapper")]
 pub(crate) async fn readable<T: AsRawFd>(fd: &PollableFd<T>) -> io::Result<()> {
     match current() {
         Some(reactor) => reactor.run(|ring| ring.poll(fd.as_raw_fd(), libc::POLLIN)).await.map(drop),
@@ -106,6 +108,7 @@ pub(crate) async fn readable<T: AsRawFd>(fd: &PollableFd<T>) -> io::Result<()> {
 }
 
 /// Waits until `fd` is writable, or has an error.
+#[expect(clippy::disallowed_methods, reason = "this is the wrapper")]
 pub(crate) async fn writable<T: AsRawFd>(fd: &PollableFd<T>) -> io::Result<()> {
     match current() {
         Some(reactor) => reactor.run(|ring| ring.poll(fd.as_raw_fd(), libc::POLLOUT)).await.map(drop),
@@ -114,7 +117,7 @@ pub(crate) async fn writable<T: AsRawFd>(fd: &PollableFd<T>) -> io::Result<()> {
 }
 
 /// Writes `buffer` at `position`, and returns the number of bytes written.
-pub(crate) async fn write_at(
+pub(super) async fn write_at(
     file: Rc<DmaFile>,
     buffer: Rc<DmaBuffer>,
     position: u64,
@@ -131,16 +134,13 @@ pub(crate) async fn write_at(
     Ok(reactor.run(queue).await?)
 }
 
-/// Awaits a future that another thread wakes.
-pub(crate) async fn remote<T>(future: impl Future<Output = T>) -> T {
-    match current() {
-        Some(reactor) => reactor.remote.relay(future).await,
-        None => future.await,
-    }
+/// The waker to give to another thread in place of the calling task's.
+pub(super) fn remote_waker(task: &Waker) -> Cow<'_, Waker> {
+    current().map_or(Cow::Borrowed(task), |reactor| Cow::Owned(reactor.remote.relay(task)))
 }
 
 /// Awaits a future that glommio's reactor completes.
-pub(crate) async fn on_glommio<T>(future: impl Future<Output = T>) -> T {
+pub(super) async fn on_glommio<T>(future: impl Future<Output = T>) -> T {
     struct Counted(Rc<Reactor>);
     impl Drop for Counted {
         fn drop(&mut self) {
@@ -154,13 +154,8 @@ pub(crate) async fn on_glommio<T>(future: impl Future<Output = T>) -> T {
     future.await
 }
 
-/// Sleeps on a timer of glommio's.
-pub(crate) async fn sleep(time: Duration) {
-    on_glommio(glommio::timer::sleep(time)).await;
-}
-
 /// How many operations the kernel holds, and how many completions wait for the driver.
-pub(crate) fn depths() -> (u32, u32) {
+pub(super) fn depths() -> (u32, u32) {
     current().map_or((0, 0), |reactor| reactor.ring.borrow_mut().depths())
 }
 

@@ -1,29 +1,45 @@
-//! Ways to spawn tasks that avoid two traps of glommio.
+//! Spawning and scheduling the tasks of one executor.
 //!
-//! glommio polls a new task at once, inside whoever spawns it. What that one has borrowed the task would find borrowed, and
-//! what it has half done, half done; mostly such a task waits for something first, but on a busy machine that may be there
-//! already.
+//! No function here returns glommio's `JoinHandle`. In glommio 0.12 a thread that drops the last waker of a task lowers the
+//! reference count to zero and then raises it again. If the handle is dropped in between, the task is freed twice.
 
-use futures_channel::oneshot;
+use super::{oneshot, reactor};
+pub(crate) use glommio::yield_if_needed;
+use std::future::poll_fn;
+use std::task::{Poll, Waker};
 
-/// Begins a task of this executor after what runs now.
+/// Starts a task, and polls it at once, inside the caller. A caller that holds a borrow or has unfinished state uses
+/// [`begin_later`].
+#[inline]
+#[expect(clippy::disallowed_methods, reason = "this is the wrapper")]
+pub(crate) fn spawn(task: impl Future<Output = ()> + 'static) {
+    glommio::spawn_local(task).detach();
+}
+
+/// Starts a task that first runs after the caller has yielded.
 pub fn begin_later(task: impl Future<Output = ()> + 'static) {
-    glommio::spawn_local(async move {
+    spawn(async move {
         futures_lite::future::yield_now().await;
         task.await;
-    })
-    .detach();
+    });
 }
 
 /// Runs `work` in a task of its own, also if the returned future is dropped, and resolves to its output.
-///
-/// Use this, not glommio's `JoinHandle`, for a task that another thread can wake. In glommio 0.12 a thread that drops the
-/// last waker of a task lowers the reference count to zero and then raises it again. If the handle is dropped in between,
-/// the task is freed twice.
 pub(crate) fn spawn_detached<T: 'static>(work: impl Future<Output = T> + 'static) -> impl Future<Output = T> {
-    let (sender, output) = oneshot::channel();
-    glommio::spawn_local(async move { drop(sender.send(work.await)) }).detach();
+    let (sender, output) = oneshot::local();
+    spawn(async move { drop(sender.send(work.await)) });
     async move { output.await.expect("a detached task ends only with its executor") }
+}
+
+/// Whether the running task has used up its time slice.
+#[inline]
+pub(crate) fn need_preempt() -> bool {
+    glommio::executor().need_preempt()
+}
+
+/// Like [`poll_fn`], for a function that hands the waker to another thread.
+pub(crate) fn poll_remote<T>(mut poll: impl FnMut(&Waker) -> Poll<T>) -> impl Future<Output = T> {
+    poll_fn(move |cx| poll(&reactor::remote_waker(cx.waker())))
 }
 
 #[cfg(test)]

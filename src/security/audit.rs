@@ -18,10 +18,10 @@ pub(crate) use event::{AccessEvent, AdminEvent, Client, Outcome, clip};
 
 use crate::clock::monotonic_ms;
 use crate::host::workers::Pool;
+use crate::runtime::oneshot;
 use crate::telemetry::security::SecurityMetrics;
 use event::Aggregates;
 use files::Series;
-use futures_channel::oneshot;
 use ringlog_machine::config::security::{ClientAuth, ListenerConfig, SecurityConfig};
 use ringlog_machine::security::acl::AclMode;
 use std::path::Path;

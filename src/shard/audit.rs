@@ -6,7 +6,6 @@ use crate::api::access::Action;
 use crate::api::context::{RequestContext, Session};
 use crate::api::exchange::Steps;
 use crate::clock::wall_ms;
-use crate::runtime::reactor;
 use crate::security::audit::{AccessEvent, AdminEvent, Client, Outcome, clip};
 use ringlog_machine::security::acl::AclMode;
 use std::net::{IpAddr, SocketAddr};
@@ -31,7 +30,7 @@ pub(super) async fn admin(call: &Call, steps: &dyn Steps) {
     let mut event = AdminEvent::new(client, call.api.spec().name);
     steps.visit_audit_items(&mut |item| event.add_item(item));
     // The channel closes when the write has ended.
-    let _ = reactor::remote(security.audit.admin(wall_ms(), &event)).await;
+    let _ = security.audit.admin(wall_ms(), &event).await;
 }
 
 /// Records a login. `user` is the name that the client claims, and the error is the reason for a failure.

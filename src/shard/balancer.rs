@@ -5,9 +5,9 @@ use super::{Message, NodeState, PROPOSAL_MS, Shard, outbox};
 use crate::clock::monotonic_ms;
 use crate::node::{ControllerCall, Forwarded};
 use crate::runtime::mailbox::Mailbox;
-use crate::runtime::reactor;
-use crate::runtime::task::begin_later;
-use futures_channel::oneshot;
+use crate::runtime::oneshot;
+use crate::runtime::task::{self, begin_later};
+use crate::runtime::timer;
 use ringlog_machine::balance::{LogSample, Request, Response};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::ApiError;
@@ -51,7 +51,7 @@ pub(super) async fn alter_security(
             Err(ApiError {
                 code: ErrorCode::NOT_CONTROLLER | ErrorCode::THROTTLING_QUOTA_EXCEEDED, ..
             }) => {
-                reactor::sleep(RETRY_DELAY).await;
+                timer::sleep(RETRY_DELAY).await;
             }
             result => return result,
         }
@@ -70,7 +70,7 @@ async fn forward<Q, R>(
     let (reply, result) = oneshot::channel();
     outbox::flush(shard);
     calls.send(call(Forwarded { request, deadline_ms, reply }));
-    reactor::remote(result).await.map_err(|_| unavailable())?
+    result.await.map_err(|_| unavailable())?
 }
 
 /// Samples the logs that the broker leads or is adding. A shard that has stopped contributes nothing.
@@ -107,7 +107,7 @@ async fn sample(shard: &Shard, only_moving: bool) -> Vec<LogSample> {
             let (start_offset, end_offset) = (store.start_offset(ix), store.end_offset(ix));
             LogSample { topic, partition, bytes: store.bytes(ix), start_offset, end_offset }
         }));
-        glommio::yield_if_needed().await;
+        task::yield_if_needed().await;
     }
     samples
 }

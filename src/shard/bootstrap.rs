@@ -6,10 +6,10 @@
 
 use super::{Message, NodeState, Shard, balancer};
 use crate::clock::monotonic_ms;
-use crate::runtime::reactor;
+use crate::runtime::oneshot;
 use crate::runtime::task::begin_later;
+use crate::runtime::timer;
 use crate::text;
-use futures_channel::oneshot;
 use ringlog_machine::config::security::SecurityConfig;
 use ringlog_machine::metadata::Image;
 use ringlog_machine::security::acl::AclMode;
@@ -136,7 +136,7 @@ async fn apply(shard: Rc<Shard>, bootstrap: Bootstrap, ready: oneshot::Sender<()
         if let Some(ready) = ready.take_if(|_| !is_transient) {
             let _ = ready.send(());
         }
-        reactor::sleep(if ready.is_some() { RETRY_BLOCKING } else { RETRY_SERVING }).await;
+        timer::sleep(if ready.is_some() { RETRY_BLOCKING } else { RETRY_SERVING }).await;
     }
     if let Some(ready) = ready {
         let _ = ready.send(());

@@ -4,8 +4,9 @@ use super::connection::login::{self, Logins};
 use super::connection::{self, Conn, SHARES};
 use super::scratch::Scratch;
 use super::{ById, Message, NodeState, Shard};
+use crate::runtime::fd::PollableFd;
+use crate::runtime::task;
 use crate::security::Listener;
-use glommio::io::PollableFd;
 use ringlog_machine::budget::Class;
 use ringlog_machine::connection::{CloseReason, Limits};
 use ringlog_machine::security::admission::Admitted;
@@ -46,7 +47,7 @@ pub(crate) fn accept(
             .send(Message::Run(Box::new(move |shard| login::evict(shard, evicted.id))));
     }
     let start = move |shard: &Rc<Shard>| match (open(shard, socket, peer, Some(&listener)), admitted) {
-        (Some(conn), None) => drop(glommio::spawn_local(connection::serve(Rc::clone(shard), conn)).detach()),
+        (Some(conn), None) => task::spawn(connection::serve(Rc::clone(shard), conn)),
         (Some(conn), Some(Admitted { ticket, .. })) => {
             let shard = Rc::clone(shard);
             let task = async move {
@@ -57,7 +58,7 @@ pub(crate) fn accept(
                     remove(&shard, &conn);
                 }
             };
-            glommio::spawn_local(task).detach();
+            task::spawn(task);
         }
         (None, Some(admitted)) => shard.security().admission.release(admitted.ticket),
         (None, None) => {}
@@ -68,7 +69,7 @@ pub(crate) fn accept(
 /// Serves a new connection of an anonymous plaintext client.
 pub(super) fn serve_plaintext(shard: &Rc<Shard>, socket: TcpStream, peer: SocketAddr) {
     if let Some(conn) = open(shard, socket, peer, None) {
-        glommio::spawn_local(connection::serve(Rc::clone(shard), conn)).detach();
+        task::spawn(connection::serve(Rc::clone(shard), conn));
     }
 }
 

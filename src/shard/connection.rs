@@ -14,7 +14,9 @@ mod write;
 use crate::api::context::{RequestContext, Session};
 use crate::api::table::ApiId;
 use crate::clock::{monotonic_ms, monotonic_ns};
+use crate::runtime::fd::PollableFd;
 use crate::runtime::signal::Signal;
+use crate::runtime::{oneshot, task};
 use crate::security::Listener;
 use crate::shard::Shard;
 use crate::shard::access::ConnectionAccess;
@@ -23,7 +25,6 @@ use crate::shard::quotas::ConnectionQuota;
 use crate::shard::timing::{Timing, Traced};
 use crate::transport::{IoError, Transport};
 use bytes::Bytes;
-use glommio::io::PollableFd;
 use ringlog_machine::budget::{Class, Reservation};
 use ringlog_machine::connection::{CloseReason, Connection, Limits, RequestId};
 use ringlog_machine::latency::{Arrivals, Stage, Trace};
@@ -424,8 +425,14 @@ impl Conn {
 
 /// Serves a connection until it ends.
 pub async fn serve(shard: Rc<Shard>, conn: Rc<Conn>) {
-    let writer = glommio::spawn_local(write::write_loop(Rc::clone(&shard), Rc::clone(&conn))).detach();
+    let (writing, writer_done) = oneshot::local::<()>();
+    let (writer_shard, writer_conn) = (Rc::clone(&shard), Rc::clone(&conn));
+    // Not `spawn_detached`, whose task would hold the writer's future twice for as long as the connection lasts.
+    task::spawn(async move {
+        write::write_loop(writer_shard, writer_conn).await;
+        drop(writing);
+    });
     read::read_loop(&shard, &conn).await;
-    writer.await;
+    let _ = writer_done.await;
     super::clients::remove(&shard, &conn);
 }

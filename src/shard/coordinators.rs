@@ -2,6 +2,7 @@
 
 use super::{Shard, file_reads, handlers};
 use crate::clock::monotonic_ms;
+use crate::runtime::task;
 use ringlog_machine::coordinator::{LoadId, LoadStep};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::replica::{Place, SegmentRead};
@@ -37,7 +38,7 @@ pub(super) fn log_limit(limit: &'static str, id: &str) {
 pub(super) async fn load(shard: Rc<Shard>, id: LoadId) {
     loop {
         // A log in memory never waits for I/O, and may be large.
-        glommio::yield_if_needed().await;
+        task::yield_if_needed().await;
         shard.pulse().beat();
         let step = shard.input().load_step(shard.timing.read_time(), id);
         match step {

@@ -21,6 +21,7 @@ use super::{Shard, fetch, produce, quotas};
 use crate::api::context::RequestContext;
 use crate::api::table::ApiId;
 use crate::runtime::perturb::{Rule, Step, pause, undone};
+use crate::runtime::task;
 use crate::security::admission::Problem;
 use bytes::Bytes;
 use ringlog_machine::budget::Reservation;
@@ -221,7 +222,7 @@ fn start_handler(
     let waits_for_group = matches!(api, ApiId::JoinGroup | ApiId::SyncGroup);
     let stage = if waits_for_group { Stage::Wait } else { Stage::Work };
     let memory = (!waits_for_group).then_some(memory);
-    glommio::spawn_local(async move {
+    task::spawn(async move {
         if undone(Rule::HandlersInOrder) {
             pause(Step::Answer).await;
         }
@@ -244,8 +245,7 @@ fn start_handler(
             }
         }
         shard.pulse().beat();
-    })
-    .detach();
+    });
 }
 
 /// Closes a connection that sent invalid bytes, and logs the client and the cause.

@@ -5,7 +5,7 @@
 use super::host::{ShardHost, WaitToken};
 use super::{Shard, cleaner, decompress, groups, outbox, peers, produce, storage_io, transactions, watch};
 use crate::runtime::signal::Signal;
-use crate::runtime::task::begin_later;
+use crate::runtime::task::{self, begin_later};
 use ringlog_machine::replica::{Effect, LogEvent, Time, Validation};
 use ringlog_machine::shard::{ShardEffect, ShardMachine};
 use std::cell::{Ref, RefCell, RefMut};
@@ -52,7 +52,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
 
 /// Carries out all effects now, but leaves the commit to the end of the turn if it can wait.
 pub(super) fn flush(shard: &Rc<Shard>) {
-    let is_urgent = || shard.store().wal().is_stalled() || glommio::executor().need_preempt();
+    let is_urgent = || shard.store().wal().is_stalled() || task::need_preempt();
     while is_urgent() && submit_commit(shard) {}
     drain(shard, shard.timing.time());
     if shard.store().wal().has_due() {
@@ -110,12 +110,11 @@ fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {
         Effect::Peer(effect) => peers::carry_out(shard, effect),
         Effect::Validate(Validation { ix, id, records, rules }) => {
             let shard = Rc::clone(shard);
-            glommio::spawn_local(async move {
+            task::spawn(async move {
                 let result = decompress::validate(&shard, records, rules).await;
                 shard.pulse().beat();
                 shard.input().replicas.on_validated(shard.timing.read_time(), ix, id, result);
-            })
-            .detach();
+            });
         }
         Effect::Propose { id, command, timeout_ms } => {
             let shard = Rc::clone(shard);

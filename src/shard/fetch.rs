@@ -14,6 +14,7 @@ use super::timing::{self, Traced};
 use super::{ById, Shard, access, queries, quotas};
 use crate::api::context::RequestContext;
 use crate::clock::monotonic_ms;
+use crate::runtime::task;
 use read::Round;
 use ringlog_machine::budget::Class;
 use ringlog_machine::config::BrokerConfig;
@@ -153,15 +154,14 @@ pub(super) fn start(
         return fetch.fail(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
     }
     let session = session_request(context.version, request);
-    glommio::spawn_local(async move {
+    task::spawn(async move {
         // A client may pipeline fetches and read no response. Records read for a later one would hold memory that others
         // need, behind the client's own long poll or an unread response.
         fetch.conn.turn(fetch.id).await;
         drop(memory);
         fetch.run(session).await.unwrap_or_else(|error| fetch.fail(error));
         fetch.shard.pulse().beat();
-    })
-    .detach();
+    });
 }
 
 fn session_request(version: i16, request: &FetchRequest<'_>) -> SessionRequest<TopicKey> {
@@ -306,7 +306,7 @@ impl Fetch {
                 let (mut reads, held) = self.read_within_quota(plan, reads).await;
                 if !self.resumed.borrow_mut().complete(&mut reads) {
                     drop((reads, held));
-                    glommio::yield_if_needed().await;
+                    task::yield_if_needed().await;
                     continue;
                 }
                 if is_confirmed != Some(true) {

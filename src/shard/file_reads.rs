@@ -4,9 +4,8 @@ use super::Shard;
 use crate::clock::monotonic_ms;
 use crate::runtime::blocking::blocking;
 use crate::runtime::perturb::{Step, pause};
-use crate::runtime::reactor;
-use crate::runtime::task::begin_later;
-use glommio::sync::{Permit, Semaphore};
+use crate::runtime::semaphore::{Permit, Semaphore};
+use crate::runtime::task::{begin_later, poll_remote};
 use ringlog_machine::error::ErrorCode;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::{Disk, is_damage};
@@ -14,7 +13,6 @@ use ringlog_storage::reader::{ColdRecords, Reading, Segments};
 use ringlog_storage::store::ColdRead;
 use ringlog_storage::transactions::AbortedLookup;
 use std::cell::Cell;
-use std::future::poll_fn;
 use std::io;
 use std::rc::Rc;
 use std::sync::atomic::Ordering;
@@ -45,26 +43,22 @@ pub(super) struct FileReads {
     in_progress: Cell<usize>,
 }
 
-async fn acquire(semaphore: &Semaphore) -> Permit<'_> {
-    semaphore.acquire_permit(1).await.expect("the semaphore lives as long as its shard")
-}
-
 impl FileReads {
     pub fn new() -> FileReads {
         FileReads {
-            threads: Semaphore::new(COLD_READS_MAX as u64),
+            threads: Semaphore::new(COLD_READS_MAX),
             turns: [Semaphore::new(1), Semaphore::new(1)],
-            searches: Semaphore::new(SEARCHES_MAX as u64),
+            searches: Semaphore::new(SEARCHES_MAX),
             in_progress: Cell::new(0),
         }
     }
 
     pub async fn thread_permit(&self) -> Permit<'_> {
-        acquire(&self.threads).await
+        self.threads.acquire().await
     }
 
     pub async fn search_permit(&self) -> Permit<'_> {
-        acquire(&self.searches).await
+        self.searches.acquire().await
     }
 }
 
@@ -101,8 +95,8 @@ pub(super) async fn read(
     reader: Reader,
     is_wanted: impl Fn() -> bool,
 ) -> Option<io::Result<(ColdRecords, i64)>> {
-    let ahead = poll_fn(|cx| shard.node.segments.take_ahead(&mut reading, cx.waker()));
-    let result = match reactor::remote(ahead).await {
+    let ahead = poll_remote(|waker| shard.node.segments.take_ahead(&mut reading, waker));
+    let result = match ahead.await {
         Some(found) => Some(Ok(found)),
         None => read_file(shard, reading, reader, is_wanted, InProgress::new(shard)).await,
     };
@@ -149,7 +143,7 @@ async fn read_file(
 ) -> Option<io::Result<(ColdRecords, i64)>> {
     loop {
         let (turn, piece) = match is_disk_busy(shard) {
-            true => (Some(acquire(&shard.file_reads.turns[reader as usize]).await), PIECE_BYTES),
+            true => (Some(shard.file_reads.turns[reader as usize].acquire().await), PIECE_BYTES),
             false => (None, usize::MAX),
         };
         let permit = shard.file_reads.thread_permit().await;

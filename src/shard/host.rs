@@ -7,7 +7,7 @@ use super::produce::ProducePart;
 use super::transactions::TransactionResponse;
 use super::watch::Watcher;
 use super::{Commit, NodeState};
-use futures_channel::oneshot;
+use crate::runtime::oneshot;
 use ringlog_machine::awaited::Awaited;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::partition::Quotas;
@@ -28,7 +28,7 @@ pub enum WaitToken {
 impl WaitToken {
     /// Gives a token to `begin`, and waits until the machine completes it.
     pub(super) async fn wait(begin: impl FnOnce(WaitToken)) -> Result<i64, ErrorCode> {
-        let (sender, result) = oneshot::channel();
+        let (sender, result) = oneshot::local();
         begin(WaitToken::Task(sender));
         result.await.expect("the machine completes every token")
     }

@@ -4,7 +4,7 @@ use super::timing::{self, Doing};
 use super::{Shard, clients, disk_share, effects, storage_io};
 use crate::clock::monotonic_ms;
 use crate::runtime::busy_timer::BusyTimer;
-use crate::runtime::reactor;
+use crate::runtime::timer;
 use crate::telemetry::replication::{NAMED_MAX, ReplicaLag};
 use futures_lite::FutureExt;
 use ringlog_machine::budget::Class;
@@ -132,7 +132,7 @@ pub(super) async fn stop(shard: &Rc<Shard>) -> bool {
     // Only `async` topics have acknowledged what a full disk keeps from being written.
     while !shard.store().wal().is_idle() && !shard.store().is_full() {
         shard.pulse().beat();
-        reactor::sleep(Duration::from_millis(1)).await;
+        timer::sleep(Duration::from_millis(1)).await;
     }
     let is_written = shard.store().wal().is_idle();
     while !shard.input().replicas.store_mut().write_out() {
@@ -141,7 +141,7 @@ pub(super) async fn stop(shard: &Rc<Shard>) -> bool {
         }
         shard.pulse().beat();
         shard.input().replicas.store_mut().tick(shard.timing.read_time().ms());
-        reactor::sleep(Duration::from_millis(1)).await;
+        timer::sleep(Duration::from_millis(1)).await;
     }
     is_written
 }
@@ -152,7 +152,7 @@ async fn serve_while(shard: &Rc<Shard>, goes_on: impl Fn() -> bool) {
         shard.pulse().beat();
         std::iter::from_fn(|| shard.shared.mailboxes[shard.id].try_receive())
             .for_each(|message| shard.handle(message));
-        reactor::sleep(Duration::from_millis(2)).await;
+        timer::sleep(Duration::from_millis(2)).await;
     }
 }
 

@@ -2,9 +2,9 @@
 
 use super::ById;
 use super::connection::{Conn, Share};
+use crate::runtime::oneshot;
 use crate::shard::NodeState;
 use crate::telemetry::metrics::ShardCounters;
-use futures_channel::oneshot;
 use ringlog_machine::budget::{Budget, Class, Grant, Limits, Reservation};
 use ringlog_machine::config::BrokerConfig;
 use std::cell::{Cell, Ref, RefCell};
@@ -190,18 +190,18 @@ impl Memory {
         self: &Rc<Self>,
         class: Class,
         bytes: usize,
-    ) -> Result<Held, oneshot::Receiver<Reservation>> {
+    ) -> Result<Held, oneshot::LocalReceiver<Reservation>> {
         let id = self.next_waiter_id();
         let reservation = self.budget.borrow_mut().try_reserve(class, id, bytes);
         reservation.map(|reservation| self.hold(reservation)).ok_or_else(|| {
             self.counters.budget_waits.increment();
-            let (sender, receiver) = oneshot::channel();
+            let (sender, receiver) = oneshot::local();
             self.tasks.borrow_mut().insert(id, sender);
             receiver
         })
     }
 
-    pub async fn granted(self: &Rc<Self>, queued: oneshot::Receiver<Reservation>) -> Held {
+    pub async fn granted(self: &Rc<Self>, queued: oneshot::LocalReceiver<Reservation>) -> Held {
         self.hold(queued.await.expect("a queued task gets its memory in the end"))
     }
 

@@ -1,4 +1,4 @@
-//! The shell of a data shard: one glommio executor that carries the I/O of a [`ShardMachine`].
+//! The shell of a data shard: one executor that carries the I/O of a [`ShardMachine`].
 //!
 //! The machine decides; this module reads sockets, writes the WAL and keeps time. Any task may give the machine an input
 //! through `Shard::input`. That wakes the task in `effects`, which is the only code that carries out what the machine
@@ -23,7 +23,7 @@
 //! | `storage_io`, `file_reads`, `decompress` | WAL commits and store jobs; segment reads; work on compressed batches |
 //! | `memory`, `backlog_cache`, `disk_share` | the memory budget; resizes the backlog cache; the shard's share of the free disk space |
 //! | `timers`, `housekeeping` | timeouts; ticks, idle connections and shutdown |
-//! | `timing`, `rings`, `sample`, `state_changes` | latencies and stalls; io_uring depths; `/metrics`; the state-change log |
+//! | `timing`, `sample`, `state_changes` | latencies and stalls; `/metrics`; the state-change log |
 //! | `compat` | released functions and methods that the broker no longer calls |
 
 mod access;
@@ -54,7 +54,6 @@ mod peers;
 mod produce;
 mod queries;
 mod quotas;
-mod rings;
 pub(crate) mod sample;
 mod scratch;
 mod state_changes;
@@ -76,8 +75,9 @@ pub use storage_io::DmaCommit as Commit;
 
 use crate::clock::monotonic_ms;
 use crate::node::{ControlMessage, SharedState};
+use crate::runtime::oneshot;
 use crate::runtime::perturb::{Step, pause};
-use crate::runtime::reactor;
+use crate::runtime::task;
 use crate::runtime::watchdog::Pulse;
 use crate::security::Security;
 use crate::telemetry::errors::ErrorCounts;
@@ -85,7 +85,6 @@ use crate::telemetry::metrics::ShardCounters;
 use clients::Clients;
 use effects::Driver;
 use file_reads::FileReads;
-use futures_channel::oneshot;
 use host::ShardHost;
 use memory::Memory;
 use peers::Peers;
@@ -177,21 +176,21 @@ pub(crate) async fn serve(shard: Shard, image: Arc<Image>, ready: std::sync::mps
     crate::runtime::perturb::enter(&shard.shared.perturb, Some(id));
     shard.pulse().register();
     shard.handle(Message::Image(image));
-    glommio::spawn_local(effects::run(Rc::clone(&shard))).detach();
+    task::spawn(effects::run(Rc::clone(&shard)));
     let _ = ready.send(id);
     drop(ready);
-    glommio::spawn_local(housekeeping::run(Rc::clone(&shard))).detach();
-    glommio::spawn_local(backlog_cache::run(Rc::clone(&shard))).detach();
+    task::spawn(housekeeping::run(Rc::clone(&shard)));
+    task::spawn(backlog_cache::run(Rc::clone(&shard)));
     let mailbox = &shard.shared.mailboxes[id];
     while !shard.is_stopping.get() {
         pause(Step::Mail).await;
-        let first = reactor::remote(mailbox.receive()).await;
+        let first = mailbox.receive().await;
         let began_ns = shard.timing.read_clock();
         let more = std::iter::from_fn(|| mailbox.try_receive()).take(MESSAGES_PER_TURN);
         std::iter::once(first).chain(more).for_each(|message| shard.handle(message));
         shard.pump();
         timing::check_stall(&shard, Doing::Messages, began_ns);
-        glommio::yield_if_needed().await;
+        task::yield_if_needed().await;
     }
     let is_written = housekeeping::stop(&shard).await;
     crate::runtime::blocking::finish().await;
@@ -340,13 +339,14 @@ impl Shard {
         to: usize,
         work: impl FnOnce(&Rc<Shard>, oneshot::Sender<T>) + Send + 'static,
     ) -> T {
-        let (sender, receiver) = oneshot::channel();
         let result = if to == self.id {
+            let (sender, receiver) = oneshot::local();
             work(self, sender);
             receiver.await
         } else {
+            let (sender, receiver) = oneshot::channel();
             self.send(to, move |shard| work(shard, sender));
-            reactor::remote(receiver).await
+            receiver.await
         };
         pause(Step::Answer).await;
         match result {
@@ -387,7 +387,7 @@ impl Shard {
         };
         let receivers: Vec<oneshot::Receiver<T>> = works.map(start).collect();
         drop(running);
-        let _ = reactor::remote(all_done).await;
+        let _ = all_done.await;
         pause(Step::Answer).await;
         match receivers.into_iter().map(|mut result| result.try_recv().ok().flatten()).collect() {
             Some(results) => results,
@@ -429,7 +429,7 @@ impl Shard {
         let (sender, receiver) = oneshot::channel();
         outbox::flush(self);
         self.shared.control.send(message(sender));
-        let result = reactor::remote(receiver).await;
+        let result = receiver.await;
         pause(Step::Proposal).await;
         result.unwrap_or(Err(ErrorCode::BROKER_NOT_AVAILABLE))
     }

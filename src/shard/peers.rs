@@ -18,12 +18,11 @@ pub use frame::reencode_replication_frame;
 
 use super::{Shard, transactions};
 use crate::node::ControlMessage;
-use crate::runtime::reactor;
+use crate::runtime::oneshot;
 use crate::runtime::task::begin_later;
 use bytes::Bytes;
 use connection::Connection;
 use frame::Message;
-use futures_channel::oneshot;
 use ringlog_machine::partition::{Broken, Leader};
 use ringlog_machine::peer::Identity;
 use ringlog_machine::replica::PeerEffect;
@@ -134,7 +133,7 @@ async fn dial(shard: &Shard, leader: Leader) -> Option<TcpStream> {
     let broker_epoch = shard.replicas().broker_epoch()?;
     let (tell, socket) = oneshot::channel();
     shard.shared.control.send(ControlMessage::Dial { leader, broker_epoch, tell });
-    let socket = reactor::remote(socket).await.ok().flatten();
+    let socket = socket.await.ok().flatten();
     socket.filter(|_| shard.replicas().broker_epoch() == Some(broker_epoch))
 }
 

@@ -7,6 +7,7 @@ use crate::api::describe_log_dirs::OnDisk;
 use crate::api::list_offsets::Found;
 use crate::api::partitions::About;
 use crate::runtime::join::all;
+use crate::runtime::task;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::replica::{OffsetLookup, TimestampTarget};
 use ringlog_storage::PartitionKey;
@@ -35,12 +36,11 @@ pub(super) async fn spread<Q: Send + 'static, R: Send + 'static>(
         shard.call(owner, move |owner, results| {
             let owner = Rc::clone(owner);
             // In a task of its own, so that a deletion goes on if the caller stops waiting.
-            glommio::spawn_local(async move {
+            task::spawn(async move {
                 let run_one = async |(index, query): (usize, Q)| (index, run(&owner, query).await);
                 let _ = results.send(all(queries.into_iter().map(&run_one).collect()).await);
                 owner.pulse().beat();
-            })
-            .detach();
+            });
         })
     };
     let calls = by_shard.into_iter().enumerate().filter(|(_, queries)| !queries.is_empty()).map(call);

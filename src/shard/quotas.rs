@@ -10,6 +10,7 @@ use crate::api::exchange::Steps;
 use crate::api::quota::{self, Mutation};
 use crate::api::table::ApiId;
 use crate::runtime::signal::Signal;
+use crate::runtime::task;
 use crate::security::quotas::Meter;
 use ringlog_machine::metadata::{NewTopic, is_internal};
 use ringlog_machine::security::quota::{QuotaKey, Quotas};
@@ -303,7 +304,7 @@ fn throttle(shard: &Rc<Shard>, conn: &Rc<Conn>, key: QuotaKey, debt_ns: u64) {
         return;
     }
     let (shard, conn, muted) = (Rc::clone(shard), Rc::clone(conn), conn.mute());
-    glommio::spawn_local(async move {
+    task::spawn(async move {
         while let wait_ms @ 1.. = throttle_ms(&shard, &conn)
             && !conn.is_closed()
         {
@@ -315,6 +316,5 @@ fn throttle(shard: &Rc<Shard>, conn: &Rc<Conn>, key: QuotaKey, debt_ns: u64) {
         }
         conn.quota.is_muted.set(false);
         drop(muted);
-    })
-    .detach();
+    });
 }

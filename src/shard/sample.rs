@@ -2,7 +2,7 @@
 //! error counts. It is taken only when a scrape requests it.
 
 use crate::clock::wall_ms;
-use crate::runtime::task::begin_later;
+use crate::runtime::task::{self, begin_later};
 use crate::shard::peers::offsets;
 use crate::shard::{Message, NodeState, Shard};
 use crate::telemetry::compaction::CompactionSample;
@@ -64,7 +64,7 @@ impl ShardSample {
             let mut last = None;
             while let Some(group) = sample.add_next_group(shard, partition, last.as_deref()) {
                 last = Some(group);
-                glommio::yield_if_needed().await;
+                task::yield_if_needed().await;
             }
         }
         let coordinators: Vec<_> = shard.driver.machine().transactions().partitions().collect();
@@ -72,12 +72,12 @@ impl ShardSample {
             if let Some(coordinator) = shard.driver.machine().transactions().machine(partition) {
                 sample.transactions.add(coordinator, shard.timing.read_time().wall_ms);
             }
-            glommio::yield_if_needed().await;
+            task::yield_if_needed().await;
         }
         let topics: Vec<_> = shard.replicas().table().topics().cloned().collect();
         for topic in topics {
             sample.add_topic(shard, &topic);
-            glommio::yield_if_needed().await;
+            task::yield_if_needed().await;
         }
         sample
     }

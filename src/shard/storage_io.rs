@@ -8,12 +8,11 @@ use super::Shard;
 use super::timing::{self, Doing};
 use crate::clock::monotonic_ms;
 use crate::runtime::blocking::{Lane, blocking_in};
+use crate::runtime::file::{DirectFile, DmaBuffer, FileError, allocate_dma_buffer, is_cancelled};
 use crate::runtime::perturb::{Step, pause};
-use crate::runtime::reactor;
 use crate::runtime::signal::Signal;
-use glommio::GlommioError;
-use glommio::io::{DmaBuffer, DmaFile, OpenOptions};
-use resubmit::{is_cancelled, is_written, resubmit};
+use crate::runtime::task;
+use resubmit::{is_written, resubmit};
 use ringlog_machine::replica::TICK_INTERVAL_MS_MAX;
 use ringlog_storage::job::{self, Job, JobId, Output};
 use ringlog_storage::wal::writer::{CommitBuffer, Submission};
@@ -26,12 +25,12 @@ use std::sync::atomic::Ordering;
 /// How long a store counts as full after it found no room. It retries several times within that.
 const FULL_HOLD_MS: u64 = 1_000;
 
-/// A commit's memory: glommio's, so that the kernel may know it already.
+/// A commit's memory: the executor's, so that the kernel may know it already.
 pub struct DmaCommit(DmaBuffer);
 
 impl CommitBuffer for DmaCommit {
     fn with_capacity(bytes: usize) -> DmaCommit {
-        DmaCommit(glommio::allocate_dma_buffer(bytes))
+        DmaCommit(allocate_dma_buffer(bytes))
     }
 
     fn bytes_mut(&mut self) -> &mut [u8] {
@@ -46,7 +45,7 @@ impl CommitBuffer for DmaCommit {
 #[derive(Default)]
 pub(super) struct StorageIo {
     /// The WAL's files by number. A file stays open until it is removed.
-    files: RefCell<BTreeMap<u32, Rc<DmaFile>>>,
+    files: RefCell<BTreeMap<u32, DirectFile>>,
     /// Commits that wait for lagging segment writes. Every finished job wakes them.
     held_commits: RefCell<Vec<Rc<Signal>>>,
     pub commits_in_flight: Cell<usize>,
@@ -62,7 +61,7 @@ pub(super) fn start_commit(shard: &Rc<Shard>, commit: Submission<DmaCommit>) {
     format::raise_when_wanted(shard);
     shard.counters().wal_commits.increment();
     shard.timing.commit_begins(commit.last_lsn);
-    glommio::spawn_local(write_commit(Rc::clone(shard), commit)).detach();
+    task::spawn(write_commit(Rc::clone(shard), commit));
 }
 
 async fn write_commit(
@@ -84,9 +83,7 @@ async fn write_commit(
     wait_for_segments(&shard).await;
     pause(Step::Commit).await;
     let submitted = match handle {
-        Some(handle) => {
-            is_written(reactor::write_at(handle, Rc::clone(&buffer), position).await, buffer.len())
-        }
+        Some(handle) => is_written(handle.write_at(Rc::clone(&buffer), position).await, buffer.len()),
         None => Ok(false),
     };
     let written = match submitted {
@@ -123,34 +120,31 @@ async fn wait_for_segments(shard: &Shard) {
     }
 }
 
-async fn open_wal_file(shard: &Shard, file: u32) -> Result<Rc<DmaFile>, GlommioError<()>> {
+async fn open_wal_file(shard: &Shard, file: u32) -> Result<DirectFile, FileError> {
     if let Some(handle) = shard.storage.files.borrow().get(&file) {
-        return Ok(Rc::clone(handle));
+        return Ok(handle.clone());
     }
     // With O_DSYNC a commit needs no separate sync. It is one command if the device supports FUA.
-    let mut options = OpenOptions::new();
-    options.read(true).write(true).custom_flags(libc::O_DSYNC);
+    let flags = libc::O_DSYNC;
     #[cfg(feature = "mutants")]
-    if ringlog_storage::mutant::of_process() == Some("WalNotSynced") {
-        options.custom_flags(0);
-    }
+    let flags = if ringlog_storage::mutant::of_process() == Some("WalNotSynced") { 0 } else { flags };
     let path = shard.node.data_dir.join(shard.store().wal_path(file));
-    let opened = reactor::on_glommio(options.dma_open(&path)).await?;
-    Ok(Rc::clone(shard.storage.files.borrow_mut().entry(file).or_insert_with(|| Rc::new(opened))))
+    let opened = DirectFile::open(&path, flags).await?;
+    Ok(shard.storage.files.borrow_mut().entry(file).or_insert(opened).clone())
 }
 
 /// Closes an idle WAL file before it is removed, so that its space is freed and a later file with its number gets a new handle.
 async fn close_wal_file(shard: &Shard, file: u32) {
     let handle = shard.storage.files.borrow_mut().remove(&file);
     if let Some(handle) = handle
-        && let Err(error) = reactor::on_glommio(handle.close_rc()).await
+        && let Err(error) = handle.close().await
     {
         tracing::warn!(file, %error, "cannot close WAL file");
     }
 }
 
 pub(super) fn start_job(shard: &Rc<Shard>, id: JobId, job: Job) {
-    glommio::spawn_local(run_job(Rc::clone(shard), id, job)).detach();
+    task::spawn(run_job(Rc::clone(shard), id, job));
 }
 
 async fn run_job(shard: Rc<Shard>, id: JobId, job: Job) {

@@ -1,5 +1,5 @@
-//! Timeouts and sleeps of a shard's tasks. Housekeeping fires them; none has a glommio timer of its own, because the thread
-//! may stall for seconds when glommio first holds 257 timers (see `settle_timers` in `broker::executors`).
+//! Timeouts and sleeps of a shard's tasks. Housekeeping fires them; none has an executor timer of its own, because the thread
+//! may stall for seconds when its executor first holds 257 timers (see `runtime::timer::create_wheel`).
 
 use crate::clock::monotonic_ms;
 use crate::runtime::signal::Signal;

@@ -5,9 +5,9 @@
 
 use crate::api::table::{FAILOVER_SLOT, REPLICA_SLOT, slot_name};
 use crate::clock::{monotonic_ms, monotonic_ns, wall_ms};
+use crate::runtime::rings::Rings;
 use crate::shard::Shard;
 use crate::shard::connection::Conn;
-use crate::shard::rings::Rings;
 use crate::telemetry::metrics::ShardCounters;
 use crate::telemetry::report::{SlowRequest, Stall, ticks_us};
 use crate::telemetry::requests::{SLOTS, Tally};

@@ -1,6 +1,8 @@
 //! What `/latency` tells: where the time of all requests went so far, and the slowest and the stalls of the last minutes. The
 //! difference of two of these is what happened between them.
 
+pub use crate::runtime::rings::RingDepths;
+
 use super::histogram::{bucket_at, range_of};
 use super::requests::ALIKE_BUCKETS;
 use ringlog_machine::latency::{AnyStage, Stage, TICK_NS};
@@ -95,15 +97,6 @@ pub struct Stall {
     /// The queues of its io_uring rings when it was over; none where they cannot be seen.
     #[serde(default)]
     pub rings: Option<RingDepths>,
-}
-
-/// Operations in the io_uring rings of an executor: commits, sockets that are waited for, timers.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RingDepths {
-    /// Submitted, and not completed.
-    pub in_kernel: u32,
-    /// Completed, and not looked at by the executor: what waits for it.
-    pub completed: u32,
 }
 
 /// The length of so many ticks.

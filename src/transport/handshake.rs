@@ -5,7 +5,6 @@
 
 use super::{IoError, Transport, transfer};
 use crate::runtime::pool::CryptoPool;
-use crate::runtime::reactor;
 use crate::runtime::watchdog::Pulse;
 use crate::tls::{HANDSHAKE_RECORD, HandshakeError, NOT_TLS_ALERT, ServerTls, Stream};
 use std::io::{self, ErrorKind, Write};
@@ -57,7 +56,7 @@ impl Transport {
                 return Ok(());
             }
             self.when_readable(pulse, || stream.receive(self.socket())).await?;
-            let processed = reactor::remote(pool.run(move || (stream.process(), stream))).await;
+            let processed = pool.run(move || (stream.process(), stream)).await;
             pulse.beat();
             let result;
             (result, stream) = processed.ok_or(HandshakeError::Closed)?;

@@ -16,10 +16,9 @@ mod timestamp;
 pub(crate) use queued::QueuedTransport;
 
 use crate::clock::wall_ns;
-use crate::runtime::reactor;
+use crate::runtime::fd::{self, PollableFd};
 use crate::runtime::watchdog::Pulse;
 use crate::tls::Stream;
-use glommio::io::PollableFd;
 use ringlog_net::outgoing::Outgoing;
 use rustix::buffer::spare_capacity;
 use std::cell::RefCell;
@@ -159,12 +158,12 @@ impl Transport {
         if self.with_tls(Stream::has_input) == Some(true) {
             return Ok(());
         }
-        reactor::readable(&self.socket).await
+        fd::readable(&self.socket).await
     }
 
     /// Waits until a write can make progress, and reports the wake-up to the watchdog as work.
     pub(crate) async fn writable(&self, pulse: &Pulse) -> io::Result<()> {
-        reactor::writable(&self.socket).await?;
+        fd::writable(&self.socket).await?;
         pulse.beat();
         Ok(())
     }
@@ -226,7 +225,7 @@ pub(crate) mod tests {
 
     /// Runs a future on an executor of its own.
     pub(crate) fn run(test: impl Future<Output = ()>) {
-        glommio::LocalExecutor::default().run(test);
+        crate::runtime::executor::run(test);
     }
 
     /// A transport and the blocking socket at its other end.

@@ -2,6 +2,7 @@
 
 use super::{IoError, Transport};
 use crate::runtime::signal::Signal;
+use crate::runtime::task;
 use crate::runtime::watchdog::Pulse;
 use crate::tls::Stream;
 use bytes::Bytes;
@@ -103,7 +104,7 @@ impl QueuedTransport {
                 Ok(count) => {
                     on_sent(count);
                     // A socket that accepts every write must not starve the other tasks.
-                    glommio::yield_if_needed().await;
+                    task::yield_if_needed().await;
                 }
                 Err(IoError::WouldBlock) => self.transport.writable(pulse).await?,
                 Err(IoError::Closed) => return Err(ErrorKind::WriteZero.into()),

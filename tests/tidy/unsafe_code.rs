@@ -18,7 +18,7 @@ const MAY: &[(&str, &str)] = &[
     ("tests/chaos/preloaded.rs", "stands in front of the C library's clock"),
     ("tests/lib/confine.rs", "limits and seccomp filters for a child, set between fork and exec"),
     ("tests/lib/loop_device.rs", "where a loop device ends is told to its driver by ioctl"),
-    ("src/shard/rings.rs", "reads the counters of io_uring rings from a mapping that the kernel writes"),
+    ("src/runtime/rings.rs", "reads the counters of io_uring rings from a mapping that the kernel writes"),
     ("src/runtime/reactor/ring.rs", "submits operations to a shard's own io_uring"),
     ("src/transport/timestamp.rs", "receives a timestamp with recvmsg"),
     ("src/runtime/watchdog.rs", "interrupts a shard's thread with a signal (tgkill)"),

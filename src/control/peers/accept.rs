@@ -8,9 +8,10 @@ use super::inbox::{Account, Event, UNREAD_BYTES_MAX};
 use super::shell::Shell;
 use super::socket;
 use super::wire::{End, Reader, Wire};
+use crate::runtime::fd::{self, PollableFd};
+use crate::runtime::task;
+use crate::runtime::timer::sleep;
 use futures_lite::FutureExt;
-use glommio::io::PollableFd;
-use glommio::timer::sleep;
 use ringlog_machine::consensus;
 use ringlog_machine::metadata::{BrokerState, Image};
 use ringlog_machine::peer::admit::{self, Known, Own, Refusal, Service};
@@ -98,7 +99,7 @@ pub(super) async fn listen(shell: Rc<Shell>, listener: TcpListener) {
             shell.listener.wait().await;
             Ok(())
         };
-        let ready = listener.readable().or(stopped).await;
+        let ready = fd::readable(&listener).or(stopped).await;
         shell.pulse.beat();
         if shell.is_stopped() {
             return;
@@ -111,7 +112,7 @@ pub(super) async fn listen(shell: Rc<Shell>, listener: TcpListener) {
             match accepted {
                 Ok((stream, address)) => {
                     is_failing = false;
-                    glommio::spawn_local(serve(Rc::clone(&shell), stream, address)).detach();
+                    task::spawn(serve(Rc::clone(&shell), stream, address));
                 }
                 Err(error) => {
                     // Out of descriptors, or the peer went away again.

@@ -5,9 +5,9 @@ use super::dial::is_spoken;
 use super::shell::Shell;
 use super::socket;
 use super::wire::{Reader, Wire};
+use crate::runtime::fd::{self, PollableFd};
+use crate::runtime::timer::sleep;
 use futures_lite::FutureExt;
-use glommio::io::PollableFd;
-use glommio::timer::sleep;
 use ringlog_machine::peer::Identity;
 use ringlog_machine::peer::admit::judge_answer;
 use ringlog_machine::peer::link::HANDSHAKE_MS;
@@ -75,7 +75,7 @@ async fn greet(
 ) -> Option<(Attempt, Message)> {
     let stream = PollableFd::new(socket::connect(address).ok()?).ok()?;
     loop {
-        stream.writable().await.ok()?;
+        fd::writable(&stream).await.ok()?;
         shell.pulse.beat();
         match socket::outcome(stream.get_ref()) {
             None => {}

@@ -6,9 +6,9 @@ use super::exchange::Calls;
 use super::shell::Shell;
 use super::socket;
 use super::wire::{End, Reader, Wire};
+use crate::runtime::fd::{self, PollableFd};
 use crate::runtime::signal::Signal;
 use futures_lite::FutureExt;
-use glommio::io::PollableFd;
 use ringlog_machine::peer::admit::Refusal;
 use ringlog_machine::peer::line::Failure;
 use ringlog_machine::peer::table::{Peer, Route};
@@ -106,11 +106,11 @@ pub(super) async fn run(shell: Rc<Shell>, dialled: Rc<Dialled>) {
 /// Connects.
 async fn attempt(shell: &Rc<Shell>, dialled: &Rc<Dialled>) -> Result<Rc<Wire>, Over> {
     let failed = |error: std::io::Error| Over::Failed(socket::failure_to_connect(&error));
-    let unreachable = |_| Over::Failed(Failure::Unreachable);
+    let unreachable = || Over::Failed(Failure::Unreachable);
     let stream = socket::connect(dialled.address).map_err(failed)?;
-    let stream: PollableFd<TcpStream> = PollableFd::new(stream).map_err(unreachable)?;
+    let stream: PollableFd<TcpStream> = PollableFd::new(stream).map_err(|_| unreachable())?;
     loop {
-        let known = async { stream.writable().await.map_err(unreachable) };
+        let known = async { fd::writable(&stream).await.map_err(|_| unreachable()) };
         let given_up = async {
             dialled.cancelled.wait().await;
             Ok(())

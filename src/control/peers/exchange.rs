@@ -3,7 +3,7 @@
 
 use super::inbox::Account;
 use super::wire::Wire;
-use futures_channel::oneshot;
+use crate::runtime::oneshot;
 use ringlog_net::peer::{Answer, Message};
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;

@@ -34,13 +34,13 @@ mod tls;
 mod wire;
 
 use crate::clock::monotonic_ms;
+use crate::runtime::timer::sleep;
 use crate::runtime::watchdog::Pulse;
 use crate::telemetry::peers::PeerMetrics;
 use crate::tls::PeerTls;
 use bytes::Bytes;
 use dial::Dialled;
 use futures_lite::FutureExt;
-use glommio::timer::sleep;
 use ringlog_machine::consensus;
 use ringlog_machine::metadata::Image;
 use ringlog_machine::peer::discovery::Place;

@@ -2,7 +2,8 @@
 //! seconds, and must hold up neither the executor nor the one thread that does its other blocking work.
 
 use super::shell::Shell;
-use futures_channel::oneshot;
+use crate::runtime::oneshot;
+use crate::runtime::task;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, ToSocketAddrs};
@@ -45,13 +46,12 @@ fn start(shell: &Rc<Shell>) {
         // Where no thread can be had the sender is dropped, and the look-up has failed.
         let _ = std::thread::Builder::new().name("resolver".into()).spawn(run);
         let shell = Rc::clone(shell);
-        glommio::spawn_local(async move {
+        task::spawn(async move {
             let found: Option<Vec<IpAddr>> = told.await.ok().flatten();
             shell.pulse.beat();
             shell.resolver.running.set(shell.resolver.running.get() - 1);
             shell.discover(|discovery, now, out| discovery.resolved(now, lookup, found.as_deref(), out));
             start(&shell);
-        })
-        .detach();
+        });
     }
 }

@@ -14,6 +14,8 @@ use super::wire::{SCRATCH_BYTES, Scratch};
 use super::{Setup, Situation, bulk, status};
 use crate::clock::monotonic_ms;
 use crate::runtime::signal::Signal;
+use crate::runtime::task;
+use crate::runtime::timer;
 use crate::runtime::watchdog::Pulse;
 use crate::telemetry::peers::PeerMetrics;
 use crate::tls::PeerTls;
@@ -126,10 +128,10 @@ impl Shell {
             if let Ok(own) = listener.local_addr() {
                 shell.discovery.borrow_mut().add_own(own);
             }
-            glommio::spawn_local(accept::listen(Rc::clone(&shell), listener)).detach();
+            task::spawn(accept::listen(Rc::clone(&shell), listener));
         }
         shell.follow();
-        glommio::spawn_local(keep_time(Rc::clone(&shell))).detach();
+        task::spawn(keep_time(Rc::clone(&shell)));
         shell
     }
 
@@ -187,7 +189,7 @@ impl Shell {
                     let route = table::Route { peer, stream, connection };
                     let dialled = Rc::new(Dialled::new(route, address));
                     self.dialled.borrow_mut().insert(connection, Rc::clone(&dialled));
-                    glommio::spawn_local(dial::run(Rc::clone(self), dialled)).detach();
+                    task::spawn(dial::run(Rc::clone(self), dialled));
                 }
             }
             action::Action::Up { connection, identity } => self.came_up(connection, stream, identity),
@@ -421,7 +423,7 @@ async fn keep_time(shell: Rc<Shell>) {
         // At least a millisecond lies between two looks, whatever a deadline says.
         let next = shell.next_deadline(now).max(now + 1);
         shell.armed_ms.set(next);
-        let comes = glommio::timer::sleep(Duration::from_millis(next - now));
+        let comes = timer::sleep(Duration::from_millis(next - now));
         comes.or(shell.timer.wait()).await;
         shell.armed_ms.set(0);
         if !shell.is_stopped() {

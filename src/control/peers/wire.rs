@@ -5,12 +5,13 @@
 
 use super::book::{Book, Pings};
 use super::socket::{failure_of_connection, set_up};
+use crate::runtime::fd::PollableFd;
 use crate::runtime::signal::Signal;
+use crate::runtime::task;
 use crate::runtime::watchdog::Pulse;
 use crate::tls::Stream;
 use crate::transport::{IoError, QueuedTransport, Transport};
 use bytes::Bytes;
-use glommio::io::PollableFd;
 use ringlog_machine::peer::line::Failure;
 use ringlog_net::peer::{Decoder, Expect, Frame, FrameError, Message, VERSION_HIGHEST};
 use std::cell::{Cell, RefCell};
@@ -61,7 +62,7 @@ impl Wire {
             is_securing: Cell::new(false),
             room: Signal::default(),
         });
-        glommio::spawn_local(Rc::clone(&wire).write(pulse)).detach();
+        task::spawn(Rc::clone(&wire).write(pulse));
         wire
     }
 
@@ -225,7 +226,7 @@ impl Reader {
                 on_bytes();
                 let frame = decoded.map_err(End::Malformed)?;
                 // A peer that sends without pause must not starve the other connections.
-                glommio::yield_if_needed().await;
+                task::yield_if_needed().await;
                 Ok(frame)
             }
             Err(IoError::WouldBlock) => {

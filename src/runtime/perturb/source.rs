@@ -169,11 +169,11 @@ pub async fn pause(step: Step) {
     };
     let number = source.comes(step);
     while !source.goes_on(step, number) {
-        crate::runtime::reactor::sleep(GATE_PERIOD).await;
+        crate::runtime::timer::sleep(GATE_PERIOD).await;
     }
     if us > 0 {
         source.paused.fetch_add(1, Ordering::Relaxed);
-        crate::runtime::reactor::sleep(Duration::from_micros(us as u64)).await;
+        crate::runtime::timer::sleep(Duration::from_micros(us as u64)).await;
     }
 }
 

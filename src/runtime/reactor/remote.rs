@@ -2,12 +2,10 @@
 
 use crossbeam_queue::SegQueue;
 use std::fs::File;
-use std::future::poll_fn;
 use std::io::Write;
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
-use std::task::{Context, Wake, Waker};
+use std::task::{Wake, Waker};
 
 /// The tasks of one executor that other threads have woken.
 pub(super) struct RemoteWakes {
@@ -41,14 +39,9 @@ impl RemoteWakes {
         RemoteWakes { woken: SegQueue::new(), is_asleep: AtomicBool::new(false), eventfd }
     }
 
-    /// Awaits `future` with a waker that goes through this queue.
-    pub(super) async fn relay<T>(self: &Arc<Self>, future: impl Future<Output = T>) -> T {
-        let mut future = pin!(future);
-        poll_fn(|cx| {
-            let relay = Waker::from(Arc::new(Relay { task: cx.waker().clone(), wakes: Arc::clone(self) }));
-            future.as_mut().poll(&mut Context::from_waker(&relay))
-        })
-        .await
+    /// A waker that wakes `task` through this queue.
+    pub(super) fn relay(self: &Arc<Self>, task: &Waker) -> Waker {
+        Waker::from(Arc::new(Relay { task: task.clone(), wakes: Arc::clone(self) }))
     }
 
     /// Announces that the driver is about to sleep. Returns false if it must not, because a wake-up is waiting.

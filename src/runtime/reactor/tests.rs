@@ -1,9 +1,12 @@
 //! The executors here have a preemption timer that never fires, so what the driver misses is missed for good.
 
 use super::*;
+use crate::runtime::mailbox::Mailbox;
+use crate::runtime::oneshot;
+use crate::runtime::task::spawn_detached;
+use crate::runtime::timer::sleep;
 use crate::runtime::watchdog::{Pulse, Watchdog, Watched};
 use crate::transport::tests::pair;
-use futures_channel::oneshot;
 use futures_lite::future::{poll_once, yield_now};
 use glommio::LocalExecutorBuilder;
 use glommio::io::OpenOptions;
@@ -77,7 +80,7 @@ fn more_operations_than_the_ring_holds_all_complete() {
         let own = Rc::new(own);
         let wait = |_| {
             let own = Rc::clone(&own);
-            glommio::spawn_local(async move { readable(&own).await.unwrap() })
+            spawn_detached(async move { readable(&own).await.unwrap() })
         };
         let waits: Vec<_> = (0..2_000).map(wait).collect();
         while depths().0 < 2_000 {
@@ -102,7 +105,7 @@ fn an_abandoned_poll_releases_its_socket() {
         drop(wait);
         drop(transport);
         std::thread::spawn(move || closed.send(peer.read(&mut [0]).unwrap()));
-        assert_eq!(remote(is_closed).await, Ok(0));
+        assert_eq!(is_closed.await, Ok(0));
     });
 }
 
@@ -115,8 +118,7 @@ fn a_ring_that_is_always_ready_starves_neither_other_threads_nor_glommio() {
                 writable(&own).await.unwrap();
             }
         });
-        let (sender, receiver) = oneshot::channel();
-        let mut receiver = Box::pin(remote(receiver));
+        let (sender, mut receiver) = oneshot::channel();
         assert!(poll_once(&mut receiver).await.is_none());
         std::thread::spawn(move || sender.send(7));
         assert_eq!(receiver.await, Ok(7));
@@ -139,9 +141,29 @@ fn no_remote_wake_up_is_lost_in_either_kind_of_sleep() {
         for round in 0..5_000 {
             let (sender, response) = oneshot::channel();
             requests.send((round, sender)).unwrap();
-            let response = remote(response);
             assert_eq!(if round % 3 == 0 { on_glommio(response).await } else { response.await }, Ok(round));
         }
+    });
+}
+
+#[test]
+fn cross_thread_channels_wake_their_task_through_the_driver() {
+    /// Whether `send` queues a wake-up for the driver while `receive` waits.
+    async fn is_relayed(receive: impl Future, send: impl FnOnce()) -> bool {
+        let (mut receive, reactor) = (std::pin::pin!(receive), current().unwrap());
+        assert!(poll_once(&mut receive).await.is_none());
+        send();
+        let is_queued = !reactor.remote.begin_sleep();
+        reactor.remote.end_sleep();
+        is_queued
+    }
+    run(|| async {
+        let (sender, receiver) = oneshot::channel::<()>();
+        assert!(is_relayed(receiver, || drop(sender)).await);
+        let mailbox = Mailbox::default();
+        assert!(is_relayed(mailbox.receive(), || mailbox.send(())).await);
+        let (sender, receiver) = oneshot::local::<()>();
+        assert!(!is_relayed(receiver, || drop(sender)).await);
     });
 }
 

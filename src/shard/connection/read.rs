@@ -3,6 +3,7 @@
 
 use super::{Conn, SCRATCH_BYTES, login};
 use crate::clock::monotonic_ms;
+use crate::runtime::task;
 use crate::security::admission::Problem;
 use crate::shard::timing::{self, Doing};
 use crate::shard::{Shard, dispatch, quotas};
@@ -84,7 +85,7 @@ async fn read_scratch(shard: &Rc<Shard>, conn: &Rc<Conn>) -> Option<Unread> {
             shard.pump();
             timing::check_stall(shard, Doing::Requests, conn.last_byte_ns.get());
             // A client that sends without pause must not starve the others.
-            glommio::yield_if_needed().await;
+            task::yield_if_needed().await;
             return match rest {
                 Ok(partial) => Some(Unread::Partial(partial)),
                 Err((rest, stop)) => resume(shard, conn, rest, stop).await,
@@ -192,7 +193,7 @@ async fn receive(shard: &Shard, conn: &Rc<Conn>, partial: &mut Partial) -> Resul
             Ok(count) => {
                 conn.last_byte_ns.set(shard.timing.read_clock());
                 conn.machine.borrow_mut().received(shard.timing.now_ms(), count);
-                glommio::yield_if_needed().await;
+                task::yield_if_needed().await;
             }
             Err(IoError::WouldBlock) if conn.wait_readable(shard).await => {}
             Err(IoError::Closed) => return Err(CloseReason::Client),

@@ -5,7 +5,6 @@ use super::Conn;
 use super::login::report;
 use crate::api::sasl::{self as api, Reply};
 use crate::clock::{monotonic_ms, wall_ms};
-use crate::runtime::reactor;
 use crate::security::Listener;
 use crate::security::admission::Problem;
 use crate::shard::{Shard, audit};
@@ -80,13 +79,12 @@ pub(in crate::shard) async fn authenticate(
         step = match step {
             Ok(Step::Challenge(message)) => return Ok(Reply { message, lifetime_ms: None }),
             Ok(Step::CheckPassword(check)) => {
-                let matched = reactor::remote(pool.run(move || check.run())).await.unwrap_or_default();
+                let matched = pool.run(move || check.run()).await.unwrap_or_default();
                 state.input(shard, |sasl, context| sasl.password_checked(context, &matched))
             }
             Ok(Step::CheckToken(token)) => {
                 let validator = state.listener.oauth.clone().expect("OAUTHBEARER has a validator");
-                let token =
-                    reactor::remote(pool.run(move || validator.validate(token.expose(), wall_ms()))).await;
+                let token = pool.run(move || validator.validate(token.expose(), wall_ms())).await;
                 let token = token.unwrap_or_else(|| Err("the broker could not check it".to_owned()));
                 state.input(shard, |sasl, context| sasl.token_checked(context, token))
             }

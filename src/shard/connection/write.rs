@@ -1,6 +1,7 @@
 //! The writer of a client connection: it sends responses in request order, with vectored writes.
 
 use super::{Answer, Conn, Response};
+use crate::runtime::task;
 use crate::shard::Shard;
 use crate::shard::file_reads::is_disk_busy;
 use crate::shard::memory::Held;
@@ -78,7 +79,7 @@ pub(super) async fn write_loop(shard: Rc<Shard>, conn: Rc<Conn>) {
                 conn.wake_reader();
                 if conn.encrypts() && !pieces.is_empty() {
                     // A client that reads as fast as the shard encrypts never blocks the socket.
-                    glommio::yield_if_needed().await;
+                    task::yield_if_needed().await;
                 }
             }
             Err(IoError::WouldBlock) => {

@@ -5,13 +5,13 @@ mod unreadable;
 
 use super::OFFSETS_TOPIC;
 use crate::clock::monotonic_ms;
+use crate::runtime::oneshot;
 use crate::runtime::perturb::{Perturbation, Step};
 use crate::shard::Shard;
 use crate::shard::compat::Partition;
 use crate::shard::tests::lab::{Lab, wait};
 use crate::shard::tests::leadership::{lead, publish, replicate, set_in_sync};
 use bytes::Bytes;
-use futures_channel::oneshot;
 use kafka_protocol::messages::alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use kafka_protocol::messages::join_group_request::JoinGroupRequestProtocol;
 use kafka_protocol::messages::offset_commit_request::{

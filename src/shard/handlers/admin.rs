@@ -6,6 +6,7 @@ use crate::api::{
     Outcomes, alter_configs, create_partitions, create_topics, delete_topics, describe_configs,
     incremental_alter_configs, list_config_resources,
 };
+use crate::runtime::task;
 use crate::shard::memory::Held;
 use crate::shard::{access, quotas};
 use crate::telemetry::levels;
@@ -115,7 +116,7 @@ pub(super) async fn describe_configs(
     for result in describe_configs::results(call.version, &request, call.view(&image), &loggers) {
         // A request may name thousands of resources. One that names a single resource never yields.
         if !described.is_empty() {
-            glommio::yield_if_needed().await;
+            task::yield_if_needed().await;
         }
         described.push(result);
     }
@@ -203,7 +204,7 @@ mod tests {
                 connection: 0,
             };
             // Until this returns, the executor says to every task that it has run for long enough.
-            while !glommio::executor().need_preempt() {
+            while !crate::runtime::task::need_preempt() {
                 std::thread::yield_now();
             }
             let mut described =

@@ -4,6 +4,7 @@ use super::{Call, transactions};
 use crate::api::access::Authorized;
 use crate::api::init_producer_id;
 use crate::runtime::signal::Signal;
+use crate::runtime::task;
 use crate::shard::Shard;
 use kafka_protocol::messages::*;
 use ringlog_machine::error::ErrorCode;
@@ -67,7 +68,7 @@ async fn new_producer_ids(shard: &Rc<Shard>) {
     shard.requests.producer_ids.waiting.borrow_mut().push(Rc::clone(&signal));
     if !is_proposed {
         // The task outlives the requests that time out, so that their retries find the block.
-        glommio::spawn_local(allocate_producer_ids(Rc::clone(shard))).detach();
+        task::spawn(allocate_producer_ids(Rc::clone(shard)));
     }
     signal.wait().await;
 }

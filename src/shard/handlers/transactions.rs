@@ -12,6 +12,7 @@ use crate::api::{
     add_offsets_to_txn, add_partitions_to_txn, describe_transactions, end_txn, list_transactions,
     write_txn_markers,
 };
+use crate::runtime::task;
 use crate::shard::{Shard, access, queries, transactions};
 use kafka_protocol::messages::*;
 use ringlog_machine::error::ErrorCode;
@@ -91,7 +92,7 @@ pub(super) async fn describe_transactions(
         let found =
             async { transactions::read(&call.shard, partition_of(&image, id)?, describe).await }.await;
         states.push(describe_transactions::state(id, found, access::of(call, &image)));
-        glommio::yield_if_needed().await;
+        task::yield_if_needed().await;
     }
     DescribeTransactionsResponse::default().with_transaction_states(states)
 }
@@ -114,7 +115,7 @@ pub(super) async fn list_transactions(
                 listed.extend(filter.show(&entry, access::of(call, &image)));
                 // A pattern may be slow, and the ids many.
                 call.shard.pulse().beat();
-                glommio::yield_if_needed().await;
+                task::yield_if_needed().await;
             }
         }
         Ok(listed)

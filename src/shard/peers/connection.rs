@@ -1,11 +1,12 @@
 //! A connection between shards of two brokers, for replication or for the calls of transactions.
 
 use super::frame::{self, Message};
+use crate::runtime::fd::PollableFd;
+use crate::runtime::task;
 use crate::shard::Shard;
 use crate::shard::timing::{self, Doing};
 use crate::transport::{IoError, QueuedTransport, Transport};
 use bytes::Bytes;
-use glommio::io::PollableFd;
 use ringlog_machine::partition::Broken;
 use std::net::TcpStream;
 use std::rc::Rc;
@@ -23,12 +24,11 @@ impl Connection {
         let link = QueuedTransport::new(Transport::resume(PollableFd::new(socket).ok()?, tls));
         let connection = Rc::new(Connection { link });
         let (writer, pulse) = (Rc::clone(&connection), Arc::clone(&shard.node.pulses[shard.id]));
-        glommio::spawn_local(async move {
+        task::spawn(async move {
             // Closing ends the reader, whose caller handles the loss of the connection whatever its cause.
             let _ = writer.link.write_loop(&pulse, |_| {}).await;
             writer.close();
-        })
-        .detach();
+        });
         Some(connection)
     }
 
@@ -66,7 +66,7 @@ impl Connection {
                     shard.timing.heard_from(node);
                     shard.pump();
                     timing::check_stall(shard, Doing::Replicas, began_ns);
-                    glommio::yield_if_needed().await;
+                    task::yield_if_needed().await;
                 }
                 Err(ReadError::Io(IoError::WouldBlock)) if !self.link.is_closed() => {
                     reader.release_buffer();

@@ -3,6 +3,7 @@
 use super::Shard;
 use crate::clock::monotonic_ms;
 use crate::runtime::blocking::{Lane, blocking_in};
+use crate::runtime::task;
 use crate::version_file::{COMPACTION_FORMAT, DIRECT_FORMAT, raise_format};
 use ringlog_machine::metadata::features::LEVEL_4;
 use ringlog_storage::store::DIRECT_RUN_BYTES;
@@ -24,7 +25,7 @@ pub(in crate::shard) fn raise_when_wanted(shard: &Rc<Shard>) {
     };
     if monotonic_ms() >= shard.storage.next_format_attempt_ms.get() {
         shard.storage.next_format_attempt_ms.set(u64::MAX);
-        glommio::spawn_local(raise(Rc::clone(shard), format)).detach();
+        task::spawn(raise(Rc::clone(shard), format));
     }
 }
 

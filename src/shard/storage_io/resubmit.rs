@@ -6,27 +6,17 @@
 //! short write, and its error is the disk's own. Segments and the metadata log are always written that way.
 
 use crate::runtime::blocking::{Lane, blocking_in};
-use glommio::GlommioError;
+use crate::runtime::file::{FileError, is_cancelled};
 use ringlog_storage::chunk::AlignedBuffer;
 use ringlog_storage::disk::{Disk, Open, sync_failed};
 use std::io;
 use std::sync::Arc;
 
-/// Whether a request was cancelled. glommio reports ECANCELED as ETIMEDOUT, so a timeout of the device counts too: the
-/// same bytes are then written and synced once more, and a second error is fatal.
-pub(super) fn is_cancelled(error: &GlommioError<()>) -> bool {
-    let (GlommioError::IoError(source) | GlommioError::EnhancedIoError { source, .. }) = error else {
-        return false;
-    };
-    // A failed open keeps the kind of its error, but not always the number.
-    source.kind() == io::ErrorKind::TimedOut || source.raw_os_error() == Some(libc::ECANCELED)
-}
-
 /// Whether a write of `len` bytes is complete. If it is not, it must be [resubmitted](resubmit).
 ///
 /// # Errors
 /// The disk failed.
-pub(super) fn is_written(result: Result<usize, GlommioError<()>>, len: usize) -> io::Result<bool> {
+pub(super) fn is_written(result: Result<usize, FileError>, len: usize) -> io::Result<bool> {
     match result {
         Ok(written) => Ok(written == len),
         Err(error) if is_cancelled(&error) => Ok(false),
@@ -62,7 +52,7 @@ mod tests {
 
     #[test]
     fn only_an_error_of_the_disk_fails_a_write() {
-        let failed = |code| Err(GlommioError::IoError(io::Error::from_raw_os_error(code)));
+        let failed = |code| Err(FileError::from(io::Error::from_raw_os_error(code)));
         assert!(is_written(Ok(8192), 8192).unwrap());
         for incomplete in [Ok(0), Ok(4096), failed(libc::ECANCELED), failed(libc::ETIMEDOUT)] {
             assert!(!is_written(incomplete, 8192).unwrap());

@@ -3,6 +3,7 @@
 use super::lab::{Lab, wait};
 use crate::node::ControlMessage;
 use crate::runtime::perturb::{Perturbation, Step};
+use crate::runtime::task;
 use crate::shard::produce::forward::Item;
 use crate::shard::{Message, outbox, scratch};
 use bytes::Bytes;
@@ -114,7 +115,7 @@ fn all_outboxes_leave_before_a_message_or_a_proposal_and_by_the_end_of_the_turn(
             futures_lite::future::yield_now().await;
             sender.send(shard.requests.outboxes.is_empty()).unwrap();
         };
-        glommio::spawn_local(task).detach();
+        task::spawn(task);
     });
     assert_eq!(is_empty.recv(), Ok(true));
 }

@@ -2,9 +2,9 @@
 
 use super::lab::{Lab, wait};
 use crate::node::ControlMessage;
+use crate::runtime::oneshot::{self, Receiver};
 use crate::runtime::perturb::Perturbation;
 use crate::shard::Message;
-use futures_channel::oneshot::{self, Receiver};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{Command, NewTopic, Reply};
 use std::sync::mpsc;

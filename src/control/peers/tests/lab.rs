@@ -2,13 +2,16 @@
 
 use crate::control::peers::inbox::Event;
 use crate::control::peers::{Lost, PeerState, Peers, Responder, Setup, Situation};
+use crate::runtime::executor::{Builder, ExecutorJoinHandle, Placement};
 use crate::runtime::mailbox::Mailbox;
+use crate::runtime::oneshot;
+use crate::runtime::task;
+use crate::runtime::timer;
 use crate::runtime::watchdog::{Pulse, Watchdog, Watched};
 use crate::telemetry::peers::PeerMetrics;
 use crate::tls::PeerTls;
 use bytes::Bytes;
 use futures_lite::FutureExt;
-use glommio::{ExecutorJoinHandle, LocalExecutorBuilder, Placement};
 use ringlog_machine::consensus;
 use ringlog_machine::metadata::{Broker, BrokerState, Capacity, Endpoint, Image, Record};
 use ringlog_machine::peer::action::Hint;
@@ -193,10 +196,8 @@ impl Node {
             metrics: Arc::clone(&metrics),
         };
         let (inner, told, written) = (Arc::clone(&jobs), Arc::clone(&seen), log.clone());
-        let executor = LocalExecutorBuilder::new(Placement::Unbound)
-            .preempt_timer(Duration::from_millis(10))
-            .io_memory(64 << 10)
-            .spawn(move || run(setup, tls, inner, told, written, pulse))
+        let executor = Builder::new("peers", Placement::Unbound, 64 << 10)
+            .spawn(None, move || run(setup, tls, inner, told, written, pulse))
             .unwrap();
         let _watchdog = Watchdog::start(vec![watched]).unwrap();
         Node { identity, address, jobs, seen, log, metrics, executor: Some(executor), _watchdog }
@@ -396,16 +397,19 @@ async fn run(
     let subscriber = tracing_subscriber::fmt().with_max_level(tracing::Level::DEBUG).with_ansi(false);
     let _log = tracing::subscriber::set_default(subscriber.with_writer(writer).finish());
     let peers = Peers::start_with(setup, tls);
-    let serving = glommio::spawn_local(serve(peers.clone(), seen, Arc::clone(&pulse)));
+    let (running, stopped) = oneshot::local::<()>();
+    let stopped = async { _ = stopped.await };
+    let serving = task::spawn_detached(stopped.or(serve(peers.clone(), seen, Arc::clone(&pulse))));
     while let Some(job) = jobs.receive().await {
         pulse.beat();
-        glommio::spawn_local(job(peers.clone())).detach();
+        task::spawn(job(peers.clone()));
     }
     peers.0.stop();
-    serving.cancel().await;
+    drop(running);
+    serving.await;
     // Every task holds the shell until it has seen that it is over.
     while Rc::strong_count(&peers.0) > 1 {
-        let look = async { glommio::timer::sleep(LOOK).await };
+        let look = async { timer::sleep(LOOK).await };
         look.or(std::future::pending()).await;
     }
     pulse.leave();

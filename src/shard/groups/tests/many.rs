@@ -5,6 +5,7 @@ use super::{
     committed, fetch, fetched, held, look, send, text,
 };
 use crate::runtime::perturb::{Perturbation, Step};
+use crate::runtime::task;
 use crate::shard::coordinators::load;
 use crate::shard::tests::lab::{Lab, wait};
 use kafka_protocol::messages::DeleteGroupsRequest;
@@ -96,7 +97,7 @@ fn others_have_their_turns_while_a_log_is_loaded() {
         });
         let Some(CoordinatorEffect::Load(id)) = effect else { panic!("a new coordinator loads its log") };
         // Until this returns, the executor says to every task that it has run for long enough.
-        while !glommio::executor().need_preempt() {
+        while !task::need_preempt() {
             std::thread::yield_now();
         }
         let mut load = pin!(load(Rc::clone(shard), id));

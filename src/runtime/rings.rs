@@ -6,14 +6,23 @@
 
 use crate::host::{self, RingLayout};
 use crate::runtime::reactor;
-use crate::telemetry::report::RingDepths;
 use memmap2::{MmapOptions, MmapRaw};
+use serde::{Deserialize, Serialize};
 use std::fs;
 use std::os::fd::RawFd;
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// What is mapped of a ring: its heads and tails come first.
 const HEAD_BYTES: usize = 4096;
+
+/// The operations in an executor's io_uring rings: commits, socket polls and timers.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RingDepths {
+    /// Submitted, and not completed.
+    pub in_kernel: u32,
+    /// Completed, and not yet reaped by the executor.
+    pub completed: u32,
+}
 
 /// The rings of one executor.
 pub struct Rings {
@@ -104,7 +113,7 @@ mod tests {
             for _ in 0..SOCKETS {
                 let other = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
                 let mut own = listener.accept().await.unwrap();
-                glommio::spawn_local(async move { own.read(&mut [0]).await }).detach();
+                crate::runtime::task::spawn(async move { drop(own.read(&mut [0]).await) });
                 others.push(other);
             }
             while rings.depths().in_kernel < SOCKETS {
