@@ -37,7 +37,11 @@ pub use ringlog_machine::fetch_session;
 
 pub use ringlog_machine::group;
 
-pub use ringlog_machine::latency;
+/// Where the time of a request goes: its stages, and the slowest requests.
+pub mod latency {
+    pub use ringlog_machine::latency::compat::Stage;
+    pub use ringlog_machine::latency::*;
+}
 
 /// The metadata state machine: brokers, topics, partitions and settings of the cluster.
 pub mod metadata {

@@ -11,7 +11,7 @@ use crate::shard::connection::Conn;
 use crate::telemetry::metrics::ShardCounters;
 use crate::telemetry::report::{SlowRequest, Stall, ticks_us};
 use crate::telemetry::requests::{SLOTS, Tally};
-use ringlog_machine::latency::{AnyStage, Appended, Commits, Done, KEPT_MINUTES, Slowest, Stage, Trace};
+use ringlog_machine::latency::{Appended, Commits, Done, KEPT_MINUTES, Slowest, Stage, Trace};
 use ringlog_machine::replica::{AppendTiming, Time, Until};
 use ringlog_net::TopicRef;
 use ringlog_storage::wal::Lsn;
@@ -220,8 +220,7 @@ impl Timing {
     #[cold]
     fn keep_slow(&self, conn: &Conn, traced: &Traced) {
         let Traced { slot, trace, bytes, last_replica, ref partition } = *traced;
-        let stages = AnyStage::all()
-            .map(|stage| (stage.name().to_owned(), ticks_us(trace.all_spent()[stage.index()].into())));
+        let stages = Stage::all().map(|stage| (stage.name().to_owned(), ticks_us(trace.spent(stage).into())));
         let slow = SlowRequest {
             at_ms: wall_ms(),
             api: slot_name(slot.into()).to_owned(),

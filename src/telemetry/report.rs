@@ -5,7 +5,7 @@ pub use crate::runtime::rings::RingDepths;
 
 use super::histogram::{bucket_at, range_of};
 use super::requests::ALIKE_BUCKETS;
-use ringlog_machine::latency::{AnyStage, Stage, TICK_NS};
+use ringlog_machine::latency::{Stage, TICK_NS};
 use serde::{Deserialize, Serialize};
 
 /// All that a broker tells.
@@ -213,8 +213,8 @@ impl ApiReport {
         let alike = self.total.buckets.iter().filter(|(bucket, _)| bucket / ALIKE_BUCKETS == group);
         let count = alike.map(|(_, count)| count).sum::<u64>().max(1) as f64;
         let sums = self.alike.iter().find(|(other, _)| *other == group).map_or(&[][..], |(_, sums)| sums);
-        let mean = |stage: AnyStage| Some((stage.name(), ticks_us(*sums.get(stage.index())?) / count));
-        AnyStage::all().filter_map(mean).filter(|(_, us)| *us > 0.0).collect()
+        let mean = |stage: Stage| Some((stage.name(), ticks_us(*sums.get(stage as usize)?) / count));
+        Stage::all().filter_map(mean).filter(|(_, us)| *us > 0.0).collect()
     }
 
     /// Like [`stages_at`](Self::stages_at), but scaled so that the stages add up to the quantile. `wait` is not part of
@@ -242,7 +242,7 @@ impl ApiReport {
                 None => self.stages.push((name.clone(), counts.clone())),
             }
         }
-        let place = |name: &str| AnyStage::all().position(|stage| stage.name() == name);
+        let place = |name: &str| Stage::all().position(|stage| stage.name() == name);
         self.stages.sort_by_key(|(name, _)| place(name));
     }
 

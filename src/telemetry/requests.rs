@@ -5,7 +5,7 @@ use super::latency;
 use super::report::{ApiReport, Counts, ExecutorReport, SlowRequest, Stall};
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder};
 use prometheus_client::metrics::MetricType;
-use ringlog_machine::latency::{AnyStage, TICK_NS, Trace};
+use ringlog_machine::latency::{Stage, TICK_NS, Trace};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, OnceLock, PoisonError};
@@ -22,14 +22,14 @@ const ALIKE: usize = BUCKETS / ALIKE_BUCKETS;
 struct Times {
     total: Histogram,
     /// A stage in which a request spent no time is not counted.
-    stages: [Histogram; AnyStage::COUNT],
+    stages: [Histogram; Stage::COUNT],
     /// What requests of about the same total spent in each stage: the sums, in ticks.
-    alike: [[AtomicU64; AnyStage::COUNT]; ALIKE],
+    alike: [[AtomicU64; Stage::COUNT]; ALIKE],
 }
 
 impl Default for Times {
     fn default() -> Times {
-        let alike = [const { [const { AtomicU64::new(0) }; AnyStage::COUNT] }; ALIKE];
+        let alike = [const { [const { AtomicU64::new(0) }; Stage::COUNT] }; ALIKE];
         Times { total: Histogram::default(), stages: Default::default(), alike }
     }
 }
@@ -90,8 +90,8 @@ impl RequestTimes {
         let api = |(slot, times): (usize, &Times)| ApiReport {
             api: name(slot).to_owned(),
             total: counts(&times.total),
-            stages: AnyStage::all()
-                .map(|stage| (stage.name().to_owned(), counts(&times.stages[stage.index()])))
+            stages: Stage::all()
+                .map(|stage| (stage.name().to_owned(), counts(&times.stages[stage as usize])))
                 .filter(|(_, counts)| counts.count() > 0)
                 .collect(),
             alike: times

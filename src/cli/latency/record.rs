@@ -21,7 +21,7 @@ use crate::cli::hdr::{self, new_histogram};
 use crate::telemetry::histogram::{bucket_of, range_of};
 use crate::telemetry::report::{ApiReport, Counts, Report};
 use crate::telemetry::requests::ALIKE_BUCKETS;
-use ringlog_machine::latency::{AnyStage, TICK_NS};
+use ringlog_machine::latency::{Stage, TICK_NS};
 
 /// The quantiles at which stages are told together, and their names.
 const QUANTILES: [(f64, &str); 3] = [(0.5, "p50"), (0.99, "p99"), (0.999, "p99.9")];
@@ -49,7 +49,7 @@ pub fn write(log: &mut hdr::Log<'_>, report: &Report, at_ms: u64, took_ms: u64) 
         for (stage, counts) in &api.stages {
             line(&format!("{}/{stage}", api.api), &histogram_of(counts))?;
         }
-        for stage in AnyStage::all() {
+        for stage in Stage::all() {
             let weighted = by_latency(&api, stage);
             if !weighted.is_empty() {
                 line(&format!("{}/{}{BY_LATENCY}", api.api, stage.name()), &weighted)?;
@@ -68,10 +68,10 @@ pub fn write(log: &mut hdr::Log<'_>, report: &Report, at_ms: u64, took_ms: u64) 
     if stalls.is_empty() { Ok(()) } else { line(STALLS, &stalls) }
 }
 
-fn by_latency(api: &ApiReport, stage: AnyStage) -> Histogram<u64> {
+fn by_latency(api: &ApiReport, stage: Stage) -> Histogram<u64> {
     let mut histogram = new_histogram();
     for (band, sums) in &api.alike {
-        if let Some(ticks) = sums.get(stage.index()).filter(|ticks| **ticks > 0) {
+        if let Some(ticks) = sums.get(stage as usize).filter(|ticks| **ticks > 0) {
             let (lower_bound, _) = range_of(band * ALIKE_BUCKETS);
             histogram.saturating_record_n(u64::from(lower_bound) * TICK_NS, ticks * TICK_NS);
         }

@@ -5,6 +5,8 @@
 
 mod arrivals;
 mod commits;
+#[doc(hidden)]
+pub mod compat;
 mod slowest;
 mod trace;
 
@@ -12,6 +14,4 @@ mod trace;
 pub use arrivals::Arrivals;
 pub use commits::{Appended, Commits, Done};
 pub use slowest::{KEPT_MINUTES, Slowest};
-#[doc(hidden)]
-pub use trace::AnyStage;
 pub use trace::{Stage, TICK_NS, Trace};

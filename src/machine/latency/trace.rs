@@ -4,16 +4,24 @@
 pub const TICK_NS: u64 = 64;
 
 macro_rules! stages {
-    ($($stage:ident = $name:literal: $what:literal,)*) => {
-        /// What a request waits for, in the order in which it usually does.
-        #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    ($($stage:ident = $index:literal, $name:literal: $what:literal,)*) => {
+        /// What a request waits for. The discriminant is its index in the arrays of `/latency`, so a new stage takes the next
+        /// unused one.
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Stage {
-            $(#[doc = $what] $stage,)*
+            $(#[doc = $what] $stage = $index,)*
         }
 
         impl Stage {
-            /// All of them.
+            /// All stages, in the order in which a request usually passes them.
             pub const ALL: &[Stage] = &[$(Stage::$stage,)*];
+            /// The number of stages.
+            pub const COUNT: usize = Stage::ALL.len();
+
+            /// Iterates over [`ALL`](Self::ALL).
+            pub fn all() -> impl Iterator<Item = Stage> {
+                Stage::ALL.iter().copied()
+            }
 
             /// As metrics, tables and pictures call it.
             #[must_use]
@@ -31,56 +39,20 @@ macro_rules! stages {
 }
 
 stages! {
-    Receive = "receive": "Receiving the request, from the read of its first byte.",
-    Queue = "queue": "Waiting for memory, and for earlier requests of the connection.",
-    Forward = "forward": "Waiting for the partition's shard.",
-    Append = "append": "Validating the records and appending them in memory.",
-    Log = "log": "Waiting for the WAL write to start.",
-    Sync = "sync": "Waiting for the WAL write to become durable.",
-    Replicate = "replicate": "Waiting for the in-sync followers.",
-    Wait = "wait": "Waiting as the client asked: for new records, or for other group members.",
-    Read = "read": "Finding and reading records.",
-    Work = "work": "Any other processing.",
-    Answer = "answer": "Waiting for the response to be complete and next in order.",
-    Send = "send": "Writing the response to the socket.",
-    Notice = "notice": "Detecting that a broker has failed.",
-}
-
-/// Every stage that is reported. [`Stage`] is a released enum and cannot gain variants, so later stages are added here.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[doc(hidden)]
-pub enum AnyStage {
-    /// Waiting in the socket until the shard reads it.
-    Socket,
-    Released(Stage),
-}
-
-impl AnyStage {
-    #[doc(hidden)]
-    pub const COUNT: usize = Stage::ALL.len() + 1;
-
-    /// All stages, in the order in which a request usually passes them.
-    #[doc(hidden)]
-    pub fn all() -> impl Iterator<Item = AnyStage> {
-        std::iter::once(AnyStage::Socket).chain(Stage::ALL.iter().copied().map(AnyStage::Released))
-    }
-
-    /// Its position in arrays of all stages. `/latency` has such arrays, so the released stages keep their positions.
-    #[doc(hidden)]
-    pub const fn index(self) -> usize {
-        match self {
-            AnyStage::Socket => Stage::ALL.len(),
-            AnyStage::Released(stage) => stage as usize,
-        }
-    }
-
-    #[doc(hidden)]
-    pub const fn name(self) -> &'static str {
-        match self {
-            AnyStage::Socket => "socket",
-            AnyStage::Released(stage) => stage.name(),
-        }
-    }
+    Socket = 13, "socket": "Waiting in the socket until the shard reads it.",
+    Receive = 0, "receive": "Receiving the request, from the read of its first byte.",
+    Queue = 1, "queue": "Waiting for memory, and for earlier requests of the connection.",
+    Forward = 2, "forward": "Waiting for the partition's shard.",
+    Append = 3, "append": "Validating the records and appending them in memory.",
+    Log = 4, "log": "Waiting for the WAL write to start.",
+    Sync = 5, "sync": "Waiting for the WAL write to become durable.",
+    Replicate = 6, "replicate": "Waiting for the in-sync followers.",
+    Wait = 7, "wait": "Waiting as the client asked: for new records, or for other group members.",
+    Read = 8, "read": "Finding and reading records.",
+    Work = 9, "work": "Any other processing.",
+    Answer = 10, "answer": "Waiting for the response to be complete and next in order.",
+    Send = 11, "send": "Writing the response to the socket.",
+    Notice = 12, "notice": "Detecting that a broker has failed.",
 }
 
 /// Where the time of one request went.
@@ -88,7 +60,7 @@ impl AnyStage {
 pub struct Trace {
     began: u64,
     last: u64,
-    spent: [u32; AnyStage::COUNT],
+    spent: [u32; Stage::COUNT],
 }
 
 impl Trace {
@@ -96,39 +68,36 @@ impl Trace {
     #[must_use]
     pub fn new(began_ns: u64) -> Trace {
         let began = began_ns / TICK_NS;
-        Trace { began, last: began, spent: [0; AnyStage::COUNT] }
+        Trace { began, last: began, spent: [0; Stage::COUNT] }
     }
 
     /// A request that reached the socket at `arrived_ns`, and whose first byte was read at `read_ns`.
     #[doc(hidden)]
     pub fn from_socket(arrived_ns: u64, read_ns: u64) -> Trace {
         let mut trace = Trace::new(arrived_ns.min(read_ns));
-        trace.mark_any(AnyStage::Socket, read_ns);
+        trace.mark(Stage::Socket, read_ns);
         trace
     }
 
     /// Everything since the last mark was this stage. What ended before that mark took no time of its own.
-    pub fn mark(&mut self, stage: Stage, now_ns: u64) {
-        self.mark_any(AnyStage::Released(stage), now_ns);
-    }
-
-    fn mark_any(&mut self, stage: AnyStage, now_ns: u64) {
+    #[inline]
+    pub fn mark(&mut self, stage: impl Into<Stage>, now_ns: u64) {
         let now = (now_ns / TICK_NS).max(self.last);
         let ticks = u32::try_from(now - self.last).unwrap_or(u32::MAX);
-        let spent = &mut self.spent[stage.index()];
+        let spent = &mut self.spent[stage.into() as usize];
         *spent = spent.saturating_add(ticks);
         self.last = now;
     }
 
     /// What a stage took, in ticks.
     #[must_use]
-    pub fn spent(&self, stage: Stage) -> u32 {
-        self.spent[stage as usize]
+    pub fn spent(&self, stage: impl Into<Stage>) -> u32 {
+        self.spent[stage.into() as usize]
     }
 
-    /// The ticks of every stage, by [`AnyStage::index`].
+    /// The ticks of every stage, by discriminant.
     #[doc(hidden)]
-    pub fn all_spent(&self) -> &[u32; AnyStage::COUNT] {
+    pub fn all_spent(&self) -> &[u32; Stage::COUNT] {
         &self.spent
     }
 
@@ -147,18 +116,18 @@ mod tests {
 
     #[test]
     fn each_stage_has_a_name_of_its_own() {
-        let mut names: Vec<&str> = AnyStage::all().map(AnyStage::name).collect();
+        let mut names: Vec<&str> = Stage::all().map(Stage::name).collect();
         names.sort_unstable();
         names.dedup();
-        assert_eq!(names.len(), AnyStage::COUNT);
-        assert!(Stage::ALL.iter().enumerate().all(|(at, stage)| *stage as usize == at));
+        assert_eq!(names.len(), Stage::COUNT);
+        assert!(Stage::all().all(|stage| (stage as usize) < Stage::COUNT));
     }
 
     #[test]
     fn the_wait_in_the_socket_is_part_of_the_total() {
         let mut trace = Trace::from_socket(640, 7_040);
         trace.mark(Stage::Send, 7_680);
-        assert_eq!((trace.all_spent()[AnyStage::Socket.index()], trace.total()), (100, 110));
+        assert_eq!((trace.spent(Stage::Socket), trace.total()), (100, 110));
     }
 
     #[test]

@@ -10,7 +10,7 @@ use super::canvas::{Canvas, LABEL, Stroke, Symbol};
 use super::chart::{Chart, LEFT, XAxis, YAxis, duration_text};
 use super::read::{Interval, Percentile, Run};
 use super::text::text_width;
-use ringlog_machine::latency::{AnyStage, Stage};
+use ringlog_machine::latency::Stage;
 
 const TITLE: i32 = 27;
 const HEADING: i32 = 21;
@@ -93,9 +93,9 @@ fn run_legend((index, run): (usize, &Run)) -> (Symbol, String) {
 }
 
 /// ColorBrewer's Set3, and the tan of its Set2.
-fn stage_colour(stage: AnyStage) -> RGBColor {
-    let AnyStage::Released(stage) = stage else { return RGBColor(229, 196, 148) };
+fn stage_colour(stage: Stage) -> RGBColor {
     match stage {
+        Stage::Socket => RGBColor(229, 196, 148),
         Stage::Receive => RGBColor(141, 211, 199),
         Stage::Queue => RGBColor(255, 237, 111),
         Stage::Forward => RGBColor(190, 186, 218),
@@ -202,7 +202,7 @@ fn time_panel(canvas: &mut Canvas, series: &[Series], latency: &YAxis) {
 fn stage_panel(canvas: &mut Canvas, runs: &[Run]) {
     let has_stages = |percentile: &&Percentile| !percentile.stages.is_empty();
     let stages = || runs.iter().flat_map(|run| &run.percentiles).flat_map(|percentile| &percentile.stages);
-    let used = AnyStage::all().filter(|stage| stages().any(|(other, _)| other == stage));
+    let used = Stage::all().filter(|stage| stages().any(|(other, _)| other == stage));
     let legend: Vec<_> =
         used.map(|stage| (Symbol::Bar(stage_colour(stage)), stage.name().to_owned())).collect();
     if !legend.is_empty() {
@@ -256,7 +256,7 @@ mod tests {
 
     #[test]
     fn no_two_stages_or_runs_share_a_colour() {
-        let all: Vec<RGBColor> = AnyStage::all().map(stage_colour).chain(RUN_COLOURS).collect();
+        let all: Vec<RGBColor> = Stage::all().map(stage_colour).chain(RUN_COLOURS).collect();
         assert!(all.iter().enumerate().all(|(index, colour)| !all[..index].contains(colour)));
     }
 }

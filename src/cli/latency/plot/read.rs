@@ -12,7 +12,7 @@ use hdrhistogram::serialization::interval_log::{
 
 use crate::cli::hdr::{self, new_histogram};
 use crate::cli::latency::record::{BY_LATENCY, STALLS, band_of};
-use ringlog_machine::latency::{AnyStage, Stage};
+use ringlog_machine::latency::Stage;
 
 /// The percentiles that are marked on the curve and broken down by stage, with the samples that each needs.
 const PERCENTILES: [(&str, f64, u64); 4] =
@@ -48,7 +48,7 @@ pub struct Percentile {
     pub quantile: f64,
     pub ns: u64,
     /// Nanoseconds per stage, which add up to `ns`. Empty if the log has no stages.
-    pub stages: Vec<(AnyStage, f64)>,
+    pub stages: Vec<(Stage, f64)>,
 }
 
 /// One interval of a log.
@@ -73,7 +73,7 @@ pub fn run(name: String, log: &[u8], api: Option<&str>) -> Result<Run, String> {
     }
     let mut stages = Vec::new();
     // The time that a client asked to wait is not part of the latency.
-    for stage in AnyStage::all().filter(|stage| *stage != AnyStage::Released(Stage::Wait)) {
+    for stage in Stage::all().filter(|stage| *stage != Stage::Wait) {
         stages.push((stage, merge(&lines, &format!("{tag}/{}{BY_LATENCY}", stage.name()))?.0));
     }
     let percentile = |(name, quantile, _): (&'static str, f64, u64)| {
@@ -99,14 +99,14 @@ pub fn run(name: String, log: &[u8], api: Option<&str>) -> Result<Run, String> {
 }
 
 /// Divides a latency among the stages as the requests of its band divided their time, over the whole run.
-fn breakdown(stages: &[(AnyStage, Histogram<u64>)], latency_ns: u64) -> Vec<(AnyStage, f64)> {
+fn breakdown(stages: &[(Stage, Histogram<u64>)], latency_ns: u64) -> Vec<(Stage, f64)> {
     let band = band_of(latency_ns);
     let in_band = |by_latency: &Histogram<u64>| -> f64 {
         let values = by_latency.iter_recorded().filter(|value| band_of(value.value_iterated_to()) == band);
         values.map(|value| value.count_at_value() as f64).sum()
     };
     let spent = stages.iter().map(|(stage, by_latency)| (*stage, in_band(by_latency)));
-    let spent: Vec<(AnyStage, f64)> = spent.filter(|(_, ns)| *ns > 0.0).collect();
+    let spent: Vec<(Stage, f64)> = spent.filter(|(_, ns)| *ns > 0.0).collect();
     let total: f64 = spent.iter().map(|(_, ns)| ns).sum();
     spent.into_iter().map(|(stage, ns)| (stage, ns / total * latency_ns as f64)).collect()
 }
@@ -229,10 +229,7 @@ mod tests {
         assert!((sum - percentile.ns as f64).abs() < 1.0, "{found:?} add up to {}", percentile.ns);
         assert_eq!(found.len(), expected.len(), "{found:?}");
         for ((stage, ns), (expected, us)) in found.iter().zip(expected) {
-            assert!(
-                *stage == AnyStage::Released(*expected) && (ns / 1e3 / *us as f64 - 1.0).abs() < 0.02,
-                "{found:?}"
-            );
+            assert!(*stage == *expected && (ns / 1e3 / *us as f64 - 1.0).abs() < 0.02, "{found:?}");
         }
     }
 
