@@ -245,12 +245,12 @@ impl Broker {
 }
 
 fn start_http(listener: TcpListener, node: &Arc<NodeState>) -> Result<HttpServer, String> {
-    let metrics = Metrics::new(node.counters.clone(), &node.control_plane.counters)
+    let metrics = Metrics::for_shards(node.counters.clone(), &node.control_plane.counters)
         .with_peers(Arc::clone(&node.control_plane.peers))
         .with_disk(Arc::clone(&node.data_dir.room))
         .with_collector(sampler::Sampler::new(node))
         .with_collector(Arc::clone(&node.security.metrics))
-        .with_requests(node.counters.clone(), Arc::clone(&node.control_plane.counters), slot_name);
+        .with_request_times(node.counters.clone(), Arc::clone(&node.control_plane.counters), slot_name);
     let source: Arc<dyn Source> =
         Arc::new(health::Health { node: Arc::clone(node), metrics, catch_up: Mutex::default() });
     http::serve_with(listener, source, node.security.http_tls.clone())

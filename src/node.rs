@@ -27,7 +27,7 @@ use crate::runtime::perturb::Source;
 use crate::runtime::watchdog::Pulse;
 use crate::security::Security;
 use crate::telemetry::cluster::ClusterCounters;
-use crate::telemetry::metrics::ShardCounters;
+use crate::telemetry::counters::ShardCounters;
 use crate::telemetry::peers::PeerMetrics;
 use connections::Connections;
 use ringlog_machine::awaited::Awaited;

@@ -207,7 +207,7 @@ fn borrow(node: &Arc<Node>) -> NodeState {
     };
     let security = Security::plaintext(node.node_id, node.advertised.clone());
     let mut state = NodeState::new(node.node_id, node.shards, identity, settings, data_dir, security);
-    state.counters = node.counters.clone();
+    state.counters = node.counters.iter().map(|view| Arc::new((&**view).into())).collect();
     state.pulses = node.pulses.clone();
     state.control_plane.counters = Arc::clone(&node.cluster);
     state.control_plane.peers = Arc::clone(&node.peer_metrics);
@@ -240,7 +240,7 @@ impl From<&NodeState> for Node {
             file: state.settings.file.clone(),
             config: state.settings.broker.clone().into(),
             data_dir: state.data_dir.path.clone(),
-            counters: state.counters.clone(),
+            counters: state.counters.iter().map(|counters| Arc::new((&**counters).into())).collect(),
             pulses: state.pulses.clone(),
             disk: Arc::clone(&state.data_dir.disk),
             files: Arc::clone(&state.data_dir.files),

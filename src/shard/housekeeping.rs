@@ -73,10 +73,10 @@ fn publish_gauges(shard: &Shard) {
     counters.budget_responses_bytes.set(budget.used(Class::Responses) as u64);
     counters.budget_requests_bytes.set(budget.used(Class::Requests) as u64);
     counters.tail_memory_bytes.set(store.memory() as u64);
-    counters.added().backlog_cache_bytes.set(store.backlog_cache().memory() as u64);
+    counters.backlog_cache_bytes.set(store.backlog_cache().memory() as u64);
     let (copied_bytes, copy_rate) = shard.replicas().replication().copy_stats();
-    counters.added().replica_copy_bytes.set_total(copied_bytes);
-    counters.added().replica_copy_limit_bytes_per_second.set(copy_rate.unwrap_or(0));
+    counters.replica_copy_bytes.set_total(copied_bytes);
+    counters.replica_copy_limit_bytes_per_second.set(copy_rate.unwrap_or(0));
     counters.wal_used_bytes.set(store.wal().used_bytes());
     counters.interruptions_useful.set_total(shard.pulse().useful_interruptions());
     counters.partitions.set(shard.replicas().table().partitions().len() as u64);

@@ -4,7 +4,7 @@ use super::ById;
 use super::connection::{Conn, Share};
 use crate::runtime::oneshot;
 use crate::shard::NodeState;
-use crate::telemetry::metrics::ShardCounters;
+use crate::telemetry::counters::ShardCounters;
 use ringlog_machine::budget::{Budget, Class, Grant, Limits, Reservation};
 use ringlog_machine::config::BrokerConfig;
 use std::cell::{Cell, Ref, RefCell};

@@ -80,8 +80,8 @@ use crate::runtime::perturb::{Step, pause};
 use crate::runtime::task;
 use crate::runtime::watchdog::Pulse;
 use crate::security::Security;
+use crate::telemetry::counters::ShardCounters;
 use crate::telemetry::errors::ErrorCounts;
-use crate::telemetry::metrics::ShardCounters;
 use clients::Clients;
 use effects::Driver;
 use file_reads::FileReads;
@@ -320,7 +320,7 @@ impl Shard {
     }
 
     fn counters(&self) -> &ShardCounters {
-        &self.node.counters[self.id]
+        &self.shared.counters[self.id]
     }
 
     fn pulse(&self) -> &Pulse {

@@ -154,7 +154,7 @@ async fn run_job(shard: Rc<Shard>, id: JobId, job: Job) {
     }
     pause(Step::Job).await;
     let lane = if job.is_direct_write() {
-        shard.counters().added().direct_write_bytes.set_total(shard.store().direct_bytes());
+        shard.counters().direct_write_bytes.set_total(shard.store().direct_bytes());
         Lane::Direct
     } else if job.prepares_wal() {
         Lane::Wal

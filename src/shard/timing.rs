@@ -8,9 +8,9 @@ use crate::clock::{monotonic_ms, monotonic_ns, wall_ms};
 use crate::runtime::rings::Rings;
 use crate::shard::Shard;
 use crate::shard::connection::Conn;
-use crate::telemetry::metrics::ShardCounters;
+use crate::telemetry::counters::ShardCounters;
 use crate::telemetry::report::{SlowRequest, Stall, ticks_us};
-use crate::telemetry::requests::{SLOTS, Tally};
+use crate::telemetry::requests::Tally;
 use ringlog_machine::latency::{Appended, Commits, Done, KEPT_MINUTES, Slowest, Stage, Trace};
 use ringlog_machine::replica::{AppendTiming, Time, Until};
 use ringlog_net::TopicRef;
@@ -23,7 +23,7 @@ use std::sync::Arc;
 const READ_CLOCK_AFTER_BYTES: usize = 16 << 10;
 /// The most stalls that are kept.
 const STALLS_KEPT: usize = 128;
-const _: () = assert!(FAILOVER_SLOT < SLOTS, "every API and all internal work needs a slot");
+const _: () = assert!(FAILOVER_SLOT <= u8::MAX as usize, "`Traced::slot` needs a wider type");
 
 /// The work that a stall is attributed to.
 #[derive(Clone, Copy, Debug)]

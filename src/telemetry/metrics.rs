@@ -1,6 +1,6 @@
 //! Counters and gauges of a shard, and their text form for Prometheus (OpenMetrics 1.0).
 //!
-//! Each shard owns one [`ShardCounters`] and is its only writer; the HTTP threads read it at any time. So an
+//! Each shard owns one set of counters and is its only writer; the HTTP threads read it at any time. So an
 //! increment is a plain load and store, without a locked instruction, and no two shards share a cache line.
 
 use std::fmt;
@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use super::cluster::{Cluster, ClusterCounters};
-use super::latency::Latency;
+pub use super::compat::ShardCounters;
+use super::counters;
 use super::peers::PeerMetrics;
 use super::process::Process;
-use super::replication::{self, ReplicaLags};
 use super::report::Report;
-use super::requests::{self, RequestTimes};
+use super::requests;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::text::{encode, encode_registry};
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric, MetricEncoder, NoLabelSet};
@@ -25,14 +25,26 @@ use prometheus_client::registry::Registry;
 /// Media type of what [`Metrics::encode`] makes.
 pub const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
 
+/// A value with a cache line of its own.
+#[derive(Debug, Default)]
+#[repr(align(128))]
+struct Padded {
+    value: AtomicU64,
+}
+
 /// A number that only grows while the process lives. One thread writes it, any may read it.
 #[derive(Debug, Default)]
-pub struct Counter(AtomicU64);
+pub struct Counter(Arc<Padded>);
 
 impl Counter {
+    /// A second handle to the same value.
+    pub(super) fn share(&self) -> Counter {
+        Counter(Arc::clone(&self.0))
+    }
+
     /// Adds `n`. Only the owning shard's thread may call this: two writers would lose counts.
     pub fn add(&self, n: u64) {
-        self.0.store(self.0.load(Ordering::Relaxed).wrapping_add(n), Ordering::Relaxed);
+        self.0.value.store(self.0.value.load(Ordering::Relaxed).wrapping_add(n), Ordering::Relaxed);
     }
 
     /// Adds one; see [`Counter::add`].
@@ -42,30 +54,35 @@ impl Counter {
 
     /// Takes over a total that is counted elsewhere (by the kernel, or by a machine); see [`Counter::add`].
     pub fn set_total(&self, total: u64) {
-        self.0.store(total, Ordering::Relaxed);
+        self.0.value.store(total, Ordering::Relaxed);
     }
 
     /// The count.
     #[must_use]
     pub fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
+        self.0.value.load(Ordering::Relaxed)
     }
 }
 
 /// A number that goes up and down. One thread writes it, any may read it.
 #[derive(Debug, Default)]
-pub struct Gauge(AtomicU64);
+pub struct Gauge(Arc<Padded>);
 
 impl Gauge {
+    /// A second handle to the same value.
+    pub(super) fn share(&self) -> Gauge {
+        Gauge(Arc::clone(&self.0))
+    }
+
     /// Sets it.
     pub fn set(&self, value: u64) {
-        self.0.store(value, Ordering::Relaxed);
+        self.0.value.store(value, Ordering::Relaxed);
     }
 
     /// The value last set.
     #[must_use]
     pub fn get(&self) -> u64 {
-        self.0.load(Ordering::Relaxed)
+        self.0.value.load(Ordering::Relaxed)
     }
 }
 
@@ -90,109 +107,12 @@ impl EncodeMetric for Gauge {
     }
 }
 
-macro_rules! shard_counters {
-    (
-        $($name:ident: $kind:ident = $help:literal,)*
-        => $($added:ident: $added_kind:ident = $added_help:literal,)*
-    ) => {
-        /// What one shard counts. In Prometheus `ringlog_<field>` with the label `shard`, counters ending in
-        /// `_total`.
-        #[derive(Debug, Default)]
-        #[repr(align(128))]
-        pub struct ShardCounters {
-            $(#[doc = $help] pub $name: $kind,)*
-            /// Followers that are behind.
-            pub replica_lags: ReplicaLags,
-            /// Where the time of requests goes.
-            pub times: RequestTimes,
-        }
-
-        /// The metrics that were added after [`ShardCounters`] was released, which therefore gets no more fields.
-        #[derive(Debug, Default)]
-        pub(crate) struct AddedCounters {
-            $(#[doc = $added_help] pub $added: $added_kind,)*
-        }
-
-        impl ShardCounters {
-            pub(crate) fn added(&self) -> &AddedCounters {
-                &self.times.added
-            }
-
-            fn encode_all(shards: &[Arc<ShardCounters>], encoder: &mut DescriptorEncoder<'_>) -> fmt::Result {
-                $(encode_family(encoder, stringify!($name), $help, shards, |shard| &shard.$name)?;)*
-                $(encode_family(encoder, stringify!($added), $added_help, shards, |shard| &shard.added().$added)?;)*
-                replication::encode(encoder, shards.iter().map(|shard| &shard.replica_lags))
-            }
-        }
-    };
-}
-
-shard_counters! {
-    connections: Gauge = "Open client connections.",
-    connections_accepted: Counter = "Client connections accepted.",
-    malformed_frames: Counter = "Client connections closed because of an invalid request.",
-    requests: Counter = "Client requests of all APIs.",
-    requests_forwarded: Counter = "Requests, or parts of requests, forwarded to another shard.",
-    produce_requests: Counter = "Produce requests.",
-    produce_bytes: Counter = "Bytes of record batches appended as the leader.",
-    produce_records: Counter = "Records appended as the leader.",
-    fetch_requests: Counter = "Fetch requests.",
-    fetch_bytes: Counter = "Bytes of record batches sent to consumers.",
-    fetch_sessions: Gauge = "Cached incremental fetch sessions.",
-    fetch_sessions_evicted: Counter = "Incremental fetch sessions evicted from the cache.",
-    replicated_bytes: Counter = "Bytes of record batches sent to followers.",
-    isr_shrinks: Counter = "Followers removed from the ISR of partitions that this broker leads.",
-    isr_expansions: Counter = "Followers added to the ISR of partitions that this broker leads.",
-    leaderships_taken: Counter = "Times that this broker became the leader of an existing partition.",
-    replication_delay_seconds: Latency = "Time that in-sync followers took to catch up with the leader, sampled ten times a second while they are behind.",
-    group_load_seconds: Latency = "Time that a new group coordinator took to load its partition of the offsets topic.",
-    partitions_under_replicated: Gauge = "Partitions that this broker leads with a replica outside the ISR.",
-    partitions_under_min_isr: Gauge = "Partitions that this broker leads with an ISR below min.insync.replicas. They refuse acks=all.",
-    budget_produce_bytes: Gauge = "Memory reserved for produce requests.",
-    budget_responses_bytes: Gauge = "Memory reserved for responses.",
-    budget_requests_bytes: Gauge = "Memory reserved for requests other than produce.",
-    budget_waits: Counter = "Times that a connection waited for memory.",
-    partitions: Gauge = "Partition replicas on the shard.",
-    partitions_offline: Gauge = "Replicas that refuse writes because the end of their log is unreadable.",
-    wal_commits: Counter = "Group commits of the write-ahead log.",
-    wal_bytes: Counter = "Bytes written to the write-ahead log.",
-    wal_used_bytes: Gauge = "Bytes of the write-ahead log that no checkpoint covers.",
-    tail_memory_bytes: Gauge = "Memory used by the cache of recent records.",
-    interruptions_useful: Counter = "Watchdog interruptions that woke the shard with work pending.",
-    stalls: Counter = "Times that the shard served no request for longer than ringlog.stall.ms.",
-    stalled_us: Counter = "Total duration of stalls, in microseconds.",
-    major_faults: Counter = "Major page faults on the shard's thread. Each stalls all its partitions.",
-    =>
-    backlog_cache_bytes: Gauge = "Memory used by the cache of older records, for consumers that are behind.",
-    direct_write_bytes: Counter = "Bytes written straight to segments instead of the write-ahead log.",
-    replica_copy_bytes: Counter = "Bytes sent or received under the adaptive throttle, for replicas that are out of sync.",
-    replica_copy_limit_bytes_per_second: Gauge = "The rate to which the adaptive throttle holds copies, beyond 1.5 times their partitions' ingest; 0 while it holds none back.",
-}
-
-fn encode_family<'a, M: EncodeMetric + 'a>(
-    encoder: &mut DescriptorEncoder<'_>,
-    name: &str,
-    help: &str,
-    shards: &'a [Arc<ShardCounters>],
-    field: impl Fn(&'a ShardCounters) -> &'a M,
-) -> fmt::Result {
-    let Some(first) = shards.first() else { return Ok(()) };
-    // The encoder adds the full stop itself.
-    let help = help.trim_end_matches('.');
-    let mut family =
-        encoder.encode_descriptor(name, &format!("{help}."), None, field(first).metric_type())?;
-    for (index, shard) in shards.iter().enumerate() {
-        field(shard).encode(family.encode_family(&[("shard", index.to_string())])?)?;
-    }
-    Ok(())
-}
-
 #[derive(Debug)]
-struct Shards(Vec<Arc<ShardCounters>>);
+struct Shards(Vec<Arc<counters::ShardCounters>>);
 
 impl Collector for Shards {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        ShardCounters::encode_all(&self.0, &mut encoder)
+        counters::encode(&self.0, &mut encoder)
     }
 }
 
@@ -230,7 +150,7 @@ impl Collector for DiskRoom {
 
 #[derive(Debug)]
 struct Requests {
-    shards: Vec<Arc<ShardCounters>>,
+    shards: Vec<Arc<counters::ShardCounters>>,
     cluster: Arc<ClusterCounters>,
     name: fn(usize) -> &'static str,
 }
@@ -255,7 +175,10 @@ pub struct Metrics {
 impl Metrics {
     /// Metrics over the counters of all shards, in the order of the shards, and of the control executor.
     #[must_use]
-    pub fn new(shards: Vec<Arc<ShardCounters>>, cluster: &Arc<ClusterCounters>) -> Self {
+    pub(crate) fn for_shards(
+        shards: Vec<Arc<counters::ShardCounters>>,
+        cluster: &Arc<ClusterCounters>,
+    ) -> Self {
         let mut registry = Registry::with_prefix("ringlog");
         let build = Info::new([("version", env!("CARGO_PKG_VERSION"))]);
         registry.register("build", "Version of the broker", build);
@@ -275,9 +198,9 @@ impl Metrics {
 
     /// With where the time of requests goes. `name` says which API a slot is.
     #[must_use]
-    pub fn with_requests(
+    pub(crate) fn with_request_times(
         mut self,
-        shards: Vec<Arc<ShardCounters>>,
+        shards: Vec<Arc<counters::ShardCounters>>,
         cluster: Arc<ClusterCounters>,
         name: fn(usize) -> &'static str,
     ) -> Self {
@@ -316,8 +239,9 @@ mod tests {
 
     #[test]
     fn text_has_help_type_and_a_line_for_each_shard() {
-        let shards = [Arc::new(ShardCounters::default()), Arc::new(ShardCounters::default())];
-        let metrics = Metrics::new(shards.to_vec(), &Arc::default());
+        let shards =
+            [Arc::new(counters::ShardCounters::default()), Arc::new(counters::ShardCounters::default())];
+        let metrics = Metrics::for_shards(shards.to_vec(), &Arc::default());
         shards[0].produce_requests.increment();
         shards[1].produce_requests.add(41);
         shards[1].connections.set(3);
@@ -339,7 +263,7 @@ mod tests {
     #[test]
     fn the_room_on_the_disk_is_told_as_it_is_now() {
         let room = Arc::new(DiskRoom::default());
-        let metrics = Metrics::new(Vec::new(), &Arc::default()).with_disk(Arc::clone(&room));
+        let metrics = Metrics::for_shards(Vec::new(), &Arc::default()).with_disk(Arc::clone(&room));
         room.bytes.set(1_000);
         room.free_bytes.set(150);
         let text = metrics.encode();
@@ -352,7 +276,8 @@ mod tests {
 
     #[test]
     fn every_family_is_named_once() {
-        let text = Metrics::new(vec![Arc::new(ShardCounters::default())], &Arc::default()).encode();
+        let text =
+            Metrics::for_shards(vec![Arc::new(counters::ShardCounters::default())], &Arc::default()).encode();
         let mut names: Vec<&str> = text.lines().filter(|line| line.starts_with("# TYPE")).collect();
         let all = names.len();
         names.sort_unstable();
@@ -363,8 +288,7 @@ mod tests {
 
     #[test]
     fn counters_of_shards_share_no_cache_line() {
-        assert_eq!(align_of::<ShardCounters>(), 128);
-        assert_eq!(size_of::<ShardCounters>() % 128, 0);
+        assert_eq!((align_of::<Padded>(), size_of::<Padded>()), (128, 128));
     }
 
     #[test]

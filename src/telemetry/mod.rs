@@ -5,7 +5,9 @@
 pub(crate) mod balance;
 pub mod cluster;
 pub(crate) mod compaction;
+mod compat;
 pub(crate) mod consumer_lag;
+pub(crate) mod counters;
 pub(crate) mod errors;
 mod exposition;
 pub mod get;

@@ -1,5 +1,6 @@
 //! Where the time of requests goes, by API and stage: written by one executor, read by any thread.
 
+use super::counters::ShardCounters;
 use super::histogram::{BUCKETS, Histogram, bucket_of};
 use super::latency;
 use super::report::{ApiReport, Counts, ExecutorReport, SlowRequest, Stall};
@@ -8,9 +9,9 @@ use prometheus_client::metrics::MetricType;
 use ringlog_machine::latency::{Stage, TICK_NS, Trace};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-/// APIs that an executor can tell apart.
+/// The slots that are allocated together. Each API has a slot, and their number is not limited.
 pub const SLOTS: usize = 64;
 
 /// Requests are alike whose totals lie in the same so many buckets: within a fifth of one another.
@@ -34,27 +35,56 @@ impl Default for Times {
     }
 }
 
-/// See the file's documentation.
+/// The times of consecutive slots. Slots and further pages are allocated on first use, so any number of APIs fits.
 #[derive(Debug)]
-pub struct RequestTimes {
-    /// Memory is taken with the first request of an API.
+struct Page {
     slots: [OnceLock<Box<Times>>; SLOTS],
-    recent: Mutex<(Vec<SlowRequest>, Vec<Stall>)>,
-    /// Stored here because this is the part of a shard's counters that has private fields.
-    pub(super) added: super::metrics::AddedCounters,
+    next: OnceLock<Box<Page>>,
 }
 
-impl Default for RequestTimes {
-    fn default() -> RequestTimes {
-        RequestTimes {
-            slots: [const { OnceLock::new() }; SLOTS],
-            recent: Mutex::default(),
-            added: Default::default(),
-        }
+impl Default for Page {
+    fn default() -> Page {
+        Page { slots: [const { OnceLock::new() }; SLOTS], next: OnceLock::new() }
     }
 }
 
+impl Page {
+    fn times(&self, slot: usize) -> &Times {
+        match self.slots.get(slot) {
+            Some(times) => times.get_or_init(Box::default),
+            None => self.next.get_or_init(Box::default).times(slot - SLOTS),
+        }
+    }
+
+    /// The slots that have counted a request, in ascending order.
+    fn used(&self) -> impl Iterator<Item = (usize, &Times)> {
+        let pages = std::iter::successors(Some(self), |page| page.next.get().map(Box::as_ref));
+        pages
+            .flat_map(|page| &page.slots)
+            .enumerate()
+            .filter_map(|(slot, times)| Some((slot, &**times.get()?)))
+    }
+}
+
+/// See the file's documentation.
+#[derive(Debug, Default)]
+pub struct RequestTimes {
+    pages: Arc<Page>,
+    recent: Arc<Mutex<(Vec<SlowRequest>, Vec<Stall>)>>,
+    /// Set only in a legacy view of a shard's counters, which has no private field of its own to refer to them.
+    pub(super) viewed: OnceLock<Box<ShardCounters>>,
+}
+
 impl RequestTimes {
+    /// A second handle to the same values.
+    pub(super) fn share(&self) -> RequestTimes {
+        RequestTimes {
+            pages: Arc::clone(&self.pages),
+            recent: Arc::clone(&self.recent),
+            viewed: OnceLock::new(),
+        }
+    }
+
     /// Counts a request that is over. Only the owning thread may call this.
     pub fn record(&self, slot: usize, trace: &Trace) {
         self.record_many(slot, trace, 1);
@@ -66,7 +96,7 @@ impl RequestTimes {
     }
 
     fn record_many(&self, slot: usize, trace: &Trace, count: u64) {
-        let times = self.slots[slot].get_or_init(Box::default);
+        let times = self.pages.times(slot);
         times.total.record_many(trace.total(), count);
         let alike = &times.alike[bucket_of(trace.total()) / ALIKE_BUCKETS];
         for ((&spent, histogram), sum) in trace.all_spent().iter().zip(&times.stages).zip(alike) {
@@ -102,8 +132,7 @@ impl RequestTimes {
                 .filter(|(_, sums)| sums.iter().any(|sum| *sum > 0))
                 .collect(),
         };
-        let used = self.slots.iter().enumerate().filter_map(|(slot, times)| Some((slot, &**times.get()?)));
-        ExecutorReport { name: executor, apis: used.map(api).collect(), slowest, stalls }
+        ExecutorReport { name: executor, apis: self.pages.used().map(api).collect(), slowest, stalls }
     }
 }
 
@@ -185,6 +214,16 @@ mod tests {
         let stages: Vec<_> = api.stages.iter().map(|(name, counts)| (name.as_str(), counts.sum)).collect();
         assert_eq!(stages, [("append", 1_000), ("sync", 99_000)]);
         assert_eq!(api.stages_at(0.99), [("append", 64.0), ("sync", 6_336.0)]);
+    }
+
+    #[test]
+    fn slots_grow_with_the_api_table() {
+        let times = RequestTimes::default();
+        let (slots, names) = ([0, SLOTS - 1, SLOTS, 3 * SLOTS + 1], ["a", "b", "c", "d"]);
+        slots.iter().rev().for_each(|slot| times.record(*slot, &Trace::new(0)));
+        let report = times.report(String::new(), |slot| names[slots.binary_search(&slot).unwrap()]);
+        let counted: Vec<_> = report.apis.iter().map(|api| (api.api.as_str(), api.total.count())).collect();
+        assert_eq!(counted, names.map(|name| (name, 1)));
     }
 
     proptest! {
