@@ -49,7 +49,11 @@ pub mod metadata {
     pub use ringlog_machine::metadata::*;
 }
 
-pub use ringlog_machine::partition;
+/// Replication of partitions: the ISR, watermarks, divergence, and the messages of followers and leaders.
+pub mod partition {
+    pub use ringlog_machine::partition::compat::{Action, Actions, Replication};
+    pub use ringlog_machine::partition::*;
+}
 
 pub use ringlog_machine::peer;
 

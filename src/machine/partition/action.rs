@@ -1,6 +1,7 @@
 //! What the replicas of a shard are told they are, and what they have the shell do.
 
 use super::message::{Ask, Head, Tell};
+use super::purge::PurgeOffset;
 use crate::metadata::{IsrChange, Partition as PartitionRecord};
 use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::store::{ColdRead, PartitionIx};
@@ -120,6 +121,10 @@ pub enum Action {
     Lost(PartitionIx, i64),
     /// Have the controller decide this; say `refused` where it is refused.
     ChangeIsr(IsrChange),
+    /// Send the purge offset to a follower. It applies to the records of later actions.
+    PurgeOffset(u64, PurgeOffset),
+    /// A follower has dropped its log, because it may have missed tombstones.
+    StartedOver(PartitionIx),
 }
 
 /// Actions in the order in which they are to be carried out.

@@ -207,7 +207,7 @@ impl Replication {
             unreachable!("a slot is of a partition that is followed")
         };
         let is_next = following.held.is_empty();
-        let appended = if is_next { self.append(ix, records, (store, wall_ms)) } else { 0 };
+        let appended = if is_next { self.append(ix, records, (store, wall_ms), out) } else { 0 };
         if appended == records.len() {
             self.take_mark(ix, mark, store, out);
         } else if let Some(following) = self.following(ix) {
@@ -233,7 +233,7 @@ impl Replication {
         while let Some((mark, mut records)) =
             self.following(ix).and_then(|following| following.held.pop_front())
         {
-            let appended = self.append(ix, &records, (store, wall_ms));
+            let appended = self.append(ix, &records, (store, wall_ms), out);
             if appended < records.len() {
                 records.advance(appended);
                 self.following(ix).expect("it was just now").held.push_front((mark, records));
@@ -249,8 +249,9 @@ impl Replication {
         ix: PartitionIx,
         records: &[u8],
         (store, wall_ms): (&mut Store<B>, i64),
+        out: &mut Actions,
     ) -> usize {
-        if !self.admits_records(ix, store) {
+        if !self.admits_records(ix, store, out) {
             let leader = self.following(ix).expect("only a follower drops records").leader;
             self.links.get_mut(&leader).expect("a follower has a link").taken += records.len() as u64;
             return records.len();

@@ -195,7 +195,7 @@ impl Replication {
         let (node, broker_epoch) = (source.node, source.broker_epoch);
         self.ready.insert(number);
         if let offset @ 1.. = store.compaction_state(ix).purge_offset {
-            self.purge_offsets.push((number, PurgeOffset { slot, offset }));
+            out.push(Action::PurgeOffset(number, PurgeOffset { slot, offset }));
         }
         let led = self.led(ix).expect("looked at above");
         led.absent_since_ms.remove(&node);

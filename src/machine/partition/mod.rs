@@ -13,7 +13,7 @@
 //!      |   Intake        how much is taken from all leaders           |
 //!      +---------------+----------------------------------------------+
 //!                      v
-//!   Dial, Ask, Tell, Records, ReadFile, CheckFile, Watermark, Lost, ChangeIsr
+//!   Dial, Ask, Tell, Records, ReadFile, CheckFile, Watermark, Lost, ChangeIsr, PurgeOffset, StartedOver
 //! ```
 //!
 //! Followers pull. A [`FetchFrom`] says where a follower's log ends and in which epoch, and is answered by records until
@@ -41,9 +41,12 @@
 //! | `purge` | followers that may have missed tombstones which compaction has removed |
 //! | `lag` | how far followers are behind, for people |
 //! | `action`, `message` | what the shell is to do, and what brokers say to each other |
+//! | `compat` | legacy: the released views of `Action` and `Replication` |
 //! | `mutant`, `fixture` | deliberate bugs for the simulator, and a broker for the tests |
 
 mod action;
+#[doc(hidden)]
+pub mod compat;
 mod copy_rate;
 #[cfg(test)]
 mod fixture;

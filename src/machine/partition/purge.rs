@@ -6,7 +6,7 @@
 //!
 //! That table alone provides safety. [`Replication::purge_limit`] only makes it rare that a follower has to start over.
 
-use super::action::Leader;
+use super::action::{Action, Actions, Leader};
 use super::following::Stage;
 use super::parting::Step;
 use super::replication::{Place, Replication};
@@ -80,16 +80,14 @@ impl Replication {
     }
 
     /// The purge offset of a log has risen.
-    pub(crate) fn announce_purge_offset(&mut self, ix: PartitionIx, offset: i64) {
+    pub(crate) fn announce_purge_offset(&self, ix: PartitionIx, offset: i64, out: &mut Actions) {
         if let Some(Place::Leading(led)) = self.replicas.get(&ix).map(|replica| &replica.place) {
-            self.purge_offsets
-                .extend(led.followers.iter().map(|&(number, slot)| (number, PurgeOffset { slot, offset })));
+            out.extend(
+                led.followers
+                    .iter()
+                    .map(|&(number, slot)| Action::PurgeOffset(number, PurgeOffset { slot, offset })),
+            );
         }
-    }
-
-    /// The messages for followers, with their connections. They must be sent before the pending actions.
-    pub(crate) fn take_purge_offsets(&mut self) -> Vec<(u64, PurgeOffset)> {
-        std::mem::take(&mut self.purge_offsets)
     }
 
     /// A leader has sent its purge offset.
@@ -114,7 +112,12 @@ impl Replication {
     }
 
     /// Applies the table before an append. Returns false if the records must be dropped: they are fetched again.
-    pub(super) fn admits_records<B: CommitBuffer>(&mut self, ix: PartitionIx, store: &mut Store<B>) -> bool {
+    pub(super) fn admits_records<B: CommitBuffer>(
+        &mut self,
+        ix: PartitionIx,
+        store: &mut Store<B>,
+        out: &mut Actions,
+    ) -> bool {
         let Some(following) = self.following(ix) else { return true };
         // The log that is being replaced does not matter, and would start over for ever.
         if following.begins_anew() || store.is_truncating(ix) {
@@ -130,16 +133,11 @@ impl Replication {
             }
             Some(Change::SetPurgeOffset(_)) => self.set_stage(ix, Stage::Later),
             Some(Change::StartOver) => {
-                self.started_over.push(ix);
+                out.push(Action::StartedOver(ix));
                 self.part(ix, Step::Anew(0), store);
             }
         }
         false
-    }
-
-    /// The logs that have started over since the last call.
-    pub(crate) fn take_started_over(&mut self) -> Vec<PartitionIx> {
-        std::mem::take(&mut self.started_over)
     }
 }
 

@@ -8,7 +8,6 @@ use super::leadership::Leadership;
 use super::link::Link;
 use super::mutant::{self, Mutant};
 use super::pacing::Pacing;
-use super::purge::PurgeOffset;
 use super::repair::Lost;
 use super::source::Source;
 use super::throttle::Throttle;
@@ -142,9 +141,6 @@ pub struct Replication {
     /// Partitions that are no replicas any more, and whose logs go at the next looks.
     pub(super) removed: BTreeSet<PartitionIx>,
     pub(super) delays: Delays,
-    /// Outputs that the released [`Action`] has no variant for.
-    pub(super) purge_offsets: Vec<(u64, PurgeOffset)>,
-    pub(super) started_over: Vec<PartitionIx>,
 }
 
 impl Replication {
@@ -172,8 +168,6 @@ impl Replication {
             starts: BTreeSet::new(),
             removed: BTreeSet::new(),
             delays: Delays::new(),
-            purge_offsets: Vec::new(),
-            started_over: Vec::new(),
         }
     }
 

@@ -141,15 +141,6 @@ impl<H: Host> ReplicaManager<H> {
 
     /// Returns whether there were any.
     pub(super) fn process_replication_actions(&mut self, now: Time) -> bool {
-        for (to, message) in self.logs.replication.take_purge_offsets() {
-            self.out.push(Effect::Peer(PeerEffect::SendPurgeOffset(to, message)));
-        }
-        for found in self.logs.replication.take_started_over().into_iter().filter_map(|ix| self.table.get(ix))
-        {
-            let (topic, partition, event) =
-                (found.topic.clone(), found.key.partition, CompactionEvent::StartedOver);
-            self.out.push(Effect::Log(LogEvent::Compaction { topic, partition, event }));
-        }
         if self.logs.actions.is_empty() {
             return false;
         }
@@ -166,6 +157,15 @@ impl<H: Host> ReplicaManager<H> {
                 }
                 Action::CheckFile { ix, read, offset, epoch } => {
                     PeerEffect::CheckFile(Box::new(FileCheck { ix, read, offset, epoch }))
+                }
+                Action::PurgeOffset(to, message) => PeerEffect::SendPurgeOffset(to, message),
+                Action::StartedOver(ix) => {
+                    if let Some(found) = self.table.get(ix) {
+                        let (topic, partition) = (found.topic.clone(), found.key.partition);
+                        let event = CompactionEvent::StartedOver;
+                        self.out.push(Effect::Log(LogEvent::Compaction { topic, partition, event }));
+                    }
+                    continue;
                 }
                 Action::Watermark(ix) => {
                     self.complete_waits(now, ix);

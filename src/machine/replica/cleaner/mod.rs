@@ -260,10 +260,10 @@ impl Cleaner {
             map_load_factor: self.config.map_load_factor,
             batch_bytes_max: MESSAGE_BYTES_MAX as usize,
         };
-        let Logs { store, replication, .. } = &mut *cx.logs;
+        let Logs { store, replication, actions } = &mut *cx.logs;
         let (state, end) = (store.compaction_state(ix), store.end_offset(ix));
         if plan.purge_offset > state.purge_offset {
-            replication.announce_purge_offset(ix, plan.purge_offset);
+            replication.announce_purge_offset(ix, plan.purge_offset, actions);
         }
         let dirty_offsets = end - state.clean_offset.max(store.start_offset(ix));
         let outrun_offset = end.saturating_add(dirty_offsets + 1);
