@@ -168,6 +168,7 @@ impl<'a> Model<'a> {
             has_own_moves: false,
             changes: Vec::new(),
         };
+        assert!(model.nodes.is_sorted_by(|a, b| a.id < b.id), "brokers are found by binary search");
         situation.image.topics().for_each(|topic| model.add_topic(topic));
         model
     }
@@ -373,6 +374,8 @@ impl<'a> Model<'a> {
 
     /// Moves a replica. The new one takes the old one's place in the order, or its own if this plan had removed it.
     pub fn replace(&mut self, part: usize, from: usize, to: usize, reason: Reason) {
+        assert!(self.nodes[to].is_target, "a replica moves only to a broker that may get replicas");
+        assert!(!self.parts[part].replicas.contains(&to), "a broker holds one replica of a partition");
         let before = self.parts[part].change.map(|change| &self.changes[change].before);
         let own_rank = before.and_then(|before| before.iter().position(|node| *node == to));
         self.change(part, reason, |replicas| {
@@ -395,6 +398,7 @@ impl<'a> Model<'a> {
 
     /// Moves the leadership, and leaves the order.
     pub fn elect(&mut self, part: usize, node: usize, reason: Reason) {
+        assert!(self.nodes[node].may_lead, "a leadership moves only to a broker that may lead");
         self.change(part, reason, |_| {});
         self.changes[self.parts[part].change.expect("it was just changed")].leader = Some(node);
         self.parts[part].freedom = Freedom::Evacuation;
@@ -424,12 +428,28 @@ impl<'a> Model<'a> {
             let node = &mut self.nodes[*at];
             node.disk_used_bytes = node.disk_used_bytes.saturating_add_signed(sign * bytes as i64);
             for kind in if rank == 0 { &[REPLICAS, LEADERS][..] } else { &[REPLICAS] } {
+                assert!(is_added || node.counts[*kind] > 0, "only a counted replica is subtracted");
                 node.counts[*kind] = node.counts[*kind].wrapping_add_signed(sign);
                 if let Some(surplus) = self.topics[topic].surpluses.get_mut(*at) {
                     surplus[*kind] += sign as i32;
                 }
             }
         }
+    }
+
+    /// Asserts that the brokers' counts match the assignment. It visits every partition.
+    pub fn check(&self) {
+        let mut counts = vec![[0; 2]; self.nodes.len()];
+        for (rank, node) in self.parts.iter().flat_map(|part| part.replicas.iter().enumerate()) {
+            counts[*node][REPLICAS] += 1;
+            counts[*node][LEADERS] += u64::from(rank == 0);
+        }
+        assert!(self.nodes.iter().map(|node| node.counts).eq(counts), "every change is counted");
+    }
+
+    /// The number of replicas on each broker.
+    pub fn replica_counts(&self) -> Vec<u64> {
+        self.nodes.iter().map(|node| node.counts[REPLICAS]).collect()
     }
 
     pub fn has_changed(&self, part: usize) -> bool {
@@ -455,7 +475,7 @@ impl<'a> Model<'a> {
         let ids = |nodes: &[usize]| nodes.iter().map(|node| self.nodes[*node].id).collect();
         let steps = self.changes.drain(..).map(|Changed { part, reason, before, leader }| {
             let part = &mut self.parts[part];
-            part.change = None;
+            assert!(part.change.take().is_some(), "a partition's changes make one step");
             let topic = self.topics[part.topic].topic;
             Step {
                 topic: topic.name.to_string(),

@@ -45,6 +45,10 @@ impl Moves {
         for (id, _) in image.moving() {
             self.in_progress.insert(id, record(image, id));
         }
+        assert!(
+            self.reverted.iter().all(|id| self.in_progress.contains_key(id)),
+            "a revert ends with its move"
+        );
     }
 
     /// The balancer is about to propose this step.

@@ -334,7 +334,10 @@ pub fn plan(situation: &Situation) -> Plan {
         }
         (if is_in_place { &mut steps } else { &mut later }).extend(model.take_steps());
     }
+    model.check();
+    assert!(!model.has_steps(), "every change is in a step");
     let (ready, mut queued) = admit(situation, steps);
+    assert!(ready.len() <= STARTED_MAX, "the ready steps fit one entry of the metadata log");
     queued.append(&mut later);
     let Model { blocked, has_own_moves, .. } = model;
     Plan { ready, queued, blocked, has_own_moves, resized_topics, overloaded, imbalance }

@@ -53,6 +53,7 @@ impl Presences {
             let timeout_ms =
                 if mutant::on(Mutant::DeadTooSoon) { config.delay_ms } else { config.dead_timeout_ms };
             let is_dead = timers.fenced_since_ms.is_some_and(|ms| now_ms - ms >= timeout_ms);
+            assert!(!(is_dead && timers.is_unfenced), "a broker in service is never replaced as dead");
             let presence = match (timers.is_unfenced, now_ms - timers.since_ms >= config.delay_ms) {
                 _ if is_dead => Presence::Dead,
                 (true, false) => Presence::New,

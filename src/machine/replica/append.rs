@@ -335,7 +335,10 @@ impl<H: Host> ReplicaManager<H> {
     /// Responds now, or once the offset that [`acknowledged_at`] chose has passed the batch.
     fn acknowledge(&mut self, now: Time, ix: PartitionIx, request: AppendRequest<H>, logged: Logged) {
         let Logged { ack, end_offset, bytes } = logged;
-        let Some(until) = ack.timing.waited_for else { return self.out.respond(ix, request.origin, Ok(ack)) };
+        let Some(until) = ack.timing.waited_for else {
+            assert!(request.is_client(), "coordinator records and markers always wait for the disk");
+            return self.out.respond(ix, request.origin, Ok(ack));
+        };
         // As in Kafka, the timeout covers only the wait for followers.
         let has_timeout = until == Until::HighWatermark && request.is_client();
         let deadline_ms = has_timeout.then(|| now.ms() + request.options.timeout_ms);

@@ -330,6 +330,7 @@ impl<H: Host> ReplicaManager<H> {
     ) -> PartitionRead {
         let (store, key, offset) = (&self.logs.store, partition.key, params.fetch_offset);
         let limit = if consumer.read_committed { empty.last_stable_offset } else { empty.high_watermark };
+        assert!(limit <= empty.high_watermark, "consumers read only committed records");
         let aborted = |end| {
             consumer
                 .read_committed

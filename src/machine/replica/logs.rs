@@ -94,7 +94,10 @@ impl<B: CommitBuffer> Logs<B> {
     /// Appends a batch as leader. Followers receive it with the next [`flush`](Self::flush).
     pub fn append(&mut self, now: Time, partition: &Partition, batch: &Checked<'_>) -> Appended {
         assert!(partition.is_leader, "only the leader assigns offsets");
+        let end_offset = self.store.end_offset(partition.ix);
         let appended = self.store.append(partition.ix, batch, partition.leader_epoch, now.wall_ms);
+        assert_eq!(appended.base_offset, end_offset, "a leader's offsets have no gap or overlap");
+        assert_eq!(appended.last_offset + 1, self.store.end_offset(partition.ix), "the batch ends the log");
         if partition.is_replicated {
             self.replication.note_append(partition.ix, &self.store, &mut self.actions);
             self.replication.note_ingest(partition.ix, batch.info.size as u64);

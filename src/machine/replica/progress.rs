@@ -33,7 +33,9 @@ impl<H: Host> ReplicaManager<H> {
     /// A coordinator has replayed a led partition. Sends [`CoordinatorEvent::Committed`] once the high watermark has reached
     /// `offset`.
     pub fn await_committed(&mut self, now: Time, ix: PartitionIx, offset: i64) {
-        self.table.get_mut(ix).expect("a led partition is open").is_loading = false;
+        let partition = self.table.get_mut(ix).expect("a led partition is open");
+        assert!(partition.has_coordinator(), "only a coordinator's partition is replayed");
+        partition.is_loading = false;
         self.wait(now, ix, (Until::HighWatermark, offset), None, Waiter::Coordinator);
     }
 

@@ -65,6 +65,8 @@ impl<H: Host> Proposals<H> {
     }
 
     fn start_barrier(&mut self, waiting: Vec<Unconfirmed<H>>) -> Effect<H> {
+        assert!(self.next_barrier.is_none(), "one barrier is in flight at a time");
+        assert!(!waiting.is_empty(), "a barrier confirms at least one request");
         self.next_barrier = Some(Vec::new());
         // The controller serves a command without records by a Raft ReadIndex, and only for a registered process. This
         // one is understood by every released controller.
@@ -88,6 +90,11 @@ impl<H: Host> ReplicaManager<H> {
             Proposal::ChangeIsr(changes) => self.on_isr_result(now, changes, result),
             // The next image shows what the controller has decided.
             Proposal::ReportCorruption => {
+                assert_eq!(
+                    self.proposals.next_corruption_report_ms,
+                    u64::MAX,
+                    "one report is in flight at a time"
+                );
                 self.proposals.next_corruption_report_ms = now.ms() + CORRUPTION_REPORT_INTERVAL_MS;
             }
             Proposal::Barrier(waiting) => {

@@ -16,6 +16,13 @@ pub(super) enum Queued<H: Host> {
     Deletion(Deletion<H>),
 }
 
+impl<H: Host> Queued<H> {
+    /// Whether no validation has begun.
+    fn is_untouched(&self) -> bool {
+        matches!(self, Queued::Append(_, _, Validity::Unknown) | Queued::Deletion(_))
+    }
+}
+
 /// How far the validation of a queued batch has come.
 pub(super) enum Validity {
     Unknown,
@@ -41,11 +48,16 @@ impl<H: Host> AppendQueues<H> {
     }
 
     pub fn push_back(&mut self, ix: PartitionIx, queued: Queued<H>) {
-        self.queues.entry(ix).or_default().push_back(queued);
+        let queue = self.queues.entry(ix).or_default();
+        assert!(!queue.is_empty(), "a request queues only behind a blocked one");
+        assert!(queued.is_untouched(), "only the head is validated");
+        queue.push_back(queued);
     }
 
     pub fn push_front(&mut self, ix: PartitionIx, queued: Queued<H>) {
-        self.queues.entry(ix).or_default().push_front(queued);
+        let queue = self.queues.entry(ix).or_default();
+        assert!(queue.front().is_none_or(Queued::is_untouched), "nothing overtakes a blocked append");
+        queue.push_front(queued);
     }
 
     /// Takes the head of a queue, unless it is being validated.
@@ -76,10 +88,7 @@ impl<H: Host> AppendQueues<H> {
     pub fn check(&self, table: &PartitionTable) {
         for (ix, queue) in self.queues.iter().filter(|(_, queue)| !queue.is_empty()) {
             assert!(table.leader(*ix).is_ok(), "only a leader queues requests");
-            let is_untouched = |queued: &Queued<H>| {
-                matches!(queued, Queued::Append(_, _, Validity::Unknown) | Queued::Deletion(_))
-            };
-            assert!(queue.iter().skip(1).all(is_untouched), "only the head is validated");
+            assert!(queue.iter().skip(1).all(Queued::is_untouched), "only the head is validated");
         }
     }
 }

@@ -2,7 +2,8 @@
 
 use super::table::log_settings;
 use super::{
-    CoordinatorEvent, Effect, Host, Partition, PeerEffect, Place, ReplicaManager, Time, TopicView, logs,
+    CoordinatorEvent, Effect, Host, Partition, PeerEffect, Place, ReplicaManager, Time, TopicView, Until,
+    logs,
 };
 use crate::error::ErrorCode;
 use crate::metadata::{Delta, Image, PartitionDelta, Topic};
@@ -155,6 +156,10 @@ impl<H: Host> ReplicaManager<H> {
         let is_sole_replica = record.replicas == [self.metadata.identity.node_id];
         let is_leader =
             self.logs.assign(partition, role, is_sole_replica, || self.metadata.is_throttled(&key));
+        assert!(
+            !is_leader || record.leader == Some(self.metadata.identity.node_id),
+            "only the image elects a leader"
+        );
         if let Role::Follower { leader: Leader { lane: Lane::CatchUp, .. }, .. } = role {
             let min_isr = image.topic(key.topic).map_or(0, |topic| image.min_insync(topic, record));
             self.logs.replication.set_urgent(ix, record.isr.len() < min_isr);
@@ -167,6 +172,7 @@ impl<H: Host> ReplicaManager<H> {
         if has_changed {
             partition.is_loading = is_leader && has_coordinator;
         }
+        assert!(is_leader || !partition.is_loading, "only a leader loads a coordinator");
         let is_under_min_isr = is_leader && !self.logs.has_min_isr(partition);
 
         if has_changed && was_leader {
@@ -180,6 +186,13 @@ impl<H: Host> ReplicaManager<H> {
                 self.fail_waits(ix, ErrorCode::NOT_LEADER_OR_FOLLOWER);
                 self.fail_queue(now, ix, ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }
+        }
+        if !is_leader {
+            assert_eq!(self.queues.len(ix), 0, "only a leader queues requests");
+            assert!(
+                Until::ALL.iter().all(|until| self.waits.len(ix, *until) == 0),
+                "only a leader waits for offsets"
+            );
         }
         if has_changed {
             self.wake_polls(ix);

@@ -117,6 +117,7 @@ impl<H: Host> Waits<H> {
     }
 
     pub fn insert(&mut self, ix: PartitionIx, until: Until, entry: Entry<H>) {
+        assert!(until != Until::Durable || entry.deadline_ms.is_none(), "the local write has no timeout");
         let list = &mut self.of(ix).lists[until as usize];
         // Only a duplicate or a deletion waits for an offset below the last one.
         if list.back().is_none_or(|last| last.offset <= entry.offset) {
@@ -130,6 +131,8 @@ impl<H: Host> Waits<H> {
     pub fn pop_reached(&mut self, ix: PartitionIx, until: Until, reached: i64) -> Option<Waiter<H>> {
         let waits = self.partitions.get_mut(&ix)?;
         let entry = waits.lists[until as usize].pop_front_if(|first| first.offset <= reached)?;
+        let next = waits.lists[until as usize].front();
+        assert!(next.is_none_or(|next| next.offset >= entry.offset), "waits complete in offset order");
         if waits.is_empty() {
             let unused = self.partitions.remove(&ix);
             self.spare.extend(unused.filter(|_| self.spare.len() < SPARE_MAX));

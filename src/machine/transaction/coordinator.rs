@@ -137,14 +137,16 @@ impl TransactionCoordinator {
             }
             (None, _) => Decision::Refused(ErrorCode::INVALID_PRODUCER_ID_MAPPING),
             (Some(known), &Request::Init { producer, timeout_ms, unused_producer_id, .. }) => {
-                known.init(producer, timeout_ms, epochs(unused_producer_id))
+                known.transition(|it| it.init(producer, timeout_ms, epochs(unused_producer_id)))
             }
             (Some(known), Request::Add { producer, partitions, .. }) => {
                 let adds = !matches!(caller, Caller::Leader(verify) if !verify.adds);
-                known.add((*producer, epochs(None)), partitions, adds, &env.image, now.wall_ms)
+                known.transition(|it| {
+                    it.add((*producer, epochs(None)), partitions, adds, &env.image, now.wall_ms)
+                })
             }
             (Some(known), &Request::End { producer, outcome, bumps_epoch, unused_producer_id, .. }) => {
-                known.end(producer, outcome, bumps_epoch, epochs(unused_producer_id))
+                known.transition(|it| it.end(producer, outcome, bumps_epoch, epochs(unused_producer_id)))
             }
         }
     }
@@ -250,6 +252,7 @@ impl TransactionCoordinator {
 
     /// Appends the changed state of an id.
     fn log_change(&mut self, now: Time, id: &Arc<str>) {
+        assert!(self.unavailable.is_none(), "only an active coordinator changes state");
         // The stored key, so that the text is in memory once.
         let (key, entry) =
             self.entries.range_mut::<Arc<str>, _>(id..=id).next().expect("the id has just changed");
@@ -280,12 +283,13 @@ impl TransactionCoordinator {
                 deadline_ms.get_or_insert(now.ms() + u64::from(transaction.timeout_ms.unsigned_abs()));
             self.timeouts.insert((*deadline_ms, Arc::clone(id)));
         } else if let Some(deadline_ms) = deadline_ms.take() {
-            self.timeouts.remove(&(deadline_ms, Arc::clone(id)));
+            assert!(self.timeouts.remove(&(deadline_ms, Arc::clone(id))), "every deadline is scheduled");
         }
     }
 
     fn send_markers(&mut self, now: Time, env: &Environment, id: &Arc<str>) {
         let entry = &self.entries[id];
+        assert!(!self.journal.is_in_flight(entry.append), "a decision is committed before its markers leave");
         let stamp = Stamp { coordinator_epoch: env.leader_epoch, append: entry.append };
         if self.markers.begin(now.ms(), env, (id, &entry.transaction), stamp, &mut self.journal) {
             self.complete(now, env, id);
@@ -300,6 +304,7 @@ impl TransactionCoordinator {
 
     /// The next transaction need not wait for the Complete record: its own records follow that in the log.
     fn complete(&mut self, now: Time, env: &Environment, id: &Arc<str>) {
+        assert!(!self.markers.has(id), "a transaction completes after its last marker");
         self.entries.get_mut(id).expect("an id with markers does not expire").transaction.complete();
         self.log_change(now, id);
         let released: VecDeque<Held>;
@@ -319,6 +324,7 @@ impl TransactionCoordinator {
     }
 
     fn delete(&mut self, now: Time, ids: &[Arc<str>]) {
+        assert!(ids.iter().all(|id| !self.entries[id].transaction.status.is_open()), "open ids stay");
         self.journal.append(ids.iter().map(|id| record(id, None, now.wall_ms)).collect());
         ids.iter().for_each(|id| self.remove(id));
     }

@@ -39,6 +39,7 @@ pub(super) fn record(id: &str, transaction: Option<&Transaction>, timestamp_ms: 
 impl Journal {
     /// Returns the number of the append.
     pub fn append(&mut self, records: Vec<StateRecord>) -> u64 {
+        assert!(!records.is_empty(), "a failed append is repeated by its keys");
         self.last_append += 1;
         let bytes =
             records.iter().map(|it| it.key.len() + it.value.as_ref().map_or(0, |value| value.len())).sum();
@@ -57,6 +58,7 @@ impl Journal {
     }
 
     pub fn defer(&mut self, append: u64, caller: Caller, request: Request) {
+        assert!(self.is_in_flight(append), "only an append in flight releases requests");
         self.waiting_count += 1;
         self.deferred.entry(append).or_default().push((caller, request));
     }
@@ -75,6 +77,7 @@ impl Journal {
     /// Responds once the append in the stamp is committed.
     pub fn respond(&mut self, caller: Caller, reply: Reply, stamp: Stamp) {
         if stamp.append > self.committed {
+            assert!(self.is_in_flight(stamp.append), "only an append in flight releases responses");
             self.waiting_count += 1;
             return self.waiting.entry(stamp.append).or_default().push((caller, reply, stamp));
         }
@@ -99,6 +102,7 @@ impl Journal {
             self.waiting_count -= 1;
             self.respond(caller, reply, stamp);
         }
+        self.assert_totals();
     }
 
     pub fn on_failed(&mut self, append: u64) {
@@ -106,6 +110,16 @@ impl Journal {
         self.in_flight_bytes -= bytes;
         let id = |key: &Bytes| records::decode_key(key).ok().flatten().expect("`record` has encoded it");
         self.failed.extend(keys.iter().map(id));
+        self.assert_totals();
+    }
+
+    fn assert_totals(&self) {
+        assert_eq!(
+            self.waiting_count == 0,
+            self.waiting.is_empty() && self.deferred.is_empty(),
+            "every waiter is counted"
+        );
+        assert_eq!(self.in_flight_bytes == 0, self.in_flight.is_empty(), "every append in flight is counted");
     }
 
     pub fn take_failed(&mut self) -> BTreeSet<String> {

@@ -27,6 +27,11 @@ impl Markers {
         self.by_id.keys()
     }
 
+    /// Whether an id has markers that are not committed yet.
+    pub fn has(&self, id: &str) -> bool {
+        self.by_id.contains_key(id)
+    }
+
     pub fn next_deadline(&self) -> Option<u64> {
         (!self.by_id.is_empty()).then_some(self.due_ms)
     }
@@ -43,6 +48,7 @@ impl Markers {
         let Status::Prepare(outcome) = transaction.status else {
             panic!("only a prepared transaction has markers")
         };
+        assert!(!self.has(id), "an id ends one transaction at a time");
         let (from, coordinator, producer) = (env.address, env.key.partition, transaction.producer);
         let marker = |key| Marker {
             from,

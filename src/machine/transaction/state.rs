@@ -135,6 +135,27 @@ impl Transaction {
         }
     }
 
+    /// Runs a request, and asserts that its decision matches a legal transition.
+    pub(super) fn transition(&mut self, request: impl FnOnce(&mut Transaction) -> Decision) -> Decision {
+        use Status::{Complete, Empty, Ongoing, Prepare};
+        let summary = |it: &Transaction| (it.status, it.producer, it.previous, it.partitions.len());
+        let (from, before) = (self.status, summary(self));
+        let decision = request(self);
+        let is_legal = match decision {
+            Decision::Changed => matches!(
+                (from, self.status),
+                (Empty | Complete(_), Empty | Ongoing | Prepare(Outcome::Abort))
+                    | (Ongoing, Ongoing | Prepare(_))
+            ),
+            Decision::AbortsFirst => (from, self.status) == (Ongoing, Prepare(Outcome::Abort)),
+            Decision::Waits => matches!(from, Prepare(_)) && summary(self) == before,
+            // These append no record, so a change would be lost with the coordinator.
+            Decision::Repeated | Decision::Refused(_) | Decision::NeedsProducerId => summary(self) == before,
+        };
+        assert!(is_legal, "illegal transition: {decision:?} from {before:?} to {:?}", summary(self));
+        decision
+    }
+
     /// InitProducerId. One that names no producer always bumps and clears the previous one, so that a zombie never gets
     /// its successor's epoch.
     pub(super) fn init(&mut self, named: Option<Producer>, timeout_ms: i32, epochs: Epochs) -> Decision {
@@ -198,6 +219,7 @@ impl Transaction {
             (*key, Arc::clone(&image.topic(key.topic).expect("the caller has checked it").name))
         };
         self.partitions.extend(keys.iter().map(named));
+        assert!(self.partitions.len() <= TRANSACTION_PARTITIONS_MAX, "a transaction's record is bounded");
         Decision::Changed
     }
 
@@ -239,6 +261,10 @@ impl Transaction {
                 (Some(producer), (next.id != producer.id).then_some(next.id));
             self.producer.epoch += 1;
         }
+        assert!(
+            self.status == Status::Ongoing || outcome == Outcome::Abort,
+            "only an ongoing transaction commits"
+        );
         self.status = Status::Prepare(outcome);
         Decision::Changed
     }
@@ -291,12 +317,21 @@ mod tests {
             let found =
                 [(Commit, false), (Abort, false), (Commit, true), (Abort, true)].map(|(outcome, bumps)| {
                     let mut after = before.clone();
-                    let decision = after.end(producer(named), outcome, bumps, EPOCHS);
+                    let decision = after.transition(|it| it.end(producer(named), outcome, bumps, EPOCHS));
                     assert_eq!(after != before, decision == Changed);
                     decision
                 });
             assert_eq!(found, expected, "{before:?}, epoch {named}");
         }
+    }
+
+    #[test]
+    #[should_panic(expected = "illegal transition")]
+    fn a_prepared_outcome_cannot_change() {
+        state(Status::Prepare(Commit), 0).transition(|it| {
+            it.status = Status::Prepare(Abort);
+            Changed
+        });
     }
 
     #[test]

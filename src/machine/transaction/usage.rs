@@ -24,15 +24,17 @@ impl Usage {
         self.ids += 1;
         self.bytes += ID_BYTES + id.len();
         if !transaction.status.is_open() {
-            self.idle.insert((transaction.updated_ms, Arc::clone(id)));
+            assert!(self.idle.insert((transaction.updated_ms, Arc::clone(id))), "an id is added once");
         }
     }
 
     /// The time of the last change is still the one that `add` has seen.
     pub fn remove(&mut self, id: &Arc<str>, transaction: &Transaction) {
+        assert!(self.ids > 0 && self.bytes >= ID_BYTES + id.len(), "only an added id is removed");
         self.ids -= 1;
         self.bytes -= ID_BYTES + id.len();
         self.idle.remove(&(transaction.updated_ms, Arc::clone(id)));
+        assert!(self.idle.len() <= self.ids, "a removed id leaves the expiry order");
     }
 
     /// The ids that were not used after a time, oldest first.

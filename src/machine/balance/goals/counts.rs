@@ -25,8 +25,11 @@ pub(in crate::balance) fn even_out(model: &mut Model<'_>) -> BTreeSet<PartitionI
     if mutant::on(Mutant::SkipsEmptyBrokers) {
         nodes.retain(|node| model.nodes[*node].counts[REPLICAS] > 0);
     }
+    let total: u64 = model.replica_counts().iter().sum();
     even_out_totals(model, &nodes);
-    topic_replicas::even_out(model, &nodes)
+    let changed = topic_replicas::even_out(model, &nodes);
+    assert_eq!(model.replica_counts().iter().sum::<u64>(), total, "balancing keeps the number of replicas");
+    changed
 }
 
 fn even_out_totals(model: &mut Model<'_>, nodes: &[usize]) {

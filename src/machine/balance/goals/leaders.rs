@@ -37,6 +37,7 @@ pub(in crate::balance) fn leave_maintenance(model: &mut Model<'_>) {
 /// elects all preferred leaders.
 pub(in crate::balance) fn even_out(model: &mut Model<'_>) {
     let nodes: Vec<usize> = model.targets().into_iter().filter(|node| model.nodes[*node].may_lead).collect();
+    let replica_counts = model.replica_counts();
     let mut graph = None;
     let mut sources = nodes.clone();
     while let Some(from) = lowest(sources.iter().copied(), |&node| -model.nodes[node].level_below(LEADERS)) {
@@ -55,6 +56,7 @@ pub(in crate::balance) fn even_out(model: &mut Model<'_>) {
     if model.situation.is_requested {
         elect_preferred(model);
     }
+    assert_eq!(model.replica_counts(), replica_counts, "the leader goal moves no replica");
 }
 
 fn elect_preferred(model: &mut Model<'_>) {
@@ -112,6 +114,7 @@ impl Graph {
         let sample = parts.iter().copied().step_by(parts.len().div_ceil(SAMPLE));
         let best = lowest(sample, |&part| -model.topic_gain(part, from, to, LEADERS));
         let part = best.expect("an edge has a partition");
+        assert_eq!(model.parts[part].replicas[0], from, "an edge starts at the preferred leader");
         for follower in &model.parts[part].replicas[1..] {
             let parts = &mut self.edges[from][*follower];
             if let Ok(at) = parts.binary_search(&part) {

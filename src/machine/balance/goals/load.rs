@@ -85,6 +85,7 @@ impl Balance {
 
 /// Plans one swap at most for each broker. The model must have no other changes.
 pub(in crate::balance) fn even_out(model: &mut Model<'_>, overloaded: &mut Overloaded) {
+    assert!(!model.has_steps(), "loads are balanced only while nothing else changes");
     let mut free: Vec<usize> =
         model.targets().into_iter().filter(|node| model.nodes[*node].may_lead).collect();
     let (nodes, balances) = (free.clone(), balances(model, &free));
@@ -110,12 +111,14 @@ pub(in crate::balance) fn even_out(model: &mut Model<'_>, overloaded: &mut Overl
             let found = tries
                 .find_map(|(swap, to)| Some((swap, to, pair(model, &balances, resource, swap, from, to)?)));
             let Some((swap, to, (heavy, light))) = found else { continue };
+            let counts = [from, to].map(|node| model.nodes[node].counts);
             for (part, from, to) in [(heavy, from, to), (light, to, from)] {
                 match swap {
                     Swap::Leadership => model.prefer(part, to, reason),
                     Swap::Follower | Swap::Leader => model.replace(part, from, to, reason),
                 }
             }
+            assert_eq!([from, to].map(|node| model.nodes[node].counts), counts, "a swap changes no count");
             free.retain(|node| ![from, to].contains(node));
         }
     }

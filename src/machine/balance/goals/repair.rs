@@ -223,6 +223,7 @@ pub(in crate::balance) fn spread_over_racks(model: &mut Model<'_>) {
                 return;
             }
             model.replace(part, from, to, Reason::Rack);
+            assert_eq!(model.rack_mates(part, to, Some(to)), 0, "the move adds a rack");
         }
     }
 }

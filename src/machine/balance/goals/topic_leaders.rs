@@ -13,6 +13,7 @@ type Path = Vec<(usize, usize)>;
 
 /// `nodes` are the brokers that may lead, sorted.
 pub(super) fn even_out(model: &mut Model<'_>, nodes: &[usize]) {
+    assert!(nodes.is_sorted(), "brokers are found by binary search");
     let mut all = None;
     // The pairs of brokers without a return path. Searching again for every topic would take too long.
     let mut one_way = BTreeSet::new();

@@ -58,6 +58,7 @@ fn even_out_topic(model: &mut Model<'_>, topic: usize, nodes: &[usize], all: &mu
             targets.retain(|node| *node != to && !(sources.is_empty() && model.nodes[*node].rack == rack));
             continue;
         };
+        assert_ne!(returned, Some(part), "a swap does not undo itself");
         model.replace(part, from, to, Reason::Replicas);
         if let Some(part) = returned {
             model.replace(part, to, from, Reason::Replicas);

@@ -248,6 +248,9 @@ impl Cleaner {
     }
 
     fn begin<H: Host>(&mut self, cx: &mut Context<'_, H>, ix: PartitionIx, plan: &Plan) {
+        assert!(self.running.is_none(), "a shard runs one pass at a time");
+        assert!(!self.is_stopped, "no pass begins during a shutdown");
+        assert!(cx.logs.actions.is_empty(), "earlier records leave before a higher purge offset");
         let (partition, config) = cx.cleanable(ix).expect("it has a plan");
         let retention_ms = partition.config.retention_ms.filter(|_| partition.config.cleanup_policy.delete);
         let options = PassOptions {
@@ -282,6 +285,7 @@ impl Cleaner {
     fn end<H: Host>(&mut self, cx: &mut Context<'_, H>, pass: &Pass) {
         let Running { ix, began_ns, io_bytes: (read_bytes, written_bytes), .. } =
             self.running.take().expect("a pass was running");
+        assert!(matches!(pass.status(), PassStatus::Ended(_)), "a pass ends after its last step");
         let known_undecodable = cx.logs.store.compaction_state(ix).undecodable_batches;
         cx.logs.store.end_pass(ix, pass, cx.now.wall_ms);
         cx.host.with_cleaner_limits(|limits| limits.release(self.shard));

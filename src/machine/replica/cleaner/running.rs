@@ -101,6 +101,7 @@ impl Running {
         // The headroom falls as an output grows, so an output gets half of what there was. Producers keep the rest.
         let output_bytes = cx.host.disk_headroom().max(RESERVE_BYTES);
         let pass = self.pass.take().expect("no step is running");
+        assert!(pass.status() == PassStatus::Working, "an output is installed before the next step");
         let duplicated_bytes = store.duplicated_bytes();
         if duplicated_bytes > 0 && duplicated_bytes + pass.output_bytes() > output_bytes / 2 {
             store.release_replaced();

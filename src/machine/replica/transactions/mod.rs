@@ -170,7 +170,8 @@ impl<H: Host> ReplicaManager<H> {
         self.send_call(to, Call::Verify(verify.clone()));
         let asked =
             Asked { verify, deadline_ms: now.ms() + VERIFY_TIMEOUT_MS, marker: None, waiting: vec![write] };
-        self.fence.asked.insert((ix, producer.id), asked);
+        let earlier = self.fence.asked.insert((ix, producer.id), asked);
+        assert!(earlier.is_none(), "a producer has one verification in flight per partition");
     }
 
     /// A coordinator has responded to a verification.
@@ -182,6 +183,9 @@ impl<H: Host> ReplicaManager<H> {
         else {
             return;
         };
+        let leader_epoch = self.table.leader(ix).map(|partition| partition.leader_epoch);
+        assert_eq!(leader_epoch, Ok(asked.verify.leader_epoch), "a verification ends with its leadership");
+        assert!(!asked.waiting.is_empty(), "a verification belongs to a write");
         let result = result.and_then(|stamp| {
             self.fence.hear(verify.coordinator, stamp);
             let is_current = self.is_current_coordinator(verify.coordinator, stamp);
