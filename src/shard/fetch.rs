@@ -26,6 +26,7 @@ use ringlog_machine::fetch_session::{
 };
 use ringlog_machine::latency::Stage;
 use ringlog_machine::replica::{Consumer, PartitionFetch, PartitionRead, ResumedReads};
+use ringlog_machine::security::throttle::must_read_again;
 use ringlog_net::fetch::FetchRequest;
 use ringlog_net::{TopicRef, guard};
 use ringlog_storage::random::SplitMix;
@@ -327,8 +328,7 @@ impl Fetch {
         }
     }
 
-    /// Reads again with a lower limit if other fetches have used the quota since this one began. Otherwise each of them
-    /// could take all that was left.
+    /// Reads again with a lower limit if other fetches have used the quota since this one began.
     async fn read_within_quota(
         &self,
         plan: &Plan<TopicKey>,
@@ -338,9 +338,7 @@ impl Fetch {
         loop {
             let (reads, held) = self.read_with_memory(plan, planned).await;
             let left = quotas::fetch_bytes_max(&self.shard, &self.conn);
-            // The tolerance keeps a stream of small fetches from restarting a large one again and again.
-            if left >= max_bytes - max_bytes / 8 || reads.iter().map(|read| read.bytes).sum::<usize>() <= left
-            {
+            if !must_read_again(max_bytes, left, reads.iter().map(|read| read.bytes)) {
                 return (reads, held);
             }
             drop((reads, held));

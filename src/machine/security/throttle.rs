@@ -178,3 +178,10 @@ impl Throttle {
         self.until_ns.saturating_sub(now_ns).div_ceil(MS_NS)
     }
 }
+
+/// Whether a fetch that has read partitions of these `sizes` under the limit `max_bytes` must read again, now that only
+/// `left_bytes` of its quota remain. Otherwise each of several concurrent fetches could take all that was left.
+pub fn must_read_again(max_bytes: usize, left_bytes: usize, sizes: impl IntoIterator<Item = usize>) -> bool {
+    // The tolerance keeps a stream of small fetches from restarting a large one again and again.
+    left_bytes < max_bytes - max_bytes / 8 && sizes.into_iter().sum::<usize>() > left_bytes
+}

@@ -170,3 +170,12 @@ fn a_shorter_debt_does_not_shorten_a_throttle() {
     assert_eq!([30, 10, 50].map(|ms| throttle.extend(0, ms * MS_NS)), [30, 0, 20]);
     assert_eq!([1, 50 * MS_NS].map(|now_ns| throttle.remaining_ms(now_ns)), [50, 0]);
 }
+
+#[test]
+fn a_fetch_reads_again_only_if_its_quota_has_shrunk_below_its_size() {
+    assert!(!must_read_again(800, usize::MAX, [800]), "there is no quota");
+    assert!(!must_read_again(800, 700, [400, 400]), "an eighth is tolerated");
+    assert!(must_read_again(800, 699, [400, 300]));
+    assert!(!must_read_again(800, 699, [400, 299]), "the records fit");
+    assert!(!must_read_again(1, 1, [5_000]), "an oversized first batch does not repeat for ever");
+}
