@@ -11,6 +11,7 @@ pub mod chunk;
 mod codec;
 #[doc(hidden)]
 pub mod compaction;
+mod compat;
 pub mod compression;
 mod copy;
 mod cut;

@@ -1,6 +1,6 @@
 //! What a WAL frame does to a partition. The live log, recovery and offline inspection all call [`LogState::apply`].
 //!
-//! To add a frame kind, give it an encoding in `wal/frame.rs` and an arm in `apply`. If it
+//! To add a frame kind, give it an encoding in `wal/frames.rs` and an arm in `apply`. If it
 //! changes segment files in a new way, add a [`SegmentChange`] too: the compiler then finds the code that handles files.
 
 use crate::batch::{BatchInfo, peek};
@@ -9,9 +9,7 @@ use crate::compaction::CompactionState;
 use crate::epochs::Epochs;
 use crate::producer::Producers;
 use crate::transactions::{Outcome, Transactions};
-use crate::wal::Lsn;
-use crate::wal::format::Frame;
-use crate::wal::frame::AnyFrame;
+use crate::wal::{Frame, Lsn};
 
 /// The state of a partition's log as of a frame, without its files.
 #[derive(Clone)]
@@ -75,12 +73,8 @@ impl LogState {
 
     /// Applies frame `lsn`. A frame that does not continue the log changes nothing. No frame causes a panic, because
     /// inspection also applies the frames of corrupt commits.
-    pub fn apply(&mut self, lsn: Lsn, frame: &AnyFrame<'_>) -> Result<SegmentChange, Violation> {
-        if let AnyFrame::PurgeOffset(offset) = *frame {
-            self.compaction.purge_offset = offset;
-            return Ok(SegmentChange::None);
-        }
-        match frame.as_basic() {
+    pub fn apply(&mut self, lsn: Lsn, frame: &Frame<'_>) -> Result<SegmentChange, Violation> {
+        match *frame {
             Frame::Append { segment, position, batch: (head, rest) } => {
                 let info = peek(head).ok().filter(|info| info.size == head.len() + rest.len());
                 let info = info.ok_or("an append holds one batch")?;
@@ -93,7 +87,8 @@ impl LogState {
                 }
                 return Ok(change);
             }
-            Frame::Reference { segment, position, header, .. } => {
+            Frame::Reference { segment, position, header, .. }
+            | Frame::Direct { segment, position, header, .. } => {
                 return self.append(segment, position, peek(header).or(Err("a reference holds a header"))?);
             }
             Frame::Roll { segment } => {
@@ -133,6 +128,7 @@ impl LogState {
                 self.high_watermark = self.high_watermark.max(offset);
             }
             Frame::InMemory { counts } => self.in_memory = counts.then_some(lsn),
+            Frame::PurgeOffset { offset } => self.compaction.purge_offset = offset,
             // It repeats bytes that the segment already has.
             Frame::BlockImage { .. } => {}
         }
@@ -223,7 +219,7 @@ mod tests {
         };
         let mut log =
             LogState::new(&PartitionState::fresh(PartitionKey { topic: uuid::Uuid::nil(), partition: 0 }));
-        assert!(log.apply(1, &AnyFrame::Basic(append(0, 0, &first))).is_ok());
+        assert!(log.apply(1, &append(0, 0, &first)).is_ok());
         for frame in [
             append(0, size, &gap),
             append(0, size, &no_epoch),
@@ -240,7 +236,7 @@ mod tests {
             Frame::EpochStart { epoch: -1, start: 1 },
             Frame::HighWatermark { offset: 2 },
         ] {
-            assert!(log.apply(2, &AnyFrame::Basic(frame)).is_err(), "{frame:?}");
+            assert!(log.apply(2, &frame).is_err(), "{frame:?}");
             assert_eq!((log.end, log.segment, log.position, log.epochs.entries().len()), (1, 0, size, 1));
         }
     }

@@ -23,11 +23,10 @@ use crate::layout::{self, Current};
 use crate::mutant::{self, Mutant};
 use crate::store::StoreState;
 use crate::survey::survey;
-use crate::wal::Lsn;
-use crate::wal::format::{FileUse, Frame};
-use crate::wal::frame::AnyFrame;
+use crate::wal::format::FileUse;
 use crate::wal::scan::{Damage, Found, Verdict, decide, find_commits};
 use crate::wal::writer::{FILE_BYTES_MIN, FileRequest};
+use crate::wal::{Frame, Lsn};
 use crate::{PartitionKey, disk};
 use dropped::Dropped;
 pub use error::{Error, Loss, Touched};
@@ -212,11 +211,11 @@ fn read_log(disk: &dyn Disk, generation: u64, shard: u32, memory_bytes: u64) -> 
     for (at, (path, usage)) in files.iter().enumerate() {
         let file = LogFile::read(disk, path)?;
         for info in find_commits(&file.bytes, usage) {
-            for (_, frame) in AnyFrame::of(file.body(&info)) {
+            for (_, frame) in Frame::decode_all(file.body(&info)) {
                 match frame {
-                    AnyFrame::Basic(frame) => has_references |= matches!(frame, Frame::Reference { .. }),
-                    AnyFrame::Direct(_) => last_direct = last_direct.max(info.last_lsn()),
-                    AnyFrame::PurgeOffset(_) => {}
+                    Frame::Reference { .. } => has_references = true,
+                    Frame::Direct { .. } => last_direct = last_direct.max(info.last_lsn()),
+                    _ => {}
                 }
             }
             if info.last_lsn() > covered {
@@ -309,7 +308,7 @@ fn for_each_frame(
     disk: &dyn Disk,
     files: &[(String, FileUse)],
     commits: &[Found],
-    mut each: impl FnMut(Lsn, PartitionKey, &AnyFrame<'_>) -> io::Result<()>,
+    mut each: impl FnMut(Lsn, PartitionKey, &Frame<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
     commits.chunk_by(|a, b| a.file == b.file).try_for_each(|commits| {
         let head = &files[commits[0].file];
@@ -322,7 +321,7 @@ fn for_each_frame_in(
     file: &LogFile,
     (path, usage): &(String, FileUse),
     commits: &[Found],
-    mut each: impl FnMut(Lsn, PartitionKey, &AnyFrame<'_>) -> io::Result<()>,
+    mut each: impl FnMut(Lsn, PartitionKey, &Frame<'_>) -> io::Result<()>,
 ) -> io::Result<()> {
     for commit in commits {
         if !file.still_holds(usage, &commit.info) {
@@ -333,7 +332,7 @@ fn for_each_frame_in(
             return Err(io::Error::other(text));
         }
         let mut lsn = commit.info.first_lsn;
-        for (key, frame) in AnyFrame::of(file.body(&commit.info)) {
+        for (key, frame) in Frame::decode_all(file.body(&commit.info)) {
             each(lsn, key, &frame)?;
             lsn += 1;
         }

@@ -15,10 +15,9 @@ use crate::layout;
 use crate::recovery::{
     Checkpoints, Error, LogFile, Loss, References, Touched, read_checkpoints, read_wal_heads,
 };
-use crate::wal::Lsn;
-use crate::wal::format::{COMMIT_HEAD, COMMIT_MAGIC, CommitInfo, FileUse, Frame};
-use crate::wal::frame::AnyFrame;
+use crate::wal::format::{COMMIT_HEAD, COMMIT_MAGIC, CommitInfo, FileUse};
 use crate::wal::scan::{Found, decide, find_commits};
+use crate::wal::{Frame, Lsn};
 use std::collections::BTreeMap;
 use std::io;
 
@@ -82,12 +81,8 @@ impl Log {
     }
 
     fn frames(&self, commit: &Found) -> impl Iterator<Item = (Lsn, PartitionKey, Frame<'_>)> {
-        self.any_frames(commit).map(|(lsn, key, frame)| (lsn, key, frame.as_basic()))
-    }
-
-    fn any_frames(&self, commit: &Found) -> impl Iterator<Item = (Lsn, PartitionKey, AnyFrame<'_>)> {
         let body = self.contents[commit.file].body(&commit.info);
-        (commit.info.first_lsn..).zip(AnyFrame::of(body)).map(|(lsn, (key, frame))| (lsn, key, frame))
+        (commit.info.first_lsn..).zip(Frame::decode_all(body)).map(|(lsn, (key, frame))| (lsn, key, frame))
     }
 
     /// Looks at what was written to segments directly. Returns the last LSN that a recovery would replay.
@@ -99,7 +94,7 @@ impl Log {
     ) -> Result<Lsn, Error> {
         let stated = self.found.iter().map(|f| f.info.durable_lsn).max().unwrap_or(0);
         let mut references = References::new(stated.max(checkpoints.durable));
-        for (lsn, key, frame) in replay.iter().flat_map(|commit| self.any_frames(commit)) {
+        for (lsn, key, frame) in replay.iter().flat_map(|commit| self.frames(commit)) {
             if lsn > checkpoints.applied(&key) {
                 references.note(lsn, key, &frame);
             }
@@ -167,7 +162,7 @@ pub fn survey(disk: &dyn Disk, generation: u64, shard: u32) -> Result<Survey, Er
     };
     let end = log.check_references(disk, &replay, &checkpoints)?;
     for commit in &replay {
-        for (lsn, key, frame) in log.any_frames(commit) {
+        for (lsn, key, frame) in log.frames(commit) {
             if lsn <= checkpoints.applied(&key) || lsn > end {
                 continue;
             }
@@ -177,7 +172,7 @@ pub fn survey(disk: &dyn Disk, generation: u64, shard: u32) -> Result<Survey, Er
                 fresh.log_segments.insert(0);
                 fresh
             });
-            if matches!(frame, AnyFrame::Direct(_)) {
+            if matches!(frame, Frame::Direct { .. }) {
                 partition.note_direct();
             }
             if !partition.apply(lsn, &frame) {
@@ -188,7 +183,7 @@ pub fn survey(disk: &dyn Disk, generation: u64, shard: u32) -> Result<Survey, Er
                     what,
                 ));
             }
-            if frame.as_basic() == Frame::Delete {
+            if frame == Frame::Delete {
                 partitions.remove(&key);
             }
         }
@@ -237,7 +232,7 @@ impl Survey {
                 continue;
             }
             let mut walked = 0;
-            for (lsn, key, frame) in log.any_frames(&commit) {
+            for (lsn, key, frame) in log.frames(&commit) {
                 // A damaged frame may name a wrong partition: it counts only where it goes on with that one.
                 let goes_on = ends.get_mut(&key).is_some_and(|partition| partition.apply(lsn, &frame));
                 if !goes_on {
@@ -259,7 +254,9 @@ impl Survey {
                 let end =
                     hole.touched.entry(key).or_insert_with(|| self.partitions.get(&key).map_or(0, |p| p.end));
                 match frame {
-                    Frame::Append { batch: (header, _), .. } | Frame::Reference { header, .. } => {
+                    Frame::Append { batch: (header, _), .. }
+                    | Frame::Reference { header, .. }
+                    | Frame::Direct { header, .. } => {
                         *end = peek(header).map_or(*end, |info| (info.last_offset() + 1).max(*end));
                     }
                     Frame::LogStart { start } | Frame::Restart { start } => {
@@ -272,7 +269,8 @@ impl Survey {
                     | Frame::Truncate { .. }
                     | Frame::EpochStart { .. }
                     | Frame::HighWatermark { .. }
-                    | Frame::InMemory { .. } => {}
+                    | Frame::InMemory { .. }
+                    | Frame::PurgeOffset { .. } => {}
                 }
             }
         }

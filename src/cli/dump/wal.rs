@@ -3,11 +3,10 @@
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::peek;
 use ringlog_storage::disk::BLOCK;
-use ringlog_storage::wal::Lsn;
 use ringlog_storage::wal::format::{
-    COMMIT_HEAD, COMMIT_MAGIC, CommitInfo, FileUse, Frame, open_commit, open_own_commit,
+    COMMIT_HEAD, COMMIT_MAGIC, CommitInfo, FileUse, open_commit, open_own_commit,
 };
-use ringlog_storage::wal::frame::AnyFrame;
+use ringlog_storage::wal::{Frame, Lsn};
 use serde_json::{Map, Value, json};
 
 use super::{Lines, Source, records};
@@ -176,9 +175,9 @@ fn print_commit(bytes: &[u8], info: &CommitInfo, with_records: bool, out: &mut L
     let start = usize::try_from(position).expect("it was read from memory") + COMMIT_HEAD;
     let body = &bytes[start..start + info.body_len as usize];
     let mut at = start;
-    for ((key, frame), lsn) in AnyFrame::of(body).zip(info.first_lsn..) {
+    for ((key, frame), lsn) in Frame::decode_all(body).zip(info.first_lsn..) {
         print_frame(lsn, at, &key, &frame, out)?;
-        if let Frame::Append { batch, .. } = frame.as_basic()
+        if let Frame::Append { batch, .. } = frame
             && with_records
         {
             records::print(batch.0, out)?;
@@ -192,22 +191,12 @@ fn print_frame(
     lsn: Lsn,
     at: usize,
     key: &PartitionKey,
-    any_frame: &AnyFrame<'_>,
+    frame: &Frame<'_>,
     out: &mut Lines,
 ) -> Result<(), Failure> {
-    if let AnyFrame::PurgeOffset(offset) = any_frame {
-        let json = || {
-            json!({ "type": "frame", "lsn": lsn, "position": at, "bytes": any_frame.encoded_len(),
-                "topic_id": key.topic, "partition": key.partition, "kind": "purge_offset", "purge_offset": offset })
-        };
-        return out.line(|| format!("{at:>10}    LSN {lsn}  {key}  purge offset {offset}"), json);
-    }
-    let (frame, is_direct) = (&any_frame.as_basic(), matches!(any_frame, AnyFrame::Direct(_)));
     let text = match frame {
         Frame::Append { segment, position, batch } => {
-            let header =
-                peek(batch.0).map_or_else(|e| format!("CORRUPT: {e}"), |info| records::header_text(&info));
-            format!("append to segment {segment} at byte {position}: {header}")
+            format!("append to segment {segment} at byte {position}: {}", batch_text(batch.0))
         }
         Frame::LogStart { start } => format!("log start offset {start}"),
         Frame::Roll { segment } => format!("roll to segment {segment}"),
@@ -230,28 +219,20 @@ fn print_frame(
             "async durability off: records are acknowledged once durable".to_owned()
         }
         Frame::Reference { segment, position, crc, header } => {
-            let header =
-                peek(header).map_or_else(|e| format!("CORRUPT: {e}"), |info| records::header_text(&info));
-            if is_direct {
-                format!("direct write to segment {segment} at byte {position}: {header}")
-            } else {
-                format!("reference to segment {segment} at byte {position}, CRC {crc:08x}: {header}")
-            }
+            format!(
+                "reference to segment {segment} at byte {position}, CRC {crc:08x}: {}",
+                batch_text(header)
+            )
         }
+        Frame::Direct { segment, position, header, .. } => {
+            format!("direct write to segment {segment} at byte {position}: {}", batch_text(header))
+        }
+        Frame::PurgeOffset { offset } => format!("purge offset {offset}"),
         Frame::BlockImage { segment, position, bytes } => {
             format!("block image of segment {segment} at byte {position}, {} bytes", bytes.len())
         }
     };
-    let json = || {
-        let mut json = frame_json(lsn, at, key, frame);
-        if let Some(object) = json.as_object_mut().filter(|_| is_direct) {
-            object.insert("kind".into(), json!("direct"));
-            object.insert("bytes".into(), json!(any_frame.encoded_len()));
-            object.remove("crc");
-        }
-        json
-    };
-    out.line(|| format!("{at:>10}    LSN {lsn}  {key}  {text}"), json)
+    out.line(|| format!("{at:>10}    LSN {lsn}  {key}  {text}"), || frame_json(lsn, at, key, frame))
 }
 
 fn frame_json(lsn: Lsn, at: usize, key: &PartitionKey, frame: &Frame<'_>) -> Value {
@@ -262,6 +243,11 @@ fn frame_json(lsn: Lsn, at: usize, key: &PartitionKey, frame: &Frame<'_>) -> Val
     object.insert("bytes".into(), json!(frame.encoded_len()));
     object.insert("topic_id".into(), json!(key.topic));
     object.insert("partition".into(), json!(key.partition));
+    insert_payload(&mut object, frame);
+    Value::Object(object)
+}
+
+fn insert_payload(object: &mut Map<String, Value>, frame: &Frame<'_>) {
     let mut kind = |name: &str| object.insert("kind".into(), json!(name));
     match frame {
         Frame::Append { segment, position, batch } => {
@@ -313,6 +299,16 @@ fn frame_json(lsn: Lsn, at: usize, key: &PartitionKey, frame: &Frame<'_>) -> Val
             object.insert("crc".into(), json!(format!("{crc:08x}")));
             object.insert("batch".into(), batch_json(header));
         }
+        Frame::Direct { segment, position, header, .. } => {
+            kind("direct");
+            object.insert("segment".into(), json!(segment));
+            object.insert("segment_position".into(), json!(position));
+            object.insert("batch".into(), batch_json(header));
+        }
+        Frame::PurgeOffset { offset } => {
+            kind("purge_offset");
+            object.insert("purge_offset".into(), json!(offset));
+        }
         Frame::BlockImage { segment, position, bytes } => {
             kind("block_image");
             object.insert("segment".into(), json!(segment));
@@ -320,7 +316,10 @@ fn frame_json(lsn: Lsn, at: usize, key: &PartitionKey, frame: &Frame<'_>) -> Val
             object.insert("image_bytes".into(), json!(bytes.len()));
         }
     }
-    Value::Object(object)
+}
+
+fn batch_text(batch: &[u8]) -> String {
+    peek(batch).map_or_else(|e| format!("CORRUPT: {e}"), |info| records::header_text(&info))
 }
 
 fn batch_json(batch: &[u8]) -> Value {
@@ -369,6 +368,8 @@ mod tests {
             (Frame::EpochStart { epoch: 3, start: 7 }, "epoch_start"),
             (Frame::HighWatermark { offset: 7 }, "high_watermark"),
             (Frame::Reference { segment: 7, position: 9, crc: 1, header: &header }, "reference"),
+            (Frame::Direct { segment: 7, position: 9, header: &header, last_block: b"end" }, "direct"),
+            (Frame::PurgeOffset { offset: 7 }, "purge_offset"),
         ];
         for (frame, kind) in frames {
             let json = frame_json(1, 0, &key, &frame);

@@ -1,7 +1,7 @@
 //! Which batches of a partition are written once, straight to their segment, and when that is safe.
 //!
 //! A direct write covers everything from the segment's first unwritten block to the last whole block of its last direct
-//! batch. The batch's [`Direct`] frame holds the bytes behind that block boundary.
+//! batch. The batch's [`Frame::Direct`] holds the bytes behind that block boundary.
 //!
 //! ```text
 //! segment  | written ... | logged batches | direct batch     | direct batch    :      |
@@ -22,9 +22,8 @@
 use super::{OpenSegment, PartitionLog};
 use crate::chunk::ChunkSlice;
 use crate::disk::{BLOCK, block_ceil, block_floor};
-use crate::wal::Lsn;
-use crate::wal::frame::Direct;
 use crate::wal::mutant::{self, Mutant};
+use crate::wal::{Frame, Lsn};
 
 /// Smaller batches are always logged: a direct frame holds half a block on average.
 pub(crate) const DIRECT_BATCH_BYTES_MIN: u64 = 2 * BLOCK as u64;
@@ -137,12 +136,12 @@ impl PartitionLog {
     }
 
     /// The frame of a direct batch at the end of the active segment.
-    pub(super) fn direct_frame<'a>(&mut self, header: &'a [u8], body: &'a [u8]) -> Direct<'a> {
+    pub(super) fn direct_frame<'a>(&mut self, header: &'a [u8], body: &'a [u8]) -> Frame<'a> {
         let segment = &mut self.active;
         let end = segment.bytes + (header.len() + body.len()) as u64;
         segment.direct.end = block_floor(end);
         let last_block = &body[body.len() - (end - segment.direct.end) as usize..];
-        Direct { segment: segment.base, position: segment.bytes, header, last_block }
+        Frame::Direct { segment: segment.base, position: segment.bytes, header, last_block }
     }
 
     /// Whether any open segment has direct batches that are not durable.

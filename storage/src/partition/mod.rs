@@ -24,10 +24,8 @@ use crate::index::SegmentIndex;
 use crate::log_state::LogState;
 use crate::mutant::{self, Mutant};
 use crate::random::SplitMix;
-use crate::wal::Lsn;
-use crate::wal::format::Frame;
-use crate::wal::frame::AnyFrame;
 use crate::wal::writer::{CommitBuffer, WalWriter};
+use crate::wal::{Frame, Lsn};
 use cleaning::Cleaning;
 use direct::DirectLog;
 use std::collections::VecDeque;
@@ -218,23 +216,23 @@ impl PartitionLog {
 
     /// Applies a frame to the state and appends it to the WAL. The caller updates the segments.
     pub fn log_frame<B: CommitBuffer>(&mut self, wal: &mut WalWriter<B>, frame: &Frame<'_>) -> Lsn {
-        self.log_any_frame(wal, &AnyFrame::Basic(*frame), 0)
+        self.log_frame_for(wal, frame, 0)
     }
 
     /// As [`log_frame`](Self::log_frame), for a frame that stands for `direct_bytes` in the segment.
-    pub fn log_any_frame<B: CommitBuffer>(
+    fn log_frame_for<B: CommitBuffer>(
         &mut self,
         wal: &mut WalWriter<B>,
-        frame: &AnyFrame<'_>,
+        frame: &Frame<'_>,
         direct_bytes: u64,
     ) -> Lsn {
         if let Err(rule) = self.state.apply(wal.next_lsn(), frame) {
             panic!("{}: a new frame breaks the rule that {rule}", self.key);
         }
-        if is_left_out_by_mutant(&frame.as_basic()) {
+        if is_left_out_by_mutant(frame) {
             return self.last_lsn;
         }
-        let lsn = wal.append_any(&self.key, frame, direct_bytes);
+        let lsn = wal.append_frame(&self.key, frame, direct_bytes);
         assert!(lsn > self.last_lsn, "LSNs of a partition ascend");
         self.dirty.get_or_insert(lsn);
         if self.capture.is_some() {
@@ -304,8 +302,8 @@ impl PartitionLog {
             self.active.direct.image_lsn = wal.next_lsn();
         }
         let lsn = if is_direct {
-            let frame = AnyFrame::Direct(self.direct_frame(&header, body));
-            self.log_any_frame(wal, &frame, info.size as u64)
+            let frame = self.direct_frame(&header, body);
+            self.log_frame_for(wal, &frame, info.size as u64)
         } else {
             self.log_frame(
                 wal,

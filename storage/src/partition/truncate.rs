@@ -18,9 +18,8 @@ use crate::index::SegmentIndex;
 use crate::layout;
 use crate::mutant::{self, Mutant};
 use crate::producer::Producers;
-use crate::wal::Lsn;
-use crate::wal::format::Frame;
 use crate::wal::writer::{CommitBuffer, FRAME_BYTES_MAX, WalWriter};
+use crate::wal::{Frame, Lsn};
 
 /// Bytes that a producer takes in a snapshot, with all the batches that are remembered of it.
 const PRODUCER_BYTES_MAX: usize = 19 + 5 * 24;

@@ -2,8 +2,7 @@
 //! partition. The former process may have removed their files already, and a full disk has no space for them.
 
 use crate::PartitionKey;
-use crate::wal::Lsn;
-use crate::wal::format::Frame;
+use crate::wal::{Frame, Lsn};
 use std::collections::BTreeMap;
 
 /// What the frames of one partition drop.

@@ -15,10 +15,8 @@ use crate::log_state::{LogState, SegmentChange, Violation};
 use crate::mutant::{self, Mutant};
 use crate::partition::encoded;
 use crate::snapshot;
-use crate::wal::Lsn;
-use crate::wal::format::Frame;
-use crate::wal::frame::AnyFrame;
 use crate::wal::mutant as direct_mutant;
+use crate::wal::{Frame, Lsn};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
@@ -77,9 +75,11 @@ impl Partition {
     }
 
     /// Applies a frame to the state. The caller carries out the change.
-    pub fn apply(&mut self, lsn: Lsn, frame: &AnyFrame<'_>) -> Result<SegmentChange, Violation> {
-        match frame.as_basic() {
-            Frame::Append { segment, position: 0, .. } | Frame::Reference { segment, position: 0, .. }
+    pub fn apply(&mut self, lsn: Lsn, frame: &Frame<'_>) -> Result<SegmentChange, Violation> {
+        match *frame {
+            Frame::Append { segment, position: 0, .. }
+            | Frame::Reference { segment, position: 0, .. }
+            | Frame::Direct { segment, position: 0, .. }
                 if !self.log.producers.is_empty() =>
             {
                 self.snapshots.insert(segment, encoded(|out| self.log.producers.snapshot(out)));

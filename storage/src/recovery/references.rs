@@ -11,7 +11,7 @@
 //! | not whole otherwise | at or below the durable LSN | **damage**: acknowledged data are gone |
 //! | not whole otherwise | above it | **torn tail**: the log ends before the frame |
 //!
-//! That table is for reference frames. A [`Direct`] batch was synced before its commit was written, so it is trusted like
+//! That table is for reference frames. A [direct](Frame::Direct) batch was synced before its commit was written, so it is trusted like
 //! any other part of a segment, with one exception. The commit of a killed process can reach the disk after an interrupted
 //! recovery has ended the log before it and padded the batch's first block. So a direct batch above the durable LSN is read,
 //! and ends the log if it differs.
@@ -22,9 +22,7 @@ use crate::batch::{BatchInfo, crc_is_right, peek};
 use crate::chunk::AlignedBuffer;
 use crate::disk::{Disk, Open, block_ceil, block_floor, is_damage};
 use crate::layout;
-use crate::wal::Lsn;
-use crate::wal::format::Frame;
-use crate::wal::frame::{AnyFrame, Direct};
+use crate::wal::{Frame, Lsn};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -70,19 +68,12 @@ impl References {
     }
 
     /// Takes note of a frame that no checkpoint holds.
-    pub fn note(&mut self, lsn: Lsn, key: PartitionKey, frame: &AnyFrame<'_>) {
+    pub fn note(&mut self, lsn: Lsn, key: PartitionKey, frame: &Frame<'_>) {
         let info = |header| peek(header).expect("a commit with a right checksum holds whole headers");
-        let frame = match *frame {
-            AnyFrame::Basic(frame) => frame,
-            AnyFrame::PurgeOffset(_) => return,
-            AnyFrame::Direct(_) if lsn <= self.durable => return,
-            AnyFrame::Direct(Direct { segment, position, header, last_block }) => {
-                let what =
-                    What::Direct { segment, position, info: info(header), last_block: last_block.to_vec() };
-                return self.marks.push(Mark { lsn, key, what });
+        let what = match *frame {
+            Frame::Direct { segment, position, header, last_block } if lsn > self.durable => {
+                What::Direct { segment, position, info: info(header), last_block: last_block.to_vec() }
             }
-        };
-        let what = match frame {
             Frame::Reference { segment, position, crc, header } => {
                 What::Reference { segment, position, crc, info: info(header) }
             }

@@ -11,9 +11,7 @@ use crate::job::{remove_partition, unless_gone};
 use crate::layout;
 use crate::log_state::SegmentChange;
 use crate::mutant::{self, Mutant};
-use crate::wal::Lsn;
-use crate::wal::format::Frame;
-use crate::wal::frame::AnyFrame;
+use crate::wal::{Frame, Lsn};
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 use std::collections::BTreeSet;
@@ -79,11 +77,10 @@ impl<'a> Replay<'a> {
         &mut self,
         lsn: Lsn,
         key: PartitionKey,
-        any_frame: &AnyFrame<'_>,
+        frame: &Frame<'_>,
         file: &Arc<LogFile>,
         dropped_below: i64,
     ) -> io::Result<()> {
-        let frame = &any_frame.as_basic();
         let is_truncation = matches!(frame, Frame::Truncate { .. } | Frame::Restart { .. });
         if is_truncation && mutant::on(Mutant::TruncationForgotten) {
             return Ok(());
@@ -99,7 +96,7 @@ impl<'a> Replay<'a> {
         };
         partition.dropped_below = dropped_below;
         self.frames += 1;
-        let change = partition.apply(lsn, any_frame);
+        let change = partition.apply(lsn, frame);
         match change.unwrap_or_else(|rule| panic!("{key}: frame {lsn} breaks the rule that {rule}")) {
             SegmentChange::None => {}
             SegmentChange::Roll => partition.roll(self.disk)?,
@@ -107,11 +104,11 @@ impl<'a> Replay<'a> {
                 if rolls {
                     partition.roll(self.disk)?;
                 }
-                if let AnyFrame::Direct(direct) = any_frame {
+                if let Frame::Direct { last_block, .. } = frame {
                     if lsn > self.references.durable {
                         partition.restore_shared_block(self.disk)?;
                     }
-                    partition.append_direct(self.disk, &info, direct.last_block)?;
+                    partition.append_direct(self.disk, &info, last_block)?;
                 } else {
                     let batch = self.references.batch(self.disk, lsn, &key, frame)?;
                     partition.append(self.disk, &info, &batch, file)?;

@@ -96,7 +96,7 @@ fn find_dropped(disk: &dyn Disk, log: &ShardLog) -> io::Result<Dropped> {
     if !log.has_references {
         for_each_frame(disk, &log.files, &log.verdict.replay, |lsn, key, frame| {
             if lsn > log.checkpoints.applied(&key) && lsn <= log.end {
-                dropped.note(lsn, key, &frame.as_basic());
+                dropped.note(lsn, key, frame);
             }
             Ok(())
         })?;

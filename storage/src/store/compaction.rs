@@ -5,7 +5,7 @@ use crate::checkpoint::SegmentState;
 use crate::compaction::mutant::{self, Mutant};
 use crate::compaction::{CompactionState, Filter, Input, Pass, PassOptions, PassStatus};
 use crate::partition::PartitionLog;
-use crate::wal::frame::AnyFrame;
+use crate::wal::Frame;
 use crate::wal::writer::CommitBuffer;
 use std::collections::BTreeSet;
 
@@ -49,7 +49,7 @@ impl<B: CommitBuffer> Store<B> {
     pub fn set_purge_offset(&mut self, ix: PartitionIx, offset: i64) {
         assert!(self.request_format_8(ix), "the format allows the frame");
         let log = self.partitions[ix.0 as usize].as_mut().expect("the partition is open");
-        log.log_any_frame(&mut self.wal, &AnyFrame::PurgeOffset(offset), 0);
+        log.log_frame(&mut self.wal, &Frame::PurgeOffset { offset });
         self.cycle.note_dirty(ix, log);
     }
 

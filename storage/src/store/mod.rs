@@ -44,9 +44,9 @@ pub use crate::partition::{Appended, LogSettings, TailRead};
 use crate::partition::{PartitionLog, Spares};
 use crate::producer;
 use crate::random::SplitMix;
-use crate::wal::Lsn;
-use crate::wal::format::{FileUse, Frame};
+use crate::wal::format::FileUse;
 use crate::wal::writer::{CommitBuffer, Submission, WalSettings, WalWriter};
+use crate::wal::{Frame, Lsn};
 #[doc(hidden)]
 pub use cache::{BacklogCache, Resize};
 use compaction::Compaction;

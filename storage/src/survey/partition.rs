@@ -3,9 +3,7 @@
 use crate::checkpoint::{PartitionState, SegmentState};
 use crate::layout::SegmentId;
 use crate::log_state::{LogState, SegmentChange};
-use crate::wal::Lsn;
-use crate::wal::format::Frame;
-use crate::wal::frame::AnyFrame;
+use crate::wal::{Frame, Lsn};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A partition, as checkpoints and log together say.
@@ -87,9 +85,8 @@ impl Inspected {
     }
 
     /// Applies a frame if it continues the log. Returns whether it does.
-    pub fn apply(&mut self, lsn: Lsn, frame: &AnyFrame<'_>) -> bool {
-        if matches!(frame.as_basic(), Frame::Truncate { segment, .. } if !self.segments().any(|base| base == segment))
-        {
+    pub fn apply(&mut self, lsn: Lsn, frame: &Frame<'_>) -> bool {
+        if matches!(*frame, Frame::Truncate { segment, .. } if !self.segments().any(|base| base == segment)) {
             return false;
         }
         match self.log.apply(lsn, frame) {

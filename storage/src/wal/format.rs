@@ -27,10 +27,11 @@
 //! the file nor a client's payload that looks like a commit can be taken for one.
 
 use crate::batch::{HEADER_BYTES, crc_is_right};
+pub use crate::compat::frame::{Frame, Frames};
 use crate::disk::BLOCK;
 use crate::wal::Lsn;
-use crate::wal::frame::batches_with_own_crc;
-pub use crate::wal::frame::{FRAME_HEAD, Frame, Frames};
+pub use crate::wal::frames::FRAME_HEAD;
+use crate::wal::frames::batches_with_own_crc;
 use std::ops::Range;
 use zerocopy::little_endian::{U16, U32, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -269,6 +270,7 @@ mod tests {
     use crate::PartitionKey;
     use crate::batch::BatchBuilder;
     use crate::compression::Codec;
+    use crate::wal::Frame;
     use proptest::prelude::*;
 
     fn file(use_id: u64) -> FileUse {
@@ -294,7 +296,7 @@ mod tests {
         assert_eq!(FileUse::decode(&file(7).encode()), Some(file(7)));
         let (bytes, info) = commit(7, 4096, b"batch");
         assert_eq!(open_commit(&bytes, &file(7), 4096), Some(info));
-        let frames: Vec<_> = Frames::of(&bytes[COMMIT_HEAD..]).collect();
+        let frames: Vec<_> = Frame::decode_all(&bytes[COMMIT_HEAD..]).collect();
         assert_eq!(frames, [(key(), Frame::Append { segment: 10, position: 8192, batch: (b"batch", b"") })]);
     }
 

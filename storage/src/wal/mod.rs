@@ -1,13 +1,22 @@
-//! The write-ahead log of one shard: its bytes ([`mod@format`], [`frame`]), the machine that fills commits and tracks what is
+//! The write-ahead log of one shard: its bytes ([`mod@format`], `frames`), the machine that fills commits and tracks what is
 //! durable ([`writer`]) and what recovery decides from what it finds ([`scan`]). All of it pure.
 
 mod files;
 pub mod format;
-pub mod frame;
+pub(crate) mod frames;
 #[doc(hidden)]
 pub mod mutant;
 pub mod scan;
 pub mod writer;
+
+#[doc(hidden)]
+pub use frames::Frame;
+
+/// Legacy: the frame kinds of data directory format 6. The manual's page on the on-disk formats has their bytes.
+pub mod frame {
+    pub use super::frames::FRAME_HEAD;
+    pub use crate::compat::frame::{Frame, Frames};
+}
 
 /// The number of a frame in its generation's log. The first frame has 1; 0 means "before everything".
 pub type Lsn = u64;

@@ -1,7 +1,7 @@
 //! Fills commits, hands them out for writing with several in flight, and knows what is durable.
 //!
 //! Contract of [`WalWriter`], a pure machine:
-//! - in: [`append`](WalWriter::append) frames; [`submit`](WalWriter::submit) until it returns `None`;
+//! - in: `append_frame`; [`submit`](WalWriter::submit) until it returns `None`;
 //!   [`written`](WalWriter::written) when the disk has a commit; [`file_ready`](WalWriter::file_ready) when a
 //!   file asked for by [`wants_file`](WalWriter::wants_file) is prepared; [`recycle`](WalWriter::recycle) when a
 //!   checkpoint covers more;
@@ -12,11 +12,10 @@
 use crate::PartitionKey;
 use crate::disk::{BLOCK, block_ceil};
 use crate::mutant::{self, Mutant};
-use crate::wal::Lsn;
 pub use crate::wal::files::FileRequest;
 use crate::wal::files::Files;
-use crate::wal::format::{COMMIT_HEAD, CommitInfo, FileUse, Frame, seal_frames};
-use crate::wal::frame::AnyFrame;
+use crate::wal::format::{COMMIT_HEAD, CommitInfo, FileUse, seal_frames};
+use crate::wal::{Frame, Lsn};
 use std::collections::VecDeque;
 
 /// Memory that a commit is built in and written from: block-aligned, a multiple of a block long.
@@ -227,13 +226,8 @@ impl<B: CommitBuffer> WalWriter<B> {
         self.stated < self.durable
     }
 
-    /// Appends a frame and returns its LSN.
-    pub fn append(&mut self, key: &PartitionKey, frame: &Frame<'_>) -> Lsn {
-        self.append_any(key, &AnyFrame::Basic(*frame), 0)
-    }
-
-    /// Appends a frame that stands for `direct_bytes` in a segment.
-    pub(crate) fn append_any(&mut self, key: &PartitionKey, frame: &AnyFrame<'_>, direct_bytes: u64) -> Lsn {
+    /// Appends a frame and returns its LSN. `direct_bytes` is the size of a direct batch, and 0 for other frames.
+    pub(crate) fn append_frame(&mut self, key: &PartitionKey, frame: &Frame<'_>, direct_bytes: u64) -> Lsn {
         let len = frame.encoded_len();
         assert!(len <= FRAME_BYTES_MAX, "frames are bounded by the largest batch");
         if self.filling.as_ref().is_some_and(|f| f.len + len > f.capacity) {

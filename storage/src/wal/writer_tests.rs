@@ -24,7 +24,7 @@ fn append(wal: &mut WalWriter<Vec<u8>>, len: usize) -> Lsn {
     let mut builder = BatchBuilder::new(Codec::None);
     builder.push(0, None, Some(&vec![1; len]), &[]);
     let batch = builder.build(0, 0);
-    wal.append(&key(), &Frame::Append { segment: 0, position: 0, batch: (&batch, &[]) })
+    wal.append_frame(&key(), &Frame::Append { segment: 0, position: 0, batch: (&batch, &[]) }, 0)
 }
 
 #[test]

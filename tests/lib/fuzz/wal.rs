@@ -4,10 +4,10 @@ use super::{put_crc_of_rest, put_u32, seed};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::HEADER_BYTES;
 use ringlog_storage::disk::BLOCK;
+use ringlog_storage::wal::Frame;
 use ringlog_storage::wal::format::{
     COMMIT_HEAD, CommitInfo, FileUse, open_commit, open_own_commit, seal_commit, seal_frames,
 };
-use ringlog_storage::wal::frame::{AnyFrame, Frame};
 use ringlog_storage::wal::scan::{Found, decide, find_commits};
 use uuid::Uuid;
 
@@ -35,11 +35,10 @@ pub(super) fn run(input: &[u8]) -> bool {
 
 /// The body of a commit.
 fn frames(body: &[u8]) -> bool {
-    let frames: Vec<_> = AnyFrame::of(body).collect();
+    let frames: Vec<_> = Frame::decode_all(body).collect();
     assert!(frames.iter().map(|(_, frame)| frame.encoded_len()).sum::<usize>() <= body.len());
     for (key, frame) in &frames {
-        let basic = frame.as_basic();
-        assert!(AnyFrame::of(&encode(key, &basic)).eq([(*key, AnyFrame::Basic(basic))]));
+        assert!(Frame::decode_all(&encode(key, frame)).eq([(*key, *frame)]));
     }
     // This form of commit leaves large batches to their own checksums, so it parses the frames to find them.
     let (mut commit, info) = unsealed(body, frames.len() as u32);
@@ -133,12 +132,10 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         Frame::HighWatermark { offset: 21 },
         Frame::Reference { segment: 8, position: 5, crc: 77, header },
         Frame::InMemory { counts: true },
+        Frame::Direct { segment: 0, position: 0, header, last_block: b"last block" },
+        Frame::PurgeOffset { offset: 9 },
     ];
     let mut bodies: Vec<Vec<u8>> = frames.iter().map(|frame| encode(&key, frame)).collect();
-    // A direct frame has the layout of an append, and kind 12.
-    let mut direct = encode(&key, &Frame::Append { segment: 0, position: 0, batch: (header, b"last block") });
-    direct[4] = 12;
-    bodies.push(direct);
     bodies.push(bodies[1..].concat());
 
     let mut seeds: Vec<Vec<u8>> = bodies.iter().map(|body| seed(&[FRAMES], body)).collect();

@@ -24,8 +24,6 @@
 //!  12  direct          segment | position | header of the batch, 61 bytes | its bytes behind the last block boundary
 //!  13  purge offset    offset i64
 //! ```
-//!
-//! [`Frame`] has the kinds up to 11, and [`AnyFrame`] all of them.
 
 use crate::PartitionKey;
 use crate::batch::HEADER_BYTES;
@@ -64,7 +62,8 @@ const KIND_IN_MEMORY: u16 = 11;
 const KIND_DIRECT: u16 = 12;
 const KIND_PURGE_OFFSET: u16 = 13;
 
-/// What a frame says of its partition.
+/// A change to one partition's log.
+#[doc(hidden)]
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Frame<'a> {
     /// A record batch was appended at `position` of the segment with base offset `segment`.
@@ -146,9 +145,32 @@ pub enum Frame<'a> {
         /// Whether they may.
         counts: bool,
     },
+    /// Since format 7: a record batch was written straight to its segment. The segment was synced up to the batch's last
+    /// block boundary before the commit with this frame was written.
+    Direct {
+        /// Base offset of the segment.
+        segment: i64,
+        /// Byte position of the batch in the segment.
+        position: u64,
+        /// The batch's header.
+        header: &'a [u8],
+        /// The batch's bytes behind its last block boundary. The segment need not have them yet.
+        last_block: &'a [u8],
+    },
+    /// Since format 8: sets the log's [purge offset](crate::compaction::CompactionState::purge_offset).
+    PurgeOffset {
+        /// The new purge offset.
+        offset: i64,
+    },
 }
 
-impl Frame<'_> {
+impl<'a> Frame<'a> {
+    /// The frames of a commit's body, in order, up to the first bytes that are not a frame. The commit's header has
+    /// the expected count.
+    pub fn decode_all(mut body: &'a [u8]) -> impl Iterator<Item = (PartitionKey, Frame<'a>)> {
+        std::iter::from_fn(move || take_frame(&mut body))
+    }
+
     fn kind(&self) -> u16 {
         match self {
             Frame::Append { .. } => KIND_APPEND,
@@ -162,6 +184,8 @@ impl Frame<'_> {
             Frame::HighWatermark { .. } => KIND_HIGH_WATERMARK,
             Frame::Reference { .. } => KIND_REFERENCE,
             Frame::InMemory { .. } => KIND_IN_MEMORY,
+            Frame::Direct { .. } => KIND_DIRECT,
+            Frame::PurgeOffset { .. } => KIND_PURGE_OFFSET,
         }
     }
 
@@ -171,13 +195,15 @@ impl Frame<'_> {
             Frame::LogStart { .. }
             | Frame::Roll { .. }
             | Frame::Restart { .. }
-            | Frame::HighWatermark { .. } => 8,
+            | Frame::HighWatermark { .. }
+            | Frame::PurgeOffset { .. } => 8,
             Frame::Delete => 0,
             Frame::BlockImage { bytes, .. } => 16 + bytes.len(),
             Frame::Truncate { producers, .. } => 32 + producers.len(),
             Frame::EpochStart { .. } => 12,
             Frame::Reference { header, .. } => 20 + header.len(),
             Frame::InMemory { .. } => 1,
+            Frame::Direct { last_block, .. } => 16 + HEADER_BYTES + last_block.len(),
         }
     }
 
@@ -217,7 +243,7 @@ impl Frame<'_> {
                 out.put(&start.to_le_bytes());
                 out.put(&epoch.to_le_bytes());
             }
-            Frame::HighWatermark { offset } => out.put(&offset.to_le_bytes()),
+            Frame::HighWatermark { offset } | Frame::PurgeOffset { offset } => out.put(&offset.to_le_bytes()),
             Frame::Reference { segment, position, crc, header } => {
                 assert_eq!(header.len(), HEADER_BYTES, "a reference has its batch's header");
                 out.put(&segment.to_le_bytes());
@@ -226,87 +252,15 @@ impl Frame<'_> {
                 out.put(header);
             }
             Frame::InMemory { counts } => out.put(&[u8::from(*counts)]),
+            Frame::Direct { segment, position, header, last_block } => {
+                out.put(&segment.to_le_bytes());
+                out.put(&position.to_le_bytes());
+                out.put(header);
+                out.put(last_block);
+            }
         }
         assert!(out.0.is_empty(), "a payload is as long as it said");
         FRAME_HEAD + len
-    }
-}
-
-/// A record batch that was written straight to its segment. The segment was synced up to the batch's last block boundary
-/// before the commit with this frame was written.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct Direct<'a> {
-    /// Base offset of the segment.
-    pub segment: i64,
-    /// Byte position of the batch in the segment.
-    pub position: u64,
-    /// The batch's header.
-    pub header: &'a [u8],
-    /// The batch's bytes behind its last block boundary. The segment need not have them yet.
-    pub last_block: &'a [u8],
-}
-
-/// A frame of any kind.
-#[doc(hidden)]
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum AnyFrame<'a> {
-    /// A kind of data directory format 6.
-    Basic(Frame<'a>),
-    /// Since format 7.
-    Direct(Direct<'a>),
-    /// Since format 8: sets the log's [purge offset](crate::compaction::CompactionState::purge_offset).
-    PurgeOffset(i64),
-}
-
-impl<'a> AnyFrame<'a> {
-    /// The basic frame with the same effect on the log's records. A direct frame gives a reference without a checksum, and a
-    /// purge offset gives a frame that changes nothing.
-    #[must_use]
-    pub fn as_basic(&self) -> Frame<'a> {
-        match *self {
-            AnyFrame::Basic(frame) => frame,
-            AnyFrame::PurgeOffset(_) => Frame::HighWatermark { offset: 0 },
-            AnyFrame::Direct(Direct { segment, position, header, .. }) => {
-                Frame::Reference { segment, position, crc: 0, header }
-            }
-        }
-    }
-
-    /// Bytes of the whole frame.
-    #[must_use]
-    pub fn encoded_len(&self) -> usize {
-        match self {
-            AnyFrame::Basic(frame) => frame.encoded_len(),
-            AnyFrame::PurgeOffset(_) => FRAME_HEAD + 8,
-            AnyFrame::Direct(direct) => FRAME_HEAD + 16 + HEADER_BYTES + direct.last_block.len(),
-        }
-    }
-
-    /// Writes the frame to the start of `out` and returns its length.
-    pub(crate) fn encode(&self, key: &PartitionKey, out: &mut [u8]) -> usize {
-        let direct = match self {
-            AnyFrame::Basic(frame) => return frame.encode(key, out),
-            AnyFrame::Direct(direct) => direct,
-            AnyFrame::PurgeOffset(offset) => {
-                Out::after_head(out, key, KIND_PURGE_OFFSET, 8).put(&offset.to_le_bytes());
-                return self.encoded_len();
-            }
-        };
-        let mut out = Out::after_head(out, key, KIND_DIRECT, self.encoded_len() - FRAME_HEAD);
-        out.put(&direct.segment.to_le_bytes());
-        out.put(&direct.position.to_le_bytes());
-        out.put(direct.header);
-        out.put(direct.last_block);
-        assert!(out.0.is_empty(), "a direct frame has a whole batch header");
-        self.encoded_len()
-    }
-
-    /// The frames of a commit's body, as for [`Frames`].
-    pub fn of(mut body: &'a [u8]) -> impl Iterator<Item = (PartitionKey, AnyFrame<'a>)> {
-        std::iter::from_fn(move || take_frame(&mut body))
     }
 }
 
@@ -335,50 +289,14 @@ impl<'a> Out<'a> {
     }
 }
 
-/// Reads the frames of a commit's body, in order. Stops with `None` at what cannot be a frame: the caller knows
-/// how many there are, and a commit with a right checksum and a wrong frame is a bug, not damage.
-///
-/// A direct frame of format 7 is returned as a [`Frame::Reference`] with a `crc` of 0, which is not a checksum.
-pub struct Frames<'a> {
-    body: &'a [u8],
-}
-
-impl<'a> Frames<'a> {
-    /// The frames of `body`.
-    #[must_use]
-    pub fn of(body: &'a [u8]) -> Frames<'a> {
-        Frames { body }
-    }
-}
-
-impl<'a> Iterator for Frames<'a> {
-    type Item = (PartitionKey, Frame<'a>);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        take_frame(&mut self.body).map(|(key, frame)| (key, frame.as_basic()))
-    }
-}
-
 /// Decodes the first frame of `body` and advances past it.
-fn take_frame<'a>(body: &mut &'a [u8]) -> Option<(PartitionKey, AnyFrame<'a>)> {
+pub(crate) fn take_frame<'a>(body: &mut &'a [u8]) -> Option<(PartitionKey, Frame<'a>)> {
     let (head, rest) = FrameHead::read_from_prefix(body).ok()?;
     let (payload, rest) = rest.split_at_checked(head.len.get() as usize)?;
     let key = PartitionKey { topic: uuid::Uuid::from_bytes(head.topic), partition: head.partition.get() };
-    let frame = match head.kind.get() {
-        KIND_DIRECT => AnyFrame::Direct(decode_direct(payload)?),
-        KIND_PURGE_OFFSET => AnyFrame::PurgeOffset(i64::from_le_bytes(payload.try_into().ok()?)),
-        kind => AnyFrame::Basic(decode(kind, payload)?),
-    };
+    let frame = decode(head.kind.get(), payload)?;
     *body = rest;
     Some((key, frame))
-}
-
-fn decode_direct(payload: &[u8]) -> Option<Direct<'_>> {
-    let (segment, rest) = payload.split_first_chunk()?;
-    let (position, rest) = rest.split_first_chunk()?;
-    let (header, last_block) = rest.split_at_checked(HEADER_BYTES)?;
-    let (segment, position) = (i64::from_le_bytes(*segment), u64::from_le_bytes(*position));
-    Some(Direct { segment, position, header, last_block })
 }
 
 /// Batches of so many bytes and more are not covered by their commit's checksum, but for their header: they have one of
@@ -436,6 +354,11 @@ fn decode(kind: u16, payload: &[u8]) -> Option<Frame<'_>> {
             header: payload.get(20..).filter(|header| header.len() == HEADER_BYTES)?,
         },
         KIND_IN_MEMORY => Frame::InMemory { counts: *payload.first()? != 0 },
+        KIND_DIRECT => {
+            let (header, last_block) = payload.get(16..)?.split_at_checked(HEADER_BYTES)?;
+            Frame::Direct { segment: offset(0)?, position: number(8)?, header, last_block }
+        }
+        KIND_PURGE_OFFSET if payload.len() == 8 => Frame::PurgeOffset { offset: offset(0)? },
         _ => return None,
     })
 }
@@ -460,39 +383,45 @@ mod tests {
             Frame::HighWatermark { offset: 1001 },
             Frame::Reference { segment: 8, position: 5, crc: 77, header: &[3; HEADER_BYTES] },
             Frame::InMemory { counts: true },
+            Frame::Direct { segment: 8, position: 5, header: &[3; HEADER_BYTES], last_block: b"end" },
+            Frame::PurgeOffset { offset: 9 },
         ];
         let mut body = vec![0; frames.iter().map(Frame::encoded_len).sum()];
         let mut at = 0;
         for frame in &frames {
             at += frame.encode(&key, &mut body[at..]);
         }
-        assert_eq!(Frames::of(&body).map(|(_, f)| f).collect::<Vec<_>>(), frames);
+        assert_eq!(Frame::decode_all(&body).map(|(_, f)| f).collect::<Vec<_>>(), frames);
         let kinds: Vec<u16> = frames.iter().map(Frame::kind).collect();
-        assert_eq!(kinds, (1..=11).collect::<Vec<u16>>(), "every kind is here");
+        assert_eq!(kinds, (1..=13).collect::<Vec<u16>>(), "every kind is here");
     }
 
     #[test]
-    fn a_direct_frame_reads_back_and_counts_as_a_reference() {
-        let key = PartitionKey { topic: uuid::Uuid::from_u128(77), partition: 4 };
+    fn the_kinds_of_formats_7_and_8_have_their_documented_layout() {
+        let key = PartitionKey { topic: uuid::Uuid::from_bytes([7; 16]), partition: 4 };
         let header = &[3; HEADER_BYTES];
-        let frame = AnyFrame::Direct(Direct { segment: 8, position: 5, header, last_block: b"end" });
-        let mut body = vec![0; frame.encoded_len()];
-        frame.encode(&key, &mut body);
-        assert_eq!(AnyFrame::of(&body).collect::<Vec<_>>(), [(key, frame)]);
-        let reference = Frame::Reference { segment: 8, position: 5, crc: 0, header };
-        assert_eq!(Frames::of(&body).collect::<Vec<_>>(), [(key, reference)]);
+        let direct = Frame::Direct { segment: 8, position: 5, header, last_block: b"end" };
+        for (frame, kind, payload) in [
+            (direct, 12, [&8i64.to_le_bytes()[..], &5u64.to_le_bytes(), header, b"end"].concat()),
+            (Frame::PurgeOffset { offset: 9 }, 13, 9i64.to_le_bytes().to_vec()),
+        ] {
+            let mut bytes = vec![0; frame.encoded_len()];
+            frame.encode(&key, &mut bytes);
+            let head = [payload.len() as u8, 0, 0, 0, kind, 0, 0, 0, 4, 0, 0, 0];
+            assert_eq!(bytes, [&head[..], &[7; 16], &payload].concat());
+        }
     }
 
     proptest! {
         #[test]
         fn garbage_is_not_endless(bytes in proptest::collection::vec(any::<u8>(), 0..300)) {
-            prop_assert!(Frames::of(&bytes).count() <= bytes.len() / FRAME_HEAD);
+            prop_assert!(Frame::decode_all(&bytes).count() <= bytes.len() / FRAME_HEAD);
         }
 
         /// A payload of any length is a frame or none, never a panic.
         #[test]
-        fn any_payload_decodes_or_not(kind in 0u16..13, payload in proptest::collection::vec(any::<u8>(), 0..100)) {
-            let _ = (decode(kind, &payload), decode_direct(&payload));
+        fn any_payload_decodes_or_not(kind in 0u16..15, payload in proptest::collection::vec(any::<u8>(), 0..100)) {
+            let _ = decode(kind, &payload);
         }
     }
 }
