@@ -48,7 +48,7 @@ pub(super) async fn load(shard: Rc<Shard>, id: LoadId) {
                 let SegmentRead { offset, limit, max_bytes, .. } = read;
                 let segment = read.segment.clone();
                 let result = file_reads::read_once(&shard, move |segments, disk| {
-                    segments.read_copy(disk, &segment, offset, limit, max_bytes)
+                    segments.copy_records(disk, &segment, offset, limit, max_bytes)
                 })
                 .await;
                 shard.input().on_load_read(shard.timing.read_time(), id, &read, result);

@@ -23,7 +23,7 @@ use ringlog_storage::batch::{self, Checked, Refusal, RefusalKind, Rules};
 use ringlog_storage::compaction::{Budget, Pass};
 use ringlog_storage::compression::DecodeLimits;
 use ringlog_storage::reader::Found;
-use ringlog_storage::store::{PartitionIx, Store, TimeSearch, Unsearched};
+use ringlog_storage::store::{PartitionIx, SearchError, Store, TimeSearch};
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
 use std::sync::{Mutex, PoisonError};
@@ -125,7 +125,7 @@ pub(super) async fn search(
     ix: PartitionIx,
     target: TimestampTarget,
     limit: i64,
-) -> Result<Option<Found>, Unsearched> {
+) -> Result<Option<Found>, SearchError> {
     if let TimestampTarget::AtOrAfter(timestamp) = target {
         return run_search(shard, ix, |store| store.search(ix, timestamp, limit)).await;
     }
@@ -143,7 +143,7 @@ async fn run_search(
     shard: &Rc<Shard>,
     ix: PartitionIx,
     plan: impl Fn(&Store<DmaCommit>) -> TimeSearch,
-) -> Result<Option<Found>, Unsearched> {
+) -> Result<Option<Found>, SearchError> {
     for limits in attempts(SEARCH_BYTES) {
         // Memory before the permit, so that a search that waits for memory blocks no fetch.
         let held = acquire_memory(shard, limits.window_bytes).await;

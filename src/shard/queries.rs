@@ -12,7 +12,7 @@ use ringlog_machine::error::ErrorCode;
 use ringlog_machine::replica::{OffsetLookup, TimestampTarget};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::reader;
-use ringlog_storage::store::{PartitionIx, Unsearched};
+use ringlog_storage::store::{PartitionIx, SearchError};
 use std::rc::Rc;
 
 /// Returns the results in the order of the queries.
@@ -141,13 +141,13 @@ async fn search(
             Ok(None) => return Ok(Found { offset: -1, timestamp: -1, leader_epoch: -1 }),
             // The files of the search may have been deleted in the meantime.
             Err(_) if start_offset() != start => {}
-            Err(Unsearched { error, read: Some(segment) }) => {
+            Err(SearchError { error, read: Some(segment) }) => {
                 let offset = segment.base.max(start.unwrap_or(0));
                 if let Some(code) = file_reads::report_error(shard, key, offset, *segment, &error).await {
                     return Err(code);
                 }
             }
-            Err(Unsearched { error, read: None }) => {
+            Err(SearchError { error, read: None }) => {
                 tracing::error!(%topic, partition = key.partition, %error, "offset lookup failed");
                 return Err(ErrorCode::KAFKA_STORAGE_ERROR);
             }

@@ -29,6 +29,8 @@ mod partition;
 mod pieces;
 pub mod producer;
 pub mod random;
+#[doc(hidden)]
+pub mod read_plan;
 pub mod reader;
 pub mod recovery;
 pub mod salvage;

@@ -10,10 +10,10 @@ mod search;
 mod segment;
 
 use crate::buffers::{Buffer, Buffers};
-use crate::compression::DecodeLimits;
+pub use crate::compat::read::find_in_batch;
 use crate::disk::{Disk, Shared, parent};
 use crate::mutant::{self, Mutant};
-use crate::store::ColdRead;
+use crate::read_plan::ColdRead;
 use ahead::ReadAhead;
 use hashbrown::HashMap;
 pub use reading::Reading;
@@ -107,9 +107,9 @@ impl Opened {
     /// Refuses a read that was planned before its log was cut: the file may be another one now, which is written to
     /// and must not be mapped.
     fn check(&self, read: &ColdRead) -> io::Result<()> {
-        match self.cuts.get(parent(&read.log)) {
+        match self.cuts.get(read.location.partition_dir()) {
             Some(cuts) if *cuts > read.cuts && !mutant::on(Mutant::StaleIndex) => {
-                let text = format!("{}: the log was truncated during the read", read.log);
+                let text = format!("{}: the log was truncated during the read", read.location);
                 Err(io::Error::new(io::ErrorKind::NotFound, text))
             }
             _ => Ok(()),
@@ -196,7 +196,7 @@ impl Segments {
         opened.check(read)?;
         opened.clock += 1;
         let (clock, purges) = (opened.clock, opened.purges);
-        let known = opened.by_path.get_mut(&read.log).map(|(segment, used)| {
+        let known = opened.by_path.get_mut(read.location.log_path()).map(|(segment, used)| {
             *used = clock;
             Arc::clone(segment)
         });
@@ -217,7 +217,7 @@ impl Segments {
                 opened.by_path.remove(&path);
             }
         }
-        opened.by_path.insert(read.log.clone(), (Arc::clone(&segment), clock));
+        opened.by_path.insert(read.location.log_path().to_owned(), (Arc::clone(&segment), clock));
         Ok(segment)
     }
 
@@ -226,7 +226,8 @@ impl Segments {
     ///
     /// # Errors
     /// What the disk says, and `InvalidData` where something is no batch.
-    pub fn read(
+    #[doc(hidden)]
+    pub fn read_records(
         &self,
         disk: &dyn Disk,
         read: &ColdRead,
@@ -235,7 +236,7 @@ impl Segments {
         max_bytes: usize,
     ) -> io::Result<(ColdRecords, i64)> {
         let segment = self.get(disk, read)?;
-        Reading::new(read.clone(), offset, limit, max_bytes).finish(&segment)
+        Reading::planned(read.clone(), offset, limit, max_bytes).finish(&segment)
     }
 
     /// Goes on with a read by at most `piece_bytes`, which are whole blocks. Gives what [`read`](Self::read) does once all of
@@ -261,11 +262,12 @@ impl Segments {
         Ok(found)
     }
 
-    /// As [`read`](Self::read), into memory that may be looked at.
+    /// As [`read_records`](Self::read_records), into memory that may be looked at.
     ///
     /// # Errors
     /// As for [`read`](Self::read).
-    pub fn read_copy(
+    #[doc(hidden)]
+    pub fn copy_records(
         &self,
         disk: &dyn Disk,
         read: &ColdRead,
@@ -274,25 +276,6 @@ impl Segments {
         max_bytes: usize,
     ) -> io::Result<Vec<u8>> {
         self.get(disk, read)?.read_copy(read, offset, limit, max_bytes)
-    }
-
-    /// The first record at or after `offset` and below `limit` whose timestamp is at least `timestamp`. At most
-    /// `opened_max` bytes are decompressed.
-    ///
-    /// # Errors
-    /// As for [`read`](Self::read), and for [`find_in_batch`].
-    pub fn find_time(
-        &self,
-        disk: &dyn Disk,
-        read: &ColdRead,
-        timestamp: i64,
-        offset: i64,
-        limit: i64,
-        opened_max: usize,
-    ) -> io::Result<Option<Found>> {
-        let mut searcher = Searcher::new(timestamp, timestamp, DecodeLimits::new(opened_max, opened_max));
-        self.search(disk, read, &(offset..limit), &mut searcher)?;
-        Ok(searcher.found())
     }
 
     /// Continues a search with the records at `offsets` of one segment.
@@ -305,23 +288,6 @@ impl Segments {
     ) -> io::Result<()> {
         self.get(disk, read)?.search(read, offsets, searcher)
     }
-}
-
-/// The first record of a batch at or after `offset` and below `limit` whose timestamp is at least `timestamp`. Of a batch
-/// that cannot be opened although it is what its producer sent, the first one is told: too early skips nothing.
-///
-/// # Errors
-/// `FileTooLarge` where the batch decompresses to more than `opened_max` bytes, and `InvalidData` where it is damaged.
-pub fn find_in_batch(
-    batch: &[u8],
-    timestamp: i64,
-    offset: i64,
-    limit: i64,
-    opened_max: usize,
-) -> io::Result<Option<Found>> {
-    let mut searcher = Searcher::new(timestamp, timestamp, DecodeLimits::new(opened_max, opened_max));
-    searcher.search_batch(batch, &(offset..limit))?;
-    Ok(searcher.found())
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use crate::compression::Codec;
 use crate::disk::faulty::{Broken, FaultyDisk};
 use crate::disk::{BLOCK, Open};
 use crate::index::Place;
+use crate::read_plan::SegmentLocation;
 
 /// A batch of so many records.
 fn batch(base: i64, records: usize, value: &[u8]) -> Vec<u8> {
@@ -21,8 +22,7 @@ fn segment(disk: &FaultyDisk, offsets: Range<i64>, bytes: &[u8]) -> ColdRead {
     disk.make_dirs("topics").unwrap();
     disk.open(&log, Open::Replace).unwrap().write_at(0, bytes).unwrap();
     ColdRead {
-        idx: format!("topics/{base}.idx"),
-        log,
+        location: SegmentLocation::local(log, format!("topics/{base}.idx")),
         base,
         end,
         bytes: bytes.len() as u64,
@@ -41,7 +41,7 @@ fn no_more_segments_are_open_than_the_limit_says() {
     let segments = Segments::new(4);
     for round in 0..3 {
         for (n, read) in (0..).zip(&reads) {
-            let (records, next) = segments.read(&disk, read, n, n + 1, 1 << 20).unwrap();
+            let (records, next) = segments.read_records(&disk, read, n, n + 1, 1 << 20).unwrap();
             assert_eq!((next, records.len() as u64), (n + 1, read.bytes));
             assert!(disk.files_open() <= 4, "round {round}, segment {n}: {} are open", disk.files_open());
         }
@@ -60,7 +60,7 @@ fn a_little_behind_many_small_batches_is_read_with_little_more() {
     let size = batches[0].len();
     let start = Some(Place { offset: 0, position: 0 });
     let read = ColdRead { sealed: false, start, ..segment(&disk, 0..600, &batches.concat()) };
-    let (records, next) = Segments::new(4).read(&disk, &read, 590, 600, 2 * size).unwrap();
+    let (records, next) = Segments::new(4).read_records(&disk, &read, 590, 600, 2 * size).unwrap();
     assert_eq!((records.as_bytes(), next), (&batches[590..592].concat()[..], 592));
     assert!(disk.bytes_read() <= 2 * read.bytes, "{} bytes were read of {}", disk.bytes_read(), read.bytes);
     assert!(records.memory() <= read.memory_for(2 * size));
@@ -78,7 +78,7 @@ fn a_long_read_is_done_in_pieces_and_reads_nothing_twice() {
     let sealed = segment(&disk, 0..5, &batches.concat());
     for read in [ColdRead { sealed: false, start, ..sealed.clone() }, sealed] {
         let (segments, before) = (Segments::new(4), disk.bytes_read());
-        let (mut reading, mut pieces) = (Reading::new(read, 1, 5, 1 << 20), 1);
+        let (mut reading, mut pieces) = (Reading::planned(read, 1, 5, 1 << 20), 1);
         let (records, next) = loop {
             match segments.read_on(&disk, &mut reading, PIECE).unwrap() {
                 Some(found) => break found,
@@ -99,7 +99,7 @@ fn a_copied_read_is_not_mapped_and_ends_before_a_bad_sector() {
     let batches: Vec<Vec<u8>> = (0..3).map(|n| batch(n, 1, &[7; 100_000])).collect();
     let (read, segments) = (segment(&disk, 0..3, &batches.concat()), Segments::new(4));
     let copy = |offset: i64| {
-        let mut reading = Reading::new(read.clone(), offset, 3, 1 << 20).copied(true);
+        let mut reading = Reading::planned(read.clone(), offset, 3, 1 << 20).copied(true);
         loop {
             if let Some(result) = segments.read_on(&disk, &mut reading, 64 << 10).transpose() {
                 return result.map(|(records, _)| records);
@@ -109,7 +109,7 @@ fn a_copied_read_is_not_mapped_and_ends_before_a_bad_sector() {
     let records = copy(1).unwrap();
     assert!(matches!(records, ColdRecords::Read(..)) && records.as_bytes() == batches[1..].concat());
     assert_eq!(records.memory(), Reading::memory_for_copy(records.len()));
-    disk.broken(&[Broken::sector(&read.log, 250_000..250_512)]);
+    disk.broken(&[Broken::sector(read.location.log_path(), 250_000..250_512)]);
     assert!(copy(1).unwrap().as_bytes() == batches[1]);
     assert!(copy(2).is_err_and(|error| crate::disk::is_damage(&error)));
 }
@@ -125,13 +125,13 @@ fn a_read_under_way_outlives_its_file_and_not_a_cut_of_its_log() {
         let read = ColdRead { sealed, start, ..segment(&disk, 0..3, &bytes) };
         let segments = Segments::new(4);
         let begin = || {
-            let mut reading = Reading::new(read.clone(), 0, 3, 1 << 20);
+            let mut reading = Reading::planned(read.clone(), 0, 3, 1 << 20);
             assert!(segments.read_on(&disk, &mut reading, PIECE).unwrap().is_none());
             reading
         };
         let (mut first, mut second) = (begin(), begin());
-        disk.remove_file(&read.log).unwrap();
-        segments.forget(&read.log);
+        disk.remove_file(read.location.log_path()).unwrap();
+        segments.forget(read.location.log_path());
         let (records, next) = segments.read_on(&disk, &mut first, usize::MAX).unwrap().unwrap();
         assert!(records.as_bytes() == bytes && next == 3, "sealed: {sealed}");
         segments.cut("topics", 1);
@@ -149,7 +149,7 @@ fn offsets_that_cannot_be_right_end_the_index_that_is_built_again() {
         let (first, mut second) = (batch(3, 1, b"value"), batch(4, 1, b"value"));
         second[at] = to;
         let read = segment(&disk, 3..5, &[first.clone(), second].concat());
-        let (records, next) = Segments::new(4).read(&disk, &read, 3, 5, first.len()).unwrap();
+        let (records, next) = Segments::new(4).read_records(&disk, &read, 3, 5, first.len()).unwrap();
         assert_eq!((records.as_bytes(), next), (&first[..], 4));
     }
 }
@@ -169,13 +169,13 @@ fn a_batch_that_says_other_offsets_than_its_place_is_damaged() {
         for read in [ColdRead { sealed: false, ..sealed.clone() }, sealed] {
             let (segments, what) = (Segments::new(4), format!("{to} at {at}, sealed: {}", read.sealed));
             for offset in 6..9 {
-                let error = segments.read(&disk, &read, offset, 15, 1 << 20).err().map(|e| e.kind());
+                let error = segments.read_records(&disk, &read, offset, 15, 1 << 20).err().map(|e| e.kind());
                 assert_eq!(error, Some(io::ErrorKind::InvalidData), "{what}, offset {offset}");
             }
-            let (records, next) = segments.read(&disk, &read, 1, 15, 1 << 20).unwrap();
+            let (records, next) = segments.read_records(&disk, &read, 1, 15, 1 << 20).unwrap();
             assert_eq!((records.as_bytes(), next), (&whole[..third], 6), "{what}");
             // One that is not to be read yet is no damage.
-            let (records, next) = segments.read(&disk, &read, 3, 5, 1 << 20).unwrap();
+            let (records, next) = segments.read_records(&disk, &read, 3, 5, 1 << 20).unwrap();
             assert_eq!((records.len(), next), (0, 3), "{what}");
         }
     }

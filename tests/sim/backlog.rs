@@ -8,8 +8,8 @@ use crate::rng::Rng;
 use crate::shard::{Crashed, Shard};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::BLOCK;
+use ringlog_storage::read_plan::ReadPlan;
 use ringlog_storage::reader::Reading;
-use ringlog_storage::store::ReadPlan;
 use std::collections::BTreeMap;
 use std::task::{Poll, Waker};
 
@@ -60,8 +60,8 @@ pub fn consume(
         let (start, end) = (model.get(&key).start(), model.get(&key).end());
         let known = shard.backlog.offsets.get(&key).filter(|offset| (start..end).contains(offset));
         let offset = known.copied().unwrap_or(start);
-        if let ReadPlan::Cold(plan) = shard.store.read(shard.parts[&key], offset, end, MAX_BYTES) {
-            let mut reading = Reading::new(plan, offset, end, MAX_BYTES);
+        if let ReadPlan::Cold(plan) = shard.store.plan_read(shard.parts[&key], offset, end, MAX_BYTES) {
+            let mut reading = Reading::planned(plan, offset, end, MAX_BYTES);
             match shard.segments.take_ahead(&mut reading, Waker::noop()) {
                 Poll::Pending => counts.note("reads that wait for a read ahead"),
                 Poll::Ready(Some((records, next))) => {

@@ -10,8 +10,9 @@ use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::BLOCK;
 use ringlog_storage::index::SegmentIndex;
 use ringlog_storage::job::{Files, Job, JobId, Output, run};
+use ringlog_storage::read_plan::{ColdRead, ReadPlan};
 use ringlog_storage::reader::Segments;
-use ringlog_storage::store::{ColdRead, Event, LogSettings, PartitionIx, ReadPlan, Store};
+use ringlog_storage::store::{Event, LogSettings, PartitionIx, Store};
 use ringlog_storage::wal::Lsn;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -344,7 +345,7 @@ impl Shard {
     ) -> Result<Option<i64>, Crashed> {
         let ix = self.parts[&key];
         let partition = model.get(&key);
-        match self.store.read(ix, offset, limit, max_bytes) {
+        match self.store.plan_read(ix, offset, limit, max_bytes) {
             ReadPlan::OutOfRange => {
                 assert!(
                     offset < partition.start() || offset > partition.end(),
@@ -375,10 +376,10 @@ impl Shard {
     /// Does a cold read.
     pub fn cold(&mut self, late: &LateRead, model: &mut Model, counts: &mut Counts) -> Result<i64, Crashed> {
         let LateRead { key, read, offset, limit, max_bytes } = late;
-        let result = self.segments.read(&self.disk, read, *offset, *limit, *max_bytes);
+        let result = self.segments.read_records(&self.disk, read, *offset, *limit, *max_bytes);
         let partition = model.get(key);
         if let Some(ix) = self.parts.get(key) {
-            let is_current = self.store.is_current(*ix, read);
+            let is_current = self.store.is_read_current(*ix, read);
             assert_eq!(is_current, read.cuts == partition.cuts, "{key}: what is said of a planned read");
         }
         if read.cuts != partition.cuts && !self.disk.has_crashed() {
@@ -394,7 +395,8 @@ impl Shard {
         let (records, end) = self.crashed(result, &format!("{key}: reading {offset} of {read:?}"))?;
         counts.note(if read.sealed { "sealed reads" } else { "cold reads of open segments" });
         if !read.sealed && read.start.is_none() {
-            let idx = self.disk.contents(&read.idx).unwrap_or_default();
+            let idx =
+                self.disk.contents(&ringlog_storage::layout::index_file(key, read.base)).unwrap_or_default();
             let index = SegmentIndex::decode_beginning(&idx, read.base, read.unindexed);
             counts.add("cold reads by the index of a beginning", u64::from(index.is_some()));
         }

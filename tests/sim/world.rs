@@ -13,8 +13,9 @@ use crate::shard::{Crashed, LateRead, Shard, check_producers, facts};
 use crate::survey::surveyed;
 use crate::traffic::{Traffic, agree, checked};
 use ringlog_storage::PartitionKey;
+use ringlog_storage::read_plan::ReadPlan;
 use ringlog_storage::recovery::{Error, Plan, Recovered, recover_within, space};
-use ringlog_storage::store::{LogSettings, ReadPlan, Store, StoreSettings};
+use ringlog_storage::store::{LogSettings, Store, StoreSettings};
 use ringlog_storage::wal::format::FileUse;
 use ringlog_storage::wal::writer::WalSettings;
 use std::collections::BTreeSet;
@@ -466,7 +467,7 @@ impl World {
             partition.start() + self.rng.below((partition.end() - partition.start() + 2) as u64) as i64;
         let limit = self.rng.pick(&[partition.acknowledged, partition.end()]);
         let max_bytes = self.rng.pick(&[1, 3_000, 100_000]);
-        if let ReadPlan::Cold(read) = shard.store.read(ix, offset, limit, max_bytes)
+        if let ReadPlan::Cold(read) = shard.store.plan_read(ix, offset, limit, max_bytes)
             && self.rng.percent(50)
         {
             shard.late.push(LateRead { key, read, offset, limit, max_bytes });

@@ -9,7 +9,8 @@ use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, BatchInfo, records_of};
 use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::compression::DecodeLimits;
-use ringlog_storage::store::{PartitionIx, ReadPlan, Store};
+use ringlog_storage::read_plan::ReadPlan;
+use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::transactions::Outcome;
 use ringlog_storage::wal::writer::CommitBuffer;
 use std::io;
@@ -85,7 +86,7 @@ impl Loader {
         let (offset, limit) = (self.next_offset, self.end_offset);
         if offset < limit {
             if self.buffer.is_empty() {
-                match cx.replicas.store().read(self.id.ix, offset, limit, READ_BYTES) {
+                match cx.replicas.store().plan_read(self.id.ix, offset, limit, READ_BYTES) {
                     ReadPlan::Tail(tail) => {
                         self.fill(tail.slices.iter().map(ChunkSlice::as_bytes).collect::<Vec<_>>().concat())
                     }

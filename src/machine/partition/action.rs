@@ -4,7 +4,8 @@ use super::message::{Ask, Head, Tell};
 use super::purge::PurgeOffset;
 use crate::metadata::{IsrChange, Partition as PartitionRecord};
 use ringlog_storage::chunk::ChunkSlice;
-use ringlog_storage::store::{ColdRead, PartitionIx};
+use ringlog_storage::read_plan::ColdRead;
+use ringlog_storage::store::PartitionIx;
 
 /// Which of two connections to the same shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -79,9 +79,11 @@ fn released(action: super::Action) -> Option<Action> {
         A::Tell(to, message) => Action::Tell(to, message),
         A::Records { to, head, slices } => Action::Records { to, head, slices },
         A::ReadFile { to, head, ix, read, offset, limit, max_bytes } => {
-            Action::ReadFile { to, head, ix, read, offset, limit, max_bytes }
+            Action::ReadFile { to, head, ix, read: read.into(), offset, limit, max_bytes }
         }
-        A::CheckFile { ix, read, offset, epoch } => Action::CheckFile { ix, read, offset, epoch },
+        A::CheckFile { ix, read, offset, epoch } => {
+            Action::CheckFile { ix, read: read.into(), offset, epoch }
+        }
         A::Watermark(ix) => Action::Watermark(ix),
         A::Lost(ix, offset) => Action::Lost(ix, offset),
         A::ChangeIsr(change) => Action::ChangeIsr(change),

@@ -11,7 +11,8 @@ use super::quota::Traffic;
 use super::replication::{Led, Place, Replica, Replication};
 use super::source::{Slot, Source};
 use ringlog_storage::PartitionKey;
-use ringlog_storage::store::{PartitionIx, ReadPlan, Store};
+use ringlog_storage::read_plan::ReadPlan;
+use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::wal::writer::CommitBuffer;
 
 impl Replication {
@@ -356,7 +357,7 @@ impl Replication {
         let source = self.sources.get_mut(&number).expect("looked at above");
         let known = source.slots.get_mut(&slot).expect("looked at above");
         let head = Head { slot, mark };
-        match store.read(ix, next, end, max_bytes) {
+        match store.plan_read(ix, next, end, max_bytes) {
             ReadPlan::Empty => {}
             ReadPlan::Tail(read) => {
                 (known.next, known.told, known.is_at_end) = (read.end_offset, mark, read.end_offset >= end);

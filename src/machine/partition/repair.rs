@@ -22,7 +22,8 @@ use super::replication::{Place, Replication};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch;
 use ringlog_storage::chunk::ChunkSlice;
-use ringlog_storage::store::{PartitionIx, ReadPlan, Store};
+use ringlog_storage::read_plan::ReadPlan;
+use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::wal::writer::CommitBuffer;
 
 /// What a replica cannot read.
@@ -76,7 +77,7 @@ impl Replication {
             return self.note_lost(ix, offset, out);
         }
         let epoch = store.epochs(ix).epoch_at(offset);
-        match store.read(ix, offset, store.end_offset(ix), 1) {
+        match store.plan_read(ix, offset, store.end_offset(ix), 1) {
             ReadPlan::Tail(read) => {
                 let pieces: Vec<&[u8]> = read.slices.iter().map(ChunkSlice::as_bytes).collect();
                 if !is_whole_at(&pieces.concat(), offset, epoch) {

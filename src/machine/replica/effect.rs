@@ -11,7 +11,8 @@ use ringlog_storage::batch::Rules;
 use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::compaction::{Budget, Pass};
 use ringlog_storage::job::{Job, JobId};
-use ringlog_storage::store::{ColdRead, PartitionIx};
+use ringlog_storage::read_plan::ColdRead;
+use ringlog_storage::store::PartitionIx;
 use std::collections::VecDeque;
 use std::rc::Rc;
 

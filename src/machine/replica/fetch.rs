@@ -8,8 +8,9 @@ use crate::metadata::BrokerState;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::HEADER_BYTES;
 use ringlog_storage::chunk::ChunkSlice;
+use ringlog_storage::read_plan::{ColdRead, ReadPlan};
 use ringlog_storage::reader::{ColdRecords, Reading};
-use ringlog_storage::store::{ColdRead, PartitionIx, ReadPlan};
+use ringlog_storage::store::PartitionIx;
 use ringlog_storage::transactions::AbortedLookup;
 use std::sync::Arc;
 
@@ -158,7 +159,7 @@ impl SegmentRead {
     /// The read for a consumer.
     #[must_use]
     pub fn reading(&self, consumer: &Consumer) -> Reading {
-        Reading::new(self.segment.clone(), self.offset, self.limit, self.max_bytes)
+        Reading::planned(self.segment.clone(), self.offset, self.limit, self.max_bytes)
             .copied(consumer.copies_records || self.is_compacted)
             .skipping_empty()
     }
@@ -339,7 +340,7 @@ impl<H: Host> ReplicaManager<H> {
                 .map(Box::new)
         };
         let mut max_bytes = usize::try_from(params.max_bytes).unwrap_or(0).min(budget.bytes);
-        let plan = store.read(partition.ix, offset, limit, max_bytes);
+        let plan = store.plan_read(partition.ix, offset, limit, max_bytes);
         if matches!(&plan, ReadPlan::Cold(segment) if !segment.sealed) && is_disk_busy() {
             max_bytes = max_bytes.min(budget.active_segment_bytes);
         }
@@ -396,7 +397,7 @@ impl<H: Host> ReplicaManager<H> {
             // The records were deleted after the read was planned.
             return ErrorCode::OFFSET_OUT_OF_RANGE;
         }
-        if is_corrupt && self.logs.store.is_current(ix, segment) {
+        if is_corrupt && self.logs.store.is_read_current(ix, segment) {
             self.on_corrupt_records(ix, offset);
         }
         ErrorCode::KAFKA_STORAGE_ERROR

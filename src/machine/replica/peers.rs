@@ -8,7 +8,8 @@ use crate::partition::{Action, Ask, Broken, Delays, Head, LOOK_MS, Lane, Leader,
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::is_damage;
-use ringlog_storage::store::{ColdRead, PartitionIx};
+use ringlog_storage::read_plan::ColdRead;
+use ringlog_storage::store::PartitionIx;
 use std::io;
 
 impl<H: Host> ReplicaManager<H> {
@@ -100,7 +101,7 @@ impl<H: Host> ReplicaManager<H> {
     /// Whether the result of a file read can be trusted: the log was not truncated or deleted in the meantime.
     fn is_current(&self, ix: PartitionIx, read: &ColdRead, offset: i64) -> bool {
         let store = &self.logs.store;
-        self.table.get(ix).is_some() && store.is_current(ix, read) && offset >= store.start_offset(ix)
+        self.table.get(ix).is_some() && store.is_read_current(ix, read) && offset >= store.start_offset(ix)
     }
 
     /// The replication delays measured since the last call.

@@ -11,7 +11,7 @@ use std::rc::Rc;
 
 pub(in crate::shard) async fn read(shard: Rc<Shard>, read: FileRead) {
     // The follower's window bounds the memory of a copy.
-    let reading = Reading::new(read.read.clone(), read.offset, read.limit, read.max_bytes)
+    let reading = Reading::planned(read.read.clone(), read.offset, read.limit, read.max_bytes)
         .copied(shard.peers.encrypts_to(read.to));
     let result =
         file_reads::read(&shard, reading, Reader::Follower, || true).await.expect("it is always wanted");
@@ -28,7 +28,7 @@ pub(in crate::shard) async fn read(shard: Rc<Shard>, read: FileRead) {
 pub(super) async fn check(shard: Rc<Shard>, check: FileCheck) {
     let (segment, offset, epoch) = (check.read.clone(), check.offset, check.epoch);
     let is_corrupt = file_reads::read_once(&shard, move |segments, disk| {
-        let batch = segments.read_copy(disk, &segment, offset, i64::MAX, 1);
+        let batch = segments.copy_records(disk, &segment, offset, i64::MAX, 1);
         batch.map_or_else(|error| is_damage(&error), |batch| !is_whole_at(&batch, offset, epoch))
     });
     if is_corrupt.await {
@@ -45,7 +45,8 @@ mod tests {
     use crate::shard::tests::lab::Lab;
     use crate::shard::tests::leadership::replicate;
     use ringlog_machine::partition::{Head, Mark};
-    use ringlog_storage::store::{ColdRead, PartitionIx, ReadPlan};
+    use ringlog_storage::read_plan::{ColdRead, ReadPlan};
+    use ringlog_storage::store::PartitionIx;
     use ringlog_tests::broker::{PATIENCE, folder};
     use ringlog_tests::files::{files, flip, partition_folder};
     use ringlog_tests::requests::batch;
@@ -97,7 +98,7 @@ mod tests {
         lab.on(0, move |shard| {
             let all = shard.partitions();
             let ix = all.iter().find(|one| &*one.topic == name).expect("the topic is there").ix;
-            let plan = shard.store().read(ix, offset, i64::MAX, 1);
+            let plan = shard.store().plan_read(ix, offset, i64::MAX, 1);
             let ReadPlan::Cold(read) = plan else { panic!("what a start finds is in files") };
             let (shard, looked) = (Rc::clone(shard), look(Rc::clone(shard), ix, read));
             begin_later(async move {

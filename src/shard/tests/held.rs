@@ -10,7 +10,7 @@ use kafka_protocol::messages::{FetchRequest, FindCoordinatorRequest, MetadataReq
 use ringlog_machine::budget::Class;
 use ringlog_machine::partition::{Head, Mark};
 use ringlog_machine::replica::FileRead;
-use ringlog_storage::store::ReadPlan;
+use ringlog_storage::read_plan::ReadPlan;
 use ringlog_tests::broker::folder;
 use ringlog_tests::client::Client;
 use ringlog_tests::requests::{
@@ -157,7 +157,7 @@ fn send_to_follower(lab: &Lab) {
     lab.on(0, |shard| {
         let all = shard.partitions();
         let ix = all.iter().find(|one| &*one.topic == "t").expect("the topic is there").ix;
-        let plan = shard.store().read(ix, 0, 1, MAX_BYTES);
+        let plan = shard.store().plan_read(ix, 0, 1, MAX_BYTES);
         let ReadPlan::Cold(read) = plan else { panic!("what a start finds is in files") };
         let head = Head { slot: 0, mark: Mark { high_watermark: 0, log_start: 0 } };
         let read = FileRead { to: 0, head, ix, read, offset: 0, limit: 1, max_bytes: MAX_BYTES };

@@ -1,5 +1,7 @@
 //! Legacy: the released view of WAL frames.
 
+pub use crate::wal::frames::FRAME_HEAD;
+
 use crate::PartitionKey;
 use crate::wal::frames::take_frame;
 use crate::wal::writer::{CommitBuffer, WalWriter};

@@ -8,7 +8,7 @@
 
 use super::{ColdRecords, Reading};
 use crate::index::Place;
-use crate::store::ColdRead;
+use crate::read_plan::ColdRead;
 use std::collections::VecDeque;
 use std::task::{Poll, Waker};
 
@@ -104,7 +104,7 @@ impl ReadAhead {
         reading.role = Role::Demand { depth: 0, purges: self.purges };
         let (segment, offset) = (&reading.read, reading.offset);
         let continues = |stream: &&mut Stream| {
-            (stream.offset, stream.segment.cuts, &stream.segment.log) == (offset, segment.cuts, &segment.log)
+            (stream.offset, stream.segment.cuts, &stream.segment.location) == (offset, segment.cuts, &segment.location)
                 // Of two readers at one offset, the second reads for itself.
                 && stream.waiter.as_ref().is_none_or(|waiter| waiter.will_wake(waker))
         };
@@ -144,7 +144,7 @@ impl ReadAhead {
         let wanting = self.streams.iter_mut().filter(|stream| stream.wants_more() && cost(stream) <= room);
         let stream = wanting.min_by_key(|stream| (stream.ready.len(), stream.last_used))?;
         let segment = ColdRead { start: Some(stream.end), ..stream.segment.clone() };
-        let mut reading = Reading::new(segment, stream.end.offset, stream.limit, stream.max_bytes);
+        let mut reading = Reading::planned(segment, stream.end.offset, stream.limit, stream.max_bytes);
         reading.role = Role::Ahead { stream: stream.id, bytes: cost(stream) };
         self.reading_bytes += cost(stream);
         stream.is_reading = true;
@@ -195,7 +195,7 @@ impl ReadAhead {
     /// Ends the streams of files that were truncated or removed. Demand reads in progress start no new ones.
     pub fn purge(&mut self, is_gone: impl Fn(&str) -> bool) {
         self.purges += 1;
-        self.end_streams(|stream| is_gone(&stream.segment.log));
+        self.end_streams(|stream| is_gone(stream.segment.location.log_path()));
     }
 
     fn end_streams(&mut self, ends: impl Fn(&Stream) -> bool) {

@@ -5,6 +5,7 @@ use crate::batch::BatchBuilder;
 use crate::compression::Codec;
 use crate::disk::faulty::{Broken, FaultyDisk};
 use crate::disk::{BLOCK, Disk, Open};
+use crate::read_plan::SegmentLocation;
 use crate::reader::Segments;
 use std::io;
 use std::sync::Arc;
@@ -39,10 +40,8 @@ impl Lab {
         let directory = tempfile::tempdir().unwrap();
         let disk = FaultyDisk::new(directory.path());
         disk.make_dirs("topics/t").unwrap();
-        let (log, idx) = (LOG.to_owned(), String::new());
         let plan = ColdRead {
-            log,
-            idx,
+            location: SegmentLocation::local(LOG.to_owned(), String::new()),
             base: 0,
             end: BATCHES,
             bytes: 0,
@@ -74,7 +73,7 @@ impl Lab {
 
     fn reading(&self, offset: i64, limit: i64, max_bytes: usize) -> Reading {
         let start = Some(Place { offset, position: self.position(offset) });
-        Reading::new(ColdRead { start, ..self.plan.clone() }, offset, limit, max_bytes)
+        Reading::planned(ColdRead { start, ..self.plan.clone() }, offset, limit, max_bytes)
     }
 
     fn run(&self, mut reading: Reading) -> io::Result<Records> {

@@ -7,7 +7,7 @@ use crate::batch::{BatchInfo, HEADER_BYTES, peek};
 use crate::buffers::{Buffer, Buffers, size_for};
 use crate::disk::{Shared, block_ceil, block_floor};
 use crate::index::Place;
-use crate::store::{ColdRead, OPEN_READ_BYTES_MIN};
+use crate::read_plan::{ColdRead, OPEN_READ_BYTES_MIN};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -49,8 +49,9 @@ struct Sealed {
 impl Reading {
     /// Whole batches from the one that holds `offset`, below `limit`, at least one, in at most `max_bytes` unless the first
     /// is larger.
+    #[doc(hidden)]
     #[must_use]
-    pub fn new(read: ColdRead, offset: i64, limit: i64, max_bytes: usize) -> Reading {
+    pub fn planned(read: ColdRead, offset: i64, limit: i64, max_bytes: usize) -> Reading {
         let wanted = max_bytes.max(OPEN_READ_BYTES_MIN) as u64;
         Reading {
             read,

@@ -5,8 +5,8 @@ use crate::batch::{BatchInfo, HEADER_BYTES, peek};
 use crate::buffers::{Buffer, Buffers, size_for};
 use crate::disk::{Disk, File, Open, Shared, is_damage, read_file};
 use crate::index::{Place, SCAN_INTERVAL_BYTES, SegmentIndex};
+use crate::read_plan::ColdRead;
 use crate::reader::{ColdRecords, Searcher};
-use crate::store::ColdRead;
 use std::borrow::Cow;
 use std::io;
 use std::ops::Range;
@@ -35,10 +35,10 @@ pub(super) struct Segment {
 impl Segment {
     pub fn open(disk: &dyn Disk, read: &ColdRead, buffers: &Buffers) -> io::Result<Segment> {
         let how = if read.sealed { Open::Read } else { Open::ReadDirect };
-        let file = disk.open(&read.log, how)?;
+        let file = disk.open(read.location.log_path(), how)?;
         let shared = if read.sealed { Some(file.share(read.bytes)?) } else { None };
         let mut segment = Segment {
-            path: read.log.clone(),
+            path: read.location.log_path().to_owned(),
             file,
             index: SegmentIndex::new(read.base),
             indexed: Segment::indexed_for(read),
@@ -69,7 +69,7 @@ impl Segment {
         if self.indexed == 0 {
             return SegmentIndex::new(read.base);
         }
-        let bytes = read_file(disk, &read.idx).unwrap_or_default();
+        let bytes = read_file(disk, read.location.index_path()).unwrap_or_default();
         let whole = SegmentIndex::decode(&bytes, read.base, read.bytes).ok().filter(|_| read.sealed);
         let stored = whole.or_else(|| SegmentIndex::decode_beginning(&bytes, read.base, self.indexed));
         stored.map_or_else(|| SegmentIndex::new(read.base), SegmentIndex::thinned)
@@ -203,7 +203,7 @@ impl Segment {
         ColdRecords::Read(Arc::new(small), 0..found.len())
     }
 
-    /// See [`Segments::read_copy`](crate::reader::Segments::read_copy).
+    /// See [`Segments::copy_records`](crate::reader::Segments::copy_records).
     pub fn read_copy(
         &self,
         read: &ColdRead,
@@ -212,7 +212,7 @@ impl Segment {
         max_bytes: usize,
     ) -> io::Result<Vec<u8>> {
         if self.shared.is_none() {
-            let reading = Reading::new(read.clone(), offset, limit, max_bytes);
+            let reading = Reading::planned(read.clone(), offset, limit, max_bytes);
             return Ok(reading.finish(self)?.0.as_bytes().to_vec());
         }
         let (start, end, _) = self.range(read, offset, limit, max_bytes, false)?;

@@ -3,8 +3,9 @@
 use super::*;
 use crate::PartitionKey;
 use crate::disk::faulty::FaultyDisk;
+use crate::read_plan::ReadPlan;
+use crate::store::LogSettings;
 use crate::store::life::Life;
-use crate::store::{LogSettings, ReadPlan};
 use uuid::Uuid;
 
 const MIB: usize = 1 << 20;
@@ -119,16 +120,18 @@ fn fill(life: &mut Life<'_>, ix: PartitionIx, seed: usize) {
 /// Compares reads at every offset with the files. Returns how many offsets were in memory.
 fn compare_with_files(life: &Life<'_>, disk: &FaultyDisk, ix: PartitionIx) -> usize {
     let (start, end) = (life.store.start_offset(ix), life.store.end_offset(ix));
-    let files = life.store.segments_since(ix, start, i64::MIN);
+    let files = life.store.plan_reads_since(ix, start, i64::MIN);
     let from_file = |offset: i64| {
         let file = files.iter().find(|file| offset < file.end).unwrap();
-        life.segments.read_copy(disk, file, offset, end, 1).unwrap()
+        life.segments.copy_records(disk, file, offset, end, 1).unwrap()
     };
     let batches: Vec<Vec<u8>> = (start..end).map(from_file).collect();
     let is_in_memory = |offset: &i64| {
         let bounds = [(end, 1), (end, 20_000), (end, MIB), (end.min(offset + 2), MIB)];
         bounds.into_iter().all(|(limit, max_bytes)| {
-            let ReadPlan::Tail(read) = life.store.read(ix, *offset, limit, max_bytes) else { return false };
+            let ReadPlan::Tail(read) = life.store.plan_read(ix, *offset, limit, max_bytes) else {
+                return false;
+            };
             let bytes: Vec<&[u8]> = read.slices.iter().map(|slice| slice.as_bytes()).collect();
             let expected = &batches[(offset - start) as usize..(read.end_offset - start) as usize];
             assert!(bytes.concat() == expected.concat() && read.bytes == expected.concat().len());
@@ -146,7 +149,7 @@ fn cached_records_equal_the_files_across_truncation_and_retention() {
     let (mut life, ix) = cached(&disk, 200);
     fill(&mut life, ix, 0);
     assert!(compare_with_files(&life, &disk, ix) >= 55);
-    let ReadPlan::Tail(read) = life.store.read(ix, 0, 60, MIB) else { panic!("offset 0 is cached") };
+    let ReadPlan::Tail(read) = life.store.plan_read(ix, 0, 60, MIB) else { panic!("offset 0 is cached") };
     assert_eq!(read.end_offset, life.store.segments(ix)[0].end, "a read goes on across chunks");
 
     assert!(life.store.truncate(ix, 20));
@@ -156,7 +159,7 @@ fn cached_records_equal_the_files_across_truncation_and_retention() {
 
     life.store.advance_start(ix, 50);
     life.settle();
-    assert!(matches!(life.store.read(ix, 49, 80, MIB), ReadPlan::OutOfRange));
+    assert!(matches!(life.store.plan_read(ix, 49, 80, MIB), ReadPlan::OutOfRange));
     assert!(compare_with_files(&life, &disk, ix) >= 25);
 }
 

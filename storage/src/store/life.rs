@@ -1,12 +1,13 @@
 //! For tests: a store over real files in a folder that outlives it, on a disk that can be told to fail.
 
 use super::fixture::{batch, recovered};
-use super::{DELTAS_MAX, Event, LogSettings, PartitionIx, ReadPlan, Store, StoreSettings};
+use super::{DELTAS_MAX, Event, LogSettings, PartitionIx, Store, StoreSettings};
 use crate::PartitionKey;
 use crate::chunk::AlignedBuffer;
 use crate::disk::faulty::FaultyDisk;
 use crate::disk::{Disk, Open};
 use crate::job::{Files, Job, Output, run};
+use crate::read_plan::ReadPlan;
 use crate::reader::Segments;
 use crate::recovery::Report;
 use crate::wal::writer::WalSettings;
@@ -142,9 +143,9 @@ impl Life<'_> {
     /// Offset after what is read from a file at `offset`.
     pub fn read(&self, ix: PartitionIx, offset: i64, max_bytes: usize) -> io::Result<i64> {
         let end = self.store.end_offset(ix);
-        match self.store.read(ix, offset, end, max_bytes) {
+        match self.store.plan_read(ix, offset, end, max_bytes) {
             ReadPlan::Cold(read) => {
-                let (records, next) = self.segments.read(self.disk, &read, offset, end, max_bytes)?;
+                let (records, next) = self.segments.read_records(self.disk, &read, offset, end, max_bytes)?;
                 assert!(!records.is_empty());
                 Ok(next)
             }

@@ -37,6 +37,7 @@ mod truncate;
 use crate::PartitionKey;
 use crate::batch::{BatchInfo, Checked};
 use crate::checkpoint::PartitionState;
+pub use crate::compat::read::{ColdRead, ReadPlan, Unsearched};
 use crate::job::{Job, JobId, Work};
 use crate::layout;
 use crate::mutant::{self, Mutant};
@@ -59,10 +60,10 @@ use format::FormatGate;
 use hashbrown::HashMap;
 use jobs::Out;
 use pace::Pace;
-pub(crate) use read::OPEN_READ_BYTES_MIN;
-pub use read::{ColdRead, ReadPlan};
 use removal::Removals;
-pub use search::{TimeSearch, Unsearched};
+#[doc(hidden)]
+pub use search::SearchError;
+pub use search::TimeSearch;
 #[doc(hidden)]
 pub use space::DiskUsage;
 use space::Space;
@@ -264,7 +265,7 @@ impl<B: CommitBuffer> Store<B> {
         self.log_mut(ix).settings = settings;
     }
 
-    fn log(&self, ix: PartitionIx) -> &PartitionLog {
+    pub(crate) fn log(&self, ix: PartitionIx) -> &PartitionLog {
         self.partitions[ix.0 as usize].as_ref().expect("the handle of a partition that is there")
     }
 

@@ -2,71 +2,19 @@
 
 use super::cache::LogId;
 use super::{PartitionIx, Store};
-use crate::buffers::size_for;
 use crate::checkpoint::SegmentState;
-use crate::disk::BLOCK;
 use crate::index::Place;
 use crate::layout;
 use crate::partition::{OpenSegment, PartitionLog, TailRead};
+use crate::read_plan::{ColdRead, ReadPlan, SegmentLocation};
 use crate::wal::writer::CommitBuffer;
-
-/// Bytes of an open segment that are read at least: what is looked for may lie behind the place that an index knows. With
-/// the blocks at both ends it is 64 KiB.
-pub(crate) const OPEN_READ_BYTES_MIN: usize = (64 << 10) - BLOCK;
-
-/// How a read is served.
-pub enum ReadPlan {
-    /// The offset is below the log start or beyond the log end.
-    OutOfRange,
-    /// Nothing there yet.
-    Empty,
-    /// From memory.
-    Tail(TailRead),
-    /// From a file, off the shard's thread.
-    Cold(ColdRead),
-}
-
-/// A read from a segment's file.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ColdRead {
-    /// The segment's records.
-    pub log: String,
-    /// The segment's index.
-    pub idx: String,
-    /// Base offset of the segment.
-    pub base: i64,
-    /// Offset after its last record.
-    pub end: i64,
-    /// Bytes of the file that may be read: all of a sealed segment, what is written of another one.
-    pub bytes: u64,
-    /// Whether the segment is sealed: only then it may be mapped.
-    pub sealed: bool,
-    /// Bytes of an unsealed segment that its index in memory does not know: an earlier process wrote them.
-    pub unindexed: u64,
-    /// Where to begin, as the index in memory says.
-    pub start: Option<Place>,
-    /// Truncations of the partition before the read was planned. The file may be another one after the next.
-    pub cuts: u64,
-}
-
-impl ColdRead {
-    /// Bytes of memory that reading at most `max_bytes` of it takes, unless its first batch is larger.
-    #[must_use]
-    pub fn memory_for(&self, max_bytes: usize) -> usize {
-        if self.sealed {
-            return 0;
-        }
-        let written = usize::try_from(self.bytes).unwrap_or(usize::MAX);
-        // The blocks at both ends are read whole.
-        size_for(max_bytes.max(OPEN_READ_BYTES_MIN).min(written) + BLOCK)
-    }
-}
 
 impl<B: CommitBuffer> Store<B> {
     /// Plans a read of whole batches from the one that holds `offset`, below `limit`, at least one batch if
     /// there is any, in at most `max_bytes` unless the first is larger.
+    #[doc(hidden)]
     #[must_use]
-    pub fn read(&self, ix: PartitionIx, offset: i64, limit: i64, max_bytes: usize) -> ReadPlan {
+    pub fn plan_read(&self, ix: PartitionIx, offset: i64, limit: i64, max_bytes: usize) -> ReadPlan {
         let log = self.log(ix);
         if offset < log.state.start || offset > log.end() {
             return ReadPlan::OutOfRange;
@@ -86,8 +34,9 @@ impl<B: CommitBuffer> Store<B> {
 
     /// Whether a planned read is still to be trusted: the log was not cut since. What was read otherwise may be of
     /// records that are no more, or no records at all, and an error may mean no damage.
+    #[doc(hidden)]
     #[must_use]
-    pub fn is_current(&self, ix: PartitionIx, read: &ColdRead) -> bool {
+    pub fn is_read_current(&self, ix: PartitionIx, read: &ColdRead) -> bool {
         self.log(ix).cuts == read.cuts && !self.is_replaced(ix, read)
     }
 
@@ -97,13 +46,14 @@ impl<B: CommitBuffer> Store<B> {
     pub fn is_replaced(&self, ix: PartitionIx, read: &ColdRead) -> bool {
         let log = self.log(ix);
         (log.first_segment()..log.state.compaction.rewritten_end).contains(&read.base)
-            && self.segment_at(ix, read.base).log != read.log
+            && self.segment_at(ix, read.base).location != read.location
     }
 
     /// The segments that may hold a record at or after `offset` with a timestamp of at least `timestamp`, as
     /// files. Records that are only in memory yet are in none of them.
+    #[doc(hidden)]
     #[must_use]
-    pub fn segments_since(&self, ix: PartitionIx, offset: i64, timestamp: i64) -> Vec<ColdRead> {
+    pub fn plan_reads_since(&self, ix: PartitionIx, offset: i64, timestamp: i64) -> Vec<ColdRead> {
         let log = self.log(ix);
         let sealed = log.sealed.iter().filter(|s| s.end > offset && s.max_timestamp >= timestamp);
         let open = log.rolled.iter().chain([&log.active]);
@@ -147,8 +97,7 @@ impl<B: CommitBuffer> Store<B> {
 fn sealed_read(partition: &PartitionLog, segment: &SegmentState) -> ColdRead {
     let id = partition.state.compaction.segment(segment.base);
     ColdRead {
-        log: id.log_file(&partition.key),
-        idx: id.index_file(&partition.key),
+        location: SegmentLocation::local(id.log_file(&partition.key), id.index_file(&partition.key)),
         base: segment.base,
         end: segment.end,
         bytes: segment.bytes,
@@ -161,8 +110,10 @@ fn sealed_read(partition: &PartitionLog, segment: &SegmentState) -> ColdRead {
 
 fn open_read(partition: &PartitionLog, segment: &OpenSegment, start: Option<Place>) -> ColdRead {
     ColdRead {
-        log: layout::segment_file(&partition.key, segment.base),
-        idx: layout::index_file(&partition.key, segment.base),
+        location: SegmentLocation::local(
+            layout::segment_file(&partition.key, segment.base),
+            layout::index_file(&partition.key, segment.base),
+        ),
         base: segment.base,
         end: segment.end,
         bytes: segment.written,

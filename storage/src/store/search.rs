@@ -8,8 +8,8 @@ use crate::chunk::ChunkSlice;
 use crate::compression::DecodeLimits;
 use crate::disk::Disk;
 use crate::pieces::Pieces;
+use crate::read_plan::ColdRead;
 use crate::reader::{Found, Searcher, Segments};
-use crate::store::ColdRead;
 use crate::wal::writer::CommitBuffer;
 use std::io;
 use std::ops::Range;
@@ -25,12 +25,12 @@ pub struct TimeSearch {
     cold: Vec<ColdRead>,
     /// Nothing of the files is looked at from here on: it is in `tail`, where it matters.
     tail_from: i64,
-    tail: Vec<ChunkSlice>,
+    pub(crate) tail: Vec<ChunkSlice>,
 }
 
 /// Why a search failed.
 #[derive(Debug)]
-pub struct Unsearched {
+pub struct SearchError {
     /// What the disk says; `InvalidData` where something is damaged, and `FileTooLarge` where a batch decompresses to more than
     /// it may.
     pub error: io::Error,
@@ -38,48 +38,29 @@ pub struct Unsearched {
     pub read: Option<Box<ColdRead>>,
 }
 
-impl From<io::Error> for Unsearched {
-    fn from(error: io::Error) -> Unsearched {
-        Unsearched { error, read: None }
+impl From<io::Error> for SearchError {
+    fn from(error: io::Error) -> SearchError {
+        SearchError { error, read: None }
     }
 }
 
 impl TimeSearch {
-    /// Bytes of memory that the search may walk through.
-    #[must_use]
-    pub fn tail_bytes(&self) -> usize {
-        self.tail.iter().map(ChunkSlice::len).sum()
-    }
-
-    /// Searches, decompressing at most `opened_max` bytes. Blocking.
-    ///
-    /// # Errors
-    /// See [`Unsearched`].
-    pub fn run(
-        &self,
-        segments: &Segments,
-        disk: &dyn Disk,
-        opened_max: usize,
-    ) -> Result<Option<Found>, Unsearched> {
-        self.run_within(segments, disk, DecodeLimits::new(opened_max, opened_max))
-    }
-
     /// Searches within limits that apply to all batches together. Blocking.
     ///
     /// # Errors
-    /// See [`Unsearched`].
+    /// See [`SearchError`].
     #[doc(hidden)]
     pub fn run_within(
         &self,
         segments: &Segments,
         disk: &dyn Disk,
         limits: DecodeLimits,
-    ) -> Result<Option<Found>, Unsearched> {
+    ) -> Result<Option<Found>, SearchError> {
         let mut searcher = Searcher::new(self.timestamp, self.enough, limits);
         let in_files = self.start..self.tail_from.min(self.limit);
         for read in &self.cold {
             let searched = segments.search(disk, read, &in_files, &mut searcher);
-            searched.map_err(|error| Unsearched { error, read: Some(Box::new(read.clone())) })?;
+            searched.map_err(|error| SearchError { error, read: Some(Box::new(read.clone())) })?;
             if searcher.is_done() {
                 return Ok(searcher.found());
             }
@@ -105,7 +86,7 @@ impl<B: CommitBuffer> Store<B> {
             let segment = open().find(|s| s.base == base);
             segment.is_none_or(|s| base < tail_from && (s.indexed_from > 0 || place < tail_from))
         };
-        let cold = self.segments_since(ix, start, timestamp).into_iter();
+        let cold = self.plan_reads_since(ix, start, timestamp).into_iter();
         let cold = cold.filter(|c| c.bytes > 0 && in_file(c.base)).collect();
         let tail = log.tail.span(place.max(tail_from).max(start), limit);
         TimeSearch { timestamp, enough: timestamp, start, limit, cold, tail_from, tail }
@@ -150,20 +131,6 @@ impl<B: CommitBuffer> Store<B> {
         sealed
             .chain(open)
             .filter(move |(offsets, _)| offsets.start.max(log.state.start) < offsets.end.min(limit))
-    }
-
-    /// The largest timestamp of all records that are durable; -1 where there is none.
-    #[must_use]
-    pub fn newest_durable(&self, ix: PartitionIx) -> i64 {
-        let log = self.log(ix);
-        let open = log.rolled.iter().chain([&log.active]).map(|s| s.durable_max_timestamp);
-        log.sealed.iter().map(|s| s.max_timestamp).chain(open).max().unwrap_or(-1)
-    }
-
-    /// The largest timestamp of all records; -1 where there is none.
-    #[must_use]
-    pub fn newest(&self, ix: PartitionIx) -> i64 {
-        self.segments(ix).iter().map(|s| s.max_timestamp).max().unwrap_or(-1)
     }
 }
 

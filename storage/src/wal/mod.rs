@@ -12,11 +12,7 @@ pub mod writer;
 #[doc(hidden)]
 pub use frames::Frame;
 
-/// Legacy: the frame kinds of data directory format 6. The manual's page on the on-disk formats has their bytes.
-pub mod frame {
-    pub use super::frames::FRAME_HEAD;
-    pub use crate::compat::frame::{Frame, Frames};
-}
+pub use crate::compat::frame;
 
 /// The number of a frame in its generation's log. The first frame has 1; 0 means "before everything".
 pub type Lsn = u64;

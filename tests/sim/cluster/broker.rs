@@ -13,10 +13,9 @@ use ringlog_machine::replica::{CleanerLimits, Host, Partition, ReplicaManager, T
 use ringlog_machine::shard::ShardMachine;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::job::Files;
+use ringlog_storage::read_plan::{ColdRead, ReadPlan};
 use ringlog_storage::reader::Segments;
-use ringlog_storage::store::{
-    ColdRead, LogSettings, PartitionIx, ReadPlan, Store, StoreSettings, StoreState,
-};
+use ringlog_storage::store::{LogSettings, PartitionIx, Store, StoreSettings, StoreState};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -183,7 +182,7 @@ impl Shard {
     /// The partition that a file read was planned for, unless it was truncated or deleted since.
     pub fn current_key(&self, ix: PartitionIx, read: &ColdRead, offset: i64) -> Option<PartitionKey> {
         let (key, store) = (self.manager().table().get(ix)?.key, self.manager().store());
-        (store.is_current(ix, read) && offset >= store.start_offset(ix)).then_some(key)
+        (store.is_read_current(ix, read) && offset >= store.start_offset(ix)).then_some(key)
     }
 }
 
@@ -292,13 +291,14 @@ impl<'a> Replica<'a> {
 
     /// Stored batches from an offset on, and the offset after them.
     pub fn read_bytes(self, offset: i64, max_bytes: usize) -> (Vec<u8>, i64) {
-        match self.store.read(self.ix, offset, self.end(), max_bytes) {
+        match self.store.plan_read(self.ix, offset, self.end(), max_bytes) {
             ReadPlan::Tail(read) => (
                 read.slices.iter().map(|slice| slice.as_bytes()).collect::<Vec<_>>().concat(),
                 read.end_offset,
             ),
             ReadPlan::Cold(read) => {
-                let read = self.shard.segments.read(&self.shard.disk, &read, offset, self.end(), max_bytes);
+                let read =
+                    self.shard.segments.read_records(&self.shard.disk, &read, offset, self.end(), max_bytes);
                 let (records, end) = read.unwrap_or_else(|error| panic!("a segment is unreadable: {error}"));
                 (records.as_bytes().to_vec(), end)
             }

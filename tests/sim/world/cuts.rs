@@ -24,7 +24,7 @@ impl World {
         let back =
             if self.rng.percent(70) { self.rng.below(20) } else { self.rng.below((end - start + 1) as u64) };
         let to = (end - back as i64).max(start);
-        let holder = shard.store.segments_since(ix, to, i64::MIN).into_iter().next();
+        let holder = shard.store.plan_reads_since(ix, to, i64::MIN).into_iter().next();
         if shard.store.truncate(ix, to) {
             partition.cutting = Some(Cutting { target: Target::Below(to), lsn: None });
             self.counts.note("truncations");

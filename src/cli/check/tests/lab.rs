@@ -18,9 +18,10 @@ use ringlog_storage::compression::Codec;
 use ringlog_storage::disk::{Disk, RealDisk};
 use ringlog_storage::job::{Files, run};
 use ringlog_storage::layout;
+use ringlog_storage::read_plan::ReadPlan;
 use ringlog_storage::reader::Segments;
 use ringlog_storage::recovery::{Error, Plan, Recovered, recover};
-use ringlog_storage::store::{DELTAS_MAX, LogSettings, ReadPlan, Store, StoreSettings};
+use ringlog_storage::store::{DELTAS_MAX, LogSettings, Store, StoreSettings};
 use ringlog_storage::wal::writer::WalSettings;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
@@ -264,9 +265,9 @@ impl Life<'_> {
         let segments = Segments::new(4);
         let (mut at, end) = (self.store.start_offset(ix), self.store.end_offset(ix));
         while at < end {
-            match self.store.read(ix, at, end, 1 << 20) {
+            match self.store.plan_read(ix, at, end, 1 << 20) {
                 ReadPlan::Cold(read) => {
-                    at = segments.read(&self.lab.disk, &read, at, end, 1 << 20).unwrap().1
+                    at = segments.read_records(&self.lab.disk, &read, at, end, 1 << 20).unwrap().1
                 }
                 ReadPlan::Tail(read) => at = read.end_offset,
                 ReadPlan::Empty | ReadPlan::OutOfRange => panic!("nothing at {at} below {end}"),

@@ -338,7 +338,7 @@ impl World {
         self.log(|| format!("broker {at} has lost {key} from {offset} on"));
         let id = self.shard_with(at, &key).expect("the broker has the partition");
         let Replica { store, ix, .. } = self.shard(id).replica(&key).expect("the broker has the partition");
-        let segment = store.segments_since(ix, offset, i64::MIN).into_iter().next();
+        let segment = store.plan_reads_since(ix, offset, i64::MIN).into_iter().next();
         self.shard_mut(id).corrupt.extend(segment.map(|segment| (key, segment)));
         self.shard_mut(id).machine.replicas.on_corrupt_records(ix, offset);
         self.note_gone(id, key);

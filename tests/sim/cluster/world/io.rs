@@ -19,7 +19,8 @@ use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, Checked};
 use ringlog_storage::compaction::{Budget, Pass};
 use ringlog_storage::job::{self, Job, JobId, Output};
-use ringlog_storage::store::{ColdRead, PartitionIx};
+use ringlog_storage::read_plan::ColdRead;
+use ringlog_storage::store::PartitionIx;
 use std::io;
 use std::sync::Arc;
 
@@ -329,8 +330,9 @@ impl World {
             self.shard_mut(id).corrupt.insert(key, read.clone());
         }
         let shard = self.shard(id);
-        let is_same =
-            |known: &ColdRead| known.log == read.log && shard.manager().store().is_current(ix, known);
+        let is_same = |known: &ColdRead| {
+            known.location == read.location && shard.manager().store().is_read_current(ix, known)
+        };
         let is_met = shard.corrupt.get(&key).is_some_and(is_same);
         if is_met {
             self.counts.note("reads of files that met damage");
@@ -347,7 +349,7 @@ impl World {
             None => Err(io::ErrorKind::NotFound.into()),
             Some(_) if is_corrupt => Err(io::ErrorKind::InvalidData.into()),
             Some(_) => {
-                let found = shard.segments.read(&shard.disk, read, offset, limit, max_bytes);
+                let found = shard.segments.read_records(&shard.disk, read, offset, limit, max_bytes);
                 let (records, end) = found.expect("what was neither truncated nor deleted can be read");
                 Ok((Bytes::copy_from_slice(records.as_bytes()), end))
             }
@@ -364,7 +366,7 @@ impl World {
                 shard.replica(key).and_then(|replica| shard.current_key(replica.ix, segment, *offset));
             let result = match current {
                 Some(_) if !fails => {
-                    shard.segments.read_copy(&shard.disk, segment, *offset, *limit, *max_bytes)
+                    shard.segments.copy_records(&shard.disk, segment, *offset, *limit, *max_bytes)
                 }
                 _ => Err(io::ErrorKind::Interrupted.into()),
             };

@@ -69,7 +69,7 @@ impl World {
                 && let Some(segment) = shard.corrupt.get(&key)
             {
                 let first = store.segment_start(ix, store.start_offset(ix));
-                let is_there = store.is_current(ix, segment) && segment.base >= first;
+                let is_there = store.is_read_current(ix, segment) && segment.base >= first;
                 assert!(!is_there, "{key}: broker {id} is in sync with records that it cannot read");
             }
         }

@@ -1,0 +1,90 @@
+//! Read plans. The [store](crate::store) makes them without I/O, and the [reader](crate::reader) carries them out.
+
+use crate::buffers::size_for;
+use crate::disk::{BLOCK, parent};
+use crate::index::Place;
+use crate::partition::TailRead;
+use std::fmt;
+
+/// Bytes of an open segment that are read at least: what is looked for may lie behind the place that an index knows. With
+/// the blocks at both ends it is 64 KiB.
+pub(crate) const OPEN_READ_BYTES_MIN: usize = (64 << 10) - BLOCK;
+
+/// How a read is served.
+pub enum ReadPlan {
+    /// The offset is below the log start or beyond the log end.
+    OutOfRange,
+    /// Nothing there yet.
+    Empty,
+    /// From memory.
+    Tail(TailRead),
+    /// From a file, off the shard's thread.
+    Cold(ColdRead),
+}
+
+/// A read from a segment's file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ColdRead {
+    /// Where the segment is stored.
+    pub location: SegmentLocation,
+    /// Base offset of the segment.
+    pub base: i64,
+    /// Offset after its last record.
+    pub end: i64,
+    /// Bytes of the file that may be read: all of a sealed segment, what is written of another one.
+    pub bytes: u64,
+    /// Whether the segment is sealed: only then it may be mapped.
+    pub sealed: bool,
+    /// Bytes of an unsealed segment that its index in memory does not know: an earlier process wrote them.
+    pub unindexed: u64,
+    /// Where to begin, as the index in memory says.
+    pub start: Option<Place>,
+    /// Truncations of the partition before the read was planned. The file may be another one after the next.
+    pub cuts: u64,
+}
+
+impl ColdRead {
+    /// Bytes of memory that reading at most `max_bytes` of it takes, unless its first batch is larger.
+    #[must_use]
+    pub fn memory_for(&self, max_bytes: usize) -> usize {
+        if self.sealed {
+            return 0;
+        }
+        let written = usize::try_from(self.bytes).unwrap_or(usize::MAX);
+        // The blocks at both ends are read whole.
+        size_for(max_bytes.max(OPEN_READ_BYTES_MIN).min(written) + BLOCK)
+    }
+}
+
+/// Where a segment is stored. Other crates can only compare it, print it and pass it to the reader, so they do not depend on
+/// how segments are stored. A segment that compaction has rewritten has a new location.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SegmentLocation {
+    log_path: String,
+    index_path: String,
+}
+
+impl SegmentLocation {
+    /// Two files, relative to the data directory.
+    pub(crate) fn local(log_path: String, index_path: String) -> SegmentLocation {
+        SegmentLocation { log_path, index_path }
+    }
+
+    pub(crate) fn log_path(&self) -> &str {
+        &self.log_path
+    }
+
+    pub(crate) fn index_path(&self) -> &str {
+        &self.index_path
+    }
+
+    pub(crate) fn partition_dir(&self) -> &str {
+        parent(&self.log_path)
+    }
+}
+
+impl fmt::Display for SegmentLocation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.log_path)
+    }
+}
