@@ -12,27 +12,18 @@
 //!
 //! Compaction removes the last batches of an expired producer, so a replica that copies the log finds an earlier sequence
 //! number. See [`Producers::may_be_stale`].
-//!
-//! ```text
-//! snapshot, little-endian: version u16 | producers u32 | producer ...        (the one that wrote longest ago first)
-//! producer: id i64 | last timestamp i64 | epoch i16 | batches u8 | batch ... (oldest first)
-//! batch:    base offset i64 | max timestamp i64 | last sequence i32 | last offset delta i32
-//! ```
 
-use std::fmt;
+mod error;
+mod snapshot;
 
 use hashbrown::HashMap;
-use zerocopy::little_endian::{I16, I32, I64, U16, U32};
-use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 use crate::batch::BatchInfo;
+pub use error::SequenceError;
+pub use snapshot::SnapshotError;
 
 /// Batches remembered of each producer.
 pub const BATCHES_KEPT: usize = 5;
-/// Version of the snapshot's format.
-const SNAPSHOT_VERSION: u16 = 1;
-/// Replaces a producer's last timestamp in a snapshot if a filler follows its last batch. That batch has the timestamp too.
-const BEFORE_FILLER: i64 = i64::MIN;
 /// End of the list of producers.
 const NIL: u32 = u32::MAX;
 
@@ -66,54 +57,6 @@ pub struct ActiveProducer {
     /// Max timestamp of its newest batch, ms since 1970.
     pub last_timestamp: i64,
 }
-
-/// Why an idempotent producer's batch is refused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SequenceError {
-    /// OUT_OF_ORDER_SEQUENCE_NUMBER: batches before this one are missing, or it is older than what is
-    /// remembered.
-    OutOfOrder {
-        /// First sequence number of the batch.
-        found: i32,
-        /// The one that comes next.
-        expected: i32,
-    },
-    /// INVALID_PRODUCER_EPOCH: a newer instance of the producer has written already.
-    InvalidEpoch {
-        /// Epoch of the batch.
-        found: i16,
-        /// The producer's epoch.
-        current: i16,
-    },
-}
-
-impl SequenceError {
-    /// Kafka's error code.
-    pub fn code(self) -> i16 {
-        match self {
-            SequenceError::OutOfOrder { .. } => 45,
-            SequenceError::InvalidEpoch { .. } => 47,
-        }
-    }
-}
-
-impl fmt::Display for SequenceError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            SequenceError::OutOfOrder { found, expected } => {
-                write!(
-                    f,
-                    "Out of order sequence number: {found} (incoming seq. number), {expected} (expected)"
-                )
-            }
-            SequenceError::InvalidEpoch { found, current } => {
-                write!(f, "Epoch {found} of the producer is smaller than the last seen epoch {current}")
-            }
-        }
-    }
-}
-
-impl std::error::Error for SequenceError {}
 
 /// One batch of a producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -386,72 +329,6 @@ impl Producers {
         }
     }
 
-    /// Appends all state to `out`, for a checkpoint, which adds the checksum.
-    pub fn snapshot(&self, out: &mut Vec<u8>) {
-        let count = u32::try_from(self.len()).expect("at most `max`, a u32");
-        let head = SnapshotHead { version: U16::new(SNAPSHOT_VERSION), producers: U32::new(count) };
-        let batches: usize = self.entries.iter().map(|entry| usize::from(entry.kept)).sum();
-        let producers = self.len() * size_of::<SnapshotEntry>() + batches * size_of::<SnapshotBatch>();
-        out.reserve(size_of::<SnapshotHead>() + producers);
-        out.extend_from_slice(head.as_bytes());
-        let mut at = self.oldest;
-        while let Some(entry) = self.entries.get(index(at)) {
-            let newest = entry.batches().last().expect("a producer is remembered by its batches");
-            let is_before_filler = newest.base_offset < self.filler_offset;
-            let head = SnapshotEntry {
-                producer_id: I64::new(entry.producer_id),
-                last_timestamp: I64::new(if is_before_filler { BEFORE_FILLER } else { newest.timestamp }),
-                epoch: I16::new(entry.epoch),
-                batches: entry.kept,
-            };
-            out.extend_from_slice(head.as_bytes());
-            for batch in entry.batches() {
-                let batch = SnapshotBatch {
-                    base_offset: I64::new(batch.base_offset),
-                    timestamp: I64::new(batch.timestamp),
-                    last_sequence: I32::new(batch.last_sequence),
-                    last_offset_delta: I32::new(batch.last_offset_delta),
-                };
-                out.extend_from_slice(batch.as_bytes());
-            }
-            at = entry.newer;
-        }
-    }
-
-    /// State from the bytes of a [snapshot](Producers::snapshot). Where it has more than `max` producers, those
-    /// that wrote longest ago are left out.
-    ///
-    /// # Errors
-    /// When the bytes are not exactly a snapshot of a known version.
-    pub fn restore(bytes: &[u8], max: u32) -> Result<Producers, SnapshotError> {
-        let (head, mut rest) = SnapshotHead::ref_from_prefix(bytes).map_err(|_| SnapshotError::CutShort)?;
-        if head.version.get() != SNAPSHOT_VERSION {
-            return Err(SnapshotError::Version(head.version.get()));
-        }
-        let mut producers = Producers::new(max);
-        for _ in 0..head.producers.get() {
-            let (entry, after) = SnapshotEntry::ref_from_prefix(rest).map_err(|_| SnapshotError::CutShort)?;
-            let count = usize::from(entry.batches);
-            let id = entry.producer_id.get();
-            if !(1..=BATCHES_KEPT).contains(&count) || id < 0 || producers.by_id.contains_key(&id) {
-                return Err(SnapshotError::Content);
-            }
-            let (batches, after) = <[SnapshotBatch]>::ref_from_prefix_with_elems(after, count)
-                .map_err(|_| SnapshotError::CutShort)?;
-            let at = producers.insert(id, entry.epoch.get());
-            for batch in batches {
-                producers.at_mut(at).push(batch.appended().ok_or(SnapshotError::Content)?);
-            }
-            let newest = &batches[count - 1];
-            if entry.last_timestamp.get() == BEFORE_FILLER && newest.timestamp.get() != BEFORE_FILLER {
-                producers.filler_offset =
-                    producers.filler_offset.max(newest.base_offset.get().saturating_add(1));
-            }
-            rest = after;
-        }
-        if rest.is_empty() { Ok(producers) } else { Err(SnapshotError::Content) }
-    }
-
     /// Asserts what always holds; for tests and simulation, as it visits every producer.
     pub fn assert_invariants(&self) {
         assert!(self.entries.len() <= index(self.max), "no more producers than allowed");
@@ -579,69 +456,6 @@ impl Producers {
 fn index(at: u32) -> usize {
     usize::try_from(at).expect("a usize has 32 bits and more")
 }
-
-#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
-#[repr(C)]
-struct SnapshotHead {
-    version: U16,
-    producers: U32,
-}
-
-#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
-#[repr(C)]
-struct SnapshotEntry {
-    producer_id: I64,
-    last_timestamp: I64,
-    epoch: I16,
-    batches: u8,
-}
-
-#[derive(FromBytes, IntoBytes, KnownLayout, Immutable, Unaligned)]
-#[repr(C)]
-struct SnapshotBatch {
-    base_offset: I64,
-    timestamp: I64,
-    last_sequence: I32,
-    last_offset_delta: I32,
-}
-
-impl SnapshotBatch {
-    /// `None` for values that no batch has.
-    fn appended(&self) -> Option<Appended> {
-        let batch = Appended {
-            base_offset: self.base_offset.get(),
-            timestamp: self.timestamp.get(),
-            last_sequence: self.last_sequence.get(),
-            last_offset_delta: self.last_offset_delta.get(),
-        };
-        let end = batch.base_offset.checked_add(i64::from(batch.last_offset_delta))?;
-        let sane = batch.base_offset >= 0 && batch.last_offset_delta >= 0 && batch.last_sequence >= 0;
-        (sane && end >= batch.base_offset).then_some(batch)
-    }
-}
-
-/// Why bytes are not a snapshot.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SnapshotError {
-    /// A version of the format that is not known here.
-    Version(u16),
-    /// The bytes end too early.
-    CutShort,
-    /// Values that no snapshot has, or bytes behind its end.
-    Content,
-}
-
-impl fmt::Display for SnapshotError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            SnapshotError::Version(version) => write!(f, "unknown producer state version {version}"),
-            SnapshotError::CutShort => write!(f, "producer state is truncated"),
-            SnapshotError::Content => write!(f, "producer state contains invalid values"),
-        }
-    }
-}
-
-impl std::error::Error for SnapshotError {}
 
 #[cfg(test)]
 #[path = "producer_tests.rs"]

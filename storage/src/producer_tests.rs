@@ -140,7 +140,7 @@ fn damaged_snapshots_are_errors() {
     };
     assert_eq!(with(0, 9), SnapshotError::Version(9));
     assert_eq!(with(2, 0), SnapshotError::Content);
-    let batches_at = size_of::<SnapshotHead>() + 18;
+    let batches_at = size_of::<snapshot::SnapshotHead>() + 18;
     assert_eq!((with(batches_at, 0), with(batches_at, 6)), (SnapshotError::Content, SnapshotError::Content));
 }
 
