@@ -92,7 +92,7 @@ fn a_random_part_is_taken_off_the_age_of_each_segment() {
 
 /// What the next start finds of a partition: what a checkpoint says now.
 fn restarted(store: &mut Store<Vec<u8>>, ix: PartitionIx) -> PartitionState {
-    let log = store.partitions[ix.0 as usize].as_mut().unwrap();
+    let log = store.log_mut(ix);
     log.take_capture();
     log.captured_state().unwrap()
 }

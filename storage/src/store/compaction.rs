@@ -7,18 +7,9 @@ use crate::compaction::{CompactionState, Filter, Input, Pass, PassOptions, PassS
 use crate::partition::PartitionLog;
 use crate::wal::Frame;
 use crate::wal::writer::CommitBuffer;
-use std::collections::BTreeSet;
 
 /// A pass ends early rather than hold the aborted ranges of more files than about this in memory.
 const ABORTED_FILES_MAX: usize = 128;
-
-#[derive(Default)]
-pub(super) struct Compaction {
-    /// A pass has changed a log since the last checkpoint began.
-    pub wants_checkpoint: bool,
-    /// The logs that may have replaced segments on the disk.
-    with_replaced: BTreeSet<PartitionIx>,
-}
 
 #[doc(hidden)]
 impl<B: CommitBuffer> Store<B> {
@@ -48,9 +39,7 @@ impl<B: CommitBuffer> Store<B> {
     /// Logs the purge offset that holds for the records that are appended next.
     pub fn set_purge_offset(&mut self, ix: PartitionIx, offset: i64) {
         assert!(self.request_format_8(ix), "the format allows the frame");
-        let log = self.partitions[ix.0 as usize].as_mut().expect("the partition is open");
-        log.log_frame(&mut self.wal, &Frame::PurgeOffset { offset });
-        self.cycle.note_dirty(ix, log);
+        self.volume.log_frame(ix, &mut self.shard.logs[ix], &Frame::PurgeOffset { offset });
     }
 
     /// Begins a pass. It must be run until it has ended, and then be given to [`end_pass`](Self::end_pass).
@@ -61,7 +50,7 @@ impl<B: CommitBuffer> Store<B> {
             .end_of_files(ABORTED_FILES_MAX)
             .map_or(options.end_offset, |end| end.min(options.end_offset));
         aborted.end_at(end_offset);
-        let hash_key = [self.random.draw(), self.random.draw()];
+        let hash_key = [self.shard.random.draw(), self.shard.random.draw()];
         let log = self.change_compaction(ix);
         assert!(log.cleaning.pass_cuts.replace(log.cuts).is_none(), "a log has one pass at a time");
         assert!(
@@ -120,11 +109,11 @@ impl<B: CommitBuffer> Store<B> {
         state.rewritten_end = state.rewritten_end.max(output.end);
         let freed = log.tail.forget_before(output.end);
         if mutant::on(Mutant::InputsRemovedEarly) && log.cleaning.on_checkpoint(0) {
-            self.removals.remove_replaced(ix);
+            self.volume.removals.remove_replaced(ix);
         }
-        self.memory -= freed;
-        self.compaction.with_replaced.insert(ix);
-        self.compaction.wants_checkpoint = true;
+        self.shard.memory.release(freed);
+        self.with_replaced.insert(ix);
+        self.volume.cycle.has_replaced = true;
         true
     }
 
@@ -144,25 +133,24 @@ impl<B: CommitBuffer> Store<B> {
 
     /// The size of the outputs whose inputs still wait for a checkpoint or for their removal.
     pub fn duplicated_bytes(&mut self) -> u64 {
-        let bytes = |ix: &PartitionIx| {
-            self.partitions[ix.0 as usize].as_ref().map_or(0, |log| log.cleaning.duplicated_bytes())
-        };
-        self.compaction.with_replaced.retain(|ix| bytes(ix) > 0);
-        self.compaction.with_replaced.iter().map(bytes).sum()
+        let bytes =
+            |ix: &PartitionIx| self.shard.logs.get(*ix).map_or(0, |log| log.cleaning.duplicated_bytes());
+        self.with_replaced.retain(|ix| bytes(ix) > 0);
+        self.with_replaced.iter().map(bytes).sum()
     }
 
     /// Begins a checkpoint now if replaced segments wait for one.
     pub fn release_replaced(&mut self) {
-        if self.compaction.wants_checkpoint {
+        if self.volume.cycle.has_replaced {
             self.begin_checkpoint();
         }
     }
 
     /// A log whose compaction state is about to change without a frame. The next checkpoint includes it.
     fn change_compaction(&mut self, ix: PartitionIx) -> &mut PartitionLog {
-        let log = self.partitions[ix.0 as usize].as_mut().expect("the partition is open");
+        let log = &mut self.shard.logs[ix];
         log.cleaning.changes += 1;
-        self.cycle.note_dirty(ix, log);
+        self.volume.cycle.note_dirty(ix, log);
         log
     }
 }

@@ -9,7 +9,8 @@ use crate::job::{Files, Job, Output, run};
 use crate::producer::Producers;
 use crate::store::fixture::{batch, commit_last, open, store, store_of, take_jobs};
 use crate::store::life::Life;
-use crate::store::{Event, LogSettings};
+use crate::store::logs::{PRODUCERS_KEPT_MS, PRODUCERS_TOGETHER_MAX};
+use crate::store::{Event, LogSettings, Store};
 use uuid::Uuid;
 
 fn key(partition: i32) -> PartitionKey {
@@ -18,7 +19,7 @@ fn key(partition: i32) -> PartitionKey {
 
 /// Writes checkpoints until the next one is a base.
 fn until_base(life: &mut Life<'_>, ix: PartitionIx) {
-    while life.store.cycle.deltas < life.store.settings.deltas_max {
+    while life.store.volume.cycle.chain.deltas < life.store.volume.cycle.chain.deltas_max {
         assert!(life.append(ix, 10));
         life.checkpoint_without(&[]);
     }
@@ -30,7 +31,7 @@ fn a_base_replaces_every_checkpoint_before_it() {
         let folder = tempfile::tempdir().unwrap();
         let disk = FaultyDisk::new(folder.path());
         let mut life = Life::start(&disk);
-        life.store.settings.deltas_max = deltas_max;
+        life.store.volume.cycle.chain.deltas_max = deltas_max;
         let ix = life.open(key(0), LogSettings::default());
         let files = || disk.list(&layout::checkpoint_dir(1, 0)).unwrap().len() as u64;
         until_base(&mut life, ix);
@@ -64,7 +65,7 @@ fn a_partition_that_is_opened_while_a_base_finds_no_room_is_not_forgotten() {
         }
         life.run(id, job);
     };
-    assert_eq!(life.store.cycle.kind, Kind::Base);
+    assert_eq!(life.store.volume.cycle.kind, Kind::Base);
     life.open(key(1), LogSettings::default());
     disk.broken(&[Broken::full(Fault::Write, ".ckpt")]);
     life.run(id, job);
@@ -88,10 +89,10 @@ fn a_cut_waits_for_no_checkpoint_that_waits_for_room() {
         life.settle();
         assert!(life.append(cut, 10) && life.append(other, 10));
         // A base would forget what it leaves out.
-        life.store.cycle.deltas = DELTAS_MAX;
+        life.store.volume.cycle.chain.deltas = DELTAS_MAX;
         disk.broken(&[Broken::full(Fault::Write, path)]);
         life.store.begin_checkpoint();
-        assert_eq!(life.store.cycle.kind, Kind::Base);
+        assert_eq!(life.store.volume.cycle.kind, Kind::Base);
         life.go_on_until(|life| life.store.is_full());
         assert!(life.store.truncate(cut, 1));
         life.go_on_until(|life| life.events.contains(&Event::Truncated(cut)));
@@ -246,7 +247,7 @@ fn a_checkpoint_of_many_partitions_waits_for_half_of_the_wal() {
                 break;
             }
         }
-        assert_eq!(store.wal.used_bytes() >> 20, due_mib);
+        assert_eq!(store.volume.wal.used_bytes() >> 20, due_mib);
     }
 }
 
@@ -270,7 +271,7 @@ fn a_checkpoint_writes_the_chunks_and_the_padded_block_of_a_partition_with_one_r
 /// Leaves the disk free for segment writes of any size.
 fn commit_last_to_disk(life: &mut Life<'_>) {
     life.commit();
-    life.store.wal.state_durable();
+    life.store.volume.wal.state_durable();
     life.commit();
 }
 
@@ -292,8 +293,8 @@ fn a_checkpoint_waits_for_whatever_is_written_last_and_looks_there_first() {
         store.begin_checkpoint();
         write(&mut store, Output::FullFor(vec![last]));
         assert!(take_jobs(&mut store).is_empty(), "nothing is synced yet");
-        assert_eq!(store.cycle.waits_for, last);
-        store.tick(store.now_ms + RETRY_FULL_AFTER_MS);
+        assert_eq!(store.volume.cycle.waits_for, last);
+        store.tick(store.shard.now_ms + RETRY_FULL_AFTER_MS);
         write(&mut store, Output::Done);
         while store.is_checkpointing() {
             for (id, _) in take_jobs(&mut store) {

@@ -10,14 +10,15 @@
 //!
 //! Runs are due as soon as no direct write is in progress, or one of them is large. Until then they grow.
 
-use super::jobs::Out;
-use super::{PartitionIx, Store};
+use super::PartitionIx;
+use super::jobs::{Jobs, Out};
+use super::logs::Logs;
 use crate::job::Work;
 use crate::layout;
-use crate::partition::{DIRECT_BATCH_BYTES_MIN, DirectLimits, PartitionLog};
+use crate::partition::{DIRECT_BATCH_BYTES_MIN, PartitionLog};
 use crate::wal::Lsn;
 use crate::wal::mutant::{self, Mutant};
-use crate::wal::writer::CommitBuffer;
+use crate::wal::writer::{CommitBuffer, WalWriter};
 use std::collections::VecDeque;
 
 /// The size from which a run is cheaper to write directly, with a sync of its own, than to write twice.
@@ -35,7 +36,7 @@ struct Run {
     segment: i64,
 }
 
-/// The direct writes of a shard.
+/// The direct writes of a volume.
 pub(super) struct DirectWrites {
     is_enabled: bool,
     is_wanted: bool,
@@ -82,138 +83,104 @@ impl DirectWrites {
         let in_progress = self.in_progress.iter().filter(|_| !mutant::on(Mutant::CommitBeforeDirectWrite));
         in_progress.copied().chain(waiting).min()
     }
-}
 
-impl<B: CommitBuffer> Store<B> {
     /// Whether direct writes are not enabled and would pay.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn wants_direct_writes(&self) -> bool {
-        self.direct.is_wanted && !self.direct.is_enabled
+    pub fn wants_enabling(&self) -> bool {
+        self.is_wanted && !self.is_enabled
     }
 
-    /// From now on, runs of `run_bytes` and more are written directly. The data directory must have format 7.
-    #[doc(hidden)]
-    pub fn enable_direct_writes(&mut self, run_bytes: u64) {
-        (self.direct.is_enabled, self.direct.run_bytes) = (true, run_bytes);
+    pub fn enable(&mut self, run_bytes: u64) {
+        (self.is_enabled, self.run_bytes) = (true, run_bytes);
     }
 
-    /// Bytes of all direct writes so far.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn direct_bytes(&self) -> u64 {
-        self.direct.bytes_total
+    pub fn bytes_total(&self) -> u64 {
+        self.bytes_total
     }
 
-    /// Decides whether the next batch of a partition goes direct, and begins a run for it if its segment has none.
-    pub(super) fn goes_direct(&mut self, partition: PartitionIx, size: u64) -> bool {
-        let run_bytes = self.direct.run_bytes;
-        if size < DIRECT_BATCH_BYTES_MIN || !self.log_mut(partition).has_large_runs(size, run_bytes) {
+    pub fn shares(&self) -> usize {
+        self.shares
+    }
+
+    /// Counts the next batch of a log, and returns whether it may go direct. The log then has a share of the preallocation.
+    #[inline]
+    pub fn admit(&mut self, log: &mut PartitionLog, size: u64) -> bool {
+        if size < DIRECT_BATCH_BYTES_MIN || !log.has_large_runs(size, self.run_bytes) {
             return false;
         }
-        self.direct.is_wanted = true;
-        if !self.direct.is_enabled {
-            return false;
+        self.is_wanted = true;
+        if self.is_enabled {
+            let had_share = std::mem::replace(&mut log.direct.has_share, true);
+            self.shares += usize::from(!had_share);
         }
-        let had_share = std::mem::replace(&mut self.log_mut(partition).direct.has_share, true);
-        self.direct.shares += usize::from(!had_share);
-        let limits = DirectLimits {
-            preallocation_max: self.preallocation_among(self.direct.shares),
-            covered: self.cycle.covered(),
-            durable: self.wal.durable(),
-        };
-        let log = self.log_mut(partition);
-        let is_direct = log.prepare_direct(size, &limits);
-        let (segment, has_run) = (log.active.base, log.active.direct_run_bytes() > 0);
-        if log.active.direct.wanted_allocation.is_some() {
-            self.after_flush(partition);
-        }
-        if is_direct && !has_run {
-            // Earlier frames need not wait for this run, unless their own runs are still growing.
-            if self.direct.waiting.back().is_none_or(|run| run.first_lsn <= self.direct.due_lsn) {
-                self.wal.close_commit();
-            }
-            self.direct.waiting.push_back(Run { first_lsn: self.wal.next_lsn(), partition, segment });
-            self.wal.hold_from(self.direct.first_unsynced());
-        }
-        is_direct
+        self.is_enabled
     }
 
-    /// Frame `lsn` is a direct batch at the end of a partition's active segment.
-    pub(super) fn direct_batch_appended(&mut self, partition: PartitionIx, lsn: Lsn) {
-        if self.log(partition).active.direct_run_bytes() >= self.direct.run_bytes {
-            self.direct.due_lsn = lsn;
+    /// Begins a run with the next frame.
+    pub fn begin_run<B: CommitBuffer>(
+        &mut self,
+        partition: PartitionIx,
+        segment: i64,
+        wal: &mut WalWriter<B>,
+    ) {
+        // Earlier frames need not wait for this run, unless their own runs are still growing.
+        if self.waiting.back().is_none_or(|run| run.first_lsn <= self.due_lsn) {
+            wal.close_commit();
+        }
+        self.waiting.push_back(Run { first_lsn: wal.next_lsn(), partition, segment });
+        wal.hold_from(self.first_unsynced());
+    }
+
+    /// Frame `lsn` is a direct batch at the end of the log's active segment.
+    pub fn on_appended(&mut self, log: &PartitionLog, lsn: Lsn) {
+        if log.active.direct_run_bytes() >= self.run_bytes {
+            self.due_lsn = lsn;
         }
     }
 
     /// Starts the writes of the runs that are due.
-    pub(super) fn plan_direct_writes(&mut self) {
-        if self.direct.in_progress.is_empty() {
-            self.direct.due_lsn = self.wal.next_lsn() - 1;
+    pub fn plan<B: CommitBuffer>(&mut self, logs: &mut Logs, wal: &mut WalWriter<B>, jobs: &mut Jobs) {
+        if self.in_progress.is_empty() {
+            self.due_lsn = wal.next_lsn() - 1;
         }
         let mut at = 0;
-        while self.direct.in_progress.len() < DIRECT_WRITES_MAX
-            && let Some(&Run { first_lsn, partition, segment }) = self.direct.waiting.get(at)
-            && first_lsn <= self.direct.due_lsn
+        while self.in_progress.len() < DIRECT_WRITES_MAX
+            && let Some(&Run { first_lsn, partition, segment }) = self.waiting.get(at)
+            && first_lsn <= self.due_lsn
         {
-            let log = self.log_mut(partition);
+            let log = &mut logs[partition];
             let Some((position, parts)) = log.start_direct_write(segment) else {
                 at += 1;
                 continue;
             };
             let path = layout::segment_file(&log.key, segment);
-            self.direct.waiting.remove(at);
-            self.direct.in_progress.push(first_lsn);
-            self.direct.bytes_total += parts.iter().map(|part| part.len() as u64).sum::<u64>();
-            self.wal.hold_from(self.direct.first_unsynced());
-            self.start(Work::WriteDirect { path, position, parts }, Out::Direct(first_lsn));
+            self.waiting.remove(at);
+            self.in_progress.push(first_lsn);
+            self.bytes_total += parts.iter().map(|part| part.len() as u64).sum::<u64>();
+            wal.hold_from(self.first_unsynced());
+            jobs.start(Work::WriteDirect { path, position, parts }, Out::Direct(first_lsn));
         }
     }
 
     /// The run that begins with this frame is synced.
-    pub(super) fn direct_write_done(&mut self, first_lsn: Lsn) {
-        self.direct.in_progress.retain(|lsn| *lsn != first_lsn);
-        self.wal.hold_from(self.direct.first_unsynced());
-    }
-
-    /// The direct batch that ends at byte `end` of a segment is durable.
-    pub(super) fn direct_batch_durable(&mut self, ix: PartitionIx, segment: i64, end: u64) {
-        let log = self.partitions[ix.0 as usize].as_mut().expect("its deletion comes later in the WAL");
-        let before = log.pending_bytes();
-        log.direct_batch_durable(segment, end);
-        self.space.settled(before - log.pending_bytes());
-        if log.deleted.is_some() && !log.has_direct_batches() {
-            self.memory -= log.tail.clear();
-        }
-        self.evict(ix);
-    }
-
-    /// Whether a checkpoint or a truncation waits for direct batches whose frames the WAL has no room for. Only a
-    /// checkpoint frees room, and none covers a partition that waits for its truncation.
-    pub(super) fn direct_batches_wait_for_wal(&self) -> bool {
-        let is_awaited = |ix: PartitionIx| {
-            let log = self.log(ix);
-            log.deleted.is_none() && (log.is_before_cut() || !log.capture_is_written())
-        };
-        self.wal.is_stalled()
-            && self.pending.iter().any(|append| append.direct_bytes > 0 && is_awaited(append.partition))
-            && !mutant::on(Mutant::NoRoomForDirectFrames)
+    pub fn on_synced<B: CommitBuffer>(&mut self, first_lsn: Lsn, wal: &mut WalWriter<B>) {
+        self.in_progress.retain(|lsn| *lsn != first_lsn);
+        wal.hold_from(self.first_unsynced());
     }
 
     /// Whether a checkpoint is due for the direct writes since the last one. They need no room in the WAL, but the index of
     /// an open segment is saved only up to a checkpoint, and the first read after a crash scans the rest.
-    pub(super) fn direct_writes_want_checkpoint(&self) -> bool {
-        let bytes = self.direct.bytes_total - self.direct.bytes_checkpointed;
-        bytes / CHECKPOINT_FACTOR >= self.settings.checkpoint_bytes
+    pub fn wants_checkpoint(&self, checkpoint_bytes: u64) -> bool {
+        let bytes = self.bytes_total - self.bytes_checkpointed;
+        bytes / CHECKPOINT_FACTOR >= checkpoint_bytes
     }
 
-    pub(super) fn check_direct_writes(&self) {
-        let DirectWrites { waiting, in_progress, .. } = &self.direct;
+    pub fn check(&self, logs: &Logs, durable: Lsn) {
+        let DirectWrites { waiting, in_progress, .. } = self;
         assert!(in_progress.len() <= DIRECT_WRITES_MAX);
         assert!(waiting.iter().is_sorted_by_key(|run| run.first_lsn));
-        let open = self.partitions.iter().flatten().flat_map(|log| log.rolled.iter().chain([&log.active]));
+        let open = logs.iter().flat_map(|log| log.rolled.iter().chain([&log.active]));
         assert_eq!(open.filter(|segment| segment.direct_run_bytes() > 0).count(), waiting.len());
-        assert!(self.direct.first_unsynced().is_none_or(|lsn| lsn > self.wal.durable()));
+        assert!(self.first_unsynced().is_none_or(|lsn| lsn > durable));
     }
 }
 

@@ -96,7 +96,7 @@ fn medium_batches_go_direct_only_while_many_of_them_wait() {
     let directory = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(directory.path());
     let (mut life, ix) = streaming(&disk);
-    life.store.wal.resize(1 << 20, 64 << 20);
+    life.store.volume.wal.resize(1 << 20, 64 << 20);
     let mut is_last_direct = |waiting: usize, commits: usize| {
         let commit = |_| {
             (1..waiting).for_each(|_| assert!(life.append(ix, 64 << 10)));
@@ -179,7 +179,7 @@ fn partitions_do_not_keep_their_last_direct_batch_beyond_the_memory_limit() {
     let disk = FaultyDisk::new(directory.path());
     let mut life = Life::start(&disk);
     life.store.enable_direct_writes(DIRECT_RUN_BYTES);
-    life.store.settings.memory_bytes = 2 << 20;
+    life.store.shard.memory.configured = 2 << 20;
     let open = |partition| life.open(PartitionKey { partition, ..KEY }, LogSettings::default());
     let partitions: Vec<_> = (0..8).map(open).collect();
     for (bytes, is_direct) in [(LARGE, false), (900_000, true)] {

@@ -12,6 +12,21 @@
 //! disk is unknowable. Write-ahead: only a direct write reaches a segment before its commit is durable, nothing is
 //! removed before the frame that says so is durable, no WAL file is used again before all it holds is in synced segments
 //! and in a checkpoint.
+//!
+//! | Scope | File | Owns |
+//! |---|---|---|
+//! | shard | `logs` | the open partitions and their handles |
+//! | | `memory`, `cache` | tail memory and its eviction; the backlog cache |
+//! | data directory | `volume` | the WAL, the appends in flight, and all parts below |
+//! | | `jobs` | blocking jobs and their limits; the pause after a full disk |
+//! | | `flush`, `pace`, `direct` | background and direct writes of segments |
+//! | | `cycle` | checkpoints |
+//! | | `truncate`, `removal` | truncation and removal of files |
+//! | | `last_block` | reads that an append waits for; offline logs |
+//! | | `space`, `format` | the share of the disk; the directory's format |
+//!
+//! This file has the methods that drive a store. Those on one log are in `write`, `read` (with `search`), `compaction` and
+//! `transactions`.
 
 mod cache;
 mod compaction;
@@ -19,13 +34,16 @@ mod cycle;
 #[cfg(test)]
 mod damage_tests;
 mod direct;
-mod eviction;
 #[cfg(test)]
 pub(crate) mod fixture;
+mod flush;
 mod format;
 mod jobs;
+mod last_block;
 #[cfg(test)]
 pub(crate) mod life;
+mod logs;
+mod memory;
 mod pace;
 mod read;
 mod removal;
@@ -33,41 +51,32 @@ mod search;
 mod space;
 mod transactions;
 mod truncate;
+mod volume;
+mod write;
 
 use crate::PartitionKey;
-use crate::batch::{BatchInfo, Checked};
 use crate::checkpoint::PartitionState;
 pub use crate::compat::read::{ColdRead, ReadPlan, Unsearched};
-use crate::job::{Job, JobId, Work};
-use crate::layout;
-use crate::mutant::{self, Mutant};
+use crate::job::{Job, JobId, Output};
+use crate::partition::PartitionLog;
 pub use crate::partition::{Appended, LogSettings, TailRead};
-use crate::partition::{PartitionLog, Spares};
-use crate::producer;
 use crate::random::SplitMix;
 use crate::wal::format::FileUse;
 use crate::wal::writer::{CommitBuffer, Submission, WalSettings, WalWriter};
-use crate::wal::{Frame, Lsn};
 #[doc(hidden)]
 pub use cache::{BacklogCache, Resize};
-use compaction::Compaction;
-use cycle::Cycle;
 pub use cycle::DELTAS_MAX;
 #[doc(hidden)]
 pub use direct::DIRECT_RUN_BYTES;
-use direct::DirectWrites;
-use format::FormatGate;
-use hashbrown::HashMap;
-use jobs::Out;
-use pace::Pace;
-use removal::Removals;
+use logs::Logs;
+use memory::TailMemory;
 #[doc(hidden)]
 pub use search::SearchError;
 pub use search::TimeSearch;
 #[doc(hidden)]
 pub use space::DiskUsage;
-use space::Space;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
+use volume::Volume;
 
 /// Jobs that write, seal, index or cut segments and may be out at once.
 pub const FLUSHES_MAX: usize = 8;
@@ -80,9 +89,6 @@ pub const SYNCS_MAX: usize = 6;
 const STATE_DURABLE_AFTER_MS: u64 = 5;
 /// After how long a job that found the disk full is tried again, ms.
 const RETRY_FULL_AFTER_MS: u64 = 250;
-/// Bytes of a segment of which nothing is left to be read, from which on its room is given back at once. Less can wait for the next
-/// check of retention: a stream processor deletes what it has read every few seconds.
-const ROOM_AT_ONCE: u64 = 1 << 20;
 
 /// Handle of a partition in its shard's store. Not used again after the partition is deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
@@ -132,61 +138,28 @@ pub struct StoreState {
     pub next_checkpoint: u64,
 }
 
-struct Pending {
-    lsn: Lsn,
-    partition: PartitionIx,
-    segment: i64,
-    position: u64,
-    end: i64,
-    max_timestamp: i64,
-    /// The batch's size if it is written directly, otherwise 0.
-    direct_bytes: u64,
+/// The state that belongs to no data directory.
+struct ShardState {
+    logs: Logs,
+    memory: TailMemory,
+    events: VecDeque<Event>,
+    now_ms: u64,
+    random: SplitMix,
+}
+
+impl ShardState {
+    fn evict(&mut self, changed: PartitionIx) {
+        self.memory.evict(&mut self.logs, changed);
+    }
 }
 
 /// See the module's documentation.
 pub struct Store<B> {
-    shard: u32,
-    settings: StoreSettings,
-    wal: WalWriter<B>,
-    /// By handle. Those that are deleted leave their place empty: it is given to no other, and takes little.
-    pub(crate) partitions: Vec<Option<Box<PartitionLog>>>,
-    by_key: HashMap<PartitionKey, PartitionIx, foldhash::fast::RandomState>,
-    recovered: BTreeMap<PartitionKey, PartitionState>,
-    pending: VecDeque<Pending>,
-    events: VecDeque<Event>,
-    jobs: VecDeque<(JobId, Job)>,
-    out: HashMap<JobId, Out, foldhash::fast::RandomState>,
-    next_job: JobId,
-    flushes_out: usize,
-    /// Those among them that cut logs.
-    cuts_out: usize,
-    removals_out: usize,
-    /// Partitions with full chunks or segments to be written...
-    flush: VecDeque<PartitionIx>,
-    /// ... and those of which the checkpoint wants something to be.
-    captured: VecDeque<PartitionIx>,
-    pace: Pace,
-    direct: DirectWrites,
-    compaction: Compaction,
-    format: FormatGate,
+    shard: ShardState,
+    volume: Volume<B>,
+    /// The logs that may have segments on the disk that compaction has replaced.
+    with_replaced: BTreeSet<PartitionIx>,
     aborted_ranges_per_file: usize,
-    removals: Removals,
-    space: Space,
-    loading: Vec<PartitionIx>,
-    /// Partitions that went offline.
-    offline: Vec<PartitionIx>,
-    truncating: Vec<PartitionIx>,
-    cycle: Cycle,
-    memory: usize,
-    spares: Spares,
-    cache: BacklogCache,
-    /// Bytes that the tails may use beyond the configured memory, out of the backlog cache's limit.
-    borrowed: usize,
-    eviction: VecDeque<PartitionIx>,
-    now_ms: u64,
-    idle_since: Option<u64>,
-    full_since: Option<u64>,
-    random: SplitMix,
 }
 
 impl<B: CommitBuffer> Store<B> {
@@ -194,62 +167,33 @@ impl<B: CommitBuffer> Store<B> {
     /// segments' age are drawn from it.
     #[must_use]
     pub fn new(settings: StoreSettings, state: StoreState, seed: u64) -> Store<B> {
-        let cycle = Cycle::new(&state);
-        Store {
-            shard: state.shard,
-            settings,
-            wal: WalWriter::new(settings.wal, state.first_file),
-            partitions: Vec::new(),
-            by_key: HashMap::default(),
-            recovered: state.partitions.into_iter().map(|p| (p.key, p)).collect(),
-            pending: VecDeque::new(),
+        let shard = ShardState {
+            logs: Logs::default(),
+            memory: TailMemory::new(settings.memory_bytes),
             events: VecDeque::new(),
-            jobs: VecDeque::new(),
-            out: HashMap::default(),
-            next_job: 0,
-            flushes_out: 0,
-            cuts_out: 0,
-            removals_out: 0,
-            flush: VecDeque::new(),
-            captured: VecDeque::new(),
-            pace: Pace::new(settings.write_bytes),
-            direct: DirectWrites::new(),
-            compaction: Compaction::default(),
-            format: FormatGate::default(),
-            aborted_ranges_per_file: transactions::ABORTED_RANGES_PER_FILE,
-            removals: Removals::default(),
-            space: Space::new(&settings),
-            loading: Vec::new(),
-            offline: Vec::new(),
-            truncating: Vec::new(),
-            cycle,
-            memory: 0,
-            spares: Spares::new(),
-            cache: BacklogCache::default(),
-            borrowed: 0,
-            eviction: VecDeque::new(),
             now_ms: 0,
-            idle_since: None,
-            full_since: None,
             random: SplitMix::new(seed),
+        };
+        Store {
+            shard,
+            volume: Volume::new(&settings, state),
+            with_replaced: BTreeSet::new(),
+            aborted_ranges_per_file: transactions::ABORTED_RANGES_PER_FILE,
         }
     }
 
     /// Opens a partition of this shard: what recovery found of it, or an empty one. No I/O.
     pub fn open(&mut self, key: PartitionKey, settings: LogSettings) -> PartitionIx {
-        if let Some(ix) = self.by_key.get(&key) {
-            return *ix;
+        if let Some(ix) = self.shard.logs.find(&key) {
+            return ix;
         }
-        let recovered = self.recovered.remove(&key);
+        let recovered = self.volume.cycle.take_unopened(&key);
         let was_recovered = recovered.is_some();
         let state = recovered.unwrap_or_else(|| PartitionState::fresh(key));
-        let ix =
-            PartitionIx(u32::try_from(self.partitions.len()).expect("partitions of a shard are bounded"));
-        let log = PartitionLog::new(&state, settings, SplitMix::new(self.random.draw()));
-        self.partitions.push(Some(Box::new(log)));
-        self.by_key.insert(key, ix);
+        let log = PartitionLog::new(&state, settings, SplitMix::new(self.shard.random.draw()));
+        let ix = self.shard.logs.insert(log);
         if was_recovered {
-            self.capture_opened(ix);
+            self.volume.cycle.capture_opened(ix, &mut self.shard.logs[ix]);
         }
         ix
     }
@@ -257,364 +201,206 @@ impl<B: CommitBuffer> Store<B> {
     /// Whether there is anything of a partition: it is open, or recovery found it.
     #[must_use]
     pub fn holds(&self, key: &PartitionKey) -> bool {
-        self.by_key.contains_key(key) || self.recovered.contains_key(key)
-    }
-
-    /// Changes a partition's settings, from the next append on.
-    pub fn configure(&mut self, ix: PartitionIx, settings: LogSettings) {
-        self.log_mut(ix).settings = settings;
-    }
-
-    pub(crate) fn log(&self, ix: PartitionIx) -> &PartitionLog {
-        self.partitions[ix.0 as usize].as_ref().expect("the handle of a partition that is there")
-    }
-
-    fn log_mut(&mut self, ix: PartitionIx) -> &mut PartitionLog {
-        self.partitions[ix.0 as usize].as_mut().expect("the handle of a partition that is there")
-    }
-
-    /// First offset that may be read.
-    #[must_use]
-    pub fn start_offset(&self, ix: PartitionIx) -> i64 {
-        self.log(ix).state.start
-    }
-
-    /// The first offset of the segment that holds an offset.
-    #[must_use]
-    pub fn segment_start(&self, ix: PartitionIx, offset: i64) -> i64 {
-        let log = self.log(ix);
-        let sealed = log.sealed.iter().find(|segment| segment.end > offset).map(|segment| segment.base);
-        let rolled = || log.rolled.iter().find(|segment| segment.end > offset).map(|segment| segment.base);
-        sealed.or_else(rolled).unwrap_or(log.active.base)
-    }
-
-    /// Offset after the last record.
-    #[must_use]
-    pub fn end_offset(&self, ix: PartitionIx) -> i64 {
-        self.log(ix).end()
-    }
-
-    /// Offset after the last record that is durable.
-    #[must_use]
-    pub fn durable_offset(&self, ix: PartitionIx) -> i64 {
-        self.log(ix).durable_end
-    }
-
-    /// The high watermark last noted, which survives restarts. Never below the log start.
-    #[must_use]
-    pub fn high_watermark(&self, ix: PartitionIx) -> i64 {
-        self.log(ix).state.high_watermark
-    }
-
-    /// The frame from which on records may count before they are durable, once it is itself; none where they may not.
-    #[must_use]
-    pub fn in_memory_since(&self, ix: PartitionIx) -> Option<Lsn> {
-        self.log(ix).state.in_memory
-    }
-
-    /// Bytes of the partition's segments.
-    #[must_use]
-    pub fn bytes(&self, ix: PartitionIx) -> u64 {
-        self.log(ix).bytes()
-    }
-
-    /// The partition's leader epoch history.
-    #[must_use]
-    pub fn epochs(&self, ix: PartitionIx) -> &crate::epochs::Epochs {
-        &self.log(ix).state.epochs
-    }
-
-    /// The partition's idempotent producers.
-    #[must_use]
-    pub fn producers(&self, ix: PartitionIx) -> &producer::Producers {
-        &self.log(ix).state.producers
-    }
-
-    /// What an idempotent producer's batch is: next in order, a duplicate, or wrong.
-    #[must_use]
-    pub fn judge(&self, ix: PartitionIx, info: &BatchInfo) -> producer::Verdict {
-        self.log(ix).state.producers.check(info)
-    }
-
-    /// The WAL's machine, for its figures.
-    #[must_use]
-    pub fn wal(&self) -> &WalWriter<B> {
-        &self.wal
-    }
-
-    /// Bytes of memory that tail chunks use.
-    #[must_use]
-    pub fn memory(&self) -> usize {
-        self.memory
-    }
-
-    /// Whether blocking jobs are out or waiting.
-    #[must_use]
-    pub fn has_jobs_out(&self) -> bool {
-        !self.out.is_empty()
-    }
-
-    /// Whether the disk has no room for something that must be written.
-    #[must_use]
-    pub fn is_full(&self) -> bool {
-        self.full_since.is_some()
-    }
-
-    /// Whether nothing can be appended to the partition because the block to append behind cannot be read. It is so until
-    /// the next start, or until the log goes on elsewhere: it was cut, or all of it deleted. Reading, retention,
-    /// truncation, deletion and checkpoints go on: all of the log is in its files, and it holds no file of the WAL.
-    #[must_use]
-    pub fn is_offline(&self, ix: PartitionIx) -> bool {
-        self.log(ix).is_offline()
-    }
-
-    /// How many partitions are offline.
-    #[must_use]
-    pub fn offline(&self) -> usize {
-        let logs = self.offline.iter().filter_map(|ix| self.partitions[ix.0 as usize].as_ref());
-        logs.filter(|log| log.deleted.is_none() && log.is_offline()).count()
-    }
-
-    /// Whether the next append must wait; starts reading the last block back where that is missing.
-    /// [`Event::BlockLoaded`] follows then, or [`Event::Offline`]. Where it waits for a truncation, [`Event::Truncated`]
-    /// follows, or [`Event::TruncationFailed`]. One to a partition that [is offline](Self::is_offline) waits for ever.
-    pub fn must_wait(&mut self, ix: PartitionIx) -> bool {
-        if self.log(ix).truncation.is_some() || self.log(ix).is_offline() {
-            return true;
-        }
-        if !self.log(ix).needs_block() {
-            return false;
-        }
-        self.read_last_block(ix);
-        true
-    }
-
-    /// Reads the last block of an [offline](Self::is_offline) partition again. If that succeeds, it takes appends again.
-    #[doc(hidden)]
-    pub fn retry_offline(&mut self, ix: PartitionIx) {
-        if self.log(ix).is_offline() && self.log(ix).truncation.is_none() {
-            self.read_last_block(ix);
-        }
-    }
-
-    fn read_last_block(&mut self, ix: PartitionIx) {
-        if !self.loading.contains(&ix) {
-            self.loading.push(ix);
-            let log = self.log(ix);
-            let position = crate::disk::block_floor(log.active.bytes);
-            let work = Work::ReadBlock {
-                path: layout::segment_file(&log.key, log.active.base),
-                position,
-                len: (log.active.bytes - position) as usize,
-            };
-            let base = log.active.base;
-            self.start(work, Out::ReadBlock { partition: ix, base });
-        }
-    }
-
-    /// Appends a batch. [`must_wait`](Self::must_wait) said no just before.
-    pub fn append(
-        &mut self,
-        ix: PartitionIx,
-        batch: &Checked<'_>,
-        leader_epoch: i32,
-        wall_ms: i64,
-    ) -> Appended {
-        let size = batch.info.size as u64;
-        self.log_mut(ix).roll_for(&batch.info, wall_ms);
-        let is_direct = self.goes_direct(ix, size);
-        let log = self.partitions[ix.0 as usize].as_mut().expect("the handle of a partition that is there");
-        let (appended, taken) =
-            log.append(&mut self.wal, &mut self.spares, batch, leader_epoch, wall_ms, is_direct);
-        self.space.appended(size);
-        self.pending.push_back(Pending {
-            lsn: appended.lsn,
-            partition: ix,
-            segment: log.active.base,
-            position: log.active.bytes,
-            end: log.active.end,
-            max_timestamp: batch.info.max_timestamp,
-            direct_bytes: if is_direct { size } else { 0 },
-        });
-        self.cycle.note_dirty(ix, log);
-        if mutant::on(Mutant::AcknowledgeAtAppend) {
-            log.durable_end = log.active.end;
-            self.events.push_back(Event::Durable(ix));
-        }
-        if is_direct {
-            self.direct_batch_appended(ix, appended.lsn);
-        }
-        if taken > 0 {
-            self.memory += taken;
-            self.make_evictable(ix);
-            self.evict(ix);
-        }
-        appended
-    }
-
-    /// Notes that leader epoch `epoch` begins at the log's end, before it has a record. Returns the frame to wait for
-    /// before anybody is told; none where the epoch has begun already. An epoch below the log's latest is never begun.
-    pub fn start_epoch(&mut self, ix: PartitionIx, epoch: i32) -> Option<Lsn> {
-        assert!(self.log(ix).truncation.is_none(), "a log that is being cut has no leader here");
-        let log = self.partitions[ix.0 as usize].as_mut().expect("the handle of a partition that is there");
-        let lsn = log.start_epoch(&mut self.wal, epoch)?;
-        self.cycle.note_dirty(ix, log);
-        Some(lsn)
-    }
-
-    /// Notes the high watermark, which lies in the log and only moves forward, but for a truncation, which lowers it to
-    /// the log's new end. Each one noted is a frame in the log: the caller says how often. Returns that frame; none
-    /// where the watermark is not above the one noted before.
-    pub fn note_high_watermark(&mut self, ix: PartitionIx, offset: i64) -> Option<Lsn> {
-        let log = self.partitions[ix.0 as usize].as_mut().expect("the handle of a partition that is there");
-        let lsn = log.note_high_watermark(&mut self.wal, offset)?;
-        self.cycle.note_dirty(ix, log);
-        Some(lsn)
-    }
-
-    /// Notes whether records may count before they are durable. Until that is durable they may not, where they did not
-    /// before; and as long as it is not, a crash leaves the log as one where they did. Nothing happens while the log is
-    /// being cut.
-    pub fn note_in_memory(&mut self, ix: PartitionIx, counts: bool) {
-        let log = self.partitions[ix.0 as usize].as_mut().expect("the handle of a partition that is there");
-        if log.state.in_memory.is_some() != counts && log.truncation.is_none() {
-            log.log_frame(&mut self.wal, &Frame::InMemory { counts });
-            self.cycle.note_dirty(ix, log);
-        }
-    }
-
-    /// Starts a new segment, so that the old one can be deleted by retention. Nothing happens to an empty one, nor
-    /// while the log is being cut.
-    pub fn roll(&mut self, ix: PartitionIx) {
-        if self.log(ix).active.bytes > 0 && self.log(ix).truncation.is_none() {
-            let log =
-                self.partitions[ix.0 as usize].as_mut().expect("the handle of a partition that is there");
-            log.roll_now(&mut self.wal);
-            self.cycle.note_dirty(ix, log);
-            self.enqueue_flush(ix);
-        }
-    }
-
-    /// Moves the log start offset forward and lets go of the segments below it. Returns the frame to wait for
-    /// before anybody is told. A log of which nothing is left goes on in a new segment where the old one takes much room, or
-    /// the log was [offline](Self::is_offline).
-    pub fn advance_start(&mut self, ix: PartitionIx, start: i64) -> Lsn {
-        let log = self.log(ix);
-        if start >= log.end() && (log.active.bytes >= ROOM_AT_ONCE || log.is_offline()) {
-            self.roll(ix);
-        }
-        let log = self.partitions[ix.0 as usize].as_mut().expect("the handle of a partition that is there");
-        let (lsn, gone, freed) = log.advance_start(&mut self.wal, start);
-        self.memory -= freed;
-        self.cycle.note_dirty(ix, log);
-        self.remove_later(lsn, ix, gone);
-        lsn
-    }
-
-    /// Deletes a partition: logged first, removed once that is durable. The handle is dead from now on, and the key
-    /// is never opened again.
-    pub fn delete(&mut self, ix: PartitionIx) -> Lsn {
-        let log = self.partitions[ix.0 as usize].as_mut().expect("the handle of a partition that is there");
-        let lsn = log.log_frame(&mut self.wal, &Frame::Delete);
-        self.space.settled(log.pending_bytes());
-        log.deleted = Some(lsn);
-        // Direct writes still need the tail: a crash may keep their frames and lose the deletion.
-        if !log.has_direct_batches() {
-            self.memory -= log.tail.clear();
-        }
-        self.direct.partition_deleted(log);
-        self.by_key.remove(&log.key);
-        self.cycle.note_dirty(ix, log);
-        self.delete_later(lsn, ix);
-        lsn
+        self.shard.logs.find(key).is_some() || self.volume.cycle.has_unopened(key)
     }
 
     /// The next commit to write.
     pub fn next_commit(&mut self) -> Option<Submission<B>> {
-        let submission = self.wal.submit()?;
-        self.idle_since = None;
-        Some(submission)
+        self.volume.next_commit()
     }
 
     /// The path of a file of the WAL.
     #[must_use]
     pub fn wal_path(&self, file: u32) -> String {
-        layout::wal_file(self.wal.generation(), self.shard, file)
+        self.volume.wal_path(file)
     }
 
     /// The disk has a commit.
     pub fn commit_written(&mut self, commit: u64) {
-        let backlog = self.wal.backlog_bytes();
-        let durable = self.wal.written(commit);
-        let mut logged_bytes = backlog - self.wal.backlog_bytes();
-        while let Some(p) = self.pending.pop_front_if(|p| durable.is_some_and(|durable| p.lsn <= durable)) {
-            if p.direct_bytes > 0 {
-                logged_bytes -= p.direct_bytes;
-                self.direct_batch_durable(p.partition, p.segment, p.position);
-            }
-            // A direct batch stays in memory as a whole until its last partial block is written.
-            let pins_memory = p.direct_bytes > 0 && self.memory > self.memory_limit();
-            let log = self.partitions[p.partition.0 as usize].as_mut();
-            let Some(log) = log.filter(|log| log.deleted.is_none()) else { continue };
-            log.made_durable(p.segment, p.position, p.end, p.max_timestamp);
-            if self.events.back() != Some(&Event::Durable(p.partition)) {
-                self.events.push_back(Event::Durable(p.partition));
-            }
-            if jobs::is_flush_due(log, if pins_memory { 0 } else { self.spares.write_bytes_min() }) {
-                self.enqueue_flush(p.partition);
-            }
-        }
-        self.pace.committed(logged_bytes);
+        self.volume.commit_written(&mut self.shard, commit);
+    }
+
+    /// The next blocking job to do.
+    pub fn next_job(&mut self) -> Option<(JobId, Job)> {
+        self.volume.plan_jobs(&mut self.shard);
+        self.volume.jobs.pop()
+    }
+
+    /// A job is done.
+    pub fn job_done(&mut self, id: JobId, output: Output) {
+        self.volume.job_done(&mut self.shard, id, output);
     }
 
     /// The next event.
     pub fn next_event(&mut self) -> Option<Event> {
-        self.events.pop_front()
+        self.shard.events.pop_front()
     }
 
     /// Time passed. `now_ms` is monotone.
     pub fn tick(&mut self, now_ms: u64) {
-        assert!(now_ms >= self.now_ms, "the clock is monotone");
-        self.now_ms = now_ms;
-        if self.full_since.is_some_and(|since| now_ms >= since + RETRY_FULL_AFTER_MS) {
-            self.full_since = None;
-        }
-        if !self.wal.is_idle() || !self.wal.has_unstated() {
-            self.idle_since = None;
-        } else if now_ms >= *self.idle_since.get_or_insert(now_ms) + STATE_DURABLE_AFTER_MS {
-            self.wal.state_durable();
-        }
-        self.cycle_tick();
+        assert!(now_ms >= self.shard.now_ms, "the clock is monotone");
+        self.shard.now_ms = now_ms;
+        self.volume.tick(&mut self.shard);
     }
 
     /// When [`tick`](Self::tick) is wanted next, if nothing else happens before.
     #[must_use]
     pub fn next_deadline(&self) -> Option<u64> {
-        let state = if self.wal.is_idle() && self.wal.has_unstated() {
-            Some(self.idle_since.unwrap_or(self.now_ms) + STATE_DURABLE_AFTER_MS)
-        } else {
-            None
-        };
-        let retry = self.full_since.map(|since| since + RETRY_FULL_AFTER_MS);
-        [state, retry, self.cycle_deadline()].into_iter().flatten().min()
+        self.volume.next_deadline(self.shard.now_ms)
+    }
+
+    /// Begins a checkpoint now, unless one is under way.
+    pub fn begin_checkpoint(&mut self) {
+        self.volume.begin_checkpoint(&mut self.shard);
+    }
+
+    /// Whether a checkpoint is under way.
+    #[must_use]
+    pub fn is_checkpointing(&self) -> bool {
+        self.volume.cycle.is_active()
+    }
+
+    /// Whether a checkpoint has something to do.
+    #[must_use]
+    pub fn is_dirty(&self) -> bool {
+        self.volume.cycle.is_dirty()
+    }
+
+    /// Has all that was appended put in checkpoints, before the process ends. One that is under way lacks what came after it
+    /// began, so another one may follow. Returns whether that is done; it is asked again until then.
+    pub fn write_out(&mut self) -> bool {
+        let is_at_rest = !self.is_checkpointing() && !self.has_jobs_out();
+        if is_at_rest && self.is_dirty() {
+            self.begin_checkpoint();
+            return false;
+        }
+        is_at_rest
+    }
+
+    /// Forgets producers that have written nothing for so long, see [`expire`](crate::producer::Producers::expire). Where too
+    /// many are left, those go that were silent for half as long, and so on down to ten minutes.
+    pub fn expire_producers(&mut self, expiration_ms: u64) {
+        self.shard.logs.expire_producers(self.shard.now_ms, expiration_ms);
+    }
+
+    /// The WAL's machine, for its figures.
+    #[must_use]
+    pub fn wal(&self) -> &WalWriter<B> {
+        &self.volume.wal
+    }
+
+    /// Bytes of memory that tail chunks use.
+    #[must_use]
+    pub fn memory(&self) -> usize {
+        self.shard.memory.used()
+    }
+
+    /// Whether blocking jobs are out or waiting.
+    #[must_use]
+    pub fn has_jobs_out(&self) -> bool {
+        !self.volume.jobs.is_idle()
+    }
+
+    /// Whether the disk has no room for something that must be written.
+    #[must_use]
+    pub fn is_full(&self) -> bool {
+        self.volume.jobs.is_disk_full()
+    }
+
+    /// How many partitions are offline.
+    #[must_use]
+    pub fn offline(&self) -> usize {
+        self.volume.last_blocks.offline_count(&self.shard.logs)
+    }
+
+    /// Whether commits should wait for the segment writes in progress. Durable records stay in memory until their segments
+    /// have them, so a WAL that is faster than the segments would otherwise fill the memory up to its own size.
+    ///
+    /// This is true only while a write is in progress: ask again when a job is done.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn segments_lag(&self) -> bool {
+        self.volume.jobs.is_writing() && self.shard.memory.is_far_over_limit(self.volume.wal.backlog_bytes())
+    }
+
+    /// The cache that takes the evicted chunks.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn backlog_cache(&self) -> &BacklogCache {
+        &self.shard.memory.cache
+    }
+
+    /// The same, for resizing it.
+    #[doc(hidden)]
+    pub fn backlog_cache_mut(&mut self) -> &mut BacklogCache {
+        &mut self.shard.memory.cache
+    }
+
+    /// Lets checkpoints sync many files with one call. The argument is the disk's
+    /// [`bulk_sync_files_min`](crate::disk::Disk::bulk_sync_files_min).
+    #[doc(hidden)]
+    pub fn set_bulk_sync(&mut self, files_min: Option<usize>) {
+        self.volume.cycle.bulk_sync_files_min = files_min;
+    }
+
+    /// Limits the WAL to about `share` bytes if that is less than its configured limit, and preallocation to a fraction of
+    /// them. Free WAL files above the limit are removed.
+    #[doc(hidden)]
+    pub fn set_disk_share(&mut self, share: u64) {
+        self.volume.space.set_share(share, &mut self.volume.wal);
+    }
+
+    /// What the shard holds and needs of the disk.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn disk_usage(&self) -> DiskUsage {
+        self.volume.space.usage(&self.volume.wal, self.volume.cycle.dirty().len())
+    }
+
+    /// Whether direct writes are not enabled and would pay.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn wants_direct_writes(&self) -> bool {
+        self.volume.direct.wants_enabling()
+    }
+
+    /// From now on, runs of `run_bytes` and more are written directly. The data directory must have format 7.
+    #[doc(hidden)]
+    pub fn enable_direct_writes(&mut self, run_bytes: u64) {
+        self.volume.direct.enable(run_bytes);
+    }
+
+    /// Bytes of all direct writes so far.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn direct_bytes(&self) -> u64 {
+        self.volume.direct.bytes_total()
+    }
+
+    /// The data directory has format 8. The logs that have waited get [`Event::BlockLoaded`], on which appends are retried.
+    #[doc(hidden)]
+    pub fn enable_format_8(&mut self) {
+        self.shard.events.extend(self.volume.format.open().into_iter().map(Event::BlockLoaded));
+    }
+
+    /// Whether a log waits for [`enable_format_8`](Self::enable_format_8).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn wants_format_8(&self) -> bool {
+        self.volume.format.has_waiting()
     }
 
     /// Asserts every invariant.
     pub fn check(&self) {
-        self.wal.check();
-        let memory: usize = self.partitions.iter().flatten().map(|log| log.tail.memory()).sum();
-        assert_eq!(memory, self.memory, "memory is accounted for");
-        self.spares.check();
-        self.cache.check();
-        self.check_direct_writes();
-        for log in self.partitions.iter().flatten().filter(|log| log.deleted.is_none()) {
-            log.check();
-            if let Some(dirty) = log.dirty {
-                assert!(dirty > self.cycle.covered(), "what is covered is not dirty");
-            }
-        }
-        assert!(self.flushes_out <= FLUSHES_MAX && self.removals_out <= REMOVALS_MAX);
-        assert!(self.cuts_out <= self.flushes_out);
-        assert!(self.pending.iter().zip(self.pending.iter().skip(1)).all(|(a, b)| a.lsn < b.lsn));
+        self.shard.memory.check(&self.shard.logs);
+        self.volume.check(&self.shard.logs);
+    }
+
+    pub(crate) fn log(&self, ix: PartitionIx) -> &PartitionLog {
+        &self.shard.logs[ix]
+    }
+
+    pub(crate) fn log_mut(&mut self, ix: PartitionIx) -> &mut PartitionLog {
+        &mut self.shard.logs[ix]
     }
 }

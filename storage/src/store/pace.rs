@@ -68,7 +68,8 @@ mod tests {
     /// wait for a larger write.
     fn filled(count: i32) -> (Store<Vec<u8>>, Vec<PartitionIx>) {
         let mut store = store();
-        (store.pace, store.settings.memory_bytes) = (Pace::new(PIECE), count as usize * 3 * CHUNK as usize);
+        (store.volume.flushes.pace, store.shard.memory.configured) =
+            (Pace::new(PIECE), count as usize * 3 * CHUNK as usize);
         let partitions: Vec<_> = (0..count).map(|at| open(&mut store, at, LogSettings::default())).collect();
         for bytes in [CHUNK as usize - 100, 10] {
             partitions.iter().for_each(|ix| _ = store.append(*ix, &batch(1, bytes), 0, 1));
@@ -135,9 +136,9 @@ mod tests {
     #[test]
     fn nothing_is_waited_for_where_memory_runs_out_or_commits_run_away() {
         let (mut short, _) = filled(40);
-        short.settings.memory_bytes = 0;
+        short.shard.memory.configured = 0;
         let (mut slow, _) = filled(40);
-        slow.pace.committed(WRITE_BYTES_MAX);
+        slow.volume.flushes.pace.committed(WRITE_BYTES_MAX);
         for store in [&mut short, &mut slow] {
             let due = writes(store);
             assert!(due.len() <= FLUSHES_MAX);

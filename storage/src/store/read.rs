@@ -1,15 +1,104 @@
-//! Reading: what serves an offset, decided without I/O.
+//! The methods that return one log's state, and plan its reads and searches without I/O.
 
 use super::cache::LogId;
-use super::{PartitionIx, Store};
+use super::{PartitionIx, Store, TimeSearch, search};
+use crate::batch::BatchInfo;
 use crate::checkpoint::SegmentState;
 use crate::index::Place;
 use crate::layout;
-use crate::partition::{OpenSegment, PartitionLog, TailRead};
+use crate::partition::{OpenSegment, PartitionLog, Truncation};
+use crate::producer;
 use crate::read_plan::{ColdRead, ReadPlan, SegmentLocation};
+use crate::wal::Lsn;
 use crate::wal::writer::CommitBuffer;
 
 impl<B: CommitBuffer> Store<B> {
+    /// First offset that may be read.
+    #[must_use]
+    pub fn start_offset(&self, ix: PartitionIx) -> i64 {
+        self.log(ix).state.start
+    }
+
+    /// The first offset of the segment that holds an offset.
+    #[must_use]
+    pub fn segment_start(&self, ix: PartitionIx, offset: i64) -> i64 {
+        let log = self.log(ix);
+        let sealed = log.sealed.iter().find(|segment| segment.end > offset).map(|segment| segment.base);
+        let rolled = || log.rolled.iter().find(|segment| segment.end > offset).map(|segment| segment.base);
+        sealed.or_else(rolled).unwrap_or(log.active.base)
+    }
+
+    /// Offset after the last record.
+    #[must_use]
+    pub fn end_offset(&self, ix: PartitionIx) -> i64 {
+        self.log(ix).end()
+    }
+
+    /// Offset after the last record that is durable.
+    #[must_use]
+    pub fn durable_offset(&self, ix: PartitionIx) -> i64 {
+        self.log(ix).durable_end
+    }
+
+    /// The high watermark last noted, which survives restarts. Never below the log start.
+    #[must_use]
+    pub fn high_watermark(&self, ix: PartitionIx) -> i64 {
+        self.log(ix).state.high_watermark
+    }
+
+    /// The frame from which on records may count before they are durable, once it is itself; none where they may not.
+    #[must_use]
+    pub fn in_memory_since(&self, ix: PartitionIx) -> Option<Lsn> {
+        self.log(ix).state.in_memory
+    }
+
+    /// Bytes of the partition's segments.
+    #[must_use]
+    pub fn bytes(&self, ix: PartitionIx) -> u64 {
+        self.log(ix).bytes()
+    }
+
+    /// The partition's leader epoch history.
+    #[must_use]
+    pub fn epochs(&self, ix: PartitionIx) -> &crate::epochs::Epochs {
+        &self.log(ix).state.epochs
+    }
+
+    /// The partition's idempotent producers.
+    #[must_use]
+    pub fn producers(&self, ix: PartitionIx) -> &producer::Producers {
+        &self.log(ix).state.producers
+    }
+
+    /// What an idempotent producer's batch is: next in order, a duplicate, or wrong.
+    #[must_use]
+    pub fn judge(&self, ix: PartitionIx, info: &BatchInfo) -> producer::Verdict {
+        self.log(ix).state.producers.check(info)
+    }
+
+    /// Whether nothing can be appended to the partition because the block to append behind cannot be read. It is so until
+    /// the next start, or until the log goes on elsewhere: it was cut, or all of it deleted. Reading, retention,
+    /// truncation, deletion and checkpoints go on: all of the log is in its files, and it holds no file of the WAL.
+    #[must_use]
+    pub fn is_offline(&self, ix: PartitionIx) -> bool {
+        self.log(ix).is_offline()
+    }
+
+    /// Whether a truncation of the partition is under way.
+    #[must_use]
+    pub fn is_truncating(&self, ix: PartitionIx) -> bool {
+        self.log(ix).truncation.is_some()
+    }
+
+    /// The frame that says where the log was cut, while the truncation is under way and that frame is logged.
+    #[must_use]
+    pub fn truncation_lsn(&self, ix: PartitionIx) -> Option<Lsn> {
+        match self.log(ix).truncation {
+            Some(Truncation::Logged(lsn, _) | Truncation::Cutting(lsn, _)) => Some(lsn),
+            _ => None,
+        }
+    }
+
     /// Plans a read of whole batches from the one that holds `offset`, below `limit`, at least one batch if
     /// there is any, in at most `max_bytes` unless the first is larger.
     #[doc(hidden)]
@@ -23,7 +112,7 @@ impl<B: CommitBuffer> Store<B> {
             return ReadPlan::Empty;
         }
         // The cache may still hold the segments that compaction has replaced.
-        let cache = (offset >= log.state.compaction.rewritten_end).then_some(&self.cache);
+        let cache = (offset >= log.state.compaction.rewritten_end).then_some(&self.shard.memory.cache);
         let cached = || cache?.read(LogId { ix, truncations: log.cuts }, offset, limit, max_bytes);
         match log.tail.read(offset, limit, max_bytes).or_else(cached) {
             Some(read) if read.bytes == 0 => ReadPlan::Empty,
@@ -54,13 +143,30 @@ impl<B: CommitBuffer> Store<B> {
     #[doc(hidden)]
     #[must_use]
     pub fn plan_reads_since(&self, ix: PartitionIx, offset: i64, timestamp: i64) -> Vec<ColdRead> {
-        let log = self.log(ix);
-        let sealed = log.sealed.iter().filter(|s| s.end > offset && s.max_timestamp >= timestamp);
-        let open = log.rolled.iter().chain([&log.active]);
-        let open = open.filter(|s| s.end > offset && s.max_timestamp >= timestamp);
-        // The index in memory cannot tell what times lie before the part that it knows.
-        let start = |s: &OpenSegment| (s.indexed_from == 0).then(|| s.index.time_floor(timestamp));
-        sealed.map(|s| sealed_read(log, s)).chain(open.map(|s| open_read(log, s, start(s)))).collect()
+        reads_since(self.log(ix), offset, timestamp)
+    }
+
+    /// Plans the search for the first record that may be read, below `limit`, whose timestamp is at least `timestamp`.
+    #[must_use]
+    pub fn search(&self, ix: PartitionIx, timestamp: i64, limit: i64) -> TimeSearch {
+        search::plan(self.log(ix), timestamp, limit)
+    }
+
+    /// Plans the search for the readable record below `limit` with the largest timestamp. It finds nothing if that
+    /// timestamp is below `at_least`, which is one of the [guesses](Self::max_timestamp_guesses).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn search_max_timestamp(&self, ix: PartitionIx, at_least: i64, limit: i64) -> TimeSearch {
+        search::plan_max_timestamp(self.log(ix), at_least, limit)
+    }
+
+    /// Lower bounds to try in turn with [`search_max_timestamp`](Self::search_max_timestamp): the higher the bound, the
+    /// less is read. A segment's largest timestamp may belong to a deleted record or to one at or above `limit`, so only
+    /// the last bound always succeeds. There are none if no record is readable.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn max_timestamp_guesses(&self, ix: PartitionIx, limit: i64) -> Vec<i64> {
+        search::max_timestamp_guesses(self.log(ix), limit)
     }
 
     /// Bytes of the log from the batch that holds `offset` on: exact but for what lies between two entries of the index where
@@ -92,6 +198,16 @@ impl<B: CommitBuffer> Store<B> {
         let open = log.rolled.iter().chain([&log.active]).map(OpenSegment::state);
         log.sealed.iter().copied().chain(open).collect()
     }
+}
+
+/// See [`Store::plan_reads_since`].
+pub(super) fn reads_since(log: &PartitionLog, offset: i64, timestamp: i64) -> Vec<ColdRead> {
+    let sealed = log.sealed.iter().filter(|s| s.end > offset && s.max_timestamp >= timestamp);
+    let open = log.rolled.iter().chain([&log.active]);
+    let open = open.filter(|s| s.end > offset && s.max_timestamp >= timestamp);
+    // The index in memory cannot tell what times lie before the part that it knows.
+    let start = |s: &OpenSegment| (s.indexed_from == 0).then(|| s.index.time_floor(timestamp));
+    sealed.map(|s| sealed_read(log, s)).chain(open.map(|s| open_read(log, s, start(s)))).collect()
 }
 
 fn sealed_read(partition: &PartitionLog, segment: &SegmentState) -> ColdRead {

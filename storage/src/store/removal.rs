@@ -13,13 +13,14 @@
 //!                                folders above, for up to UNSYNCED_MAX partitions together
 //! ```
 
-use super::jobs::Out;
-use super::{PartitionIx, Store};
+use super::PartitionIx;
+use super::jobs::{Jobs, Out};
+use super::last_block::LastBlocks;
+use super::logs::Logs;
 use crate::job::Work;
 use crate::layout;
 use crate::mutant::{self, Mutant};
 use crate::wal::Lsn;
-use crate::wal::writer::CommitBuffer;
 use std::collections::VecDeque;
 
 /// Jobs that write or seal segments and are done for each step, while others wait.
@@ -60,6 +61,24 @@ pub(super) enum Step {
     SyncPartitions(Vec<PartitionIx>),
 }
 
+/// What removals wait for in the rest of the volume.
+pub(super) struct Conditions<'a> {
+    /// The last durable frame.
+    pub durable: Lsn,
+    /// Segment writes are queued, and the disk is not full.
+    pub writes_wait: bool,
+    /// The WAL is stalled, or large enough for a checkpoint.
+    pub wal_wants_room: bool,
+    pub last_blocks: &'a LastBlocks,
+}
+
+impl Conditions<'_> {
+    /// The last frame whose removals may be carried out.
+    fn removable(&self) -> Lsn {
+        if mutant::on(Mutant::RemoveEarly) { Lsn::MAX } else { self.durable }
+    }
+}
+
 /// See the module's documentation.
 #[derive(Default)]
 pub(super) struct Removals {
@@ -81,6 +100,10 @@ impl Removals {
     /// Removes the partition's segments that compaction has replaced and that no checkpoint names any more.
     pub fn remove_replaced(&mut self, partition: PartitionIx) {
         self.dropped.push_back(Dropped { lsn: 0, partition, bases: Vec::new() });
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.current.is_none() && self.dropped.is_empty() && !self.deletes()
     }
 
     /// Whether segments of the partition are being removed.
@@ -109,54 +132,53 @@ impl Removals {
         let is_under_way = matches!(self.current, Some(Current::Partition { .. }));
         is_under_way || !self.deletions.is_empty() || !self.unsynced.is_empty()
     }
-}
 
-impl<B: CommitBuffer> Store<B> {
     /// Removes segments' files once frame `lsn` is durable.
-    pub(super) fn remove_later(&mut self, lsn: Lsn, partition: PartitionIx, bases: Vec<i64>) {
+    pub fn remove_later(&mut self, lsn: Lsn, partition: PartitionIx, bases: Vec<i64>) {
         if !bases.is_empty() {
-            self.removals.dropped.push_back(Dropped { lsn, partition, bases });
+            self.dropped.push_back(Dropped { lsn, partition, bases });
         }
     }
 
     /// Removes a deleted partition once frame `lsn` is durable.
-    pub(super) fn delete_later(&mut self, lsn: Lsn, partition: PartitionIx) {
-        self.removals.deletions.push_back((lsn, partition));
+    pub fn delete_later(&mut self, lsn: Lsn, partition: PartitionIx) {
+        self.deletions.push_back((lsn, partition));
     }
 
-    /// Starts the next step, if it is its turn and nothing is out that needs the files.
-    pub(super) fn plan_removals(&mut self) {
-        if self.removals.is_out || self.is_syncing() {
+    /// Starts the next step, if it is its turn and no job needs the files.
+    pub fn plan(&mut self, logs: &mut Logs, jobs: &mut Jobs, conditions: &Conditions<'_>) {
+        if self.is_out {
             return;
         }
-        let writes_wait = self.full_since.is_none() && !(self.flush.is_empty() && self.captured.is_empty());
-        let is_its_turn = !writes_wait
-            || self.removals.writes_since >= WRITES_PER_STEP
-            || self.removals.has_many_segments()
-            || (self.wal_wants_room() && self.removals.deletes());
-        if is_its_turn && let Some((work, step)) = self.next_step() {
-            self.removals.is_out = true;
-            self.removals.writes_since = 0;
-            self.start(work, Out::Remove(step));
+        let is_its_turn = !conditions.writes_wait
+            || self.writes_since >= WRITES_PER_STEP
+            || self.has_many_segments()
+            || (conditions.wal_wants_room && self.deletes());
+        if is_its_turn && let Some((work, step)) = self.next_step(logs, conditions) {
+            self.is_out = true;
+            self.writes_since = 0;
+            jobs.start(work, Out::Remove(step));
         }
     }
 
-    fn next_step(&mut self) -> Option<(Work, Step)> {
-        if self.removals.unsynced.len() >= UNSYNCED_MAX {
-            return Some(self.sync_partitions());
+    fn next_step(&mut self, logs: &mut Logs, conditions: &Conditions<'_>) -> Option<(Work, Step)> {
+        if self.unsynced.len() >= UNSYNCED_MAX {
+            return Some(self.sync_partitions(logs));
         }
-        if self.removals.current.is_none() {
+        if self.current.is_none() {
             // What holds the WAL goes first where its room is wanted.
-            let first = if self.wal_wants_room() { self.next_deletion() } else { None };
-            self.removals.current = first.or_else(|| self.next_dropped()).or_else(|| self.next_deletion());
+            let first = if conditions.wal_wants_room { self.next_deletion(logs, conditions) } else { None };
+            self.current = first
+                .or_else(|| self.next_dropped(logs, conditions))
+                .or_else(|| self.next_deletion(logs, conditions));
         }
         if let Some(path) = self.next_file() {
             return Some((Work::RemoveFile { path }, Step::File));
         }
-        let dir = |partition: &PartitionIx| layout::partition_dir(&self.log(*partition).key);
-        match &self.removals.current {
-            None if self.removals.unsynced.is_empty() => None,
-            None => Some(self.sync_partitions()),
+        let dir = |partition: &PartitionIx| layout::partition_dir(&logs[*partition].key);
+        match &self.current {
+            None if self.unsynced.is_empty() => None,
+            None => Some(self.sync_partitions(logs)),
             Some(Current::Segments { partition, .. }) => {
                 Some((Work::SyncGone { dirs: vec![dir(partition)] }, Step::SyncSegments))
             }
@@ -170,7 +192,7 @@ impl<B: CommitBuffer> Store<B> {
     }
 
     fn next_file(&mut self) -> Option<String> {
-        match self.removals.current.as_mut()? {
+        match self.current.as_mut()? {
             Current::Segments { files, .. } | Current::Partition { files: Some(files), .. } => {
                 files.pop_front()
             }
@@ -179,41 +201,34 @@ impl<B: CommitBuffer> Store<B> {
     }
 
     /// The folders above those that are gone.
-    fn sync_partitions(&mut self) -> (Work, Step) {
-        let gone = std::mem::take(&mut self.removals.unsynced);
-        let mut dirs: Vec<String> =
-            gone.iter().map(|ix| layout::topic_dir(self.log(*ix).key.topic)).collect();
+    fn sync_partitions(&mut self, logs: &Logs) -> (Work, Step) {
+        let gone = std::mem::take(&mut self.unsynced);
+        let mut dirs: Vec<String> = gone.iter().map(|ix| layout::topic_dir(logs[*ix].key.topic)).collect();
         dirs.sort();
         dirs.dedup();
         dirs.push(layout::TOPICS.to_owned());
         (Work::SyncGone { dirs }, Step::SyncPartitions(gone))
     }
 
-    /// Whether frames of the WAL should be let go of: it stands still, or holds as much as makes a checkpoint due.
-    fn wal_wants_room(&self) -> bool {
-        self.wal.is_stalled() || self.wal.used_bytes() >= self.settings.checkpoint_bytes
-    }
-
-    /// The last frame that removals may go by.
-    fn removable(&self) -> Lsn {
-        if mutant::on(Mutant::RemoveEarly) { Lsn::MAX } else { self.wal.durable() }
-    }
-
     /// The next segments whose frame is durable.
-    fn next_dropped(&mut self) -> Option<Current> {
-        let durable = self.removable();
+    fn next_dropped(&mut self, logs: &mut Logs, conditions: &Conditions<'_>) -> Option<Current> {
+        let durable = conditions.removable();
         let mut at = 0;
         loop {
-            let dropped = self.removals.dropped.get(at).filter(|dropped| dropped.lsn <= durable)?;
-            match self.partitions[dropped.partition.0 as usize].as_ref() {
+            let dropped = self.dropped.get(at).filter(|dropped| dropped.lsn <= durable)?;
+            match logs.get(dropped.partition) {
                 // They went with their partition. It is seen only here, as the queue may be long.
-                None => drop(self.removals.dropped.remove(at)),
-                Some(log) if log.truncation.is_some() || self.loading.contains(&dropped.partition) => at += 1,
+                None => drop(self.dropped.remove(at)),
+                Some(log)
+                    if log.truncation.is_some() || conditions.last_blocks.is_loading(dropped.partition) =>
+                {
+                    at += 1
+                }
                 Some(_) => break,
             }
         }
-        let Dropped { partition, bases, .. } = self.removals.dropped.remove(at)?;
-        let log = self.log_mut(partition);
+        let Dropped { partition, bases, .. } = self.dropped.remove(at)?;
+        let log = &mut logs[partition];
         let removable = log.cleaning.take_removable().files;
         let replaced = removable.iter().filter(|path| path.ends_with(".log")).count();
         let segments = bases.iter().map(|base| log.state.compaction.segment(*base));
@@ -222,56 +237,52 @@ impl<B: CommitBuffer> Store<B> {
     }
 
     /// The next deleted partition whose frame is durable.
-    fn next_deletion(&mut self) -> Option<Current> {
-        let durable = self.removable();
-        let ready = self.removals.deletions.iter().take_while(|(lsn, _)| *lsn <= durable);
-        let is_written = |ix| self.log(ix).flushing || self.log(ix).cleaning.pass_cuts.is_some();
-        let at = ready.clone().position(|(_, ix)| !is_written(*ix) && !self.loading.contains(ix))?;
-        let (_, partition) = self.removals.deletions.remove(at)?;
+    fn next_deletion(&mut self, logs: &Logs, conditions: &Conditions<'_>) -> Option<Current> {
+        let durable = conditions.removable();
+        let ready = self.deletions.iter().take_while(|(lsn, _)| *lsn <= durable);
+        let is_in_use = |ix: PartitionIx| {
+            logs[ix].flushing
+                || logs[ix].cleaning.pass_cuts.is_some()
+                || conditions.last_blocks.is_loading(ix)
+        };
+        let at = ready.clone().position(|(_, ix)| !is_in_use(*ix))?;
+        let (_, partition) = self.deletions.remove(at)?;
         Some(Current::Partition { partition, files: None })
     }
 
     /// A folder was listed.
-    pub(super) fn folder_listed(&mut self, found: Vec<String>) {
-        match &mut self.removals.current {
+    pub fn folder_listed(&mut self, found: Vec<String>) {
+        match &mut self.current {
             Some(Current::Partition { files, .. }) => *files = Some(found.into()),
             _ => unreachable!("a deleted partition's folder was listed"),
         }
-        self.removals.is_out = false;
+        self.is_out = false;
     }
 
-    /// A step is done.
-    pub(super) fn step_done(&mut self, step: Step) {
-        self.removals.is_out = false;
+    /// A step is done. Returns the deleted partitions whose directories are now durably removed.
+    pub fn step_done(&mut self, logs: &mut Logs, step: Step) -> Vec<PartitionIx> {
+        assert!(std::mem::take(&mut self.is_out), "the step was started");
         match step {
             Step::List => unreachable!("it gives what it found"),
             Step::File => {}
             Step::SyncSegments => {
-                let Some(Current::Segments { partition, bases, .. }) = self.removals.current.take() else {
+                let Some(Current::Segments { partition, bases, .. }) = self.current.take() else {
                     unreachable!("the folder of what was removed was synced")
                 };
-                let log = self.log_mut(partition);
+                let log = &mut logs[partition];
                 log.dropped.retain(|s| !bases.contains(&s.base));
                 let first = log.dropped.first().map_or(log.first_segment(), |s| s.base);
                 log.state.compaction.revisions.retain(|base, _| *base >= first);
             }
             Step::Folder => {
-                let Some(Current::Partition { partition, .. }) = self.removals.current.take() else {
+                let Some(Current::Partition { partition, .. }) = self.current.take() else {
                     unreachable!("a deleted partition's folder was removed")
                 };
-                self.removals.unsynced.push(partition);
+                self.unsynced.push(partition);
             }
-            Step::SyncPartitions(gone) => {
-                for ix in gone {
-                    let log = self.log(ix);
-                    let (key, deleted) = (log.key, log.deleted.expect("only deleted partitions are removed"));
-                    self.cycle.removed(key, deleted);
-                    self.partitions[ix.0 as usize] = None;
-                    self.cycle.note_removed(ix);
-                    self.offline.retain(|other| *other != ix);
-                }
-            }
+            Step::SyncPartitions(gone) => return gone,
         }
+        Vec::new()
     }
 }
 

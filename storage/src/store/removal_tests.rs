@@ -7,13 +7,19 @@ use crate::disk::faulty::FaultyDisk;
 use crate::job::{JobId, Output};
 use crate::store::fixture::{batch, commit_all, commit_last, open, store, store_of, take_jobs};
 use crate::store::life::Life;
-use crate::store::{FLUSHES_MAX, LogSettings};
+use crate::store::{FLUSHES_MAX, LogSettings, Store};
 use uuid::Uuid;
 
 const STEPS: [&str; 4] = ["list directory", "remove file", "remove directory", "sync removals"];
 
 fn steps(out: &[(JobId, &str)]) -> Vec<usize> {
     (0..out.len()).filter(|at| STEPS.contains(&out[*at].1)).collect()
+}
+
+fn next_dropped(store: &mut Store<Vec<u8>>) -> Option<Current> {
+    let (durable, last_blocks) = (store.wal().durable(), &store.volume.last_blocks);
+    let conditions = Conditions { durable, writes_wait: false, wal_wants_room: false, last_blocks };
+    store.volume.removals.next_dropped(&mut store.shard.logs, &conditions)
 }
 
 /// Two files in each folder.
@@ -91,9 +97,9 @@ fn a_topic_of_ten_thousand_partitions_is_removed_a_file_at_a_time_behind_the_wri
     let all = PARTITIONS as usize;
     assert!(counts["remove directory"] == all && counts["remove file"] >= 2 * all - 2, "{counts:?}");
     assert!(counts["sync removals"] <= all / 64 + 1, "{counts:?}");
-    assert_eq!(store.partitions.iter().flatten().count(), kept.len());
-    let places = store.partitions.len() * size_of::<usize>();
-    assert_eq!(size_of_val(&store.partitions[..]), places, "what is left of a partition is its place");
+    assert_eq!(store.shard.logs.iter().count(), kept.len());
+    let places = store.shard.logs.handles().count() * size_of::<usize>();
+    assert_eq!(store.shard.logs.table_bytes(), places, "what is left of a partition is its place");
 }
 
 #[test]
@@ -104,7 +110,7 @@ fn a_deletion_waits_for_no_write_where_room_of_the_wal_is_wanted() {
     let kept = 100..100 + 3 * FLUSHES_MAX as i32;
     let kept: Vec<_> = kept.map(|partition| open(&mut store, partition, LogSettings::default())).collect();
     let mut out = Vec::new();
-    while store.wal().used_bytes() < store.settings.checkpoint_bytes {
+    while store.wal().used_bytes() < store.volume.space.checkpoint_bytes() {
         for ix in &kept {
             store.append(*ix, &batch(1, 20 << 10), 0, 1);
             store.roll(*ix);
@@ -117,7 +123,7 @@ fn a_deletion_waits_for_no_write_where_room_of_the_wal_is_wanted() {
     }
     do_all_but_seals(&mut store, &mut out);
     assert_eq!(out.len(), FLUSHES_MAX, "and still do: {out:?}");
-    assert_eq!(store.partitions.iter().flatten().count(), kept.len());
+    assert_eq!(store.shard.logs.iter().count(), kept.len());
 }
 
 #[test]
@@ -159,11 +165,11 @@ fn replaced_segments_wait_for_no_write_while_there_are_many() {
     }
     let mut out = Vec::new();
     do_all_but_seals(&mut store, &mut out);
-    store.removals.remove_replaced(compacted);
-    store.removals.writes_since = WRITES_PER_STEP;
+    store.volume.removals.remove_replaced(compacted);
+    store.volume.removals.writes_since = WRITES_PER_STEP;
     do_all_but_seals(&mut store, &mut out);
     assert_eq!(out.len(), FLUSHES_MAX, "other seals wait: {out:?}");
-    assert!(store.removals.current.is_none() && store.removals.dropped.is_empty());
+    assert!(store.volume.removals.current.is_none() && store.volume.removals.dropped.is_empty());
 }
 
 #[test]
@@ -171,20 +177,20 @@ fn what_went_with_its_partition_is_left_out_when_its_turn_comes_and_not_before()
     let mut store = store();
     let parts: Vec<_> = (0..4).map(|partition| open(&mut store, partition, LogSettings::default())).collect();
     for ix in &parts {
-        store.remove_later(0, *ix, vec![0]);
+        store.volume.removals.remove_later(0, *ix, vec![0]);
     }
     for gone in [0, 3] {
-        store.partitions[parts[gone].0 as usize] = None;
+        store.shard.logs.remove(parts[gone]);
     }
     for (next, left) in [(1, 2), (2, 1)] {
-        let found = store.next_dropped();
+        let found = next_dropped(&mut store);
         assert!(matches!(found, Some(Current::Segments { partition, .. }) if partition == parts[next]));
-        assert_eq!(store.removals.dropped.len(), left, "a look at the first ones, not at all");
+        assert_eq!(store.volume.removals.dropped.len(), left, "a look at the first ones, not at all");
     }
-    assert!(store.next_dropped().is_none() && store.removals.dropped.is_empty());
-    store.remove_later(store.wal().durable() + 1, parts[1], vec![0]);
-    assert!(store.next_dropped().is_none(), "its frame is not durable");
-    assert_eq!(store.removals.dropped.len(), 1);
+    assert!(next_dropped(&mut store).is_none() && store.volume.removals.dropped.is_empty());
+    store.volume.removals.remove_later(store.wal().durable() + 1, parts[1], vec![0]);
+    assert!(next_dropped(&mut store).is_none(), "its frame is not durable");
+    assert_eq!(store.volume.removals.dropped.len(), 1);
 }
 
 #[test]

@@ -1,11 +1,12 @@
-//! The disk space of a shard beyond its records: WAL files and preallocated blocks.
+//! The disk space of a volume beyond its records: WAL files and preallocated blocks.
 //!
-//! The broker divides the free space among the shards ([`Store::set_disk_share`]), and subtracts what they have yet to
-//! write ([`Store::disk_usage`]) before it accepts more.
+//! The broker divides the free space among the shards (`Store::set_disk_share`), and subtracts what they have yet to
+//! write (`Store::disk_usage`) before it accepts more.
 
-use super::{Store, StoreSettings};
+use super::logs::Logs;
+use super::{PartitionIx, StoreSettings};
 use crate::disk::{BLOCK, block_floor};
-use crate::wal::writer::{CommitBuffer, FILE_BYTES_MIN, WalSettings};
+use crate::wal::writer::{CommitBuffer, FILE_BYTES_MIN, WalSettings, WalWriter};
 
 /// A share holds this many WAL files, and a checkpoint is due when one of them is full.
 const FILES: u64 = 4;
@@ -15,6 +16,9 @@ const FILE_EXTRA_BYTES: u64 = 2 * BLOCK as u64;
 const PREALLOCATION_PART: u64 = 4;
 /// What a partition may need beyond its records: a directory, and the rest of its last block.
 const PARTITION_BYTES: u64 = 2 * BLOCK as u64;
+/// A checkpoint costs each changed partition a write, an entry and a block image. So it waits until the WAL holds this many
+/// bytes for each of them, up to half of the WAL's limit.
+const WAL_BYTES_PER_PARTITION: u64 = 128 << 10;
 
 /// What a shard holds and needs of the disk, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,11 +32,17 @@ pub struct DiskUsage {
     pub recovery: u64,
 }
 
-/// See the module's documentation.
-pub(super) struct Space {
-    /// The configured limits: a share only lowers them.
+#[derive(Clone, Copy)]
+struct Limits {
     wal: WalSettings,
     checkpoint_bytes: u64,
+}
+
+/// See the module's documentation.
+pub(super) struct Space {
+    configured: Limits,
+    /// The configured limits, lowered to fit the share.
+    current: Limits,
     share: u64,
     /// Too high after a truncation, until the next checkpoint.
     unwritten: u64,
@@ -40,12 +50,8 @@ pub(super) struct Space {
 
 impl Space {
     pub fn new(settings: &StoreSettings) -> Space {
-        Space {
-            wal: settings.wal,
-            checkpoint_bytes: settings.checkpoint_bytes,
-            share: u64::MAX,
-            unwritten: 0,
-        }
+        let limits = Limits { wal: settings.wal, checkpoint_bytes: settings.checkpoint_bytes };
+        Space { configured: limits, current: limits, share: u64::MAX, unwritten: 0 }
     }
 
     pub fn appended(&mut self, bytes: u64) {
@@ -56,53 +62,48 @@ impl Space {
     pub fn settled(&mut self, bytes: u64) {
         self.unwritten = self.unwritten.saturating_sub(bytes);
     }
-}
 
-impl<B: CommitBuffer> Store<B> {
-    /// Limits the WAL to about `share` bytes if that is less than its configured limit, and preallocation to a fraction of
-    /// them. Free WAL files above the limit are removed.
-    #[doc(hidden)]
-    pub fn set_disk_share(&mut self, share: u64) {
-        if std::mem::replace(&mut self.space.share, share) == share {
+    pub fn set_share<B: CommitBuffer>(&mut self, share: u64, writer: &mut WalWriter<B>) {
+        if std::mem::replace(&mut self.share, share) == share {
             return;
         }
-        let Space { mut wal, mut checkpoint_bytes, .. } = self.space;
+        let Limits { mut wal, mut checkpoint_bytes } = self.configured;
         if share < wal.max_bytes {
             let part = block_floor(share / FILES).max(FILE_BYTES_MIN);
             wal.file_bytes = wal.file_bytes.min(part + FILE_EXTRA_BYTES);
             wal.max_bytes = wal.max_bytes.min(FILES * (part + FILE_EXTRA_BYTES));
             checkpoint_bytes = checkpoint_bytes.min(part);
         }
-        if (wal.file_bytes, wal.max_bytes) != (self.settings.wal.file_bytes, self.settings.wal.max_bytes) {
-            self.wal.resize(wal.file_bytes, wal.max_bytes);
+        if (wal.file_bytes, wal.max_bytes) != (self.current.wal.file_bytes, self.current.wal.max_bytes) {
+            writer.resize(wal.file_bytes, wal.max_bytes);
         }
-        (self.settings.wal, self.settings.checkpoint_bytes) = (wal, checkpoint_bytes);
+        self.current = Limits { wal, checkpoint_bytes };
     }
 
-    /// What the shard holds and needs of the disk.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn disk_usage(&self) -> DiskUsage {
-        let unwritten = self.space.unwritten;
-        let partitions = self.cycle.dirty().len() as u64;
-        let recovery = unwritten.min(self.wal.used_bytes()) + partitions * PARTITION_BYTES;
-        DiskUsage { wal: self.wal.disk_bytes(), unwritten, recovery }
+    pub fn usage<B: CommitBuffer>(&self, wal: &WalWriter<B>, dirty_partitions: usize) -> DiskUsage {
+        let recovery = self.unwritten.min(wal.used_bytes()) + dirty_partitions as u64 * PARTITION_BYTES;
+        DiskUsage { wal: wal.disk_bytes(), unwritten: self.unwritten, recovery }
     }
 
-    /// Bytes that one segment may preallocate at a time.
-    pub(super) fn preallocation_max(&self) -> u64 {
-        self.preallocation_among(self.by_key.len())
+    /// The size of the WAL at which a checkpoint of few partitions is due.
+    pub fn checkpoint_bytes(&self) -> u64 {
+        self.current.checkpoint_bytes
     }
 
-    /// The same, if so many partitions preallocate.
-    pub(super) fn preallocation_among(&self, partitions: usize) -> u64 {
-        self.space.share / PREALLOCATION_PART / partitions.max(1) as u64
+    /// The size of the WAL at which a checkpoint is due.
+    pub fn checkpoint_due_bytes(&self, dirty_partitions: usize) -> u64 {
+        let for_partitions = dirty_partitions as u64 * WAL_BYTES_PER_PARTITION;
+        for_partitions.min(self.current.wal.max_bytes / 2).max(self.current.checkpoint_bytes)
+    }
+
+    /// Bytes that one segment may preallocate at a time, if so many partitions preallocate.
+    pub fn preallocation_max(&self, partitions: usize) -> u64 {
+        self.share / PREALLOCATION_PART / partitions.max(1) as u64
     }
 
     /// Counts the unwritten bytes again: truncations are not tracked.
-    pub(super) fn recount_unwritten(&mut self) {
-        let logs = self.cycle.dirty().iter().filter_map(|ix| self.partitions[ix.0 as usize].as_ref());
-        self.space.unwritten = logs.map(|log| log.pending_bytes()).sum();
+    pub fn recount(&mut self, logs: &Logs, dirty: &[PartitionIx]) {
+        self.unwritten = dirty.iter().filter_map(|ix| logs.get(*ix)).map(|log| log.pending_bytes()).sum();
     }
 }
 

@@ -3,7 +3,7 @@
 use super::jobs::Out;
 use super::{PartitionIx, Store};
 use crate::job::Work;
-use crate::transactions::{AbortedFile, AbortedLookup, Transactions};
+use crate::transactions::{AbortedLookup, Transactions};
 use crate::wal::writer::CommitBuffer;
 use std::ops::Range;
 
@@ -72,16 +72,7 @@ impl<B: CommitBuffer> Store<B> {
         {
             log.flushing = true;
             let path = file.path(&log.key);
-            self.start(Work::WriteAborted { path, bytes }, Out::WriteAborted(ix, file));
+            self.volume.jobs.start(Work::WriteAborted { path, bytes }, Out::WriteAborted(ix, file));
         }
-    }
-
-    pub(super) fn aborted_file_written(&mut self, ix: PartitionIx, file: AbortedFile, is_durable: bool) {
-        let log = self.log_mut(ix);
-        log.flushing = false;
-        if is_durable {
-            log.state.transactions.aborted.on_file_durable(file);
-        }
-        self.after_flush(ix);
     }
 }

@@ -1,198 +1,181 @@
-//! Truncations on their way: see [`partition::truncate`](crate::partition) for the order of things.
+//! The truncations in progress. [`partition::truncate`](crate::partition) describes their steps.
 
-use super::jobs::Out;
-use super::{Event, FLUSHES_MAX, PartitionIx, Store};
+use super::PartitionIx;
+use super::jobs::{Jobs, Out};
+use super::logs::Logs;
 use crate::cut::CutFiles;
 use crate::job::{Output, Work};
 use crate::layout;
 use crate::mutant::{self, Mutant};
-use crate::partition::{Target, Truncation};
+use crate::partition::{PartitionLog, Target, Truncation};
 use crate::wal::Lsn;
-use crate::wal::writer::CommitBuffer;
+use crate::wal::writer::{CommitBuffer, WalWriter};
 
-impl<B: CommitBuffer> Store<B> {
-    /// Cuts the log so that only batches wholly below `to` stay; `to` is at least the log start. Should the log start
-    /// lie inside a batch that goes, nothing stays and the log goes on at its start.
-    ///
-    /// Returns whether there is anything to cut: if so, [`Event::Truncated`] follows once the cut is durable, or
-    /// [`Event::TruncationFailed`]. Until then [`must_wait`](Self::must_wait) says that appending must wait, the
-    /// log's end is where it was until the cut is logged, and what is read beyond `to` may be gone at any time.
-    ///
-    /// # Panics
-    /// When another truncation of the partition is under way.
-    pub fn truncate(&mut self, ix: PartitionIx, to: i64) -> bool {
-        assert!(to >= self.log(ix).state.start, "nothing below the log start is cut: it restarts there");
-        if to >= self.log(ix).end() {
-            return false;
-        }
-        self.ask(ix, Target::Below(to));
-        true
-    }
+/// A step of a truncation that the rest of the volume has to follow.
+pub(super) enum Progress {
+    /// The frame is logged, and the log is truncated in memory.
+    Logged {
+        /// The new log end offset, or `None` if the log was truncated fully.
+        end: Option<i64>,
+        /// Bytes of tail memory.
+        freed: usize,
+    },
+    /// The segment is damaged before the target. Nothing was truncated.
+    Failed,
+    /// The files are truncated too.
+    Done {
+        /// The last segment could not be shortened, so a roll was logged.
+        has_rolled: bool,
+    },
+}
 
-    /// Drops all of the log and lets it go on at `start`: for a follower that has nothing of its leader's log. Only this
-    /// takes the log start back: where it lay inside a batch of the leader's, the log begins anew with that batch.
-    /// [`Event::Truncated`] follows as for [`truncate`](Self::truncate).
-    ///
-    /// # Panics
-    /// When a truncation of the partition is under way.
-    pub fn restart_at(&mut self, ix: PartitionIx, start: i64) {
-        self.ask(ix, Target::Restart(start));
-    }
+#[derive(Default)]
+pub(super) struct Truncations {
+    /// Oldest first. A log stays here until the next [`plan`](Self::plan) after its truncation has ended.
+    queue: Vec<PartitionIx>,
+}
 
-    /// Says that the segment with this offset is damaged, before a truncation that removes it for that: its file is kept
-    /// in `stray/damaged/`, one for each partition.
-    pub fn keep_damaged(&mut self, ix: PartitionIx, offset: i64) {
-        let segment = self.segment_start(ix, offset);
-        self.log_mut(ix).damaged = Some(segment);
-    }
-
-    /// Whether a truncation of the partition is under way.
-    #[must_use]
-    pub fn is_truncating(&self, ix: PartitionIx) -> bool {
-        self.log(ix).truncation.is_some()
-    }
-
-    /// The frame that says where the log was cut, while the truncation is under way and that frame is logged.
-    #[must_use]
-    pub fn truncation_lsn(&self, ix: PartitionIx) -> Option<Lsn> {
-        match self.log(ix).truncation {
-            Some(Truncation::Logged(lsn, _) | Truncation::Cutting(lsn, _)) => Some(lsn),
-            _ => None,
-        }
-    }
-
-    fn ask(&mut self, ix: PartitionIx, target: Target) {
-        let log = self.log_mut(ix);
+impl Truncations {
+    pub fn request(&mut self, ix: PartitionIx, log: &mut PartitionLog, target: Target) {
         assert!(log.truncation.is_none(), "one truncation of a partition at a time");
         assert!(log.deleted.is_none(), "a deleted partition is not truncated");
         log.truncation = Some(Truncation::Asked(target));
-        self.truncating.push(ix);
+        self.queue.push(ix);
     }
 
-    /// Moves truncations on as far as they can go, making jobs.
-    pub(super) fn plan_truncations(&mut self) {
-        for ix in std::mem::take(&mut self.truncating) {
-            let log = self.partitions[ix.0 as usize].as_ref();
-            let Some(log) = log.filter(|log| log.truncation.is_some() && log.deleted.is_none()) else {
-                continue;
-            };
-            self.truncating.push(ix);
-            let is_busy = log.flushing
-                || log.has_direct_batches()
-                || self.loading.contains(&ix)
-                || self.removals.has_segments_of(ix);
-            let settled = (log.capture.is_none() && !is_busy) || mutant::on(Mutant::TruncateUnsettled);
-            match &log.truncation {
-                Some(Truncation::Asked(target)) if settled => self.begin_cut(ix, *target),
-                Some(Truncation::Logged(lsn, files)) => {
-                    let durable = *lsn <= self.wal.durable() || mutant::on(Mutant::TruncateEarly);
-                    if durable && self.full_since.is_none() && self.flushes_out < FLUSHES_MAX {
-                        let (lsn, files) = (*lsn, files.clone());
-                        self.cut_files(ix, lsn, files);
+    pub fn partitions(&self) -> &[PartitionIx] {
+        &self.queue
+    }
+
+    /// Advances every truncation as far as it can go. `is_in_use` is true of a log whose files a job reads or removes.
+    pub fn plan<B: CommitBuffer>(
+        &mut self,
+        logs: &mut Logs,
+        wal: &mut WalWriter<B>,
+        jobs: &mut Jobs,
+        is_in_use: impl Fn(PartitionIx) -> bool,
+    ) -> Vec<(PartitionIx, Progress)> {
+        self.queue.retain(|ix| logs.live(*ix).is_some_and(|log| log.truncation.is_some()));
+        let mut progress = Vec::new();
+        for &ix in &self.queue {
+            let log = &mut logs[ix];
+            let is_busy = log.flushing || log.has_direct_batches() || is_in_use(ix);
+            let is_settled = (log.capture.is_none() && !is_busy) || mutant::on(Mutant::TruncateUnsettled);
+            match log.truncation {
+                Some(Truncation::Asked(target)) if is_settled => {
+                    progress.extend(begin(ix, log, target, wal, jobs).map(|step| (ix, step)));
+                }
+                Some(Truncation::Logged(lsn, ref files)) => {
+                    let is_durable = lsn <= wal.durable() || mutant::on(Mutant::TruncateEarly);
+                    if is_durable && !jobs.is_disk_full() && jobs.free_flush_slots() > 0 {
+                        let files = files.clone();
+                        truncate_files(ix, log, lsn, files, jobs);
                     }
                 }
                 _ => {}
             }
         }
+        progress
     }
+}
 
-    fn begin_cut(&mut self, ix: PartitionIx, target: Target) {
-        let log = self.log(ix);
-        match target {
-            Target::Restart(start) => self.log_restart(ix, start),
-            // The log start may have moved meanwhile. A rewritten segment is never truncated.
-            Target::Below(to) if to < log.state.start.max(log.state.compaction.rewritten_end) => {
-                self.log_restart(ix, log.state.start)
-            }
-            Target::Below(_) if self.flushes_out >= FLUSHES_MAX => {}
-            Target::Below(to) => {
-                let work = Work::FindCut(log.search(to));
-                let log = self.log_mut(ix);
-                log.flushing = true;
-                log.truncation = Some(Truncation::Searching);
-                self.start(work, Out::FindCut(ix));
-            }
+/// The search for the position to truncate at has ended.
+pub(super) fn on_search_done<B: CommitBuffer>(
+    log: &mut PartitionLog,
+    output: Output,
+    wal: &mut WalWriter<B>,
+) -> Option<Progress> {
+    assert!(matches!(log.truncation, Some(Truncation::Searching)), "the search was started");
+    log.flushing = false;
+    if log.deleted.is_some() {
+        return None;
+    }
+    Some(match output {
+        Output::Cut(point) if point.end < log.state.start => restart(log, log.state.start, wal),
+        Output::Cut(point) => {
+            let end = Some(point.end);
+            let (lsn, files, freed) = log.cut(wal, point);
+            set_logged(log, lsn, files);
+            Progress::Logged { end, freed }
         }
-    }
-
-    fn cut_files(&mut self, ix: PartitionIx, lsn: Lsn, files: CutFiles) {
-        let mut work = files.clone();
-        if mutant::on(Mutant::CutFilesKept) {
-            work.remove.clear();
+        Output::Damaged(_) => {
+            log.truncation = None;
+            Progress::Failed
         }
-        let log = self.log_mut(ix);
-        log.flushing = true;
-        log.truncation = Some(Truncation::Cutting(lsn, files));
-        self.start(Work::Cut(work), Out::Cut(ix));
-    }
+        output => unreachable!("a search returns a position, not {output:?}"),
+    })
+}
 
-    /// The place to cut at is known, or it cannot be.
-    pub(super) fn cut_found(&mut self, ix: PartitionIx, output: Output) {
-        let log = self.partitions[ix.0 as usize].as_mut().expect("not removed while a job is out");
-        log.flushing = false;
-        if log.deleted.is_some() {
-            return;
-        }
-        let point = match output {
-            Output::Cut(point) => point,
-            Output::Damaged(_) => {
-                log.truncation = None;
-                self.events.push_back(Event::TruncationFailed(ix));
-                return self.after_flush(ix);
-            }
-            output => unreachable!("a search gives a place, not {output:?}"),
-        };
-        if point.end < log.state.start {
-            let start = log.state.start;
-            return self.log_restart(ix, start);
-        }
-        let end = point.end;
-        let (lsn, files, freed) = log.cut(&mut self.wal, point);
-        self.cut_logged(ix, lsn, files, freed, end);
-    }
-
-    fn log_restart(&mut self, ix: PartitionIx, start: i64) {
-        let log = self.partitions[ix.0 as usize].as_mut().expect("the handle of a partition that is there");
-        let (lsn, files, freed) = log.restart(&mut self.wal, start);
-        self.removals.forget_segments_of(ix);
-        // Offsets below `start` are given out again by nobody, but all segments are gone: nothing that was appended
-        // before is waited for.
-        self.cut_logged(ix, lsn, files, freed, i64::MIN);
-    }
-
-    /// Appends that end beyond `end` are no more.
-    fn cut_logged(&mut self, ix: PartitionIx, lsn: Lsn, files: CutFiles, freed: usize, end: i64) {
-        self.memory -= freed;
-        self.pending.retain(|p| p.partition != ix || p.end <= end);
-        let log = self.partitions[ix.0 as usize].as_mut().expect("the handle of a partition that is there");
+/// The files are truncated, or the disk was full, or the rest of a sealed segment could not be copied.
+pub(super) fn on_files_done<B: CommitBuffer>(
+    ix: PartitionIx,
+    log: &mut PartitionLog,
+    output: &Output,
+    wal: &mut WalWriter<B>,
+    jobs: &mut Jobs,
+) -> Option<Progress> {
+    log.flushing = false;
+    let Some(Truncation::Cutting(lsn, files)) = log.truncation.take() else {
+        unreachable!("files are cut once the cut is logged")
+    };
+    if *output == Output::Full {
         log.truncation = Some(Truncation::Logged(lsn, files));
-        log.direct.paused_until = lsn;
-        self.cycle.note_dirty(ix, log);
+        return None;
     }
+    if log.deleted.is_some() {
+        return None;
+    }
+    let has_rolled = matches!(output, Output::Damaged(_) | Output::Uncut(_));
+    if has_rolled {
+        let (base, index) = log.roll_uncut(wal);
+        // All else of a seal is done: its file may be mapped, and is not touched again.
+        let (log, idx) = (layout::segment_file(&log.key, base), layout::index_file(&log.key, base));
+        let work = Work::KeepIndex { log, idx, base, index, indexed_from: 0 };
+        jobs.start(work, Out::Seal { partition: ix, base });
+    }
+    Some(Progress::Done { has_rolled })
+}
 
-    /// The files are cut, or there was no room to, or what is left of a sealed segment could not be copied.
-    pub(super) fn cut_done(&mut self, ix: PartitionIx, output: &Output) {
-        let log = self.partitions[ix.0 as usize].as_mut().expect("not removed while a job is out");
-        log.flushing = false;
-        let Some(Truncation::Cutting(lsn, files)) = log.truncation.take() else {
-            unreachable!("files are cut once the cut is logged")
-        };
-        if *output == Output::Full {
-            log.truncation = Some(Truncation::Logged(lsn, files));
-            return;
+fn begin<B: CommitBuffer>(
+    ix: PartitionIx,
+    log: &mut PartitionLog,
+    target: Target,
+    wal: &mut WalWriter<B>,
+    jobs: &mut Jobs,
+) -> Option<Progress> {
+    match target {
+        Target::Restart(start) => Some(restart(log, start, wal)),
+        // The log start may have moved meanwhile. A rewritten segment is never truncated.
+        Target::Below(to) if to < log.state.start.max(log.state.compaction.rewritten_end) => {
+            Some(restart(log, log.state.start, wal))
         }
-        if log.deleted.is_some() {
-            return;
+        Target::Below(_) if jobs.free_flush_slots() == 0 => None,
+        Target::Below(to) => {
+            jobs.start(Work::FindCut(log.search(to)), Out::FindCut(ix));
+            log.flushing = true;
+            log.truncation = Some(Truncation::Searching);
+            None
         }
-        if matches!(output, Output::Damaged(_) | Output::Uncut(_)) {
-            let (base, index) = log.roll_uncut(&mut self.wal);
-            self.cycle.note_dirty(ix, log);
-            // All else of a seal is done: its file may be mapped, and is not touched again.
-            let (log, idx) = (layout::segment_file(&log.key, base), layout::index_file(&log.key, base));
-            let work = Work::KeepIndex { log, idx, base, index, indexed_from: 0 };
-            self.start(work, Out::Seal { partition: ix, base });
-        }
-        self.events.push_back(Event::Truncated(ix));
-        self.after_flush(ix);
     }
+}
+
+fn restart<B: CommitBuffer>(log: &mut PartitionLog, start: i64, wal: &mut WalWriter<B>) -> Progress {
+    let (lsn, files, freed) = log.restart(wal, start);
+    set_logged(log, lsn, files);
+    Progress::Logged { end: None, freed }
+}
+
+fn set_logged(log: &mut PartitionLog, lsn: Lsn, files: CutFiles) {
+    log.truncation = Some(Truncation::Logged(lsn, files));
+    log.direct.paused_until = lsn;
+}
+
+fn truncate_files(ix: PartitionIx, log: &mut PartitionLog, lsn: Lsn, files: CutFiles, jobs: &mut Jobs) {
+    let mut work = files.clone();
+    if mutant::on(Mutant::CutFilesKept) {
+        work.remove.clear();
+    }
+    log.flushing = true;
+    log.truncation = Some(Truncation::Cutting(lsn, files));
+    jobs.start(Work::Cut(work), Out::Cut(ix));
 }

@@ -1,9 +1,11 @@
-//! Gives memory of recent records back.
+//! The memory of a shard's tails: accounting, eviction, and the loan from the backlog cache.
 
+use super::PartitionIx;
 use super::cache::{BacklogCache, LogId};
-use super::{PartitionIx, Store};
-use crate::partition::CHUNK_BYTES_MIN;
-use crate::wal::writer::CommitBuffer;
+use super::logs::Logs;
+use crate::partition::{CHUNK_BYTES_MIN, PartitionLog, Spares};
+use crate::wal::Lsn;
+use std::collections::VecDeque;
 
 /// How many partitions in a row are looked at in vain for something to evict.
 const EVICTION_TRIES: usize = 8;
@@ -13,67 +15,86 @@ const TAIL_BYTES_WANTED: usize = 96 << 10;
 /// Lagging writes and the allocator can make the tails use this many times their limit.
 const TAIL_COPIES: usize = 2;
 
-impl<B: CommitBuffer> Store<B> {
-    /// Whether commits should wait for the segment writes in progress. Durable records stay in memory until their segments
-    /// have them, so a WAL that is faster than the segments would otherwise fill the memory up to its own size.
-    ///
-    /// This is true only while a write is in progress: ask again when a job is done.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn segments_lag(&self) -> bool {
+pub(super) struct TailMemory {
+    /// [`StoreSettings::memory_bytes`](super::StoreSettings::memory_bytes).
+    pub configured: usize,
+    /// Bytes that the tails may use beyond that, out of the backlog cache's limit.
+    borrowed: usize,
+    used: usize,
+    /// The logs that have a tail, in the order in which they give up a chunk.
+    eviction: VecDeque<PartitionIx>,
+    pub spares: Spares,
+    pub cache: BacklogCache,
+}
+
+impl TailMemory {
+    pub fn new(configured: usize) -> TailMemory {
+        TailMemory {
+            configured,
+            borrowed: 0,
+            used: 0,
+            eviction: VecDeque::new(),
+            spares: Spares::new(),
+            cache: BacklogCache::default(),
+        }
+    }
+
+    pub fn used(&self) -> usize {
+        self.used
+    }
+
+    fn limit(&self) -> usize {
+        self.configured.saturating_add(self.borrowed)
+    }
+
+    pub fn is_over_limit(&self) -> bool {
+        self.used > self.limit()
+    }
+
+    /// Whether durable records use half as much again as the limit. `wal_backlog_bytes` are not durable yet.
+    pub fn is_far_over_limit(&self, wal_backlog_bytes: u64) -> bool {
         // Each partition has up to two chunks that no write frees.
-        let limit = self.memory_limit().max(self.eviction.len() * 2 * CHUNK_BYTES_MIN);
-        let durable = self.memory.saturating_sub(self.wal.backlog_bytes() as usize);
-        self.flushes_out > self.cuts_out && durable > limit.saturating_add(limit / 2)
+        let limit = self.limit().max(self.eviction.len() * 2 * CHUNK_BYTES_MIN);
+        let durable = self.used.saturating_sub(wal_backlog_bytes as usize);
+        durable > limit.saturating_add(limit / 2)
     }
 
-    /// The cache that takes the evicted chunks.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn backlog_cache(&self) -> &BacklogCache {
-        &self.cache
-    }
-
-    /// The same, for resizing it.
-    #[doc(hidden)]
-    pub fn backlog_cache_mut(&mut self) -> &mut BacklogCache {
-        &mut self.cache
-    }
-
-    pub(super) fn make_evictable(&mut self, ix: PartitionIx) {
-        if !std::mem::replace(&mut self.log_mut(ix).evictable, true) {
+    /// A log's tail has grown by `bytes`.
+    pub fn charge(&mut self, ix: PartitionIx, log: &mut PartitionLog, bytes: usize) {
+        self.used += bytes;
+        if !std::mem::replace(&mut log.evictable, true) {
             self.eviction.push_back(ix);
         }
-        let (configured, partitions) = (self.settings.memory_bytes, self.eviction.len());
+        let (configured, partitions) = (self.configured, self.eviction.len());
         let wanted = (partitions * TAIL_BYTES_WANTED).saturating_sub(configured);
         self.borrowed = self.cache.lend(wanted * TAIL_COPIES) / TAIL_COPIES;
         self.spares.share(configured, self.borrowed, partitions);
     }
 
-    /// The bytes that the tails may use.
-    pub(super) fn memory_limit(&self) -> usize {
-        self.settings.memory_bytes.saturating_add(self.borrowed)
+    /// A tail has shrunk by `bytes`.
+    pub fn release(&mut self, bytes: usize) {
+        self.used -= bytes;
     }
 
-    /// Forgets written chunks until the memory is within its limit: each partition's oldest in turn, as long as some is found
-    /// soon, then those of the partition that has `changed` just now. Where all are appended to, only that one has any.
-    pub(super) fn evict(&mut self, changed: PartitionIx) {
+    /// Evicts written chunks until the memory is within its limit: each log's oldest in turn, until several in a row have
+    /// none, and then those of the log that has just `changed`. When all logs are busy, only that one has any.
+    pub fn evict(&mut self, logs: &mut Logs, changed: PartitionIx) {
         let mut tries = EVICTION_TRIES;
-        while self.memory > self.memory_limit() && tries > 0 {
+        while self.is_over_limit() && tries > 0 {
             let Some(ix) = self.eviction.pop_front() else { break };
-            tries = if self.forget_oldest(ix) { EVICTION_TRIES } else { tries - 1 };
-            let Some(log) = self.partitions[ix.0 as usize].as_mut() else { continue };
+            tries = if self.evict_oldest(logs, ix) { EVICTION_TRIES } else { tries - 1 };
+            let Some(log) = logs.get_mut(ix) else { continue };
             log.evictable = log.tail.memory() > 0;
             if log.evictable {
                 self.eviction.push_back(ix);
             }
         }
-        while self.memory > self.memory_limit() && self.forget_oldest(changed) {}
+        while self.is_over_limit() && self.evict_oldest(logs, changed) {}
     }
 
-    /// Forgets a partition's oldest chunk, if all of that is written. Returns whether it was.
-    fn forget_oldest(&mut self, ix: PartitionIx) -> bool {
-        let Some(log) = self.partitions[ix.0 as usize].as_mut() else { return false };
+    /// Evicts a log's oldest chunk if it is fully written. Returns whether it was.
+    fn evict_oldest(&mut self, logs: &mut Logs, ix: PartitionIx) -> bool {
+        let Some(log) = logs.get_mut(ix) else { return false };
         let Some((segment, end)) = log.tail.oldest(log.active.base) else { return false };
         let open = log.rolled.iter().chain([&log.active]).find(|s| s.base == segment);
         if open.is_some_and(|s| s.written < end) {
@@ -81,9 +102,33 @@ impl<B: CommitBuffer> Store<B> {
         }
         let (id, end_offset) = (LogId { ix, truncations: log.cuts }, log.end());
         let evicted = log.tail.evict_oldest(end_offset).expect("looked at just above");
-        self.memory -= evicted.memory;
+        self.used -= evicted.memory;
         self.spares.give(self.cache.exchange(id, evicted));
         true
+    }
+
+    /// Frees the tails of the logs whose last frame is still the given one: small tails always, others if memory is short.
+    /// Eviction never frees an active segment's last chunk.
+    pub fn release_quiet(&mut self, logs: &mut Logs, quiet: Vec<(PartitionIx, Lsn)>) {
+        let limit = self.limit();
+        for (ix, lsn) in quiet {
+            let Some(log) = logs.get_mut(ix) else { continue };
+            let gives = log.tail.memory() <= CHUNK_BYTES_MIN || self.used > limit;
+            let written = log.rolled.is_empty()
+                && log.active.written == log.active.bytes
+                && !log.flushing
+                && log.truncation.is_none();
+            if log.last_lsn == lsn && gives && written && log.deleted.is_none() {
+                self.used -= log.tail.clear();
+            }
+        }
+    }
+
+    pub fn check(&self, logs: &Logs) {
+        let used: usize = logs.iter().map(|log| log.tail.memory()).sum();
+        assert_eq!(used, self.used, "memory is accounted for");
+        self.spares.check();
+        self.cache.check();
     }
 }
 
@@ -97,7 +142,7 @@ mod tests {
     #[test]
     fn partitions_do_not_keep_a_large_last_batch_beyond_the_limit() {
         let mut store = store();
-        store.settings.memory_bytes = 512 << 10;
+        store.shard.memory.configured = 512 << 10;
         for partition in 0..5 {
             let ix = open(&mut store, partition, LogSettings::default());
             store.append(ix, &batch(1, 150 << 10), 0, 1);
@@ -122,18 +167,18 @@ mod tests {
         // The cache's limit, and the KiB that a partition has after which its first write begins.
         for (cache_bytes, first_write_kib) in [(0, 20), (CONFIGURED * 2, 35), (1 << 30, 65)] {
             let mut store = store();
-            store.settings.memory_bytes = CONFIGURED;
-            store.cache.set_limit(cache_bytes);
+            store.shard.memory.configured = CONFIGURED;
+            store.backlog_cache_mut().set_limit(cache_bytes);
             let parts: Vec<_> =
                 (0..PARTITIONS).map(|at| open(&mut store, at as i32, LogSettings::default())).collect();
             parts.iter().for_each(|ix| _ = store.append(*ix, &batch(1, 5 << 10), 0, 1));
             commit_all(&mut store);
-            while store.flush.is_empty() {
+            while !store.volume.flushes.has_waiting() {
                 store.append(parts[0], &batch(1, 5 << 10), 0, 1);
                 commit_all(&mut store);
             }
             assert_eq!(store.bytes(parts[0]) >> 10, first_write_kib);
-            assert!(store.memory_limit() <= CONFIGURED + cache_bytes / 2);
+            assert!(store.shard.memory.limit() <= CONFIGURED + cache_bytes / 2);
         }
     }
 
@@ -154,7 +199,7 @@ mod tests {
     #[test]
     fn commits_wait_only_while_lagging_segments_are_being_written() {
         let mut store = store();
-        store.settings.memory_bytes = 256 << 10;
+        store.shard.memory.configured = 256 << 10;
         let ix = open(&mut store, 0, LogSettings::default());
         for _ in 0..40 {
             store.append(ix, &batch(1, 20 << 10), 0, 1);
@@ -176,7 +221,7 @@ mod tests {
     fn one_busy_partition_among_many_quiet_ones_keeps_to_the_limit_of_memory() {
         const PARTITIONS: usize = 300;
         let mut store = store();
-        store.settings.memory_bytes = (PARTITIONS + 30) * CHUNK_BYTES_MIN;
+        store.shard.memory.configured = (PARTITIONS + 30) * CHUNK_BYTES_MIN;
         let partitions: Vec<_> =
             (0..PARTITIONS).map(|at| open(&mut store, at as i32, LogSettings::default())).collect();
         for ix in &partitions {
@@ -193,7 +238,7 @@ mod tests {
                 jobs.into_iter().for_each(|(id, _)| store.job_done(id, Output::Done));
             }
             store.check();
-            assert!(store.memory() <= store.settings.memory_bytes, "{} bytes", store.memory());
+            assert!(store.memory() <= store.shard.memory.configured, "{} bytes", store.memory());
         }
     }
 }

@@ -1,0 +1,341 @@
+//! Background writes of segments: which log is next, and how much it may write.
+
+use super::jobs::{Jobs, Out};
+use super::logs::Logs;
+use super::pace::{Pace, WRITE_BYTES_MAX};
+use super::{FLUSHES_MAX, PartitionIx};
+use crate::job::{First, SegmentWrite, Work};
+use crate::layout;
+use crate::mutant::{self, Mutant};
+use crate::partition::{Capture, FlushStep, PartitionLog};
+use crate::snapshot;
+use std::collections::VecDeque;
+
+/// Bytes that one job writes to several segments at most.
+const TOGETHER_BYTES_MAX: u64 = 1 << 20;
+
+/// An outstanding write to one segment.
+pub(super) struct Write {
+    pub partition: PartitionIx,
+    pub base: i64,
+    pub to: u64,
+    pub allocate: u64,
+}
+
+/// What decides how fast segments are written.
+pub(super) struct Pressure {
+    pub is_memory_short: bool,
+    /// No commit has come for a while, or none can, so writes need not yield to commits.
+    pub is_disk_idle: bool,
+    /// The WAL has grown well past the size at which the checkpoint was due.
+    pub is_checkpoint_late: bool,
+    pub has_truncations: bool,
+    /// Bytes that one segment may preallocate at a time.
+    pub preallocation_max: u64,
+}
+
+pub(super) struct Flushes {
+    /// Logs with full chunks or rolled segments.
+    due: VecDeque<PartitionIx>,
+    /// Logs that have to be written only for a checkpoint.
+    captured: VecDeque<PartitionIx>,
+    pub pace: Pace,
+}
+
+impl Flushes {
+    pub fn new(write_bytes: u64) -> Flushes {
+        Flushes { due: VecDeque::new(), captured: VecDeque::new(), pace: Pace::new(write_bytes) }
+    }
+
+    pub fn enqueue(&mut self, ix: PartitionIx, log: &mut PartitionLog) {
+        if !std::mem::replace(&mut log.queued, true) {
+            self.due.push_back(ix);
+        }
+    }
+
+    /// Queues the log if it has anything to flush.
+    pub fn resume(&mut self, ix: PartitionIx, log: &mut PartitionLog) {
+        if log.wants_flush() {
+            self.enqueue(ix, log);
+        }
+    }
+
+    pub fn enqueue_captured(&mut self, ix: PartitionIx) {
+        self.captured.push_back(ix);
+    }
+
+    pub fn has_waiting(&self) -> bool {
+        !self.due.is_empty() || !self.captured.is_empty()
+    }
+
+    /// Starts jobs: full chunks first, one job at a time and at the [pace](super::pace) of commits, while that keeps up and
+    /// memory lasts. A checkpoint may need thousands of writes, which are urgent only if it is late or a truncation waits.
+    pub fn plan(&mut self, logs: &mut Logs, jobs: &mut Jobs, pressure: &Pressure) {
+        assert!(!jobs.is_disk_full(), "writes pause while the disk is full");
+        while !self.due.is_empty() {
+            let are_many = pressure.is_disk_idle && self.due.len() > FLUSHES_MAX;
+            let is_urgent = pressure.is_memory_short || are_many || self.pace.is_behind();
+            let Some(most) = self.allowance(jobs, pressure, is_urgent) else { break };
+            self.pace.written(start_next(&mut self.due, logs, jobs, most, pressure.preallocation_max));
+        }
+        let is_urgent = pressure.has_truncations || pressure.is_checkpoint_late;
+        while !self.captured.is_empty() {
+            let Some(most) = self.allowance(jobs, pressure, is_urgent) else { break };
+            self.pace.written(start_next(&mut self.captured, logs, jobs, most, pressure.preallocation_max));
+        }
+    }
+
+    /// Keeps an idle time from saving up for a burst.
+    pub fn rest_if_idle(&mut self, jobs: &Jobs) {
+        if !self.has_waiting() && !jobs.is_writing() {
+            self.pace.rest();
+        }
+    }
+
+    /// The bytes that one more job may write, if one may start.
+    ///
+    /// One slot is reserved while truncations wait and none runs. On a full disk, failing writes would otherwise take all
+    /// slots at each retry, although a truncation may free the space that they need. The other slots go to writes first:
+    /// the WAL would fill up behind hundreds of truncations.
+    fn allowance(&self, jobs: &Jobs, pressure: &Pressure, is_urgent: bool) -> Option<u64> {
+        let reserved = usize::from(pressure.has_truncations && !jobs.is_truncating());
+        let may_start = jobs.free_flush_slots() > reserved && (is_urgent || !jobs.is_writing());
+        let most =
+            if is_urgent || pressure.is_disk_idle { Some(WRITE_BYTES_MAX) } else { self.pace.allows() };
+        most.filter(|_| may_start)
+    }
+}
+
+/// Starts a queue's next job: a seal, an index, or writes of `most` bytes at most. Returns the bytes that it writes. Small
+/// writes of several partitions are one job, because every job wakes a helper thread, and then the shard.
+fn start_next(
+    queue: &mut VecDeque<PartitionIx>,
+    logs: &mut Logs,
+    jobs: &mut Jobs,
+    most: u64,
+    preallocation_max: u64,
+) -> u64 {
+    let (mut writes, mut out, mut bytes) = (Vec::new(), Vec::new(), 0);
+    while let Some(ix) = queue.pop_front() {
+        let Some(log) = logs.get_mut(ix) else { continue };
+        let more = log.unwritten();
+        let fits = more > 0 && bytes + more <= most.min(TOGETHER_BYTES_MAX);
+        if !writes.is_empty() && !fits && log.wants_flush() {
+            queue.push_front(ix);
+            break;
+        }
+        log.queued = false;
+        let Some(step) = log.next_flush(most, preallocation_max) else { continue };
+        match flush_work(ix, log, step) {
+            (Work::Writes(write), Out::Writes(what)) => {
+                writes.extend(write);
+                out.extend(what);
+                bytes += more.min(most);
+            }
+            (work, what) => {
+                jobs.start(work, what);
+                return 0;
+            }
+        }
+    }
+    if !writes.is_empty() {
+        jobs.start(Work::Writes(writes), Out::Writes(out));
+    }
+    bytes
+}
+
+/// Whether a partition should begin to flush. Full chunks alone wait until `bytes_min` are unwritten, or for the next
+/// checkpoint: a small write costs nearly as much CPU as a large one. A flush that has begun does not wait again, because a
+/// partly written batch stays in memory as a whole.
+pub(super) fn is_flush_due(log: &PartitionLog, bytes_min: u64) -> bool {
+    let active = &log.active;
+    let is_captured = |capture: &Capture| capture.active.bytes > active.written;
+    let can_wait = log.rolled.is_empty()
+        && !active.wants_index
+        && active.durable < active.written + bytes_min
+        && !log.capture.as_ref().is_some_and(is_captured);
+    !can_wait && log.wants_flush()
+}
+
+fn flush_work(ix: PartitionIx, log: &PartitionLog, step: FlushStep) -> (Work, Out) {
+    match step {
+        FlushStep::Write { base, to, snapshot, pieces, reserved, allocate } => {
+            let write = SegmentWrite {
+                path: layout::segment_file(&log.key, base),
+                make_dir: !log.has_folder,
+                first: (!snapshot.is_empty() && !mutant::on(Mutant::NoSnapshot)).then(|| First {
+                    path: layout::snapshot_file(&log.key, base),
+                    bytes: snapshot::encode(base, &snapshot),
+                }),
+                pieces,
+                reserved,
+                allocate,
+            };
+            let out = Write { partition: ix, base, to, allocate };
+            (Work::Writes(vec![write]), Out::Writes(vec![out]))
+        }
+        FlushStep::Seal { base, bytes, index, indexed_from } => (
+            Work::Seal {
+                log: layout::segment_file(&log.key, base),
+                idx: layout::index_file(&log.key, base),
+                base,
+                bytes,
+                index,
+                indexed_from,
+            },
+            Out::Seal { partition: ix, base },
+        ),
+        FlushStep::Allocate { base, from, to, links } => {
+            let dirs = || {
+                vec![
+                    layout::partition_dir(&log.key),
+                    layout::topic_dir(log.key.topic),
+                    layout::TOPICS.to_owned(),
+                ]
+            };
+            let dirs = if links { dirs() } else { Vec::new() };
+            let path = layout::segment_file(&log.key, base);
+            (Work::Allocate { path, blocks: from..to, dirs }, Out::Allocate { partition: ix, base, to })
+        }
+        FlushStep::Sync { base } => {
+            let files = vec![layout::segment_file(&log.key, base)];
+            (Work::Sync { files, dirs: Vec::new() }, Out::Seal { partition: ix, base })
+        }
+        FlushStep::KeepIndex { base, index, indexed_from } => {
+            let (log, idx) = (layout::segment_file(&log.key, base), layout::index_file(&log.key, base));
+            (Work::KeepIndex { log, idx, base, index, indexed_from }, Out::KeepIndex(ix))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::PartitionKey;
+    use crate::disk::faulty::{Broken, Fault, FaultyDisk};
+    use crate::job::{Output, Work};
+    use crate::layout::segment_file;
+    use crate::store::fixture::{batch, commit_all, commit_last, open, store, take_jobs};
+    use crate::store::life::Life;
+    use crate::store::{FLUSHES_MAX, LogSettings};
+    use uuid::Uuid;
+
+    #[test]
+    fn a_full_chunk_is_written_before_what_only_the_checkpoint_wants() {
+        let mut store = store();
+        let partitions: Vec<_> = (0..20).map(|at| open(&mut store, at, LogSettings::default())).collect();
+        for (at, ix) in partitions.iter().enumerate() {
+            assert!(!store.must_wait(*ix));
+            // More than the first chunk holds, of the last partition alone.
+            store.append(*ix, &batch(1, if at == 19 { 20 << 10 } else { 10 }), 0, 1);
+        }
+        commit_all(&mut store);
+        store.begin_checkpoint();
+        let jobs = std::iter::from_fn(|| store.next_job());
+        let writes = jobs.filter_map(|(_, job)| match job.0 {
+            Work::Writes(writes) => Some(writes),
+            _ => None,
+        });
+        let written: Vec<String> = writes.flatten().map(|write| write.path).collect();
+        assert_eq!(written.len(), 1, "one job at a time, however many there are: {written:?}");
+        assert!(written[0].contains("/19/"), "{written:?}");
+    }
+
+    #[test]
+    fn one_job_writes_for_several_partitions_and_one_without_room_holds_up_no_other() {
+        let folder = tempfile::tempdir().unwrap();
+        let disk = FaultyDisk::new(folder.path());
+        let mut life = Life::start(&disk);
+        let key = |partition| PartitionKey { topic: Uuid::from_u128(1), partition };
+        let parts = [0, 1, 2].map(|partition| life.open(key(partition), LogSettings::default()));
+        // It fills a partition's first chunk, which is then to be written.
+        parts.iter().for_each(|ix| assert!(life.append(*ix, 20 << 10)));
+        life.commit();
+        disk.broken(&[Broken::full(Fault::Write, &segment_file(&key(1), 0))]);
+        let mut jobs = 0;
+        while let Some((id, job)) = life.store.next_job() {
+            jobs += usize::from(job.name() == "write segments");
+            life.run(id, job);
+        }
+        let written = |life: &Life<'_>| parts.map(|ix| life.store.log(ix).active.written > 0);
+        assert_eq!((jobs, written(&life)), (1, [true, false, true]));
+        assert!(life.store.is_full());
+        disk.broken(&[]);
+        life.settle();
+        assert_eq!(written(&life), [true; 3]);
+    }
+
+    #[test]
+    fn full_chunks_wait_for_a_larger_write_unless_memory_is_short() {
+        for (memory_bytes, written_kib) in [(16 << 20, [0, 0, 240]), (0, [16, 128, 288])] {
+            let folder = tempfile::tempdir().unwrap();
+            let disk = FaultyDisk::new(folder.path());
+            let mut life = Life::start(&disk);
+            life.store.shard.memory.configured = memory_bytes;
+            let ix =
+                life.open(PartitionKey { topic: Uuid::from_u128(1), partition: 0 }, LogSettings::default());
+            let written = [2, 11, 16].map(|batches| {
+                (0..batches).for_each(|_| assert!(life.append(ix, 10 << 10)));
+                life.commit();
+                while let Some((id, job)) = life.store.next_job() {
+                    life.run(id, job);
+                }
+                life.store.log(ix).active.written >> 10
+            });
+            assert_eq!(written, written_kib, "with {memory_bytes} bytes of memory");
+        }
+    }
+
+    #[test]
+    fn a_job_writes_no_more_than_a_mebibyte_for_several_partitions() {
+        let mut store = store();
+        for partition in 0..300 {
+            let ix = open(&mut store, partition, LogSettings::default());
+            store.append(ix, &batch(1, 10), 0, 1);
+        }
+        commit_last(&mut store);
+        store.begin_checkpoint();
+        let mut writes = Vec::new();
+        while let Some((id, job)) = store.next_job() {
+            if let Work::Writes(together) = &job.0 {
+                writes.push(together.len());
+            }
+            store.job_done(id, Output::Done);
+        }
+        assert_eq!(writes, [256, 44], "a block each");
+    }
+
+    #[test]
+    fn seals_and_cuts_leave_places_to_each_other() {
+        const FIND: &str = "find where to truncate";
+        // One that is not urgent, and more than there are places.
+        for seals in [1, 3 * FLUSHES_MAX] {
+            let mut store = store();
+            let parts: Vec<_> =
+                (0..20 + seals).map(|at| open(&mut store, at as i32, LogSettings::default())).collect();
+            let (cut, rolled) = parts.split_at(20);
+            for ix in cut {
+                store.append(*ix, &batch(1, 10), 0, 1);
+                assert!(store.truncate(*ix, 0));
+            }
+            let mut out = take_jobs(&mut store);
+            for ix in rolled {
+                store.append(*ix, &batch(1, 10), 0, 1);
+                store.roll(*ix);
+            }
+            commit_last(&mut store);
+            out.extend(take_jobs(&mut store));
+            // One job writes all of them. Each is sealed by one of its own.
+            for name in [FIND, "write segments"].into_iter().chain([FIND; FLUSHES_MAX]) {
+                let at = out.iter().position(|job| job.1 == name).unwrap();
+                let output = if name == FIND { Output::Damaged(String::new()) } else { Output::Done };
+                store.job_done(out.remove(at).0, output);
+                out.extend(take_jobs(&mut store));
+            }
+            store.check();
+            let count = |name: &str| out.iter().filter(|job| job.1 == name).count();
+            let expected = seals.min(FLUSHES_MAX - 1);
+            assert_eq!(count("seal segment"), expected, "{out:?}");
+            assert_eq!(count(FIND), FLUSHES_MAX - expected, "{out:?}");
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! The open partitions of a shard, by handle and by key.
+
+use super::PartitionIx;
+use crate::PartitionKey;
+use crate::partition::PartitionLog;
+use hashbrown::HashMap;
+use std::ops::{Index, IndexMut};
+
+/// Idempotent producers that all partitions together remember for as long as they may: a checkpoint captures those of every
+/// partition that changed in one go, and nothing else is done meanwhile.
+pub(super) const PRODUCERS_TOGETHER_MAX: usize = 100_000;
+/// For how long they remember them at least where there are more, ms. Clients send a batch again for two minutes by default.
+pub(super) const PRODUCERS_KEPT_MS: u64 = 600_000;
+
+/// A deleted log loses its key at once, and keeps its handle until its files are removed. Indexing panics after that.
+#[derive(Default)]
+pub(super) struct Logs {
+    /// By handle. Slots are never reused, so they are boxed: an empty one costs one word.
+    slots: Vec<Option<Box<PartitionLog>>>,
+    by_key: HashMap<PartitionKey, PartitionIx, foldhash::fast::RandomState>,
+}
+
+impl Logs {
+    pub fn insert(&mut self, log: PartitionLog) -> PartitionIx {
+        let ix = PartitionIx(u32::try_from(self.slots.len()).expect("partitions of a shard are bounded"));
+        assert!(self.by_key.insert(log.key, ix).is_none(), "a partition is opened once");
+        self.slots.push(Some(Box::new(log)));
+        ix
+    }
+
+    /// Forgets the key of a deleted log.
+    pub fn remove_key(&mut self, key: &PartitionKey) {
+        self.by_key.remove(key);
+    }
+
+    /// Drops a log whose files are removed.
+    pub fn remove(&mut self, ix: PartitionIx) {
+        assert!(self.slots[ix.0 as usize].take().is_some(), "a log is removed once");
+    }
+
+    pub fn find(&self, key: &PartitionKey) -> Option<PartitionIx> {
+        self.by_key.get(key).copied()
+    }
+
+    #[inline]
+    pub fn get(&self, ix: PartitionIx) -> Option<&PartitionLog> {
+        self.slots[ix.0 as usize].as_deref()
+    }
+
+    #[inline]
+    pub fn get_mut(&mut self, ix: PartitionIx) -> Option<&mut PartitionLog> {
+        self.slots[ix.0 as usize].as_deref_mut()
+    }
+
+    /// The log, unless it is deleted.
+    #[inline]
+    pub fn live(&self, ix: PartitionIx) -> Option<&PartitionLog> {
+        self.get(ix).filter(|log| log.deleted.is_none())
+    }
+
+    /// The log, unless it is deleted.
+    #[inline]
+    pub fn live_mut(&mut self, ix: PartitionIx) -> Option<&mut PartitionLog> {
+        self.get_mut(ix).filter(|log| log.deleted.is_none())
+    }
+
+    /// The number of logs that are not deleted.
+    pub fn live_count(&self) -> usize {
+        self.by_key.len()
+    }
+
+    /// Every handle that was ever issued.
+    pub fn handles(&self) -> impl Iterator<Item = PartitionIx> {
+        (0..self.slots.len()).map(|at| PartitionIx(at as u32))
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &PartitionLog> {
+        self.slots.iter().filter_map(Option::as_deref)
+    }
+
+    /// See [`Store::expire_producers`](super::Store::expire_producers).
+    pub fn expire_producers(&mut self, now_ms: u64, expiration_ms: u64) {
+        let mut silent_ms = expiration_ms;
+        loop {
+            for log in self.slots.iter_mut().flatten() {
+                log.state.keep_transactional_producers();
+                log.state.producers.expire(now_ms, silent_ms);
+            }
+            let left: usize = self.iter().map(|log| log.state.producers.len()).sum();
+            if left <= PRODUCERS_TOGETHER_MAX || silent_ms <= PRODUCERS_KEPT_MS {
+                return;
+            }
+            silent_ms = (silent_ms / 2).max(PRODUCERS_KEPT_MS);
+        }
+    }
+
+    #[cfg(test)]
+    pub fn table_bytes(&self) -> usize {
+        size_of_val(&self.slots[..])
+    }
+}
+
+impl Index<PartitionIx> for Logs {
+    type Output = PartitionLog;
+
+    #[inline]
+    fn index(&self, ix: PartitionIx) -> &PartitionLog {
+        self.get(ix).expect("the handle of a partition that is there")
+    }
+}
+
+impl IndexMut<PartitionIx> for Logs {
+    #[inline]
+    fn index_mut(&mut self, ix: PartitionIx) -> &mut PartitionLog {
+        self.get_mut(ix).expect("the handle of a partition that is there")
+    }
+}

@@ -1,0 +1,323 @@
+//! What a shard keeps for one data directory. An LSN and a job id have a meaning only within their volume.
+//!
+//! Each part owns its queue and its rules. [`Volume`] runs the parts in order and passes results between them.
+
+mod completion;
+
+use super::cycle::Cycle;
+use super::direct::DirectWrites;
+use super::flush::{Flushes, Pressure};
+use super::format::FormatGate;
+use super::jobs::{Jobs, Out};
+use super::last_block::LastBlocks;
+use super::logs::Logs;
+use super::removal::{Conditions, Removals};
+use super::space::Space;
+use super::truncate::Truncations;
+use super::{Event, PartitionIx, STATE_DURABLE_AFTER_MS, ShardState, StoreSettings, StoreState};
+use crate::batch::Checked;
+use crate::job::{Work, use_id};
+use crate::layout;
+use crate::mutant::{self, Mutant};
+use crate::partition::{Appended, DirectLimits, PartitionLog};
+use crate::wal::writer::{CommitBuffer, Submission, WalWriter};
+use crate::wal::{Frame, Lsn, mutant as wal_mutant};
+use std::collections::VecDeque;
+
+/// Bytes of a segment of which nothing is left to be read, from which on its room is given back at once. Less can wait for the next
+/// check of retention: a stream processor deletes what it has read every few seconds.
+const ROOM_AT_ONCE: u64 = 1 << 20;
+
+/// An append whose commit is not durable.
+struct Pending {
+    lsn: Lsn,
+    partition: PartitionIx,
+    segment: i64,
+    position: u64,
+    end: i64,
+    max_timestamp: i64,
+    /// The batch's size if it is written directly, otherwise 0.
+    direct_bytes: u64,
+}
+
+pub(super) struct Volume<B> {
+    shard_id: u32,
+    pub wal: WalWriter<B>,
+    /// In LSN order.
+    pending: VecDeque<Pending>,
+    /// Since when the WAL has been idle with a durable LSN that is not on the disk.
+    idle_since: Option<u64>,
+    pub cycle: Cycle,
+    pub space: Space,
+    pub format: FormatGate,
+    pub jobs: Jobs,
+    pub flushes: Flushes,
+    pub direct: DirectWrites,
+    pub truncations: Truncations,
+    pub removals: Removals,
+    pub last_blocks: LastBlocks,
+}
+
+impl<B: CommitBuffer> Volume<B> {
+    pub fn new(settings: &StoreSettings, state: StoreState) -> Volume<B> {
+        Volume {
+            shard_id: state.shard,
+            wal: WalWriter::new(settings.wal, state.first_file),
+            pending: VecDeque::new(),
+            idle_since: None,
+            cycle: Cycle::new(settings, state),
+            space: Space::new(settings),
+            format: FormatGate::default(),
+            jobs: Jobs::default(),
+            flushes: Flushes::new(settings.write_bytes),
+            direct: DirectWrites::new(),
+            truncations: Truncations::default(),
+            removals: Removals::default(),
+            last_blocks: LastBlocks::default(),
+        }
+    }
+
+    pub fn wal_path(&self, file: u32) -> String {
+        layout::wal_file(self.wal.generation(), self.shard_id, file)
+    }
+
+    /// Applies a frame that changes no segment to a log, and appends it to the WAL.
+    pub fn log_frame(&mut self, ix: PartitionIx, log: &mut PartitionLog, frame: &Frame<'_>) -> Lsn {
+        self.cycle.note_dirty(ix, log);
+        log.log_frame(&mut self.wal, frame)
+    }
+
+    pub fn append(
+        &mut self,
+        shard: &mut ShardState,
+        ix: PartitionIx,
+        batch: &Checked<'_>,
+        leader_epoch: i32,
+        wall_ms: i64,
+    ) -> Appended {
+        let (log, size) = (&mut shard.logs[ix], batch.info.size as u64);
+        log.roll_for(&batch.info, wall_ms);
+        let is_direct = self.direct.admit(log, size) && self.prepare_direct(ix, log, size);
+        let (appended, taken) =
+            log.append(&mut self.wal, &mut shard.memory.spares, batch, leader_epoch, wall_ms, is_direct);
+        self.space.appended(size);
+        self.pending.push_back(Pending {
+            lsn: appended.lsn,
+            partition: ix,
+            segment: log.active.base,
+            position: log.active.bytes,
+            end: log.active.end,
+            max_timestamp: batch.info.max_timestamp,
+            direct_bytes: if is_direct { size } else { 0 },
+        });
+        self.cycle.note_dirty(ix, log);
+        if mutant::on(Mutant::AcknowledgeAtAppend) {
+            log.durable_end = log.active.end;
+            shard.events.push_back(Event::Durable(ix));
+        }
+        if is_direct {
+            self.direct.on_appended(log, appended.lsn);
+        }
+        if taken > 0 {
+            shard.memory.charge(ix, log, taken);
+            shard.evict(ix);
+        }
+        appended
+    }
+
+    /// Returns whether the log's segment is ready for a direct batch, and begins a run for it if the segment has none.
+    fn prepare_direct(&mut self, ix: PartitionIx, log: &mut PartitionLog, size: u64) -> bool {
+        let limits = DirectLimits {
+            preallocation_max: self.space.preallocation_max(self.direct.shares()),
+            covered: self.cycle.covered(),
+            durable: self.wal.durable(),
+        };
+        let is_direct = log.prepare_direct(size, &limits);
+        if log.active.direct.wanted_allocation.is_some() {
+            self.flushes.resume(ix, log);
+        }
+        if is_direct && log.active.direct_run_bytes() == 0 {
+            self.direct.begin_run(ix, log.active.base, &mut self.wal);
+        }
+        is_direct
+    }
+
+    pub fn roll(&mut self, ix: PartitionIx, log: &mut PartitionLog) {
+        if log.active.bytes > 0 && log.truncation.is_none() {
+            log.roll_now(&mut self.wal);
+            self.cycle.note_dirty(ix, log);
+            self.flushes.enqueue(ix, log);
+        }
+    }
+
+    pub fn advance_start(&mut self, shard: &mut ShardState, ix: PartitionIx, start: i64) -> Lsn {
+        let log = &mut shard.logs[ix];
+        if start >= log.end() && (log.active.bytes >= ROOM_AT_ONCE || log.is_offline()) {
+            self.roll(ix, log);
+        }
+        let (lsn, gone, freed) = log.advance_start(&mut self.wal, start);
+        shard.memory.release(freed);
+        self.cycle.note_dirty(ix, log);
+        self.removals.remove_later(lsn, ix, gone);
+        lsn
+    }
+
+    pub fn delete(&mut self, shard: &mut ShardState, ix: PartitionIx) -> Lsn {
+        let log = &mut shard.logs[ix];
+        let lsn = self.log_frame(ix, log, &Frame::Delete);
+        self.space.settled(log.pending_bytes());
+        log.deleted = Some(lsn);
+        // Direct writes still need the tail: a crash may keep their frames and lose the deletion.
+        if !log.has_direct_batches() {
+            shard.memory.release(log.tail.clear());
+        }
+        self.direct.partition_deleted(log);
+        self.removals.delete_later(lsn, ix);
+        lsn
+    }
+
+    /// The next commit to write.
+    pub fn next_commit(&mut self) -> Option<Submission<B>> {
+        let submission = self.wal.submit()?;
+        self.idle_since = None;
+        Some(submission)
+    }
+
+    /// Turns what is due into jobs, within the limits.
+    pub fn plan_jobs(&mut self, shard: &mut ShardState) {
+        self.direct.plan(&mut shard.logs, &mut self.wal, &mut self.jobs);
+        self.plan_wal_file(shard);
+        while let Some((capacity, count)) = shard.memory.spares.ask() {
+            self.jobs.start(Work::PrepareChunks { capacity, count }, Out::PrepareChunks);
+        }
+        self.plan_flushes(shard);
+        self.cycle.plan(&mut shard.logs, &mut self.wal, &mut self.jobs, self.truncations.partitions());
+        // There is one at a time.
+        if let Some(file) = self.wal.surplus_file() {
+            self.jobs.start(Work::RemoveWal { path: self.wal_path(file), file }, Out::RemoveWal(file));
+        }
+        self.plan_removals(&mut shard.logs);
+        let is_in_use = |ix| self.last_blocks.is_loading(ix) || self.removals.has_segments_of(ix);
+        for (ix, progress) in self.truncations.plan(&mut shard.logs, &mut self.wal, &mut self.jobs, is_in_use)
+        {
+            self.on_truncation(shard, ix, progress);
+        }
+    }
+
+    fn plan_wal_file(&mut self, shard: &mut ShardState) {
+        if self.jobs.is_disk_full() {
+            return;
+        }
+        // Only a checkpoint frees room in the WAL, so the frames that it waits for get room beyond the limit. They are
+        // bounded by what was appended when it began.
+        let beyond_limit = self.wal.is_stalled()
+            && (self.cycle.waits_for_commit(self.wal.durable()) || self.awaits_direct_batches(&shard.logs));
+        if let Some(request) = self.wal.wants_file(use_id(shard.random.draw()), beyond_limit) {
+            let path = self.wal_path(request.file);
+            self.jobs.start(Work::PrepareWal { path, request }, Out::PrepareWal(request));
+        }
+    }
+
+    /// Whether a checkpoint or a truncation waits for the commit of a direct batch. No checkpoint covers a partition that
+    /// waits for its truncation.
+    fn awaits_direct_batches(&self, logs: &Logs) -> bool {
+        let is_awaited = |ix: PartitionIx| {
+            let log = &logs[ix];
+            log.deleted.is_none() && (log.is_before_cut() || !log.capture_is_written())
+        };
+        self.pending.iter().any(|append| append.direct_bytes > 0 && is_awaited(append.partition))
+            && !wal_mutant::on(wal_mutant::Mutant::NoRoomForDirectFrames)
+    }
+
+    fn plan_flushes(&mut self, shard: &mut ShardState) {
+        if self.jobs.is_disk_full() {
+            return;
+        }
+        if self.flushes.has_waiting() {
+            let pressure = Pressure {
+                is_memory_short: shard.memory.is_over_limit(),
+                is_disk_idle: (self.wal.is_idle() && !self.wal.has_unstated()) || self.wal.is_stalled(),
+                is_checkpoint_late: self.wal.used_bytes() > self.checkpoint_due_bytes() / 2 * 3,
+                has_truncations: !self.truncations.partitions().is_empty(),
+                preallocation_max: self.space.preallocation_max(shard.logs.live_count()),
+            };
+            self.flushes.plan(&mut shard.logs, &mut self.jobs, &pressure);
+        }
+        self.flushes.rest_if_idle(&self.jobs);
+    }
+
+    fn plan_removals(&mut self, logs: &mut Logs) {
+        if self.removals.is_empty() || self.cycle.is_syncing() {
+            return;
+        }
+        let conditions = Conditions {
+            durable: self.wal.durable(),
+            writes_wait: !self.jobs.is_disk_full() && self.flushes.has_waiting(),
+            wal_wants_room: self.wal.is_stalled() || self.wal.used_bytes() >= self.space.checkpoint_bytes(),
+            last_blocks: &self.last_blocks,
+        };
+        self.removals.plan(logs, &mut self.jobs, &conditions);
+    }
+
+    /// Begins a checkpoint, unless one is in progress.
+    pub fn begin_checkpoint(&mut self, shard: &mut ShardState) {
+        if self.cycle.is_active() {
+            return;
+        }
+        shard.memory.release_quiet(&mut shard.logs, self.cycle.take_quiet());
+        self.direct.checkpoint_begins();
+        let (truncating, last_lsn) = (self.truncations.partitions(), self.wal.next_lsn() - 1);
+        self.cycle.begin(&mut shard.logs, &mut self.flushes, truncating, last_lsn, shard.now_ms);
+    }
+
+    fn checkpoint_due_bytes(&self) -> u64 {
+        self.space.checkpoint_due_bytes(self.cycle.dirty().len())
+    }
+
+    fn checkpoint_deadline(&self, now_ms: u64) -> Option<u64> {
+        if self.cycle.is_active() || !self.cycle.is_dirty() {
+            return None;
+        }
+        if self.wal.is_stalled() {
+            return Some(now_ms);
+        }
+        let is_large = self.wal.used_bytes() >= self.checkpoint_due_bytes()
+            || self.direct.wants_checkpoint(self.space.checkpoint_bytes());
+        Some(self.cycle.due_ms(is_large))
+    }
+
+    pub fn tick(&mut self, shard: &mut ShardState) {
+        let now_ms = shard.now_ms;
+        self.jobs.tick(now_ms);
+        if !self.wal.is_idle() || !self.wal.has_unstated() {
+            self.idle_since = None;
+        } else if now_ms >= *self.idle_since.get_or_insert(now_ms) + STATE_DURABLE_AFTER_MS {
+            self.wal.state_durable();
+        }
+        if self.checkpoint_deadline(now_ms).is_some_and(|due_ms| now_ms >= due_ms) {
+            self.begin_checkpoint(shard);
+        }
+    }
+
+    pub fn next_deadline(&self, now_ms: u64) -> Option<u64> {
+        let state = if self.wal.is_idle() && self.wal.has_unstated() {
+            Some(self.idle_since.unwrap_or(now_ms) + STATE_DURABLE_AFTER_MS)
+        } else {
+            None
+        };
+        [state, self.jobs.next_deadline(), self.checkpoint_deadline(now_ms)].into_iter().flatten().min()
+    }
+
+    pub fn check(&self, logs: &Logs) {
+        self.wal.check();
+        self.direct.check(logs, self.wal.durable());
+        for log in logs.iter().filter(|log| log.deleted.is_none()) {
+            log.check();
+            if let Some(dirty) = log.dirty {
+                assert!(dirty > self.cycle.covered(), "what is covered is not dirty");
+            }
+        }
+        self.jobs.check();
+        assert!(self.pending.iter().zip(self.pending.iter().skip(1)).all(|(a, b)| a.lsn < b.lsn));
+    }
+}

@@ -1,0 +1,151 @@
+//! The methods that change one log.
+
+#[cfg(doc)]
+use super::Event;
+use super::{Appended, LogSettings, PartitionIx, Store};
+use crate::batch::{BatchInfo, Checked};
+use crate::partition::Target;
+use crate::wal::writer::CommitBuffer;
+use crate::wal::{Frame, Lsn};
+
+impl<B: CommitBuffer> Store<B> {
+    /// Changes a partition's settings, from the next append on.
+    pub fn configure(&mut self, ix: PartitionIx, settings: LogSettings) {
+        self.log_mut(ix).settings = settings;
+    }
+
+    /// Whether the next append must wait; starts reading the last block back where that is missing.
+    /// [`Event::BlockLoaded`] follows then, or [`Event::Offline`]. Where it waits for a truncation, [`Event::Truncated`]
+    /// follows, or [`Event::TruncationFailed`]. One to a partition that [is offline](Self::is_offline) waits for ever.
+    pub fn must_wait(&mut self, ix: PartitionIx) -> bool {
+        if self.log(ix).truncation.is_some() || self.log(ix).is_offline() {
+            return true;
+        }
+        if !self.log(ix).needs_block() {
+            return false;
+        }
+        self.read_last_block(ix);
+        true
+    }
+
+    /// Reads the last block of an [offline](Self::is_offline) partition again. If that succeeds, it takes appends again.
+    #[doc(hidden)]
+    pub fn retry_offline(&mut self, ix: PartitionIx) {
+        if self.log(ix).is_offline() && self.log(ix).truncation.is_none() {
+            self.read_last_block(ix);
+        }
+    }
+
+    fn read_last_block(&mut self, ix: PartitionIx) {
+        self.volume.last_blocks.load(ix, &self.shard.logs[ix], &mut self.volume.jobs);
+    }
+
+    /// Whether a log may use format 8 now. If not, the store [wants](Self::wants_format_8) it.
+    #[doc(hidden)]
+    pub fn request_format_8(&mut self, ix: PartitionIx) -> bool {
+        self.volume.format.request(ix, &self.shard.logs[ix])
+    }
+
+    /// Whether the append of a batch must wait for the format.
+    #[doc(hidden)]
+    pub fn must_wait_for_format(&mut self, ix: PartitionIx, info: &BatchInfo) -> bool {
+        (info.is_emptied() || (info.is_transactional() && !info.is_control())) && !self.request_format_8(ix)
+    }
+
+    /// Appends a batch. [`must_wait`](Self::must_wait) said no just before.
+    pub fn append(
+        &mut self,
+        ix: PartitionIx,
+        batch: &Checked<'_>,
+        leader_epoch: i32,
+        wall_ms: i64,
+    ) -> Appended {
+        self.volume.append(&mut self.shard, ix, batch, leader_epoch, wall_ms)
+    }
+
+    /// Notes that leader epoch `epoch` begins at the log's end, before it has a record. Returns the frame to wait for
+    /// before anybody is told; none where the epoch has begun already. An epoch below the log's latest is never begun.
+    pub fn start_epoch(&mut self, ix: PartitionIx, epoch: i32) -> Option<Lsn> {
+        assert!(self.log(ix).truncation.is_none(), "a log that is being cut has no leader here");
+        let log = &mut self.shard.logs[ix];
+        let lsn = log.start_epoch(&mut self.volume.wal, epoch)?;
+        self.volume.cycle.note_dirty(ix, log);
+        Some(lsn)
+    }
+
+    /// Notes the high watermark, which lies in the log and only moves forward, but for a truncation, which lowers it to
+    /// the log's new end. Each one noted is a frame in the log: the caller says how often. Returns that frame; none
+    /// where the watermark is not above the one noted before.
+    pub fn note_high_watermark(&mut self, ix: PartitionIx, offset: i64) -> Option<Lsn> {
+        let log = &mut self.shard.logs[ix];
+        let lsn = log.note_high_watermark(&mut self.volume.wal, offset)?;
+        self.volume.cycle.note_dirty(ix, log);
+        Some(lsn)
+    }
+
+    /// Notes whether records may count before they are durable. Until that is durable they may not, where they did not
+    /// before; and as long as it is not, a crash leaves the log as one where they did. Nothing happens while the log is
+    /// being cut.
+    pub fn note_in_memory(&mut self, ix: PartitionIx, counts: bool) {
+        let log = &mut self.shard.logs[ix];
+        if log.state.in_memory.is_some() != counts && log.truncation.is_none() {
+            self.volume.log_frame(ix, log, &Frame::InMemory { counts });
+        }
+    }
+
+    /// Starts a new segment, so that the old one can be deleted by retention. Nothing happens to an empty one, nor
+    /// while the log is being cut.
+    pub fn roll(&mut self, ix: PartitionIx) {
+        self.volume.roll(ix, &mut self.shard.logs[ix]);
+    }
+
+    /// Moves the log start offset forward and lets go of the segments below it. Returns the frame to wait for
+    /// before anybody is told. A log of which nothing is left goes on in a new segment where the old one takes much room, or
+    /// the log was [offline](Self::is_offline).
+    pub fn advance_start(&mut self, ix: PartitionIx, start: i64) -> Lsn {
+        self.volume.advance_start(&mut self.shard, ix, start)
+    }
+
+    /// Deletes a partition: logged first, removed once that is durable. The handle is dead from now on, and the key
+    /// is never opened again.
+    pub fn delete(&mut self, ix: PartitionIx) -> Lsn {
+        let key = self.log(ix).key;
+        self.shard.logs.remove_key(&key);
+        self.volume.delete(&mut self.shard, ix)
+    }
+
+    /// Cuts the log so that only batches wholly below `to` stay; `to` is at least the log start. Should the log start
+    /// lie inside a batch that goes, nothing stays and the log goes on at its start.
+    ///
+    /// Returns whether there is anything to cut: if so, [`Event::Truncated`] follows once the cut is durable, or
+    /// [`Event::TruncationFailed`]. Until then [`must_wait`](Self::must_wait) says that appending must wait, the
+    /// log's end is where it was until the cut is logged, and what is read beyond `to` may be gone at any time.
+    ///
+    /// # Panics
+    /// When another truncation of the partition is under way.
+    pub fn truncate(&mut self, ix: PartitionIx, to: i64) -> bool {
+        assert!(to >= self.log(ix).state.start, "nothing below the log start is cut: it restarts there");
+        if to >= self.log(ix).end() {
+            return false;
+        }
+        self.volume.truncations.request(ix, &mut self.shard.logs[ix], Target::Below(to));
+        true
+    }
+
+    /// Drops all of the log and lets it go on at `start`: for a follower that has nothing of its leader's log. Only this
+    /// takes the log start back: where it lay inside a batch of the leader's, the log begins anew with that batch.
+    /// [`Event::Truncated`] follows as for [`truncate`](Self::truncate).
+    ///
+    /// # Panics
+    /// When a truncation of the partition is under way.
+    pub fn restart_at(&mut self, ix: PartitionIx, start: i64) {
+        self.volume.truncations.request(ix, &mut self.shard.logs[ix], Target::Restart(start));
+    }
+
+    /// Says that the segment with this offset is damaged, before a truncation that removes it for that: its file is kept
+    /// in `stray/damaged/`, one for each partition.
+    pub fn keep_damaged(&mut self, ix: PartitionIx, offset: i64) {
+        let segment = self.segment_start(ix, offset);
+        self.log_mut(ix).damaged = Some(segment);
+    }
+}
