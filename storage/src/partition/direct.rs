@@ -175,7 +175,7 @@ impl PartitionLog {
             segment.direct.is_linked = true;
             segment.allocated = segment.allocated.max(allocated);
         } else {
-            self.direct.paused_until = self.last_lsn;
+            self.direct.paused_until = self.coverage.last_lsn;
         }
     }
 

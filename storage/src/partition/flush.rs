@@ -60,6 +60,7 @@ impl PartitionLog {
         }
         let full = self.tail.full_until(active.base, active.durable);
         let captured = self
+            .coverage
             .capture
             .as_ref()
             .filter(|c| c.active.base == active.base)
@@ -138,13 +139,13 @@ impl PartitionLog {
     pub fn write_done(&mut self, base: i64, to: u64, allocated: u64, done: bool) {
         assert!(self.flushing, "a write was out");
         self.flushing = false;
-        self.has_folder |= done;
+        self.directory.exists |= done;
         let mut open = self.rolled.iter_mut().chain([&mut self.active]);
         // Deleting everything may have dropped the segment meanwhile.
         let Some(segment) = open.find(|s| s.base == base) else { return };
         segment.direct.is_written_in_background = false;
         if done {
-            self.new_files |= segment.written == 0;
+            self.directory.has_new_files |= segment.written == 0;
             segment.written = to;
             segment.snapshot = Vec::new();
             segment.allocated = segment.allocated.max(allocated);
@@ -162,7 +163,7 @@ impl PartitionLog {
 
     /// Whether everything that the capture names is in the files.
     pub fn capture_is_written(&self) -> bool {
-        let Some(capture) = &self.capture else { return true };
+        let Some(capture) = &self.coverage.capture else { return true };
         if self.is_cutting_files() {
             return false;
         }

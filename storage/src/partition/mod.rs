@@ -9,6 +9,7 @@
 //! ```
 
 mod cleaning;
+mod coverage;
 mod direct;
 mod flush;
 mod segment;
@@ -27,9 +28,11 @@ use crate::random::SplitMix;
 use crate::wal::writer::{CommitBuffer, WalWriter};
 use crate::wal::{Frame, Lsn};
 use cleaning::Cleaning;
+use coverage::Coverage;
 use direct::DirectLog;
 use std::collections::VecDeque;
 
+pub(crate) use coverage::Capture;
 pub(crate) use direct::{DIRECT_BATCH_BYTES_MIN, DirectLimits};
 pub(crate) use flush::{FlushStep, Piece};
 pub(crate) use segment::OpenSegment;
@@ -76,17 +79,30 @@ pub struct Appended {
     pub lsn: Lsn,
 }
 
-/// What a checkpoint will say of a partition once the bytes it names are synced.
-pub(crate) struct Capture {
-    pub lsn: Lsn,
-    pub log_start: i64,
-    pub high_watermark: i64,
-    pub in_memory: bool,
-    pub active: SegmentState,
-    pub epochs: Vec<u8>,
-    pub producers: Vec<u8>,
-    /// See [`Cleaning::changes`].
-    pub cleaning_changes: u64,
+/// Which of the store's queues hold a log, so that none holds it twice.
+#[derive(Default)]
+pub(crate) struct Queues {
+    pub flush: bool,
+    pub checkpoint: bool,
+    pub eviction: bool,
+}
+
+/// What is known of a partition's directory.
+pub(crate) struct Directory {
+    pub exists: bool,
+    /// Its entries in the parent directories are synced.
+    pub is_durable: bool,
+    /// A file was created in it since it was last synced.
+    pub has_new_files: bool,
+}
+
+/// Known damage in a log's files.
+#[derive(Default)]
+pub(crate) struct Damage {
+    /// The base offset of the damaged segment that the next truncation removes.
+    pub segment: Option<i64>,
+    /// A segment's base offset, and the position whose block could not be read back.
+    pub last_block: Option<(i64, u64)>,
 }
 
 /// The log of an open partition.
@@ -99,8 +115,6 @@ pub(crate) struct PartitionLog {
     pub durable_end: i64,
     /// A truncation that is under way.
     pub truncation: Option<Truncation>,
-    /// The next truncation is for this segment, which is damaged.
-    pub damaged: Option<i64>,
     /// Truncations since the start of the process: what was known of files before one is not true after it.
     pub cuts: u64,
     /// Segments below the log start whose files are not removed yet. Checkpoints name them, so that a crash
@@ -114,28 +128,12 @@ pub(crate) struct PartitionLog {
     pub cleaning: Cleaning,
     /// For each segment's share of `segment.jitter.ms`.
     random: SplitMix,
-    /// First frame that no checkpoint covers.
-    pub dirty: Option<Lsn>,
-    pub last_lsn: Lsn,
-    pub capture: Option<Capture>,
-    /// First frame after the capture.
-    pub after_capture: Option<Lsn>,
+    pub coverage: Coverage,
     /// Whether a write or seal of this partition is out.
     pub flushing: bool,
-    /// Whether it stands in the flush queue.
-    pub queued: bool,
-    /// Whether it stands in the list of those that changed since the last checkpoint.
-    pub listed: bool,
-    /// Whether it stands in the eviction queue.
-    pub evictable: bool,
-    /// Whether its folder is known to exist.
-    pub has_folder: bool,
-    /// Whether its folder's entries in the folders above are known to be synced.
-    pub folder_synced: bool,
-    /// Whether a file was made in its folder since that was synced.
-    pub new_files: bool,
-    /// The block before this place, of a segment with this base offset, could not be read back.
-    pub lost_block: Option<(i64, u64)>,
+    pub queues: Queues,
+    pub directory: Directory,
+    pub damage: Damage,
     /// Deleted: nothing more is appended, its files go once the frame that says so is durable.
     pub deleted: Option<Lsn>,
 }
@@ -159,16 +157,14 @@ impl PartitionLog {
             active.snapshot = truncate::encoded_producers(&log_state.producers);
         }
         let sealed = state.segments[..state.segments.len() - 1].iter().copied().collect();
+        let has_files = at.bytes > 0 || state.segments.len() > 1;
         PartitionLog {
             key: state.key,
             settings,
             state: log_state,
             durable_end: at.end,
             truncation: None,
-            damaged: None,
             cuts: 0,
-            has_folder: at.bytes > 0 || state.segments.len() > 1,
-            folder_synced: at.bytes > 0 || state.segments.len() > 1,
             dropped: Vec::new(),
             sealed,
             rolled: VecDeque::new(),
@@ -177,16 +173,11 @@ impl PartitionLog {
             direct: DirectLog::default(),
             cleaning: Cleaning::default(),
             random,
-            dirty: None,
-            last_lsn: 0,
-            capture: None,
-            after_capture: None,
+            coverage: Coverage::default(),
             flushing: false,
-            queued: false,
-            listed: false,
-            evictable: false,
-            new_files: false,
-            lost_block: None,
+            queues: Queues::default(),
+            directory: Directory { exists: has_files, is_durable: has_files, has_new_files: false },
+            damage: Damage::default(),
             deleted: None,
         }
     }
@@ -211,7 +202,7 @@ impl PartitionLog {
     /// Whether nothing can be appended: the block to append behind cannot be read. All of the log is in files and
     /// synced then, and checkpoints go on naming it. It is over once the log goes on elsewhere, after a cut or a roll.
     pub fn is_offline(&self) -> bool {
-        self.lost_block == Some((self.active.base, self.active.bytes)) && self.needs_block()
+        self.damage.last_block == Some((self.active.base, self.active.bytes)) && self.needs_block()
     }
 
     /// Applies a frame to the state and appends it to the WAL. The caller updates the segments.
@@ -230,15 +221,10 @@ impl PartitionLog {
             panic!("{}: a new frame breaks the rule that {rule}", self.key);
         }
         if is_left_out_by_mutant(frame) {
-            return self.last_lsn;
+            return self.coverage.last_lsn;
         }
         let lsn = wal.append_frame(&self.key, frame, direct_bytes);
-        assert!(lsn > self.last_lsn, "LSNs of a partition ascend");
-        self.dirty.get_or_insert(lsn);
-        if self.capture.is_some() {
-            self.after_capture.get_or_insert(lsn);
-        }
-        self.last_lsn = lsn;
+        self.coverage.on_frame(lsn);
         lsn
     }
 
@@ -410,61 +396,6 @@ impl PartitionLog {
             .unwrap_or(self.active.base)
     }
 
-    /// Remembers what the next checkpoint says of this partition.
-    pub fn take_capture(&mut self) {
-        assert!(self.capture.is_none(), "one checkpoint at a time");
-        self.after_capture = None;
-        let no_aborts_below = self.state.start.max(self.state.compaction.clean_offset);
-        self.cleaning
-            .on_replaced(self.state.transactions.aborted.expire_files(&self.key, no_aborts_below), 0);
-        self.active.wants_image = block_floor(self.active.bytes) != self.active.bytes;
-        self.capture = Some(Capture {
-            lsn: self.last_lsn,
-            log_start: self.state.start,
-            high_watermark: if mutant::on(Mutant::WatermarkNotInCheckpoint) {
-                self.state.start
-            } else {
-                self.state.high_watermark
-            },
-            in_memory: self.state.in_memory.is_some(),
-            active: self.active.state(),
-            cleaning_changes: self.cleaning.changes,
-            epochs: PartitionState::encode_epochs(
-                &self.state.epochs,
-                &self.state.compaction,
-                &self.state.transactions,
-            ),
-            producers: encoded(|out| self.state.producers.snapshot(out)),
-        });
-    }
-
-    /// The checkpoint's entry, once the captured bytes are synced.
-    pub fn captured_state(&self) -> Option<PartitionState> {
-        let capture = self.capture.as_ref()?;
-        let sealed = self.dropped.iter().chain(&self.sealed);
-        let mut segments: Vec<_> = sealed.filter(|s| s.base < capture.active.base).copied().collect();
-        segments.push(capture.active);
-        Some(PartitionState {
-            key: self.key,
-            applied: capture.lsn,
-            log_start: capture.log_start,
-            high_watermark: capture.high_watermark,
-            in_memory: capture.in_memory,
-            segments,
-            epochs: capture.epochs.clone(),
-            producers: capture.producers.clone(),
-        })
-    }
-
-    /// The checkpoint with the captured state is on the disk.
-    pub fn capture_is_safe(&mut self) {
-        let captured = self.capture.take().map(|capture| capture.active);
-        if let Some(captured) = captured.filter(|captured| captured.base == self.active.base) {
-            self.active.note_checkpoint(captured.bytes, self.settings.segment_bytes);
-        }
-        self.dirty = self.after_capture.take();
-    }
-
     /// Asserts what must always hold.
     pub fn check(&self) {
         let (state, active) = (&self.state, &self.active);
@@ -487,7 +418,7 @@ impl PartitionLog {
             );
             assert!(segment.durable <= segment.bytes);
         }
-        assert!(self.dirty.is_none_or(|lsn| lsn <= self.last_lsn));
+        assert!(self.coverage.dirty.is_none_or(|lsn| lsn <= self.coverage.last_lsn));
     }
 }
 

@@ -10,6 +10,13 @@ use crate::index::{SCAN_INTERVAL_BYTES, SPARSE_INTERVAL_BYTES, SegmentIndex};
 /// where its batches lie is about one such part.
 const INDEX_WRITES: u64 = 32;
 
+/// What rolling and retention by age need. The fields are those of [`SegmentState`].
+struct Times {
+    first_timestamp: i64,
+    created_ms: i64,
+    appended_ms: i64,
+}
+
 /// See the module's documentation. Positions are bytes in the segment's file.
 pub(crate) struct OpenSegment {
     /// Offset of its first record; names its file.
@@ -30,10 +37,7 @@ pub(crate) struct OpenSegment {
     pub max_timestamp: i64,
     /// The same of the records that are durable.
     pub durable_max_timestamp: i64,
-    /// As in [`SegmentState`], the three of them.
-    pub first_timestamp: i64,
-    pub created_ms: i64,
-    pub appended_ms: i64,
+    times: Times,
     /// Index of the bytes from `indexed_from` on. What lies before was written by an earlier process and is
     /// indexed from the file where it is needed.
     pub index: SegmentIndex,
@@ -68,9 +72,7 @@ impl OpenSegment {
             allocated: 0,
             max_timestamp: -1,
             durable_max_timestamp: -1,
-            first_timestamp: -1,
-            created_ms: -1,
-            appended_ms: -1,
+            times: Times { first_timestamp: -1, created_ms: -1, appended_ms: -1 },
             index: SegmentIndex::new(base),
             indexed_from: 0,
             checkpointed: 0,
@@ -90,35 +92,35 @@ impl OpenSegment {
             end: self.end,
             bytes: self.bytes,
             max_timestamp: self.max_timestamp,
-            first_timestamp: self.first_timestamp,
-            created_ms: self.created_ms,
-            appended_ms: self.appended_ms,
+            first_timestamp: self.times.first_timestamp,
+            created_ms: self.times.created_ms,
+            appended_ms: self.times.appended_ms,
         }
     }
 
     /// Takes over what is known of the times of the segment that this one goes on with.
     pub fn take_times(&mut self, state: &SegmentState) {
-        self.first_timestamp = state.first_timestamp;
-        (self.created_ms, self.appended_ms) = (state.created_ms, state.appended_ms);
+        let SegmentState { first_timestamp, created_ms, appended_ms, .. } = *state;
+        self.times = Times { first_timestamp, created_ms, appended_ms };
     }
 
     /// Notes the times of a batch that is appended at wall clock `wall_ms`.
     pub fn note_times(&mut self, info: &BatchInfo, wall_ms: i64) {
         if self.bytes == 0 {
-            (self.first_timestamp, self.created_ms) = (info.max_timestamp, wall_ms);
+            (self.times.first_timestamp, self.times.created_ms) = (info.max_timestamp, wall_ms);
         }
         self.max_timestamp = self.max_timestamp.max(info.max_timestamp);
-        self.appended_ms = self.appended_ms.max(wall_ms);
+        self.times.appended_ms = self.times.appended_ms.max(wall_ms);
     }
 
     /// How long it has been open when a batch with this largest timestamp comes, ms: in the time of the records, from
     /// its first batch to this one; by the wall clock only where the first batch has no timestamp. So Kafka counts
     /// (`LogSegment.timeWaitedForRoll`), but a restart does not set the wall clock's share back here.
     pub fn age(&self, max_timestamp: i64, wall_ms: i64) -> i64 {
-        if self.first_timestamp >= 0 {
-            max_timestamp.saturating_sub(self.first_timestamp)
+        if self.times.first_timestamp >= 0 {
+            max_timestamp.saturating_sub(self.times.first_timestamp)
         } else {
-            wall_ms.saturating_sub(self.created_ms)
+            wall_ms.saturating_sub(self.times.created_ms)
         }
     }
 

@@ -53,7 +53,7 @@ impl PartitionLog {
     pub fn holds_files_still(&self) -> bool {
         match &self.truncation {
             None => false,
-            Some(Truncation::Asked(_)) => self.capture.is_none(),
+            Some(Truncation::Asked(_)) => self.coverage.capture.is_none(),
             Some(_) => true,
         }
     }
@@ -128,7 +128,7 @@ impl PartitionLog {
         let max_timestamp = index.max_timestamp();
         let frame = Frame::Truncate { segment, position, end, max_timestamp, producers: &producers };
         let lsn = self.log_truncation(wal, &frame);
-        self.lost_block = None;
+        self.damage.last_block = None;
         self.cuts += 1;
         let files = self.cut_segments(segment, position, end);
         // Where some of what is left is not durable, nothing durable was cut.
@@ -222,7 +222,7 @@ impl PartitionLog {
 
     /// Logs that everything is gone and the log goes on at `start`. Returns as [`cut`](Self::cut).
     pub fn restart<B: CommitBuffer>(&mut self, wal: &mut WalWriter<B>, start: i64) -> (Lsn, CutFiles, usize) {
-        self.lost_block = None;
+        self.damage.last_block = None;
         // New segments may get the names of those below the log start that are not removed yet.
         let sealed = self.dropped.drain(..).chain(self.sealed.drain(..)).map(|s| s.base);
         let open = self.rolled.iter().chain([&self.active]).map(|s| s.base);
@@ -245,7 +245,7 @@ impl PartitionLog {
 
     fn cut_files(&mut self, keep: Option<Keep>, remove: Vec<String>) -> CutFiles {
         let key = self.key;
-        let aside = self.damaged.take().map(|base| Aside {
+        let aside = self.damage.segment.take().map(|base| Aside {
             log: self.state.compaction.segment(base).log_file(&key),
             to: layout::damaged_file(&key, base, 0),
         });

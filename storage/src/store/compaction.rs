@@ -87,7 +87,7 @@ impl<B: CommitBuffer> Store<B> {
     /// Replaces segments with the pass's output. Returns false while a checkpoint has captured the log.
     pub fn install(&mut self, ix: PartitionIx, pass: &mut Pass) -> bool {
         assert!(self.revalidate(ix, pass), "the pass applies to the log");
-        if self.log(ix).capture.is_some() {
+        if self.log(ix).coverage.capture.is_some() {
             return false;
         }
         let (output, log) = (pass.take_output(), self.change_compaction(ix));

@@ -144,7 +144,7 @@ impl Cycle {
 
     #[inline]
     pub fn note_dirty(&mut self, ix: PartitionIx, log: &mut PartitionLog) {
-        if !std::mem::replace(&mut log.listed, true) {
+        if !std::mem::replace(&mut log.queues.checkpoint, true) {
             self.dirty.push(ix);
         }
     }
@@ -288,7 +288,7 @@ impl Cycle {
         }
         for &ix in truncating {
             let log = logs.get_mut(ix).filter(|log| log.is_before_cut());
-            if log.is_some_and(|log| log.capture.take().is_some()) {
+            if log.is_some_and(|log| log.coverage.capture.take().is_some()) {
                 self.kind = Kind::Delta;
             }
         }
@@ -306,20 +306,20 @@ impl Cycle {
             let Some(log) = logs.get_mut(ix) else { continue };
             if log.deleted.is_some() {
                 // Its bytes may not all be written: nothing is said of it before its deletion is.
-                log.capture = None;
+                log.coverage.capture = None;
                 continue;
             }
             // It may have been left out.
-            let Some(capture) = &log.capture else { continue };
+            let Some(capture) = &log.coverage.capture else { continue };
             let base = capture.active.base;
             let mut open = log.rolled.iter_mut().chain([&mut log.active]);
             if let Some(segment) = open.find(|s| s.base == base && s.written > s.synced) {
                 segment.synced = segment.written;
                 files.push(layout::segment_file(&log.key, base));
             }
-            if std::mem::take(&mut log.new_files) {
+            if std::mem::take(&mut log.directory.has_new_files) {
                 partition_dirs.push(layout::partition_dir(&log.key));
-                if !std::mem::replace(&mut log.folder_synced, true) {
+                if !std::mem::replace(&mut log.directory.is_durable, true) {
                     topic_dirs.push(layout::topic_dir(log.key.topic));
                 }
             }
@@ -374,10 +374,7 @@ impl Cycle {
 
     /// Everything below the first frame that will not be in checkpoints, once this one is written.
     fn coverable(&self, logs: &Logs, durable: Lsn) -> Lsn {
-        let first = self.dirty.iter().filter_map(|&ix| {
-            let log = logs.get(ix)?;
-            if log.capture.is_some() { log.after_capture } else { log.dirty }
-        });
+        let first = self.dirty.iter().filter_map(|&ix| logs.get(ix)?.coverage.dirty_after_checkpoint());
         first.min().map_or(durable, |lsn| (lsn - 1).min(durable))
     }
 
@@ -435,9 +432,9 @@ impl Cycle {
         self.removed.retain(|(_, deleted)| *deleted > covered);
         for ix in std::mem::take(&mut self.captured) {
             let Some(log) = logs.get_mut(ix) else { continue };
-            let Some(capture) = &log.capture else { continue };
-            if capture.lsn == log.last_lsn {
-                self.quiet.push((ix, log.last_lsn));
+            let Some(capture) = &log.coverage.capture else { continue };
+            if capture.lsn == log.coverage.last_lsn {
+                self.quiet.push((ix, log.coverage.last_lsn));
             }
             if log.cleaning.on_checkpoint(capture.cleaning_changes) {
                 removals.remove_replaced(ix);
@@ -449,8 +446,8 @@ impl Cycle {
         }
         self.dirty.retain(|ix| {
             let Some(log) = logs.get_mut(*ix) else { return false };
-            log.listed = log.dirty.is_some() || !log.cleaning.is_saved();
-            log.listed
+            log.queues.checkpoint = log.coverage.dirty.is_some() || !log.cleaning.is_saved();
+            log.queues.checkpoint
         });
         self.covered = covered;
         self.phase = Phase::Idle;

@@ -48,7 +48,7 @@ impl Flushes {
     }
 
     pub fn enqueue(&mut self, ix: PartitionIx, log: &mut PartitionLog) {
-        if !std::mem::replace(&mut log.queued, true) {
+        if !std::mem::replace(&mut log.queues.flush, true) {
             self.due.push_back(ix);
         }
     }
@@ -124,7 +124,7 @@ fn start_next(
             queue.push_front(ix);
             break;
         }
-        log.queued = false;
+        log.queues.flush = false;
         let Some(step) = log.next_flush(most, preallocation_max) else { continue };
         match flush_work(ix, log, step) {
             (Work::Writes(write), Out::Writes(what)) => {
@@ -153,7 +153,7 @@ pub(super) fn is_flush_due(log: &PartitionLog, bytes_min: u64) -> bool {
     let can_wait = log.rolled.is_empty()
         && !active.wants_index
         && active.durable < active.written + bytes_min
-        && !log.capture.as_ref().is_some_and(is_captured);
+        && !log.coverage.capture.as_ref().is_some_and(is_captured);
     !can_wait && log.wants_flush()
 }
 
@@ -162,7 +162,7 @@ fn flush_work(ix: PartitionIx, log: &PartitionLog, step: FlushStep) -> (Work, Ou
         FlushStep::Write { base, to, snapshot, pieces, reserved, allocate } => {
             let write = SegmentWrite {
                 path: layout::segment_file(&log.key, base),
-                make_dir: !log.has_folder,
+                make_dir: !log.directory.exists,
                 first: (!snapshot.is_empty() && !mutant::on(Mutant::NoSnapshot)).then(|| First {
                     path: layout::snapshot_file(&log.key, base),
                     bytes: snapshot::encode(base, &snapshot),

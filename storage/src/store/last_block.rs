@@ -38,7 +38,7 @@ impl LastBlocks {
     }
 
     pub fn set_offline(&mut self, ix: PartitionIx, log: &mut PartitionLog) {
-        log.lost_block = Some((log.active.base, log.active.bytes));
+        log.damage.last_block = Some((log.active.base, log.active.bytes));
         if !self.failed.contains(&ix) {
             self.failed.push(ix);
         }

@@ -62,7 +62,7 @@ impl TailMemory {
     /// A log's tail has grown by `bytes`.
     pub fn charge(&mut self, ix: PartitionIx, log: &mut PartitionLog, bytes: usize) {
         self.used += bytes;
-        if !std::mem::replace(&mut log.evictable, true) {
+        if !std::mem::replace(&mut log.queues.eviction, true) {
             self.eviction.push_back(ix);
         }
         let (configured, partitions) = (self.configured, self.eviction.len());
@@ -84,8 +84,8 @@ impl TailMemory {
             let Some(ix) = self.eviction.pop_front() else { break };
             tries = if self.evict_oldest(logs, ix) { EVICTION_TRIES } else { tries - 1 };
             let Some(log) = logs.get_mut(ix) else { continue };
-            log.evictable = log.tail.memory() > 0;
-            if log.evictable {
+            log.queues.eviction = log.tail.memory() > 0;
+            if log.queues.eviction {
                 self.eviction.push_back(ix);
             }
         }
@@ -118,7 +118,7 @@ impl TailMemory {
                 && log.active.written == log.active.bytes
                 && !log.flushing
                 && log.truncation.is_none();
-            if log.last_lsn == lsn && gives && written && log.deleted.is_none() {
+            if log.coverage.last_lsn == lsn && gives && written && log.deleted.is_none() {
                 self.used -= log.tail.clear();
             }
         }

@@ -64,7 +64,7 @@ impl<B: CommitBuffer> Store<B> {
         }
         let transactions = &mut log.state.transactions;
         transactions.settle(high_watermark);
-        if log.folder_synced
+        if log.directory.is_durable
             && !log.flushing
             && !is_full
             && let Some((file, bytes)) =

@@ -60,7 +60,8 @@ impl Truncations {
         for &ix in &self.queue {
             let log = &mut logs[ix];
             let is_busy = log.flushing || log.has_direct_batches() || is_in_use(ix);
-            let is_settled = (log.capture.is_none() && !is_busy) || mutant::on(Mutant::TruncateUnsettled);
+            let is_settled =
+                (log.coverage.capture.is_none() && !is_busy) || mutant::on(Mutant::TruncateUnsettled);
             match log.truncation {
                 Some(Truncation::Asked(target)) if is_settled => {
                     progress.extend(begin(ix, log, target, wal, jobs).map(|step| (ix, step)));

@@ -313,7 +313,7 @@ impl<B: CommitBuffer> Volume<B> {
         self.direct.check(logs, self.wal.durable());
         for log in logs.iter().filter(|log| log.deleted.is_none()) {
             log.check();
-            if let Some(dirty) = log.dirty {
+            if let Some(dirty) = log.coverage.dirty {
                 assert!(dirty > self.cycle.covered(), "what is covered is not dirty");
             }
         }

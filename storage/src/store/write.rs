@@ -146,6 +146,6 @@ impl<B: CommitBuffer> Store<B> {
     /// in `stray/damaged/`, one for each partition.
     pub fn keep_damaged(&mut self, ix: PartitionIx, offset: i64) {
         let segment = self.segment_start(ix, offset);
-        self.log_mut(ix).damaged = Some(segment);
+        self.log_mut(ix).damage.segment = Some(segment);
     }
 }

@@ -149,7 +149,7 @@ impl<B: CommitBuffer> Volume<B> {
             log.seal_done(base);
             // The log start may have passed it while it was being sealed.
             let gone = log.drop_below_start();
-            self.removals.remove_later(log.last_lsn, ix, gone);
+            self.removals.remove_later(log.coverage.last_lsn, ix, gone);
         } else {
             log.flushing = false;
         }

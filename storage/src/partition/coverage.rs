@@ -1,0 +1,105 @@
+//! Which of a log's frames are in checkpoints, and what the checkpoint in progress has captured.
+
+use super::{PartitionLog, encoded};
+use crate::checkpoint::{PartitionState, SegmentState};
+use crate::disk::block_floor;
+use crate::mutant::{self, Mutant};
+use crate::wal::Lsn;
+
+/// What a checkpoint will say of a partition once the bytes it names are synced.
+pub(crate) struct Capture {
+    pub lsn: Lsn,
+    pub log_start: i64,
+    pub high_watermark: i64,
+    pub in_memory: bool,
+    pub active: SegmentState,
+    pub epochs: Vec<u8>,
+    pub producers: Vec<u8>,
+    /// See [`Cleaning::changes`](super::Cleaning::changes).
+    pub cleaning_changes: u64,
+}
+
+#[derive(Default)]
+pub(crate) struct Coverage {
+    /// The first frame that no checkpoint covers.
+    pub dirty: Option<Lsn>,
+    /// The log's last frame.
+    pub last_lsn: Lsn,
+    pub capture: Option<Capture>,
+    /// The first frame after the capture.
+    after_capture: Option<Lsn>,
+}
+
+impl Coverage {
+    #[inline]
+    pub fn on_frame(&mut self, lsn: Lsn) {
+        assert!(lsn > self.last_lsn, "LSNs of a partition ascend");
+        self.dirty.get_or_insert(lsn);
+        if self.capture.is_some() {
+            self.after_capture.get_or_insert(lsn);
+        }
+        self.last_lsn = lsn;
+    }
+
+    /// The first frame that no checkpoint covers once the one in progress is durable.
+    pub fn dirty_after_checkpoint(&self) -> Option<Lsn> {
+        if self.capture.is_some() { self.after_capture } else { self.dirty }
+    }
+}
+
+impl PartitionLog {
+    /// Remembers what the next checkpoint says of this partition.
+    pub fn take_capture(&mut self) {
+        assert!(self.coverage.capture.is_none(), "one checkpoint at a time");
+        self.coverage.after_capture = None;
+        let no_aborts_below = self.state.start.max(self.state.compaction.clean_offset);
+        self.cleaning
+            .on_replaced(self.state.transactions.aborted.expire_files(&self.key, no_aborts_below), 0);
+        self.active.wants_image = block_floor(self.active.bytes) != self.active.bytes;
+        self.coverage.capture = Some(Capture {
+            lsn: self.coverage.last_lsn,
+            log_start: self.state.start,
+            high_watermark: if mutant::on(Mutant::WatermarkNotInCheckpoint) {
+                self.state.start
+            } else {
+                self.state.high_watermark
+            },
+            in_memory: self.state.in_memory.is_some(),
+            active: self.active.state(),
+            cleaning_changes: self.cleaning.changes,
+            epochs: PartitionState::encode_epochs(
+                &self.state.epochs,
+                &self.state.compaction,
+                &self.state.transactions,
+            ),
+            producers: encoded(|out| self.state.producers.snapshot(out)),
+        });
+    }
+
+    /// The checkpoint's entry, once the captured bytes are synced.
+    pub fn captured_state(&self) -> Option<PartitionState> {
+        let capture = self.coverage.capture.as_ref()?;
+        let sealed = self.dropped.iter().chain(&self.sealed);
+        let mut segments: Vec<_> = sealed.filter(|s| s.base < capture.active.base).copied().collect();
+        segments.push(capture.active);
+        Some(PartitionState {
+            key: self.key,
+            applied: capture.lsn,
+            log_start: capture.log_start,
+            high_watermark: capture.high_watermark,
+            in_memory: capture.in_memory,
+            segments,
+            epochs: capture.epochs.clone(),
+            producers: capture.producers.clone(),
+        })
+    }
+
+    /// The checkpoint with the captured state is on the disk.
+    pub fn capture_is_safe(&mut self) {
+        let captured = self.coverage.capture.take().map(|capture| capture.active);
+        if let Some(captured) = captured.filter(|captured| captured.base == self.active.base) {
+            self.active.note_checkpoint(captured.bytes, self.settings.segment_bytes);
+        }
+        self.coverage.dirty = self.coverage.after_capture.take();
+    }
+}
