@@ -19,7 +19,6 @@ mod slot;
 pub use compat::Node;
 #[doc(hidden)]
 pub use control_message::ControlMessage;
-pub(crate) use control_message::{ControllerCall, Forwarded};
 pub(crate) use data_dir::{DataDir, DiskShare};
 
 use crate::runtime::mailbox::Mailbox;

@@ -14,6 +14,8 @@ use ringlog_machine::security::acl::AclMode;
 use serde_json::{Value, json};
 use std::path::Path;
 
+pub use crate::api::compat::commands::alter_configs as command;
+
 /// The settings that a resource is to have.
 pub type Settings = Vec<(String, Option<String>)>;
 
@@ -42,7 +44,7 @@ pub(crate) fn check_cordoned(changes: &mut Changes<Settings>, broker: (i32, &Pat
 
 /// The command; none if everything was refused.
 #[must_use]
-pub fn command(request: &AlterConfigsRequest, changes: &mut Changes<Settings>) -> Option<Command> {
+pub(crate) fn to_command(request: &AlterConfigsRequest, changes: &mut Changes<Settings>) -> Option<Command> {
     let resources = std::mem::take(&mut changes.commands);
     (!resources.is_empty())
         .then_some(Command::AlterConfigs { resources, validate_only: request.validate_only })
@@ -151,7 +153,8 @@ mod tests {
             resource(resource::BROKER, "2"),
         ]);
         let mut changes = plan(&request);
-        let Some(Command::AlterConfigs { resources, validate_only: true }) = command(&request, &mut changes)
+        let Some(Command::AlterConfigs { resources, validate_only: true }) =
+            to_command(&request, &mut changes)
         else {
             panic!("three resources can be changed")
         };

@@ -14,11 +14,16 @@ use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Command, PartitionResult, Reassign};
 use serde_json::{Value, json};
 
+pub use crate::api::compat::commands::alter_partition_reassignments as plan;
+
 /// The command.
 ///
 /// # Errors
 /// It would be too large.
-pub fn plan(version: i16, request: &AlterPartitionReassignmentsRequest) -> Result<Command, ErrorCode> {
+pub(crate) fn to_command(
+    version: i16,
+    request: &AlterPartitionReassignmentsRequest,
+) -> Result<Command, ErrorCode> {
     check_names(request.topics.iter().map(|topic| (topic.name.as_str(), topic.partitions.len())))?;
     let partitions = request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| Reassign {
@@ -127,7 +132,7 @@ mod tests {
         for (version, allow_factor_change) in [(0, true), (1, false)] {
             let command =
                 Command::AlterPartitionReassignments { partitions: partitions.clone(), allow_factor_change };
-            assert_eq!(plan(version, &request), Ok(command));
+            assert_eq!(to_command(version, &request), Ok(command));
         }
         let result = |index, result| PartitionResult { topic: "t".into(), index, result };
         let refused = ApiError::new(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS, "why");
@@ -143,6 +148,6 @@ mod tests {
             .with_name(topic_name(&"n".repeat(32_767)))
             .with_partitions(vec![ReassignablePartition::default(); 2_000]);
         let request = AlterPartitionReassignmentsRequest::default().with_topics(vec![topic]);
-        assert_eq!(plan(1, &request), Err(ErrorCode::POLICY_VIOLATION));
+        assert_eq!(to_command(1, &request), Err(ErrorCode::POLICY_VIOLATION));
     }
 }

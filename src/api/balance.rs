@@ -8,7 +8,7 @@ use crate::api::access::{self, Permission, Restricted, Scope, permission};
 use crate::api::audit::Audit;
 use kafka_protocol::protocol::buf::{ByteBuf, ByteBufMut};
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Message, Request, VersionRange};
-use ringlog_machine::balance::{Change, Request as BalanceRequest, Response};
+use ringlog_machine::balance::{Change, Query, Response};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::ApiError;
 use serde::{Deserialize, Serialize};
@@ -32,9 +32,9 @@ pub(crate) struct AlterBalanceRequest(pub Change);
 pub(crate) struct BalanceResponse(pub Result<Response, ApiError>);
 
 impl DescribeBalanceRequest {
-    pub fn plan(self) -> BalanceRequest {
+    pub fn plan(self) -> Query {
         let DescribeBalanceRequest { dry_run, include_manual } = self;
-        if dry_run { BalanceRequest::DryRun { include_manual } } else { BalanceRequest::Describe }
+        if dry_run { Query::DryRun { include_manual } } else { Query::Describe }
     }
 }
 

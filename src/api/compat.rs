@@ -1,5 +1,7 @@
 //! Legacy: released functions that the broker no longer uses. Each API's module re-exports its own under the released name.
 
+pub(super) mod commands;
+
 use crate::api::access::Access;
 use crate::api::leaders::Leaders;
 use crate::api::metadata::Wanted;

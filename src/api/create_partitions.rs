@@ -14,9 +14,11 @@ use ringlog_machine::metadata::{ApiError, Command, MorePartitions};
 use serde_json::{Value, json};
 use std::collections::HashSet;
 
+pub use crate::api::compat::commands::create_partitions as plan;
+
 /// The command.
 #[must_use]
-pub fn plan(request: &CreatePartitionsRequest) -> Command {
+pub(crate) fn to_command(request: &CreatePartitionsRequest) -> Command {
     let topics = request.topics.iter().map(|topic| MorePartitions {
         name: topic.name.to_string(),
         count: topic.count,
@@ -134,7 +136,9 @@ mod tests {
         };
         let request = CreatePartitionsRequest::default()
             .with_topics(vec![topic("a", Some(vec![assignment])), topic("b", None)]);
-        let Command::CreatePartitions { topics, validate_only: false } = plan(&request) else { panic!() };
+        let Command::CreatePartitions { topics, validate_only: false } = to_command(&request) else {
+            panic!()
+        };
         assert_eq!(topics[0].assignments, Some(vec![vec![1, 2]]));
         assert_eq!((topics[1].count, &topics[1].assignments), (4, &None));
         let error = ApiError::new(ErrorCode::INVALID_PARTITIONS, "why");

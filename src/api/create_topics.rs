@@ -18,9 +18,11 @@ use serde_json::{Value, json};
 use std::collections::HashSet;
 use uuid::Uuid;
 
+pub use crate::api::compat::commands::create_topics as plan;
+
 /// The command.
 #[must_use]
-pub fn plan(request: &CreateTopicsRequest) -> Command {
+pub(crate) fn to_command(request: &CreateTopicsRequest) -> Command {
     Command::CreateTopics {
         topics: request.topics.iter().map(new_topic).collect(),
         validate_only: request.validate_only,
@@ -208,7 +210,7 @@ mod tests {
 
     #[test]
     fn everything_reaches_the_command() {
-        let Command::CreateTopics { topics, validate_only: true } = plan(&request(&["a"])) else {
+        let Command::CreateTopics { topics, validate_only: true } = to_command(&request(&["a"])) else {
             panic!("validate_only is passed on")
         };
         let expected = NewTopic {

@@ -18,6 +18,8 @@ use serde_json::{Value, json};
 /// For a topic that the request names by its name. Delete implies it, unless an ACL denies Describe.
 const DELETE_BY_NAME: Permission = permission!(Describe on Topic or Delete);
 
+pub use crate::api::compat::commands::delete_topics as plan;
+
 /// The topics to delete.
 #[must_use]
 pub fn topics(version: i16, request: &DeleteTopicsRequest) -> Vec<TopicRef> {
@@ -34,7 +36,7 @@ pub fn topics(version: i16, request: &DeleteTopicsRequest) -> Vec<TopicRef> {
 
 /// The command.
 #[must_use]
-pub fn plan(version: i16, request: &DeleteTopicsRequest) -> Command {
+pub(crate) fn to_command(version: i16, request: &DeleteTopicsRequest) -> Command {
     Command::DeleteTopics { topics: topics(version, request) }
 }
 

@@ -16,12 +16,18 @@ use serde_json::{Value, json};
 /// The audit log's names of the election types, by wire code.
 const ELECTIONS: &[&str] = &["preferred", "unclean"];
 
+pub use crate::api::compat::commands::elect_leaders as plan;
+
 /// The commands, to be asked one after the other. Where the request means all partitions, they name those that need an
 /// election.
 ///
 /// # Errors
 /// No such kind of election is known, or the answer would be too large.
-pub fn plan(version: i16, request: &ElectLeadersRequest, image: &Image) -> Result<Vec<Command>, ApiError> {
+pub(crate) fn to_commands(
+    version: i16,
+    request: &ElectLeadersRequest,
+    image: &Image,
+) -> Result<Vec<Command>, ApiError> {
     let unclean = match (version, request.election_type) {
         (0, _) | (_, 0) => false,
         (_, 1) => true,
@@ -145,12 +151,16 @@ mod tests {
             let partitions = Some(vec![(topic.to_owned(), indexes.to_vec())]);
             Ok(vec![Command::ElectLeaders { unclean, partitions }])
         };
-        assert_eq!(plan(2, &request, &image), command(false, "t", &[0, 1]));
-        assert_eq!(plan(2, &unclean, &image), command(true, "t", &[0, 1]));
+        assert_eq!(to_commands(2, &request, &image), command(false, "t", &[0, 1]));
+        assert_eq!(to_commands(2, &unclean, &image), command(true, "t", &[0, 1]));
         let unknown = ApiError::new(ErrorCode::INVALID_REQUEST, "Unknown election type 9");
-        assert_eq!(plan(2, &unclean.with_election_type(9), &image), Err(unknown));
+        assert_eq!(to_commands(2, &unclean.with_election_type(9), &image), Err(unknown));
         let all = ElectLeadersRequest::default().with_topic_partitions(None);
-        assert_eq!(plan(0, &all, &image), command(false, "spread", &[2]), "the others have their leaders");
+        assert_eq!(
+            to_commands(0, &all, &image),
+            command(false, "spread", &[2]),
+            "the others have their leaders"
+        );
         let result = |index, code| Elected { topic: "t".into(), index, result: Err(ApiError::bare(code)) };
         let unneeded = [ErrorCode::ELECTION_NOT_NEEDED, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION];
         let response = reply(1, &all, Ok(unneeded.map(|code| result(0, code)).to_vec()));
@@ -172,7 +182,7 @@ mod tests {
             |partitions| TopicPartitions::default().with_topic(topic_name("t")).with_partitions(partitions);
         let topics = vec![of((0..2_500).collect()), of(vec![7])];
         let request = ElectLeadersRequest::default().with_topic_partitions(Some(topics));
-        let steps = plan(2, &request, &Image::default()).unwrap();
+        let steps = to_commands(2, &request, &Image::default()).unwrap();
         let named = |indexes: std::ops::Range<i32>| {
             let partitions = Some(vec![("t".to_owned(), indexes.collect())]);
             Command::ElectLeaders { unclean: false, partitions }
@@ -186,7 +196,7 @@ mod tests {
         for names in [["a", "b", "c"], ["c", "b", "a"]] {
             let mut fixture = Fixture::without_leaders(&names, 700);
             let all = ElectLeadersRequest::default().with_topic_partitions(None);
-            let steps = plan(2, &all, &fixture.image).unwrap();
+            let steps = to_commands(2, &all, &fixture.image).unwrap();
             assert_eq!(steps.len(), 3);
             let mut results = Vec::new();
             for step in &steps {
@@ -208,6 +218,6 @@ mod tests {
             .with_partitions((0..2_000).collect());
         let request = ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic]));
         let refused = Err(ApiError::bare(ErrorCode::POLICY_VIOLATION));
-        assert_eq!(plan(2, &request, &Image::default()), refused);
+        assert_eq!(to_commands(2, &request, &Image::default()), refused);
     }
 }

@@ -15,6 +15,8 @@ use ringlog_machine::security::acl::AclMode;
 use serde_json::{Value, json};
 use std::path::Path;
 
+pub use crate::api::compat::commands::incremental_alter_configs as command;
+
 /// The audit log's names of the operations, by wire code.
 const CONFIG_OPERATIONS: &[&str] = &["set", "delete", "append", "subtract"];
 
@@ -74,7 +76,7 @@ pub(crate) fn check_cordoned(changes: &mut Changes<Vec<SettingChange>>, broker: 
 
 /// The command; none if everything was refused.
 #[must_use]
-pub fn command(
+pub(crate) fn to_command(
     request: &IncrementalAlterConfigsRequest,
     changes: &mut Changes<Vec<SettingChange>>,
 ) -> Option<Command> {
@@ -190,7 +192,8 @@ mod tests {
             Err(ApiError::new(ErrorCode::INVALID_CONFIG, "Logger k does not exist!"))
         };
         let mut changes = plan(&request, 1, levels);
-        let Some(Command::IncrementalAlterConfigs { resources, .. }) = command(&request, &mut changes) else {
+        let Some(Command::IncrementalAlterConfigs { resources, .. }) = to_command(&request, &mut changes)
+        else {
             panic!("two resources can be changed")
         };
         assert_eq!(resources[0].1[0].op, AlterOp::Set);

@@ -9,9 +9,11 @@ use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Command};
 use serde_json::{Value, json};
 
+pub use crate::api::compat::commands::unregister_broker as plan;
+
 /// The command.
 #[must_use]
-pub fn plan(request: &UnregisterBrokerRequest) -> Command {
+pub(crate) fn to_command(request: &UnregisterBrokerRequest) -> Command {
     Command::UnregisterBroker { id: request.broker_id.0 }
 }
 
@@ -52,7 +54,7 @@ mod tests {
     #[test]
     fn there_and_back() {
         let request = UnregisterBrokerRequest::default().with_broker_id(BrokerId(4));
-        assert_eq!(plan(&request), Command::UnregisterBroker { id: 4 });
+        assert_eq!(to_command(&request), Command::UnregisterBroker { id: 4 });
         let error = ApiError::new(ErrorCode::BROKER_ID_NOT_REGISTERED, "why");
         let response = reply(&Err(error));
         assert_eq!((response.error_code, response.error_message.as_deref()), (102, Some("why")));

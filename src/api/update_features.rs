@@ -12,9 +12,11 @@ use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Command, FeatureUpdate, UpgradeType};
 use serde_json::{Value, json};
 
+pub use crate::api::compat::commands::update_features as plan;
+
 /// The command.
 #[must_use]
-pub fn plan(version: i16, request: &UpdateFeaturesRequest) -> Command {
+pub(crate) fn to_command(version: i16, request: &UpdateFeaturesRequest) -> Command {
     let update = |asked: &FeatureUpdateKey| {
         let upgrade = match (version, asked.upgrade_type) {
             (0, _) if asked.allow_downgrade => UpgradeType::SafeDowngrade,
@@ -106,7 +108,7 @@ mod tests {
         ] {
             let update = FeatureUpdate { name: "f".into(), level: 2, upgrade: right };
             let command = Command::UpdateFeatures { updates: vec![update], validate_only: false };
-            assert_eq!(plan(version, &request(kind, down)), command, "version {version}, type {kind}");
+            assert_eq!(to_command(version, &request(kind, down)), command, "version {version}, type {kind}");
         }
     }
 

@@ -3,6 +3,7 @@
 use super::{Options, data, executors, milestones, tests};
 use crate::control::start::Start;
 use crate::control::{self, ControlMessage};
+use crate::machine::metadata::{Command, Reply};
 use crate::node::compat::{Node, state};
 use crate::runtime::executor::{Builder, Placement};
 use crate::runtime::watchdog::Watchdog;
@@ -64,7 +65,7 @@ fn the_released_executors_serve_a_client_with_the_callers_node() {
     let (config, image) = (&shared.settings.broker, block_on(reached.current).unwrap().unwrap());
     let mut recovered = data::recover(&*node.disk, &options, &version, (config, 1), &image).unwrap();
     let registration = data::registration(&version, &recovered, &shared, &image, &options);
-    node.control.send(ControlMessage::Recovered(Box::new(registration)));
+    node.control.send(ControlMessage::Recovered(Box::new(registration.into())));
     let image = block_on(reached.registered).unwrap().unwrap();
     let (settings, own) = (executors::store_settings(config), Arc::clone(&node));
     let run = move || {
@@ -73,6 +74,13 @@ fn the_released_executors_serve_a_client_with_the_callers_node() {
     };
     let shard = Builder::new("embedded", Placement::Unbound, 8 << 20).spawn(None, run).unwrap();
     block_on(reached.serving).unwrap();
+    let (tell, reply) = crate::runtime::oneshot::channel();
+    node.control.send(ControlMessage::Propose {
+        command: Command::AllocateProducerIds,
+        deadline_ms: u64::MAX,
+        tell,
+    });
+    assert_eq!(block_on(reply).unwrap(), Ok(Reply::ProducerIds(Ok((0, 1_000)))));
 
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let mut client = Client::connect(&listener.local_addr().unwrap().to_string());

@@ -24,7 +24,23 @@ pub use ringlog_machine::consensus;
 #[doc(hidden)]
 pub use ringlog_machine::control;
 
-pub use ringlog_machine::controller;
+/// The machines above Raft: the command queue, broker sessions and the broker lifecycle.
+pub mod controller {
+    pub use ringlog_machine::controller::compat::{Controller, Requester, Sessions};
+    pub use ringlog_machine::controller::*;
+
+    /// Decides commands on the Raft leader.
+    pub mod decider {
+        pub use ringlog_machine::controller::compat::{Controller, ControllerAction as Action};
+        pub use ringlog_machine::controller::decider::*;
+    }
+
+    /// Sends commands to the controller, and retries them.
+    pub mod requester {
+        pub use ringlog_machine::controller::compat::{Requester, RequesterAction as Action};
+        pub use ringlog_machine::controller::requester::*;
+    }
+}
 
 #[doc(hidden)]
 pub use ringlog_machine::coordinator;
@@ -45,7 +61,10 @@ pub mod latency {
 
 /// The metadata state machine: brokers, topics, partitions and settings of the cluster.
 pub mod metadata {
-    pub use ringlog_machine::metadata::compat::{Batch, Record, Registration};
+    pub use ringlog_machine::metadata::compat::{
+        Asked, Batch, Command, Decided, Decision, Record, Registration, Reply, decide, decide_all,
+        election_steps, restore_preferred_leaders,
+    };
     pub use ringlog_machine::metadata::*;
 }
 

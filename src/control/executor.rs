@@ -5,11 +5,10 @@ use super::peers::{self, PeerState, Peers, Responder};
 use super::signal::Inbox;
 use super::start::{self, Started};
 use super::writer::{Writer, Written};
-use super::{ControlMessage, Milestones, messages, wire_request, wire_response};
+use super::{Milestones, messages, wire_request, wire_response};
 use crate::clock::{monotonic_ms, wall_ms};
-use crate::node::{ControllerCall, Forwarded, NOBODY};
+use crate::node::{ControlMessage, NOBODY};
 use crate::runtime::blocking::blocking;
-use crate::runtime::mailbox::Mailbox;
 use crate::runtime::oneshot::Sender;
 use crate::runtime::perturb::{Step, pause};
 use crate::runtime::task;
@@ -29,7 +28,6 @@ use ringlog_machine::controller::QuorumTold;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Image, Reply};
 use ringlog_machine::peer::action::Hint;
-use ringlog_machine::security::request as security;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -48,7 +46,6 @@ enum Input {
     Response(Call, Option<Bytes>),
     /// A snapshot was encoded.
     Snapshot(SnapshotPoint, Bytes),
-    Call(ControllerCall),
     Planned(Planned),
     LoadSampled(Vec<LogSample>),
 }
@@ -60,7 +57,6 @@ struct Waiters {
     proposals: BTreeMap<Token, Sender<Result<Reply, ErrorCode>>>,
     quorum: BTreeMap<Token, Sender<Result<QuorumTold, ErrorCode>>>,
     balance: BTreeMap<Token, Sender<Result<balance::Response, ApiError>>>,
-    security: BTreeMap<Token, Sender<Result<security::Response, ApiError>>>,
     requests: BTreeMap<Token, Responder>,
     current: Option<Sender<Result<Arc<Image>, String>>>,
     registered: Option<Sender<Result<Arc<Image>, String>>>,
@@ -92,7 +88,6 @@ pub(super) struct Executor {
     written: Rc<Inbox<Written>>,
     /// The results of the tasks that effects have spawned.
     finished: Rc<Inbox<Input>>,
-    controller_calls: Arc<Mailbox<ControllerCall>>,
     waiters: Waiters,
     metrics: Metrics,
     /// Whether this turn has done more than keep the cluster alive. The watchdog sleeps while no executor has.
@@ -112,7 +107,6 @@ impl Executor {
             writer: Writer::new(log, Rc::clone(&written)),
             written,
             finished: Rc::default(),
-            controller_calls: Arc::default(),
             waiters: Waiters {
                 current: Some(current),
                 registered: Some(registered),
@@ -176,12 +170,11 @@ impl Executor {
             }
         };
         let message = async { Input::Message(self.node.control.receive().await) };
-        let call = async { Input::Call(self.controller_calls.receive().await) };
         let tick = async {
             timer::sleep(Duration::from_millis(until_tick_ms)).await;
             Input::Tick
         };
-        written.or(self.finished.next()).or(peer).or(message).or(call).or(tick).await
+        written.or(self.finished.next()).or(peer).or(message).or(tick).await
     }
 
     fn handle(&mut self, input: Input) {
@@ -196,16 +189,6 @@ impl Executor {
             Input::Snapshot(point, data) => {
                 self.metrics.on_snapshot_encoded(data.len());
                 self.machine.on_snapshot(now_ms, point, data);
-            }
-            Input::Call(ControllerCall::Balance(Forwarded { request, deadline_ms, reply })) => {
-                let token = self.waiters.next_token();
-                self.waiters.balance.insert(token, reply);
-                self.machine.request_balance(now_ms, token, request, deadline_ms);
-            }
-            Input::Call(ControllerCall::Security(Forwarded { request, deadline_ms, reply })) => {
-                let token = self.waiters.next_token();
-                self.waiters.security.insert(token, reply);
-                self.machine.request_security(now_ms, token, request, deadline_ms);
             }
             Input::Planned(planned) => self.machine.on_planned(now_ms, planned),
             Input::LoadSampled(samples) => self.machine.on_load_sampled(now_ms, samples),
@@ -246,6 +229,11 @@ impl Executor {
                 let token = self.waiters.next_token();
                 self.waiters.quorum.insert(token, tell);
                 self.machine.request_quorum(now_ms, token, ask, deadline_ms);
+            }
+            ControlMessage::QueryBalance { query, deadline_ms, reply } => {
+                let token = self.waiters.next_token();
+                self.waiters.balance.insert(token, reply);
+                self.machine.query_balance(now_ms, token, query, deadline_ms);
             }
             ControlMessage::Recovered(registration) => self.machine.on_recovered(now_ms, *registration),
             ControlMessage::Applied { shard, offset } => self.machine.on_shard_applied(now_ms, shard, offset),
@@ -340,10 +328,7 @@ impl Executor {
                 }
                 Effect::UpdatePeers(view) => self.update_peers(*view),
                 Effect::Recover(image) => notify(self.waiters.current.take(), Ok(image)),
-                Effect::StartShards(image) => {
-                    shard::balancer::connect(&self.node, &self.controller_calls);
-                    notify(self.waiters.registered.take(), Ok(image));
-                }
+                Effect::StartShards(image) => notify(self.waiters.registered.take(), Ok(image)),
                 Effect::PublishImage(image) => {
                     for mailbox in self.node.mailboxes.iter() {
                         mailbox.send(Message::Image(Arc::clone(&image)));
@@ -362,9 +347,6 @@ impl Executor {
                 }
                 Effect::CompleteBalance { token, result } => {
                     notify(self.waiters.balance.remove(&token), result)
-                }
-                Effect::CompleteSecurity { token, result } => {
-                    notify(self.waiters.security.remove(&token), result)
                 }
                 Effect::Plan(job) => self.spawn_plan(*job),
                 Effect::SampleLoad { only_moving } => self.spawn_load_sample(only_moving),

@@ -11,9 +11,11 @@
 //! | `writer` | writes the Raft log's files on helper threads |
 //! | `metadata_dir` | where those files are: in the data directory, or in one of their own |
 //! | `signal` | the queue from this executor's tasks to its loop |
+//! | `compat` | legacy: the released `ControlMessage` |
 //!
 //! [`ControlNode`]: ringlog_machine::control::ControlNode
 
+mod compat;
 mod executor;
 mod messages;
 pub mod metadata_dir;
@@ -27,12 +29,12 @@ mod writer;
 pub use ringlog_machine::files::recovery;
 pub use ringlog_machine::files::{log_file, metadata_log, raft_log};
 
-pub use crate::node::ControlMessage;
 use crate::runtime::oneshot;
 use crate::runtime::watchdog::Pulse;
 use crate::runtime::{blocking, perturb};
 use crate::shard::NodeState;
 use bytes::Bytes;
+pub use compat::ControlMessage;
 use executor::Executor;
 use ringlog_machine::control::stored_image;
 use ringlog_machine::metadata::{COMMAND_BYTES_MAX, Image, is_usable_id};

@@ -2,7 +2,8 @@
 
 use super::data_dir::is_any_set;
 use super::slot::Slot;
-use super::{ControlMessage, DataDir, Identity, NOBODY, StaticSettings, connections, exit};
+use super::{DataDir, Identity, NOBODY, StaticSettings, connections, exit};
+use crate::control::ControlMessage;
 use crate::machine::config::BrokerConfig;
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::perturb::Source;

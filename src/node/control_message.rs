@@ -6,10 +6,10 @@ use ringlog_machine::controller::{QuorumAsk, QuorumTold};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Command, Registration, Reply};
 use ringlog_machine::partition::Leader;
-use ringlog_machine::security::request as security;
 use std::net::TcpStream;
 
 /// A message to the control executor.
+#[expect(clippy::large_enum_variant, reason = "only a few commands are queued")]
 pub enum ControlMessage {
     /// Propose a metadata command. The result is sent once it is committed and every shard has applied it.
     Propose {
@@ -28,6 +28,15 @@ pub enum ControlMessage {
         deadline_ms: u64,
         /// Receives the response.
         tell: oneshot::Sender<Result<QuorumTold, ErrorCode>>,
+    },
+    /// Make one attempt to query the balancer.
+    QueryBalance {
+        /// The query.
+        query: balance::Query,
+        /// When the query times out, in ms of the monotonic clock.
+        deadline_ms: u64,
+        /// Receives the response.
+        reply: oneshot::Sender<Result<balance::Response, ApiError>>,
     },
     /// Log recovery has finished: register this process.
     Recovered(Box<Registration>),
@@ -54,19 +63,4 @@ pub enum ControlMessage {
     },
     /// End the executor.
     Stop,
-}
-
-/// A request for the active controller. It has a mailbox of its own, because the released [`ControlMessage`] cannot gain
-/// variants.
-pub(crate) enum ControllerCall {
-    Balance(Forwarded<balance::Request, balance::Response>),
-    Security(Forwarded<security::Request, security::Response>),
-}
-
-/// One attempt at a request of type `Q`, whose response is of type `R`.
-pub(crate) struct Forwarded<Q, R> {
-    pub request: Q,
-    /// In ms of the monotonic clock.
-    pub deadline_ms: u64,
-    pub reply: oneshot::Sender<Result<R, ApiError>>,
 }

@@ -4,7 +4,7 @@
 //! before that. An upgraded cluster below metadata level 6 serves with its static mode, and is bootstrapped when the operator
 //! raises the level.
 
-use super::{Message, NodeState, Shard, balancer};
+use super::{Message, NodeState, Shard, controller};
 use crate::clock::monotonic_ms;
 use crate::runtime::oneshot;
 use crate::runtime::task::begin_later;
@@ -156,7 +156,8 @@ async fn attempt(shard: &Shard, bootstrap: &Bootstrap) -> Result<(), Obstacle> {
     image.check_security_level().map_err(lasting)?;
     let (users, enforces) = (bootstrap.users.clone(), bootstrap.enforces);
     let request = Request::Bootstrap { users, secret: LoginSecret(random_bytes()), enforces };
-    let results = balancer::alter_security(shard, request).await.map_err(|error| transient(error.message))?;
+    let results =
+        controller::alter_security(shard, request).await.map_err(|error| transient(error.message))?;
     results.into_iter().try_for_each(|result| result.map(drop)).map_err(|error| lasting(error.message))?;
     tracing::info!(
         users = shard.image().credentials().users().len(),

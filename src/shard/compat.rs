@@ -22,6 +22,7 @@ use ringlog_machine::connection::RequestId;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::group::Request;
 use ringlog_machine::latency::{Appended, Done};
+use ringlog_machine::metadata::compat::{Command, Reply};
 use ringlog_machine::metadata::sharding::ShardMap;
 use ringlog_machine::metadata::{Delta, Image, OFFSETS_TOPIC, Topic};
 use ringlog_machine::replica::{
@@ -85,6 +86,22 @@ pub struct Partition {
 
 #[doc(hidden)]
 impl Shard {
+    /// Legacy: proposes a metadata command. When this returns, the result is committed and every shard has applied it.
+    ///
+    /// # Errors
+    /// The controller could not decide, for example because of a full disk.
+    pub async fn propose(&self, command: Command) -> Result<Reply, ErrorCode> {
+        self.propose_within(command, super::PROPOSAL_MS).await
+    }
+
+    /// Legacy: [`propose`](Self::propose) with a timeout.
+    ///
+    /// # Errors
+    /// As [`propose`](Self::propose).
+    pub async fn propose_within(&self, command: Command, timeout_ms: u64) -> Result<Reply, ErrorCode> {
+        super::controller::propose(self, command.into(), timeout_ms).await.map(Reply::view)
+    }
+
     // Memory.
     pub fn reserve(&self, conn: &Rc<Conn>, class: Class, bytes: usize) -> Option<Reservation> {
         self.memory.reserve(conn, class, bytes)

@@ -3,7 +3,9 @@
 //! The machine is not borrowed while an effect is carried out, so the code for an effect may give it further inputs.
 
 use super::host::{ShardHost, WaitToken};
-use super::{Shard, cleaner, decompress, groups, outbox, peers, produce, storage_io, transactions, watch};
+use super::{
+    Shard, cleaner, controller, decompress, groups, outbox, peers, produce, storage_io, transactions, watch,
+};
 use crate::runtime::signal::Signal;
 use crate::runtime::task::{self, begin_later};
 use ringlog_machine::replica::{Effect, LogEvent, Time, Validation};
@@ -119,7 +121,7 @@ fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {
         Effect::Propose { id, command, timeout_ms } => {
             let shard = Rc::clone(shard);
             begin_later(async move {
-                let result = shard.propose_within(command, timeout_ms).await;
+                let result = controller::propose(&shard, command, timeout_ms).await;
                 shard.pulse().beat();
                 shard.input().replicas.on_proposal(shard.timing.read_time(), id, result);
             });

@@ -17,7 +17,8 @@
 //! | `produce`, `fetch`, `watch` | spread a request over the shards of its partitions, and collect the results |
 //! | `ask`, `queries` | the same for other requests about partitions |
 //! | `coordinators`, `groups`, `transactions` | finds and loads coordinators; sends them requests, and delivers their calls |
-//! | `balancer` | sends balancer requests and security changes to the controller, and samples the logs |
+//! | `balancer` | samples the logs for the balancer |
+//! | `controller` | sends commands and queries to the controller |
 //! | `cleaner` | runs the steps of compaction passes, and logs their results |
 //! | `peers` | connections to the shards of other brokers |
 //! | `storage_io`, `file_reads`, `decompress` | WAL commits and store jobs; segment reads; work on compressed batches |
@@ -36,6 +37,7 @@ mod cleaner;
 mod clients;
 mod compat;
 pub mod connection;
+mod controller;
 mod coordinators;
 mod decompress;
 pub(crate) mod disk_share;
@@ -93,7 +95,7 @@ use ringlog_machine::controller::{QuorumAsk, QuorumTold, RecentlyFenced};
 use ringlog_machine::coordinator::SnapshotPolicy;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::sharding::ShardMap;
-use ringlog_machine::metadata::{Command, Delta, Image, Reply};
+use ringlog_machine::metadata::{Delta, Image};
 use ringlog_machine::peer::Identity;
 pub(crate) use ringlog_machine::replica::PROPOSAL_TIMEOUT_MS as PROPOSAL_MS;
 use ringlog_machine::replica::{ReplicaManager, ShardIdentity, TopicView};
@@ -147,8 +149,6 @@ struct Requests {
     errors: ErrorCounts,
     access: access::ShardAccess,
     quotas: quotas::ShardQuotas,
-    /// The control executor sets it before the shard starts.
-    balancer: std::cell::OnceCell<Arc<crate::runtime::mailbox::Mailbox<crate::node::ControllerCall>>>,
 }
 
 /// What a handler knows of a request besides its body.
@@ -218,7 +218,6 @@ impl Shard {
             errors: ErrorCounts::default(),
             access: access::ShardAccess::default(),
             quotas: quotas::ShardQuotas::default(),
-            balancer: Default::default(),
         };
         let identity = ShardIdentity {
             node_id: node.node_id,
@@ -396,41 +395,13 @@ impl Shard {
         }
     }
 
-    /// Proposes a metadata command. When this returns, the result is committed and every shard has applied it.
-    ///
-    /// # Errors
-    /// The controller could not decide, for example because of a full disk.
-    pub async fn propose(&self, command: Command) -> Result<Reply, ErrorCode> {
-        self.propose_within(command, PROPOSAL_MS).await
-    }
-
-    /// [`propose`](Self::propose) with a timeout.
-    ///
-    /// # Errors
-    /// As [`propose`](Self::propose).
-    pub async fn propose_within(&self, command: Command, timeout_ms: u64) -> Result<Reply, ErrorCode> {
-        let deadline_ms = monotonic_ms() + timeout_ms;
-        self.call_control(|tell| ControlMessage::Propose { command, deadline_ms, tell }).await
-    }
-
     /// Sends a request to the quorum's leader.
     ///
     /// # Errors
     /// No leader responded in time.
     pub async fn ask_quorum(&self, ask: QuorumAsk, timeout_ms: u64) -> Result<QuorumTold, ErrorCode> {
         let deadline_ms = monotonic_ms() + timeout_ms;
-        self.call_control(|tell| ControlMessage::Quorum { ask, deadline_ms, tell }).await
-    }
-
-    async fn call_control<T>(
-        &self,
-        message: impl FnOnce(oneshot::Sender<Result<T, ErrorCode>>) -> ControlMessage,
-    ) -> Result<T, ErrorCode> {
-        let (sender, receiver) = oneshot::channel();
-        outbox::flush(self);
-        self.shared.control.send(message(sender));
-        let result = receiver.await;
-        pause(Step::Proposal).await;
+        let result = controller::call(self, |tell| ControlMessage::Quorum { ask, deadline_ms, tell }).await;
         result.unwrap_or(Err(ErrorCode::BROKER_NOT_AVAILABLE))
     }
 

@@ -1,7 +1,7 @@
 //! Collects what Produce and transactions send to other shards, so that a burst of requests costs one message and one
 //! wake-up for each destination.
 //!
-//! An item must not be overtaken by anything that its shard sends later. `Shard::send` and `Shard::call_control`
+//! An item must not be overtaken by anything that its shard sends later. `Shard::send` and `controller::call`
 //! therefore call [`flush`] first. Otherwise the outboxes leave when the shard has carried out its effects.
 
 use super::produce::forward::{self, Item};

@@ -23,7 +23,7 @@ pub async fn run(start: Start, milestones: Milestones, pulse: Arc<Pulse>) {
     let state = state(&node);
     let forward = async {
         loop {
-            state.control.send(node.control.receive().await);
+            state.control.send(node.control.receive().await.into_current());
         }
     };
     forward.or(serve(Arc::clone(&state), folder, peering, milestones, pulse)).await;

@@ -2,7 +2,7 @@
 //! reason, and makes no record.
 
 use super::goals::repair::INTERNAL_FACTOR;
-use super::{BalanceMode, BrokerMode, Change, Reason, Step};
+use super::{BalanceMode, BrokerMode, Change, PlannedMoves, Reason, Step};
 use crate::config::BalanceConfig;
 use crate::config::min_insync;
 use crate::error::ErrorCode;
@@ -29,6 +29,33 @@ pub(crate) fn check_level(image: &Image) -> Result<(), ApiError> {
          cluster features --set {METADATA_LEVEL}={LEVEL_5}`; after that the cluster cannot be rolled back.",
         image.metadata_level()
     ))
+}
+
+/// Appends the records of an operator's change, and returns whether it has any.
+pub(crate) fn alter(
+    image: &Image,
+    context: &Context<'_>,
+    change: &Change,
+    records: &mut Vec<Record>,
+) -> Result<bool, ApiError> {
+    let decided = decide(image, context, change)?;
+    let has_records = !decided.is_empty();
+    records.extend(decided);
+    Ok(has_records)
+}
+
+/// Appends the records of a plan, and returns the steps that they start.
+pub(crate) fn start_moves(
+    image: &Image,
+    context: &Context<'_>,
+    moves: &PlannedMoves,
+    records: &mut Vec<Record>,
+) -> Vec<Step> {
+    let started = moves.steps.iter().filter(|step| start(image, context, step, records)).cloned().collect();
+    let resized = moves.resized_topics.iter().filter(|topic| image.topic(**topic).is_some());
+    records.extend(resized.map(|topic| factor_record(*topic, None)));
+    records.extend(moves.ends_rebalance.then(|| rebalance_record(false)));
+    started
 }
 
 /// Decides an operator's change.

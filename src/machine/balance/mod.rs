@@ -51,7 +51,9 @@ pub(crate) use observations::Observations;
 pub(crate) use plan::Overloaded;
 pub use plan::{Blocked, Plan, Situation, Step, plan};
 pub(crate) use presence::Presence;
-pub use request::{BrokerStatus, Change, MoveStatus, PlanSummary, Request, Response, Status};
+pub use request::{
+    BrokerStatus, Change, MoveStatus, PlanSummary, PlannedMoves, Query, Request, Response, Status,
+};
 
 /// Something that the balancer has done, for logs and metrics.
 #[derive(Clone, Debug)]

@@ -3,8 +3,33 @@
 
 use super::{BalanceMode, BrokerMode, Reason, Step};
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
-/// A request to the active controller.
+/// A request to the balancer that changes nothing. It is encoded like the [`Request`] of the same name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Query {
+    /// Gets a [`Status`].
+    Describe,
+    /// Gets the [`PlanSummary`] of a rebalance, without starting it.
+    DryRun {
+        /// Whether manual assignments may move too.
+        include_manual: bool,
+    },
+}
+
+/// The part of a plan that is carried out now.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
+pub struct PlannedMoves {
+    pub(crate) steps: Vec<Step>,
+    /// The topics that have reached their new replication factor.
+    pub(crate) resized_topics: Vec<Uuid>,
+    /// Whether a requested rebalance is over.
+    pub(crate) ends_rebalance: bool,
+}
+
+/// A [`Query`] or a [`Change`], as release 0.2.0 sends it to the active controller.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]

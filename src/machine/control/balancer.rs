@@ -1,5 +1,5 @@
-//! Runs the [balancer](crate::balance) on the active controller: it serves the operator's requests, has plans made,
-//! and turns both into batches of records, one at a time.
+//! Runs the [balancer](crate::balance) on the active controller: it serves the operator's queries, has plans made,
+//! and submits their next steps as a command, one plan at a time.
 //!
 //! It is created when the controller becomes active and dropped when it resigns. Whatever must outlive a term is in the
 //! image.
@@ -8,34 +8,34 @@ use super::Event;
 use super::context::Context;
 use super::planning::{Actions, Outcome, Planned, Planning};
 use super::preferred::PreferredLeaders;
-use super::requests::{BalanceResult, Sender, not_controller};
+use super::queries::{BalanceResult, Sender};
 use crate::balance::retire::{self, Retirement};
 use crate::balance::{
-    self, BalanceMode, BrokerMode, Change, Gauges, LogSample, Observations, Presence, Request, Response,
-    Status, admin,
+    self, BalanceMode, BrokerMode, Change, Gauges, LogSample, Observations, PlannedMoves, Presence, Query,
+    Response, Status, Step, admin,
 };
 use crate::controller::{Sessions, VoterChange};
 use crate::error::ErrorCode;
-use crate::metadata::balancing::{StoredMode, factor_record, rebalance_record};
-use crate::metadata::{self, ApiError, Command, Image, Record, Reply};
-use std::collections::{BTreeSet, VecDeque};
+use crate::metadata::balancing::StoredMode;
+use crate::metadata::{ApiError, Asked, Command, Image, Origin, Reply};
+use std::collections::BTreeSet;
 
 /// The interval of the checks that no image triggers: timers, disks, and the next steps of retiring brokers.
 const CHECK_MS: u64 = 500;
-/// The most changes that wait for their turn.
-const CHANGES_MAX: usize = 64;
 
 /// Something for another part of the node to do.
 pub(super) enum Output {
     Submit(Command),
+    /// Queue the command once, without retries. [`Balancer::on_plan_done`] must follow.
+    StartMoves(PlannedMoves),
     ChangeVoters(VoterChange),
     Respond(Sender, BalanceResult),
 }
 
 /// What one batch of records is for.
 enum Work {
-    Change(Sender, Change),
-    Plan(Actions),
+    Change(Change),
+    Steps(Vec<Step>),
 }
 
 pub(super) struct Balancer {
@@ -43,9 +43,10 @@ pub(super) struct Balancer {
     observations: Observations,
     planning: Planning,
     preferred: PreferredLeaders,
-    waiting: VecDeque<Work>,
+    /// The generation of the plan whose command has no result yet.
+    submitted_plan: Option<u64>,
     /// The work whose records are in the log.
-    proposed: Option<Work>,
+    proposed: Option<(Origin, Work)>,
     /// Removed nodes that have left the quorum. If one joins again, it must be allowed to register.
     departed: BTreeSet<i32>,
     gauges: Gauges,
@@ -64,7 +65,7 @@ impl Balancer {
             observations: Observations::new(cx.now_ms, cx.image(), config(cx)),
             planning: Planning::default(),
             preferred: PreferredLeaders::new(cx),
-            waiting: VecDeque::new(),
+            submitted_plan: None,
             proposed: None,
             departed: BTreeSet::new(),
             gauges: Gauges::default(),
@@ -77,11 +78,6 @@ impl Balancer {
     pub(super) fn resign(mut self, cx: &mut Context) -> Vec<Output> {
         self.set_gauges(cx, Gauges::default());
         self.outputs.retain(|output| matches!(output, Output::Respond(..)));
-        for work in self.proposed.into_iter().chain(self.waiting) {
-            if let Work::Change(sender, _) = work {
-                self.outputs.push(Output::Respond(sender, not_controller()));
-            }
-        }
         self.outputs
     }
 
@@ -104,21 +100,15 @@ impl Balancer {
         self.outputs.extend(self.preferred.on_reply(reply).map(Output::Submit));
     }
 
-    pub(super) fn on_request(
-        &mut self,
-        cx: &mut Context,
-        sessions: &Sessions,
-        sender: Sender,
-        request: Request,
-    ) {
+    pub(super) fn on_query(&mut self, cx: &mut Context, sessions: &Sessions, sender: Sender, query: Query) {
         let busy =
             || Err(ApiError::new(ErrorCode::THROTTLING_QUOTA_EXCEEDED, "The balancer is busy. Retry later."));
         let has_loads = self.observations.has_loads(cx.now_ms, cx.image());
-        let result = match request {
-            Request::Describe => Ok(Response::Status(self.status(cx, sessions))),
+        let result = match query {
+            Query::Describe => Ok(Response::Status(self.status(cx, sessions))),
             _ if !cx.image().has_balancer() => admin::check_level(cx.image()).map(|()| Response::Done),
-            Request::DryRun { .. } if self.planning.has_dry_run || !has_loads => busy(),
-            Request::DryRun { include_manual } => {
+            Query::DryRun { .. } if self.planning.has_dry_run || !has_loads => busy(),
+            Query::DryRun { include_manual } => {
                 let situation = self.observations.situation(
                     cx.now_ms,
                     cx.image(),
@@ -127,8 +117,6 @@ impl Balancer {
                 );
                 return self.planning.begin_dry_run(cx, situation.into_requested(include_manual), sender);
             }
-            Request::Change(_) if self.waiting.len() >= CHANGES_MAX => busy(),
-            Request::Change(change) => return self.waiting.push_back(Work::Change(sender, change)),
         };
         self.outputs.push(Output::Respond(sender, result));
     }
@@ -144,12 +132,16 @@ impl Balancer {
                 balancer.into_iter().for_each(|balancer| balancer.planning.has_dry_run = false);
                 return Some(Output::Respond(sender, Ok(Response::Plan(summary))));
             }
-            (Some(balancer), Outcome::Act(actions, outlook)) => {
+            (Some(balancer), Outcome::Act(Actions { generation, moves }, outlook)) => {
                 if outlook.blocked != balancer.planning.outlook.blocked {
                     report(cx, balance::Event::Blocked(outlook.blocked.messages()));
                 }
-                balancer.planning.end(cx.now_ms, actions.generation, *outlook);
-                balancer.waiting.push_back(Work::Plan(actions));
+                balancer.planning.end(cx.now_ms, generation, *outlook);
+                if moves != PlannedMoves::default() {
+                    assert!(balancer.submitted_plan.is_none(), "one plan at a time");
+                    balancer.submitted_plan = Some(generation);
+                    balancer.outputs.push(Output::StartMoves(moves));
+                }
             }
             (None, Outcome::Act(..)) => {}
         }
@@ -166,7 +158,7 @@ impl Balancer {
             self.refresh_gauges(cx);
         }
         // A plan must see the result of the one before.
-        let is_idle = self.waiting.is_empty() && self.proposed.is_none();
+        let is_idle = self.submitted_plan.is_none() && self.proposed.is_none();
         let is_due = is_idle && self.planning.is_due(cx.now_ms, self.observations.config().interval_ms());
         if is_due && needs_plans(cx.image()) && self.observations.has_loads(cx.now_ms, cx.image()) {
             let situation = self.observations.situation(
@@ -200,42 +192,42 @@ impl Balancer {
         }
     }
 
-    pub(super) fn has_work(&self) -> bool {
-        self.proposed.is_none() && !self.waiting.is_empty()
+    /// Whether the command belongs to a plan from before the operator's last change.
+    pub(super) fn is_obsolete(&self, command: &Command) -> bool {
+        matches!(command, Command::StartMoves(_)) && self.submitted_plan != Some(self.planning.generation)
     }
 
-    /// Decides the next work on the newest image. If it returns records, they must be proposed, and
-    /// [`on_outcome`](Self::on_outcome) must follow.
-    pub(super) fn decide(
-        &mut self,
-        now_ms: u64,
-        image: &Image,
-        context: &metadata::Context<'_>,
-    ) -> Vec<Record> {
-        let mut work = self.waiting.pop_front().expect("there is work");
-        let mut records = Vec::new();
-        match &mut work {
-            Work::Change(sender, change) => match admin::decide(image, context, change) {
-                Ok(decided) if !decided.is_empty() => records = decided,
-                result => self.outputs.push(Output::Respond(*sender, result.map(|_| Response::Done))),
-            },
-            Work::Plan(actions) if actions.generation == self.planning.generation => {
-                actions.steps.retain(|step| admin::start(image, context, step, &mut records));
-                actions.steps.iter().for_each(|step| self.observations.moves.on_step(now_ms, step));
-                let resized = actions.resized_topics.iter().filter(|topic| image.topic(**topic).is_some());
-                records.extend(resized.map(|topic| factor_record(*topic, None)));
-                records.extend(actions.ends_rebalance.then(|| rebalance_record(false)));
+    /// Whether it waits for the result of an entry. No command may be decided meanwhile.
+    pub(super) fn awaits_result(&self) -> bool {
+        self.proposed.is_some()
+    }
+
+    /// A command was decided for the first time, and its entry is about to be proposed.
+    pub(super) fn on_decided(&mut self, now_ms: u64, asked: Asked, reply: &Reply) {
+        assert!(!self.awaits_result(), "one entry at a time");
+        let work = match (asked.command, reply) {
+            (Command::AlterBalance(change), Reply::BalanceAltered(Ok(true))) => Work::Change(change),
+            (_, Reply::MovesStarted(steps)) => {
+                steps.iter().for_each(|step| self.observations.moves.on_step(now_ms, step));
+                Work::Steps(steps.clone())
             }
-            Work::Plan(_) => {}
-        }
-        self.proposed = (!records.is_empty()).then_some(work);
-        records
+            _ => return,
+        };
+        self.proposed = Some((asked.origin, work));
     }
 
-    pub(super) fn on_outcome(&mut self, cx: &mut Context, is_applied: bool) {
+    /// The command of [`Output::StartMoves`] was applied or refused.
+    pub(super) fn on_plan_done(&mut self) {
+        self.submitted_plan = None;
+    }
+
+    /// The controller has the result of any command.
+    pub(super) fn on_result(&mut self, cx: &mut Context, origin: &Origin, is_applied: bool) {
+        let Some((_, work)) = self.proposed.take_if(|(proposed, _)| *proposed == *origin) else { return };
         self.planning.is_stale = true;
-        match self.proposed.take() {
-            Some(Work::Change(sender, change)) if is_applied => {
+        match work {
+            _ if !is_applied => {}
+            Work::Change(change) => {
                 self.planning.generation += 1;
                 match change {
                     Change::Rebalance { .. }
@@ -246,18 +238,15 @@ impl Balancer {
                     Change::Recommission { .. } => self.preferred.check_soon(),
                     _ => {}
                 }
-                self.outputs.push(Output::Respond(sender, Ok(Response::Done)));
                 report(cx, balance::Event::Changed(change));
             }
-            Some(Work::Change(sender, _)) => self.outputs.push(Output::Respond(sender, not_controller())),
-            Some(Work::Plan(actions)) if is_applied => {
-                for step in actions.steps {
+            Work::Steps(steps) => {
+                for step in steps {
                     self.planning.outlook.steps -= 1;
                     self.planning.outlook.bytes -= step.bytes;
                     report(cx, balance::Event::Started(step));
                 }
             }
-            Some(Work::Plan(_)) | None => {}
         }
     }
 

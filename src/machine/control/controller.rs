@@ -3,18 +3,17 @@
 
 use super::balancer::{self, Balancer};
 use super::context::Context;
+use super::forwarding::Format;
+use super::queries::{BalanceResult, Sender, not_controller};
 use super::reads::{Reader, Reads};
-use super::requests::{BalanceResult, SecurityResult, Sender, not_controller};
 use super::rpc::CommandResponse;
-use super::security::SecurityChanges;
-use super::{Event, Planned, Token};
-use crate::balance::{self, LogSample};
+use super::{Effect, Event, Planned, Token};
+use crate::balance::{LogSample, Query};
 use crate::consensus::{Committed, Role};
 use crate::controller::decider::Action;
 use crate::controller::{Beaten, BrokerLoad, Controller, Heartbeat, Refused, Sessions, VoterChange};
 use crate::error::ErrorCode;
 use crate::metadata::{self, ApiError, Asked, Command, Origin, Reply, is_usable_id};
-use crate::security::request as security;
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use uuid::Uuid;
@@ -24,12 +23,16 @@ pub(super) enum Output {
     Submit(Vec<Command>),
     /// The result of a command from this node.
     Result(Origin, Result<Reply, Refused>),
-    /// The response to a request to the balancer.
+    /// The response to a query.
     Respond(Sender, BalanceResult),
-    /// The response to a security change.
-    RespondSecurity(Sender, SecurityResult),
     /// The balancer wants this change of the quorum.
     ChangeVoters(VoterChange),
+}
+
+/// Receives the result of a command that is not one of this node's proposals.
+enum Waiter {
+    Peer(Token, Format),
+    Balancer,
 }
 
 pub(super) struct ActiveController {
@@ -41,13 +44,12 @@ pub(super) struct ActiveController {
     balancer: Option<Balancer>,
     /// Outputs of the balancer that are not collected yet.
     balancer_outputs: VecDeque<balancer::Output>,
-    security: SecurityChanges,
-    /// Whether the last batch was the balancer's or a security change. Those take turns with the commands.
-    was_own_turn: bool,
     /// Commands of `sessions` that are not submitted yet.
     commands: Vec<Command>,
-    /// The open request of each remote command. A retried command is answered on its latest request.
-    requests: BTreeMap<(i32, Uuid, u64), Token>,
+    /// A retried command is answered on its latest request.
+    waiters: BTreeMap<(i32, Uuid, u64), Waiter>,
+    /// The sequence number of the last anonymous origin.
+    last_anonymous: u64,
     /// Results for this node's commands that are not collected yet.
     results: VecDeque<(Origin, Result<Reply, Refused>)>,
     topic_ids: TopicIds,
@@ -66,10 +68,9 @@ impl ActiveController {
             sessions: Sessions::new(cx.config.quorum.broker_session_ms),
             balancer: None,
             balancer_outputs: VecDeque::new(),
-            security: SecurityChanges::default(),
-            was_own_turn: false,
+            last_anonymous: 0,
             commands: Vec::new(),
-            requests: BTreeMap::new(),
+            waiters: BTreeMap::new(),
             results: VecDeque::new(),
             topic_ids: TopicIds([high ^ cx.config.seed, low]),
         }
@@ -101,7 +102,6 @@ impl ActiveController {
             None => {
                 if let Some(balancer) = self.balancer.take() {
                     self.sessions.resign();
-                    self.security.resign();
                     self.balancer_outputs.extend(balancer.resign(cx));
                 }
             }
@@ -118,15 +118,11 @@ impl ActiveController {
         }
     }
 
-    pub(super) fn on_balance_request(&mut self, cx: &mut Context, sender: Sender, request: balance::Request) {
+    pub(super) fn on_query(&mut self, cx: &mut Context, sender: Sender, query: Query) {
         match &mut self.balancer {
-            Some(balancer) => balancer.on_request(cx, &self.sessions, sender, request),
+            Some(balancer) => balancer.on_query(cx, &self.sessions, sender, query),
             None => self.balancer_outputs.push_back(balancer::Output::Respond(sender, not_controller())),
         }
-    }
-
-    pub(super) fn on_security_request(&mut self, sender: Sender, request: security::Request) {
-        self.security.on_request(self.active_term().is_some(), sender, request);
     }
 
     /// Returns whether the controller is active, and has taken the report.
@@ -152,11 +148,24 @@ impl ActiveController {
     }
 
     pub(super) fn on_remote_command(&mut self, cx: &mut Context, token: Token, asked: Asked) {
-        if let Some(superseded) = self.requests.insert(key(&asked.origin), token) {
+        let waiter = Waiter::Peer(token, Format::Command);
+        if let Some(Waiter::Peer(superseded, _)) = self.waiters.insert(key(&asked.origin), waiter) {
             cx.drop_request(superseded);
         }
         let from = asked.origin.node;
         self.decider.on_request(asked, from, &mut self.actions);
+    }
+
+    /// A command has arrived in a request that has no origin.
+    pub(super) fn on_legacy_command(&mut self, token: Token, format: Format, command: Command) {
+        self.queue_anonymous(Waiter::Peer(token, format), command);
+    }
+
+    fn queue_anonymous(&mut self, waiter: Waiter, command: Command) {
+        self.last_anonymous += 1;
+        let origin = Origin::anonymous(self.last_anonymous);
+        self.waiters.insert(key(&origin), waiter);
+        self.decider.on_request(Asked { origin, command }, origin.node, &mut self.actions);
     }
 
     /// The result of a command that [`Output::Submit`] returned.
@@ -202,15 +211,16 @@ impl ActiveController {
             return Some(Output::Submit(std::mem::take(&mut self.commands)));
         }
         self.balancer_outputs.extend(self.balancer.iter_mut().flat_map(Balancer::take_outputs));
-        if let Some(output) = self.balancer_outputs.pop_front() {
+        while let Some(output) = self.balancer_outputs.pop_front() {
             return Some(match output {
                 balancer::Output::Submit(command) => Output::Submit(vec![command]),
+                balancer::Output::StartMoves(moves) => {
+                    self.queue_anonymous(Waiter::Balancer, Command::StartMoves(moves));
+                    continue;
+                }
                 balancer::Output::ChangeVoters(change) => Output::ChangeVoters(change),
                 balancer::Output::Respond(sender, result) => Output::Respond(sender, result),
             });
-        }
-        if let Some((sender, result)) = self.security.poll() {
-            return Some(Output::RespondSecurity(sender, result));
         }
         self.results.pop_front().map(|(origin, result)| Output::Result(origin, result))
     }
@@ -218,13 +228,6 @@ impl ActiveController {
     /// Decides the next batch if one is due, and carries out the decider's actions. Returns whether there were any. Every
     /// committed entry that consensus has handed out must be applied first.
     pub(super) fn step(&mut self, cx: &mut Context, reads: &mut Reads) -> bool {
-        if let (Some(is_applied), Some(balancer)) = (self.decider.take_records_outcome(), &mut self.balancer)
-        {
-            if !self.security.on_outcome(is_applied) {
-                balancer.on_outcome(cx, is_applied);
-            }
-            return true;
-        }
         let has_decided = self.decide(cx);
         let actions = std::mem::take(&mut self.actions);
         let has_actions = has_decided || !actions.is_empty();
@@ -232,36 +235,39 @@ impl ActiveController {
             match action {
                 Action::Propose(entry) => self.propose(cx, entry),
                 Action::Confirm { number } => reads.begin(cx, Reader::Controller(number)),
-                Action::Answer { to, origin, result } if to == cx.node_id() => {
-                    self.results.push_back((origin, result));
-                }
-                Action::Answer { origin, result, .. } => {
-                    if let Some(token) = self.requests.remove(&key(&origin)) {
-                        let index = cx.loader.applied_index();
-                        cx.respond(token, &CommandResponse { result, index });
-                    }
-                }
+                Action::Answer { to, origin, result } => self.respond(cx, to, origin, result),
             }
         }
         has_actions
     }
 
+    fn respond(&mut self, cx: &mut Context, to: i32, origin: Origin, result: Result<Reply, Refused>) {
+        if let Some(balancer) = &mut self.balancer {
+            balancer.on_result(cx, &origin, result.is_ok());
+        }
+        match self.waiters.remove(&key(&origin)) {
+            Some(Waiter::Peer(token, format)) => {
+                let body =
+                    format.encode_response(CommandResponse { result, index: cx.loader.applied_index() });
+                cx.emit(Effect::Respond { token, body: Some(body) });
+            }
+            Some(Waiter::Balancer) => self.balancer.iter_mut().for_each(Balancer::on_plan_done),
+            None if to == cx.node_id() => self.results.push_back((origin, result)),
+            None => {}
+        }
+    }
+
     /// Returns whether anything was due.
     fn decide(&mut self, cx: &Context) -> bool {
-        let has_commands = self.decider.can_decide();
-        let is_own_turn = self.decider.is_free() && !(has_commands && self.was_own_turn);
-        let balancer = self.balancer.as_mut().filter(|balancer| is_own_turn && balancer.has_work());
-        if balancer.is_none() && is_own_turn && self.security.has_work() {
-            self.was_own_turn = true;
-            if let Some(records) = self.security.decide(cx.image()) {
-                self.decider.propose_records(cx.now_ms, cx.image(), cx.wall_ms(), records, &mut self.actions);
-            }
-            return true;
-        }
-        if balancer.is_none() && !has_commands {
+        let Some(balancer) = &mut self.balancer else { return false };
+        if !self.decider.can_decide() || balancer.awaits_result() {
             return false;
         }
-        self.was_own_turn = balancer.is_some();
+        let alone = self.decider.next_alone().cloned();
+        if alone.as_ref().is_some_and(|asked| balancer.is_obsolete(&asked.command)) {
+            self.decider.refuse_next(&mut self.actions);
+            return true;
+        }
         let mut context = metadata::Context {
             node_id: cx.node_id(),
             settings: &cx.config.settings,
@@ -269,13 +275,11 @@ impl ActiveController {
             voters: &cx.consensus.members().voting().map(|peer| peer.node).collect(),
             new_id: &mut || self.topic_ids.next(),
         };
-        let (now_ms, image) = (cx.now_ms, cx.image());
-        match balancer.map(|balancer| balancer.decide(now_ms, image, &context)) {
-            Some(records) if records.is_empty() => {}
-            Some(records) => {
-                self.decider.propose_records(now_ms, image, cx.wall_ms(), records, &mut self.actions)
-            }
-            None => self.decider.decide(now_ms, image, &mut context, cx.wall_ms(), &mut self.actions),
+        self.decider.decide(cx.now_ms, cx.image(), &mut context, cx.wall_ms(), &mut self.actions);
+        if let Some(asked) = alone
+            && let Some(reply) = self.decider.pending_reply(&asked.origin)
+        {
+            balancer.on_decided(cx.now_ms, asked, reply);
         }
         true
     }
@@ -299,7 +303,7 @@ impl ActiveController {
     }
 
     pub(super) fn is_idle(&self) -> bool {
-        self.requests.is_empty() && self.security.is_idle()
+        self.waiters.is_empty()
     }
 
     pub(super) fn next_deadline(&self, cx: &Context) -> Option<u64> {
@@ -311,9 +315,8 @@ impl ActiveController {
         self.sessions.check(cx.image());
         let is_active = self.active_term().is_some();
         assert_eq!(self.balancer.is_some(), is_active, "the balancer runs exactly on the active controller");
-        assert!(is_active || self.security.is_idle(), "only the active controller queues security changes");
         assert!(!is_active || cx.is_leader(), "only the Raft leader is the active controller");
-        assert!(cx.is_leader() || self.requests.is_empty(), "a follower keeps no request waiting");
+        assert!(cx.is_leader() || self.waiters.is_empty(), "a follower keeps no request waiting");
     }
 }
 

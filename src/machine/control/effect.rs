@@ -7,7 +7,6 @@ use crate::controller::{Failover, QuorumTold};
 use crate::error::ErrorCode;
 use crate::metadata::{ApiError, Cause, Image, Reply};
 use crate::peer::discovery::Place;
-use crate::security::request as security;
 use bytes::Bytes;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -91,19 +90,12 @@ pub enum Effect {
         /// The leader's response.
         result: Result<QuorumTold, ErrorCode>,
     },
-    /// The result of `request_balance`.
+    /// The result of `query_balance`.
     CompleteBalance {
         /// The request's token.
         token: Token,
         /// The controller's response.
         result: Result<balance::Response, ApiError>,
-    },
-    /// The result of `request_security`. If it succeeded, every shard has applied the change.
-    CompleteSecurity {
-        /// The request's token.
-        token: Token,
-        /// The controller's response.
-        result: Result<security::Response, ApiError>,
     },
     /// Run the job on a worker thread, then call `on_planned`.
     Plan(Box<PlanJob>),

@@ -15,10 +15,10 @@
 //! | `context` | what every part uses: the time, consensus, the image and the effect queue |
 //! | `rpc` | requests between nodes, and their encoding |
 //! | `proposals` | this node's commands: sent to the active controller, retried, completed |
+//! | `forwarding` | the request that carries a command to the controller at each metadata level |
 //! | `controller` | the active controller: decides commands and keeps broker sessions |
 //! | `balancer`, `planning`, `preferred` | on the active controller: runs the balancer; when it plans; preferred leader elections |
-//! | `security` | on the active controller: the queue of changes to ACLs, credentials and quotas |
-//! | `requests`, `load_reports` | on every node: requests for the balancer and for security changes; the reports of log sizes |
+//! | `queries`, `load_reports` | on every node: read-only requests to the balancer; the reports of log sizes |
 //! | `ticks` | when the next tick is due |
 //! | `lifecycle`, `load` | this broker's registration, heartbeats and controlled shutdown; the load that it reports |
 //! | `loader`, `changes` | the image, and which image each shard has applied; what is reported when it changes |
@@ -35,6 +35,7 @@ mod changes;
 mod context;
 mod controller;
 mod effect;
+mod forwarding;
 mod input;
 mod lifecycle;
 mod load;
@@ -46,13 +47,12 @@ mod node;
 mod planning;
 mod preferred;
 mod proposals;
+mod queries;
 mod quorum;
 mod reads;
 pub mod recovery;
 mod rejections;
-mod requests;
 pub mod rpc;
-mod security;
 mod snapshots;
 mod ticks;
 

@@ -3,27 +3,27 @@
 use super::changes::Changes;
 use super::context::Context;
 use super::controller::{self, ActiveController};
+use super::forwarding;
 use super::lifecycle::Lifecycle;
 use super::load_reports::{LoadReports, REPORT_TIMEOUT_MS};
 use super::lookahead::{self, Lookahead};
 use super::membership::Membership;
 use super::proposals::{self, Caller, Proposals};
+use super::queries::{Queries, Sender};
 use super::quorum::{QuorumAdmin, ReplyTo};
 use super::reads::{Reader, Reads};
 use super::rejections::Rejections;
-use super::requests::{ControllerRequests, Sender};
 use super::rpc::{self, Code, Entries, JoinRequest, Purpose};
 use super::snapshots::Snapshots;
 use super::ticks::TickSchedule;
 use super::{Call, Config, Description, Effect, Event, Exit, Planned, Rejection, Request, Sample, Token};
-use crate::balance::{self, LogSample};
+use crate::balance::{LogSample, Query};
 use crate::consensus::formation::Answer;
 use crate::consensus::log::{Snapshot, Stored};
 use crate::consensus::{Action, Actions, Committed, Consensus, Peer, Role, SnapshotPoint, TICK_MS};
 use crate::controller::{Heartbeat, QuorumAsk, Stage};
 use crate::metadata::{Command, Image, Registration};
 use crate::peer::Identity;
-use crate::security::request as security;
 use bytes::Bytes;
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -55,7 +55,7 @@ pub struct ControlNode {
     snapshots: Snapshots,
     membership: Membership,
     quorum: QuorumAdmin,
-    requests: ControllerRequests,
+    queries: Queries,
     load_reports: LoadReports,
     rejections: Rejections,
     ticks: TickSchedule,
@@ -78,7 +78,7 @@ impl ControlNode {
             snapshots: Snapshots::new(&cx, log_bytes),
             membership: Membership::new(&cx),
             quorum: QuorumAdmin::default(),
-            requests: ControllerRequests::new(),
+            queries: Queries::default(),
             load_reports: LoadReports::default(),
             rejections: Rejections::new(&cx),
             ticks: TickSchedule::new(now_ms),
@@ -107,28 +107,10 @@ impl ControlNode {
         self.quorum.submit(&mut self.cx, &mut self.reads, token, request, deadline_ms);
     }
 
-    /// Makes one attempt at a request to the balancer. Ends in [`Effect::CompleteBalance`].
-    pub fn request_balance(
-        &mut self,
-        now_ms: u64,
-        token: Token,
-        request: balance::Request,
-        deadline_ms: u64,
-    ) {
+    /// Makes one attempt to query the balancer. Ends in [`Effect::CompleteBalance`].
+    pub fn query_balance(&mut self, now_ms: u64, token: Token, query: Query, deadline_ms: u64) {
         self.cx.advance(now_ms);
-        self.requests.submit_balance(&mut self.cx, &mut self.controller, token, request, deadline_ms);
-    }
-
-    /// Makes one attempt to change ACLs, credentials or quotas. Ends in [`Effect::CompleteSecurity`].
-    pub fn request_security(
-        &mut self,
-        now_ms: u64,
-        token: Token,
-        request: security::Request,
-        deadline_ms: u64,
-    ) {
-        self.cx.advance(now_ms);
-        self.requests.submit_security(&mut self.cx, &mut self.controller, token, request, deadline_ms);
+        self.queries.submit(&mut self.cx, &mut self.controller, token, query, deadline_ms);
     }
 
     /// Completes [`Effect::Plan`].
@@ -251,11 +233,14 @@ impl ControlNode {
                 self.quorum.serve(cx, &mut self.reads, reply_to, rpc::decode(body)?, request.timeout_ms);
             }
             Some(Code::Fetch) => lookahead::serve(cx, token, rpc::decode(body)?),
-            Some(Code::Balance) => {
-                self.controller.on_balance_request(cx, Sender::Remote(token), rpc::decode(body)?)
-            }
-            Some(Code::Security) => {
-                self.controller.on_security_request(Sender::Remote(token), rpc::decode(body)?)
+            Some(code @ (Code::Balance | Code::Security)) => {
+                match forwarding::decode_legacy_request(code, body) {
+                    Some((format, command)) => self.controller.on_legacy_command(token, format, command),
+                    None if code == Code::Balance => {
+                        self.controller.on_query(cx, Sender::Remote(token), rpc::decode(body)?)
+                    }
+                    None => return None,
+                }
             }
             Some(Code::LoadReport) => {
                 let is_taken =
@@ -275,8 +260,9 @@ impl ControlNode {
         let cx = &mut self.cx;
         cx.advance(now_ms);
         match call.purpose {
-            Purpose::Command(origin) => {
-                self.proposals.on_response(cx, call.to, origin, body.and_then(rpc::decode))
+            Purpose::Command(origin, format) => {
+                let response = body.and_then(|body| format.decode_response(body));
+                self.proposals.on_response(cx, call.to, origin, response);
             }
             Purpose::Heartbeat { number } => {
                 self.lifecycle.on_heartbeat_response(cx, number, body.and_then(rpc::decode).flatten());
@@ -287,8 +273,7 @@ impl ControlNode {
                     self.membership.on_join_response(cx, response);
                 }
             }
-            Purpose::Balance(token) => self.requests.on_balance_response(cx, token, body),
-            Purpose::Security(token) => self.requests.on_security_response(cx, token, body),
+            Purpose::Query(token) => self.queries.on_response(cx, token, body),
             Purpose::LoadReport => {
                 self.load_reports.on_response(cx, body.and_then(rpc::decode) == Some(true))
             }
@@ -341,7 +326,7 @@ impl ControlNode {
         self.membership.tick(cx, &self.lifecycle, sample.connected);
         self.lookahead.tick(cx, sample);
         self.quorum.tick(cx, &mut self.reads);
-        self.requests.tick(cx);
+        self.queries.tick(cx);
         self.load_reports.tick(cx);
         self.snapshots.tick(cx, sample.log_bytes);
         let idle_until_ms = self.idle_until_ms();
@@ -413,7 +398,6 @@ impl ControlNode {
             let view = self.membership.peer_view(cx, &self.lifecycle);
             cx.emit(Effect::UpdatePeers(Box::new(view)));
         }
-        self.requests.release(cx);
         cx.loader.publish(&mut cx.effects);
     }
 
@@ -493,10 +477,7 @@ impl ControlNode {
     fn on_controller(&mut self, output: controller::Output) {
         let cx = &mut self.cx;
         match output {
-            controller::Output::Respond(sender, result) => self.requests.respond_balance(cx, sender, result),
-            controller::Output::RespondSecurity(sender, result) => {
-                self.requests.respond_security(cx, sender, result)
-            }
+            controller::Output::Respond(sender, result) => self.queries.respond(cx, sender, result),
             controller::Output::ChangeVoters(change) => self.quorum.begin_own_change(cx, change),
             controller::Output::Submit(commands) => {
                 commands.into_iter().for_each(|command| self.proposals.submit_own(cx, command));

@@ -2,9 +2,8 @@
 
 use super::Effect;
 use super::context::Context;
-use super::requests::Sender;
-use crate::balance::{self, Blocked, Overloaded, PlanSummary, Presence, Situation, Step};
-use uuid::Uuid;
+use super::queries::Sender;
+use crate::balance::{self, Blocked, Overloaded, PlanSummary, PlannedMoves, Presence, Situation};
 
 /// The shortest pause between two plans. A plan that takes longer is followed by a pause of its own length.
 const PAUSE_MS_MIN: u64 = 100;
@@ -41,10 +40,7 @@ pub(super) enum Outcome {
 pub(super) struct Actions {
     /// The plan is void once an operator has changed anything since.
     pub generation: u64,
-    pub steps: Vec<Step>,
-    pub resized_topics: Vec<Uuid>,
-    /// Whether a requested rebalance is over.
-    pub ends_rebalance: bool,
+    pub moves: PlannedMoves,
 }
 
 /// What is kept of the last plan.
@@ -73,9 +69,9 @@ impl PlanJob {
                 let ends_rebalance = self.situation.is_requested && plan.is_finished();
                 let has_new_brokers = self.situation.brokers.values().any(|it| it.presence == Presence::New);
                 let balance::Plan { ready, resized_topics, blocked, imbalance, overloaded, .. } = plan;
-                let actions = Actions { generation, steps: ready, resized_topics, ends_rebalance };
+                let moves = PlannedMoves { steps: ready, resized_topics, ends_rebalance };
                 Outcome::Act(
-                    actions,
+                    Actions { generation, moves },
                     Box::new(Outlook { steps, bytes, blocked, imbalance, overloaded, has_new_brokers }),
                 )
             }

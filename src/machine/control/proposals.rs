@@ -1,6 +1,7 @@
 //! This node's commands, from submission to result. The [`Requester`] sends each to the active controller and retries it.
 
 use super::context::Context;
+use super::forwarding;
 use super::rpc::{CommandResponse, Purpose};
 use super::{Effect, Event, Token};
 use crate::controller::requester::Action;
@@ -18,6 +19,7 @@ pub(super) enum Caller {
     Controller,
 }
 
+#[expect(clippy::large_enum_variant, reason = "only a few commands are queued")]
 pub(super) enum Output {
     /// Pass the command to this node's controller.
     Local(Asked),
@@ -55,7 +57,11 @@ impl Proposals {
     }
 
     pub(super) fn submit(&mut self, cx: &Context, caller: Caller, command: Command, deadline_ms: u64) {
-        let ticket = self.requester.submit(cx.now_ms, command, deadline_ms, &mut self.actions);
+        let ticket = if is_above_level(cx, &command) {
+            self.requester.submit_without_deduplication(cx.now_ms, command, deadline_ms, &mut self.actions)
+        } else {
+            self.requester.submit(cx.now_ms, command, deadline_ms, &mut self.actions)
+        };
         self.track(caller, ticket);
     }
 
@@ -119,9 +125,14 @@ impl Proposals {
         }
         for action in self.actions.drain(..) {
             match action {
+                // It has taken effect, and the next controller would decide it again.
+                Action::Local(asked) | Action::Forward { asked, .. }
+                    if is_above_level(cx, &asked.command)
+                        && self.held.iter().any(|held| held.origin.sequence == asked.origin.sequence) => {}
                 Action::Local(asked) => self.outputs.push_back(Output::Local(asked)),
                 Action::Forward { to, asked, timeout_ms } => {
-                    cx.request(to, Purpose::Command(asked.origin), asked.encode(), timeout_ms);
+                    let (format, body) = forwarding::encode_request(cx.image().metadata_level(), &asked);
+                    cx.request(to, Purpose::Command(asked.origin, format), body, timeout_ms);
                 }
                 Action::Done { ticket, result } => {
                     let caller = self.callers.remove(&ticket).expect("every ticket has a caller");
@@ -144,6 +155,11 @@ impl Proposals {
         self.requester.check();
         assert_eq!(self.callers.len(), self.requester.in_flight(), "every command in flight has a caller");
     }
+}
+
+/// Whether the metadata level is too low for the controller to store the command's outcome.
+fn is_above_level(cx: &Context, command: &Command) -> bool {
+    command.min_level().is_some_and(|level| level > cx.image().metadata_level())
 }
 
 /// The result waits for the shards, so that the client's next request sees the change on any of them.

@@ -2,6 +2,7 @@
 //! names are therefore part of the wire format.
 
 use super::Token;
+use super::forwarding::Format;
 use crate::consensus::Peer;
 use crate::controller::Refused;
 use crate::metadata::{Asked, Origin, Reply};
@@ -26,11 +27,12 @@ pub enum Code {
     Quorum = 5,
     /// An index, answered by any node with the committed `Entries` after it.
     Fetch = 6,
-    /// A `balance::Request`, answered with a `Result<balance::Response, ApiError>`.
+    /// A `balance::Request`, answered with a `Result<balance::Response, ApiError>`. From level 9 on, only queries.
     Balance = 7,
     /// A list of `LogSample`, answered with whether the receiver is the active controller.
     LoadReport = 8,
-    /// A `security::request::Request`, answered with the index that the result follows from, and the result.
+    /// A `security::request::Request`, answered with the index that the result follows from, and the result. Sent
+    /// only below level 9.
     Security = 9,
 }
 
@@ -78,26 +80,24 @@ impl Call {
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Purpose {
-    Command(Origin),
+    Command(Origin, Format),
     Heartbeat { number: u64 },
     Join,
     Quorum { number: u64 },
     Fetch,
-    Balance(Token),
-    Security(Token),
+    Query(Token),
     LoadReport,
 }
 
 impl Purpose {
     pub(super) fn code(self) -> Code {
         match self {
-            Purpose::Command(_) => Code::Command,
+            Purpose::Command(_, format) => format.code(),
             Purpose::Heartbeat { .. } => Code::Heartbeat,
             Purpose::Join => Code::Join,
             Purpose::Quorum { .. } => Code::Quorum,
             Purpose::Fetch => Code::Fetch,
-            Purpose::Balance(_) => Code::Balance,
-            Purpose::Security(_) => Code::Security,
+            Purpose::Query(_) => Code::Balance,
             Purpose::LoadReport => Code::LoadReport,
         }
     }

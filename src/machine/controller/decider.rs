@@ -4,7 +4,7 @@
 
 use super::{Mutant, Refused, mutant};
 use crate::consensus::{Part, Proposed, Refusal, Role};
-use crate::metadata::{self, Asked, Context, Image, Origin, Record, Reply};
+use crate::metadata::{self, Asked, Context, Image, Origin, Reply};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use uuid::Uuid;
@@ -95,8 +95,6 @@ pub struct Controller {
     /// Everything up to here is applied.
     applied: u64,
     confirms: u64,
-    /// Whether the last batch of [`propose_records`](Controller::propose_records) was applied, once that is known.
-    records_outcome: Option<bool>,
 }
 
 impl Controller {
@@ -112,7 +110,6 @@ impl Controller {
             batches: VecDeque::new(),
             applied: 0,
             confirms: 0,
-            records_outcome: None,
         }
     }
 
@@ -156,9 +153,6 @@ impl Controller {
     }
 
     fn refuse(&mut self, batch: Batch, why: Refused, out: &mut Vec<Action>) {
-        if batch.decided.is_empty() {
-            self.records_outcome = Some(false);
-        }
         for (origin, _) in batch.decided {
             self.answer(&origin, Err(why), out);
         }
@@ -222,35 +216,29 @@ impl Controller {
                 return self.send(now_ms, entry, origins.into_iter().zip(decided.replies).collect(), out);
             }
             self.answer(&origins[0], Err(Refused::TooLarge), out);
+            if self.next_alone().is_some() {
+                // The caller inspects it first.
+                return;
+            }
             number = self.queue.len().min(BATCH_MAX);
         }
     }
 
-    /// Whether it is active and has no batch in the log, so that the newest image is the one to decide on.
-    pub(crate) fn is_free(&self) -> bool {
-        self.active_term().is_some() && self.batches.is_empty()
+    /// The next command, if it will be the only one of its batch.
+    pub(crate) fn next_alone(&self) -> Option<&Asked> {
+        self.queue.front().filter(|asked| asked.command.needs_own_batch())
     }
 
-    /// Proposes records that the controller has decided by itself on the newest image. They belong to no command, and are
-    /// not retried. Without records, the outcome is whether this node still leads.
-    pub(crate) fn propose_records(
-        &mut self,
-        now_ms: u64,
-        image: &Image,
-        timestamp_ms: i64,
-        records: Vec<Record>,
-        out: &mut Vec<Action>,
-    ) {
-        assert!(self.is_free(), "one batch at a time");
-        let (base, timestamp_ms) = (image.offset(), timestamp_ms.max(image.timestamp_ms()));
-        let batch = metadata::Batch { offset: base.map_or(0, |base| base + 1), base, timestamp_ms, records };
-        self.records_outcome = None;
-        self.send(now_ms, (!batch.records.is_empty()).then(|| batch.encode().into()), Vec::new(), out);
+    /// Refuses the next command without deciding it.
+    pub(crate) fn refuse_next(&mut self, out: &mut Vec<Action>) {
+        let asked = self.queue.pop_front().expect("a command is queued");
+        self.answer(&asked.origin, Err(Refused::Busy), out);
     }
 
-    /// Returns once whether the proposed records were applied. If not, they may still be.
-    pub(crate) fn take_records_outcome(&mut self) -> Option<bool> {
-        self.records_outcome.take()
+    /// The reply to a command whose entry is about to be proposed.
+    pub(crate) fn pending_reply(&self, origin: &Origin) -> Option<&Reply> {
+        let batch = self.batches.back().filter(|batch| batch.stage == Stage::Decided)?;
+        batch.decided.iter().find(|(other, _)| other == origin).map(|(_, reply)| reply)
     }
 
     fn send(
@@ -305,9 +293,6 @@ impl Controller {
     /// This node led when it was asked to confirm that: what was decided before that is as committed as anything.
     pub fn confirmed(&mut self, number: u64, out: &mut Vec<Action>) {
         if let Some(batch) = self.confirming(number) {
-            if batch.decided.is_empty() {
-                self.records_outcome = Some(true);
-            }
             for (origin, reply) in batch.decided {
                 self.answer(&origin, Ok(reply), out);
             }
@@ -337,9 +322,6 @@ impl Controller {
         while self.batches.front().is_some_and(is_over) {
             let batch = self.batches.pop_front().expect("it was just seen");
             if batch.stage == Stage::Proposed(Proposed { index, term }) {
-                if batch.decided.is_empty() {
-                    self.records_outcome = Some(true);
-                }
                 for (origin, reply) in batch.decided {
                     self.answer(&origin, Ok(reply), out);
                 }

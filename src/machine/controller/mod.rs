@@ -11,6 +11,8 @@
 //! is applied. Whoever asked asks again until it is answered or its time is up (what a controller wants itself ends with
 //! its office); the image's memory of outcomes makes that safe.
 
+#[doc(hidden)]
+pub mod compat;
 pub mod decider;
 mod figures;
 mod heart;

@@ -74,6 +74,8 @@ struct Waiting {
     failures: u32,
     /// This node's own controller wants it.
     is_own: bool,
+    /// How long one attempt waits for its response.
+    attempt_ms: u64,
 }
 
 /// The commands that a node has under way.
@@ -118,6 +120,18 @@ impl Requester {
         out: &mut Vec<Action>,
     ) -> Result<Ticket, ApiError> {
         self.begin(now_ms, Waiting::new(command, deadline_ms, false), out)
+    }
+
+    /// [`submit`](Requester::submit) for a command that the controller does not deduplicate. It is retried after a failure
+    /// or a change of leader, but never because the controller is slow.
+    pub(crate) fn submit_without_deduplication(
+        &mut self,
+        now_ms: u64,
+        command: Command,
+        deadline_ms: u64,
+        out: &mut Vec<Action>,
+    ) -> Result<Ticket, ApiError> {
+        self.begin(now_ms, Waiting { attempt_ms: u64::MAX, ..Waiting::new(command, deadline_ms, false) }, out)
     }
 
     /// Asks for what this node's own controller wants, of that alone. It follows from what was heard of brokers here: it is
@@ -166,7 +180,7 @@ impl Requester {
             return;
         };
         assert!(now_ms < waiting.deadline_ms, "what is over is not asked");
-        let timeout_ms = SILENCE_MS.min(waiting.deadline_ms - now_ms);
+        let timeout_ms = waiting.attempt_ms.min(waiting.deadline_ms - now_ms);
         waiting.stage = Stage::Sent { to, until_ms: now_ms + timeout_ms };
         let asked = Asked { origin, command: waiting.command.clone() };
         out.push(if to == self.node {
@@ -318,7 +332,7 @@ impl Requester {
 
 impl Waiting {
     fn new(command: Command, deadline_ms: u64, is_own: bool) -> Waiting {
-        Waiting { command, deadline_ms, stage: Stage::NoLeader, failures: 0, is_own }
+        Waiting { command, deadline_ms, stage: Stage::NoLeader, failures: 0, is_own, attempt_ms: SILENCE_MS }
     }
 
     /// When something is to be done about it.

@@ -290,3 +290,14 @@ proptest! {
         prop_assert_eq!(out.len(), open.len());
     }
 }
+
+#[test]
+fn a_slow_controller_gets_a_command_without_deduplication_once() {
+    let (mut requester, mut out) = (Requester::new(1, Uuid::from_u128(1), 0), Vec::new());
+    requester.leader(0, Some(2), &mut out);
+    requester.submit_without_deduplication(0, Command::AllocateProducerIds, 30_000, &mut out).unwrap();
+    (0..200).for_each(|tick| requester.tick(100 * tick, &mut out));
+    assert!(matches!(out[..], [Action::Forward { to: 2, timeout_ms: 30_000, .. }]), "{out:?}");
+    requester.leader(20_000, Some(3), &mut out);
+    assert!(matches!(out[1..], [Action::Forward { to: 3, timeout_ms: 10_000, .. }]), "{out:?}");
+}

@@ -5,10 +5,12 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
-use super::features::BrokerFeatures;
+use super::features::{BrokerFeatures, LEVEL_9};
 use super::record::{Capacity, Endpoint};
+use crate::balance::{Change, PlannedMoves, Step};
 use crate::config::Settings;
 use crate::error::ErrorCode;
+use crate::security::request as security;
 
 /// Why something was refused.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -307,6 +309,13 @@ pub enum Command {
         /// Whether a partition may get another number of replicas.
         allow_factor_change: bool,
     },
+    /// Changes ACLs, credentials or quotas.
+    AlterSecurity(security::Request),
+    /// An operator's change to the balancer's goals or moves.
+    AlterBalance(Change),
+    /// Starts the next steps of the balancer's plan. It never leaves the active controller.
+    #[serde(skip_deserializing)]
+    StartMoves(PlannedMoves),
 }
 
 /// The in-sync replicas that a leader asks for (AlterPartition, KIP-497).
@@ -333,9 +342,24 @@ impl Command {
             | Command::CreatePartitions { validate_only, .. }
             | Command::AlterConfigs { validate_only, .. }
             | Command::IncrementalAlterConfigs { validate_only, .. }
+            | Command::AlterSecurity(security::Request::AlterQuotas { validate_only, .. })
             | Command::UpdateFeatures { validate_only, .. } => *validate_only,
             _ => false,
         }
+    }
+
+    /// The metadata level from which every broker can decode the command and its reply, unless every release can. Below
+    /// that level its outcome is not stored, so a retry is decided again.
+    pub(crate) fn min_level(&self) -> Option<i16> {
+        match self {
+            Command::AlterSecurity(_) | Command::AlterBalance(_) | Command::StartMoves(_) => Some(LEVEL_9),
+            _ => None,
+        }
+    }
+
+    /// Whether it is the only command of its batch. The balancer must see the result of one before the next is decided.
+    pub(crate) fn needs_own_batch(&self) -> bool {
+        matches!(self, Command::AlterBalance(_) | Command::StartMoves(_))
     }
 
     /// Whether it may be decided any number of times: it names the registration that it is about, and what it asks of
@@ -423,4 +447,10 @@ pub enum Reply {
     Reassigned(Vec<PartitionResult>),
     /// To any command that was not decided at all: see [`super::decide_all`].
     Refused(ApiError),
+    /// To [`Command::AlterSecurity`].
+    SecurityAltered(Result<security::Response, ApiError>),
+    /// To [`Command::AlterBalance`]: false if it is known to have changed nothing.
+    BalanceAltered(Result<bool, ApiError>),
+    /// To [`Command::StartMoves`]: the steps that were not out of date.
+    MovesStarted(Vec<Step>),
 }

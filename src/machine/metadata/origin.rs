@@ -33,6 +33,18 @@ pub struct Origin {
     pub low: u64,
 }
 
+impl Origin {
+    /// The origin that the controller gives to a command which has none: its balancer's, or one in a request of release
+    /// 0.2.0. It only matches the reply to the command, and is never stored.
+    pub(crate) fn anonymous(sequence: u64) -> Origin {
+        Origin { node: -1, incarnation: Uuid::nil(), sequence, low: sequence }
+    }
+
+    pub(crate) fn is_anonymous(&self) -> bool {
+        *self == Origin::anonymous(self.sequence)
+    }
+}
+
 /// A command as it is asked.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Asked {

@@ -14,6 +14,7 @@ const NODES: i32 = 3;
 
 /// What happens next.
 #[derive(Clone, Debug)]
+#[expect(clippy::large_enum_variant, reason = "test data")]
 enum Step {
     /// A node asks something new.
     Ask(i32, Command),

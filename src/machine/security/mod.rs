@@ -14,6 +14,10 @@ pub mod acl;
 pub mod admission;
 pub mod authorizer;
 pub mod credential;
+#[cfg(feature = "mutants")]
+pub mod mutant;
+#[cfg(not(feature = "mutants"))]
+pub(crate) mod mutant;
 mod principal;
 pub mod quota;
 pub mod request;

@@ -1,7 +1,7 @@
 //! Changes to ACLs, credentials and quotas, and how the active controller decides them.
 //!
 //! The broker that receives a request validates each item. The controller checks only what depends on the image. All
-//! records of a request are one entry of the metadata log.
+//! records of a request are in one entry of the metadata log.
 
 use super::acl::{Acl, AclFilter, AclMode};
 use super::credential::{Credential, LoginSecret, ScramHash};
@@ -47,8 +47,11 @@ pub struct QuotaChange {
     pub values: Vec<(QuotaKey, Option<f64>)>,
 }
 
-/// A request to the active controller. It is sent between brokers, so its names are part of the wire format.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+/// Values are validated to be finite.
+impl Eq for QuotaChange {}
+
+/// The body of `Command::AlterSecurity`. It is sent between brokers, so its names are part of the wire format.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Request {
     /// Creates the ACLs that do not exist yet.
@@ -85,6 +88,17 @@ pub type ItemResult = Result<Vec<Acl>, ApiError>;
 /// The result of each item, in the order of the request.
 pub type Response = Vec<ItemResult>;
 
+/// Decides a request, and appends its records unless it fails as a whole.
+pub(crate) fn alter(
+    image: &Image,
+    request: &Request,
+    records: &mut Vec<Record>,
+) -> Result<Response, ApiError> {
+    let (decided, response) = decide(image, request)?;
+    records.extend(decided);
+    Ok(response)
+}
+
 /// Decides a request on the newest image. The response holds once the records are committed.
 pub fn decide(image: &Image, request: &Request) -> Result<(Vec<Record>, Response), ApiError> {
     check_level(image)?;
@@ -119,7 +133,8 @@ pub fn check_level(image: &Image) -> Result<(), ApiError> {
 }
 
 /// The error for a request that has to be split.
-pub(crate) fn too_large() -> ApiError {
+#[must_use]
+pub fn too_large() -> ApiError {
     ApiError::new(ErrorCode::POLICY_VIOLATION, "The request is too large. Split it into smaller requests.")
 }
 

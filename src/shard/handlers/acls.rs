@@ -6,7 +6,7 @@ use crate::api::{
     alter_client_quotas, alter_user_scram_credentials, create_acls, delete_acls, describe_acls,
     describe_client_quotas, describe_user_scram_credentials,
 };
-use crate::shard::{access, balancer, bootstrap};
+use crate::shard::{access, bootstrap, controller};
 use kafka_protocol::messages::*;
 use ringlog_machine::metadata::ApiError;
 use ringlog_machine::security::credential::LoginSecret;
@@ -79,7 +79,7 @@ async fn submit<T>(
     let checked: Vec<_> = planned.into_iter().map(|item| item.map(|item| valid.push(item))).collect();
     let mut decided = match valid.is_empty() {
         true => Ok(Vec::new()),
-        false => balancer::alter_security(&call.shard, request(valid)).await,
+        false => controller::alter_security(&call.shard, request(valid)).await,
     }
     .map(Vec::into_iter);
     let mut next = || match &mut decided {

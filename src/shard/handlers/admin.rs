@@ -8,7 +8,7 @@ use crate::api::{
 };
 use crate::runtime::task;
 use crate::shard::memory::Held;
-use crate::shard::{access, quotas};
+use crate::shard::{PROPOSAL_MS, access, controller, quotas};
 use crate::telemetry::levels;
 use kafka_protocol::messages::*;
 use ringlog_machine::error::ErrorCode;
@@ -40,7 +40,7 @@ pub(super) async fn propose(call: &Call, timeout_ms: i32, command: Command) -> R
 
 /// Proposes a command, and waits for at most `limit_ms`, even if the control executor is busy.
 pub(super) async fn propose_for(call: &Call, limit_ms: u64, command: Command) -> Result<Reply, ErrorCode> {
-    let decided = call.shard.propose_within(command, limit_ms);
+    let decided = controller::propose(&call.shard, command, limit_ms);
     call.shard.timers.within(i32::try_from(limit_ms).unwrap_or(i32::MAX), decided).await?
 }
 
@@ -65,7 +65,7 @@ pub(super) async fn create_topics(
     call: &Call,
     request: Authorized<CreateTopicsRequest>,
 ) -> CreateTopicsResponse {
-    let command = create_topics::plan(&request);
+    let command = create_topics::to_command(&request);
     let decided = propose(call, request.timeout_ms, command).await;
     let created = decided.map(|reply| match reply {
         Reply::Created(created) => created,
@@ -82,7 +82,7 @@ pub(super) async fn delete_topics(
     request: Authorized<DeleteTopicsRequest>,
 ) -> DeleteTopicsResponse {
     let version = call.version;
-    let command = delete_topics::plan(version, &request);
+    let command = delete_topics::to_command(version, &request);
     let decided = propose(call, request.timeout_ms, command).await;
     let deleted = decided.map(|reply| match reply {
         Reply::Deleted(deleted) => deleted,
@@ -95,7 +95,7 @@ pub(super) async fn create_partitions(
     call: &Call,
     request: Authorized<CreatePartitionsRequest>,
 ) -> CreatePartitionsResponse {
-    let command = create_partitions::plan(&request);
+    let command = create_partitions::to_command(&request);
     let decided = propose(call, request.timeout_ms, command).await;
     let results = decided.map(|reply| match reply {
         Reply::Partitions(results) => results,
@@ -129,7 +129,7 @@ pub(super) async fn alter_configs(
 ) -> AlterConfigsResponse {
     let mut changes = alter_configs::plan(&request);
     alter_configs::check_cordoned(&mut changes, (call.shard.node.node_id, &call.shard.node.data_dir));
-    let command = alter_configs::command(&request, &mut changes);
+    let command = alter_configs::to_command(&request, &mut changes);
     let results = alter(call, command).await;
     alter_configs::reply(changes, results)
 }
@@ -145,7 +145,7 @@ pub(super) async fn incremental_alter_configs(
         &mut changes,
         (call.shard.node.node_id, &call.shard.node.data_dir),
     );
-    let command = incremental_alter_configs::command(&request, &mut changes);
+    let command = incremental_alter_configs::to_command(&request, &mut changes);
     let results = alter(call, command).await;
     incremental_alter_configs::reply(changes, results)
 }
@@ -153,7 +153,7 @@ pub(super) async fn incremental_alter_configs(
 /// The result for each resource of the command. There is no command if planning refused every resource.
 async fn alter(call: &Call, command: Option<Command>) -> Outcomes<ConfigResource, ()> {
     let Some(command) = command else { return Ok(Vec::new()) };
-    match call.shard.propose(command).await? {
+    match controller::propose(&call.shard, command, PROPOSAL_MS).await? {
         Reply::Altered(results) => Ok(results),
         _ => unreachable!("{MISMATCH}"),
     }

@@ -9,9 +9,8 @@ use crate::api::{
     list_partition_reassignments, remove_raft_voter, unregister_broker, update_features,
 };
 use crate::clock::monotonic_ms;
-use crate::shard::{PROPOSAL_MS, balancer};
+use crate::shard::{PROPOSAL_MS, controller};
 use kafka_protocol::messages::*;
-use ringlog_machine::balance;
 use ringlog_machine::controller::{QuorumAsk, QuorumTold, VoterChange};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Command, PartitionResult, Reply};
@@ -71,7 +70,8 @@ pub(super) async fn unregister_broker(
     call: &Call,
     request: Authorized<UnregisterBrokerRequest>,
 ) -> UnregisterBrokerResponse {
-    let unregistered = match call.shard.propose_within(unregister_broker::plan(&request), QUORUM_MS).await {
+    let command = unregister_broker::to_command(&request);
+    let unregistered = match controller::propose(&call.shard, command, QUORUM_MS).await {
         Ok(Reply::Unregistered(result)) => result,
         Ok(_) => unreachable!("{MISMATCH}"),
         Err(code) => Err(ApiError::bare(code)),
@@ -90,7 +90,7 @@ pub(super) async fn update_features(
     request: Authorized<UpdateFeaturesRequest>,
 ) -> UpdateFeaturesResponse {
     let version = call.version;
-    let command = update_features::plan(version, &request);
+    let command = update_features::to_command(version, &request);
     let result = match propose(call, request.timeout_ms, command).await {
         Ok(Reply::FeaturesUpdated(result)) => result,
         Ok(_) => unreachable!("{MISMATCH}"),
@@ -103,7 +103,7 @@ pub(super) async fn alter_partition_reassignments(
     call: &Call,
     request: Authorized<AlterPartitionReassignmentsRequest>,
 ) -> AlterPartitionReassignmentsResponse {
-    let results = match alter_partition_reassignments::plan(call.version, &request) {
+    let results = match alter_partition_reassignments::to_command(call.version, &request) {
         Ok(command) => propose(call, request.timeout_ms, command).await.map(|reply| match reply {
             Reply::Reassigned(results) => results,
             _ => unreachable!("{MISMATCH}"),
@@ -125,12 +125,12 @@ pub(super) async fn describe_balance(
     call: &Call,
     request: Authorized<DescribeBalanceRequest>,
 ) -> BalanceResponse {
-    BalanceResponse(balancer::request(&call.shard, request.plan()).await)
+    BalanceResponse(controller::query_balance(&call.shard, request.plan()).await)
 }
 
 pub(super) async fn alter_balance(call: &Call, request: Authorized<AlterBalanceRequest>) -> BalanceResponse {
     let AlterBalanceRequest(change) = &*request;
-    BalanceResponse(balancer::request(&call.shard, balance::Request::Change(change.clone())).await)
+    BalanceResponse(controller::alter_balance(&call.shard, change.clone()).await)
 }
 
 pub(super) async fn elect_leaders(
@@ -138,7 +138,7 @@ pub(super) async fn elect_leaders(
     request: Authorized<ElectLeadersRequest>,
 ) -> ElectLeadersResponse {
     let version = call.version;
-    let planned = elect_leaders::plan(version, &request, &call.shard.image());
+    let planned = elect_leaders::to_commands(version, &request, &call.shard.image());
     let results = match planned {
         Ok(steps) => elect_in_steps(call, request.timeout_ms, steps).await.map_err(ApiError::bare),
         Err(error) => Err(error),

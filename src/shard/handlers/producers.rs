@@ -5,7 +5,7 @@ use crate::api::access::Authorized;
 use crate::api::init_producer_id;
 use crate::runtime::signal::Signal;
 use crate::runtime::task;
-use crate::shard::Shard;
+use crate::shard::{PROPOSAL_MS, Shard, controller};
 use kafka_protocol::messages::*;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{Command, Reply};
@@ -74,7 +74,7 @@ async fn new_producer_ids(shard: &Rc<Shard>) {
 }
 
 async fn allocate_producer_ids(shard: Rc<Shard>) {
-    match shard.propose(Command::AllocateProducerIds).await {
+    match controller::propose(&shard, Command::AllocateProducerIds, PROPOSAL_MS).await {
         Ok(Reply::ProducerIds(Ok((first, count)))) => {
             shard.requests.producer_ids.block.set((first, first + count))
         }

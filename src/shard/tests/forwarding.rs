@@ -5,7 +5,7 @@ use crate::node::ControlMessage;
 use crate::runtime::perturb::{Perturbation, Step};
 use crate::runtime::task;
 use crate::shard::produce::forward::Item;
-use crate::shard::{Message, outbox, scratch};
+use crate::shard::{Message, controller, outbox, scratch};
 use bytes::Bytes;
 use futures_lite::future::{block_on, poll_once};
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
@@ -99,7 +99,7 @@ fn all_outboxes_leave_before_a_message_or_a_proposal_and_by_the_end_of_the_turn(
         let after_message = is_empty();
         outbox::push(shard, 1, item());
         let applied = ControlMessage::Applied { shard: 0, offset: shard.image().offset() };
-        block_on(poll_once(shard.call_control::<()>(|_| applied)));
+        block_on(poll_once(controller::call::<()>(shard, |_| applied)));
         [at_first, after_message, is_empty()]
     });
     assert_eq!(is_empty, [false, true, true]);

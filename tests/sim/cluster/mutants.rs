@@ -9,6 +9,7 @@ use ringlog_machine::coordinator::mutant as coordinator;
 use ringlog_machine::metadata::mutant as metadata;
 use ringlog_machine::metadata::sharding::mutant as sharding;
 use ringlog_machine::partition::mutant as partition;
+use ringlog_machine::security::mutant as security;
 use ringlog_storage::compaction::mutant as compaction;
 use ringlog_storage::mutant as storage;
 use ringlog_storage::transactions::mutant as transactions;
@@ -130,6 +131,12 @@ macro_rules! directed {
 }
 
 directed! {
+    an_acl_deletion_is_retried {
+        security_not_deduplicated: security NotDeduplicated, "does not return its first result";
+    }
+    an_acl_is_recreated_before_a_retry {
+        security_not_deduplicated: security NotDeduplicated, "a retry overtakes a later change";
+    }
     a_replica_misses_tombstones {
         missed_tombstones_ignored: compaction MissedTombstonesIgnored, "a deleted key is back";
         purge_offset_not_adopted: compaction PurgeOffsetNotAdopted, "the cluster is not well";

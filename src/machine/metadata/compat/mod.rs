@@ -2,6 +2,10 @@
 //!
 //! `ringlog::machine::metadata` exports them under their released names. Production code does not use them.
 
+mod command;
 mod record;
 
+pub use command::{
+    Asked, Command, Decided, Decision, Reply, decide, decide_all, election_steps, restore_preferred_leaders,
+};
 pub use record::{Batch, Record, Registration};

@@ -8,6 +8,7 @@ use crate::metadata::command::{ApiError, Command, Reply};
 use crate::metadata::image::Image;
 use crate::metadata::origin::{Asked, OUTCOMES_MAX, Origin, Standing};
 use crate::metadata::record::Record;
+use crate::security::mutant::{self, Mutant};
 
 /// No command is decided any more in a batch whose commands have made so many records, kept or not, or took as long: while the
 /// leader makes them, and encodes them for each follower, it says nothing, and must not be taken for gone. One command may make
@@ -39,7 +40,7 @@ pub fn decide_all(image: &Image, context: &mut Context<'_>, timestamp_ms: i64, a
     let (mut after, mut records, mut replies) = (image.clone(), Vec::new(), Vec::with_capacity(asked.len()));
     let mut made = 0;
     for Asked { origin, command } in asked {
-        if made >= RECORDS_MAX {
+        if made >= RECORDS_MAX || (command.needs_own_batch() && !replies.is_empty()) {
             break;
         }
         let reply = match standing(&after, origin, command) {
@@ -66,6 +67,9 @@ pub fn decide_all(image: &Image, context: &mut Context<'_>, timestamp_ms: i64, a
             }
         };
         replies.push(reply);
+        if command.needs_own_batch() {
+            break;
+        }
     }
     let offset = image.offset().map_or(0, |offset| offset + 1);
     let batch = Batch { offset, base: image.offset(), timestamp_ms, records };
@@ -74,8 +78,17 @@ pub fn decide_all(image: &Image, context: &mut Context<'_>, timestamp_ms: i64, a
 
 /// As [`Image::standing`], but that a registration may begin the window of its process, and that some commands need none.
 fn standing(image: &Image, origin: &Origin, command: &Command) -> Standing {
-    let is_new = command.is_fenced_by_epoch() || begins(image, origin, command);
+    let is_new = !is_deduplicated(image, origin, command) || begins(image, origin, command);
     if is_new { Standing::New } else { image.standing(origin) }
+}
+
+/// Whether a retry of the command gets the stored outcome of its first attempt.
+fn is_deduplicated(image: &Image, origin: &Origin, command: &Command) -> bool {
+    if mutant::on(Mutant::NotDeduplicated) && matches!(command, Command::AlterSecurity(_)) {
+        return false;
+    }
+    let can_store = |level| image.metadata_level() >= level && !origin.is_anonymous();
+    !command.is_fenced_by_epoch() && command.min_level().is_none_or(can_store)
 }
 
 /// Whether this registers a process that is not the one whose answers are kept.
@@ -95,7 +108,7 @@ fn is_beyond(origin: &Origin) -> bool {
 fn is_kept(image: &Image, origin: &Origin, command: &Command, reply: &Reply) -> bool {
     let refused = matches!(reply, Reply::Registered(Err(_)));
     let replaces_nobody = refused && begins(image, origin, command);
-    !(command.validate_only() || command.is_fenced_by_epoch() || replaces_nobody)
+    is_deduplicated(image, origin, command) && !command.validate_only() && !replaces_nobody
 }
 
 fn answered(reply: &[u8]) -> Reply {
@@ -109,8 +122,11 @@ fn answered(reply: &[u8]) -> Reply {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metadata::Registration;
+    use crate::balance::Change;
     use crate::metadata::decide::fixture::{Cluster, registration, topic};
+    use crate::metadata::{METADATA_LEVEL, Registration};
+    use crate::security::acl::{Acl, AclFilter, PatternType};
+    use crate::security::request::Request;
     use bytes::Bytes;
     use uuid::Uuid;
 
@@ -166,6 +182,63 @@ mod tests {
         assert_eq!(cluster.image.standing(&ids(1, 0).origin), Standing::Settled);
         let lies = ids(4, 5);
         assert_eq!(refused(&cluster.ask(&[lies])[0]), ErrorCode::OPERATION_NOT_ATTEMPTED);
+    }
+
+    fn at_level(level: i16) -> Cluster {
+        let mut cluster = Cluster::unformed();
+        let feature = Record::Feature { name: METADATA_LEVEL.to_owned(), level };
+        cluster.record(|_, _| Ok(vec![feature])).expect("the record is given");
+        cluster
+    }
+
+    fn create_acl() -> Command {
+        Command::AlterSecurity(Request::CreateAcls(vec![Acl::example(PatternType::Literal, "a")]))
+    }
+
+    fn delete_acls(filters: Vec<AclFilter>) -> Command {
+        Command::AlterSecurity(Request::DeleteAcls(filters))
+    }
+
+    const REBALANCE: Command = Command::AlterBalance(Change::Rebalance { include_manual: false });
+
+    #[test]
+    fn security_and_balance_outcomes_need_level_9_and_an_origin() {
+        for command in [create_acl(), REBALANCE] {
+            let named = asked(7, 0, 0, command.clone());
+            let anonymous = Asked { origin: Origin::anonymous(0), command };
+            for (level, asked, is_stored) in [(8, &named, false), (9, &anonymous, false), (9, &named, true)] {
+                let mut cluster = at_level(level);
+                let decision = cluster.decide(&asked.command);
+                let outcome = is_stored
+                    .then(|| Record::Outcome { origin: asked.origin, reply: decision.reply.encode() });
+                cluster.ask(std::slice::from_ref(asked));
+                assert_eq!(
+                    cluster.log[1].records,
+                    Vec::from_iter(outcome.into_iter().chain(decision.records))
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn an_abandoned_security_change_does_not_overtake_the_next() {
+        let mut cluster = at_level(9);
+        cluster.ask(&[asked(7, 1, 1, create_acl())]);
+        let late = cluster.ask(&[asked(7, 0, 0, delete_acls(vec![AclFilter::default()]))]);
+        assert_eq!(refused(&late[0]), ErrorCode::OPERATION_NOT_ATTEMPTED);
+        assert_eq!(cluster.image.acls().len(), 1);
+    }
+
+    #[test]
+    fn a_balance_change_is_alone_in_its_batch_and_a_long_acl_scan_ends_one() {
+        let mut cluster = at_level(9);
+        let acls = (0..400).map(|name| Acl::example(PatternType::Literal, &name.to_string()));
+        let create = Command::AlterSecurity(Request::CreateAcls(acls.collect()));
+        let scan =
+            delete_acls(vec![AclFilter { principal: Some("User:none".into()), ..AclFilter::default() }; 400]);
+        let commands = [create, create_acl(), REBALANCE, scan, create_acl()];
+        let all: Vec<Asked> = (0..).zip(commands).map(|(sequence, it)| asked(7, sequence, 0, it)).collect();
+        assert_eq!([0, 2, 3].map(|first| cluster.ask(&all[first..]).len()), [2, 1, 1]);
     }
 
     #[test]

@@ -25,9 +25,11 @@ use uuid::Uuid;
 use super::command::{ApiError, Command, Registration, Reply};
 use super::image::Image;
 use super::record::{Record, Topic};
+use crate::balance::admin as balance;
 use crate::config::{Settings, TopicConfig};
 use crate::error::ErrorCode;
 use crate::limits::PRODUCER_ID_BLOCK;
+use crate::security::request as security;
 
 pub use all::{Decided, decide_all};
 pub(crate) use elect::move_leader;
@@ -138,13 +140,30 @@ pub fn decide(image: &Image, context: &mut Context<'_>, command: &Command) -> De
             reassign::reassign(image, context, partitions, *allow_factor_change, &mut records),
         ),
         Command::AllocateProducerIds => Reply::ProducerIds(allocate_producer_ids(image, &mut records)),
+        Command::AlterSecurity(request) => {
+            Reply::SecurityAltered(security::alter(image, request, &mut records))
+        }
+        Command::AlterBalance(change) => {
+            Reply::BalanceAltered(balance::alter(image, context, change, &mut records))
+        }
+        Command::StartMoves(moves) => {
+            Reply::MovesStarted(balance::start_moves(image, context, moves, &mut records))
+        }
     };
-    let looks = if looks_through_all(image, command, &records) { image.partition_count() } else { 0 };
-    let made = records.len() + looks / LOOKS_PER_RECORD;
+    let made = records.len() + items_scanned(image, command, &records) / LOOKS_PER_RECORD;
     if command.validate_only() {
         records.clear();
     }
     Decision { records, made, reply }
+}
+
+/// An upper bound of the partitions or ACLs that deciding a command has scanned.
+fn items_scanned(image: &Image, command: &Command, records: &[Record]) -> usize {
+    match command {
+        Command::AlterSecurity(security::Request::DeleteAcls(filters)) => filters.len() * image.acls().len(),
+        _ if looks_through_all(image, command, records) => image.partition_count(),
+        _ => 0,
+    }
 }
 
 /// Whether all partitions were looked through for those that a command bears on, which led to these records.

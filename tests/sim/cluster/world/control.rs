@@ -43,6 +43,8 @@ pub(super) enum ControlEvent {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Proposer {
     Admin,
+    AclAdmin,
+    Operator,
     /// `expands_isr` is set for an ISR change.
     Shard {
         shard: usize,
@@ -101,6 +103,7 @@ impl World {
         for proposer in process.proposals.values() {
             match proposer {
                 Proposer::Admin => self.after(10_000, Event::Admin),
+                Proposer::AclAdmin | Proposer::Operator => {}
                 Proposer::Shard { expands_isr, .. } => {
                     self.counts.add("ISR changes whose leader crashed", u64::from(expands_isr.is_some()));
                 }
@@ -165,11 +168,18 @@ impl World {
         self.pump_control(at);
     }
 
-    pub(super) fn propose(&mut self, at: usize, proposer: Proposer, command: Command, timeout_ms: u64) {
+    pub(super) fn propose(
+        &mut self,
+        at: usize,
+        proposer: Proposer,
+        command: Command,
+        timeout_ms: u64,
+    ) -> Token {
         self.log(|| format!("broker {at} proposes {command:?}"));
         let (token, now_ms) = (Token(self.next_id()), self.time(at).ms());
         self.process(at).proposals.insert(token, proposer);
         self.nodes[at].control.node().propose(now_ms, token, command, now_ms + timeout_ms);
+        token
     }
 
     fn disk_state(&self, at: usize) -> DiskState {
@@ -255,7 +265,6 @@ impl World {
             Effect::SampleLoad { only_moving } if self.elastic.is_enabled => {
                 self.on_control(at, 1_000, ControlEvent::SampleLoad { only_moving });
             }
-            Effect::CompleteSecurity { token, result } => self.on_acl_result(at, token, &result),
             Effect::CompleteBalance { token, result } => self.elastic.on_response(token, result),
             Effect::Event(control::Event::Applied(entries)) if self.elastic.is_enabled => {
                 self.check_entries(&entries)
@@ -335,6 +344,8 @@ impl World {
         self.log(|| format!("broker {at} gets {result:?}"));
         match self.process(at).proposals.remove(&token).expect("a proposal completes once") {
             Proposer::Admin => self.on_command_result(result),
+            Proposer::AclAdmin => self.on_acl_result(at, token, result),
+            Proposer::Operator => self.elastic.on_reply(token, result),
             Proposer::Shard { shard, id, expands_isr } => {
                 if matches!(&result, Ok(Reply::IsrChanged(Ok(results))) if results[0].is_ok()) {
                     self.counts.note(if expands_isr == Some(true) {

@@ -2,6 +2,7 @@
 //! and `B` and `C` follow, and is judged by the usual checkers. `mutants` names the bugs that each one exposes.
 
 use super::scenarios::NOTICED_US;
+pub use super::security::{an_acl_deletion_is_retried, an_acl_is_recreated_before_a_retry};
 pub use super::tombstones::{
     a_copy_alternates_between_leaders, a_replica_misses_tombstones, an_unclean_election_undoes_compaction,
     uncommitted_values_are_truncated,
@@ -46,6 +47,8 @@ fn every_history_converges() {
         a_copy_alternates_between_leaders,
         uncommitted_values_are_truncated,
         an_unclean_election_undoes_compaction,
+        an_acl_deletion_is_retried,
+        an_acl_is_recreated_before_a_retry,
     ];
     for history in histories {
         (1..=3).for_each(|seed| run(seed, history));

@@ -8,7 +8,8 @@ use crate::rng::Rng;
 use ringlog_machine::balance::Response;
 use ringlog_machine::consensus::Members;
 use ringlog_machine::control::Token;
-use ringlog_machine::metadata::{ApiError, NewTopic, OFFSETS_TOPIC};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{ApiError, NewTopic, OFFSETS_TOPIC, Reply};
 
 /// Everything that a run of the default size meets.
 pub const ELASTIC_EXPECTED: &[&str] = &[
@@ -100,6 +101,14 @@ impl Elastic {
             response: None,
             load_every_us: None,
         }
+    }
+
+    pub fn on_reply(&mut self, token: Token, result: Result<Reply, ErrorCode>) {
+        let result = result.map_err(ApiError::bare).and_then(|reply| match reply {
+            Reply::BalanceAltered(result) => result.map(|_| Response::Done),
+            other => panic!("a balance change gets {other:?}"),
+        });
+        self.on_response(token, result);
     }
 
     pub fn on_response(&mut self, token: Token, result: Result<Response, ApiError>) {

@@ -2,9 +2,9 @@
 
 use super::elastic::{MANUAL_TOPIC, RESIZED_TOPIC};
 use super::wires::pair;
-use super::{Event, World};
+use super::{Event, Proposer, World};
 use crate::disk::Survives;
-use ringlog_machine::balance::{BrokerMode, Change, Request, Response};
+use ringlog_machine::balance::{BrokerMode, Change, Query, Request, Response};
 use ringlog_machine::control::Token;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{Command, TopicRef};
@@ -20,14 +20,7 @@ impl World {
             let mut brokers = self.present();
             brokers.retain(|at| self.is_awake(*at) && !self.nodes[*at].shards().is_empty());
             let at = *self.some_of(&brokers, 1).first()? as usize;
-            let (token, now_ms) = (Token(self.next_id()), self.time(at).ms());
-            (self.elastic.request, self.elastic.response) = (Some(token), None);
-            self.nodes[at].control.node().request_balance(
-                now_ms,
-                token,
-                request.clone(),
-                now_ms + TIMEOUT_MS,
-            );
+            (self.elastic.request, self.elastic.response) = (Some(self.submit_request(at, request)), None);
             self.pump_control(at);
             self.until_every(0, TIMEOUT_MS * 1_000, |world| world.elastic.response.is_some());
             let response = self.elastic.response.take();
@@ -47,6 +40,19 @@ impl World {
             }
         }
         None
+    }
+
+    fn submit_request(&mut self, at: usize, request: &Request) -> Token {
+        let query = match request.clone() {
+            Request::Change(change) => {
+                return self.propose(at, Proposer::Operator, Command::AlterBalance(change), TIMEOUT_MS);
+            }
+            Request::DryRun { include_manual } => Query::DryRun { include_manual },
+            _ => Query::Describe,
+        };
+        let (token, now_ms) = (Token(self.next_id()), self.time(at).ms());
+        self.nodes[at].control.node().query_balance(now_ms, token, query, now_ms + TIMEOUT_MS);
+        token
     }
 
     pub(super) fn change(&mut self, change: Change) {

@@ -1,19 +1,29 @@
-//! An administrator who creates and deletes ACLs during the faults, and the checks that acknowledged changes hold.
+//! An administrator who creates and deletes ACLs during the faults, and the checks that acknowledged changes hold and that a
+//! retry has no second effect.
 
-use super::World;
+use super::directed::{A, B};
+use super::{Proposer, World};
 use ringlog_machine::control::Token;
-use ringlog_machine::metadata::{ApiError, Image};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::{Command, Image, LEVEL_MAX, METADATA_LEVEL, Reply};
 use ringlog_machine::security::acl::{Acl, AclFilter, Operation, PatternType, Permission, ResourceType};
-use ringlog_machine::security::request::{Request, Response};
+use ringlog_machine::security::request::Request;
+use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
 
-const TIMEOUT_MS: u64 = 300;
+const SHORT_TIMEOUT_MS: u64 = 300;
+/// Outlasts the election of a controller.
+const LONG_TIMEOUT_MS: u64 = 3_000;
+/// Outlasts a directed history.
+const HISTORY_TIMEOUT_MS: u64 = 30_000;
 
 #[derive(Default)]
 pub(super) struct AclAdmin {
     pub(super) is_enabled: bool,
-    /// The open request, with its ACL and whether it creates it.
-    open: Option<(Token, Acl, bool)>,
+    /// The open changes, each with its ACL and whether it creates it.
+    open: BTreeMap<Token, (Acl, bool)>,
+    /// The last change of each ACL.
+    latest: BTreeMap<Acl, Token>,
     /// Whether each ACL exists, if its last change was acknowledged.
     acknowledged: BTreeMap<Acl, bool>,
 }
@@ -43,35 +53,57 @@ impl World {
         let end_us = self.now_us + duration_us;
         while self.now_us < end_us {
             let at = self.rng.index(self.nodes.len());
-            if self.is_awake(at) && !self.nodes[at].shards().is_empty() {
-                self.submit_acl_change(at);
-                self.until(TIMEOUT_MS * 1_000, |world| world.acl_admin.open.is_none());
+            if self.is_awake(at) && self.knows_level(at, LEVEL_MAX) {
+                let existing = self.acl_admin.acknowledged.iter().find(|(_, exists)| **exists);
+                let deleted = existing.map(|(acl, _)| acl.clone()).filter(|_| self.rng.percent(40));
+                let (acl, creates) =
+                    deleted.map_or_else(|| (new_acl(self.next_id()), true), |acl| (acl, false));
+                let timeout_ms = if self.rng.percent(30) { LONG_TIMEOUT_MS } else { SHORT_TIMEOUT_MS };
+                let token = self.submit_acl_change(at, &acl, creates, timeout_ms);
+                self.until(SHORT_TIMEOUT_MS * 1_000, |world| !world.acl_admin.open.contains_key(&token));
             }
             self.until(10_000, |_| false);
         }
     }
 
-    fn submit_acl_change(&mut self, at: usize) {
-        let (token, now_ms) = (Token(self.next_id()), self.time(at).ms());
-        let existing = self.acl_admin.acknowledged.iter().find(|(_, exists)| **exists);
-        let deleted = existing.map(|(acl, _)| acl.clone()).filter(|_| self.rng.percent(40));
-        let (acl, creates) = deleted.map_or_else(|| (new_acl(token.0), true), |acl| (acl, false));
+    fn knows_level(&self, at: usize, level: i16) -> bool {
+        let node = &self.nodes[at];
+        !node.shards().is_empty()
+            && node.control.process().is_some_and(|it| it.node.image().features()[METADATA_LEVEL] == level)
+    }
+
+    /// Creates an ACL, or deletes one that exists.
+    fn submit_acl_change(&mut self, at: usize, acl: &Acl, creates: bool, timeout_ms: u64) -> Token {
         let request = match creates {
             true => Request::CreateAcls(vec![acl.clone()]),
             false => {
                 Request::DeleteAcls(vec![AclFilter { name: Some(acl.name.clone()), ..AclFilter::default() }])
             }
         };
-        self.acl_admin.acknowledged.remove(&acl);
-        self.acl_admin.open = Some((token, acl, creates));
-        self.nodes[at].control.node().request_security(now_ms, token, request, now_ms + TIMEOUT_MS);
+        let token = self.propose(at, Proposer::AclAdmin, Command::AlterSecurity(request), timeout_ms);
+        self.acl_admin.acknowledged.remove(acl);
+        self.acl_admin.latest.insert(acl.clone(), token);
+        self.acl_admin.open.insert(token, (acl.clone(), creates));
         self.pump_control(at);
+        token
     }
 
-    pub(super) fn on_acl_result(&mut self, at: usize, token: Token, result: &Result<Response, ApiError>) {
-        let Some((_, acl, exists)) = self.acl_admin.open.take_if(|open| open.0 == token) else { return };
-        if result.is_err() {
+    pub(super) fn on_acl_result(&mut self, at: usize, token: Token, result: Result<Reply, ErrorCode>) {
+        let (acl, exists) = self.acl_admin.open.remove(&token).expect("a change completes once");
+        let Ok(reply) = result else {
+            assert!(self.acl_admin.is_enabled, "a change in a directed history fails: {result:?}");
             return self.counts.note("ACL changes that failed");
+        };
+        let deleted = Vec::from_iter((!exists).then(|| acl.clone()));
+        assert_eq!(
+            reply,
+            Reply::SecurityAltered(Ok(vec![Ok(deleted)])),
+            "a change does not return its first result"
+        );
+        if self.acl_admin.latest[&acl] != token {
+            let later = self.acl_admin.acknowledged[&acl];
+            assert_eq!(self.image.acls().contains(&acl), later, "a retry overtakes a later change: {acl:?}");
+            return;
         }
         for shard in self.nodes[at].shards() {
             let is_applied = shard.manager().image().acls().contains(&acl) == exists;
@@ -86,4 +118,84 @@ impl World {
             assert_eq!(image.acls().contains(acl), *exists, "an acknowledged change is lost: {acl:?}");
         }
     }
+
+    fn await_level(&mut self, level: i16) {
+        self.raise_level_to(level);
+        let is_known = |world: &World| (0..world.nodes.len()).all(|at| world.knows_level(at, level));
+        assert!(self.until(HISTORY_TIMEOUT_MS * 1_000, is_known), "the level is not raised");
+    }
+
+    fn await_acl_change(&mut self, token: Token) {
+        let is_done =
+            self.until(HISTORY_TIMEOUT_MS * 1_000, |world| !world.acl_admin.open.contains_key(&token));
+        assert!(is_done, "an ACL change gets no result");
+    }
+
+    fn change_acl(&mut self, at: usize, acl: &Acl, creates: bool) {
+        let token = self.submit_acl_change(at, acl, creates, HISTORY_TIMEOUT_MS);
+        self.await_acl_change(token);
+    }
+
+    fn last_controller(&self) -> usize {
+        *self.controllers.values().next_back().expect("the cluster has formed")
+    }
+
+    /// The controller commits a deletion from `A`, and dies before `A` gets the response. `A` reaches the next controller
+    /// only after `meanwhile`.
+    fn retry_acl_deletion(&mut self, meanwhile: fn(&mut World, &Acl)) {
+        let acl = new_acl(0);
+        self.await_level(LEVEL_MAX);
+        self.change_acl(A, &acl, true);
+        let controller = self.last_controller();
+        let deletion = self.submit_acl_change(A, &acl, false, HISTORY_TIMEOUT_MS);
+        self.nodes[A].is_cut_off = true;
+        let is_committed = self.until(LONG_TIMEOUT_MS * 1_000, |world| !world.image.acls().contains(&acl));
+        assert!(is_committed, "the deletion is not committed");
+        self.kill(controller);
+        meanwhile(self, &acl);
+        assert!(self.acl_admin.open.contains_key(&deletion), "the response is not lost");
+        self.nodes[A].is_cut_off = false;
+        self.await_acl_change(deletion);
+        self.check_acls(&self.image);
+        self.start(controller);
+    }
+}
+
+/// The deletion of an ACL is retried across a controller failure.
+pub fn an_acl_deletion_is_retried(world: &mut World, _: PartitionKey) {
+    world.retry_acl_deletion(|_, _| {});
+}
+
+/// The same, but `B` creates the ACL again before the retry arrives.
+pub fn an_acl_is_recreated_before_a_retry(world: &mut World, _: PartitionKey) {
+    world.retry_acl_deletion(|world, acl| world.change_acl(B, acl, true));
+}
+
+/// At level 8, changes travel in the requests of release 0.2.0: through every node, while there is no controller, and from a
+/// node that has missed the raise of the level.
+#[test]
+fn changes_are_forwarded_below_level_9() {
+    use ringlog_machine::balance::{Change, Request, Response};
+
+    super::directed::run(1, |world, _| {
+        let acl = new_acl(0);
+        world.await_level(8);
+        for at in 0..world.nodes.len() {
+            world.change_acl(at, &acl, true);
+            world.change_acl(at, &acl, false);
+            let recommission = Request::Change(Change::Recommission { node: at as i32 });
+            assert_eq!(world.request(&recommission), Some(Response::Done));
+        }
+        let controller = world.last_controller();
+        world.kill(controller);
+        world.change_acl(A, &acl, true);
+        world.start(controller);
+
+        world.nodes[A].is_cut_off = true;
+        world.raise_level();
+        world.await_commands();
+        world.nodes[A].is_cut_off = false;
+        assert!(world.knows_level(A, 8));
+        world.change_acl(A, &acl, false);
+    });
 }
