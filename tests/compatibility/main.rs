@@ -3,6 +3,7 @@
 //! `released record VERSION RELEASED_BINARY` rewrites the fixtures and the list of the interface.
 //! `released roll VERSION RELEASED_BINARY` upgrades a loaded cluster to the current binary and rolls it back.
 
+mod forwarding;
 mod roll;
 
 use ringlog_tests::broker::use_binary;

@@ -1,6 +1,8 @@
 //! Rolls a loaded cluster of three from the released binary to the current one and back: first with clean stops, then
-//! with SIGKILL. After every restart, all acknowledged records, offsets and settings must be unchanged.
+//! with SIGKILL. After every restart, all acknowledged records, offsets and settings must be unchanged, and every
+//! broker must forward security and balance changes.
 
+use crate::forwarding;
 use ringlog::clock::monotonic_ms;
 use ringlog_storage::batch::records_of;
 use ringlog_tests::broker::{binary, eventually, folder};
@@ -11,6 +13,7 @@ use ringlog_tests::released::fixture::format_of;
 use ringlog_tests::released::{Release, features};
 use ringlog_tests::requests::{Stored, batches};
 use ringlog_tests::writer::{Writer, value};
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 
@@ -90,9 +93,24 @@ impl Load {
     }
 }
 
-pub fn run(release: Release, released: &Path) {
-    let (current, started_ms) = (binary(), monotonic_ms());
-    println!("released: {}\ncurrent:  {}", released.display(), current.display());
+/// The binary that each broker runs, and the binaries of each sender and controller that have exchanged changes.
+struct Versions {
+    running: BTreeMap<i32, &'static str>,
+    forwarded: BTreeSet<(&'static str, &'static str)>,
+}
+
+impl Versions {
+    fn change_through_every_broker(&mut self, cluster: &Cluster) {
+        for id in IDS {
+            forwarding::change_security(cluster.broker(id));
+            let controller = forwarding::change_balance(cluster.broker(id));
+            self.forwarded.insert((self.running[&id], self.running[&controller]));
+        }
+    }
+}
+
+/// Starts the cluster on the released binary. Also returns the brokers' addresses.
+fn start(release: Release, released: &Path) -> (Cluster, [String; 3]) {
     let places = IDS.map(|_| (folder(), free_address(), Some(free_address())));
     let addresses = places.each_ref().map(|(_, address, _)| address.clone());
     let mut cluster = Cluster::stopped(places, &release.settings());
@@ -100,6 +118,13 @@ pub fn run(release: Release, released: &Path) {
     // Unequal, so that each version must find a partition's shard on a leader of the other.
     IDS.iter().zip([2, 3, 2]).for_each(|(id, shards)| cluster.use_shards(*id, shards));
     cluster.start_again(&IDS);
+    (cluster, addresses)
+}
+
+pub fn run(release: Release, released: &Path) {
+    let (current, started_ms) = (binary(), monotonic_ms());
+    println!("released: {}\ncurrent:  {}", released.display(), current.display());
+    let (mut cluster, addresses) = start(release, released);
     let contents = Contents(&addresses[0]);
     contents.wait_in_sync(IDS.len());
     contents.create();
@@ -114,6 +139,8 @@ pub fn run(release: Release, released: &Path) {
     let passes = ["SIGTERM", "SIGKILL"].into_iter().flat_map(|signal| directions.map(|to| (signal, to)));
     let steps: Vec<_> = passes.flat_map(|(signal, to)| IDS.map(|id| (signal, to, id))).collect();
     let mut seen = vec![Vec::new(); PARTITIONS];
+    let mut versions =
+        Versions { running: IDS.map(|id| (id, "released")).into(), forwarded: BTreeSet::new() };
     std::thread::scope(|scope| {
         let _end = EndOnDrop(&load);
         for partition in 0..PARTITIONS {
@@ -144,6 +171,8 @@ pub fn run(release: Release, released: &Path) {
             load.wait_for_progress();
             contents.assert_equal(&expected);
             if release.has_features {
+                versions.running.insert(id, name);
+                versions.change_through_every_broker(&cluster);
                 features::verify(&cluster);
             }
             load.verify(&cluster, &mut seen);
@@ -154,6 +183,7 @@ pub fn run(release: Release, released: &Path) {
     });
     load.verify(&cluster, &mut seen);
     if release.has_features {
+        assert_eq!(versions.forwarded.len(), 4, "a pair of versions is untested: {:?}", versions.forwarded);
         features::commit_open_transaction(&cluster);
     }
     IDS.iter().for_each(|id| cluster.take(*id).stop());
