@@ -2,6 +2,7 @@
 //! tables say. With `RINGLOG_BLESS=1` the file is written anew. It is here and not beside the tables because those are
 //! pure and know no files.
 
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
 
@@ -38,10 +39,7 @@ For Kafka's other broker settings, see [Using Kafka's server.properties](../oper
 `max.connections`, `max.connection.creation.rate` and `num.network.threads` may have the prefix `listener.name.<listener>.`.
 With it, `max.connections` limits that listener, in addition to the broker's limit. The [TLS and SASL settings](../operating/configuration.md#security-settings) take the prefix too.
 
-A cluster that was upgraded from 0.1.0 refuses the topic and dynamic broker settings that 0.1.0 refused, such as
-`max.message.bytes` above 32 MiB, until `ringlog.metadata.level` is raised to 3. Those that 0.2.0 refused, such as
-`remote.copy.lag.ms`, need level 9. The error names the command. Raise the
-level before migrating topics: MirrorMaker only logs a warning when it cannot create a topic with its settings.
+An upgraded cluster refuses newer settings until you [raise its metadata level](../operating/upgrading.md#metadata-levels).
 ";
 
 const BROKER: &str = "
@@ -60,6 +58,15 @@ Set them in the `--config` file, in the environment or with `--set NAME=VALUE`. 
 |---|---|---|---|---|---|
 ";
 
+const NO_EFFECT: &str = "
+## Broker options without effect
+
+DescribeConfigs shows their types and defaults.
+
+| Names | Description |
+|---|---|
+";
+
 const TOPIC: &str = "
 ## Topic options
 
@@ -73,7 +80,12 @@ broker option in the last column gives its default.
 fn render() -> String {
     let mut out = String::from(HEAD);
     out.push_str(BROKER);
+    let mut without_effect: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for option in broker_options() {
+        if !option.has_effect {
+            without_effect.entry(option.doc).or_default().push(name(option));
+            continue;
+        }
         let update = option.flag.unwrap_or(match option.update {
             Update::ReadOnly => "read-only",
             Update::ClusterWide => "cluster-wide",
@@ -81,6 +93,10 @@ fn render() -> String {
             Update::Agreed => "agreed",
         });
         row(&mut out, &[&name(option), &kind(option), &values(option), &default(option), update, option.doc]);
+    }
+    out.push_str(NO_EFFECT);
+    for (description, names) in without_effect {
+        row(&mut out, &[&names.join(", "), description]);
     }
     out.push_str(TOPIC);
     for option in TOPIC_OPTIONS.iter().chain(UNLISTED_TOPIC_OPTIONS) {
@@ -168,7 +184,10 @@ fn the_reference_says_what_the_tables_say() {
 #[test]
 fn every_option_has_a_row_with_all_columns() {
     let text = render();
-    for option in BROKER_OPTIONS.iter().chain(TOPIC_OPTIONS) {
+    for option in broker_options() {
+        assert!(text.contains(&name(option)), "{}", option.name);
+    }
+    for option in BROKER_OPTIONS.iter().filter(|option| option.has_effect).chain(TOPIC_OPTIONS) {
         let start = format!("| `{}` |", option.name);
         // Some names are in both tables, each with a documentation of its own.
         let row = text.lines().find(|line| line.starts_with(&start) && line.contains(option.doc));
