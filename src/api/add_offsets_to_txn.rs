@@ -2,10 +2,11 @@
 
 use crate::api::access::{self, Permission, Restricted, Scope, permission};
 use crate::api::audit::Audit;
-use crate::api::find_coordinator::{offsets_partition, offsets_topic};
+use crate::api::find_coordinator::{new_offsets_topic, offsets_partition};
 use crate::api::transactions::error_code;
 use crate::api::{Api, OFFSETS_TOPIC, View};
 use kafka_protocol::messages::{AddOffsetsToTxnRequest, AddOffsetsToTxnResponse};
+use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{Image, NewTopic};
 use ringlog_machine::transaction::{Producer, Request};
@@ -14,8 +15,8 @@ use ringlog_storage::PartitionKey;
 const FENCED_SINCE: i16 = 2;
 
 /// The topic to create before the plan. A producer looks for the group's coordinator only after this request.
-pub(crate) fn to_create(view: View<'_>) -> Option<NewTopic> {
-    view.image.topic_id(OFFSETS_TOPIC).is_none().then(|| offsets_topic(&view.config()))
+pub(crate) fn to_create(view: View<'_>, config: &BrokerConfig) -> Option<NewTopic> {
+    view.image.topic_id(OFFSETS_TOPIC).is_none().then(|| new_offsets_topic(config))
 }
 
 pub(crate) fn plan(request: &AddOffsetsToTxnRequest, image: &Image) -> Result<Request, ErrorCode> {

@@ -7,13 +7,14 @@ use crate::api::leaders::Leaders;
 use crate::api::metadata::Wanted;
 use crate::api::partitions::Plan;
 use crate::api::{
-    ClientView, View, describe_cluster, describe_groups, describe_producers, describe_topic_partitions,
-    find_coordinator, metadata,
+    ClientView, View, delete_records, describe_cluster, describe_groups, describe_producers,
+    describe_topic_partitions, find_coordinator, metadata,
 };
 use kafka_protocol::messages::*;
+use ringlog_machine::config::compat::BrokerConfig;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::group::GroupDescription;
-use ringlog_machine::metadata::Image;
+use ringlog_machine::metadata::{Image, NewTopic};
 use ringlog_storage::producer::ActiveProducer;
 
 const DEFAULT_LISTENER: &str = "PLAINTEXT";
@@ -86,6 +87,45 @@ impl<'a> Leaders<'a> {
     pub fn new(image: &'a Image) -> Leaders<'a> {
         Leaders::on_listener(image, DEFAULT_LISTENER)
     }
+}
+
+impl View<'_> {
+    /// Legacy: this broker's current options. Each call parses them.
+    #[must_use]
+    pub fn config(&self) -> BrokerConfig {
+        self.image.broker_config(self.node_id, self.file)
+    }
+}
+
+/// Legacy: `__consumer_offsets` as it is created.
+#[must_use]
+pub fn offsets_topic(config: &BrokerConfig) -> NewTopic {
+    find_coordinator::new_offsets_topic(&config.clone().into())
+}
+
+/// Legacy: the topic to create before the response is built.
+#[must_use]
+pub fn find_coordinator_to_create(request: &FindCoordinatorRequest, view: View<'_>) -> Option<NewTopic> {
+    find_coordinator::missing_topic(request, view, &view.image.resolve_broker_config(view.node_id, view.file))
+}
+
+/// Legacy: the topics to create before the response is built.
+#[must_use]
+pub fn metadata_to_create(wanted: &Wanted, request: &MetadataRequest, view: View<'_>) -> Vec<NewTopic> {
+    metadata::missing_topics(
+        wanted,
+        request,
+        view,
+        &view.image.resolve_broker_config(view.node_id, view.file),
+    )
+}
+
+/// Legacy: the offset before which each partition is to delete its records.
+#[must_use]
+pub fn delete_records_plan(request: &DeleteRecordsRequest, view: View<'_>) -> Plan<i64> {
+    delete_records::plan_with(request, view, |topic| {
+        view.image.topic_config(topic, view.node_id, view.file).cleanup_policy
+    })
 }
 
 fn unrestricted(view: View<'_>) -> ClientView<'_> {

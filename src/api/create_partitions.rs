@@ -9,6 +9,7 @@ use crate::api::{Api, Outcomes, View};
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Command, MorePartitions};
 use serde_json::{Value, json};
@@ -97,7 +98,7 @@ fn audit_items(request: &CreatePartitionsRequest, visit: &mut dyn FnMut(Value)) 
     }
 }
 
-fn mutations(request: &CreatePartitionsRequest, _: i16, view: View<'_>) -> Vec<Mutation> {
+fn mutations(request: &CreatePartitionsRequest, _: i16, view: View<'_>, _: &BrokerConfig) -> Vec<Mutation> {
     let topics = request.topics.iter().filter(|_| !request.validate_only).map(|topic| {
         let count = u64::try_from(topic.count).unwrap_or(0);
         let existing = view.image.topic_named(&topic.name).map(|topic| topic.partitions.len() as u64);

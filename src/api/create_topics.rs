@@ -10,6 +10,7 @@ use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse};
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::config::describe;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Command, CreatedTopic, NewTopic};
@@ -162,12 +163,11 @@ fn audit_items(request: &CreateTopicsRequest, visit: &mut dyn FnMut(Value)) {
     }
 }
 
-fn mutations(request: &CreateTopicsRequest, _: i16, view: View<'_>) -> Vec<Mutation> {
-    let default = view.config().num_partitions;
+fn mutations(request: &CreateTopicsRequest, _: i16, view: View<'_>, config: &BrokerConfig) -> Vec<Mutation> {
     let topics = request.topics.iter().filter(|_| !request.validate_only).map(|topic| {
         let partitions = match view.image.topic_id(&topic.name) {
             Some(_) => 0,
-            None => new_partitions(topic.num_partitions, topic.assignments.len(), || default),
+            None => new_partitions(topic.num_partitions, topic.assignments.len(), config.num_partitions),
         };
         Mutation::named(&topic.name, partitions)
     });

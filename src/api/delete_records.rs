@@ -1,5 +1,7 @@
 //! DeleteRecords (21): everything below an offset goes.
 
+pub use crate::api::compat::delete_records_plan as plan;
+
 use crate::api::access::{self, Permission, Restricted, Scope, permission};
 use crate::api::audit::{Audit, Listed};
 use crate::api::definition::error_codes;
@@ -10,19 +12,23 @@ use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
+use ringlog_machine::config::CleanupPolicy;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{Topic, is_internal};
 use serde_json::{Value, json};
 
 /// What to ask of each partition: the offset below which everything goes, -1 for the high watermark.
-#[must_use]
-pub fn plan(request: &DeleteRecordsRequest, view: View<'_>) -> Plan<i64> {
+pub(crate) fn plan_with(
+    request: &DeleteRecordsRequest,
+    view: View<'_>,
+    policy: impl Fn(&Topic) -> CleanupPolicy,
+) -> Plan<i64> {
     let mut plan = Plan::default();
     for topic in &request.topics {
         let name = topic.name.as_str();
         plan.topic(name);
         let known = view.image.topic_named(name);
-        let refused = known.and_then(|topic| refusal(topic, view));
+        let refused = known.and_then(|topic| refusal(topic, policy(topic)));
         for partition in &topic.partitions {
             let index = partition.partition_index;
             let found = find(known, index).and_then(|key| refused.map_or(Ok(key), Err));
@@ -34,12 +40,11 @@ pub fn plan(request: &DeleteRecordsRequest, view: View<'_>) -> Plan<i64> {
 }
 
 /// Why records of a topic are not deleted on request, if so.
-fn refusal(topic: &Topic, view: View<'_>) -> Option<ErrorCode> {
+fn refusal(topic: &Topic, policy: CleanupPolicy) -> Option<ErrorCode> {
     if is_internal(&topic.name) {
         return Some(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
     // What is kept of a compacted topic is decided by keys, not by offsets.
-    let policy = view.image.resolve_topic_config(topic, view.node_id, view.file).cleanup_policy;
     (policy.compact && !policy.delete).then_some(ErrorCode::POLICY_VIOLATION)
 }
 

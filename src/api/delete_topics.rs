@@ -10,6 +10,7 @@ use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Command, DeletedTopic, TopicRef};
 use ringlog_machine::security::acl::{CLUSTER_NAME, Operation, ResourceType};
@@ -136,7 +137,7 @@ fn audit_items(request: &DeleteTopicsRequest, visit: &mut dyn FnMut(Value)) {
     }
 }
 
-fn mutations(request: &DeleteTopicsRequest, version: i16, view: View<'_>) -> Vec<Mutation> {
+fn mutations(request: &DeleteTopicsRequest, version: i16, view: View<'_>, _: &BrokerConfig) -> Vec<Mutation> {
     let topics = topics(version, request).into_iter().map(|named| {
         let id = named.id.or_else(|| view.image.topic_id(named.name.as_deref()?));
         let topic = id.and_then(|id| view.image.topic(id));

@@ -110,7 +110,10 @@ fn entries<'a>(asked: &DescribeConfigsResource, view: View<'a>) -> Result<Vec<En
 /// checks of clients read a number.
 fn offsets_replicas(view: View<'_>) -> String {
     view.image.topic_named(OFFSETS_TOPIC).map_or_else(
-        || view.config().offsets_replicas(view.image.brokers().count()).to_string(),
+        || {
+            let config = view.image.resolve_broker_config(view.node_id, view.file);
+            config.offsets_replicas(view.image.brokers().count()).to_string()
+        },
         |topic| topic.replication_factor().to_string(),
     )
 }

@@ -8,6 +8,7 @@ use crate::api::quota::{Mutation, MutationQuota};
 use crate::api::table::{ApiSpec, Exchange};
 use crate::api::{Api, View, balance};
 use bytes::Bytes;
+use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::error::ErrorCode;
 use ringlog_net::response::{self, EncodeError};
 use ringlog_net::{Cause, GuardError, guard};
@@ -41,7 +42,7 @@ pub(crate) trait Steps {
 /// The steps of a [`MutationQuota`].
 pub(crate) trait Metered {
     /// One entry per allowed topic, in the order of the request.
-    fn mutations(&self, version: i16, view: View<'_>) -> Vec<Mutation>;
+    fn mutations(&self, version: i16, view: View<'_>, config: &BrokerConfig) -> Vec<Mutation>;
 
     /// Keeps only the first `topics` of the request.
     fn truncate(&mut self, topics: usize);
@@ -144,8 +145,8 @@ impl<R: Api> Steps for Messages<R> {
 }
 
 impl<R: Api> Metered for Messages<R> {
-    fn mutations(&self, version: i16, view: View<'_>) -> Vec<Mutation> {
-        (Self::quota().mutations)(self.request(), version, view)
+    fn mutations(&self, version: i16, view: View<'_>, config: &BrokerConfig) -> Vec<Mutation> {
+        (Self::quota().mutations)(self.request(), version, view, config)
     }
 
     fn truncate(&mut self, topics: usize) {

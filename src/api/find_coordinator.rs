@@ -7,7 +7,9 @@
 //! that is not retriable it gives up and shows the message. So versions from 4 on, which Java uses, get
 //! INVALID_REQUEST, Kafka's own answer to a kind of coordinator that it does not have.
 
-pub use crate::api::compat::find_coordinator_reply as reply;
+pub use crate::api::compat::{
+    find_coordinator_reply as reply, find_coordinator_to_create as to_create, offsets_topic,
+};
 
 use crate::api::access::{self, Permission, Restricted, Scope, permission};
 use crate::api::audit::Audit;
@@ -38,8 +40,7 @@ struct Found {
 }
 
 /// `__consumer_offsets` as it is created: Kafka's settings for it.
-#[must_use]
-pub fn offsets_topic(config: &BrokerConfig) -> NewTopic {
+pub(super) fn new_offsets_topic(config: &BrokerConfig) -> NewTopic {
     let setting = |name: &str, value: String| (name.to_owned(), Some(value));
     NewTopic {
         name: OFFSETS_TOPIC.to_owned(),
@@ -69,14 +70,17 @@ pub fn offsets_partitions(image: &Image) -> Option<i32> {
 }
 
 /// The topic to create before the answer is made.
-#[must_use]
-pub fn to_create(request: &FindCoordinatorRequest, view: View<'_>) -> Option<NewTopic> {
+pub(crate) fn missing_topic(
+    request: &FindCoordinatorRequest,
+    view: View<'_>,
+    config: &BrokerConfig,
+) -> Option<NewTopic> {
     let is_missing = |topic| view.image.topic_id(topic).is_none();
     match request.key_type {
-        GROUP if is_missing(OFFSETS_TOPIC) => Some(offsets_topic(&view.config())),
-        TRANSACTION if is_missing(TRANSACTION_TOPIC) => {
-            transactions::check_level(view.image).is_ok().then(|| transactions::new_topic(view))
-        }
+        GROUP if is_missing(OFFSETS_TOPIC) => Some(new_offsets_topic(config)),
+        TRANSACTION if is_missing(TRANSACTION_TOPIC) => transactions::check_level(view.image)
+            .is_ok()
+            .then(|| transactions::new_topic(&config.transaction_log)),
         _ => None,
     }
 }

@@ -5,23 +5,23 @@
 //! a topic is created on every shard before the answer is made, so the answer has it at once; where that takes longer than a
 //! second, or the controller refuses it, the client is told the same and asks again.
 
-pub use crate::api::compat::metadata_reply as reply;
+pub use crate::api::compat::{metadata_reply as reply, metadata_to_create as to_create};
 
 use crate::api::access::{Permission, Restricted, Scope, permission};
 use crate::api::audit::Audit;
 use crate::api::definition::error_codes;
-use crate::api::find_coordinator::offsets_topic;
+use crate::api::find_coordinator::new_offsets_topic;
 use crate::api::wire::{broker_ids, some_text, text, topic_name};
 use crate::api::{Api, ClientView, OFFSETS_TOPIC, View, cluster, operations, transactions};
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
 };
 use kafka_protocol::messages::{BrokerId, MetadataRequest, MetadataResponse};
+use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{NewTopic, Partition, Topic, check_topic_name, id_text, is_internal};
 use ringlog_machine::security::acl::ResourceType;
 use ringlog_machine::transaction::TRANSACTION_TOPIC;
-use std::cell::LazyCell;
 use std::collections::HashSet;
 use uuid::Uuid;
 
@@ -87,22 +87,22 @@ fn refuse(version: i16, request: &MetadataRequest, error: ErrorCode) -> Metadata
 }
 
 /// The topics to create before the answer is made.
-#[must_use]
-pub fn to_create(wanted: &Wanted, request: &MetadataRequest, view: View<'_>) -> Vec<NewTopic> {
+pub(crate) fn missing_topics(
+    wanted: &Wanted,
+    request: &MetadataRequest,
+    view: View<'_>,
+    config: &BrokerConfig,
+) -> Vec<NewTopic> {
     let Wanted::Names(names) = wanted else { return Vec::new() };
-    if !request.allow_auto_topic_creation || names.iter().all(|name| view.image.topic_id(name).is_some()) {
-        return Vec::new();
-    }
-    let config = view.config();
-    if !config.auto_create_topics {
+    if !request.allow_auto_topic_creation || !config.auto_create_topics {
         return Vec::new();
     }
     names
         .iter()
         .filter(|name| view.image.topic_id(name).is_none() && check_topic_name(name).is_ok())
         .map(|name| match name.as_str() {
-            OFFSETS_TOPIC => offsets_topic(&config),
-            TRANSACTION_TOPIC => transactions::new_topic(view),
+            OFFSETS_TOPIC => new_offsets_topic(config),
+            TRANSACTION_TOPIC => transactions::new_topic(&config.transaction_log),
             name => NewTopic {
                 name: name.to_owned(),
                 partitions: -1,
@@ -119,6 +119,7 @@ pub(crate) fn restrict(
     wanted: &mut Wanted,
     request: &MetadataRequest,
     view: ClientView<'_>,
+    config: &BrokerConfig,
 ) -> Vec<MetadataResponseTopic> {
     let describe = |name: &str| view.access.check(ResourceType::Topic, name);
     let refused =
@@ -132,11 +133,10 @@ pub(crate) fn restrict(
             result.map_err(|error| denied.push(refused(None, error).with_topic_id(*id))).is_ok()
         }),
         Wanted::Names(names) => {
-            let creates =
-                LazyCell::new(|| request.allow_auto_topic_creation && view.config().auto_create_topics);
+            let creates = request.allow_auto_topic_creation && config.auto_create_topics;
             names.retain(|name| {
                 let mut result = describe(name);
-                if result.is_ok() && view.image.topic_id(name).is_none() && *creates {
+                if result.is_ok() && view.image.topic_id(name).is_none() && creates {
                     result = view.access.require(AUTO_CREATE, name);
                 }
                 result.map_err(|error| denied.push(refused(Some(topic_name(name)), error))).is_ok()

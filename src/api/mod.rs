@@ -92,7 +92,7 @@ mod versions;
 mod wire;
 
 use crate::api::access::Access;
-use ringlog_machine::config::{BrokerConfig, Settings};
+use ringlog_machine::config::Settings;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Image};
 
@@ -110,14 +110,6 @@ pub struct View<'a> {
     pub file: &'a Settings,
     /// The cluster's metadata.
     pub image: &'a Image,
-}
-
-impl View<'_> {
-    /// This broker's options as they are now.
-    #[must_use]
-    pub fn config(&self) -> BrokerConfig {
-        self.image.resolve_broker_config(self.node_id, self.file)
-    }
 }
 
 /// A [`View`] for one client: with the addresses of its listener, and only the resources that it may see.

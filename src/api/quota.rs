@@ -5,6 +5,7 @@ use crate::api::wire::text;
 use crate::api::{Api, View};
 use kafka_protocol::messages::TopicName;
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::NewTopic;
 use ringlog_machine::security::quota::QuotaKey;
@@ -51,7 +52,7 @@ pub(crate) struct MutationQuota<R: Api> {
     /// The first version that can return THROTTLING_QUOTA_EXCEEDED.
     pub refuses_since: i16,
     /// Returns one entry per topic of a request of this version, in order. Empty if the request changes nothing.
-    pub mutations: fn(&R, i16, View<'_>) -> Vec<Mutation>,
+    pub mutations: fn(&R, i16, View<'_>, &BrokerConfig) -> Vec<Mutation>,
     /// Keeps only this many topics of a request.
     pub truncate: fn(&mut R, usize),
     pub results: fn(&R::Response) -> TopicResults<'_>,
@@ -86,13 +87,13 @@ fn refuse(admitted: &[Mutation], refused: &[Mutation], add_error: &mut dyn FnMut
 }
 
 /// The partitions of a topic that is created without a request for it.
-pub(crate) fn auto_created_partitions(topic: &NewTopic, view: View<'_>) -> u64 {
-    new_partitions(topic.partitions, topic.assignments.len(), || view.config().num_partitions)
+pub(crate) fn auto_created_partitions(topic: &NewTopic, config: &BrokerConfig) -> u64 {
+    new_partitions(topic.partitions, topic.assignments.len(), config.num_partitions)
 }
 
-pub(super) fn new_partitions(count: i32, assignments: usize, default: impl FnOnce() -> i32) -> u64 {
+pub(super) fn new_partitions(count: i32, assignments: usize, default: i32) -> u64 {
     match (count, assignments) {
-        (-1, 0) => u64::try_from(default()).unwrap_or(0),
+        (-1, 0) => u64::try_from(default).unwrap_or(0),
         (_, 0) => u64::try_from(count).unwrap_or(0),
         _ => assignments as u64,
     }
@@ -121,7 +122,7 @@ mod tests {
 
     #[test]
     fn a_new_topic_has_its_count_its_assignments_or_the_default() {
-        let partitions = |(count, assignments)| new_partitions(count, assignments, || 7);
+        let partitions = |(count, assignments)| new_partitions(count, assignments, 7);
         assert_eq!([(3, 0), (-1, 2), (-1, 0), (-5, 0)].map(partitions), [3, 2, 7, 0]);
     }
 }

@@ -1,6 +1,5 @@
 //! What the APIs of transactions share: the metadata level, the coordinators' topic, and error codes.
 
-use crate::api::View;
 use ringlog_machine::config::TransactionLogConfig;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::features::LEVEL_8;
@@ -23,8 +22,7 @@ pub(crate) fn check_level(image: &Image) -> Result<(), ApiError> {
 }
 
 /// `__transaction_state` as it is created. The controller chooses the replication factor.
-pub(super) fn new_topic(view: View<'_>) -> NewTopic {
-    let config = TransactionLogConfig::resolve(view.image.layers(view.node_id, view.file));
+pub(super) fn new_topic(config: &TransactionLogConfig) -> NewTopic {
     let settings = [
         ("cleanup.policy", "compact".to_owned()),
         ("ringlog.durability", "commit".to_owned()),

@@ -1,13 +1,12 @@
 //! Reports admin requests, logins and denials to the audit log and the metrics.
 
-use super::Shard;
 use super::handlers::Call;
+use super::{Shard, access};
 use crate::api::access::Action;
 use crate::api::context::{RequestContext, Session};
 use crate::api::exchange::Steps;
 use crate::clock::wall_ms;
 use crate::security::audit::{AccessEvent, AdminEvent, Client, Outcome, clip};
-use ringlog_machine::security::acl::AclMode;
 use std::net::{IpAddr, SocketAddr};
 
 fn client(session: &Session, address: IpAddr, client_id: Option<&str>) -> Client {
@@ -22,7 +21,7 @@ fn client(session: &Session, address: IpAddr, client_id: Option<&str>) -> Client
 /// If a request changes the cluster, waits until its line is on the disk or has been dropped.
 pub(super) async fn admin(call: &Call, steps: &dyn Steps) {
     let security = call.shard.security();
-    let has_acls = || call.shard.image().acl_mode(security.config.acl.mode) != AclMode::Off;
+    let has_acls = || !access::is_off(&call.shard);
     if !steps.is_audited() || !security.audit.is_enabled(has_acls) {
         return;
     }

@@ -236,7 +236,7 @@ pub(super) struct Admission {
 pub(super) fn admit_mutations(call: &Call, steps: &mut dyn Steps) -> Option<Admission> {
     let can_refuse = quota::can_refuse_mutations(call.api, call.version)?;
     let (meter, request) = (mutation_meter(call)?, steps.metered()?);
-    let topics = request.mutations(call.version, call.view(&call.shard.image()));
+    let topics = request.mutations(call.version, call.view(&call.shard.image()), &call.shard.config());
     let mut admitted = topics.len();
     if can_refuse {
         let costs = topics.iter().map(|topic| topic.partitions);
@@ -265,7 +265,7 @@ pub(super) fn charge_mutations(call: &Call, steps: &mut dyn Steps, admission: &A
 /// Charges topics that a request creates as a side effect, and returns those that the mutation quota admits.
 pub(super) fn admit_auto_created(call: &Call, mut topics: Vec<NewTopic>) -> Vec<NewTopic> {
     if let Some(meter) = mutation_meter(call) {
-        let (image, now_ns) = (call.shard.image(), call.shard.timing.read_clock());
+        let now_ns = call.shard.timing.read_clock();
         topics.retain(|topic| {
             // Internal topics serve all clients.
             if is_internal(&topic.name) {
@@ -273,7 +273,7 @@ pub(super) fn admit_auto_created(call: &Call, mut topics: Vec<NewTopic>) -> Vec<
             }
             let is_admitted = meter.rate.debt_ns(&meter.bucket(), now_ns) == 0;
             if is_admitted {
-                meter.charge(now_ns, quota::auto_created_partitions(topic, call.view(&image)));
+                meter.charge(now_ns, quota::auto_created_partitions(topic, &call.shard.config()));
             }
             is_admitted
         });

@@ -90,6 +90,7 @@ impl<H: Host> ReplicaManager<H> {
                 id: topic.id,
                 name: Rc::from(&*topic.name),
                 places: Vec::new(),
+                cleanup_policy: config.cleanup_policy.into(),
                 traffic: Rc::default(),
             },
         };
@@ -137,6 +138,7 @@ impl<H: Host> ReplicaManager<H> {
         let Some(view) = self.table.topic(topic.id).cloned() else { return };
         let config = self.metadata.topic_config(topic);
         let compaction = self.metadata.compaction_config(&config);
+        view.cleanup_policy.set(config.cleanup_policy);
         for ix in view.local() {
             self.table.get_mut(ix).expect("a local partition is open").configure(&config, compaction);
             self.logs.store.configure(ix, self.host.tune_log(log_settings(&config)));

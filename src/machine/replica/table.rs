@@ -1,7 +1,7 @@
 //! Where each partition is, and the settings and leader epoch of those on this shard.
 
 use super::Map;
-use crate::config::{CompactionConfig, Compression, Durability, TimestampType, TopicConfig};
+use crate::config::{CleanupPolicy, CompactionConfig, Compression, Durability, TimestampType, TopicConfig};
 use crate::error::ErrorCode;
 use crate::metadata::OFFSETS_TOPIC;
 use crate::transaction::TRANSACTION_TOPIC;
@@ -118,6 +118,8 @@ pub struct TopicView {
     pub name: Rc<str>,
     /// By partition index.
     pub places: Vec<Place>,
+    /// `cleanup.policy`, for requests that are checked on a shard without the partition.
+    pub cleanup_policy: Cell<CleanupPolicy>,
     /// The topic's traffic on this shard.
     pub traffic: Rc<TopicTraffic>,
 }

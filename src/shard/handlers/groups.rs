@@ -79,7 +79,8 @@ pub(super) async fn find_coordinator(
     call: &Call,
     request: Authorized<FindCoordinatorRequest>,
 ) -> FindCoordinatorResponse {
-    let topic = find_coordinator::to_create(&request, call.view(&call.shard.image()));
+    let topic =
+        find_coordinator::missing_topic(&request, call.view(&call.shard.image()), &call.shard.config());
     create_internal(call, topic).await;
     let image = call.shard.image();
     find_coordinator::reply_to(call.version, &request, client_view(call, &image))

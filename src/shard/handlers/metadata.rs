@@ -34,8 +34,8 @@ pub(super) async fn metadata(call: &Call, request: Authorized<MetadataRequest>) 
         Err(refused) => return refused,
     };
     let mut image = call.shard.image();
-    let denied = metadata::restrict(&mut wanted, &request, client_view(call, &image));
-    let topics = metadata::to_create(&wanted, &request, call.view(&image));
+    let denied = metadata::restrict(&mut wanted, &request, client_view(call, &image), &call.shard.config());
+    let topics = metadata::missing_topics(&wanted, &request, call.view(&image), &call.shard.config());
     if !topics.is_empty() {
         log_not_created(&auto_create(call, topics).await);
         image = call.shard.image();

@@ -55,7 +55,10 @@ pub(super) async fn delete_records(
     call: &Call,
     request: Authorized<DeleteRecordsRequest>,
 ) -> DeleteRecordsResponse {
-    let mut plan = delete_records::plan(&request, call.view(&call.shard.image()));
+    let mut plan = delete_records::plan_with(&request, call.view(&call.shard.image()), |topic| {
+        let replicas = call.shard.replicas();
+        replicas.table().topic(topic.id).expect("a shard knows every topic of its image").cleanup_policy.get()
+    });
     let timeout_ms = request.timeout_ms;
     let question = |offset| Question::DeleteBefore { offset, timeout_ms };
     let answer = |told| match told {

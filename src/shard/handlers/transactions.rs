@@ -56,7 +56,7 @@ pub(super) async fn add_offsets_to_txn(
     call: &Call,
     request: Authorized<AddOffsetsToTxnRequest>,
 ) -> AddOffsetsToTxnResponse {
-    let topic = add_offsets_to_txn::to_create(call.view(&call.shard.image()));
+    let topic = add_offsets_to_txn::to_create(call.view(&call.shard.image()), &call.shard.config());
     create_internal(call, topic).await;
     let planned = add_offsets_to_txn::plan(&request, &call.shard.image());
     add_offsets_to_txn::reply(call.version, coordinate(call, planned).await)
