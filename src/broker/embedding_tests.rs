@@ -48,6 +48,7 @@ fn a_released_node_has_one_state_and_round_trips() {
 }
 
 #[test]
+#[allow(deprecated)]
 fn the_released_executors_serve_a_client_with_the_callers_node() {
     let directory = folder();
     let options = Options { data_dir: directory.path().to_owned(), ..tests::options() };

@@ -14,7 +14,7 @@ const IDLE_MS: u64 = 100;
 
 /// Changes whenever a shard of this broker sends records.
 fn bytes_sent(shard: &Shard) -> u64 {
-    shard.node.counters.iter().map(|shard| shard.fetch_bytes.get() + shard.replicated_bytes.get()).sum()
+    shard.shared.counters.iter().map(|shard| shard.fetch_bytes.get() + shard.replicated_bytes.get()).sum()
 }
 
 /// Runs until the shard stops.
@@ -34,7 +34,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
         while !shard.is_stopping.get() && (size() > 0 || wants_memory() || allowed < limit) {
             if monotonic_ms() >= next_check_ms {
                 let bounds = blocking(HostMemory::read).await;
-                let each = bounds.iter().map(|bound| bound.cache_allowed(size(), shard.node.shards));
+                let each = bounds.iter().map(|bound| bound.cache_allowed(size(), shard.shared.shards));
                 allowed = each.fold(limit, usize::min);
                 shard.input().replicas.store_mut().backlog_cache_mut().set_allowed(allowed);
                 next_check_ms = monotonic_ms() + CHECK_MS;

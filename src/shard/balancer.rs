@@ -26,7 +26,7 @@ pub(crate) async fn sample_logs(node: &NodeState, only_moving: bool) -> Vec<LogS
 }
 
 async fn sample(shard: &Shard, only_moving: bool) -> Vec<LogSample> {
-    let (image, me) = (shard.image(), shard.node.node_id);
+    let (image, me) = (shard.image(), shard.shared.node_id);
     let moving =
         image.moving().filter(|(_, it)| it.adding.contains(&me) || (only_moving && it.leader == Some(me)));
     let mut keys: Vec<PartitionKey> =

@@ -10,7 +10,7 @@ use std::rc::Rc;
 pub(super) async fn run_step(shard: Rc<Shard>, pass: Box<Pass>, budget: Budget) {
     let pass = decompress::compact(&shard, pass, budget).await;
     if let PassStatus::Ended(Err(Failure::Fatal(error))) = pass.status() {
-        return shard.node.fatal(&format!("writing a compacted segment failed: {error}"));
+        return shard.shared.fatal(&format!("writing a compacted segment failed: {error}"));
     }
     pause(Step::Job).await;
     shard.pulse().beat();

@@ -58,6 +58,7 @@ pub struct ShardStart {
 /// # Panics
 /// If recovery gave this shard a log that the image assigns to another one, which would open it empty. From metadata level 4
 /// on, the hash of [`Node::shard_of`] does not name a partition's shard.
+#[allow(deprecated)]
 pub async fn run(start: ShardStart) -> bool {
     let map = ShardMap::new(&start.image, start.node.node_id, start.node.shards, []);
     for topic in start.image.topics() {

@@ -106,7 +106,7 @@ pub(super) async fn compact(shard: &Rc<Shard>, mut pass: Box<Pass>, budget: Budg
         // Beside the window, a step holds a small batch's records, and the batch that it rewrites.
         let batch_bytes = 2 * COMPACTION_BYTES + pass.deferred_batch_bytes().unwrap_or(0);
         let _held = acquire_memory(shard, limits.window_bytes + batch_bytes).await;
-        let disk = shard.node.disk.clone();
+        let disk = shard.shared.data_dir.disk.clone();
         let step = move || {
             pass.run_within(&*disk, budget, limits);
             pass
@@ -153,7 +153,7 @@ async fn run_search(
         }
         // Planned last, because a plan keeps tail chunks in memory.
         let plan = plan(&shard.store());
-        let (disk, segments) = (shard.node.disk.clone(), shard.node.segments.clone());
+        let (disk, segments) = (shard.shared.data_dir.disk.clone(), shard.shared.data_dir.segments.clone());
         let found = run_attempt(limits, move || plan.run_within(&segments, &*disk, limits)).await;
         pause(Step::Read).await;
         drop((permit, held));

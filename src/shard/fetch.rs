@@ -215,7 +215,7 @@ impl Fetch {
     }
 
     async fn run(&self, session: SessionRequest<TopicKey>) -> Result<(), ErrorCode> {
-        let (shard, shards) = (&self.shard, self.shard.node.shards);
+        let (shard, shards) = (&self.shard, self.shard.shared.shards);
         self.mark(Stage::Queue);
         // An incremental request belongs to the shard that its session id names. A full request creates a session here,
         // and closes the one that it names.

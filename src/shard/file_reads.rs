@@ -72,7 +72,7 @@ async fn on_thread<T: Send + 'static>(
     shard: &Shard,
     read: impl FnOnce(&Segments, &dyn Disk) -> T + Send + 'static,
 ) -> T {
-    let (disk, segments) = (shard.node.disk.clone(), shard.node.segments.clone());
+    let (disk, segments) = (shard.shared.data_dir.disk.clone(), shard.shared.data_dir.segments.clone());
     let result = blocking(move || read(&segments, &*disk)).await;
     pause(Step::Read).await;
     result
@@ -95,7 +95,7 @@ pub(super) async fn read(
     reader: Reader,
     is_wanted: impl Fn() -> bool,
 ) -> Option<io::Result<(ColdRecords, i64)>> {
-    let ahead = poll_remote(|waker| shard.node.segments.take_ahead(&mut reading, waker));
+    let ahead = poll_remote(|waker| shard.shared.data_dir.segments.take_ahead(&mut reading, waker));
     let result = match ahead.await {
         Some(found) => Some(Ok(found)),
         None => read_file(shard, reading, reader, is_wanted, InProgress::new(shard)).await,
@@ -106,7 +106,8 @@ pub(super) async fn read(
 
 /// Starts reads ahead for as long as this shard has room for them.
 fn start_read_ahead(shard: &Rc<Shard>, reader: Reader) {
-    let next = || shard.node.segments.next_ahead(shard.file_reads.in_progress.get(), is_disk_busy(shard));
+    let next =
+        || shard.shared.data_dir.segments.next_ahead(shard.file_reads.in_progress.get(), is_disk_busy(shard));
     while let Some(reading) = next() {
         let (shard, in_progress) = (Rc::clone(shard), InProgress::new(shard));
         begin_later(async move {
@@ -155,7 +156,11 @@ async fn read_file(
             on_thread(shard, move |segments, disk| (segments.read_on(disk, &mut reading, piece), reading))
                 .await;
         if let Some(result) = result.transpose() {
-            shard.node.segments.finished(&reading, result.as_ref().ok().map(|(records, _)| records));
+            shard
+                .shared
+                .data_dir
+                .segments
+                .finished(&reading, result.as_ref().ok().map(|(records, _)| records));
             return Some(result);
         }
         drop((turn, permit));

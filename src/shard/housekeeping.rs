@@ -124,8 +124,10 @@ pub(super) async fn stop(shard: &Rc<Shard>) -> bool {
     shard.clients.all().iter().for_each(|conn| conn.close(CloseReason::Shutdown));
     // Clients of other shards may still need this one.
     shard.shared.lifecycle.shards_drained.fetch_add(1, Ordering::AcqRel);
-    serve_while(shard, || shard.shared.lifecycle.shards_drained.load(Ordering::Acquire) < shard.node.shards)
-        .await;
+    serve_while(shard, || {
+        shard.shared.lifecycle.shards_drained.load(Ordering::Acquire) < shard.shared.shards
+    })
+    .await;
     shard.peers.disconnect_all();
     shard.input().replicas.stop();
 

@@ -125,6 +125,7 @@ pub struct Shard {
     /// The shard's number.
     pub id: usize,
     /// Legacy: the node that [`run`] was given.
+    #[cfg_attr(test, deprecated = "in a `Broker` this is a detached view: use `shared`")]
     pub node: Arc<crate::node::Node>,
     shared: Arc<NodeState>,
     driver: Driver,
@@ -199,6 +200,7 @@ pub(crate) async fn serve(shard: Shard, image: Arc<Image>, ready: std::sync::mps
 }
 
 impl Shard {
+    #[allow(deprecated)]
     pub(crate) fn new(
         id: usize,
         node: Arc<NodeState>,
@@ -260,7 +262,7 @@ impl Shard {
     }
 
     fn install_image(&self, image: &Arc<Image>) {
-        let session_ms = self.node.quorum.broker_session_ms;
+        let session_ms = self.shared.settings.quorum.broker_session_ms;
         self.requests.recently_fenced.borrow_mut().on_image(monotonic_ms(), session_ms, &self.image(), image);
         let open = || self.replicas().table().partitions().len();
         let open_before = open();
@@ -323,7 +325,7 @@ impl Shard {
     }
 
     fn pulse(&self) -> &Pulse {
-        &self.node.pulses[self.id]
+        &self.shared.pulses[self.id]
     }
 
     /// Runs `work` on a shard, behind all that this shard has sent there. Produce and transactions have another way: `outbox`.

@@ -28,7 +28,7 @@ pub(super) async fn spread<Q: Send + 'static, R: Send + 'static>(
     key: impl Fn(&Q) -> PartitionKey,
     run: impl AsyncFn(&Rc<Shard>, Q) -> R + Copy + Send + 'static,
 ) -> Vec<R> {
-    let mut by_shard: Vec<Vec<(usize, Q)>> = (0..shard.node.shards).map(|_| Vec::new()).collect();
+    let mut by_shard: Vec<Vec<(usize, Q)>> = (0..shard.shared.shards).map(|_| Vec::new()).collect();
     for (index, query) in queries.into_iter().enumerate() {
         by_shard[shard.replicas().shard_of(&key(&query))].push((index, query));
     }

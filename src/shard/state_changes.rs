@@ -141,7 +141,7 @@ impl StateChanges {
 
 /// Counts and logs the changes to the replicated partitions of this shard.
 pub(super) fn report(shard: &Shard, image: &Image, delta: &Delta) {
-    let mut changes = StateChanges::new(shard.node.node_id);
+    let mut changes = StateChanges::new(shard.shared.node_id);
     for TopicDelta { topic, partitions, .. } in &delta.changed {
         for PartitionDelta { index, before, after } in partitions {
             if let Some(before) = before.as_ref().filter(|_| after.replicas.len() > 1)

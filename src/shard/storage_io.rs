@@ -73,7 +73,7 @@ async fn write_commit(
     let handle = match open_wal_file(&shard, file).await {
         Ok(handle) => Some(handle),
         Err(error) if is_cancelled(&error) => None,
-        Err(error) => return shard.node.fatal(&format!("opening {} failed: {error}", path())),
+        Err(error) => return shard.shared.fatal(&format!("opening {} failed: {error}", path())),
     };
     let buffer = Rc::new(buffer.0);
     shard.counters().wal_bytes.add(buffer.len() as u64);
@@ -90,21 +90,22 @@ async fn write_commit(
         Ok(true) => Ok(()),
         // Boxed, like the open: rare branches must not enlarge the future that every commit spawns.
         Ok(false) => {
-            Box::pin(resubmit(Arc::clone(&shard.node.disk), path(), position, buffer.as_bytes())).await
+            Box::pin(resubmit(Arc::clone(&shard.shared.data_dir.disk), path(), position, buffer.as_bytes()))
+                .await
         }
         Err(error) => Err(error),
     };
     drop(buffer);
     io.commits_in_flight.update(|count| count - 1);
     if let Err(error) = written {
-        return shard.node.fatal(&format!("writing {} failed: {error}", path()));
+        return shard.shared.fatal(&format!("writing {} failed: {error}", path()));
     }
     let now = shard.timing.read_time();
     io.progress_ms.set(now.ms());
     shard.shared.data_dir.committed_ms.store(now.ms(), Ordering::Relaxed);
     shard.input().replicas.on_commit(now, commit);
     shard.timing.commits_end(shard.store().wal().durable());
-    shard.timing.heard_from(shard.node.node_id);
+    shard.timing.heard_from(shard.shared.node_id);
     shard.pump();
     timing::check_stall(&shard, Doing::Commit, now.monotonic_ns);
 }
@@ -128,7 +129,7 @@ async fn open_wal_file(shard: &Shard, file: u32) -> Result<DirectFile, FileError
     let flags = libc::O_DSYNC;
     #[cfg(feature = "mutants")]
     let flags = if ringlog_storage::mutant::of_process() == Some("WalNotSynced") { 0 } else { flags };
-    let path = shard.node.data_dir.join(shard.store().wal_path(file));
+    let path = shard.shared.data_dir.path.join(shard.store().wal_path(file));
     let opened = DirectFile::open(&path, flags).await?;
     Ok(shard.storage.files.borrow_mut().entry(file).or_insert(opened).clone())
 }
@@ -161,10 +162,13 @@ async fn run_job(shard: Rc<Shard>, id: JobId, job: Job) {
     } else {
         Lane::Store
     };
-    let (disk, files, segments) =
-        (shard.node.disk.clone(), shard.node.files.clone(), shard.node.segments.clone());
+    let (disk, files, segments) = (
+        shard.shared.data_dir.disk.clone(),
+        shard.shared.data_dir.files.clone(),
+        shard.shared.data_dir.segments.clone(),
+    );
     shard.storage.jobs_in_flight.update(|count| count + 1);
-    let truncated_directory = job.cuts().map(|(directory, _)| shard.node.data_dir.join(directory));
+    let truncated_directory = job.cuts().map(|(directory, _)| shard.shared.data_dir.path.join(directory));
     let room = shard.storage.releases.room();
     let (result, removed) = blocking_in(lane, move || {
         let mut held = truncated_directory.map_or_else(Vec::new, |directory| release::hold(&directory, room));
@@ -182,7 +186,7 @@ async fn run_job(shard: Rc<Shard>, id: JobId, job: Job) {
     pause(Step::Job).await;
     let output = match result {
         Ok(output) => output,
-        Err(error) => return shard.node.fatal(&format!("{name} failed: {error}")),
+        Err(error) => return shard.shared.fatal(&format!("{name} failed: {error}")),
     };
     match &output {
         Output::Damaged(error) => tracing::error!(job = name, %error, "corrupt or unreadable log data"),

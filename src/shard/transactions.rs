@@ -101,11 +101,11 @@ pub(super) fn carry_out(shard: &Rc<Shard>, effect: CoordinatorEffect<RequestToke
 pub(super) fn send_call(shard: &Rc<Shard>, to: Address, call: Box<Call>) {
     // The sender has a deadline for the response.
     shard.timers.note_activity();
-    if to.node != shard.node.node_id {
+    if to.node != shard.shared.node_id {
         peers::calls::send(shard, to, &call);
     } else if to.shard == shard.id {
         receive_call(shard, *call);
-    } else if to.shard < shard.node.shards {
+    } else if to.shard < shard.shared.shards {
         // A higher shard is of an earlier registration of this broker.
         outbox::push(shard, to.shard, Item::Call(call));
     }

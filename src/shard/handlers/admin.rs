@@ -128,7 +128,10 @@ pub(super) async fn alter_configs(
     request: Authorized<AlterConfigsRequest>,
 ) -> AlterConfigsResponse {
     let mut changes = alter_configs::plan(&request);
-    alter_configs::check_cordoned(&mut changes, (call.shard.node.node_id, &call.shard.node.data_dir));
+    alter_configs::check_cordoned(
+        &mut changes,
+        (call.shard.shared.node_id, &call.shard.shared.data_dir.path),
+    );
     let command = alter_configs::to_command(&request, &mut changes);
     let results = alter(call, command).await;
     alter_configs::reply(changes, results)
@@ -138,12 +141,12 @@ pub(super) async fn incremental_alter_configs(
     call: &Call,
     request: Authorized<IncrementalAlterConfigsRequest>,
 ) -> IncrementalAlterConfigsResponse {
-    let mut changes = incremental_alter_configs::plan(&request, call.shard.node.node_id, |changes| {
+    let mut changes = incremental_alter_configs::plan(&request, call.shard.shared.node_id, |changes| {
         levels::alter(changes, request.validate_only)
     });
     incremental_alter_configs::check_cordoned(
         &mut changes,
-        (call.shard.node.node_id, &call.shard.node.data_dir),
+        (call.shard.shared.node_id, &call.shard.shared.data_dir.path),
     );
     let command = incremental_alter_configs::to_command(&request, &mut changes);
     let results = alter(call, command).await;

@@ -100,12 +100,12 @@ pub(super) async fn describe_log_dirs(
         },
     );
     let answers = answers.await;
-    let disk = Arc::clone(&call.shard.node.disk);
+    let disk = Arc::clone(&call.shard.shared.data_dir.disk);
     // The file system call may block.
-    let dir = call.shard.node.data_dir.clone();
+    let dir = call.shard.shared.data_dir.path.clone();
     let space = move || (host::file_system_bytes(&dir), disk.free_bytes().ok());
     let (total_bytes, usable_bytes) = blocking(space).await;
-    let path = call.shard.node.data_dir.to_string_lossy();
+    let path = call.shard.shared.data_dir.path.to_string_lossy();
     let log_dir = describe_log_dirs::LogDir { path: &path, total_bytes, usable_bytes };
     describe_log_dirs::reply(call.version, plan, answers, log_dir)
 }
@@ -125,7 +125,7 @@ pub(super) async fn describe_compaction(
             Some(statuses.collect::<Vec<_>>())
         })
     };
-    let shards = all((0..call.shard.node.shards).map(of_shard).collect()).await;
+    let shards = all((0..call.shard.shared.shards).map(of_shard).collect()).await;
     DescribeCompactionResponse(Ok(shards.into_iter().flatten().flatten().collect()))
 }
 
@@ -134,7 +134,7 @@ pub(super) async fn alter_replica_log_dirs(
     request: Authorized<AlterReplicaLogDirsRequest>,
 ) -> AlterReplicaLogDirsResponse {
     let image = call.shard.image();
-    let log_dir = call.shard.node.data_dir.to_string_lossy();
+    let log_dir = call.shard.shared.data_dir.path.to_string_lossy();
     alter_replica_log_dirs::reply(&request, call.view(&image), &log_dir)
 }
 

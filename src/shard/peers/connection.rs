@@ -23,7 +23,7 @@ impl Connection {
         let tls = shard.security().peer_tls.as_ref().and_then(|tls| tls.claim(&socket));
         let link = QueuedTransport::new(Transport::resume(PollableFd::new(socket).ok()?, tls));
         let connection = Rc::new(Connection { link });
-        let (writer, pulse) = (Rc::clone(&connection), Arc::clone(&shard.node.pulses[shard.id]));
+        let (writer, pulse) = (Rc::clone(&connection), Arc::clone(&shard.shared.pulses[shard.id]));
         task::spawn(async move {
             // Closing ends the reader, whose caller handles the loss of the connection whatever its cause.
             let _ = writer.link.write_loop(&pulse, |_| {}).await;

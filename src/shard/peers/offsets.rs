@@ -49,7 +49,7 @@ pub(in crate::shard) async fn query(
 /// Responds to a request.
 pub(super) async fn serve(shard: Rc<Shard>, connection: Rc<Connection>, keys: Arc<[PartitionKey]>) {
     let mut ranges = Vec::new();
-    for owner in 0..shard.node.shards {
+    for owner in 0..shard.shared.shards {
         let keys = Arc::clone(&keys);
         ranges.extend(shard.compute(owner, move |owner| led_ranges(owner, &keys)).await);
     }

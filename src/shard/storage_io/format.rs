@@ -30,7 +30,7 @@ pub(in crate::shard) fn raise_when_wanted(shard: &Rc<Shard>) {
 }
 
 async fn raise(shard: Rc<Shard>, format: u32) {
-    let disk = Arc::clone(&shard.node.disk);
+    let disk = Arc::clone(&shard.shared.data_dir.disk);
     let result = blocking_in(Lane::Direct, move || raise_format(&*disk, format)).await;
     shard.storage.next_format_attempt_ms.set(if result.is_ok() { 0 } else { monotonic_ms() + RETRY_MS });
     match (result, format) {
