@@ -4,12 +4,13 @@ use super::{Options, data, executors, milestones, tests};
 use crate::control::start::Start;
 use crate::control::{self, ControlMessage};
 use crate::machine::metadata::{Command, Reply};
-use crate::node::compat::{Node, state};
+use crate::node::compat::{Embedded, Node};
 use crate::runtime::executor::{Builder, Placement};
-use crate::runtime::watchdog::Watchdog;
+use crate::runtime::watchdog::{Watchdog, Watched};
 use crate::shard::{self, Message, ShardStart};
 use futures_lite::future::block_on;
 use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::Image;
 use ringlog_storage::store::Store;
 use ringlog_tests::broker::{PATIENCE, folder};
 use ringlog_tests::client::Client;
@@ -34,16 +35,17 @@ fn released_node(data_dir: &Path) -> Arc<Node> {
 fn a_released_node_has_one_state_and_round_trips() {
     let directory = folder();
     let (node, other) = (released_node(directory.path()), released_node(directory.path()));
-    let shared = state(&node);
-    assert!(Arc::ptr_eq(&shared, &state(&node)) && !Arc::ptr_eq(&shared, &state(&other)));
-    let view = Node::from(&*shared);
+    let embedded = Embedded::of(&node);
+    let shared = &embedded.state;
+    assert!(Arc::ptr_eq(&embedded, &Embedded::of(&node)) && !Arc::ptr_eq(&embedded, &Embedded::of(&other)));
+    let view = Node::from(&**shared);
     assert_eq!(
         (view.incarnation, &view.advertised, &view.config),
         (node.incarnation, &node.advertised, &node.config)
     );
     shared.data_dir.stores_stalled[0].store(true, Relaxed);
     assert_eq!(node.disk_ails(), Some("the disk is stalled"));
-    drop(shared);
+    drop(embedded);
     assert_eq!(Arc::strong_count(&node), 1);
 }
 
@@ -53,8 +55,9 @@ fn the_released_executors_serve_a_client_with_the_callers_node() {
     let directory = folder();
     let options = Options { data_dir: directory.path().to_owned(), ..tests::options() };
     let node = released_node(directory.path());
-    let shared = state(&node);
-    let _watchdog = Watchdog::start(executors::watched(&shared)).unwrap();
+    let embedded = Embedded::of(&node);
+    let shared = &embedded.state;
+    let _watchdog = Watchdog::start(executors::watched(shared)).unwrap();
     let folder = data::look(&*node.disk, &options, None).unwrap();
     let (version, (milestones, reached)) = (folder.version.clone(), milestones());
     let (start, pulse) =
@@ -65,7 +68,7 @@ fn the_released_executors_serve_a_client_with_the_callers_node() {
 
     let (config, image) = (&shared.settings.broker, block_on(reached.current).unwrap().unwrap());
     let mut recovered = data::recover(&*node.disk, &options, &version, (config, 1), &image).unwrap();
-    let registration = data::registration(&version, &recovered, &shared, &image, &options);
+    let registration = data::registration(&version, &recovered, shared, &image, &options);
     node.control.send(ControlMessage::Recovered(Box::new(registration.into())));
     let image = block_on(reached.registered).unwrap().unwrap();
     let (settings, own) = (executors::store_settings(config), Arc::clone(&node));
@@ -106,4 +109,24 @@ fn the_released_executors_serve_a_client_with_the_callers_node() {
     assert!(node.clients.lock().unwrap().is_empty());
     node.control.send(ControlMessage::Stop);
     control.join().unwrap();
+}
+
+#[test]
+fn a_shard_without_a_control_executor_reports_to_the_caller() {
+    let directory = folder();
+    let (node, options, image) = (released_node(directory.path()), tests::options(), Arc::<Image>::default());
+    let embedded = Embedded::of(&node);
+    let _watchdog = Watchdog::start(vec![Watched::new(Arc::clone(&node.pulses[0]), || true)]).unwrap();
+    let (config, version) =
+        (&embedded.state.settings.broker, data::look(&*node.disk, &options, None).unwrap().version);
+    let mut recovered = data::recover(&*node.disk, &options, &version, (config, 1), &image).unwrap();
+    let (settings, own) = (executors::store_settings(config), Arc::clone(&node));
+    let run = move || {
+        let store = Store::new(settings, recovered.shards.remove(0), 1);
+        shard::run(ShardStart { id: 0, node: own, store, image, ready: mpsc::channel().0 })
+    };
+    let shard = Builder::new("embedded", Placement::Unbound, 8 << 20).spawn(None, run).unwrap();
+    assert!(matches!(block_on(node.control.receive()), ControlMessage::Applied { shard: 0, offset: None }));
+    node.mailboxes[0].send(Message::Stop);
+    assert!(shard.join().unwrap());
 }

@@ -77,4 +77,28 @@ impl ControlMessage {
             Self::Stop => Current::Stop,
         }
     }
+
+    /// The reverse. A newer message or command is dropped, which fails its request.
+    pub(crate) fn from_current(message: node::ControlMessage) -> Option<ControlMessage> {
+        use node::ControlMessage as Current;
+        Some(match message {
+            Current::Propose { command, deadline_ms, tell } => {
+                let command = command.try_into().ok()?;
+                let (sender, receiver) = oneshot::channel::<Result<Reply, ErrorCode>>();
+                crate::runtime::task::begin_later(async move {
+                    if let Ok(result) = receiver.await {
+                        let _ = tell.send(result.map(Into::into));
+                    }
+                });
+                Self::Propose { command, deadline_ms, tell: sender }
+            }
+            Current::Quorum { ask, deadline_ms, tell } => Self::Quorum { ask, deadline_ms, tell },
+            Current::Recovered(registration) => Self::Recovered(Box::new((*registration).into())),
+            Current::Applied { shard, offset } => Self::Applied { shard, offset },
+            Current::Dial { leader, broker_epoch, tell } => Self::Dial { leader, broker_epoch, tell },
+            Current::Leave { tell } => Self::Leave { tell },
+            Current::Stop => Self::Stop,
+            Current::QueryBalance { .. } => return None,
+        })
+    }
 }

@@ -22,10 +22,13 @@ use ringlog_storage::disk::Disk;
 use ringlog_storage::job::Files;
 use ringlog_storage::reader::Segments;
 use std::collections::HashMap;
+use std::future::poll_fn;
 use std::net::IpAddr;
 use std::path::PathBuf;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::task::Poll;
 use uuid::Uuid;
 
 /// Legacy: a frozen view of one broker process. Executors that are started with it read and write its fields in place.
@@ -171,19 +174,49 @@ impl Node {
     }
 }
 
-/// The state behind a caller's node. All executors that run with the same node get the same state.
-pub(crate) fn state(node: &Arc<Node>) -> Arc<NodeState> {
-    static STATES: Mutex<Vec<(Weak<Node>, Weak<NodeState>)>> = Mutex::new(Vec::new());
-    let mut states = STATES.lock().unwrap_or_else(PoisonError::into_inner);
-    states.retain(|(_, state)| state.strong_count() > 0);
-    let key = Arc::downgrade(node);
-    let running =
-        states.iter().filter(|(other, _)| other.ptr_eq(&key)).find_map(|(_, state)| state.upgrade());
-    running.unwrap_or_else(|| {
-        let state = Arc::new(borrow(node));
-        states.push((key, Arc::downgrade(&state)));
-        state
-    })
+/// What the executors that run with one [`Node`] share. Each keeps it for as long as it runs.
+pub(crate) struct Embedded {
+    node: Arc<Node>,
+    pub state: Arc<NodeState>,
+    has_control_executor: AtomicBool,
+}
+
+impl Embedded {
+    pub fn of(node: &Arc<Node>) -> Arc<Embedded> {
+        static RUNNING: Mutex<Vec<Weak<Embedded>>> = Mutex::new(Vec::new());
+        let mut running = RUNNING.lock().unwrap_or_else(PoisonError::into_inner);
+        running.retain(|other| other.strong_count() > 0);
+        let found = running.iter().filter_map(Weak::upgrade).find(|other| Arc::ptr_eq(&other.node, node));
+        found.unwrap_or_else(|| {
+            let (node, state) = (Arc::clone(node), Arc::new(borrow(node)));
+            let embedded = Arc::new(Embedded { node, state, has_control_executor: AtomicBool::new(false) });
+            running.push(Arc::downgrade(&embedded));
+            embedded
+        })
+    }
+
+    /// Passes the caller's control messages to the control executor. It never returns.
+    pub async fn forward_from_caller(&self) {
+        self.has_control_executor.store(true, Ordering::Release);
+        loop {
+            self.state.control.send(self.node.control.receive().await.into_current());
+        }
+    }
+
+    /// While no control executor runs, passes the shards' messages to the caller, who then reads `Node::control`. It never
+    /// returns.
+    pub async fn forward_to_caller<T>(&self) -> T {
+        let mut forward = pin!(async {
+            loop {
+                if let Some(message) = ControlMessage::from_current(self.state.control.receive().await) {
+                    self.node.control.send(message);
+                }
+            }
+        });
+        // A mailbox has only one receiver.
+        let is_needed = || !self.has_control_executor.load(Ordering::Acquire);
+        poll_fn(|cx| if is_needed() { forward.as_mut().poll(cx) } else { Poll::Pending }).await
+    }
 }
 
 /// A state that uses the node's fields in place. What `Node` lacks has its initial value.

@@ -13,10 +13,11 @@ use super::timing::{Doing, Traced};
 use super::watch::Watcher;
 use super::{Commit, Shard, dispatch, groups, produce, queries, timing, watch};
 use crate::api::table::ApiId;
-use crate::node::compat::{Node, state};
+use crate::node::compat::{Embedded, Node};
 use crate::telemetry::requests::Tally;
 use bytes::Bytes;
 use futures_channel::oneshot::Receiver;
+use futures_lite::FutureExt;
 use ringlog_machine::budget::{Class, Grant, Reservation};
 use ringlog_machine::connection::RequestId;
 use ringlog_machine::error::ErrorCode;
@@ -70,9 +71,11 @@ pub async fn run(start: ShardStart) -> bool {
         }
     }
     let ShardStart { id, node, store, image, ready } = start;
-    let mut shard = Shard::new(id, state(&node), store, &image, Arc::new(map));
+    let embedded = Embedded::of(&node);
+    let mut shard = Shard::new(id, Arc::clone(&embedded.state), store, &image, Arc::new(map));
     shard.node = node;
-    super::serve(shard, image, ready).await
+    let executor = super::serve(shard, image, ready);
+    if id == 0 { executor.or(embedded.forward_to_caller()).await } else { executor.await }
 }
 
 /// A handle to a partition, returned by [`Shard::led`].

@@ -2,7 +2,7 @@
 
 use super::{DataFolder, Peering};
 use crate::control::{Milestones, serve};
-use crate::node::compat::{Node, state};
+use crate::node::compat::{Embedded, Node};
 use crate::runtime::watchdog::Pulse;
 use futures_lite::FutureExt;
 use std::sync::Arc;
@@ -20,11 +20,7 @@ pub struct Start {
 /// Legacy: runs the control executor until the node's control mailbox receives `Stop`.
 pub async fn run(start: Start, milestones: Milestones, pulse: Arc<Pulse>) {
     let Start { node, folder, peering } = start;
-    let state = state(&node);
-    let forward = async {
-        loop {
-            state.control.send(node.control.receive().await.into_current());
-        }
-    };
-    forward.or(serve(Arc::clone(&state), folder, peering, milestones, pulse)).await;
+    let embedded = Embedded::of(&node);
+    let executor = serve(Arc::clone(&embedded.state), folder, peering, milestones, pulse);
+    embedded.forward_from_caller().or(executor).await;
 }
