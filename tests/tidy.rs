@@ -4,6 +4,7 @@
 //! not fail: run with `-- --show-output` to see them.
 
 mod tidy {
+    pub mod compat;
     pub mod dependencies;
     pub mod documents;
     pub mod files;
@@ -11,8 +12,10 @@ mod tidy {
     pub mod layout;
     pub mod licence;
     pub mod operating;
+    pub mod production;
     pub mod rust;
     pub mod sizes;
     pub mod structure;
+    pub mod types;
     pub mod unsafe_code;
 }

@@ -28,15 +28,7 @@ const RULES: &[Rule] = &[
         folders: &["src/machine"],
         but_not: &[],
         forbidden: &[
-            "crate::api",
-            "crate::cli",
-            "crate::clock",
-            "crate::control",
-            "crate::node",
-            "crate::runtime",
-            "crate::shard",
-            "crate::telemetry",
-            "crate::transport",
+            "ringlog",
             "ringlog_net",
             "glommio",
             "futures_lite",
@@ -72,12 +64,12 @@ const RULES: &[Rule] = &[
         folders: &["src/api"],
         but_not: &[],
         forbidden: &[
-            "crate::shard",
-            "crate::control",
-            "crate::cli",
-            "crate::runtime",
-            "crate::telemetry",
-            "crate::transport",
+            "ringlog::shard",
+            "ringlog::control",
+            "ringlog::cli",
+            "ringlog::runtime",
+            "ringlog::telemetry",
+            "ringlog::transport",
             "glommio",
         ],
         why: "an API is check, plan and reply; the shell waits",
@@ -97,20 +89,20 @@ const RULES: &[Rule] = &[
     Rule {
         folders: &["src/shard"],
         but_not: &["src/shard/housekeeping.rs", "src/shard/bootstrap.rs", "src/shard/controller.rs"],
-        forbidden: &["crate::runtime::timer"],
+        forbidden: &["ringlog::runtime::timer"],
         why: "what there may be many of has no timer of its own: src/shard/timers.rs",
     },
     Rule {
         folders: &["src/runtime", "src/transport"],
         but_not: &[],
         forbidden: &[
-            "crate::api",
-            "crate::broker",
-            "crate::cli",
-            "crate::control",
-            "crate::machine",
-            "crate::node",
-            "crate::shard",
+            "ringlog::api",
+            "ringlog::broker",
+            "ringlog::cli",
+            "ringlog::control",
+            "ringlog_machine",
+            "ringlog::node",
+            "ringlog::shard",
             "kafka_protocol",
             "ringlog_storage",
         ],
@@ -119,20 +111,13 @@ const RULES: &[Rule] = &[
     Rule {
         folders: &["src/telemetry"],
         but_not: &[],
-        forbidden: &["crate::shard", "crate::control", "crate::api"],
+        forbidden: &["ringlog::shard", "ringlog::control", "ringlog::api"],
         why: "telemetry is told; it never asks a shard",
     },
     Rule {
         folders: &["tests/sim"],
         but_not: &[],
-        forbidden: &[
-            "glommio",
-            "ringlog::shard",
-            "ringlog::control",
-            "ringlog::api",
-            "ringlog::clock",
-            "std::thread",
-        ],
+        forbidden: &["glommio", "ringlog", "std::thread"],
         why: "the simulator runs machines and pure storage, repeatably",
     },
 ];
@@ -150,51 +135,52 @@ const EXCEPTIONS: &[(&str, &str, &str)] = &[
         "only helper threads take the lock, to decompress in turn",
     ),
     (
-        "tests/sim",
-        "ringlog::control::raft_log",
-        "the files of the consensus log know no glommio: the simulator runs them over its own disk",
+        "src/machine/files/log_file.rs",
+        "Uuid::new_v4",
+        "the default source of file ids; simulators pass their own",
     ),
-    ("tests/sim", "ringlog::control::metadata_log", "so do those that they take over from"),
-    ("tests/sim", "ringlog::control::log_file", "and the framing of both"),
-    ("tests/sim", "ringlog::control::recovery", "a quorum recovery writes those files through the same disk"),
-    ("tests/sim/seeds.rs", "ringlog::clock", "a run of many seeds ends when its time is up"),
+    ("src/machine/files/version_file.rs", "std::sync::Mutex", "several shards can raise the format at once"),
     ("tests/sim/seeds.rs", "std::thread", "seeds run side by side, each of them on one thread"),
 ];
 
 /// The one file that reads clocks.
 const CLOCK: &str = "src/clock.rs";
 
-/// The modules from the crate root down to a file of `src/`.
+/// The source directory of each library, and its name.
+const CRATES: [(&str, &str); 4] = [
+    ("src/machine/", "ringlog_machine"),
+    ("src/", "ringlog"),
+    ("storage/src/", "ringlog_storage"),
+    ("net/src/", "ringlog_net"),
+];
+
+/// The crate and the modules down to a library's file. Empty for any other file.
 pub fn module_path(file: &str) -> Vec<&str> {
-    let Some(inside) = file.strip_prefix("src/") else { return Vec::new() };
-    let inside = inside.trim_end_matches(".rs").trim_end_matches("/mod");
-    if matches!(inside, "lib" | "main") { Vec::new() } else { inside.split('/').collect() }
+    let found = CRATES.iter().find_map(|(directory, name)| Some((*name, file.strip_prefix(directory)?)));
+    let Some((name, inside)) = found else { return Vec::new() };
+    let modules = inside.trim_end_matches(".rs").split('/');
+    std::iter::once(name).chain(modules.filter(|module| !matches!(*module, "lib" | "main" | "mod"))).collect()
 }
 
-/// The path with `self` and `super` at its start resolved, seen from the file's top module.
+/// The path with a leading `crate`, `self` or `super` resolved, seen from the file's top module.
 pub fn resolved(file: &str, path: &str) -> String {
     let mut module = module_path(file);
     let mut rest = path;
-    let mut relative = false;
-    while let Some((first, tail)) = rest.split_once("::") {
+    while !module.is_empty()
+        && let Some((first, tail)) = rest.split_once("::")
+    {
         match first {
-            "super" => drop(module.pop()),
+            "crate" => module.truncate(1),
+            "super" => module.truncate((module.len() - 1).max(1)),
             "self" => {}
             _ => break,
         }
-        relative = true;
         rest = tail;
     }
-    if !relative {
-        return path.to_owned();
-    }
-    let mut whole = vec!["crate"];
-    whole.extend(module);
-    whole.push(rest);
-    whole.join("::")
+    if rest == path { path.to_owned() } else { format!("{}::{rest}", module.join("::")) }
 }
 
-fn starts_with_path(path: &str, prefix: &str) -> bool {
+pub fn starts_with_path(path: &str, prefix: &str) -> bool {
     path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with("::"))
 }
 
@@ -262,8 +248,8 @@ fn forbidden_paths_are_found() {
     let file = |path: &str, text: &str| File { path: path.to_owned(), text: text.to_owned() };
     for (path, text, is_found) in [
         ("src/machine/a.rs", "use glommio::Task;", true),
-        ("src/machine/a.rs", "use crate::{error, shard::Mesh};", true),
-        ("src/machine/a/b.rs", "use super::super::super::api::x;", true),
+        ("src/machine/a.rs", "use ringlog::{clock, shard::Mesh};", true),
+        ("src/telemetry/a/b.rs", "use super::super::super::api::x;", true),
         ("src/machine/a/b.rs", "use super::super::error::ErrorCode;", false),
         ("src/machine/a.rs", "// glommio::Task\nuse std::collections::BTreeMap;", false),
         ("src/machine/a.rs", "fn f() { std::fs::read(p) }", true),
@@ -276,13 +262,13 @@ fn forbidden_paths_are_found() {
         ("src/shard/host.rs", "use std::sync::{Mutex, PoisonError};", false),
         ("src/shard/fetch.rs", "async fn f() { crate::runtime::timer::sleep(t).await }", true),
         ("src/shard/housekeeping.rs", "async fn f() { crate::runtime::timer::sleep(t).await }", false),
-        ("src/runtime/task.rs", "use crate::machine::metadata::Image;", true),
+        ("src/runtime/task.rs", "use ringlog_machine::metadata::Image;", true),
         ("src/transport/mod.rs", "use ringlog_storage::PartitionKey;", true),
         ("src/transport/mod.rs", "use {crate::runtime::signal::Signal, ringlog_net::peer};", false),
         ("tests/sim/disk.rs", "use ringlog::shard::Mesh;", true),
         ("tests/sim/disk.rs", "use ringlog::control::run;", true),
-        ("tests/sim/disk.rs", "use ringlog::control::raft_log::{self, RaftLog};", false),
-        ("src/control/raft_log.rs", "use raft::Entry;", true),
+        ("tests/sim/disk.rs", "use ringlog_machine::files::raft_log::{self, RaftLog};", false),
+        ("src/machine/files/raft_log.rs", "use raft::Entry;", true),
     ] {
         let file = file(path, text);
         let found = violations(&file, &paths(&code_only(text)));

@@ -29,13 +29,13 @@ const SRC: &[&str] = &[
     "build.rs",
     "cli",
     "clock.rs",
+    "compat",
     "config",
     "config.rs",
     "control",
     "host",
     "host.rs",
     "lib.rs",
-    "limits.rs",
     "machine",
     "main.rs",
     "node",
@@ -47,7 +47,7 @@ const SRC: &[&str] = &[
     "text.rs",
     "tls",
     "transport",
-    "version_file.rs",
+    "units.rs",
 ];
 /// What may lie in `tests/`.
 const TESTS: &[&str] = &[
@@ -62,6 +62,7 @@ const TESTS: &[&str] = &[
     "lint",
     "nextest.toml",
     "powercut",
+    "profile.toml",
     "run",
     "setup",
     "sim",

@@ -80,8 +80,8 @@ fn char_end(bytes: &[u8], start: usize) -> Option<usize> {
     if bytes.get(start + 1) == Some(&b'\\') {
         return Some(find(bytes, start + 3, b"'") + 1);
     }
-    let text = std::str::from_utf8(&bytes[start + 1..]).ok()?;
-    let length = text.chars().next()?.len_utf8();
+    // In UTF-8, the first byte's leading ones are the length of a multi-byte character.
+    let length = bytes.get(start + 1)?.leading_ones().max(1) as usize;
     (bytes.get(start + 1 + length) == Some(&b'\'')).then_some(start + length + 2)
 }
 
