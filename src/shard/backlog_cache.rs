@@ -28,10 +28,10 @@ pub(super) async fn run(shard: Rc<Shard>) {
     let wants_memory = || shard.store().backlog_cache().wants_memory();
     let size = || memory() + shard.store().backlog_cache().lent();
     let (mut allowed, mut next_check_ms) = (limit, 0);
-    while !shard.is_stopping.get() {
+    while !shard.clients.is_stopping.get() {
         let (sent, was_growing) = (bytes_sent(&shard), wants_memory());
         shard.timers.sleep(if was_growing { IDLE_MS } else { CHECK_MS }).await;
-        while !shard.is_stopping.get() && (size() > 0 || wants_memory() || allowed < limit) {
+        while !shard.clients.is_stopping.get() && (size() > 0 || wants_memory() || allowed < limit) {
             if monotonic_ms() >= next_check_ms {
                 let bounds = blocking(HostMemory::read).await;
                 let each = bounds.iter().map(|bound| bound.cache_allowed(size(), shard.shared.shards));

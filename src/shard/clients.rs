@@ -10,6 +10,7 @@ use crate::security::Listener;
 use ringlog_machine::budget::Class;
 use ringlog_machine::connection::{CloseReason, Limits};
 use ringlog_machine::security::admission::Admitted;
+use std::cell::Cell;
 use std::cmp::Reverse;
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::rc::Rc;
@@ -21,6 +22,8 @@ pub(super) struct Clients {
     pub connections: ById<Rc<Conn>>,
     pub scratch: Scratch,
     pub logins: Logins,
+    /// Set by [`Message::Stop`]. The shard then takes no new connections or requests.
+    pub is_stopping: Cell<bool>,
 }
 
 impl Clients {
@@ -92,7 +95,7 @@ fn open(
     let polled =
         set_up.map_err(|e| e.to_string()).and_then(|()| PollableFd::new(socket).map_err(|e| e.to_string()));
     match polled {
-        Ok(socket) if !shard.is_stopping.get() => {
+        Ok(socket) if !shard.clients.is_stopping.get() => {
             let share = usize::try_from(config.budget_request_bytes).unwrap_or(usize::MAX) / SHARES;
             let mut conn = Conn::new(shard.memory.next_waiter_id(), peer, socket, limits, share);
             if let Some(listener) = listener {

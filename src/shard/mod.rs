@@ -102,7 +102,7 @@ use ringlog_machine::replica::{ReplicaManager, ShardIdentity, TopicView};
 use ringlog_machine::shard::ShardMachine;
 use ringlog_net::TopicRef;
 use ringlog_storage::store::Store;
-use std::cell::{Cell, Ref, RefCell, RefMut};
+use std::cell::{Ref, RefCell, RefMut};
 use std::net::TcpStream;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -137,7 +137,6 @@ pub struct Shard {
     memory: Rc<Memory>,
     timers: Timers,
     timing: Timing,
-    is_stopping: Cell<bool>,
 }
 
 /// The state that APIs keep on the shard of the client's connection.
@@ -183,7 +182,7 @@ pub(crate) async fn serve(shard: Shard, image: Arc<Image>, ready: std::sync::mps
     task::spawn(housekeeping::run(Rc::clone(&shard)));
     task::spawn(backlog_cache::run(Rc::clone(&shard)));
     let mailbox = &shard.shared.mailboxes[id];
-    while !shard.is_stopping.get() {
+    while !shard.clients.is_stopping.get() {
         pause(Step::Mail).await;
         let first = mailbox.receive().await;
         let began_ns = shard.timing.read_clock();
@@ -244,7 +243,6 @@ impl Shard {
             memory,
             timers: Timers::default(),
             timing,
-            is_stopping: Cell::new(false),
         }
     }
 
@@ -257,7 +255,7 @@ impl Shard {
                 self.shared.control.send(ControlMessage::Applied { shard: self.id, offset: image.offset() });
             }
             Message::Run(work) => work(self),
-            Message::Stop => self.is_stopping.set(true),
+            Message::Stop => self.clients.is_stopping.set(true),
         }
     }
 

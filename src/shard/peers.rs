@@ -106,7 +106,7 @@ pub(super) fn carry_out(shard: &Rc<Shard>, effect: PeerEffect) {
 
 /// A stopping shard follows no leader: the shutdown would have to write out records that keep arriving.
 fn is_wanted(shard: &Shard, leader: Leader) -> bool {
-    !shard.is_stopping.get() && shard.replicas().replication().wants(leader)
+    !shard.clients.is_stopping.get() && shard.replicas().replication().wants(leader)
 }
 
 /// Keeps a connection to a leader for as long as the shard follows a partition there.
@@ -164,7 +164,7 @@ async fn receive_from_leader(shard: &Rc<Shard>, leader: Leader, connection: Rc<C
 
 pub(super) fn accept_follower(shard: &Rc<Shard>, socket: TcpStream, from: &Identity) {
     let Some(connection) = Connection::open(shard, socket) else { return };
-    if shard.is_stopping.get() {
+    if shard.clients.is_stopping.get() {
         return connection.close();
     }
     shard.peers.last_follower.update(|number| number + 1);

@@ -67,7 +67,7 @@ pub(in crate::shard) fn send(shard: &Rc<Shard>, to: Address, call: &Call) {
 /// Connects for as long as calls wait.
 async fn keep_connected(shard: Rc<Shard>, to: Address) {
     let routes = &shard.peers.calls;
-    while routes.has_waiting(to) && !shard.is_stopping.get() {
+    while routes.has_waiting(to) && !shard.clients.is_stopping.get() {
         let socket = dial(&shard, Leader { node: to.node, shard: to.shard, lane: Lane::Tail }).await;
         if let Some(connection) = socket.and_then(|socket| Connection::open(&shard, socket)) {
             if let Some(Route::Connecting(frames)) = routes.replace(to, Route::Open(Rc::clone(&connection))) {

@@ -42,7 +42,7 @@ fn no_connection_to_a_leader_is_wanted_at_a_stop() {
         let role = Role::Follower { leader, epoch: 9, counts: true };
         shard.input().replicas.assign(ix, role);
         [true, false].map(|stops| {
-            shard.is_stopping.set(stops);
+            shard.clients.is_stopping.set(stops);
             is_wanted(shard, leader)
         })
     });

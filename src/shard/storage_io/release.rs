@@ -65,7 +65,7 @@ pub(super) fn start(shard: &Rc<Shard>, files: Vec<File>) {
 
 async fn run(shard: Rc<Shard>) {
     let queue = &shard.storage.releases.0;
-    while !shard.is_stopping.get() {
+    while !shard.clients.is_stopping.get() {
         let Some(file) = queue.borrow().front().cloned() else { return };
         let is_gradual = is_disk_busy(&shard) && !shard.replicas().is_read_only();
         let left = blocking(move || shorten(&file, if is_gradual { STEP_BYTES } else { u64::MAX })).await;
