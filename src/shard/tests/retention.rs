@@ -4,11 +4,12 @@
 use super::lab::{Lab, wait};
 use crate::clock::{monotonic_ms, wall_ms};
 use crate::runtime::perturb::Perturbation;
+use ringlog_machine::error::ErrorCode;
 use ringlog_machine::replica::FIRST_RETENTION_MS;
 use ringlog_machine::replica::Time;
 use ringlog_tests::broker::folder;
 use ringlog_tests::client::Client;
-use ringlog_tests::requests::batch;
+use ringlog_tests::requests::{Resource, batch};
 
 const DAY_MS: i64 = 24 * 3_600_000;
 /// Records without a timestamp.
@@ -137,5 +138,22 @@ fn a_producer_of_old_records_is_known_when_it_sends_a_batch_again() {
         retain(&lab, wall_ms());
         assert_eq!(client.produce("t", 0, sent.clone()), (0, 0), "life {life}");
         assert_eq!(client.read_all("t", 0, 0).len(), 1, "life {life}");
+    }
+}
+
+#[test]
+fn delete_records_follows_a_change_of_the_cleanup_policy() {
+    let lab = Lab::start(2, &[], Perturbation::default());
+    // One for each shard. Only one of those has the partition.
+    let mut clients = [lab.client(), lab.client()];
+    clients[0].create_topic("t", 1, &[]);
+    for (resource, name, setting, policy, error) in [
+        (Resource::Broker, "", "log.cleanup.policy", "compact", ErrorCode::POLICY_VIOLATION),
+        (Resource::Topic, "t", "cleanup.policy", "delete", ErrorCode::NONE),
+    ] {
+        assert_eq!(clients[0].alter(resource, name, &[(setting, Some(policy))]), 0);
+        for client in &mut clients {
+            assert_eq!(client.delete_records("t", 0, 0).0, error.0, "{setting}={policy}");
+        }
     }
 }
