@@ -5,14 +5,14 @@
 //! at once; `reply` turns the answers into the response of the version that was asked for. Between the two the
 //! handlers in `shard` wait. Each file's `impl Api` holds the API's access rules, audit items, quotas and error codes.
 //!
-//! | file | what it does |
-//! |---|---|
-//! | [`table`] | lists every served API, and generates decoding and routing |
-//! | `definition` | the `Api` trait |
-//! | `exchange` | a request and its response without their types, for the pipeline |
-//! | `context` | the sender of a request |
-//! | `access`, `audit`, `quota` | what the APIs share for authorization, the audit log and quotas |
-//! | `compat` | released functions that the broker no longer uses |
+//! The request pipeline uses these shared modules:
+//!
+//! - [`table`]: lists every served API, and generates decoding and routing
+//! - `definition`: the `Api` trait
+//! - `exchange`: a request and its response without their types, for the pipeline
+//! - `context`: the sender of a request
+//! - `access`, `audit`, `quota`: what the APIs share for authorization, the audit log and quotas
+//! - `compat`: released functions that the broker no longer uses
 
 pub(crate) mod access;
 pub(crate) mod add_offsets_to_txn;

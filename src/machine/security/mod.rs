@@ -9,6 +9,7 @@
 //! | `sasl`, `scram` | the SASL exchange of one connection; SCRAM's messages and keys |
 //! | `admission` | which connections may wait to authenticate |
 //! | `throttle` | the usage of a quota over its window, and the throttle that follows |
+//! | `mutant` | deliberate bugs for the simulator |
 
 pub mod acl;
 pub mod admission;
