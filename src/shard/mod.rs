@@ -114,6 +114,12 @@ use uuid::Uuid;
 
 /// The most messages handled before other tasks get a turn.
 const MESSAGES_PER_TURN: usize = 128;
+/// When coordinators write snapshots. Unit tests reach one after a few commits.
+const SNAPSHOTS: SnapshotPolicy = if cfg!(test) {
+    SnapshotPolicy { growth_bytes: 32 << 10, ..SnapshotPolicy::DEFAULT }
+} else {
+    SnapshotPolicy::DEFAULT
+};
 
 /// The state that all threads of the broker share.
 pub(crate) type NodeState = SharedState<Message>;
@@ -234,7 +240,7 @@ impl Shard {
             id,
             node: Arc::new((&*node).into()),
             shared: node,
-            driver: Driver::new(ShardMachine::new(replicas, SnapshotPolicy::DEFAULT)),
+            driver: Driver::new(ShardMachine::new(replicas, SNAPSHOTS)),
             storage: StorageIo::default(),
             file_reads: FileReads::new(),
             peers: Peers::default(),

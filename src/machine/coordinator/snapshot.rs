@@ -29,11 +29,8 @@ pub struct SnapshotPolicy {
 
 impl SnapshotPolicy {
     /// The broker's policy.
-    pub const DEFAULT: SnapshotPolicy = SnapshotPolicy {
-        growth_bytes: if cfg!(test) { 32 << 10 } else { 64 << 20 },
-        retention_ms: 600_000,
-        check_interval_ms: 1_000,
-    };
+    pub const DEFAULT: SnapshotPolicy =
+        SnapshotPolicy { growth_bytes: 64 << 20, retention_ms: 600_000, check_interval_ms: 1_000 };
 }
 
 /// Requests that wait for a snapshot, with their ids.

@@ -133,7 +133,7 @@ impl Simulated for World {
     const ENOUGH: u64 = 200;
     const EXPECTED: &'static [&'static str] = EXPECTED;
     const ROWS: &'static [Row] = ROWS;
-    const REPEAT: &'static str = "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim cluster::seeds";
+    const REPEAT: &'static str = "RINGLOG_SIM_TRACE=1 cargo test --release -p ringlog-sim cluster::seeds";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         World::new(seed).run(counts)
@@ -153,7 +153,7 @@ macro_rules! only {
                 const ENOUGH: u64 = 20;
                 const EXPECTED: &'static [&'static str] = &$met;
                 const REPEAT: &'static str = concat!(
-                    "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim cluster::",
+                    "RINGLOG_SIM_TRACE=1 cargo test --release -p ringlog-sim cluster::",
                     stringify!($test)
                 );
 
@@ -191,7 +191,7 @@ impl Simulated for Throttled {
         ("throttle", "the leader waits for credit"),
     ];
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim cluster::seeds_with_throttles";
+        "RINGLOG_SIM_TRACE=1 cargo test --release -p ringlog-sim cluster::seeds_with_throttles";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         World::new(seed).throttled().run(counts)
@@ -212,7 +212,7 @@ impl Simulated for OnlyUnclean {
     const EXPECTED: &'static [&'static str] = &["records acknowledged", "logs cut", "log starts moved"];
     const ROWS: &'static [Row] = &[("election", "any")];
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim cluster::unclean_elections";
+        "RINGLOG_SIM_TRACE=1 cargo test --release -p ringlog-sim cluster::unclean_elections";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         an_unclean_election(seed, counts)
@@ -233,7 +233,7 @@ impl Simulated for OnlyUnsynced {
     const EXPECTED: &'static [&'static str] = &["records acknowledged in memory"];
     const ROWS: &'static [Row] = &[("election", "last known")];
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim cluster::memory_lost_everywhere";
+        "RINGLOG_SIM_TRACE=1 cargo test --release -p ringlog-sim cluster::memory_lost_everywhere";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         all_lose_their_memory(seed, counts)
@@ -253,7 +253,7 @@ impl Simulated for LostQuorum {
     const ENOUGH: u64 = 40;
     const EXPECTED: &'static [&'static str] = world::lost_quorum::LOST_QUORUM_EXPECTED;
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim cluster::lost_quorums";
+        "RINGLOG_SIM_TRACE=1 cargo test --release -p ringlog-sim cluster::lost_quorums";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         world::lost_quorum::a_lost_quorum(seed, counts)
@@ -273,7 +273,7 @@ impl Simulated for Elastic {
     const ENOUGH: u64 = 40;
     const EXPECTED: &'static [&'static str] = ELASTIC_EXPECTED;
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim -- --exact cluster::elastic_clusters";
+        "RINGLOG_SIM_TRACE=1 cargo test --release -p ringlog-sim -- --exact cluster::elastic_clusters";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         an_elastic_cluster(seed, counts)
@@ -294,7 +294,8 @@ impl Simulated for LargeElastic {
     const FIRST: u64 = 2;
     const ENOUGH: u64 = 100;
     const EXPECTED: &'static [&'static str] = ELASTIC_EXPECTED;
-    const REPEAT: &'static str = "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim -- --exact cluster::large_elastic_clusters";
+    const REPEAT: &'static str =
+        "RINGLOG_SIM_TRACE=1 cargo test --release -p ringlog-sim -- --exact cluster::large_elastic_clusters";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         a_large_elastic_cluster(seed, counts)
@@ -319,7 +320,7 @@ impl Simulated for WithAcls {
     const ENOUGH: u64 = 20;
     const EXPECTED: &'static [&'static str] = &["ACLs created", "ACLs deleted", "ACL changes that failed"];
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim cluster::acl_changes";
+        "RINGLOG_SIM_TRACE=1 cargo test --release -p ringlog-sim cluster::acl_changes";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         World::new(seed).with_acls().run(counts)
@@ -343,7 +344,7 @@ impl Simulated for Compacted {
         ("purge", "the follower may have missed a tombstone"),
     ];
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim cluster::seeds_with_compaction";
+        "RINGLOG_SIM_TRACE=1 cargo test --release -p ringlog-sim cluster::seeds_with_compaction";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         World::new(seed).compacted().run(counts)
@@ -363,7 +364,7 @@ impl Simulated for Transactional {
     const ENOUGH: u64 = 50;
     const EXPECTED: &'static [&'static str] = TRANSACTIONS_EXPECTED;
     const REPEAT: &'static str =
-        "RINGLOG_SIM_TRACE=1 cargo test -p ringlog-tests --test sim cluster::seeds_with_transactions";
+        "RINGLOG_SIM_TRACE=1 cargo test --release -p ringlog-sim cluster::seeds_with_transactions";
 
     fn run(seed: u64, counts: &mut Counts) -> u64 {
         World::new(seed).transactional().run(counts)
