@@ -122,8 +122,8 @@ impl Requester {
         self.begin(now_ms, Waiting::new(command, deadline_ms, false), out)
     }
 
-    /// [`submit`](Requester::submit) for a command that the controller does not deduplicate. It is retried after a failure
-    /// or a change of leader, but never because the controller is slow.
+    /// [`submit`](Requester::submit) for a command that the controller does not deduplicate. It is retried only after a
+    /// refusal or a lost connection.
     pub(crate) fn submit_without_deduplication(
         &mut self,
         now_ms: u64,
@@ -209,8 +209,9 @@ impl Requester {
         self.follow(leader, out);
         let Some(leader) = leader else { return };
         self.tick(now_ms, out);
-        let is_asked = |stage: Stage| matches!(stage, Stage::Sent { to, .. } if to == leader);
-        let elsewhere = self.waiting.iter().filter(|(_, waiting)| !is_asked(waiting.stage));
+        // Without deduplication, a second attempt beside an open one could apply the command twice.
+        let is_asked = |waiting: &Waiting| matches!(waiting.stage, Stage::Sent { to, .. } if to == leader || waiting.attempt_ms == u64::MAX);
+        let elsewhere = self.waiting.iter().filter(|(_, waiting)| !is_asked(waiting));
         for sequence in elsewhere.map(|(sequence, _)| *sequence).collect::<Vec<_>>() {
             self.waiting.get_mut(&sequence).expect("it was just found").failures = 0;
             self.send(now_ms, sequence, out);

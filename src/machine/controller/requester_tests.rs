@@ -299,5 +299,8 @@ fn a_slow_controller_gets_a_command_without_deduplication_once() {
     (0..200).for_each(|tick| requester.tick(100 * tick, &mut out));
     assert!(matches!(out[..], [Action::Forward { to: 2, timeout_ms: 30_000, .. }]), "{out:?}");
     requester.leader(20_000, Some(3), &mut out);
-    assert!(matches!(out[1..], [Action::Forward { to: 3, timeout_ms: 10_000, .. }]), "{out:?}");
+    assert_eq!(out.len(), 1, "the old leader may still respond");
+    requester.lost(20_000, 2);
+    requester.tick(25_000, &mut out);
+    assert!(matches!(out[1..], [Action::Forward { to: 3, timeout_ms: 5_000, .. }]), "{out:?}");
 }

@@ -188,7 +188,15 @@ fn changes_are_forwarded_below_level_9() {
         }
         let controller = world.last_controller();
         world.kill(controller);
-        world.change_acl(A, &acl, true);
+        let creation = world.submit_acl_change(A, &acl, true, HISTORY_TIMEOUT_MS);
+        assert!(world.until(HISTORY_TIMEOUT_MS * 1_000, |world| world.last_controller() != controller));
+        world.until(1_000_000, |_| false);
+        assert!(!world.image.acls().contains(&acl), "a change is resent while its first attempt is open");
+        // The simulated network drops a request to a dead node silently. A real connection breaks.
+        let now_ms = world.time(A).ms();
+        world.nodes[A].control.node().on_disconnected(now_ms, controller as i32);
+        world.pump_control(A);
+        world.await_acl_change(creation);
         world.start(controller);
 
         world.nodes[A].is_cut_off = true;
