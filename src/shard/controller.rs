@@ -50,7 +50,14 @@ pub(super) async fn alter_security(
 
 /// Makes an operator's change to the balancer.
 pub(super) async fn alter_balance(shard: &Shard, change: Change) -> Result<balance::Response, ApiError> {
-    match propose(shard, Command::AlterBalance(change), BALANCE_TIMEOUT_MS).await.map_err(ApiError::bare)? {
+    let explain = |code| match code {
+        ErrorCode::REQUEST_TIMED_OUT => ApiError::new(
+            ErrorCode::NOT_CONTROLLER,
+            "The active controller cannot be reached, or is changing.",
+        ),
+        code => ApiError::bare(code),
+    };
+    match propose(shard, Command::AlterBalance(change), BALANCE_TIMEOUT_MS).await.map_err(explain)? {
         Reply::BalanceAltered(result) => result.map(|_| balance::Response::Done),
         _ => Err(ApiError::bare(ErrorCode::UNKNOWN_SERVER_ERROR)),
     }
