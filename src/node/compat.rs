@@ -178,7 +178,7 @@ impl Node {
 pub(crate) struct Embedded {
     node: Arc<Node>,
     pub state: Arc<NodeState>,
-    has_control_executor: AtomicBool,
+    has_control_executor: Mutex<bool>,
 }
 
 impl Embedded {
@@ -189,7 +189,7 @@ impl Embedded {
         let found = running.iter().filter_map(Weak::upgrade).find(|other| Arc::ptr_eq(&other.node, node));
         found.unwrap_or_else(|| {
             let (node, state) = (Arc::clone(node), Arc::new(borrow(node)));
-            let embedded = Arc::new(Embedded { node, state, has_control_executor: AtomicBool::new(false) });
+            let embedded = Arc::new(Embedded { node, state, has_control_executor: Mutex::new(false) });
             running.push(Arc::downgrade(&embedded));
             embedded
         })
@@ -197,7 +197,7 @@ impl Embedded {
 
     /// Passes the caller's control messages to the control executor. It never returns.
     pub async fn forward_from_caller(&self) {
-        self.has_control_executor.store(true, Ordering::Release);
+        *self.has_control_executor.lock().unwrap_or_else(PoisonError::into_inner) = true;
         loop {
             self.state.control.send(self.node.control.receive().await.into_current());
         }
@@ -213,9 +213,12 @@ impl Embedded {
                 }
             }
         });
-        // A mailbox has only one receiver.
-        let is_needed = || !self.has_control_executor.load(Ordering::Acquire);
-        poll_fn(|cx| if is_needed() { forward.as_mut().poll(cx) } else { Poll::Pending }).await
+        poll_fn(|cx| {
+            // A mailbox has one waker. The lock keeps this task from replacing the control executor's.
+            let has_executor = self.has_control_executor.lock().unwrap_or_else(PoisonError::into_inner);
+            if *has_executor { Poll::Pending } else { forward.as_mut().poll(cx) }
+        })
+        .await
     }
 }
 
