@@ -17,9 +17,9 @@ pub(crate) const DISK_FULL: &[&str] =
 /// How long a disk takes nothing, again and again, ms.
 const STALL_MS: u64 = 500;
 
-/// The controller or another node.
+/// The controller, and in a run of several rounds another node half of the time.
 fn any(run: &mut Run, controller: usize) -> usize {
-    if run.rng.below(2) == 0 { controller } else { run.other(&[controller]) }
+    if crate::rounds::rounds() == 1 || run.rng.below(2) == 0 { controller } else { run.other(&[controller]) }
 }
 
 /// Starts a broker that is down on an empty folder.

@@ -25,7 +25,7 @@ const SPELL_MS: usize = 60;
 /// How long a frozen broker stands still at the least, ms.
 pub(crate) const FROZEN_MS: u64 = 3_000;
 
-fn rounds() -> usize {
+pub(crate) fn rounds() -> usize {
     let given = std::env::var("RINGLOG_CHAOS_ROUNDS").ok();
     given.map_or(1, |text| text.parse().expect("RINGLOG_CHAOS_ROUNDS is a number"))
 }
