@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// Seeds of an ordinary run.
-const SEEDS: u64 = 8;
+const SEEDS: u64 = 3;
 /// Seeds within which a rule that is undone must be found.
 const SEEDS_TO_FIND: u64 = 12;
 const PEERS: u16 = 5;

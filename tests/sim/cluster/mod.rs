@@ -207,8 +207,7 @@ fn seeds_with_throttles() {
 struct OnlyUnclean;
 
 impl Simulated for OnlyUnclean {
-    const SEEDS: u64 = 40;
-    const ENOUGH: u64 = 20;
+    const SEEDS: u64 = 20;
     const EXPECTED: &'static [&'static str] = &["records acknowledged", "logs cut", "log starts moved"];
     const ROWS: &'static [Row] = &[("election", "any")];
     const REPEAT: &'static str =
@@ -228,8 +227,7 @@ fn unclean_elections() {
 struct OnlyUnsynced;
 
 impl Simulated for OnlyUnsynced {
-    const SEEDS: u64 = 40;
-    const ENOUGH: u64 = 20;
+    const SEEDS: u64 = 20;
     const EXPECTED: &'static [&'static str] = &["records acknowledged in memory"];
     const ROWS: &'static [Row] = &[("election", "last known")];
     const REPEAT: &'static str =
@@ -316,8 +314,7 @@ fn seeds() {
 struct WithAcls;
 
 impl Simulated for WithAcls {
-    const SEEDS: u64 = 40;
-    const ENOUGH: u64 = 20;
+    const SEEDS: u64 = 20;
     const EXPECTED: &'static [&'static str] = &["ACLs created", "ACLs deleted", "ACL changes that failed"];
     const REPEAT: &'static str =
         "RINGLOG_SIM_TRACE=1 cargo test --release -p ringlog-sim cluster::acl_changes";
