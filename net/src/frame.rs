@@ -145,6 +145,7 @@ impl<'a> RequestHead<'a> {
     ///
     /// # Errors
     /// [`GuardError`] when the header is longer than the frame or makes no sense.
+    #[inline]
     pub fn parse(request: &'a [u8]) -> Result<Self, GuardError> {
         let mut reader = Reader::new(request);
         let api_key = reader.i16().at("request_api_key")?;

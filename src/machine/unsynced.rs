@@ -24,6 +24,7 @@ impl Unsynced {
     }
 
     /// Everything below `durable` is durable; the log ends at `end`.
+    #[inline]
     pub fn durable(&mut self, durable: i64, end: i64) {
         while !self.since.is_empty() {
             let next = self.since.get(1).map_or(end, |(offset, _)| *offset);

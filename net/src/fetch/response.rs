@@ -11,8 +11,8 @@
 //! All `Bytes` of a response are slices of one buffer.
 
 use super::{FLEXIBLE_SINCE, TOPIC_IDS_SINCE, VERSION_MAX, VERSION_MIN};
-use crate::wire::{self, NodeEndpoint, TopicRef};
-use bytes::{BufMut, Bytes, BytesMut};
+use crate::wire::{self, NodeEndpoint, Put, TopicRef};
+use bytes::{Bytes, BytesMut};
 
 /// A handle of record bytes that live elsewhere: in a tail chunk, a mapping, a buffer.
 pub trait RecordSlice {

@@ -4,8 +4,8 @@
 //! them for an invalid request and closes the connection; [`ProduceRequest::decode`] refuses them with
 //! [`Cause::NotServed`], and the connection is to be closed.
 
-use crate::wire::{self, At, Cause, GuardError, NodeEndpoint, Reader, TopicRef};
-use bytes::{BufMut, BytesMut};
+use crate::wire::{self, At, Cause, GuardError, NodeEndpoint, Put, Reader, TopicRef};
+use bytes::BytesMut;
 
 /// The lowest version that is decoded.
 pub const VERSION_MIN: i16 = 3;
@@ -77,6 +77,7 @@ impl<'a> ProduceRequest<'a> {
     ///
     /// # Errors
     /// [`GuardError`] when the version is not decoded or the body is not such a request.
+    #[inline]
     pub fn decode(api_version: i16, body: &'a [u8]) -> Result<Self, GuardError> {
         if !(VERSION_MIN..=VERSION_MAX).contains(&api_version) {
             return Err(GuardError { field: "request_api_version", cause: Cause::NotServed });
@@ -119,6 +120,7 @@ fn check_topics(reader: &mut Reader<'_>, topics: u32, version: i16) -> Result<u3
     Ok(partition_count)
 }
 
+#[inline]
 fn read_topic<'a>(reader: &mut Reader<'a>, version: i16) -> Result<TopicRef<'a>, GuardError> {
     if version >= TOPIC_IDS_SINCE {
         reader.uuid().at("topic_id").map(TopicRef::Id)
@@ -127,6 +129,7 @@ fn read_topic<'a>(reader: &mut Reader<'a>, version: i16) -> Result<TopicRef<'a>,
     }
 }
 
+#[inline(always)]
 fn read_partition<'a>(reader: &mut Reader<'a>, flexible: bool) -> Result<ProducePartition<'a>, GuardError> {
     let index = reader.i32().at("index")?;
     let records = reader.nullable_bytes(flexible).at("records")?;
@@ -140,6 +143,7 @@ const CHECKED: &str = "the whole request was walked when it was decoded";
 impl<'a> Iterator for Topics<'a> {
     type Item = ProduceTopic<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<ProduceTopic<'a>> {
         self.left = self.left.checked_sub(1)?;
         let flexible = self.version >= FLEXIBLE_SINCE;
@@ -163,6 +167,7 @@ impl ExactSizeIterator for Topics<'_> {}
 impl<'a> Iterator for Partitions<'a> {
     type Item = ProducePartition<'a>;
 
+    #[inline]
     fn next(&mut self) -> Option<ProducePartition<'a>> {
         self.left = self.left.checked_sub(1)?;
         Some(read_partition(&mut self.reader, self.flexible).expect(CHECKED))
@@ -230,6 +235,7 @@ impl<'b> ProduceResponseWriter<'b> {
     ///
     /// # Panics
     /// When no request of this version can have been decoded.
+    #[inline]
     pub fn new(buf: &'b mut BytesMut, api_version: i16, correlation_id: i32, topics: usize) -> Self {
         assert!((VERSION_MIN..=VERSION_MAX).contains(&api_version), "Produce version {api_version}");
         let flexible = api_version >= FLEXIBLE_SINCE;
@@ -239,6 +245,7 @@ impl<'b> ProduceResponseWriter<'b> {
     }
 
     /// Starts the next topic, of which `partitions` results follow.
+    #[inline]
     pub fn topic(&mut self, topic: TopicRef<'_>, partitions: usize) {
         assert_eq!(self.partitions_left, 0, "the topic before lacks partitions");
         self.topics_left = self.topics_left.checked_sub(1).expect("no more topics than were announced");
@@ -282,6 +289,7 @@ impl<'b> ProduceResponseWriter<'b> {
     }
 
     /// Ends the frame. `endpoints` are those of the brokers that partitions named as their leaders (from version 10).
+    #[inline]
     pub fn finish(self, throttle_time_ms: i32, endpoints: &[NodeEndpoint<'_>]) {
         assert_eq!((self.topics_left, self.partitions_left), (0, 0), "topics or partitions are missing");
         self.buf.put_i32(throttle_time_ms);
@@ -307,12 +315,14 @@ impl<'b> ProduceResponseWriter<'b> {
     }
 
     /// Writes the topic's empty tagged fields once its last partition is written.
+    #[inline]
     fn end_topic(&mut self) {
         if self.partitions_left == 0 && self.flexible() {
             self.buf.put_u8(0);
         }
     }
 
+    #[inline]
     fn flexible(&self) -> bool {
         self.version >= FLEXIBLE_SINCE
     }

@@ -1,8 +1,10 @@
 //! The primitive types of the Kafka protocol over borrowed bytes: what the guard and the hot path's codecs share.
 
+mod put;
 mod reader;
 mod writer;
 
+pub(crate) use put::Put;
 pub(crate) use reader::{At, Reader, STRING_BYTES_MAX};
 pub(crate) use writer::{
     array_len, begin_frame, end_frame, node_endpoints, nullable_string, put_uvarint, string, tag,

@@ -26,11 +26,13 @@ pub(crate) struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
+    #[inline]
     pub(crate) fn new(bytes: &'a [u8]) -> Self {
         Self { rest: bytes }
     }
 
     /// The bytes that were not read yet.
+    #[inline]
     pub(crate) fn rest(&self) -> &'a [u8] {
         self.rest
     }
@@ -108,7 +110,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A string or null; compact in a flexible version.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn nullable_str(&mut self, flexible: bool) -> Result<Option<&'a str>, Cause> {
         self.nullable_string_bytes(flexible)?.map(std::str::from_utf8).transpose().map_err(|_| Cause::NotUtf8)
     }
@@ -138,7 +140,7 @@ impl<'a> Reader<'a> {
     }
 
     /// A byte string or null; compact in a flexible version.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn nullable_bytes(&mut self, flexible: bool) -> Result<Option<&'a [u8]>, Cause> {
         let len = if flexible { self.compact_len()? } else { self.i32_len()? };
         len.map(|len| self.take(len as usize)).transpose()

@@ -1,11 +1,11 @@
 //! The pieces that the hot path's response encoders are put together from.
 
-use super::NodeEndpoint;
-use bytes::{BufMut, BytesMut};
+use super::{NodeEndpoint, Put};
+use bytes::BytesMut;
 
 /// Writes an unsigned variable-length integer.
 #[inline]
-pub(crate) fn put_uvarint(buf: &mut impl BufMut, mut value: u32) {
+pub(crate) fn put_uvarint(buf: &mut impl Put, mut value: u32) {
     while value >= 0x80 {
         buf.put_u8(value as u8 | 0x80);
         value >>= 7;
@@ -15,7 +15,7 @@ pub(crate) fn put_uvarint(buf: &mut impl BufMut, mut value: u32) {
 
 /// Writes the count of an array; compact in a flexible version.
 #[inline]
-pub(crate) fn array_len(buf: &mut impl BufMut, flexible: bool, len: usize) {
+pub(crate) fn array_len(buf: &mut impl Put, flexible: bool, len: usize) {
     let len =
         u32::try_from(len).ok().filter(|len| *len < i32::MAX as u32).expect("counts are bounded by frames");
     if flexible { put_uvarint(buf, len + 1) } else { buf.put_u32(len) }
@@ -23,7 +23,7 @@ pub(crate) fn array_len(buf: &mut impl BufMut, flexible: bool, len: usize) {
 
 /// Writes a string; compact in a flexible version.
 #[inline]
-pub(crate) fn string(buf: &mut impl BufMut, flexible: bool, value: &str) {
+pub(crate) fn string(buf: &mut impl Put, flexible: bool, value: &str) {
     nullable_string(buf, flexible, Some(value));
 }
 
@@ -31,7 +31,7 @@ pub(crate) fn string(buf: &mut impl BufMut, flexible: bool, value: &str) {
 ///
 /// What is longer than Kafka's strings may be (a message made of many others) is cut at a character.
 #[inline]
-pub(crate) fn nullable_string(buf: &mut impl BufMut, flexible: bool, value: Option<&str>) {
+pub(crate) fn nullable_string(buf: &mut impl Put, flexible: bool, value: Option<&str>) {
     let Some(value) = value else {
         if flexible {
             buf.put_u8(0)
@@ -51,7 +51,7 @@ pub(crate) fn nullable_string(buf: &mut impl BufMut, flexible: bool, value: Opti
 
 /// Writes a tagged field's number and the size of the content that the caller writes next.
 #[inline]
-pub(crate) fn tag(buf: &mut impl BufMut, tag: u32, size: usize) {
+pub(crate) fn tag(buf: &mut impl Put, tag: u32, size: usize) {
     put_uvarint(buf, tag);
     put_uvarint(buf, u32::try_from(size).expect("tagged fields are small"));
 }

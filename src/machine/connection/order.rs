@@ -27,6 +27,7 @@ pub(super) struct Order {
 
 impl Order {
     /// Takes a request in; whether it may start.
+    #[inline]
     pub(super) fn open(&mut self, access: Access) -> (RequestId, bool) {
         let id = RequestId(self.next);
         self.next += 1;
@@ -51,11 +52,13 @@ impl Order {
         self.position(id).is_some()
     }
 
+    #[inline]
     fn position(&self, id: RequestId) -> Option<usize> {
         self.unsettled.binary_search_by_key(&id, |(id, _)| *id).ok()
     }
 
     /// Takes out a request that started; those that may start now go to `ready`.
+    #[inline]
     pub(super) fn settle(&mut self, id: RequestId, ready: &mut Vec<RequestId>) {
         let at = self.position(id).expect("a request is settled once");
         assert!(at < self.going, "a request starts before it is settled");

@@ -30,6 +30,7 @@ impl Arrivals {
 
     /// The socket has become readable. The shard would have noticed that earlier, had it happened before `watched_until_ns`.
     #[doc(hidden)]
+    #[inline]
     pub fn on_readable(&mut self, watched_until_ns: u64) {
         self.unread_since_ns = self.unread_since_ns.max(watched_until_ns);
     }

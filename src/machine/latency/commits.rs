@@ -57,6 +57,7 @@ pub struct Commits {
 
 impl Commits {
     /// A commit is being written; this is its last frame.
+    #[inline]
     pub fn begins(&mut self, last_lsn: Lsn, now_ns: u64) {
         if self.kept.len() == KEPT {
             self.forgotten = self.kept.pop_front().map_or(self.forgotten, |commit| commit.last_lsn);
@@ -65,6 +66,7 @@ impl Commits {
     }
 
     /// Everything up to this frame is on the disk.
+    #[inline]
     pub fn end(&mut self, durable: Lsn, now_ns: u64) {
         let ended = self.kept.iter_mut().rev().skip_while(|commit| commit.last_lsn > durable);
         ended.take_while(|commit| commit.durable_ns == 0).for_each(|commit| commit.durable_ns = now_ns);
@@ -73,6 +75,7 @@ impl Commits {
     /// When an append that is answered now was written. `replicated` is when its replicas had it, and which was the last;
     /// none where none were waited for.
     #[must_use]
+    #[inline]
     pub fn done(&self, appended: Appended, replicated: Option<(u64, i32)>) -> Done {
         let Appended { lsn, taken_ns, appended_ns } = appended;
         let Commit { begun_ns: logged_ns, durable_ns, .. } = self.commit_of(lsn);
@@ -100,6 +103,7 @@ impl Commits {
 
 impl Trace {
     /// Marks what became of an append.
+    #[inline]
     pub fn mark_done(&mut self, done: &Done) {
         self.mark(Stage::Forward, done.taken_ns);
         self.mark(Stage::Append, done.appended_ns);

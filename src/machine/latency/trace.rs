@@ -73,6 +73,7 @@ impl Trace {
 
     /// A request that reached the socket at `arrived_ns`, and whose first byte was read at `read_ns`.
     #[doc(hidden)]
+    #[inline]
     pub fn from_socket(arrived_ns: u64, read_ns: u64) -> Trace {
         let mut trace = Trace::new(arrived_ns.min(read_ns));
         trace.mark(Stage::Socket, read_ns);
@@ -103,6 +104,7 @@ impl Trace {
 
     /// What all took but [`Stage::Wait`], which the client asked for, in ticks.
     #[must_use]
+    #[inline]
     pub fn total(&self) -> u32 {
         let whole = self.last - self.began - u64::from(self.spent(Stage::Wait));
         u32::try_from(whole).unwrap_or(u32::MAX)

@@ -12,6 +12,7 @@ const INTERNAL: &[&str] = &[OFFSETS_TOPIC, "__transaction_state", "__share_group
 
 /// Whether a topic is the broker's own: listed as internal, not deleted by clients.
 #[must_use]
+#[inline]
 pub fn is_internal(name: &str) -> bool {
     INTERNAL.contains(&name)
 }

@@ -125,6 +125,7 @@ impl Pacing {
 
 impl Replication {
     /// A producer's batch was acknowledged after this time.
+    #[inline]
     pub(crate) fn note_latency(&mut self, ns: u64) {
         self.pacing.latencies.record(ns / 1_000);
     }
@@ -135,6 +136,7 @@ impl Replication {
     }
 
     /// The WAL is durable up to this frame.
+    #[inline]
     pub(crate) fn note_commit(&mut self, now_ns: u64, durable: Lsn) {
         while let Some((_, began_ns)) = self.pacing.unwritten.pop_front_if(|(lsn, _)| *lsn <= durable) {
             self.note_latency(now_ns.saturating_sub(began_ns));

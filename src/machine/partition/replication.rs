@@ -414,6 +414,7 @@ impl Replication {
 
     /// Whether anything is to be looked at.
     #[must_use]
+    #[inline]
     pub fn is_restless(&self) -> bool {
         let has_marks = || self.sources.values().any(|source| !source.marks.is_empty());
         !self.restless.is_empty()

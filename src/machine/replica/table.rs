@@ -174,6 +174,7 @@ pub struct PartitionTable {
 impl PartitionTable {
     /// The topic with this name.
     #[must_use]
+    #[inline]
     pub fn topic_by_name(&self, name: &str) -> Option<&Rc<TopicView>> {
         self.by_name.get(name)
     }
@@ -200,6 +201,7 @@ impl PartitionTable {
         self.open.get(&ix)
     }
 
+    #[inline]
     pub(super) fn get_mut(&mut self, ix: PartitionIx) -> Option<&mut Partition> {
         self.open.get_mut(&ix)
     }
@@ -208,6 +210,7 @@ impl PartitionTable {
     ///
     /// # Errors
     /// NOT_LEADER_OR_FOLLOWER if only other brokers have it, else UNKNOWN_TOPIC_OR_PARTITION.
+    #[inline]
     pub fn find(&self, key: &PartitionKey) -> Result<&Partition, ErrorCode> {
         match self.topic(key.topic).and_then(|topic| topic.place(key.partition)) {
             Some(Place::Local(ix)) => Ok(&self.open[&ix]),
@@ -232,6 +235,7 @@ impl PartitionTable {
     ///
     /// # Errors
     /// UNKNOWN_TOPIC_OR_PARTITION if it was deleted, else NOT_LEADER_OR_FOLLOWER.
+    #[inline]
     pub fn leader(&self, ix: PartitionIx) -> Result<&Partition, ErrorCode> {
         let partition = self.get(ix).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         partition.check_leader()?;

@@ -343,12 +343,14 @@ impl std::error::Error for HeaderError {}
 ///
 /// # Errors
 /// When the bytes cannot be a header of format version 2.
+#[inline]
 pub fn peek(bytes: &[u8]) -> Result<BatchInfo, HeaderError> {
     let (header, _) = Header::ref_from_prefix(bytes).map_err(|_| HeaderError::TooShort(bytes.len()))?;
     header.info()
 }
 
 /// Whether the CRC-32C of a whole batch fits its bytes. `batch` must end where the batch ends.
+#[inline]
 pub fn crc_is_right(batch: &[u8]) -> bool {
     let Ok((header, _)) = Header::ref_from_prefix(batch) else { return false };
     let sum = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, &batch[CRC_START..]);

@@ -103,6 +103,7 @@ impl<'a> Reader<'a> {
         Ok(*byte)
     }
 
+    #[inline]
     pub fn varlong(&mut self) -> Result<i64, RecordError> {
         let raw = self.unsigned(64)?;
         Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())

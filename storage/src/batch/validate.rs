@@ -129,6 +129,7 @@ pub struct Checked<'a> {
 
 impl Checked<'_> {
     /// The header with its place in the log. Neither value is under the CRC.
+    #[inline]
     pub fn header(&self, base_offset: i64, leader_epoch: i32) -> [u8; HEADER_BYTES] {
         let mut header = self.header;
         header.base_offset = I64::new(base_offset);
@@ -151,6 +152,7 @@ impl Checked<'_> {
 
 /// Whether [`check`] will decompress or compress this batch: milliseconds for a large one, not for a shard's
 /// thread.
+#[inline]
 pub fn needs_decompression(info: &BatchInfo, rules: &Rules) -> bool {
     let codec = info.compression();
     let is_looked_into = rules.keys_required || lacks_max_timestamp(info, rules);
@@ -163,6 +165,7 @@ fn lacks_max_timestamp(info: &BatchInfo, rules: &Rules) -> bool {
 }
 
 /// The codec that the batch is stored with. Control records stay as they are.
+#[inline]
 fn target(info: &BatchInfo, rules: &Rules) -> Codec {
     match rules.compression {
         Compression::Codec(codec, _) if !info.is_control() => codec,

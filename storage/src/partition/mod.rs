@@ -195,12 +195,14 @@ impl PartitionLog {
     }
 
     /// Whether the next append needs the last block read back first.
+    #[inline]
     pub fn needs_block(&self) -> bool {
         !self.tail.can_append_at(self.active.base, self.active.bytes)
     }
 
     /// Whether nothing can be appended: the block to append behind cannot be read. All of the log is in files and
     /// synced then, and checkpoints go on naming it. It is over once the log goes on elsewhere, after a cut or a roll.
+    #[inline]
     pub fn is_offline(&self) -> bool {
         self.damage.last_block == Some((self.active.base, self.active.bytes)) && self.needs_block()
     }
@@ -255,6 +257,7 @@ impl PartitionLog {
     }
 
     /// Starts a new segment if the next batch does not belong in the active one.
+    #[inline]
     pub fn roll_for(&mut self, info: &BatchInfo, wall_ms: i64) {
         if self.must_roll(&info.placed_at(self.end(), 0), wall_ms) {
             self.roll();

@@ -105,6 +105,7 @@ impl OpenSegment {
     }
 
     /// Notes the times of a batch that is appended at wall clock `wall_ms`.
+    #[inline]
     pub fn note_times(&mut self, info: &BatchInfo, wall_ms: i64) {
         if self.bytes == 0 {
             (self.times.first_timestamp, self.times.created_ms) = (info.max_timestamp, wall_ms);

@@ -74,6 +74,7 @@ impl Spares {
 
     /// Unwritten bytes that a partition may gather before its full chunks are written. They span at most what
     /// [`share`](Self::share) allows for. With the smallest chunks, two of them may already exceed the partition's share.
+    #[inline]
     pub fn write_bytes_min(&self) -> u64 {
         let own = if self.largest == CHUNK_BYTES_MIN { 0 } else { self.largest };
         (own + self.extra).min(WRITE_BYTES_WANTED) as u64
@@ -102,6 +103,7 @@ impl Spares {
     }
 
     /// Size and number of chunks to be made now, which are then counted as under way.
+    #[inline]
     pub fn ask(&mut self) -> Option<(usize, usize)> {
         let ready = self.ready[size_at(self.in_use)].len() * self.in_use + self.asked * MADE_BYTES;
         let needs_much = self.in_use >= MADE_BYTES_MIN || self.extra > 0;

@@ -86,6 +86,7 @@ impl Flushes {
     }
 
     /// Keeps an idle time from saving up for a burst.
+    #[inline]
     pub fn rest_if_idle(&mut self, jobs: &Jobs) {
         if !self.has_waiting() && !jobs.is_writing() {
             self.pace.rest();
@@ -147,6 +148,7 @@ fn start_next(
 /// Whether a partition should begin to flush. Full chunks alone wait until `bytes_min` are unwritten, or for the next
 /// checkpoint: a small write costs nearly as much CPU as a large one. A flush that has begun does not wait again, because a
 /// partly written batch stays in memory as a whole.
+#[inline]
 pub(super) fn is_flush_due(log: &PartitionLog, bytes_min: u64) -> bool {
     let active = &log.active;
     let is_captured = |capture: &Capture| capture.active.bytes > active.written;

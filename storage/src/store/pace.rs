@@ -28,6 +28,7 @@ impl Pace {
     }
 
     /// A commit is written, and so many more bytes of frames are durable. The smallest one takes the disk a block.
+    #[inline]
     pub fn committed(&mut self, bytes: u64) {
         self.allowed = (self.allowed + FACTOR * bytes.max(BLOCK as u64)).min(WRITE_BYTES_MAX);
     }

@@ -112,6 +112,7 @@ impl Files {
     }
 
     /// Bytes of all files that hold something a checkpoint does not cover.
+    #[inline]
     pub fn used_bytes(&self) -> u64 {
         let full: u64 = self.files.iter().filter(|f| f.state == State::Full).map(|f| f.bytes).sum();
         full + if self.current.is_some() { self.position } else { 0 }
@@ -252,6 +253,7 @@ impl Files {
 
     /// A free file that is kept for nothing: it is too small or too large to be used again, or the files take more than they may.
     /// It is to be removed; [`removed`](Self::removed) says that it is.
+    #[inline]
     pub fn surplus(&mut self) -> Option<u32> {
         if self.files.iter().any(|f| f.state == State::Removing) {
             return None;
@@ -291,6 +293,7 @@ impl Files {
     }
 
     /// Frees full files that hold nothing beyond what is covered, but those that are being written to.
+    #[inline]
     pub fn free_covered(&mut self, is_written: impl Fn(u32) -> bool) {
         let covered = self.covered;
         for (at, file) in (0u32..).zip(&mut self.files) {

@@ -180,6 +180,7 @@ impl CommitInfo {
     }
 }
 
+#[inline]
 fn commit_crc(use_id: u64, head: &CommitHead, body: &[u8]) -> u32 {
     let mut hasher = crc32fast::Hasher::new();
     hasher.update(&use_id.to_le_bytes());

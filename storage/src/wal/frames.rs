@@ -209,6 +209,7 @@ impl<'a> Frame<'a> {
 
     /// Bytes of the whole frame.
     #[must_use]
+    #[inline]
     pub fn encoded_len(&self) -> usize {
         FRAME_HEAD + self.payload_len()
     }
@@ -282,6 +283,7 @@ impl<'a> Out<'a> {
         Out(payload)
     }
 
+    #[inline]
     fn put(&mut self, bytes: &[u8]) {
         let (front, rest) = std::mem::take(&mut self.0).split_at_mut(bytes.len());
         copy(bytes, front);
