@@ -182,7 +182,7 @@ impl Cycle {
         !self.dirty.is_empty() || !self.removed.is_empty()
     }
 
-    /// Whether files or folders are being synced: nothing may be removed meanwhile.
+    /// Whether files or directories are being synced: nothing may be removed meanwhile.
     pub fn is_syncing(&self) -> bool {
         matches!(self.phase, Phase::Syncing { .. })
     }

@@ -251,7 +251,7 @@ impl Removals {
     }
 
     /// A folder was listed.
-    pub fn folder_listed(&mut self, found: Vec<String>) {
+    pub fn directory_listed(&mut self, found: Vec<String>) {
         match &mut self.current {
             Some(Current::Partition { files, .. }) => *files = Some(found.into()),
             _ => unreachable!("a deleted partition's folder was listed"),

@@ -169,7 +169,7 @@ impl<B: CommitBuffer> Volume<B> {
     fn on_removal_done(&mut self, logs: &mut Logs, step: Step, output: Output) {
         assert!(output != Output::Full, "removing needs no room");
         if let Output::Names(files) = output {
-            return self.removals.folder_listed(files);
+            return self.removals.directory_listed(files);
         }
         for ix in self.removals.step_done(logs, step) {
             self.cycle.on_log_removed(ix, &logs[ix]);
