@@ -5,6 +5,7 @@ use super::rust::{code_only, line_of, words};
 
 /// What may lie in the root.
 const ROOT: &[&str] = &[
+    ".cargo",
     ".ci",
     ".gitignore",
     "Cargo.lock",
