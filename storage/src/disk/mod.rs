@@ -157,6 +157,15 @@ pub trait Disk: Send + Sync + 'static {
     /// # Errors
     /// What the disk says.
     fn free_bytes(&self) -> io::Result<u64>;
+    /// Whether a file has no other hard link, and no descriptor or mapping in any process, the caller's included.
+    /// False if the file system cannot tell.
+    ///
+    /// # Errors
+    /// `NotFound` and other I/O errors.
+    #[doc(hidden)]
+    fn is_exclusive(&self, _path: &str) -> io::Result<bool> {
+        Ok(false)
+    }
     /// The number of segment files from which one [`Disk::sync_topics`] is cheaper than a sync of each. `None` if this disk
     /// has no such call.
     #[doc(hidden)]

@@ -6,7 +6,7 @@ use crate::layout;
 use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
 use std::os::fd::AsRawFd;
-use std::os::unix::fs::{FileExt, OpenOptionsExt, PermissionsExt};
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
@@ -14,6 +14,8 @@ use std::sync::{Arc, OnceLock};
 const BULK_SYNC_FILES_MIN: usize = 256;
 /// Small direct writes mostly wait for the device, so more threads than cores pay.
 const RECOVERY_THREADS_MAX: usize = 8;
+/// The `fcntl` command that selects the signal for a broken lease. `libc` does not define it for every target.
+const F_SETSIG: libc::c_int = 10;
 
 /// The host's file system below one folder.
 pub struct RealDisk {
@@ -281,6 +283,24 @@ impl Disk for RealDisk {
         }
     }
 
+    fn is_exclusive(&self, path: &str) -> io::Result<bool> {
+        let path = self.at(path);
+        // A symbolic link is a second name too.
+        if !fs::symlink_metadata(&path).map(|found| found.is_file() && found.nlink() == 1)? {
+            return Ok(false);
+        }
+        let file = fs::File::open(path)?;
+        let control = |command: libc::c_int, argument: libc::c_int| {
+            // SAFETY: the descriptor is open, and these commands take an integer.
+            unsafe { libc::fcntl(file.as_raw_fd(), command, argument) == 0 }
+        };
+        // The kernel grants a write lease only to the sole holder of a file. An open during the lease sends a signal:
+        // the default, SIGIO, would end the process, whereas SIGURG is ignored.
+        Ok(control(F_SETSIG, libc::SIGURG)
+            && control(libc::F_SETLEASE, libc::F_WRLCK)
+            && control(libc::F_SETLEASE, libc::F_UNLCK))
+    }
+
     fn bulk_sync_files_min(&self) -> Option<usize> {
         self.topics().map(|_| BULK_SYNC_FILES_MIN)
     }
@@ -330,6 +350,37 @@ mod tests {
             RealDisk::new(directory.path()).open("metadata/1.log", how).unwrap();
             assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, mode);
         }
+    }
+
+    #[test]
+    fn a_file_with_a_reader_a_mapping_or_a_second_link_is_not_exclusive() {
+        let directory = tempfile::tempdir().unwrap();
+        let (disk, path) = (RealDisk::new(directory.path()), directory.path().join("0.log"));
+        fs::write(&path, [7; BLOCK]).unwrap();
+        let reader = disk.open("0.log", Open::Read).unwrap();
+        assert!(!disk.is_exclusive("0.log").unwrap());
+        let mapping = reader.share(BLOCK as u64).unwrap();
+        drop(reader);
+        assert!(!disk.is_exclusive("0.log").unwrap());
+        drop(mapping);
+        assert!(disk.is_exclusive("0.log").unwrap());
+        fs::hard_link(&path, directory.path().join("backup")).unwrap();
+        assert!(!disk.is_exclusive("0.log").unwrap());
+    }
+
+    #[test]
+    fn an_open_during_the_check_for_exclusivity_does_not_end_the_process() {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = RealDisk::new(directory.path());
+        fs::write(directory.path().join("0.log"), [7]).unwrap();
+        std::thread::scope(|scope| {
+            let opener =
+                scope.spawn(|| (0..5_000).for_each(|_| drop(disk.open("0.log", Open::Read).unwrap())));
+            while !opener.is_finished() {
+                disk.is_exclusive("0.log").unwrap();
+            }
+        });
+        assert!(disk.is_exclusive("0.log").unwrap());
     }
 
     #[test]
