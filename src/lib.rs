@@ -12,6 +12,7 @@ pub mod clock;
 mod compat;
 pub mod config;
 pub mod control;
+mod device;
 pub mod host;
 pub mod node;
 mod runtime;

@@ -20,6 +20,8 @@ pub mod error;
 pub mod fetch_session;
 pub mod files;
 pub mod group;
+#[doc(hidden)]
+pub mod io;
 pub mod latency;
 pub mod limits;
 pub mod metadata;

@@ -2,6 +2,7 @@
 
 use super::per_shard;
 use super::slot::Slot;
+use crate::device::{Device, ScheduledDisk};
 use crate::host;
 use crate::telemetry::metrics::DiskRoom;
 use ringlog_storage::disk::Disk;
@@ -16,7 +17,9 @@ const READ_FILES_MAX: usize = 512;
 
 pub(crate) struct DataDir {
     pub path: PathBuf,
+    /// Its background I/O waits for `device`.
     pub disk: Arc<dyn Disk>,
+    pub device: Arc<Device>,
     /// The segments that are open for writing.
     pub files: Arc<Files>,
     /// The segments that are open for reading.
@@ -52,9 +55,11 @@ impl DataDir {
     /// The headroom and the shares are unlimited until the space thread starts.
     pub fn new(path: PathBuf, disk: Arc<dyn Disk>, shards: usize) -> DataDir {
         let unlimited = |_| DiskShare { share: AtomicU64::new(u64::MAX), ..DiskShare::default() };
+        let device = Arc::new(Device::new(shards));
         DataDir {
             path,
-            disk,
+            disk: Arc::new(ScheduledDisk::new(disk, Arc::clone(&device))),
+            device,
             files: Arc::new(Files::new(written_files_max(host::clients_max().unwrap_or(0)))),
             segments: Arc::new(Segments::new(READ_FILES_MAX)),
             room: Arc::default(),

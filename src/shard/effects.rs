@@ -8,6 +8,7 @@ use super::{
 };
 use crate::runtime::signal::Signal;
 use crate::runtime::task::{self, begin_later};
+use ringlog_machine::io::{Class, Debt};
 use ringlog_machine::replica::{Effect, LogEvent, Time, Validation};
 use ringlog_machine::shard::{ShardEffect, ShardMachine};
 use std::cell::{Ref, RefCell, RefMut};
@@ -90,6 +91,8 @@ fn drain(shard: &Rc<Shard>, now: Time) {
         shard.counters().produce_records.add(records);
     }
     let store = shard.store();
+    let debt = if store.has_jobs_out() { store.flush_debt() } else { Debt::NONE };
+    shard.shared.data_dir.device.set_debt(Class::Flush, shard.id, debt);
     if store.wants_format_8() {
         // An append may be waiting, so this cannot be left to the next tick.
         storage_io::format::raise_when_wanted(shard);

@@ -6,7 +6,8 @@ mod resubmit;
 
 use super::Shard;
 use super::timing::{self, Doing};
-use crate::clock::monotonic_ms;
+use crate::clock::{monotonic_ms, monotonic_ns};
+use crate::device::with_class;
 use crate::runtime::blocking::{Lane, blocking_in};
 use crate::runtime::file::{DirectFile, DmaBuffer, FileError, allocate_dma_buffer, is_cancelled};
 use crate::runtime::perturb::{Step, pause};
@@ -82,6 +83,8 @@ async fn write_commit(
     }
     wait_for_segments(&shard).await;
     pause(Step::Commit).await;
+    let (device, began_ns) = (&shard.shared.data_dir.device, monotonic_ns());
+    device.begin_foreground(shard.id);
     let submitted = match handle {
         Some(handle) => is_written(handle.write_at(Rc::clone(&buffer), position).await, buffer.len()),
         None => Ok(false),
@@ -101,6 +104,7 @@ async fn write_commit(
         return shard.shared.fatal(&format!("writing {} failed: {error}", path()));
     }
     let now = shard.timing.read_time();
+    device.end_foreground(shard.id, began_ns, now.monotonic_ns);
     io.progress_ms.set(now.ms());
     shard.shared.data_dir.committed_ms.store(now.ms(), Ordering::Relaxed);
     shard.input().replicas.on_commit(now, commit);
@@ -154,7 +158,9 @@ async fn run_job(shard: Rc<Shard>, id: JobId, job: Job) {
         close_wal_file(&shard, file).await;
     }
     pause(Step::Job).await;
+    let (device, began_ns) = (&shard.shared.data_dir.device, monotonic_ns());
     let lane = if job.is_direct_write() {
+        device.begin_foreground(shard.id);
         shard.counters().direct_write_bytes.set_total(shard.store().direct_bytes());
         Lane::Direct
     } else if job.prepares_wal() {
@@ -173,7 +179,10 @@ async fn run_job(shard: Rc<Shard>, id: JobId, job: Job) {
     let (result, removed) = blocking_in(lane, move || {
         let mut held = truncated_directory.map_or_else(Vec::new, |directory| release::hold(&directory, room));
         let ((removed_files, removed_directory), truncated) = (job.removes(), job.cuts());
-        let output = job::run(&*disk, &files, job);
+        let output = match job.class() {
+            Some(class) => with_class(class, || job::run(&*disk, &files, job)),
+            None => job::run(&*disk, &files, job),
+        };
         removed_files.iter().for_each(|path| segments.forget(path));
         removed_directory.iter().for_each(|directory| segments.forget_below(directory));
         truncated.iter().for_each(|(directory, truncations)| segments.cut(directory, *truncations));
@@ -196,6 +205,7 @@ async fn run_job(shard: Rc<Shard>, id: JobId, job: Job) {
     shard.pulse().beat();
     shard.input().replicas.on_job(shard.timing.read_time(), id, output);
     if lane == Lane::Direct {
+        device.end_foreground(shard.id, began_ns, monotonic_ns());
         shard.storage.progress_ms.set(monotonic_ms());
         // Until the released commit is submitted, the WAL looks as if it had no room for it.
         shard.pump();

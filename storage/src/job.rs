@@ -9,6 +9,7 @@ mod direct;
 mod files;
 pub(crate) mod indexes;
 
+use crate::background::Class;
 use crate::batch::{HEADER_BYTES, peek};
 use crate::checkpoint::Checkpoint;
 use crate::chunk::{AlignedBuffer, Chunk, ChunkSlice};
@@ -29,11 +30,6 @@ use std::sync::Arc;
 
 /// Tries at making a folder that others remove: more than other shards have partitions to remove at a time.
 const FOLDER_TRIES: usize = 1000;
-/// Bytes of a segment per write. A commit of the WAL waits for the writes that are at the disk before it. With these and one
-/// segment at a time, p99 of acknowledgements was 26 ms, with 1 MiB of up to eight at once 47 ms (three brokers on one disk,
-/// 50 MB/s).
-const WRITE_BYTES: usize = 256 << 10;
-
 /// Number of a job that is out.
 pub type JobId = u64;
 
@@ -146,6 +142,21 @@ impl Job {
     #[must_use]
     pub fn is_direct_write(&self) -> bool {
         matches!(self.0, Work::WriteDirect { .. })
+    }
+
+    /// Its class for the I/O scheduler. It has none if appends or commits wait for it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn class(&self) -> Option<Class> {
+        match self.0 {
+            Work::WriteDirect { .. } | Work::ReadBlock { .. } | Work::FindCut(_) | Work::Cut(_) => None,
+            Work::PrepareWal { .. } | Work::Allocate { .. } => Some(Class::Preallocation),
+            Work::RemoveWal { .. }
+            | Work::RemoveFile { .. }
+            | Work::RemoveFolder { .. }
+            | Work::SyncGone { .. } => Some(Class::Deletion),
+            _ => Some(Class::Flush),
+        }
     }
 
     /// What it does, for logs.
@@ -326,28 +337,19 @@ fn write_segment(disk: &dyn Disk, files: &Files, write: &SegmentWrite) -> io::Re
     write_pieces(&*file, &write.pieces)
 }
 
-/// Writes adjacent pieces with one request for each [`WRITE_BYTES`].
+/// Writes adjacent pieces with one call.
 fn write_pieces(file: &dyn File, pieces: &[Piece]) -> io::Result<()> {
     let (mut parts, mut start, mut len) = (Vec::new(), None, 0);
     for piece in pieces {
-        let (position, mut bytes) = match piece {
+        let (position, bytes) = match piece {
             Piece::Chunk(position, slice) => (*position, slice.as_bytes()),
             Piece::Padded(position, block) => (*position, &block[..]),
         };
-        let start = start.get_or_insert(position);
-        assert_eq!(position, *start + len as u64, "the pieces of a write are adjacent");
-        while !bytes.is_empty() {
-            let (part, rest) = bytes.split_at(bytes.len().min(WRITE_BYTES - len));
-            parts.push(part);
-            (len, bytes) = (len + part.len(), rest);
-            if len == WRITE_BYTES {
-                file.write_parts_at(*start, &parts)?;
-                parts.clear();
-                (*start, len) = (*start + WRITE_BYTES as u64, 0);
-            }
-        }
+        assert_eq!(position, *start.get_or_insert(position) + len, "the pieces of a write are adjacent");
+        parts.push(bytes);
+        len += bytes.len() as u64;
     }
-    start.filter(|_| len > 0).map_or(Ok(()), |start| file.write_parts_at(start, &parts))
+    start.map_or(Ok(()), |start| file.write_parts_at(start, &parts))
 }
 
 /// Opens a segment to be written, behind the file that comes before its first bytes. Other shards remove their

@@ -4,6 +4,8 @@
 //! I/O and says what I/O to do. The hot WAL writes are for the shard's io_uring; all else that it wants done is a
 //! blocking [`job::Job`] over the [`disk::Disk`] seam. What readers want of files they get from [`reader::Segments`].
 
+#[doc(hidden)]
+pub mod background;
 pub mod batch;
 mod buffers;
 pub mod checkpoint;

@@ -34,6 +34,7 @@ const SRC: &[&str] = &[
     "config",
     "config.rs",
     "control",
+    "device",
     "host",
     "host.rs",
     "lib.rs",

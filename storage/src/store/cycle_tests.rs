@@ -257,11 +257,11 @@ fn a_checkpoint_writes_the_chunks_and_the_padded_block_of_a_partition_with_one_r
     let disk = FaultyDisk::new(folder.path());
     let mut life = Life::start(&disk);
     let ix = life.open(key(0), LogSettings::default());
-    for (bytes, requests) in [(100_000, 1), (400_000, 2)] {
+    for bytes in [100_000, 400_000] {
         assert!(life.append(ix, bytes));
         commit_last_to_disk(&mut life);
         life.checkpoint_without(&[]);
-        assert_eq!(disk.take_writes(), requests, "one for each 256 KiB");
+        assert_eq!(disk.take_writes(), 1);
     }
     let mut life = Life::start(&disk);
     let ix = life.open(key(0), LogSettings::default());

@@ -47,6 +47,8 @@ pub(super) struct DirectWrites {
     due_lsn: Lsn,
     /// The first frame of each write in progress.
     in_progress: Vec<Lsn>,
+    /// A run is due, and its segment is being written in the background.
+    waits_for_flush: bool,
     /// Partitions that share the space for preallocation. Idle partitions must not keep busy ones from direct writes.
     shares: usize,
     bytes_total: u64,
@@ -63,6 +65,7 @@ impl DirectWrites {
             waiting: VecDeque::new(),
             due_lsn: 0,
             in_progress: Vec::new(),
+            waits_for_flush: false,
             shares: 0,
             bytes_total: 0,
             bytes_checkpointed: 0,
@@ -159,6 +162,11 @@ impl DirectWrites {
             wal.hold_from(self.first_unsynced());
             jobs.start(Work::WriteDirect { path, position, parts }, Out::Direct(first_lsn));
         }
+        self.waits_for_flush = at > 0;
+    }
+
+    pub fn waits_for_flush(&self) -> bool {
+        self.waits_for_flush
     }
 
     /// The run that begins with this frame is synced.

@@ -1,9 +1,9 @@
-//! Background writes of segments: which log is next, and how much it may write.
+//! Background writes of segments: which log is next, and how many jobs run at once. The I/O scheduler paces them.
 
 use super::jobs::{Jobs, Out};
 use super::logs::Logs;
-use super::pace::{Pace, WRITE_BYTES_MAX};
 use super::{FLUSHES_MAX, PartitionIx};
+use crate::background::Debt;
 use crate::job::{First, SegmentWrite, Work};
 use crate::layout;
 use crate::mutant::{self, Mutant};
@@ -11,6 +11,10 @@ use crate::partition::{Capture, FlushStep, PartitionLog};
 use crate::snapshot;
 use std::collections::VecDeque;
 
+/// Bytes of one partition that an urgent job writes at most.
+const WRITE_BYTES_MAX: u64 = 4 << 20;
+/// Other jobs write this many units at most. A direct write of the same segment has to wait for the whole job.
+const JOB_UNITS: u64 = 4;
 /// Bytes that one job writes to several segments at most.
 const TOGETHER_BYTES_MAX: u64 = 1 << 20;
 
@@ -22,13 +26,11 @@ pub(super) struct Write {
     pub allocate: u64,
 }
 
-/// What decides how fast segments are written.
+/// What decides how many jobs write segments.
 pub(super) struct Pressure {
-    pub is_memory_short: bool,
-    /// No commit has come for a while, or none can, so writes need not yield to commits.
+    pub debt: Debt,
+    /// No commit has come for a while, or none can.
     pub is_disk_idle: bool,
-    /// The WAL has grown well past the size at which the checkpoint was due.
-    pub is_checkpoint_late: bool,
     pub has_truncations: bool,
     /// Bytes that one segment may preallocate at a time.
     pub preallocation_max: u64,
@@ -39,12 +41,12 @@ pub(super) struct Flushes {
     due: VecDeque<PartitionIx>,
     /// Logs that have to be written only for a checkpoint.
     captured: VecDeque<PartitionIx>,
-    pub pace: Pace,
+    job_bytes: u64,
 }
 
 impl Flushes {
     pub fn new(write_bytes: u64) -> Flushes {
-        Flushes { due: VecDeque::new(), captured: VecDeque::new(), pace: Pace::new(write_bytes) }
+        Flushes { due: VecDeque::new(), captured: VecDeque::new(), job_bytes: JOB_UNITS * write_bytes }
     }
 
     pub fn enqueue(&mut self, ix: PartitionIx, log: &mut PartitionLog) {
@@ -68,28 +70,18 @@ impl Flushes {
         !self.due.is_empty() || !self.captured.is_empty()
     }
 
-    /// Starts jobs: full chunks first, one job at a time and at the [pace](super::pace) of commits, while that keeps up and
-    /// memory lasts. A checkpoint may need thousands of writes, which are urgent only if it is late or a truncation waits.
+    /// Starts jobs, for full chunks first. They run one at a time for as long as that keeps up.
     pub fn plan(&mut self, logs: &mut Logs, jobs: &mut Jobs, pressure: &Pressure) {
         assert!(!jobs.is_disk_full(), "writes pause while the disk is full");
+        let lags = pressure.debt > Debt::NONE;
         while !self.due.is_empty() {
             let are_many = pressure.is_disk_idle && self.due.len() > FLUSHES_MAX;
-            let is_urgent = pressure.is_memory_short || are_many || self.pace.is_behind();
-            let Some(most) = self.allowance(jobs, pressure, is_urgent) else { break };
-            self.pace.written(start_next(&mut self.due, logs, jobs, most, pressure.preallocation_max));
+            let Some(most) = self.allowance(jobs, pressure, lags || are_many) else { break };
+            start_next(&mut self.due, logs, jobs, most, pressure.preallocation_max);
         }
-        let is_urgent = pressure.has_truncations || pressure.is_checkpoint_late;
         while !self.captured.is_empty() {
-            let Some(most) = self.allowance(jobs, pressure, is_urgent) else { break };
-            self.pace.written(start_next(&mut self.captured, logs, jobs, most, pressure.preallocation_max));
-        }
-    }
-
-    /// Keeps an idle time from saving up for a burst.
-    #[inline]
-    pub fn rest_if_idle(&mut self, jobs: &Jobs) {
-        if !self.has_waiting() && !jobs.is_writing() {
-            self.pace.rest();
+            let Some(most) = self.allowance(jobs, pressure, lags || pressure.has_truncations) else { break };
+            start_next(&mut self.captured, logs, jobs, most, pressure.preallocation_max);
         }
     }
 
@@ -101,13 +93,11 @@ impl Flushes {
     fn allowance(&self, jobs: &Jobs, pressure: &Pressure, is_urgent: bool) -> Option<u64> {
         let reserved = usize::from(pressure.has_truncations && !jobs.is_truncating());
         let may_start = jobs.free_flush_slots() > reserved && (is_urgent || !jobs.is_writing());
-        let most =
-            if is_urgent || pressure.is_disk_idle { Some(WRITE_BYTES_MAX) } else { self.pace.allows() };
-        most.filter(|_| may_start)
+        may_start.then_some(if is_urgent || pressure.is_disk_idle { WRITE_BYTES_MAX } else { self.job_bytes })
     }
 }
 
-/// Starts a queue's next job: a seal, an index, or writes of `most` bytes at most. Returns the bytes that it writes. Small
+/// Starts a queue's next job: a seal, an index, or writes of `most` bytes at most. Small
 /// writes of several partitions are one job, because every job wakes a helper thread, and then the shard.
 fn start_next(
     queue: &mut VecDeque<PartitionIx>,
@@ -115,7 +105,7 @@ fn start_next(
     jobs: &mut Jobs,
     most: u64,
     preallocation_max: u64,
-) -> u64 {
+) {
     let (mut writes, mut out, mut bytes) = (Vec::new(), Vec::new(), 0);
     while let Some(ix) = queue.pop_front() {
         let Some(log) = logs.get_mut(ix) else { continue };
@@ -135,14 +125,13 @@ fn start_next(
             }
             (work, what) => {
                 jobs.start(work, what);
-                return 0;
+                return;
             }
         }
     }
     if !writes.is_empty() {
         jobs.start(Work::Writes(writes), Out::Writes(out));
     }
-    bytes
 }
 
 /// Whether a partition should begin to flush. Full chunks alone wait until `bytes_min` are unwritten, or for the next

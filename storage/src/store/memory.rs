@@ -3,6 +3,7 @@
 use super::PartitionIx;
 use super::cache::{BacklogCache, LogId};
 use super::logs::Logs;
+use crate::background::Debt;
 use crate::partition::{CHUNK_BYTES_MIN, PartitionLog, Spares};
 use crate::wal::Lsn;
 use std::collections::VecDeque;
@@ -51,12 +52,13 @@ impl TailMemory {
         self.used > self.limit()
     }
 
-    /// Whether durable records use half as much again as the limit. `wal_backlog_bytes` are not durable yet.
-    pub fn is_far_over_limit(&self, wal_backlog_bytes: u64) -> bool {
+    /// Full once durable records use half as much again as the limit. `wal_backlog_bytes` are not durable yet.
+    #[inline]
+    pub fn flush_debt(&self, wal_backlog_bytes: u64) -> Debt {
         // Each partition has up to two chunks that no write frees.
         let limit = self.limit().max(self.eviction.len() * 2 * CHUNK_BYTES_MIN);
         let durable = self.used.saturating_sub(wal_backlog_bytes as usize);
-        durable > limit.saturating_add(limit / 2)
+        Debt::between(durable as u64, limit as u64, limit.saturating_add(limit / 2) as u64)
     }
 
     /// A log's tail has grown by `bytes`.

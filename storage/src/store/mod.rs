@@ -19,7 +19,7 @@
 //! | | `memory`, `cache` | tail memory and its eviction; the backlog cache |
 //! | data directory | `volume` | the WAL, the appends in flight, and all parts below |
 //! | | `jobs` | blocking jobs and their limits; the pause after a full disk |
-//! | | `flush`, `pace`, `direct` | background and direct writes of segments |
+//! | | `flush`, `direct` | background and direct writes of segments |
 //! | | `cycle` | checkpoints |
 //! | | `truncate`, `removal` | truncation and removal of files |
 //! | | `last_block` | reads that an append waits for; offline logs |
@@ -44,7 +44,6 @@ mod last_block;
 pub(crate) mod life;
 mod logs;
 mod memory;
-mod pace;
 mod read;
 mod removal;
 mod search;
@@ -55,6 +54,7 @@ mod volume;
 mod write;
 
 use crate::PartitionKey;
+use crate::background::Debt;
 use crate::checkpoint::PartitionState;
 pub use crate::compat::read::{ColdRead, ReadPlan, Unsearched};
 use crate::job::{Job, JobId, Output};
@@ -101,7 +101,7 @@ pub struct StoreSettings {
     pub wal: WalSettings,
     /// Bytes of tail chunks kept in memory for readers; what is not written yet counts but is never dropped.
     pub memory_bytes: usize,
-    /// Beside commits, segments are written in pieces of so many bytes, whole blocks, as long as that keeps up.
+    /// The unit of segment writes, in whole blocks. A job writes a few units, and more if flushes lag.
     pub write_bytes: u64,
     /// A checkpoint begins once the WAL holds this many bytes, or more if many partitions changed...
     pub checkpoint_bytes: u64,
@@ -320,7 +320,15 @@ impl<B: CommitBuffer> Store<B> {
     #[doc(hidden)]
     #[must_use]
     pub fn segments_lag(&self) -> bool {
-        self.volume.jobs.is_writing() && self.shard.memory.is_far_over_limit(self.volume.wal.backlog_bytes())
+        self.volume.jobs.is_writing()
+            && self.shard.memory.flush_debt(self.volume.wal.backlog_bytes()) == Debt::FULL
+    }
+
+    /// How urgent segment writes and checkpoints are.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn flush_debt(&self) -> Debt {
+        self.volume.flush_debt(&self.shard)
     }
 
     /// The cache that takes the evicted chunks.

@@ -5,6 +5,7 @@
 
 use super::logs::Logs;
 use super::{PartitionIx, StoreSettings};
+use crate::background::Debt;
 use crate::disk::{BLOCK, block_floor};
 use crate::wal::writer::{CommitBuffer, FILE_BYTES_MIN, WalSettings, WalWriter};
 
@@ -19,6 +20,11 @@ const PARTITION_BYTES: u64 = 2 * BLOCK as u64;
 /// A checkpoint costs each changed partition a write, an entry and a block image. So it waits until the WAL holds this many
 /// bytes for each of them, up to half of the WAL's limit.
 const WAL_BYTES_PER_PARTITION: u64 = 128 << 10;
+
+/// A partition can have this many unwritten bytes without any lag, because only full chunks are written.
+const GATHERED_BYTES: u64 = 2 << 20;
+/// Segment writes that lag by this much have full debt.
+const LAG_BYTES_MAX: u64 = 64 << 20;
 
 /// What a shard holds and needs of the disk, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -94,6 +100,15 @@ impl Space {
     pub fn checkpoint_due_bytes(&self, dirty_partitions: usize) -> u64 {
         let for_partitions = dirty_partitions as u64 * WAL_BYTES_PER_PARTITION;
         for_partitions.min(self.current.wal.max_bytes / 2).max(self.current.checkpoint_bytes)
+    }
+
+    /// The debt for a late checkpoint and for lagging segment writes.
+    pub fn flush_debt<B: CommitBuffer>(&self, wal: &WalWriter<B>, dirty_partitions: usize) -> Debt {
+        let WalSettings { max_bytes, file_bytes, .. } = self.current.wal;
+        let late_bytes = self.checkpoint_due_bytes(dirty_partitions) / 2 * 3;
+        let gathered = dirty_partitions as u64 * GATHERED_BYTES + wal.backlog_bytes();
+        let lag = Debt::between(self.unwritten, gathered, gathered + LAG_BYTES_MAX);
+        lag.max(Debt::between(wal.used_bytes(), late_bytes, max_bytes.saturating_sub(file_bytes)))
     }
 
     /// Bytes that one segment may preallocate at a time, if so many partitions preallocate.

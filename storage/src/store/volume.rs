@@ -15,6 +15,7 @@ use super::removal::{Conditions, Removals};
 use super::space::Space;
 use super::truncate::Truncations;
 use super::{Event, PartitionIx, STATE_DURABLE_AFTER_MS, ShardState, StoreSettings, StoreState};
+use crate::background::Debt;
 use crate::batch::Checked;
 use crate::job::{Work, use_id};
 use crate::layout;
@@ -229,21 +230,28 @@ impl<B: CommitBuffer> Volume<B> {
             && !wal_mutant::on(wal_mutant::Mutant::NoRoomForDirectFrames)
     }
 
+    /// A flush that a commit waits for has full debt.
+    pub fn flush_debt(&self, shard: &ShardState) -> Debt {
+        if self.direct.waits_for_flush() {
+            return Debt::FULL;
+        }
+        let space = self.space.flush_debt(&self.wal, self.cycle.dirty().len());
+        space.max(shard.memory.flush_debt(self.wal.backlog_bytes()))
+    }
+
     fn plan_flushes(&mut self, shard: &mut ShardState) {
         if self.jobs.is_disk_full() {
             return;
         }
         if self.flushes.has_waiting() {
             let pressure = Pressure {
-                is_memory_short: shard.memory.is_over_limit(),
+                debt: self.flush_debt(shard),
                 is_disk_idle: (self.wal.is_idle() && !self.wal.has_unstated()) || self.wal.is_stalled(),
-                is_checkpoint_late: self.wal.used_bytes() > self.checkpoint_due_bytes() / 2 * 3,
                 has_truncations: !self.truncations.partitions().is_empty(),
                 preallocation_max: self.space.preallocation_max(shard.logs.live_count()),
             };
             self.flushes.plan(&mut shard.logs, &mut self.jobs, &pressure);
         }
-        self.flushes.rest_if_idle(&self.jobs);
     }
 
     fn plan_removals(&mut self, logs: &mut Logs) {

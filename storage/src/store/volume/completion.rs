@@ -13,12 +13,9 @@ use crate::wal::writer::CommitBuffer;
 
 impl<B: CommitBuffer> Volume<B> {
     pub fn commit_written(&mut self, shard: &mut ShardState, commit: u64) {
-        let backlog = self.wal.backlog_bytes();
         let durable = self.wal.written(commit);
-        let mut logged_bytes = backlog - self.wal.backlog_bytes();
         while let Some(p) = self.pending.pop_front_if(|p| durable.is_some_and(|durable| p.lsn <= durable)) {
             if p.direct_bytes > 0 {
-                logged_bytes -= p.direct_bytes;
                 self.on_direct_batch_durable(shard, &p);
             }
             // A direct batch stays in memory as a whole until its last partial block is written.
@@ -32,7 +29,6 @@ impl<B: CommitBuffer> Volume<B> {
                 self.flushes.enqueue(p.partition, log);
             }
         }
-        self.flushes.pace.committed(logged_bytes);
     }
 
     pub fn job_done(&mut self, shard: &mut ShardState, id: JobId, output: Output) {

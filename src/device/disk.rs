@@ -1,0 +1,221 @@
+//! A [`Disk`] that splits background I/O into the scheduler's pieces.
+//!
+//! The class belongs to the thread, not to the file: foreground and background work share open files.
+
+use super::{Device, Turn};
+use ringlog_machine::io::{Class, Operation};
+use ringlog_storage::disk::{Disk, Entry, File, Open, Shared, block_ceil, sync_failed};
+use std::cell::Cell;
+use std::io;
+use std::sync::Arc;
+
+thread_local! {
+    static CLASS: Cell<Option<Class>> = const { Cell::new(None) };
+}
+
+/// Runs `work` with its I/O on a [`ScheduledDisk`] in this class. I/O without a class never waits.
+pub(crate) fn with_class<T>(class: Class, work: impl FnOnce() -> T) -> T {
+    let outer = CLASS.replace(Some(class));
+    let result = work();
+    CLASS.set(outer);
+    result
+}
+
+/// Runs an operation that cannot be split in one turn.
+fn in_one_turn<T>(device: &Device, operation: impl FnOnce() -> T) -> T {
+    // The operation may use a scheduled file, which must not wait for a second turn.
+    let class = CLASS.take();
+    let _turn: Option<Turn<'_>> = class.map(|class| device.turn(class, Operation::Metadata, 0));
+    let result = operation();
+    CLASS.set(class);
+    result
+}
+
+pub(crate) struct ScheduledDisk {
+    inner: Arc<dyn Disk>,
+    device: Arc<Device>,
+    /// A file without changes. Its sync flushes the device's cache, but commits no journal and writes no inode.
+    clean_file: Option<Arc<dyn File>>,
+}
+
+struct ScheduledFile {
+    inner: Arc<dyn File>,
+    device: Arc<Device>,
+    /// The file to sync so that this one's writes leave all caches.
+    flushed_by: Arc<dyn File>,
+}
+
+impl ScheduledDisk {
+    pub fn new(inner: Arc<dyn Disk>, device: Arc<Device>) -> ScheduledDisk {
+        ScheduledDisk { clean_file: inner.open("VERSION", Open::Read).ok(), inner, device }
+    }
+}
+
+impl Disk for ScheduledDisk {
+    fn open(&self, path: &str, how: Open) -> io::Result<Arc<dyn File>> {
+        let inner = self.inner.open(path, how)?;
+        let flushed_by =
+            Arc::clone(self.clean_file.as_ref().filter(|_| how == Open::Direct).unwrap_or(&inner));
+        Ok(Arc::new(ScheduledFile { inner, device: Arc::clone(&self.device), flushed_by }))
+    }
+
+    fn list(&self, dir: &str) -> io::Result<Vec<Entry>> {
+        self.inner.list(dir)
+    }
+
+    fn make_dirs(&self, dir: &str) -> io::Result<()> {
+        self.inner.make_dirs(dir)
+    }
+
+    fn sync_dir(&self, dir: &str) -> io::Result<()> {
+        in_one_turn(&self.device, || self.inner.sync_dir(dir))
+    }
+
+    fn rename(&self, from: &str, to: &str) -> io::Result<()> {
+        self.inner.rename(from, to)
+    }
+
+    fn remove_file(&self, path: &str) -> io::Result<()> {
+        in_one_turn(&self.device, || self.inner.remove_file(path))
+    }
+
+    fn remove_dir(&self, dir: &str) -> io::Result<()> {
+        in_one_turn(&self.device, || self.inner.remove_dir(dir))
+    }
+
+    fn free_bytes(&self) -> io::Result<u64> {
+        self.inner.free_bytes()
+    }
+
+    fn bulk_sync_files_min(&self) -> Option<usize> {
+        self.inner.bulk_sync_files_min()
+    }
+
+    fn sync_topics(&self, segment: &dyn File) -> io::Result<()> {
+        in_one_turn(&self.device, || self.inner.sync_topics(segment))
+    }
+
+    fn is_exclusive(&self, path: &str) -> io::Result<bool> {
+        self.inner.is_exclusive(path)
+    }
+
+    fn parallelism(&self) -> usize {
+        self.inner.parallelism()
+    }
+}
+
+impl File for ScheduledFile {
+    fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        let Some(class) = CLASS.get() else { return self.inner.read_at(position, buffer) };
+        let mut done = 0;
+        while done < buffer.len() {
+            let turn = self.device.turn(class, Operation::Read, (buffer.len() - done) as u64);
+            let end = done + turn.bytes() as usize;
+            done += self.inner.read_at(position + done as u64, &mut buffer[done..end])?;
+            if done < end {
+                break;
+            }
+        }
+        Ok(done)
+    }
+
+    fn write_at(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
+        match CLASS.get() {
+            Some(_) => self.write_parts_at(position, &[bytes]),
+            None => self.inner.write_at(position, bytes),
+        }
+    }
+
+    fn write_parts_at(&self, position: u64, parts: &[&[u8]]) -> io::Result<()> {
+        let Some(class) = CLASS.get() else { return self.inner.write_parts_at(position, parts) };
+        let (mut done, total) = (0, parts.iter().map(|part| part.len()).sum::<usize>());
+        while done < total {
+            let turn = self.device.turn(class, Operation::Write, (total - done) as u64);
+            let len = turn.bytes() as usize;
+            self.inner.write_parts_at(position + done as u64, &subrange(parts, done, len))?;
+            if turn.grant.flushes {
+                self.flushed_by.sync().map_err(sync_failed)?;
+            }
+            done += len;
+        }
+        Ok(())
+    }
+
+    fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
+        in_one_turn(&self.device, || self.inner.allocate(from, to))
+    }
+
+    fn set_len(&self, len: u64) -> io::Result<()> {
+        let Some(class) = CLASS.get() else { return self.inner.set_len(len) };
+        let mut size = block_ceil(self.inner.size()?);
+        if size <= len {
+            return in_one_turn(&self.device, || self.inner.set_len(len));
+        }
+        while size > len {
+            let turn = self.device.turn(class, Operation::Free, size - len);
+            size -= turn.bytes();
+            self.inner.set_len(size)?;
+            if size > len {
+                // A journaled file system collects discards until its next commit.
+                self.inner.sync().map_err(sync_failed)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn size(&self) -> io::Result<u64> {
+        self.inner.size()
+    }
+
+    fn sync(&self) -> io::Result<()> {
+        in_one_turn(&self.device, || self.inner.sync())
+    }
+
+    fn share(&self, len: u64) -> io::Result<Shared> {
+        self.inner.share(len)
+    }
+
+    fn make_resident(&self, shared: &Shared, mut from: u64, to: u64) -> io::Result<()> {
+        let Some(class) = CLASS.get() else { return self.inner.make_resident(shared, from, to) };
+        while from < to {
+            let turn = self.device.turn(class, Operation::Read, to - from);
+            self.inner.make_resident(shared, from, from + turn.bytes())?;
+            from += turn.bytes();
+        }
+        Ok(())
+    }
+}
+
+/// `len` bytes of the concatenated parts, after the first `skip`.
+fn subrange<'a>(parts: &[&'a [u8]], mut skip: usize, mut len: usize) -> Vec<&'a [u8]> {
+    let clip = |part: &&'a [u8]| {
+        let start = skip.min(part.len());
+        let taken = len.min(part.len() - start);
+        (skip, len) = (skip - start, len - taken);
+        (taken > 0).then(|| &part[start..start + taken])
+    };
+    parts.iter().filter_map(clip).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use ringlog_storage::disk::RealDisk;
+
+    #[test]
+    fn pieces_add_up_to_the_whole_while_a_commit_hangs() {
+        let directory = tempfile::tempdir().unwrap();
+        let device = Arc::new(Device::new(1));
+        let disk = ScheduledDisk::new(Arc::new(RealDisk::new(directory.path())), Arc::clone(&device));
+        let bytes: Vec<u8> = (0..1_500_001_u32).map(|at| (at % 251) as u8).collect();
+        let file = disk.open("a", Open::Replace).unwrap();
+        device.begin_foreground(0);
+        with_class(Class::Flush, || file.write_parts_at(0, &[&bytes[..7], &[], &bytes[7..]])).unwrap();
+        with_class(Class::Deletion, || file.set_len(500_003)).unwrap();
+        let mut read = vec![0; bytes.len()];
+        let len = with_class(Class::Read, || file.read_at(1, &mut read)).unwrap();
+        assert!(read[..len] == bytes[1..500_003]);
+        assert_eq!(device.stats(Class::Flush).bytes, 1_500_001);
+        assert!(device.classes_since(0).iter().eq([Class::Flush, Class::Read, Class::Deletion]));
+    }
+}

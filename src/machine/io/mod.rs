@@ -1,0 +1,13 @@
+//! Scheduling of a device's background I/O. `src/device` is the shell.
+//!
+//! | File | Contents |
+//! |---|---|
+//! | `cost` | how long operations take, estimated from their completions |
+//! | `scheduler` | which request starts next, and with how many bytes |
+
+mod cost;
+mod scheduler;
+
+pub use cost::Operation;
+pub use ringlog_storage::background::{Class, ClassSet, Debt};
+pub use scheduler::{Grant, IDLE_AFTER_NS, Load, PATIENCE_SLICES, Request, SLICE_NS_MIN, Scheduler};

@@ -1,0 +1,280 @@
+//! Decides when background I/O may go to a device.
+//!
+//! A commit waits for everything that the device was given before it. So the scheduler limits the *time* of the
+//! background work that can be ahead of one commit. That limit is a *slice*: about the time of a commit. A class's debt
+//! multiplies its limit by up to 64. The class that was served longest ago goes first.
+//!
+//! | Condition | A request starts | With |
+//! |---|---|---|
+//! | no foreground I/O for [`IDLE_AFTER_NS`] | at once | the largest piece |
+//! | nothing is ahead, or its piece fits into its class's limit too | at once | the bytes that fit the limit |
+//! | its class has waited for [`PATIENCE_SLICES`] | then | the same |
+//!
+//! A piece counts as ahead until it has finished, and the foreground has then completed a write or has none in flight.
+//! Otherwise a commit's write and its cache flush could each wait for a piece.
+//!
+//! Contract of [`Scheduler`]:
+//! - in: [`observe`](Scheduler::observe) first, then [`request`](Scheduler::request) or [`finish`](Scheduler::finish);
+//! - out: [`next_grant`](Scheduler::next_grant) until it returns `None`;
+//! - while requests wait, observe and poll again after each foreground completion, and after
+//!   [`patience_ns`](Scheduler::patience_ns).
+
+use super::cost::Cost;
+use super::{Class, Debt, Operation};
+use std::collections::VecDeque;
+
+/// The device is idle after this long without foreground I/O.
+pub const IDLE_AFTER_NS: u64 = 100_000_000;
+/// Shorter pieces would cost more in wake-ups than they save a commit.
+pub const SLICE_NS_MIN: u64 = 400_000;
+const SLICE_NS_MAX: u64 = 20_000_000;
+/// No class waits longer for a turn, and no overdue piece holds others up for longer.
+pub const PATIENCE_SLICES: u64 = 16;
+/// Full debt doubles a class's limit this many times.
+const DEBT_DOUBLINGS: f64 = 6.0;
+const CLASSES: usize = Class::ALL.len();
+
+/// What the shards of a device have published.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Load {
+    /// Whether a foreground write is at the device.
+    pub is_writing: bool,
+    /// When the last foreground write completed.
+    pub completed_ns: Option<u64>,
+    /// How long that write took.
+    pub took_ns: u64,
+    /// By class.
+    pub debts: [Debt; CLASSES],
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Request {
+    pub class: Class,
+    pub operation: Operation,
+    pub bytes: u64,
+}
+
+/// Permission for one piece of a request.
+#[derive(Clone, Copy, Debug)]
+pub struct Grant {
+    id: u64,
+    /// All bytes of the request, or fewer in whole blocks.
+    pub bytes: u64,
+    /// The piece must end with a flush of the device's cache. Otherwise the next commit's flush would pay for it, and
+    /// for every background write before it.
+    pub flushes: bool,
+}
+
+struct Waiting<T> {
+    request: Request,
+    since_ns: u64,
+    token: T,
+}
+
+struct Piece {
+    id: u64,
+    operation: Operation,
+    /// The bytes that its duration is a sample for, if it is a usable one.
+    sampled_bytes: Option<u64>,
+    started_ns: u64,
+    cost_ns: u64,
+}
+
+/// `T` identifies a request to the caller. Each caller has one request at a time, which bounds the queues.
+pub struct Scheduler<T> {
+    now_ns: u64,
+    load: Load,
+    /// Moving average of the time of a foreground write.
+    foreground_ns: u64,
+    /// By operation.
+    costs: [Cost; 4],
+    waiting: [VecDeque<Waiting<T>>; CLASSES],
+    /// When each class was last served, and the id of that piece.
+    served: [(u64, u64); CLASSES],
+    in_flight: Vec<Piece>,
+    /// The cost of the finished pieces that the foreground's current write may have waited for.
+    finished_ns: u64,
+    /// Background bytes in the device's cache.
+    unflushed_bytes: u64,
+    last_id: u64,
+}
+
+impl<T> Default for Scheduler<T> {
+    fn default() -> Scheduler<T> {
+        Scheduler {
+            now_ns: 0,
+            load: Load::default(),
+            foreground_ns: SLICE_NS_MIN,
+            costs: [Cost::INITIAL; 4],
+            waiting: Default::default(),
+            served: Default::default(),
+            in_flight: Vec::new(),
+            finished_ns: 0,
+            unflushed_bytes: 0,
+            last_id: 0,
+        }
+    }
+}
+
+impl<T> Scheduler<T> {
+    pub fn observe(&mut self, now_ns: u64, load: Load) {
+        assert!(now_ns >= self.now_ns, "the clock is monotonic");
+        if load.completed_ns != self.load.completed_ns {
+            // A stall must not enlarge the pieces that follow it.
+            let took_ns = load.took_ns.min(4 * self.slice_ns());
+            self.foreground_ns = (31 * self.foreground_ns + took_ns) / 32;
+            (self.finished_ns, self.unflushed_bytes) = (0, 0);
+        }
+        (self.now_ns, self.load) = (now_ns, load);
+    }
+
+    pub fn request(&mut self, request: Request, token: T) {
+        self.waiting[request.class as usize].push_back(Waiting { request, since_ns: self.now_ns, token });
+    }
+
+    /// The next request that may start.
+    pub fn next_grant(&mut self) -> Option<(T, Grant)> {
+        let ready =
+            (0..CLASSES).filter(|at| self.waiting[*at].front().is_some_and(|first| self.may_start(first)));
+        let at = ready.min_by_key(|at| self.served[*at])?;
+        let Waiting { request, token, .. } = self.waiting[at].pop_front()?;
+        let ((bytes, cost_ns), operation) = (self.piece(&request), request.operation);
+        assert!(bytes <= request.bytes && (bytes > 0 || request.bytes == 0), "every piece makes progress");
+        let (flushes, sampled_bytes) = match operation {
+            Operation::Write => {
+                let flushed = self.add_unflushed(&request, bytes);
+                (flushed.is_some(), flushed)
+            }
+            Operation::Metadata => (false, Some(0)),
+            Operation::Read | Operation::Free => (false, Some(bytes)),
+        };
+        self.last_id += 1;
+        let (id, sampled_bytes) = (self.last_id, sampled_bytes.filter(|_| self.in_flight.is_empty()));
+        self.served[at] = (self.now_ns, id);
+        self.in_flight.push(Piece { id, operation, sampled_bytes, started_ns: self.now_ns, cost_ns });
+        Some((token, Grant { id, bytes, flushes }))
+    }
+
+    /// A piece has left the device after `took_ns`.
+    pub fn finish(&mut self, grant: Grant, took_ns: u64) {
+        let at = self.in_flight.iter().position(|piece| piece.id == grant.id).expect("a piece finishes once");
+        let piece = self.in_flight.swap_remove(at);
+        if let Some(bytes) = piece.sampled_bytes {
+            self.costs[piece.operation as usize].record(bytes, took_ns);
+        }
+        if self.load.is_writing {
+            self.finished_ns += piece.cost_ns;
+        }
+    }
+
+    #[must_use]
+    pub fn has_waiting(&self) -> bool {
+        self.waiting.iter().any(|queue| !queue.is_empty())
+    }
+
+    /// Half of a foreground write's time, because that time includes its wait for a slice.
+    #[must_use]
+    pub fn slice_ns(&self) -> u64 {
+        (self.foreground_ns / 2).clamp(SLICE_NS_MIN, SLICE_NS_MAX)
+    }
+
+    #[must_use]
+    pub fn patience_ns(&self) -> u64 {
+        PATIENCE_SLICES * self.slice_ns()
+    }
+
+    fn is_idle(&self) -> bool {
+        !self.load.is_writing && self.load.completed_ns.is_none_or(|ns| self.now_ns >= ns + IDLE_AFTER_NS)
+    }
+
+    fn limit_ns(&self, class: Class) -> u64 {
+        (self.slice_ns() as f64 * (DEBT_DOUBLINGS * self.load.debts[class as usize].ratio()).exp2()) as u64
+    }
+
+    fn may_start(&self, Waiting { request, since_ns, .. }: &Waiting<T>) -> bool {
+        let is_overdue = |due_ns: u64| self.now_ns >= due_ns + self.patience_ns();
+        let current = self.in_flight.iter().filter(|piece| !is_overdue(piece.started_ns + piece.cost_ns));
+        let ahead_ns = self.finished_ns + current.map(|piece| piece.cost_ns).sum::<u64>();
+        self.is_idle()
+            || ahead_ns == 0
+            || ahead_ns + self.piece(request).1 <= self.limit_ns(request.class)
+            || is_overdue(self.served[request.class as usize].0.max(*since_ns))
+    }
+
+    /// The size of a full piece for this request.
+    fn piece_bytes_max(&self, request: &Request) -> u64 {
+        let (min, max) = request.operation.piece_bytes();
+        if self.is_idle() {
+            return max;
+        }
+        self.costs[request.operation as usize].bytes_in(self.limit_ns(request.class)).clamp(min, max)
+    }
+
+    /// The bytes and the cost of a request's next piece.
+    fn piece(&self, request: &Request) -> (u64, u64) {
+        let bytes = request.bytes.min(self.piece_bytes_max(request));
+        let charged = if request.operation == Operation::Metadata { 0 } else { bytes };
+        (bytes, self.costs[request.operation as usize].time_ns(charged))
+    }
+
+    /// Counts a write. Returns the bytes that it has to flush, once they are half a piece.
+    fn add_unflushed(&mut self, request: &Request, bytes: u64) -> Option<u64> {
+        self.unflushed_bytes += bytes;
+        let is_due = !self.is_idle() && self.unflushed_bytes >= self.piece_bytes_max(request) / 2;
+        is_due.then(|| std::mem::take(&mut self.unflushed_bytes))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const WRITING: Load =
+        Load { is_writing: true, completed_ns: None, took_ns: 0, debts: [Debt::NONE; CLASSES] };
+
+    fn with_writes(load: Load, classes: &[Class], bytes: u64) -> Scheduler<Class> {
+        let mut scheduler = Scheduler::default();
+        scheduler.observe(0, load);
+        for &class in classes {
+            scheduler.request(Request { class, operation: Operation::Write, bytes }, class);
+        }
+        scheduler
+    }
+
+    #[test]
+    fn a_commit_waits_for_one_piece_and_classes_take_turns() {
+        let mut scheduler = with_writes(WRITING, &[Class::Flush, Class::Flush, Class::Compaction], 1 << 20);
+        let order = [1, 2, 3].map(|now_ns| {
+            let (class, grant) = scheduler.next_grant().unwrap();
+            assert!(grant.bytes < 1 << 20 && grant.flushes && scheduler.next_grant().is_none());
+            scheduler.finish(grant, SLICE_NS_MIN);
+            assert!(scheduler.next_grant().is_none(), "the same commit is still in flight");
+            scheduler.observe(now_ns, Load { completed_ns: Some(now_ns), ..WRITING });
+            class
+        });
+        assert_eq!(order, [Class::Flush, Class::Compaction, Class::Flush]);
+    }
+
+    #[test]
+    fn small_writes_share_a_cache_flush() {
+        let between_commits = Load { completed_ns: Some(0), ..Load::default() };
+        let mut scheduler = with_writes(between_commits, &[Class::Flush; 4], 16 << 10);
+        let flushes = [(); 4].map(|()| {
+            let (_, grant) = scheduler.next_grant().unwrap();
+            scheduler.finish(grant, 0);
+            grant.flushes
+        });
+        assert_eq!(flushes, [false, false, false, true]);
+    }
+
+    #[test]
+    fn debt_enlarges_pieces_without_a_cliff() {
+        let bytes = (0..=u8::MAX).map(|debt| {
+            let load = Load { debts: [Debt(debt); CLASSES], ..WRITING };
+            with_writes(load, &[Class::Flush], u64::MAX).next_grant().unwrap().1.bytes
+        });
+        let bytes: Vec<_> = bytes.collect();
+        assert!(bytes.windows(2).all(|pair| (pair[0]..pair[0] * 11 / 10).contains(&pair[1])));
+        assert_eq!((bytes[0], bytes[255]), Operation::Write.piece_bytes());
+    }
+}
