@@ -29,7 +29,7 @@ use crate::wal::{Frame, Lsn};
 pub(crate) const DIRECT_BATCH_BYTES_MIN: u64 = 2 * BLOCK as u64;
 /// The bytes that wait are averaged over this many runs' worth of batches. The queue behind one slow commit must not
 /// start direct writes: their syncs would lengthen the stall.
-const AVERAGED_RUNS: u64 = 16;
+const AVERAGED_RUNS: u64 = 32;
 /// A segment is allocated this many runs ahead at least, so that one allocation is done before the last is used up.
 const RUNS_AHEAD: u64 = 16;
 /// A segment is allocated this far ahead at most.

@@ -106,7 +106,7 @@ fn medium_batches_go_direct_only_while_many_of_them_wait() {
     };
     assert!(!is_last_direct(2, 3));
     assert!(!is_last_direct(12, 1), "the queue behind one slow commit");
-    assert_eq!([is_last_direct(12, 8), is_last_direct(1, 40)], [true, false]);
+    assert_eq!([is_last_direct(12, 8), is_last_direct(1, 120)], [true, false]);
 }
 
 #[test]
