@@ -54,6 +54,9 @@ pub struct SegmentWalk {
     end: u64,
     at: u64,
     next_offset: i64,
+    /// Batches below this offset are left from the file's previous segment. `None` if the segment's end is known.
+    stale_below: Option<i64>,
+    stale_from: Option<u64>,
     /// Bytes of the file from `window_start` on; `at` lies in it or at its end.
     window: Vec<u8>,
     window_start: u64,
@@ -74,6 +77,8 @@ impl SegmentWalk {
             end: limit.map_or(size, |limit| limit.min(size)),
             at: 0,
             next_offset: base,
+            stale_below: limit.is_none().then_some(base),
+            stale_from: None,
             window: Vec::new(),
             window_start: 0,
             buffer: AlignedBuffer::zeroed(READ_BYTES),
@@ -99,6 +104,13 @@ impl SegmentWalk {
         &self.unreadable
     }
 
+    /// Where a walk without a limit has ended early, because the rest of a reused file holds only expired batches.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn stale_from(&self) -> Option<u64> {
+        self.stale_from
+    }
+
     /// The next part; none at the end.
     pub fn next_part(&mut self) -> Option<Part<'_>> {
         if self.at >= self.end {
@@ -106,6 +118,10 @@ impl SegmentWalk {
         }
         let position = self.at;
         match self.batch_at(position) {
+            Ok(info) if self.is_stale(&info) => {
+                let what = format!("the batch at offset {} is below the base offset", info.base_offset);
+                self.skip_damage(position, what, true).map(Part::Damage)
+            }
             Ok(info) => {
                 self.at = position + info.size as u64;
                 // The base offset is not under the checksum: one that cannot be is not followed.
@@ -114,7 +130,7 @@ impl SegmentWalk {
                 let start = (position - self.window_start) as usize;
                 Some(Part::Batch { position, info, bytes: &self.window[start..start + info.size] })
             }
-            Err(what) => Some(Part::Damage(self.skip_damage(position, what))),
+            Err(what) => self.skip_damage(position, what, false).map(Part::Damage),
         }
     }
 
@@ -139,8 +155,8 @@ impl SegmentWalk {
         }
     }
 
-    /// Finds where the next batch starts.
-    fn skip_damage(&mut self, from: u64, what: String) -> Damage {
+    /// Finds where the next batch starts. Returns `None` if only stale batches follow.
+    fn skip_damage(&mut self, from: u64, what: String, mut has_stale: bool) -> Option<Damage> {
         // Where only the records are damaged, the header still says where the batch ends.
         let announced = peek(self.bytes(from, HEADER_BYTES)).ok().filter(|i| i.continues(self.next_offset));
         let behind = announced.map(|info| (from + info.size as u64, info.last_offset() + 1));
@@ -150,7 +166,7 @@ impl SegmentWalk {
             && (to == self.end || self.batch_at(to).is_ok_and(|next| next.continues(next_offset)))
         {
             (self.at, self.next_offset) = (to, next_offset);
-            return Damage { from, to, is_zero: false, what };
+            return Some(Damage { from, to, is_zero: false, what });
         }
         let mut is_zero = true;
         let mut at = from;
@@ -169,13 +185,24 @@ impl SegmentWalk {
             for candidate in candidates {
                 if self.looks_like_next(candidate) && self.batch_at(candidate).is_ok() {
                     self.at = candidate;
-                    return Damage { from, to: candidate, is_zero: false, what };
+                    return Some(Damage { from, to: candidate, is_zero: false, what });
                 }
+                has_stale = has_stale || self.has_stale_batch_at(candidate);
             }
             at += looked_at as u64;
         }
         self.at = self.end;
-        Damage { from, to: self.end, is_zero, what }
+        self.stale_from = has_stale.then_some(from);
+        (!has_stale).then_some(Damage { from, to: self.end, is_zero, what })
+    }
+
+    fn is_stale(&self, info: &BatchInfo) -> bool {
+        self.stale_below.is_some_and(|base| (0..base).contains(&info.last_offset()))
+    }
+
+    fn has_stale_batch_at(&mut self, position: u64) -> bool {
+        peek(self.bytes(position, HEADER_BYTES)).is_ok_and(|info| self.is_stale(&info))
+            && self.batch_at(position).is_ok()
     }
 
     fn looks_like_next(&mut self, position: u64) -> bool {
@@ -305,6 +332,21 @@ mod tests {
         let bytes = [outer.clone(), batch(1, 1, b"good")].concat();
         let (found, _) = walk(&bytes, None);
         assert_eq!(found, [(outer.len() as u64, 1)]);
+    }
+
+    #[test]
+    fn stale_batches_of_a_reused_file_are_neither_records_nor_damage() {
+        // The new batch ends exactly at a stale one, or inside one.
+        for value in [&b"new"[..], b"longer"] {
+            let (dir, new) = (tempfile::tempdir().unwrap(), batch(9, 1, value));
+            let mut bytes: Vec<u8> = (0..4).flat_map(|offset| batch(offset, 1, b"old")).collect();
+            bytes[..new.len()].copy_from_slice(&new);
+            std::fs::write(dir.path().join("s"), bytes).unwrap();
+            let mut walk = SegmentWalk::open(&RealDisk::new(dir.path()), "s", 9, None).unwrap();
+            assert!(matches!(walk.next_part(), Some(Part::Batch { bytes, .. }) if bytes == new));
+            assert_eq!(walk.next_part(), None);
+            assert_eq!(walk.stale_from(), Some(new.len() as u64));
+        }
     }
 
     #[test]

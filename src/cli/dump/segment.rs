@@ -61,6 +61,7 @@ pub fn dump(source: &Source, with_records: bool, out: &mut Lines) -> Result<(), 
             }
         }
     }
+    dump_stale_tail(&walk, out)?;
     let unreadable = walk.unreadable().to_vec();
     out.line(
         || {
@@ -73,6 +74,15 @@ pub fn dump(source: &Source, with_records: bool, out: &mut Lines) -> Result<(), 
             json!({ "type": "end", "bytes": end, "batches": batches, "base_offset": base, "end_offset": expected,
                 "damaged_bytes": damaged, "unreadable_blocks": unreadable })
         },
+    )
+}
+
+fn dump_stale_tail(walk: &SegmentWalk, out: &mut Lines) -> Result<(), Failure> {
+    let Some(position) = walk.stale_from() else { return Ok(()) };
+    let bytes = walk.end() - position;
+    out.line(
+        || format!("{position:>12}  {bytes} bytes left from an expired segment (the file is reused)"),
+        || json!({ "type": "stale", "position": position, "bytes": bytes }),
     )
 }
 
