@@ -171,6 +171,10 @@ impl File for ScheduledFile {
         in_one_turn(&self.device, || self.inner.sync())
     }
 
+    fn drop_cache(&self) {
+        self.inner.drop_cache();
+    }
+
     fn share(&self, len: u64) -> io::Result<Shared> {
         self.inner.share(len)
     }

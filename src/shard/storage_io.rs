@@ -204,6 +204,7 @@ async fn run_job(shard: Rc<Shard>, id: JobId, job: Job) {
     }
     shard.pulse().beat();
     shard.input().replicas.on_job(shard.timing.read_time(), id, output);
+    shard.counters().segments_reused.set_total(shard.store().segments_reused());
     if lane == Lane::Direct {
         device.end_foreground(shard.id, began_ns, monotonic_ns());
         shard.storage.progress_ms.set(monotonic_ms());

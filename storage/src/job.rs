@@ -8,6 +8,7 @@
 mod direct;
 mod files;
 pub(crate) mod indexes;
+mod reuse;
 
 use crate::background::Class;
 use crate::batch::{HEADER_BYTES, peek};
@@ -49,6 +50,12 @@ pub(crate) enum Work {
     WriteDirect { path: String, position: u64, parts: Vec<ChunkSlice> },
     /// Allocate blocks of a segment for direct writes, then sync directories in the order given.
     Allocate { path: String, blocks: Range<u64>, dirs: Vec<String> },
+    /// Rename an expired segment to a spare file, and remove its other files.
+    KeepSpare { log: String, spare: String, remove: Vec<String> },
+    /// Drop a spare file from the page cache.
+    DropCache { path: String },
+    /// Rename a spare file of `bytes` to a new segment, durably.
+    Reuse { spare: String, bytes: u64, path: String, first: Option<First> },
     /// Cut a segment behind its last block, sync it, write its index.
     Seal { log: String, idx: String, base: i64, bytes: u64, index: SegmentIndex, indexed_from: u64 },
     /// Write the index of an open segment's beginning.
@@ -105,7 +112,7 @@ impl Job {
     #[must_use]
     pub fn removes(&self) -> (Vec<String>, Option<String>) {
         match &self.0 {
-            Work::RemoveFile { path } => (vec![path.clone()], None),
+            Work::RemoveFile { path } | Work::KeepSpare { log: path, .. } => (vec![path.clone()], None),
             Work::RemoveFolder { dir } => (Vec::new(), Some(dir.clone())),
             _ => (Vec::new(), None),
         }
@@ -150,10 +157,14 @@ impl Job {
     pub fn class(&self) -> Option<Class> {
         match self.0 {
             Work::WriteDirect { .. } | Work::ReadBlock { .. } | Work::FindCut(_) | Work::Cut(_) => None,
+            // Until it is done, large batches are written twice.
+            Work::Reuse { .. } => None,
             Work::PrepareWal { .. } | Work::Allocate { .. } => Some(Class::Preallocation),
             Work::RemoveWal { .. }
             | Work::RemoveFile { .. }
             | Work::RemoveFolder { .. }
+            | Work::KeepSpare { .. }
+            | Work::DropCache { .. }
             | Work::SyncGone { .. } => Some(Class::Deletion),
             _ => Some(Class::Flush),
         }
@@ -169,6 +180,9 @@ impl Job {
             Work::Writes(_) => "write segments",
             Work::WriteDirect { .. } => "direct write",
             Work::Allocate { .. } => "allocate segment",
+            Work::KeepSpare { .. } => "keep spare file",
+            Work::DropCache { .. } => "drop page cache",
+            Work::Reuse { .. } => "reuse segment",
             Work::Seal { .. } => "seal segment",
             Work::KeepIndex { .. } => "write index",
             Work::WriteAborted { .. } => "write aborted ranges",
@@ -199,7 +213,7 @@ pub enum Output {
     Bytes(Vec<u8>),
     /// The memory that was to be made.
     Chunks(Vec<Chunk>),
-    /// The paths that were to be listed.
+    /// The paths that were to be listed, or the spare file that cannot be reused.
     Names(Vec<String>),
     /// Where to cut.
     Cut(CutPoint),
@@ -251,6 +265,9 @@ fn run_work(disk: &dyn Disk, files: &Files, work: Work) -> io::Result<Output> {
         }
         Work::WriteDirect { path, position, parts } => direct::write(disk, files, &path, position, &parts)?,
         Work::Allocate { path, blocks, dirs } => direct::allocate(disk, files, &path, blocks, &dirs)?,
+        Work::KeepSpare { log, spare, remove } => reuse::keep(disk, &log, &spare, &remove)?,
+        Work::DropCache { path } => reuse::drop_cache(disk, &path),
+        Work::Reuse { spare, bytes, path, first } => return reuse::take(disk, spare, bytes, &path, first),
         Work::Seal { log, idx, base, bytes, index, indexed_from } => {
             if let Some(damage) = seal(disk, files, &log, bytes)? {
                 return Ok(Output::Damaged(damage));

@@ -71,6 +71,11 @@ pub fn segment_file(key: &PartitionKey, base: i64) -> String {
     format!("{}/{base:020}.log", partition_dir(key))
 }
 
+/// An expired segment that waits to be reused. It is one of the [`segment_files`], so every release removes it at a start.
+pub(crate) fn spare_file(key: &PartitionKey, base: i64) -> String {
+    beside(&segment_file(key, base))
+}
+
 /// Where the damaged bytes of a partition's segments are kept, to be looked at.
 #[must_use]
 pub fn damaged_dir(key: &PartitionKey) -> String {

@@ -126,6 +126,7 @@ mod runbooks;
 mod sasl;
 mod sasl_plain;
 mod security_commands;
+mod segment_reuse;
 mod settings;
 mod shard_keys;
 mod shares;

@@ -414,7 +414,8 @@ impl disk::Disk for SimDisk {
             state.file(node).set_len(0);
         }
         let direct = matches!(how, Open::Direct | Open::ReadDirect);
-        Ok(Arc::new(Handle { disk: self.clone(), node, path: path.to_owned(), direct }))
+        let user = state.nodes[node].file().map(|file| Arc::clone(&file.users)).unwrap_or_default();
+        Ok(Arc::new(Handle { disk: self.clone(), node, path: path.to_owned(), direct, user }))
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<Entry>> {
@@ -497,6 +498,16 @@ impl disk::Disk for SimDisk {
         Ok(if state.full { 0 } else { 1 << 40 })
     }
 
+    fn is_exclusive(&self, path: &str) -> io::Result<bool> {
+        let mut state = self.state();
+        state.look()?;
+        let node = state.find(path)?;
+        let file = state.file(node);
+        let is_exclusive = Arc::strong_count(&file.users) == 1;
+        file.is_shared &= !is_exclusive;
+        Ok(is_exclusive)
+    }
+
     fn bulk_sync_files_min(&self) -> Option<usize> {
         self.state().bulk_sync_files_min
     }
@@ -526,6 +537,18 @@ struct Handle {
     node: usize,
     path: String,
     direct: bool,
+    user: Arc<()>,
+}
+
+struct Mapping {
+    bytes: Vec<u8>,
+    _user: Arc<()>,
+}
+
+impl AsRef<[u8]> for Mapping {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
+    }
 }
 
 impl Handle {
@@ -612,7 +635,7 @@ impl disk::File for Handle {
         let file = state.file(self.node);
         assert!(len <= file.now.len() as u64, "{}: mapped beyond its end", self.path);
         file.is_shared = true;
-        Ok(Arc::new(file.now[..len as usize].to_vec()))
+        Ok(Arc::new(Mapping { bytes: file.now[..len as usize].to_vec(), _user: Arc::clone(&self.user) }))
     }
 
     fn make_resident(&self, shared: &Shared, from: u64, to: u64) -> io::Result<()> {

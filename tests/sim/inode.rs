@@ -2,6 +2,7 @@
 
 use crate::rng::Rng;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// What a disk writes as one: a crash leaves each piece old or new, and one of an unsynced write perhaps garbled.
 pub const PIECE: usize = 512;
@@ -53,6 +54,8 @@ pub struct File {
     pub allocated: u64,
     /// Mapped: it must not change any more.
     pub is_shared: bool,
+    /// Each handle and each mapping holds a clone.
+    pub users: Arc<()>,
     /// Since the last sync, as the three below it.
     writes: Vec<Unsynced>,
     lengths: Vec<usize>,

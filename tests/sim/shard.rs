@@ -299,6 +299,10 @@ impl Shard {
         let at = rng.index(self.jobs.len());
         let (id, job) = self.jobs.remove(at);
         let (name, cut) = (job.name(), job.cuts());
+        // Otherwise the mapping stays, as under a slow response.
+        if name == "keep spare file" && rng.percent(70) {
+            job.removes().0.iter().for_each(|path| self.segments.forget(path));
+        }
         // A direct write precedes its commit.
         let is_direct = job.is_direct_write();
         let durable = if is_direct { Lsn::MAX } else { self.durable };
@@ -322,6 +326,8 @@ impl Shard {
             (Output::Full | Output::FullFor(_), _) => counts.note("full disk"),
             (Output::Bytes(_), _) => counts.note("blocks read back"),
             (_, "sync file system") => counts.note("bulk syncs"),
+            (Output::Done, "reuse segment") => counts.note("segments reused"),
+            (_, "reuse segment") => counts.note("spare files in use"),
             (_, "direct write") => counts.note("direct writes"),
             (_, "remove WAL file") => counts.note("WAL files given back"),
             // It replaces those before it.

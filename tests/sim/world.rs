@@ -2,6 +2,7 @@
 //! process or lost power, and again. Everything follows from one seed.
 
 mod cuts;
+mod reuse;
 
 use crate::backlog;
 use crate::counts::{self, Counts};
@@ -42,6 +43,8 @@ struct Style {
     direct_run_bytes: Option<u64>,
     /// Few partitions get long streams of large batches. Other seeds rarely meet all conditions for a direct write.
     streams: bool,
+    /// Retention expires segments all the time, and the logs reuse them.
+    reuses: bool,
 }
 
 impl Style {
@@ -79,6 +82,7 @@ impl Style {
             recovery_memory_bytes: kib(aside.pick(&[0, 256, 1 << 20])),
             direct_run_bytes: aside.percent(60).then(|| kib(aside.pick(&[1, 1, 16]))),
             streams: false,
+            reuses: false,
         };
         if style.direct_run_bytes.is_some() && aside.percent(60) {
             (style.streams, style.large_percent) = (true, 70);
@@ -111,9 +115,13 @@ pub struct World {
 impl World {
     /// Runs a seed. Returns the hash of all it did to the disk.
     pub fn run(seed: u64, counts: &mut Counts) -> u64 {
+        World::run_with(seed, counts, |style| style)
+    }
+
+    fn run_with(seed: u64, counts: &mut Counts, adjust: impl FnOnce(Style) -> Style) -> u64 {
         let mut rng = Rng::new(seed);
         let disk = SimDisk::new(rng.fork());
-        let style = Style::random(&mut rng, &mut Rng::beside(seed));
+        let style = adjust(Style::random(&mut rng, &mut Rng::beside(seed)));
         disk.set_bulk_sync(style.bulk_sync_files_min);
         let traffic = Traffic::new(rng.fork(), style.streams);
         let mut world = World {
@@ -212,12 +220,14 @@ impl World {
             );
         }
         self.disk.crash_in(None);
+        self.count_spare_files();
         let surveyed = surveyed(&self.disk);
         let recovered = self.recover().unwrap_or_else(|e| panic!("recovery: {e}"));
         self.disk.take_segment_writes();
         let states = recovered.shards.iter().flat_map(|shard| &shard.partitions);
         let found = states.map(|s| (s.key, (s.log_start, s.end(), s.high_watermark))).collect();
         assert_eq!(surveyed, found, "what a survey says is what recovery finds");
+        self.check_nothing_lingers(&recovered);
         self.adopt(recovered);
     }
 
@@ -281,6 +291,7 @@ impl World {
         let log = self.style.log;
         let shard = &mut self.shards[shard_of(&key, self.shard_count) as usize];
         let ix = shard.open(key, log);
+        shard.store.set_reuse_policy(ix, self.style.reuses.then_some(reuse::POLICY));
         let found = facts(&shard.store, ix);
         assert_eq!(shard.store.durable_offset(ix), found.end, "{key}: what is recovered is durable");
         let first_segment = shard.store.segments(ix).first().expect("a partition has a segment").base;
@@ -313,6 +324,7 @@ impl World {
         for _ in 0..steps {
             let shard = self.next_shard();
             self.step(shard)?;
+            self.apply_retention(shard)?;
             assert_eq!(self.shards[shard].failed_cuts, [], "nothing is damaged");
             assert_eq!(self.shards[shard].offline, [], "nothing is damaged");
             let store = &self.shards[shard].store;

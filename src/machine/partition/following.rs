@@ -7,7 +7,7 @@ use super::parting::{self, Log, Step};
 use super::replication::{Place, Replication};
 use bytes::{Buf, Bytes};
 use ringlog_storage::batch::{self, BatchInfo};
-use ringlog_storage::store::{PartitionIx, Store};
+use ringlog_storage::store::{PartitionIx, StartCause, Store};
 use ringlog_storage::wal::Lsn;
 use ringlog_storage::wal::writer::CommitBuffer;
 use std::collections::VecDeque;
@@ -497,7 +497,7 @@ impl Replication {
         }
         let start = mark.log_start.min(end);
         if start > store.start_offset(ix) {
-            replica.start_lsn = store.advance_start(ix, start);
+            replica.start_lsn = store.advance_start_for(ix, start, StartCause::Leader);
         }
         let start = store.start_offset(ix);
         if start > std::mem::replace(&mut following.told_start, start) {

@@ -7,7 +7,7 @@ use super::{Partition, PartitionTable, Time, Until};
 use crate::config::BrokerConfig;
 use crate::partition::{Actions, Leadership, Replication, Role, Settings};
 use ringlog_storage::batch::Checked;
-use ringlog_storage::store::{Appended, Event, Store};
+use ringlog_storage::store::{Appended, Event, StartCause, Store};
 use ringlog_storage::wal::Lsn;
 use ringlog_storage::wal::writer::CommitBuffer;
 
@@ -106,9 +106,9 @@ impl<B: CommitBuffer> Logs<B> {
     }
 
     /// Advances the log start offset, here and on the followers. Returns the WAL frame that records it.
-    pub fn advance_start(&mut self, partition: &Partition, start: i64) -> Lsn {
+    pub fn advance_start(&mut self, partition: &Partition, start: i64, cause: StartCause) -> Lsn {
         assert!(start > self.store.start_offset(partition.ix), "the log start offset only grows");
-        let lsn = self.store.advance_start(partition.ix, start);
+        let lsn = self.store.advance_start_for(partition.ix, start, cause);
         self.replication.note_start(partition.ix, &self.store, &mut self.actions);
         lsn
     }

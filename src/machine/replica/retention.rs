@@ -3,19 +3,31 @@
 use super::queue::Queued;
 use super::waits::{Waiter, WalWaiter};
 use super::{Effect, Host, LogEvent, Partition, ReplicaManager, SECOND_MS, Time, Until};
-use crate::config::BrokerConfig;
+use crate::config::{BrokerConfig, TopicConfig};
 use crate::error::ErrorCode;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::checkpoint::SegmentState;
-use ringlog_storage::store::PartitionIx;
+use ringlog_storage::store::{PartitionIx, ReusePolicy, StartCause};
 use ringlog_storage::wal::Lsn;
 
 /// The first retention check is at most this long after the start, as in Kafka. It is not immediate, because the clock of
 /// a host that has just booted may be wrong.
 pub const FIRST_RETENTION_MS: u64 = 30_000;
+/// Segments of up to this size are cheap to delete and allocate, and are not reused.
+const SMALL_SEGMENT_BYTES: u64 = 1 << 20;
 
 pub(super) fn interval_ms(config: &BrokerConfig) -> u64 {
     config.retention_check_interval_ms.max(SECOND_MS)
+}
+
+/// A compacted topic reuses no segments: they may hold values that a tombstone has deleted.
+pub(super) fn reuse_policy(broker: &BrokerConfig, topic: &TopicConfig) -> Option<ReusePolicy> {
+    (topic.cleanup_policy.delete && !topic.cleanup_policy.compact).then(|| ReusePolicy {
+        retention_ms: topic.retention_ms,
+        retention_bytes: topic.retention_bytes,
+        check_interval_ms: interval_ms(broker),
+        small_segment_bytes: SMALL_SEGMENT_BYTES,
+    })
 }
 
 /// A DeleteRecords request for one partition.
@@ -105,6 +117,10 @@ impl<H: Host> ReplicaManager<H> {
     /// Advances the log start offset to `offset`, unless it is already there. Returns the WAL frame after which that is
     /// durable.
     pub fn advance_start(&mut self, ix: PartitionIx, offset: i64) -> Lsn {
+        self.advance_start_for(ix, offset, StartCause::Deletion)
+    }
+
+    fn advance_start_for(&mut self, ix: PartitionIx, offset: i64, cause: StartCause) -> Lsn {
         if offset <= self.logs.store.start_offset(ix) {
             // Another request may have advanced it just now.
             return self.logs.last_lsn();
@@ -112,7 +128,7 @@ impl<H: Host> ReplicaManager<H> {
         let partition = self.table.get(ix).expect("the store has just used the handle");
         assert!(offset <= self.high_watermark(partition), "only committed records are deleted");
         self.out.push(Effect::Reschedule);
-        self.logs.advance_start(partition, offset)
+        self.logs.advance_start(partition, offset, cause)
     }
 
     /// Deletes segments by time and size, and expires idle producers.
@@ -129,7 +145,7 @@ impl<H: Host> ReplicaManager<H> {
             }
         }
         for (ix, topic, partition, log_start_offset) in starts {
-            self.advance_start(ix, log_start_offset);
+            self.advance_start_for(ix, log_start_offset, StartCause::Retention);
             self.out.push(Effect::Log(LogEvent::Retention { topic, partition, log_start_offset }));
         }
     }

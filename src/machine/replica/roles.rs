@@ -1,5 +1,6 @@
 //! Applies metadata images: opens and closes partitions, and changes their leaders and settings.
 
+use super::retention::reuse_policy;
 use super::table::log_settings;
 use super::{
     CoordinatorEvent, Effect, Host, Partition, PeerEffect, Place, ReplicaManager, Time, TopicView, Until,
@@ -104,6 +105,7 @@ impl<H: Host> ReplicaManager<H> {
                 Place::Local(ix) => Place::Local(ix),
                 _ if shard == identity.shard && (is_replica || self.logs.store.holds(&key)) => {
                     let ix = self.logs.store.open(key, self.host.tune_log(log_settings(&config)));
+                    self.logs.store.set_reuse_policy(ix, reuse_policy(&self.metadata.config, &config));
                     self.table.insert(Partition::new(key, ix, &view, &config, compaction));
                     Place::Local(ix)
                 }
@@ -142,6 +144,7 @@ impl<H: Host> ReplicaManager<H> {
         for ix in view.local() {
             self.table.get_mut(ix).expect("a local partition is open").configure(&config, compaction);
             self.logs.store.configure(ix, self.host.tune_log(log_settings(&config)));
+            self.logs.store.set_reuse_policy(ix, reuse_policy(&self.metadata.config, &config));
             // Min ISR, durability and throttles are part of the role.
             self.update_role(now, ix);
         }

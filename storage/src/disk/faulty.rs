@@ -214,6 +214,10 @@ impl Disk for FaultyDisk {
         self.disk.remove_dir(dir)
     }
 
+    fn is_exclusive(&self, path: &str) -> io::Result<bool> {
+        self.disk.is_exclusive(path)
+    }
+
     fn free_bytes(&self) -> io::Result<u64> {
         let room = *self.state.room.lock().unwrap();
         room.map_or_else(|| self.disk.free_bytes(), Ok)

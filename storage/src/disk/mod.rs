@@ -103,6 +103,9 @@ pub trait File: Send + Sync {
     /// # Errors
     /// What the disk says. A failed sync leaves the state on disk unknown: it is fatal, never retried.
     fn sync(&self) -> io::Result<()>;
+    /// Drops the file's clean, unmapped pages from the page cache. This is only a hint.
+    #[doc(hidden)]
+    fn drop_cache(&self) {}
     /// Shares the first `len` bytes for reading. Only of sealed files: a shared file is never written again.
     ///
     /// # Errors

@@ -1,4 +1,4 @@
-//! Deliberate bugs in the use of [`Disk::sync_topics`](super::Disk::sync_topics), for the simulator to catch.
+//! Deliberate bugs in the use of [`Disk::sync_topics`](super::Disk::sync_topics) and in the reuse of segments, for the simulator to catch.
 
 /// A deliberate bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -8,6 +8,12 @@ pub enum Mutant {
     CheckpointWithoutBulkSync,
     /// A recovery of many partitions syncs neither their segments nor the file system.
     ReplayWithoutBulkSync,
+    /// A spare file takes direct writes before its new name is durable.
+    ReuseNotSynced,
+    /// A spare file is overwritten although a reader has mapped it.
+    ReusedWhileMapped,
+    /// Recovery leaves expired records beyond the end of a reused segment.
+    StaleTailKept,
 }
 
 crate::mutant_switch!();

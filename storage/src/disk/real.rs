@@ -168,6 +168,11 @@ impl File for RealFile {
         self.file.sync_data()
     }
 
+    fn drop_cache(&self) {
+        // SAFETY: a plain system call on a descriptor that this value owns.
+        unsafe { libc::posix_fadvise(self.file.as_raw_fd(), 0, 0, libc::POSIX_FADV_DONTNEED) };
+    }
+
     fn share(&self, len: u64) -> io::Result<Shared> {
         let len = usize::try_from(len).map_err(io::Error::other)?;
         // SAFETY: only sealed files are mapped; Ringlog never writes or truncates them again, and another

@@ -125,7 +125,11 @@ impl PartitionLog {
         let end = segment.bytes + size;
         let ahead = end.max(RUNS_AHEAD * size.max(self.direct.waiting_bytes));
         let ahead = ahead.min(AHEAD_BYTES_MAX).min(limits.preallocation_max);
-        let allocation_for = |ahead: u64| block_ceil((end + ahead).min(self.settings.segment_bytes));
+        // A reused file ends within a batch of `segment.bytes`. The seal would only free further blocks again.
+        let is_full_size =
+            segment.reused_bytes > 0 && segment.reused_bytes + size > self.settings.segment_bytes;
+        let file_bytes = if is_full_size { segment.reused_bytes } else { self.settings.segment_bytes };
+        let allocation_for = |ahead: u64| block_ceil((end + ahead).min(file_bytes));
         if ahead >= size && (segment.allocated < allocation_for(ahead / 2) || !segment.direct.is_linked) {
             segment.direct.wanted_allocation = Some(allocation_for(ahead));
         }

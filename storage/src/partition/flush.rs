@@ -1,7 +1,7 @@
 //! What of a partition's log is written to its segment files next, in the background. The write-ahead rule lives here:
 //! only bytes whose commit is durable are handed out.
 
-use super::{OpenSegment, PartitionLog};
+use super::{OpenSegment, PartitionLog, SpareFile};
 use crate::chunk::{AlignedBuffer, ChunkSlice};
 use crate::disk::{BLOCK, block_ceil, block_floor};
 use crate::index::SegmentIndex;
@@ -16,6 +16,8 @@ pub(crate) enum Piece {
 
 /// The next thing to do for a partition.
 pub(crate) enum FlushStep {
+    /// Make a spare file the file of a new segment, and write the segment's producer snapshot.
+    Reuse { base: i64, spare: SpareFile, snapshot: Vec<u8> },
     /// Write a segment's bytes up to `to`; reserve blocks up to `allocate` first.
     Write { base: i64, to: u64, snapshot: Vec<u8>, pieces: Vec<Piece>, reserved: u64, allocate: u64 },
     /// Everything of a rolled segment is written: cut it behind its last block, sync it, write its index.
@@ -35,6 +37,7 @@ impl PartitionLog {
             return false;
         }
         match self.rolled.front() {
+            _ if self.next_to_reuse().is_some() => true,
             Some(front) if front.is_held_by_direct_batches() => false,
             Some(front) => front.written < front.durable || front.written == front.bytes,
             None => {
@@ -43,6 +46,25 @@ impl PartitionLog {
                     || self.active_target() > self.active.written
             }
         }
+    }
+
+    /// The segment that takes a spare file next. That precedes the writes and seals of earlier segments, because direct
+    /// writes wait for it.
+    #[inline]
+    pub fn next_to_reuse(&self) -> Option<&OpenSegment> {
+        if !self.directory.spares.has_ready() {
+            return None;
+        }
+        self.rolled.iter().chain([&self.active]).find(|segment| segment.needs_file())
+    }
+
+    /// The spare file is durably the file of segment `base`.
+    pub fn on_reused(&mut self, base: i64, spare: &SpareFile) {
+        self.dropped.retain(|segment| segment.base != spare.base);
+        let mut open = self.rolled.iter_mut().chain([&mut self.active]);
+        let segment = open.find(|s| s.base == base).expect("a segment stays open while it is flushed");
+        (segment.allocated, segment.reused_bytes) = (spare.bytes, spare.bytes);
+        (segment.direct.is_linked, segment.direct.wanted_allocation) = (true, None);
     }
 
     /// How far the active segment should be allocated for direct writes. Its first background write creates the file and
@@ -71,7 +93,7 @@ impl PartitionLog {
     /// Bytes in whole blocks that are to be written to the first open segment, of which [`next_flush`](Self::next_flush) gives a
     /// part at a time; none where it would seal or allocate the segment, or write an index.
     pub fn unwritten(&self) -> u64 {
-        if self.wanted_allocation().is_some() {
+        if self.wanted_allocation().is_some() || self.next_to_reuse().is_some() {
             return 0;
         }
         let (segment, target) = match self.rolled.front() {
@@ -95,6 +117,11 @@ impl PartitionLog {
             return None;
         }
         self.flushing = true;
+        if let Some((base, snapshot)) = self.next_to_reuse().map(|s| (s.base, s.snapshot.clone()))
+            && let Some(spare) = self.directory.spares.take_ready()
+        {
+            return Some(FlushStep::Reuse { base, spare, snapshot });
+        }
         if let Some(front) = self.rolled.front()
             && front.written == front.bytes
         {
@@ -130,7 +157,8 @@ impl PartitionLog {
         let final_bytes = if is_open { segment_bytes } else { segment.bytes };
         let allocate = segment.allocation_for(to, final_bytes, step_max);
         segment.direct.is_written_in_background = true;
-        let (base, reserved, snapshot) = (segment.base, segment.allocated, segment.snapshot.clone());
+        let snapshot = if segment.reused_bytes == 0 { segment.snapshot.clone() } else { Vec::new() };
+        let (base, reserved) = (segment.base, segment.allocated);
         let pieces = whole_blocks(self.tail.pieces(base, from, to));
         Some(FlushStep::Write { base, to, snapshot, pieces, reserved, allocate })
     }

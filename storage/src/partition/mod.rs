@@ -12,6 +12,7 @@ mod cleaning;
 mod coverage;
 mod direct;
 mod flush;
+mod reuse;
 mod segment;
 mod spares;
 mod tail;
@@ -35,6 +36,8 @@ use std::collections::VecDeque;
 pub(crate) use coverage::Capture;
 pub(crate) use direct::{DIRECT_BATCH_BYTES_MIN, DirectLimits};
 pub(crate) use flush::{FlushStep, Piece};
+pub use reuse::ReusePolicy;
+pub(crate) use reuse::{SpareFile, SpareFiles};
 pub(crate) use segment::OpenSegment;
 pub(crate) use spares::Spares;
 pub(crate) use tail::{CHUNK_BYTES_MAX, Evicted, Tail};
@@ -94,6 +97,7 @@ pub(crate) struct Directory {
     pub is_durable: bool,
     /// A file was created in it since it was last synced.
     pub has_new_files: bool,
+    pub spares: SpareFiles,
 }
 
 /// Known damage in a log's files.
@@ -176,7 +180,12 @@ impl PartitionLog {
             coverage: Coverage::default(),
             flushing: false,
             queues: Queues::default(),
-            directory: Directory { exists: has_files, is_durable: has_files, has_new_files: false },
+            directory: Directory {
+                exists: has_files,
+                is_durable: has_files,
+                has_new_files: false,
+                spares: SpareFiles::default(),
+            },
             damage: Damage::default(),
             deleted: None,
         }

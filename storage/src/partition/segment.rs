@@ -33,6 +33,8 @@ pub(crate) struct OpenSegment {
     pub synced: u64,
     /// Bytes for which blocks are reserved.
     pub allocated: u64,
+    /// How far the file has blocks that an expired segment has written. 0 if the file is new.
+    pub reused_bytes: u64,
     /// Largest record timestamp, -1 while empty.
     pub max_timestamp: i64,
     /// The same of the records that are durable.
@@ -70,6 +72,7 @@ impl OpenSegment {
             written: 0,
             synced: 0,
             allocated: 0,
+            reused_bytes: 0,
             max_timestamp: -1,
             durable_max_timestamp: -1,
             times: Times { first_timestamp: -1, created_ms: -1, appended_ms: -1 },
@@ -156,6 +159,16 @@ impl OpenSegment {
         let mut index = self.index.clone();
         index.truncate(self.checkpointed);
         index
+    }
+
+    /// Whether its file is due to be created. Recovery knows a segment only once its first batch is durable.
+    pub fn needs_file(&self) -> bool {
+        self.allocated == 0 && self.durable > 0
+    }
+
+    /// Whether its file holds expired records beyond its end.
+    pub fn has_stale_tail(&self) -> bool {
+        self.reused_bytes > crate::disk::block_ceil(self.bytes)
     }
 
     /// Bytes to have reserved once `to` bytes are written: steps that grow with the file, up to `step_max`.

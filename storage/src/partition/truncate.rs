@@ -192,6 +192,7 @@ impl PartitionLog {
         }
         if keep.is_some() {
             self.active.allocated = block_ceil(position);
+            self.active.reused_bytes = self.active.reused_bytes.min(self.active.allocated);
         }
         // It tells of batches that are no more. An open segment has one, too: of its beginning, or from a seal that a crash
         // undid.
@@ -238,6 +239,7 @@ impl PartitionLog {
         // Last, because the frame clears the revisions that name the files.
         let lsn = self.log_frame(wal, &Frame::Restart { start });
         self.rolled.clear();
+        self.directory.spares.clear();
         self.active = OpenSegment::new(start, self.random.draw());
         self.durable_end = start;
         (lsn, files, self.tail.clear())

@@ -303,7 +303,7 @@ impl Partition {
             }
         }
         if self.is_cut {
-            self.shorten(disk)?;
+            shorten(disk, &self.state)?;
             dirs.insert(layout::partition_dir(&key));
         }
         for (base, producers) in &self.snapshots {
@@ -333,24 +333,20 @@ impl Partition {
             ..self.state
         })
     }
+}
 
-    /// Cuts what a former process wrote behind the place where the last segment was cut. Nothing would ever read it,
-    /// but it takes room.
-    fn shorten(&mut self, disk: &dyn Disk) -> io::Result<()> {
-        let SegmentState { base, bytes, .. } = *self.active();
-        let path = layout::segment_file(&self.state.key, base);
-        let size = match disk.open(&path, Open::ReadDirect) {
-            Ok(file) => file.size()?,
-            Err(e) if e.kind() == io::ErrorKind::NotFound => return Ok(()),
-            Err(e) => return Err(e),
-        };
-        if size > block_ceil(bytes) {
-            let file = disk.open(&path, Open::Direct)?;
-            file.set_len(block_ceil(bytes))?;
-            file.sync()?;
-        }
-        Ok(())
+/// Truncates the active segment's file to its last block. It may hold truncated or expired records beyond that.
+pub(super) fn shorten(disk: &dyn Disk, state: &PartitionState) -> io::Result<()> {
+    let SegmentState { base, bytes, .. } = *state.active();
+    let path = layout::segment_file(&state.key, base);
+    // A file that cannot be opened affects only its partition, which reports it at the first use.
+    let Ok(size) = disk.open(&path, Open::ReadDirect).and_then(|file| file.size()) else { return Ok(()) };
+    if size > block_ceil(bytes) {
+        let file = disk.open(&path, Open::Direct)?;
+        file.set_len(block_ceil(bytes))?;
+        file.sync()?;
     }
+    Ok(())
 }
 
 /// Opens a segment for writing, and creates its directory if that is missing.

@@ -1,6 +1,6 @@
 //! Applies the frames of a shard's log to its partitions and writes the records to their segments.
 
-use super::partition::{Partition, SyncBy, open_segment, remove_dropped};
+use super::partition::{Partition, SyncBy, open_segment, remove_dropped, shorten};
 use super::references::References;
 use super::{Checkpoints, LogFile};
 use crate::PartitionKey;
@@ -153,6 +153,11 @@ impl<'a> Replay<'a> {
             dirs.clear();
         }
         states.iter_mut().try_for_each(|state| remove_dropped(disk, state, &mut dirs))?;
+        if !bulk_mutant::on(bulk_mutant::Mutant::StaleTailKept) {
+            // Only a log that has lost segments can have reused one.
+            let trimmed = states.iter().filter(|state| state.segments[0].base > 0).collect();
+            in_parallel(disk, usize::MAX, trimmed, |state| shorten(disk, state))?;
+        }
         states.iter().try_for_each(|state| sweep::after_recovery(disk, state))?;
         // A partition has no directory before the first write to a segment, nor where its deletion was done and then cut
         // from the log.

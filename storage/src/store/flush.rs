@@ -50,7 +50,12 @@ impl Flushes {
     }
 
     pub fn enqueue(&mut self, ix: PartitionIx, log: &mut PartitionLog) {
-        if !std::mem::replace(&mut log.queues.flush, true) {
+        let is_queued = std::mem::replace(&mut log.queues.flush, true);
+        if log.next_to_reuse().is_some() {
+            // The rename is cheap, and direct writes wait for it.
+            self.due.retain(|queued| *queued != ix);
+            self.due.push_front(ix);
+        } else if !is_queued {
             self.due.push_back(ix);
         }
     }
@@ -74,9 +79,10 @@ impl Flushes {
     pub fn plan(&mut self, logs: &mut Logs, jobs: &mut Jobs, pressure: &Pressure) {
         assert!(!jobs.is_disk_full(), "writes pause while the disk is full");
         let lags = pressure.debt > Debt::NONE;
-        while !self.due.is_empty() {
+        while let Some(&next) = self.due.front() {
+            let reuses = logs.get(next).is_some_and(|log| log.next_to_reuse().is_some());
             let are_many = pressure.is_disk_idle && self.due.len() > FLUSHES_MAX;
-            let Some(most) = self.allowance(jobs, pressure, lags || are_many) else { break };
+            let Some(most) = self.allowance(jobs, pressure, lags || are_many || reuses) else { break };
             start_next(&mut self.due, logs, jobs, most, pressure.preallocation_max);
         }
         while !self.captured.is_empty() {
@@ -143,21 +149,35 @@ pub(super) fn is_flush_due(log: &PartitionLog, bytes_min: u64) -> bool {
     let is_captured = |capture: &Capture| capture.active.bytes > active.written;
     let can_wait = log.rolled.is_empty()
         && !active.wants_index
+        && log.next_to_reuse().is_none()
         && active.durable < active.written + bytes_min
         && !log.coverage.capture.as_ref().is_some_and(is_captured);
     !can_wait && log.wants_flush()
 }
 
+fn snapshot_write(log: &PartitionLog, base: i64, producers: &[u8]) -> Option<First> {
+    (!producers.is_empty() && !mutant::on(Mutant::NoSnapshot)).then(|| First {
+        path: layout::snapshot_file(&log.key, base),
+        bytes: snapshot::encode(base, producers),
+    })
+}
+
 fn flush_work(ix: PartitionIx, log: &PartitionLog, step: FlushStep) -> (Work, Out) {
     match step {
+        FlushStep::Reuse { base, spare, snapshot } => (
+            Work::Reuse {
+                spare: layout::spare_file(&log.key, spare.base),
+                bytes: spare.bytes,
+                path: layout::segment_file(&log.key, base),
+                first: snapshot_write(log, base, &snapshot),
+            },
+            Out::Reuse { partition: ix, base, spare },
+        ),
         FlushStep::Write { base, to, snapshot, pieces, reserved, allocate } => {
             let write = SegmentWrite {
                 path: layout::segment_file(&log.key, base),
                 make_dir: !log.directory.exists,
-                first: (!snapshot.is_empty() && !mutant::on(Mutant::NoSnapshot)).then(|| First {
-                    path: layout::snapshot_file(&log.key, base),
-                    bytes: snapshot::encode(base, &snapshot),
-                }),
+                first: snapshot_write(log, base, &snapshot),
                 pieces,
                 reserved,
                 allocate,

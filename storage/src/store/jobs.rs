@@ -4,6 +4,7 @@ use super::flush::Write;
 use super::removal::Step;
 use super::{FLUSHES_MAX, PartitionIx, REMOVALS_MAX, RETRY_FULL_AFTER_MS};
 use crate::job::{Job, JobId, Output, Work};
+use crate::partition::SpareFile;
 use crate::transactions::AbortedFile;
 use crate::wal::Lsn;
 use crate::wal::writer::FileRequest;
@@ -21,6 +22,11 @@ pub(super) enum Out {
         partition: PartitionIx,
         base: i64,
         to: u64,
+    },
+    Reuse {
+        partition: PartitionIx,
+        base: i64,
+        spare: SpareFile,
     },
     Seal {
         partition: PartitionIx,
@@ -42,8 +48,11 @@ pub(super) enum Out {
 impl Out {
     /// Whether it counts among the flushes: those have a limit of their own, and so does what cuts files.
     pub fn is_flush(&self) -> bool {
-        use Out::{Allocate, Cut, FindCut, KeepIndex, Seal, Writes};
-        matches!(self, Writes(_) | Allocate { .. } | Seal { .. } | KeepIndex(_) | FindCut(_) | Cut(_))
+        use Out::{Allocate, Cut, FindCut, KeepIndex, Reuse, Seal, Writes};
+        matches!(
+            self,
+            Writes(_) | Allocate { .. } | Reuse { .. } | Seal { .. } | KeepIndex(_) | FindCut(_) | Cut(_)
+        )
     }
 
     /// Whether it is one of those that cut logs.

@@ -101,6 +101,12 @@ impl Life<'_> {
         self.store.job_done(id, output);
     }
 
+    /// Advances the clock.
+    pub fn wait(&mut self, ms: u64) {
+        self.now_ms += ms;
+        self.store.tick(self.now_ms);
+    }
+
     /// Goes on until everything is durable, in files and in a checkpoint.
     pub fn settle(&mut self) {
         self.go_on_until(|_| false);

@@ -22,6 +22,7 @@
 //! | | `flush`, `direct` | background and direct writes of segments |
 //! | | `cycle` | checkpoints |
 //! | | `truncate`, `removal` | truncation and removal of files |
+//! | | `reuse` | expired segments that wait to be overwritten |
 //! | | `last_block` | reads that an append waits for; offline logs |
 //! | | `space`, `format` | the share of the disk; the directory's format |
 //!
@@ -46,6 +47,7 @@ mod logs;
 mod memory;
 mod read;
 mod removal;
+mod reuse;
 mod search;
 mod space;
 mod transactions;
@@ -59,6 +61,8 @@ use crate::checkpoint::PartitionState;
 pub use crate::compat::read::{ColdRead, ReadPlan, Unsearched};
 use crate::job::{Job, JobId, Output};
 use crate::partition::PartitionLog;
+#[doc(hidden)]
+pub use crate::partition::ReusePolicy;
 pub use crate::partition::{Appended, LogSettings, TailRead};
 use crate::random::SplitMix;
 use crate::wal::format::FileUse;
@@ -70,6 +74,8 @@ pub use cycle::DELTAS_MAX;
 pub use direct::DIRECT_RUN_BYTES;
 use logs::Logs;
 use memory::TailMemory;
+#[doc(hidden)]
+pub use reuse::StartCause;
 #[doc(hidden)]
 pub use search::SearchError;
 pub use search::TimeSearch;
@@ -383,6 +389,13 @@ impl<B: CommitBuffer> Store<B> {
     #[must_use]
     pub fn direct_bytes(&self) -> u64 {
         self.volume.direct.bytes_total()
+    }
+
+    /// How many segments have taken the file of an expired one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn segments_reused(&self) -> u64 {
+        self.volume.reuse.segments_total
     }
 
     /// The data directory has format 8. The logs that have waited get [`Event::BlockLoaded`], on which appends are retried.

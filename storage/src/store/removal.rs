@@ -9,6 +9,7 @@
 //!
 //! ```text
 //! segments below the log start:  remove a file, and again --> sync the partition's folder
+//! those that are kept for reuse: rename the file --> drop its page cache --> sync with the others
 //! a deleted partition:           list its folder --> remove a file, and again --> remove the folder --> sync the
 //!                                folders above, for up to UNSYNCED_MAX partitions together
 //! ```
@@ -17,6 +18,7 @@ use super::PartitionIx;
 use super::jobs::{Jobs, Out};
 use super::last_block::LastBlocks;
 use super::logs::Logs;
+use crate::PartitionKey;
 use crate::job::Work;
 use crate::layout;
 use crate::mutant::{self, Mutant};
@@ -45,6 +47,9 @@ enum Current {
         /// How many replaced segments go with them.
         replaced: usize,
         files: VecDeque<String>,
+        /// The segments that become spare files instead, and the steps for that.
+        kept: Vec<i64>,
+        keeping: VecDeque<Work>,
     },
     /// Its files are not known before its folder is listed.
     Partition { partition: PartitionIx, files: Option<VecDeque<String>> },
@@ -119,7 +124,7 @@ impl Removals {
     /// Whether more segments have to go than may wait for writes.
     fn has_many_segments(&self) -> bool {
         let under_way = match &self.current {
-            Some(Current::Segments { bases, replaced, .. }) => bases.len() + replaced,
+            Some(Current::Segments { bases, replaced, kept, .. }) => bases.len() + replaced + kept.len(),
             _ => 0,
         };
         // Each entry has one at least, and the queue may be long: its first ones are enough.
@@ -172,6 +177,11 @@ impl Removals {
                 .or_else(|| self.next_dropped(logs, conditions))
                 .or_else(|| self.next_deletion(logs, conditions));
         }
+        if let Some(Current::Segments { keeping, .. }) = &mut self.current
+            && let Some(work) = keeping.pop_front()
+        {
+            return Some((work, Step::File));
+        }
         if let Some(path) = self.next_file() {
             return Some((Work::RemoveFile { path }, Step::File));
         }
@@ -179,8 +189,13 @@ impl Removals {
         match &self.current {
             None if self.unsynced.is_empty() => None,
             None => Some(self.sync_partitions(logs)),
-            Some(Current::Segments { partition, .. }) => {
-                Some((Work::SyncGone { dirs: vec![dir(partition)] }, Step::SyncSegments))
+            Some(Current::Segments { partition, kept, .. }) => {
+                let mut dirs = vec![dir(partition)];
+                if !kept.is_empty() {
+                    // Direct writes to a reused file rely on the whole path.
+                    dirs.extend([layout::topic_dir(logs[*partition].key.topic), layout::TOPICS.to_owned()]);
+                }
+                Some((Work::SyncGone { dirs }, Step::SyncSegments))
             }
             Some(Current::Partition { partition, files: None }) => {
                 Some((Work::ListFolder { dir: dir(partition) }, Step::List))
@@ -229,11 +244,14 @@ impl Removals {
         }
         let Dropped { partition, bases, .. } = self.dropped.remove(at)?;
         let log = &mut logs[partition];
+        let (kept, bases): (Vec<_>, Vec<_>) =
+            bases.into_iter().partition(|base| log.directory.spares.contains(*base));
+        let keeping = kept.iter().flat_map(|base| keeping_steps(&log.key, *base)).collect();
         let removable = log.cleaning.take_removable().files;
         let replaced = removable.iter().filter(|path| path.ends_with(".log")).count();
         let segments = bases.iter().map(|base| log.state.compaction.segment(*base));
         let files = segments.flat_map(|id| id.files(&log.key)).chain(removable).collect();
-        Some(Current::Segments { partition, bases, replaced, files })
+        Some(Current::Segments { partition, bases, replaced, files, kept, keeping })
     }
 
     /// The next deleted partition whose frame is durable.
@@ -266,10 +284,11 @@ impl Removals {
             Step::List => unreachable!("it gives what it found"),
             Step::File => {}
             Step::SyncSegments => {
-                let Some(Current::Segments { partition, bases, .. }) = self.current.take() else {
+                let Some(Current::Segments { partition, bases, kept, .. }) = self.current.take() else {
                     unreachable!("the folder of what was removed was synced")
                 };
                 let log = &mut logs[partition];
+                kept.into_iter().for_each(|base| log.directory.spares.on_renamed(base));
                 log.dropped.retain(|s| !bases.contains(&s.base));
                 let first = log.dropped.first().map_or(log.first_segment(), |s| s.base);
                 log.state.compaction.revisions.retain(|base, _| *base >= first);
@@ -284,6 +303,14 @@ impl Removals {
         }
         Vec::new()
     }
+}
+
+/// Two steps, because the shell unmaps the segment after the first, and mapped pages cannot be dropped.
+fn keeping_steps(key: &PartitionKey, base: i64) -> [Work; 2] {
+    let (log, spare) = (layout::segment_file(key, base), layout::spare_file(key, base));
+    let remove =
+        layout::segment_files(key, base).into_iter().filter(|path| *path != log && *path != spare).collect();
+    [Work::KeepSpare { log, spare: spare.clone(), remove }, Work::DropCache { path: spare }]
 }
 
 #[cfg(test)]

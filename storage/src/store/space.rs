@@ -25,6 +25,9 @@ const WAL_BYTES_PER_PARTITION: u64 = 128 << 10;
 const GATHERED_BYTES: u64 = 2 << 20;
 /// Segment writes that lag by this much have full debt.
 const LAG_BYTES_MAX: u64 = 64 << 20;
+/// Spare segment files are kept only with this share, which stands for 1 GiB of free space per shard. So they are gone well
+/// before produce is refused.
+const SPARE_FILES_SHARE_MIN: u64 = 256 << 20;
 
 /// What a shard holds and needs of the disk, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,6 +117,10 @@ impl Space {
     /// Bytes that one segment may preallocate at a time, if so many partitions preallocate.
     pub fn preallocation_max(&self, partitions: usize) -> u64 {
         self.share / PREALLOCATION_PART / partitions.max(1) as u64
+    }
+
+    pub fn has_room_for_spare_files(&self) -> bool {
+        self.share >= SPARE_FILES_SHARE_MIN
     }
 
     /// Counts the unwritten bytes again: truncations are not tracked.

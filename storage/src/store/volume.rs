@@ -12,6 +12,7 @@ use super::jobs::{Jobs, Out};
 use super::last_block::LastBlocks;
 use super::logs::Logs;
 use super::removal::{Conditions, Removals};
+use super::reuse::{Reuse, StartCause};
 use super::space::Space;
 use super::truncate::Truncations;
 use super::{Event, PartitionIx, STATE_DURABLE_AFTER_MS, ShardState, StoreSettings, StoreState};
@@ -56,6 +57,7 @@ pub(super) struct Volume<B> {
     pub direct: DirectWrites,
     pub truncations: Truncations,
     pub removals: Removals,
+    pub reuse: Reuse,
     pub last_blocks: LastBlocks,
 }
 
@@ -74,6 +76,7 @@ impl<B: CommitBuffer> Volume<B> {
             direct: DirectWrites::new(),
             truncations: Truncations::default(),
             removals: Removals::default(),
+            reuse: Reuse::default(),
             last_blocks: LastBlocks::default(),
         }
     }
@@ -98,6 +101,9 @@ impl<B: CommitBuffer> Volume<B> {
     ) -> Appended {
         let (log, size) = (&mut shard.logs[ix], batch.info.size as u64);
         log.roll_for(&batch.info, wall_ms);
+        if log.active.bytes == 0 {
+            log.directory.spares.on_first_batch(shard.now_ms);
+        }
         let is_direct = self.direct.admit(log, size) && self.prepare_direct(ix, log, size);
         let (appended, taken) =
             log.append(&mut self.wal, &mut shard.memory.spares, batch, leader_epoch, wall_ms, is_direct);
@@ -151,7 +157,13 @@ impl<B: CommitBuffer> Volume<B> {
         }
     }
 
-    pub fn advance_start(&mut self, shard: &mut ShardState, ix: PartitionIx, start: i64) -> Lsn {
+    pub fn advance_start(
+        &mut self,
+        shard: &mut ShardState,
+        ix: PartitionIx,
+        start: i64,
+        cause: StartCause,
+    ) -> Lsn {
         let log = &mut shard.logs[ix];
         if start >= log.end() && (log.active.bytes >= ROOM_AT_ONCE || log.is_offline()) {
             self.roll(ix, log);
@@ -159,8 +171,17 @@ impl<B: CommitBuffer> Volume<B> {
         let (lsn, gone, freed) = log.advance_start(&mut self.wal, start);
         shard.memory.release(freed);
         self.cycle.note_dirty(ix, log);
+        if self.has_room_for_spare_files() {
+            self.reuse.on_dropped(ix, log, gone.len(), cause, shard.now_ms);
+        } else {
+            log.directory.spares.suspend();
+        }
         self.removals.remove_later(lsn, ix, gone);
         lsn
+    }
+
+    fn has_room_for_spare_files(&self) -> bool {
+        self.space.has_room_for_spare_files() && !self.jobs.is_disk_full()
     }
 
     pub fn delete(&mut self, shard: &mut ShardState, ix: PartitionIx) -> Lsn {
@@ -296,6 +317,10 @@ impl<B: CommitBuffer> Volume<B> {
 
     pub fn tick(&mut self, shard: &mut ShardState) {
         let now_ms = shard.now_ms;
+        let has_room = self.has_room_for_spare_files();
+        for ix in self.reuse.tick(&mut shard.logs, &mut self.removals, has_room, now_ms) {
+            self.roll(ix, &mut shard.logs[ix]);
+        }
         self.jobs.tick(now_ms);
         if !self.wal.is_idle() || !self.wal.has_unstated() {
             self.idle_since = None;

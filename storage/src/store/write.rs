@@ -2,7 +2,7 @@
 
 #[cfg(doc)]
 use super::Event;
-use super::{Appended, LogSettings, PartitionIx, Store};
+use super::{Appended, LogSettings, PartitionIx, ReusePolicy, StartCause, Store};
 use crate::batch::{BatchInfo, Checked};
 use crate::partition::Target;
 use crate::wal::writer::CommitBuffer;
@@ -103,7 +103,19 @@ impl<B: CommitBuffer> Store<B> {
     /// before anybody is told. A log of which nothing is left goes on in a new segment where the old one takes much room, or
     /// the log was [offline](Self::is_offline).
     pub fn advance_start(&mut self, ix: PartitionIx, start: i64) -> Lsn {
-        self.volume.advance_start(&mut self.shard, ix, start)
+        self.advance_start_for(ix, start, StartCause::Deletion)
+    }
+
+    /// As [`advance_start`](Self::advance_start). The cause decides whether the segments may be reused.
+    #[doc(hidden)]
+    pub fn advance_start_for(&mut self, ix: PartitionIx, start: i64, cause: StartCause) -> Lsn {
+        self.volume.advance_start(&mut self.shard, ix, start, cause)
+    }
+
+    /// A log reuses its expired segments only while it has a policy.
+    #[doc(hidden)]
+    pub fn set_reuse_policy(&mut self, ix: PartitionIx, policy: Option<ReusePolicy>) {
+        self.log_mut(ix).directory.spares.set_policy(policy);
     }
 
     /// Deletes a partition: logged first, removed once that is durable. The handle is dead from now on, and the key

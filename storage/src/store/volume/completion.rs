@@ -55,6 +55,14 @@ impl<B: CommitBuffer> Volume<B> {
                 logs[ix].allocation_done(base, done.then_some(to));
                 self.flushes.resume(ix, &mut logs[ix]);
             }
+            Out::Reuse { partition: ix, base, spare } => {
+                logs[ix].flushing = false;
+                match output {
+                    Output::Done => self.reuse.on_reused(ix, &mut logs[ix], base, &spare),
+                    _ => self.removals.remove_later(spare.lsn, ix, vec![spare.base]),
+                }
+                self.flushes.resume(ix, &mut logs[ix]);
+            }
             Out::Seal { partition, base } => self.on_seal_done(shard, partition, base, done),
             Out::KeepIndex(ix) => {
                 logs[ix].flushing = false;
