@@ -1,7 +1,7 @@
 //! Producers that append until the broker is gone, and remember what it has acknowledged.
 
 use crate::disk::Disk;
-use crate::model::{COMPACTED, LARGE, MANY, ROLLING, Sent, Topic};
+use crate::model::{COMPACTED, LARGE, MANY, REUSING, ROLLING, Sent, Topic};
 use bytes::Bytes;
 use kafka_protocol::messages::ProduceRequest;
 use ringlog_storage::batch::BatchBuilder;
@@ -39,6 +39,7 @@ const STREAM: Shape = Shape {
     partitions_per_request_max: 1,
     in_flight_max: 5,
 };
+const OVERWRITE: Shape = Shape { topic: &REUSING, ..STREAM };
 /// Medium batches, with several MiB in flight.
 const DEEP: Shape =
     Shape { topic: &LARGE, records: &[60..70, 64..128], partitions_per_request_max: 2, in_flight_max: 64 };
@@ -70,6 +71,10 @@ pub const MIXES: &[Mix] = &[
     ("large+any+wide", &[STREAM, ANY_SIZE, WIDE]),
     ("deep+small", &[DEEP, SMALL]),
     ("small+wide", &[SMALL, WIDE]),
+    ("reusing", &[OVERWRITE]),
+    ("reusing+small", &[OVERWRITE, SMALL]),
+    ("reusing+any", &[OVERWRITE, ANY_SIZE]),
+    ("reusing+large", &[OVERWRITE, STREAM]),
 ];
 pub const ONLY_KEYED: Mix = ("keyed", &[KEYED]);
 pub const KEYED_MIXES: &[Mix] =
@@ -78,6 +83,21 @@ pub const KEYED_MIXES: &[Mix] =
 /// Whether a mix writes to the compacted topic.
 pub fn is_keyed((_, shapes): &Mix) -> bool {
     shapes.iter().any(|shape| shape.topic.name == COMPACTED.name)
+}
+
+/// Whether a mix writes to the topic that reuses its segments.
+pub fn is_reusing((_, shapes): &Mix) -> bool {
+    shapes.iter().any(|shape| shape.topic.name == REUSING.name)
+}
+
+/// Produces one large batch to that topic.
+pub fn produce_for_reuse(client: &mut Client, rng: &mut Rng) -> Result<Sent, String> {
+    const BYTES: usize = 800 << 10;
+    let batch = batch(&[&NOISE[rng.below(NOISE.len() - BYTES)..][..BYTES]], ringlog::clock::wall_ms(), None);
+    match client.produce(REUSING.name, 0, batch.clone()) {
+        (0, offset) => Ok(Sent { topic: REUSING.name, partition: 0, batch, offset: Some(offset) }),
+        (code, _) => Err(format!("{}-0: produce fails with error {code}", REUSING.name)),
+    }
 }
 
 #[derive(Default)]

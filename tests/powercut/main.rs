@@ -20,7 +20,7 @@ mod rig;
 
 use broker::Binary;
 use disk::{Disk, Image, Survivors};
-use load::{KEYED_MIXES, MIXES, Mix, ONLY_KEYED, ONLY_LARGE, is_keyed};
+use load::{KEYED_MIXES, MIXES, Mix, ONLY_KEYED, ONLY_LARGE, is_keyed, is_reusing};
 use mount::{EXT4, EXT4_WITHOUT_JOURNAL, FileSystem, Mount, XFS};
 use rig::Scenario::{self, Idle, KillLoad, KillReady, KillRecovery, Load, Recovery, Stop};
 use rig::{Rig, Stats};
@@ -218,6 +218,9 @@ impl Run {
         }
         if self.mixes.iter().any(is_keyed) && self.cuts >= COMPACTED_CUTS_DEFAULT {
             assert!(stats.has_compacted(), "the cleaner has removed nothing: {stats}");
+        }
+        if self.mixes.iter().any(is_reusing) && self.cuts >= CUTS_DEFAULT {
+            assert!(stats.has_reused_segments(), "no segment was expired and reused: {stats}");
         }
         let seconds = (monotonic_ms() - started_ms) / 1000;
         report(&format!("{} passed in {seconds} s, RINGLOG_SEED={}: {stats}", self.label(), self.seed));

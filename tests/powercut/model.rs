@@ -46,13 +46,21 @@ pub const ROLLING: Topic = Topic {
     segment_ms: 600_000,
     retention_bytes: 3 * MIB,
 };
+/// One partition that overwrites its expired segments.
+pub const REUSING: Topic = Topic {
+    name: "reusing",
+    partitions: 1,
+    segment_bytes: 4 * MIB,
+    segment_ms: 600_000,
+    retention_bytes: 6 * MIB,
+};
 /// Many partitions with a few records each.
 pub const MANY: Topic =
     Topic { name: "many", partitions: 300, segment_bytes: MIB, segment_ms: 10_000, retention_bytes: 8 << 10 };
 /// Keys and tombstones. It has [a model of its own](crate::compacted), and retention does not apply to it.
 pub const COMPACTED: Topic =
     Topic { name: "compacted", partitions: 2, segment_bytes: MIB, segment_ms: 600_000, retention_bytes: MIB };
-const TOPICS: [&Topic; 3] = [&LARGE, &ROLLING, &MANY];
+const TOPICS: [&Topic; 4] = [&LARGE, &ROLLING, &REUSING, &MANY];
 
 /// A batch that a producer has sent, and its offset if the broker acknowledged it.
 pub struct Sent {
@@ -75,12 +83,14 @@ struct Log {
 /// All partitions of one data directory.
 pub struct Model {
     topics: BTreeMap<&'static str, Vec<Log>>,
+    /// A durable log start of [`REUSING`].
+    pub expired_below: i64,
 }
 
 impl Model {
     pub fn new() -> Model {
         let logs = |topic: &Topic| (0..topic.partitions).map(|_| Log::default()).collect();
-        Model { topics: TOPICS.iter().map(|topic| (topic.name, logs(topic))).collect() }
+        Model { topics: TOPICS.iter().map(|topic| (topic.name, logs(topic))).collect(), expired_below: 0 }
     }
 
     pub fn create_topics(client: &mut Client) {
@@ -117,7 +127,14 @@ impl Model {
                     .map_err(|error| format!("{}-{partition}: {error}", topic.name))?;
             }
         }
-        Ok(deleted)
+        match client.log_start(REUSING.name, 0) {
+            start if start < self.expired_below => Err(format!(
+                "{}-0: expired offsets {start} to {} are back",
+                REUSING.name,
+                self.expired_below - 1
+            )),
+            _ => Ok(deleted),
+        }
     }
 }
 

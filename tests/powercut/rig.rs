@@ -3,8 +3,8 @@
 use crate::broker::{Binary, Broker};
 use crate::compacted::Compacted;
 use crate::disk::{Disk, Image, Survivors, Trigger};
-use crate::load::{Load, Mix, is_keyed};
-use crate::model::{COMPACTED, Model, record_count};
+use crate::load::{Load, Mix, is_keyed, is_reusing, produce_for_reuse};
+use crate::model::{COMPACTED, Model, REUSING, record_count};
 use crate::mount::{FileSystem, Mount};
 use ringlog::clock::monotonic_ms;
 use ringlog_tests::broker::eventually;
@@ -16,9 +16,16 @@ use std::time::Duration;
 
 /// The most [progress](Load::progress) before a load is interrupted.
 const LOAD_BYTES_MAX: usize = 24 << 20;
+/// The same for a load that reuses segments. It should not outlast the spare files.
+const REUSING_BYTES_MAX: usize = 6 << 20;
+/// Retention runs once a second at most. This pause between batches limits what is written until then.
+const WARM_UP_PAUSE: Duration = Duration::from_millis(15);
+/// A segment must be reused within this many batches.
+const WARM_UP_BATCHES_MAX: usize = 500;
 /// A trigger that has not fired after this long is replaced by an immediate cut.
 const TRIGGER_MS_MAX: u64 = 1_000;
 const DIRECT_BYTES: &str = "ringlog_direct_write_bytes_total";
+const SEGMENTS_REUSED: &str = "ringlog_segments_reused_total";
 
 /// What happens between power-on and the cut.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,11 +57,16 @@ pub struct Stats {
     acknowledged_bytes: usize,
     deleted_records: i64,
     direct_bytes: Option<f64>,
+    reused_segments: u64,
     passes: usize,
     compacted_records: usize,
 }
 
 impl Stats {
+    pub fn has_reused_segments(&self) -> bool {
+        self.deleted_records > 0 && self.reused_segments > 0
+    }
+
     /// Whether passes have run, and a check has seen their result.
     pub fn has_compacted(&self) -> bool {
         self.passes > 0 && self.compacted_records > 0
@@ -79,7 +91,7 @@ impl fmt::Display for Stats {
             "{acknowledged_records} records acknowledged ({} MB), ",
             self.acknowledged_bytes / 1_000_000
         )?;
-        write!(f, "{deleted_records} deleted by retention")?;
+        write!(f, "{deleted_records} deleted by retention, {} segments reused", self.reused_segments)?;
         if self.passes > 0 {
             write!(f, ", {} removed by {} compaction passes", self.compacted_records, self.passes)?;
         }
@@ -97,6 +109,7 @@ pub struct Rig<'a> {
     /// Only if the mixes write to that topic.
     compacted: Option<Compacted>,
     has_topics: bool,
+    has_reused: bool,
     /// The flushes of the last complete start, as an estimate for the next.
     start_flushes: usize,
     rng: Rng,
@@ -114,6 +127,7 @@ impl<'a> Rig<'a> {
             model: Model::new(),
             compacted: None,
             has_topics: false,
+            has_reused: false,
             start_flushes: 1,
             rng: Rng::new(seed),
             history: String::new(),
@@ -241,9 +255,14 @@ impl<'a> Rig<'a> {
 
     /// Starts producers, and returns while they are running.
     fn load(&mut self, broker: &mut Broker<'_>, disk: &Disk) -> Result<Load, String> {
-        let mix @ (name, shapes) = self.choose(self.mixes);
+        // Even the shortest run reuses segments.
+        let first = self.mixes.iter().copied().find(is_reusing).filter(|_| !self.has_reused);
+        let mix @ (name, shapes) = first.unwrap_or_else(|| self.choose(self.mixes));
         self.history += &format!(", {name}");
-        let goal = 1 + self.rng.below(LOAD_BYTES_MAX);
+        if is_reusing(&mix) {
+            self.await_reuse(broker)?;
+        }
+        let goal = 1 + self.rng.below(if is_reusing(&mix) { REUSING_BYTES_MAX } else { LOAD_BYTES_MAX });
         let load = Load::start(&broker.address, shapes, disk, &mut self.rng);
         let passes = if is_keyed(&mix) { broker.passes() + 1 } else { 0 };
         let has_progressed = || load.progress() >= goal && broker.passes() >= passes;
@@ -255,7 +274,26 @@ impl<'a> Rig<'a> {
         if let Some(bytes) = broker.metric(DIRECT_BYTES) {
             *self.stats.direct_bytes.get_or_insert(0.0) += bytes;
         }
+        self.stats.reused_segments += broker.metric(SEGMENTS_REUSED).unwrap_or(0.0) as u64;
         Ok(load)
+    }
+
+    /// Appends until the active segment is a reused file, unless the broker is a release without reuse.
+    fn await_reuse(&mut self, broker: &Broker<'_>) -> Result<(), String> {
+        let mut client = Client::connect(&broker.address);
+        for _ in 0..WARM_UP_BATCHES_MAX {
+            let Some(reused) = broker.metric(SEGMENTS_REUSED) else { return Ok(()) };
+            // The acknowledgement of a later batch proves that this log start is durable.
+            let start = client.log_start(REUSING.name, 0);
+            self.model.record(produce_for_reuse(&mut client, &mut self.rng)?)?;
+            self.model.expired_below = start;
+            if reused > 0.0 {
+                self.has_reused = true;
+                return Ok(());
+            }
+            sleep(WARM_UP_PAUSE);
+        }
+        Err("the broker reuses no segment".to_owned())
     }
 
     fn arm(&mut self, disk: &Disk, trigger: Trigger) {
