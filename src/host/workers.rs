@@ -59,8 +59,8 @@ static SPAWNER: OnceLock<mpsc::Sender<Arc<Shared>>> = OnceLock::new();
 pub(super) fn start(shards: usize, spare_tasks: u64) -> io::Result<()> {
     // Half is left to the kernel's io_uring workers and to other processes.
     let spare = usize::try_from(spare_tasks / 2).unwrap_or(usize::MAX);
-    // Each shard has three pools, and the control executor has one.
-    let pools = 3 * shards + 1;
+    // Each shard has four pools, and the control executor has one.
+    let pools = 4 * shards + 1;
     let more = (spare / pools).min(OWN_THREADS_MAX - 1);
     ALLOWANCE.own_max.store(1 + more, Ordering::Relaxed);
     ALLOWANCE.shared_max.store((spare - more * pools).min(SHARED_THREADS_MAX), Ordering::Relaxed);

@@ -1,6 +1,6 @@
 //! Runs blocking work on an executor's worker threads, and ends the executor after the last of it.
 //!
-//! The work has four lanes with separate threads, so that one kind never waits behind another. All work is waited for,
+//! The work has lanes with separate threads, so that one kind never waits behind another. All work is waited for,
 //! also if its caller has given up, and an executor ends with [`finish`]: glommio's worker thread panics if its executor
 //! has ended first, and no job may touch the data directory after a stop.
 
@@ -22,6 +22,7 @@ thread_local! {
     static IS_OVER: Cell<bool> = const { Cell::new(false) };
     static DIRECT: Pool = Pool::new("direct-worker");
     static STORE: Pool = Pool::new("store-worker");
+    static READ: Pool = Pool::new("read-worker");
     static GENERAL: Pool = Pool::new("worker");
 }
 
@@ -34,7 +35,9 @@ pub(crate) enum Lane {
     Direct,
     /// The store's other jobs: segment writes, checkpoints and removals.
     Store,
-    /// Everything else, such as reads from segments and decompression.
+    /// Reads of records and steps of compaction, which block until their turn at the device.
+    Read,
+    /// Everything else, such as lookups and decompression.
     General,
 }
 
@@ -58,6 +61,7 @@ pub(crate) async fn blocking_in<T: Send + 'static>(
             #[expect(clippy::disallowed_methods, reason = "the one place")]
             Lane::Wal => reactor::on_glommio(glommio::executor().spawn_blocking(work)).await,
             Lane::Store => run_on(&STORE, work).await,
+            Lane::Read => run_on(&READ, work).await,
             Lane::General => run_on(&GENERAL, work).await,
         };
         UNDER_WAY.set(UNDER_WAY.get() - 1);
@@ -96,10 +100,20 @@ mod tests {
 
     #[test]
     fn the_next_wal_file_does_not_wait_behind_other_jobs() {
-        let run = || async {
+        passes(Lane::Wal, [Lane::Store, Lane::General]);
+    }
+
+    #[test]
+    fn decompression_does_not_wait_behind_scheduled_jobs() {
+        passes(Lane::General, [Lane::Store, Lane::Read]);
+    }
+
+    /// Runs a job in one lane while all threads of two others are blocked.
+    fn passes(free: Lane, blocked: [Lane; 2]) {
+        let run = move || async move {
             let mut releases = Vec::new();
             // More than a pool can have threads.
-            for lane in [[Lane::Store; 30], [Lane::General; 30]].concat() {
+            for lane in blocked.repeat(30) {
                 let (release, released) = std::sync::mpsc::channel::<()>();
                 releases.push(release);
                 spawn(blocking_in(lane, move || assert!(released.recv().is_err())));
@@ -107,10 +121,10 @@ mod tests {
             while UNDER_WAY.get() < releases.len() {
                 futures_lite::future::yield_now().await;
             }
-            blocking_in(Lane::Wal, move || drop(releases)).await;
+            blocking_in(free, move || drop(releases)).await;
             finish().await;
         };
-        LocalExecutorBuilder::default().spawn(run).unwrap().join().unwrap();
+        LocalExecutorBuilder::default().spawn(run).expect("it starts").join().expect("it ends");
     }
 
     #[test]

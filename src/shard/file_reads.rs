@@ -1,12 +1,13 @@
-//! Reads of segment files. They run on helper threads, a few at a time, and in small pieces while the disk writes commits.
+//! Reads of segment files. They run on worker threads, a few at a time, and the device schedules those of records.
 
 use super::Shard;
-use crate::clock::monotonic_ms;
-use crate::runtime::blocking::blocking;
+use crate::device::with_class;
+use crate::runtime::blocking::{Lane, blocking_in};
 use crate::runtime::perturb::{Step, pause};
 use crate::runtime::semaphore::{Permit, Semaphore};
 use crate::runtime::task::{begin_later, poll_remote};
 use ringlog_machine::error::ErrorCode;
+use ringlog_machine::io::Class;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::{Disk, is_damage};
 use ringlog_storage::read_plan::ColdRead;
@@ -15,18 +16,13 @@ use ringlog_storage::transactions::AbortedLookup;
 use std::cell::Cell;
 use std::io;
 use std::rc::Rc;
-use std::sync::atomic::Ordering;
 
-/// The most reads of segment files that a shard runs at a time. The same threads also write.
+/// The most reads of segment files that a shard runs at a time for consumers. Followers have as many, and so have lookups.
 pub const COLD_READS_MAX: usize = 3;
 /// The most searches by timestamp at a time. Each holds memory for decompression, or waits for it.
 pub(super) const SEARCHES_MAX: usize = 3;
-/// The size of one read while commits are written: each commit waits for the read before it.
-const PIECE_BYTES: usize = 256 << 10;
-/// For this long after a commit, another one is expected.
-pub(super) const COMMIT_GAP_MS: u64 = 50;
 
-/// For whom a file is read. Followers have their own turns: a consumer reads many partitions at once, and followers would
+/// For whom a file is read. Followers have their own permits: a consumer reads many partitions at once, and followers would
 /// wait behind all of them.
 #[derive(Clone, Copy)]
 pub(super) enum Reader {
@@ -34,10 +30,20 @@ pub(super) enum Reader {
     Follower,
 }
 
+impl Reader {
+    fn class(self) -> Class {
+        match self {
+            Reader::Consumer => Class::Read,
+            Reader::Follower => Class::Copy,
+        }
+    }
+}
+
 pub(super) struct FileReads {
+    /// For lookups, which are not scheduled.
     threads: Semaphore,
-    /// By [`Reader`]: one piece at a time while commits are written.
-    turns: [Semaphore; 2],
+    /// By [`Reader`].
+    readers: [Semaphore; 2],
     searches: Semaphore,
     /// Reads of records that run or wait for their turn, including reads ahead.
     in_progress: Cell<usize>,
@@ -47,7 +53,7 @@ impl FileReads {
     pub fn new() -> FileReads {
         FileReads {
             threads: Semaphore::new(COLD_READS_MAX),
-            turns: [Semaphore::new(1), Semaphore::new(1)],
+            readers: [COLD_READS_MAX; 2].map(Semaphore::new),
             searches: Semaphore::new(SEARCHES_MAX),
             in_progress: Cell::new(0),
         }
@@ -62,29 +68,29 @@ impl FileReads {
     }
 }
 
-/// Whether this shard is writing commits, or any shard was a moment ago: they share the disk.
+/// Whether any shard is writing commits, or was a moment ago.
 pub(super) fn is_disk_busy(shard: &Shard) -> bool {
-    let until_ms = shard.shared.data_dir.committed_ms.load(Ordering::Relaxed) + COMMIT_GAP_MS;
-    shard.storage.commits_in_flight.get() > 0 || monotonic_ms() < until_ms
+    shard.storage.commits_in_flight.get() > 0 || shard.shared.data_dir.device.is_busy()
 }
 
 async fn on_thread<T: Send + 'static>(
     shard: &Shard,
+    lane: Lane,
     read: impl FnOnce(&Segments, &dyn Disk) -> T + Send + 'static,
 ) -> T {
     let (disk, segments) = (shard.shared.data_dir.disk.clone(), shard.shared.data_dir.segments.clone());
-    let result = blocking(move || read(&segments, &*disk)).await;
+    let result = blocking_in(lane, move || read(&segments, &*disk)).await;
     pause(Step::Read).await;
     result
 }
 
-/// Runs a small read in one piece.
+/// Runs a lookup or a coordinator's read, without waiting for the scheduler.
 pub(super) async fn read_once<T: Send + 'static>(
     shard: &Shard,
     read: impl FnOnce(&Segments, &dyn Disk) -> T + Send + 'static,
 ) -> T {
     let _permit = shard.file_reads.thread_permit().await;
-    on_thread(shard, read).await
+    on_thread(shard, Lane::General, read).await
 }
 
 /// Returns the records of a read and their end offset, from the read-ahead or else from the file. `None` if they are no
@@ -142,31 +148,20 @@ async fn read_file(
     is_wanted: impl Fn() -> bool,
     _in_progress: InProgress,
 ) -> Option<io::Result<(ColdRecords, i64)>> {
-    loop {
-        let (turn, piece) = match is_disk_busy(shard) {
-            true => (Some(shard.file_reads.turns[reader as usize].acquire().await), PIECE_BYTES),
-            false => (None, usize::MAX),
+    let _permit = shard.file_reads.readers[reader as usize].acquire().await;
+    while is_wanted() {
+        let step = move |segments: &Segments, disk: &dyn Disk| {
+            (with_class(reader.class(), || segments.read_on(disk, &mut reading, usize::MAX)), reading)
         };
-        let permit = shard.file_reads.thread_permit().await;
-        if !is_wanted() {
-            return None;
-        }
         let result;
-        (result, reading) =
-            on_thread(shard, move |segments, disk| (segments.read_on(disk, &mut reading, piece), reading))
-                .await;
+        (result, reading) = on_thread(shard, Lane::Read, step).await;
         if let Some(result) = result.transpose() {
-            shard
-                .shared
-                .data_dir
-                .segments
-                .finished(&reading, result.as_ref().ok().map(|(records, _)| records));
+            let records = result.as_ref().ok().map(|(records, _)| records);
+            shard.shared.data_dir.segments.finished(&reading, records);
             return Some(result);
         }
-        drop((turn, permit));
-        // The reader that was just woken goes first.
-        futures_lite::future::yield_now().await;
     }
+    None
 }
 
 /// Reports a failed read to the partition's shard, and returns the error for the client. `None` if compaction has

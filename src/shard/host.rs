@@ -1,7 +1,6 @@
 //! What the shard's machine needs from the process: the types of its tokens, and the state that all shards share.
 
 use super::fetch::ShardFetch;
-use super::file_reads::COMMIT_GAP_MS;
 use super::groups::GroupResponse;
 use super::produce::ProducePart;
 use super::transactions::TransactionResponse;
@@ -77,8 +76,8 @@ impl Host for ShardHost {
         Some(access(&mut self.node.replicas.cleaner_limits.lock().unwrap_or_else(PoisonError::into_inner)))
     }
 
-    fn is_disk_busy(&self, now: Time) -> bool {
-        now.ms() < self.node.data_dir.committed_ms.load(Ordering::Relaxed) + COMMIT_GAP_MS
+    fn is_disk_busy(&self, _: Time) -> bool {
+        self.node.data_dir.device.is_busy()
     }
 
     fn with_quotas(&self, access: impl FnOnce(&mut Quotas)) {

@@ -35,6 +35,9 @@ pub struct ColdRead {
     pub bytes: u64,
     /// Whether the segment is sealed: only then it may be mapped.
     pub sealed: bool,
+    /// Whether even a sealed segment is read with direct I/O. Under a mapping the kernel allocates page cache and reads
+    /// ahead, which no scheduler can pace.
+    pub direct: bool,
     /// Bytes of an unsealed segment that its index in memory does not know: an earlier process wrote them.
     pub unindexed: u64,
     /// Where to begin, as the index in memory says.
@@ -44,10 +47,16 @@ pub struct ColdRead {
 }
 
 impl ColdRead {
+    /// Whether the read goes through the page cache.
+    #[must_use]
+    pub fn is_cached(&self) -> bool {
+        self.sealed && !self.direct
+    }
+
     /// Bytes of memory that reading at most `max_bytes` of it takes, unless its first batch is larger.
     #[must_use]
     pub fn memory_for(&self, max_bytes: usize) -> usize {
-        if self.sealed {
+        if self.is_cached() {
             return 0;
         }
         let written = usize::try_from(self.bytes).unwrap_or(usize::MAX);

@@ -2,7 +2,7 @@
 //!
 //! Sealed segments are shared by mapping and handed out as ranges that were made resident; mapped memory is
 //! never dereferenced here, headers are read with ordinary reads. The written part of a segment that is still
-//! open is read around the page cache, into memory of its own.
+//! open is read around the page cache, into memory of its own. So is a sealed one if the plan is [`ColdRead::direct`].
 
 mod ahead;
 mod reading;
@@ -95,7 +95,9 @@ pub struct Segments {
 
 #[derive(Default)]
 struct Opened {
-    by_path: HashMap<String, (Arc<Segment>, u64), foldhash::fast::RandomState>,
+    /// By path and [`ColdRead::is_cached`]. A sealed segment can be open both ways, because a disk alternates between
+    /// busy and idle.
+    by_path: HashMap<(String, bool), (Arc<Segment>, u64), foldhash::fast::RandomState>,
     clock: u64,
     /// Truncations of the partitions whose logs were cut, by folder: see [`ColdRead::cuts`].
     cuts: HashMap<String, u64, foldhash::fast::RandomState>,
@@ -140,10 +142,6 @@ impl Segments {
     /// caller reads, and then calls [`finished`](Self::finished). Does not block.
     #[doc(hidden)]
     pub fn take_ahead(&self, reading: &mut Reading, waker: &Waker) -> Poll<Option<(ColdRecords, i64)>> {
-        if reading.read.sealed {
-            // The kernel reads ahead in a mapping.
-            return Poll::Ready(None);
-        }
         self.with_ahead(|ahead| ahead.take(reading, waker))
     }
 
@@ -165,7 +163,9 @@ impl Segments {
         self.with_ahead(|ahead| ahead.purge(|log| log == path));
         let mut opened = self.lock();
         opened.purges += 1;
-        opened.by_path.remove(path);
+        for is_cached in [false, true] {
+            opened.by_path.remove(&(path.to_owned(), is_cached));
+        }
     }
 
     /// Lets go of all files of a partition whose log was cut, and refuses what was planned before: it was cut `cuts`
@@ -177,7 +177,7 @@ impl Segments {
         opened.cuts.insert(dir.to_owned(), cuts);
         opened.purges += 1;
         if !mutant::on(Mutant::StaleIndex) {
-            opened.by_path.retain(|path, _| parent(path) != dir);
+            opened.by_path.retain(|(path, _), _| parent(path) != dir);
         }
     }
 
@@ -187,7 +187,7 @@ impl Segments {
         self.with_ahead(|ahead| ahead.purge(below));
         let mut opened = self.lock();
         opened.purges += 1;
-        opened.by_path.retain(|path, _| !below(path));
+        opened.by_path.retain(|(path, _), _| !below(path));
         opened.cuts.remove(dir);
     }
 
@@ -196,7 +196,8 @@ impl Segments {
         opened.check(read)?;
         opened.clock += 1;
         let (clock, purges) = (opened.clock, opened.purges);
-        let known = opened.by_path.get_mut(read.location.log_path()).map(|(segment, used)| {
+        let key = (read.location.log_path().to_owned(), read.is_cached());
+        let known = opened.by_path.get_mut(&key).map(|(segment, used)| {
             *used = clock;
             Arc::clone(segment)
         });
@@ -217,7 +218,7 @@ impl Segments {
                 opened.by_path.remove(&path);
             }
         }
-        opened.by_path.insert(read.location.log_path().to_owned(), (Arc::clone(&segment), clock));
+        opened.by_path.insert(key, (Arc::clone(&segment), clock));
         Ok(segment)
     }
 

@@ -27,6 +27,7 @@ fn segment(disk: &FaultyDisk, offsets: Range<i64>, bytes: &[u8]) -> ColdRead {
         end,
         bytes: bytes.len() as u64,
         sealed: true,
+        direct: false,
         unindexed: 0,
         start: None,
         cuts: 0,
@@ -90,6 +91,24 @@ fn a_long_read_is_done_in_pieces_and_reads_nothing_twice() {
         assert_eq!((pieces, largest), (3, PIECE as u64));
         assert!(all <= (records.len() + 2 * BLOCK) as u64, "{all} bytes were read of {}", records.len());
     }
+}
+
+#[test]
+fn a_sealed_segment_is_read_both_ways_and_forgotten_both_ways() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = FaultyDisk::new(directory.path());
+    let batches: Vec<Vec<u8>> = (0..3).map(|n| batch(n, 1, &[7; 100_000])).collect();
+    let (sealed, segments) = (segment(&disk, 0..3, &batches.concat()), Segments::new(4));
+    for direct in [true, false, true] {
+        let read = ColdRead { direct, ..sealed.clone() };
+        let (records, next) = segments.read_records(&disk, &read, 1, 3, 1 << 20).unwrap();
+        assert!(records.as_bytes() == batches[1..].concat() && next == 3);
+        assert_eq!(matches!(records, ColdRecords::Read(..)), direct);
+        assert!(records.memory() <= read.memory_for(1 << 20));
+    }
+    assert_eq!(disk.files_open(), 2);
+    segments.forget(sealed.location.log_path());
+    assert_eq!(disk.files_open(), 0);
 }
 
 #[test]
@@ -166,7 +185,11 @@ fn a_batch_that_says_other_offsets_than_its_place_is_damaged() {
         let mut bytes = whole.clone();
         bytes[third + at] = to;
         let sealed = segment(&disk, 0..15, &bytes);
-        for read in [ColdRead { sealed: false, ..sealed.clone() }, sealed] {
+        for read in [
+            ColdRead { sealed: false, ..sealed.clone() },
+            ColdRead { direct: true, ..sealed.clone() },
+            sealed,
+        ] {
             let (segments, what) = (Segments::new(4), format!("{to} at {at}, sealed: {}", read.sealed));
             for offset in 6..9 {
                 let error = segments.read_records(&disk, &read, offset, 15, 1 << 20).err().map(|e| e.kind());

@@ -14,9 +14,9 @@ use ringlog_storage::store::PartitionIx;
 use ringlog_storage::transactions::AbortedLookup;
 use std::sync::Arc;
 
-/// The most bytes that a response takes from active segments while the disk writes commits. The response holds that memory
+/// The most bytes that a response takes from files while the disk writes commits. The response holds that memory
 /// until its last read is done, and tail consumers need memory too. A client 100 ms away still gets 40 MB/s.
-const ACTIVE_SEGMENT_BYTES_MAX: usize = 4 << 20;
+const DIRECT_BYTES_MAX: usize = 4 << 20;
 
 /// What a fetch request says about its sender.
 #[derive(Clone, Default)]
@@ -48,7 +48,7 @@ pub struct PartitionFetch {
 #[derive(Clone, Copy)]
 pub struct FetchBudget {
     bytes: usize,
-    active_segment_bytes: usize,
+    direct_bytes: usize,
     /// The response has no records yet, so the next batch is returned whatever its size.
     is_empty: bool,
 }
@@ -57,31 +57,19 @@ impl FetchBudget {
     /// The budget of an empty response.
     #[must_use]
     pub fn new(max_bytes: usize) -> FetchBudget {
-        FetchBudget { bytes: max_bytes, active_segment_bytes: ACTIVE_SEGMENT_BYTES_MAX, is_empty: true }
+        FetchBudget { bytes: max_bytes, direct_bytes: DIRECT_BYTES_MAX, is_empty: true }
     }
 
     /// Whether a read that was planned with a larger budget fits into this one.
-    pub fn admits(
-        self,
-        fetch: &PartitionFetch,
-        read: &PartitionRead,
-        is_disk_busy: impl FnOnce() -> bool,
-    ) -> bool {
+    pub fn admits(self, fetch: &PartitionFetch, read: &PartitionRead) -> bool {
         let max_bytes = usize::try_from(fetch.params.max_bytes).unwrap_or(0).min(self.bytes);
-        let is_active = read.from_file.as_ref().is_some_and(|file| !file.segment.sealed);
-        let is_throttled = is_active && read.bytes > self.active_segment_bytes && is_disk_busy();
-        self.is_empty || (read.bytes <= max_bytes && !is_throttled)
+        self.is_empty || (read.bytes <= max_bytes && read.direct_bytes() <= self.direct_bytes)
     }
 
     /// Takes the records out of a read that this budget does not [admit](Self::admits). Returns what is left.
     #[must_use]
-    pub fn fit(
-        self,
-        fetch: &PartitionFetch,
-        read: &mut PartitionRead,
-        is_disk_busy: impl FnOnce() -> bool,
-    ) -> FetchBudget {
-        if !self.admits(fetch, read, is_disk_busy) {
+    pub fn fit(self, fetch: &PartitionFetch, read: &mut PartitionRead) -> FetchBudget {
+        if !self.admits(fetch, read) {
             (read.records, read.from_file, read.resume_offset, read.aborted) = (Vec::new(), None, None, None);
             (read.bytes, read.memory, read.has_more) = (0, 0, true);
         }
@@ -96,14 +84,9 @@ impl FetchBudget {
     /// What is left after a partition's read.
     #[must_use]
     pub fn after(self, read: &PartitionRead) -> FetchBudget {
-        let is_active = read.from_file.as_ref().is_some_and(|file| !file.segment.sealed);
         FetchBudget {
             bytes: self.bytes.saturating_sub(read.bytes),
-            active_segment_bytes: self.active_segment_bytes.saturating_sub(if is_active {
-                read.bytes
-            } else {
-                0
-            }),
+            direct_bytes: self.direct_bytes.saturating_sub(read.direct_bytes()),
             is_empty: self.is_empty && read.bytes == 0,
         }
     }
@@ -220,6 +203,11 @@ impl PartitionRead {
             has_more: false,
             resume_offset: None,
         }
+    }
+
+    /// The bytes that it will read from a busy disk.
+    fn direct_bytes(&self) -> usize {
+        self.from_file.as_ref().filter(|file| file.segment.direct).map_or(0, |_| self.bytes)
     }
 
     /// Takes the result of the read from a file: batches, and the offset after them.
@@ -340,9 +328,12 @@ impl<H: Host> ReplicaManager<H> {
                 .map(Box::new)
         };
         let mut max_bytes = usize::try_from(params.max_bytes).unwrap_or(0).min(budget.bytes);
-        let plan = store.plan_read(partition.ix, offset, limit, max_bytes);
-        if matches!(&plan, ReadPlan::Cold(segment) if !segment.sealed) && is_disk_busy() {
-            max_bytes = max_bytes.min(budget.active_segment_bytes);
+        let mut plan = store.plan_read(partition.ix, offset, limit, max_bytes);
+        if let ReadPlan::Cold(segment) = &mut plan
+            && is_disk_busy()
+        {
+            segment.direct = true;
+            max_bytes = max_bytes.min(budget.direct_bytes);
         }
         let is_compacted = partition.compaction.is_some() || store.compaction_state(partition.ix).is_used();
         match plan {
@@ -365,7 +356,7 @@ impl<H: Host> ReplicaManager<H> {
                 // A read ends with its segment.
                 let has_more = segment.end < limit || segment.bytes > bytes as u64;
                 let aborted = aborted(segment.end.min(limit));
-                let is_copied = segment.sealed && (consumer.copies_records || is_compacted);
+                let is_copied = segment.is_cached() && (consumer.copies_records || is_compacted);
                 let memory =
                     if is_copied { Reading::memory_for_copy(bytes) } else { segment.memory_for(max_bytes) };
                 let allows_oversized = budget.is_empty;

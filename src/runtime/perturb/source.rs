@@ -96,11 +96,6 @@ impl Perturbation {
         goes_on
     }
 
-    /// How many have come to a step so far.
-    pub fn came(&self, step: Step) -> u64 {
-        self.gate(step).came.load(Ordering::SeqCst)
-    }
-
     /// How many stand still at a step.
     pub fn standing(&self, step: Step) -> usize {
         self.gate(step).standing.load(Ordering::SeqCst)

@@ -21,7 +21,7 @@ use std::task::Poll;
 const WRITE_SLICES_MAX: usize = 256;
 /// The most bytes in one write while commits are being written. The shard polls for I/O between two such writes. Otherwise a
 /// consumer that reads a backlog from memory would delay every step of a produce by a whole response.
-const WRITE_BYTES_BESIDE_COMMITS_MAX: usize = 256 << 10;
+const WRITE_BYTES_BESIDE_COMMITS_MAX: usize = 128 << 10;
 
 pub(super) fn part_bytes(part: &Part<RecordHandle>) -> &[u8] {
     match part {

@@ -152,17 +152,16 @@ impl Fetch {
     /// again with what is left. That fills the response, so later reads that do not fit are left out.
     pub(super) async fn fit(&self, Round { shards, reads, .. }: &mut Round, max_bytes: usize) {
         let (mut budget, mut may_plan) = (FetchBudget::new(max_bytes), true);
-        let is_disk_busy = || file_reads::is_disk_busy(&self.shard);
         for (owner, parts) in &*shards {
             for (at, part) in parts.iter().enumerate() {
-                if may_plan && !budget.admits(part, &reads[part.index], is_disk_busy) {
+                if may_plan && !budget.admits(part, &reads[part.index]) {
                     may_plan = false;
                     let (rest, consumer) = (parts[at..].to_vec(), self.consumer.clone());
                     let plan = move |owner: &Rc<Shard>| plan_parts(owner, &rest, &consumer, budget);
                     let planned = self.shard.compute(*owner, plan).await;
                     replace(reads, planned);
                 }
-                budget = budget.fit(part, &mut reads[part.index], is_disk_busy);
+                budget = budget.fit(part, &mut reads[part.index]);
             }
         }
     }

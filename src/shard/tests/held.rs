@@ -8,6 +8,7 @@ use crate::shard::Message;
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::{FetchRequest, FindCoordinatorRequest, MetadataRequest, ProduceRequest};
 use ringlog_machine::budget::Class;
+use ringlog_machine::io;
 use ringlog_machine::partition::{Head, Mark};
 use ringlog_machine::replica::FileRead;
 use ringlog_storage::read_plan::ReadPlan;
@@ -122,33 +123,37 @@ fn hold_commit(lab: &Lab) -> (Client, i32) {
     (producer, append)
 }
 
+fn scheduled_bytes(lab: &Lab, class: io::Class) -> u64 {
+    lab.on(0, move |shard| shard.shared.data_dir.device.stats(class).bytes)
+}
+
+/// The kernel's read-ahead under a mapping would escape the scheduler.
 #[test]
-fn old_records_are_read_little_by_little_and_in_turn_beside_commits() {
+fn a_sealed_segment_is_scheduled_and_not_mapped_beside_commits() {
     let data = folder();
-    let sizes = [100_000, 100_000, 100_000, 400_000, 100_000];
-    let lab = with_old_records(data.path(), 1, &sizes, &[]);
-    let (mut all, mut last) = (lab.client(), lab.client());
-    let (mut producer, append) = hold_commit(&lab);
-    lab.perturbation.hold(Step::Read);
-    let from_0 = all.send(&fetch(0, 1, &[("t", 0, 0)]), FETCH);
-    wait("the first piece is read", || lab.perturbation.standing(Step::Read) == 1);
-    let from_4 = last.send(&fetch(0, 1, &[("t", 0, 4)]), FETCH);
-    // Each has memory for as much as the file holds.
-    wait("both are reading", || lab.used(Class::Responses) > 1_500_000);
-    let sent = || lab.on(0, |shard| shard.counters().fetch_bytes.get());
-    wait("one of them has all", || {
-        lab.perturbation.pass(Step::Read);
-        sent() > 0
-    });
-    assert!(sent() < 200_000, "who asks for little waits for a piece of what others ask for");
-    lab.perturbation.let_go(Step::Read);
-    for (client, id, count) in [(&mut all, from_0, 5), (&mut last, from_4, 1)] {
-        let answer = client.receive::<FetchRequest>(FETCH, id);
-        let records = fetched(&answer).next().and_then(|(_, data)| data.records.clone()).expect("records");
-        assert_eq!(batches(records).len(), count, "the answer is whole");
-    }
+    let lab = Lab::over(data.path(), 1, &[], Perturbation::default());
+    let (mut client, sent) = (lab.client(), record(&vec![7; 700_000]));
+    client.create_topic("t", 1, &[("segment.bytes", "1048576")]);
+    (0..2).for_each(|offset| assert_eq!(client.produce("t", 0, sent.clone()), (0, offset)));
+    drop((client, lab));
+    let lab = Lab::over(data.path(), 1, &[], Perturbation::default());
+    let read = || {
+        let records = lab.client().fetch("t", 0, 0).records.expect("records");
+        assert!(batches(records)[0].bytes[KEPT_FROM..] == sent[KEPT_FROM..]);
+    };
+    let topics = data.path().join("topics");
+    let is_mapped = || std::fs::read_to_string("/proc/self/maps").unwrap().contains(topics.to_str().unwrap());
+    let _producer = hold_commit(&lab);
+    read();
+    send_to_follower(&lab);
+    wait("the copy is sent", || lab.on(0, |shard| shard.counters().replicated_bytes.get()) > 700_000);
+    assert!([io::Class::Read, io::Class::Copy].iter().all(|class| scheduled_bytes(&lab, *class) > 700_000));
+    assert!(!is_mapped());
     lab.perturbation.let_go(Step::Commit);
-    assert_eq!(produced(&producer.receive::<ProduceRequest>(PRODUCE, append)), [(0, 5)]);
+    wait("an idle broker maps the segment", || {
+        read();
+        is_mapped()
+    });
 }
 
 /// Has the first old record of the topic read for a follower.
@@ -165,52 +170,40 @@ fn send_to_follower(lab: &Lab) {
     });
 }
 
-#[test]
-fn what_a_follower_copies_does_not_wait_behind_consumers() {
-    let data = folder();
-    let lab = with_old_records(data.path(), 1, &[400_000], &[]);
-    let _producer = hold_commit(&lab);
-    lab.perturbation.hold(Step::Read);
+/// Fetches one partition more than a shard reads at a time. The caller holds the reads.
+fn occupy_readers(lab: &Lab) -> Client {
+    let all: Vec<_> = (0..=COLD_READS_MAX as i32).map(|partition| ("t", partition, 0)).collect();
     let mut client = lab.client();
-    client.send(&fetch(0, 1, &[("t", 0, 0)]), FETCH);
-    wait("a consumer's first piece is read", || lab.perturbation.standing(Step::Read) == 1);
-    send_to_follower(&lab);
-    wait("and a follower's", || lab.perturbation.standing(Step::Read) == 2);
-    lab.perturbation.let_go(Step::Read);
+    client.send(&fetch(0, 1, &all), FETCH);
+    wait("all permits are in use", || lab.perturbation.standing(Step::Read) == COLD_READS_MAX);
+    client
 }
 
 #[test]
-fn what_a_follower_copies_is_read_little_by_little_beside_commits() {
+fn what_a_follower_copies_does_not_wait_behind_consumers() {
     let data = folder();
-    let lab = with_old_records(data.path(), 1, &[400_000], &[]);
+    let lab = with_old_records(data.path(), COLD_READS_MAX as i32 + 1, &[400_000], &[]);
     let _producer = hold_commit(&lab);
-    let before = lab.perturbation.came(Step::Read);
-    let pieces = || lab.perturbation.came(Step::Read) - before;
     lab.perturbation.hold(Step::Read);
+    let _consumer = occupy_readers(&lab);
     send_to_follower(&lab);
-    wait("the first piece is read", || pieces() == 1);
-    lab.perturbation.pass(Step::Read);
-    wait("the second piece is read", || pieces() == 2);
-    let sent = || lab.on(0, |shard| shard.counters().replicated_bytes.get());
-    assert_eq!(sent(), 0);
+    wait("a follower reads too", || lab.perturbation.standing(Step::Read) == COLD_READS_MAX + 1);
     lab.perturbation.let_go(Step::Read);
-    wait("all of it is sent", || sent() > 400_000);
 }
 
 #[test]
 fn nothing_more_is_read_for_a_client_that_has_gone() {
     let data = folder();
-    let lab = with_old_records(data.path(), 1, &[400_000; 4], &[]);
+    let lab = with_old_records(data.path(), COLD_READS_MAX as i32 + 1, &[400_000], &[]);
     let _producer = hold_commit(&lab);
     lab.perturbation.hold(Step::Read);
-    let mut client = lab.client();
-    client.send(&fetch(0, 1, &[("t", 0, 0)]), FETCH);
-    wait("the first piece is read", || lab.perturbation.standing(Step::Read) == 1);
+    let client = occupy_readers(&lab);
+    let before = scheduled_bytes(&lab, io::Class::Read);
     drop(client);
     wait("it has gone", || lab.on(0, |shard| shard.clients.connections.borrow().len()) == 1);
-    lab.perturbation.pass(Step::Read);
+    lab.perturbation.let_go(Step::Read);
     wait("all of it is back", || lab.used(Class::Responses) == 0);
-    assert_eq!(lab.perturbation.standing(Step::Read), 0);
+    assert_eq!(scheduled_bytes(&lab, io::Class::Read), before);
 }
 
 #[test]

@@ -60,13 +60,14 @@ impl ColdRead {
 impl From<ColdRead> for read_plan::ColdRead {
     fn from(read: ColdRead) -> Self {
         let ColdRead { log, idx, base, end, bytes, sealed, unindexed, start, cuts } = read;
-        Self { location: SegmentLocation::local(log, idx), base, end, bytes, sealed, unindexed, start, cuts }
+        let location = SegmentLocation::local(log, idx);
+        Self { location, base, end, bytes, sealed, direct: false, unindexed, start, cuts }
     }
 }
 
 impl From<read_plan::ColdRead> for ColdRead {
     fn from(read: read_plan::ColdRead) -> Self {
-        let read_plan::ColdRead { location, base, end, bytes, sealed, unindexed, start, cuts } = read;
+        let read_plan::ColdRead { location, base, end, bytes, sealed, unindexed, start, cuts, .. } = read;
         let (log, idx) = (location.log_path().to_owned(), location.index_path().to_owned());
         Self { log, idx, base, end, bytes, sealed, unindexed, start, cuts }
     }

@@ -1,4 +1,4 @@
-//! Read-ahead in open segments. They are read with `O_DIRECT`, so the kernel does none for them.
+//! Read-ahead for direct reads. The kernel does none for them.
 //!
 //! A *stream* remembers where a read ended. If a later read starts there, the reader is sequential, and the reads that it
 //! will make next are made in the background: first one, and twice as many with each further sequential read. Their
@@ -24,8 +24,8 @@ const STREAMS_MAX: usize = 64;
 const IDLE_TICKS_MAX: u64 = 512;
 /// Read-ahead starts only while a shard has fewer reads in progress than this: it fills gaps, and delays no demand read.
 const IN_PROGRESS_MAX: usize = 2;
-/// The same while commits are being written. The disk then serves one piece at a time.
-const IN_PROGRESS_BESIDE_COMMITS_MAX: usize = 1;
+/// The depth while the disk is busy. Reads take turns then, so a deeper stream would only touch more new memory.
+const BUSY_DEPTH_MAX: usize = 2;
 
 const _: () = assert!(BYTES_MAX < crate::buffers::KEPT_BYTES_MAX && STREAM_BYTES_MAX <= BYTES_MAX);
 
@@ -69,9 +69,9 @@ impl Stream {
     }
 
     /// Whether it wants another read. The end of the written part is left out: it is usually in the tail.
-    fn wants_more(&self) -> bool {
+    fn wants_more(&self, depth_max: usize) -> bool {
         !self.is_reading
-            && self.ready.len() < self.depth
+            && self.ready.len() < self.depth.min(depth_max)
             && self.memory() < STREAM_BYTES_MAX
             && self.end.offset < self.limit
             && self.end.position.saturating_add(self.max_bytes as u64) < self.segment.bytes
@@ -98,6 +98,13 @@ impl ReadAhead {
 
     /// Starts a demand read. Returns its result if that was read ahead, and is pending while it is being read.
     pub fn take(&mut self, reading: &mut Reading, waker: &Waker) -> Poll<Option<Records>> {
+        if reading.read.is_cached() {
+            // The kernel reads ahead for this reader from now on.
+            self.end_streams(|stream| {
+                (stream.offset, &stream.segment.location) == (reading.offset, &reading.read.location)
+            });
+            return Poll::Ready(None);
+        }
         self.clock += 1;
         let clock = self.clock;
         self.end_streams(|stream| clock - stream.last_used > IDLE_TICKS_MAX);
@@ -136,12 +143,14 @@ impl ReadAhead {
 
     /// The next read to make in advance, for the stream that has the fewest results.
     pub fn next(&mut self, in_progress: usize, is_disk_busy: bool) -> Option<Reading> {
-        if in_progress >= if is_disk_busy { IN_PROGRESS_BESIDE_COMMITS_MAX } else { IN_PROGRESS_MAX } {
+        if in_progress >= IN_PROGRESS_MAX {
             return None;
         }
+        let depth_max = if is_disk_busy { BUSY_DEPTH_MAX } else { DEPTH_MAX };
         let room = BYTES_MAX - self.memory();
         let cost = |stream: &Stream| stream.segment.memory_for(stream.max_bytes);
-        let wanting = self.streams.iter_mut().filter(|stream| stream.wants_more() && cost(stream) <= room);
+        let wanting =
+            self.streams.iter_mut().filter(|stream| stream.wants_more(depth_max) && cost(stream) <= room);
         let stream = wanting.min_by_key(|stream| (stream.ready.len(), stream.last_used))?;
         let segment = ColdRead { start: Some(stream.end), ..stream.segment.clone() };
         let mut reading = Reading::planned(segment, stream.end.offset, stream.limit, stream.max_bytes);

@@ -46,6 +46,7 @@ impl Lab {
             end: BATCHES,
             bytes: 0,
             sealed: false,
+            direct: false,
             unindexed: 0,
             start: None,
             cuts: 0,
@@ -131,11 +132,10 @@ fn the_window_doubles_for_a_sequential_reader_and_stays_shut_for_others() {
 }
 
 #[test]
-fn demand_reads_and_commits_go_first() {
+fn demand_reads_go_first() {
     let lab = Lab::new();
     lab.become_sequential();
     assert!(lab.segments.next_ahead(IN_PROGRESS_MAX, false).is_none());
-    assert!(lab.segments.next_ahead(1, true).is_none());
     assert!(lab.segments.next_ahead(1, false).is_some());
 }
 
@@ -238,4 +238,21 @@ fn many_readers_share_one_budget_and_those_that_leave_return_their_part() {
     (0..=IDLE_TICKS_MAX)
         .for_each(|_| drop(lab.segments.take_ahead(&mut lab.reading(1, 2, 1), Waker::noop())));
     assert_eq!(lab.memory(), 0);
+}
+
+#[test]
+fn a_sealed_segment_has_a_shallow_stream_until_it_is_mapped_again() {
+    let mut lab = Lab::new();
+    (lab.plan.sealed, lab.plan.direct) = (true, true);
+    lab.become_sequential();
+    for offset in [4, 6, 8, 10] {
+        while let Some(reading) = lab.segments.next_ahead(0, true) {
+            lab.run(reading).unwrap();
+        }
+        assert!(lab.segments.with_ahead(|ahead| ahead.streams[0].ready.len()) <= BUSY_DEPTH_MAX);
+        assert_eq!(lab.read(offset), (offset + 2, true));
+    }
+    assert!(lab.memory() > 0);
+    lab.plan.direct = false;
+    assert_eq!((lab.read(12), lab.read_ahead(), lab.memory()), ((14, false), 0, 0));
 }

@@ -77,7 +77,7 @@ impl Reading {
         Reading { is_copied, ..self }
     }
 
-    /// In a sealed segment, leaves out the leading batches without records, except for the last batch of the read. They do not
+    /// In a cached read, leaves out the leading batches without records, except for the last batch of the read. They do not
     /// count against the size limit.
     #[doc(hidden)]
     #[must_use]
@@ -161,7 +161,7 @@ impl Reading {
         Ok(None)
     }
 
-    /// Reads more of an open segment, around the page cache.
+    /// Reads more with direct I/O.
     fn go_on_around(
         &mut self,
         segment: &Segment,

@@ -27,21 +27,23 @@ pub(super) struct Segment {
     pub index: SegmentIndex,
     /// How many bytes that is. The index knows less where something in them is no batch: it ends there.
     indexed: u64,
-    /// The mapping of a sealed segment. Others are read around the page cache.
+    is_sealed: bool,
+    /// The mapping, unless the file is open for direct I/O.
     pub shared: Option<Shared>,
     pub buffers: Buffers,
 }
 
 impl Segment {
     pub fn open(disk: &dyn Disk, read: &ColdRead, buffers: &Buffers) -> io::Result<Segment> {
-        let how = if read.sealed { Open::Read } else { Open::ReadDirect };
+        let how = if read.is_cached() { Open::Read } else { Open::ReadDirect };
         let file = disk.open(read.location.log_path(), how)?;
-        let shared = if read.sealed { Some(file.share(read.bytes)?) } else { None };
+        let shared = if read.is_cached() { Some(file.share(read.bytes)?) } else { None };
         let mut segment = Segment {
             path: read.location.log_path().to_owned(),
             file,
             index: SegmentIndex::new(read.base),
             indexed: Segment::indexed_for(read),
+            is_sealed: read.sealed,
             shared,
             buffers: buffers.clone(),
         };
@@ -52,7 +54,7 @@ impl Segment {
     /// Whether this is what a read needs: the segment may have been sealed, or cut, since it was opened.
     pub fn serves(&self, read: &ColdRead) -> bool {
         let needed = Segment::indexed_for(read);
-        self.shared.is_some() == read.sealed && (needed == 0 || self.indexed == needed)
+        self.is_sealed == read.sealed && (needed == 0 || self.indexed == needed)
     }
 
     /// How much of its segment a read needs the index of.

@@ -177,7 +177,7 @@ impl World {
                 &resumed.adjust(fetch),
                 &consumer,
                 FetchBudget::new(FETCH_BYTES),
-                || false,
+                || from % 2 == 1,
             );
             if let Some(file) = read.from_file.take() {
                 let mut reading = file.reading(&consumer);
