@@ -34,6 +34,7 @@ use ringlog_machine::config::{BrokerConfig, QuorumConfig, Settings};
 use ringlog_machine::metadata::Capacity;
 use ringlog_machine::partition::Quotas;
 use ringlog_machine::replica::CleanerLimits;
+use ringlog_storage::compaction::KeyMap;
 use slot::Slot;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -108,6 +109,8 @@ pub(crate) struct Replicas {
     pub quotas: Mutex<Quotas>,
     /// Locked for each step of a compaction pass.
     pub cleaner_limits: Mutex<CleanerLimits>,
+    /// The key map of the last pass, until the next one begins or the disk is idle.
+    pub spare_key_map: Mutex<Option<KeyMap>>,
 }
 
 /// The progress of startup and shutdown.

@@ -10,12 +10,12 @@
 //! | largest | 256 MiB, for large zstd windows and snappy blocks | 4 GiB | more than the budget; one runs at a time in the whole process |
 
 use crate::clock::wall_ms;
-use crate::runtime::blocking::blocking;
+use crate::runtime::blocking::{Lane, blocking_in};
 use crate::runtime::perturb::{Step, pause};
-use crate::shard::Shard;
 use crate::shard::file_reads::SEARCHES_MAX;
 use crate::shard::memory::Held;
 use crate::shard::storage_io::DmaCommit;
+use crate::shard::{Shard, cleaner};
 use bytes::Bytes;
 use ringlog_machine::budget::Class;
 use ringlog_machine::replica::TimestampTarget;
@@ -26,7 +26,7 @@ use ringlog_storage::reader::Found;
 use ringlog_storage::store::{PartitionIx, SearchError, Store, TimeSearch};
 use std::io::{self, ErrorKind};
 use std::rc::Rc;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 /// The default of `ringlog.budget.decompression.bytes`: two streaming attempts with the default of
 /// `max.message.bytes`, and some first attempts.
@@ -53,11 +53,12 @@ fn attempts(first_bytes: usize) -> impl Iterator<Item = DecodeLimits> {
 /// Runs an attempt on a helper thread. The largest attempts of all shards take turns, because the memory total has room
 /// for only one window of that size.
 async fn run_attempt<T: Send + 'static>(
+    lane: Lane,
     limits: DecodeLimits,
     attempt: impl FnOnce() -> T + Send + 'static,
 ) -> T {
     static LARGEST: Mutex<()> = Mutex::new(());
-    blocking(move || {
+    blocking_in(lane, move || {
         let _turn =
             (limits == DecodeLimits::MAX).then(|| LARGEST.lock().unwrap_or_else(PoisonError::into_inner));
         attempt()
@@ -89,7 +90,7 @@ pub(super) async fn validate(
         let check = move || {
             batch::check_within(&records, &rules, wall_ms(), limits.window_bytes).map(Checked::into_owned)
         };
-        let checked = run_attempt(limits, check).await;
+        let checked = run_attempt(Lane::General, limits, check).await;
         pause(Step::Check).await;
         drop(held);
         let needs_more = checked.as_ref().is_err_and(|refusal| refusal.kind == RefusalKind::OpensTooLarge);
@@ -106,12 +107,12 @@ pub(super) async fn compact(shard: &Rc<Shard>, mut pass: Box<Pass>, budget: Budg
         // Beside the window, a step holds a small batch's records, and the batch that it rewrites.
         let batch_bytes = 2 * COMPACTION_BYTES + pass.deferred_batch_bytes().unwrap_or(0);
         let _held = acquire_memory(shard, limits.window_bytes + batch_bytes).await;
-        let disk = shard.shared.data_dir.disk.clone();
+        let node = Arc::clone(&shard.shared);
         let step = move || {
-            pass.run_within(&*disk, budget, limits);
+            cleaner::work(&node, &mut pass, budget, limits);
             pass
         };
-        pass = run_attempt(limits, step).await;
+        pass = run_attempt(Lane::Read, limits, step).await;
         if pass.deferred_batch_bytes().is_none() {
             break;
         }
@@ -154,7 +155,8 @@ async fn run_search(
         // Planned last, because a plan keeps tail chunks in memory.
         let plan = plan(&shard.store());
         let (disk, segments) = (shard.shared.data_dir.disk.clone(), shard.shared.data_dir.segments.clone());
-        let found = run_attempt(limits, move || plan.run_within(&segments, &*disk, limits)).await;
+        let found =
+            run_attempt(Lane::General, limits, move || plan.run_within(&segments, &*disk, limits)).await;
         pause(Step::Read).await;
         drop((permit, held));
         let needs_more = found.as_ref().is_err_and(|failed| failed.error.kind() == ErrorKind::FileTooLarge);

@@ -1,7 +1,7 @@
 //! The shard's periodic work, and its shutdown.
 
 use super::timing::{self, Doing};
-use super::{Shard, clients, disk_share, effects, storage_io};
+use super::{Shard, cleaner, clients, disk_share, effects, storage_io};
 use crate::clock::monotonic_ms;
 use crate::runtime::busy_timer::BusyTimer;
 use crate::runtime::timer;
@@ -9,6 +9,7 @@ use crate::telemetry::replication::{NAMED_MAX, ReplicaLag};
 use futures_lite::FutureExt;
 use ringlog_machine::budget::Class;
 use ringlog_machine::connection::CloseReason;
+use ringlog_machine::io;
 use ringlog_machine::replica::{TICK_INTERVAL_MS_MAX, TIMEOUT_RESOLUTION_MS};
 use std::cmp::Reverse;
 use std::rc::Rc;
@@ -36,10 +37,12 @@ pub(super) async fn run(shard: Rc<Shard>) {
         storage_io::check_disk(&shard, now_ms, now_ms - std::mem::replace(&mut last_tick_ms, now_ms));
         shard.shared.replicas.shards_copying[shard.id]
             .store(shard.replicas().replication().is_copying(), Ordering::Relaxed);
+        publish_debts(&shard);
         shard.timers.fire(now_ms);
         if now_ms >= next_second_ms {
             next_second_ms = now_ms + SECOND_MS;
             clients::check_timeouts(&shard, now_ms);
+            cleaner::release_key_map(&shard);
             publish_gauges(&shard);
             publish_lags(&shard, now_ms);
             shard.timing.publish();
@@ -65,6 +68,11 @@ pub(super) async fn run(shard: Rc<Shard>) {
         // Readers that were woken together with this task must still see whether the tick is late.
         futures_lite::future::yield_now().await;
     }
+}
+
+fn publish_debts(shard: &Shard) {
+    let (device, replicas) = (&shard.shared.data_dir.device, shard.replicas());
+    device.set_debt(io::Class::Compaction, shard.id, replicas.cleaner().debt());
 }
 
 fn publish_gauges(shard: &Shard) {

@@ -38,7 +38,7 @@ mod transactions;
 mod waits;
 
 pub use append::{Acks, AppendOptions, Origin, Records};
-pub use cleaner::{Backlog, Cleaner, CleanerTotals, CompactionStatus};
+pub use cleaner::{Backlog, Cleaner, CleanerTotals, CompactionStatus, cpu_slice_ns};
 pub use cleaner::{CleanerLimits, CompactionEvent};
 pub use effect::{
     Ack, AppendError, AppendTiming, CoordinatorEvent, Effect, FileCheck, FileRead, LogEvent, PeerEffect,

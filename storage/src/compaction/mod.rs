@@ -35,5 +35,6 @@ mod tests;
 
 pub(crate) use filter::Filter;
 pub(crate) use input::Input;
+pub use key_map::KeyMap;
 pub use pass::{Budget, Failure, Pass, PassOptions, PassStatus};
 pub use state::CompactionState;

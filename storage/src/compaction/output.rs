@@ -13,7 +13,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
-/// The most bytes of one write. A commit of the WAL waits for the writes that reach the disk before it.
+/// The most bytes of one write.
 const WRITE_BYTES_MAX: usize = 256 << 10;
 
 pub(super) struct OutputWriter {

@@ -2,7 +2,7 @@
 
 use super::filter::{Decision, Filter, Findings};
 use super::input::{Input, InputReader};
-use super::key_map::KeyMap;
+use super::key_map::{KeyMap, Yield};
 use super::output::OutputWriter;
 use super::sweep;
 use crate::PartitionKey;
@@ -91,7 +91,7 @@ pub enum PassStatus<'a> {
     Working,
     /// [`Store::install`](crate::store::Store::install): an output is durable.
     Rewritten,
-    /// [`Store::end_pass`](crate::store::Store::end_pass). The pass holds no file and no key map any more.
+    /// [`Store::end_pass`](crate::store::Store::end_pass). The pass holds no file any more.
     Ended(Result<(), &'a Failure>),
 }
 
@@ -127,6 +127,7 @@ pub struct Pass {
     pub(crate) first_segment: i64,
     read_bytes: u64,
     written_bytes: u64,
+    yield_cpu: Option<Yield>,
 }
 
 impl Pass {
@@ -161,6 +162,7 @@ impl Pass {
             first_segment: 0,
             read_bytes: 0,
             written_bytes: 0,
+            yield_cpu: None,
         }
     }
 
@@ -220,6 +222,20 @@ impl Pass {
         segment
     }
 
+    /// The next steps call this function for each batch, and for each page of a new key map.
+    pub fn set_yield(&mut self, yield_cpu: Option<Yield>) {
+        self.yield_cpu = yield_cpu;
+    }
+
+    fn yield_cpu(&mut self) {
+        self.yield_cpu.iter_mut().for_each(|yield_cpu| yield_cpu());
+    }
+
+    /// The key map, before the first step and after the last. The caller can move it from one pass to the next.
+    pub fn unused_key_map(&mut self) -> Option<&mut KeyMap> {
+        matches!(self.phase, Phase::Start | Phase::Ended(_)).then_some(&mut self.filter.map)
+    }
+
     /// Takes one step. Blocking.
     pub fn run(&mut self, disk: &dyn Disk, budget: Budget) {
         self.run_within(disk, budget, DecodeLimits::MAX);
@@ -247,7 +263,7 @@ impl Pass {
         };
         self.phase = next.unwrap_or_else(|failure| Phase::Ended(Err(failure)));
         if let Phase::Ended(_) = self.phase {
-            (self.filter.map, self.reader) = (KeyMap::default(), None);
+            self.reader = None;
             for path in self.uninstalled.take().iter().flat_map(|id| id.files(&self.key)) {
                 // If this fails, the next recovery removes the file.
                 let _ = remove_if_there(disk, &path);
@@ -269,12 +285,12 @@ impl Pass {
             }
         })?;
         let PassOptions { map_bytes, map_load_factor, .. } = self.options;
-        self.filter.map =
-            KeyMap::new(self.filter.mapped.clone(), map_bytes, map_load_factor).map_err(|error| {
-                Failure::Other(format!(
-                    "cannot allocate the key map: {error}; lower log.cleaner.dedupe.buffer.size"
-                ))
-            })?;
+        let Filter { map, mapped, .. } = &mut self.filter;
+        map.reset(mapped.clone(), map_bytes, map_load_factor, self.yield_cpu.as_mut()).map_err(|error| {
+            Failure::Other(format!(
+                "cannot allocate the key map: {error}; lower log.cleaner.dedupe.buffer.size"
+            ))
+        })?;
         Ok(if self.filter.mapped.is_empty() { self.end_mapping() } else { Phase::Map })
     }
 
@@ -296,6 +312,7 @@ impl Pass {
     fn map(&mut self, disk: &dyn Disk, budget: Budget) -> Result<Phase, Failure> {
         let mut reader = self.read(disk, budget)?;
         while let Some((info, batch)) = reader.next_batch()? {
+            self.yield_cpu();
             if self.filter.map_batch(&info, batch).is_err() {
                 reader.put_back(&info);
                 break;
@@ -352,6 +369,7 @@ impl Pass {
     fn probe(&mut self, disk: &dyn Disk, budget: Budget, before: Findings) -> Result<Phase, Failure> {
         let mut reader = self.read(disk, budget)?;
         while let Some((info, batch)) = reader.next_batch()? {
+            self.yield_cpu();
             let Ok(decision) = self.filter.decide(&info, batch) else {
                 reader.put_back(&info);
                 break;
@@ -378,6 +396,7 @@ impl Pass {
     ) -> Result<Phase, Failure> {
         let (mut reader, bytes_before) = (self.read(disk, budget)?, output.bytes());
         while let Some((info, batch)) = reader.next_batch()? {
+            self.yield_cpu();
             let mut push = |head: &[u8], rest: &[u8]| {
                 let has_room = output.bytes() + (head.len() + rest.len()) as u64 <= budget.output_bytes;
                 if has_room { output.push(head, rest) } else { Err(Failure::NoSpace) }

@@ -332,3 +332,24 @@ fn a_timestamp_search_finds_only_kept_records() {
         assert_eq!(guesses.find_map(|guess| found(store.search_max_timestamp(log.ix, guess, 7))), Some(5));
     });
 }
+
+#[test]
+fn a_pass_yields_for_every_batch_and_lends_its_key_map_only_while_it_is_unused() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = FaultyDisk::new(directory.path());
+    let mut log = Log::open(&disk);
+    (0..5).for_each(|_| log.append(Codec::None, &[(1, "value")]));
+    let store = &mut log.life.store;
+    let mut pass = store.begin_pass(log.ix, PassOptions { end_offset: 5, ..log.options });
+    let (sender, yields) = std::sync::mpsc::channel();
+    pass.set_yield(Some(Box::new(move || sender.send(()).unwrap())));
+    assert!(pass.unused_key_map().is_some());
+    while pass.status() == PassStatus::Working {
+        pass.run(&disk, log.budget);
+        assert!(pass.unused_key_map().is_none());
+    }
+    assert_eq!(yields.try_iter().count(), 1 + 2 * 5, "the map has one page, and each batch is read twice");
+    assert!(store.install(log.ix, &mut pass));
+    pass.run(&disk, log.budget);
+    assert!(pass.unused_key_map().is_some());
+}

@@ -6,11 +6,13 @@
 //!
 //! [`ringlog_storage::compaction`] rewrites the segments, and `machine/partition/purge.rs` protects the followers.
 
+mod debt;
 mod limits;
 mod policy;
 mod running;
 mod status;
 
+pub use debt::cpu_slice_ns;
 pub use limits::CleanerLimits;
 pub use policy::Backlog;
 pub use status::CompactionStatus;
@@ -19,7 +21,9 @@ use super::effect::Outbox;
 use super::logs::Logs;
 use super::{Effect, Host, LogEvent, Partition, PartitionTable, Time, Until};
 use crate::config::{CleanerConfig, CompactionConfig};
+use crate::io::Debt;
 use crate::limits::MESSAGE_BYTES_MAX;
+use debt::Growth;
 use ringlog_storage::compaction::mutant::{self, Mutant};
 use ringlog_storage::compaction::{Failure, Pass, PassOptions, PassStatus};
 use ringlog_storage::store::PartitionIx;
@@ -110,6 +114,7 @@ pub struct Cleaner {
     running: Option<Running>,
     unfinished: BTreeMap<PartitionIx, Unfinished>,
     totals: CleanerTotals,
+    growth: Growth,
 }
 
 impl Cleaner {
@@ -128,6 +133,11 @@ impl Cleaner {
 
     pub fn totals(&self) -> CleanerTotals {
         self.totals
+    }
+
+    /// How far the cleaner has fallen behind the producers.
+    pub fn debt(&self) -> Debt {
+        if self.is_idle() { Debt::NONE } else { self.growth.debt }
     }
 
     /// Why a log's last pass has failed, if it has.
@@ -161,7 +171,7 @@ impl Cleaner {
         (self.scanned_ms, self.rescans_soon) = (cx.now.ms(), false);
         self.unfinished
             .retain(|ix, _| cx.table.get(*ix).is_some_and(|partition| partition.compaction.is_some()));
-        let mut due = Vec::new();
+        let (mut due, mut due_bytes) = (Vec::new(), 0);
         for partition in cx.table.partitions() {
             let (ix, wall_ms) = (partition.ix, cx.now.wall_ms);
             let Some((config, backlog)) = partition.compaction.zip(backlog(cx.logs, partition, wall_ms))
@@ -176,10 +186,14 @@ impl Cleaner {
             }
             // A rolled segment can be compacted as soon as it is sealed.
             self.rescans_soon |= cx.logs.store.is_sealing(ix);
+            if backlog.is_due(&config) && self.failure(ix).is_none() {
+                due_bytes += backlog.dirty_bytes;
+            }
             if self.is_idle() && self.plan(cx, ix).is_some() {
                 due.push((backlog.dirty_ratio(), ix));
             }
         }
+        self.growth.observe(due_bytes);
         due.sort_by(|a, b| b.0.total_cmp(&a.0));
         self.queue.extend(due.into_iter().map(|(_, ix)| ix));
     }
@@ -228,7 +242,9 @@ impl Cleaner {
         if self.running.is_none() && cx.now.ms() >= self.next_turn_ms {
             self.begin_next(cx);
         }
-        if let Some(pass) = self.running.as_mut().and_then(|running| running.advance(cx, &self.config)) {
+        let debt = self.debt();
+        if let Some(pass) = self.running.as_mut().and_then(|running| running.advance(cx, &self.config, debt))
+        {
             self.end(cx, &pass);
         }
     }
@@ -264,14 +280,11 @@ impl Cleaner {
             batch_bytes_max: MESSAGE_BYTES_MAX as usize,
         };
         let Logs { store, replication, actions } = &mut *cx.logs;
-        let (state, end) = (store.compaction_state(ix), store.end_offset(ix));
-        if plan.purge_offset > state.purge_offset {
+        if plan.purge_offset > store.compaction_state(ix).purge_offset {
             replication.announce_purge_offset(ix, plan.purge_offset, actions);
         }
-        let dirty_offsets = end - state.clean_offset.max(store.start_offset(ix));
-        let outrun_offset = end.saturating_add(dirty_offsets + 1);
         let pass = store.begin_pass(ix, options).keeping_tombstones_from(plan.tombstones_kept_from);
-        self.running = Some(Running::new(ix, pass, outrun_offset, cx.now.monotonic_ns));
+        self.running = Some(Running::new(ix, pass, cx.now.monotonic_ns));
     }
 
     /// An [`Effect::Clean`] is done.

@@ -1,16 +1,13 @@
-//! Drives one pass: paces its steps, keeps it within the free disk space, and installs its outputs.
+//! Drives one pass: keeps it within the rate limit and the free disk space, and installs its outputs.
 
 use super::Context;
 use crate::config::CleanerConfig;
+use crate::io::Debt;
 use crate::replica::{Effect, Host};
 use ringlog_storage::compaction::{Budget, Pass, PassStatus};
 use ringlog_storage::store::PartitionIx;
 
-/// While producers write, the steps take one part in this many of the time.
-const BUSY_TIME_PARTS: u64 = 2;
-/// A pause may end this much late. The next steps make up for it.
-const TIMER_SLACK_NS: u64 = 5_000_000;
-/// How many times larger a step is while the pass does not yield.
+/// How many times larger a step is on an idle disk, or at full debt.
 const FULL_SPEED_PIECES: usize = 8;
 /// A wait for the rate limit or for disk space is evaluated again after this time.
 const RECHECK_NS: u64 = 100_000_000;
@@ -21,27 +18,15 @@ pub(super) struct Running {
     pub ix: PartitionIx,
     /// `None` while a worker has it.
     pass: Option<Box<Pass>>,
-    /// If the log reaches this end offset, it grows faster than the pass cleans it, and the pass stops yielding.
-    outrun_offset: i64,
     pub began_ns: u64,
-    /// When the current step began, if it yields to producers.
-    yielding_since_ns: Option<u64>,
     resume_ns: u64,
     /// The bytes read and written.
     pub io_bytes: (u64, u64),
 }
 
 impl Running {
-    pub fn new(ix: PartitionIx, pass: Pass, outrun_offset: i64, now_ns: u64) -> Running {
-        Running {
-            ix,
-            pass: Some(Box::new(pass)),
-            outrun_offset,
-            began_ns: now_ns,
-            yielding_since_ns: None,
-            resume_ns: now_ns,
-            io_bytes: (0, 0),
-        }
+    pub fn new(ix: PartitionIx, pass: Pass, now_ns: u64) -> Running {
+        Running { ix, pass: Some(Box::new(pass)), began_ns: now_ns, resume_ns: now_ns, io_bytes: (0, 0) }
     }
 
     /// An output that waits for a checkpoint needs no timer: the checkpoint's last job is an input.
@@ -63,17 +48,17 @@ impl Running {
         self.io_bytes = (self.io_bytes.0 + read, self.io_bytes.1 + written);
         cx.host.take_disk_headroom(written);
         cx.host.with_cleaner_limits(|limits| limits.charge(now_ns, read + written, config.bytes_per_s));
-        if let Some(since_ns) = self.yielding_since_ns {
-            let due_ns = self.resume_ns.max(since_ns.saturating_sub(TIMER_SLACK_NS));
-            self.resume_ns = due_ns + BUSY_TIME_PARTS * now_ns.saturating_sub(since_ns);
-            cx.out.push(Effect::Reschedule);
-        }
         assert!(self.pass.replace(pass).is_none(), "one step runs at a time");
         (read, written)
     }
 
     /// Does what is due. Returns the pass once it has ended.
-    pub fn advance<H: Host>(&mut self, cx: &mut Context<'_, H>, config: &CleanerConfig) -> Option<Box<Pass>> {
+    pub fn advance<H: Host>(
+        &mut self,
+        cx: &mut Context<'_, H>,
+        config: &CleanerConfig,
+        debt: Debt,
+    ) -> Option<Box<Pass>> {
         let pass = self.pass.as_mut()?;
         let is_wanted = config.passes_max > 0 && cx.cleanable(self.ix).is_some();
         if !(is_wanted && cx.logs.store.revalidate(self.ix, pass)) {
@@ -88,13 +73,13 @@ impl Running {
         }
         match pass.status() {
             PassStatus::Ended(_) => return self.pass.take(),
-            PassStatus::Working if cx.now.monotonic_ns >= self.resume_ns => self.step(cx, config),
+            PassStatus::Working if cx.now.monotonic_ns >= self.resume_ns => self.step(cx, config, debt),
             PassStatus::Working | PassStatus::Rewritten => {}
         }
         None
     }
 
-    fn step<H: Host>(&mut self, cx: &mut Context<'_, H>, config: &CleanerConfig) {
+    fn step<H: Host>(&mut self, cx: &mut Context<'_, H>, config: &CleanerConfig, debt: Debt) {
         let (now_ns, store) = (cx.now.monotonic_ns, &mut cx.logs.store);
         let mut wait_ns =
             cx.host.with_cleaner_limits(|limits| limits.charge(now_ns, 0, config.bytes_per_s)).unwrap_or(0);
@@ -111,9 +96,8 @@ impl Running {
             (self.pass, self.resume_ns) = (Some(pass), now_ns + wait_ns.min(RECHECK_NS));
             return cx.out.push(Effect::Reschedule);
         }
-        let yields = cx.host.is_disk_busy(cx.now) && store.end_offset(self.ix) < self.outrun_offset;
-        self.yielding_since_ns = yields.then_some(now_ns);
-        let piece_bytes = config.piece_bytes * if yields { 1 } else { FULL_SPEED_PIECES };
+        let speed = if cx.host.is_disk_busy(cx.now) { debt.ratio() } else { 1.0 };
+        let piece_bytes = config.piece_bytes * ((FULL_SPEED_PIECES as f64 * speed) as usize).max(1);
         let piece_bytes = piece_bytes.min((config.bytes_per_s / 10.0) as usize);
         cx.out.push(Effect::Clean(pass, Budget { piece_bytes, output_bytes }));
     }
