@@ -100,6 +100,13 @@ impl Device {
         }
     }
 
+    /// Counts background bytes that a commit has just written, without a turn of their own.
+    pub fn record(&self, class: Class, bytes: u64, now_ns: u64) {
+        let counters = &self.classes[class as usize];
+        counters.bytes.fetch_add(bytes, Relaxed);
+        counters.finished_ns.fetch_max(now_ns, Relaxed);
+    }
+
     /// Whether foreground I/O is active.
     pub fn is_busy(&self) -> bool {
         let since_ns = monotonic_ns().saturating_sub(IDLE_AFTER_NS);

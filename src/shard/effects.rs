@@ -90,6 +90,10 @@ fn drain(shard: &Rc<Shard>, now: Time) {
         shard.counters().produce_bytes.add(bytes);
         shard.counters().produce_records.add(records);
     }
+    let copied_bytes = shard.driver.machine.borrow_mut().replicas.take_copied_bytes();
+    if copied_bytes > 0 {
+        shard.shared.data_dir.device.record(Class::Copy, copied_bytes, now.monotonic_ns);
+    }
     let store = shard.store();
     let debt = if store.has_jobs_out() { store.flush_debt() } else { Debt::NONE };
     shard.shared.data_dir.device.set_debt(Class::Flush, shard.id, debt);

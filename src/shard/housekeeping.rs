@@ -73,6 +73,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
 fn publish_debts(shard: &Shard) {
     let (device, replicas) = (&shard.shared.data_dir.device, shard.replicas());
     device.set_debt(io::Class::Compaction, shard.id, replicas.cleaner().debt());
+    device.set_debt(io::Class::Copy, shard.id, replicas.replication().copy_debt());
 }
 
 fn publish_gauges(shard: &Shard) {

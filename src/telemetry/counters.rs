@@ -78,7 +78,7 @@ shard_counters! {
     direct_write_bytes: Counter = "Bytes written straight to segments instead of the write-ahead log.",
     segments_reused: Counter = "Segments that overwrite the file of an expired one instead of allocating a new file.",
     replica_copy_bytes: Counter = "Bytes sent or received under the adaptive throttle, for replicas that are out of sync.",
-    replica_copy_limit_bytes_per_second: Gauge = "The rate to which the adaptive throttle holds copies, beyond 1.5 times their partitions' ingest; 0 while it holds none back.",
+    replica_copy_limit_bytes_per_second: Gauge = "The rate to which the adaptive throttle holds copies; 0 while it holds none back.",
 }
 
 fn encode_family(

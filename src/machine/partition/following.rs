@@ -53,7 +53,7 @@ pub(super) struct Following {
     has_mark: bool,
     /// Where the leader is told, or will be, that the log starts.
     told_start: i64,
-    /// Records that wait for the log's last block, or for room on the disk.
+    /// Records that wait for the log's last block, for room on the disk, or for their turn as a copy.
     held: VecDeque<(Mark, Bytes)>,
 }
 
@@ -98,6 +98,10 @@ impl Following {
         !self.held.is_empty()
     }
 
+    pub fn held_bytes(&self) -> u64 {
+        self.held.iter().map(|(_, records)| records.len() as u64).sum()
+    }
+
     /// Nothing that came counts any more, nor what was asked for. That the log is to begin anew stays true.
     pub fn begin_again(&mut self) {
         let (anew, is_urgent) = (self.anew, self.is_urgent);
@@ -113,8 +117,7 @@ impl Replication {
             link.leave(slot);
             self.talkative.insert(following.leader);
         }
-        let lost: u64 = following.held.iter().map(|(_, records)| records.len() as u64).sum();
-        link.taken += lost;
+        link.taken += following.held_bytes();
         link.parts.remove(&ix);
         if link.parts.is_empty() {
             self.links.remove(&following.leader);
@@ -275,12 +278,13 @@ impl Replication {
             && !waits(store, following.anew.is_some())
         {
             let (start, end) = (store.start_offset(ix), store.end_offset(ix));
+            let is_copy = self.pacing.receives_copy(following, end);
+            if is_copy && self.pacing.must_hold(ix, self.intake.copied_bytes) {
+                break;
+            }
             let (next, begins) = (following.anew.unwrap_or(end), following.anew.is_some() || start == end);
             let batch = batch::stored(&records[appended..]).ok();
-            // This log may have some of the batches that the leader has replaced with one filler.
-            let overlap =
-                batch.as_ref().map(|batch| batch.info).filter(|info| info.is_filler() && info.contains(next));
-            let filler = overlap.map(|info| batch::filler(next..info.last_offset() + 1, info.leader_epoch));
+            let filler = batch.as_ref().and_then(|batch| rest_of_filler(&batch.info, next));
             let batch = filler.as_ref().map_or(batch, |filler| batch::stored(filler).ok());
             let batch = batch.filter(|batch| comes_next(&batch.info, next, begins, following.epoch));
             let Some(batch) = batch else {
@@ -316,7 +320,7 @@ impl Replication {
             if following.leader.lane == Lane::CatchUp {
                 let (bytes, end) = (size as u64, store.end_offset(ix));
                 following.offset_bytes = bytes.div_ceil(end.abs_diff(stored.base_offset).max(1));
-                self.pacing.note_received(following, link, (bytes, end), self.settings.window_bytes);
+                self.pacing.received.charge(if is_copy { bytes } else { 0 });
             }
             if early {
                 link.ends.insert(slot, store.async_end_offset(ix));
@@ -542,6 +546,12 @@ impl Replication {
 
 fn log<B: CommitBuffer>(store: &Store<B>, ix: PartitionIx) -> Log<'_> {
     Log { start: store.start_offset(ix), end: store.end_offset(ix), epochs: store.epochs(ix) }
+}
+
+/// The part of a filler from `offset` on. This log may have some of the batches that the leader has replaced with it.
+fn rest_of_filler(info: &BatchInfo, offset: i64) -> Option<[u8; batch::HEADER_BYTES]> {
+    (info.is_filler() && info.contains(offset))
+        .then(|| batch::filler(offset..info.last_offset() + 1, info.leader_epoch))
 }
 
 /// Whether a batch is the next one of a log that goes on at this offset, or `begins` with whatever batch holds it. The checksum

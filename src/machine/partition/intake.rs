@@ -20,7 +20,9 @@ pub(super) struct Intake {
     unwritten: VecDeque<(Lsn, Lane, u64)>,
     unwritten_bytes: u64,
     /// Those of them that replicas out of sync have copied.
-    copied_bytes: u64,
+    pub copied_bytes: u64,
+    /// Copied bytes that have become durable, until the host takes the count.
+    durable_copied_bytes: u64,
     /// Bytes that replicas out of sync may take until the next look.
     allowed: u64,
     looked_ms: u64,
@@ -35,6 +37,7 @@ impl Intake {
             unwritten: VecDeque::new(),
             unwritten_bytes: 0,
             copied_bytes: 0,
+            durable_copied_bytes: 0,
             allowed: bytes_per_s,
             looked_ms: 0,
             held_back: BTreeSet::new(),
@@ -65,7 +68,10 @@ impl Intake {
         let before = self.unwritten.len();
         while let Some((_, lane, bytes)) = self.unwritten.pop_front_if(|(lsn, ..)| *lsn <= durable) {
             self.unwritten_bytes -= bytes;
-            self.copied_bytes -= if lane == Lane::CatchUp { bytes } else { 0 };
+            if lane == Lane::CatchUp {
+                self.copied_bytes -= bytes;
+                self.durable_copied_bytes += bytes;
+            }
         }
         self.unwritten.len() < before
     }
@@ -92,26 +98,34 @@ impl Replication {
         self.links.iter().any(|(leader, link)| leader.lane == Lane::CatchUp && !link.slots.is_empty())
     }
 
+    /// The bytes of replicas out of sync that have become durable since the last call.
+    #[inline]
+    pub(crate) fn take_copied_bytes(&mut self) -> u64 {
+        std::mem::take(&mut self.intake.durable_copied_bytes)
+    }
+
+    pub(super) fn note_durable(&mut self, durable: Lsn) {
+        if self.intake.note_durable(durable) {
+            self.talkative.append(&mut self.intake.held_back);
+        }
+    }
+
     /// Says to leaders what came together. The disk has everything up to this frame.
     pub(super) fn ask_leaders(&mut self, durable: Lsn, out: &mut Actions) {
+        self.note_durable(durable);
         let Replication { intake, links, settings, talkative, pacing, .. } = self;
-        if intake.note_durable(durable) {
-            talkative.append(&mut intake.held_back);
-        }
         let untold = |leader: Leader| links.get(&leader).map(|link| (link.untold(), leader));
         let mut leaders: Vec<_> = std::mem::take(talkative).into_iter().filter_map(untold).collect();
         // Those of whom least was taken come first: what they leave of their shares goes to the others.
         leaders.sort_unstable();
         let mut sharing = leaders.iter().filter(|(_, leader)| leader.lane == Lane::CatchUp).count() as u64;
         let (most, mut room) = intake.room(settings);
+        if pacing.held_bytes > settings.all_windows_bytes {
+            room = 0;
+        }
         for (untold, leader) in leaders {
             let link = links.get_mut(&leader).expect("looked at above");
-            let allowed = if leader.lane == Lane::Tail {
-                most
-            } else {
-                link.unpaid = pacing.received.pay(link.unpaid.min(untold), sharing);
-                (room / sharing).min(untold - link.unpaid)
-            };
+            let allowed = if leader.lane == Lane::Tail { most } else { room / sharing };
             let asks = link.say(settings.window_bytes / TOLD_PART, allowed);
             if leader.lane == Lane::CatchUp {
                 let told = untold - link.untold();

@@ -376,6 +376,9 @@ impl Replication {
             ReadPlan::Cold(read) => {
                 (known.is_reading, source.is_reading) = (true, true);
                 (source.read_traffic, source.is_reading_copy) = (traffic, is_copy);
+                if !is_copy {
+                    self.pacing.note_urgent_read();
+                }
                 out.push(Action::ReadFile {
                     to: number,
                     head,

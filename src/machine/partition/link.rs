@@ -20,8 +20,6 @@ pub(super) struct Link {
     pub starts: BTreeMap<u64, i64>,
     pub taken: u64,
     told_taken: u64,
-    /// Bytes of `taken` that are acknowledged only once the copy rate has paid for them.
-    pub unpaid: u64,
 }
 
 impl Link {

@@ -35,7 +35,7 @@
 //! | `leadership` | who is in sync with a led partition, and its watermarks |
 //! | `following`, `link`, `intake` | what leaders are asked for, what comes of it, and how much is taken at a time |
 //! | `throttle`, `throttle_settings`, `quota` | replication throttles: which replicas wait, and the broker's token buckets |
-//! | `copy_rate`, `pacing` | the adaptive throttle: a rate from producers' latency, and how copies keep to it |
+//! | `pacing` | the adaptive throttle: copies move a piece at a time while producers write |
 //! | `parting` | where a follower's log and its leader's part |
 //! | `repair` | records that cannot be read any more |
 //! | `purge` | followers that may have missed tombstones which compaction has removed |
@@ -47,7 +47,6 @@
 mod action;
 #[doc(hidden)]
 pub mod compat;
-mod copy_rate;
 #[cfg(test)]
 mod fixture;
 mod following;

@@ -1,146 +1,165 @@
-//! Keeps a shard's copies to the broker's [copy rate](super::copy_rate), plus 1.5 times the ingest of the copied partitions.
+//! Paces copies while producers write to the broker. A *copy* is the backlog of a replica that is out of sync.
 //!
-//! A *copy* is the backlog of a replica that is out of sync. Each side paces it by its own producers' latency:
+//! Each side keeps one piece in flight, so completions set the speed:
 //!
-//! - A leader sends copies in turn while it has credit, and after all other records of their connection.
-//! - A follower appends them at once, but acknowledges them only as credit arrives. That closes the leader's window.
+//! - A leader sends a follower the next piece once the last one is acknowledged, after all other records of the connection.
+//! - A follower appends the next piece once the last one is durable. It holds the rest, which closes the leader's window.
+//!
+//! More pieces are in flight if that is slower than a [`MinimumRate`], so a copy always gains on its leader.
 //!
 //! Partitions under min ISR are never paced. Nor is a replica that has nearly caught up: the high watermark may wait for it.
 
-use super::action::Actions;
-use super::copy_rate::{INTERVAL_MS, Latencies, Usage};
+use super::action::{Actions, Lane};
 use super::following::Following;
-use super::link::Link;
 use super::quota::Quotas;
 use super::replication::{Place, Replication};
 use super::source::Slot;
+use crate::io::Debt;
 use ringlog_storage::store::{PartitionIx, Store};
-use ringlog_storage::wal::Lsn;
 use ringlog_storage::wal::writer::CommitBuffer;
 use std::collections::VecDeque;
 
-/// The time between two refills while copies wait for credit.
+/// The size of a piece. Producers' records wait for one piece on the network and at the follower's disk.
+const PIECE_BYTES: u64 = 256 << 10;
+/// The minimum rate without ingest.
+const PIECES_PER_S_MIN: u64 = 64;
+/// Pacing ends this long after the last write of a producer.
+const IDLE_MS: u64 = 1_000;
+/// The time between two reports to the broker.
+const INTERVAL_MS: u64 = 100;
+/// The time between two refills while copies wait.
 const REFILL_MS: u64 = 5;
 /// Unused credit is kept for this long. More would be spent in a burst.
 const BURST_MS: u64 = 25;
-/// The most bytes of a paced copy that are sent at once. Producers' records wait for one piece at the follower's disk.
-/// A piece must be large enough for a direct write: smaller ones are written twice, and make the follower's WAL grow.
-const PIECE_BYTES: usize = 512 << 10;
+/// A lead over the minimum rate counts for this long, so that a short stall causes no burst.
+const LEAD_MS: u64 = 250;
 /// Copies leave this part of a connection's window to its other partitions.
 const RESERVED_PART: u64 = 4;
 /// Bounds the ingest of one interval, which a follower estimates from offsets that its leader sends.
 const INGEST_BYTES_MAX: u64 = 1 << 36;
 
-/// The token bucket of one direction.
+/// The lowest rate of one direction: [`PIECES_PER_S_MIN`] plus 1.5 times the ingest of the copied partitions.
 #[derive(Debug, Default)]
-pub(super) struct Allowance {
-    /// None without a limit. Negative when overdrawn, because batches are never split.
-    credit: Option<i64>,
+pub(super) struct MinimumRate {
+    /// The bytes by which copies are behind that rate, or ahead of it if negative.
+    credit: i64,
     /// Bytes produced to the copied partitions since the last report...
     ingest_bytes: u64,
     /// ... and their moving average, in bytes a second.
     ingest_per_s: u64,
     copied_bytes: u64,
-    was_limited: bool,
 }
 
-impl Allowance {
+impl MinimumRate {
     pub fn note_ingest(&mut self, bytes: u64) {
         self.ingest_bytes = self.ingest_bytes.saturating_add(bytes).min(INGEST_BYTES_MAX);
     }
 
     pub fn charge(&mut self, bytes: u64) {
         self.copied_bytes += bytes;
-        self.credit = self.credit.map(|credit| credit.saturating_sub_unsigned(bytes));
+        self.credit = self.credit.saturating_sub_unsigned(bytes);
     }
 
-    /// Pays for as much of `wanted` as one of so many equal shares of the credit covers. Returns the rest.
-    pub fn pay(&mut self, wanted: u64, shares: u64) -> u64 {
-        let paid = self.credit.map_or(wanted, |credit| wanted.min(credit.max(0).unsigned_abs() / shares));
-        self.charge(paid);
-        self.was_limited |= paid < wanted;
-        wanted - paid
+    fn refill(&mut self, rate: u64, elapsed_ms: u64) {
+        let bytes = |ms: u64| ((rate + self.ingest_per_s * 3 / 2) * ms / 1_000).cast_signed();
+        self.credit = (self.credit + bytes(elapsed_ms.min(BURST_MS))).clamp(-bytes(LEAD_MS), bytes(BURST_MS));
     }
 
-    fn refill(&mut self, rate: Option<u64>, elapsed_ms: u64) {
-        self.credit = rate.map(|rate| {
-            let bytes = |ms: u64| ((rate + self.ingest_per_s * 3 / 2) * ms / 1_000).cast_signed();
-            (self.credit.unwrap_or(0) + bytes(elapsed_ms.min(BURST_MS))).min(bytes(BURST_MS))
-        });
-    }
-
-    fn report(&mut self, elapsed_ms: u64, usage: &mut Usage) {
+    /// Ends an interval, and returns the bytes that were copied in it.
+    fn report(&mut self, elapsed_ms: u64) -> u64 {
         let ingest_per_s = std::mem::take(&mut self.ingest_bytes) * 1_000 / elapsed_ms;
         self.ingest_per_s = (3 * self.ingest_per_s + ingest_per_s) / 4;
-        usage.copied_bytes += std::mem::take(&mut self.copied_bytes);
-        usage.was_limited |= std::mem::take(&mut self.was_limited);
+        std::mem::take(&mut self.copied_bytes)
     }
 }
 
 /// The pacing state of a shard.
 #[derive(Debug, Default)]
 pub(super) struct Pacing {
-    /// This shard's part of the copy rate, in bytes a second; none for no limit.
-    rate: Option<u64>,
-    pub sent: Allowance,
-    pub received: Allowance,
+    /// The size of a piece; none while copies are not paced.
+    piece: Option<u64>,
+    pub sent: MinimumRate,
+    pub received: MinimumRate,
     /// The followers' connections that have copies queued, in turn.
     turns: VecDeque<u64>,
-    latencies: Latencies,
-    /// The WAL frames that in-sync followers have appended and that are not durable, with the time of each append.
-    unwritten: VecDeque<(Lsn, u64)>,
+    /// The followed partitions that hold records until the last piece is durable, in turn, and the size of those records.
+    holding: VecDeque<PartitionIx>,
+    pub held_bytes: u64,
     refilled_ms: u64,
     reported_ms: u64,
-    /// These describe the last report.
+    /// Reads for followers have debt until this time.
+    urgent_until_ms: u64,
+    /// These describe the time since the last report...
+    has_producers: bool,
+    has_waited: bool,
+    /// ... and these the interval before it.
     was_copying: bool,
-    was_limited: bool,
+    limited_rate: Option<u64>,
     copied_bytes_total: u64,
 }
 
 impl Pacing {
     /// The most bytes to send of a copy at once.
     pub fn piece_bytes(&self) -> usize {
-        if self.rate.is_some() { PIECE_BYTES } else { usize::MAX }
+        self.piece.map_or(usize::MAX, |bytes| bytes as usize)
     }
 
-    /// A replica out of sync has appended a batch of so many bytes, and its log now ends at `end`.
-    pub fn note_received(
-        &self,
-        following: &Following,
-        link: &mut Link,
-        (bytes, end): (u64, i64),
-        window: u64,
-    ) {
-        let lacking_bytes = following.lacks(end).saturating_mul(following.offset_bytes);
+    /// A file is read for a follower that producers wait for.
+    pub fn note_urgent_read(&mut self) {
+        self.urgent_until_ms = self.refilled_ms + 2 * INTERVAL_MS;
+    }
+
+    /// Whether the next batch is a copy, for a follower whose log ends at `end`.
+    pub fn receives_copy(&self, following: &Following, end: i64) -> bool {
         // The leader's high watermark may wait for a follower that is under a second behind.
-        let is_far_behind = lacking_bytes > window + self.received.ingest_per_s;
-        if following.is_urgent {
-            // It needs the whole window.
-            link.unpaid = 0;
-        } else if is_far_behind {
-            link.unpaid += bytes;
+        following.leader.lane == Lane::CatchUp
+            && !following.is_urgent
+            && following.lacks(end).saturating_mul(following.offset_bytes) > self.received.ingest_per_s
+    }
+
+    fn may_append(&self, unwritten_bytes: u64) -> bool {
+        self.piece.is_none_or(|piece| unwritten_bytes < piece || self.received.credit > 0)
+    }
+
+    /// Whether a partition must hold its copy, while so many copied bytes are not durable. It is then resumed later.
+    pub fn must_hold(&mut self, ix: PartitionIx, unwritten_bytes: u64) -> bool {
+        let must_hold = !self.may_append(unwritten_bytes);
+        if must_hold && !self.holding.contains(&ix) {
+            self.holding.push_back(ix);
         }
+        self.has_waited |= must_hold;
+        must_hold
     }
 }
 
 impl Replication {
-    /// A producer's batch was acknowledged after this time.
+    /// A leader or an in-sync follower has appended records.
     #[inline]
-    pub(crate) fn note_latency(&mut self, ns: u64) {
-        self.pacing.latencies.record(ns / 1_000);
+    pub(crate) fn note_producer_write(&mut self) {
+        self.pacing.has_producers = true;
     }
 
-    /// An in-sync follower has appended this frame. Producers wait for that write too.
-    pub(crate) fn note_follower_write(&mut self, now_ns: u64, lsn: Lsn) {
-        self.pacing.unwritten.push_back((lsn, now_ns));
-    }
-
-    /// The WAL is durable up to this frame.
-    #[inline]
-    pub(crate) fn note_commit(&mut self, now_ns: u64, durable: Lsn) {
-        while let Some((_, began_ns)) = self.pacing.unwritten.pop_front_if(|(lsn, _)| *lsn <= durable) {
-            self.note_latency(now_ns.saturating_sub(began_ns));
+    /// Appends the next piece of the held copies, if the last one is durable.
+    pub(crate) fn resume_copies<B: CommitBuffer>(
+        &mut self,
+        store: &mut Store<B>,
+        wall_ms: i64,
+        out: &mut Actions,
+    ) {
+        if self.pacing.holding.is_empty() {
+            return;
         }
+        self.note_durable(store.wal().durable());
+        while self.pacing.may_append(self.intake.copied_bytes)
+            && let Some(ix) = self.pacing.holding.pop_front()
+        {
+            self.go_on(ix, store, wall_ms, out);
+        }
+        let held_bytes = |ix| match self.replicas.get(ix).map(|replica| &replica.place) {
+            Some(Place::Following(following)) => following.held_bytes(),
+            _ => 0,
+        };
+        self.pacing.held_bytes = self.pacing.holding.iter().map(held_bytes).sum();
     }
 
     /// A led partition has grown by so many bytes.
@@ -169,37 +188,58 @@ impl Replication {
         now_ms >= self.pacing.reported_ms + INTERVAL_MS
     }
 
-    /// Reports latencies and copies to the broker, and takes this shard's new rate.
+    /// Reports this shard's producers to the broker, and learns whether any shard has some.
     pub(crate) fn report_copies(&mut self, now_ms: u64, quotas: &mut Quotas) {
         let pacing = &mut self.pacing;
+        if std::mem::take(&mut pacing.has_producers) {
+            quotas.paced_until_ms = now_ms + IDLE_MS;
+        }
+        let piece = (self.settings.window_bytes / RESERVED_PART).clamp(1, PIECE_BYTES);
+        pacing.piece = (now_ms < quotas.paced_until_ms).then_some(piece);
         let elapsed_ms = now_ms - std::mem::replace(&mut pacing.reported_ms, now_ms);
-        let mut usage = Usage { latencies: std::mem::take(&mut pacing.latencies), ..Usage::default() };
-        pacing.sent.report(elapsed_ms, &mut usage);
-        pacing.received.report(elapsed_ms, &mut usage);
-        pacing.rate = quotas.copies.report(now_ms, &usage, pacing.was_copying);
-        (pacing.was_copying, pacing.was_limited) = (usage.is_copying(), usage.was_limited);
-        pacing.copied_bytes_total += usage.copied_bytes;
+        let bytes = pacing.sent.report(elapsed_ms) + pacing.received.report(elapsed_ms);
+        let rate = (bytes * 1_000 / elapsed_ms).max(PIECES_PER_S_MIN * piece);
+        pacing.limited_rate = std::mem::take(&mut pacing.has_waited).then_some(rate);
+        pacing.was_copying = bytes > 0 || pacing.limited_rate.is_some();
+        pacing.copied_bytes_total += bytes;
     }
 
-    /// Grants the credit for the time since the last call. The next [`flush`](Self::flush) uses it.
+    /// Grants the credit for the time since the last call, if there are copies.
     pub(crate) fn refill_copies(&mut self, now_ms: u64) {
+        let has_copies = self.pacing.was_copying || self.next_refill_ms().is_some();
         let pacing = &mut self.pacing;
         let elapsed_ms = now_ms.saturating_sub(std::mem::replace(&mut pacing.refilled_ms, now_ms));
-        pacing.sent.refill(pacing.rate, elapsed_ms);
-        pacing.received.refill(pacing.rate, elapsed_ms);
-        self.talkative.append(&mut self.intake.held_back);
+        if let Some(piece) = pacing.piece.filter(|_| has_copies) {
+            pacing.sent.refill(PIECES_PER_S_MIN * piece, elapsed_ms);
+            pacing.received.refill(PIECES_PER_S_MIN * piece, elapsed_ms);
+        }
     }
 
     /// When [`refill_copies`](Self::refill_copies) is due.
     pub(crate) fn next_refill_ms(&self) -> Option<u64> {
-        let Pacing { was_limited, sent, received, refilled_ms, .. } = &self.pacing;
-        (*was_limited || sent.was_limited || received.was_limited).then_some(refilled_ms + REFILL_MS)
+        let Pacing { has_waited, limited_rate, holding, refilled_ms, .. } = &self.pacing;
+        (*has_waited || limited_rate.is_some() || !holding.is_empty()).then_some(refilled_ms + REFILL_MS)
     }
 
-    /// For metrics: the bytes of all copies so far, and the rate while it holds copies back.
+    /// For metrics: the bytes of all copies so far, and their rate while they are held back.
     #[doc(hidden)]
     pub fn copy_stats(&self) -> (u64, Option<u64>) {
-        (self.pacing.copied_bytes_total, self.pacing.rate.filter(|_| self.pacing.was_limited))
+        (self.pacing.copied_bytes_total, self.pacing.limited_rate)
+    }
+
+    /// The debt of reads for followers. It is full for a partition under min ISR, or one whose high watermark waits for the
+    /// reader. Otherwise it rises as paced copies wait for files while they are behind their minimum rate.
+    #[doc(hidden)]
+    pub fn copy_debt(&self) -> Debt {
+        let Pacing { piece, sent, refilled_ms, urgent_until_ms, .. } = &self.pacing;
+        let is_reading = || self.sources.values().any(|source| source.is_reading);
+        match piece {
+            _ if refilled_ms < urgent_until_ms => Debt::FULL,
+            Some(piece) if is_reading() => {
+                Debt::between(sent.credit.max(0).unsigned_abs(), *piece, PIECES_PER_S_MIN * piece)
+            }
+            _ => Debt::NONE,
+        }
     }
 
     /// Whether the next records of a follower's slot are paced.
@@ -226,17 +266,21 @@ impl Replication {
         });
     }
 
-    /// Sends pieces of copies while there is credit: connections in turn, and the partitions of each in turn.
+    /// Sends pieces of copies: connections in turn, and the partitions of each in turn.
     pub(super) fn send_copies<B: CommitBuffer>(&mut self, store: &Store<B>, out: &mut Actions) {
         while !self.pacing.turns.is_empty() {
             let window = self.window() - self.window() / RESERVED_PART;
-            let can_copy =
-                |number: &u64| self.sources.get(number).is_some_and(|source| source.can_copy(window));
-            let Some(at) = self.pacing.turns.iter().position(can_copy) else { return };
-            if self.pacing.sent.credit.is_some_and(|credit| credit <= 0) {
-                self.pacing.sent.was_limited = true;
+            let first_within = |window: u64| {
+                let can_copy =
+                    |number| self.sources.get(number).is_some_and(|source| source.can_copy(window));
+                self.pacing.turns.iter().position(can_copy)
+            };
+            // A piece has whole batches, so it can be much smaller than its limit.
+            let paced = self.pacing.piece.filter(|_| self.pacing.sent.credit <= 0).map(|piece| piece / 2);
+            let Some(at) = first_within(paced.unwrap_or(window).min(window)) else {
+                self.pacing.has_waited |= first_within(window).is_some();
                 return;
-            }
+            };
             let number = self.pacing.turns.remove(at).expect("it was found above");
             self.pacing.turns.push_back(number);
             let slot = self.sources.get_mut(&number).expect("it was found above").next_copy();

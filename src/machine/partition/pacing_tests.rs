@@ -1,4 +1,4 @@
-//! Which records the copy rate holds back, on each side.
+//! Which records pacing holds back, on each side.
 
 use super::super::{Action, Ask, FetchFrom, Head, Lane, Leader, Mark, Role, Settings, fixture};
 use super::*;
@@ -6,10 +6,12 @@ use crate::metadata::Partition as PartitionRecord;
 use ringlog_storage::{PartitionKey, batch};
 
 const BATCH_BYTES: u64 = 10_000;
-/// The copy rate, in batches a second.
-const RATE: u64 = 10;
+/// The batches that fill a piece.
+const PIECE: u64 = PIECE_BYTES.div_ceil(BATCH_BYTES);
+/// The batches that a leader sends without an acknowledgement, one at a time.
+const AHEAD: u64 = PIECE.div_ceil(2);
 /// The batches in each led partition.
-const BACKLOG: u64 = 30;
+const BACKLOG: u64 = 100;
 const LEADER: Leader = Leader { node: 2, shard: 0, lane: Lane::CatchUp };
 /// Where the fixture's logs end.
 const END: i64 = 250;
@@ -21,8 +23,7 @@ struct Shard {
     partitions: Vec<PartitionIx>,
     quotas: Quotas,
     now_ms: u64,
-    /// The latency of its producers, if it has any.
-    latency_ms: Option<u64>,
+    has_producers: bool,
     out: Actions,
 }
 
@@ -32,21 +33,20 @@ fn record(isr: &[i32], partition_epoch: i32) -> PartitionRecord {
 }
 
 impl Shard {
-    /// Its producers have just become slow, which keeps the rate at its minimum for some seconds.
     fn new() -> Shard {
         let (mut replication, store, partitions) = fixture::broker(2, 4_096);
         let (read_bytes, all_windows_bytes) = (BATCH_BYTES as usize, 8 << 20);
         replication.configure(Settings {
             read_bytes,
+            window_bytes: 8 << 20,
             all_windows_bytes,
             catch_up_bytes_per_s: u64::MAX,
             ..replication.settings
         });
-        let quotas = Quotas::with_min_copy_rate(RATE * BATCH_BYTES);
+        let quotas = Quotas::default();
         let mut shard =
-            Shard { replication, store, partitions, quotas, now_ms: 0, latency_ms: Some(1), out: Vec::new() };
-        shard.run(20_000);
-        shard.latency_ms = Some(100);
+            Shard { replication, store, partitions, quotas, now_ms: 0, has_producers: true, out: Vec::new() };
+        shard.run(INTERVAL_MS);
         shard
     }
 
@@ -73,9 +73,6 @@ impl Shard {
 
     fn follower() -> Shard {
         let mut shard = Shard::new();
-        shard
-            .replication
-            .configure(Settings { window_bytes: 16 * BATCH_BYTES, ..shard.replication.settings });
         for ix in &shard.partitions {
             let role = Role::Follower { leader: LEADER, epoch: 1, counts: false };
             shard.replication.assign(*ix, role, &mut shard.store, &mut shard.out);
@@ -101,18 +98,28 @@ impl Shard {
         self.replication.note_ingest(ix, BATCH_BYTES);
     }
 
-    /// Receives batches of a partition, and writes them.
+    /// Receives batches of a partition.
     fn receive(&mut self, at: usize, batches: u64, high_watermark: i64) {
         let head = Head { slot: at as u64, mark: Mark { high_watermark, log_start: 0 } };
         let Shard { replication, store, partitions, out, .. } = self;
         replication.take_mark(partitions[at], head.mark, store, out);
-        for _ in 0..batches {
-            let batch = Shard::batch(store.end_offset(partitions[at]));
+        for offset in (store.end_offset(partitions[at])..).take(batches as usize) {
+            let batch = Shard::batch(offset);
             replication.take_records(LEADER, head, &batch, (store, 1), out);
         }
-        while let Some(submission) = store.next_commit() {
-            store.commit_written(submission.commit);
+    }
+
+    /// Makes all appended batches durable.
+    fn commit(&mut self) {
+        while let Some(submission) = self.store.next_commit() {
+            self.store.commit_written(submission.commit);
         }
+        self.replication.resume_copies(&mut self.store, 1, &mut self.out);
+    }
+
+    /// The batches that a follower has appended to each partition.
+    fn appended(&self) -> [u64; 2] {
+        [0, 1].map(|at| self.store.end_offset(self.partitions[at]).abs_diff(END))
     }
 
     /// Lets time pass, and returns the actions since the last call.
@@ -122,11 +129,14 @@ impl Shard {
         for _ in 0..ms / REFILL_MS {
             *now_ms += REFILL_MS;
             if replication.is_copy_report_due(*now_ms) {
-                self.latency_ms.iter().for_each(|ms| replication.note_latency(ms * 1_000_000));
+                if self.has_producers {
+                    replication.note_producer_write();
+                }
                 replication.look(*now_ms, |_| None, store, out);
                 replication.report_copies(*now_ms, quotas);
             }
             replication.refill_copies(*now_ms);
+            replication.resume_copies(store, 1, out);
             replication.flush(store, out);
             replication.check();
         }
@@ -154,82 +164,107 @@ impl Shard {
 }
 
 #[test]
-fn followers_and_partitions_share_the_rate_until_the_producers_stop() {
+fn a_leader_sends_the_next_piece_when_the_last_is_acknowledged() {
     let mut shard = Shard::leader(&[1, 4], &[2, 3]);
-    assert_eq!(shard.sent(3_950), [[RATE; 2]; 2]);
+    assert_eq!(shard.sent(0), [[AHEAD / 2; 2]; 2]);
+    assert_eq!(shard.sent(REFILL_MS), [[0; 2]; 2]);
+    let ask = Ask::Ends { taken: AHEAD * BATCH_BYTES, ends: Vec::new() };
+    shard.replication.take_asked((0, 3), ask, |_| None, &shard.store, &mut shard.out).unwrap();
+    assert_eq!(shard.sent(0), [[0; 2], [AHEAD / 2; 2]]);
+}
+
+#[test]
+fn late_acknowledgements_leave_the_minimum_rate() {
+    let mut shard = Shard::leader(&[1, 4], &[2]);
+    let sent: u64 = shard.sent(INTERVAL_MS)[0].iter().sum();
+    let rate = PIECES_PER_S_MIN * PIECE_BYTES;
+    assert_eq!(sent, (rate * INTERVAL_MS / 1_000).div_ceil(BATCH_BYTES));
+    assert_eq!(shard.replication.copy_stats().1, Some(rate));
     assert_eq!(shard.replication.next_refill_ms(), Some(shard.now_ms + REFILL_MS));
-    assert_eq!(shard.replication.copy_stats().1, Some(RATE * BATCH_BYTES));
-    shard.latency_ms = None;
-    assert_eq!(shard.sent(1_500), [[BACKLOG - RATE; 2]; 2]);
-    assert_eq!((shard.replication.next_refill_ms(), shard.replication.copy_stats().1), (None, None));
+    shard.run(3 * INTERVAL_MS);
+    assert_eq!(shard.replication.copy_stats(), (2 * BACKLOG * BATCH_BYTES, None));
+    assert_eq!(shard.replication.next_refill_ms(), None);
+}
+
+#[test]
+fn a_copy_gains_on_producers_that_are_faster_than_the_minimum_rate() {
+    let mut shard = Shard::leader(&[1, 4], &[2]);
+    let (mut produced, mut sent) = (2 * BACKLOG, 0);
+    while sent < produced {
+        assert!(shard.now_ms < 2_000, "{sent} of {produced} batches");
+        (0..10).for_each(|batch| shard.produce(batch % 2));
+        (produced, sent) = (produced + 10, sent + shard.sent(REFILL_MS)[0].iter().sum::<u64>());
+        // On a long link, more than a piece is always in flight.
+        let ask = Ask::Ends { taken: sent.saturating_sub(PIECE) * BATCH_BYTES, ends: Vec::new() };
+        shard.replication.take_asked((0, 2), ask, |_| None, &shard.store, &mut shard.out).unwrap();
+    }
 }
 
 #[test]
 fn a_leader_does_not_pace_the_isr() {
     let [in_sync, copied] = Shard::leader(&[1, 2], &[2, 3]).sent(0);
-    assert_eq!((in_sync, copied), ([BACKLOG; 2], [1, 0]));
+    assert_eq!((in_sync, copied), ([BACKLOG; 2], [AHEAD / 2; 2]));
 }
 
 #[test]
-fn a_partition_that_falls_under_min_isr_goes_first() {
+fn a_partition_under_min_isr_goes_first_and_is_not_paced_again_at_its_end() {
     let mut shard = Shard::leader(&[1, 4], &[2]);
-    assert_eq!(shard.sent(0)[0], [1, 0]);
+    shard.run(0);
     shard.lead(1, &record(&[1], 2));
-    assert_eq!(shard.sent(INTERVAL_MS)[0], [1, BACKLOG]);
-}
-
-#[test]
-fn a_follower_that_has_reached_the_end_does_not_wait_behind_a_copy() {
-    let mut shard = Shard::leader(&[1, 4], &[2]);
-    shard.lead(1, &record(&[1], 2));
-    assert_eq!(shard.sent(0)[0], [1, BACKLOG]);
+    shard.replication.review_copies();
+    assert_eq!(shard.sent(0)[0], [0, BACKLOG - AHEAD / 2]);
     shard.lead(1, &record(&[1, 4], 3));
     shard.produce(1);
     assert_eq!(shard.sent(0)[0], [0, 1]);
 }
 
 #[test]
-fn a_leader_adds_one_and_a_half_times_the_ingest() {
-    let mut shard = Shard::leader(&[1, 4], &[2]);
-    let mut second = || {
-        let sent = (0..10).map(|_| {
-            shard.produce(0);
-            shard.sent(100)[0].iter().sum::<u64>()
-        });
-        sent.sum::<u64>()
-    };
-    second();
-    let sent = second();
-    assert!(sent.abs_diff(RATE + 15) <= 1, "{sent} batches");
+fn reads_of_files_have_debt_under_min_isr() {
+    for (isr, debt) in [(&[1, 4][..], Debt::NONE), (&[1], Debt::FULL)] {
+        let mut shard = Shard::leader(isr, &[2]);
+        shard.replication.sources.get_mut(&2).unwrap().slots.get_mut(&0).unwrap().next = 0;
+        assert!(shard.run(0).iter().any(|action| matches!(action, Action::ReadFile { .. })));
+        assert_eq!(shard.replication.copy_debt(), debt);
+    }
 }
 
 #[test]
-fn a_follower_acknowledges_copies_at_the_rate() {
+fn a_follower_appends_one_piece_per_commit_and_partitions_take_turns() {
     let mut shard = Shard::follower();
-    shard.receive(0, 30, 1_000);
-    assert_eq!(shard.store.end_offset(shard.partitions[0]), END + 30);
-    assert_eq!(shard.acknowledged(1_000), Some(RATE));
-    // These have nearly caught up.
-    shard.receive(1, 5, END + 10);
-    assert_eq!(shard.acknowledged(0), Some(RATE + 5));
-    shard.replication.set_urgent(shard.partitions[1], true);
-    shard.receive(1, 1, 1_000);
-    assert_eq!(shard.acknowledged(0), Some(36));
+    (0..2).for_each(|at| shard.receive(at, BACKLOG, 1_000));
+    assert_eq!(shard.appended(), [PIECE, 1], "a first batch shows how large the backlog is");
+    shard.commit();
+    assert_eq!(shard.appended(), [2 * PIECE, 1]);
+    assert_eq!(shard.replication.take_copied_bytes(), (PIECE + 1) * BATCH_BYTES);
+    shard.commit();
+    assert_eq!(shard.appended(), [2 * PIECE, PIECE + 1]);
+    assert_eq!(shard.acknowledged(0), Some(3 * PIECE + 1));
+    shard.run(2 * INTERVAL_MS);
+    assert_eq!(shard.appended(), [BACKLOG; 2], "a slow disk leaves the minimum rate");
 }
 
 #[test]
-fn a_follower_adds_one_and_a_half_times_the_ingest() {
+fn a_follower_acknowledges_nothing_while_it_holds_more_than_its_budget() {
     let mut shard = Shard::follower();
-    shard.receive(0, 60, 1_000);
-    let mut high_watermarks = 1_001..;
-    let mut second = || {
-        let acknowledged = high_watermarks.by_ref().take(10).map(|high_watermark| {
-            shard.receive(0, 0, high_watermark);
-            shard.acknowledged(100).unwrap()
-        });
-        acknowledged.max().unwrap()
-    };
-    let before = second();
-    let acknowledged = second() - before;
-    assert!(acknowledged.abs_diff(RATE + 15) <= 1, "{acknowledged} batches");
+    let all_windows_bytes = (PIECE + 1) * BATCH_BYTES;
+    shard.replication.configure(Settings { all_windows_bytes, ..shard.replication.settings });
+    shard.receive(0, 4 * PIECE, 1_000);
+    for acknowledged in [None, Some(3 * PIECE)] {
+        shard.commit();
+        assert_eq!(shard.acknowledged(0), acknowledged);
+    }
+}
+
+#[test]
+fn a_follower_holds_nothing_under_min_isr_at_the_high_watermark_or_without_producers() {
+    for (is_urgent, high_watermark, has_producers) in
+        [(true, 1_000, true), (false, END, true), (false, 1_000, false)]
+    {
+        let mut shard = Shard::follower();
+        shard.has_producers = has_producers;
+        shard.run(IDLE_MS);
+        shard.replication.set_urgent(shard.partitions[0], is_urgent);
+        shard.receive(0, BACKLOG, high_watermark);
+        assert_eq!(shard.appended(), [BACKLOG, 0]);
+    }
 }

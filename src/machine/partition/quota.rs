@@ -4,8 +4,6 @@
 //! new credit, so sending and receiving touch nothing shared. Batches are never split: a shard may overdraw its credit, and the
 //! bucket repays that debt before it grants more.
 
-use super::copy_rate::CopyRate;
-
 /// A bucket saves at most this much of its rate, ms. In-sync traffic causes at most as much debt.
 const BURST_MS: i128 = 500;
 
@@ -15,16 +13,8 @@ const BURST_MS: i128 = 500;
 pub struct Quotas {
     pub(super) leader: Bucket,
     pub(super) follower: Bucket,
-    /// The adaptive throttle, which applies beside the buckets.
-    pub(super) copies: CopyRate,
-}
-
-#[cfg(test)]
-impl Quotas {
-    /// With a minimum copy rate, in bytes a second, that small logs can exceed.
-    pub(super) fn with_min_copy_rate(rate: u64) -> Quotas {
-        Quotas { copies: CopyRate::new(rate), ..Quotas::default() }
-    }
+    /// Copies are paced until this time, because producers write to some shard.
+    pub(super) paced_until_ms: u64,
 }
 
 /// How bytes of records count towards a quota.

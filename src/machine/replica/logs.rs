@@ -98,6 +98,7 @@ impl<B: CommitBuffer> Logs<B> {
         let appended = self.store.append(partition.ix, batch, partition.leader_epoch, now.wall_ms);
         assert_eq!(appended.base_offset, end_offset, "a leader's offsets have no gap or overlap");
         assert_eq!(appended.last_offset + 1, self.store.end_offset(partition.ix), "the batch ends the log");
+        self.replication.note_producer_write();
         if partition.is_replicated {
             self.replication.note_append(partition.ix, &self.store, &mut self.actions);
             self.replication.note_ingest(partition.ix, batch.info.size as u64);

@@ -176,8 +176,8 @@ impl<H: Host> ReplicaManager<H> {
     /// A commit is durable.
     pub fn on_commit(&mut self, now: Time, commit: u64) {
         self.logs.store.commit_written(commit);
-        self.logs.replication.note_commit(now.monotonic_ns, self.logs.store.wal().durable());
         self.process_store_events(now);
+        self.logs.replication.resume_copies(&mut self.logs.store, now.wall_ms, &mut self.logs.actions);
         self.complete_wal_waits(now);
     }
 

@@ -26,10 +26,9 @@ impl<H: Host> ReplicaManager<H> {
     /// A leader has sent records.
     pub fn on_leader_records(&mut self, now: Time, leader: Leader, head: Head, records: &[u8]) {
         let Logs { store, replication, actions } = &mut self.logs;
-        let lsn = store.wal().next_lsn();
         replication.take_records(leader, head, records, (store, now.wall_ms), actions);
-        if leader.lane == Lane::Tail && store.wal().next_lsn() > lsn {
-            replication.note_follower_write(now.monotonic_ns, lsn);
+        if leader.lane == Lane::Tail {
+            replication.note_producer_write();
         }
     }
 
@@ -131,13 +130,19 @@ impl<H: Host> ReplicaManager<H> {
         self.report_corrupt_replicas(now);
     }
 
-    /// Adjusts the rate of copies to producers' latency, and grants them credit.
+    /// The bytes of replicas out of sync that have become durable since the last call.
+    pub fn take_copied_bytes(&mut self) -> u64 {
+        self.logs.replication.take_copied_bytes()
+    }
+
+    /// Starts or ends the pacing of copies, and keeps them to their minimum rate.
     pub(super) fn pace_copies(&mut self, now: Time) {
-        let replication = &mut self.logs.replication;
+        let Logs { store, replication, actions } = &mut self.logs;
         if replication.is_copy_report_due(now.ms()) {
             self.host.with_quotas(|quotas| replication.report_copies(now.ms(), quotas));
         }
         replication.refill_copies(now.ms());
+        replication.resume_copies(store, now.wall_ms, actions);
     }
 
     /// Returns whether there were any.

@@ -96,8 +96,6 @@ impl<H: Host> ReplicaManager<H> {
     fn complete(&mut self, now: Time, ix: PartitionIx, waiter: Waiter<H>) {
         match waiter {
             Waiter::Append(PendingAck { origin, ack, .. }) => {
-                let latency_ns = now.monotonic_ns.saturating_sub(ack.timing.appended.taken_ns);
-                self.logs.replication.note_latency(latency_ns);
                 self.out.respond(ix, origin, Ok(ack));
             }
             Waiter::Deletion(deletion) => self.continue_deletion(now, ix, deletion),
