@@ -11,6 +11,7 @@
 //! The owner writes only beyond `published` and then moves it; a slice never reaches beyond the `published`
 //! that its maker saw. So no byte is ever written while anyone may read it.
 
+use crate::copy::copy_prefetching;
 use crate::disk::BLOCK;
 use std::alloc::{Layout, alloc, alloc_zeroed, dealloc, handle_alloc_error};
 use std::cell::Cell;
@@ -122,7 +123,7 @@ impl Chunk {
         // and `Chunk` is not `Sync`, so nobody else appends. `bytes` cannot overlap it: no safe reference to
         // memory beyond `published` exists.
         unsafe {
-            std::ptr::copy_nonoverlapping(bytes.as_ptr(), self.memory.bytes.as_ptr().add(at), n);
+            copy_prefetching(&bytes[..n], self.memory.bytes.as_ptr().add(at));
         }
         self.published.set(at + n);
         n
