@@ -11,7 +11,7 @@
 //! | future | wrapper | effect |
 //! |---|---|---|
 //! | woken by another thread | [`remote_waker`] | the wake-up goes to the driver |
-//! | glommio's timers, files and blocking pool | [`on_glommio`] | the executor sleeps in glommio until it completes |
+//! | glommio's timers and files | [`on_glommio`] | the executor sleeps in glommio until it completes |
 //!
 //! An idle shard sleeps in glommio too, which cancels the preemption timer. On a thread without a reactor, every function
 //! here falls back to glommio.

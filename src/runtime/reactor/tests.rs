@@ -1,6 +1,7 @@
 //! The executors here have a preemption timer that never fires, so what the driver misses is missed for good.
 
 use super::*;
+use crate::runtime::blocking::{Lane, blocking_in, finish};
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::oneshot;
 use crate::runtime::task::spawn_detached;
@@ -164,6 +165,19 @@ fn cross_thread_channels_wake_their_task_through_the_driver() {
         assert!(is_relayed(mailbox.receive(), || mailbox.send(())).await);
         let (sender, receiver) = oneshot::local::<()>();
         assert!(!is_relayed(receiver, || drop(sender)).await);
+    });
+}
+
+#[test]
+fn a_wal_job_completes_without_a_sleep_in_glommio() {
+    run(|| async {
+        let (release, released) = mpsc::channel();
+        let job = spawn_detached(blocking_in(Lane::Wal, move || released.recv()));
+        writable(&pollable_pair().0).await.unwrap();
+        assert_eq!(current().unwrap().glommio_waits.get(), 0);
+        release.send(7).unwrap();
+        assert_eq!(job.await, Ok(7));
+        finish().await;
     });
 }
 
