@@ -177,7 +177,7 @@ pub(super) fn start_shards(
         let run = move || {
             let mut store = Store::<Commit>::new(settings, state, store_seed);
             store.set_bulk_sync(node.data_dir.disk.bulk_sync_files_min());
-            let reactor = reactor::start().inspect_err(|error| {
+            let reactor = reactor::start(Arc::clone(&node.pulses[id])).inspect_err(|error| {
                 tracing::warn!(shard = id, %error, "cannot create the shard's own io_uring; requests will use more CPU");
             });
             async move {

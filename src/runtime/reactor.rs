@@ -28,6 +28,7 @@ mod tests;
 
 use super::signal::Signal;
 use super::task::begin_later;
+use super::watchdog::Pulse;
 use crate::clock::monotonic_ns;
 use futures_lite::FutureExt;
 use glommio::GlommioError;
@@ -71,7 +72,7 @@ pub(crate) struct Running(Rc<Reactor>);
 ///
 /// # Errors
 /// The kernel is older than 5.11, or a resource limit is reached. The executor works without a reactor.
-pub(crate) fn start() -> io::Result<Running> {
+pub(crate) fn start(pulse: Arc<Pulse>) -> io::Result<Running> {
     let (ring, eventfd) = Ring::new()?;
     let ring_fd = PollableFd::new(ring.fd())?;
     let reactor = Rc::new(Reactor {
@@ -82,7 +83,7 @@ pub(crate) fn start() -> io::Result<Running> {
         is_saturated: Cell::new(false),
     });
     assert!(CURRENT.replace(Some(Rc::clone(&reactor))).is_none(), "an executor has one reactor");
-    begin_later(Rc::clone(&reactor).drive(ring_fd));
+    begin_later(Rc::clone(&reactor).drive(ring_fd, pulse));
     Ok(Running(reactor))
 }
 
@@ -177,7 +178,7 @@ impl Reactor {
     }
 
     /// The driver.
-    async fn drive(self: Rc<Self>, ring_fd: PollableFd<RawFd>) {
+    async fn drive(self: Rc<Self>, ring_fd: PollableFd<RawFd>, pulse: Arc<Pulse>) {
         let (mut ring_poll, mut wakers) = (PollState::new(), Vec::new());
         let (mut now_ns, mut is_busy) = (monotonic_ns(), false);
         loop {
@@ -192,9 +193,11 @@ impl Reactor {
             if !is_alone {
                 self.ring.borrow_mut().submit(None);
             } else if is_busy && self.glommio_waits.get() == 0 {
+                pulse.set_sleeps_in_own_ring(true);
                 let timeout = self.remote.begin_sleep().then_some(SLEEP_MAX);
                 self.ring.borrow_mut().submit(timeout);
             } else {
+                pulse.set_sleeps_in_own_ring(false);
                 self.sleep_in_glommio(&ring_fd, &mut ring_poll).await;
             }
             now_ns = monotonic_ns();

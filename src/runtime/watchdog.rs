@@ -11,6 +11,9 @@
 //! has mail. That look cannot tell a thread that our own interruption woke from one that had work meanwhile: every
 //! [`LONGEST`] an executor is interrupted whatever its thread did, and every [`LONGEST_QUIET`] once it counts as quiet.
 //!
+//! A busy shard sleeps in its own ring, and runs glommio's reactor only once per preemption period, so it hardly ever loses a
+//! wake-up. While all executors are quiet or sleep there, the watchdog checks only every [`LONGEST`].
+//!
 //! This file can go when glommio holds the fix (glommio/glommio pull request 53) in a release.
 
 use crate::clock::monotonic_ms;
@@ -51,6 +54,8 @@ pub struct Pulse {
     useful: AtomicU64,
     /// The watchdog looks rarely, until somebody works.
     is_quiet: AtomicBool,
+    /// Whether its latest sleep was in its own ring. Only the executor writes it.
+    sleeps_in_own_ring: AtomicBool,
     watchdog: OnceLock<Thread>,
 }
 
@@ -83,6 +88,10 @@ impl Pulse {
 
     pub(crate) fn set_disk_slow(&self, is_slow: bool) {
         self.is_disk_slow.store(is_slow, Ordering::Relaxed);
+    }
+
+    pub(super) fn set_sleeps_in_own_ring(&self, sleeps_there: bool) {
+        self.sleeps_in_own_ring.store(sleeps_there, Ordering::Relaxed);
     }
 
     /// Registers the calling thread as the executor's.
@@ -174,9 +183,9 @@ impl Watchdog {
 
 /// Sleeps until the next look: where all are quiet, until one of them works. Returns how many periods that were.
 fn sleep(watched: &[Watched]) -> u32 {
-    if watched.iter().any(|w| w.still <= QUIET_PERIODS) {
-        std::thread::sleep(PERIOD);
-        return 1;
+    if let Some(periods) = watched.iter().filter_map(Watched::periods_until_check).min() {
+        std::thread::sleep(PERIOD * periods);
+        return periods;
     }
     let note = |is_quiet| watched.iter().for_each(|w| w.pulse.is_quiet.store(is_quiet, Ordering::Relaxed));
     let began_ms = monotonic_ms();
@@ -233,6 +242,12 @@ impl Watched {
 }
 
 impl Watched {
+    /// `None` if the executor is quiet.
+    fn periods_until_check(&self) -> Option<u32> {
+        let periods = if self.pulse.sleeps_in_own_ring.load(Ordering::Relaxed) { LONGEST } else { 1 };
+        (self.still <= QUIET_PERIODS).then_some(periods)
+    }
+
     /// Whether it may be asleep with work to do.
     fn may_miss_work(&mut self, was_woken: bool) -> bool {
         let has_run = self.pulse.has_run();
@@ -348,6 +363,18 @@ mod tests {
         watched.look(3);
         pulse.register();
         assert_eq!(pulse.still_ms(), 3);
+    }
+
+    #[test]
+    fn an_executor_in_its_own_ring_is_checked_less_often() {
+        let pulse = Arc::new(Pulse::default());
+        pulse.leave();
+        let mut watched = Watched::new(Arc::clone(&pulse), || false);
+        assert_eq!(watched.periods_until_check(), Some(1));
+        pulse.set_sleeps_in_own_ring(true);
+        assert_eq!(watched.periods_until_check(), Some(LONGEST));
+        watched.look(QUIET_PERIODS + 1);
+        assert_eq!(watched.periods_until_check(), None);
     }
 
     #[test]

@@ -21,7 +21,7 @@ fn run<F: Future<Output = ()> + 'static>(test: impl FnOnce() -> F + Send + 'stat
     let _watchdog = Watchdog::start(vec![Watched::new(Arc::clone(&pulse), || false)]).unwrap();
     let main = move || async move {
         pulse.register();
-        let _reactor = start().unwrap();
+        let _reactor = start(Arc::clone(&pulse)).unwrap();
         test().await;
         pulse.leave();
         done.send(()).unwrap();
