@@ -25,6 +25,10 @@ use std::cell::RefCell;
 use std::io::{self, ErrorKind, IoSlice, Read, Write};
 use std::net::{Shutdown, TcpStream};
 
+/// After a read of fewer bytes than this that did not fill its buffer, the socket is most likely still empty when they are
+/// handled. The reader then polls the socket instead of trying another read.
+pub(crate) const SHORT_READ_BYTES: usize = 32 << 10;
+
 /// Why a read or a write transferred no bytes.
 #[derive(Debug)]
 pub(crate) enum IoError {

@@ -8,7 +8,7 @@ use crate::security::admission::Problem;
 use crate::shard::timing::{self, Doing};
 use crate::shard::{Shard, dispatch, quotas};
 use crate::tls;
-use crate::transport::IoError;
+use crate::transport::{IoError, SHORT_READ_BYTES};
 use bytes::{Buf, Bytes};
 use ringlog_machine::budget::{Class, Reservation};
 use ringlog_machine::connection::CloseReason;
@@ -79,15 +79,20 @@ async fn read_scratch(shard: &Rc<Shard>, conn: &Rc<Conn>) -> Option<Unread> {
         .clients
         .scratch
         .fill(|buffer| conn.read_frames(&shard.timing, &mut buffer[..limit]))
-        .map(|received| dispatch_scratch(shard, conn, &received));
+        .map(|received| (received.len(), dispatch_scratch(shard, conn, &received)));
     let reason = match read {
-        Ok(rest) => {
+        Ok((count, rest)) => {
             shard.pump();
             timing::check_stall(shard, Doing::Requests, conn.last_byte_ns.get());
             // A client that sends without pause must not starve the others.
             task::yield_if_needed().await;
             return match rest {
                 Ok(partial) => Some(Unread::Partial(partial)),
+                Err((rest, Stop::Need(_))) if rest.is_empty() && count < limit.min(SHORT_READ_BYTES) => {
+                    // If the connection has ended, the next read reports it.
+                    conn.wait_readable(shard).await;
+                    Some(Unread::None)
+                }
                 Err((rest, stop)) => resume(shard, conn, rest, stop).await,
             };
         }

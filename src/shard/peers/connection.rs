@@ -5,7 +5,7 @@ use crate::runtime::fd::PollableFd;
 use crate::runtime::task;
 use crate::shard::Shard;
 use crate::shard::timing::{self, Doing};
-use crate::transport::{IoError, QueuedTransport, Transport};
+use crate::transport::{IoError, QueuedTransport, SHORT_READ_BYTES, Transport};
 use bytes::Bytes;
 use ringlog_machine::partition::Broken;
 use std::net::TcpStream;
@@ -61,22 +61,24 @@ impl Connection {
         loop {
             let began_ns = shard.timing.read_clock();
             let read = reader.read(transport, &mut shard.clients.scratch.borrow_mut(), &mut on_message);
-            match read {
-                Ok(()) => {
+            let is_drained = match read {
+                Ok(is_drained) => {
                     shard.timing.heard_from(node);
                     shard.pump();
                     timing::check_stall(shard, Doing::Replicas, began_ns);
                     task::yield_if_needed().await;
+                    is_drained
                 }
-                Err(ReadError::Io(IoError::WouldBlock)) if !self.link.is_closed() => {
-                    reader.release_buffer();
-                    if transport.readable(shard.pulse()).await.is_err() {
-                        break;
-                    }
-                }
+                Err(ReadError::Io(IoError::WouldBlock)) if !self.link.is_closed() => true,
                 Err(ReadError::Io(_)) => break,
                 Err(ReadError::Invalid(reason)) => {
                     tracing::warn!(peer = node, reason, "closing replication connection");
+                    break;
+                }
+            };
+            if is_drained && !self.link.is_closed() {
+                reader.release_buffer();
+                if transport.readable(shard.pulse()).await.is_err() {
                     break;
                 }
             }
@@ -103,19 +105,23 @@ struct FrameReader {
 }
 
 impl FrameReader {
-    /// Reads what is available, and passes on the message of each frame that this completes.
+    /// Reads what is available, and passes on the message of each frame that this completes. Returns whether the socket is
+    /// probably empty now.
     fn read(
         &mut self,
         transport: &Transport,
         scratch: &mut [u8],
         on_message: &mut impl FnMut(Message<'_>) -> Result<(), Broken>,
-    ) -> Result<(), ReadError> {
+    ) -> Result<bool, ReadError> {
         if self.partial.is_empty() {
             let count = transport.read(scratch).map_err(ReadError::Io)?;
             let (decoded, size) = decode_frames(&scratch[..count], on_message)?;
+            if decoded < count {
+                self.partial.reserve(size);
+            }
             self.partial.extend_from_slice(&scratch[decoded..count]);
             self.size = size;
-            return Ok(());
+            return Ok(count < scratch.len().min(SHORT_READ_BYTES));
         }
         let missing = self.size - self.partial.len();
         if transport.read_up_to(&mut self.partial, missing).map_err(ReadError::Io)? == missing {
@@ -123,7 +129,7 @@ impl FrameReader {
             self.partial.drain(..decoded);
             self.size = size;
         }
-        Ok(())
+        Ok(false)
     }
 
     /// Frees the buffer between frames, so that an idle connection holds no memory.
@@ -181,7 +187,7 @@ mod tests {
                 drop(sender);
                 loop {
                     match reader.read(&transport, &mut scratch, &mut on_message) {
-                        Ok(()) => {}
+                        Ok(_) => {}
                         Err(ReadError::Io(IoError::WouldBlock)) => {
                             transport.readable_quietly().await.unwrap()
                         }
