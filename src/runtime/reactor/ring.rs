@@ -60,7 +60,10 @@ pub(super) struct Ring {
 impl Ring {
     /// A ring, and an eventfd that completes an operation in it whenever it is written.
     pub(super) fn new() -> io::Result<(Ring, Arc<File>)> {
-        let uring = IoUring::builder().setup_cqsize(COMPLETIONS).build(SUBMISSIONS)?;
+        let build = |builder: &mut io_uring::Builder| builder.setup_cqsize(COMPLETIONS).build(SUBMISSIONS);
+        // Without these flags, each completion interrupts a running shard. They need Linux 5.19.
+        let uring = build(IoUring::builder().setup_coop_taskrun().setup_taskrun_flag())
+            .or_else(|_| build(&mut IoUring::builder()))?;
         if !uring.params().is_feature_ext_arg() {
             return Err(io::Error::new(io::ErrorKind::Unsupported, "io_uring cannot wait with a timeout"));
         }
@@ -167,13 +170,13 @@ impl Ring {
                 // completion is collected, and `counter` is never freed.
                 unsafe { queue.push(&entry) }.expect("the queue has room");
             }
-            let (entries, has_overflow) = (queue.len(), queue.cq_overflow());
+            let (entries, kernel_has_completions) = (queue.len(), queue.cq_overflow() || queue.taskrun());
             drop(queue);
             let result = match timeout.filter(|_| self.unsubmitted.is_empty()) {
                 Some(time) => {
                     submitter.submit_with_args(1, &SubmitArgs::new().timespec(&Timespec::from(time)))
                 }
-                None if entries > 0 || has_overflow => submitter.submit(),
+                None if entries > 0 || kernel_has_completions => submitter.submit(),
                 None => Ok(0),
             };
             if let Err(error) = result {
