@@ -149,8 +149,9 @@ mod tests {
         let ix = life.open(key(0), LogSettings::default());
         let mut wal_bytes_at = |share| {
             life.store.set_disk_share(share);
-            for _ in 0..4 {
-                (0..20).for_each(|_| assert!(life.append(ix, 50 << 10)));
+            // A commit that is larger than a file would get a file of its own, beyond the share.
+            for _ in 0..20 {
+                (0..4).for_each(|_| assert!(life.append(ix, 50 << 10)));
                 life.settle();
             }
             life.store.disk_usage().wal

@@ -55,6 +55,9 @@ pub struct WalSettings {
 /// Bytes at which a commit is closed, unless one frame alone is larger.
 pub const COMMIT_BYTES: usize = 1 << 20;
 const COMMIT_BYTES_MIN: usize = 16 << 10;
+/// Commit buffers halve after this many commits in a row have used less than a quarter. A buffer that is too small splits a
+/// commit in two, which costs another disk flush.
+const SMALL_COMMITS_TO_SHRINK: u32 = 8;
 /// Largest frame; the largest record batch must be smaller by a little.
 pub const FRAME_BYTES_MAX: usize = 104 << 20;
 /// Smallest allowed WAL file. A commit that does not fit gets a file of its size.
@@ -113,6 +116,8 @@ pub struct WalWriter<B> {
     durable: Lsn,
     stated: Lsn,
     capacity: usize,
+    /// See [`SMALL_COMMITS_TO_SHRINK`].
+    small_commits: u32,
     backlog: u64,
     /// The first frame whose direct write is not done. Its commit and all later ones wait.
     held_from: Option<Lsn>,
@@ -135,6 +140,7 @@ impl<B: CommitBuffer> WalWriter<B> {
             durable: first.first_lsn - 1,
             stated: first.first_lsn - 1,
             capacity: COMMIT_BYTES_MIN,
+            small_commits: 0,
             backlog: 0,
             held_from: None,
         }
@@ -277,7 +283,9 @@ impl<B: CommitBuffer> WalWriter<B> {
         bytes[filled.len..disk_len as usize].fill(0);
         seal_frames(&mut bytes[..filled.len], self.files.usage(file), &info);
         filled.buffer.cut(disk_len as usize);
-        if filled.len * 4 < self.capacity {
+        self.small_commits = if filled.len * 4 < self.capacity { self.small_commits + 1 } else { 0 };
+        if self.small_commits == SMALL_COMMITS_TO_SHRINK {
+            self.small_commits = 0;
             self.capacity = (self.capacity / 2).max(COMMIT_BYTES_MIN);
         }
         let commit = self.next_commit;

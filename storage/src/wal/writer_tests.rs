@@ -57,6 +57,19 @@ fn beyond_the_commits_in_flight_the_filling_commit_grows() {
 }
 
 #[test]
+fn a_few_small_commits_do_not_split_the_next_large_one() {
+    let mut wal = writer(4);
+    let mut commits_for = |batches: usize| {
+        (0..batches).for_each(|_| _ = append(&mut wal, 4_000));
+        std::iter::from_fn(|| wal.submit().map(|submission| wal.written(submission.commit))).count()
+    };
+    assert!(commits_for(14) > 1, "the buffers start small");
+    assert_eq!([14, 1, 1, 1, 14, 1, 14].map(&mut commits_for), [1; 7]);
+    (0..2 * SMALL_COMMITS_TO_SHRINK).for_each(|_| assert_eq!(commits_for(1), 1));
+    assert_eq!(wal.capacity, COMMIT_BYTES_MIN);
+}
+
+#[test]
 fn an_idle_log_states_its_durable_lsn_once() {
     let mut wal = writer(4);
     append(&mut wal, 10);
