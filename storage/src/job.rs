@@ -28,6 +28,7 @@ pub use files::Files;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::LazyLock;
 
 /// Tries at making a folder that others remove: more than other shards have partitions to remove at a time.
 const FOLDER_TRIES: usize = 1000;
@@ -460,10 +461,10 @@ pub(crate) fn prepare_wal(disk: &dyn Disk, path: &str, request: &FileRequest) ->
         file.allocate(0, request.usage.file_bytes)?;
     }
     if let Some((mut at, to)) = request.zeros {
-        let zeros = AlignedBuffer::zeroed(FILL.min((to - at) as usize));
+        static ZEROS: LazyLock<AlignedBuffer> = LazyLock::new(|| AlignedBuffer::zeroed(FILL));
         while at < to {
             let n = (to - at).min(FILL as u64) as usize;
-            file.write_at(at, &zeros[..n])?;
+            file.write_at(at, &ZEROS[..n])?;
             at += n as u64;
         }
     }
