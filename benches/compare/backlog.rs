@@ -1,19 +1,11 @@
 //! The steps that read stored records, or restart over them.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread;
-use std::time::Duration;
-
+use super::Outcome;
 use super::generator::{Topic, number};
 use super::run::Turn;
 use super::scale::Scale;
 use super::server::Server;
-use super::{Outcome, disk, warm};
 
-/// How often the page cache is dropped while the backlog is read from the disk.
-const EVICTION_INTERVAL: Duration = Duration::from_millis(250);
-/// The tail's latency is measured this many times as long as other loads, so that one stall does not set its p99.
-const TAIL_DURATION_FACTOR: u64 = 2;
 /// CPU time has a resolution of 10 ms, so a small topic is read many times.
 const IN_MEMORY_PASSES: usize = 16;
 
@@ -56,50 +48,11 @@ pub fn consume(turn: &mut Turn, server: &mut Server) -> Outcome<()> {
 /// Kills the broker directly after a second of full load on the backlog, and measures the time until it is ready.
 pub fn restart(turn: &mut Turn, server: &mut Server) -> Outcome<()> {
     let name = backlog(server, &turn.setup.scale)?;
-    Topic::existing(server, &name).run("produce --duration 1s --warmup 0s")?;
+    Topic::existing(server, &name)
+        .run(&format!("produce --duration {}ms --warmup 0s", turn.setup.scale.load_ms().min(1000)))?;
     server.restart_killed()?;
     turn.record("restart", "ready_ms", server.start_ms);
     Ok(())
-}
-
-/// End-to-end latency at the tail: alone, and while a consumer reads the backlog from the disk as fast as it can.
-pub fn cold_reader(turn: &mut Turn, server: &mut Server) -> Outcome<()> {
-    let scale = &turn.setup.scale;
-    let name = backlog(server, scale)?;
-    // The restart before this step began a new WAL.
-    if !server.peer.is_kafka() {
-        warm::up(server, scale)?;
-        server.await_idle()?;
-    }
-    // The first eviction frees gigabytes, which must not fall into a measurement.
-    let segments = disk::segments(&server.dir);
-    disk::evict(&segments);
-    let tail = Topic::new(server, "tail");
-    warm::fill_memory(server, &tail, 4, scale)?;
-    let seconds = if scale.is_full { TAIL_DURATION_FACTOR * scale.seconds } else { scale.seconds };
-    let load = format!("e2e --rate {} --duration {seconds}s --warmup {}ms", scale.low_rate, scale.warmup_ms);
-    let p99 = || number(&tail.run(&load)?, "p99_us");
-    let alone = p99()?;
-    let is_over = AtomicBool::new(false);
-    let mut reader = Topic::existing(server, &name).spawn("consume --passes 1000")?;
-    let beside = thread::scope(|scope| {
-        scope.spawn(|| {
-            while !is_over.load(Ordering::Relaxed) {
-                disk::evict(&segments);
-                thread::sleep(EVICTION_INTERVAL);
-            }
-        });
-        let beside = p99();
-        is_over.store(true, Ordering::Relaxed);
-        beside
-    })?;
-    if !reader.is_running()? {
-        return Err("the backlog reader ended early".into());
-    }
-    drop(reader);
-    turn.record("cold-reader", "p99_us", alone);
-    turn.record("cold-reader", "p99_beside_us", beside);
-    tail.delete()
 }
 
 /// The name of the server's backlog topic, which is written first if no earlier step has left one.
@@ -108,7 +61,7 @@ fn backlog(server: &mut Server, scale: &Scale) -> Outcome<String> {
         return Ok(name.clone());
     }
     let topic = Topic::new(server, "backlog");
-    let (mut written, mut duration_ms) = (0.0, 1000.0_f64);
+    let (mut written, mut duration_ms) = (0.0, scale.brief(1.0) * 1e3);
     while written < scale.backlog_bytes {
         let report =
             topic.run(&format!("produce --in-flight 16 --duration {duration_ms:.0}ms --warmup 0s"))?;

@@ -9,9 +9,10 @@ use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::path::Path;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::sync::{Arc, Condvar, LazyLock, Mutex, MutexGuard};
 use std::thread;
 
+use crc_fast::CrcParams;
 use kafka_protocol::messages::create_topics_response::CreatableTopicResult;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
 use kafka_protocol::messages::list_offsets_response::{
@@ -36,7 +37,7 @@ const COMMIT_BYTES: usize = 1 << 20;
 /// Commits at the disk at once.
 const COMMITS: usize = 4;
 /// The log goes round in so many bytes, which are written once before it starts.
-const LOG_BYTES: u64 = 256 << 20;
+const LOG_BYTES: u64 = 64 << 20;
 /// What is read from a connection at a time. Larger than any request that the harness sends.
 const READ_BYTES: usize = 4 << 20;
 
@@ -342,8 +343,7 @@ fn produce(frame: &[u8]) -> Option<Produced<'_>> {
             let size = usize::try_from(number(&mut rest)?).ok()?;
             let batch = take(&mut rest, size)?;
             let (crc, checked) = (batch.get(17..21)?, batch.get(21..)?);
-            let found = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, checked) as u32;
-            if found.to_be_bytes() != crc {
+            if crc32c(checked).to_be_bytes() != crc {
                 return None;
             }
             batches.push(batch);
@@ -357,6 +357,14 @@ fn produce(frame: &[u8]) -> Option<Produced<'_>> {
     let length = answer.len() as u32 - 4;
     answer[..4].copy_from_slice(&length.to_be_bytes());
     Some(Produced { batches, answer })
+}
+
+/// Unlike `crc_fast::checksum`, this call is not inlined, so it is fast in an unoptimized build of the benchmark too.
+pub fn crc32c(bytes: &[u8]) -> u32 {
+    static PARAMS: LazyLock<CrcParams> = LazyLock::new(|| {
+        CrcParams::new("CRC-32C", 32, 0x1edc_6f41, 0xffff_ffff, true, 0xffff_ffff, 0xe306_9283)
+    });
+    crc_fast::checksum_with_params(*PARAMS, bytes) as u32
 }
 
 fn take<'a>(rest: &mut &'a [u8], size: usize) -> Option<&'a [u8]> {

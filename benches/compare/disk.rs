@@ -14,7 +14,6 @@ use rustix::fs::{Advice, FallocateFlags, fadvise, fallocate, syncfs};
 
 use super::Outcome;
 use super::process::seconds_since;
-use super::run::Turn;
 
 /// The device is quiet when it writes and discards less than [`QUIET_BYTES`] in this time.
 const QUIET_INTERVAL: Duration = Duration::from_millis(100);
@@ -44,6 +43,11 @@ pub fn written_bytes(dir: &Path) -> Option<u64> {
     counter(dir, SECTORS_WRITTEN)
 }
 
+/// The same for discards; 0 without a block device.
+pub fn discarded_bytes(dir: &Path) -> u64 {
+    counter(dir, SECTORS_DISCARDED).unwrap_or(0)
+}
+
 fn counter(dir: &Path, sectors: usize) -> Option<u64> {
     Some(field(dir, sectors)? * 512)
 }
@@ -56,7 +60,7 @@ fn field(dir: &Path, index: usize) -> Option<u64> {
 /// Writes back the page cache, and waits until background writes and discards have ended.
 pub fn settle(dir: &Path) -> Outcome<()> {
     syncfs(File::open(dir)?)?;
-    let traffic = || written_bytes(dir).unwrap_or(0) + counter(dir, SECTORS_DISCARDED).unwrap_or(0);
+    let traffic = || written_bytes(dir).unwrap_or(0) + discarded_bytes(dir);
     for _ in 0..QUIET_INTERVALS_MAX {
         let before = traffic();
         thread::sleep(QUIET_INTERVAL);
@@ -69,7 +73,7 @@ pub fn settle(dir: &Path) -> Outcome<()> {
 }
 
 /// All files below a directory. A running broker may delete some of them at any time.
-fn files(dir: &Path) -> Vec<PathBuf> {
+pub fn files(dir: &Path) -> Vec<PathBuf> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| entry.path());
     entries.flat_map(|path| if path.is_dir() { files(&path) } else { vec![path] }).collect()
 }
@@ -92,15 +96,14 @@ pub fn evict(files: &[PathBuf]) {
     }
 }
 
-/// Measures large sequential `O_DIRECT` writes into newly allocated blocks, including a final fsync.
-pub fn stream(turn: &mut Turn) -> Outcome<()> {
-    let (out, scale) = (&turn.setup.args.out, &turn.setup.scale);
-    let dir = tempfile::tempdir_in(out)?;
+/// The MB/s of large sequential `O_DIRECT` writes into newly allocated blocks, including a final fsync.
+pub fn stream(parent: &Path, seconds: f64) -> Outcome<f64> {
+    let dir = tempfile::tempdir_in(parent)?;
     // A virtual disk may skip blocks of zeros.
     let mut buffer = AlignedBuffer::zeroed(STREAM_WRITE_BYTES);
     buffer.copy_from_slice(&Rng::new(1).bytes(STREAM_WRITE_BYTES));
     let began_ns = monotonic_ns();
-    let end_ns = began_ns + if scale.is_full { scale.seconds * 1_000_000_000 } else { 0 };
+    let end_ns = began_ns + (seconds * 1e9) as u64;
     let bytes: &[u8] = &buffer;
     let written = thread::scope(|scope| {
         let paths = (0..STREAMS).map(|index| dir.path().join(index.to_string()));
@@ -108,9 +111,7 @@ pub fn stream(turn: &mut Turn) -> Outcome<()> {
             paths.map(|path| scope.spawn(move || write_until(&path, bytes, end_ns))).collect();
         writers.into_iter().map(|writer| writer.join().expect("it does not panic")).sum::<io::Result<u64>>()
     })?;
-    turn.record("produce-900k", "mb_per_s", written as f64 / 1e6 / seconds_since(began_ns));
-    dir.close()?;
-    if scale.is_full { settle(out) } else { Ok(()) }
+    Ok(written as f64 / 1e6 / seconds_since(began_ns))
 }
 
 fn write_until(path: &Path, bytes: &[u8], end_ns: u64) -> io::Result<u64> {

@@ -1,23 +1,10 @@
-//! The parts that the pages about single features share.
+//! The table layout that the suites about single features share.
 
-use std::fs;
-use std::path::Path;
-
-use crate::Outcome;
 use crate::report::{cell, markdown};
 use crate::results::Results;
 
 /// A title, a row of the results, and its metrics with their labels.
 pub type Section<'a> = (&'a str, &'a str, &'a [(&'a str, &'a str)]);
-
-/// Writes a page.
-pub fn write(dir: &Path, name: &str, text: &str) -> Outcome<()> {
-    fs::create_dir_all(dir)?;
-    let page = dir.join(name);
-    fs::write(&page, text)?;
-    eprintln!("wrote {}", page.display());
-    Ok(())
-}
 
 /// The sections that have figures, with a column for each peer.
 pub fn sections(results: &Results, sections: &[Section]) -> String {

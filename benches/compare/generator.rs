@@ -6,17 +6,24 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use kafka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
+use ringlog_tests::requests::create_topic;
 use serde_json::Value;
 
+use super::moves::connect;
 use super::server::{Server, ringlog};
+use super::timeline::timing;
 use super::{Outcome, kafka, process};
 
 /// The duration of a smoke test's load that was too short to measure a request.
 const EXTENDED_DURATION: &str = "8s";
+/// A slower broker has 30 s to catch up.
+const FILL_BYTES_PER_S: f64 = 400e6;
+const FILL_SECONDS_MIN: f64 = 0.25;
 
 /// A topic on a server.
 pub struct Topic<'a> {
-    server: &'a Server,
+    pub server: &'a Server,
     pub name: String,
     /// Whether loads use the server's TLS listener.
     uses_tls: bool,
@@ -45,13 +52,43 @@ impl<'a> Topic<'a> {
         self.server.cli(&format!("topic create {} --partitions {partitions}{settings}", self.name)).map(drop)
     }
 
+    /// Creates it with broker 1 as the only replica.
+    pub fn create_on_first_broker(&self, partitions: i32, settings: &[(&str, &str)]) -> Outcome<()> {
+        let assignment = |index| {
+            CreatableReplicaAssignment::default().with_partition_index(index).with_broker_ids(vec![1.into()])
+        };
+        let mut request = create_topic(&self.name, -1, settings);
+        request.topics[0].replication_factor = -1;
+        request.topics[0].assignments = (0..partitions).map(assignment).collect();
+        let result = connect(self.server).call(&request, 6).topics.remove(0);
+        if result.error_code == 0 { Ok(()) } else { Err(format!("CreateTopics failed: {result:?}").into()) }
+    }
+
     /// Runs `ringlog bench` and returns its JSON. Any failed request is an error.
     pub fn run(&self, options: &str) -> Outcome<Value> {
-        let report = self.spawn(options)?.finish()?;
-        match number(&report, "errors")? {
-            0.0 => Ok(report),
-            _ => Err(format!("`ringlog bench {options}` had errors: {}", report["errors_by_cause"]).into()),
-        }
+        without_errors(self.spawn(options)?.finish()?)
+    }
+
+    /// Writes so many bytes, in batches of 64 KiB.
+    pub fn fill(&self, partitions: i32, bytes: f64) -> Outcome<()> {
+        let seconds = (bytes / FILL_BYTES_PER_S).max(FILL_SECONDS_MIN);
+        let (rate, timing) = (bytes / 1e6 / seconds, timing(0.0, seconds));
+        let mut command =
+            self.command(&format!("produce --partitions {partitions} --rate {rate:.0}MB/s {timing}"));
+        // The exit status is an error also if all responses were merely late.
+        let output = command.output()?;
+        let report = serde_json::from_slice(&output.stdout)
+            .map_err(|_| String::from_utf8_lossy(&output.stderr).into_owned())?;
+        without_errors(report).map(drop)
+    }
+
+    /// Starts `ringlog bench` so that it yields its core to any other thread, like a client on another machine.
+    pub fn spawn_yielding(&self, options: &str) -> Outcome<Load> {
+        // It would starve beside other tests.
+        let policy = if self.server.is_smoke_test { "--batch" } else { "--idle" };
+        let mut command = Command::new("chrt");
+        command.args([policy, "0"]).arg(ringlog()).args(self.command(options).get_args());
+        Load::spawn(command, false)
     }
 
     /// Starts `ringlog bench`.
@@ -90,7 +127,7 @@ impl<'a> Topic<'a> {
     }
 }
 
-/// A running `ringlog bench`. Dropping it kills the process.
+/// A running `ringlog bench` or other client. Dropping it kills the process.
 pub struct Load {
     child: Child,
     /// The same load with a long duration. The smoke test's short one can end before a busy host's first response.
@@ -136,6 +173,12 @@ impl Load {
     }
 }
 
+impl From<Child> for Load {
+    fn from(child: Child) -> Load {
+        Load { child, longer: None }
+    }
+}
+
 impl Drop for Load {
     fn drop(&mut self) {
         // Both do nothing if the process has been waited for.
@@ -147,4 +190,12 @@ impl Drop for Load {
 /// A number in the generator's JSON.
 pub fn number(report: &Value, name: &str) -> Outcome<f64> {
     report[name].as_f64().ok_or_else(|| format!("the generator reported no `{name}`").into())
+}
+
+/// Fails if the generator's JSON counts a failed request.
+pub fn without_errors(report: Value) -> Outcome<Value> {
+    match number(&report, "errors")? {
+        0.0 => Ok(report),
+        _ => Err(format!("the load on {} had errors: {}", report["topic"], report["errors_by_cause"]).into()),
+    }
 }

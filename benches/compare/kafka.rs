@@ -18,7 +18,7 @@ const SETTINGS: [&str; 3] = [
     // A deleted topic goes at once, and not during a later step. With 0, Kafka would poll every millisecond.
     "log.segment.delete.delay.ms=100",
     "log.initial.task.delay.ms=1000",
-    super::sustained::RETENTION_CHECK,
+    super::server::RETENTION_CHECK,
 ];
 /// Keeps the controller from fencing a single broker after a pause.
 const LONG_SESSION: &str = "broker.session.timeout.ms=86400000";

@@ -13,17 +13,11 @@ pub const ROWS: &[(&str, &str)] = &[
     ("produce-one-record", "Produce, one-record requests ({spread}, 64 in flight on each)"),
     ("produce-one-in-flight", "Produce, one record at a time"),
     ("produce-open-loop", "Produce latency at {rate}"),
-    ("produce-open-loop-half", "Produce latency at {rate}"),
     ("end-to-end", "End-to-end latency at {rate}"),
-    ("client-java", "Kafka's ProducerPerformance {version} with default settings"),
-    ("client-librdkafka", "librdkafka {version} with default settings, from Python"),
     ("consume-backlog", "Consume a backlog of {backlog} GB twice"),
     ("consume-in-memory", "Consume 200 MB repeatedly, from memory"),
-    ("cold-reader", "Tail latency while another consumer reads the backlog from disk"),
     ("restart", "Restart after kill -9, with the backlog and a second of full load"),
     ("produce-1000-partitions", "1,000 partitions, 10 batches of 4 KiB in each request"),
-    ("active-few", "4 active partitions, 4 batches of 1 KiB in each request, then kill -9"),
-    ("active-many", "10,000 active partitions, 4 batches of 1 KiB in each request, then kill -9"),
     ("shards-used", "8 partitions on 8 shards"),
     (
         "cross-shard",
@@ -55,8 +49,6 @@ const METRICS: &[(&str, &str, f64)] = &[
     ("p50_us", "p50, ms", 1e-3),
     ("p99_us", "p99, ms", 1e-3),
     ("p999_us", "p99.9, ms", 1e-3),
-    ("max_us", "maximum, ms", 1e-3),
-    ("p99_beside_us", "p99 with the backlog reader, ms", 1e-3),
     ("first_pass_broker_cpu_s_per_gb", "first pass: CPU, s/GB", 1.0),
     ("first_pass_mb_per_s", "first pass: MB/s", 1.0),
     ("start_ms", "start, ms", 1.0),
@@ -76,17 +68,16 @@ const METRICS: &[(&str, &str, f64)] = &[
     ("thread_switches", "context switches", 1.0),
 ];
 
-/// Completes a title of [`ROWS`]. `version` is that of the row's client.
-pub fn title(row: &str, template: &str, setup: &Setup, version: &str) -> String {
+/// Completes a title of [`ROWS`].
+pub fn title(row: &str, template: &str, setup: &Setup) -> String {
     let spread = loads::shape(row, setup)
         .map(|shape| format!("{} partitions, {} connections", shape.partitions, shape.connections));
     template
         .replace("{spread}", &spread.unwrap_or_default())
-        .replace("{rate}", &loads::rate(row, setup).replace("MB/s", " MB/s"))
+        .replace("{rate}", &loads::rate(setup).replace("MB/s", " MB/s"))
         .replace("{limit}", &setup.scale.device_limit_mb_per_s.to_string())
         .replace("{backlog}", &(setup.scale.backlog_bytes / 1e9).to_string())
         .replace("{idle}", &IDLE_CLUSTER_PARTITIONS.to_string())
-        .replace("{version}", version)
 }
 
 /// A metric's label and factor. A metric that is not listed is its own label.

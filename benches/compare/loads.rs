@@ -2,14 +2,13 @@
 
 use super::generator::{Topic, number};
 use super::peers::Peer;
-use super::results::latency_log;
 use super::run::{Setup, Turn};
 use super::server::Server;
 use super::throttle::Throttle;
 use super::{Outcome, disk, warm};
 
 /// Rows at a fixed rate, in which a broker may fall behind.
-pub const FIXED_RATE: [&str; 3] = ["produce-open-loop", "produce-open-loop-half", "end-to-end"];
+pub const FIXED_RATE: [&str; 2] = ["produce-open-loop", "end-to-end"];
 /// Rows that also report the bytes written to the device.
 const WITH_DEVICE_BYTES: [&str; 3] = ["produce-64k", "produce-64k-deep", "produce-900k"];
 const LIMITED: &str = "produce-900k-limited";
@@ -26,12 +25,8 @@ pub struct Shape {
 }
 
 /// The rate of a row in [`FIXED_RATE`].
-pub fn rate(row: &str, setup: &Setup) -> &'static str {
-    if setup.args.replicated || row == "produce-open-loop-half" {
-        setup.scale.low_rate
-    } else {
-        setup.scale.rate
-    }
+pub fn rate(setup: &Setup) -> &'static str {
+    if setup.args.replicated { setup.scale.low_rate } else { setup.scale.rate }
 }
 
 /// The load of a row, if it is one of this module's.
@@ -43,7 +38,7 @@ pub fn shape(row: &str, setup: &Setup) -> Option<Shape> {
     let per_connection = if setup.args.replicated { 3 } else { 2 };
     let fixed = (2, 2 * per_connection);
     let by_cores = (scale.connections(), scale.connections() as i32 * per_connection);
-    let at_rate = |command: &str| format!("{command} --batch-bytes 64KiB --rate {}", rate(row, setup));
+    let at_rate = |command: &str| format!("{command} --batch-bytes 64KiB --rate {}", rate(setup));
     let produce = |options: &str| format!("produce {options}");
     let ((connections, partitions), options, metrics): (_, _, &[&str]) = match row {
         "produce-64k" => (by_cores, produce("--batch-bytes 64KiB --in-flight 4"), CLOSED),
@@ -54,7 +49,7 @@ pub fn shape(row: &str, setup: &Setup) -> Option<Shape> {
         "produce-one-in-flight" => {
             ((1, 1), produce("--records-per-request 1 --in-flight 1"), &["p50_us", "p99_us"])
         }
-        "produce-open-loop" | "produce-open-loop-half" => (fixed, at_rate("produce"), OPEN),
+        "produce-open-loop" => (fixed, at_rate("produce"), OPEN),
         "end-to-end" => (fixed, at_rate("e2e"), OPEN),
         WIDE => (
             (scale.connections().min(scale.wide_partitions as usize / 10), scale.wide_partitions),
@@ -106,11 +101,8 @@ pub fn run(turn: &mut Turn, server: &mut Server) -> Outcome<()> {
         scale.load_ms(),
         if counts_bytes { 0 } else { warmup_ms }
     );
-    let report = if FIXED_RATE.contains(&row) {
-        topic.spawn_logged(&options, &latency_log(&turn.setup.args.out, row, turn.peer))?.finish()?
-    } else {
-        topic.run(&options)?
-    };
+    let report =
+        if FIXED_RATE.contains(&row) { topic.spawn(&options)?.finish()? } else { topic.run(&options)? };
     for metric in metrics {
         turn.record(row, metric, number(&report, metric)?);
     }

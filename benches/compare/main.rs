@@ -1,16 +1,13 @@
 //! Ringlog, Kafka and other peers in turn, on one machine and under the same load generator (`ringlog bench`).
 //!
 //! ```sh
-//! cargo bench --bench compare -- --report docs/benchmarks                 # five rounds of every step: performance.md
-//! cargo bench --bench compare -- --sustained --report docs/benchmarks     # five minutes per broker, added to the same page
-//! cargo bench --bench compare -- --baseline DIR --peers ringlog,baseline --only produce-64k
-//! cargo bench --bench compare -- --add --rounds 1              # one more round
-//! cargo bench --bench compare -- --replicated --report docs/benchmarks    # three brokers each: performance-replicated.md
-//! cargo bench --bench compare -- --moves --report docs/benchmarks         # replica moves: performance-moves.md
-//! cargo bench --bench compare -- --security --report docs/benchmarks      # TLS, ACLs, quotas: performance-security.md
-//! cargo bench --bench compare -- --compaction --report docs/benchmarks    # the log cleaner: performance-compaction.md
-//! cargo bench --bench compare -- --transactions --report docs/benchmarks  # performance-transactions.md
-//! cargo bench --bench compare -- --quick                       # only checks that the steps run
+//! cargo bench --bench compare -- --background     # produce p99 beside each kind of background work
+//! cargo bench --bench compare -- --steady         # throughput, CPU and p99 while retention deletes
+//! cargo bench --bench compare -- --report         # writes their saved results into the manual and the README
+//! cargo bench --bench compare -- --steady --only saturated --no-kafka --time 25 --size 33 --verbose
+//! cargo bench --bench compare                     # five rounds of short loads; --replicated for three brokers
+//! cargo bench --bench compare -- --moves          # or --security, --compaction, --transactions
+//! cargo bench --bench compare -- --quick          # only checks that the steps run
 //! ```
 //!
 //! A *step* measures one peer and records figures in one or more *rows* of the report. A *round* runs each step for
@@ -21,17 +18,15 @@
 //! | `scale`, `peers`, `steps` | sizes and durations; what is compared; which step runs for which peer |
 //! | `run` | rounds, failures and interruptions |
 //! | `server`, `kafka`, `process`, `warm` | start and stop brokers, read their CPU time, warm them up |
-//! | `generator` | topics, and `ringlog bench` |
-//! | `loads`, `backlog`, `partitions`, `shards`, `clients`, `counts`, `sustained` | the steps |
-//! | `moves/` | the steps and the page of `--moves` |
-//! | `security/` | the steps and the page of `--security` |
-//! | `compaction/` | the steps and the page of `--compaction` |
-//! | `transactions/` | the steps and the page of `--transactions` |
+//! | `generator`, `timeline` | topics, and `ringlog bench`; its latencies second by second |
+//! | `background/`, `steady/`, `moves/`, `security/`, `compaction/`, `transactions/` | the steps and tables of the options with these names |
+//! | `loads`, `backlog`, `partitions`, `shards`, `clients`, `counts` | the short loads |
 //! | `disk`, `throttle` | the device's counters and streaming rate; a write limit on it |
-//! | `bare` | a minimal durable server |
+//! | `bare`, `probe` | a minimal durable server; waiting until its latency is low |
 //! | `results` | the figures of all rounds |
-//! | `report`, `labels`, `method`, `plot`, `feature_page` | the generated pages |
+//! | `report`, `labels`, `feature_page`, `plot`, `manual` | tables and pictures; the generated parts of the manual |
 
+mod background;
 mod backlog;
 mod bare;
 mod clients;
@@ -43,11 +38,12 @@ mod generator;
 mod kafka;
 mod labels;
 mod loads;
-mod method;
+mod manual;
 mod moves;
 mod partitions;
 mod peers;
 mod plot;
+mod probe;
 mod process;
 mod report;
 mod results;
@@ -56,16 +52,19 @@ mod scale;
 mod security;
 mod server;
 mod shards;
+mod steady;
 mod steps;
-mod sustained;
 mod throttle;
+mod timeline;
 mod transactions;
 mod warm;
 
 use std::error::Error;
 use std::fs;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
+use std::thread;
 
 use clap::Parser;
 
@@ -76,14 +75,25 @@ use scale::Scale;
 
 type Outcome<T> = Result<T, Box<dyn Error>>;
 
-#[derive(Parser, Debug)]
+#[derive(Parser, Debug, Clone)]
 #[command(name = "compare", about = "Benchmark Ringlog and Kafka in turn, with the same load generator")]
 struct Args {
-    /// Number of rounds (3 with --moves, --compaction or --transactions; 15 with --security); with --add, 0 runs only the missing steps of the single pass
+    /// Measure produce latency beside deletion, compaction, backlog reads, starts and replica copies
+    #[arg(long, group = "suite", conflicts_with = "seconds")]
+    background: bool,
+    /// Measure throughput, CPU and latency while retention deletes
+    #[arg(long, group = "suite", conflicts_with = "seconds")]
+    steady: bool,
+    /// Measure nothing: write the saved results of --background and --steady into this repository's pages
+    #[arg(long, group = "suite", value_name = "DIR", num_args = 0..=1, default_missing_value = ".")]
+    report: Option<PathBuf>,
+    /// Number of rounds (1 with --background or --steady; 3 with --moves, --compaction or --transactions; 15 with --security); with --add, 0 runs only the missing steps of the single pass
     #[arg(
         long,
         value_name = "N",
         default_value_t = 5,
+        default_value_if("background", "true", "1"),
+        default_value_if("steady", "true", "1"),
         default_value_if("moves", "true", "3"),
         default_value_if("compaction", "true", "3"),
         default_value_if("transactions", "true", "3"),
@@ -96,58 +106,100 @@ struct Args {
     /// Measure only these peers [default: all; the baseline's only with --baseline]
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     peers: Vec<Peer>,
+    /// Leave Kafka out
+    #[arg(long, conflicts_with = "peers")]
+    no_kafka: bool,
+    /// The broker under test, and unless RINGLOG_BIN is set the load generator [default: RINGLOG_BIN, or this build]
+    #[arg(long, value_name = "FILE")]
+    broker: Option<PathBuf>,
+    /// A setting of the broker under test; repeatable
+    #[arg(long, value_name = "NAME=VALUE")]
+    set: Vec<String>,
     /// Use clusters of three brokers, with replication factor 3 and min.insync.replicas=2
-    #[arg(long)]
+    #[arg(long, group = "suite")]
     replicated: bool,
     /// Measure replica moves: a rebalance under load, a move on an idle cluster, and the planner
-    #[arg(long, conflicts_with_all = ["replicated", "sustained", "baseline"])]
+    #[arg(long, group = "suite", conflicts_with_all = ["baseline"])]
     moves: bool,
     /// Measure the cost of TLS and ACLs, the accuracy of quotas, and with --baseline the plaintext path
-    #[arg(long, conflicts_with_all = ["replicated", "sustained", "moves", "add", "seconds"])]
+    #[arg(long, group = "suite", conflicts_with_all = ["add", "seconds"])]
     security: bool,
-    /// Measure log compaction: its speed, its effect on producers, many keys, and loading a coordinator
-    #[arg(long, conflicts_with_all = ["replicated", "sustained", "moves", "security", "add", "baseline"])]
+    /// Measure log compaction: its speed, many keys, and loading a coordinator
+    #[arg(long, group = "suite", conflicts_with_all = ["add", "baseline"])]
     compaction: bool,
     /// Measure transactions of Java producers on three brokers, and with --baseline produce without transactions
-    #[arg(long, conflicts_with_all = ["replicated", "sustained", "moves", "security", "compaction", "add"])]
+    #[arg(long, group = "suite", conflicts_with_all = ["add"])]
     transactions: bool,
-    /// Run only the steps whose name contains this text; repeatable
-    #[arg(long, value_name = "TEXT")]
+    /// Run only the steps with these names; a text that is no name selects all that contain it
+    #[arg(long, value_name = "LIST", value_delimiter = ',')]
     only: Vec<String>,
     /// Seconds to measure each load
     #[arg(long, value_name = "N", default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: u64,
-    /// Instead of rounds, run a fixed load with retention and tail consumers for this many seconds per broker
-    #[arg(long, value_name = "SECONDS", num_args = 0..=1, default_missing_value = "300", conflicts_with = "replicated",
-        value_parser = clap::value_parser!(u64).range(10..=86_400))]
-    sustained: Option<u64>,
-    /// Rate of --sustained
-    #[arg(long, value_name = "MB/S", default_value_t = 150, value_parser = clap::value_parser!(u64).range(10..=100_000))]
-    sustained_rate: u64,
     /// Smoke test: one small round without Kafka; the figures are meaningless
     #[arg(long)]
     quick: bool,
-    /// Compare with another commit: a directory with its executables `ringlog` and `compare`
-    #[arg(long, value_name = "DIR")]
+    /// Compare with another commit: its `ringlog`, or a directory with its `ringlog` and `compare`
+    #[arg(long, value_name = "PATH")]
     baseline: Option<PathBuf>,
     /// The baseline's commit or version, for the printed tables [default: what its `ringlog --version` prints]
     #[arg(long, value_name = "TEXT", requires = "baseline")]
     baseline_name: Option<String>,
-    /// Directory for results, and for the brokers' data while they run
+    /// Directory for results
     #[arg(long, value_name = "DIR", default_value = concat!(env!("CARGO_TARGET_TMPDIR"), "/compare"))]
     out: PathBuf,
-    /// Add to the earlier results in --out
+    /// Directory for the brokers' data [default: --out]
+    #[arg(long, value_name = "DIR")]
+    data_dir: Option<PathBuf>,
+    /// Add rounds to the earlier results in --out. Without it, --background and --steady replace the rows that they measure
     #[arg(long)]
     add: bool,
-    /// Write `performance.md` (or the page of --replicated, --moves and so on) and its plots to this directory
-    #[arg(long, value_name = "DIR")]
-    report: Option<PathBuf>,
     /// Run the bare path server at this address, with its data in --out
     #[arg(long, value_name = "HOST:PORT", hide = true)]
     bare: Option<String>,
     /// Passed by `cargo bench`; without it (`cargo test --benches`) the smoke test runs
     #[arg(long, hide = true)]
     bench: bool,
+    #[command(flatten, next_help_heading = "Options of --background and --steady")]
+    headline: HeadlineArgs,
+}
+
+#[derive(clap::Args, Debug, Clone)]
+struct HeadlineArgs {
+    /// Scale all durations
+    #[arg(long, value_name = "PERCENT", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..))]
+    time: u32,
+    /// Scale the background work and the retained bytes
+    #[arg(long, value_name = "PERCENT", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=400))]
+    size: u32,
+    /// Measure the speed of the background work without load instead
+    #[arg(long, requires = "background")]
+    idle: bool,
+    /// Keep the results in rows of their own, with this text in their titles; for example the file system of --data-dir
+    #[arg(long, value_name = "TEXT")]
+    label: Option<String>,
+    /// Print each second's p99, the slowest requests and the broker's I/O counters
+    #[arg(long, short)]
+    verbose: bool,
+    /// Also draw the pictures in --out as PNG
+    #[arg(long)]
+    png: bool,
+}
+
+impl Args {
+    /// The subdirectory of --out. Each suite keeps its results apart, so that `--add` never mixes them.
+    fn suite(&self) -> Option<&'static str> {
+        let suites = [
+            (self.background, "background"),
+            (self.steady, "steady"),
+            (self.replicated, "replicated"),
+            (self.moves, "moves"),
+            (self.security, "security"),
+            (self.compaction, "compaction"),
+            (self.transactions, "transactions"),
+        ];
+        suites.into_iter().find_map(|(is_selected, name)| is_selected.then_some(name))
+    }
 }
 
 #[global_allocator]
@@ -157,10 +209,17 @@ fn main() -> ExitCode {
     if let Some(file) = std::env::var_os(counts::COUNTS_FILE) {
         return counts::serve(file.into());
     }
-    let args = Args::parse_from(ringlog_tests::runner::bench_args());
-    let outcome = match &args.bare {
-        Some(address) => bare::run(address, &args.out),
-        None => complete(args).and_then(|setup| measure(&setup)),
+    let mut args = Args::parse_from(ringlog_tests::runner::bench_args());
+    args.quick |= !(args.bench || args.background || args.steady || args.report.is_some());
+    if args.quick && args.bare.is_none() {
+        args.out.push("small");
+    }
+    server::choose_generator(args.broker.as_deref());
+    let outcome = match &args {
+        Args { bare: Some(address), .. } => bare::run(address, &args.out),
+        Args { report: Some(root), .. } => publish(&args, root, root),
+        _ if args.quick && args.suite().is_none() && args.only.is_empty() => smoke_test(&args),
+        _ => measure(args),
     };
     match outcome {
         Ok(()) => ExitCode::SUCCESS,
@@ -171,56 +230,82 @@ fn main() -> ExitCode {
     }
 }
 
+/// Runs three suites at once, because their small forms mostly wait.
+fn smoke_test(args: &Args) -> Outcome<()> {
+    // The step `all` has a restart and every kind of background work.
+    let only = ["start", "all"].map(str::to_owned).to_vec();
+    let suites = [
+        args.clone(),
+        Args { background: true, only, ..args.clone() },
+        Args { steady: true, ..args.clone() },
+    ];
+    let threads = suites.map(|args| thread::spawn(|| measure(args).map_err(|error| error.to_string())));
+    for outcome in threads.map(thread::JoinHandle::join) {
+        outcome.map_err(|_| "panicked")??;
+    }
+    publish(args, Path::new(env!("CARGO_MANIFEST_DIR")), &args.out)
+}
+
+fn publish(args: &Args, source: &Path, target: &Path) -> Outcome<()> {
+    for suite in ["background", "steady"] {
+        let out = args.out.join(suite);
+        let mut results = Results::load(&out)?;
+        if results.figures.is_empty() {
+            eprintln!("no results in {}", out.display());
+        }
+        print!("{}", headline_table(&results, &out, args.headline.png)?);
+        // The manual describes one build.
+        results.remove_baseline();
+        manual::update(source, target, &results)?;
+    }
+    Ok(())
+}
+
+/// Returns the table of `--background` or `--steady`, and draws its picture in `out`.
+fn headline_table(results: &Results, out: &Path, draws_png: bool) -> Outcome<String> {
+    if let Some(picture) = background::page::picture(results).or_else(|| steady::page::picture(results)) {
+        picture.save(&out.join("plot.svg"))?;
+        if draws_png {
+            picture.save(&out.join("plot.png"))?;
+        }
+    }
+    Ok(format!("\n{}{}", background::page::table(results), steady::page::table(results)))
+}
+
 /// Fills in the defaults that depend on other options.
 fn complete(mut args: Args) -> Outcome<Setup> {
-    args.quick |= !args.bench;
+    let names_peers = !args.peers.is_empty();
     if args.peers.is_empty() {
         let is_available = |peer: &Peer| match peer {
-            Peer::Kafka | Peer::KafkaSynced => !args.quick,
-            Peer::Baseline | Peer::BaselineCounted => args.baseline.is_some(),
+            Peer::Kafka | Peer::KafkaSynced => !args.quick && !args.no_kafka,
+            Peer::Baseline => args.baseline.is_some(),
+            Peer::BaselineCounted => args.baseline.as_ref().is_some_and(|path| path.is_dir()),
             _ => true,
         };
         args.peers = Peer::all().filter(is_available).collect();
     } else if args.baseline.is_none() && args.peers.iter().any(|peer| peer.is_baseline()) {
-        return Err("the peers baseline and baseline-counted need --baseline DIR".into());
+        return Err("the peers baseline and baseline-counted need --baseline".into());
     }
-    // Each form keeps its results apart, so that `--add` never mixes them.
-    if args.replicated {
-        args.out.push("replicated");
-    }
-    if args.moves {
-        args.out.push("moves");
-    }
-    if args.security {
-        args.out.push("security");
-    }
-    if args.compaction {
-        args.out.push("compaction");
-    }
-    if args.transactions {
-        args.out.push("transactions");
-    }
+    args.out.extend(args.suite());
     if args.quick {
-        args.out.push("small");
         args.rounds = 1;
-        args.report.get_or_insert_with(|| args.out.clone());
     }
-    fs::create_dir_all(&args.out)?;
-    let scale = if args.quick { Scale::quick() } else { Scale::full(args.seconds) };
-    Ok(Setup { args, scale })
+    args.data_dir.iter().chain([&args.out]).try_for_each(fs::create_dir_all)?;
+    let [time, size] = [args.headline.time, args.headline.size].map(|percent| f64::from(percent) / 100.0);
+    let scale = if args.quick { Scale::quick() } else { Scale::full(args.seconds, time, size) };
+    Ok(Setup { args, scale, names_peers, interrupted: Arc::default() })
 }
 
-fn measure(setup: &Setup) -> Outcome<()> {
+fn measure(args: Args) -> Outcome<()> {
+    let setup = &complete(args)?;
     let args = &setup.args;
-    let is_continued = args.add || args.sustained.is_some();
+    let is_headline = args.background || args.steady;
+    let is_continued = args.add || (is_headline && !args.quick);
     let results = if is_continued { Results::load(&args.out)? } else { Results::start_over(&args.out)? };
-    if args.sustained.is_some() && args.report.is_some() && results.figures.is_empty() {
-        return Err(
-            "--report would drop the figures of the rounds: run them first, with the same --out".into()
-        );
-    }
     let mut runner = Runner::new(setup, results)?;
-    if args.moves {
+    if is_headline {
+        runner.row_by_row(if args.background { steps::BACKGROUND } else { steps::STEADY })?;
+    } else if args.moves {
         runner.step_by_step(steps::MOVES)?;
     } else if args.security {
         runner.once(steps::SECURITY)?;
@@ -228,35 +313,21 @@ fn measure(setup: &Setup) -> Outcome<()> {
         runner.once(steps::COMPACTION)?;
     } else if args.transactions {
         runner.once(steps::TRANSACTIONS)?;
-    } else if args.sustained.is_none() {
+    } else {
         runner.rounds()?;
     }
-    let is_main_page =
-        !(args.replicated || args.moves || args.security || args.compaction || args.transactions);
-    if args.sustained.is_some() || (args.quick && args.only.is_empty() && is_main_page) {
-        runner.sustained();
-    }
-    let (mut results, failures) = runner.finish();
+    let (results, failures) = runner.finish();
     let tables = match args {
         Args { moves: true, .. } => moves::page::tables(&results),
         Args { security: true, .. } => security::page::tables(&results),
         Args { compaction: true, .. } => compaction::page::tables(&results),
         Args { transactions: true, .. } => transactions::page::tables(&results),
-        _ => report::tables(setup, &results, None)?,
+        _ if is_headline => headline_table(&results, &args.out, args.headline.png)?,
+        _ => report::tables(setup, &results),
     };
     fs::write(args.out.join("compare.md"), &tables)?;
     print!("{tables}");
     eprintln!("the results are in {}", args.out.display());
-    // The manual describes one build. The comparison with another is only in the tables above.
-    results.remove_baseline();
-    match &args.report {
-        Some(dir) if args.moves => moves::page::write(dir, setup, &results)?,
-        Some(dir) if args.security => security::page::write(dir, setup, &results)?,
-        Some(dir) if args.compaction => compaction::page::write(dir, setup, &results)?,
-        Some(dir) if args.transactions => transactions::page::write(dir, setup, &results)?,
-        Some(dir) => report::write(dir, setup, &results)?,
-        None => {}
-    }
     if failures.is_empty() {
         Ok(())
     } else {

@@ -1,4 +1,4 @@
-//! The steps that measure what brokers and partitions cost, idle and active. Each starts brokers of its own.
+//! The steps that measure what idle brokers and partitions cost. Each starts brokers of its own.
 
 use std::thread;
 use std::time::Duration;
@@ -7,12 +7,12 @@ use ringlog::clock::monotonic_ns;
 use ringlog_tests::client::Client;
 use ringlog_tests::requests::{produce, produced, record};
 
-use super::generator::{Topic, number};
+use super::Outcome;
+use super::generator::Topic;
 use super::process::{cpu_percent, memory_mib, seconds_since, wait_until};
 use super::run::Turn;
 use super::scale::Scale;
 use super::server::{Layout, Server};
-use super::{Outcome, warm};
 
 /// Partitions per request of the first writes.
 const PARTITIONS_PER_REQUEST: usize = 500;
@@ -24,10 +24,6 @@ const CALM_DOWN: Duration = Duration::from_millis(700);
 const JVM_WINDOWS_MAX: usize = 10;
 /// Partitions of the idle cluster: each broker leads two and follows four.
 pub const IDLE_CLUSTER_PARTITIONS: i32 = 6;
-/// The load on active partitions is this many times as long as others, so that it includes checkpoints.
-pub const ACTIVE_DURATION_FACTOR: u64 = 3;
-/// The warm-up of many partitions is this many times as long as others. Their first checkpoint creates their files.
-pub const ACTIVE_WARMUP_FACTOR: u64 = 20;
 
 /// One broker: without topics, with idle partitions, and during the first writes to many more.
 pub fn idle(turn: &mut Turn) -> Outcome<()> {
@@ -71,38 +67,13 @@ pub fn idle_cluster(turn: &mut Turn) -> Outcome<()> {
     Ok(())
 }
 
-/// The same requests of 4 one-record batches to 4 partitions and to many, each followed by SIGKILL and a restart.
-pub fn active(turn: &mut Turn) -> Outcome<()> {
-    let scale = &turn.setup.scale;
-    for (row, partitions) in [("active-few", 4), ("active-many", scale.active_partitions)] {
-        let mut server = Server::start(turn.setup, turn.peer, Layout::Default)?;
-        warm::up(&server, scale)?;
-        let seconds = if scale.is_full { ACTIVE_DURATION_FACTOR * scale.seconds } else { scale.seconds };
-        let warmup_ms = if partitions > 4 { ACTIVE_WARMUP_FACTOR * scale.warmup_ms } else { scale.warmup_ms };
-        let topic = Topic::new(&server, row);
-        if partitions == 4 {
-            warm::fill_memory(&server, &topic, partitions, scale)?;
-        }
-        let report = topic.run(&format!(
-            "produce --partitions {partitions} --connections 1 --partitions-per-request 4 --records-per-request 1 \
-             --in-flight 64 --duration {seconds}s --warmup {warmup_ms}ms"
-        ))?;
-        for metric in ["broker_cpu_s_per_gb", "mb_per_s"] {
-            turn.record(row, metric, number(&report, metric)?);
-        }
-        server.restart_killed()?;
-        turn.record(row, "ready_ms", server.start_ms);
-    }
-    Ok(())
-}
-
 fn idle_percent(server: &Server, scale: &Scale) -> Outcome<f64> {
     if scale.is_full {
         thread::sleep(CALM_DOWN);
     }
-    let mut least = cpu_percent(&server.pids, Duration::from_secs(scale.seconds))?;
+    let mut least = cpu_percent(&server.pids, Duration::from_millis(scale.load_ms()))?;
     for _ in 1..if server.peer.is_kafka() { JVM_WINDOWS_MAX } else { 0 } {
-        let next = cpu_percent(&server.pids, Duration::from_secs(scale.seconds))?;
+        let next = cpu_percent(&server.pids, Duration::from_millis(scale.load_ms()))?;
         if next > least * 0.8 {
             return Ok(least.min(next));
         }

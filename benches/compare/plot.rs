@@ -1,89 +1,156 @@
-//! Draws the sustained runs as an SVG: one panel per quantity, over a common time axis.
+//! Draws time series and bar charts, as SVG or PNG.
 
-use std::fmt::{self, Write};
+use std::path::Path;
 
-use super::peers::Peer;
-use super::sustained::{Point, Sustained};
+use plotters::prelude::{
+    BLACK, BitMapBackend, Color, DrawingBackend, IntoDrawingArea, IntoFont, PathElement, RGBColor,
+    SVGBackend, WHITE,
+};
+use plotters::style::text_anchor::{HPos, Pos, VPos};
+use plotters::style::{FontStyle, register_font};
+
+use super::Outcome;
+use super::results::shown;
+
+pub const BLUE: RGBColor = RGBColor(0x00, 0x72, 0xB2);
+pub const LIGHT_BLUE: RGBColor = RGBColor(0x56, 0xB4, 0xE9);
+pub const ORANGE: RGBColor = RGBColor(0xD5, 0x5E, 0x00);
+pub const GREY: RGBColor = RGBColor(0x99, 0x99, 0x99);
+const GRID: RGBColor = RGBColor(0xDE, 0xDE, 0xDE);
+const FONT: &str = "sans-serif";
 
 const WIDTH: f64 = 960.0;
 const LEFT: f64 = 70.0;
-const RIGHT: f64 = WIDTH - 24.0;
+const RIGHT: f64 = WIDTH - 50.0;
 /// Room for the title and the legend.
-const HEAD: f64 = 64.0;
+const HEAD: f64 = 74.0;
 /// A panel with its title and time labels, and the plotted area within it.
-const PANEL: f64 = 176.0;
-const AREA: f64 = 120.0;
-const ABOVE_AREA: f64 = 26.0;
+const PANEL: f64 = 200.0;
+const AREA: f64 = 140.0;
+const ABOVE_AREA: f64 = 28.0;
+/// Where bars begin, and the height of one.
+const BARS_LEFT: f64 = 340.0;
+const BAR: f64 = 13.0;
 
-struct Panel {
-    title: &'static str,
-    is_logarithmic: bool,
-    series: fn(&Sustained) -> &[Point],
+type Point = (f64, f64);
+type Legend = [(&'static str, RGBColor); 3];
+
+/// Values over time.
+pub struct Panel {
+    pub title: &'static str,
+    pub is_logarithmic: bool,
+    pub lines: Vec<(RGBColor, Vec<Point>)>,
 }
 
-const PANELS: [Panel; 5] = [
-    Panel { title: "Consumed, MB/s", is_logarithmic: false, series: |run| &run.consumed_mb_per_s },
-    Panel {
-        title: "End-to-end latency, p99 of each second, ms",
-        is_logarithmic: true,
-        series: |run| &run.p99_ms,
-    },
-    Panel {
-        title: "End-to-end latency, p50 of each second, ms",
-        is_logarithmic: true,
-        series: |run| &run.p50_ms,
-    },
-    Panel { title: "Written to the device, MB/s", is_logarithmic: false, series: |run| &run.disk_mb_per_s },
-    Panel { title: "Size of the data directory, GB", is_logarithmic: false, series: |run| &run.stored_gb },
-];
-
-/// The whole picture.
-pub fn draw(title: &str, runs: &[Sustained]) -> Result<String, fmt::Error> {
-    let height = HEAD + PANEL * PANELS.len() as f64 + 24.0;
-    let mut svg = format!(
-        "<svg xmlns=\"http://www.w3.org/2000/svg\" width=\"{WIDTH}\" height=\"{height}\" viewBox=\"0 0 {WIDTH} {height}\" \
-         font-family=\"sans-serif\">\n<rect width=\"{WIDTH}\" height=\"{height}\" fill=\"white\"/>\n"
-    );
-    text(&mut svg, (LEFT, 28.0), "start", 18, title)?;
-    for (index, run) in runs.iter().enumerate() {
-        let x = LEFT + 130.0 * index as f64;
-        line(&mut svg, &[(x, 50.0), (x + 28.0, 50.0)], colour(run.peer), 3.0)?;
-        text(&mut svg, (x + 36.0, 55.0), "start", 14, run.peer.name())?;
-    }
-    for (index, panel) in PANELS.iter().enumerate() {
-        panel.draw(&mut svg, HEAD + PANEL * index as f64 + ABOVE_AREA, runs)?;
-    }
-    text(&mut svg, ((LEFT + RIGHT) / 2.0, height - 12.0), "middle", 14, "Time, s")?;
-    Ok(svg + "</svg>\n")
+pub struct Picture {
+    pub title: &'static str,
+    height: f64,
+    /// With their colours and widths.
+    lines: Vec<(Vec<Point>, RGBColor, u32)>,
+    /// With their positions and sizes.
+    texts: Vec<(String, Point, HPos, u32)>,
 }
 
-impl Panel {
-    fn draw(&self, svg: &mut String, top: f64, runs: &[Sustained]) -> fmt::Result {
-        text(svg, (LEFT, top - 9.0), "start", 14, self.title)?;
-        let values = || runs.iter().flat_map(self.series).map(|(_, value)| *value);
+impl Picture {
+    /// Panels over a common time axis.
+    pub fn panels(title: &'static str, legend: Legend, panels: &[Panel]) -> Picture {
+        let mut picture = Picture::new(title, legend, PANEL * panels.len() as f64 + 24.0);
+        let points = panels.iter().flat_map(|panel| &panel.lines).flat_map(|(_, points)| points);
+        let seconds = points.map(|(at, _)| at.ceil()).fold(1.0, f64::max);
+        for (index, panel) in panels.iter().enumerate() {
+            picture.panel(panel, HEAD + PANEL * index as f64 + ABOVE_AREA, seconds);
+        }
+        picture.text("Time, s", ((LEFT + RIGHT) / 2.0, picture.height - 16.0), HPos::Center, 17);
+        picture
+    }
+
+    /// Groups of horizontal bars, one for each entry of the legend.
+    pub fn bars(title: &'static str, legend: Legend, groups: &[(String, [f64; 3])]) -> Picture {
+        let mut picture = Picture::new(title, legend, 4.0 * BAR * groups.len() as f64 + BAR);
+        let most = groups.iter().flat_map(|(_, values)| *values).fold(0.001, f64::max);
+        let mut y = HEAD + BAR;
+        for (name, values) in groups {
+            picture.text(name, (BARS_LEFT - 10.0, y + BAR), HPos::Right, 17);
+            for (value, (_, colour)) in values.iter().zip(legend) {
+                let end = BARS_LEFT + ((RIGHT - BARS_LEFT) * value / most).max(1.0);
+                picture.lines.push((vec![(BARS_LEFT, y), (end, y)], colour, BAR as u32 - 3));
+                picture.text(&shown(*value), (end + 6.0, y), HPos::Left, 14);
+                y += BAR;
+            }
+            y += BAR;
+        }
+        picture
+    }
+
+    /// The extension selects the format.
+    pub fn save(&self, path: &Path) -> Outcome<()> {
+        register_font(FONT, FontStyle::Normal, epaint_default_fonts::UBUNTU_LIGHT)
+            .map_err(|_| "invalid font")?;
+        let size = (WIDTH as u32, self.height as u32);
+        if path.extension().is_some_and(|extension| extension == "png") {
+            self.render(BitMapBackend::new(path, size))
+        } else {
+            self.render(SVGBackend::new(path, size))
+        }
+    }
+
+    fn new(title: &'static str, legend: Legend, body_height: f64) -> Picture {
+        let mut picture = Picture { title, height: HEAD + body_height, lines: Vec::new(), texts: Vec::new() };
+        picture.text(title, (LEFT, 24.0), HPos::Left, 22);
+        for (index, (name, colour)) in legend.into_iter().enumerate() {
+            let x = LEFT + 180.0 * index as f64;
+            picture.lines.push((vec![(x, 54.0), (x + 28.0, 54.0)], colour, 4));
+            picture.text(name, (x + 36.0, 54.0), HPos::Left, 17);
+        }
+        picture
+    }
+
+    fn text(&mut self, text: &str, at: Point, align: HPos, size: u32) {
+        self.texts.push((text.to_owned(), at, align, size));
+    }
+
+    fn panel(&mut self, panel: &Panel, top: f64, seconds: f64) {
+        self.text(panel.title, (LEFT, top - 14.0), HPos::Left, 17);
+        let values = || panel.lines.iter().flat_map(|(_, points)| points).map(|(_, value)| *value);
         let most = values().fold(0.001, f64::max);
-        let ticks =
-            if self.is_logarithmic { decades(values().fold(most, f64::min), most) } else { steps(most, 4.0) };
-        let scaled = |value: f64| if self.is_logarithmic { value.max(ticks[0]).log10() } else { value };
+        let ticks = if panel.is_logarithmic {
+            decades(values().fold(most, f64::min), most)
+        } else {
+            steps(most, 4.0)
+        };
+        let scaled = |value: f64| if panel.is_logarithmic { value.max(ticks[0]).log10() } else { value };
         let (low, high) = (scaled(ticks[0]), scaled(ticks[ticks.len() - 1]));
         let y = |value: f64| top + AREA * (high - scaled(value)) / (high - low);
-        let seconds = runs.iter().map(|run| run.seconds).max().unwrap_or(1) as f64;
-        let x = |second: f64| LEFT + (RIGHT - LEFT) * (second / seconds).min(1.0);
+        let x = |second: f64| LEFT + (RIGHT - LEFT) * second / seconds;
         for tick in &ticks {
-            line(svg, &[(LEFT, y(*tick)), (RIGHT, y(*tick))], "#dedede", 1.0)?;
-            text(svg, (LEFT - 8.0, y(*tick) + 4.0), "end", 12, &label(*tick))?;
+            self.lines.push((vec![(LEFT, y(*tick)), (RIGHT, y(*tick))], GRID, 1));
+            self.text(&label(*tick), (LEFT - 8.0, y(*tick)), HPos::Right, 15);
         }
         for tick in steps(seconds, 10.0).into_iter().filter(|tick| *tick <= seconds) {
-            line(svg, &[(x(tick), top), (x(tick), top + AREA)], "#dedede", 1.0)?;
-            text(svg, (x(tick), top + AREA + 16.0), "middle", 12, &label(tick))?;
+            self.lines.push((vec![(x(tick), top), (x(tick), top + AREA)], GRID, 1));
+            self.text(&label(tick), (x(tick), top + AREA + 14.0), HPos::Center, 15);
         }
-        // The first run is drawn on top.
-        for run in runs.iter().rev() {
-            let points: Vec<Point> =
-                (self.series)(run).iter().map(|(at, value)| (x(*at), y(*value))).collect();
-            line(svg, &points, colour(run.peer), 1.5)?;
+        // The first line is drawn on top.
+        for (colour, points) in panel.lines.iter().rev() {
+            self.lines.push((points.iter().map(|(at, value)| (x(*at), y(*value))).collect(), *colour, 2));
         }
-        Ok(())
+    }
+
+    fn render<B: DrawingBackend<ErrorType: 'static>>(&self, backend: B) -> Outcome<()> {
+        let area = backend.into_drawing_area();
+        let pixel = |(x, y): &Point| (x.round() as i32, y.round() as i32);
+        area.fill(&WHITE)?;
+        for (points, colour, width) in &self.lines {
+            area.draw(&PathElement::new(
+                points.iter().map(pixel).collect::<Vec<_>>(),
+                colour.stroke_width(*width),
+            ))?;
+        }
+        for (text, at, align, size) in &self.texts {
+            let style = (FONT, *size).into_font().color(&BLACK).pos(Pos::new(*align, VPos::Center));
+            area.draw_text(text, &style, pixel(at))?;
+        }
+        Ok(area.present()?)
     }
 }
 
@@ -103,22 +170,4 @@ fn decades(least: f64, most: f64) -> Vec<f64> {
 
 fn label(tick: f64) -> String {
     ((tick * 1e6).round() / 1e6).to_string()
-}
-
-/// The colours of `ringlog latency plot`.
-fn colour(peer: Peer) -> &'static str {
-    if peer.is_kafka() { "#D55E00" } else { "#0072B2" }
-}
-
-fn line(svg: &mut String, points: &[Point], colour: &str, width: f64) -> fmt::Result {
-    let points: Vec<String> = points.iter().map(|(x, y)| format!("{x:.1},{y:.1}")).collect();
-    writeln!(
-        svg,
-        r#"<polyline fill="none" stroke="{colour}" stroke-width="{width}" points="{}"/>"#,
-        points.join(" ")
-    )
-}
-
-fn text(svg: &mut String, (x, y): Point, anchor: &str, size: u32, content: &str) -> fmt::Result {
-    writeln!(svg, r#"<text x="{x:.1}" y="{y:.1}" text-anchor="{anchor}" font-size="{size}">{content}</text>"#)
 }

@@ -114,8 +114,9 @@ pub fn memory_mib(pids: &[u32], field: &str) -> Outcome<f64> {
     Ok(kib / 1024.0)
 }
 
-/// The bytes that a process has got from `read` and `pread`, from the page cache too.
-pub fn read_bytes(pid: u32) -> Outcome<u64> {
+/// A field of `/proc/PID/io`: `read_bytes` counts reads from the device, and `rchar` all that `read` and `pread` return.
+pub fn io_bytes(pid: u32, field: &str) -> Outcome<u64> {
     let io = fs::read_to_string(format!("/proc/{pid}/io"))?;
-    Ok(io.lines().find_map(|line| line.strip_prefix("rchar: ")).ok_or("/proc/PID/io lacks rchar")?.parse()?)
+    let value = io.lines().find_map(|line| line.strip_prefix(field)?.strip_prefix(": "));
+    Ok(value.ok_or_else(|| format!("/proc/PID/io lacks {field}"))?.parse()?)
 }

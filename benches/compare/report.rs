@@ -1,15 +1,10 @@
-//! The tables of the report, and the page `performance.md` or `performance-replicated.md` with its plots.
-
-use std::fs;
-use std::path::Path;
-use std::process::Command;
+//! The tables of the short loads.
 
 use super::loads::FIXED_RATE;
 use super::peers::Peer;
-use super::results::{Results, Spread, latency_log, shown};
+use super::results::{Results, Spread, shown};
 use super::run::Setup;
-use super::server::ringlog;
-use super::{Outcome, labels, method, plot, process, shards, sustained};
+use super::{labels, shards};
 
 /// A broker whose p50 is above this in any round has fallen behind a fixed rate.
 const BACKLOG_P50_US: f64 = 100_000.0;
@@ -22,51 +17,33 @@ const RATIOS: [(Peer, Peer, &str); 3] = [
     (Peer::Counted, Peer::BaselineCounted, "Ringlog / baseline"),
 ];
 
-/// Writes the page and its plots.
-pub fn write(dir: &Path, setup: &Setup, results: &Results) -> Outcome<()> {
-    fs::create_dir_all(dir)?;
-    let text = method::introduction(setup, results)?
-        + &tables(setup, results, Some(dir))?
-        + &method::section(setup, results);
-    let page = dir.join(page_name(setup)).with_extension("md");
-    fs::write(&page, text)?;
-    eprintln!("wrote {}", page.display());
-    Ok(())
-}
-
-/// All sections with figures. Plots are drawn and linked if there is a directory for them.
-pub fn tables(setup: &Setup, results: &Results, plots: Option<&Path>) -> Outcome<String> {
+/// All sections with figures.
+pub fn tables(setup: &Setup, results: &Results) -> String {
     let mut text = String::new();
     if !setup.args.replicated {
         text += &by_shard_count(setup, results);
-        text += &sustained_section(setup, plots)?;
     }
     text += &regressions(setup, results);
     for (row, title) in rows(setup, results) {
         text += &format!("\n## {title}\n\n{}", markdown(&row_table(results, row)));
-        if let Some(dir) = plots.filter(|_| FIXED_RATE.contains(&row)) {
-            text += &latency_plot(dir, setup, results, row, &title)?;
-        }
     }
     for (row, reason) in &results.skipped {
         text += &format!("\nNot fully measured: `{row}` ({reason}).\n");
     }
-    Ok(text)
-}
-
-fn page_name(setup: &Setup) -> &'static str {
-    if setup.args.replicated { "performance-replicated" } else { "performance" }
+    text
 }
 
 /// The rows that have figures, with their titles.
 fn rows(setup: &Setup, results: &Results) -> Vec<(&'static str, String)> {
     let measured = labels::ROWS.iter().filter(|(row, _)| !results.metrics(row).is_empty());
-    let version = |row: &str| results.versions.get(row).map_or("", String::as_str);
-    measured.map(|(row, template)| (*row, labels::title(row, template, setup, version(row)))).collect()
+    measured.map(|(row, template)| (*row, labels::title(row, template, setup))).collect()
 }
 
-/// A table whose first row is the header.
+/// A table whose first row is the header. Empty if it has no other row.
 pub fn markdown(table: &[Vec<String>]) -> String {
+    if table.len() == 1 {
+        return String::new();
+    }
     let mut lines: Vec<String> = table.iter().map(|cells| format!("| {} |\n", cells.join(" | "))).collect();
     lines.insert(1, format!("|{}\n", " --- |".repeat(table[0].len())));
     lines.concat()
@@ -170,61 +147,4 @@ fn regressions(setup: &Setup, results: &Results) -> String {
             markdown(&table)
         ),
     }
-}
-
-fn sustained_section(setup: &Setup, plots: Option<&Path>) -> Outcome<String> {
-    let runs = sustained::load(&setup.args.out)?;
-    let Some(first) = runs.first() else { return Ok(String::new()) };
-    // Runs of another length or rate are left from an earlier command, and cannot be compared.
-    let (seconds, rate) = (first.seconds, first.rate_mb_per_s);
-    let runs: Vec<_> =
-        runs.into_iter().filter(|run| (run.seconds, run.rate_mb_per_s) == (seconds, rate)).collect();
-    let names = runs.iter().map(|run| run.peer.name());
-    let mut table = vec![[""].into_iter().chain(names).map(str::to_owned).collect::<Vec<_>>()];
-    for (index, (metric, _)) in runs[0].totals.iter().enumerate() {
-        let (label, factor) = labels::metric(metric);
-        let cells = runs.iter().map(|run| shown(run.totals[index].1 * factor));
-        table.push([label.to_owned()].into_iter().chain(cells).collect());
-    }
-    let title =
-        format!("Sustained load: {rate} MB/s for {seconds} s, with retention and consumers at the tail");
-    let mut text = format!(
-        "\n## {title}\n\nOne run per broker, from `cargo bench --bench compare -- --sustained {seconds} --sustained-rate \
-         {rate} --report docs/benchmarks`. Requests of 64 KiB go to {} partitions, each of which keeps {} MB in segments of {} MB. \
-         Latency is from when a batch was due until a consumer had it.\n\n{}",
-        runs[0].partitions,
-        runs[0].retention_bytes / 1_000_000,
-        runs[0].segment_bytes / 1_000_000,
-        markdown(&table)
-    );
-    if let Some(dir) = plots {
-        fs::write(dir.join("performance-sustained.svg"), plot::draw(&title, &runs)?)?;
-        text += "\n![Throughput, latency, disk writes and data size over time](performance-sustained.svg)\n";
-    }
-    Ok(text)
-}
-
-/// Plots a row at a fixed rate, if every broker has sustained it. Returns the Markdown that shows the plot.
-fn latency_plot(dir: &Path, setup: &Setup, results: &Results, row: &str, title: &str) -> Outcome<String> {
-    let name = format!("{}-{row}.svg", page_name(setup));
-    // Colours follow the order of the logs, so Ringlog and Kafka come first.
-    let mut peers = results.peers(row);
-    peers.retain(|peer| [Peer::Ringlog, Peer::Kafka, Peer::Bare].contains(peer));
-    let logs: Vec<_> = peers.iter().map(|peer| latency_log(&setup.args.out, row, *peer)).collect();
-    let is_complete = !logs.is_empty() && logs.iter().all(|log| log.exists());
-    if is_complete && !peers.iter().any(|peer| is_behind(results, row, *peer)) {
-        let title =
-            format!("{title}, {}", if setup.args.replicated { "three brokers" } else { "one broker" });
-        let mut command = Command::new(ringlog());
-        command.args(["latency", "plot", "--title", &title, "-o"]).arg(dir.join(&name)).args(&logs);
-        // An interrupted step can leave an empty log, which must not cost the whole page.
-        match process::output(&mut command) {
-            Ok(_) => return Ok(format!("\n![{title}]({name})\n\nThe plot shows each broker's last turn.\n")),
-            Err(error) => eprintln!("compare: {error}"),
-        }
-    }
-    if dir.join(&name).exists() {
-        fs::remove_file(dir.join(&name))?;
-    }
-    Ok(String::new())
 }

@@ -1,8 +1,8 @@
 //! The figures of all rounds, their file, and their medians and ratios.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 
@@ -13,7 +13,6 @@ use super::peers::Peer;
 pub const SINGLE_PASS: usize = 0;
 
 const FILE: &str = "compare.json";
-const LATENCY_DIR: &str = "latency";
 
 /// One measured value.
 #[derive(Serialize, Deserialize)]
@@ -25,15 +24,27 @@ pub struct Figure {
     pub value: f64,
 }
 
-/// Everything that the report needs, apart from latency logs and sustained runs.
+/// One second of a steady load. It has no latency if it had no response.
+#[derive(Serialize, Deserialize)]
+pub struct Second {
+    pub end_s: f64,
+    pub mb_per_s: f64,
+    pub p50_ms: Option<f64>,
+    pub p99_ms: Option<f64>,
+}
+
+/// Everything that the tables and pictures need.
 #[derive(Default, Serialize, Deserialize)]
 pub struct Results {
     /// Measured seconds of a load.
     pub seconds: u64,
     /// The baseline's commit or version.
     pub baseline: Option<String>,
-    /// By row: the version of its client.
-    pub versions: BTreeMap<String, String>,
+    pub machine: String,
+    /// Every `--label` that was used.
+    pub labels: BTreeSet<String>,
+    /// By row and peer: the latest turn.
+    pub series: BTreeMap<String, BTreeMap<Peer, Vec<Second>>>,
     /// By row: why this host could not measure all of it.
     pub skipped: BTreeMap<String, String>,
     /// The steps of the single pass that need not be repeated.
@@ -69,9 +80,6 @@ impl Results {
         if out.join(FILE).exists() {
             fs::rename(out.join(FILE), out.join(format!("{FILE}.old")))?;
         }
-        if out.join(LATENCY_DIR).exists() {
-            fs::remove_dir_all(out.join(LATENCY_DIR))?;
-        }
         Ok(Results::default())
     }
 
@@ -85,8 +93,27 @@ impl Results {
     /// Adds what a step has found.
     pub fn merge(&mut self, found: Results) {
         self.figures.extend(found.figures);
-        self.versions.extend(found.versions);
+        for (row, series) in found.series {
+            self.series.entry(row).or_default().extend(series);
+        }
         self.skipped.extend(found.skipped);
+    }
+
+    pub fn remove(&mut self, row: &str, peer: Peer) {
+        self.figures.retain(|figure| figure.row != row || figure.peer != peer);
+        if let Some(series) = self.series.get_mut(row) {
+            series.remove(&peer);
+        }
+    }
+
+    /// Pairs of row and title: as given, and then with each label.
+    pub fn labelled(&self, rows: &[(&str, &str)]) -> Vec<(String, String)> {
+        let labels = [None].into_iter().chain(self.labels.iter().map(|label| Some(label.as_str())));
+        labels
+            .flat_map(|label| {
+                rows.iter().map(move |(row, title)| (with_label(row, label), with_label(title, label)))
+            })
+            .collect()
     }
 
     pub fn remove_baseline(&mut self) {
@@ -157,9 +184,8 @@ impl Spread {
     }
 }
 
-/// The latencies of a peer's latest turn in a row. Plots are labelled with the file's name.
-pub fn latency_log(out: &Path, row: &str, peer: Peer) -> PathBuf {
-    out.join(LATENCY_DIR).join(row).join(format!("{}.hlog", peer.name()))
+pub fn with_label(text: &str, label: Option<&str>) -> String {
+    label.map_or(text.to_owned(), |label| format!("{text} ({label})"))
 }
 
 /// Three significant digits, without an exponent.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,19 +12,43 @@ use ringlog::clock::monotonic_ms;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 
 use super::peers::Peer;
-use super::results::{Figure, Results, SINGLE_PASS};
+use super::results::{Figure, Results, SINGLE_PASS, Second, shown, with_label};
 use super::scale::Scale;
 use super::server::{Layout, Server};
 use super::steps::{self, Action, Step};
-use super::{Args, Outcome, process, sustained, warm};
+use super::{Args, Outcome, background, manual, process, warm};
 
 /// What is fixed for the whole run.
 pub struct Setup {
     pub args: Args,
     pub scale: Scale,
+    /// Whether `--peers` was given.
+    pub names_peers: bool,
+    /// Set by a signal.
+    pub interrupted: Arc<AtomicBool>,
 }
 
 impl Setup {
+    pub fn is_interrupted(&self) -> bool {
+        self.interrupted.load(Ordering::Relaxed)
+    }
+
+    pub fn data_dir(&self) -> &Path {
+        self.args.data_dir.as_ref().unwrap_or(&self.args.out)
+    }
+
+    /// An executable of the baseline.
+    pub fn baseline(&self, name: &str) -> PathBuf {
+        let path = self.args.baseline.clone().unwrap_or_default();
+        if path.is_dir() { path.join(name) } else { path }
+    }
+
+    /// The row of a step of `--background` or `--steady`.
+    fn row(&self, step: &str) -> String {
+        let row = with_label(step, self.args.headline.label.as_deref());
+        if self.args.headline.idle { background::page::idle_row(&row) } else { row }
+    }
+
     /// Ringlog and Kafka, as far as `--peers` selects them.
     pub fn brokers(&self) -> impl Iterator<Item = Peer> {
         [Peer::Ringlog, Peer::Kafka].into_iter().filter(|peer| self.args.peers.contains(peer))
@@ -55,9 +80,14 @@ impl Turn<'_> {
         self.found.skipped.insert(row.to_owned(), reason.to_owned());
     }
 
-    /// Records the version of a client.
-    pub fn version(&mut self, row: &str, version: &str) {
-        self.found.versions.insert(row.to_owned(), version.to_owned());
+    /// Records a figure in the step's own row.
+    pub fn record_own(&mut self, metric: &str, value: f64) {
+        self.record(&self.setup.row(self.step), metric, value);
+    }
+
+    /// Records a time series in that row.
+    pub fn record_series(&mut self, seconds: Vec<Second>) {
+        self.found.series.entry(self.setup.row(self.step)).or_default().insert(self.peer, seconds);
     }
 }
 
@@ -68,17 +98,15 @@ pub struct Runner<'a> {
     /// Warm brokers, started at their first use.
     shared: BTreeMap<Peer, Server>,
     failures: Vec<String>,
-    is_interrupted: Arc<AtomicBool>,
 }
 
 impl<'a> Runner<'a> {
     /// From here on a signal ends the run after the current step, so that no broker is left behind.
     pub fn new(setup: &'a Setup, results: Results) -> Outcome<Runner<'a>> {
-        let is_interrupted = Arc::new(AtomicBool::new(false));
         for signal in [SIGINT, SIGTERM, SIGHUP] {
-            signal_hook::flag::register(signal, Arc::clone(&is_interrupted))?;
+            signal_hook::flag::register(signal, Arc::clone(&setup.interrupted))?;
         }
-        Ok(Runner { setup, results, shared: BTreeMap::new(), failures: Vec::new(), is_interrupted })
+        Ok(Runner { setup, results, shared: BTreeMap::new(), failures: Vec::new() })
     }
 
     /// Runs the rounds, then the single pass.
@@ -123,42 +151,57 @@ impl<'a> Runner<'a> {
         self.wanted(all)?.into_iter().try_for_each(|step| self.turn(step, Peer::Ringlog, SINGLE_PASS))
     }
 
-    /// Runs the sustained load for Ringlog and Kafka.
-    pub fn sustained(&mut self) {
-        self.shared.clear();
-        for peer in [Peer::Ringlog, Peer::Kafka] {
-            if self.setup.args.peers.contains(&peer) && !self.is_interrupted() {
-                eprintln!("sustained: {}", peer.name());
-                let is_interrupted = || self.is_interrupted();
-                if let Err(error) = guarded(|| sustained::run(self.setup, peer, &is_interrupted)) {
-                    self.failures.push(format!("sustained, {}: {error}", peer.name()));
+    /// Runs the steps of `--background` or `--steady`, and prints each turn's figures. Other saved rows stay.
+    pub fn row_by_row(&mut self, all: &'static [Step]) -> Outcome<()> {
+        let (setup, args) = (self.setup, &self.setup.args);
+        self.results.machine = manual::machine(setup.scale.cores)?;
+        self.results.labels.extend(args.headline.label.clone());
+        let mut steps = self.wanted(all)?;
+        steps.retain(|step| !(args.headline.idle && steps::ONLY_UNDER_LOAD.contains(&step.name)));
+        let first = if args.add { self.results.last_round() + 1 } else { 1 };
+        for round in first..first + args.rounds {
+            for step in &steps {
+                let (row, mut peers) = (setup.row(step.name), step.peers(round));
+                if setup.names_peers && !peers.contains(&Peer::Baseline) {
+                    peers.push(Peer::Baseline);
+                }
+                for peer in
+                    peers.into_iter().filter(|peer| args.peers.contains(peer) && !setup.is_interrupted())
+                {
+                    if round == 1 {
+                        self.results.remove(&row, peer);
+                    }
+                    let earlier = self.results.figures.len();
+                    self.turn(step, peer, round)?;
+                    let found = self.results.figures[earlier..].iter();
+                    let found: Vec<_> =
+                        found.map(|one| format!("{}={}", one.metric, shown(one.value))).collect();
+                    println!("{row}, {}: {}", peer.name(), found.join(" "));
                 }
             }
         }
+        Ok(())
     }
 
     /// Stops the brokers. Returns the results and what failed.
     pub fn finish(mut self) -> (Results, Vec<String>) {
-        if self.is_interrupted() {
+        if self.setup.is_interrupted() {
             self.failures.push("the run was interrupted; continue it with --add".to_owned());
         }
         (self.results, self.failures)
     }
 
-    fn is_interrupted(&self) -> bool {
-        self.is_interrupted.load(Ordering::Relaxed)
-    }
-
     /// The steps that `--only` selects.
     fn wanted(&self, all: &'static [Step]) -> Outcome<Vec<&'static Step>> {
         let only = &self.setup.args.only;
-        let is_wanted = |step: &&Step| only.is_empty() || only.iter().any(|text| step.name.contains(text));
-        let steps: Vec<&Step> = all.iter().filter(is_wanted).collect();
-        if steps.is_empty() {
+        let selects = |text: &str, step: &Step| {
+            step.name == text || (step.name.contains(text) && all.iter().all(|other| other.name != text))
+        };
+        if let Some(text) = only.iter().find(|text| !all.iter().any(|step| selects(text, step))) {
             let names: Vec<&str> = all.iter().map(|step| step.name).collect();
-            return Err(format!("--only matches no step; the steps are {}", names.join(", ")).into());
+            return Err(format!("--only {text} matches no step; the steps are {}", names.join(", ")).into());
         }
-        Ok(steps)
+        Ok(all.iter().filter(|step| only.is_empty() || only.iter().any(|text| selects(text, step))).collect())
     }
 
     /// Stores what the report says about the run, and refuses to mix in rounds of another kind.
@@ -168,8 +211,8 @@ impl<'a> Runner<'a> {
             return Err(format!("the earlier results have --seconds {}", self.results.seconds).into());
         }
         self.results.seconds = seconds;
-        if let Some(dir) = &args.baseline {
-            let version = process::output(Command::new(dir.join("ringlog")).arg("--version"))?;
+        if args.baseline.is_some() {
+            let version = process::output(Command::new(self.setup.baseline("ringlog")).arg("--version"))?;
             let earlier = self.results.baseline.take();
             self.results.baseline =
                 args.baseline_name.clone().or(earlier).or(Some(version.trim().to_owned()));
@@ -184,7 +227,7 @@ impl<'a> Runner<'a> {
 
     /// Fails only if the results cannot be saved.
     fn turn(&mut self, step: &Step, peer: Peer, round: usize) -> Outcome<()> {
-        if self.is_interrupted() || !self.setup.args.peers.contains(&peer) {
+        if self.setup.is_interrupted() || !self.setup.args.peers.contains(&peer) {
             return Ok(());
         }
         let began_ms = monotonic_ms();
@@ -194,7 +237,7 @@ impl<'a> Runner<'a> {
             Action::Shared(run) => self.with_shared(peer, |server| run(&mut turn, server)),
         });
         // A signal also ends the generator, which then reports a partial load.
-        if self.is_interrupted() {
+        if self.setup.is_interrupted() {
             return Ok(());
         }
         let pass = if round == SINGLE_PASS { "single pass".to_owned() } else { format!("round {round}") };

@@ -1,5 +1,13 @@
 //! How long and how large the loads are. Connections and shard counts follow the machine's cores.
 
+/// The least `segment.bytes`.
+pub const SEGMENT_BYTES_MIN: u64 = 1 << 20;
+/// Enough to seal a segment in each of four partitions.
+const BYTES_MIN: f64 = 6e6;
+const SECONDS_MIN: f64 = 0.2;
+/// The longest wait for a quiet machine. It shrinks with `--time` below 50.
+const PROBE_SECONDS_MAX: f64 = 40.0;
+
 /// Sizes and durations of a run.
 pub struct Scale {
     /// False in the smoke test, which neither warms brokers up nor waits for the disk.
@@ -26,11 +34,19 @@ pub struct Scale {
     pub active_partitions: i32,
     /// Size of the backlog.
     pub backlog_bytes: f64,
+    /// The fixed rate of `--steady`.
+    pub steady_rate: &'static str,
+    /// Partitions that the stock clients write to.
+    pub client_partitions: i32,
+    pub probe_seconds_max: usize,
+    /// `--time` and `--size`.
+    time_factor: f64,
+    pub size_factor: f64,
 }
 
 impl Scale {
     /// The scale of published figures.
-    pub fn full(seconds: u64) -> Scale {
+    pub fn full(seconds: u64, time_factor: f64, size_factor: f64) -> Scale {
         Scale {
             is_full: true,
             seconds,
@@ -44,6 +60,11 @@ impl Scale {
             idle_partitions: 2_000,
             active_partitions: 10_000,
             backlog_bytes: 3e9,
+            steady_rate: "150MB/s",
+            client_partitions: 100,
+            probe_seconds_max: (PROBE_SECONDS_MAX * (2.0 * time_factor).min(1.0)).ceil() as usize,
+            time_factor,
+            size_factor,
         }
     }
 
@@ -62,7 +83,32 @@ impl Scale {
             idle_partitions: 10,
             active_partitions: 20,
             backlog_bytes: 1e6,
+            steady_rate: "5MB/s",
+            client_partitions: 3,
+            probe_seconds_max: 1,
+            time_factor: 0.0,
+            size_factor: 0.0,
         }
+    }
+
+    /// A duration that follows `--time`.
+    pub fn timed(&self, seconds: f64) -> f64 {
+        (seconds * self.time_factor).max(SECONDS_MIN)
+    }
+
+    /// A duration that only the smoke test shortens.
+    pub fn brief(&self, seconds: f64) -> f64 {
+        if self.is_full { seconds } else { seconds.min(SECONDS_MIN) }
+    }
+
+    /// A size that follows `--size`.
+    pub fn sized(&self, bytes: f64) -> f64 {
+        (bytes * self.size_factor).max(BYTES_MIN)
+    }
+
+    /// The load of `--background`.
+    pub fn foreground(&self) -> String {
+        format!("produce --batch-bytes 64KiB --rate {}", if self.is_full { "60MB/s" } else { self.rate })
     }
 
     /// The generator's options for the duration of a load.

@@ -4,11 +4,12 @@ use std::fs;
 use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::mpsc;
+use std::sync::{OnceLock, mpsc};
 use std::thread;
 use std::time::Duration;
 
 use ringlog::clock::monotonic_ns;
+use ringlog_tests::broker::get;
 use ringlog_tests::ports::free_address;
 use serde_json::Value;
 
@@ -16,25 +17,42 @@ use super::counts::COUNTS_FILE;
 use super::peers::Peer;
 use super::process::{self, PATIENCE, seconds_since};
 use super::run::Setup;
-use super::sustained::RETENTION_CHECK;
 use super::{Outcome, disk, kafka};
 
+/// A setting of every broker. With the default, retention would run once in five minutes.
+pub const RETENTION_CHECK: &str = "log.retention.check.interval.ms=1000";
 /// A broker is idle when it uses less than this percentage of a core over one window.
 const IDLE_PERCENT: f64 = 10.0;
 const IDLE_WINDOW: Duration = Duration::from_millis(150);
 const IDLE_WINDOWS_MAX: usize = 100;
+
+static GENERATOR: OnceLock<PathBuf> = OnceLock::new();
 
 /// Brokers and shards.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Layout {
     /// One broker with its default settings.
     Default,
+    /// The same with `/metrics`.
+    Observed,
+    /// Ringlog brokers with `/metrics` and replication factor 1. They have no backlog cache, so old records are on disk.
+    Uncached { brokers: usize, shards: usize },
     /// One Ringlog broker with this many shards, and `/metrics`.
     Shards(usize),
     /// One Ringlog broker with this many shards, whose quotas average over a single sample.
     ShortQuotaWindow(usize),
     /// Three brokers that share the machine, with replication factor 3.
     Three,
+}
+
+impl Layout {
+    fn brokers(self) -> usize {
+        match self {
+            Layout::Three => 3,
+            Layout::Uncached { brokers, .. } => brokers,
+            _ => 1,
+        }
+    }
 }
 
 /// A second listener of a single broker, with TLS.
@@ -117,7 +135,7 @@ impl Server {
             all_http: Vec::new(),
             pids: Vec::new(),
             shards: 1,
-            dir: tempfile::Builder::new().prefix("data-").tempdir_in(&setup.args.out)?.keep(),
+            dir: tempfile::Builder::new().prefix("data-").tempdir_in(setup.data_dir())?.keep(),
             start_ms: 0.0,
             backlog: None,
             tls,
@@ -130,16 +148,14 @@ impl Server {
             children: Vec::new(),
         };
         if peer.is_kafka() {
-            let started =
-                kafka::start(&server.dir, if layout == Layout::Three { 3 } else { 1 }, server.tls.as_ref());
+            let started = kafka::start(&server.dir, layout.brokers() as u16, server.tls.as_ref());
             // Even after a failure, so that the nodes are killed.
             server.pids = kafka::pids(&server.dir)?;
             server.bootstrap = started?;
             server.start_ms = kafka::ms_since_launch(&server.dir)?;
             return Ok(server);
         }
-        let addresses: Vec<String> =
-            (0..if layout == Layout::Three { 3 } else { 1 }).map(|_| free_address()).collect();
+        let addresses: Vec<String> = (0..layout.brokers()).map(|_| free_address()).collect();
         server.bootstrap = addresses.join(",");
         server.peer_addresses = addresses.iter().map(|_| free_address()).collect();
         server.commands = server.commands_for(setup, &addresses)?;
@@ -155,12 +171,18 @@ impl Server {
         let index = self.commands.len();
         let options =
             format!("{} --join {}", cluster_options(setup, index, &free_address()), self.peer_addresses[0]);
-        self.commands.push(self.start_command(Command::new(ringlog()), index, &free_address(), &options));
+        self.commands.push(self.start_command(
+            setup,
+            Command::new(broker(setup)),
+            index,
+            &free_address(),
+            &options,
+        ));
         self.launch()?;
         Ok(index as i32 + 1)
     }
 
-    /// Kills the single broker with SIGKILL, and starts it again over its data.
+    /// Kills Ringlog's brokers or a single Kafka broker with SIGKILL, and restarts them over their data.
     pub fn restart_killed(&mut self) -> Outcome<()> {
         self.kill()?;
         if !self.peer.is_kafka() {
@@ -208,6 +230,24 @@ impl Server {
         process::output(Command::new(ringlog()).args(arguments.split_whitespace()).args(connect))
     }
 
+    /// The sums of metrics over all brokers and labels. A metric that this build lacks is 0.
+    pub fn metrics<const N: usize>(&self, names: [&str; N]) -> [f64; N] {
+        let text: String = self.all_http.iter().map(|address| get(address, "/metrics").1).collect();
+        names.map(|name| {
+            let series = text.lines().filter_map(|line| line.strip_prefix(name)?.strip_prefix([' ', '{']));
+            series.filter_map(|rest| rest.rsplit(' ').next()?.parse::<f64>().ok()).sum()
+        })
+    }
+
+    /// Prints each broker's slowest requests since its start.
+    pub fn print_slowest(&self) -> Outcome<()> {
+        for (address, command) in self.all_http.iter().zip(&self.commands) {
+            let mut latency = Command::new(command.get_program());
+            print!("{}", process::output(latency.args(["latency", "--slowest", "--http", address]))?);
+        }
+        Ok(())
+    }
+
     /// Where a counted broker writes its counts.
     pub fn counts_file(&self) -> PathBuf {
         self.dir.join("counts")
@@ -226,12 +266,11 @@ impl Server {
     }
 
     fn commands_for(&self, setup: &Setup, addresses: &[String]) -> Outcome<Vec<Command>> {
-        let baseline = setup.args.baseline.clone().unwrap_or_default();
         let program = match self.peer {
             Peer::Counted | Peer::Bare => std::env::current_exe()?,
-            Peer::Baseline => baseline.join("ringlog"),
-            Peer::BaselineCounted => baseline.join("compare"),
-            _ => ringlog(),
+            Peer::Baseline => setup.baseline("ringlog"),
+            Peer::BaselineCounted => setup.baseline("compare"),
+            _ => broker(setup),
         };
         let peer_addresses = &self.peer_addresses;
         let voters: Vec<String> = (1..).zip(peer_addresses).map(|(id, at)| format!("{id}@{at}")).collect();
@@ -246,6 +285,14 @@ impl Server {
             }
             let options = match self.layout {
                 Layout::Default => "--http off".to_owned(),
+                Layout::Observed => "--http 127.0.0.1:0".to_owned(),
+                Layout::Uncached { shards, .. } => format!(
+                    "--http 127.0.0.1:0 --shards {shards} --set ringlog.cache.backlog.bytes=0 --node-id {} \
+                     --peer-listen {} --voters {} --set default.replication.factor=1",
+                    index + 1,
+                    peer_addresses[index],
+                    voters.join(",")
+                ),
                 Layout::Shards(shards) => format!("--http 127.0.0.1:0 --shards {shards}"),
                 Layout::ShortQuotaWindow(shards) => {
                     format!("--http off --shards {shards} --set quota.window.num=1")
@@ -258,14 +305,24 @@ impl Server {
                     )
                 }
             };
-            self.start_command(command, index, listen, &options)
+            self.start_command(setup, command, index, listen, &options)
         };
         Ok(addresses.iter().enumerate().map(command).collect())
     }
 
-    fn start_command(&self, mut command: Command, index: usize, listen: &str, options: &str) -> Command {
+    fn start_command(
+        &self,
+        setup: &Setup,
+        mut command: Command,
+        index: usize,
+        listen: &str,
+        options: &str,
+    ) -> Command {
         command.args(["start", "--log", "warn", "--listen", listen, "--set", RETENTION_CHECK]);
         command.args(options.split(' ')).arg("--data-dir").arg(self.dir.join(format!("node{index}")));
+        for setting in setup.args.set.iter().filter(|_| !self.peer.is_baseline()) {
+            command.args(["--set", setting]);
+        }
         if let Some(tls) = &self.tls {
             command.args(["--listen", &format!("SSL://{}", tls.address)]);
             for setting in tls.settings() {
@@ -276,7 +333,7 @@ impl Server {
     }
 
     /// Starts the brokers that do not run.
-    fn launch(&mut self) -> Outcome<()> {
+    pub fn launch(&mut self) -> Outcome<()> {
         let (began_ns, running) = (monotonic_ns(), self.children.len());
         self.all_http.truncate(running);
         let (sender, first_lines) = mpsc::channel();
@@ -301,7 +358,8 @@ impl Server {
         Ok(())
     }
 
-    fn kill(&mut self) -> Outcome<()> {
+    /// Sends SIGKILL to all brokers.
+    pub fn kill(&mut self) -> Outcome<()> {
         let pids = std::mem::take(&mut self.pids);
         if self.peer.is_kafka() {
             return kafka::kill(&pids);
@@ -328,16 +386,27 @@ impl Drop for Server {
     }
 }
 
-/// The program under test, and the load generator for all peers. As in the tests, `RINGLOG_BIN` selects another build.
+/// As in the tests, `RINGLOG_BIN` selects another build.
+pub fn choose_generator(broker: Option<&Path>) {
+    let default = broker.unwrap_or(Path::new(env!("CARGO_BIN_EXE_ringlog")));
+    GENERATOR.get_or_init(|| std::env::var_os("RINGLOG_BIN").map_or(default.into(), PathBuf::from));
+}
+
+/// The load generator and command line for all peers.
 pub fn ringlog() -> PathBuf {
-    std::env::var_os("RINGLOG_BIN").map_or(env!("CARGO_BIN_EXE_ringlog").into(), PathBuf::from)
+    GENERATOR.get().expect("`main` has chosen it").clone()
+}
+
+/// The program under test.
+fn broker(setup: &Setup) -> PathBuf {
+    setup.args.broker.clone().unwrap_or_else(ringlog)
 }
 
 /// The options of a broker that shares the machine with the rest of its cluster.
 fn cluster_options(setup: &Setup, index: usize, peer_address: &str) -> String {
     format!(
         "--http {} --node-id {} --peer-listen {peer_address} --shards {} --set default.replication.factor=3",
-        if setup.args.moves { "127.0.0.1:0" } else { "off" },
+        if setup.args.moves || setup.args.steady { "127.0.0.1:0" } else { "off" },
         index + 1,
         (setup.scale.cores / 4).max(1),
     )

@@ -1,11 +1,12 @@
 //! The steps of a round, in order, and the peers that each one runs for.
 
+use super::background::{Kind, beside};
 use super::peers::Peer::{self, Bare, Baseline, BaselineCounted, Counted, Disk, Kafka, KafkaSynced, Ringlog};
 use super::run::Turn;
 use super::server::Server;
 use super::{
-    Outcome, backlog, clients, compaction, counts, disk, loads, moves, partitions, security, shards,
-    transactions,
+    Outcome, background, backlog, clients, compaction, counts, loads, moves, partitions, security, shards,
+    steady, transactions,
 };
 use Action::{Own, Shared};
 
@@ -63,11 +64,36 @@ const LOAD: Action = Shared(loads::run);
 const BROKERS: &[Peer] = &[Ringlog, Baseline, Kafka];
 const BUILDS: &[Peer] = &[Ringlog, Baseline];
 
-/// The steps with one broker.
+/// The steps of `--background`. Here and in [`STEADY`], `--peers` can add the baseline to any step.
+pub const BACKGROUND: &[Step] = &[
+    Step::new("retention", Own(|turn| beside(turn, &[Kind::Retention]))).every(&[Ringlog]),
+    Step::new("topic-deletion", Own(|turn| beside(turn, &[Kind::TopicDeletion]))).every(&[Ringlog]),
+    Step::new("compaction", Own(|turn| beside(turn, &[Kind::Compaction]))).every(&[Ringlog]),
+    Step::new("backlog-sealed", Own(|turn| beside(turn, &[Kind::SealedBacklog]))).every(&[Ringlog]),
+    Step::new("backlog-active", Own(|turn| beside(turn, &[Kind::ActiveBacklog]))).every(&[Ringlog]),
+    Step::new("copy", Own(|turn| beside(turn, &[Kind::Copy]))).every(&[Ringlog]),
+    Step::new("start", Own(background::start)).every(&[Ringlog]),
+    Step::new("restart", Own(background::restart)).every(&[Ringlog]),
+    Step::new("all", Own(|turn| beside(turn, &Kind::ALL))).every(&[Ringlog]),
+];
+/// The steps that `--idle` leaves out.
+pub const ONLY_UNDER_LOAD: [&str; 3] = ["start", "restart", "all"];
+
+/// The steps of `--steady`. Kafka comes last in each, because it leaves the most memory to be freed.
+pub const STEADY: &[Step] = &[
+    Step::new("one-record", Own(steady::costs::one_record)).every(&[Bare, Ringlog, Baseline]),
+    Step::new("tls", Own(steady::costs::tls)).every(&[Ringlog]),
+    Step::new("partitions", Own(steady::costs::partitions)).every(&[Ringlog]),
+    Step::new("eight-producers", Own(steady::eight_producers)).every(BUILDS),
+    Step::new("large", Own(steady::large)).every(&[Disk, Ringlog]),
+    Step::new("fixed-rate", Own(steady::fixed_rate)).every(&[Bare, Ringlog, Kafka]),
+    Step::new("saturated", Own(steady::saturated)).every(&[Ringlog, Kafka]),
+    Step::new("clients", Own(steady::clients::measure)).every(&[Ringlog, Kafka]),
+];
+
+/// The short loads on one broker.
 pub const SINGLE: &[Step] = &[
     Step::new("produce-64k", LOAD).every(BROKERS).once(&[KafkaSynced, Bare]),
-    Step::new("produce-900k", LOAD).every(BUILDS).odd(&[Kafka]).once(&[KafkaSynced, Bare]),
-    Step::new("produce-900k-disk", Own(disk::stream)).every(&[Disk]),
     Step::new("produce-900k-limited", LOAD).every(&[Ringlog]).once(&[Baseline]),
     Step::new("produce-64k-deep", LOAD).every(&[Ringlog]).odd(&[Baseline]),
     Step::new("produce-one-record", LOAD).every(BUILDS).odd(&[Kafka]).once(&[KafkaSynced, Bare]),
@@ -75,22 +101,16 @@ pub const SINGLE: &[Step] = &[
         .every(&[Bare, Ringlog, Baseline])
         .odd(&[Kafka])
         .once(&[KafkaSynced]),
-    Step::new("produce-open-loop", LOAD).every(BUILDS).odd(&[Kafka]).once(&[KafkaSynced, Bare]),
-    Step::new("produce-open-loop-half", LOAD).odd(BUILDS).once(&[Kafka, Bare]),
     Step::new("end-to-end", LOAD).every(BUILDS).odd(&[Kafka]),
-    Step::new("client-java", Shared(clients::java)).odd(&[Ringlog, Kafka]),
-    Step::new("client-librdkafka", Shared(clients::librdkafka)).odd(&[Ringlog, Kafka]),
     Step::new("generator", Shared(clients::generator_check)).once(&[Kafka]),
     Step::new("consume-in-memory", Shared(backlog::in_memory)).odd(BROKERS),
     Step::new("produce-1000-partitions", LOAD).odd(BUILDS).once(&[Kafka, Bare]),
     Step::new("consume-backlog", Shared(backlog::consume)).every(&[Ringlog, Kafka]).odd(&[Baseline]),
-    // The restart also empties Ringlog's cache for the next step. Kafka's comes last, because it loses the warm JVM.
+    // Kafka's restart comes last, because it loses the warm JVM.
     Step::new("restart", Shared(backlog::restart)).odd(BUILDS),
-    Step::new("cold-reader", Shared(backlog::cold_reader)).odd(BUILDS).once(&[Kafka]),
     Step::new("restart-kafka", Shared(backlog::restart)).once(&[Kafka]),
     Step::new("request-one-in-flight", Own(counts::one_in_flight)).every(&[Counted]).once(&[BaselineCounted]),
     Step::new("request-pipelined", Own(counts::pipelined)).once(&[Counted, BaselineCounted]),
-    Step::new("active-partitions", Own(partitions::active)).every(&[Ringlog]).once(&[Baseline]),
     Step::new("shards-used", Own(shards::used)).every(BUILDS),
     Step::new("shards-scaling", Own(shards::scaling)).every(&[Ringlog]),
     Step::new("shards-two", Own(shards::two)).odd(&[Baseline]),

@@ -9,7 +9,7 @@ use super::{Outcome, disk};
 /// Ringlog's WAL is at its working size long before this many passes.
 const WAL_PASSES_MAX: usize = 20;
 /// A shard's memory for recent records, at its largest default.
-const RECENT_BYTES: f64 = (256 << 20) as f64;
+pub const RECENT_BYTES: f64 = (256 << 20) as f64;
 /// Passes per JVM.
 const JVM_PASSES_MAX: usize = 10;
 /// A JVM is warm after this many passes in a row that are not cheaper than [`STEADY_RATIO`] of the cheapest before.

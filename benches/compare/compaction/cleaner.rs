@@ -1,11 +1,11 @@
-//! The cleaner of one broker: its speed, produce latency while it runs, and how it scales with the number of keys.
+//! The cleaner of one broker: its speed, and how it scales with the number of keys.
 
 use ringlog::clock::monotonic_ns;
 use ringlog_tests::requests::Resource;
 
 use super::dirty_log::{DirtyLog, Shape};
 use super::{set, start};
-use crate::generator::{Topic, number};
+use crate::generator::Topic;
 use crate::process::{cpu_during, memory_mib, seconds_since};
 use crate::run::Turn;
 use crate::scale::Scale;
@@ -13,14 +13,12 @@ use crate::server::{Layout, Server};
 use crate::{Outcome, warm};
 
 pub const SPEED: &str = "cleaning";
-pub const LATENCY: &str = "produce-while-cleaning";
 pub const KEYS: &str = "keys";
 /// `log.cleaner.dedupe.buffer.size`: Kafka's default, and Ringlog's on a machine with enough memory.
 pub const MAP_MIB: usize = 128;
 pub const LOAD: &str = "produce --partitions 4 --batch-bytes 16KiB";
-const LOAD_TOPIC: &str = "bench-load";
 
-/// The log of the rows [`SPEED`] and [`LATENCY`].
+/// The log of the row [`SPEED`].
 pub fn changelog(scale: &Scale) -> Shape {
     let records = if scale.is_full { 2_000_000 } else { 50_000 };
     Shape { keys: records / 4, records, value_bytes: 200 }
@@ -30,11 +28,6 @@ pub fn changelog(scale: &Scale) -> Shape {
 pub fn key_logs(scale: &Scale) -> [Shape; 2] {
     let few = if scale.is_full { 1_000_000 } else { 10_000 };
     [few, 10 * few].map(|keys| Shape { keys, records: keys + keys / 10, value_bytes: 16 })
-}
-
-/// How long the load runs without cleaning. Like the cleaning, this has to span the load's own segment writes.
-pub fn baseline_seconds(scale: &Scale) -> u64 {
-    if scale.is_full { 15 } else { scale.seconds }
 }
 
 pub fn measure(turn: &mut Turn) -> Outcome<()> {
@@ -52,7 +45,6 @@ pub fn measure(turn: &mut Turn) -> Outcome<()> {
             (turn.peer, turn.round) = (server.peer, round);
             server.resume()?;
             speed(turn, server)?;
-            latency(turn, server)?;
             server.pause()?;
         }
         servers.reverse();
@@ -93,34 +85,6 @@ fn speed(turn: &mut Turn, server: &Server) -> Outcome<()> {
     let (cpu_seconds, seconds) = cpu_during(&server.pids, || clean(server, &log, || Ok(())))?;
     turn.record(SPEED, "mb_per_s", log.bytes as f64 / 1e6 / seconds);
     turn.record(SPEED, "mb_per_cpu_s", log.bytes as f64 / 1e6 / cpu_seconds);
-    log.delete(server)
-}
-
-fn latency(turn: &mut Turn, server: &Server) -> Outcome<()> {
-    let scale = &turn.setup.scale;
-    let log = DirtyLog::write(server, changelog(scale))?;
-    let (topic, options) = (Topic::existing(server, LOAD_TOPIC), format!("{LOAD} --rate {}", scale.low_rate));
-    let timing = format!("--duration {}s --warmup {}ms", baseline_seconds(scale), scale.warmup_ms);
-    let without = topic.run(&format!("{options} {timing}"))?;
-    if !scale.is_full {
-        // The small log would be clean before the generator has started.
-        set(server, Resource::Broker, "", "log.cleaner.io.max.bytes.per.second", "2e7")?;
-    }
-    log.release(server)?;
-    let began_ns = monotonic_ns();
-    let mut load = topic.spawn(&format!("{options} --duration 120s --warmup {}ms", scale.warmup_ms / 3))?;
-    log.await_clean(server, || Ok(()))?;
-    turn.record(LATENCY, "mb_per_s", log.bytes as f64 / 1e6 / seconds_since(began_ns));
-    load.interrupt()?;
-    let during = load.finish()?;
-    if number(&during, "errors")? > 0.0 {
-        return Err(format!("the load had errors: {}", during["errors_by_cause"]).into());
-    }
-    for (phase, report) in [("without", &without), ("during", &during)] {
-        turn.record(LATENCY, &format!("p50_{phase}_ms"), number(report, "p50_us")? / 1e3);
-        turn.record(LATENCY, &format!("p99_{phase}_ms"), number(report, "p99_us")? / 1e3);
-    }
-    turn.record(LATENCY, "requests", number(&during, "requests")?);
     log.delete(server)
 }
 

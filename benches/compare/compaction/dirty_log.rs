@@ -7,6 +7,7 @@
 //! Both probes have the same key. A cleaner works from the oldest segment on, so it is done when the first probe is gone.
 
 use std::collections::VecDeque;
+use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -19,9 +20,10 @@ use ringlog_tests::rng::Rng;
 
 use super::set;
 use crate::Outcome;
+use crate::bare::crc32c;
 use crate::generator::Topic;
 use crate::moves::connect;
-use crate::process::{poll_until, read_bytes, wait_until};
+use crate::process::{io_bytes, poll_until, wait_until};
 use crate::server::Server;
 
 pub const SEGMENT_MIB: usize = 64;
@@ -29,6 +31,10 @@ pub const BATCH_KIB: usize = 64;
 pub const POLL: Duration = Duration::from_millis(10);
 const SEGMENT_MS: i64 = 3_600_000;
 const IN_FLIGHT: usize = 32;
+/// Marks the places of the keys in a template.
+const PLACEHOLDER: &[u8; 8] = b"KEY-HERE";
+/// A batch's checksum, which covers all that follows it.
+const CRC: Range<usize> = 17..21;
 /// A broker that has read this much has begun to clean.
 const BEGUN_BYTES: u64 = 128 << 10;
 
@@ -43,7 +49,7 @@ pub struct Shape {
 
 /// A topic of one partition.
 pub struct DirtyLog {
-    name: String,
+    pub name: String,
     pub bytes: usize,
     probe_offset: i64,
 }
@@ -51,10 +57,15 @@ pub struct DirtyLog {
 impl DirtyLog {
     pub fn write(server: &Server, shape: Shape) -> Outcome<DirtyLog> {
         let topic = Topic::new(server, "dirty");
-        let (size, age) =
-            (format!("segment.bytes={}", SEGMENT_MIB << 20), format!("segment.ms={SEGMENT_MS}"));
+        let (size, age) = ((SEGMENT_MIB << 20).to_string(), SEGMENT_MS.to_string());
         // No dirty ratio exceeds 1.
-        topic.create(1, &["cleanup.policy=compact", "min.cleanable.dirty.ratio=1", &size, &age])?;
+        let settings = [
+            ("cleanup.policy", "compact"),
+            ("min.cleanable.dirty.ratio", "1"),
+            ("segment.bytes", &size),
+            ("segment.ms", &age),
+        ];
+        topic.create_on_first_broker(1, &settings)?;
         let (mut client, name, old_ms) = (connect(server), topic.name, wall_ms() - 2 * SEGMENT_MS);
         wait_until("the topic has a leader", || Ok(client.list_offset(&name, 0, -1).0 == 0))?;
         let last = [single("probe", old_ms), single("probe", old_ms), single("roll", wall_ms())];
@@ -77,9 +88,11 @@ impl DirtyLog {
 
     /// Makes the log due, and returns when the cleaner has begun. The broker must be idle.
     pub fn release(&self, server: &Server) -> Outcome<()> {
-        let before = read_bytes(server.pids[0])?;
+        let before = io_bytes(server.pids[0], "rchar")?;
         set(server, Resource::Topic, &self.name, "min.cleanable.dirty.ratio", "0")?;
-        poll_until("the cleaner reads", POLL / 10, || Ok(read_bytes(server.pids[0])? > before + BEGUN_BYTES))
+        poll_until("the cleaner reads", POLL / 10, || {
+            Ok(io_bytes(server.pids[0], "rchar")? > before + BEGUN_BYTES)
+        })
     }
 
     /// Waits until the log is clean, and calls `sample` at each poll.
@@ -98,19 +111,40 @@ impl DirtyLog {
     }
 }
 
+/// Patches keys into a template, which is fast in an unoptimized build too.
 fn generate(shape: Shape, timestamp: i64) -> impl Iterator<Item = Bytes> {
-    let mut rng = Rng::new(1);
-    let (value, mut records, mut keys) = (rng.bytes(shape.value_bytes), 0, 0);
+    let (mut rng, mut records, mut keys) = (Rng::new(1), 0, 0);
+    let (mut batch, mut places) = template(shape, shape.records, timestamp);
     std::iter::from_fn(move || {
-        let mut batch = BatchBuilder::new(Codec::None);
-        while records < shape.records && batch.uncompressed_bytes() < BATCH_KIB << 10 {
+        match shape.records - records {
+            0 => return None,
+            left if left < places.len() => (batch, places) = template(shape, left, timestamp),
+            _ => {}
+        }
+        for place in &places {
             let is_new = keys * shape.records <= records * shape.keys && keys < shape.keys;
             let key = if is_new { keys } else { rng.below(keys) };
-            batch.push(timestamp, Some(&(key as u64).to_be_bytes()), Some(&value), &[]);
+            batch[*place..][..PLACEHOLDER.len()].copy_from_slice(&(key as u64).to_be_bytes());
             (records, keys) = (records + 1, keys + usize::from(is_new));
         }
-        (!batch.is_empty()).then(|| batch.build(0, -1).into())
+        let crc = crc32c(&batch[CRC.end..]);
+        batch[CRC].copy_from_slice(&crc.to_be_bytes());
+        Some(Bytes::copy_from_slice(&batch))
     })
+}
+
+/// A batch of at most so many records, and the positions of its keys.
+fn template(shape: Shape, records: usize, timestamp: i64) -> (Vec<u8>, Vec<usize>) {
+    let (value, mut batch) = (Rng::new(1).bytes(shape.value_bytes), BatchBuilder::new(Codec::None));
+    for _ in 0..records {
+        batch.push(timestamp, Some(PLACEHOLDER), Some(&value), &[]);
+        if batch.uncompressed_bytes() >= BATCH_KIB << 10 {
+            break;
+        }
+    }
+    let batch = batch.build(0, -1);
+    let places = (0..batch.len()).filter(|at| batch[*at..].starts_with(PLACEHOLDER)).collect();
+    (batch, places)
 }
 
 fn single(key: &str, timestamp: i64) -> Bytes {

@@ -1,15 +1,15 @@
-//! The steps of `--compaction`, and their page.
+//! The steps of `--compaction`, and their tables.
 //!
 //! | file | what it does |
 //! |---|---|
 //! | `dirty_log` | writes a log that waits for the cleaner, and observes its cleaning |
-//! | `cleaner` | the cleaner's speed, produce latency meanwhile, and many keys |
+//! | `cleaner` | the cleaner's speed, and many keys |
 //! | `coordinator` | loading a group coordinator after few and after many commits |
-//! | `page` | `performance-compaction.md` |
+//! | `page` | the tables |
 
 pub mod cleaner;
 pub mod coordinator;
-mod dirty_log;
+pub mod dirty_log;
 pub mod page;
 
 use ringlog_tests::requests::Resource;
@@ -21,7 +21,7 @@ use crate::run::Setup;
 use crate::server::{Layout, Server};
 
 /// `log.cleaner.backoff.ms`. With the default, each measurement would first wait for up to 15 s.
-const BACKOFF_MS: &str = "100";
+pub const BACKOFF_MS: &str = "100";
 
 fn start(setup: &Setup, peer: Peer, layout: Layout) -> Outcome<Server> {
     let server = Server::start(setup, peer, layout)?;
@@ -29,7 +29,7 @@ fn start(setup: &Setup, peer: Peer, layout: Layout) -> Outcome<Server> {
     Ok(server)
 }
 
-fn set(server: &Server, resource: Resource, name: &str, setting: &str, value: &str) -> Outcome<()> {
+pub fn set(server: &Server, resource: Resource, name: &str, setting: &str, value: &str) -> Outcome<()> {
     match connect(server).alter(resource, name, &[(setting, Some(value))]) {
         0 => Ok(()),
         code => Err(format!("{setting}={value} was refused with error {code}").into()),

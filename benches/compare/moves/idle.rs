@@ -1,13 +1,8 @@
 //! Moves a topic from one broker to the next, on a cluster without load and without a configured throttle.
 
-use kafka_protocol::messages::AlterPartitionReassignmentsRequest;
-use kafka_protocol::messages::alter_partition_reassignments_request::{
-    ReassignablePartition, ReassignableTopic,
-};
 use ringlog::clock::monotonic_ns;
-use ringlog_tests::requests::topic;
 
-use super::{connect, partitions};
+use super::{connect, partitions, reassign};
 use crate::Outcome;
 use crate::generator::Topic;
 use crate::process::{cpu_seconds, seconds_since, wait_until};
@@ -57,20 +52,8 @@ fn fill(server: &Server, scale: &Scale) -> Outcome<()> {
 
 /// Makes a broker the only replica of all partitions, and waits until it leads them.
 fn move_to(server: &Server, broker: i32) -> Outcome<()> {
-    let partition = |index| {
-        ReassignablePartition::default().with_partition_index(index).with_replicas(Some(vec![broker.into()]))
-    };
-    let moved = ReassignableTopic::default()
-        .with_name(topic(TOPIC))
-        .with_partitions((0..PARTITIONS).map(partition).collect());
-    let request =
-        AlterPartitionReassignmentsRequest::default().with_topics(vec![moved]).with_timeout_ms(30_000);
     let mut client = connect(server);
-    let response = client.call(&request, 0);
-    let mut results = response.responses.iter().flat_map(|topic| &topic.partitions);
-    if response.error_code != 0 || results.any(|result| result.error_code != 0) {
-        return Err(format!("the reassignment was refused: {response:?}").into());
-    }
+    reassign(&mut client, TOPIC, PARTITIONS, &[broker])?;
     wait_until("the move is complete", || {
         let found = partitions(&mut client, TOPIC);
         let moved =

@@ -1,23 +1,28 @@
-//! The steps of `--moves`, and their page.
+//! The steps of `--moves`, and their tables.
 //!
 //! | file | what it does |
 //! |---|---|
 //! | `rebalance` | a broker joins a cluster under load |
 //! | `idle` | Ringlog and Kafka move a topic without load |
 //! | `plan` | the planner alone, on a large cluster |
-//! | `page` | `performance-moves.md` |
+//! | `page` | the tables |
 
 pub mod idle;
 pub mod page;
 pub mod plan;
 pub mod rebalance;
 
+use kafka_protocol::messages::AlterPartitionReassignmentsRequest;
 use kafka_protocol::messages::MetadataRequest;
+use kafka_protocol::messages::alter_partition_reassignments_request::{
+    ReassignablePartition, ReassignableTopic,
+};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::MetadataResponsePartition;
 use ringlog_tests::client::Client;
 use ringlog_tests::requests::topic;
 
+use super::Outcome;
 use super::server::Server;
 
 /// A connection to the first broker.
@@ -31,4 +36,23 @@ pub fn partitions(client: &mut Client, name: &str) -> Vec<MetadataResponsePartit
     let request =
         MetadataRequest::default().with_topics(Some(vec![wanted])).with_allow_auto_topic_creation(false);
     client.call(&request, 12).topics.remove(0).partitions
+}
+
+/// Starts to move a topic's partitions to these brokers.
+pub fn reassign(client: &mut Client, name: &str, partitions: i32, brokers: &[i32]) -> Outcome<()> {
+    let replicas: Vec<_> = brokers.iter().map(|broker| (*broker).into()).collect();
+    let partition = |index| {
+        ReassignablePartition::default().with_partition_index(index).with_replicas(Some(replicas.clone()))
+    };
+    let moved = ReassignableTopic::default()
+        .with_name(topic(name))
+        .with_partitions((0..partitions).map(partition).collect());
+    let request =
+        AlterPartitionReassignmentsRequest::default().with_topics(vec![moved]).with_timeout_ms(30_000);
+    let response = client.call(&request, 0);
+    let mut results = response.responses.iter().flat_map(|topic| &topic.partitions);
+    if response.error_code != 0 || results.any(|result| result.error_code != 0) {
+        return Err(format!("the reassignment was refused: {response:?}").into());
+    }
+    Ok(())
 }

@@ -1,24 +1,19 @@
 //! A fourth broker joins three that run at half of their maximum rate, and the balancer gives it its share.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs;
 
-use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
 use hdrhistogram::Histogram;
-use hdrhistogram::serialization::Deserializer;
-use hdrhistogram::serialization::interval_log::{IntervalLogIterator, LogEntry};
 use ringlog::clock::monotonic_ns;
 use ringlog_tests::broker::get;
 use serde_json::Value;
 
 use super::{connect, partitions};
-use crate::Outcome;
 use crate::generator::{Topic, number};
 use crate::process::{seconds_since, wait_until};
 use crate::run::Turn;
 use crate::scale::Scale;
 use crate::server::{Layout, Server};
+use crate::{Outcome, timeline};
 
 pub const ROW: &str = "rebalance";
 pub const PARTITIONS: usize = 24;
@@ -167,7 +162,7 @@ impl Phase {
                 return Err(format!("the load had errors: {}", report["errors_by_cause"]).into());
             }
             redirected += expected;
-            add_log(&mut latencies, &fs::read(&log)?)?;
+            latencies.add(timeline::merge(&timeline::read(&log)?)?)?;
             if is_over()? {
                 break;
             }
@@ -180,19 +175,6 @@ impl Phase {
     fn quantile_ms(&self, quantile: f64) -> f64 {
         self.latencies.value_at_quantile(quantile) as f64 / 1e6
     }
-}
-
-/// Adds all intervals of an HdrHistogram log.
-fn add_log(latencies: &mut Histogram<u64>, log: &[u8]) -> Outcome<()> {
-    for entry in IntervalLogIterator::new(log) {
-        if let LogEntry::Interval(interval) =
-            entry.map_err(|error| format!("invalid latency log: {error:?}"))?
-        {
-            let bytes = STANDARD.decode(interval.encoded_histogram())?;
-            latencies.add(Deserializer::new().deserialize::<u64, _>(&mut bytes.as_slice())?)?;
-        }
-    }
-    Ok(())
 }
 
 /// Sums over all brokers.

@@ -1,4 +1,4 @@
-//! The steps of `--security`, and their page.
+//! The steps of `--security`, and their tables.
 //!
 //! Some costs are a few percent, which is less than the noise of one run. So a step keeps its brokers running and
 //! alternates short runs between its subjects, and the page reports the median of the ratios within each round.
@@ -9,7 +9,7 @@
 //! | `acls` | one broker with 10,000 ACLs, enforced and off |
 //! | `tls` | Ringlog without and with TLS, and Kafka with TLS |
 //! | `quota` | the rate that a byte quota allows |
-//! | `page` | `performance-security.md` |
+//! | `page` | the tables |
 
 pub mod acls;
 pub mod page;
