@@ -48,7 +48,7 @@ use ringlog_machine::config::{BrokerConfig, Layers, QuorumConfig, Settings};
 use ringlog_machine::metadata::{Capacity, Image};
 use ringlog_storage::disk::{Disk, RealDisk};
 use socket2::SockRef;
-use space::{Space, make_room_for_recovery, start_space_watch};
+use space::{Space, make_room_for_recovery, start_space_watch, start_trash};
 use std::net::{Shutdown, SocketAddr, TcpListener};
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
@@ -139,6 +139,7 @@ impl Broker {
         let (peering, peer_address) = peering::bind(&options)?.unzip();
         let folder = data::look(&*disk, &options, elsewhere.as_ref())?;
         let node = Arc::new(make_node(&options, &disk, security, peer_address, config, sizing.shards)?);
+        node.data_dir.trash.resume().map_err(|e| format!("cannot list the trash directory: {e}"))?;
         let reloader = security::start_reloader(&node.security)?;
         let watchdog =
             Watchdog::start(watched(&node)).map_err(|e| format!("cannot start the watchdog thread: {e}"))?;
@@ -160,7 +161,7 @@ impl Broker {
             }
         };
         let (listeners, mut threads) = accept_clients(clients, &node)?;
-        threads.push(start_space_watch(&node, space)?);
+        threads.extend([start_space_watch(&node, space)?, start_trash(&node)?]);
         node.lifecycle.is_serving.store(true, Ordering::Release);
         sizing.log();
         Ok(Broker {
@@ -228,6 +229,7 @@ impl Broker {
         if let Err(error) = self.control.join() {
             tracing::error!(%error, "control executor failed during shutdown");
         }
+        self.node.data_dir.trash.stop();
         for thread in self.threads {
             let _ = thread.join();
         }

@@ -76,7 +76,10 @@ impl Sampler {
                 .encode_descriptor(name, help, None, MetricType::Gauge)?
                 .encode_gauge(&u64::from(is_set))?;
         }
-        Ok(())
+        let help = "Bytes of deleted files that are not freed yet. They count as free space.";
+        encoder
+            .encode_descriptor("trash_bytes", help, None, MetricType::Gauge)?
+            .encode_gauge(&self.node.data_dir.trash.bytes())
     }
 }
 

@@ -8,7 +8,8 @@ use crate::node::DiskShare;
 use crate::shard::{Message, NodeState, disk_share};
 use crate::version_file;
 use ringlog_machine::disk_space::{DiskSpace, Plan, Sample, file_bytes_min};
-use ringlog_storage::disk::{Disk, Open, beside, is_full};
+use ringlog_storage::disk::{Disk, Open, beside, is_full, parent, remove_tree};
+use ringlog_storage::layout::TRASH;
 use ringlog_storage::recovery::{self, Error};
 use std::io;
 use std::sync::Arc;
@@ -92,7 +93,8 @@ impl Space {
 
     /// Makes space for the first writes of a start: `VERSION` and the metadata log.
     pub fn give_up_reserve(&self, disk: &dyn Disk) {
-        if has_room(disk, self.file_min) {
+        let empty_trash = || remove_tree(disk, TRASH).and_then(|()| disk.sync_dir(parent(TRASH))).is_ok();
+        if has_room(disk, self.file_min) || (empty_trash() && has_room(disk, self.file_min)) {
             return;
         }
         remove_reserve(disk);
@@ -133,6 +135,7 @@ impl Space {
             unwritten,
             recovery: each(|shard| &shard.recovery).max().unwrap_or(0),
         });
+        exit_on_failure(node, node.data_dir.trash.on_headroom(plan.headroom));
         for shard in shards {
             shard.share.store(plan.share, Ordering::Relaxed);
         }
@@ -200,6 +203,22 @@ pub(super) fn start_space_watch(node: &Arc<NodeState>, mut space: Space) -> Resu
         }
     };
     std::thread::Builder::new().name("space".into()).spawn(run).map_err(|e| e.to_string())
+}
+
+/// Starts the thread that empties the trash.
+pub(super) fn start_trash(node: &Arc<NodeState>) -> Result<JoinHandle<()>, String> {
+    let node = Arc::clone(node);
+    let run = move || exit_on_failure(&node, node.data_dir.trash.run(&node.data_dir.device));
+    std::thread::Builder::new()
+        .name("trash".into())
+        .spawn(run)
+        .map_err(|e| format!("cannot start the trash thread: {e}"))
+}
+
+fn exit_on_failure(node: &NodeState, emptied: io::Result<()>) {
+    if let Err(error) = emptied {
+        node.fatal(&format!("emptying the trash failed: {error}"));
+    }
 }
 
 #[cfg(test)]

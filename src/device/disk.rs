@@ -1,10 +1,12 @@
-//! A [`Disk`] that splits background I/O into the scheduler's pieces.
+//! A [`Disk`] that splits background I/O into the scheduler's pieces, and moves removed files into the [`Trash`].
 //!
 //! The class belongs to the thread, not to the file: foreground and background work share open files.
 
-use super::{Device, Turn};
+use super::{Device, Trash, Turn};
+use ringlog_machine::io::trash::LARGE_FILE_BYTES;
 use ringlog_machine::io::{Class, Operation};
-use ringlog_storage::disk::{Disk, Entry, File, Open, Shared, block_ceil, sync_failed};
+use ringlog_storage::disk::{Disk, Entry, File, Open, Shared, block_ceil, parent, sync_failed};
+use ringlog_storage::layout::TRASH;
 use std::cell::Cell;
 use std::io;
 use std::sync::Arc;
@@ -34,6 +36,7 @@ fn in_one_turn<T>(device: &Device, operation: impl FnOnce() -> T) -> T {
 pub(crate) struct ScheduledDisk {
     inner: Arc<dyn Disk>,
     device: Arc<Device>,
+    trash: Arc<Trash>,
     /// A file without changes. Its sync flushes the device's cache, but commits no journal and writes no inode.
     clean_file: Option<Arc<dyn File>>,
 }
@@ -41,30 +44,41 @@ pub(crate) struct ScheduledDisk {
 struct ScheduledFile {
     inner: Arc<dyn File>,
     device: Arc<Device>,
+    trash: Arc<Trash>,
     /// The file to sync so that this one's writes leave all caches.
     flushed_by: Arc<dyn File>,
 }
 
 impl ScheduledDisk {
-    pub fn new(inner: Arc<dyn Disk>, device: Arc<Device>) -> ScheduledDisk {
-        ScheduledDisk { clean_file: inner.open("VERSION", Open::Read).ok(), inner, device }
+    pub fn new(inner: Arc<dyn Disk>, device: Arc<Device>, trash: Arc<Trash>) -> ScheduledDisk {
+        ScheduledDisk { clean_file: inner.open("VERSION", Open::Read).ok(), inner, device, trash }
     }
 }
 
 impl Disk for ScheduledDisk {
     fn open(&self, path: &str, how: Open) -> io::Result<Arc<dyn File>> {
-        let inner = self.inner.open(path, how)?;
+        let inner = self.trash.open(path, how)?;
         let flushed_by =
             Arc::clone(self.clean_file.as_ref().filter(|_| how == Open::Direct).unwrap_or(&inner));
-        Ok(Arc::new(ScheduledFile { inner, device: Arc::clone(&self.device), flushed_by }))
+        Ok(Arc::new(ScheduledFile {
+            inner,
+            device: Arc::clone(&self.device),
+            trash: Arc::clone(&self.trash),
+            flushed_by,
+        }))
     }
 
     fn list(&self, dir: &str) -> io::Result<Vec<Entry>> {
-        self.inner.list(dir)
+        let mut entries = self.inner.list(dir)?;
+        if dir == parent(TRASH) {
+            // Recovery would remove it like an old generation.
+            entries.retain(|entry| format!("{dir}/{}", entry.name) != TRASH);
+        }
+        Ok(entries)
     }
 
     fn make_dirs(&self, dir: &str) -> io::Result<()> {
-        self.inner.make_dirs(dir)
+        self.trash.with_space(|| self.inner.make_dirs(dir))
     }
 
     fn sync_dir(&self, dir: &str) -> io::Result<()> {
@@ -72,10 +86,15 @@ impl Disk for ScheduledDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        self.inner.rename(from, to)
+        self.trash.rename(from, to)
     }
 
     fn remove_file(&self, path: &str) -> io::Result<()> {
+        // A thread without a class cannot wait for a turn, so it leaves small files to the trash too.
+        let bytes_min = if CLASS.get().is_none() && self.device.is_busy() { 1 } else { LARGE_FILE_BYTES };
+        if self.trash.take(path, bytes_min) {
+            return Ok(());
+        }
         in_one_turn(&self.device, || self.inner.remove_file(path))
     }
 
@@ -84,7 +103,8 @@ impl Disk for ScheduledDisk {
     }
 
     fn free_bytes(&self) -> io::Result<u64> {
-        self.inner.free_bytes()
+        // In this order, bytes that are freed in between are not missed.
+        Ok(self.trash.bytes() + self.inner.free_bytes()?)
     }
 
     fn bulk_sync_files_min(&self) -> Option<usize> {
@@ -122,17 +142,20 @@ impl File for ScheduledFile {
     fn write_at(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
         match CLASS.get() {
             Some(_) => self.write_parts_at(position, &[bytes]),
-            None => self.inner.write_at(position, bytes),
+            None => self.trash.with_space(|| self.inner.write_at(position, bytes)),
         }
     }
 
     fn write_parts_at(&self, position: u64, parts: &[&[u8]]) -> io::Result<()> {
-        let Some(class) = CLASS.get() else { return self.inner.write_parts_at(position, parts) };
+        let Some(class) = CLASS.get() else {
+            return self.trash.with_space(|| self.inner.write_parts_at(position, parts));
+        };
         let (mut done, total) = (0, parts.iter().map(|part| part.len()).sum::<usize>());
         while done < total {
             let turn = self.device.turn(class, Operation::Write, (total - done) as u64);
             let len = turn.bytes() as usize;
-            self.inner.write_parts_at(position + done as u64, &subrange(parts, done, len))?;
+            let piece = subrange(parts, done, len);
+            self.trash.with_space(|| self.inner.write_parts_at(position + done as u64, &piece))?;
             if turn.grant.flushes {
                 self.flushed_by.sync().map_err(sync_failed)?;
             }
@@ -142,7 +165,7 @@ impl File for ScheduledFile {
     }
 
     fn allocate(&self, from: u64, to: u64) -> io::Result<()> {
-        in_one_turn(&self.device, || self.inner.allocate(from, to))
+        in_one_turn(&self.device, || self.trash.with_space(|| self.inner.allocate(from, to)))
     }
 
     fn set_len(&self, len: u64) -> io::Result<()> {
@@ -210,7 +233,9 @@ mod tests {
     fn pieces_add_up_to_the_whole_while_a_commit_hangs() {
         let directory = tempfile::tempdir().unwrap();
         let device = Arc::new(Device::new(1));
-        let disk = ScheduledDisk::new(Arc::new(RealDisk::new(directory.path())), Arc::clone(&device));
+        let real: Arc<dyn Disk> = Arc::new(RealDisk::new(directory.path()));
+        let trash = Arc::new(Trash::new(directory.path().to_owned(), Arc::clone(&real)));
+        let disk = ScheduledDisk::new(real, Arc::clone(&device), trash);
         let bytes: Vec<u8> = (0..1_500_001_u32).map(|at| (at % 251) as u8).collect();
         let file = disk.open("a", Open::Replace).unwrap();
         device.begin_foreground(0);

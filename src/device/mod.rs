@@ -6,10 +6,13 @@
 //! | File | Contents |
 //! |---|---|
 //! | `disk` | the [`Disk`](ringlog_storage::disk::Disk) that splits a classed thread's I/O into turns |
+//! | `trash` | removed files, and the thread that frees them |
 
 mod disk;
+mod trash;
 
 pub(crate) use disk::{ScheduledDisk, with_class};
+pub(crate) use trash::Trash;
 
 use crate::clock::monotonic_ns;
 use ringlog_machine::io::{Class, ClassSet, Debt, Grant, IDLE_AFTER_NS, Load, Operation, Request, Scheduler};

@@ -2,7 +2,7 @@
 
 use super::per_shard;
 use super::slot::Slot;
-use crate::device::{Device, ScheduledDisk};
+use crate::device::{Device, ScheduledDisk, Trash};
 use crate::host;
 use crate::telemetry::metrics::DiskRoom;
 use ringlog_storage::disk::Disk;
@@ -20,6 +20,7 @@ pub(crate) struct DataDir {
     /// Its background I/O waits for `device`.
     pub disk: Arc<dyn Disk>,
     pub device: Arc<Device>,
+    pub trash: Arc<Trash>,
     /// The segments that are open for writing.
     pub files: Arc<Files>,
     /// The segments that are open for reading.
@@ -56,10 +57,12 @@ impl DataDir {
     pub fn new(path: PathBuf, disk: Arc<dyn Disk>, shards: usize) -> DataDir {
         let unlimited = |_| DiskShare { share: AtomicU64::new(u64::MAX), ..DiskShare::default() };
         let device = Arc::new(Device::new(shards));
+        let trash = Arc::new(Trash::new(path.clone(), Arc::clone(&disk)));
         DataDir {
             path,
-            disk: Arc::new(ScheduledDisk::new(disk, Arc::clone(&device))),
+            disk: Arc::new(ScheduledDisk::new(disk, Arc::clone(&device), Arc::clone(&trash))),
             device,
+            trash,
             files: Arc::new(Files::new(written_files_max(host::clients_max().unwrap_or(0)))),
             segments: Arc::new(Segments::new(READ_FILES_MAX)),
             room: Arc::default(),

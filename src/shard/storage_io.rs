@@ -1,7 +1,6 @@
 //! The store's writes: WAL commits go through io_uring, and jobs run on helper threads.
 
 pub(super) mod format;
-mod release;
 mod resubmit;
 
 use super::Shard;
@@ -55,7 +54,6 @@ pub(super) struct StorageIo {
     pub progress_ms: Cell<u64>,
     last_full_ms: Cell<Option<u64>>,
     next_format_attempt_ms: Cell<u64>,
-    releases: release::Releases,
 }
 
 pub(super) fn start_commit(shard: &Rc<Shard>, commit: Submission<DmaCommit>) {
@@ -174,10 +172,7 @@ async fn run_job(shard: Rc<Shard>, id: JobId, job: Job) {
         shard.shared.data_dir.segments.clone(),
     );
     shard.storage.jobs_in_flight.update(|count| count + 1);
-    let truncated_directory = job.cuts().map(|(directory, _)| shard.shared.data_dir.path.join(directory));
-    let room = shard.storage.releases.room();
-    let (result, removed) = blocking_in(lane, move || {
-        let mut held = truncated_directory.map_or_else(Vec::new, |directory| release::hold(&directory, room));
+    let result = blocking_in(lane, move || {
         let ((removed_files, removed_directory), truncated) = (job.removes(), job.cuts());
         let output = match job.class() {
             Some(class) => with_class(class, || job::run(&*disk, &files, job)),
@@ -186,11 +181,9 @@ async fn run_job(shard: Rc<Shard>, id: JobId, job: Job) {
         removed_files.iter().for_each(|path| segments.forget(path));
         removed_directory.iter().for_each(|directory| segments.forget_below(directory));
         truncated.iter().for_each(|(directory, truncations)| segments.cut(directory, *truncations));
-        held.retain(|file| output.is_ok() && release::is_unreachable(file));
-        (output, held)
+        output
     })
     .await;
-    release::start(&shard, removed);
     shard.storage.jobs_in_flight.update(|count| count - 1);
     pause(Step::Job).await;
     let output = match result {

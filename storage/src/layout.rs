@@ -5,6 +5,7 @@
 //! wal/CURRENT                          the current generation and its number of shards
 //! wal/<generation>/<shard>/<n>.wal     write-ahead log
 //! checkpoint/<generation>/<shard>/<n>.ckpt
+//! checkpoint/trash.tmp/                removed files that are not freed yet
 //! topics/<topic id>/<partition>/<base offset>.log, .idx, .snapshot
 //! topics/<topic id>/<partition>/<base offset>.<revision>.log, .idx      rewritten by compaction
 //! topics/<topic id>/<partition>/<marker offset>.aborted                  aborted transactions
@@ -26,6 +27,10 @@ pub const STRAY: &str = "stray";
 pub const WAL: &str = "wal";
 /// Folder of all checkpoints.
 pub const CHECKPOINT: &str = "checkpoint";
+/// Directory of removed files that are not freed yet. With this place and ending, releases without a trash delete it at
+/// their start, and their `check` accepts it.
+#[doc(hidden)]
+pub const TRASH: &str = "checkpoint/trash.tmp";
 /// The file that says which WAL generation is current.
 pub const CURRENT: &str = "wal/CURRENT";
 

@@ -136,6 +136,7 @@ mod throttles;
 mod tls;
 mod topic_settings;
 mod transactions;
+mod trash;
 mod tune;
 mod users;
 mod wal_room;

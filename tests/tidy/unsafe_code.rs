@@ -22,7 +22,6 @@ const MAY: &[(&str, &str)] = &[
     ("src/runtime/reactor/ring.rs", "submits operations to a shard's own io_uring"),
     ("src/transport/timestamp.rs", "receives a timestamp with recvmsg"),
     ("src/runtime/watchdog.rs", "interrupts a shard's thread with a signal (tgkill)"),
-    ("src/shard/storage_io/release.rs", "a lease, which shows that a removed file has no reader"),
 ];
 
 /// How far above an unsafe block its SAFETY comment may begin.

@@ -311,7 +311,7 @@ fn look_at_generations(
                     .push(format!("{path} belongs to another WAL generation: the next start deletes it"));
                 continue;
             }
-            _ if path == "wal/CURRENT" => continue,
+            _ if path == "wal/CURRENT" || path == layout::TRASH => continue,
             _ => {
                 strangers.push(path);
                 continue;

@@ -4,9 +4,11 @@
 //! |---|---|
 //! | `cost` | how long operations take, estimated from their completions |
 //! | `scheduler` | which request starts next, and with how many bytes |
+//! | `trash` | the steps that free a removed file, and their debt |
 
 mod cost;
 mod scheduler;
+pub mod trash;
 
 pub use cost::Operation;
 pub use ringlog_storage::background::{Class, ClassSet, Debt};
