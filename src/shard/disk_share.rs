@@ -12,6 +12,6 @@ pub(crate) fn exchange(shard: &Shard) {
     shared.wal.store(usage.wal, Ordering::Relaxed);
     shared.unwritten.store(usage.unwritten, Ordering::Relaxed);
     shared.recovery.store(usage.recovery, Ordering::Relaxed);
-    let debt = shard.shared.data_dir.trash.debt();
+    let debt = shard.shared.data_dir.trash.debt().max(shard.store().removal_debt());
     shard.shared.data_dir.device.set_debt(Class::Deletion, shard.id, debt);
 }

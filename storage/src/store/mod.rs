@@ -371,6 +371,13 @@ impl<B: CommitBuffer> Store<B> {
         self.volume.space.usage(&self.volume.wal, self.volume.cycle.dirty().len())
     }
 
+    /// How urgent the removal of files is.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn removal_debt(&self) -> Debt {
+        self.volume.removal_debt()
+    }
+
     /// Whether direct writes are not enabled and would pay.
     #[doc(hidden)]
     #[must_use]

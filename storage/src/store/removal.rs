@@ -1,11 +1,8 @@
 //! Removing files, in small steps: one file at a time, so that thousands of partitions that are deleted, or segments
 //! that retention lets go of, never stand before what must be written.
 //!
-//! One step is out at a time. While writes of segments wait for their turn, a step waits until some of them are done, so
-//! it has a bounded share of the disk and its turn comes nevertheless; on a full disk it waits for none, as it makes
-//! room. Nor does it while many segments have to go: small ones can be written faster than their turns would come.
-//! Neither do deleted partitions where a checkpoint is due for the room of the WAL: until their files are gone, they hold
-//! its frames, and appends of the whole shard would come to wait for that. Folders are synced once for many partitions.
+//! One step runs at a time. The I/O scheduler paces the steps by [`Removals::debt`]. Directories are synced once for many
+//! partitions.
 //!
 //! ```text
 //! segments below the log start:  remove a file, and again --> sync the partition's folder
@@ -19,16 +16,15 @@ use super::jobs::{Jobs, Out};
 use super::last_block::LastBlocks;
 use super::logs::Logs;
 use crate::PartitionKey;
+use crate::background::Debt;
 use crate::job::Work;
 use crate::layout;
 use crate::mutant::{self, Mutant};
 use crate::wal::Lsn;
 use std::collections::VecDeque;
 
-/// Jobs that write or seal segments and are done for each step, while others wait.
-pub const WRITES_PER_STEP: usize = 4;
-/// Segments below the log start, or replaced by compaction, that may wait for writes. Where there are more, no step does.
-const SEGMENTS_WAITING_MAX: usize = 64;
+/// Debt rises over this range of waiting segments: small ones can be written faster than their turns come.
+const DEBT_SEGMENTS: (usize, usize) = (256, 2048);
 /// Removed partitions whose folders' folders are synced together.
 const UNSYNCED_MAX: usize = 64;
 
@@ -70,8 +66,6 @@ pub(super) enum Step {
 pub(super) struct Conditions<'a> {
     /// The last durable frame.
     pub durable: Lsn,
-    /// Segment writes are queued, and the disk is not full.
-    pub writes_wait: bool,
     /// The WAL is stalled, or large enough for a checkpoint.
     pub wal_wants_room: bool,
     pub last_blocks: &'a LastBlocks,
@@ -93,15 +87,9 @@ pub(super) struct Removals {
     /// Deleted partitions whose folder is gone, but not durably.
     unsynced: Vec<PartitionIx>,
     is_out: bool,
-    writes_since: usize,
 }
 
 impl Removals {
-    /// A job that wrote or sealed segments is done.
-    pub fn write_done(&mut self) {
-        self.writes_since = self.writes_since.saturating_add(1);
-    }
-
     /// Removes the partition's segments that compaction has replaced and that no checkpoint names any more.
     pub fn remove_replaced(&mut self, partition: PartitionIx) {
         self.dropped.push_back(Dropped { lsn: 0, partition, bases: Vec::new() });
@@ -121,15 +109,18 @@ impl Removals {
         self.dropped.retain(|dropped| dropped.partition != ix);
     }
 
-    /// Whether more segments have to go than may wait for writes.
-    fn has_many_segments(&self) -> bool {
+    /// Deleted partitions inherit `wal_debt`, because they hold WAL frames until their files are gone.
+    pub fn debt(&self, wal_debt: Debt) -> Debt {
+        let (from, to) = DEBT_SEGMENTS;
         let under_way = match &self.current {
             Some(Current::Segments { bases, replaced, kept, .. }) => bases.len() + replaced + kept.len(),
             _ => 0,
         };
         // Each entry has one at least, and the queue may be long: its first ones are enough.
-        let first = self.dropped.iter().take(SEGMENTS_WAITING_MAX + 1);
-        under_way + first.map(|dropped| dropped.bases.len().max(1)).sum::<usize>() > SEGMENTS_WAITING_MAX
+        let first = self.dropped.iter().take(to);
+        let waiting = under_way + first.map(|dropped| dropped.bases.len().max(1)).sum::<usize>();
+        let backlog = Debt::between(waiting as u64, from as u64, to as u64);
+        if self.deletes() { backlog.max(wal_debt) } else { backlog }
     }
 
     /// Whether there are deleted partitions that are not durably gone.
@@ -150,18 +141,12 @@ impl Removals {
         self.deletions.push_back((lsn, partition));
     }
 
-    /// Starts the next step, if it is its turn and no job needs the files.
+    /// Starts the next step, if no job needs the files.
     pub fn plan(&mut self, logs: &mut Logs, jobs: &mut Jobs, conditions: &Conditions<'_>) {
-        if self.is_out {
-            return;
-        }
-        let is_its_turn = !conditions.writes_wait
-            || self.writes_since >= WRITES_PER_STEP
-            || self.has_many_segments()
-            || (conditions.wal_wants_room && self.deletes());
-        if is_its_turn && let Some((work, step)) = self.next_step(logs, conditions) {
+        if !self.is_out
+            && let Some((work, step)) = self.next_step(logs, conditions)
+        {
             self.is_out = true;
-            self.writes_since = 0;
             jobs.start(work, Out::Remove(step));
         }
     }

@@ -18,7 +18,7 @@ fn steps(out: &[(JobId, &str)]) -> Vec<usize> {
 
 fn next_dropped(store: &mut Store<Vec<u8>>) -> Option<Current> {
     let (durable, last_blocks) = (store.wal().durable(), &store.volume.last_blocks);
-    let conditions = Conditions { durable, writes_wait: false, wal_wants_room: false, last_blocks };
+    let conditions = Conditions { durable, wal_wants_room: false, last_blocks };
     store.volume.removals.next_dropped(&mut store.shard.logs, &conditions)
 }
 
@@ -42,7 +42,7 @@ fn do_all_but_seals(store: &mut Store<Vec<u8>>, out: &mut Vec<(JobId, &'static s
 }
 
 #[test]
-fn a_topic_of_ten_thousand_partitions_is_removed_a_file_at_a_time_behind_the_writes() {
+fn a_topic_of_ten_thousand_partitions_is_removed_a_file_at_a_time_beside_the_writes() {
     const PARTITIONS: i32 = 10_000;
     let mut store = store();
     let gone: Vec<_> =
@@ -75,14 +75,7 @@ fn a_topic_of_ten_thousand_partitions_is_removed_a_file_at_a_time_behind_the_wri
     assert_eq!(seals(&out), FLUSHES_MAX, "as many as without the removals");
     let step = steps(&out)[0];
     done(&mut store, &mut out, step);
-    // More of them wait: no step before some jobs are done.
-    for n in 1..WRITES_PER_STEP {
-        assert_eq!(steps(&out), [], "after the write and {} seals", n - 1);
-        let at = out.iter().position(|job| job.1 == "seal segment").unwrap();
-        done(&mut store, &mut out, at);
-        assert_eq!(seals(&out), FLUSHES_MAX, "the next one goes out at once");
-    }
-    assert_eq!(steps(&out).len(), 1, "its turn comes");
+    assert_eq!(steps(&out).len(), 1, "the next step waits for no seal");
     while seals(&out) > 0 {
         let at = out.iter().position(|job| job.1 == "seal segment").unwrap();
         done(&mut store, &mut out, at);
@@ -103,14 +96,14 @@ fn a_topic_of_ten_thousand_partitions_is_removed_a_file_at_a_time_behind_the_wri
 }
 
 #[test]
-fn a_deletion_waits_for_no_write_where_room_of_the_wal_is_wanted() {
+fn a_deletion_inherits_the_debt_of_the_wal() {
     let mut store = store();
     let gone: Vec<_> =
         (0..100).map(|partition| open(&mut store, partition, LogSettings::default())).collect();
     let kept = 100..100 + 3 * FLUSHES_MAX as i32;
     let kept: Vec<_> = kept.map(|partition| open(&mut store, partition, LogSettings::default())).collect();
     let mut out = Vec::new();
-    while store.wal().used_bytes() < store.volume.space.checkpoint_bytes() {
+    while store.wal().used_bytes() < store.volume.space.checkpoint_due_bytes(usize::from(u16::MAX)) / 8 * 9 {
         for ix in &kept {
             store.append(*ix, &batch(1, 20 << 10), 0, 1);
             store.roll(*ix);
@@ -118,58 +111,43 @@ fn a_deletion_waits_for_no_write_where_room_of_the_wal_is_wanted() {
         do_all_but_seals(&mut store, &mut out);
     }
     assert_eq!(out.len(), FLUSHES_MAX, "other seals wait: {out:?}");
+    assert_eq!(store.removal_debt(), Debt::NONE);
     for ix in gone {
         store.delete(ix);
     }
+    assert!(store.removal_debt() > Debt::NONE);
     do_all_but_seals(&mut store, &mut out);
     assert_eq!(out.len(), FLUSHES_MAX, "and still do: {out:?}");
     assert_eq!(store.shard.logs.iter().count(), kept.len());
 }
 
 #[test]
-fn segments_below_the_log_start_wait_for_no_write_while_there_are_many() {
-    const SEGMENTS: i64 = 3 * SEGMENTS_WAITING_MAX as i64;
+fn many_segments_below_the_log_start_are_a_debt() {
+    const SEGMENTS: i64 = 2 * DEBT_SEGMENTS.0 as i64;
     let key = PartitionKey { topic: Uuid::from_u128(1), partition: 0 };
     let sealed = |base: i64| SegmentState { end: base + 1, bytes: 100, ..SegmentState::empty(base) };
     let segments = (0..SEGMENTS).map(sealed).chain([SegmentState::empty(SEGMENTS)]).collect();
     let mut store = store_of(vec![PartitionState { segments, ..PartitionState::fresh(key) }]);
     let trimmed = open(&mut store, 0, LogSettings::default());
-    for partition in 1..=3 * FLUSHES_MAX as i32 {
-        let ix = open(&mut store, partition, LogSettings::default());
-        store.append(ix, &batch(1, 10), 0, 1);
-        store.roll(ix);
-    }
-    let mut out = Vec::new();
-    do_all_but_seals(&mut store, &mut out);
-    for start in 1..=SEGMENTS {
-        store.advance_start(trimmed, start);
-    }
-    do_all_but_seals(&mut store, &mut out);
-    assert_eq!(out.len(), FLUSHES_MAX, "other seals wait: {out:?}");
-    assert_eq!(store.log(trimmed).dropped.len(), SEGMENTS_WAITING_MAX, "these wait for their turn");
+    store.advance_start(trimmed, SEGMENTS / 2);
+    assert_eq!(store.removal_debt(), Debt::NONE);
+    store.advance_start(trimmed, SEGMENTS);
+    assert!(store.removal_debt() > Debt::NONE);
+    do_all_but_seals(&mut store, &mut Vec::new());
+    assert_eq!((store.log(trimmed).dropped.len(), store.removal_debt()), (0, Debt::NONE));
 }
 
 #[test]
-fn replaced_segments_wait_for_no_write_while_there_are_many() {
+fn many_replaced_segments_are_a_debt() {
     let mut store = store();
     let compacted = open(&mut store, 0, LogSettings::default());
     let key = store.log(compacted).key;
     let cleaning = &mut store.log_mut(compacted).cleaning;
-    cleaning
-        .on_replaced((0..=SEGMENTS_WAITING_MAX as i64).flat_map(|base| layout::segment_files(&key, base)), 1);
+    cleaning.on_replaced((0..DEBT_SEGMENTS.1 as i64).flat_map(|base| layout::segment_files(&key, base)), 1);
     assert!(cleaning.on_checkpoint(0));
-    for partition in 1..=3 * FLUSHES_MAX as i32 {
-        let ix = open(&mut store, partition, LogSettings::default());
-        store.append(ix, &batch(1, 10), 0, 1);
-        store.roll(ix);
-    }
-    let mut out = Vec::new();
-    do_all_but_seals(&mut store, &mut out);
     store.volume.removals.remove_replaced(compacted);
-    store.volume.removals.writes_since = WRITES_PER_STEP;
-    do_all_but_seals(&mut store, &mut out);
-    assert_eq!(out.len(), FLUSHES_MAX, "other seals wait: {out:?}");
-    assert!(store.volume.removals.current.is_none() && store.volume.removals.dropped.is_empty());
+    store.volume.removals.current = next_dropped(&mut store);
+    assert_eq!(store.removal_debt(), Debt::FULL);
 }
 
 #[test]

@@ -275,13 +275,21 @@ impl<B: CommitBuffer> Volume<B> {
         }
     }
 
+    pub fn removal_debt(&self) -> Debt {
+        if self.jobs.is_disk_full() && !self.removals.is_empty() {
+            return Debt::FULL;
+        }
+        let due_bytes = self.checkpoint_due_bytes();
+        let wal_debt = Debt::between(self.wal.used_bytes(), due_bytes, due_bytes.saturating_mul(2));
+        self.removals.debt(if self.wal.is_stalled() { Debt::FULL } else { wal_debt })
+    }
+
     fn plan_removals(&mut self, logs: &mut Logs) {
         if self.removals.is_empty() || self.cycle.is_syncing() {
             return;
         }
         let conditions = Conditions {
             durable: self.wal.durable(),
-            writes_wait: !self.jobs.is_disk_full() && self.flushes.has_waiting(),
             wal_wants_room: self.wal.is_stalled() || self.wal.used_bytes() >= self.space.checkpoint_bytes(),
             last_blocks: &self.last_blocks,
         };

@@ -34,9 +34,6 @@ impl<B: CommitBuffer> Volume<B> {
     pub fn job_done(&mut self, shard: &mut ShardState, id: JobId, output: Output) {
         let out = self.jobs.finish(id, &output, shard.now_ms);
         let done = output != Output::Full;
-        if done && out.is_flush() {
-            self.removals.write_done();
-        }
         let logs = &mut shard.logs;
         match out {
             Out::PrepareWal(request) if done => self.wal.file_ready(&request),
