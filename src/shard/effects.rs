@@ -97,6 +97,7 @@ fn drain(shard: &Rc<Shard>, now: Time) {
     let store = shard.store();
     let debt = if store.has_jobs_out() { store.flush_debt() } else { Debt::NONE };
     shard.shared.data_dir.device.set_debt(Class::Flush, shard.id, debt);
+    storage_io::publish_wal_debt(shard);
     if store.wants_format_8() {
         // An append may be waiting, so this cannot be left to the next tick.
         storage_io::format::raise_when_wanted(shard);

@@ -13,6 +13,7 @@ use crate::runtime::perturb::{Step, pause};
 use crate::runtime::signal::Signal;
 use crate::runtime::task;
 use resubmit::{is_written, resubmit};
+use ringlog_machine::io::{Class, Debt};
 use ringlog_machine::replica::TICK_INTERVAL_MS_MAX;
 use ringlog_storage::job::{self, Job, JobId, Output};
 use ringlog_storage::wal::writer::{CommitBuffer, Submission};
@@ -49,6 +50,8 @@ pub(super) struct StorageIo {
     /// Commits that wait for lagging segment writes. Every finished job wakes them.
     held_commits: RefCell<Vec<Rc<Signal>>>,
     pub commits_in_flight: Cell<usize>,
+    /// Those among them that are being resubmitted.
+    resubmissions: Cell<usize>,
     pub jobs_in_flight: Cell<usize>,
     /// When the disk last made progress with the commits in flight.
     pub progress_ms: Cell<u64>,
@@ -91,8 +94,12 @@ async fn write_commit(
         Ok(true) => Ok(()),
         // Boxed, like the open: rare branches must not enlarge the future that every commit spawns.
         Ok(false) => {
-            Box::pin(resubmit(Arc::clone(&shard.shared.data_dir.disk), path(), position, buffer.as_bytes()))
-                .await
+            io.resubmissions.update(|count| count + 1);
+            publish_wal_debt(&shard);
+            let disk = Arc::clone(&shard.shared.data_dir.disk);
+            let result = Box::pin(resubmit(disk, path(), position, buffer.as_bytes())).await;
+            io.resubmissions.update(|count| count - 1);
+            result
         }
         Err(error) => Err(error),
     };
@@ -110,6 +117,13 @@ async fn write_commit(
     shard.timing.heard_from(shard.shared.node_id);
     shard.pump();
     timing::check_stall(&shard, Doing::Commit, now.monotonic_ns);
+}
+
+/// Publishes how urgent the next WAL file is. A resubmitted commit waits for the thread that prepares that file.
+pub(super) fn publish_wal_debt(shard: &Shard) {
+    let is_awaited = shard.storage.resubmissions.get() > 0;
+    let debt = if is_awaited { Debt::FULL } else { shard.store().wal().preparation_debt() };
+    shard.shared.data_dir.device.set_debt(Class::Preallocation, shard.id, debt);
 }
 
 /// Holds a commit back while segment writes lag too far behind the WAL. To the store this is a slow disk.

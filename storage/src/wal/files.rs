@@ -1,15 +1,19 @@
 //! The WAL's files of one shard: which is written to, which are prepared ahead, which may be used again. Pure; the
 //! [`WalWriter`](super::writer::WalWriter) drives it.
 
+use crate::background::Debt;
 use crate::disk::{BLOCK, block_ceil};
 use crate::wal::Lsn;
 use crate::wal::format::FileUse;
 use crate::wal::writer::WalSettings;
 
-/// Bytes of a new file that are filled with zeros at a time: commits wait for the disk behind them.
-const FILL_BYTES: u64 = 512 << 10;
-/// The same where commits will soon wait for the file itself.
+/// Bytes of a new file that one job fills with zeros. The debt follows the progress in these steps.
+const FILL_BYTES: u64 = 1 << 20;
+/// The same with debt, when the gaps between jobs count.
 const LATE_FILL_BYTES: u64 = 4 << 20;
+/// Debt rises between these ratios of the bytes left to fill to the room left for commits. A file that is twice as large as
+/// the current one begins at 2, and stays below that if it will be ready in time.
+const DEBT_RATIOS: (u64, u64) = (3, 24);
 
 /// A file to be prepared, or a part of that: with the last part its head is written, and all of it synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,6 +84,8 @@ pub(super) struct Files {
     covered: Lsn,
     /// The next part of a new file, while none is being filled.
     part: Option<FileRequest>,
+    /// Bytes left to write to the file in preparation.
+    unprepared_bytes: u64,
 }
 
 impl Files {
@@ -97,6 +103,7 @@ impl Files {
             sequence: first.sequence + 1,
             covered: first.first_lsn - 1,
             part: None,
+            unprepared_bytes: 0,
         }
     }
 
@@ -161,30 +168,30 @@ impl Files {
         self.files[file as usize].last_lsn = last_lsn;
     }
 
-    /// The part of a new file that is to be filled now: it is ready when half of the current one is used. Filled at once it
-    /// would hold up the commits of that time, on a disk that has little to do otherwise.
-    fn due_part(&mut self) -> Option<FileRequest> {
-        let part = self.part?;
-        let (Some(at), Some((filled, _))) = (self.current, part.zeros) else {
-            self.part = None;
-            return Some(part.up_to(LATE_FILL_BYTES));
-        };
-        let (current, new) = (u128::from(self.files[at as usize].bytes), u128::from(part.usage.file_bytes));
-        // How much is filled, and how much of the current one is used, over the same denominator.
-        let (filled, used) = (u128::from(filled) * current, u128::from(self.position) * new);
-        if filled > 2 * used {
-            return None;
+    /// How urgent the file in preparation is.
+    #[inline]
+    pub fn debt(&self) -> Debt {
+        if self.unprepared_bytes == 0 {
+            return Debt::NONE;
         }
-        self.part = None;
-        Some(if filled < used { part.up_to(LATE_FILL_BYTES) } else { part })
+        let room_in = |file: &WalFile| match file.state {
+            State::Ready => file.bytes,
+            State::Current => file.bytes - self.position,
+            _ => 0,
+        };
+        // A full file stays without a successor only if a commit has found none.
+        let is_stalled = self.current.is_none() && self.position > 0;
+        let room = if is_stalled { 0 } else { self.files.iter().map(room_in).sum::<u64>() };
+        Debt::between(self.unprepared_bytes, DEBT_RATIOS.0 * room, DEBT_RATIOS.1 * room)
     }
 
     /// A file to prepare, where there is none ready ahead of the current one that has room for a commit of
-    /// `largest` bytes, or a part of it that is due. `use_id` is a fresh random number. `beyond_limit`: see
+    /// `largest` bytes, or its next part. `use_id` is a fresh random number. `beyond_limit`: see
     /// [`WalWriter::wants_file`](super::writer::WalWriter::wants_file).
     pub fn wants(&mut self, largest: u64, use_id: u64, beyond_limit: bool) -> Option<FileRequest> {
-        if self.part.is_some() {
-            return self.due_part();
+        if let Some(part) = self.part.take() {
+            let is_late = self.debt() > Debt::NONE;
+            return Some(if is_late { part.up_to(LATE_FILL_BYTES) } else { part });
         }
         let need = (largest + BLOCK as u64).max(1);
         if self
@@ -225,6 +232,7 @@ impl Files {
         } else {
             self.files[file] = entry
         }
+        self.unprepared_bytes = if fresh { bytes } else { BLOCK as u64 };
         let zeros = fresh.then(|| (0, FILL_BYTES.min(usage.file_bytes)));
         Some(FileRequest { file: u32::try_from(file).expect("a shard has few WAL files"), usage, zeros })
     }
@@ -233,6 +241,7 @@ impl Files {
     pub fn ready(&mut self, request: &FileRequest) {
         let file = &mut self.files[request.file as usize];
         assert_eq!(file.state, State::Preparing, "a file is prepared once for each use");
+        self.unprepared_bytes = request.zeros.map_or(0, |(_, to)| file.bytes - to);
         if request.is_last() {
             file.state = State::Ready;
         } else {
@@ -244,6 +253,7 @@ impl Files {
     pub fn failed(&mut self, request: &FileRequest) {
         let at = request.file as usize;
         assert_eq!(self.files[at].state, State::Preparing, "a file is prepared once for each use");
+        self.unprepared_bytes = 0;
         if request.zeros.is_some() {
             self.forget(at);
         } else {
@@ -312,7 +322,8 @@ impl Files {
         let current = self.current.map_or(0, |at| self.files[at as usize].usage.sequence);
         let mut ready = self.files.iter().filter(|f| f.state == State::Ready);
         assert!(ready.all(|f| f.usage.sequence > current), "files are used in the order of their sequences");
-        assert!(self.files.iter().filter(|f| f.state == State::Preparing).count() <= 1);
+        let preparing = self.files.iter().filter(|f| f.state == State::Preparing).count();
+        assert_eq!(preparing, usize::from(self.unprepared_bytes > 0));
         assert!(self.part.is_none_or(|part| self.files[part.file as usize].state == State::Preparing));
         assert!(self.files.iter().filter(|f| f.state == State::Removing).count() <= 1);
         assert!(self.files.iter().all(|f| (f.state == State::Gone) == (f.bytes == 0)));

@@ -10,6 +10,7 @@
 //! Commits may complete in any order; the durable LSN moves in LSN order only.
 
 use crate::PartitionKey;
+use crate::background::Debt;
 use crate::disk::{BLOCK, block_ceil};
 use crate::mutant::{self, Mutant};
 pub use crate::wal::files::FileRequest;
@@ -318,7 +319,7 @@ impl<B: CommitBuffer> WalWriter<B> {
         (self.durable > before).then_some(self.durable)
     }
 
-    /// A file to prepare, or a part of it that is due, where there is none ready ahead of the current one. `use_id` is a
+    /// A file to prepare, or its next part, where there is none ready ahead of the current one. `use_id` is a
     /// fresh random number. `beyond_limit`: room is needed even beyond what the files may take, because only by writing
     /// on can any be freed.
     pub fn wants_file(&mut self, use_id: u64, beyond_limit: bool) -> Option<FileRequest> {
@@ -326,6 +327,13 @@ impl<B: CommitBuffer> WalWriter<B> {
         self.free_covered();
         let largest = self.closed.iter().map(|f| f.len).max().unwrap_or(0) as u64;
         self.files.wants(largest, use_id, beyond_limit)
+    }
+
+    /// How soon commits run out of prepared room. The debt is full while they wait for a file in preparation.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn preparation_debt(&self) -> Debt {
+        self.files.debt()
     }
 
     /// What was asked for is done.

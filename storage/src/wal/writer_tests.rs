@@ -86,7 +86,7 @@ fn an_idle_log_states_its_durable_lsn_once() {
     assert!(wal.submit().is_none());
 }
 
-/// Prepares a file, as far as it is due.
+/// Prepares a whole file.
 fn prepare(wal: &mut WalWriter<Vec<u8>>, request: FileRequest) {
     let mut next = Some(request);
     while let Some(part) = next {
@@ -96,29 +96,40 @@ fn prepare(wal: &mut WalWriter<Vec<u8>>, request: FileRequest) {
 }
 
 #[test]
-fn a_new_file_is_filled_while_the_current_one_is_used() {
-    const FILE: u64 = 8 << 20;
-    let settings = WalSettings { file_bytes: FILE, max_bytes: 4 * FILE, commits_in_flight: 4 };
-    let mut wal = WalWriter::new(settings, FileUse { file_bytes: FILE, ..usage(100, 1) });
-    let (mut filled, mut used, mut longest) = (0, 0, 0);
-    while filled < FILE {
-        append(&mut wal, 100_000);
+fn debt_rises_as_the_room_runs_out_and_ends_with_the_new_file() {
+    let mut wal = writer(4);
+    let (mut request, mut debts) = (None, Vec::new());
+    while !wal.is_stalled() {
+        append(&mut wal, 30_000);
         while let Some(submission) = wal.submit() {
-            used = submission.position + submission.buffer.len() as u64;
             wal.written(submission.commit);
         }
-        let before = filled;
-        while let Some(part) = wal.wants_file(7, false) {
-            let (from, to) = part.zeros.expect("it is new");
-            assert_eq!((from, part.is_last()), (filled, to == FILE), "part behind part");
-            filled = to;
-            wal.file_ready(&part);
-        }
-        longest = longest.max(filled - before);
-        assert!(filled >= FILE.min(2 * used), "{filled} bytes are filled when {used} are used");
+        request = request.or_else(|| wal.wants_file(7, false));
+        debts.push(wal.preparation_debt());
         wal.check();
     }
-    assert!(used <= FILE / 2 + (1 << 20) && longest <= 1 << 20, "{used} used, {longest} at once");
+    assert_eq!((debts[debts.len() / 2], debts.last()), (Debt::NONE, Some(&Debt::FULL)));
+    debts.dedup();
+    assert!(debts.is_sorted() && debts.len() > 5, "{debts:?}");
+    prepare(&mut wal, request.unwrap());
+    assert_eq!(wal.preparation_debt(), Debt::NONE);
+}
+
+#[test]
+fn a_new_file_is_filled_without_waiting_for_commits() {
+    const FILE: u64 = 8 << 20;
+    let settings = WalSettings { file_bytes: FILE, max_bytes: 4 * FILE, commits_in_flight: 4 };
+    let mut wal = WalWriter::new(settings, FileUse { file_bytes: FILE / 2, ..usage(100, 1) });
+    append(&mut wal, 10);
+    wal.submit().unwrap();
+    let mut filled = 0;
+    while let Some(part) = wal.wants_file(7, false) {
+        let (from, to) = part.zeros.unwrap();
+        assert_eq!((from, wal.preparation_debt()), (filled, Debt::NONE));
+        filled = to;
+        wal.file_ready(&part);
+    }
+    assert_eq!(filled, FILE);
 }
 
 #[test]
@@ -141,7 +152,7 @@ fn a_new_file_that_is_late_is_filled_in_larger_parts() {
     wal.file_ready(&first);
     let size = |part: FileRequest| part.zeros.map(|(from, to)| to - from);
     let late = wal.wants_file(7, false).expect("it is due");
-    assert_eq!([first, late].map(size), [512 << 10, 4 << 20].map(Some));
+    assert_eq!([first, late].map(size), [1 << 20, 4 << 20].map(Some));
 }
 
 #[test]
