@@ -5,8 +5,8 @@
 //! has ended first, and no job may touch the data directory after a stop.
 
 use crate::host::workers::Pool;
-use crate::runtime::task::spawn_detached;
-use crate::runtime::{oneshot, reactor, timer};
+use crate::runtime::task::{spawn, spawn_detached};
+use crate::runtime::{oneshot, timer};
 use std::cell::Cell;
 use std::future::pending;
 use std::thread::LocalKey;
@@ -58,8 +58,7 @@ pub(crate) async fn blocking_in<T: Send + 'static>(
     let job = async move {
         let outcome = match lane {
             Lane::Direct => run_on(&DIRECT, work).await,
-            #[expect(clippy::disallowed_methods, reason = "the one place")]
-            Lane::Wal => reactor::on_glommio(glommio::executor().spawn_blocking(work)).await,
+            Lane::Wal => run_on_glommio_thread(work).await,
             Lane::Store => run_on(&STORE, work).await,
             Lane::Read => run_on(&READ, work).await,
             Lane::General => run_on(&GENERAL, work).await,
@@ -81,6 +80,20 @@ async fn run_on<T: Send + 'static>(
     result.await.expect("a job does not panic")
 }
 
+/// The result bypasses glommio's reactor, so that a busy shard can keep sleeping in its own ring.
+#[expect(clippy::disallowed_methods, reason = "the one place")]
+async fn run_on_glommio_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    let (sender, result) = oneshot::channel();
+    // The executor must also outlive glommio's own completion, which comes later.
+    UNDER_WAY.set(UNDER_WAY.get() + 1);
+    spawn(async move {
+        glommio::executor().spawn_blocking(move || drop(sender.send(work()))).await;
+        UNDER_WAY.set(UNDER_WAY.get() - 1);
+    });
+    futures_lite::future::yield_now().await;
+    result.await.expect("a job does not panic")
+}
+
 /// The last thing that an executor does: waits until its helper threads have nothing left to do.
 pub async fn finish() {
     while UNDER_WAY.get() > 0 {
@@ -92,7 +105,6 @@ pub async fn finish() {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::runtime::task::spawn;
     use futures_lite::FutureExt;
     use glommio::LocalExecutorBuilder;
     use std::sync::Arc;
