@@ -148,7 +148,8 @@ impl BacklogCache {
         self.lent.min(self.ceiling().saturating_sub(self.memory))
     }
 
-    fn ceiling(&self) -> usize {
+    /// The most memory for the cache and its loan together.
+    pub(super) fn ceiling(&self) -> usize {
         self.limit.min(self.allowed.unwrap_or(usize::MAX))
     }
 

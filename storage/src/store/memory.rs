@@ -15,6 +15,11 @@ const EVICTION_TRIES: usize = 8;
 const TAIL_BYTES_WANTED: usize = 96 << 10;
 /// Lagging writes and the allocator can make the tails use this many times their limit.
 const TAIL_COPIES: usize = 2;
+/// The memory that the tails take before they reuse written chunks.
+const INITIAL_BYTES: usize = 12 << 20;
+/// Beyond that they grow by one byte for this many that are appended. The first use of a huge page occupies a core for
+/// milliseconds, so growing at the produce rate would raise p99 until the limit is reached.
+const APPENDED_PER_GROWN: usize = 32;
 
 pub(super) struct TailMemory {
     /// [`StoreSettings::memory_bytes`](super::StoreSettings::memory_bytes).
@@ -22,6 +27,8 @@ pub(super) struct TailMemory {
     /// Bytes that the tails may use beyond that, out of the backlog cache's limit.
     borrowed: usize,
     used: usize,
+    /// The size to which the tails have grown so far.
+    grown: usize,
     /// The logs that have a tail, in the order in which they give up a chunk.
     eviction: VecDeque<PartitionIx>,
     pub spares: Spares,
@@ -34,6 +41,7 @@ impl TailMemory {
             configured,
             borrowed: 0,
             used: 0,
+            grown: INITIAL_BYTES,
             eviction: VecDeque::new(),
             spares: Spares::new(),
             cache: BacklogCache::default(),
@@ -46,6 +54,12 @@ impl TailMemory {
 
     fn limit(&self) -> usize {
         self.configured.saturating_add(self.borrowed)
+    }
+
+    /// The size above which written chunks are evicted. The tails grow slowly only if the backlog cache can make up for
+    /// that, by growing while the broker is idle.
+    fn target(&self) -> usize {
+        if self.cache.ceiling() >= self.configured { self.grown.min(self.limit()) } else { self.limit() }
     }
 
     pub fn is_over_limit(&self) -> bool {
@@ -64,6 +78,7 @@ impl TailMemory {
     /// A log's tail has grown by `bytes`.
     pub fn charge(&mut self, ix: PartitionIx, log: &mut PartitionLog, bytes: usize) {
         self.used += bytes;
+        self.grown = (self.grown + bytes / APPENDED_PER_GROWN).min(self.limit()).max(INITIAL_BYTES);
         if !std::mem::replace(&mut log.queues.eviction, true) {
             self.eviction.push_back(ix);
         }
@@ -76,13 +91,15 @@ impl TailMemory {
     /// A tail has shrunk by `bytes`.
     pub fn release(&mut self, bytes: usize) {
         self.used -= bytes;
+        // The allocator returns that memory to the kernel.
+        self.grown = self.grown.saturating_sub(bytes).max(INITIAL_BYTES);
     }
 
-    /// Evicts written chunks until the memory is within its limit: each log's oldest in turn, until several in a row have
+    /// Evicts written chunks until the memory is within its target: each log's oldest in turn, until several in a row have
     /// none, and then those of the log that has just `changed`. When all logs are busy, only that one has any.
     pub fn evict(&mut self, logs: &mut Logs, changed: PartitionIx) {
-        let mut tries = EVICTION_TRIES;
-        while self.is_over_limit() && tries > 0 {
+        let (target, mut tries) = (self.target(), EVICTION_TRIES);
+        while self.used > target && tries > 0 {
             let Some(ix) = self.eviction.pop_front() else { break };
             tries = if self.evict_oldest(logs, ix) { EVICTION_TRIES } else { tries - 1 };
             let Some(log) = logs.get_mut(ix) else { continue };
@@ -91,7 +108,9 @@ impl TailMemory {
                 self.eviction.push_back(ix);
             }
         }
-        while self.is_over_limit() && self.evict_oldest(logs, changed) {}
+        while self.used > target && self.evict_oldest(logs, changed) {}
+        // Keep the memory that unwritten records have needed, instead of freeing it and touching it again.
+        self.grown = self.grown.max(self.used);
     }
 
     /// Evicts a log's oldest chunk if it is fully written. Returns whether it was.
@@ -181,6 +200,28 @@ mod tests {
             }
             assert_eq!(store.bytes(parts[0]) >> 10, first_write_kib);
             assert!(store.shard.memory.limit() <= CONFIGURED + cache_bytes / 2);
+        }
+    }
+
+    #[test]
+    fn tails_grow_slowly_if_there_is_a_backlog_cache() {
+        for (cache_bytes, expected_mib) in [(0, 62..=66), (1 << 30, 33..=34)] {
+            let mut store = store();
+            store.shard.memory.configured = 256 << 20;
+            store.backlog_cache_mut().set_limit(cache_bytes);
+            let (ix, batch) = (open(&mut store, 0, LogSettings::default()), batch(1, 512 << 10));
+            for _ in 0..128 {
+                store.append(ix, &batch, 0, 1);
+                store.begin_checkpoint();
+                while store.is_checkpointing() {
+                    commit_all(&mut store);
+                    let jobs = take_jobs(&mut store);
+                    let disk_jobs = jobs.into_iter().filter(|(_, name)| *name != "prepare memory");
+                    disk_jobs.for_each(|(id, _)| store.job_done(id, Output::Done));
+                }
+            }
+            store.check();
+            assert!(expected_mib.contains(&(store.memory() >> 20)), "{} bytes", store.memory());
         }
     }
 
