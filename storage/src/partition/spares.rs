@@ -11,7 +11,7 @@ use crate::chunk::Chunk;
 const SIZES: usize = (CHUNK_BYTES_MAX / CHUNK_BYTES_MIN).ilog2() as usize + 1;
 /// Bytes that are kept at most. They come on top of the memory for recent records.
 const KEPT_BYTES_MAX: usize = 16 << 20;
-/// Below so many bytes of the size in use, more are asked for: a few dozen milliseconds of a shard's full speed.
+/// Below so many bytes of the largest size, more are asked for: a few dozen milliseconds of a shard's full speed.
 const READY_BYTES_MIN: usize = 8 << 20;
 /// Smaller chunks are made ahead only for thousands of partitions: otherwise few of them are needed.
 const MADE_BYTES_MIN: usize = 128 << 10;
@@ -80,6 +80,12 @@ impl Spares {
         (own + self.extra).min(WRITE_BYTES_WANTED) as u64
     }
 
+    /// The size that the tail which took the last chunk will take next.
+    #[inline]
+    fn next_size(&self) -> usize {
+        (2 * self.in_use).min(self.largest)
+    }
+
     /// An empty chunk.
     pub fn take(&mut self, capacity: usize) -> Chunk {
         self.in_use = capacity;
@@ -94,7 +100,7 @@ impl Spares {
         self.kept += chunk.capacity();
         self.ready[size_at(chunk.capacity())].push(chunk);
         while self.kept > KEPT_BYTES_MAX {
-            let in_use = size_at(self.in_use);
+            let in_use = size_at(self.next_size());
             let others = (0..SIZES).filter(|size| *size != in_use);
             let size = others.chain([in_use]).find(|size| !self.ready[*size].is_empty());
             let gone = size.and_then(|size| self.ready[size].pop()).expect("something is kept");
@@ -105,11 +111,14 @@ impl Spares {
     /// Size and number of chunks to be made now, which are then counted as under way.
     #[inline]
     pub fn ask(&mut self) -> Option<(usize, usize)> {
-        let ready = self.ready[size_at(self.in_use)].len() * self.in_use + self.asked * MADE_BYTES;
+        let next = self.next_size();
+        // Each tail needs only one chunk of every size below the largest.
+        let wanted = if next == self.largest { READY_BYTES_MIN } else { ASKED_MAX * MADE_BYTES };
+        let ready = self.ready[size_at(next)].len() * next + self.asked * MADE_BYTES;
         let needs_much = self.in_use >= MADE_BYTES_MIN || self.extra > 0;
-        let asks = needs_much && self.asked < ASKED_MAX && ready < READY_BYTES_MIN;
+        let asks = needs_much && self.asked < ASKED_MAX && ready < wanted;
         self.asked += usize::from(asks);
-        asks.then_some((self.in_use, MADE_BYTES / self.in_use))
+        asks.then_some((next, MADE_BYTES / next))
     }
 
     /// What was asked for is there.
@@ -146,7 +155,8 @@ mod tests {
         assert_eq!(spares.take(CHUNK_BYTES_MIN).capacity(), CHUNK_BYTES_MIN);
         assert_eq!(fill(&mut spares), 0);
         assert_eq!(spares.take(MADE_BYTES_MIN).capacity(), MADE_BYTES_MIN);
-        assert_eq!(fill(&mut spares), READY_BYTES_MIN);
+        assert_eq!(fill(&mut spares), ASKED_MAX * MADE_BYTES);
+        assert!(!spares.ready[size_at(2 * MADE_BYTES_MIN)].is_empty(), "the next size is ready");
         drop(spares.take(CHUNK_BYTES_MAX));
         let asked = [spares.ask(), spares.ask(), spares.ask()];
         assert_eq!(asked, [Some((CHUNK_BYTES_MAX, 1)), Some((CHUNK_BYTES_MAX, 1)), None]);
