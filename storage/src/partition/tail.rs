@@ -321,6 +321,6 @@ impl Tail {
     pub fn block_before(&self, segment: i64, position: u64) -> Vec<u8> {
         let start = block_floor(position);
         let pieces = self.pieces(segment, start, position);
-        pieces.iter().flat_map(|p| p.slice.as_bytes().iter().copied()).collect()
+        pieces.iter().map(|p| p.slice.as_bytes()).collect::<Vec<_>>().concat()
     }
 }
