@@ -25,13 +25,15 @@ use ringlog_machine::replica::{
 };
 use ringlog_net::produce::{PartitionResult, ProduceRequest, ProduceResponseWriter};
 use ringlog_net::{TopicRef, guard};
-use ringlog_storage::PartitionKey;
+use ringlog_storage::{PartitionKey, prefetch};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use uuid::Uuid;
 
+/// The state of this many partitions fits into the first-level cache, beside their batches.
+const PREFETCHED_TOGETHER: usize = 8;
 /// The first version that may hold zstd batches (KIP-110).
 const ZSTD_SINCE: i16 = 7;
 /// The version that reports a partition that was not added as TRANSACTION_ABORTABLE.
@@ -167,7 +169,15 @@ pub(super) fn start(
             transaction.and_then(|()| gate.check(&topic.topic, view.as_deref()))
         });
         produce.topics.borrow_mut().push((Label::new(&topic.topic, view.as_deref()), topic.partitions.len()));
-        for partition in topic.partitions {
+        let mut upcoming =
+            view.as_deref().filter(|_| shard.store().wants_prefetch()).map(|view| (view, topic.partitions));
+        for (at, partition) in topic.partitions.enumerate() {
+            if let Some((view, upcoming)) = &mut upcoming
+                && at.is_multiple_of(PREFETCHED_TOGETHER)
+            {
+                let indexes = upcoming.by_ref().take(PREFETCHED_TOGETHER).map(|next| next.index);
+                prefetch_partitions(shard, view, indexes);
+            }
             let index = produce.add_partition(partition.index);
             let part = || ProducePart::Local(Rc::clone(&produce), index);
             let routed = check(shard, request, authorized).and_then(|()| {
@@ -189,6 +199,17 @@ pub(super) fn start(
         }
     }
     produce.finish_one(shard);
+}
+
+/// Loads the state of partitions into the CPU's caches, so that their misses overlap.
+fn prefetch_partitions(shard: &Shard, topic: &TopicView, indexes: impl Iterator<Item = i32>) {
+    let replicas = shard.replicas();
+    for place in indexes.filter_map(|index| topic.place(index)) {
+        if let Place::Local(ix) = place {
+            replicas.store().prefetch_log(ix);
+            replicas.table().get(ix).into_iter().for_each(prefetch::value);
+        }
+    }
 }
 
 /// Checks what concerns all partitions of a topic. A denial comes first, so that it reveals nothing else.

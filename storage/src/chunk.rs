@@ -13,6 +13,7 @@
 
 use crate::copy::copy_prefetching;
 use crate::disk::BLOCK;
+use crate::prefetch;
 use std::alloc::{Layout, alloc, alloc_zeroed, dealloc, handle_alloc_error};
 use std::cell::Cell;
 use std::ptr::NonNull;
@@ -60,6 +61,8 @@ pub struct Chunk {
     memory: Arc<Memory>,
     /// The memory's. It is asked for of every chunk of a tail: here that reads no other memory.
     capacity: usize,
+    /// The address of the memory, for prefetching without a load through the `Arc`.
+    address: usize,
     published: Cell<usize>,
 }
 
@@ -67,7 +70,7 @@ impl Chunk {
     /// An empty chunk of `capacity` bytes, whole blocks.
     #[must_use]
     pub fn new(capacity: usize) -> Chunk {
-        Chunk { memory: Arc::new(Memory::new(capacity)), capacity, published: Cell::new(0) }
+        Chunk::with_memory(Memory::new(capacity))
     }
 
     /// The same with all its pages in place. The first use of a page waits until the kernel has found and cleared it: up to
@@ -79,7 +82,19 @@ impl Chunk {
             // SAFETY: within the allocation, which nobody else knows yet. Volatile, for nobody reads it.
             unsafe { memory.bytes.as_ptr().add(at).write_volatile(0) };
         }
-        Chunk { memory: Arc::new(memory), capacity, published: Cell::new(0) }
+        Chunk::with_memory(memory)
+    }
+
+    fn with_memory(memory: Memory) -> Chunk {
+        let (capacity, address) = (memory.capacity, memory.bytes.addr().get());
+        Chunk { memory: Arc::new(memory), capacity, address, published: Cell::new(0) }
+    }
+
+    /// Prefetches the first bytes that an append of `len` bytes writes. The processor follows a longer copy itself.
+    #[inline]
+    pub(crate) fn prefetch(&self, len: usize) {
+        prefetch::value(&*self.memory);
+        prefetch::range(self.address + self.len(), len.min(BLOCK / 2).min(self.capacity - self.len()));
     }
 
     /// The same memory as an empty chunk, unless a slice of it is still held.

@@ -152,6 +152,12 @@ impl SegmentIndex {
         true
     }
 
+    /// Prefetches the place of the next entry.
+    #[inline]
+    pub(crate) fn prefetch(&self) {
+        crate::prefetch::list_end(self.entries.last());
+    }
+
     /// Offset at which the segment starts.
     pub fn base_offset(&self) -> i64 {
         self.base_offset

@@ -29,6 +29,8 @@ pub mod mutant;
 mod mutant;
 mod partition;
 mod pieces;
+#[doc(hidden)]
+pub mod prefetch;
 pub mod producer;
 pub mod random;
 #[doc(hidden)]

@@ -13,6 +13,7 @@ const MAY: &[(&str, &str)] = &[
     ),
     ("storage/src/copy.rs", "a copy past the caches has no safe form"),
     ("storage/src/disk/", "O_DIRECT needs aligned memory, mapping and preallocation need system calls"),
+    ("storage/src/prefetch.rs", "the prefetch instruction has no safe form"),
     ("src/host.rs", "limits, file systems and io_uring are asked about by system calls"),
     ("src/host/syscalls.rs", "tries system calls in a forked child, to find those that seccomp blocks"),
     ("tests/chaos/preloaded.rs", "stands in front of the C library's clock"),

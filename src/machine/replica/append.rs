@@ -247,6 +247,7 @@ impl<H: Host> ReplicaManager<H> {
         validity: &Validity,
     ) -> Result<Logged, Failure> {
         let partition = self.table.leader(ix).map_err(|code| Failure::Retriable(code.into()))?;
+        self.logs.store.prefetch_lists(ix);
         let validated;
         let batch = match validity {
             Validity::Known(result) => result.as_ref(),

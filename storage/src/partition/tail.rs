@@ -5,6 +5,7 @@ use super::spares::Spares;
 use crate::batch::BatchInfo;
 use crate::chunk::{Chunk, ChunkSlice};
 use crate::disk::{BLOCK, block_floor};
+use crate::prefetch;
 use std::collections::{VecDeque, vec_deque};
 
 /// Capacity of a partition's first chunk; doubles with each chunk that fills up, to [`CHUNK_BYTES_MAX`].
@@ -115,6 +116,21 @@ impl Tail {
             continued_until: 0,
             index_bytes: 0,
         });
+    }
+
+    /// Prefetches the ends of the lists of chunks and batches.
+    #[inline]
+    pub fn prefetch_lists(&self) {
+        self.chunks.back().into_iter().for_each(prefetch::value);
+        prefetch::list_end(self.batches.back());
+    }
+
+    /// Prefetches the place of the next batch.
+    #[inline]
+    pub fn prefetch_chunk(&self, len: usize) {
+        if let Some(last) = self.chunks.back() {
+            last.chunk.prefetch(len);
+        }
     }
 
     /// Copies a batch in. Returns the bytes of memory newly taken.

@@ -5,8 +5,12 @@ use super::Event;
 use super::{Appended, LogSettings, PartitionIx, ReusePolicy, StartCause, Store};
 use crate::batch::{BatchInfo, Checked};
 use crate::partition::Target;
+use crate::prefetch;
 use crate::wal::writer::CommitBuffer;
 use crate::wal::{Frame, Lsn};
+
+/// The state of fewer logs stays in the CPU's caches.
+const PREFETCH_LOGS_MIN: usize = 256;
 
 impl<B: CommitBuffer> Store<B> {
     /// Changes a partition's settings, from the next append on.
@@ -52,6 +56,30 @@ impl<B: CommitBuffer> Store<B> {
         (info.is_emptied() || (info.is_transactional() && !info.is_control())) && !self.request_format_8(ix)
     }
 
+    /// Whether the shard has so many logs that prefetching pays.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn wants_prefetch(&self) -> bool {
+        self.shard.logs.live_count() >= PREFETCH_LOGS_MIN
+    }
+
+    /// Prefetches a log's own fields, well before an append.
+    #[doc(hidden)]
+    pub fn prefetch_log(&self, ix: PartitionIx) {
+        self.shard.logs.get(ix).into_iter().for_each(prefetch::value);
+    }
+
+    /// Prefetches the lists that an append uses, while its batch is validated.
+    #[doc(hidden)]
+    pub fn prefetch_lists(&self, ix: PartitionIx) {
+        if self.wants_prefetch() {
+            let log = self.log(ix);
+            log.tail.prefetch_lists();
+            log.active.index.prefetch();
+            prefetch::list_end(log.state.epochs.entries().last());
+        }
+    }
+
     /// Appends a batch. [`must_wait`](Self::must_wait) said no just before.
     pub fn append(
         &mut self,
@@ -60,6 +88,9 @@ impl<B: CommitBuffer> Store<B> {
         leader_epoch: i32,
         wall_ms: i64,
     ) -> Appended {
+        if self.wants_prefetch() {
+            self.log(ix).tail.prefetch_chunk(batch.info.size);
+        }
         self.volume.append(&mut self.shard, ix, batch, leader_epoch, wall_ms)
     }
 
