@@ -138,7 +138,9 @@ pub(super) fn recover(
     // The shards' caches are still empty, so recovery can use their memory.
     let caches = config.memory_bytes.saturating_add(config.backlog_cache_bytes);
     let memory_bytes = caches.saturating_mul(u64::from(shards_u32));
-    let recovered = recovery::recover_within(disk, &mut plan, memory_bytes).map_err(|error| match error {
+    let reuse = Some(super::executors::store_settings(config).wal);
+    let result = recovery::recover_within(disk, &mut plan, memory_bytes, reuse);
+    let recovered = result.map_err(|error| match error {
         Error::Io(e) => format!("recovery of the data directory failed: {e}"),
         damaged @ Error::Damaged { .. } => format!(
             "acknowledged data are damaged: {damaged}{}; nothing outside metadata/raft/ was changed. Inspect it with \

@@ -14,7 +14,7 @@ use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::metadata::Image;
 use ringlog_machine::metadata::sharding::ShardMap;
 use ringlog_storage::disk::block_floor;
-use ringlog_storage::recovery::Recovered;
+use ringlog_storage::recovery::{Recovered, reused_wal_files};
 use ringlog_storage::store::{DELTAS_MAX, Store, StoreSettings};
 use ringlog_storage::wal::writer::WalSettings;
 use std::sync::{Arc, mpsc};
@@ -171,11 +171,14 @@ pub(super) fn start_shards(
     for (id, state) in recovered.shards.into_iter().enumerate() {
         let (node, image, map, ready) =
             (Arc::clone(node), Arc::clone(image), Arc::clone(&map), ready.clone());
+        let reused = reused_wal_files(&*node.data_dir.disk, &state.first_file)
+            .map_err(|error| format!("cannot list the WAL files of shard {id}: {error}"))?;
         let store_seed = Uuid::new_v4().as_u64_pair().0;
         let reserved = Reserved::for_rings(node.shards - 1 - id, node.shards + 1);
         let shard = Builder::new(&format!("shard-{id}"), placements.shards[id].clone(), REGISTERED_BYTES);
         let run = move || {
             let mut store = Store::<Commit>::new(settings, state, store_seed);
+            store.adopt_wal_files(reused);
             store.set_bulk_sync(node.data_dir.disk.bulk_sync_files_min());
             let reactor = reactor::start(Arc::clone(&node.pulses[id])).inspect_err(|error| {
                 tracing::warn!(shard = id, %error, "cannot create the shard's own io_uring; requests will use more CPU");

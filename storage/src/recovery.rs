@@ -15,6 +15,7 @@ mod references;
 mod replay;
 #[doc(hidden)]
 pub mod space;
+mod wal_reuse;
 
 use crate::checkpoint::{Bad, Checkpoint, Entry, Kind, PartitionState};
 use crate::disk::{Disk, Open, block_floor, make_dirs_durably, read_file, remove_tree, replace_file};
@@ -25,7 +26,7 @@ use crate::store::StoreState;
 use crate::survey::survey;
 use crate::wal::format::FileUse;
 use crate::wal::scan::{Damage, Found, Verdict, decide, find_commits};
-use crate::wal::writer::{FILE_BYTES_MIN, FileRequest};
+use crate::wal::writer::{FILE_BYTES_MIN, FileRequest, WalSettings};
 use crate::wal::{Frame, Lsn};
 use crate::{PartitionKey, disk};
 use dropped::Dropped;
@@ -38,6 +39,8 @@ use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 use uuid::Uuid;
+#[doc(hidden)]
+pub use wal_reuse::reused_wal_files;
 
 /// Bytes of a generation's first WAL file: small, so that starting is quick.
 pub const FIRST_FILE_BYTES: u64 = 4 << 20;
@@ -125,15 +128,21 @@ impl Recovered {
 /// # Errors
 /// [`Error`]; the folder is then as usable as it was before.
 pub fn recover(disk: &dyn Disk, plan: &mut Plan<'_>) -> Result<Recovered, Error> {
-    recover_within(disk, plan, 0)
+    recover_within(disk, plan, 0, None)
 }
 
 /// As [`recover`], but it may hold `memory_bytes` of the WAL in memory. That saves writes if there are many partitions.
+/// The old WAL files that fit the settings in `reuse` are kept: see [`reused_wal_files`].
 ///
 /// # Errors
 /// As for [`recover`].
 #[doc(hidden)]
-pub fn recover_within(disk: &dyn Disk, plan: &mut Plan<'_>, memory_bytes: u64) -> Result<Recovered, Error> {
+pub fn recover_within(
+    disk: &dyn Disk,
+    plan: &mut Plan<'_>,
+    memory_bytes: u64,
+    reuse: Option<WalSettings>,
+) -> Result<Recovered, Error> {
     for dir in [layout::WAL, layout::CHECKPOINT, layout::TOPICS, layout::STRAY] {
         disk.make_dirs(dir)?;
     }
@@ -159,7 +168,11 @@ pub fn recover_within(disk: &dyn Disk, plan: &mut Plan<'_>, memory_bytes: u64) -
         remove_other_generations(disk, generation)?;
     }
     let shards = begin_generation(disk, plan, generation, partitions)?;
-    layout::write_current(disk, Current { generation, shards: plan.shards })?;
+    let new = Current { generation, shards: plan.shards };
+    layout::write_current(disk, new)?;
+    if let Some((old, settings)) = current.zip(reuse) {
+        wal_reuse::move_files(disk, (old, new), &settings, &report.unreadable)?;
+    }
     remove_other_generations(disk, generation)?;
     set_strays_aside(disk, plan, &mut report)?;
     Ok(Recovered { shards, generation, report })

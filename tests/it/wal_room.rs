@@ -51,3 +51,33 @@ fn a_file_that_is_not_needed_any_more_is_given_back() {
     assert!(stored.iter().enumerate().all(|(n, stored)| stored.bytes[KEPT_FROM..] == value(n)[KEPT_FROM..]));
     broker.stop();
 }
+
+#[test]
+fn a_restart_reuses_the_files_and_their_new_records_survive_a_kill() {
+    // Each run fills more than one file of 4 MiB.
+    const BATCHES: usize = 48;
+    let data = folder();
+    let start = || Start::new(data.path()).shards(1).set("wal.max.bytes", 16 << 20).ready();
+    let now = ringlog::clock::wall_ms();
+    let value = |n: usize| batch(&[&n.to_be_bytes().repeat(16 << 10)], now, None);
+    let broker = start();
+    let mut client = broker.client();
+    client.create_topic("t", 1, &[]);
+    (0..BATCHES).for_each(|n| assert_eq!(client.produce("t", 0, value(n)), (0, n as i64)));
+    broker.stop();
+    let after_header = |path: &PathBuf| std::fs::read(path).unwrap().split_off(4096);
+    let old: Vec<_> = wal_files(data.path()).iter().map(after_header).collect();
+
+    let broker = start();
+    let second = after_header(&wal_files(data.path())[1]);
+    assert!(old.contains(&second) && second.iter().any(|byte| *byte != 0), "it was not zero-filled");
+    let mut client = broker.client();
+    (BATCHES..2 * BATCHES).for_each(|n| assert_eq!(client.produce("t", 0, value(n)), (0, n as i64)));
+    broker.kill();
+
+    let broker = start();
+    let stored = broker.client().read_all("t", 0, 0);
+    assert_eq!(stored.len(), 2 * BATCHES);
+    assert!(stored.iter().enumerate().all(|(n, stored)| stored.bytes[KEPT_FROM..] == value(n)[KEPT_FROM..]));
+    broker.stop();
+}

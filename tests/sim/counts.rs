@@ -44,6 +44,8 @@ pub const STORAGE: &[&str] = &[
     "commits completed out of order",
     "WAL stalled",
     "WAL files recycled",
+    "WAL files reused after a restart",
+    "late WAL writes",
     "WAL files beyond the limit",
     "WAL files given back",
     "blocks read back",

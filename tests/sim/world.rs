@@ -14,12 +14,15 @@ use crate::shard::{Crashed, LateRead, Shard, check_producers, facts};
 use crate::survey::surveyed;
 use crate::traffic::{Traffic, agree, checked};
 use ringlog_storage::PartitionKey;
+use ringlog_storage::chunk::AlignedBuffer;
+use ringlog_storage::disk::{BLOCK, Disk, File, Open};
 use ringlog_storage::read_plan::ReadPlan;
-use ringlog_storage::recovery::{Error, Plan, Recovered, recover_within, space};
+use ringlog_storage::recovery::{Error, Plan, Recovered, recover_within, reused_wal_files, space};
 use ringlog_storage::store::{LogSettings, Store, StoreSettings};
 use ringlog_storage::wal::format::FileUse;
 use ringlog_storage::wal::writer::WalSettings;
 use std::collections::BTreeSet;
+use std::sync::Arc;
 use uuid::Uuid;
 
 /// Largest commit of the traffic: one batch larger than a commit, alone.
@@ -39,6 +42,7 @@ struct Style {
     damaged_at_last: bool,
     bulk_sync_files_min: Option<usize>,
     recovery_memory_bytes: u64,
+    reuses_wal: bool,
     /// The size of runs that are written directly, if any are.
     direct_run_bytes: Option<u64>,
     /// Few partitions get long streams of large batches. Other seeds rarely meet all conditions for a direct write.
@@ -83,12 +87,14 @@ impl Style {
             direct_run_bytes: aside.percent(60).then(|| kib(aside.pick(&[1, 1, 16]))),
             streams: false,
             reuses: false,
+            reuses_wal: false,
         };
         if style.direct_run_bytes.is_some() && aside.percent(60) {
             (style.streams, style.large_percent) = (true, 70);
             style.log =
                 LogSettings { segment_bytes: kib(aside.pick(&[256, 2048])), ..LogSettings::default() };
         }
+        style.reuses_wal = aside.percent(60);
         style
     }
 }
@@ -110,6 +116,8 @@ pub struct World {
     topics: u128,
     /// A process was killed since the last power loss, so the disk may hold its unsynced changes.
     was_killed: bool,
+    /// A WAL file that the killed process still has open. Its write lands at the end of the next life.
+    late_writer: Option<Arc<dyn File>>,
 }
 
 impl World {
@@ -137,6 +145,7 @@ impl World {
             leaked: Vec::new(),
             topics: 0,
             was_killed: false,
+            late_writer: None,
             rng,
         };
         for _ in 0..world.style.lives {
@@ -156,7 +165,12 @@ impl World {
         self.life += 1;
         self.counts.note("lives");
         self.start();
-        let ended = self.work();
+        let mut ended = self.work();
+        if let Some(file) = self.late_writer.take() {
+            let written = file.write_at(BLOCK as u64, &AlignedBuffer::zeroed(BLOCK));
+            self.counts.add("late WAL writes", u64::from(written.is_ok()));
+            ended = if self.disk.has_crashed() { Err(Crashed) } else { ended };
+        }
         let survives = self.end(ended);
         self.counts
             .add("crashes with commits in flight", u64::from(self.shards.iter().any(Shard::has_flights)));
@@ -221,6 +235,11 @@ impl World {
         }
         self.disk.crash_in(None);
         self.count_spare_files();
+        if self.style.reuses_wal && self.was_killed && self.rng.percent(50) {
+            let files = damage::heads(&self.disk);
+            let file = files.get(self.rng.index(files.len().max(1)));
+            self.late_writer = file.and_then(|(path, _)| self.disk.open(path, Open::Direct).ok());
+        }
         let surveyed = surveyed(&self.disk);
         let recovered = self.recover().unwrap_or_else(|e| panic!("recovery: {e}"));
         self.disk.take_segment_writes();
@@ -247,7 +266,12 @@ impl World {
             first_file_bytes: self.style.first_file_bytes,
             wall_ms: self.now_ms as i64,
         };
-        recover_within(&self.disk, &mut plan, self.style.recovery_memory_bytes)
+        recover_within(
+            &self.disk,
+            &mut plan,
+            self.style.recovery_memory_bytes,
+            self.style.reuses_wal.then_some(self.style.settings.wal),
+        )
     }
 
     /// Makes the stores, and what recovery found the model's truth, after checking it.
@@ -260,7 +284,12 @@ impl World {
         self.shards.clear();
         for state in recovered.shards {
             found.extend(state.partitions.iter().map(|p| p.key));
+            let reused = reused_wal_files(&self.disk, &state.first_file).expect("no crash is set");
             let mut store: Store<Vec<u8>> = Store::new(self.style.settings, state, self.rng.next());
+            if self.style.reuses_wal {
+                store.adopt_wal_files(reused);
+                self.counts.add("WAL files reused after a restart", reused as u64);
+            }
             store.set_bulk_sync(self.style.bulk_sync_files_min);
             store.backlog_cache_mut().set_limit(self.rng.pick(&[0, 0, 100 << 10, 1 << 20]));
             self.style.direct_run_bytes.inspect(|bytes| store.enable_direct_writes(*bytes));

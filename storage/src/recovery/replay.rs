@@ -209,7 +209,7 @@ mod tests {
                 first_file_bytes: 1 << 20,
                 wall_ms: 0,
             };
-            let report = recover_within(&disk, &mut plan, memory_bytes).unwrap().report;
+            let report = recover_within(&disk, &mut plan, memory_bytes, None).unwrap().report;
             assert_eq!((report.frames, disk.take_writes()), (16, writes), "with {memory_bytes} bytes");
         }
     }

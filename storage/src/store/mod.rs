@@ -188,6 +188,12 @@ impl<B: CommitBuffer> Store<B> {
         }
     }
 
+    /// Gives a new store its [reused WAL files](crate::recovery::reused_wal_files). Recovery must have had the same settings.
+    #[doc(hidden)]
+    pub fn adopt_wal_files(&mut self, count: usize) {
+        self.volume.wal.adopt_files(count);
+    }
+
     /// Opens a partition of this shard: what recovery found of it, or an empty one. No I/O.
     pub fn open(&mut self, key: PartitionKey, settings: LogSettings) -> PartitionIx {
         if let Some(ix) = self.shard.logs.find(&key) {

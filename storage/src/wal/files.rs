@@ -107,6 +107,14 @@ impl Files {
         }
     }
 
+    /// Adds free files of the full size, numbered from 1.
+    pub fn adopt(&mut self, count: usize) {
+        assert_eq!(self.files.len(), 1, "files are adopted before any is prepared");
+        let (bytes, usage) = (self.settings.file_bytes, self.files[0].usage);
+        let free = || WalFile { state: State::Free, bytes, usage, last_lsn: 0, is_outsized: false };
+        self.files.resize_with(1 + count, free);
+    }
+
     /// Changes the size of new files and the limit of all. Files of the former size are replaced as they become free.
     pub fn resize(&mut self, settings: WalSettings) {
         self.settings = settings;

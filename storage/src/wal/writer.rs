@@ -147,6 +147,11 @@ impl<B: CommitBuffer> WalWriter<B> {
         }
     }
 
+    /// Adds the files that recovery has kept from the previous generation.
+    pub(crate) fn adopt_files(&mut self, count: usize) {
+        self.files.adopt(count);
+    }
+
     /// Changes the size of new files and the limit of all.
     pub(crate) fn resize(&mut self, file_bytes: u64, max_bytes: u64) {
         assert!(file_bytes >= FILE_BYTES_MIN && file_bytes.is_multiple_of(BLOCK as u64));
