@@ -252,6 +252,7 @@ fn start_http(listener: TcpListener, node: &Arc<NodeState>) -> Result<HttpServer
         .with_disk(Arc::clone(&node.data_dir.room))
         .with_collector(sampler::Sampler::new(node))
         .with_collector(Arc::clone(&node.security.metrics))
+        .with_collector(health::io_metrics(node))
         .with_request_times(node.counters.clone(), Arc::clone(&node.control_plane.counters), slot_name);
     let source: Arc<dyn Source> =
         Arc::new(health::Health { node: Arc::clone(node), metrics, catch_up: Mutex::default() });

@@ -4,6 +4,7 @@ use crate::api::table::slot_name;
 use crate::clock::monotonic_ms;
 use crate::shard::{Message, NodeState};
 use crate::telemetry::http::Source;
+use crate::telemetry::io::{IoMetrics, LatencyReport};
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::probe::Probe;
 use crate::telemetry::report::Report;
@@ -33,20 +34,27 @@ pub(super) struct CatchUp {
     is_done: bool,
 }
 
+pub(super) fn io_metrics(node: &NodeState) -> IoMetrics {
+    IoMetrics { device: Arc::clone(&node.data_dir.device), shards: node.counters.clone() }
+}
+
 impl Source for Health {
     fn metrics(&self) -> String {
         self.metrics.encode()
     }
 
     fn latency(&self) -> String {
-        let shards = self.node.counters.iter().enumerate();
-        let shards = shards.map(|(id, shard)| shard.times.report(format!("shard {id}"), slot_name));
-        let control = self.node.control_plane.counters.times.report("control".to_owned(), slot_name);
-        let report = Report {
-            node_id: self.node.node_id,
-            uptime_ms: monotonic_ms(),
-            executors: shards.chain([control]).collect(),
-        };
+        let (mut executors, mut slowest_background) = (Vec::new(), Vec::new());
+        for (id, shard) in self.node.counters.iter().enumerate() {
+            let (executor, sets) = shard.times.report_with_classes(format!("shard {id}"), slot_name);
+            executors.push(executor);
+            for classes in sets {
+                slowest_background.push(classes.iter().map(|class| class.name().to_owned()).collect());
+            }
+        }
+        executors.push(self.node.control_plane.counters.times.report("control".to_owned(), slot_name));
+        let requests = Report { node_id: self.node.node_id, uptime_ms: monotonic_ms(), executors };
+        let report = LatencyReport { requests, io: io_metrics(&self.node).report(), slowest_background };
         serde_json::to_string(&report).expect("plain numbers and texts become JSON")
     }
 

@@ -214,7 +214,7 @@ impl Shard {
         map: Arc<ShardMap>,
     ) -> Shard {
         let config = image.resolve_broker_config(node.node_id, &node.settings.file);
-        let timing = Timing::new(Arc::clone(&node.counters[id]));
+        let timing = Timing::new(Arc::clone(&node.counters[id]), Arc::clone(&node.data_dir.device));
         let memory = Memory::new(&node, id, &config);
         let requests = Requests {
             produces: produce::forward::Forwarded::default(),

@@ -5,13 +5,16 @@
 
 use crate::api::table::{FAILOVER_SLOT, REPLICA_SLOT, slot_name};
 use crate::clock::{monotonic_ms, monotonic_ns, wall_ms};
+use crate::device::Device;
 use crate::runtime::rings::Rings;
 use crate::shard::Shard;
 use crate::shard::connection::Conn;
 use crate::telemetry::counters::ShardCounters;
+use crate::telemetry::io::SLOW_REQUEST_MS;
 use crate::telemetry::report::{SlowRequest, Stall, ticks_us};
-use crate::telemetry::requests::Tally;
-use ringlog_machine::latency::{Appended, Commits, Done, KEPT_MINUTES, Slowest, Stage, Trace};
+use crate::telemetry::requests::{Recent, Tally};
+use ringlog_machine::io::ClassSet;
+use ringlog_machine::latency::{Appended, Commits, Done, KEPT_MINUTES, Slowest, Stage, TICK_NS, Trace};
 use ringlog_machine::replica::{AppendTiming, Time, Until};
 use ringlog_net::TopicRef;
 use ringlog_storage::wal::Lsn;
@@ -23,6 +26,7 @@ use std::sync::Arc;
 const READ_CLOCK_AFTER_BYTES: usize = 16 << 10;
 /// The most stalls that are kept.
 const STALLS_KEPT: usize = 128;
+const SLOW_REQUEST_TICKS: u32 = (SLOW_REQUEST_MS * 1_000_000 / TICK_NS) as u32;
 const _: () = assert!(FAILOVER_SLOT <= u8::MAX as usize, "`Traced::slot` needs a wider type");
 
 /// The work that a stall is attributed to.
@@ -59,7 +63,6 @@ impl Doing {
 }
 
 /// The shard's cached clock, and what it has recorded about slow requests and stalls.
-#[derive(Default)]
 pub struct Timing {
     now_ns: Cell<u64>,
     /// Bytes handled since the clock was read.
@@ -71,7 +74,7 @@ pub struct Timing {
     followed: RefCell<VecDeque<Appended>>,
     /// The broker that made progress last.
     heard_from: Cell<i32>,
-    slowest: RefCell<Slowest<SlowRequest>>,
+    slowest: RefCell<Slowest<(SlowRequest, ClassSet)>>,
     stalls: RefCell<VecDeque<Stall>>,
     /// Whether `slowest` or `stalls` has changed since it was published.
     is_new: Cell<bool>,
@@ -79,6 +82,7 @@ pub struct Timing {
     disturbed: Cell<(u64, u64)>,
     rings: Option<Rings>,
     counters: Arc<ShardCounters>,
+    device: Arc<Device>,
 }
 
 /// The latency trace of a request. It travels with the request until the response is sent.
@@ -113,8 +117,22 @@ impl Traced {
 
 impl Timing {
     /// Must be called on the shard's executor.
-    pub fn new(counters: Arc<ShardCounters>) -> Timing {
-        Timing { counters, rings: Rings::find(), ..Timing::default() }
+    pub(crate) fn new(counters: Arc<ShardCounters>, device: Arc<Device>) -> Timing {
+        Timing {
+            now_ns: Cell::default(),
+            handled: Cell::default(),
+            tick_due_ns: Cell::default(),
+            commits: RefCell::default(),
+            followed: RefCell::default(),
+            heard_from: Cell::default(),
+            slowest: RefCell::default(),
+            stalls: RefCell::default(),
+            is_new: Cell::default(),
+            disturbed: Cell::default(),
+            rings: Rings::find(),
+            counters,
+            device,
+        }
     }
 
     /// Both clocks for the machine, with the monotonic one as it was last read.
@@ -212,9 +230,22 @@ impl Timing {
     /// Records the latency of a finished request.
     pub fn note_answered(&self, conn: &Conn, traced: &Traced, tally: &mut Tally<'_>) {
         tally.record(traced.slot.into(), &traced.trace);
+        if traced.trace.total() >= SLOW_REQUEST_TICKS {
+            self.count_slow(&traced.trace);
+        }
         if self.is_slow(&traced.trace) {
             self.keep_slow(conn, traced);
         }
+    }
+
+    /// The classes at the device during a request that ends now. Counting back from the end leaves out a long poll's wait.
+    fn classes_during(&self, trace: &Trace) -> ClassSet {
+        self.device.classes_since(self.now_ns().saturating_sub(u64::from(trace.total()) * TICK_NS))
+    }
+
+    #[cold]
+    fn count_slow(&self, trace: &Trace) {
+        self.counters.times.slow.record(self.classes_during(trace));
     }
 
     #[cold]
@@ -231,7 +262,7 @@ impl Timing {
             total_us: ticks_us(trace.total().into()),
             stages_us: stages.filter(|(_, us)| *us > 0.0).collect(),
         };
-        self.slowest.borrow_mut().add(self.now_ms(), trace.total(), slow);
+        self.slowest.borrow_mut().add(self.now_ms(), trace.total(), (slow, self.classes_during(&trace)));
         self.is_new.set(true);
     }
 
@@ -253,7 +284,10 @@ impl Timing {
         if self.is_new.take() {
             let mut slowest = self.slowest.borrow_mut();
             slowest.forget(monotonic_ms());
-            self.counters.times.publish(slowest.iter().cloned().collect(), stalls.iter().cloned().collect());
+            self.counters.times.publish_recent(Recent {
+                slowest: slowest.iter().cloned().collect(),
+                stalls: stalls.iter().cloned().collect(),
+            });
         }
     }
 }

@@ -13,6 +13,7 @@ mod exposition;
 pub mod get;
 pub mod histogram;
 pub mod http;
+pub(crate) mod io;
 pub mod latency;
 pub mod levels;
 pub mod metrics;

@@ -2,10 +2,12 @@
 
 use super::counters::ShardCounters;
 use super::histogram::{BUCKETS, Histogram, bucket_of};
+use super::io::SlowCounts;
 use super::latency;
 use super::report::{ApiReport, Counts, ExecutorReport, SlowRequest, Stall};
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder};
 use prometheus_client::metrics::MetricType;
+use ringlog_machine::io::ClassSet;
 use ringlog_machine::latency::{Stage, TICK_NS, Trace};
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -66,11 +68,20 @@ impl Page {
     }
 }
 
+/// What a shard has published about the last minutes.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Recent {
+    /// Each with the classes of background I/O that were at the device meanwhile.
+    pub slowest: Vec<(SlowRequest, ClassSet)>,
+    pub stalls: Vec<Stall>,
+}
+
 /// See the file's documentation.
 #[derive(Debug, Default)]
 pub struct RequestTimes {
     pages: Arc<Page>,
-    recent: Arc<Mutex<(Vec<SlowRequest>, Vec<Stall>)>>,
+    recent: Arc<Mutex<Recent>>,
+    pub(crate) slow: Arc<SlowCounts>,
     /// Set only in a legacy view of a shard's counters, which has no private field of its own to refer to them.
     pub(super) viewed: OnceLock<Box<ShardCounters>>,
 }
@@ -81,6 +92,7 @@ impl RequestTimes {
         RequestTimes {
             pages: Arc::clone(&self.pages),
             recent: Arc::clone(&self.recent),
+            slow: Arc::clone(&self.slow),
             viewed: OnceLock::new(),
         }
     }
@@ -109,12 +121,27 @@ impl RequestTimes {
 
     /// Takes over the newest of the slowest requests and of the stalls.
     pub fn publish(&self, slowest: Vec<SlowRequest>, stalls: Vec<Stall>) {
-        *self.recent.lock().unwrap_or_else(PoisonError::into_inner) = (slowest, stalls);
+        let slowest = slowest.into_iter().map(|request| (request, ClassSet::default())).collect();
+        self.publish_recent(Recent { slowest, stalls });
+    }
+
+    pub(crate) fn publish_recent(&self, recent: Recent) {
+        *self.recent.lock().unwrap_or_else(PoisonError::into_inner) = recent;
     }
 
     /// Everything, for people. `name` says which API a slot is.
     pub fn report(&self, executor: String, name: impl Fn(usize) -> &'static str) -> ExecutorReport {
-        let (slowest, stalls) = self.recent.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        self.report_with_classes(executor, name).0
+    }
+
+    /// [`report`](Self::report), and the classes at the device during each of its slowest requests.
+    pub(crate) fn report_with_classes(
+        &self,
+        executor: String,
+        name: impl Fn(usize) -> &'static str,
+    ) -> (ExecutorReport, Vec<ClassSet>) {
+        let Recent { slowest, stalls } = self.recent.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let (slowest, classes) = slowest.into_iter().unzip();
         let counts =
             |histogram: &Histogram| Counts { sum: histogram.sum(), buckets: histogram.counts().collect() };
         let api = |(slot, times): (usize, &Times)| ApiReport {
@@ -132,7 +159,8 @@ impl RequestTimes {
                 .filter(|(_, sums)| sums.iter().any(|sum| *sum > 0))
                 .collect(),
         };
-        ExecutorReport { name: executor, apis: self.pages.used().map(api).collect(), slowest, stalls }
+        let apis = self.pages.used().map(api).collect();
+        (ExecutorReport { name: executor, apis, slowest, stalls }, classes)
     }
 }
 

@@ -31,7 +31,7 @@
 //! | `hosts` | limits of the host: memory, locked memory, tasks, blocked system calls |
 //! | `kill` | kill -9 under load: what was acknowledged is there |
 //! | `large_groups` | groups with large subscriptions, and their limits |
-//! | `latency` | where the time of requests goes: told, recorded and drawn |
+//! | `latency`, `latency_background` | where the time of requests goes: told, recorded and drawn |
 //! | `limits` | connections, idle time, request size, memory budgets |
 //! | `listeners` | named listeners, and the security settings that a broker refuses |
 //! | `log` | a log that nobody takes |
@@ -102,6 +102,7 @@ mod hosts;
 mod kill;
 mod large_groups;
 mod latency;
+mod latency_background;
 mod limits;
 mod listeners;
 mod log;

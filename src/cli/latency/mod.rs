@@ -20,7 +20,7 @@ use super::stop::Stop;
 use super::units;
 use crate::clock::monotonic_ms;
 use crate::telemetry::get::get_with;
-use crate::telemetry::report::Report;
+use crate::telemetry::io::LatencyReport;
 
 /// How long a broker may take to answer.
 const ANSWER_MS: u64 = 5_000;
@@ -57,7 +57,7 @@ struct WatchArgs {
     /// Print one table of all requests since the broker started
     #[arg(long, conflicts_with_all = ["interval", "duration", "record"])]
     since_start: bool,
-    /// List the slowest requests of the last ten minutes, with their stages
+    /// List the slowest requests of the last ten minutes, with their stages and the background I/O at the device
     #[arg(long, conflicts_with_all = ["interval", "duration", "record", "since_start"])]
     slowest: bool,
     /// List the stalls of the last ten minutes: periods in which a shard served no request
@@ -93,7 +93,7 @@ pub fn run(args: &LatencyArgs) -> Result<(), Failure> {
     }
 }
 
-fn ask(address: &str, tls: Option<&Arc<rustls::ClientConfig>>) -> Result<Report, Failure> {
+fn ask(address: &str, tls: Option<&Arc<rustls::ClientConfig>>) -> Result<LatencyReport, Failure> {
     let body = get_with(address, "/latency", ANSWER_MS, tls.cloned()).map_err(|why| {
         Failure::failed(format!(
             "{why}; check that the broker is running and that --http is the address of its HTTP server, with https:// if it uses TLS"
@@ -111,17 +111,17 @@ fn watch(args: &WatchArgs) -> Result<(), Failure> {
         return show::slowest(&before, args.json);
     }
     if args.stalls {
-        return show::stalls(&before, args.json);
+        return show::stalls(&before.requests, args.json);
     }
     if args.since_start {
         // Of those only the last are known.
-        before.executors.iter_mut().for_each(|one| one.stalls.clear());
-        return show::interval(&before, before.uptime_ms, args.json, false);
+        before.requests.executors.iter_mut().for_each(|one| one.stalls.clear());
+        return show::interval(&before, before.requests.uptime_ms, args.json, false);
     }
     let (mut out, mut serializer) = (hdr::create(args.record.as_deref())?, V2DeflateSerializer::new());
     let mut log = hdr::begin(&mut out, &mut serializer, "ringlog latency: request latency by API and stage")?;
-    hdr::write_workload(&mut log, &format!("Requests served by broker {}", before.node_id))?;
-    let began_ms = before.uptime_ms;
+    hdr::write_workload(&mut log, &format!("Requests served by broker {}", before.requests.node_id))?;
+    let began_ms = before.requests.uptime_ms;
     let stop = Stop::install()?;
     let end_ms = args.duration.map_or(u64::MAX, |duration| monotonic_ms() + duration);
     while !stop.asked() && monotonic_ms() < end_ms {
@@ -131,8 +131,10 @@ fn watch(args: &WatchArgs) -> Result<(), Failure> {
         }
         let now = ask(&args.http.address, tls.as_ref())?;
         let new = now.since(&before);
-        let took_ms = now.uptime_ms.saturating_sub(before.uptime_ms).max(1);
-        record::write(&mut log, &new, now.uptime_ms.saturating_sub(began_ms + took_ms), took_ms)?;
+        let took_ms = now.requests.uptime_ms.saturating_sub(before.requests.uptime_ms).max(1);
+        let at_ms = now.requests.uptime_ms.saturating_sub(began_ms + took_ms);
+        record::write(&mut log, &new.requests, at_ms, took_ms)?;
+        record::write_io(&mut log, &new.io, at_ms, took_ms)?;
         show::interval(
             &new,
             took_ms,

@@ -7,6 +7,7 @@
 //! | `Produce/sync@p99` | what the requests around a quantile of the interval spent in it, on average: one value |
 //! | `Produce/sync@latency` | request latencies, weighted by the stage: a count is nanoseconds spent in it |
 //! | `(stalls)` | times in which a shard served nobody, if there were any |
+//! | `(io)/flush/bytes` | a figure of a class of background I/O: one value, omitted if it is 0 |
 //!
 //! Percentiles of intervals cannot be combined into those of a run, but the `@latency` histograms can be added up. Their values
 //! are the lower bounds of *bands*: the ranges of latency, up to 25 % wide, for which the broker sums the time in each stage.
@@ -19,6 +20,7 @@ use hdrhistogram::serialization::interval_log::Tag;
 use crate::cli::failure::Failure;
 use crate::cli::hdr::{self, new_histogram};
 use crate::telemetry::histogram::{bucket_of, range_of};
+use crate::telemetry::io::{ClassReport, NO_CLASS};
 use crate::telemetry::report::{ApiReport, Counts, Report};
 use crate::telemetry::requests::ALIKE_BUCKETS;
 use ringlog_machine::latency::{Stage, TICK_NS};
@@ -31,6 +33,9 @@ pub const STALLS: &str = "(stalls)";
 
 /// The tag suffix of request latencies weighted by the time in a stage.
 pub const BY_LATENCY: &str = "@latency";
+
+/// The tag prefix of background I/O. Older versions ignore these tags because of the slash.
+pub const IO: &str = "(io)/";
 
 /// The band that contains a request latency.
 pub fn band_of(latency_ns: u64) -> usize {
@@ -66,6 +71,37 @@ pub fn write(log: &mut hdr::Log<'_>, report: &Report, at_ms: u64, took_ms: u64) 
     let mut stalls = new_histogram();
     report.stalls().for_each(|(_, stall)| stalls.saturating_record(stall.us * 1_000));
     if stalls.is_empty() { Ok(()) } else { line(STALLS, &stalls) }
+}
+
+/// Writes an interval's background I/O. The slow requests of [`NO_CLASS`] are written even if there were none, which
+/// distinguishes an idle device from an older broker.
+pub fn write_io(
+    log: &mut hdr::Log<'_>,
+    classes: &[ClassReport],
+    at_ms: u64,
+    took_ms: u64,
+) -> Result<(), Failure> {
+    let (start, length) = (Duration::from_millis(at_ms), Duration::from_millis(took_ms));
+    for row in classes {
+        let debt = (row.debt * 1e3).round() as u64;
+        let figures = [
+            ("bytes", row.bytes),
+            ("busy", row.busy_ns),
+            ("wait", row.wait_ns),
+            ("debt", debt),
+            ("slow", row.slow_requests),
+        ];
+        for (figure, value) in figures {
+            if value > 0 || (row.class == NO_CLASS && figure == "slow") {
+                let mut one = Histogram::<u64>::new(3).expect("the precision is valid");
+                one.record(value).map_err(hdr::failed)?;
+                let tag = format!("{IO}{}/{figure}", row.class);
+                let tag = Tag::new(&tag).ok_or_else(|| hdr::failed(format!("invalid tag {tag:?}")))?;
+                log.write_histogram(&one, start, length, Some(tag)).map_err(hdr::failed)?;
+            }
+        }
+    }
+    Ok(())
 }
 
 fn by_latency(api: &ApiReport, stage: Stage) -> Histogram<u64> {

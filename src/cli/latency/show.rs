@@ -6,7 +6,8 @@ use serde_json::{Map, Value, json};
 
 use crate::cli::escape;
 use crate::cli::failure::Failure;
-use crate::cli::output::{Table, print_json, print_line};
+use crate::cli::output::{Table, print_escaped, print_json, print_line};
+use crate::telemetry::io::{ClassReport, LatencyReport, NO_CLASS};
 use crate::telemetry::report::{ApiReport, Counts, Report, SlowRequest, Stall};
 use ringlog_machine::latency::Stage;
 
@@ -18,21 +19,35 @@ const QUANTILES: [(f64, &str); 3] = [(0.5, "p50_us"), (0.99, "p99_us"), (0.999, 
 const SLOW: f64 = 0.99;
 
 /// Shows what happened within so many ms. On a terminal it takes the place of what was shown before where it `repeats`.
-pub fn interval(report: &Report, took_ms: u64, as_json: bool, repeats: bool) -> Result<(), Failure> {
+pub fn interval(report: &LatencyReport, took_ms: u64, as_json: bool, repeats: bool) -> Result<(), Failure> {
+    let LatencyReport { requests: report, io, .. } = report;
     let apis = report.merged();
+    let at_device = io.iter().filter(|row| row.was_at_device()).map(|row| row.class.clone());
+    let background: Option<Vec<String>> = (!io.is_empty()).then(|| at_device.collect());
     if as_json {
         let apis: Vec<Value> = apis.iter().map(|api| api_json(api, took_ms)).collect();
-        return print_json(&json!({"node_id": report.node_id, "interval_ms": took_ms, "apis": apis}));
+        return print_json(&json!({
+            "node_id": report.node_id,
+            "interval_ms": took_ms,
+            "apis": apis,
+            "background": background,
+            "io": io.iter().map(class_json).collect::<Value>(),
+        }));
     }
     if repeats && std::io::stdout().is_terminal() {
         print_line(CLEAR)?;
     }
     let seconds = took_ms as f64 / 1e3;
     if apis.is_empty() {
-        return print_line(&format!("broker {}: no requests completed in {seconds:.1} s", report.node_id));
+        print_line(&format!("broker {}: no requests completed in {seconds:.1} s", report.node_id))?;
+    } else {
+        print_line(&format!("broker {}, last {seconds:.1} s, latency in ms", report.node_id))?;
+        stages(&apis, seconds).print()?;
     }
-    print_line(&format!("broker {}, last {seconds:.1} s, latency in ms", report.node_id))?;
-    stages(&apis, seconds).print()?;
+    if let Some(background) = background {
+        print_escaped(&format!("background I/O: {}", class_list(&background)))?;
+        print_classes(io)?;
+    }
     let held_up = report.stalls().map(|(_, stall)| stall.us).max();
     held_up.map_or(Ok(()), |us| {
         let times = report.stalls().count();
@@ -62,6 +77,40 @@ fn stages(apis: &[ApiReport], seconds: f64) -> Table {
         }
     }
     table
+}
+
+fn class_list(classes: &[String]) -> String {
+    if classes.is_empty() { NO_CLASS.to_owned() } else { classes.join(",") }
+}
+
+/// Prints a row for each class that has a figure other than zero.
+fn print_classes(classes: &[ClassReport]) -> Result<(), Failure> {
+    if classes.iter().all(ClassReport::is_empty) {
+        return Ok(());
+    }
+    let mut table = Table::new(&["CLASS", "MB", "BUSY (MS)", "WAITED (MS)", "DEBT %", "SLOW REQUESTS"]);
+    for row in classes.iter().filter(|row| !row.is_empty()) {
+        let mut cells = vec![row.class.clone()];
+        let figures =
+            [row.bytes as f64 / 1e6, row.busy_ns as f64 / 1e6, row.wait_ns as f64 / 1e6, row.debt * 100.0];
+        cells.extend(
+            figures.map(|value| if row.class == NO_CLASS { "-".into() } else { format!("{value:.1}") }),
+        );
+        cells.push(row.slow_requests.to_string());
+        table.row(cells);
+    }
+    table.print()
+}
+
+fn class_json(row: &ClassReport) -> Value {
+    json!({
+        "class": row.class,
+        "bytes": row.bytes,
+        "busy_us": row.busy_ns as f64 / 1e3,
+        "wait_us": row.wait_ns as f64 / 1e3,
+        "debt_ratio": row.debt,
+        "slow_requests": row.slow_requests,
+    })
 }
 
 fn ms(us: f64) -> String {
@@ -106,18 +155,33 @@ fn clock(at_ms: i64) -> String {
 }
 
 /// Shows the slowest requests of the last minutes, the slowest first.
-pub fn slowest(report: &Report, as_json: bool) -> Result<(), Failure> {
-    let mut all: Vec<&SlowRequest> = report.executors.iter().flat_map(|executor| &executor.slowest).collect();
-    all.sort_by(|a, b| b.total_us.total_cmp(&a.total_us));
+pub fn slowest(report: &LatencyReport, as_json: bool) -> Result<(), Failure> {
+    let requests = report.requests.executors.iter().flat_map(|executor| &executor.slowest);
+    let mut backgrounds = report.slowest_background.iter();
+    let mut all: Vec<(&SlowRequest, _)> = requests.map(|request| (request, backgrounds.next())).collect();
+    all.sort_by(|(a, _), (b, _)| b.total_us.total_cmp(&a.total_us));
     if as_json {
-        return print_json(&json!(all));
+        let documents = all.iter().map(|(request, background)| {
+            let mut document = json!(request);
+            document["background"] = json!(background);
+            document
+        });
+        return print_json(&documents.collect::<Value>());
     }
     if all.is_empty() {
         return print_line("no requests completed in the last ten minutes");
     }
-    let mut table =
-        Table::new(&["TIME (UTC)", "LATENCY (MS)", "API", "CLIENT", "PARTITION", "BYTES", "STAGES (MS)"]);
-    for request in all {
+    let mut table = Table::new(&[
+        "TIME (UTC)",
+        "LATENCY (MS)",
+        "API",
+        "CLIENT",
+        "PARTITION",
+        "BYTES",
+        "BACKGROUND",
+        "STAGES (MS)",
+    ]);
+    for (request, background) in all {
         let mut stages: Vec<&(String, f64)> = request.stages_us.iter().collect();
         stages.sort_by(|a, b| b.1.total_cmp(&a.1));
         let named = |(stage, us): &(String, f64)| match request.last_replica {
@@ -132,10 +196,15 @@ pub fn slowest(report: &Report, as_json: bool) -> Result<(), Failure> {
             escape::terminal(&request.client).into_owned(),
             escape::terminal(request.partition.as_deref().unwrap_or("-")).into_owned(),
             request.bytes.to_string(),
+            background.map_or("-".into(), |classes| class_list(classes)),
             stages.join(", "),
         ]);
     }
-    table.print()
+    table.print()?;
+    if !report.io.iter().all(ClassReport::is_empty) {
+        print_line("\nbackground I/O since the broker started")?;
+    }
+    print_classes(&report.io)
 }
 
 /// Shows the stalls of the last minutes, the newest last.

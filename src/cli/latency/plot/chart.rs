@@ -11,7 +11,7 @@ pub const LEFT: i32 = 110;
 /// Space to the right of it, for half of the last tick label.
 pub const RIGHT: i32 = 40;
 
-const GRID: Stroke = Stroke { colour: RGBColor(222, 222, 222), width: 1, dash: None };
+pub const GRID: Stroke = Stroke { colour: RGBColor(222, 222, 222), width: 1, dash: None };
 const AXIS: Stroke = Stroke { colour: RGBColor(90, 90, 90), width: 1, dash: None };
 /// The resolution of a log; shorter times are drawn as this.
 const LATENCY_NS_MIN: u64 = 100;

@@ -1,4 +1,4 @@
-//! The heading and the three panels of a plot: latency by percentile, latency over time, and stages at each percentile.
+//! The heading and the panels of a plot: latency by percentile, latency and background I/O over time, and stages at each percentile.
 //!
 //! A run has one dark colour in all panels, and a stage one pale colour in all plots. Lines also differ in their dashes and
 //! wide bars are labelled, so that a plot can be read without colour.
@@ -6,6 +6,7 @@
 use plotters::style::text_anchor::HPos;
 use plotters::style::{BLACK, RGBColor, WHITE};
 
+use super::background;
 use super::canvas::{Canvas, LABEL, Stroke, Symbol};
 use super::chart::{Chart, LEFT, XAxis, YAxis, duration_text};
 use super::read::{Interval, Percentile, Run};
@@ -43,7 +44,7 @@ pub fn plot(width: i32, title: Option<&str>, runs: &[Run]) -> Canvas {
     let values = curves.iter().chain(series.iter().map(|series| &series.values)).flatten();
     let latency = YAxis::around(values.map(|(_, ns)| *ns));
     percentile_panel(&mut canvas, runs, &curves, &latency);
-    time_panel(&mut canvas, &series, &latency);
+    time_panels(&mut canvas, runs, &series, &latency);
     stage_panel(&mut canvas, runs);
     canvas.height += 10;
     canvas
@@ -189,13 +190,20 @@ fn time_series(runs: &[Run]) -> Vec<Series> {
     all
 }
 
-fn time_panel(canvas: &mut Canvas, series: &[Series], latency: &YAxis) {
+/// Latency, and below it each run's background I/O on the same axis.
+fn time_panels(canvas: &mut Canvas, runs: &[Run], series: &[Series], latency: &YAxis) {
     heading(canvas, "Latency over time, per interval");
     canvas.legend(&series.iter().map(|series| (series.symbol, series.name.clone())).collect::<Vec<_>>());
     let end = series.iter().flat_map(|series| &series.values).map(|(x, _)| *x).fold(1.0, f64::max);
+    let end = runs.iter().flat_map(|run| &run.io).map(|interval| interval.end_s).fold(end, f64::max);
     let seconds = XAxis::seconds(end);
     let chart = Chart::new(canvas, &seconds, latency);
     series.iter().for_each(|series| chart.series(canvas, &series.values, series.symbol));
+    for run in runs.iter().filter(|run| !run.io.is_empty()) {
+        let name = if runs.len() > 1 { format!(" of {}", run.name) } else { String::new() };
+        heading(canvas, &format!("Background I/O{name}, per interval"));
+        background::panel(canvas, run, &seconds);
+    }
 }
 
 /// One bar for each run and percentile. A bar is the whole latency at that percentile, divided into stages.

@@ -1,5 +1,6 @@
 //! `ringlog latency plot`: draws HdrHistogram logs as SVG or PNG.
 
+mod background;
 mod canvas;
 mod chart;
 mod draw;

@@ -11,7 +11,8 @@ use hdrhistogram::serialization::interval_log::{
 };
 
 use crate::cli::hdr::{self, new_histogram};
-use crate::cli::latency::record::{BY_LATENCY, STALLS, band_of};
+use crate::cli::latency::record::{BY_LATENCY, IO, STALLS, band_of};
+use crate::telemetry::io::ClassReport;
 use ringlog_machine::latency::Stage;
 
 /// The percentiles that are marked on the curve and broken down by stage, with the samples that each needs.
@@ -38,6 +39,8 @@ pub struct Run {
     pub intervals: Vec<Interval>,
     /// The intervals that have stalls.
     pub stalls: Vec<Interval>,
+    /// Empty in a log of `ringlog bench` or of an older broker.
+    pub io: Vec<IoInterval>,
     /// A broker's log with stages only at each interval's percentiles. These cannot be combined into those of the run.
     pub is_old_format: bool,
 }
@@ -58,6 +61,19 @@ pub struct Interval {
     pub p50_ns: u64,
     pub p99_ns: u64,
     pub max_ns: u64,
+}
+
+/// The background I/O of one interval.
+pub struct IoInterval {
+    pub start_s: f64,
+    pub end_s: f64,
+    pub classes: Vec<ClassReport>,
+}
+
+impl IoInterval {
+    pub fn class(&self, name: &str) -> Option<&ClassReport> {
+        self.classes.iter().find(|row| row.class == name)
+    }
 }
 
 /// The lines of a log by tag. They stay encoded until needed, since a decoded histogram takes about 200 KB.
@@ -94,6 +110,7 @@ pub fn run(name: String, log: &[u8], api: Option<&str>) -> Result<Run, String> {
         percentiles,
         intervals,
         stalls: merge(&lines, STALLS)?.1,
+        io: io_intervals(&lines)?,
         is_old_format: has_tag("@p50") && !has_tag(BY_LATENCY),
     })
 }
@@ -133,19 +150,60 @@ fn choose_api<'a>(lines: &Lines<'a>, wanted: Option<&str>) -> Result<&'a str, St
 fn merge(lines: &Lines<'_>, tag: &str) -> Result<(Histogram<u64>, Vec<Interval>), String> {
     let (mut sum, mut intervals, mut deserializer) = (new_histogram(), Vec::new(), Deserializer::new());
     for line in lines.get(tag).into_iter().flatten() {
-        let end_s = line.start_timestamp().as_secs_f64() + line.duration().as_secs_f64();
-        let damaged =
-            |error: &dyn std::fmt::Display| format!("the histogram at {end_s:.3} s is damaged: {error}");
-        let encoded = STANDARD.decode(line.encoded_histogram()).map_err(|error| damaged(&error))?;
-        let histogram: Histogram<u64> =
-            deserializer.deserialize(&mut encoded.as_slice()).map_err(|error| damaged(&error))?;
-        sum.add(&histogram).map_err(|error| damaged(&error))?;
+        let histogram = decode(&mut deserializer, line)?;
+        sum.add(&histogram).map_err(|error| damaged(line, &error))?;
         if !histogram.is_empty() {
             let [p50_ns, p99_ns] = [0.5, 0.99].map(|quantile| histogram.value_at_quantile(quantile));
-            intervals.push(Interval { end_s, p50_ns, p99_ns, max_ns: histogram.max() });
+            intervals.push(Interval { end_s: end_of(line), p50_ns, p99_ns, max_ns: histogram.max() });
         }
     }
     Ok((sum, intervals))
+}
+
+fn io_intervals(lines: &Lines<'_>) -> Result<Vec<IoInterval>, String> {
+    let (mut intervals, mut deserializer) = (BTreeMap::new(), Deserializer::new());
+    for (tag, lines) in lines {
+        let Some((class, figure)) = tag.strip_prefix(IO).and_then(|rest| rest.split_once('/')) else {
+            continue;
+        };
+        for line in lines {
+            let start = line.start_timestamp();
+            let empty = IoInterval { start_s: start.as_secs_f64(), end_s: end_of(line), classes: Vec::new() };
+            let interval = intervals.entry((start, line.duration())).or_insert(empty);
+            if interval.class(class).is_none() {
+                interval.classes.push(ClassReport { class: class.to_owned(), ..ClassReport::default() });
+            }
+            // The tags are sorted, so those of a class are adjacent.
+            let row = interval.classes.last_mut().expect("the class has a row");
+            let value = decode(&mut deserializer, line)?.max();
+            match figure {
+                "bytes" => row.bytes = value,
+                "busy" => row.busy_ns = value,
+                "wait" => row.wait_ns = value,
+                "debt" => row.debt = value as f64 / 1e3,
+                "slow" => row.slow_requests = value,
+                _ => {}
+            }
+        }
+    }
+    Ok(intervals.into_values().collect())
+}
+
+/// The end of a line's interval, in seconds since the start of the log.
+fn end_of(line: &IntervalLogHistogram<'_>) -> f64 {
+    line.start_timestamp().as_secs_f64() + line.duration().as_secs_f64()
+}
+
+fn decode(
+    deserializer: &mut Deserializer,
+    line: &IntervalLogHistogram<'_>,
+) -> Result<Histogram<u64>, String> {
+    let encoded = STANDARD.decode(line.encoded_histogram()).map_err(|error| damaged(line, &error))?;
+    deserializer.deserialize(&mut encoded.as_slice()).map_err(|error| damaged(line, &error))
+}
+
+fn damaged(line: &IntervalLogHistogram<'_>, error: &dyn std::fmt::Display) -> String {
+    format!("the histogram at {:.3} s is damaged: {error}", end_of(line))
 }
 
 fn parse(log: &[u8]) -> Result<Lines<'_>, String> {
@@ -185,6 +243,10 @@ mod tests {
 
     /// The log that `ringlog latency --record` writes for these intervals of one second.
     fn recording(intervals: &[&[Requests<'_>]]) -> String {
+        recording_with_io(intervals, &[])
+    }
+
+    fn recording_with_io(intervals: &[&[Requests<'_>]], io: &[ClassReport]) -> String {
         let file = tempfile::NamedTempFile::new().unwrap();
         let (mut out, mut serializer) = (hdr::create(Some(file.path())).unwrap(), V2DeflateSerializer::new());
         let mut log = hdr::begin(&mut out, &mut serializer, "test").unwrap();
@@ -201,6 +263,7 @@ mod tests {
             let executors = vec![times.report("shard 0".into(), |_| "Produce")];
             let now = Report { node_id: 1, uptime_ms: (second + 1) * 1_000, executors };
             record::write(&mut log, &now.since(&before), second * 1_000, 1_000).unwrap();
+            record::write_io(&mut log, io, second * 1_000, 1_000).unwrap();
             before = now;
         }
         drop(log);
@@ -268,6 +331,24 @@ mod tests {
             svg.contains("66.6 ms") && svg.contains("no stage breakdown") && !svg.contains("sync"),
             "{svg}"
         );
+    }
+
+    #[test]
+    fn background_io_is_plotted_with_its_totals() {
+        let class = |name: &str| ClassReport { class: name.into(), ..ClassReport::default() };
+        let deletion = ClassReport {
+            bytes: 3_000_000,
+            busy_ns: 200_000_000,
+            wait_ns: 700_000_000,
+            debt: 0.25,
+            slow_requests: 1,
+            ..class("deletion")
+        };
+        let io = [class("flush"), deletion, class("none")];
+        let drawn = svg(read(&recording_with_io(&[&[(9, FAST)], &[]], &io)));
+        let totals = "6.0 MB, 400 ms at the device, waited 1.4 s, debt up to 25%, 2 slow requests";
+        assert!(drawn.contains(totals) && drawn.contains("\nnone\n") && !drawn.contains("flush"), "{drawn}");
+        assert!(!svg(read(&rare_stall())).contains("Background"), "an older broker reports no classes");
     }
 
     #[test]
