@@ -18,7 +18,7 @@ pub enum Operation {
 
 impl Operation {
     /// The smallest and the largest piece of a long operation. Smaller pieces would be mostly fixed cost.
-    pub(super) const fn piece_bytes(self) -> (u64, u64) {
+    pub const fn piece_bytes(self) -> (u64, u64) {
         match self {
             Operation::Read | Operation::Write => (128 << 10, 4 << 20),
             Operation::Free => (384 << 10, 64 << 20),

@@ -12,4 +12,6 @@ pub mod trash;
 
 pub use cost::Operation;
 pub use ringlog_storage::background::{Class, ClassSet, Debt};
-pub use scheduler::{Grant, IDLE_AFTER_NS, Load, PATIENCE_SLICES, Request, SLICE_NS_MIN, Scheduler};
+pub use scheduler::{
+    DEBT_DOUBLINGS, Grant, IDLE_AFTER_NS, Load, PATIENCE_SLICES, Request, SLICE_NS_MIN, Scheduler,
+};

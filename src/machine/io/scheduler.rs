@@ -31,7 +31,7 @@ const SLICE_NS_MAX: u64 = 20_000_000;
 /// No class waits longer for a turn, and no overdue piece holds others up for longer.
 pub const PATIENCE_SLICES: u64 = 16;
 /// Full debt doubles a class's limit this many times.
-const DEBT_DOUBLINGS: f64 = 6.0;
+pub const DEBT_DOUBLINGS: f64 = 6.0;
 const CLASSES: usize = Class::ALL.len();
 
 /// What the shards of a device have published.
@@ -120,9 +120,7 @@ impl<T> Scheduler<T> {
     pub fn observe(&mut self, now_ns: u64, load: Load) {
         assert!(now_ns >= self.now_ns, "the clock is monotonic");
         if load.completed_ns != self.load.completed_ns {
-            // A stall must not enlarge the pieces that follow it.
-            let took_ns = load.took_ns.min(4 * self.slice_ns());
-            self.foreground_ns = (31 * self.foreground_ns + took_ns) / 32;
+            self.record_foreground(load.took_ns);
             (self.finished_ns, self.unflushed_bytes) = (0, 0);
         }
         (self.now_ns, self.load) = (now_ns, load);
@@ -183,12 +181,26 @@ impl<T> Scheduler<T> {
         PATIENCE_SLICES * self.slice_ns()
     }
 
+    fn record_foreground(&mut self, took_ns: u64) {
+        // A wait that debt explains must not raise the average: debt would multiply the longer slice, which lengthens
+        // the wait again. Both the write and its cache flush can have waited.
+        let debt = self.load.debts.into_iter().max().unwrap_or_default();
+        let explained_ns = 2 * (self.limit_with(debt) - self.slice_ns());
+        let sample_ns = took_ns.saturating_sub(explained_ns).max(took_ns.min(self.foreground_ns));
+        // A stall must not enlarge the pieces that follow it.
+        self.foreground_ns = (31 * self.foreground_ns + sample_ns.min(4 * self.slice_ns())) / 32;
+    }
+
     fn is_idle(&self) -> bool {
         !self.load.is_writing && self.load.completed_ns.is_none_or(|ns| self.now_ns >= ns + IDLE_AFTER_NS)
     }
 
     fn limit_ns(&self, class: Class) -> u64 {
-        (self.slice_ns() as f64 * (DEBT_DOUBLINGS * self.load.debts[class as usize].ratio()).exp2()) as u64
+        self.limit_with(self.load.debts[class as usize])
+    }
+
+    fn limit_with(&self, debt: Debt) -> u64 {
+        (self.slice_ns() as f64 * (DEBT_DOUBLINGS * debt.ratio()).exp2()) as u64
     }
 
     fn may_start(&self, Waiting { request, since_ns, .. }: &Waiting<T>) -> bool {
