@@ -1,5 +1,5 @@
 //! The deterministic simulators, each from a seed: of storage over a disk that loses what a crash may lose (`world`, with
-//! the files beside it), of whole clusters (`cluster`), and of the control plane (`consensus`).
+//! the files beside it), of whole clusters (`cluster`), of the control plane (`consensus`), and of the I/O scheduler (`io`).
 //!
 //! `RINGLOG_SIM_SEEDS` says how many seeds to run, `RINGLOG_SIM_SEED` with which to start. A failure names its
 //! seed and the command that repeats it.
@@ -13,6 +13,7 @@ mod damage;
 mod damage_tests;
 mod disk;
 mod inode;
+mod io;
 mod kill_tests;
 mod model;
 mod mutants;
