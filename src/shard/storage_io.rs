@@ -177,6 +177,9 @@ async fn run_job(shard: Rc<Shard>, id: JobId, job: Job) {
         Lane::Direct
     } else if job.prepares_wal() {
         Lane::Wal
+    } else if job.class().is_none() {
+        // All threads of the store's lane may be waiting for their turns.
+        Lane::General
     } else {
         Lane::Store
     };

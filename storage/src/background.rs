@@ -2,7 +2,7 @@
 
 use std::ops::BitOr;
 
-/// Everything but WAL commits, direct writes and the Raft log has a class.
+/// WAL commits, direct writes, lookups and the Raft log have no class, and never wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Class {
     /// Segment writes and checkpoints.

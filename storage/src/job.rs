@@ -160,6 +160,7 @@ impl Job {
             Work::WriteDirect { .. } | Work::ReadBlock { .. } | Work::FindCut(_) | Work::Cut(_) => None,
             // Until it is done, large batches are written twice.
             Work::Reuse { .. } => None,
+            Work::PrepareChunks { .. } => None,
             Work::PrepareWal { .. } | Work::Allocate { .. } => Some(Class::Preallocation),
             Work::RemoveWal { .. }
             | Work::RemoveFile { .. }

@@ -2,6 +2,7 @@
 
 use super::DIRECT_RUN_BYTES;
 use crate::PartitionKey;
+use crate::background::Debt;
 use crate::batch::{crc_is_right, peek};
 use crate::chunk::AlignedBuffer;
 use crate::disk::faulty::{Broken, Fault, FaultyDisk};
@@ -186,6 +187,20 @@ fn partitions_do_not_keep_their_last_direct_batch_beyond_the_memory_limit() {
         assert!(partitions.iter().all(|ix| produce(&mut life, *ix, bytes) == is_direct));
     }
     assert!(life.store.memory() <= 3 << 20, "{}", life.store.memory());
+}
+
+#[test]
+fn a_flush_inherits_the_priority_of_a_direct_write_behind_it() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = FaultyDisk::new(directory.path());
+    let (mut life, ix) = streaming(&disk);
+    assert!((0..150).all(|_| life.append(ix, 7_000)) && life.commit());
+    let jobs: Vec<_> = std::iter::from_fn(|| life.store.next_job()).collect();
+    assert!(jobs.iter().any(|(_, job)| job.name() == "write segments"));
+    assert!(life.store.flush_debt() < Debt::FULL);
+    assert!(life.append(ix, LARGE));
+    assert!(std::iter::from_fn(|| life.store.next_job()).all(|(_, job)| !job.is_direct_write()));
+    assert_eq!(life.store.flush_debt(), Debt::FULL);
 }
 
 #[test]

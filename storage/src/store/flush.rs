@@ -86,7 +86,7 @@ impl Flushes {
             start_next(&mut self.due, logs, jobs, most, pressure.preallocation_max);
         }
         while !self.captured.is_empty() {
-            let Some(most) = self.allowance(jobs, pressure, lags || pressure.has_truncations) else { break };
+            let Some(most) = self.allowance(jobs, pressure, lags) else { break };
             start_next(&mut self.captured, logs, jobs, most, pressure.preallocation_max);
         }
     }
@@ -222,6 +222,7 @@ fn flush_work(ix: PartitionIx, log: &PartitionLog, step: FlushStep) -> (Work, Ou
 #[cfg(test)]
 mod tests {
     use crate::PartitionKey;
+    use crate::background::Debt;
     use crate::disk::faulty::{Broken, Fault, FaultyDisk};
     use crate::job::{Output, Work};
     use crate::layout::segment_file;
@@ -313,6 +314,18 @@ mod tests {
             store.job_done(id, Output::Done);
         }
         assert_eq!(writes, [256, 44], "a block each");
+    }
+
+    #[test]
+    fn flushes_inherit_the_priority_of_a_truncation() {
+        let mut store = store();
+        let ix = open(&mut store, 0, LogSettings::default());
+        store.append(ix, &batch(1, 10), 0, 1);
+        commit_all(&mut store);
+        store.begin_checkpoint();
+        assert_eq!(store.flush_debt(), Debt::NONE);
+        assert!(store.truncate(ix, 0));
+        assert_eq!(store.flush_debt(), Debt::FULL);
     }
 
     #[test]

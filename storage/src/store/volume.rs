@@ -251,9 +251,9 @@ impl<B: CommitBuffer> Volume<B> {
             && !wal_mutant::on(wal_mutant::Mutant::NoRoomForDirectFrames)
     }
 
-    /// A flush that a commit waits for has full debt.
+    /// A flush that a commit or a truncation waits for has full debt.
     pub fn flush_debt(&self, shard: &ShardState) -> Debt {
-        if self.direct.waits_for_flush() {
+        if self.direct.waits_for_flush() || !self.truncations.partitions().is_empty() {
             return Debt::FULL;
         }
         let space = self.space.flush_debt(&self.wal, self.cycle.dirty().len());
@@ -276,7 +276,9 @@ impl<B: CommitBuffer> Volume<B> {
     }
 
     pub fn removal_debt(&self) -> Debt {
-        if self.jobs.is_disk_full() && !self.removals.is_empty() {
+        let blocks_truncation =
+            self.truncations.partitions().iter().any(|ix| self.removals.has_segments_of(*ix));
+        if blocks_truncation || (self.jobs.is_disk_full() && !self.removals.is_empty()) {
             return Debt::FULL;
         }
         let due_bytes = self.checkpoint_due_bytes();
