@@ -297,13 +297,21 @@ impl Disk for RealDisk {
         let file = fs::File::open(path)?;
         let control = |command: libc::c_int, argument: libc::c_int| {
             // SAFETY: the descriptor is open, and these commands take an integer.
-            unsafe { libc::fcntl(file.as_raw_fd(), command, argument) == 0 }
+            if unsafe { libc::fcntl(file.as_raw_fd(), command, argument) } == 0 {
+                return Ok(true);
+            }
+            match io::Error::last_os_error() {
+                error if error.kind() == io::ErrorKind::WouldBlock => Ok(false),
+                error => Err(io::Error::other(format!(
+                    "cannot take a lease: {error}; the broker must own the file, and fs.leases-enable must be 1"
+                ))),
+            }
         };
         // The kernel grants a write lease only to the sole holder of a file. An open during the lease sends a signal:
         // the default, SIGIO, would end the process, whereas SIGURG is ignored.
-        Ok(control(F_SETSIG, libc::SIGURG)
-            && control(libc::F_SETLEASE, libc::F_WRLCK)
-            && control(libc::F_SETLEASE, libc::F_UNLCK))
+        Ok(control(F_SETSIG, libc::SIGURG)?
+            && control(libc::F_SETLEASE, libc::F_WRLCK)?
+            && control(libc::F_SETLEASE, libc::F_UNLCK)?)
     }
 
     fn bulk_sync_files_min(&self) -> Option<usize> {
