@@ -52,6 +52,7 @@
 //! | `replication` | partitions of several replicas, and brokers that die |
 //! | `restart` | leader epochs and producer ids do not come again; producers are forgotten by time |
 //! | `retention` | what time and size delete, down to the files, and what they leave alone |
+//! | `segment_reuse`, `trash` | expired segments are overwritten, or freed in steps |
 //! | `runbooks` | the commands of the runbooks for backups and a lost password, as written |
 //! | `sasl`, `sasl_plain` | logins with each mechanism, and sessions that end |
 //! | `security_commands` | `user`, `acl` and `quota`, and the TLS and SASL options of commands |
