@@ -9,8 +9,9 @@ use crate::wal::writer::WalSettings;
 
 /// Bytes of a new file that one job fills with zeros. The debt follows the progress in these steps.
 const FILL_BYTES: u64 = 1 << 20;
-/// The same with debt, when the gaps between jobs count.
-const LATE_FILL_BYTES: u64 = 4 << 20;
+/// Filling ends early unless it is this many times faster than the commits. Zeros spare a commit a metadata write, which
+/// costs less than writing a large commit's blocks once more.
+const FILL_LEAD: u64 = 8;
 /// Debt rises between these ratios of the bytes left to fill to the room left for commits. A file that is twice as large as
 /// the current one begins at 2, and stays below that if it will be ready in time.
 const DEBT_RATIOS: (u64, u64) = (3, 24);
@@ -40,12 +41,7 @@ impl FileRequest {
 
     /// The part behind this one.
     fn next(self) -> FileRequest {
-        FileRequest { zeros: self.zeros.map(|(_, to)| (to, to)), ..self }.up_to(FILL_BYTES)
-    }
-
-    /// The same of so many bytes, as far as there are.
-    fn up_to(self, bytes: u64) -> FileRequest {
-        let zeros = self.zeros.map(|(from, _)| (from, (from + bytes).min(self.usage.file_bytes)));
+        let zeros = self.zeros.map(|(_, to)| (to, (to + FILL_BYTES).min(self.usage.file_bytes)));
         FileRequest { zeros, ..self }
     }
 }
@@ -86,6 +82,8 @@ pub(super) struct Files {
     part: Option<FileRequest>,
     /// Bytes left to write to the file in preparation.
     unprepared_bytes: u64,
+    /// Bytes of commits since that preparation began.
+    committed_bytes: u64,
 }
 
 impl Files {
@@ -104,6 +102,7 @@ impl Files {
             covered: first.first_lsn - 1,
             part: None,
             unprepared_bytes: 0,
+            committed_bytes: 0,
         }
     }
 
@@ -173,6 +172,7 @@ impl Files {
     /// The place just given is taken by a commit of `disk_len` bytes, whose last frame is `last_lsn`.
     pub fn taken(&mut self, file: u32, disk_len: u64, last_lsn: Lsn) {
         self.position += disk_len;
+        self.committed_bytes += disk_len;
         self.files[file as usize].last_lsn = last_lsn;
     }
 
@@ -198,8 +198,14 @@ impl Files {
     /// [`WalWriter::wants_file`](super::writer::WalWriter::wants_file).
     pub fn wants(&mut self, largest: u64, use_id: u64, beyond_limit: bool) -> Option<FileRequest> {
         if let Some(part) = self.part.take() {
-            let is_late = self.debt() > Debt::NONE;
-            return Some(if is_late { part.up_to(LATE_FILL_BYTES) } else { part });
+            let filled = part.usage.file_bytes - self.unprepared_bytes;
+            if FILL_LEAD * self.committed_bytes <= filled && self.debt() == Debt::NONE {
+                return Some(part);
+            }
+            // The rest is allocated, and reads as zeros once the last block has set the file's size.
+            self.unprepared_bytes = BLOCK as u64;
+            let end = part.usage.file_bytes;
+            return Some(FileRequest { zeros: Some((end - BLOCK as u64, end)), ..part });
         }
         let need = (largest + BLOCK as u64).max(1);
         if self
@@ -240,6 +246,7 @@ impl Files {
         } else {
             self.files[file] = entry
         }
+        self.committed_bytes = 0;
         self.unprepared_bytes = if fresh { bytes } else { BLOCK as u64 };
         let zeros = fresh.then(|| (0, FILL_BYTES.min(usage.file_bytes)));
         Some(FileRequest { file: u32::try_from(file).expect("a shard has few WAL files"), usage, zeros })

@@ -133,7 +133,7 @@ fn a_new_file_is_filled_without_waiting_for_commits() {
 }
 
 #[test]
-fn a_new_file_that_is_late_is_filled_in_larger_parts() {
+fn a_new_file_is_not_filled_beside_large_commits() {
     const FILE: u64 = 16 << 20;
     let settings = WalSettings { file_bytes: FILE, max_bytes: 4 * FILE, commits_in_flight: 4 };
     let mut wal = WalWriter::new(settings, FileUse { file_bytes: FILE, ..usage(100, 1) });
@@ -147,12 +147,12 @@ fn a_new_file_that_is_late_is_filled_in_larger_parts() {
     };
     write(&mut wal, 1);
     let first = wal.wants_file(7, false).expect("none is ready behind the current one");
-    // Nearly all of that is used before the first part is done.
-    write(&mut wal, 150);
+    write(&mut wal, 2);
     wal.file_ready(&first);
     let size = |part: FileRequest| part.zeros.map(|(from, to)| to - from);
     let late = wal.wants_file(7, false).expect("it is due");
-    assert_eq!([first, late].map(size), [1 << 20, 4 << 20].map(Some));
+    assert_eq!([first, late].map(size), [1 << 20, 4096].map(Some));
+    assert!(late.is_last());
 }
 
 #[test]
