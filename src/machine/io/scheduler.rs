@@ -232,7 +232,7 @@ impl<T> Scheduler<T> {
     /// Counts a write. Returns the bytes that it has to flush, once they are half a piece.
     fn add_unflushed(&mut self, request: &Request, bytes: u64) -> Option<u64> {
         self.unflushed_bytes += bytes;
-        let is_due = !self.is_idle() && self.unflushed_bytes >= self.piece_bytes_max(request) / 2;
+        let is_due = self.unflushed_bytes >= self.piece_bytes_max(request) / 2;
         is_due.then(|| std::mem::take(&mut self.unflushed_bytes))
     }
 }

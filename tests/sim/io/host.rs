@@ -209,7 +209,7 @@ impl Host {
             let Request { class, operation, bytes } = self.workers[worker].request;
             if is_idle {
                 let is_largest = grant.bytes == bytes.min(operation.piece_bytes().1);
-                assert!(is_largest && !grant.flushes, "an idle device is slowed down by {grant:?}");
+                assert!(is_largest, "an idle device is slowed down by {grant:?}");
                 self.idle_pieces += 1;
             }
             self.waiting[class as usize] = (self.waiting[class as usize].0 - 1, now_ns);
