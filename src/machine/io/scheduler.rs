@@ -7,7 +7,7 @@
 //! | Condition | A request starts | With |
 //! |---|---|---|
 //! | no foreground I/O for [`IDLE_AFTER_NS`] | at once | the largest piece |
-//! | nothing is ahead, or its piece fits into its class's limit too | at once | the bytes that fit the limit |
+//! | nothing is ahead, or its piece fits into its class's limit too | at once; a read, within its share | the bytes that fit the limit |
 //! | its class has waited for [`PATIENCE_SLICES`] | then | the same |
 //!
 //! A piece counts as ahead until it has finished, and the foreground has then completed a write or has none in flight.
@@ -32,6 +32,9 @@ const SLICE_NS_MAX: u64 = 20_000_000;
 pub const PATIENCE_SLICES: u64 = 16;
 /// Full debt doubles a class's limit this many times.
 pub const DEBT_DOUBLINGS: f64 = 6.0;
+/// Consumers' reads get this fraction of the time, and of the foreground's time on top. Sending their bytes costs a shard
+/// several times what reading them costs the device.
+const READ_PART: u64 = 10;
 const CLASSES: usize = Class::ALL.len();
 
 /// What the shards of a device have published.
@@ -91,6 +94,8 @@ pub struct Scheduler<T> {
     waiting: [VecDeque<Waiting<T>>; CLASSES],
     /// When each class was last served, and the id of that piece.
     served: [(u64, u64); CLASSES],
+    /// Consumers' reads have used their share of the time up to here.
+    reads_resume_ns: u64,
     in_flight: Vec<Piece>,
     /// The cost of the finished pieces that the foreground's current write may have waited for.
     finished_ns: u64,
@@ -108,6 +113,7 @@ impl<T> Default for Scheduler<T> {
             costs: [Cost::INITIAL; 4],
             waiting: Default::default(),
             served: Default::default(),
+            reads_resume_ns: 0,
             in_flight: Vec::new(),
             finished_ns: 0,
             unflushed_bytes: 0,
@@ -121,6 +127,7 @@ impl<T> Scheduler<T> {
         assert!(now_ns >= self.now_ns, "the clock is monotonic");
         if load.completed_ns != self.load.completed_ns {
             self.record_foreground(load.took_ns);
+            self.reads_resume_ns = self.reads_resume_ns.saturating_sub(load.took_ns);
             (self.finished_ns, self.unflushed_bytes) = (0, 0);
         }
         (self.now_ns, self.load) = (now_ns, load);
@@ -146,6 +153,10 @@ impl<T> Scheduler<T> {
             Operation::Metadata => (false, Some(0)),
             Operation::Read | Operation::Free => (false, Some(bytes)),
         };
+        if request.class == Class::Read {
+            let from_ns = self.reads_resume_ns.max(self.now_ns.saturating_sub(self.patience_ns()));
+            self.reads_resume_ns = from_ns.min(self.now_ns) + READ_PART * cost_ns;
+        }
         self.last_id += 1;
         let (id, sampled_bytes) = (self.last_id, sampled_bytes.filter(|_| self.in_flight.is_empty()));
         self.served[at] = (self.now_ns, id);
@@ -207,9 +218,10 @@ impl<T> Scheduler<T> {
         let is_overdue = |due_ns: u64| self.now_ns >= due_ns + self.patience_ns();
         let current = self.in_flight.iter().filter(|piece| !is_overdue(piece.started_ns + piece.cost_ns));
         let ahead_ns = self.finished_ns + current.map(|piece| piece.cost_ns).sum::<u64>();
+        let fits = ahead_ns == 0 || ahead_ns + self.piece(request).1 <= self.limit_ns(request.class);
+        let has_share = request.class != Class::Read || self.now_ns >= self.reads_resume_ns;
         self.is_idle()
-            || ahead_ns == 0
-            || ahead_ns + self.piece(request).1 <= self.limit_ns(request.class)
+            || (fits && has_share)
             || is_overdue(self.served[request.class as usize].0.max(*since_ns))
     }
 
@@ -265,6 +277,22 @@ mod tests {
             class
         });
         assert_eq!(order, [Class::Flush, Class::Compaction, Class::Flush]);
+    }
+
+    #[test]
+    fn reads_get_a_share_that_grows_with_the_foreground() {
+        let pieces = [0, 700_000].map(|took_ns| {
+            let mut scheduler = Scheduler::default();
+            let has_read = |ms: &u64| {
+                let now_ns = ms * 1_000_000;
+                scheduler.observe(now_ns, Load { completed_ns: Some(now_ns), took_ns, ..Load::default() });
+                scheduler
+                    .request(Request { class: Class::Read, operation: Operation::Read, bytes: 1 << 20 }, ());
+                scheduler.next_grant().map(|((), grant)| scheduler.finish(grant, grant.bytes)).is_some()
+            };
+            (1..=1_000).filter(has_read).count()
+        });
+        assert!((230..280).contains(&pieces[0]) && pieces[1] > pieces[0] * 3 / 2, "{pieces:?}");
     }
 
     #[test]
