@@ -67,7 +67,11 @@ pub(super) async fn write_loop(shard: Rc<Shard>, conn: Rc<Conn>) {
             return conn.close(CloseReason::Shutdown);
         }
         let result = match std::mem::take(&mut must_yield) {
-            true => Err(IoError::WouldBlock),
+            true => {
+                // The kernel completes commits on a worker thread of this core, which does not preempt the shard.
+                std::thread::yield_now();
+                Err(IoError::WouldBlock)
+            }
             false => write(&shard, &conn, &pieces, sent_of_first, &mut must_yield),
         };
         match result {
