@@ -133,6 +133,8 @@ struct ConsumeArgs {
 
 /// Runs one of the benchmarks.
 pub fn run(args: BenchArgs) -> Result<(), Failure> {
+    // The fault of a huge page can take milliseconds, which would count as the broker's latency.
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
     match args.command {
         BenchCommand::Produce(produce) => produce::run(&args.connect, &produce),
         BenchCommand::Consume(consume) => consume::run(&args.connect, &consume),
