@@ -205,7 +205,7 @@ mod tests {
 
     #[test]
     fn tails_grow_slowly_if_there_is_a_backlog_cache() {
-        for (cache_bytes, expected_mib) in [(0, 62..=66), (1 << 30, 33..=34)] {
+        for (cache_bytes, expected_mib) in [(0, 62..=66), (1 << 30, 13..=14)] {
             let mut store = store();
             store.shard.memory.configured = 256 << 20;
             store.backlog_cache_mut().set_limit(cache_bytes);
