@@ -288,7 +288,8 @@ impl Server {
                 Layout::Observed => "--http 127.0.0.1:0".to_owned(),
                 Layout::Uncached { shards, .. } => format!(
                     "--http 127.0.0.1:0 --shards {shards} --set ringlog.cache.backlog.bytes=0 --node-id {} \
-                     --peer-listen {} --voters {} --set default.replication.factor=1",
+                     --peer-listen {} --voters {} --set default.replication.factor=1 \
+                     --set ringlog.memory.bytes=33554432",
                     index + 1,
                     peer_addresses[index],
                     voters.join(",")
