@@ -36,6 +36,18 @@ pub(crate) fn fill(client: &mut Client, topic: &str) -> Vec<Vec<u8>> {
     panic!("{TRIES} records of 800 KB were taken by a disk of {DISK_BYTES} bytes");
 }
 
+/// A refusal can be brief, because the WAL gives up its files while the disk fills.
+fn fill_until_unready(broker: &Broker, topic: &str) -> Vec<Vec<u8>> {
+    let mut taken = Vec::new();
+    eventually("the broker reports its full disk", || {
+        taken.extend(fill(&mut broker.client(), topic));
+        let (status, why) = broker.get("/health/ready");
+        status == 503 && why.contains("disk is full")
+    });
+    broker.wait_stderr("rejecting produce requests until space is freed", 1);
+    taken
+}
+
 fn holds(client: &mut Client, topic: &str, from: i64, taken: &[Vec<u8>]) {
     let stored = client.read_all(topic, 0, from);
     let expected = &taken[from as usize..];
@@ -59,10 +71,7 @@ fn a_full_disk_refuses_produce_and_nothing_else() {
         client.create_topic("kept", 1, &configs);
         client.create_topic("spare", 1, &configs);
         assert_eq!(client.produce("spare", 0, record(&[1; 900_000])), (0, 0));
-        let taken = fill(&mut client, "kept");
-        broker.wait_stderr("rejecting produce requests until space is freed", 1);
-        let (status, why) = broker.get("/health/ready");
-        assert_eq!((status, why.contains("disk is full")), (503, true), "{why}");
+        let taken = fill_until_unready(&broker, "kept");
         assert_eq!(broker.get("/health/live").0, 200);
         holds(&mut client, "kept", 0, &taken);
         // kill -9 and start while it is full. What recovery gave back of the log is soon taken again.
@@ -70,9 +79,7 @@ fn a_full_disk_refuses_produce_and_nothing_else() {
         let broker = start(&disk.data());
         let mut client = broker.client();
         holds(&mut client, "kept", 0, &taken);
-        let taken = [taken, fill(&mut client, "kept")].concat();
-        broker.wait_stderr("rejecting produce requests until space is freed", 1);
-        assert_eq!(broker.get("/health/ready").0, 503);
+        let taken = [taken, fill_until_unready(&broker, "kept")].concat();
         // Deleting makes room.
         assert_eq!(client.delete_topic("spare"), 0);
         let start_at = taken.len() as i64 / 2;
