@@ -24,38 +24,38 @@ fn bulk_sync_left_out() {
 }
 
 bugs! {
-    no_generation: SameGeneration, "acknowledged WAL frames (LSN";
-    no_use_id: SameUseId, "acknowledged WAL frames (LSN", from 18;
+    no_generation: SameGeneration, "acknowledged WAL frames (LSN", from 2;
+    no_use_id: SameUseId, "acknowledged WAL frames (LSN", from 128;
     acknowledged_out_of_order: DurableOutOfOrder, "acknowledged before durable";
-    cut_below_the_durable_lsn: CutBelowDurable, "was taken for a torn tail";
-    recycled_early: RecycleEarly, "acknowledged WAL frames (LSN", from 45;
+    cut_below_the_durable_lsn: CutBelowDurable, "was taken for a torn tail", from 5;
+    recycled_early: RecycleEarly, "acknowledged WAL frames (LSN", from 50;
     segment_before_wal: SegmentBeforeWal, "written before frame";
     reply_before_durable: AcknowledgeAtAppend, "acknowledged before durable";
-    no_block_image: NoBlockImage, "writing starts on a block";
-    checkpoint_before_sync: CheckpointBeforeSync, "bytes were synced";
-    rename_without_folder_sync: NoDirSync, "a checkpoint file is missing";
+    no_block_image: NoBlockImage, "writing starts on a block", from 2;
+    checkpoint_before_sync: CheckpointBeforeSync, "bytes were synced", from 3;
+    rename_without_folder_sync: NoDirSync, "a checkpoint file is missing", from 2;
     removed_before_durable: RemoveEarly, "bytes were synced", from 20;
-    segment_folder_not_synced: NoSegmentDirSync, "bytes were synced";
+    segment_folder_not_synced: NoSegmentDirSync, "bytes were synced", from 4;
     wal_head_not_synced: UnsyncedHead, "a commit lies within its file, whose zeros are synced";
-    sealed_segment_not_synced: UnsyncedSeal, "bytes were synced";
+    sealed_segment_not_synced: UnsyncedSeal, "bytes were synced", from 2;
     old_generation_removed_early: OldGenerationRemovedEarly, "survey: checkpoint/";
     replayed_segments_not_synced: UnsyncedReplay, "bytes were synced";
-    roll_not_logged: UnloggedRoll, "found damage on a disk that has none", from 244;
+    roll_not_logged: UnloggedRoll, "found damage on a disk that has none", from 362;
     dropped_segments_forgotten: DroppedForgotten, "a survey does not know it";
     durable_lsn_never_stated: NeverStatesDurable, "an idle log states how far it is durable";
     truncated_before_durable: TruncateEarly, "a truncation is done before it is durable";
-    sealed_segment_truncated_in_place: TruncateInPlace, "a mapped file is never cut";
+    sealed_segment_truncated_in_place: TruncateInPlace, "a mapped file is never cut", from 22;
     files_of_what_was_cut_kept: CutFilesKept, ".log was cut";
     truncation_not_replayed: TruncationForgotten, "what a survey says is what recovery finds";
     producers_not_cut: ProducersNotCut, "producer state";
-    no_producer_snapshots: NoSnapshot, "producer state";
-    displaced_batches_forgotten: DisplacedForgotten, "producer state";
-    near_producers_only: NearProducersOnly, "producer state";
+    no_producer_snapshots: NoSnapshot, "producer state", from 2;
+    displaced_batches_forgotten: DisplacedForgotten, "producer state", from 6;
+    near_producers_only: NearProducersOnly, "producer state", from 6;
     epochs_not_cut: EpochsNotCut, "what is said of the log";
-    high_watermark_not_lowered: WatermarkNotLowered, "what is said of the log";
-    high_watermark_not_in_the_checkpoint: WatermarkNotInCheckpoint, ", asked for Facts";
-    epoch_start_not_logged: UnloggedEpochStart, ", asked for Facts";
-    stale_index_after_a_truncation: StaleIndex, "a mapped file is never ", from 288;
+    high_watermark_not_lowered: WatermarkNotLowered, "what is said of the log", from 3;
+    high_watermark_not_in_the_checkpoint: WatermarkNotInCheckpoint, ", asked for Facts", from 4;
+    epoch_start_not_logged: UnloggedEpochStart, ", asked for Facts", from 8;
+    stale_index_after_a_truncation: StaleIndex, "a mapped file is never ", from 471;
     truncated_while_in_flight: TruncateUnsettled, "bytes that nobody appended";
 }
 
@@ -66,14 +66,14 @@ mod direct {
 
     bugs! {
         not_synced: DirectWriteNotSynced, ", asked for Facts", from 13;
-        commit_first: CommitBeforeDirectWrite, ", asked for Facts", from 50;
-        beside_a_background_write: DirectBesideBackgroundWrite, "reading", from 171;
-        background_write_beside_it: BackgroundBesideDirectWrite, ", asked for Facts", from 140;
-        before_the_block_image: DirectBeforeImage, "other bytes at offset", from 75;
-        after_a_truncation: DirectAfterTruncation, "other bytes at offset", from 327;
-        into_an_unsynced_file: DirectIntoUnsyncedFile, ", asked for Facts", from 158;
-        beyond_the_allocation: DirectBeyondAllocation, "a direct write needs no space", from 38;
-        replay_pads_early: ReplayPadsEarly, "reading";
-        no_room_in_the_wal: NoRoomForDirectFrames, "the WAL goes on", from 278;
+        commit_first: CommitBeforeDirectWrite, ", asked for Facts", from 90;
+        beside_a_background_write: DirectBesideBackgroundWrite, "reading", from 216;
+        background_write_beside_it: BackgroundBesideDirectWrite, ", asked for Facts", from 256;
+        before_the_block_image: DirectBeforeImage, "other bytes at offset", from 422;
+        after_a_truncation: DirectAfterTruncation, "other bytes at offset", from 345;
+        into_an_unsynced_file: DirectIntoUnsyncedFile, ", asked for Facts", from 319;
+        beyond_the_allocation: DirectBeyondAllocation, "a direct write needs no space", from 57;
+        replay_pads_early: ReplayPadsEarly, "reading", from 5;
+        no_room_in_the_wal: NoRoomForDirectFrames, "the WAL goes on", from 600;
     }
 }

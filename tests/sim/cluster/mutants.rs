@@ -28,40 +28,40 @@ macro_rules! bugs {
 
 bugs! { World:
     watermark_of_leader_alone: partition WatermarkOfLeaderAlone, "is acknowledged and durable on";
-    ends_before_durable: partition EndsBeforeDurable, "is acknowledged and durable on";
-    joins_too_early: partition JoinsTooEarly, "is in sync without what was acknowledged";
-    cuts_at_watermark: partition CutsAtWatermark, "is in sync without what was acknowledged";
-    asked_ignored: partition AskedIgnored, "is in sync without what was acknowledged";
-    acts_on_what_it_asks: partition ActsOnWhatItAsks, "is in sync without what was acknowledged";
-    ends_told_early: partition EndsToldEarly, "the end went back for a client", from 13;
-    new_disk_trusted: metadata NewDiskTrusted, "is in sync without what was acknowledged";
+    ends_before_durable: partition EndsBeforeDurable, "is acknowledged and durable on", from 2;
+    joins_too_early: partition JoinsTooEarly, "is in sync without what was acknowledged", from 3;
+    cuts_at_watermark: partition CutsAtWatermark, "is in sync without what was acknowledged", from 2;
+    asked_ignored: partition AskedIgnored, "is in sync without what was acknowledged", from 7;
+    acts_on_what_it_asks: partition ActsOnWhatItAsks, "is in sync without what was acknowledged", from 2;
+    ends_told_early: partition EndsToldEarly, "the end went back for a client", from 58;
+    new_disk_trusted: metadata NewDiskTrusted, "is in sync without what was acknowledged", from 10;
     eligible_for_ever: metadata EligibleForEver, "is in sync without what was acknowledged";
-    restarts_at_end: partition RestartsAtEnd, "leads without what was acknowledged";
+    restarts_at_end: partition RestartsAtEnd, "leads without what was acknowledged", from 6;
     deleted_alone: partition DeletedAlone, "may lead with deleted records";
-    follower_believed: partition FollowerBelieved, "gives up records that only a follower got damaged";
+    follower_believed: partition FollowerBelieved, "gives up records that only a follower got damaged", from 3;
     late_stays: partition LateStays, "does nothing, 5 s after";
     stopping_leads: metadata StoppingLeads, "does nothing, 5 s after", from 14;
     state_goes_too: coordinator StateGoesToo, "is committed where", from 8;
-    truncation_forgotten: storage TruncationForgotten, "batches follow one another";
-    recovery_ignores_keys: sharding RecoveryIgnoresKeys, "without what was acknowledged";
+    truncation_forgotten: storage TruncationForgotten, "batches follow one another", from 7;
+    recovery_ignores_keys: sharding RecoveryIgnoresKeys, "without what was acknowledged", from 6;
     keys_not_in_snapshot: sharding KeysNotInSnapshot, "its shard key has changed", from 15;
-    key_modulo_shards: sharding KeyModuloShards, "do not overlap";
+    key_modulo_shards: sharding KeyModuloShards, "do not overlap", from 3;
 }
 
 bugs! { OnlyLosses:
-    cuts_what_counts: partition CutsWhatCounts, "without what was acknowledged", from 12;
+    cuts_what_counts: partition CutsWhatCounts, "without what was acknowledged", from 23;
     copies_given_up: metadata CopiesGivenUp, "are left with", from 8;
-    reads_for_gone: partition ReadsForGone, "the cluster is not well", from 71;
+    reads_for_gone: partition ReadsForGone, "the cluster is not well", from 114;
 }
 
 bugs! { Elastic:
     completes_before_catch_up: balance CompletesBeforeCatchUp, "before it is in the ISR";
     completes_under_min_isr: balance CompletesUnderMinIsr, "a move leaves it under its min ISR", from 3;
-    moves_leaderless: balance MovesLeaderless, "moves a partition without a leader", from 3;
+    moves_leaderless: balance MovesLeaderless, "moves a partition without a leader", from 8;
     moves_manual: balance MovesManual, "changes a manual assignment";
-    ignores_racks: balance IgnoresRacks, "onto fewer racks", from 2;
+    ignores_racks: balance IgnoresRacks, "onto fewer racks", from 3;
     moves_without_gain: balance MovesWithoutGain, "partitions keep moving", from 2;
-    skips_empty_brokers: balance SkipsEmptyBrokers, "replica counts are uneven", from 2;
+    skips_empty_brokers: balance SkipsEmptyBrokers, "replica counts are uneven", from 7;
     dead_too_soon: balance DeadTooSoon, "before its timeout", from 5;
 }
 
@@ -69,17 +69,17 @@ bugs! {
     Compacted:
     tombstones_removed_early: compaction TombstonesRemovedEarly, "a deleted key is back", from 3;
     producer_headers_removed: compaction ProducerHeadersRemoved, "has lost a producer's sequence number", from 4;
-    output_not_synced: compaction OutputNotSynced, "a segment is unreadable", from 7;
-    inputs_removed_early: compaction InputsRemovedEarly, "a segment is unreadable";
+    output_not_synced: compaction OutputNotSynced, "a segment is unreadable", from 27;
+    inputs_removed_early: compaction InputsRemovedEarly, "a segment is unreadable", from 4;
 }
 
 bugs! {
     Transactional:
-    aborted_ranges_not_in_checkpoint: transactions AbortedRangesNotInCheckpoint, "is not atomic", from 9;
+    aborted_ranges_not_in_checkpoint: transactions AbortedRangesNotInCheckpoint, "is not atomic", from 15;
     cleaner_keeps_aborted: transactions CleanerKeepsAborted, "a deleted key is back";
-    late_marker_accepted: transactions LateMarkerAccepted, "is not atomic";
+    late_marker_accepted: transactions LateMarkerAccepted, "is not atomic", from 7;
     late_verification_accepted: transactions LateVerificationAccepted, "a transaction hangs";
-    markers_not_resent: transactions MarkersNotResent, "a transaction hangs";
+    markers_not_resent: transactions MarkersNotResent, "a transaction hangs", from 2;
     pending_offsets_ignored: transactions PendingOffsetsIgnored, "does not emit each input";
 }
 
@@ -167,10 +167,10 @@ directed! {
         own_epochs_ignored: partition OwnEpochsIgnored, "the cluster is not well";
     }
     followers_lose_power_during_a_deletion {
-        deleted_before_durable: partition DeletedBeforeDurable, "deleted records are back";
+        deleted_before_durable: partition DeletedBeforeDurable, "deleted records are back", from 2;
     }
     a_fetch_arrives_after_its_successor {
-        late_words_count: partition LateWordsCount, "the cluster is not well";
+        late_words_count: partition LateWordsCount, "the cluster is not well", from 5;
     }
     an_eligible_replica_loses_its_memory {
         memory_forgotten: partition MemoryForgotten, "is in sync without what was acknowledged";
