@@ -194,6 +194,8 @@ fn a_flush_inherits_the_priority_of_a_direct_write_behind_it() {
     let directory = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(directory.path());
     let (mut life, ix) = streaming(&disk);
+    life.store.volume.wal.resize(1 << 20, 64 << 20);
+    life.store.shard.memory.configured = 16 << 20;
     assert!((0..150).all(|_| life.append(ix, 7_000)) && life.commit());
     let jobs: Vec<_> = std::iter::from_fn(|| life.store.next_job()).collect();
     assert!(jobs.iter().any(|(_, job)| job.name() == "write segments"));
