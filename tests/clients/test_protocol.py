@@ -345,8 +345,11 @@ def consumer_pauses_in_a_large_response(t):
             same(produced(c, topic, records).ErrorCode, NONE, "produce")
         # A buffer whose size is set does not grow, so the kernel takes only a part of the response.
         c.socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 1 << 18)
-        correlation = c.send("Fetch", 12, fetch_body(topic, max_bytes=50 << 20, partition_max_bytes=50 << 20))
+        # A response takes at most 4 MiB from a busy disk, which the kernel could buffer. Four of them are too much.
+        body = fetch_body(topic, max_bytes=50 << 20, partition_max_bytes=50 << 20)
+        correlations = [c.send("Fetch", 12, body) for _ in range(4)]
         c.socket.recv(1, socket.MSG_PEEK)
         time.sleep(35)
-        got = c.receive("Fetch", 12, correlation).Responses[0].Partitions[0]
-        same(len(got.Records), count * len(records), "bytes fetched")
+        for correlation in correlations:
+            size = len(c.receive("Fetch", 12, correlation).Responses[0].Partitions[0].Records)
+            same((size % len(records), size >= 6 * len(records)), (0, True), f"whole batches in {size} bytes")
