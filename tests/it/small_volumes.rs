@@ -1,6 +1,8 @@
 //! Small and full volumes: the broker keeps running, and always starts. All brokers here have default sizes.
 
 use bytes::Bytes;
+use ringlog_storage::disk::RealDisk;
+use ringlog_storage::recovery::space::wal_bytes;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::client::Client;
 use ringlog_tests::cluster::Cluster;
@@ -127,6 +129,10 @@ fn a_full_volume_with_a_large_wal_and_no_reserve_starts() {
         let broker = start(large.path());
         let (mut load, mut client) = (Load::create(&broker, "t"), broker.client());
         (0..8).for_each(|_| assert!(load.round(&mut client)));
+        // The copy would lack the preallocated blocks of a file in preparation.
+        eventually("each shard has WAL files of 4, 8 and 16 MiB", || {
+            wal_bytes(&RealDisk::new(large.path())).is_ok_and(|bytes| bytes >= 3 * (28 << 20))
+        });
         broker.kill();
         std::fs::remove_file(large.path().join("RESERVE")).unwrap();
         let (from, to) = (large.path().display().to_string(), disk.data().display().to_string());
