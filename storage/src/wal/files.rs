@@ -9,9 +9,13 @@ use crate::wal::writer::WalSettings;
 
 /// Bytes of a new file that one job fills with zeros. The debt follows the progress in these steps.
 const FILL_BYTES: u64 = 1 << 20;
-/// Filling ends early unless it is this many times faster than the commits. Zeros spare a commit a metadata write, which
-/// costs less than writing a large commit's blocks once more.
-const FILL_LEAD: u64 = 8;
+/// Filling ends early while the average commit is this large. Zeros spare a commit a metadata write, which costs less than
+/// writing a large commit's blocks once more.
+const LARGE_COMMIT_BYTES: u64 = 48 << 10;
+/// While the average commit is smaller than this, a file that was not filled is replaced.
+const SMALL_COMMIT_BYTES: u64 = 16 << 10;
+/// Commits count by their size, over about this many bytes.
+const AVERAGED_BYTES: u64 = 256 << 10;
 /// Debt rises between these ratios of the bytes left to fill to the room left for commits. A file that is twice as large as
 /// the current one begins at 2, and stays below that if it will be ready in time.
 const DEBT_RATIOS: (u64, u64) = (3, 24);
@@ -64,8 +68,10 @@ struct WalFile {
     bytes: u64,
     usage: FileUse,
     last_lsn: Lsn,
-    /// Made before the files were to be smaller: removed once it is free.
-    is_outsized: bool,
+    /// Removed once it is free: it is too large, or was left with unwritten blocks.
+    is_retired: bool,
+    /// This use writes to blocks that were only allocated.
+    is_unfilled: bool,
 }
 
 /// See the module's documentation.
@@ -82,15 +88,22 @@ pub(super) struct Files {
     part: Option<FileRequest>,
     /// Bytes left to write to the file in preparation.
     unprepared_bytes: u64,
-    /// Bytes of commits since that preparation began.
-    committed_bytes: u64,
+    /// Moving average.
+    commit_bytes: u64,
 }
 
 impl Files {
     /// The files of a new generation. File 0 is already prepared with head `first`.
     pub fn new(settings: WalSettings, first: FileUse) -> Files {
         let bytes = first.file_bytes;
-        let file = WalFile { state: State::Ready, bytes, usage: first, last_lsn: 0, is_outsized: false };
+        let file = WalFile {
+            state: State::Ready,
+            bytes,
+            usage: first,
+            last_lsn: 0,
+            is_retired: false,
+            is_unfilled: false,
+        };
         Files {
             generation: first.generation,
             shard: first.shard,
@@ -102,7 +115,7 @@ impl Files {
             covered: first.first_lsn - 1,
             part: None,
             unprepared_bytes: 0,
-            committed_bytes: 0,
+            commit_bytes: 0,
         }
     }
 
@@ -110,14 +123,23 @@ impl Files {
     pub fn adopt(&mut self, count: usize) {
         assert_eq!(self.files.len(), 1, "files are adopted before any is prepared");
         let (bytes, usage) = (self.settings.file_bytes, self.files[0].usage);
-        let free = || WalFile { state: State::Free, bytes, usage, last_lsn: 0, is_outsized: false };
+        let free = || WalFile {
+            state: State::Free,
+            bytes,
+            usage,
+            last_lsn: 0,
+            is_retired: false,
+            is_unfilled: false,
+        };
         self.files.resize_with(1 + count, free);
     }
 
     /// Changes the size of new files and the limit of all. Files of the former size are replaced as they become free.
     pub fn resize(&mut self, settings: WalSettings) {
         self.settings = settings;
-        self.files.iter_mut().for_each(|file| file.is_outsized = file.bytes > settings.file_bytes);
+        for file in &mut self.files {
+            file.is_retired = file.bytes > settings.file_bytes || (file.is_retired && file.is_unfilled);
+        }
     }
 
     /// Generation that is written.
@@ -140,10 +162,14 @@ impl Files {
     /// The file that the next `disk_len` bytes go to, and where in it. `durable` is the log's durable LSN.
     pub fn place(&mut self, disk_len: u64, durable: Lsn) -> Option<(u32, u64)> {
         if let Some(at) = self.current {
+            let is_replaced = self.files[at as usize].is_unfilled
+                && self.commit_bytes.max(disk_len) < SMALL_COMMIT_BYTES
+                && self.files.iter().any(|file| file.state == State::Ready);
             let file = &mut self.files[at as usize];
-            if file.bytes - self.position >= disk_len {
+            if file.bytes - self.position >= disk_len && !is_replaced {
                 return Some((at, self.position));
             }
+            file.is_retired |= is_replaced;
             file.state = State::Full;
             self.current = None;
         }
@@ -172,7 +198,8 @@ impl Files {
     /// The place just given is taken by a commit of `disk_len` bytes, whose last frame is `last_lsn`.
     pub fn taken(&mut self, file: u32, disk_len: u64, last_lsn: Lsn) {
         self.position += disk_len;
-        self.committed_bytes += disk_len;
+        let bytes = disk_len.min(AVERAGED_BYTES);
+        self.commit_bytes = ((AVERAGED_BYTES - bytes) * self.commit_bytes + bytes * bytes) / AVERAGED_BYTES;
         self.files[file as usize].last_lsn = last_lsn;
     }
 
@@ -198,10 +225,12 @@ impl Files {
     /// [`WalWriter::wants_file`](super::writer::WalWriter::wants_file).
     pub fn wants(&mut self, largest: u64, use_id: u64, beyond_limit: bool) -> Option<FileRequest> {
         if let Some(part) = self.part.take() {
-            let filled = part.usage.file_bytes - self.unprepared_bytes;
-            if FILL_LEAD * self.committed_bytes <= filled && self.debt() == Debt::NONE {
+            let has_large_commits = self.commit_bytes >= LARGE_COMMIT_BYTES;
+            if !has_large_commits && self.debt() == Debt::NONE {
                 return Some(part);
             }
+            // If filling could not keep up, a replacement would be no better.
+            self.files[part.file as usize].is_unfilled = has_large_commits;
             // The rest is allocated, and reads as zeros once the last block has set the file's size.
             self.unprepared_bytes = BLOCK as u64;
             let end = part.usage.file_bytes;
@@ -221,7 +250,7 @@ impl Files {
         // commits wait, for longer than the small one lasts.
         let largest_file = self.files.iter().map(|f| f.bytes).max().unwrap_or(0);
         let bytes = self.settings.file_bytes.min(2 * largest_file).max(block_ceil(need + BLOCK as u64));
-        let is_usable = |f: &WalFile| f.state == State::Free && f.bytes >= bytes && !f.is_outsized;
+        let is_usable = |f: &WalFile| f.state == State::Free && f.bytes >= bytes && !f.is_retired;
         let (file, fresh) = match self.files.iter().position(is_usable) {
             Some(at) => (at, false),
             None if total + bytes <= self.settings.max_bytes || count < 2 || beyond_limit => {
@@ -240,13 +269,19 @@ impl Files {
         };
         self.sequence += 1;
         let bytes = usage.file_bytes;
-        let entry = WalFile { state: State::Preparing, bytes, usage, last_lsn: 0, is_outsized: false };
+        let entry = WalFile {
+            state: State::Preparing,
+            bytes,
+            usage,
+            last_lsn: 0,
+            is_retired: false,
+            is_unfilled: false,
+        };
         if file == self.files.len() {
             self.files.push(entry)
         } else {
             self.files[file] = entry
         }
-        self.committed_bytes = 0;
         self.unprepared_bytes = if fresh { bytes } else { BLOCK as u64 };
         let zeros = fresh.then(|| (0, FILL_BYTES.min(usage.file_bytes)));
         Some(FileRequest { file: u32::try_from(file).expect("a shard has few WAL files"), usage, zeros })
@@ -285,7 +320,7 @@ impl Files {
         }
         let too_much = self.total_bytes() > self.settings.max_bytes;
         let is_surplus = |f: &WalFile| {
-            f.state == State::Free && (too_much || f.is_outsized || f.bytes < self.settings.file_bytes)
+            f.state == State::Free && (too_much || f.is_retired || f.bytes < self.settings.file_bytes)
         };
         let largest = (0..self.files.len()).filter(|at| is_surplus(&self.files[*at]));
         let at = largest.max_by_key(|at| self.files[*at].bytes)?;

@@ -156,6 +156,31 @@ fn a_new_file_is_not_filled_beside_large_commits() {
 }
 
 #[test]
+fn small_commits_after_a_burst_move_to_a_filled_file() {
+    const FILE: u64 = 8 << 20;
+    let settings = WalSettings { file_bytes: FILE, max_bytes: 8 * FILE, commits_in_flight: 4 };
+    let mut wal = WalWriter::new(settings, FileUse { file_bytes: FILE, ..usage(100, 1) });
+    let mut zeros = [0; 8];
+    let [after_burst, at_end] = [(20, 500_000), (400, 10)].map(|(commits, bytes)| {
+        let mut file = 0;
+        for _ in 0..commits {
+            append(&mut wal, bytes);
+            let submission = wal.submit().unwrap();
+            wal.written(submission.commit);
+            file = submission.file as usize;
+            if let Some(part) = wal.wants_file(7, false) {
+                zeros[part.file as usize] += part.zeros.map_or(0, |(from, to)| to - from);
+                wal.file_ready(&part);
+            }
+        }
+        zeros[file]
+    });
+    assert!(after_burst < FILE / 2 && at_end == FILE, "{zeros:?}");
+    wal.recycle(wal.durable());
+    assert!(wal.surplus_file().is_some(), "a file with unwritten blocks is not used again");
+}
+
+#[test]
 fn a_full_log_stalls_until_a_checkpoint_frees_a_file() {
     let mut wal = writer(4);
     let mut use_id = 200;
