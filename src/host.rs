@@ -8,6 +8,7 @@ pub(crate) mod sizing;
 pub(crate) mod syscalls;
 pub(crate) mod tasks;
 pub(crate) mod workers;
+pub(crate) mod write_lock;
 
 use file_system::Medium;
 use ringlog_storage::disk::{Disk, Open, RealDisk, is_full};
@@ -385,7 +386,10 @@ pub fn lock(dir: &Path, explain: fn(&Path, &io::Error) -> String) -> Result<std:
     let file = std::fs::OpenOptions::new().create(true).truncate(false).write(true).open(&path);
     let file = file.map_err(|e| format!("{}: {}", path.display(), explain(&path, &e)))?;
     match file.try_lock() {
-        Ok(()) => Ok(file),
+        Ok(()) => {
+            write_lock::wait(dir);
+            Ok(file)
+        }
         Err(std::fs::TryLockError::WouldBlock) => Err(format!(
             "{} is in use by another ringlog process: stop that process, or choose another --data-dir",
             dir.display()

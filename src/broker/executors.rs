@@ -6,6 +6,7 @@ use crate::control::{self, Milestones};
 use crate::host;
 use crate::host::locked::{self, Reserved};
 use crate::host::sizing::Sizing;
+use crate::host::write_lock;
 use crate::runtime::executor::{self, Builder, ExecutorError, ExecutorJoinHandle, Placement};
 use crate::runtime::watchdog::{Pulse, Watched};
 use crate::runtime::{reactor, timer};
@@ -183,6 +184,12 @@ pub(super) fn start_shards(
             let reactor = reactor::start(Arc::clone(&node.pulses[id])).inspect_err(|error| {
                 tracing::warn!(shard = id, %error, "cannot create the shard's own io_uring; requests will use more CPU");
             });
+            if let Ok(reactor) = &reactor
+                && let Err(error) =
+                    write_lock::share(&node.data_dir.path).and_then(|lock| reactor.hold(&lock))
+            {
+                tracing::warn!(shard = id, %error, "cannot lock topics/; direct writes will use more CPU");
+            }
             async move {
                 let _reactor = reactor;
                 shard::serve(Shard::new(id, node, store, &image, map), image, ready).await

@@ -9,6 +9,7 @@ use ringlog_storage::disk::{Disk, Entry, File, Open, Shared, block_ceil, parent,
 use ringlog_storage::layout::TRASH;
 use std::cell::Cell;
 use std::io;
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
 thread_local! {
@@ -162,6 +163,10 @@ impl File for ScheduledFile {
             done += len;
         }
         Ok(())
+    }
+
+    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        self.inner.descriptor()
     }
 
     fn allocate(&self, from: u64, to: u64) -> io::Result<()> {

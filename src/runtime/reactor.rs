@@ -2,7 +2,7 @@
 //!
 //! Each sleep of a glommio-ng 0.12 executor costs seven system calls: it sets and cancels two timers, links its rings and
 //! calls `membarrier`, which interrupts every core that runs a thread of the process. None of that can be configured. So a
-//! shard submits socket polls, its timer and WAL commits to a ring of its own. One task, the *driver*, runs when no other
+//! shard submits socket polls, its timer and foreground writes to a ring of its own. One task, the *driver*, runs when no other
 //! task can. It submits and sleeps in a single `io_uring_enter`, and wakes the tasks whose operations have completed.
 //!
 //! glommio's reactor then runs only when its preemption timer fires. Two kinds of future depend on that reactor, and the
@@ -34,6 +34,7 @@ use futures_lite::FutureExt;
 use glommio::GlommioError;
 use glommio::io::{DmaBuffer, DmaFile, PollState, PollableFd};
 use remote::RemoteWakes;
+pub(crate) use ring::VectoredWrite;
 use ring::{OperationId, Ring};
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -87,6 +88,13 @@ pub(crate) fn start(pulse: Arc<Pulse>) -> io::Result<Running> {
     Ok(Running(reactor))
 }
 
+impl Running {
+    /// Enables [`write_vectored`]. The ring holds `lock` until its last write has ended, which can be after the process has.
+    pub(crate) fn hold(&self, lock: &std::fs::File) -> io::Result<()> {
+        self.0.ring.borrow_mut().hold(lock)
+    }
+}
+
 impl Drop for Running {
     fn drop(&mut self) {
         CURRENT.take();
@@ -124,15 +132,19 @@ pub(super) async fn write_at(
     position: u64,
 ) -> Result<usize, GlommioError<()>> {
     let Some(reactor) = current() else { return file.write_rc_at(buffer, position).await };
-    let queue = |ring: &mut Ring| {
-        let id = ring.write(file, buffer, position);
-        // The driver would submit it only after a whole round of tasks, while the disk idles.
-        if reactor.is_saturated.get() || glommio::executor().need_preempt() {
-            ring.submit(None);
-        }
-        id
-    };
-    Ok(reactor.run(queue).await?)
+    let id = reactor.ring.borrow_mut().write(file, buffer, position);
+    Ok(reactor.finish_write(id).await?)
+}
+
+/// Writes like pwritev2(2), and returns the number of bytes written. That is 0 if this thread has no ring that can take it.
+pub(crate) async fn write_vectored(
+    write: Rc<dyn VectoredWrite>,
+    position: u64,
+    flags: i32,
+) -> io::Result<usize> {
+    let Some(reactor) = current() else { return Ok(0) };
+    let Some(id) = reactor.ring.borrow_mut().write_vectored(write, position, flags) else { return Ok(0) };
+    reactor.finish_write(id).await
 }
 
 /// The waker to give to another thread in place of the calling task's.
@@ -161,6 +173,15 @@ pub(super) fn depths() -> (u32, u32) {
 }
 
 impl Reactor {
+    /// Waits for the result of a queued write.
+    async fn finish_write(&self, id: OperationId) -> io::Result<usize> {
+        // The driver would submit it only after a whole round of tasks, while the disk idles.
+        if self.is_saturated.get() || glommio::executor().need_preempt() {
+            self.ring.borrow_mut().submit(None);
+        }
+        self.run(|_| id).await
+    }
+
     /// Queues an operation and waits for its result. Dropping the future abandons the operation.
     async fn run(&self, queue: impl FnOnce(&mut Ring) -> OperationId) -> io::Result<usize> {
         struct Pending<'a>(&'a Reactor, OperationId);

@@ -1,5 +1,6 @@
-//! The store's writes: WAL commits go through io_uring, and jobs run on helper threads.
+//! The store's writes: WAL commits and direct writes go through io_uring, and other jobs run on helper threads.
 
+mod direct;
 pub(super) mod format;
 mod resubmit;
 
@@ -161,7 +162,11 @@ async fn close_wal_file(shard: &Shard, file: u32) {
 }
 
 pub(super) fn start_job(shard: &Rc<Shard>, id: JobId, job: Job) {
-    task::spawn(run_job(Rc::clone(shard), id, job));
+    if job.is_direct_write() {
+        task::spawn(direct::write(Rc::clone(shard), id, job));
+    } else {
+        task::spawn(run_job(Rc::clone(shard), id, job));
+    }
 }
 
 async fn run_job(shard: Rc<Shard>, id: JobId, job: Job) {
@@ -170,12 +175,7 @@ async fn run_job(shard: Rc<Shard>, id: JobId, job: Job) {
         close_wal_file(&shard, file).await;
     }
     pause(Step::Job).await;
-    let (device, began_ns) = (&shard.shared.data_dir.device, monotonic_ns());
-    let lane = if job.is_direct_write() {
-        device.begin_foreground(shard.id);
-        shard.counters().direct_write_bytes.set_total(shard.store().direct_bytes());
-        Lane::Direct
-    } else if job.prepares_wal() {
+    let lane = if job.prepares_wal() {
         Lane::Wal
     } else if job.class().is_none() {
         // All threads of the store's lane may be waiting for their turns.
@@ -215,12 +215,6 @@ async fn run_job(shard: Rc<Shard>, id: JobId, job: Job) {
     shard.pulse().beat();
     shard.input().replicas.on_job(shard.timing.read_time(), id, output);
     shard.counters().segments_reused.set_total(shard.store().segments_reused());
-    if lane == Lane::Direct {
-        device.end_foreground(shard.id, began_ns, monotonic_ns());
-        shard.storage.progress_ms.set(monotonic_ms());
-        // Until the released commit is submitted, the WAL looks as if it had no room for it.
-        shard.pump();
-    }
     shard.storage.held_commits.take().iter().for_each(|commit| commit.set());
 }
 

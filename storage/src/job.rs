@@ -24,6 +24,8 @@ use crate::index::{SCAN_INTERVAL_BYTES, SegmentIndex};
 use crate::mutant::{self, Mutant};
 pub(crate) use crate::partition::Piece;
 use crate::wal::writer::FileRequest;
+#[doc(hidden)]
+pub use direct::DirectWrite;
 pub use files::Files;
 use std::io;
 use std::ops::Range;

@@ -183,6 +183,24 @@ fn a_folder_that_may_not_be_read() {
 }
 
 #[test]
+fn a_start_waits_for_the_segment_writes_of_a_killed_process() {
+    let data = folder();
+    let broker = Start::new(data.path()).ready();
+    let topics = std::fs::File::open(data.path().join("topics")).unwrap();
+    assert!(topics.try_lock().is_err(), "the shards' rings hold it");
+    // Stands in for a ring whose write is stuck at the disk.
+    topics.lock_shared().unwrap();
+    broker.kill();
+    let broker = Start::new(data.path()).begun();
+    broker.wait_stderr("waiting for the previous process's writes", 1);
+    let has_recovered = || data.path().join("wal/2").exists();
+    assert!(!has_recovered());
+    topics.unlock().unwrap();
+    ringlog_tests::broker::eventually("recovery runs", has_recovered);
+    broker.kill();
+}
+
+#[test]
 fn an_address_in_use() {
     let data = folder();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();

@@ -629,6 +629,14 @@ impl disk::File for Handle {
         Ok(())
     }
 
+    fn write_synced_at(&self, position: u64, parts: &[&[u8]]) -> io::Result<()> {
+        self.write_parts_at(position, parts)?;
+        let (mut state, len) = (self.disk.state(), parts.iter().map(|part| part.len()).sum::<usize>());
+        state.change("sync", &self.path, 0)?;
+        state.file(self.node).sync_range(position as usize..position as usize + len);
+        Ok(())
+    }
+
     fn share(&self, len: u64) -> io::Result<Shared> {
         let mut state = self.disk.state();
         state.look()?;

@@ -106,6 +106,25 @@ impl File {
         self.was_cut = false;
     }
 
+    /// Makes the length and these blocks durable, as a write with FUA does. Other unsynced writes stay so.
+    pub fn sync_range(&mut self, range: std::ops::Range<usize>) {
+        if self.was_cut {
+            return self.sync();
+        }
+        set_len(&mut self.durable, self.now.len());
+        self.lengths.clear();
+        self.durable[range.clone()].copy_from_slice(&self.now[range.clone()]);
+        for write in &mut self.writes {
+            let (from, to) =
+                (range.start.max(write.position), range.end.min(write.position + write.bytes.len()));
+            if from < to {
+                write.bytes[from - write.position..to - write.position].copy_from_slice(&self.now[from..to]);
+            }
+        }
+        self.writes
+            .retain(|write| write.position < range.start || write.position + write.bytes.len() > range.end);
+    }
+
     /// Pieces of a direct write reach the disk, each if `reaches` says so.
     pub fn land(&mut self, position: u64, bytes: &[u8], mut reaches: impl FnMut() -> bool) {
         let end = position as usize + bytes.len();

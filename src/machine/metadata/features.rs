@@ -46,7 +46,8 @@ pub const LEVEL_7: i16 = 7;
 #[doc(hidden)]
 pub const LEVEL_8: i16 = 8;
 /// The first level that release 0.2.0 cannot apply.
-pub(crate) const LEVEL_9: i16 = 9;
+#[doc(hidden)]
+pub const LEVEL_9: i16 = 9;
 /// Kafka's feature for the transaction protocol. It is not stored: clients see level 2 from [`LEVEL_8`] on.
 #[doc(hidden)]
 pub const TRANSACTION_VERSION: &str = "transaction.version";

@@ -11,7 +11,7 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::io;
 use std::mem::ManuallyDrop;
-use std::os::fd::{AsRawFd, FromRawFd, RawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, RawFd};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Poll, Waker};
@@ -36,10 +36,22 @@ enum State {
     Abandoned,
 }
 
+/// Owns the descriptor and the memory of a write.
+pub(crate) trait VectoredWrite {
+    fn descriptor(&self) -> Option<BorrowedFd<'_>>;
+    fn parts(&self) -> Vec<&[u8]>;
+}
+
+/// Owns the file and the memory that a write uses.
+#[expect(dead_code, reason = "only the kernel uses the fields")]
+enum Resources {
+    Buffer(Rc<DmaFile>, Rc<DmaBuffer>),
+    Vectored(Rc<dyn VectoredWrite>, Vec<libc::iovec>),
+}
+
 struct Operation {
     state: State,
-    /// What a write uses.
-    resources: Option<(Rc<DmaFile>, Rc<DmaBuffer>)>,
+    resources: Option<Resources>,
 }
 
 pub(super) struct Ring {
@@ -47,11 +59,12 @@ pub(super) struct Ring {
     uring: Option<IoUring>,
     /// At most an entry and a cancellation for each operation.
     unsubmitted: VecDeque<squeue::Entry>,
-    /// Bounded by the callers: two polls for each connection, the timer, and the commits in flight.
+    /// Bounded by the callers: two polls for each connection, the timer, and the writes in flight.
     operations: hashbrown::HashMap<OperationId, Operation, foldhash::fast::RandomState>,
     last_id: OperationId,
     /// Entries that were submitted, and whose completions are not collected.
     outstanding: u32,
+    has_lock: bool,
     eventfd: Arc<File>,
     /// The target of the eventfd's read. It is never read, and never freed: closing a ring does not wait for its operations.
     counter: ManuallyDrop<Box<UnsafeCell<u64>>>,
@@ -80,6 +93,7 @@ impl Ring {
             operations: hashbrown::HashMap::default(),
             last_id: EVENTFD_READ,
             outstanding: 0,
+            has_lock: false,
             eventfd: Arc::clone(&eventfd),
             counter: ManuallyDrop::default(),
         };
@@ -98,6 +112,11 @@ impl Ring {
 
     /// Closes the ring, which cancels its polls.
     pub(super) fn close(&mut self) {
+        let is_writing = self.operations.values().any(|operation| operation.resources.is_some());
+        if let Some(uring) = self.uring.as_ref().filter(|_| self.has_lock && !is_writing) {
+            // The kernel would release the lock only some time later, and the volume could not be unmounted until then.
+            let _ = uring.submitter().unregister_files();
+        }
         self.operations.values_mut().for_each(|operation| std::mem::forget(operation.resources.take()));
         self.uring = None;
     }
@@ -112,14 +131,36 @@ impl Ring {
         let bytes = buffer.as_bytes();
         let len = u32::try_from(bytes.len()).expect("a write is smaller than 4 GiB");
         let entry = opcode::Write::new(Fd(file.as_raw_fd()), bytes.as_ptr(), len).offset(position).build();
-        self.queue(entry, Some((file, buffer)))
+        self.queue(entry, Some(Resources::Buffer(file, buffer)))
     }
 
-    fn queue(
+    /// Queues a write with the flags of pwritev2(2), unless the ring cannot take it.
+    pub(super) fn write_vectored(
         &mut self,
-        entry: squeue::Entry,
-        resources: Option<(Rc<DmaFile>, Rc<DmaBuffer>)>,
-    ) -> OperationId {
+        write: Rc<dyn VectoredWrite>,
+        position: u64,
+        flags: i32,
+    ) -> Option<OperationId> {
+        let vector =
+            |part: &[u8]| libc::iovec { iov_base: part.as_ptr().cast_mut().cast(), iov_len: part.len() };
+        let vectors: Vec<_> = write.parts().into_iter().map(vector).collect();
+        if !self.has_lock || vectors.len() > libc::UIO_MAXIOV as usize {
+            return None;
+        }
+        let fd = Fd(write.descriptor()?.as_raw_fd());
+        let entry =
+            opcode::Writev::new(fd, vectors.as_ptr(), vectors.len() as u32).offset(position).rw_flags(flags);
+        Some(self.queue(entry.build(), Some(Resources::Vectored(write, vectors))))
+    }
+
+    /// Keeps a locked file open until all operations have ended, also if the process is killed.
+    pub(super) fn hold(&mut self, lock: &File) -> io::Result<()> {
+        self.uring.as_ref().expect("the ring is open").submitter().register_files(&[lock.as_raw_fd()])?;
+        self.has_lock = true;
+        Ok(())
+    }
+
+    fn queue(&mut self, entry: squeue::Entry, resources: Option<Resources>) -> OperationId {
         self.last_id += 1;
         self.operations.insert(self.last_id, Operation { state: State::Pending(None), resources });
         self.unsubmitted.push_back(entry.user_data(self.last_id));

@@ -1,6 +1,7 @@
 //! The executors here have a preemption timer that never fires, so what the driver misses is missed for good.
 
 use super::*;
+use crate::host::write_lock;
 use crate::runtime::blocking::{Lane, blocking_in, finish};
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::oneshot;
@@ -11,8 +12,9 @@ use crate::transport::tests::pair;
 use futures_lite::future::{poll_once, yield_now};
 use glommio::LocalExecutorBuilder;
 use glommio::io::OpenOptions;
-use ringlog_tests::broker::{PATIENCE, folder};
+use ringlog_tests::broker::{PATIENCE, eventually, folder};
 use std::io::{Read, Write};
+use std::os::fd::{AsFd, BorrowedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::mpsc;
 
@@ -205,4 +207,36 @@ fn an_abandoned_write_keeps_its_buffer_and_completes() {
         let error = io::Error::from(write_at(read_only, filled(3), 0).await.unwrap_err());
         assert_eq!(error.raw_os_error(), Some(libc::EBADF));
     });
+}
+
+#[test]
+fn a_ring_takes_vectored_writes_only_while_it_holds_the_write_lock() {
+    struct TwoParts(std::fs::File);
+    impl VectoredWrite for TwoParts {
+        fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+            Some(self.0.as_fd())
+        }
+        fn parts(&self) -> Vec<&[u8]> {
+            vec![b"ab", b"c"]
+        }
+    }
+    let directory = folder();
+    let [topics, path] = ["topics", "a"].map(|name| directory.path().join(name));
+    std::fs::create_dir(&topics).unwrap();
+    let is_locked = || std::fs::File::open(&topics).unwrap().try_lock().is_err();
+    let write = Rc::new(TwoParts(std::fs::File::create(&path).unwrap()));
+    let (mut ring, _eventfd) = Ring::new().unwrap();
+    assert!(ring.write_vectored(write.clone(), 1, libc::RWF_DSYNC).is_none());
+    ring.hold(&write_lock::share(directory.path()).unwrap()).unwrap();
+    assert!(is_locked(), "the ring has the only reference");
+    let id = ring.write_vectored(write, 1, libc::RWF_DSYNC).unwrap();
+    eventually("the write completes", || {
+        ring.submit(None);
+        ring.collect(&mut Vec::new());
+        ring.poll_result(id, Waker::noop()).map(Result::unwrap).is_ready()
+    });
+    assert_eq!(std::fs::read(&path).unwrap(), b"\0abc");
+    // As when the process is killed.
+    drop(ring);
+    eventually("the kernel releases the lock", || !is_locked());
 }

@@ -3,7 +3,7 @@
 //! The kernel cancels a request before it begins if it cannot start a worker thread for it, for example at a task limit
 //! or while a signal is pending. It may also write only a part. Neither is a failed disk, so the commit is written again
 //! from its buffer. That write is a plain system call on a worker thread: it needs no kernel thread, it continues after a
-//! short write, and its error is the disk's own. Segments and the metadata log are always written that way.
+//! short write, and its error is the disk's own. Background writes and the metadata log always work that way.
 
 use crate::runtime::blocking::{Lane, blocking_in};
 use crate::runtime::file::{FileError, is_cancelled};

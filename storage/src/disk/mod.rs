@@ -14,6 +14,7 @@ mod real;
 
 use crate::mutant::Mutant;
 use std::io;
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 
 pub(crate) use parallel::in_parallel;
@@ -82,6 +83,20 @@ pub trait File: Send + Sync {
             position += part.len() as u64;
         }
         Ok(())
+    }
+    /// Writes `parts` durably, as with `O_DSYNC`. Earlier writes to the file may stay volatile.
+    ///
+    /// # Errors
+    /// As for [`File::write_at`] and [`File::sync`].
+    #[doc(hidden)]
+    fn write_synced_at(&self, position: u64, parts: &[&[u8]]) -> io::Result<()> {
+        self.write_parts_at(position, parts)?;
+        self.sync()
+    }
+    /// The descriptor, if writes may bypass this value. It stays open for as long as the value lives.
+    #[doc(hidden)]
+    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        None
     }
     /// Reserves blocks from `from` to `to` without changing the file's length.
     ///

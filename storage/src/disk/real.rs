@@ -5,7 +5,7 @@ use super::{BLOCK, Disk, Entry, File, Open, Shared};
 use crate::layout;
 use std::fs::{self, OpenOptions};
 use std::io::{self, IoSlice};
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -131,6 +131,10 @@ impl File for RealFile {
             }
         }
         Ok(())
+    }
+
+    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        Some(self.file.as_fd())
     }
 
     fn allocate(&self, from: u64, to: u64) -> io::Result<()> {

@@ -5,7 +5,7 @@ use hashbrown::HashMap;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Handles of files being written, so that a job need not open its file each time. Used on helper threads only.
+/// Handles of files being written, so that a job need not open its file each time.
 pub struct Files {
     open: Mutex<Handles>,
     limit: usize,
@@ -15,6 +15,15 @@ pub struct Files {
 struct Handles {
     by_path: HashMap<String, (Arc<dyn File>, u64), foldhash::fast::RandomState>,
     clock: u64,
+}
+
+impl Handles {
+    fn touch(&mut self, path: &str) -> Option<Arc<dyn File>> {
+        self.clock += 1;
+        let (file, used) = self.by_path.get_mut(path)?;
+        *used = self.clock;
+        Some(Arc::clone(file))
+    }
 }
 
 impl Files {
@@ -29,15 +38,18 @@ impl Files {
         self.open.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// The file, if it is open and no other thread holds the cache.
+    pub(super) fn try_get(&self, path: &str) -> Option<Arc<dyn File>> {
+        self.open.try_lock().ok()?.touch(path)
+    }
+
     /// The file, opened for direct writes if it is not open yet.
     pub(crate) fn get(&self, disk: &dyn Disk, path: &str) -> io::Result<Arc<dyn File>> {
         let mut handles = self.handles();
-        handles.clock += 1;
-        let clock = handles.clock;
-        if let Some((file, used)) = handles.by_path.get_mut(path) {
-            *used = clock;
-            return Ok(Arc::clone(file));
+        if let Some(file) = handles.touch(path) {
+            return Ok(file);
         }
+        let clock = handles.clock;
         drop(handles);
         let file = disk.open(path, Open::Direct)?;
         // Closed when the lock is given back.

@@ -1,0 +1,73 @@
+//! Direct writes. They go through the shard's ring, so that the runs of one turn share a system call and a cache flush.
+
+use super::resubmit::is_written;
+use crate::clock::monotonic_ns;
+use crate::runtime::blocking::{Lane, blocking_in};
+use crate::runtime::perturb::{Step, pause};
+use crate::runtime::reactor::{self, VectoredWrite};
+use crate::shard::Shard;
+use ringlog_machine::metadata::features::LEVEL_9;
+use ringlog_storage::chunk::ChunkSlice;
+use ringlog_storage::disk::{File, is_full};
+use ringlog_storage::job::{self, Job, JobId, Output};
+use std::io;
+use std::os::fd::BorrowedFd;
+use std::rc::Rc;
+use std::sync::Arc;
+
+struct Run {
+    file: Arc<dyn File>,
+    parts: Vec<ChunkSlice>,
+}
+
+impl VectoredWrite for Run {
+    fn descriptor(&self) -> Option<BorrowedFd<'_>> {
+        self.file.descriptor()
+    }
+
+    fn parts(&self) -> Vec<&[u8]> {
+        self.parts.iter().map(ChunkSlice::as_bytes).collect()
+    }
+}
+
+pub(super) async fn write(shard: Rc<Shard>, id: JobId, job: Job) {
+    pause(Step::Job).await;
+    let (device, began_ns) = (&shard.shared.data_dir.device, monotonic_ns());
+    device.begin_foreground(shard.id);
+    shard.counters().direct_write_bytes.set_total(shard.store().direct_bytes());
+    shard.storage.jobs_in_flight.update(|count| count + 1);
+    let result = submit(&shard, job).await;
+    shard.storage.jobs_in_flight.update(|count| count - 1);
+    pause(Step::Job).await;
+    let output = match result {
+        Ok(output) => output,
+        Err(error) => return shard.shared.fatal(&format!("direct write failed: {error}")),
+    };
+    let now = shard.timing.read_time();
+    shard.input().replicas.on_job(now, id, output);
+    device.end_foreground(shard.id, began_ns, now.monotonic_ns);
+    shard.storage.progress_ms.set(now.ms());
+    // Until the released commit is submitted, the WAL looks as if it had no room for it.
+    shard.pump();
+    shard.storage.held_commits.take().iter().for_each(|commit| commit.set());
+}
+
+/// A worker thread takes over if the segment is not open, or if the ring's write was cancelled or short.
+async fn submit(shard: &Shard, job: Job) -> io::Result<Output> {
+    let data_dir = &shard.shared.data_dir;
+    // Release 0.2.0 does not wait for the write lock, so the ring is used only once a rollback is ruled out.
+    if shard.replicas().image().metadata_level() >= LEVEL_9
+        && let Some(write) = job.as_direct_write(&data_dir.files)
+    {
+        let run = Rc::new(Run { file: Arc::clone(&write.file), parts: write.parts.to_vec() });
+        let result = reactor::write_vectored(run, write.position, write.flags()).await;
+        // The worker can free space by emptying the trash.
+        let result = result.or_else(|error| if is_full(&error) { Ok(0) } else { Err(error.into()) });
+        let named = |error| io::Error::other(format!("{} at byte {}: {error}", write.path, write.position));
+        if is_written(result, write.parts.iter().map(ChunkSlice::len).sum()).map_err(named)? {
+            return Ok(Output::Done);
+        }
+    }
+    let (disk, files) = (data_dir.disk.clone(), data_dir.files.clone());
+    blocking_in(Lane::Direct, move || job::run(&*disk, &files, job)).await
+}
