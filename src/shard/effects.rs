@@ -34,6 +34,10 @@ impl Driver {
         self.machine.borrow_mut()
     }
 
+    fn set_gathering(&self, is_gathering: bool) {
+        self.machine.borrow_mut().replicas.store_mut().set_gathering(is_gathering);
+    }
+
     fn poll(&self, now: Time) -> Option<ShardEffect<ShardHost>> {
         self.machine.borrow_mut().poll(now)
     }
@@ -53,12 +57,14 @@ pub(super) async fn run(shard: Rc<Shard>) {
     }
 }
 
-/// Carries out all effects now, but leaves the commit to the end of the turn if it can wait.
+/// Carries out all effects now, but leaves the commit and direct writes to the end of the turn if they can wait.
 pub(super) fn flush(shard: &Rc<Shard>) {
     let is_urgent = || shard.store().wal().is_stalled() || task::need_preempt();
     while is_urgent() && submit_commit(shard) {}
+    shard.driver.set_gathering(!task::need_preempt());
     drain(shard, shard.timing.time());
-    if shard.store().wal().has_due() {
+    shard.driver.set_gathering(false);
+    if shard.store().wal().has_due() || shard.store().wal().is_held() {
         shard.driver.has_input.set();
     }
 }

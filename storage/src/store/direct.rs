@@ -45,6 +45,8 @@ pub(super) struct DirectWrites {
     waiting: VecDeque<Run>,
     /// Runs that begin at or before this frame start as soon as they can.
     due_lsn: Lsn,
+    /// More appends may follow at once, so small runs are not due yet.
+    pub is_gathering: bool,
     /// The first frame of each write in progress.
     in_progress: Vec<Lsn>,
     /// A run is due, and its segment is being written in the background.
@@ -64,6 +66,7 @@ impl DirectWrites {
             run_bytes: DIRECT_RUN_BYTES,
             waiting: VecDeque::new(),
             due_lsn: 0,
+            is_gathering: false,
             in_progress: Vec::new(),
             waits_for_flush: false,
             shares: 0,
@@ -142,7 +145,7 @@ impl DirectWrites {
 
     /// Starts the writes of the runs that are due.
     pub fn plan<B: CommitBuffer>(&mut self, logs: &mut Logs, wal: &mut WalWriter<B>, jobs: &mut Jobs) {
-        if self.in_progress.is_empty() {
+        if self.in_progress.is_empty() && !self.is_gathering {
             self.due_lsn = wal.next_lsn() - 1;
         }
         let mut at = 0;

@@ -397,6 +397,12 @@ impl<B: CommitBuffer> Store<B> {
         self.volume.direct.enable(run_bytes);
     }
 
+    /// While this is set, runs grow instead of starting on an idle disk. Ask for jobs again after clearing it.
+    #[doc(hidden)]
+    pub fn set_gathering(&mut self, is_gathering: bool) {
+        self.volume.direct.is_gathering = is_gathering;
+    }
+
     /// Bytes of all direct writes so far.
     #[doc(hidden)]
     #[must_use]
