@@ -24,6 +24,8 @@ use std::collections::VecDeque;
 /// The size from which a run is cheaper to write directly, with a sync of its own, than to write twice.
 #[doc(hidden)]
 pub const DIRECT_RUN_BYTES: u64 = 128 << 10;
+/// A run this many times as large gains little by growing, and starts beside those in progress.
+const LARGE_RUN_FACTOR: u64 = 8;
 /// Direct writes in progress at once.
 const DIRECT_WRITES_MAX: usize = 8;
 /// A checkpoint is due after this many times as many direct bytes as logged bytes.
@@ -138,7 +140,7 @@ impl DirectWrites {
 
     /// Frame `lsn` is a direct batch at the end of the log's active segment.
     pub fn on_appended(&mut self, log: &PartitionLog, lsn: Lsn) {
-        if log.active.direct_run_bytes() >= 2 * self.run_bytes {
+        if log.active.direct_run_bytes() >= LARGE_RUN_FACTOR * self.run_bytes {
             self.due_lsn = lsn;
         }
     }
