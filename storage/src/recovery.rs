@@ -278,10 +278,11 @@ fn sync_log(disk: &dyn Disk, log: &ShardLog) -> io::Result<()> {
     for ((path, _), _) in log.files.iter().zip(&log.needed_bytes).filter(|(_, needed)| **needed > 0) {
         disk.open(path, Open::ReadDirect)?.sync()?;
     }
-    Ok(())
+    log.references.sync_segments(disk)
 }
 
-/// Replays one shard's log over its checkpoints and adds its partitions. Returns the last LSN of the log.
+/// Replays one shard's log over its checkpoints and adds its partitions. Returns the last LSN of its commits, which
+/// includes the frames that were discarded after a torn batch.
 fn drain_shard(
     disk: &dyn Disk,
     log: ShardLog,
@@ -313,7 +314,7 @@ fn drain_shard(
         let twice = partitions.insert(state.key, state);
         assert!(twice.is_none(), "a partition belongs to one shard");
     }
-    Ok(end)
+    Ok(verdict.end)
 }
 
 /// Calls `each` for every frame of these commits, in order.

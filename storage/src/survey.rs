@@ -161,6 +161,7 @@ pub fn survey(disk: &dyn Disk, generation: u64, shard: u32) -> Result<Survey, Er
         }
     };
     let end = log.check_references(disk, &replay, &checkpoints)?;
+    survey.torn += replay.iter().filter(|commit| commit.info.last_lsn() > end).count();
     for commit in &replay {
         for (lsn, key, frame) in log.frames(commit) {
             if lsn <= checkpoints.applied(&key) || lsn > end {

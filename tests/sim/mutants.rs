@@ -67,6 +67,7 @@ mod direct {
     bugs! {
         not_synced: DirectWriteNotSynced, ", asked for Facts", from 13;
         commit_first: CommitBeforeDirectWrite, ", asked for Facts", from 90;
+        unchecked: DirectBatchesUnchecked, "reading", from 0;
         beside_a_background_write: DirectBesideBackgroundWrite, "reading", from 216;
         background_write_beside_it: BackgroundBesideDirectWrite, ", asked for Facts", from 256;
         before_the_block_image: DirectBeforeImage, "other bytes at offset", from 422;

@@ -303,7 +303,7 @@ impl Shard {
         if name == "keep spare file" && rng.percent(70) {
             job.removes().0.iter().for_each(|path| self.segments.forget(path));
         }
-        // A direct write precedes its commit.
+        // A direct write does not wait for its commit.
         let is_direct = job.is_direct_write();
         let durable = if is_direct { Lsn::MAX } else { self.durable };
         let checkpoints = || self.disk.files("checkpoint").len();

@@ -293,6 +293,10 @@ impl World {
             store.set_bulk_sync(self.style.bulk_sync_files_min);
             store.backlog_cache_mut().set_limit(self.rng.pick(&[0, 0, 100 << 10, 1 << 20]));
             self.style.direct_run_bytes.inspect(|bytes| store.enable_direct_writes(*bytes));
+            // Every fourth generation is written as release 0.2.0 would.
+            if store.wal().generation() % 4 != 2 {
+                store.allow_overlap();
+            }
             self.shards.push(Shard::new(store, &self.disk, &mut self.rng));
         }
         self.now_ms = 0;

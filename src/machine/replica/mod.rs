@@ -173,9 +173,13 @@ impl<H: Host> ReplicaManager<H> {
         self.logs.store.next_commit()
     }
 
-    /// A commit is durable.
+    /// A commit is written.
     pub fn on_commit(&mut self, now: Time, commit: u64) {
         self.logs.store.commit_written(commit);
+        self.on_wal_progress(now);
+    }
+
+    fn on_wal_progress(&mut self, now: Time) {
         self.process_store_events(now);
         self.logs.replication.resume_copies(&mut self.logs.store, now.wall_ms, &mut self.logs.actions);
         self.complete_wal_waits(now);
@@ -183,8 +187,13 @@ impl<H: Host> ReplicaManager<H> {
 
     /// An [`Effect::Job`] is done.
     pub fn on_job(&mut self, now: Time, id: JobId, output: Output) {
+        let durable = self.logs.store.wal().durable();
         self.logs.store.job_done(id, output);
-        self.process_store_events(now);
+        if self.logs.store.wal().durable() > durable {
+            self.on_wal_progress(now);
+        } else {
+            self.process_store_events(now);
+        }
     }
 
     /// An [`Effect::Clean`] is done.

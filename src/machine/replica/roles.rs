@@ -7,6 +7,7 @@ use super::{
     logs,
 };
 use crate::error::ErrorCode;
+use crate::metadata::features::LEVEL_9;
 use crate::metadata::{Delta, Image, PartitionDelta, Topic};
 use crate::partition::{Lane, Leader, Role};
 use crate::transaction::TRANSACTION_TOPIC;
@@ -18,6 +19,9 @@ use std::sync::Arc;
 impl<H: Host> ReplicaManager<H> {
     /// Applies a newer image, and returns how it differs from the previous one.
     pub fn apply_image(&mut self, now: Time, image: &Arc<Image>) -> Delta {
+        if image.metadata_level() >= LEVEL_9 {
+            self.logs.store.allow_overlap();
+        }
         let before = self.metadata.replace_image(image);
         let delta = Delta::between(&before, image);
         let config_changed =

@@ -47,6 +47,8 @@ pub(super) async fn write(shard: Rc<Shard>, id: JobId, job: Job) {
     shard.input().replicas.on_job(now, id, output);
     device.end_foreground(shard.id, began_ns, now.monotonic_ns);
     shard.storage.progress_ms.set(now.ms());
+    shard.timing.commits_end(shard.store().wal().durable());
+    shard.timing.heard_from(shard.shared.node_id);
     // Until the released commit is submitted, the WAL looks as if it had no room for it.
     shard.pump();
     shard.storage.held_commits.take().iter().for_each(|commit| commit.set());

@@ -11,10 +11,9 @@
 //! | not whole otherwise | at or below the durable LSN | **damage**: acknowledged data are gone |
 //! | not whole otherwise | above it | **torn tail**: the log ends before the frame |
 //!
-//! That table is for reference frames. A [direct](Frame::Direct) batch was synced before its commit was written, so it is trusted like
-//! any other part of a segment, with one exception. The commit of a killed process can reach the disk after an interrupted
-//! recovery has ended the log before it and padded the batch's first block. So a direct batch above the durable LSN is read,
-//! and ends the log if it differs.
+//! That table is for reference frames. A [direct](Frame::Direct) batch at or below the durable LSN is trusted like any other
+//! part of a segment. One above it may have been written beside its commit, so it is read, and ends the log if it differs. A
+//! batch that a later frame removes is not read: that frame was written only after the batch was durable.
 
 use super::Error;
 use crate::PartitionKey;
@@ -22,6 +21,7 @@ use crate::batch::{BatchInfo, crc_is_right, peek};
 use crate::chunk::AlignedBuffer;
 use crate::disk::{Disk, Open, block_ceil, block_floor, is_damage};
 use crate::layout;
+use crate::wal::mutant::{self, Mutant};
 use crate::wal::{Frame, Lsn};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,6 +45,7 @@ enum What {
         segment: i64,
         position: u64,
         info: BatchInfo,
+        header: Vec<u8>,
         last_block: Vec<u8>,
     },
     /// Records from here on are gone.
@@ -71,9 +72,13 @@ impl References {
     pub fn note(&mut self, lsn: Lsn, key: PartitionKey, frame: &Frame<'_>) {
         let info = |header| peek(header).expect("a commit with a right checksum holds whole headers");
         let what = match *frame {
-            Frame::Direct { segment, position, header, last_block } if lsn > self.durable => {
-                What::Direct { segment, position, info: info(header), last_block: last_block.to_vec() }
-            }
+            Frame::Direct { segment, position, header, last_block } if lsn > self.durable => What::Direct {
+                segment,
+                position,
+                info: info(header),
+                header: header.to_vec(),
+                last_block: last_block.to_vec(),
+            },
             Frame::Reference { segment, position, crc, header } => {
                 What::Reference { segment, position, crc, info: info(header) }
             }
@@ -98,6 +103,22 @@ impl References {
                 Some((lsn, _)) => end = lsn - 1,
             }
         }
+    }
+
+    /// Syncs the segments of the direct batches that were checked. A killed process can leave them readable but volatile, and a
+    /// power loss must not shorten the log after its replay has begun.
+    pub(super) fn sync_segments(&self, disk: &dyn Disk) -> io::Result<()> {
+        let path = |mark: &Mark| match mark.what {
+            What::Direct { segment, .. } => Some(layout::segment_file(&mark.key, segment)),
+            _ => None,
+        };
+        for path in self.marks.iter().filter_map(path).collect::<BTreeSet<_>>() {
+            match disk.open(&path, Open::ReadDirect) {
+                Err(error) if is_damage(&error) => {}
+                file => file?.sync()?,
+            }
+        }
+        Ok(())
     }
 
     /// The batch that a frame appends. For a reference it is read from the segment, or is zeros if it is removed later.
@@ -139,11 +160,11 @@ impl References {
                 }
                 What::Reference { info, .. } | What::Direct { info, .. }
                     if cut.get(key).is_some_and(|at| info.last_offset() >= *at) => {}
-                What::Direct { segment, position, info, last_block } => {
+                What::Direct { segment, position, info, header, last_block } => {
                     let path = layout::segment_file(key, *segment);
                     // An interrupted recovery may have recreated a part of a segment that retention had removed.
                     let is_below = starts.get(key).is_some_and(|start| info.last_offset() < *start);
-                    if !is_below && !is_intact(disk, &path, *position, info, last_block)? {
+                    if !is_below && !is_intact(disk, &path, *position, info, [header, last_block])? {
                         first = Some((*lsn, damaged(path, *position, info)));
                     }
                 }
@@ -171,14 +192,17 @@ fn is_intact(
     path: &str,
     position: u64,
     info: &BatchInfo,
-    last_block: &[u8],
+    [header, last_block]: [&[u8]; 2],
 ) -> io::Result<bool> {
+    if mutant::on(Mutant::DirectBatchesUnchecked) {
+        return Ok(true);
+    }
     let mut batch = match read(disk, path, position, info.size - last_block.len()) {
         Err(e) if is_damage(&e) => return Ok(true),
         read => read?,
     };
     batch.extend_from_slice(last_block);
-    Ok(batch.len() == info.size && peek(&batch).is_ok_and(|found| found == *info) && crc_is_right(&batch))
+    Ok(batch.len() == info.size && batch.starts_with(header) && crc_is_right(&batch))
 }
 
 fn damaged(path: String, position: u64, info: &BatchInfo) -> Error {

@@ -1,12 +1,14 @@
 //! Direct writes: when they start, and which commits wait for them.
 //!
-//! A *run* is the direct batches that one segment has waiting. A job writes and syncs it, and only then may the commit
-//! with its frames be written. So a valid commit proves that its direct batches are durable, and recovery need not read
-//! them. [`partition::direct`](crate::partition) decides which batches go direct.
+//! A *run* is the direct batches that one segment has waiting. A job writes it durably. The commit with its frames is written
+//! beside it, so that both share a cache flush, and counts as durable once both are done. Recovery therefore checks the batches
+//! that no later commit states as durable. [`partition::direct`](crate::partition) decides which batches go direct.
 //!
 //! ```text
-//! appended --due--> written and synced --> commit submitted --> durable
+//! appended --due--> run and commit submitted --both done--> durable
 //! ```
+//!
+//! Until overlap is allowed, a commit is submitted only after its runs are done, as release 0.2.0 expects.
 //!
 //! Runs are due as soon as no direct write is in progress, or one of them is large. Until then they grow.
 
@@ -42,6 +44,8 @@ struct Run {
 pub(super) struct DirectWrites {
     is_enabled: bool,
     is_wanted: bool,
+    /// Whether a commit may be written beside its runs.
+    pub may_overlap: bool,
     run_bytes: u64,
     /// In LSN order, one at most for each segment.
     waiting: VecDeque<Run>,
@@ -65,6 +69,7 @@ impl DirectWrites {
         DirectWrites {
             is_enabled: false,
             is_wanted: false,
+            may_overlap: false,
             run_bytes: DIRECT_RUN_BYTES,
             waiting: VecDeque::new(),
             due_lsn: 0,
@@ -90,6 +95,11 @@ impl DirectWrites {
         let waiting = self.waiting.front().map(|run| run.first_lsn);
         let in_progress = self.in_progress.iter().filter(|_| !mutant::on(Mutant::CommitBeforeDirectWrite));
         in_progress.copied().chain(waiting).min()
+    }
+
+    fn hold_commits<B: CommitBuffer>(&self, wal: &mut WalWriter<B>) {
+        let (unstarted, unsynced) = (self.waiting.front().map(|run| run.first_lsn), self.first_unsynced());
+        wal.hold_from(if self.may_overlap { unstarted } else { unsynced }, unsynced);
     }
 
     /// Whether direct writes are not enabled and would pay.
@@ -135,7 +145,7 @@ impl DirectWrites {
             wal.close_commit();
         }
         self.waiting.push_back(Run { first_lsn: wal.next_lsn(), partition, segment });
-        wal.hold_from(self.first_unsynced());
+        self.hold_commits(wal);
     }
 
     /// Frame `lsn` is a direct batch at the end of the log's active segment.
@@ -164,7 +174,7 @@ impl DirectWrites {
             self.waiting.remove(at);
             self.in_progress.push(first_lsn);
             self.bytes_total += parts.iter().map(|part| part.len() as u64).sum::<u64>();
-            wal.hold_from(self.first_unsynced());
+            self.hold_commits(wal);
             jobs.start(Work::WriteDirect { path, position, parts }, Out::Direct(first_lsn));
         }
         self.waits_for_flush = at > 0;
@@ -177,7 +187,8 @@ impl DirectWrites {
     /// The run that begins with this frame is synced.
     pub fn on_synced<B: CommitBuffer>(&mut self, first_lsn: Lsn, wal: &mut WalWriter<B>) {
         self.in_progress.retain(|lsn| *lsn != first_lsn);
-        wal.hold_from(self.first_unsynced());
+        self.hold_commits(wal);
+        wal.advance();
     }
 
     /// Whether a checkpoint is due for the direct writes since the last one. They need no room in the WAL, but the index of

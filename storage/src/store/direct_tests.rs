@@ -128,6 +128,73 @@ fn a_commit_waits_for_its_direct_write_but_earlier_frames_do_not() {
 }
 
 #[test]
+fn a_commit_beside_its_direct_write_counts_only_with_it() {
+    for (is_written, batches) in [(false, 2), (true, 4)] {
+        let directory = tempfile::tempdir().unwrap();
+        let disk = FaultyDisk::new(directory.path());
+        let (mut life, ix) = streaming(&disk);
+        life.store.allow_overlap();
+        assert!(life.append(ix, LARGE) && life.append(ix, 100));
+        let (id, job) = life.store.next_job().unwrap();
+        assert!(life.store.wal().has_due());
+        life.commit();
+        if is_written {
+            life.run(id, job);
+        }
+        assert_eq!((life.store.durable_offset(ix), recovered_batches(&disk)), (batches, batches));
+    }
+}
+
+#[test]
+fn a_torn_batch_is_reported_and_stays_discarded_after_an_interrupted_drain() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = FaultyDisk::new(directory.path());
+    let (mut life, ix) = streaming(&disk);
+    life.store.allow_overlap();
+    assert!(life.append(ix, LARGE));
+    let (_, job) = life.store.next_job().unwrap();
+    life.commit();
+    assert_eq!(survey(&disk, 1, 0).unwrap().torn, 1);
+    let paths = std::fs::read_dir(directory.path().join(layout::wal_dir(1, 0)))
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let wal: Vec<_> = paths.map(|path| (std::fs::read(&path).unwrap(), path)).collect();
+    crate::recovery::space::drain_shards(&disk, 0).unwrap();
+    wal.into_iter().for_each(|(bytes, path)| std::fs::write(path, bytes).unwrap());
+    // The replay's padding can happen to complete the batch.
+    run(&disk, &Files::new(1), job).unwrap();
+    assert_eq!(recovered_batches(&disk), 2);
+}
+
+#[test]
+fn a_new_log_start_is_written_only_after_earlier_direct_writes() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = FaultyDisk::new(directory.path());
+    let (mut life, ix) = streaming(&disk);
+    life.store.allow_overlap();
+    assert!(life.append(ix, LARGE));
+    let (id, job) = life.store.next_job().unwrap();
+    life.commit();
+    life.store.advance_start(ix, 1);
+    assert!(life.store.next_commit().is_none());
+    life.run(id, job);
+    assert!(life.store.next_commit().is_some());
+}
+
+#[test]
+fn the_batches_of_a_turn_share_a_direct_write() {
+    let directory = tempfile::tempdir().unwrap();
+    let disk = FaultyDisk::new(directory.path());
+    let (mut life, ix) = streaming(&disk);
+    let writes = [true, true, false].map(|is_gathering| {
+        life.store.set_gathering(is_gathering);
+        assert!(life.append(ix, LARGE));
+        std::iter::from_fn(|| life.store.next_job()).filter(|(_, job)| job.is_direct_write()).count()
+    });
+    assert_eq!(writes, [0, 0, 1]);
+}
+
+#[test]
 fn a_direct_write_that_finds_the_disk_full_is_fatal() {
     let directory = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(directory.path());

@@ -397,6 +397,12 @@ impl<B: CommitBuffer> Store<B> {
         self.volume.direct.enable(run_bytes);
     }
 
+    /// From now on, a commit may be written beside its direct writes. Release 0.2.0 must no longer recover this directory.
+    #[doc(hidden)]
+    pub fn allow_overlap(&mut self) {
+        self.volume.direct.may_overlap = true;
+    }
+
     /// While this is set, runs grow instead of starting on an idle disk. Ask for jobs again after clearing it.
     #[doc(hidden)]
     pub fn set_gathering(&mut self, is_gathering: bool) {

@@ -6,8 +6,10 @@
 pub enum Mutant {
     /// A direct write is not synced.
     DirectWriteNotSynced,
-    /// A commit does not wait for its direct writes.
+    /// A commit counts as durable without its direct writes.
     CommitBeforeDirectWrite,
+    /// Recovery trusts direct batches that no commit states as durable.
+    DirectBatchesUnchecked,
     /// A direct write starts while a background write to its segment is in progress.
     DirectBesideBackgroundWrite,
     /// A background write starts while its segment has direct batches that are not durable.

@@ -88,12 +88,23 @@ struct Filling<B> {
     frames: u32,
     /// Bytes of its direct batches.
     direct_bytes: u64,
+    /// It has a frame that may remove records, so it is never written beside an earlier direct write. Recovery could not
+    /// tell a torn batch from a removed one.
+    is_barrier: bool,
 }
 
 impl<B: CommitBuffer> Filling<B> {
     fn new(capacity: usize, first_lsn: Lsn) -> Filling<B> {
         let buffer = B::with_capacity(capacity);
-        Filling { buffer, capacity, len: COMMIT_HEAD, first_lsn, frames: 0, direct_bytes: 0 }
+        Filling {
+            buffer,
+            capacity,
+            len: COMMIT_HEAD,
+            first_lsn,
+            frames: 0,
+            direct_bytes: 0,
+            is_barrier: false,
+        }
     }
 }
 
@@ -120,8 +131,10 @@ pub struct WalWriter<B> {
     /// See [`SMALL_COMMITS_TO_SHRINK`].
     small_commits: u32,
     backlog: u64,
-    /// The first frame whose direct write is not done. Its commit and all later ones wait.
+    /// The commit with this frame and all later ones are not submitted yet.
     held_from: Option<Lsn>,
+    /// The first frame whose direct write is not done. Its commit is not durable, even if it is written.
+    unsynced_from: Option<Lsn>,
 }
 
 impl<B: CommitBuffer> WalWriter<B> {
@@ -144,6 +157,7 @@ impl<B: CommitBuffer> WalWriter<B> {
             small_commits: 0,
             backlog: 0,
             held_from: None,
+            unsynced_from: None,
         }
     }
 
@@ -206,19 +220,21 @@ impl<B: CommitBuffer> WalWriter<B> {
     fn may_submit(&self) -> bool {
         let next = self.closed.front().or(self.filling.as_ref());
         let is_held = |lsn| next.is_some_and(|commit| commit.first_lsn + Lsn::from(commit.frames) > lsn);
-        self.in_flight.len() < self.settings.commits_in_flight && !self.held_from.is_some_and(is_held)
+        let from =
+            if next.is_some_and(|commit| commit.is_barrier) { self.unsynced_from } else { self.held_from };
+        self.in_flight.len() < self.settings.commits_in_flight && !from.is_some_and(is_held)
     }
 
     /// Whether a commit waits for a direct write.
     #[doc(hidden)]
     #[must_use]
     pub fn is_held(&self) -> bool {
-        self.held_from.is_some()
+        self.unsynced_from.is_some()
     }
 
-    /// Holds back the commit with this frame, and all later ones.
-    pub(crate) fn hold_from(&mut self, lsn: Option<Lsn>) {
-        self.held_from = lsn;
+    /// Commits are not submitted from frame `held` on, and not durable from `unsynced` on.
+    pub(crate) fn hold_from(&mut self, held: Option<Lsn>, unsynced: Option<Lsn>) {
+        (self.held_from, self.unsynced_from) = (held, unsynced);
     }
 
     /// Makes the next frame begin a new commit.
@@ -252,6 +268,13 @@ impl<B: CommitBuffer> WalWriter<B> {
         assert_eq!(written, len, "a frame is as long as it said");
         filling.len += len;
         filling.frames += 1;
+        filling.is_barrier |= !matches!(
+            frame,
+            Frame::Append { .. }
+                | Frame::Direct { .. }
+                | Frame::BlockImage { .. }
+                | Frame::HighWatermark { .. }
+        );
         filling.direct_bytes += direct_bytes;
         self.backlog += len as u64 + direct_bytes;
         self.next_lsn += 1;
@@ -313,7 +336,14 @@ impl<B: CommitBuffer> WalWriter<B> {
         if mutant::on(Mutant::DurableOutOfOrder) {
             self.durable = flight.last_lsn.max(self.durable);
         }
-        while self.in_flight.front().is_some_and(|f| f.done) {
+        self.advance();
+        (self.durable > before).then_some(self.durable)
+    }
+
+    /// Moves the durable LSN past the commits that are written together with their direct batches.
+    pub(crate) fn advance(&mut self) {
+        let unsynced = self.unsynced_from.unwrap_or(Lsn::MAX);
+        while self.in_flight.front().is_some_and(|f| f.done && f.last_lsn < unsynced) {
             let flight = self.in_flight.pop_front().expect("looked at just above");
             if !mutant::on(Mutant::DurableOutOfOrder) {
                 assert!(flight.last_lsn >= self.durable, "commits are durable in LSN order");
@@ -321,7 +351,6 @@ impl<B: CommitBuffer> WalWriter<B> {
             self.durable = flight.last_lsn.max(self.durable);
             self.backlog -= flight.bytes;
         }
-        (self.durable > before).then_some(self.durable)
     }
 
     /// A file to prepare, or its next part, where there is none ready ahead of the current one. `use_id` is a

@@ -13,8 +13,13 @@ use crate::wal::writer::CommitBuffer;
 
 impl<B: CommitBuffer> Volume<B> {
     pub fn commit_written(&mut self, shard: &mut ShardState, commit: u64) {
-        let durable = self.wal.written(commit);
-        while let Some(p) = self.pending.pop_front_if(|p| durable.is_some_and(|durable| p.lsn <= durable)) {
+        self.wal.written(commit);
+        self.complete_appends(shard);
+    }
+
+    fn complete_appends(&mut self, shard: &mut ShardState) {
+        let durable = self.wal.durable();
+        while let Some(p) = self.pending.pop_front_if(|p| p.lsn <= durable) {
             if p.direct_bytes > 0 {
                 self.on_direct_batch_durable(shard, &p);
             }
@@ -47,7 +52,10 @@ impl<B: CommitBuffer> Volume<B> {
                 shard.memory.spares.made(chunks);
             }
             Out::Writes(writes) => self.on_writes_done(shard, writes, &output),
-            Out::Direct(first_lsn) => self.direct.on_synced(first_lsn, &mut self.wal),
+            Out::Direct(first_lsn) => {
+                self.direct.on_synced(first_lsn, &mut self.wal);
+                self.complete_appends(shard);
+            }
             Out::Allocate { partition: ix, base, to } => {
                 logs[ix].allocation_done(base, done.then_some(to));
                 self.flushes.resume(ix, &mut logs[ix]);

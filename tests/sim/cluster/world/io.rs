@@ -296,6 +296,7 @@ impl World {
         shard.disk.take_segment_writes();
         cuts.iter().for_each(|(dir, cuts)| shard.segments.cut(dir, *cuts));
         shard.machine.replicas.on_job(now, job_id, output);
+        shard.commits.end(shard.machine.replicas.store().wal().durable(), now.monotonic_ns);
     }
 
     /// Whether a job cannot read its log. That happens to one log at a time: a leader that cannot append hands its
