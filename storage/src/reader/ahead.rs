@@ -134,6 +134,8 @@ impl ReadAhead {
             (stream.offset, stream.depth) = (end_offset, depth);
             return Poll::Ready(Some((records, end_offset)));
         }
+        let ready_bytes: u64 = stream.ready.iter().map(|(records, _)| records.len() as u64).sum();
+        reading.read.start = Some(Place { offset, position: stream.end.position - ready_bytes });
         // A reader whose bounds have shrunk starts over, because its results were read in vain.
         let depth = if stream.ready.is_empty() { depth } else { 0 };
         reading.role = Role::Demand { depth, purges: self.purges };

@@ -256,3 +256,17 @@ fn a_sealed_segment_has_a_shallow_stream_until_it_is_mapped_again() {
     lab.plan.direct = false;
     assert_eq!((lab.read(12), lab.read_ahead(), lab.memory()), ((14, false), 0, 0));
 }
+
+#[test]
+fn a_sequential_reader_needs_no_index() {
+    let lab = Lab::new();
+    for (offset, ahead) in [(0, false), (2, true), (4, false)] {
+        let max_bytes = if offset == 4 { MAX_BYTES / 2 } else { MAX_BYTES };
+        let plan = ColdRead { unindexed: lab.plan.bytes, ..lab.plan.clone() };
+        let mut reading = Reading::planned(plan, offset, BATCHES, max_bytes);
+        assert!(matches!(lab.segments.take_ahead(&mut reading, Waker::noop()), Poll::Ready(None)));
+        assert_eq!(reading.read.start.map_or(0, |start| start.position), lab.position(offset));
+        assert!(lab.run(reading).unwrap().0.as_bytes().starts_with(&lab.batches[offset as usize]));
+        assert!(!ahead || lab.read_ahead() > 0);
+    }
+}

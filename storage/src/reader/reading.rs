@@ -167,7 +167,7 @@ impl Reading {
         segment: &Segment,
         piece_bytes: usize,
     ) -> io::Result<Option<(ColdRecords, i64)>> {
-        let from = *self.read.start.get_or_insert_with(|| segment.index.floor(self.offset));
+        let from = *self.read.start.get_or_insert_with(|| segment.floor(self.offset));
         let mut window = match self.window.take() {
             Some(window) => window,
             None => {

@@ -10,7 +10,7 @@ use crate::reader::{ColdRecords, Searcher};
 use std::borrow::Cow;
 use std::io;
 use std::ops::Range;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// Bytes of an unsealed segment that are read at once where headers are looked for.
 const SCAN_BYTES: u64 = 128 << 10;
@@ -22,10 +22,11 @@ const CACHED_SCAN_BYTES: u64 = 16 << 10;
 pub(super) struct Segment {
     path: String,
     pub file: Arc<dyn File>,
-    /// Of a sealed segment, all of it; of another one, what an earlier process wrote, once a read needs that: the store
-    /// knows the rest.
-    pub index: SegmentIndex,
-    /// How many bytes that is. The index knows less where something in them is no batch: it ends there.
+    /// Of a sealed segment, all of it. Of an open one, what its index file covers.
+    index: SegmentIndex,
+    /// The index of all that an earlier process wrote to an open segment, once a read needs it. The store knows the rest.
+    completed: OnceLock<SegmentIndex>,
+    /// The bytes that a complete index covers. It ends early at a corrupt batch.
     indexed: u64,
     is_sealed: bool,
     /// The mapping, unless the file is open for direct I/O.
@@ -42,13 +43,32 @@ impl Segment {
             path: read.location.log_path().to_owned(),
             file,
             index: SegmentIndex::new(read.base),
+            completed: OnceLock::new(),
             indexed: Segment::indexed_for(read),
             is_sealed: read.sealed,
             shared,
             buffers: buffers.clone(),
         };
-        segment.index = segment.scanned(segment.stored(disk, read));
+        let stored = segment.stored(disk, read);
+        segment.index = if read.sealed { segment.scanned(stored) } else { stored };
         Ok(segment)
+    }
+
+    /// A batch boundary shortly before `offset`. Only an offset beyond the index file makes it scan an open segment.
+    pub fn floor(&self, offset: i64) -> Place {
+        if offset <= self.index.end_offset() {
+            self.index.floor(offset)
+        } else {
+            self.complete_index().floor(offset)
+        }
+    }
+
+    fn complete_index(&self) -> &SegmentIndex {
+        if self.is_sealed {
+            &self.index
+        } else {
+            self.completed.get_or_init(|| self.scanned(self.index.clone()))
+        }
     }
 
     /// Whether this is what a read needs: the segment may have been sealed, or cut, since it was opened.
@@ -223,7 +243,7 @@ impl Segment {
 
     /// Continues a search with the records at `offsets`.
     pub fn search(&self, read: &ColdRead, offsets: &Range<i64>, searcher: &mut Searcher) -> io::Result<()> {
-        let mut at = read.start.unwrap_or_else(|| self.index.time_floor(searcher.timestamp()));
+        let mut at = read.start.unwrap_or_else(|| self.complete_index().time_floor(searcher.timestamp()));
         let mut scan = Scan::new(self);
         let batches = std::iter::from_fn(|| {
             let header = scan.at(at, read).transpose()?;
