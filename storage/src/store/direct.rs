@@ -29,7 +29,7 @@ pub const DIRECT_RUN_BYTES: u64 = 128 << 10;
 /// A run this many times as large gains little by growing, and starts beside those in progress.
 const LARGE_RUN_FACTOR: u64 = 8;
 /// Direct writes in progress at once.
-const DIRECT_WRITES_MAX: usize = 8;
+const DIRECT_WRITES_MAX: usize = 32;
 /// A checkpoint is due after this many times as many direct bytes as logged bytes.
 const CHECKPOINT_FACTOR: u64 = 4;
 
@@ -122,7 +122,10 @@ impl DirectWrites {
     /// Counts the next batch of a log, and returns whether it may go direct. The log then has a share of the preallocation.
     #[inline]
     pub fn admit(&mut self, log: &mut PartitionLog, size: u64) -> bool {
-        if size < DIRECT_BATCH_BYTES_MIN || !log.has_large_runs(size, self.run_bytes) {
+        // Overwriting beside the commit needs neither a metadata write nor a flush of its own, so smaller runs pay.
+        let is_cheap = self.may_overlap && log.active.reused_bytes > 0;
+        let run_bytes = if is_cheap { (3 * self.run_bytes).div_ceil(8) } else { self.run_bytes };
+        if size < DIRECT_BATCH_BYTES_MIN || !log.has_large_runs(size, run_bytes) {
             return false;
         }
         self.is_wanted = true;
