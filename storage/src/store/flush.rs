@@ -51,9 +51,10 @@ impl Flushes {
 
     pub fn enqueue(&mut self, ix: PartitionIx, log: &mut PartitionLog) {
         let is_queued = std::mem::replace(&mut log.queues.flush, true);
-        if log.next_to_reuse().is_some() {
-            // The rename is cheap, and direct writes wait for it.
-            self.due.retain(|queued| *queued != ix);
+        if delays_direct_writes(log) {
+            if is_queued && let Some(at) = self.due.iter().position(|queued| *queued == ix) {
+                self.due.remove(at);
+            }
             self.due.push_front(ix);
         } else if !is_queued {
             self.due.push_back(ix);
@@ -80,9 +81,9 @@ impl Flushes {
         assert!(!jobs.is_disk_full(), "writes pause while the disk is full");
         let lags = pressure.debt > Debt::NONE;
         while let Some(&next) = self.due.front() {
-            let reuses = logs.get(next).is_some_and(|log| log.next_to_reuse().is_some());
+            let is_awaited = logs.get(next).is_some_and(delays_direct_writes);
             let are_many = pressure.is_disk_idle && self.due.len() > FLUSHES_MAX;
-            let Some(most) = self.allowance(jobs, pressure, lags || are_many || reuses) else { break };
+            let Some(most) = self.allowance(jobs, pressure, lags || are_many || is_awaited) else { break };
             start_next(&mut self.due, logs, jobs, most, pressure.preallocation_max);
         }
         while !self.captured.is_empty() {
@@ -101,6 +102,12 @@ impl Flushes {
         let may_start = jobs.free_flush_slots() > reserved && (is_urgent || !jobs.is_writing());
         may_start.then_some(if is_urgent || pressure.is_disk_idle { WRITE_BYTES_MAX } else { self.job_bytes })
     }
+}
+
+/// Whether direct writes wait for the log's next jobs. Batches are logged meanwhile, and the first direct write has to
+/// carry all of them.
+fn delays_direct_writes(log: &PartitionLog) -> bool {
+    log.next_to_reuse().is_some() || log.active.direct.wanted_allocation.is_some()
 }
 
 /// Starts a queue's next job: a seal, an index, or writes of `most` bytes at most. Small
