@@ -12,8 +12,9 @@ use crate::server::{Layout, Server, TlsListener};
 use crate::timeline::timing;
 use crate::{Outcome, warm};
 
-/// The warm-up includes the first checkpoint, which creates the partitions' files. The measurement includes several.
-const PARTITIONS_SECONDS: f64 = 8.0;
+/// The warm-up includes the first checkpoint, which creates the partitions' files.
+const PARTITIONS_WARM_UP_SECONDS: f64 = 24.0;
+const PARTITIONS_SECONDS: f64 = 16.0;
 const TLS_PAIRS: usize = 5;
 const TLS_SECONDS: f64 = 2.0;
 /// Four TLS records, so that the call costs nothing beside the cipher even in an unoptimized build.
@@ -31,7 +32,7 @@ pub fn partitions(turn: &mut Turn) -> Outcome<()> {
         let report = Topic::new(&server, name).run(&format!(
             "produce --partitions {partitions} --connections 1 --partitions-per-request 4 --records-per-request 1 \
              --in-flight 64 {}",
-            timing(seconds, seconds)
+            timing(scale.timed(PARTITIONS_WARM_UP_SECONDS), seconds)
         ))?;
         turn.record_own(&format!("{name}_cpu_s_per_gb"), number(&report, "broker_cpu_s_per_gb")?);
         turn.record_own(&format!("{name}_mb_per_s"), number(&report, "mb_per_s")?);
