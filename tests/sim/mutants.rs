@@ -28,7 +28,7 @@ bugs! {
     no_use_id: SameUseId, "acknowledged WAL frames (LSN", from 128;
     acknowledged_out_of_order: DurableOutOfOrder, "acknowledged before durable";
     cut_below_the_durable_lsn: CutBelowDurable, "was taken for a torn tail", from 5;
-    recycled_early: RecycleEarly, "acknowledged WAL frames (LSN", from 50;
+    recycled_early: RecycleEarly, "acknowledged WAL frames (LSN", from 71;
     segment_before_wal: SegmentBeforeWal, "written before frame";
     reply_before_durable: AcknowledgeAtAppend, "acknowledged before durable";
     no_block_image: NoBlockImage, "writing starts on a block", from 2;
@@ -55,7 +55,7 @@ bugs! {
     high_watermark_not_lowered: WatermarkNotLowered, "what is said of the log", from 3;
     high_watermark_not_in_the_checkpoint: WatermarkNotInCheckpoint, ", asked for Facts", from 4;
     epoch_start_not_logged: UnloggedEpochStart, ", asked for Facts", from 8;
-    stale_index_after_a_truncation: StaleIndex, "a mapped file is never ", from 471;
+    stale_index_after_a_truncation: StaleIndex, "a mapped file is never ", from 1133;
     truncated_while_in_flight: TruncateUnsettled, "bytes that nobody appended";
 }
 
@@ -65,16 +65,16 @@ mod direct {
     use ringlog_storage::wal::mutant::{self, Mutant};
 
     bugs! {
-        not_synced: DirectWriteNotSynced, ", asked for Facts", from 13;
+        not_synced: DirectWriteNotSynced, ", asked for Facts", from 16;
         commit_first: CommitBeforeDirectWrite, ", asked for Facts", from 90;
-        unchecked: DirectBatchesUnchecked, "reading", from 0;
-        beside_a_background_write: DirectBesideBackgroundWrite, "reading", from 216;
+        unchecked: DirectBatchesUnchecked, "reading", from 50;
+        beside_a_background_write: DirectBesideBackgroundWrite, "reading", from 567;
         background_write_beside_it: BackgroundBesideDirectWrite, ", asked for Facts", from 256;
-        before_the_block_image: DirectBeforeImage, "other bytes at offset", from 422;
+        before_the_block_image: DirectBeforeImage, "other bytes at offset", from 606;
         after_a_truncation: DirectAfterTruncation, "other bytes at offset", from 345;
-        into_an_unsynced_file: DirectIntoUnsyncedFile, ", asked for Facts", from 319;
-        beyond_the_allocation: DirectBeyondAllocation, "a direct write needs no space", from 57;
+        into_an_unsynced_file: DirectIntoUnsyncedFile, ", asked for Facts", from 633;
+        beyond_the_allocation: DirectBeyondAllocation, "a direct write needs no space", from 75;
         replay_pads_early: ReplayPadsEarly, "reading", from 5;
-        no_room_in_the_wal: NoRoomForDirectFrames, "the WAL goes on", from 600;
+        no_room_in_the_wal: NoRoomForDirectFrames, "the WAL goes on", from 728;
     }
 }
