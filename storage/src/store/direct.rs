@@ -15,6 +15,7 @@
 use super::PartitionIx;
 use super::jobs::{Jobs, Out};
 use super::logs::Logs;
+use crate::disk::block_ceil;
 use crate::job::Work;
 use crate::layout;
 use crate::partition::{DIRECT_BATCH_BYTES_MIN, PartitionLog};
@@ -151,9 +152,11 @@ impl DirectWrites {
         self.hold_commits(wal);
     }
 
-    /// Frame `lsn` is a direct batch at the end of the log's active segment.
-    pub fn on_appended(&mut self, log: &PartitionLog, lsn: Lsn) {
-        if log.active.direct_run_bytes() >= LARGE_RUN_FACTOR * self.run_bytes {
+    /// Frame `lsn` is a direct batch of `size` bytes at the end of the log's active segment.
+    pub fn on_appended(&mut self, log: &PartitionLog, lsn: Lsn, size: u64) {
+        // Only once for each run: while a large run waits, each of its batches would make all small runs due.
+        let large_bytes = LARGE_RUN_FACTOR * self.run_bytes;
+        if (large_bytes..large_bytes + block_ceil(size)).contains(&log.active.direct_run_bytes()) {
             self.due_lsn = lsn;
         }
     }

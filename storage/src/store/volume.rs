@@ -123,7 +123,7 @@ impl<B: CommitBuffer> Volume<B> {
             shard.events.push_back(Event::Durable(ix));
         }
         if is_direct {
-            self.direct.on_appended(log, appended.lsn);
+            self.direct.on_appended(log, appended.lsn, size);
         }
         if taken > 0 {
             shard.memory.charge(ix, log, taken);
