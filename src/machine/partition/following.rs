@@ -12,6 +12,9 @@ use ringlog_storage::wal::Lsn;
 use ringlog_storage::wal::writer::CommitBuffer;
 use std::collections::VecDeque;
 
+/// A smaller copy is not worth the preallocation for direct writes.
+const BACKLOG_BYTES_MIN: u64 = 16 << 20;
+
 /// How far the following of a partition has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Stage {
@@ -281,6 +284,9 @@ impl Replication {
             let is_copy = self.pacing.receives_copy(following, end);
             if is_copy && self.pacing.must_hold(ix, self.intake.copied_bytes) {
                 break;
+            }
+            if is_copy && following.lacks(end).saturating_mul(following.offset_bytes) >= BACKLOG_BYTES_MIN {
+                store.expect_backlog(ix);
             }
             let (next, begins) = (following.anew.unwrap_or(end), following.anew.is_some() || start == end);
             let batch = batch::stored(&records[appended..]).ok();

@@ -49,7 +49,7 @@ pub(crate) struct DirectLimits {
 #[derive(Default)]
 pub(crate) struct DirectLog {
     /// Moving average of the bytes that wait for a commit when a large batch is appended.
-    waiting_bytes: u64,
+    pub waiting_bytes: u64,
     /// Whether it has had large runs, and so has a share of the space for preallocation.
     pub has_share: bool,
     /// Batches are logged until a checkpoint covers this frame: after a truncation, or an allocation that found no space.

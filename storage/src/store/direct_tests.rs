@@ -108,6 +108,8 @@ fn medium_batches_go_direct_only_while_many_of_them_wait() {
     assert!(!is_last_direct(2, 3));
     assert!(!is_last_direct(12, 1), "the queue behind one slow commit");
     assert_eq!([is_last_direct(12, 8), is_last_direct(1, 120)], [true, false]);
+    life.store.expect_backlog(ix);
+    assert!([64 << 10; 2].map(|bytes| produce(&mut life, ix, bytes))[1]);
 }
 
 #[test]

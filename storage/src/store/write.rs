@@ -2,7 +2,7 @@
 
 #[cfg(doc)]
 use super::Event;
-use super::{Appended, LogSettings, PartitionIx, ReusePolicy, StartCause, Store};
+use super::{Appended, DIRECT_RUN_BYTES, LogSettings, PartitionIx, ReusePolicy, StartCause, Store};
 use crate::batch::{BatchInfo, Checked};
 use crate::partition::Target;
 use crate::prefetch;
@@ -54,6 +54,13 @@ impl<B: CommitBuffer> Store<B> {
     #[doc(hidden)]
     pub fn must_wait_for_format(&mut self, ix: PartitionIx, info: &BatchInfo) -> bool {
         (info.is_emptied() || (info.is_transactional() && !info.is_control())) && !self.request_format_8(ix)
+    }
+
+    /// The log gets a backlog, so its large batches go direct from the start.
+    #[doc(hidden)]
+    pub fn expect_backlog(&mut self, ix: PartitionIx) {
+        let direct = &mut self.log_mut(ix).direct;
+        direct.waiting_bytes = direct.waiting_bytes.max(2 * DIRECT_RUN_BYTES);
     }
 
     /// Whether the shard has so many logs that prefetching pays.
