@@ -24,6 +24,8 @@ use std::collections::BTreeMap;
 pub const DELTAS_MAX: u64 = 32;
 /// The longest time between two checkpoints while segments that compaction has replaced wait for one.
 const REPLACED_WAIT_MS: u64 = 2_000;
+/// A checkpoint of few partitions is cheap, and comes after this time for each.
+const REPLACED_WAIT_MS_PER_PARTITION: u64 = 100;
 /// Files synced by one job.
 const SYNC_FILES_MAX: usize = 32;
 
@@ -197,7 +199,7 @@ impl Cycle {
         let wait_ms_max = if is_large {
             RETRY_FULL_AFTER_MS
         } else if self.has_replaced {
-            REPLACED_WAIT_MS
+            REPLACED_WAIT_MS.min(REPLACED_WAIT_MS_PER_PARTITION * self.dirty().len() as u64)
         } else {
             u64::MAX
         };
