@@ -74,7 +74,7 @@ pub fn run(turn: &mut Turn, server: &mut Server) -> Outcome<()> {
         warm::fill_memory(server, &topic, partitions, scale)?;
     }
     let limit = scale.device_limit_mb_per_s;
-    let apply = || Throttle::apply(server.pids[0], &server.dir, limit * 1_000_000);
+    let apply = || Throttle::apply(server.pids[0], std::slice::from_ref(&server.dir), limit * 1_000_000);
     let throttle = match (row == LIMITED).then(apply).transpose() {
         Ok(throttle) => throttle,
         Err(error) => {

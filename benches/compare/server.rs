@@ -98,6 +98,8 @@ pub struct Server {
     pub shards: usize,
     /// Holds all its data.
     pub dir: PathBuf,
+    /// The data directories, if they are outside `dir`.
+    pub log_dirs: Vec<PathBuf>,
     /// From its latest start until it accepted clients.
     pub start_ms: f64,
     /// The topic that holds the backlog, once a step has written it.
@@ -128,8 +130,24 @@ impl Server {
         layout: Layout,
         tls: Option<TlsListener>,
     ) -> Outcome<Server> {
+        Server::start_any(setup, peer, layout, tls, Vec::new())
+    }
+
+    /// Starts one Ringlog broker on these data directories, without its balancer.
+    pub fn start_on(setup: &Setup, shards: usize, log_dirs: Vec<PathBuf>) -> Outcome<Server> {
+        Server::start_any(setup, Peer::Ringlog, Layout::Uncached { brokers: 1, shards }, None, log_dirs)
+    }
+
+    fn start_any(
+        setup: &Setup,
+        peer: Peer,
+        layout: Layout,
+        tls: Option<TlsListener>,
+        log_dirs: Vec<PathBuf>,
+    ) -> Outcome<Server> {
         let mut server = Server {
             peer,
+            log_dirs,
             bootstrap: String::new(),
             http: String::new(),
             all_http: Vec::new(),
@@ -320,7 +338,19 @@ impl Server {
         options: &str,
     ) -> Command {
         command.args(["start", "--log", "warn", "--listen", listen, "--set", RETENTION_CHECK]);
-        command.args(options.split(' ')).arg("--data-dir").arg(self.dir.join(format!("node{index}")));
+        command.args(options.split(' '));
+        let home = self.dir.join(format!("node{index}"));
+        if self.log_dirs.is_empty() {
+            command.arg("--data-dir").arg(home);
+        } else {
+            command.args([
+                "--set",
+                "ringlog.balance.mode=off",
+                "--set",
+                &format!("metadata.log.dir={}", home.display()),
+            ]);
+            command.args(self.log_dirs.iter().flat_map(|dir| [Path::new("--data-dir"), dir]));
+        }
         for setting in setup.args.set.iter().filter(|_| !self.peer.is_baseline()) {
             command.args(["--set", setting]);
         }
@@ -357,6 +387,11 @@ impl Server {
         }
         self.start_ms = seconds_since(began_ns) * 1e3;
         Ok(())
+    }
+
+    /// Whether the first broker has exited.
+    pub fn has_exited(&mut self) -> Outcome<bool> {
+        Ok(self.children[0].try_wait()?.is_some())
     }
 
     /// Sends SIGKILL to all brokers.

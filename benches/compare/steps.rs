@@ -5,8 +5,8 @@ use super::peers::Peer::{self, Bare, Baseline, BaselineCounted, Counted, Disk, K
 use super::run::Turn;
 use super::server::Server;
 use super::{
-    Outcome, background, backlog, clients, compaction, counts, loads, moves, partitions, security, shards,
-    steady, transactions,
+    Outcome, background, backlog, clients, compaction, counts, directories, loads, moves, partitions,
+    security, shards, steady, transactions,
 };
 use Action::{Own, Shared};
 
@@ -136,6 +136,14 @@ pub const MOVES: &[Step] = &[
     Step::new("plan", Own(moves::plan::measure)).every(&[Ringlog]),
     Step::new("rebalance", Own(moves::rebalance::measure)).every(&[Ringlog]),
     Step::new("idle-move", Shared(moves::idle::measure)).every(&[Ringlog, Kafka]),
+];
+
+/// The steps of `--directories`.
+pub const DIRECTORIES: &[Step] = &[
+    Step::new("one-shard", Own(|turn| directories::scaling(turn, 1))).every(&[Ringlog]),
+    Step::new("two-shards", Own(|turn| directories::scaling(turn, 2))).every(&[Ringlog]),
+    Step::new("move", Own(directories::moving)).every(&[Ringlog]),
+    Step::new("failure", Own(directories::failure)).every(&[Ringlog]),
 ];
 
 /// The steps of `--security`. Each runs its own rounds.

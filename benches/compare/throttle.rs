@@ -15,28 +15,30 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    /// Limits a child of this process. The error says why the host does not permit it, and names no path.
-    pub fn apply(pid: u32, data: &Path, bytes_per_s: u64) -> io::Result<Throttle> {
-        let device = whole_disk(data)?;
+    /// Limits a child of this process on each directory's device. The error says why the host does not permit it, and
+    /// names no path.
+    pub fn apply(pid: u32, dirs: &[PathBuf], bytes_per_s: u64) -> io::Result<Throttle> {
         let memberships = fs::read_to_string("/proc/self/cgroup")?;
         let path = |marker| memberships.lines().find_map(|line| Some(line.split_once(marker)?.1));
         let (home, parent, file, limit) = match (path(":blkio:"), path("0::")) {
             (Some(own), _) => {
                 let home = PathBuf::from(format!("/sys/fs/cgroup/blkio{own}"));
-                (home.clone(), home, "blkio.throttle.write_bps_device", format!("{device} {bytes_per_s}"))
+                (home.clone(), home, "blkio.throttle.write_bps_device", bytes_per_s.to_string())
             }
             // In v2 a cgroup with processes cannot give controllers to its children, so the new one is a sibling.
             (None, Some(own)) => {
                 let parent = own.rsplit_once('/').map_or("", |(parent, _)| parent);
                 let [home, parent] = [own, parent].map(|path| PathBuf::from(format!("/sys/fs/cgroup{path}")));
-                (home, parent, "io.max", format!("{device} wbps={bytes_per_s}"))
+                (home, parent, "io.max", format!("wbps={bytes_per_s}"))
             }
             (None, None) => return Err(io::Error::other("there is no I/O controller")),
         };
         let group = parent.join(format!("ringlog-bench-{pid}"));
         fs::create_dir(&group)?;
         let throttle = Throttle { group, home, pid };
-        fs::write(throttle.group.join(file), limit)?;
+        for dir in dirs {
+            fs::write(throttle.group.join(file), format!("{} {limit}", whole_disk(dir)?))?;
+        }
         fs::write(throttle.group.join("cgroup.procs"), pid.to_string())?;
         Ok(throttle)
     }
