@@ -10,6 +10,8 @@ pub mod client;
 pub mod cluster;
 #[path = "lib/confine.rs"]
 pub mod confine;
+#[path = "lib/directories.rs"]
+pub mod directories;
 #[path = "lib/files.rs"]
 pub mod files;
 #[path = "lib/fuzz/mod.rs"]

@@ -91,6 +91,13 @@ impl Start {
         Start { command, data: data.to_owned() }
     }
 
+    /// One more data directory.
+    #[must_use]
+    pub fn data_dir(mut self, data: &Path) -> Start {
+        self.command.arg("--data-dir").arg(data);
+        self
+    }
+
     /// More arguments.
     #[must_use]
     pub fn args(mut self, args: &[&str]) -> Start {

@@ -26,6 +26,8 @@ struct Node {
     // Ended before its folder goes: what a running broker writes meanwhile would stay on the disk.
     broker: Option<Broker>,
     folder: TempDir,
+    /// The data directories after the first.
+    extra_dirs: Vec<PathBuf>,
     binary: PathBuf,
     shards: usize,
     /// `None` for a rack of its own.
@@ -47,6 +49,7 @@ impl Node {
         Node {
             broker: None,
             folder,
+            extra_dirs: Vec::new(),
             binary,
             shards: SHARDS,
             rack: None,
@@ -61,6 +64,7 @@ impl Node {
         let (id, rack) = (id.to_string(), self.rack.clone().unwrap_or_else(|| rack(id)));
         let args = ["--node-id", &id, "--rack", &rack];
         let mut start = Start::with_binary(&self.binary, self.folder.path()).shards(self.shards).args(&args);
+        start = self.extra_dirs.iter().fold(start, |start, dir| start.data_dir(dir));
         // The balancer must work however full the host's disk is. Release 0.1.0 lacks the setting.
         if self.binary == binary() {
             start = start.set("ringlog.balance.disk.max.percent", 100);
@@ -88,6 +92,8 @@ pub fn rack(id: i32) -> String {
 pub struct Cluster {
     nodes: BTreeMap<i32, Node>,
     settings: Vec<String>,
+    /// Added data directories. They are deleted after the brokers have ended.
+    added_dirs: Vec<TempDir>,
 }
 
 impl Cluster {
@@ -132,7 +138,7 @@ impl Cluster {
         let settings: Vec<String> = settings.iter().map(|setting| (*setting).to_owned()).collect();
         let node = |shards: &usize| Node { shards: *shards, ..Node::new(folder()) };
         let nodes = (1..).zip(shards.iter().map(node));
-        let mut cluster = Cluster { nodes: nodes.collect(), settings };
+        let mut cluster = Cluster { nodes: nodes.collect(), settings, added_dirs: Vec::new() };
         let ids: Vec<i32> = cluster.nodes.keys().copied().collect();
         ids.iter().for_each(|id| cluster.lists(*id, &ids));
         cluster.start_again(&ids);
@@ -148,11 +154,61 @@ impl Cluster {
     ) -> Cluster {
         let nodes =
             places.into_iter().map(|(data, listen, peer)| Node::at(data, listen, peer.unwrap_or_default()));
-        let mut cluster = Cluster { nodes: (1..).zip(nodes).collect(), settings: Vec::new() };
+        let mut cluster =
+            Cluster { nodes: (1..).zip(nodes).collect(), settings: Vec::new(), added_dirs: Vec::new() };
         cluster.configure(settings);
         let ids: Vec<i32> = cluster.nodes.keys().copied().collect();
         ids.iter().for_each(|id| cluster.lists(*id, &ids));
         cluster
+    }
+
+    /// Voters with this many data directories each, which are not started yet.
+    #[must_use]
+    pub fn stopped_with_dirs(count: i32, dirs: usize, settings: &[&str]) -> Cluster {
+        let places = (0..count).map(|_| (folder(), free_address(), Some(free_address())));
+        let mut cluster = Cluster::stopped(places, settings);
+        for id in (1..dirs).flat_map(|_| 1..=count) {
+            cluster.add_data_dir(id);
+        }
+        cluster
+    }
+
+    /// Starts brokers with this many data directories each.
+    ///
+    /// # Panics
+    /// When one does not get ready.
+    #[must_use]
+    pub fn start_with_dirs(count: i32, dirs: usize, settings: &[&str]) -> Cluster {
+        let mut cluster = Cluster::stopped_with_dirs(count, dirs, settings);
+        cluster.start_again(&Vec::from_iter(1..=count));
+        cluster
+    }
+
+    /// Gives a broker one more empty data directory from its next start on, and returns its path.
+    ///
+    /// # Panics
+    /// When the broker is not in the cluster.
+    pub fn add_data_dir(&mut self, id: i32) -> PathBuf {
+        let dir = folder();
+        let path = dir.path().to_owned();
+        self.added_dirs.push(dir);
+        self.nodes.get_mut(&id).expect("it is in the cluster").extra_dirs.push(path.clone());
+        path
+    }
+
+    /// Sets the data directories that a broker has after its first one, from its next start on.
+    ///
+    /// # Panics
+    /// When the broker is not in the cluster.
+    pub fn use_extra_dirs(&mut self, id: i32, dirs: Vec<PathBuf>) {
+        self.nodes.get_mut(&id).expect("it is in the cluster").extra_dirs = dirs;
+    }
+
+    /// All data directories of a broker, in the order of its command line.
+    #[must_use]
+    pub fn data_dirs(&self, id: i32) -> Vec<PathBuf> {
+        let node = &self.nodes[&id];
+        std::iter::once(node.folder.path().to_owned()).chain(node.extra_dirs.iter().cloned()).collect()
     }
 
     /// Sets the binary that a broker runs from its next start on.
@@ -178,7 +234,8 @@ impl Cluster {
     #[must_use]
     pub fn over(folder: TempDir) -> Cluster {
         let node = Node::new(folder);
-        let mut cluster = Cluster { nodes: BTreeMap::from([(1, node)]), settings: Vec::new() };
+        let mut cluster =
+            Cluster { nodes: BTreeMap::from([(1, node)]), settings: Vec::new(), added_dirs: Vec::new() };
         cluster.names_nobody(1);
         cluster.start_again(&[1]);
         cluster
