@@ -2,6 +2,7 @@
 
 use crate::mount::Mount;
 use ringlog_tests::broker::{PATIENCE, eventually, get};
+use serde_json::Value;
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -18,11 +19,30 @@ pub struct Binary {
     pub mutant: Option<&'static str>,
 }
 
+impl Binary {
+    /// Runs `ringlog check`. It may find only what the broker never syncs: indexes, and the removal of its probe file.
+    pub fn check(&self, mounts: &[Mount]) -> Result<(), String> {
+        let output = Command::new(&self.path).args(["check", "--json"]).args(data_dir_args(mounts)).output();
+        let output = output.expect("the binary runs");
+        let failed = |_| format!("ringlog check fails: {}", String::from_utf8_lossy(&output.stderr));
+        let report: Value = serde_json::from_slice(&output.stdout).map_err(failed)?;
+        let dirs = report["directories"].as_array().expect("there are several directories");
+        let mut findings = dirs.iter().flat_map(|dir| dir["findings"].as_array().expect("a list"));
+        let damage = findings.find(|it| it["repair"] != "remove_index" && it["path"] != ".direct-io-probe");
+        damage.map_or(Ok(()), |finding| Err(format!("ringlog check finds {finding}")))
+    }
+}
+
+fn data_dir_args(mounts: &[Mount]) -> impl Iterator<Item = PathBuf> {
+    mounts.iter().flat_map(|mount| ["--data-dir".into(), mount.data_dir()])
+}
+
 /// A running broker. Dropping it kills it and prints its log, which libtest shows if the test fails.
 pub struct Broker<'a> {
     /// Empty until it is ready.
     pub address: String,
     http: String,
+    /// Its supervisor kills the broker if the test dies.
     mount: &'a Mount,
     child: Child,
     stdout: Receiver<String>,
@@ -31,14 +51,15 @@ pub struct Broker<'a> {
 }
 
 impl<'a> Broker<'a> {
-    pub fn spawn(binary: &Binary, mount: &'a Mount, shards: usize, settings: &[String]) -> Broker<'a> {
+    pub fn spawn(binary: &Binary, mounts: &'a [Mount], shards: usize, settings: &[String]) -> Broker<'a> {
         let mut command = Command::new(&binary.path);
-        command.arg("start").arg("--data-dir").arg(mount.data_dir());
+        command.arg("start").args(data_dir_args(mounts));
         command.args(["--listen", "127.0.0.1:0", "--http", "127.0.0.1:0", "--shards", &shards.to_string()]);
         command.args(settings.iter().flat_map(|setting| ["--set", setting]));
         command.envs(binary.mutant.map(|name| ("RINGLOG_MUTANT", name)));
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("the binary runs");
+        let mount = &mounts[0];
         mount.set_broker(Some(child.id()));
 
         let (sender, stdout) = mpsc::channel();

@@ -1,7 +1,7 @@
 //! A disk with a volatile write cache, in memory.
 //!
 //! A write is visible at once and durable after the next flush. A power cut keeps a random subset of the unflushed
-//! sectors, and fails all later I/O.
+//! sectors, and fails all later I/O. Several devices can share one power supply. Each has its own cache.
 
 use ringlog_tests::rng::Rng;
 use std::collections::BTreeMap;
@@ -19,7 +19,8 @@ const SECTOR: usize = 512;
 const CHUNK: usize = 64 << 10;
 static ZEROS: [u8; CHUNK] = [0; CHUNK];
 
-/// The contents of a disk, by chunk index. A missing chunk is all zeros. Clones share their chunks until they change.
+/// The contents of all devices, one after the other, by chunk index. A missing chunk is all zeros.
+/// Clones share their chunks until they change.
 #[derive(Clone)]
 pub struct Image(BTreeMap<usize, Arc<Vec<u8>>>);
 
@@ -28,11 +29,12 @@ impl Image {
         Image(BTreeMap::new())
     }
 
-    /// Writes a sparse file that can be mounted.
-    pub fn save(&self, path: &Path) -> io::Result<()> {
+    /// Writes one device as a sparse file that can be mounted.
+    pub fn save(&self, device: usize, path: &Path) -> io::Result<()> {
         let file = File::create(path)?;
         file.set_len(DISK_BYTES as u64)?;
-        self.0.iter().try_for_each(|(index, chunk)| file.write_all_at(chunk, (index * CHUNK) as u64))
+        let mut chunks = self.0.iter().filter(|(index, _)| *index * CHUNK / DISK_BYTES == device);
+        chunks.try_for_each(|(index, chunk)| file.write_all_at(chunk, (index * CHUNK % DISK_BYTES) as u64))
     }
 
     fn read(&self, offset: usize, length: usize) -> Vec<u8> {
@@ -99,9 +101,12 @@ pub struct Cut {
 #[derive(Debug, PartialEq, Eq)]
 pub struct PowerOff;
 
-/// A disk from power-on to its cut.
+/// A device from power-on to its cut. Triggers and cuts cover all devices of its power supply.
 #[derive(Clone)]
-pub struct Disk(Arc<Mutex<State>>);
+pub struct Disk {
+    state: Arc<Mutex<State>>,
+    device: usize,
+}
 
 struct State {
     durable: Image,
@@ -117,7 +122,7 @@ struct State {
 
 impl Disk {
     pub fn new(image: Image, survivors: Survivors, seed: u64) -> Disk {
-        Disk(Arc::new(Mutex::new(State {
+        let state = State {
             durable: image,
             unflushed: Vec::new(),
             flushes: 0,
@@ -125,14 +130,21 @@ impl Disk {
             survivors,
             rng: Rng::new(seed),
             cut: None,
-        })))
+        };
+        Disk { state: Arc::new(Mutex::new(state)), device: 0 }
+    }
+
+    /// A device on the same power supply.
+    pub fn device(&self, device: usize) -> Disk {
+        Disk { device, ..self.clone() }
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub fn read(&self, offset: usize, length: usize) -> Result<Vec<u8>, PowerOff> {
+        let offset = self.device * DISK_BYTES + offset;
         let state = self.state();
         state.power()?;
         let mut bytes = state.durable.read(offset, length);
@@ -148,7 +160,7 @@ impl Disk {
     pub fn write(&self, offset: usize, bytes: &[u8]) -> Result<(), PowerOff> {
         let mut state = self.state();
         state.power()?;
-        state.unflushed.push((offset, bytes.to_vec()));
+        state.unflushed.push((self.device * DISK_BYTES + offset, bytes.to_vec()));
         match &mut state.trigger {
             Some(Trigger::Write { skip: 0 }) => state.cut_power(),
             Some(Trigger::Write { skip }) => *skip -= 1,
@@ -159,7 +171,9 @@ impl Disk {
 
     pub fn flush(&self) -> Result<(), PowerOff> {
         let mut state = self.state();
-        let unflushed: usize = state.unflushed.iter().map(|(_, bytes)| bytes.len()).sum();
+        let is_own = |offset: usize| offset / DISK_BYTES == self.device;
+        let unflushed: usize =
+            state.unflushed.iter().filter(|(offset, _)| is_own(*offset)).map(|(_, bytes)| bytes.len()).sum();
         match &mut state.trigger {
             Some(Trigger::Flush { skip: 0, bytes }) if unflushed >= *bytes => state.cut_power(),
             Some(Trigger::Flush { skip, bytes }) if unflushed >= *bytes => *skip -= 1,
@@ -167,7 +181,8 @@ impl Disk {
         }
         state.power()?;
         state.flushes += usize::from(unflushed > 0);
-        for (offset, bytes) in std::mem::take(&mut state.unflushed) {
+        let state = &mut *state;
+        for (offset, bytes) in state.unflushed.extract_if(.., |(offset, _)| is_own(*offset)) {
             state.durable.write(offset, &bytes);
         }
         Ok(())
@@ -231,6 +246,18 @@ impl State {
         }
         self.cut = Some(cut);
     }
+}
+
+#[test]
+fn devices_flush_separately_and_lose_power_together() {
+    let first = Disk::new(Image::zeroed(), Survivors::None, 1);
+    let second = first.device(1);
+    assert_eq!((first.write(0, &[1]), second.write(0, &[2]), second.flush()), (Ok(()), Ok(()), Ok(())));
+    assert_eq!((first.read(0, 1), second.read(0, 1)), (Ok(vec![1]), Ok(vec![2])));
+    first.cut_power();
+    assert_eq!(second.flush(), Err(PowerOff));
+    let image = first.take_cut().expect("the power is off").image;
+    assert_eq!([image.read(0, 1), image.read(DISK_BYTES, 1)], [[0], [2]]);
 }
 
 #[test]

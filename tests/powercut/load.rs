@@ -2,6 +2,7 @@
 
 use crate::disk::Disk;
 use crate::model::{COMPACTED, LARGE, MANY, REUSING, ROLLING, Sent, Topic};
+use crate::mover::{Mover, Moves};
 use bytes::Bytes;
 use kafka_protocol::messages::ProduceRequest;
 use ringlog_storage::batch::BatchBuilder;
@@ -79,6 +80,14 @@ pub const MIXES: &[Mix] = &[
 pub const ONLY_KEYED: Mix = ("keyed", &[KEYED]);
 pub const KEYED_MIXES: &[Mix] =
     &[ONLY_KEYED, ("keyed+large", &[KEYED, STREAM]), ("keyed+small", &[KEYED, SMALL])];
+pub const MOVING_MIXES: &[Mix] = &[
+    ONLY_LARGE,
+    ("large+any+wide", &[STREAM, ANY_SIZE, WIDE]),
+    ("deep+small", &[DEEP, SMALL]),
+    ("reusing+small", &[OVERWRITE, SMALL]),
+    ("keyed+any", &[KEYED, ANY_SIZE]),
+    ("keyed+wide", &[KEYED, WIDE]),
+];
 
 /// Whether a mix writes to the compacted topic.
 pub fn is_keyed((_, shapes): &Mix) -> bool {
@@ -104,6 +113,7 @@ pub fn produce_for_reuse(client: &mut Client, rng: &mut Rng) -> Result<Sent, Str
 struct Shared {
     progress: AtomicUsize,
     is_draining: AtomicBool,
+    moves: Moves,
 }
 
 /// Running producers.
@@ -135,12 +145,36 @@ impl Load {
         load
     }
 
+    /// Also moves the partitions of these producers between the data directories.
+    pub fn start_mover(&mut self, address: &str, shapes: &[Shape], disk: &Disk, rng: &mut Rng) {
+        let client = Client::connect(address);
+        self.sockets.push(client.stream.try_clone().expect("a socket can be cloned"));
+        let topics = shapes.iter().map(|shape| shape.topic).collect();
+        let mover = Mover { client, topics, rng: Rng::new(rng.next_u64()) };
+        let (shared, disk) = (Arc::clone(&self.shared), disk.clone());
+        let run = move || mover.run(&shared.moves, &shared.is_draining, &disk).map(|()| Vec::new());
+        self.threads.push(thread::spawn(run));
+    }
+
+    pub fn completed_moves(&self) -> usize {
+        self.shared.moves.completed.load(Relaxed)
+    }
+
+    pub fn is_moving(&self) -> bool {
+        self.shared.moves.is_moving.load(Relaxed)
+    }
+
+    /// Whether any thread has ended.
+    pub fn is_broken(&self) -> bool {
+        self.running() < self.threads.len()
+    }
+
     /// Acknowledged bytes, plus [`BATCH_WEIGHT`] for each batch.
     pub fn progress(&self) -> usize {
         self.shared.progress.load(Relaxed)
     }
 
-    /// The number of producers that have not ended.
+    /// The number of threads that have not ended.
     pub fn running(&self) -> usize {
         self.threads.iter().filter(|thread| !thread.is_finished()).count()
     }

@@ -6,6 +6,7 @@
 //! | `mount` | a file system on that disk, through FUSE and a loop device |
 //! | `broker` | the broker's process |
 //! | `load` | producers |
+//! | `mover` | moves between two data directories |
 //! | `model` | what the broker must still have, and the check |
 //! | `compacted` | the same for a compacted topic |
 //! | `rig` | the scenarios |
@@ -16,11 +17,12 @@ mod disk;
 mod load;
 mod model;
 mod mount;
+mod mover;
 mod rig;
 
 use broker::Binary;
 use disk::{Disk, Image, Survivors};
-use load::{KEYED_MIXES, MIXES, Mix, ONLY_KEYED, ONLY_LARGE, is_keyed, is_reusing};
+use load::{KEYED_MIXES, MIXES, MOVING_MIXES, Mix, ONLY_KEYED, ONLY_LARGE, is_keyed, is_reusing};
 use mount::{EXT4, EXT4_WITHOUT_JOURNAL, FileSystem, Mount, XFS};
 use rig::Scenario::{self, Idle, KillLoad, KillReady, KillRecovery, Load, Recovery, Stop};
 use rig::{Rig, Stats};
@@ -37,6 +39,7 @@ const SCENARIOS: &[Scenario] =
     &[Load, KillRecovery, Load, Recovery, KillReady, Idle, Load, KillLoad, Load, Stop, Load];
 const CUTS_DEFAULT: usize = 6;
 const COMPACTED_CUTS_DEFAULT: usize = 4;
+const MOVING_CUTS_DEFAULT: usize = 3;
 /// A run then continues on a new disk with the next seed, so that a failure can be repeated without all cuts before it.
 const CUTS_PER_DISK: usize = 50;
 /// The same if another binary writes each disk first.
@@ -46,22 +49,32 @@ const MUTANT_CUTS_MAX: usize = 50;
 
 #[test]
 fn acknowledged_records_survive_on_ext4() {
-    survives(EXT4, MIXES, CUTS_DEFAULT);
+    survives(EXT4, 1, MIXES, CUTS_DEFAULT);
 }
 
 #[test]
 fn acknowledged_records_survive_on_xfs() {
-    survives(XFS, MIXES, CUTS_DEFAULT);
+    survives(XFS, 1, MIXES, CUTS_DEFAULT);
 }
 
 #[test]
 fn compacted_logs_survive_on_ext4() {
-    survives(EXT4, KEYED_MIXES, COMPACTED_CUTS_DEFAULT);
+    survives(EXT4, 1, KEYED_MIXES, COMPACTED_CUTS_DEFAULT);
 }
 
 #[test]
 fn compacted_logs_survive_on_xfs() {
-    survives(XFS, KEYED_MIXES, COMPACTED_CUTS_DEFAULT);
+    survives(XFS, 1, KEYED_MIXES, COMPACTED_CUTS_DEFAULT);
+}
+
+#[test]
+fn moves_between_two_devices_survive_on_ext4() {
+    survives(EXT4, 2, MOVING_MIXES, MOVING_CUTS_DEFAULT);
+}
+
+#[test]
+fn moves_between_two_devices_survive_on_xfs() {
+    survives(XFS, 2, MOVING_MIXES, MOVING_CUTS_DEFAULT);
 }
 
 #[test]
@@ -102,7 +115,7 @@ fn catches_a_compacted_segment_without_its_sync() {
     run.expect_failure();
 }
 
-fn survives(file_system: FileSystem, mixes: &'static [Mix], cuts_default: usize) {
+fn survives(file_system: FileSystem, devices: usize, mixes: &'static [Mix], cuts_default: usize) {
     if let Ok(only) = env::var("RINGLOG_POWERCUT_FS") {
         assert!([EXT4.name, XFS.name].contains(&only.as_str()), "RINGLOG_POWERCUT_FS is ext4 or xfs");
         if only != file_system.name {
@@ -115,10 +128,11 @@ fn survives(file_system: FileSystem, mixes: &'static [Mix], cuts_default: usize)
     let cuts = env::var("RINGLOG_POWERCUT_CUTS").map(|cuts| cuts.parse().expect("a number of cuts"));
     let run = Run {
         file_system,
+        devices,
         binary: Binary { path: binary().to_owned(), mutant: None },
-        // An upgraded data directory keeps its metadata level, which may not allow compaction.
+        // An upgraded data directory keeps its metadata level, which may not allow compaction or moves.
         first_binary: env::var_os("RINGLOG_POWERCUT_FIRST_BIN")
-            .filter(|_| !mixes.iter().any(is_keyed))
+            .filter(|_| devices == 1 && !mixes.iter().any(is_keyed))
             .map(|path| Binary { path: path.into(), mutant: None }),
         scenarios: SCENARIOS,
         mixes,
@@ -148,6 +162,7 @@ fn report(line: &str) {
 #[derive(Clone)]
 struct Run {
     file_system: FileSystem,
+    devices: usize,
     binary: Binary,
     /// Runs until the first cut of each disk.
     first_binary: Option<Binary>,
@@ -172,6 +187,7 @@ impl Run {
         let binary = Binary { path: path.into(), mutant: Some(mutant) };
         let run = Run {
             file_system,
+            devices: 1,
             binary,
             first_binary: None,
             scenarios,
@@ -198,7 +214,7 @@ impl Run {
         let per_disk = if self.first_binary.is_some() { CUTS_PER_UPGRADED_DISK } else { CUTS_PER_DISK };
         let (started_ms, mut stats) = (monotonic_ms(), Stats::default());
         for (done, seed) in (0..self.cuts).step_by(per_disk).zip(self.seed..) {
-            let mut rig = Rig::new(self.file_system, self.mixes, seed, &mut stats);
+            let mut rig = Rig::new(self.file_system, self.devices, self.mixes, seed, &mut stats);
             let cuts = per_disk.min(self.cuts - done);
             let result = catch_unwind(AssertUnwindSafe(|| self.run_disk(&mut rig, done, cuts)));
             if matches!(result, Ok(Ok(()))) {
@@ -206,17 +222,26 @@ impl Run {
             }
             let mut context = format!("{}, RINGLOG_SEED={seed}, in {}", self.file_system.name, rig.history);
             if let Some(image) = rig.image.as_ref().filter(|_| self.binary.mutant.is_none()) {
-                let path = folder().keep().join("disk.img");
-                image.save(&path).expect("there is space for the image");
-                context += &format!("; the disk after the last cut is in {}", path.display());
+                let path = folder().keep();
+                for device in 0..self.devices {
+                    image
+                        .save(device, &path.join(format!("disk{device}.img")))
+                        .expect("there is space for the image");
+                }
+                context += &format!("; the disks after the last cut are in {}", path.display());
             }
             let result = result.unwrap_or_else(|_| panic!("the run broke off ({context})"));
             return result.map_err(|error| format!("{error} ({context})"));
         }
         if self.binary.mutant.is_none() && self.cuts >= CUTS_PER_DISK {
             assert!(stats.has_lost_sectors_and_direct_writes(), "the run proves too little: {stats}");
+            assert!(
+                self.devices == 1 || stats.has_completed_and_interrupted_moves(),
+                "too few moves: {stats}"
+            );
         }
-        if self.mixes.iter().any(is_keyed) && self.cuts >= COMPACTED_CUTS_DEFAULT {
+        let cuts_min = if self.mixes.iter().all(is_keyed) { COMPACTED_CUTS_DEFAULT } else { CUTS_PER_DISK };
+        if self.mixes.iter().any(is_keyed) && self.cuts >= cuts_min {
             assert!(stats.has_compacted(), "the cleaner has removed nothing: {stats}");
         }
         if self.mixes.iter().any(is_reusing) && self.cuts >= CUTS_DEFAULT {

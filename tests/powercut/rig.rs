@@ -6,6 +6,7 @@ use crate::disk::{Disk, Image, Survivors, Trigger};
 use crate::load::{Load, Mix, is_keyed, is_reusing, produce_for_reuse};
 use crate::model::{COMPACTED, Model, REUSING, record_count};
 use crate::mount::{FileSystem, Mount};
+use crate::mover::placement;
 use ringlog::clock::monotonic_ms;
 use ringlog_tests::broker::eventually;
 use ringlog_tests::client::Client;
@@ -18,6 +19,8 @@ use std::time::Duration;
 const LOAD_BYTES_MAX: usize = 24 << 20;
 /// The same for a load that reuses segments. It should not outlast the spare files.
 const REUSING_BYTES_MAX: usize = 6 << 20;
+/// A load waits for a completed move only up to this progress, because it keeps all its batches in memory.
+const MOVE_BYTES_MAX: usize = 256 << 20;
 /// Retention runs once a second at most. This pause between batches limits what is written until then.
 const WARM_UP_PAUSE: Duration = Duration::from_millis(15);
 /// A segment must be reused within this many batches.
@@ -60,9 +63,16 @@ pub struct Stats {
     reused_segments: u64,
     passes: usize,
     compacted_records: usize,
+    moves: usize,
+    /// Cuts, kills and stops with a move in progress.
+    interrupted_moves: usize,
 }
 
 impl Stats {
+    pub fn has_completed_and_interrupted_moves(&self) -> bool {
+        self.moves > 0 && self.interrupted_moves > 0
+    }
+
     pub fn has_reused_segments(&self) -> bool {
         self.deleted_records > 0 && self.reused_segments > 0
     }
@@ -95,13 +105,22 @@ impl fmt::Display for Stats {
         if self.passes > 0 {
             write!(f, ", {} removed by {} compaction passes", self.compacted_records, self.passes)?;
         }
+        if self.moves > 0 {
+            write!(
+                f,
+                ", {} moves completed, {} loads ended during a move",
+                self.moves, self.interrupted_moves
+            )?;
+        }
         self.direct_bytes.map_or(Ok(()), |bytes| write!(f, ", {DIRECT_BYTES} {:.0} MB", bytes / 1e6))
     }
 }
 
-/// One disk with one data directory. An error of any method is a fault of the broker; a fault of the rig panics.
+/// Devices with one data directory each. An error of any method is a fault of the broker; a fault of the rig panics.
 pub struct Rig<'a> {
     file_system: FileSystem,
+    /// With more than one, replicas move during every load.
+    devices: usize,
     mixes: &'static [Mix],
     /// The disk as the last cut left it. None before the first.
     pub image: Option<Image>,
@@ -119,9 +138,16 @@ pub struct Rig<'a> {
 }
 
 impl<'a> Rig<'a> {
-    pub fn new(file_system: FileSystem, mixes: &'static [Mix], seed: u64, stats: &'a mut Stats) -> Rig<'a> {
+    pub fn new(
+        file_system: FileSystem,
+        devices: usize,
+        mixes: &'static [Mix],
+        seed: u64,
+        stats: &'a mut Stats,
+    ) -> Rig<'a> {
         Rig {
             file_system,
+            devices,
             mixes,
             image: None,
             model: Model::new(),
@@ -139,9 +165,9 @@ impl<'a> Rig<'a> {
     pub fn run(&mut self, scenario: Scenario, binary: &Binary) -> Result<(), String> {
         use Scenario::{Idle, KillLoad, KillReady, KillRecovery, Recovery, Stop};
         self.history = format!("{scenario:?}");
-        let (disk, mount) = self.power_on();
+        let (disk, mounts) = self.power_on();
         if matches!(scenario, KillRecovery | KillReady | KillLoad) {
-            let mut broker = self.start(binary, &disk, &mount)?;
+            let mut broker = self.start(binary, &disk, &mounts)?;
             let load = self.load(&mut broker, &disk)?;
             broker.kill();
             self.record(load)?;
@@ -153,13 +179,13 @@ impl<'a> Rig<'a> {
         if matches!(scenario, Recovery | KillRecovery) {
             let skip = self.rng.below(self.start_flushes);
             self.arm(&disk, Trigger::Flush { skip, bytes: 1 });
-            (broker, load) = (self.spawn(binary, &mount), None);
+            (broker, load) = (self.spawn(binary, &mounts), None);
             if !broker.wait_ready(|| !disk.is_on()) {
                 ensure(!disk.is_on(), "the broker does not start")?;
                 self.stats.recovery_cuts += 1;
             }
         } else {
-            (broker, load) = (self.start(binary, &disk, &mount)?, None);
+            (broker, load) = (self.start(binary, &disk, &mounts)?, None);
             if scenario != KillReady {
                 let load = load.insert(self.load(&mut broker, &disk)?);
                 if matches!(scenario, Idle | Stop) {
@@ -194,8 +220,18 @@ impl<'a> Rig<'a> {
     /// Checks what the last cut has left.
     pub fn finish(&mut self, binary: &Binary) -> Result<(), String> {
         self.history = "last check".to_owned();
-        let (disk, mount) = self.power_on();
-        self.start(binary, &disk, &mount)?.finish();
+        let (disk, mounts) = self.power_on();
+        let mut broker = self.start(binary, &disk, &mounts)?;
+        if self.devices > 1 {
+            let mut client = Client::connect(&broker.address);
+            eventually("the interrupted moves end", || {
+                client.log_dirs().values().all(|dir| dir.future.is_empty())
+            });
+            self.check(&mut client)?;
+            ensure(broker.stop(), "the shutdown fails")?;
+            binary.check(&mounts)?;
+        }
+        broker.finish();
         Ok(())
     }
 
@@ -203,7 +239,7 @@ impl<'a> Rig<'a> {
         choices[self.rng.below(choices.len())]
     }
 
-    fn power_on(&mut self) -> (Disk, Mount) {
+    fn power_on(&mut self) -> (Disk, Vec<Mount>) {
         use Survivors::{All, AllButOneSector, Sectors, Writes};
         let survivors =
             self.choose(&[Survivors::None, All, Sectors(50), Sectors(95), Writes, Writes, AllButOneSector]);
@@ -212,11 +248,12 @@ impl<'a> Rig<'a> {
         let prepare = if self.image.is_some() { self.file_system.fsck } else { self.file_system.mkfs };
         let image = self.image.clone().unwrap_or_else(Image::zeroed);
         let disk = Disk::new(image, survivors, self.rng.next_u64());
-        let mount = Mount::new(&disk, self.file_system, prepare, flush_time);
-        (disk, mount.unwrap_or_else(|error| panic!("{error}")))
+        let mount = |device| Mount::new(&disk.device(device), self.file_system, prepare, flush_time);
+        let mounts: Result<_, _> = (0..self.devices).map(mount).collect();
+        (disk, mounts.unwrap_or_else(|error| panic!("{error}")))
     }
 
-    fn spawn<'m>(&mut self, binary: &Binary, mount: &'m Mount) -> Broker<'m> {
+    fn spawn<'m>(&mut self, binary: &Binary, mounts: &'m [Mount]) -> Broker<'m> {
         let shards = self.choose(&[1, 1, 2, 2, 3]);
         self.history += &format!(", {shards} shards");
         let mut settings = vec![
@@ -230,13 +267,16 @@ impl<'a> Rig<'a> {
             // The small key map is full before the end of a long backlog.
             settings.push(format!("log.cleaner.dedupe.buffer.size={}", self.choose(&[16 << 10, 1 << 20])));
         }
-        Broker::spawn(binary, mount, shards, &settings)
+        Broker::spawn(binary, mounts, shards, &settings)
     }
 
     /// Starts a broker and checks all its records.
-    fn start<'m>(&mut self, binary: &Binary, disk: &Disk, mount: &'m Mount) -> Result<Broker<'m>, String> {
+    fn start<'m>(&mut self, binary: &Binary, disk: &Disk, mounts: &'m [Mount]) -> Result<Broker<'m>, String> {
+        if self.devices > 1 && self.has_topics {
+            binary.check(mounts)?;
+        }
         let flushes = disk.flushes();
-        let mut broker = self.spawn(binary, mount);
+        let mut broker = self.spawn(binary, mounts);
         let is_ready = broker.wait_ready(|| false);
         assert!(is_ready || self.has_topics, "the broker does not start on an empty disk");
         ensure(is_ready, "the broker does not start")?;
@@ -246,11 +286,19 @@ impl<'a> Rig<'a> {
             Model::create_topics(&mut client);
             self.compacted = self.mixes.iter().any(is_keyed).then(|| Compacted::create(&mut client));
         }
-        if let Some(compacted) = &mut self.compacted {
-            self.stats.compacted_records += compacted.check(&mut client)?;
-        }
-        self.stats.deleted_records += self.model.check(&mut client)?;
+        self.check(&mut client)?;
         Ok(broker)
+    }
+
+    fn check(&mut self, client: &mut Client) -> Result<(), String> {
+        if self.devices > 1 {
+            placement(&client.log_dirs())?;
+        }
+        if let Some(compacted) = &mut self.compacted {
+            self.stats.compacted_records += compacted.check(client)?;
+        }
+        self.stats.deleted_records += self.model.check(client)?;
+        Ok(())
     }
 
     /// Starts producers, and returns while they are running.
@@ -263,11 +311,17 @@ impl<'a> Rig<'a> {
             self.await_reuse(broker)?;
         }
         let goal = 1 + self.rng.below(if is_reusing(&mix) { REUSING_BYTES_MAX } else { LOAD_BYTES_MAX });
-        let load = Load::start(&broker.address, shapes, disk, &mut self.rng);
+        let mut load = Load::start(&broker.address, shapes, disk, &mut self.rng);
         let passes = if is_keyed(&mix) { broker.passes() + 1 } else { 0 };
-        let has_progressed = || load.progress() >= goal && broker.passes() >= passes;
-        eventually("the load makes progress", || has_progressed() || load.running() < shapes.len());
-        if load.running() < shapes.len() {
+        // Before the moves: a moving log is not compacted.
+        eventually("a log is compacted", || broker.passes() >= passes || load.is_broken());
+        if self.devices > 1 && !load.is_broken() {
+            load.start_mover(&broker.address, shapes, disk, &mut self.rng);
+            let has_waited = || load.completed_moves() > 0 || load.progress() >= MOVE_BYTES_MAX;
+            eventually("a move completes", || has_waited() || load.is_broken());
+        }
+        eventually("the load makes progress", || load.progress() >= goal || load.is_broken());
+        if load.is_broken() {
             load.finish()?;
             return Err("the broker has closed a connection".to_owned());
         }
@@ -315,6 +369,8 @@ impl<'a> Rig<'a> {
     }
 
     fn record(&mut self, load: Load) -> Result<(), String> {
+        self.stats.moves += load.completed_moves();
+        self.stats.interrupted_moves += usize::from(load.is_moving());
         for sent in load.finish()? {
             if sent.offset.is_some() {
                 self.stats.acknowledged_records += record_count(&sent.batch);
