@@ -3,11 +3,14 @@
 //!
 //! | file | what it does |
 //! |---|---|
+//! | `directories` | which data directories a start uses, and `DIRECTORIES` |
 //! | `raft_log`, `log_file` | the Raft log's files |
 //! | `metadata_log` | reads the metadata that a single node wrote before there was a Raft log |
 //! | `recovery` | offline: writes a quorum recovery to a data directory |
 //! | `version_file` | `VERSION`: the format and identity of a data directory |
 
+#[doc(hidden)]
+pub mod directories;
 pub mod log_file;
 pub mod metadata_log;
 pub mod raft_log;

@@ -11,8 +11,10 @@ use uuid::Uuid;
 /// checkpoints, format 3 the times of segments to checkpoints; a binary that knows only a lower one would misread them.
 /// Format 4 keeps the metadata in a Raft log, format 5 says in the WAL and in checkpoints where records count in memory,
 /// format 6 leaves large batches in the WAL to their own checksum. Format 7 adds the WAL's direct frames, and format 8
-/// the state of compaction and of transactions.
-pub const FORMAT: u32 = 8;
+/// the state of compaction and of transactions. Format 9 marks one of several directories of a broker.
+pub const FORMAT: u32 = 9;
+/// The format of each directory of a broker that has several. Older versions would take one for the whole broker.
+pub const DIRECTORIES_FORMAT: u32 = 9;
 /// From this format on, checkpoints and the WAL may hold compaction and transaction state.
 pub const COMPACTION_FORMAT: u32 = 8;
 /// From this format on the WAL may hold direct frames.
