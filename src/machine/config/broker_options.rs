@@ -237,6 +237,10 @@ settings! {
          whole. A value above 32 MiB acts as 32 MiB.")
         .unit(Bytes).at_least(0)
         => replica_fetch_max_bytes: u32 = |value| value.get::<u32>().min(REPLICA_FETCH_BYTES_MAX),
+    new("replica.alter.log.dirs.io.max.bytes.per.second", Long, "9223372036854775807",
+        "Bytes per second that this broker copies for all moves of replicas between its data directories.")
+        .unit(Bytes).at_least(0).dynamic().since_level(3)
+        => directory_move_rate: Option<u64> = Value::below_max,
     new("follower.replication.throttled.rate", Long, "9223372036854775807",
         "Bytes per second that this broker receives for the replicas in follower.replication.throttled.replicas. In-sync \
          replicas count towards it, but never wait.")

@@ -119,13 +119,6 @@ pub const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
          refused.",
     ),
     level_3(
-        "replica.alter.log.dirs.io.max.bytes.per.second",
-        Long,
-        LONG_MAX,
-        "No effect: a broker has one data directory.",
-    )
-    .at_least(0),
-    level_3(
         "config.providers",
         List,
         "",

@@ -216,6 +216,10 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         self.drain(cx, None);
     }
 
+    fn is_read_only(&self, cx: &Context<'_, M, H>) -> bool {
+        cx.replicas.is_read_only(cx.replicas.store().volume_of(self.ix))
+    }
+
     fn environment(&self, cx: &Context<'_, M, H>) -> Environment {
         Environment {
             image: Arc::clone(cx.replicas.image()),
@@ -223,7 +227,7 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
             key: self.key,
             leader_epoch: self.leader_epoch,
             is_under_min_isr: self.is_under_min_isr(cx),
-            is_read_only: cx.replicas.is_read_only(),
+            is_read_only: self.is_read_only(cx),
             transactions: cx.replicas.transaction_config(),
             memory: cx.replicas.coordinator_memory(),
             producer_epoch_max: cx.replicas.host().producer_epoch_max(),
@@ -292,7 +296,7 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         }
         let now_ms = cx.now.ms();
         let (since_ms, due_ms) = self.offline_ms.get_or_insert((now_ms, now_ms));
-        if now_ms >= *due_ms {
+        if now_ms >= *due_ms && !cx.replicas.store().is_paused(self.ix) {
             *due_ms = now_ms + (now_ms - *since_ms).min(OFFLINE_RETRY_MS_MAX);
             cx.replicas.store_mut().retry_offline(self.ix);
         }
@@ -320,7 +324,7 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
                 }
             };
             // A full disk rejects the batch.
-            self.snapshots.on_growth(if cx.replicas.is_read_only() { 0 } else { bytes });
+            self.snapshots.on_growth(if self.is_read_only(cx) { 0 } else { bytes });
         }
     }
 
@@ -364,7 +368,9 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
 
     /// Deletes the log before the last snapshot if its time is up, and begins a new snapshot if the log has grown enough.
     pub fn check_snapshot(&mut self, cx: &mut Context<'_, M, H>, due_ms: u64) {
-        if let Some(offset) = self.snapshots.take_superseded(due_ms) {
+        if !cx.replicas.store().is_paused(self.ix)
+            && let Some(offset) = self.snapshots.take_superseded(due_ms)
+        {
             cx.replicas.advance_start(self.ix, offset);
         }
         if self.snapshots.time_out(due_ms) {
@@ -376,7 +382,7 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         if !is_compacted
             && !cx.replicas.store().transactions(self.ix).has_unsettled()
             && self.snapshots.is_due(cx.policy)
-            && !cx.replicas.is_read_only()
+            && !self.is_read_only(cx)
             && !self.is_under_min_isr(cx)
         {
             self.snapshots.begin(due_ms + cx.replicas.config().offsets_commit_timeout_ms);
@@ -405,7 +411,10 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         let high_watermark = partition.map_or(0, |partition| cx.replicas.high_watermark(partition));
         if let Some(base_offset) = result.filter(|base_offset| *base_offset <= high_watermark) {
             // The log before the previous snapshot goes now, even if its time is not up: the log must stay bounded.
-            if let Some(offset) = self.snapshots.take_superseded(u64::MAX) {
+            // In a paused log it goes later, with the log before this snapshot.
+            if let Some(offset) = self.snapshots.take_superseded(u64::MAX)
+                && !cx.replicas.store().is_paused(self.ix)
+            {
                 cx.replicas.advance_start(self.ix, offset);
             }
             cx.replicas.store_mut().roll(self.ix);

@@ -7,7 +7,7 @@ use super::{
 use crate::metadata::IsrChange;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::chunk::ChunkSlice;
-use ringlog_storage::store::{ColdRead, Event, PartitionIx, Store};
+use ringlog_storage::store::{ColdRead, Event, PartitionIx, Store, VolumeIx};
 use ringlog_storage::wal::writer::CommitBuffer;
 
 /// What the shell is to do.
@@ -168,7 +168,7 @@ impl Replication {
         (store, wall_ms): (&mut Store<B>, i64),
         out: &mut Actions,
     ) {
-        translate(out, |out| self.0.set_room(has_room, (store, wall_ms), out));
+        translate(out, |out| self.0.set_room(VolumeIx::FIRST, has_room, (store, wall_ms), out));
     }
 
     /// See [`note_event`](Current::note_event).

@@ -1,14 +1,15 @@
 //! The follower's side: what its logs are asked for, and what comes of the answers.
 
 use super::action::{Action, Actions, Lane, Leader};
+use super::intake::Space;
 use super::message::{Ask, FetchFrom, Head, Mark, Tell};
 use super::mutant::{self, Mutant};
 use super::parting::{self, Log, Step};
+use super::position::WalPosition;
 use super::replication::{Place, Replication};
 use bytes::{Buf, Bytes};
 use ringlog_storage::batch::{self, BatchInfo};
 use ringlog_storage::store::{PartitionIx, StartCause, Store};
-use ringlog_storage::wal::Lsn;
 use ringlog_storage::wal::writer::CommitBuffer;
 use std::collections::VecDeque;
 
@@ -58,6 +59,9 @@ pub(super) struct Following {
     told_start: i64,
     /// Records that wait for the log's last block, for room on the disk, or for their turn as a copy.
     held: VecDeque<(Mark, Bytes)>,
+    /// Records or a log start of the current slot were dropped, because the log is paused or its volume is isolated. Later
+    /// records are dropped too, until the next fetch. The slot stays: the leader's log start is what frees a full volume.
+    must_refetch: bool,
 }
 
 impl Following {
@@ -78,6 +82,7 @@ impl Following {
             has_mark: false,
             told_start: 0,
             held: VecDeque::new(),
+            must_refetch: false,
         }
     }
 
@@ -171,7 +176,7 @@ impl Replication {
         link.fetches.insert(slot, fetch);
         link.slots.insert(slot, ix);
         following.stage = Stage::Follows(slot);
-        following.told_start = 0;
+        (following.told_start, following.must_refetch) = (0, false);
         (following.leader_purge_offset, following.has_received) = (0, false);
         replica.told_epoch = following.epoch;
     }
@@ -236,6 +241,13 @@ impl Replication {
         wall_ms: i64,
         out: &mut Actions,
     ) {
+        if self
+            .following(ix)
+            .is_some_and(|following| following.must_refetch && matches!(following.stage, Stage::Follows(_)))
+            && !store.is_paused(ix)
+        {
+            return self.ask_for(ix, store);
+        }
         while let Some((mark, mut records)) =
             self.following(ix).and_then(|following| following.held.pop_front())
         {
@@ -249,7 +261,16 @@ impl Replication {
         }
     }
 
-    /// Appends batches that come next, as far as the log takes them now. Returns how many bytes that were.
+    /// Counts records as taken without appending them, so that they do not hold the connection's window.
+    fn drop_records(&mut self, ix: PartitionIx, bytes: usize) {
+        let following = self.following(ix).expect("only a follower drops records");
+        following.must_refetch = true;
+        let leader = following.leader;
+        self.links.get_mut(&leader).expect("a follower has a link").taken += bytes as u64;
+        self.talkative.insert(leader);
+    }
+
+    /// Appends or drops the next batches. Returns their size; the caller holds the rest.
     fn append<B: CommitBuffer>(
         &mut self,
         ix: PartitionIx,
@@ -257,32 +278,49 @@ impl Replication {
         (store, wall_ms): (&mut Store<B>, i64),
         out: &mut Actions,
     ) -> usize {
-        if !self.admits_records(ix, store, out) {
+        if store.is_paused(ix) {
+            self.drop_records(ix, records.len());
+        } else if self.admits_records(ix, store, out) {
+            return self.append_admitted(ix, records, (store, wall_ms));
+        } else {
             let leader = self.following(ix).expect("only a follower drops records").leader;
             self.links.get_mut(&leader).expect("a follower has a link").taken += records.len() as u64;
-            return records.len();
         }
+        records.len()
+    }
+
+    /// Appends batches that come next, as far as the log takes them now. Returns how many bytes that were.
+    fn append_admitted<B: CommitBuffer>(
+        &mut self,
+        ix: PartitionIx,
+        records: &[u8],
+        (store, wall_ms): (&mut Store<B>, i64),
+    ) -> usize {
         let mut appended = 0;
         let Some(replica) = self.replicas.get_mut(&ix) else { return appended };
         let early = replica.counts_in_memory(ix, store) || mutant::on(Mutant::EndsBeforeDurable);
         let Place::Following(following) = &mut replica.place else { return appended };
         let Stage::Follows(slot) = following.stage else { return appended };
         let link = self.links.get_mut(&following.leader).expect("it is followed over this one");
-        // A log that begins anew needs nothing of what it was.
-        let waits = |store: &mut Store<B>, is_anew| match is_anew {
-            true => store.is_truncating(ix),
-            false => store.must_wait(ix),
-        };
-        let has_room = |next: &[u8]| {
-            self.has_room || replica.uses_reserve || batch::peek(next).is_ok_and(|info| info.is_control())
-        };
-        while appended < records.len()
-            && has_room(&records[appended..])
-            && !waits(store, following.anew.is_some())
-        {
+        let volume = store.volume_of(ix);
+        let space = self.intake.space(volume);
+        while appended < records.len() {
+            let uses_reserve = || {
+                replica.uses_reserve || batch::peek(&records[appended..]).is_ok_and(|info| info.is_control())
+            };
+            let has_room = space == Space::Available
+                || (uses_reserve() && self.intake.has_reserve(volume, &self.settings));
+            if following.must_refetch || (!has_room && space == Space::Isolated) {
+                self.drop_records(ix, records.len() - appended);
+                return records.len();
+            }
+            // A log that begins anew needs nothing of what it was.
+            if !has_room || store.is_truncating(ix) || (following.anew.is_none() && store.must_wait(ix)) {
+                break;
+            }
             let (start, end) = (store.start_offset(ix), store.end_offset(ix));
             let is_copy = self.pacing.receives_copy(following, end);
-            if is_copy && self.pacing.must_hold(ix, self.intake.copied_bytes) {
+            if is_copy && self.pacing.must_hold(ix, self.intake.copied_bytes()) {
                 break;
             }
             if is_copy && following.lacks(end).saturating_mul(following.offset_bytes) >= BACKLOG_BYTES_MIN {
@@ -320,7 +358,11 @@ impl Replication {
                 stored.base_offset, batch.info.base_offset,
                 "a replica stores a batch at the leader's offset"
             );
-            self.intake.note_append(stored.lsn, following.leader.lane, size as u64);
+            self.intake.note_append(
+                WalPosition { volume, lsn: stored.lsn },
+                following.leader.lane,
+                size as u64,
+            );
             appended += size;
             link.taken += size as u64;
             if following.leader.lane == Lane::CatchUp {
@@ -388,6 +430,9 @@ impl Replication {
         if store.is_truncating(ix) {
             return self.set_stage(ix, Stage::Cuts);
         }
+        if store.is_paused(ix) {
+            return self.set_stage(ix, Stage::Later);
+        }
         let Some(replica) = self.replicas.get_mut(&ix) else { return };
         let Place::Following(following) = &mut replica.place else {
             unreachable!("only a follower truncates its log")
@@ -415,7 +460,7 @@ impl Replication {
                 following.anew = Some(at);
                 if at >= end && start < end {
                     // All of it lies below the leader's log start: nobody misses it, and it may be what fills the disk.
-                    replica.start_lsn = store.advance_start(ix, end);
+                    replica.start_frame = WalPosition::of(ix, store.advance_start(ix, end), store);
                 }
                 return self.ask_for(ix, store);
             }
@@ -507,21 +552,28 @@ impl Replication {
         }
         let start = mark.log_start.min(end);
         if start > store.start_offset(ix) {
-            replica.start_lsn = store.advance_start_for(ix, start, StartCause::Leader);
+            if store.is_paused(ix) {
+                following.must_refetch = true;
+                return;
+            }
+            replica.start_frame =
+                WalPosition::of(ix, store.advance_start_for(ix, start, StartCause::Leader), store);
         }
         let start = store.start_offset(ix);
         if start > std::mem::replace(&mut following.told_start, start) {
-            self.starts.insert((replica.start_lsn, ix, start));
+            self.starts.insert((replica.start_frame, ix, start));
             self.forget_lost(ix, store);
         }
     }
 
     /// Tells leaders of log starts that are on the disk by now.
     pub(super) fn tell_starts<B: CommitBuffer>(&mut self, store: &Store<B>) {
-        let durable = store.wal().durable();
-        let is_known = |lsn: Lsn| lsn <= durable || mutant::on(Mutant::DeletedBeforeDurable);
-        while let Some((_, ix, start)) = self.starts.first().copied().filter(|(lsn, ..)| is_known(*lsn)) {
-            self.starts.pop_first();
+        if self.starts.is_empty() {
+            return;
+        }
+        let is_known =
+            |frame: WalPosition| frame.is_durable(store) || mutant::on(Mutant::DeletedBeforeDurable);
+        for (_, ix, start) in self.starts.extract_if(.., |(frame, ..)| is_known(*frame)) {
             // It may be of a log that was given up since. What starts here now is said again.
             if let Some(Place::Following(following)) = self.replicas.get(&ix).map(|replica| &replica.place)
                 && let Stage::Follows(slot) = following.stage

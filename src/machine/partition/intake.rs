@@ -4,8 +4,10 @@
 //! A leader sends only so much more than it has heard was taken. So it is slowed down by hearing of that later.
 
 use super::action::{Action, Actions, Lane, Leader};
+use super::position::WalPosition;
 use super::replication::{Replication, Settings};
-use ringlog_storage::wal::Lsn;
+use ringlog_storage::store::{Store, VolumeIx};
+use ringlog_storage::wal::writer::CommitBuffer;
 use std::collections::{BTreeSet, VecDeque};
 
 /// Of the window, the part after which a follower says what it took although nothing became durable.
@@ -13,16 +15,36 @@ const TOLD_PART: u64 = 16;
 /// What was not taken of a limit on the rate is not kept longer than this, ms.
 const LIMIT_MS: u64 = 1_000;
 
+/// Whether the logs of followers may grow in a volume.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Space {
+    #[default]
+    Available,
+    /// The only volume is full. Its followers hold their records, which stops the leaders.
+    Full,
+    /// One of several volumes is full. It must not use up the windows that it shares with the others, so its followers drop
+    /// their records, and its unwritten bytes do not count.
+    Isolated,
+}
+
+/// What followers have appended in one volume.
+#[derive(Debug, Default)]
+struct VolumeIntake {
+    space: Space,
+    /// The appends that are not durable yet: frame, lane and bytes.
+    unwritten: VecDeque<(WalPosition, Lane, u64)>,
+    unwritten_bytes: u64,
+    /// Those of them that replicas out of sync have copied.
+    copied_bytes: u64,
+    /// Copied bytes that have become durable, until the host takes the count.
+    durable_copied_bytes: u64,
+}
+
 /// See the file's documentation.
 #[derive(Debug)]
 pub(super) struct Intake {
-    /// What was appended and is not on the disk yet: the frame that says so, the lane on which it came, and its bytes.
-    unwritten: VecDeque<(Lsn, Lane, u64)>,
-    unwritten_bytes: u64,
-    /// Those of them that replicas out of sync have copied.
-    pub copied_bytes: u64,
-    /// Copied bytes that have become durable, until the host takes the count.
-    durable_copied_bytes: u64,
+    /// By volume. It grows on first use.
+    volumes: Vec<VolumeIntake>,
     /// Bytes that replicas out of sync may take until the next look.
     allowed: u64,
     looked_ms: u64,
@@ -33,15 +55,7 @@ pub(super) struct Intake {
 impl Intake {
     /// Nothing was taken yet. Replicas out of sync may take so many bytes a second.
     pub fn new(bytes_per_s: u64) -> Intake {
-        Intake {
-            unwritten: VecDeque::new(),
-            unwritten_bytes: 0,
-            copied_bytes: 0,
-            durable_copied_bytes: 0,
-            allowed: bytes_per_s,
-            looked_ms: 0,
-            held_back: BTreeSet::new(),
-        }
+        Intake { volumes: Vec::new(), allowed: bytes_per_s, looked_ms: 0, held_back: BTreeSet::new() }
     }
 
     /// Replicas out of sync may take so many bytes a second from now on. That holds at once: the next look may come only after
@@ -56,34 +70,72 @@ impl Intake {
         self.allowed = bytes_per_s.saturating_mul(since_ms) / 1_000;
     }
 
-    /// Records that came on this lane were appended.
-    pub fn note_append(&mut self, lsn: Lsn, lane: Lane, bytes: u64) {
-        self.unwritten.push_back((lsn, lane, bytes));
-        self.unwritten_bytes += bytes;
-        self.copied_bytes += if lane == Lane::CatchUp { bytes } else { 0 };
+    fn volume_mut(&mut self, volume: VolumeIx) -> &mut VolumeIntake {
+        if self.volumes.len() <= volume.index() {
+            self.volumes.resize_with(volume.index() + 1, VolumeIntake::default);
+        }
+        &mut self.volumes[volume.index()]
     }
 
-    /// The disk has everything up to this frame. Returns whether that was more of what was taken.
-    fn note_durable(&mut self, durable: Lsn) -> bool {
-        let before = self.unwritten.len();
-        while let Some((_, lane, bytes)) = self.unwritten.pop_front_if(|(lsn, ..)| *lsn <= durable) {
-            self.unwritten_bytes -= bytes;
-            if lane == Lane::CatchUp {
-                self.copied_bytes -= bytes;
-                self.durable_copied_bytes += bytes;
+    #[inline]
+    pub fn space(&self, volume: VolumeIx) -> Space {
+        self.volumes.get(volume.index()).map_or(Space::Available, |volume| volume.space)
+    }
+
+    /// Returns the previous value.
+    pub fn set_space(&mut self, volume: VolumeIx, space: Space) -> Space {
+        std::mem::replace(&mut self.volume_mut(volume).space, space)
+    }
+
+    /// Whether a full volume accepts the records that may use its reserve. No window limits them in an isolated one.
+    pub fn has_reserve(&self, volume: VolumeIx, settings: &Settings) -> bool {
+        self.space(volume) != Space::Isolated
+            || self.volumes[volume.index()].unwritten_bytes <= settings.window_bytes
+    }
+
+    fn counted(&self) -> impl Iterator<Item = &VolumeIntake> {
+        self.volumes.iter().filter(|volume| volume.space != Space::Isolated)
+    }
+
+    /// The bytes that replicas out of sync have copied, and that are not durable yet.
+    pub fn copied_bytes(&self) -> u64 {
+        self.counted().map(|volume| volume.copied_bytes).sum()
+    }
+
+    /// Records that came on this lane were appended.
+    pub fn note_append(&mut self, frame: WalPosition, lane: Lane, bytes: u64) {
+        let volume = self.volume_mut(frame.volume);
+        volume.unwritten.push_back((frame, lane, bytes));
+        volume.unwritten_bytes += bytes;
+        volume.copied_bytes += if lane == Lane::CatchUp { bytes } else { 0 };
+    }
+
+    /// Removes the appends that have become durable. Returns whether there were any.
+    fn note_durable<B: CommitBuffer>(&mut self, store: &Store<B>) -> bool {
+        let mut any = false;
+        for volume in &mut self.volumes {
+            while let Some((_, lane, bytes)) =
+                volume.unwritten.pop_front_if(|(frame, ..)| frame.is_durable(store))
+            {
+                any = true;
+                volume.unwritten_bytes -= bytes;
+                if lane == Lane::CatchUp {
+                    volume.copied_bytes -= bytes;
+                    volume.durable_copied_bytes += bytes;
+                }
             }
         }
-        self.unwritten.len() < before
+        any
     }
 
     /// Of how many bytes leaders may hear now: each one that a replica in sync follows, and all others together.
     fn room(&self, settings: &Settings) -> (u64, u64) {
-        if self.unwritten_bytes > settings.all_windows_bytes {
+        if self.counted().map(|volume| volume.unwritten_bytes).sum::<u64>() > settings.all_windows_bytes {
             return (0, 0);
         }
         // What producers wait for is written behind what was copied before it: so no more than a window of that may wait for the
         // disk. Once none does, leaders hear of all that was taken: after a batch larger than the window a part is not enough.
-        let room = match self.copied_bytes {
+        let room = match self.copied_bytes() {
             0 => u64::MAX,
             copied => settings.window_bytes.saturating_sub(copied),
         };
@@ -100,19 +152,21 @@ impl Replication {
 
     /// The bytes of replicas out of sync that have become durable since the last call.
     #[inline]
-    pub(crate) fn take_copied_bytes(&mut self) -> u64 {
-        std::mem::take(&mut self.intake.durable_copied_bytes)
+    pub(crate) fn take_copied_bytes(&mut self, volume: VolumeIx) -> u64 {
+        self.intake
+            .volumes
+            .get_mut(volume.index())
+            .map_or(0, |volume| std::mem::take(&mut volume.durable_copied_bytes))
     }
 
-    pub(super) fn note_durable(&mut self, durable: Lsn) {
-        if self.intake.note_durable(durable) {
+    pub(super) fn note_durable<B: CommitBuffer>(&mut self, store: &Store<B>) {
+        if self.intake.note_durable(store) {
             self.talkative.append(&mut self.intake.held_back);
         }
     }
 
-    /// Says to leaders what came together. The disk has everything up to this frame.
-    pub(super) fn ask_leaders(&mut self, durable: Lsn, out: &mut Actions) {
-        self.note_durable(durable);
+    /// Says to leaders what came together.
+    pub(super) fn ask_leaders(&mut self, out: &mut Actions) {
         let Replication { intake, links, settings, talkative, pacing, .. } = self;
         let untold = |leader: Leader| links.get(&leader).map(|link| (link.untold(), leader));
         let mut leaders: Vec<_> = std::mem::take(talkative).into_iter().filter_map(untold).collect();
@@ -145,7 +199,6 @@ impl Replication {
 mod tests {
     use super::super::{Ask, Head, Mark, Role, fixture};
     use super::*;
-    use ringlog_storage::store::Store;
 
     const COPIED: Leader = Leader { node: 2, shard: 0, lane: Lane::CatchUp };
     const TAIL: Leader = Leader { lane: Lane::Tail, ..COPIED };

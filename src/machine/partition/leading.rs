@@ -6,6 +6,7 @@ use super::action::{Action, Actions, Broken};
 use super::message::{Ask, DurableEnd, FetchFrom, Head, Mark, Tell};
 use super::mutant::{self, Mutant};
 use super::parting::{self, Log};
+use super::position::WalPosition;
 use super::purge::PurgeOffset;
 use super::quota::Traffic;
 use super::replication::{Led, Place, Replica, Replication};
@@ -255,7 +256,7 @@ impl Replication {
     pub fn note_start<B: CommitBuffer>(&mut self, ix: PartitionIx, store: &Store<B>, out: &mut Actions) {
         self.are_marks_due = true;
         if let Some(replica) = self.replicas.get_mut(&ix) {
-            replica.start_lsn = store.wal().next_lsn() - 1;
+            replica.start_frame = WalPosition::last(ix, store);
         }
         self.forget_lost(ix, store);
         self.move_watermark(ix, store, out);

@@ -39,14 +39,20 @@
 //! | `parting` | where a follower's log and its leader's part |
 //! | `repair` | records that cannot be read any more |
 //! | `purge` | followers that may have missed tombstones which compaction has removed |
+//! | `position` | an LSN together with its volume |
 //! | `lag` | how far followers are behind, for people |
 //! | `action`, `message` | what the shell is to do, and what brokers say to each other |
 //! | `compat` | legacy: the released views of `Action` and `Replication` |
-//! | `mutant`, `fixture` | deliberate bugs for the simulator, and a broker for the tests |
+//! | `mutant`, `directory_mutant`, `fixture` | deliberate bugs for the simulator, and a broker for the tests |
 
 mod action;
 #[doc(hidden)]
 pub mod compat;
+#[cfg(feature = "mutants")]
+#[doc(hidden)]
+pub mod directory_mutant;
+#[cfg(not(feature = "mutants"))]
+pub(crate) mod directory_mutant;
 #[cfg(test)]
 mod fixture;
 mod following;
@@ -62,6 +68,7 @@ pub mod mutant;
 mod mutant;
 mod pacing;
 mod parting;
+mod position;
 mod purge;
 mod quota;
 mod repair;
@@ -75,10 +82,12 @@ pub use action::{Action, Actions, Broken, Lane, Leader, Role};
 pub use lag::{Delays, Lag, Lags};
 pub use leadership::Leadership;
 pub use message::{Ask, DurableEnd, FetchFrom, Head, Mark, Tell};
+pub(crate) use position::WalPosition;
 #[doc(hidden)]
 pub use purge::PurgeOffset;
 #[doc(hidden)]
 pub use quota::Quotas;
+pub(crate) use quota::{Share, Traffic};
 pub use repair::is_whole_at;
 pub use replication::{LOOK_MS, Replication, Settings};
 #[doc(hidden)]

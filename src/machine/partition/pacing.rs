@@ -149,8 +149,8 @@ impl Replication {
         if self.pacing.holding.is_empty() {
             return;
         }
-        self.note_durable(store.wal().durable());
-        while self.pacing.may_append(self.intake.copied_bytes)
+        self.note_durable(store);
+        while self.pacing.may_append(self.intake.copied_bytes())
             && let Some(ix) = self.pacing.holding.pop_front()
         {
             self.go_on(ix, store, wall_ms, out);

@@ -235,7 +235,7 @@ fn a_follower_appends_one_piece_per_commit_and_partitions_take_turns() {
     assert_eq!(shard.appended(), [PIECE, 1], "a first batch shows how large the backlog is");
     shard.commit();
     assert_eq!(shard.appended(), [2 * PIECE, 1]);
-    assert_eq!(shard.replication.take_copied_bytes(), (PIECE + 1) * BATCH_BYTES);
+    assert_eq!(shard.replication.take_copied_bytes(Default::default()), (PIECE + 1) * BATCH_BYTES);
     shard.commit();
     assert_eq!(shard.appended(), [2 * PIECE, PIECE + 1]);
     assert_eq!(shard.acknowledged(0), Some(3 * PIECE + 1));

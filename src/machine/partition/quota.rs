@@ -1,4 +1,5 @@
-//! A broker's replication quotas: one token bucket for what it sends as a leader, one for what it receives as a follower.
+//! A broker's replication quotas: one token bucket for what it sends as a leader, one for what it receives as a follower,
+//! and one for what it copies between its data directories.
 //!
 //! The shards share the buckets. Every [`LOOK_MS`](super::LOOK_MS) a shard returns the credit that it has not used and draws
 //! new credit, so sending and receiving touch nothing shared. Batches are never split: a shard may overdraw its credit, and the
@@ -13,13 +14,21 @@ const BURST_MS: i128 = 500;
 pub struct Quotas {
     pub(super) leader: Bucket,
     pub(super) follower: Bucket,
+    moves: Bucket,
     /// Copies are paced until this time, because producers write to some shard.
     pub(super) paced_until_ms: u64,
 }
 
+impl Quotas {
+    /// Settles a shard's part of the quota for moves between directories.
+    pub(crate) fn settle_moves(&mut self, now_ms: u64, share: &mut Share) {
+        self.moves.settle(now_ms, share);
+    }
+}
+
 /// How bytes of records count towards a quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Traffic {
+pub(crate) enum Traffic {
     /// The replica is not listed, or no rate is set.
     Unthrottled,
     /// Listed and in sync. As in Kafka, the bytes count but never wait.
@@ -30,7 +39,7 @@ pub(super) enum Traffic {
 
 /// One shard's part of a bucket.
 #[derive(Debug, Default)]
-pub(super) struct Share {
+pub(crate) struct Share {
     /// The broker's rate, bytes a second; none for no limit.
     pub rate: Option<u64>,
     /// Negative when overdrawn.
@@ -59,6 +68,7 @@ impl Share {
     }
 
     /// Whether a settlement would change nothing.
+    #[inline]
     pub fn is_settled(&self) -> bool {
         self.credit == 0 && self.in_sync_bytes == 0 && !self.is_wanted && !self.is_counted
     }

@@ -120,7 +120,8 @@ impl Replication {
         self.forget_lost(ix, store);
         let Some((lost, replica)) = self.lost.get(&ix).zip(self.replicas.get(&ix)) else { return false };
         let is_out = replica.is_out() || (self.is_following(ix) && mutant::on(Mutant::CutsWhatCounts));
-        if !is_out || store.is_truncating(ix) {
+        // A paused log fetches instead. It then reports the damage again, and is repaired in the next epoch.
+        if !is_out || store.is_truncating(ix) || store.is_paused(ix) {
             return false;
         }
         let offset = lost.offset;
@@ -155,6 +156,7 @@ mod tests {
     use ringlog_storage::batch::BatchBuilder;
     use ringlog_storage::compression::Codec;
     use ringlog_storage::job::Output;
+    use ringlog_storage::store::VolumeIx;
 
     const KEY: PartitionKey = fixture::key(0);
     const LEADER: Leader = Leader { node: 2, shard: 0, lane: Lane::CatchUp };
@@ -357,7 +359,7 @@ mod tests {
     fn a_log_that_nobody_misses_goes_also_while_there_is_no_room() {
         let (mut replication, mut store, ix) = follower();
         let mut out = Actions::new();
-        replication.set_room(false, (&mut store, 1), &mut out);
+        replication.set_room(VolumeIx::FIRST, false, (&mut store, 1), &mut out);
         let told = Tell::OutOfRange { slot: 0, start: 340, end: 390 };
         replication.take_told(LEADER, &told, &mut store, &mut out);
         assert_eq!(store.start_offset(ix), store.end_offset(ix), "before anything has come");
@@ -367,7 +369,7 @@ mod tests {
     fn a_damaged_log_stays_until_there_is_room_for_what_takes_its_place() {
         let (mut replication, mut store, ix) = broker();
         let mut out = Actions::new();
-        replication.set_room(false, (&mut store, 1), &mut out);
+        replication.set_room(VolumeIx::FIRST, false, (&mut store, 1), &mut out);
         replication.note_lost(ix, 50, &mut out);
         let role = Role::Follower { leader: LEADER, epoch: 1, counts: false };
         replication.assign(ix, role, &mut store, &mut out);
@@ -375,7 +377,7 @@ mod tests {
         let head = Head { slot: 0, mark: Mark { high_watermark: 250, log_start: 0 } };
         replication.take_records(LEADER, head, &one(0, 1), (&mut store, 1), &mut out);
         assert!(!store.is_truncating(ix));
-        replication.set_room(true, (&mut store, 1), &mut out);
+        replication.set_room(VolumeIx::FIRST, true, (&mut store, 1), &mut out);
         assert!(store.is_truncating(ix));
     }
 }

@@ -2,19 +2,19 @@
 
 use super::action::{Action, Actions, Leader};
 use super::following::{Following, Stage};
-use super::intake::Intake;
+use super::intake::{Intake, Space};
 use super::lag::Delays;
 use super::leadership::Leadership;
 use super::link::Link;
 use super::mutant::{self, Mutant};
 use super::pacing::Pacing;
+use super::position::WalPosition;
 use super::repair::Lost;
 use super::source::Source;
 use super::throttle::Throttle;
 use crate::metadata::IsrChange;
 use ringlog_storage::PartitionKey;
-use ringlog_storage::store::{Event, PartitionIx, Store};
-use ringlog_storage::wal::Lsn;
+use ringlog_storage::store::{Event, PartitionIx, Store, VolumeIx};
 use ringlog_storage::wal::writer::CommitBuffer;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -74,7 +74,7 @@ pub(super) struct Replica {
     /// The watermark has moved since it was noted in the log.
     pub is_moved: bool,
     /// The frame behind which the log starts where it does.
-    pub start_lsn: Lsn,
+    pub start_frame: WalPosition,
     /// The last epoch whose leader was told of the log, or -1.
     pub told_epoch: i32,
 }
@@ -83,7 +83,8 @@ impl Replica {
     /// Whether records count that are only in memory. They do once the disk says so: after a crash it must be known that some
     /// may be missing, whatever the topic asks for by then.
     pub(super) fn counts_in_memory<B: CommitBuffer>(&self, ix: PartitionIx, store: &Store<B>) -> bool {
-        let is_said = store.in_memory_since(ix).is_some_and(|lsn| lsn <= store.wal().durable());
+        let is_said =
+            store.in_memory_since(ix).is_some_and(|lsn| WalPosition::of(ix, lsn, store).is_durable(store));
         self.in_memory && (is_said || mutant::on(Mutant::MemoryForgotten))
     }
 
@@ -127,8 +128,6 @@ pub struct Replication {
     pub(super) moved: Vec<PartitionIx>,
     /// Followed partitions that are asked for again at the next look.
     pub(super) later: BTreeSet<PartitionIx>,
-    /// Whether followers' logs may grow.
-    pub(super) has_room: bool,
     /// Partitions of which records cannot be read.
     pub(super) lost: BTreeMap<PartitionIx, Lost>,
     /// Watermarks that went with no records are told with this flush.
@@ -137,7 +136,7 @@ pub struct Replication {
     pub(super) throttle: Throttle,
     pub(super) pacing: Pacing,
     /// Log starts that leaders are told once they are on the disk, with the frame that says so.
-    pub(super) starts: BTreeSet<(Lsn, PartitionIx, i64)>,
+    pub(super) starts: BTreeSet<(WalPosition, PartitionIx, i64)>,
     /// Partitions that are no replicas any more, and whose logs go at the next looks.
     pub(super) removed: BTreeSet<PartitionIx>,
     pub(super) delays: Delays,
@@ -159,7 +158,6 @@ impl Replication {
             restless: BTreeSet::new(),
             moved: Vec::new(),
             later: BTreeSet::new(),
-            has_room: true,
             lost: BTreeMap::new(),
             are_marks_due: false,
             intake: Intake::new(settings.catch_up_bytes_per_s),
@@ -196,16 +194,18 @@ impl Replication {
         if was_alone {
             store.note_high_watermark(ix, store.durable_offset(ix));
         }
-        let high_watermark = store.high_watermark(ix);
-        let start_lsn = store.wal().next_lsn() - 1;
+        // A paused log has not recorded it.
+        let is_moved = was_alone && store.is_paused(ix);
+        self.moved.extend(is_moved.then_some(ix));
+        let high_watermark = if is_moved { store.durable_offset(ix) } else { store.high_watermark(ix) };
         let new = Replica {
             key,
             in_memory: false,
             uses_reserve: false,
             place: Place::Idle,
             high_watermark,
-            is_moved: false,
-            start_lsn,
+            is_moved,
+            start_frame: WalPosition::last(ix, store),
             told_epoch: -1,
         };
         assert!(self.replicas.insert(ix, new).is_none(), "a partition is opened once");
@@ -266,17 +266,25 @@ impl Replication {
         self.replicas.get(ix).map(|replica| replica.key)
     }
 
-    /// Whether there is room on the disk for what followers append.
+    /// Sets whether a volume has room for the records of followers.
     pub fn set_room<B: CommitBuffer>(
         &mut self,
+        volume: VolumeIx,
         has_room: bool,
         (store, wall_ms): (&mut Store<B>, i64),
         out: &mut Actions,
     ) {
-        if std::mem::replace(&mut self.has_room, has_room) || !has_room {
+        let space = match has_room {
+            true => Space::Available,
+            false if store.volumes().count() == 1 => Space::Full,
+            false => Space::Isolated,
+        };
+        if self.intake.set_space(volume, space) == space || !has_room {
             return;
         }
-        for ix in self.replicas.keys().copied().collect::<Vec<_>>() {
+        for ix in
+            self.replicas.keys().copied().filter(|ix| store.volume_of(*ix) == volume).collect::<Vec<_>>()
+        {
             self.go_on(ix, store, wall_ms, out);
         }
     }
@@ -332,8 +340,10 @@ impl Replication {
     pub fn note_watermarks<B: CommitBuffer>(&mut self, store: &mut Store<B>) {
         for ix in std::mem::take(&mut self.moved) {
             let Some(replica) = self.replicas.get_mut(&ix) else { continue };
-            replica.is_moved = false;
-            if !store.is_truncating(ix) {
+            replica.is_moved = store.is_paused(ix);
+            if replica.is_moved {
+                self.moved.push(ix);
+            } else if !store.is_truncating(ix) {
                 let offset = self.high_watermark(ix, store);
                 store.note_high_watermark(ix, offset);
             }
@@ -358,7 +368,8 @@ impl Replication {
     /// Says what came together: records, marks, ends.
     pub fn flush<B: CommitBuffer>(&mut self, store: &Store<B>, out: &mut Actions) {
         self.tell_starts(store);
-        self.ask_leaders(store.wal().durable(), out);
+        self.note_durable(store);
+        self.ask_leaders(out);
         for number in std::mem::take(&mut self.ready) {
             self.send(number, store, out);
         }

@@ -10,9 +10,10 @@ use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::wal::writer::CommitBuffer;
 use std::collections::BTreeMap;
 
-/// Followers ask by the epoch of their last record. With one replica nobody does.
+/// Followers ask by the epoch of their last record. With one replica nobody does. A paused log has no records of the epoch
+/// yet, and starts it when its role is assigned again after the pause.
 fn note_epoch<B: CommitBuffer>(ix: PartitionIx, record: &PartitionRecord, store: &mut Store<B>) {
-    if record.replicas.len() > 1 {
+    if record.replicas.len() > 1 && !store.is_paused(ix) {
         store.start_epoch(ix, record.leader_epoch);
     }
 }
@@ -60,14 +61,17 @@ impl Replication {
             }
             (Role::Leader { record, min_isr }, _) => {
                 self.leave(ix, out);
-                !store.is_truncating(ix) && {
+                // A paused log cannot lower its purge offset.
+                let is_blocked =
+                    store.is_paused(ix) && store.compaction_state(ix).purge_offset > store.end_offset(ix);
+                !is_blocked && !store.is_truncating(ix) && {
                     self.lead(ix, record, min_isr, store, out);
                     true
                 }
             }
             (Role::Follower { leader, epoch, counts }, _) => {
                 self.leave(ix, out);
-                if mutant::on(Mutant::CutsAtWatermark) && !store.is_truncating(ix) {
+                if mutant::on(Mutant::CutsAtWatermark) && !store.is_truncating(ix) && !store.is_paused(ix) {
                     store.truncate(ix, self.high_watermark(ix, store));
                 }
                 self.follow(ix, Following::new(leader, epoch, counts), store, out);
@@ -131,7 +135,11 @@ impl Replication {
     /// Lets go of a log that is no replica's any more: of one at each look, so that cuts which somebody waits for come
     /// between. Its partition stays, empty: the replica may come back.
     pub(super) fn give_up<B: CommitBuffer>(&mut self, store: &mut Store<B>) {
-        let Some(ix) = self.removed.iter().copied().find(|ix| !store.is_truncating(*ix)) else { return };
+        let Some(ix) =
+            self.removed.iter().copied().find(|ix| !store.is_truncating(*ix) && !store.is_paused(*ix))
+        else {
+            return;
+        };
         self.removed.remove(&ix);
         self.lost.remove(&ix);
         self.replicas.get_mut(&ix).expect("it was opened").high_watermark = 0;

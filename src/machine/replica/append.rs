@@ -20,7 +20,7 @@ use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, BatchInfo, Checked, Refusal, RefusalKind, Rules, TimestampType};
 use ringlog_storage::producer::{SequenceError, Verdict};
-use ringlog_storage::store::PartitionIx;
+use ringlog_storage::store::{PartitionIx, VolumeIx};
 
 /// With this many bytes on their way to the disk, producers of `ringlog.durability=async` topics wait for the disk too.
 const ASYNC_BACKLOG_BYTES_MAX: u64 = 16 << 20;
@@ -116,7 +116,7 @@ pub(super) enum Failure {
     OutOfSequence(AppendError),
     /// It must be validated off the shard, by these rules.
     Compressed(Rules),
-    /// The store is reading the log's last block, or truncating it. An event follows.
+    /// The store is reading the log's last block, truncating it, or has paused it for a move. An event follows.
     StoreBusy,
 }
 
@@ -213,6 +213,13 @@ impl<H: Host> ReplicaManager<H> {
                 self.out.push(Effect::Validate(Validation { ix, id, records, rules }));
                 return false;
             }
+            Err(Failure::StoreBusy)
+                if request.is_client() && self.moves.stalled(now.ms()).any(|stalled| stalled == ix) =>
+            {
+                let message = "The partition is paused until its move to another data directory has ended.";
+                let error = AppendError::new(ErrorCode::KAFKA_STORAGE_ERROR, message);
+                self.reject_retriable(now, ix, request, records.bytes, error);
+            }
             Err(Failure::StoreBusy) => {
                 self.queues.push_front(ix, Queued::Append(request, records.to_bytes(), validity));
                 return false;
@@ -277,11 +284,11 @@ impl<H: Host> ReplicaManager<H> {
             return Err(Failure::Retriable(ErrorCode::NOT_ENOUGH_REPLICAS.into()));
         }
 
-        let log_start_offset = self.logs.store.start_offset(ix);
+        let (log_start_offset, volume) = (self.logs.store.start_offset(ix), self.logs.store.volume_of(ix));
         let logged = |base_offset: i64, last_offset: i64, timestamp: i64, lsn, waited_for| {
             let is_stamped = info.timestamp_type() == TimestampType::LogAppendTime;
             let appended = Appended { lsn, taken_ns: request.received_ns, appended_ns: now.monotonic_ns };
-            let timing = AppendTiming { appended, waited_for };
+            let timing = AppendTiming { appended, volume, waited_for };
             let log_append_time_ms = if is_stamped { timestamp } else { -1 };
             let ack = Ack { base_offset, log_append_time_ms, log_start_offset, timing };
             Logged { ack, end_offset: last_offset + 1, bytes: info.size }
@@ -291,7 +298,8 @@ impl<H: Host> ReplicaManager<H> {
             // A duplicate waits like its original, which may still be in flight.
             Verdict::Duplicate { base_offset, last_offset, timestamp } => {
                 let until = acknowledged_at(request.options.acks, partition.is_replicated, false);
-                return Ok(logged(base_offset, last_offset, timestamp, self.logs.last_lsn(), until));
+                let lsn = self.logs.store.wal_of(ix).next_lsn() - 1;
+                return Ok(logged(base_offset, last_offset, timestamp, lsn, until));
             }
             Verdict::Refused(error) => {
                 return Err(Failure::OutOfSequence(AppendError::new(
@@ -322,7 +330,7 @@ impl<H: Host> ReplicaManager<H> {
         let is_async = partition.is_async();
         let may_skip_disk = is_async
             && is_within_flush_ms(now, partition, appended.base_offset)
-            && self.logs.store.wal().backlog_bytes() < ASYNC_BACKLOG_BYTES_MAX
+            && self.logs.backlog_bytes() < ASYNC_BACKLOG_BYTES_MAX
             && request.is_client()
             && !info.is_transactional();
         let until = acknowledged_at(request.options.acks, partition.is_replicated, may_skip_disk);
@@ -356,10 +364,12 @@ impl<H: Host> ReplicaManager<H> {
         info: &BatchInfo,
     ) -> Result<(), Failure> {
         let storage_error = |text| Failure::Retriable(AppendError::new(ErrorCode::KAFKA_STORAGE_ERROR, text));
+        let volume = self.logs.store.volume_of(partition.ix);
         // What ends a transaction may use the disk's reserve.
-        let uses_reserve =
-            || partition.is_transaction_log() || (info.is_control() && !self.logs.store.is_full());
-        if self.is_read_only() && !uses_reserve() {
+        let uses_reserve = || {
+            partition.is_transaction_log() || (info.is_control() && !self.logs.store.volume(volume).is_full())
+        };
+        if self.is_read_only(volume) && !uses_reserve() {
             return Err(storage_error(
                 "The disk is full. Produce requests are rejected until space is freed.",
             ));
@@ -372,8 +382,8 @@ impl<H: Host> ReplicaManager<H> {
                 metadata_level: self.metadata.image.metadata_level(),
                 memory_bytes: self.metadata.config.memory_total_bytes.unwrap_or(u64::MAX),
                 shards: identity.shards as u64,
-                disk_free_bytes: self.host.disk_headroom(),
-                backlog_bytes: self.logs.store.wal().backlog_bytes(),
+                disk_free_bytes: self.host.disk_headroom(volume),
+                backlog_bytes: self.logs.backlog_bytes(),
             };
             let disk_bytes = capacity.admit(info.size as u64).map_err(|(code, message)| {
                 let is_retried =
@@ -381,7 +391,7 @@ impl<H: Host> ReplicaManager<H> {
                 let error = AppendError::new(code, message);
                 if is_retried { Failure::Retriable(error) } else { Failure::Fatal(error) }
             })?;
-            self.host.take_disk_headroom(disk_bytes);
+            self.host.take_disk_headroom(volume, disk_bytes);
         }
         if self.logs.store.is_offline(partition.ix) {
             return Err(storage_error("The partition is offline: its active segment cannot be read."));
@@ -463,10 +473,9 @@ impl<H: Host> ReplicaManager<H> {
 
     /// Fails the queued requests of a deleted partition. An `acks=0` append succeeds: it came before the deletion, so its
     /// records would be gone either way.
-    pub(super) fn fail_queue_of_deleted(&mut self, now: Time, partition: &Partition) {
-        let error = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
+    pub(super) fn fail_queue_of_deleted(&mut self, now: Time, partition: &Partition, error: ErrorCode) {
         let appended = Appended { lsn: 0, taken_ns: 0, appended_ns: 0 };
-        let timing = AppendTiming { appended, waited_for: None };
+        let timing = AppendTiming { appended, volume: VolumeIx::FIRST, waited_for: None };
         let dropped = Ack { base_offset: -1, log_append_time_ms: -1, log_start_offset: -1, timing };
         for queued in self.queues.take_all(partition.ix) {
             match queued {

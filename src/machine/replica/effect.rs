@@ -12,7 +12,7 @@ use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::compaction::{Budget, Pass};
 use ringlog_storage::job::{Job, JobId};
 use ringlog_storage::read_plan::ColdRead;
-use ringlog_storage::store::PartitionIx;
+use ringlog_storage::store::{PartitionIx, VolumeIx};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
@@ -67,6 +67,8 @@ pub struct Ack {
 pub struct AppendTiming {
     /// Its WAL frame and its times.
     pub appended: Appended,
+    /// The volume whose WAL has that frame.
+    pub volume: VolumeIx,
     /// `None` if it was acknowledged from memory.
     pub waited_for: Option<Until>,
 }
@@ -182,6 +184,8 @@ pub enum LogEvent {
         /// What has happened.
         event: CompactionEvent,
     },
+    /// A move between data directories has started or ended.
+    Move(Box<MoveLog>),
     /// A replica cannot be read from an offset on.
     CorruptReplica {
         /// The topic.
@@ -191,6 +195,44 @@ pub enum LogEvent {
         /// The first unreadable offset.
         offset: i64,
     },
+}
+
+/// An event of a move between data directories.
+#[derive(Debug)]
+pub struct MoveLog {
+    /// The topic.
+    pub topic: Rc<str>,
+    /// The partition.
+    pub partition: i32,
+    /// The path of the directory that the replica leaves.
+    pub source: String,
+    /// The path of the directory that it moves to.
+    pub target: String,
+    /// What has happened.
+    pub event: MoveEvent,
+}
+
+/// The start or the outcome of a move.
+#[derive(Debug)]
+pub enum MoveEvent {
+    /// The copy has begun.
+    Started {
+        /// The size of the log.
+        bytes: u64,
+    },
+    /// The replica is in the target.
+    Finished {
+        /// The size of the log.
+        bytes: u64,
+        /// The time since the start.
+        duration_ms: u64,
+        /// The part of it in which appends waited.
+        paused_ms: u64,
+    },
+    /// The controller has withdrawn the move.
+    Cancelled,
+    /// This broker has aborted the move for this reason. The replica stays in the source.
+    Failed(String),
 }
 
 /// What happened to a partition that holds a coordinator's state.

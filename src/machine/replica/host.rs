@@ -3,7 +3,7 @@
 use super::CleanerLimits;
 use crate::awaited::Awaited;
 use crate::partition::{Quotas, Settings};
-use ringlog_storage::store::LogSettings;
+use ringlog_storage::store::{LogSettings, VolumeIx};
 use ringlog_storage::wal::writer::CommitBuffer;
 
 /// A reading of both clocks. Deadlines use the monotonic clock; timestamps and retention use the wall clock.
@@ -34,14 +34,14 @@ pub trait Host {
     /// Identifies a request to a coordinator.
     type RequestToken;
 
-    /// Whether the volume is down to its reserve.
-    fn is_disk_low(&self) -> bool;
+    /// Whether a volume is down to its reserve.
+    fn is_disk_low(&self, volume: VolumeIx) -> bool;
 
     /// The bytes that can be written before it is.
-    fn disk_headroom(&self) -> u64;
+    fn disk_headroom(&self, volume: VolumeIx) -> u64;
 
     /// Subtracts a large batch from the headroom, so that other shards do not count on the same space.
-    fn take_disk_headroom(&self, bytes: u64);
+    fn take_disk_headroom(&self, volume: VolumeIx, bytes: u64);
 
     /// Lends the rejected batches that idempotent producers will retry. Any shard may have rejected one.
     fn with_awaited<T>(&self, access: impl FnOnce(&mut Awaited) -> T) -> T;

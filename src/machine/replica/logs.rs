@@ -133,9 +133,9 @@ impl<B: CommitBuffer> Logs<B> {
         self.replication.flush(&self.store, &mut self.actions);
     }
 
-    /// The last frame appended to the WAL.
-    pub fn last_lsn(&self) -> Lsn {
-        self.store.wal().next_lsn() - 1
+    /// The bytes that wait in memory for the WAL of any volume.
+    pub fn backlog_bytes(&self) -> u64 {
+        self.store.volumes().map(|volume| self.store.volume(volume).wal().backlog_bytes()).sum()
     }
 
     pub fn check(&self, table: &PartitionTable) {

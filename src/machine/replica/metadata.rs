@@ -29,6 +29,8 @@ pub struct ShardIdentity {
     pub map: Arc<ShardMap>,
     /// The settings that the process was started with.
     pub static_settings: Settings,
+    /// The ids of the online data directories, by volume.
+    pub directories: Arc<[Uuid]>,
 }
 
 /// The current image, and what follows from it for this broker.

@@ -9,6 +9,7 @@
 //! | `metadata`, `table` | the image and the broker's settings; where each partition is |
 //! | `logs` | the store and replication; the only place that treats a single replica specially |
 //! | `roles` | applies an image: opens and closes partitions, and changes leaders |
+//! | `directories`, `moves` | which copy of a replica is used; moves replicas between data directories |
 //! | `append`, `queue` | validates, appends and acknowledges batches; keeps blocked appends in order |
 //! | `waits`, `progress` | the wait lists, and what completes or fails their entries |
 //! | `fetch`, `offsets` | plans reads; answers ListOffsets and OffsetForLeaderEpoch |
@@ -16,15 +17,17 @@
 //! | `cleaner`, `resume` | compacts logs; lets fetches continue past what that has removed |
 //! | `transactions` | verifies transactional writes with their coordinators, and appends markers |
 //! | `peers` | messages and file reads of replication |
-//! | `proposals` | requests to the controller: ISR changes, corrupt replicas, confirming leadership |
+//! | `proposals` | requests to the controller: ISR changes, corrupt replicas, full directories, confirming leadership |
 
 mod append;
 mod cleaner;
+mod directories;
 mod effect;
 mod fetch;
 mod host;
 mod logs;
 mod metadata;
+mod moves;
 mod offsets;
 mod peers;
 mod progress;
@@ -41,8 +44,8 @@ pub use append::{Acks, AppendOptions, Origin, Records};
 pub use cleaner::{Backlog, Cleaner, CleanerTotals, CompactionStatus, cpu_slice_ns};
 pub use cleaner::{CleanerLimits, CompactionEvent};
 pub use effect::{
-    Ack, AppendError, AppendTiming, CoordinatorEvent, Effect, FileCheck, FileRead, LogEvent, PeerEffect,
-    Validation,
+    Ack, AppendError, AppendTiming, CoordinatorEvent, Effect, FileCheck, FileRead, LogEvent, MoveEvent,
+    MoveLog, PeerEffect, Validation,
 };
 pub use fetch::{Consumer, FetchBudget, PartitionFetch, PartitionRead, RecordHandle, SegmentRead};
 pub use host::{Host, Time};
@@ -61,11 +64,12 @@ use crate::partition::Replication;
 use effect::Outbox;
 use logs::Logs;
 use metadata::Metadata;
+use moves::Moves;
 use proposals::Proposals;
 use queue::AppendQueues;
 use ringlog_storage::compaction::Pass;
 use ringlog_storage::job::{JobId, Output};
-use ringlog_storage::store::{Event, PartitionIx, Store};
+use ringlog_storage::store::{Event, PartitionIx, Store, VolumeIx};
 use ringlog_storage::wal::writer::Submission;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -111,6 +115,7 @@ pub struct ReplicaManager<H: Host> {
     waits: Waits<H>,
     proposals: Proposals<H>,
     cleaner: Cleaner,
+    moves: Moves,
     fence: Fence<Write<H>>,
     schedule: Schedule,
     out: Outbox<H>,
@@ -135,6 +140,7 @@ impl<H: Host> ReplicaManager<H> {
             logs: Logs::new(store, replication),
             queues: AppendQueues::default(),
             fence: Fence::default(),
+            moves: Moves::default(),
             waits: Waits::default(),
             proposals: Proposals::default(),
             schedule: Schedule { retention_ms, ..Schedule::default() },
@@ -168,29 +174,30 @@ impl<H: Host> ReplicaManager<H> {
         self.out.next_coordinator_event()
     }
 
-    /// All that was appended since the last commit, if the WAL has room for it.
-    pub fn next_commit(&mut self) -> Option<Submission<H::Buffer>> {
-        self.logs.store.next_commit()
+    /// All that was appended in a volume since its last commit, if its WAL has room for it.
+    pub fn next_commit(&mut self, volume: VolumeIx) -> Option<Submission<H::Buffer>> {
+        self.logs.store.volume_mut(volume).next_commit()
     }
 
     /// A commit is written.
-    pub fn on_commit(&mut self, now: Time, commit: u64) {
-        self.logs.store.commit_written(commit);
-        self.on_wal_progress(now);
+    pub fn on_commit(&mut self, now: Time, volume: VolumeIx, commit: u64) {
+        self.logs.store.volume_mut(volume).commit_written(commit);
+        self.on_wal_progress(now, volume);
     }
 
-    fn on_wal_progress(&mut self, now: Time) {
+    fn on_wal_progress(&mut self, now: Time, volume: VolumeIx) {
         self.process_store_events(now);
         self.logs.replication.resume_copies(&mut self.logs.store, now.wall_ms, &mut self.logs.actions);
-        self.complete_wal_waits(now);
+        self.complete_wal_waits(now, volume);
     }
 
     /// An [`Effect::Job`] is done.
     pub fn on_job(&mut self, now: Time, id: JobId, output: Output) {
-        let durable = self.logs.store.wal().durable();
+        let volume = VolumeIx::of_job(id);
+        let durable = self.logs.store.volume(volume).wal().durable();
         self.logs.store.job_done(id, output);
-        if self.logs.store.wal().durable() > durable {
-            self.on_wal_progress(now);
+        if self.logs.store.volume(volume).wal().durable() > durable {
+            self.on_wal_progress(now, volume);
         } else {
             self.process_store_events(now);
         }
@@ -204,6 +211,36 @@ impl<H: Host> ReplicaManager<H> {
     fn with_cleaner(&mut self, now: Time, input: impl FnOnce(&mut Cleaner, &mut cleaner::Context<'_, H>)) {
         let ReplicaManager { host, table, logs, out, cleaner, .. } = self;
         input(cleaner, &mut cleaner::Context { now, host, table, logs, out });
+    }
+
+    fn with_moves(&mut self, now: Time, input: impl FnOnce(&mut Moves, &mut moves::Context<'_, H>)) {
+        let ReplicaManager { host, metadata, table, logs: Logs { store, .. }, proposals, out, moves, .. } =
+            self;
+        input(moves, &mut moves::Context { now_ms: now.ms(), host, metadata, table, store, proposals, out });
+    }
+
+    /// A move may have changed its phase, or ended: continues it, and all that its pause has deferred.
+    fn on_move_progress(&mut self, now: Time, ix: PartitionIx) {
+        if !self.logs.store.is_paused(ix) {
+            self.update_role(now, ix);
+            for deletion in self.waits.take_paused(ix) {
+                self.continue_deletion(now, ix, deletion);
+            }
+            self.resume_queue(now, ix);
+            self.complete_waits(now, ix);
+        }
+        self.with_moves(now, Moves::advance);
+    }
+
+    fn tick_directories(&mut self, now: Time) {
+        if !self.table.opening.is_empty() {
+            self.open_pending(now);
+            self.with_moves(now, Moves::start_next);
+        }
+        self.with_moves(now, Moves::tick);
+        let stalled: Vec<PartitionIx> = self.moves.stalled(now.ms()).collect();
+        stalled.into_iter().for_each(|ix| self.resume_queue(now, ix));
+        self.report_fullness(now);
     }
 
     /// Returns whether there were any.
@@ -220,6 +257,7 @@ impl<H: Host> ReplicaManager<H> {
             self.logs.on_store_event(now, partition, event);
             match event {
                 Event::Durable(_) => self.complete_waits(now, ix),
+                Event::BlockLoaded(_) if self.metadata.has_assignments() => self.on_move_progress(now, ix),
                 Event::BlockLoaded(_) | Event::Offline(_) => self.resume_queue(now, ix),
                 Event::Truncated(_) | Event::TruncationFailed(_) => {
                     // A replica does not become leader while it is being truncated.
@@ -243,6 +281,9 @@ impl<H: Host> ReplicaManager<H> {
         self.pace_copies(now);
         self.retry_isr_changes(now);
         self.with_cleaner(now, Cleaner::tick);
+        if self.metadata.has_assignments() {
+            self.tick_directories(now);
+        }
         if now_ms >= self.schedule.each_second_ms {
             self.schedule.each_second_ms = now_ms + SECOND_MS;
             self.release_request_memory();
@@ -267,6 +308,7 @@ impl<H: Host> ReplicaManager<H> {
             self.waits.next_deadline().map(|at| at.max(earliest_timeout_ms)),
             self.proposals.next_deadline(),
             self.cleaner.next_deadline(),
+            self.moves.next_deadline(),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -282,12 +324,13 @@ impl<H: Host> ReplicaManager<H> {
         self.schedule.isr_check_ms = u64::MAX;
         self.schedule.high_watermarks_ms = u64::MAX;
         self.cleaner.stop();
+        self.moves.stop::<H>(&mut self.logs.store);
         self.checkpoint_high_watermarks();
     }
 
-    /// Whether appends are rejected for lack of disk space.
-    pub fn is_read_only(&self) -> bool {
-        self.host.is_disk_low() || self.logs.store.is_full()
+    /// Whether appends in a volume are rejected for lack of disk space.
+    pub fn is_read_only(&self, volume: VolumeIx) -> bool {
+        self.host.is_disk_low(volume) || self.logs.store.volume(volume).is_full()
     }
 
     /// The bytes and records appended as leader since the last call.
@@ -368,5 +411,6 @@ impl<H: Host> ReplicaManager<H> {
         self.logs.check(&self.table);
         self.queues.check(&self.table);
         self.waits.check(&self.table);
+        self.moves.check(&self.table);
     }
 }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::is_damage;
 use ringlog_storage::read_plan::ColdRead;
-use ringlog_storage::store::PartitionIx;
+use ringlog_storage::store::{PartitionIx, VolumeIx};
 use std::io;
 
 impl<H: Host> ReplicaManager<H> {
@@ -110,9 +110,12 @@ impl<H: Host> ReplicaManager<H> {
 
     /// Finds followers that must leave or may join an ISR, refills the throttles, and reports corrupt replicas.
     pub fn check_followers(&mut self, now: Time) {
-        let has_room = !self.is_read_only();
+        for volume in self.logs.store.volumes() {
+            let has_room = !self.is_read_only(volume);
+            let Logs { store, replication, actions } = &mut self.logs;
+            replication.set_room(volume, has_room, (store, now.wall_ms), actions);
+        }
         let Logs { store, replication, actions } = &mut self.logs;
-        replication.set_room(has_room, (store, now.wall_ms), actions);
         if !replication.is_restless() || now.ms() < self.schedule.isr_check_ms {
             return;
         }
@@ -130,9 +133,9 @@ impl<H: Host> ReplicaManager<H> {
         self.report_corrupt_replicas(now);
     }
 
-    /// The bytes of replicas out of sync that have become durable since the last call.
-    pub fn take_copied_bytes(&mut self) -> u64 {
-        self.logs.replication.take_copied_bytes()
+    /// The bytes of replicas out of sync that have become durable in a volume since the last call.
+    pub fn take_copied_bytes(&mut self, volume: VolumeIx) -> u64 {
+        self.logs.replication.take_copied_bytes(volume)
     }
 
     /// Starts or ends the pacing of copies, and keeps them to their minimum rate.

@@ -3,8 +3,9 @@
 use super::waits::{Entry, PendingAck, Waiter, WalWaiter};
 use super::{Acks, CoordinatorEvent, Effect, Host, Origin, ReplicaManager, Time, Until};
 use crate::error::ErrorCode;
+use crate::partition::WalPosition;
 use ringlog_storage::PartitionKey;
-use ringlog_storage::store::PartitionIx;
+use ringlog_storage::store::{PartitionIx, VolumeIx};
 use ringlog_storage::wal::Lsn;
 
 /// How often an append is checked again whose timeout has passed while it is not durable on this broker.
@@ -39,10 +40,10 @@ impl<H: Host> ReplicaManager<H> {
         self.wait(now, ix, (Until::HighWatermark, offset), None, Waiter::Coordinator);
     }
 
-    /// Completes `token` once a frame of the WAL is durable. The offset in the result has no meaning.
-    pub fn await_durable(&mut self, now: Time, lsn: Lsn, token: H::WaitToken) {
-        self.waits.insert_wal(lsn, WalWaiter::Host(token));
-        self.complete_wal_waits(now);
+    /// Completes `token` once a frame of a volume's WAL is durable. The offset in the result has no meaning.
+    pub fn await_durable(&mut self, now: Time, volume: VolumeIx, lsn: Lsn, token: H::WaitToken) {
+        self.waits.insert_wal(WalPosition { volume, lsn }, WalWaiter::Host(token));
+        self.complete_wal_waits(now, volume);
     }
 
     /// A long poll: completes `token` once the high watermark is not `seen` any more, or the partition cannot be read
@@ -76,6 +77,7 @@ impl<H: Host> ReplicaManager<H> {
         let offset = |manager: &Self, until| Some(manager.logs.offset(manager.table.get(ix)?, until));
         if let Some(partition) = self.table.get(ix)
             && self.logs.store.transactions(ix).has_unsettled()
+            && !self.logs.store.is_paused(ix)
         {
             self.logs.store.settle_transactions(ix, self.high_watermark(partition));
         }
@@ -103,8 +105,8 @@ impl<H: Host> ReplicaManager<H> {
         }
     }
 
-    pub(super) fn complete_wal_waits(&mut self, now: Time) {
-        while let Some(waiter) = self.waits.pop_wal(self.logs.store.wal().durable()) {
+    pub(super) fn complete_wal_waits(&mut self, now: Time, volume: VolumeIx) {
+        while let Some(waiter) = self.waits.pop_wal(volume, &self.logs.store) {
             match waiter {
                 WalWaiter::Deletion(ix, deletion) => self.continue_deletion(now, ix, deletion),
                 WalWaiter::Host(token) => self.out.push(Effect::Completed(token, Ok(-1))),
@@ -133,6 +135,9 @@ impl<H: Host> ReplicaManager<H> {
 
     /// Fails every wait for an offset of a partition.
     pub fn fail_waits(&mut self, ix: PartitionIx, error: ErrorCode) {
+        for deletion in self.waits.take_paused(ix) {
+            self.fail(ix, Waiter::Deletion(deletion), error);
+        }
         for until in Until::ALL {
             for entry in self.waits.take(ix, until, |_| true) {
                 self.fail(ix, entry.waiter, error);

@@ -7,15 +7,18 @@
 
 use super::{AppendError, Effect, Host, Origin, ReplicaManager, Time};
 use crate::error::ErrorCode;
+use crate::metadata::directories::DirectoryChange;
 use crate::metadata::{Command, IsrChange, Reply};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;
 use std::collections::{BTreeMap, VecDeque};
+use uuid::Uuid;
 
 /// The timeout of a proposal whose request has none. It is the default request timeout of Kafka's clients.
 pub const PROPOSAL_TIMEOUT_MS: u64 = 30_000;
 const ISR_RETRY_MS: u64 = 100;
 const CORRUPTION_REPORT_INTERVAL_MS: u64 = 1_000;
+const FULLNESS_REPORT_INTERVAL_MS: u64 = 1_000;
 const BARRIER_TIMEOUT_MS: u64 = 1_000;
 /// After a failed barrier, confirmations fail at once for this long: a consumer has other partitions to read.
 const BARRIER_BACKOFF_MS: u64 = 5_000;
@@ -24,6 +27,9 @@ enum Proposal<H: Host> {
     ChangeIsr(Vec<IsrChange>),
     ReportCorruption,
     Barrier(Vec<Unconfirmed<H>>),
+    ReportFullness,
+    MoveBarrier,
+    EndMove(Uuid),
 }
 
 /// What waits for a barrier.
@@ -39,6 +45,8 @@ pub(super) struct Proposals<H: Host> {
     isr_retries: VecDeque<(u64, Vec<IsrChange>)>,
     /// `u64::MAX` while a report is in flight.
     next_corruption_report_ms: u64,
+    /// Likewise.
+    next_fullness_report_ms: u64,
     /// What came after the barrier in flight was sent, and so needs the next one. `None` if none is in flight.
     next_barrier: Option<Vec<Unconfirmed<H>>>,
     barrier_backoff_until_ms: u64,
@@ -51,6 +59,7 @@ impl<H: Host> Default for Proposals<H> {
             in_flight: BTreeMap::new(),
             isr_retries: VecDeque::new(),
             next_corruption_report_ms: 0,
+            next_fullness_report_ms: 0,
             next_barrier: None,
             barrier_backoff_until_ms: 0,
         }
@@ -68,15 +77,26 @@ impl<H: Host> Proposals<H> {
         assert!(self.next_barrier.is_none(), "one barrier is in flight at a time");
         assert!(!waiting.is_empty(), "a barrier confirms at least one request");
         self.next_barrier = Some(Vec::new());
-        // The controller serves a command without records by a Raft ReadIndex, and only for a registered process. This
-        // one is understood by every released controller.
-        let barrier = Command::CreateTopics { topics: Vec::new(), validate_only: true };
-        self.start(Proposal::Barrier(waiting), barrier, BARRIER_TIMEOUT_MS)
+        self.start(Proposal::Barrier(waiting), barrier(), BARRIER_TIMEOUT_MS)
+    }
+
+    pub fn start_move_barrier(&mut self) -> Effect<H> {
+        self.start(Proposal::MoveBarrier, barrier(), BARRIER_TIMEOUT_MS)
+    }
+
+    pub fn start_end_move(&mut self, id: Uuid, change: DirectoryChange) -> Effect<H> {
+        self.start(Proposal::EndMove(id), Command::AlterDirectories(vec![change]), PROPOSAL_TIMEOUT_MS)
     }
 
     pub fn next_deadline(&self) -> Option<u64> {
         self.isr_retries.front().map(|(at_ms, _)| *at_ms)
     }
+}
+
+/// The controller serves a command without records by a Raft ReadIndex, and only for a registered process. This one is
+/// understood by every released controller.
+fn barrier() -> Command {
+    Command::CreateTopics { topics: Vec::new(), validate_only: true }
 }
 
 fn key_of(change: &IsrChange) -> PartitionKey {
@@ -100,6 +120,12 @@ impl<H: Host> ReplicaManager<H> {
             Proposal::Barrier(waiting) => {
                 self.on_barrier(now, waiting, matches!(result, Ok(Reply::Created(_))))
             }
+            Proposal::ReportFullness => {
+                self.proposals.next_fullness_report_ms = now.ms() + FULLNESS_REPORT_INTERVAL_MS
+            }
+            Proposal::MoveBarrier => self
+                .with_moves(now, |moves, cx| moves.on_barrier(cx, matches!(result, Ok(Reply::Created(_))))),
+            Proposal::EndMove(id) => self.moves.on_end_move(now.ms(), id, &result),
         }
     }
 
@@ -163,6 +189,19 @@ impl<H: Host> ReplicaManager<H> {
             let (broker, epoch) = (self.metadata.identity.node_id, self.broker_epoch().unwrap_or(-1));
             let command = Command::LoseRecords { broker, epoch, partitions };
             self.out.push(self.proposals.start(Proposal::ReportCorruption, command, PROPOSAL_TIMEOUT_MS));
+        }
+    }
+
+    /// Reports the directories that have become full, or have room again. The first shard does that for the broker.
+    pub(super) fn report_fullness(&mut self, now: Time) {
+        if self.metadata.identity.shard != 0 || now.ms() < self.proposals.next_fullness_report_ms {
+            return;
+        }
+        let changes = self.metadata.fullness_changes(|volume| self.host.is_disk_low(volume));
+        if !changes.is_empty() {
+            self.proposals.next_fullness_report_ms = u64::MAX;
+            let command = Command::AlterDirectories(changes);
+            self.out.push(self.proposals.start(Proposal::ReportFullness, command, PROPOSAL_TIMEOUT_MS));
         }
     }
 

@@ -5,10 +5,10 @@ use super::waits::{Waiter, WalWaiter};
 use super::{Effect, Host, LogEvent, Partition, ReplicaManager, SECOND_MS, Time, Until};
 use crate::config::{BrokerConfig, TopicConfig};
 use crate::error::ErrorCode;
+use crate::partition::WalPosition;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::checkpoint::SegmentState;
 use ringlog_storage::store::{PartitionIx, ReusePolicy, StartCause};
-use ringlog_storage::wal::Lsn;
 
 /// The first retention check is at most this long after the start, as in Kafka. It is not immediate, because the clock of
 /// a host that has just booted may be wrong.
@@ -88,6 +88,7 @@ impl<H: Host> ReplicaManager<H> {
                     Waiter::Deletion(Deletion { next: Step::Advance, ..deletion }),
                 );
             }
+            Step::Advance if self.logs.store.is_paused(ix) => self.waits.insert_paused(ix, deletion),
             Step::Advance => {
                 let high_watermark = self.high_watermark(partition);
                 let offset = if deletion.offset == -1 { high_watermark } else { deletion.offset };
@@ -96,10 +97,10 @@ impl<H: Host> ReplicaManager<H> {
                         .out
                         .push(Effect::Completed(deletion.token, Err(ErrorCode::OFFSET_OUT_OF_RANGE)));
                 }
-                let lsn = self.advance_start(ix, offset);
+                let frame = self.advance_start(ix, offset);
                 let deletion = Deletion { offset, next: Step::AwaitFollowers, ..deletion };
-                self.waits.insert_wal(lsn, WalWaiter::Deletion(ix, deletion));
-                self.complete_wal_waits(now);
+                self.waits.insert_wal(frame, WalWaiter::Deletion(ix, deletion));
+                self.complete_wal_waits(now, frame.volume);
             }
             Step::AwaitFollowers => {
                 let (until, deadline_ms) =
@@ -115,20 +116,20 @@ impl<H: Host> ReplicaManager<H> {
     }
 
     /// Advances the log start offset to `offset`, unless it is already there. Returns the WAL frame after which that is
-    /// durable.
-    pub fn advance_start(&mut self, ix: PartitionIx, offset: i64) -> Lsn {
+    /// durable. The log must not be paused.
+    pub(crate) fn advance_start(&mut self, ix: PartitionIx, offset: i64) -> WalPosition {
         self.advance_start_for(ix, offset, StartCause::Deletion)
     }
 
-    fn advance_start_for(&mut self, ix: PartitionIx, offset: i64, cause: StartCause) -> Lsn {
+    fn advance_start_for(&mut self, ix: PartitionIx, offset: i64, cause: StartCause) -> WalPosition {
         if offset <= self.logs.store.start_offset(ix) {
             // Another request may have advanced it just now.
-            return self.logs.last_lsn();
+            return WalPosition::last(ix, &self.logs.store);
         }
         let partition = self.table.get(ix).expect("the store has just used the handle");
         assert!(offset <= self.high_watermark(partition), "only committed records are deleted");
         self.out.push(Effect::Reschedule);
-        self.logs.advance_start(partition, offset, cause)
+        WalPosition::of(ix, self.logs.advance_start(partition, offset, cause), &self.logs.store)
     }
 
     /// Deletes segments by time and size, and expires idle producers.
@@ -137,7 +138,9 @@ impl<H: Host> ReplicaManager<H> {
         let mut starts = Vec::new();
         for partition in self.table.partitions() {
             let (store, ix) = (&mut self.logs.store, partition.ix);
-            if store.start_offset(ix) == store.end_offset(ix) {
+            if store.is_paused(ix) {
+                self.schedule.retention_ms = self.schedule.retention_ms.min(now.ms() + SECOND_MS);
+            } else if store.start_offset(ix) == store.end_offset(ix) {
                 // The active segment may still hold deleted records. Rolling an empty segment does nothing.
                 store.roll(ix);
             } else if let Some(start) = self.retained_start(now, partition) {

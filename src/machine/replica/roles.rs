@@ -1,5 +1,6 @@
 //! Applies metadata images: opens and closes partitions, and changes their leaders and settings.
 
+use super::moves::Moves;
 use super::retention::reuse_policy;
 use super::table::log_settings;
 use super::{
@@ -8,11 +9,11 @@ use super::{
 };
 use crate::error::ErrorCode;
 use crate::metadata::features::LEVEL_9;
-use crate::metadata::{Delta, Image, PartitionDelta, Topic};
+use crate::metadata::{Delta, Image, PartitionDelta, Topic, directories};
 use crate::partition::{Lane, Leader, Role};
 use crate::transaction::TRANSACTION_TOPIC;
 use ringlog_storage::PartitionKey;
-use ringlog_storage::store::PartitionIx;
+use ringlog_storage::store::{PartitionIx, VolumeIx};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -32,15 +33,18 @@ impl<H: Host> ReplicaManager<H> {
         for topic in &delta.deleted {
             self.close_topic(now, topic);
         }
+        if self.metadata.has_assignments() {
+            self.apply_assignments(now, &before, &delta);
+        }
         for topic in &delta.created {
-            self.open_topic(topic).local().for_each(|ix| self.update_role(now, ix));
+            self.open_topic(now, topic).local().for_each(|ix| self.update_role(now, ix));
         }
         for change in &delta.changed {
             let is_reassigned = |partition: &PartitionDelta| {
                 partition.before.as_ref().is_none_or(|before| before.replicas != partition.after.replicas)
             };
             if change.partitions.iter().any(is_reassigned) {
-                self.open_topic(&change.topic);
+                self.open_topic(now, &change.topic);
             }
             for partition in &change.partitions {
                 let key = PartitionKey { topic: change.topic.id, partition: partition.index };
@@ -64,10 +68,39 @@ impl<H: Host> ReplicaManager<H> {
         {
             image.topics().for_each(|topic| self.configure_topic(now, topic));
         }
+        if self.metadata.has_assignments() {
+            self.with_moves(now, Moves::start_next);
+        }
         if self.replication().is_restless() {
             self.out.push(Effect::Reschedule);
         }
         delta
+    }
+
+    /// Ends the moves that are decided, deletes obsolete copies, and opens the replicas whose directory has changed.
+    fn apply_assignments(&mut self, now: Time, before: &Image, delta: &Delta) {
+        self.with_moves(now, Moves::end_decided);
+        self.metadata.discard_copies(&mut self.logs.store, &delta.deleted);
+        let (image, node) = (&self.metadata.image, self.metadata.identity.node_id);
+        if self.metadata.broker_epoch(before) == self.metadata.broker_epoch(image) {
+            self.table.opening.extend(directories::changed_topics(before, image, node));
+        } else {
+            self.table.opening.extend(image.topics().map(|topic| topic.id));
+        }
+        self.open_pending(now);
+    }
+
+    /// Locates the replicas of the topics in `PartitionTable::opening` again.
+    pub(super) fn open_pending(&mut self, now: Time) {
+        let image = Arc::clone(&self.metadata.image);
+        for id in std::mem::take(&mut self.table.opening) {
+            let Some(topic) = self.table.topic(id).and(image.topic(id)) else { continue };
+            for ix in self.open_topic(now, topic).local() {
+                if self.table.get(ix).is_some_and(|partition| partition.leader_epoch < 0) {
+                    self.update_role(now, ix);
+                }
+            }
+        }
     }
 
     /// The shard of this broker that owns a partition. For a partition that the current image lacks it is some shard, which
@@ -83,12 +116,26 @@ impl<H: Host> ReplicaManager<H> {
         self.logs.replication.set_throttle_rates(self.metadata.throttle_rates());
     }
 
-    /// Locates a topic's partitions, and opens those of this shard. That includes replicas that were moved away while
-    /// the broker was down, so that their logs are deleted. A partition stays open until its topic is deleted.
-    fn open_topic(&mut self, topic: &Topic) -> Rc<TopicView> {
+    /// The volume in which a partition of this shard is opened now, if any.
+    fn volume_to_open(&mut self, key: &PartitionKey, is_replica: bool) -> Option<VolumeIx> {
+        if !self.metadata.has_assignments() {
+            // A replica that was moved away while the broker was down is opened too, so that its log is deleted.
+            return (is_replica || self.logs.store.holds(key)).then_some(VolumeIx::FIRST);
+        }
+        let volume = self.metadata.assigned_volume(key)?;
+        if !self.logs.store.volume(volume).can_open(key) {
+            self.table.opening.insert(key.topic);
+            return None;
+        }
+        Some(volume)
+    }
+
+    /// Locates a topic's partitions, and opens those of this shard. A partition stays open until its topic is deleted, or
+    /// it is assigned to another directory without a move.
+    fn open_topic(&mut self, now: Time, topic: &Topic) -> Rc<TopicView> {
         let config = self.metadata.topic_config(topic);
         let compaction = self.metadata.compaction_config(&config);
-        let identity = &self.metadata.identity;
+        let me = self.address();
         let mut view = match self.table.topic(topic.id) {
             Some(known) => TopicView::clone(known),
             None => TopicView {
@@ -104,17 +151,28 @@ impl<H: Host> ReplicaManager<H> {
             let partition = i32::try_from(index).expect("partitions of a topic are bounded");
             let key = PartitionKey { topic: topic.id, partition };
             let shard = self.shard_of(&key);
-            let is_replica = record.replicas.contains(&identity.node_id);
-            view.places[index] = match view.places[index] {
-                Place::Local(ix) => Place::Local(ix),
-                _ if shard == identity.shard && (is_replica || self.logs.store.holds(&key)) => {
-                    let ix = self.logs.store.open(key, self.host.tune_log(log_settings(&config)));
+            let is_replica = record.replicas.contains(&me.node);
+            if let Place::Local(ix) = view.places[index] {
+                if !self.metadata.is_misplaced(&key, self.logs.store.volume_of(ix)) {
+                    continue;
+                }
+                self.close(now, ix, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            }
+            let volume = if shard == me.shard { self.volume_to_open(&key, is_replica) } else { None };
+            view.places[index] = match volume {
+                Some(volume) => {
+                    let ix = self
+                        .logs
+                        .store
+                        .volume_mut(volume)
+                        .open(key, self.host.tune_log(log_settings(&config)));
                     self.logs.store.set_reuse_policy(ix, reuse_policy(&self.metadata.config, &config));
                     self.table.insert(Partition::new(key, ix, &view, &config, compaction));
                     Place::Local(ix)
                 }
-                _ if is_replica => Place::Shard(shard),
-                _ => Place::OtherBrokers,
+                None if !is_replica => Place::OtherBrokers,
+                None if shard == me.shard => Place::Offline,
+                None => Place::Shard(shard),
             };
         }
         self.table.insert_topic(view);
@@ -126,18 +184,21 @@ impl<H: Host> ReplicaManager<H> {
         if &*topic.name == TRANSACTION_TOPIC {
             self.fence.forget_coordinators();
         }
-        for ix in view.local() {
-            if self.table.leader(ix).is_ok_and(Partition::has_coordinator) {
-                self.out.notify_coordinator(ix, CoordinatorEvent::Resigned);
-            }
-            self.fail_verifications(now, ix, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
-            let partition = self.table.remove(ix);
-            self.fail_waits(ix, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
-            self.fail_queue_of_deleted(now, &partition);
-            self.wake_polls(ix);
-            self.waits.remove(ix);
-            self.logs.delete(&partition);
+        view.local().for_each(|ix| self.close(now, ix, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+    }
+
+    /// Fails a partition's requests, and deletes its log.
+    fn close(&mut self, now: Time, ix: PartitionIx, error: ErrorCode) {
+        if self.table.leader(ix).is_ok_and(Partition::has_coordinator) {
+            self.out.notify_coordinator(ix, CoordinatorEvent::Resigned);
         }
+        self.fail_verifications(now, ix, error);
+        let partition = self.table.remove(ix);
+        self.fail_waits(ix, error);
+        self.fail_queue_of_deleted(now, &partition, error);
+        self.wake_polls(ix);
+        self.waits.remove(ix);
+        self.logs.delete(&partition);
     }
 
     fn configure_topic(&mut self, now: Time, topic: &Topic) {

@@ -12,6 +12,7 @@ use ringlog_storage::batch::{self, Rules};
 use ringlog_storage::compression::{Codec, DecodeLimits};
 use ringlog_storage::store::{LogSettings, PartitionIx};
 use std::cell::Cell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use uuid::Uuid;
 
@@ -135,7 +136,7 @@ impl TopicView {
     pub fn local(&self) -> impl Iterator<Item = PartitionIx> {
         self.places.iter().filter_map(|place| match place {
             Place::Local(ix) => Some(*ix),
-            Place::Shard(_) | Place::OtherBrokers => None,
+            Place::Shard(_) | Place::OtherBrokers | Place::Offline => None,
         })
     }
 }
@@ -147,6 +148,8 @@ pub enum Place {
     Local(PartitionIx),
     /// On another shard of this broker.
     Shard(usize),
+    /// This shard's, but not open: its directory is offline, or an earlier copy there is still being deleted.
+    Offline,
     /// Only on other brokers.
     OtherBrokers,
 }
@@ -169,6 +172,8 @@ pub struct PartitionTable {
     by_name: HashMap<Rc<str>, Rc<TopicView>, foldhash::fast::RandomState>,
     by_id: Map<Uuid, Rc<TopicView>>,
     open: Map<PartitionIx, Partition>,
+    /// The topics with a replica that opens once an earlier copy in its volume is deleted.
+    pub(super) opening: BTreeSet<Uuid>,
 }
 
 impl PartitionTable {
@@ -195,7 +200,7 @@ impl PartitionTable {
         self.open.values()
     }
 
-    /// An open partition. `None` once its topic is deleted.
+    /// An open partition. `None` once it is closed.
     #[must_use]
     pub fn get(&self, ix: PartitionIx) -> Option<&Partition> {
         self.open.get(&ix)
@@ -209,11 +214,13 @@ impl PartitionTable {
     /// The open partition with this key.
     ///
     /// # Errors
-    /// NOT_LEADER_OR_FOLLOWER if only other brokers have it, else UNKNOWN_TOPIC_OR_PARTITION.
+    /// NOT_LEADER_OR_FOLLOWER if only other brokers have it, KAFKA_STORAGE_ERROR if it is offline, else
+    /// UNKNOWN_TOPIC_OR_PARTITION.
     #[inline]
     pub fn find(&self, key: &PartitionKey) -> Result<&Partition, ErrorCode> {
         match self.topic(key.topic).and_then(|topic| topic.place(key.partition)) {
             Some(Place::Local(ix)) => Ok(&self.open[&ix]),
+            Some(Place::Offline) => Err(ErrorCode::KAFKA_STORAGE_ERROR),
             Some(Place::OtherBrokers) => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
             Some(Place::Shard(_)) | None => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         }

@@ -3,8 +3,8 @@
 use super::retention::Deletion;
 use super::{Ack, Acks, Host, Map, Origin, PartitionTable};
 use crate::deadlines::Deadlines;
-use ringlog_storage::store::PartitionIx;
-use ringlog_storage::wal::Lsn;
+use crate::partition::WalPosition;
+use ringlog_storage::store::{PartitionIx, Store, VolumeIx};
 use std::collections::VecDeque;
 
 /// Unused lists that are kept for reuse.
@@ -77,8 +77,10 @@ pub(super) struct Waits<H: Host> {
     /// A partition gives up its lists when its last wait completes, and the next one reuses them. With thousands of active
     /// partitions, this keeps the map and the lists in the CPU's cache.
     spare: Vec<PartitionWaits<H>>,
-    /// Sorted by LSN.
-    wal: VecDeque<(Lsn, WalWaiter<H>)>,
+    /// Sorted by volume and LSN.
+    wal: VecDeque<(WalPosition, WalWaiter<H>)>,
+    /// The deletions that wait until a move no longer pauses their log.
+    paused: Vec<(PartitionIx, Deletion<H>)>,
     deadlines: Deadlines<Position>,
 }
 
@@ -88,6 +90,7 @@ impl<H: Host> Default for Waits<H> {
             partitions: Map::default(),
             spare: Vec::new(),
             wal: VecDeque::new(),
+            paused: Vec::new(),
             deadlines: Deadlines::default(),
         }
     }
@@ -222,18 +225,30 @@ impl<H: Host> Waits<H> {
         }
     }
 
-    pub fn insert_wal(&mut self, lsn: Lsn, waiter: WalWaiter<H>) {
-        self.wal.insert(self.wal.partition_point(|(other, _)| *other <= lsn), (lsn, waiter));
+    pub fn insert_wal(&mut self, frame: WalPosition, waiter: WalWaiter<H>) {
+        self.wal.insert(self.wal.partition_point(|(other, _)| *other <= frame), (frame, waiter));
     }
 
-    pub fn pop_wal(&mut self, durable: Lsn) -> Option<WalWaiter<H>> {
-        Some(self.wal.pop_front_if(|(lsn, _)| *lsn <= durable)?.1)
+    /// Takes the first waiter of a volume, if its frame is durable.
+    pub fn pop_wal(&mut self, volume: VolumeIx, store: &Store<H::Buffer>) -> Option<WalWaiter<H>> {
+        let first = self.wal.partition_point(|(frame, _)| frame.volume < volume);
+        self.wal.get(first).filter(|(frame, _)| frame.is_durable(store))?;
+        Some(self.wal.remove(first)?.1)
+    }
+
+    pub fn insert_paused(&mut self, ix: PartitionIx, deletion: Deletion<H>) {
+        self.paused.push((ix, deletion));
+    }
+
+    pub fn take_paused(&mut self, ix: PartitionIx) -> Vec<Deletion<H>> {
+        self.paused.extract_if(.., |(other, _)| *other == ix).map(|(_, deletion)| deletion).collect()
     }
 
     pub fn check(&self, table: &PartitionTable) {
         self.deadlines.check();
         assert!(self.spare.len() <= SPARE_MAX && self.spare.iter().all(PartitionWaits::is_empty));
-        assert!(self.wal.iter().is_sorted_by_key(|(lsn, _)| *lsn));
+        assert!(self.wal.iter().is_sorted_by_key(|(frame, _)| *frame));
+        assert!(self.paused.iter().all(|(ix, _)| table.leader(*ix).is_ok()), "only a leader deletes records");
         for (ix, waits) in &self.partitions {
             let partition = table.get(*ix).expect("nothing waits on a deleted partition");
             for list in &waits.lists {

@@ -52,7 +52,8 @@ impl<'a, H: Host> Context<'a, H> {
     fn cleanable(&self, ix: PartitionIx) -> Option<(&'a Partition, CompactionConfig)> {
         let (partition, Logs { store, replication, .. }) = (self.table.get(ix)?, &*self.logs);
         let config = partition.compaction?;
-        (!store.is_full() && !store.is_truncating(ix) && !replication.is_corrupt(ix))
+        let is_blocked = store.volume(store.volume_of(ix)).is_full() || store.move_status(ix).is_some();
+        (!is_blocked && !store.is_truncating(ix) && !replication.is_corrupt(ix))
             .then_some((partition, config))
     }
 }

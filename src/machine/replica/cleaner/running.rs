@@ -46,7 +46,7 @@ impl Running {
     ) -> (u64, u64) {
         let (now_ns, (read, written)) = (cx.now.monotonic_ns, pass.take_io_bytes());
         self.io_bytes = (self.io_bytes.0 + read, self.io_bytes.1 + written);
-        cx.host.take_disk_headroom(written);
+        cx.host.take_disk_headroom(pass.volume(), written);
         cx.host.with_cleaner_limits(|limits| limits.charge(now_ns, read + written, config.bytes_per_s));
         assert!(self.pass.replace(pass).is_none(), "one step runs at a time");
         (read, written)
@@ -84,7 +84,7 @@ impl Running {
         let mut wait_ns =
             cx.host.with_cleaner_limits(|limits| limits.charge(now_ns, 0, config.bytes_per_s)).unwrap_or(0);
         // The headroom falls as an output grows, so an output gets half of what there was. Producers keep the rest.
-        let output_bytes = cx.host.disk_headroom().max(RESERVE_BYTES);
+        let output_bytes = cx.host.disk_headroom(store.volume_of(self.ix)).max(RESERVE_BYTES);
         let pass = self.pass.take().expect("no step is running");
         assert!(pass.status() == PassStatus::Working, "an output is installed before the next step");
         let duplicated_bytes = store.duplicated_bytes();
