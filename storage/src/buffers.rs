@@ -22,7 +22,7 @@ struct Free {
     /// The last one that came back is at the end: its memory is the warmest.
     buffers: Vec<AlignedBuffer>,
     bytes: usize,
-    /// Bytes that read-ahead holds. They count against [`KEPT_BYTES_MAX`].
+    /// Bytes that read-ahead and the pools of other directories hold. They count against [`KEPT_BYTES_MAX`].
     lent: usize,
 }
 
@@ -61,7 +61,7 @@ impl Buffers {
         Buffer { memory: Some(memory), used, pool: self.clone() }
     }
 
-    /// Keeps `bytes` less from now on, because read-ahead holds that much.
+    /// Keeps `bytes` less from now on, because that much is held elsewhere.
     pub fn set_lent(&self, bytes: usize) {
         assert!(bytes <= KEPT_BYTES_MAX);
         self.lock().lent = bytes;

@@ -9,7 +9,7 @@ mod reading;
 mod search;
 mod segment;
 
-use crate::buffers::{Buffer, Buffers};
+use crate::buffers::{Buffer, Buffers, KEPT_BYTES_MAX};
 pub use crate::compat::read::find_in_batch;
 use crate::disk::{Disk, Shared, parent};
 use crate::mutant::{self, Mutant};
@@ -89,6 +89,8 @@ pub struct Segments {
     open: Mutex<Opened>,
     limit: usize,
     buffers: Buffers,
+    /// The part of the buffer memory that belongs to other directories.
+    withheld_bytes: usize,
     /// Shards take this lock too, so no I/O happens under it.
     ahead: Mutex<ReadAhead>,
 }
@@ -123,8 +125,18 @@ impl Segments {
     /// A cache of at most `limit` open segments.
     #[must_use]
     pub fn new(limit: usize) -> Segments {
+        Segments::divided(limit, 1)
+    }
+
+    /// The cache of one of `parts` directories, which divide `limit` and the memory for buffers equally.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn divided(limit: usize, parts: usize) -> Segments {
         assert!(limit > 0);
-        Segments { open: Mutex::default(), limit, buffers: Buffers::default(), ahead: Mutex::default() }
+        let (buffers, withheld_bytes) = (Buffers::default(), KEPT_BYTES_MAX - KEPT_BYTES_MAX / parts);
+        buffers.set_lent(withheld_bytes);
+        let ahead = Mutex::new(ReadAhead::divided(parts));
+        Segments { open: Mutex::default(), limit: (limit / parts).max(1), buffers, withheld_bytes, ahead }
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Opened> {
@@ -134,7 +146,7 @@ impl Segments {
     fn with_ahead<T>(&self, change: impl FnOnce(&mut ReadAhead) -> T) -> T {
         let mut ahead = self.ahead.lock().unwrap_or_else(PoisonError::into_inner);
         let result = change(&mut ahead);
-        self.buffers.set_lent(ahead.memory());
+        self.buffers.set_lent(self.withheld_bytes + ahead.memory());
         result
     }
 

@@ -88,9 +88,16 @@ pub(super) struct ReadAhead {
     purges: u64,
     /// The budget of the reads ahead that are in progress.
     reading_bytes: usize,
+    /// The part of [`BYTES_MAX`] that belongs to other directories.
+    withheld_bytes: usize,
 }
 
 impl ReadAhead {
+    /// With one of so many equal parts of the memory.
+    pub fn divided(parts: usize) -> ReadAhead {
+        ReadAhead { withheld_bytes: BYTES_MAX - BYTES_MAX / parts, ..ReadAhead::default() }
+    }
+
     /// Bytes of memory in use.
     pub fn memory(&self) -> usize {
         self.reading_bytes + self.streams.iter().map(Stream::memory).sum::<usize>()
@@ -149,7 +156,7 @@ impl ReadAhead {
             return None;
         }
         let depth_max = if is_disk_busy { BUSY_DEPTH_MAX } else { DEPTH_MAX };
-        let room = BYTES_MAX - self.memory();
+        let room = BYTES_MAX - self.withheld_bytes - self.memory();
         let cost = |stream: &Stream| stream.segment.memory_for(stream.max_bytes);
         let wanting =
             self.streams.iter_mut().filter(|stream| stream.wants_more(depth_max) && cost(stream) <= room);

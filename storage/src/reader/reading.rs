@@ -93,7 +93,9 @@ impl Reading {
     }
 
     /// The segment that is read.
-    pub(super) fn segment(&self) -> &ColdRead {
+    #[doc(hidden)]
+    #[must_use]
+    pub fn segment(&self) -> &ColdRead {
         &self.read
     }
 
