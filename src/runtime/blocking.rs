@@ -7,29 +7,28 @@
 use crate::host::workers::Pool;
 use crate::runtime::task::{spawn, spawn_detached};
 use crate::runtime::{oneshot, timer};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::future::pending;
-use std::thread::LocalKey;
 use std::time::Duration;
 
 /// Between two looks at whether the last work is done, at the end.
 const FINISH_LOOK: Duration = Duration::from_millis(1);
+/// By [`Lane`].
+const THREAD_NAMES: [&str; 5] = ["wal-worker", "direct-worker", "store-worker", "read-worker", "worker"];
 
 thread_local! {
     /// Work of this thread's executor that is not done.
     static UNDER_WAY: Cell<usize> = const { Cell::new(0) };
     /// This thread's executor is about to end: nothing begins any more.
     static IS_OVER: Cell<bool> = const { Cell::new(false) };
-    static DIRECT: Pool = Pool::new("direct-worker");
-    static STORE: Pool = Pool::new("store-worker");
-    static READ: Pool = Pool::new("read-worker");
-    static GENERAL: Pool = Pool::new("worker");
+    /// By set and by [`Lane`]: see [`blocking_in_set`].
+    static POOLS: RefCell<Vec<[Pool; THREAD_NAMES.len()]>> = const { RefCell::new(Vec::new()) };
 }
 
 /// The threads that a job runs on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lane {
-    /// Prepares the WAL's next file, which commits wait for. It has the one thread that glommio always starts.
+    /// Prepares the WAL's next file, which commits wait for. In set 0 it has the one thread that glommio always starts.
     Wal,
     /// Direct writes to segments, which commits wait for too.
     Direct,
@@ -47,7 +46,16 @@ pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'stat
 }
 
 /// As [`blocking`], on the threads of this lane.
-pub(crate) async fn blocking_in<T: Send + 'static>(
+pub(crate) fn blocking_in<T: Send + 'static>(
+    lane: Lane,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> impl Future<Output = T> {
+    blocking_in_set(0, lane, work)
+}
+
+/// As [`blocking_in`], which uses set 0. Each set has all lanes, with threads of its own.
+pub(crate) async fn blocking_in_set<T: Send + 'static>(
+    set: usize,
     lane: Lane,
     work: impl FnOnce() -> T + Send + 'static,
 ) -> T {
@@ -56,12 +64,9 @@ pub(crate) async fn blocking_in<T: Send + 'static>(
     }
     UNDER_WAY.set(UNDER_WAY.get() + 1);
     let job = async move {
-        let outcome = match lane {
-            Lane::Direct => run_on(&DIRECT, work).await,
-            Lane::Wal => run_on_glommio_thread(work).await,
-            Lane::Store => run_on(&STORE, work).await,
-            Lane::Read => run_on(&READ, work).await,
-            Lane::General => run_on(&GENERAL, work).await,
+        let outcome = match (set, lane) {
+            (0, Lane::Wal) => run_on_glommio_thread(work).await,
+            _ => run_on(set, lane, work).await,
         };
         UNDER_WAY.set(UNDER_WAY.get() - 1);
         outcome
@@ -69,12 +74,14 @@ pub(crate) async fn blocking_in<T: Send + 'static>(
     spawn_detached(job).await
 }
 
-async fn run_on<T: Send + 'static>(
-    pool: &'static LocalKey<Pool>,
-    work: impl FnOnce() -> T + Send + 'static,
-) -> T {
+async fn run_on<T: Send + 'static>(set: usize, lane: Lane, work: impl FnOnce() -> T + Send + 'static) -> T {
     let (sender, result) = oneshot::channel();
-    pool.with(|pool| pool.submit(move || drop(sender.send(work()))));
+    POOLS.with_borrow_mut(|sets| {
+        if sets.len() <= set {
+            sets.resize_with(set + 1, || THREAD_NAMES.map(Pool::new));
+        }
+        sets[set][lane as usize].submit(move || drop(sender.send(work())));
+    });
     // A worker can finish before the first poll. Callers rely on other tasks running before a job completes.
     futures_lite::future::yield_now().await;
     result.await.expect("a job does not panic")
@@ -112,16 +119,23 @@ mod tests {
 
     #[test]
     fn the_next_wal_file_does_not_wait_behind_other_jobs() {
-        passes(Lane::Wal, [Lane::Store, Lane::General]);
+        passes(0, Lane::Wal, [Lane::Store, Lane::General]);
     }
 
     #[test]
     fn decompression_does_not_wait_behind_scheduled_jobs() {
-        passes(Lane::General, [Lane::Store, Lane::Read]);
+        passes(0, Lane::General, [Lane::Store, Lane::Read]);
     }
 
-    /// Runs a job in one lane while all threads of two others are blocked.
-    fn passes(free: Lane, blocked: [Lane; 2]) {
+    #[test]
+    fn a_job_does_not_wait_behind_those_of_another_set() {
+        for lane in [Lane::Wal, Lane::Store] {
+            passes(2, lane, [Lane::Wal, Lane::Store]);
+        }
+    }
+
+    /// Runs a job in one lane while all threads of two lanes of set 0 are blocked.
+    fn passes(set: usize, free: Lane, blocked: [Lane; 2]) {
         let run = move || async move {
             let mut releases = Vec::new();
             // More than a pool can have threads.
@@ -133,7 +147,7 @@ mod tests {
             while UNDER_WAY.get() < releases.len() {
                 futures_lite::future::yield_now().await;
             }
-            blocking_in(free, move || drop(releases)).await;
+            blocking_in_set(set, free, move || drop(releases)).await;
             finish().await;
         };
         LocalExecutorBuilder::default().spawn(run).expect("it starts").join().expect("it ends");

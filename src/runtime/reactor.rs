@@ -89,9 +89,14 @@ pub(crate) fn start(pulse: Arc<Pulse>) -> io::Result<Running> {
 }
 
 impl Running {
-    /// Enables [`write_vectored`]. The ring holds `lock` until its last write has ended, which can be after the process has.
-    pub(crate) fn hold(&self, lock: &std::fs::File) -> io::Result<()> {
-        self.0.ring.borrow_mut().hold(lock)
+    /// Enables [`write_vectored`]. The ring holds `locks` until its last write has ended, which can be after the process has.
+    pub(crate) fn hold(&self, locks: &[std::fs::File]) -> io::Result<()> {
+        self.0.ring.borrow_mut().hold(locks)
+    }
+
+    /// Multiplies the limit on the kernel's threads for file writes that block.
+    pub(crate) fn scale_workers(&self, factor: u32) -> io::Result<()> {
+        self.0.ring.borrow().scale_workers(factor)
     }
 }
 

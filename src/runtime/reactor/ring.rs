@@ -153,11 +153,20 @@ impl Ring {
         Some(self.queue(entry.build(), Some(Resources::Vectored(write, vectors))))
     }
 
-    /// Keeps a locked file open until all operations have ended, also if the process is killed.
-    pub(super) fn hold(&mut self, lock: &File) -> io::Result<()> {
-        self.uring.as_ref().expect("the ring is open").submitter().register_files(&[lock.as_raw_fd()])?;
+    /// Keeps locked files open until all operations have ended, also if the process is killed.
+    pub(super) fn hold(&mut self, locks: &[File]) -> io::Result<()> {
+        let locks: Vec<_> = locks.iter().map(File::as_raw_fd).collect();
+        self.uring.as_ref().expect("the ring is open").submitter().register_files(&locks)?;
         self.has_lock = true;
         Ok(())
+    }
+
+    pub(super) fn scale_workers(&self, factor: u32) -> io::Result<()> {
+        let submitter = self.uring.as_ref().expect("the ring is open").submitter();
+        // The limits for files and for sockets. A zero only reads the current one.
+        let mut limits = [0, 0];
+        submitter.register_iowq_max_workers(&mut limits)?;
+        submitter.register_iowq_max_workers(&mut [limits[0] * factor, 0])
     }
 
     fn queue(&mut self, entry: squeue::Entry, resources: Option<Resources>) -> OperationId {

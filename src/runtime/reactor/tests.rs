@@ -227,7 +227,7 @@ fn a_ring_takes_vectored_writes_only_while_it_holds_the_write_lock() {
     let write = Rc::new(TwoParts(std::fs::File::create(&path).unwrap()));
     let (mut ring, _eventfd) = Ring::new().unwrap();
     assert!(ring.write_vectored(write.clone(), 1, libc::RWF_DSYNC).is_none());
-    ring.hold(&write_lock::share(directory.path()).unwrap()).unwrap();
+    ring.hold(&[write_lock::share(directory.path()).unwrap()]).unwrap();
     assert!(is_locked(), "the ring has the only reference");
     let id = ring.write_vectored(write, 1, libc::RWF_DSYNC).unwrap();
     eventually("the write completes", || {
