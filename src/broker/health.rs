@@ -34,8 +34,9 @@ pub(super) struct CatchUp {
     is_done: bool,
 }
 
-pub(super) fn io_metrics(node: &NodeState) -> IoMetrics {
-    IoMetrics { device: Arc::clone(&node.data_dir.device), shards: node.counters.clone() }
+pub(super) fn io_metrics(node: &Arc<NodeState>) -> IoMetrics {
+    let node = Arc::clone(node);
+    IoMetrics { shards: node.counters.clone(), devices: Box::new(move || node.data_dirs.devices()) }
 }
 
 impl Source for Health {
@@ -62,12 +63,33 @@ impl Source for Health {
         if !self.node.lifecycle.is_serving.load(Ordering::Acquire) {
             return Err(NOT_SERVING.to_owned());
         }
-        let full = self.node.data_dir.stores_full.iter().map(|full| full.load(Ordering::Relaxed));
-        ready(self.node.is_disk_low(), full)?;
-        match self.node.data_dir.is_stalled() {
+        let has_space = self.node.data_dirs.iter().map(|(volume, dir)| {
+            ready(
+                self.node.is_disk_low(volume),
+                dir.stores_full.iter().map(|full| full.load(Ordering::Relaxed)),
+            )
+        });
+        // One directory with space is enough.
+        has_space.reduce(Result::or).transpose()?;
+        match self.node.data_dirs.is_stalled() {
             true => Err("the disk is stalled: writes are not completing".to_owned()),
             false => Ok(()),
         }
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let dirs = &self.node.data_dirs;
+        let offline = dirs.offline_paths.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut warnings: Vec<_> =
+            offline.iter().map(|path| format!("data directory {path} is offline")).collect();
+        // The status already describes a single directory.
+        if dirs.online().len() > 1 {
+            for dir in dirs.online().iter().filter(|dir| dir.is_full() || dir.is_stalled()) {
+                let fault = if dir.is_full() { "full" } else { "stalled" };
+                warnings.push(format!("data directory {} is {fault}", dir.path.display()));
+            }
+        }
+        warnings
     }
 
     fn live(&self) -> Result<(), String> {

@@ -6,9 +6,11 @@
 
 use crate::api::table;
 use crate::clock::{monotonic_ms, wall_ms};
+use crate::node::offline_directories;
 use crate::shard::NodeState;
 use crate::shard::sample::{ShardSample, request_ranges};
 use crate::telemetry::consumer_lag::{ConsumedTopic, ConsumerLags, OffsetRange, Ranges};
+use crate::telemetry::directories::{self, DirectorySample, Usage};
 use crate::telemetry::probe::Probe;
 use crate::telemetry::topics::{TopicSeries, TopicUsage};
 use crate::telemetry::transactions::TransactionSeries;
@@ -63,12 +65,12 @@ impl Sampler {
             (
                 "disk_full",
                 "1 while produce requests are refused for lack of space.",
-                self.node.data_dir.is_full(),
+                self.node.data_dirs.is_full(),
             ),
             (
                 "disk_stalled",
                 "1 while a write has been pending for too long.",
-                self.node.data_dir.is_stalled(),
+                self.node.data_dirs.is_stalled(),
             ),
         ];
         for (name, help, is_set) in flags {
@@ -79,7 +81,7 @@ impl Sampler {
         let help = "Bytes of deleted files that are not freed yet. They count as free space.";
         encoder
             .encode_descriptor("trash_bytes", help, None, MetricType::Gauge)?
-            .encode_gauge(&self.node.data_dir.trash.bytes())
+            .encode_gauge(&self.node.data_dirs.online().iter().map(|dir| dir.trash.bytes()).sum::<u64>())
     }
 }
 
@@ -126,8 +128,34 @@ impl Collector for Sampler {
         errors::encode(&mut encoder, samples.iter().map(|sample| &sample.errors), api_name)?;
         let cleaners: Vec<_> = samples.iter().map(|sample| &sample.compaction).collect();
         compaction::encode(&mut encoder, &cleaners, wall_ms())?;
+        directories::encode(&mut encoder, &directory_samples(&self.node, &image))?;
         self.encode_disk(&mut encoder)
     }
+}
+
+/// The online directories, and then the offline ones, which only the metadata know.
+fn directory_samples(node: &NodeState, image: &Image) -> Vec<DirectorySample> {
+    let sample = |id, path, usage| {
+        let replicas = match image.directories(node.node_id) {
+            [] => node.replicas.partitions.load(Ordering::Relaxed) as u64,
+            _ => image.directory_replicas(node.node_id, id),
+        };
+        let incoming_moves =
+            image.directory_moves().filter(|(_, _, moving)| moving.target == id).count() as u64;
+        DirectorySample { id, path, replicas, incoming_moves, usage }
+    };
+    let online = node.data_dirs.online().iter().map(|dir| {
+        let usage = Usage {
+            total_bytes: dir.room.bytes.get(),
+            free_bytes: dir.room.free_bytes.get(),
+            written_bytes: dir.written_bytes.load(Ordering::Relaxed),
+            is_full: dir.is_full(),
+            is_stalled: dir.is_stalled(),
+        };
+        sample(dir.id, dir.path.display().to_string(), Some(usage))
+    });
+    let offline = offline_directories(image, node.node_id).map(|dir| sample(dir.id, dir.path.clone(), None));
+    online.chain(offline).collect()
 }
 
 /// The usage of each topic that still exists, summed over the shards.

@@ -65,6 +65,11 @@ pub trait Source: Send + Sync {
     fn synced(&self) -> Result<(), String> {
         self.ready()
     }
+    /// Faults that leave the broker ready. `/health/ready` appends them to its body.
+    #[doc(hidden)]
+    fn warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// A running server; [`HttpServer::stop`] ends it.
@@ -217,9 +222,12 @@ fn connection(stream: TcpStream, shared: &Shared) -> Result<(), Box<dyn std::err
 }
 
 fn answer<B>(request: &Request<B>, source: &dyn Source) -> Response<Full<Bytes>> {
-    let health = |state: Result<(), String>| match state {
-        Ok(()) => text(StatusCode::OK, "ok\n".to_owned()),
-        Err(why) => text(StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")),
+    let health = |state: Result<(), String>, warnings: &[String]| {
+        let (status, first) = match state {
+            Ok(()) => (StatusCode::OK, "ok".to_owned()),
+            Err(why) => (StatusCode::SERVICE_UNAVAILABLE, why),
+        };
+        text(status, warnings.iter().fold(first, |body, warning| body + "\nwarning: " + warning) + "\n")
     };
     let path = request.uri().path();
     if !matches!(path, "/metrics" | "/latency" | "/health/live" | "/health/ready" | "/health/synced") {
@@ -235,9 +243,9 @@ fn answer<B>(request: &Request<B>, source: &dyn Source) -> Response<Full<Bytes>>
         return refused;
     }
     match path {
-        "/health/live" => health(source.live()),
-        "/health/ready" => health(source.ready()),
-        "/health/synced" => health(source.synced()),
+        "/health/live" => health(source.live(), &[]),
+        "/health/ready" => health(source.ready(), &source.warnings()),
+        "/health/synced" => health(source.synced(), &[]),
         "/latency" => {
             let mut response = text(StatusCode::OK, source.latency());
             response.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/json"));

@@ -87,9 +87,10 @@ impl LatencyReport {
     }
 }
 
-/// Reads the device's statistics and the shards' slow requests.
+/// Reads the devices' statistics and the shards' slow requests.
 pub(crate) struct IoMetrics {
-    pub device: Arc<Device>,
+    /// Lists the devices, which are not all known when the HTTP server starts.
+    pub devices: Box<dyn Fn() -> Vec<Arc<Device>> + Send + Sync>,
     pub shards: Vec<Arc<ShardCounters>>,
 }
 
@@ -97,14 +98,15 @@ impl IoMetrics {
     /// Every class, and then [`NO_CLASS`].
     pub(crate) fn report(&self) -> Vec<ClassReport> {
         let slow = || self.shards.iter().map(|shard| &shard.times.slow);
+        let devices = (self.devices)();
         let classes = Class::ALL.iter().map(|&class| {
-            let stats = self.device.stats(class);
+            let stats: Vec<_> = devices.iter().map(|device| device.stats(class)).collect();
             ClassReport {
                 class: class.name().to_owned(),
-                bytes: stats.bytes,
-                busy_ns: stats.busy_ns,
-                wait_ns: stats.wait_ns,
-                debt: stats.debt.ratio(),
+                bytes: stats.iter().map(|stats| stats.bytes).sum(),
+                busy_ns: stats.iter().map(|stats| stats.busy_ns).sum(),
+                wait_ns: stats.iter().map(|stats| stats.wait_ns).sum(),
+                debt: stats.iter().map(|stats| stats.debt).max().unwrap_or_default().ratio(),
                 slow_requests: slow().map(|counts| counts.by_class[class as usize].get()).sum(),
             }
         });

@@ -138,8 +138,8 @@ pub struct DiskRoom {
 impl Collector for DiskRoom {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let families = [
-            ("disk_bytes", "Size of the data directory's file system.", &self.bytes),
-            ("disk_free_bytes", "Free space on the data directory's file system.", &self.free_bytes),
+            ("disk_bytes", "Size of the data directories' file systems.", &self.bytes),
+            ("disk_free_bytes", "Free space on the data directories' file systems.", &self.free_bytes),
         ];
         for (name, help, gauge) in families {
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;

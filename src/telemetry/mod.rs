@@ -8,6 +8,7 @@ pub(crate) mod compaction;
 mod compat;
 pub(crate) mod consumer_lag;
 pub(crate) mod counters;
+pub(crate) mod directories;
 pub(crate) mod errors;
 mod exposition;
 pub mod get;

@@ -1,0 +1,70 @@
+//! The metrics of each data directory.
+
+use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet};
+use prometheus_client::metrics::MetricType;
+use std::fmt;
+use uuid::Uuid;
+
+pub(crate) struct DirectorySample {
+    /// A label besides the path, which a replaced drive shares with its successor.
+    pub id: Uuid,
+    pub path: String,
+    pub replicas: u64,
+    pub incoming_moves: u64,
+    /// `None` while the directory is offline.
+    pub usage: Option<Usage>,
+}
+
+#[derive(Clone, Copy)]
+pub(crate) struct Usage {
+    pub total_bytes: u64,
+    pub free_bytes: u64,
+    pub written_bytes: u64,
+    pub is_full: bool,
+    pub is_stalled: bool,
+}
+
+type Value = fn(&DirectorySample) -> Option<u64>;
+
+const GAUGES: [(&str, &str, Value); 7] = [
+    ("directory_online", "0 while the directory is failed or missing.", |dir| {
+        Some(dir.usage.is_some().into())
+    }),
+    ("directory_bytes", "The directory's part of its file system.", |dir| Some(dir.usage?.total_bytes)),
+    ("directory_free_bytes", "The directory's part of the free space.", |dir| Some(dir.usage?.free_bytes)),
+    ("directory_full", "1 while the directory has no space for records.", |dir| {
+        Some(dir.usage?.is_full.into())
+    }),
+    ("directory_stalled", "1 while a write has been pending for too long.", |dir| {
+        Some(dir.usage?.is_stalled.into())
+    }),
+    ("directory_replicas", "Replicas that are assigned to the directory.", |dir| Some(dir.replicas)),
+    ("directory_moves", "Replicas that are moving in from the broker's other directories.", |dir| {
+        Some(dir.incoming_moves)
+    }),
+];
+
+impl DirectorySample {
+    fn labels(&self) -> [(&'static str, String); 2] {
+        // The encoder does not escape label values.
+        let path = self.path.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
+        [("directory", path), ("id", self.id.to_string())]
+    }
+}
+
+pub(crate) fn encode(encoder: &mut DescriptorEncoder<'_>, dirs: &[DirectorySample]) -> fmt::Result {
+    for (name, help, value) in GAUGES {
+        let mut family = encoder.encode_descriptor(name, help, None, MetricType::Gauge)?;
+        for (dir, value) in dirs.iter().filter_map(|dir| Some((dir, value(dir)?))) {
+            family.encode_family(&dir.labels())?.encode_gauge(&value)?;
+        }
+    }
+    let help = "Bytes written to the directory's WALs, segments and checkpoints.";
+    let mut family = encoder.encode_descriptor("directory_written_bytes", help, None, MetricType::Counter)?;
+    for (dir, usage) in dirs.iter().filter_map(|dir| Some((dir, dir.usage?))) {
+        family
+            .encode_family(&dir.labels())?
+            .encode_counter::<NoLabelSet, _, u64>(&usage.written_bytes, None)?;
+    }
+    Ok(())
+}
