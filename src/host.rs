@@ -1,6 +1,7 @@
 //! What a broker needs of its host, checked at start: each finding is one line that says what to change.
 
 mod cgroup;
+pub(crate) mod drives;
 pub(crate) mod file_system;
 pub(crate) mod locked;
 pub(crate) mod memory;
@@ -10,6 +11,7 @@ pub(crate) mod tasks;
 pub(crate) mod workers;
 pub(crate) mod write_lock;
 
+pub(crate) use drives::total_bytes;
 use file_system::Medium;
 use ringlog_storage::disk::{Disk, Open, RealDisk, is_full};
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};

@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `connections` | the counts and limits of client connections |
 //! | `data_dir` | a data directory: its files, its space and its health |
+//! | `data_dirs` | all data directories, and their devices |
 //! | `control_message` | the messages to the control executor |
 //! | `exit` | ends the process |
 //! | `slot` | a value that an embedding program may own |
@@ -13,6 +14,7 @@ pub(crate) mod compat;
 mod connections;
 mod control_message;
 mod data_dir;
+mod data_dirs;
 mod exit;
 mod slot;
 
@@ -20,6 +22,7 @@ pub use compat::Node;
 #[doc(hidden)]
 pub use control_message::ControlMessage;
 pub(crate) use data_dir::{DataDir, DiskShare};
+pub(crate) use data_dirs::{DataDirs, offline_directories};
 
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::perturb::Source;
@@ -35,9 +38,10 @@ use ringlog_machine::metadata::Capacity;
 use ringlog_machine::partition::Quotas;
 use ringlog_machine::replica::CleanerLimits;
 use ringlog_storage::compaction::KeyMap;
+use ringlog_storage::store::VolumeIx;
 use slot::Slot;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, Once};
 use uuid::Uuid;
 
 /// No node: ids are not negative.
@@ -61,7 +65,7 @@ pub(crate) struct SharedState<M> {
     /// One for each shard, and then the control executor's.
     pub pulses: Vec<Arc<Pulse>>,
     pub control_plane: ControlPlane,
-    pub data_dir: DataDir,
+    pub data_dirs: DataDirs,
     pub replicas: Replicas,
     pub connections: Connections,
     pub security: Arc<Security>,
@@ -130,10 +134,9 @@ impl<M> SharedState<M> {
         shards: usize,
         identity: Identity,
         settings: StaticSettings,
-        data_dir: DataDir,
+        data_dirs: DataDirs,
         security: Security,
     ) -> SharedState<M> {
-        assert_eq!(data_dir.shares.len(), shards, "every shard has a share of the data directory");
         SharedState {
             node_id,
             shards,
@@ -148,7 +151,7 @@ impl<M> SharedState<M> {
                 counters: Arc::default(),
                 peers: Arc::default(),
             },
-            data_dir,
+            data_dirs,
             replicas: Replicas { shards_copying: per_shard(shards).into(), ..Replicas::default() },
             connections: Connections::new(shards),
             security: Arc::new(security),
@@ -157,9 +160,25 @@ impl<M> SharedState<M> {
         }
     }
 
-    /// Whether produce requests are refused for lack of disk space.
-    pub fn is_disk_low(&self) -> bool {
-        self.data_dir.is_low.load(Ordering::Relaxed) || self.perturb.disk_is_full()
+    /// Whether produce requests for a directory are refused for lack of disk space.
+    pub fn is_disk_low(&self, volume: VolumeIx) -> bool {
+        self.data_dirs[volume].is_low.load(Ordering::Relaxed) || self.perturb.disk_is_full()
+    }
+
+    /// Ends the process after a failed write, sync or removal. If there are other directories, the next start leaves this
+    /// one offline.
+    pub fn fail_directory(&self, volume: VolumeIx, what: &str) {
+        /// Later callers wait here, so that they do not end the process before the first failure is recorded.
+        static FIRST_FAILURE: Once = Once::new();
+        if self.data_dirs.online().len() == 1 {
+            return exit::fatal(what);
+        }
+        let dir = &self.data_dirs[volume];
+        dir.has_failed.store(true, Ordering::Relaxed);
+        FIRST_FAILURE.call_once(|| {
+            self.data_dirs.mark_failed(volume);
+            exit::fatal(&format!("data directory {}: {what}", dir.path.display()));
+        });
     }
 
     /// Ends the process at once, because the state of the disk is unknown or a guarantee cannot be kept.

@@ -43,7 +43,7 @@ fn a_released_node_has_one_state_and_round_trips() {
         (view.incarnation, &view.advertised, &view.config),
         (node.incarnation, &node.advertised, &node.config)
     );
-    shared.data_dir.stores_stalled[0].store(true, Relaxed);
+    shared.data_dirs.online()[0].stores_stalled[0].store(true, Relaxed);
     assert_eq!(node.disk_ails(), Some("the disk is stalled"));
     drop(embedded);
     assert_eq!(Arc::strong_count(&node), 1);

@@ -157,39 +157,48 @@ pub(super) fn store_settings(config: &BrokerConfig) -> StoreSettings {
 }
 
 /// Starts the shards; [`wait_for_shards`] finds out whether they run. Each says in the end whether it left nothing unwritten.
+/// `recovered` is by volume.
 pub(super) fn start_shards(
     node: &Arc<NodeState>,
     image: &Arc<Image>,
-    recovered: Recovered,
+    recovered: Vec<Recovered>,
     placements: &Placements,
     ready: &mpsc::Sender<usize>,
 ) -> Result<Vec<ExecutorJoinHandle<bool>>, String> {
     let settings = store_settings(&node.settings.broker);
-    let logs = recovered.shards.iter().enumerate();
+    let logs = recovered.iter().flat_map(|volume| volume.shards.iter().enumerate());
     let logs = logs.flat_map(|(shard, state)| state.partitions.iter().map(move |log| (log.key, shard)));
     let map = Arc::new(ShardMap::new(image, node.node_id, node.shards, logs));
     let mut handles = Vec::new();
-    for (id, state) in recovered.shards.into_iter().enumerate() {
+    let mut states: Vec<_> = recovered.into_iter().map(|volume| volume.shards.into_iter()).collect();
+    for id in 0..node.shards {
         let (node, image, map, ready) =
             (Arc::clone(node), Arc::clone(image), Arc::clone(&map), ready.clone());
-        let reused = reused_wal_files(&*node.data_dir.disk, &state.first_file)
-            .map_err(|error| format!("cannot list the WAL files of shard {id}: {error}"))?;
+        let states: Vec<_> = states
+            .iter_mut()
+            .map(|volume| volume.next().expect("every shard has a WAL in every volume"))
+            .collect();
+        let reused = node.data_dirs.online().iter().zip(&states).map(|(dir, state)| {
+            reused_wal_files(&*dir.disk, &state.first_file).map_err(|e| {
+                format!("cannot list the WAL files of shard {id} in {}: {e}", dir.path.display())
+            })
+        });
+        let reused = reused.collect::<Result<Vec<_>, _>>()?;
         let store_seed = Uuid::new_v4().as_u64_pair().0;
         let reserved = Reserved::for_rings(node.shards - 1 - id, node.shards + 1);
         let shard = Builder::new(&format!("shard-{id}"), placements.shards[id].clone(), REGISTERED_BYTES);
         let run = move || {
-            let mut store = Store::<Commit>::new(settings, state, store_seed);
-            store.adopt_wal_files(reused);
-            store.set_bulk_sync(node.data_dir.disk.bulk_sync_files_min());
-            let reactor = reactor::start(Arc::clone(&node.pulses[id])).inspect_err(|error| {
-                tracing::warn!(shard = id, %error, "cannot create the shard's own io_uring; requests will use more CPU");
-            });
-            if let Ok(reactor) = &reactor
-                && let Err(error) =
-                    write_lock::share(&node.data_dir.path).and_then(|lock| reactor.hold(&lock))
-            {
-                tracing::warn!(shard = id, %error, "cannot lock topics/; direct writes will use more CPU");
+            let mut states = states.into_iter();
+            let mut store =
+                Store::<Commit>::new(settings, states.next().expect("there is a volume"), store_seed);
+            for state in states {
+                store.add_volume(settings, state);
             }
+            for ((volume, dir), reused) in node.data_dirs.iter().zip(reused) {
+                store.volume_mut(volume).adopt_wal_files(reused);
+                store.volume_mut(volume).set_bulk_sync(dir.disk.bulk_sync_files_min());
+            }
+            let reactor = start_reactor(&node, id);
             async move {
                 let _reactor = reactor;
                 shard::serve(Shard::new(id, node, store, &image, map), image, ready).await
@@ -199,6 +208,24 @@ pub(super) fn start_shards(
         handles.push(handle);
     }
     Ok(handles)
+}
+
+/// Starts a shard's own ring, which holds the write lock of every directory.
+fn start_reactor(node: &NodeState, id: usize) -> std::io::Result<reactor::Running> {
+    let reactor = reactor::start(Arc::clone(&node.pulses[id])).inspect_err(|error| {
+        tracing::warn!(shard = id, %error, "cannot create the shard's own io_uring; requests will use more CPU");
+    })?;
+    let dirs = node.data_dirs.online();
+    let locks: Result<Vec<_>, _> = dirs.iter().map(|dir| write_lock::share(&dir.path)).collect();
+    if let Err(error) = locks.and_then(|locks| reactor.hold(&locks)) {
+        tracing::warn!(shard = id, %error, "cannot lock topics/; direct writes will use more CPU");
+    }
+    if dirs.len() > 1
+        && let Err(error) = reactor.scale_workers(dirs.len() as u32)
+    {
+        tracing::debug!(shard = id, %error, "cannot raise the limit on io_uring workers");
+    }
+    Ok(reactor)
 }
 
 /// Waits until every shard has said that it serves, or has ended. Nobody else may still have a sender.

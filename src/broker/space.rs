@@ -1,17 +1,21 @@
-//! Space on the data volume: the thread that samples it and applies the [`DiskSpace`] plan, and the steps that let a broker
+//! Space in a data directory: the thread that samples it and applies the [`DiskSpace`] plan, and the steps that let a broker
 //! start on a full disk.
+//!
+//! Directories on one file system each plan with an equal part of its free space. Every sample divides that anew, so one
+//! of them can still fill the whole file system.
 
-use super::Options;
 use crate::clock::wall_ms;
 use crate::host;
-use crate::node::DiskShare;
+use crate::node::{DataDirs, DiskShare};
 use crate::shard::{Message, NodeState, disk_share};
 use crate::version_file;
 use ringlog_machine::disk_space::{DiskSpace, Plan, Sample, file_bytes_min};
 use ringlog_storage::disk::{Disk, Open, beside, is_full, parent, remove_tree};
 use ringlog_storage::layout::TRASH;
 use ringlog_storage::recovery::{self, Error};
+use ringlog_storage::store::VolumeIx;
 use std::io;
+use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::JoinHandle;
@@ -63,10 +67,10 @@ fn remove_reserve(disk: &dyn Disk) {
 ///
 /// # Errors
 /// One line with the disk's error. Damage is left for recovery to report.
-pub(super) fn make_room_for_recovery(disk: &dyn Disk, options: &Options) -> Result<(), String> {
+pub(super) fn make_room_for_recovery(path: &Path, disk: &dyn Disk) -> Result<(), String> {
     // Recovery also reports a WAL that cannot be listed.
     let wal_bytes = recovery::space::wal_bytes(disk).unwrap_or(0);
-    if has_room(disk, Space::of(options).file_min + wal_bytes) {
+    if has_room(disk, file_min(path, 1) + wal_bytes) {
         return Ok(());
     }
     remove_reserve(disk);
@@ -85,10 +89,31 @@ pub(super) fn make_room_for_recovery(disk: &dyn Disk, options: &Options) -> Resu
     }
 }
 
+/// The smallest RESERVE file of one of `parts` directories on a file system.
+fn file_min(path: &Path, parts: u64) -> u64 {
+    file_bytes_min(host::file_system_bytes(path).unwrap_or(u64::MAX) / parts)
+}
+
+/// How many online directories are on this one's file system.
+fn parts(dirs: &DataDirs, volume: VolumeIx) -> u64 {
+    dirs.online().iter().filter(|dir| dir.file_system == dirs[volume].file_system).count() as u64
+}
+
+/// Samples every online directory before the shards run.
+pub(super) fn look(node: &NodeState) {
+    for (volume, _) in node.data_dirs.iter() {
+        Space::online(node, volume).sample(node, volume, &mut DiskSpace::new(node.shards), &[]);
+    }
+}
+
 impl Space {
-    pub fn of(options: &Options) -> Space {
-        let total = host::file_system_bytes(&options.data_dir).unwrap_or(u64::MAX);
-        Space { node_id: options.node_id, file_min: file_bytes_min(total), held: 0, pause: 0 }
+    pub fn of(path: &Path, node_id: i32) -> Space {
+        Space { node_id, file_min: file_min(path, 1), held: 0, pause: 0 }
+    }
+
+    fn online(node: &NodeState, volume: VolumeIx) -> Space {
+        let file_min = file_min(&node.data_dirs[volume].path, parts(&node.data_dirs, volume));
+        Space { node_id: node.node_id, file_min, held: 0, pause: 0 }
     }
 
     /// Makes space for the first writes of a start: `VERSION` and the metadata log.
@@ -109,24 +134,27 @@ impl Space {
         }
     }
 
-    /// Samples the volume before the shards run.
-    pub fn look(&self, node: &NodeState) {
-        self.sample(node, &mut DiskSpace::new(node.shards), &[]);
-    }
-
     /// Samples the volume, gives the shards their shares, and refuses or accepts produce.
-    fn sample(&self, node: &NodeState, machine: &mut DiskSpace, shards: &[DiskShare]) -> Option<Plan> {
+    fn sample(
+        &self,
+        node: &NodeState,
+        volume: VolumeIx,
+        machine: &mut DiskSpace,
+        shards: &[DiskShare],
+    ) -> Option<Plan> {
+        let (dir, parts) = (&node.data_dirs[volume], parts(&node.data_dirs, volume));
         let each = |value: fn(&DiskShare) -> &AtomicU64| {
             shards.iter().map(move |shard| value(shard).load(Ordering::Relaxed))
         };
         // Before the free space: a record that is written in between then counts twice, and not never.
         let unwritten = each(|shard| &shard.unwritten).sum();
-        let free = node.data_dir.disk.free_bytes().ok()?;
-        node.data_dir.room.free_bytes.set(free);
+        let free = dir.disk.free_bytes().ok()? / parts;
+        dir.room.free_bytes.set(free);
         // Anew each time: a disk may grow while the broker runs.
-        let total = host::file_system_bytes(&node.data_dir.path).unwrap_or(node.identity.capacity.disk_bytes);
-        node.data_dir.room.bytes.set(total);
-        let is_inherited = self.held == 0 && node.data_dir.disk.open(RESERVE_FILE, Open::Read).is_ok();
+        let total = host::file_system_bytes(&dir.path).unwrap_or(node.identity.capacity.disk_bytes) / parts;
+        dir.room.bytes.set(total);
+        node.data_dirs.sum_room();
+        let is_inherited = self.held == 0 && dir.disk.open(RESERVE_FILE, Open::Read).is_ok();
         let plan = machine.plan(Sample {
             total,
             free,
@@ -135,20 +163,21 @@ impl Space {
             unwritten,
             recovery: each(|shard| &shard.recovery).max().unwrap_or(0),
         });
-        exit_on_failure(node, node.data_dir.trash.on_headroom(plan.headroom));
+        exit_on_failure(node, volume, dir.trash.on_headroom(plan.headroom));
         for shard in shards {
             shard.share.store(plan.share, Ordering::Relaxed);
         }
-        node.data_dir.headroom.store(plan.headroom, Ordering::Relaxed);
-        if node.data_dir.is_low.swap(plan.is_low, Ordering::Relaxed) != plan.is_low {
+        dir.headroom.store(plan.headroom, Ordering::Relaxed);
+        if dir.is_low.swap(plan.is_low, Ordering::Relaxed) != plan.is_low {
             if plan.is_low {
                 tracing::error!(
                     free_bytes = free,
                     unflushed_bytes = unwritten,
+                    directory = %dir.path.display(),
                     "the disk is almost full: rejecting produce requests until space is freed"
                 );
             } else {
-                tracing::info!("the disk has free space again: accepting produce requests");
+                tracing::info!(directory = %dir.path.display(), "the disk has free space again: accepting produce requests");
             }
         }
         Some(plan)
@@ -183,41 +212,52 @@ impl Space {
     }
 }
 
-/// Watches the space on the volume once the broker serves.
-pub(super) fn start_space_watch(node: &Arc<NodeState>, mut space: Space) -> Result<JoinHandle<()>, String> {
-    /// Until the next attempt where the volume cannot be sampled, ms.
-    const RETRY_MS: u64 = 100;
-    let node = Arc::clone(node);
-    let mut machine = DiskSpace::new(node.shards);
-    space.sample(&node, &mut machine, &node.data_dir.shares);
+/// Starts two threads for each directory once the broker serves: one watches its space, and one empties its trash.
+pub(super) fn start_threads(node: &Arc<NodeState>) -> Result<Vec<JoinHandle<()>>, String> {
+    let mut threads = Vec::new();
+    for (volume, _) in node.data_dirs.iter() {
+        threads.extend([start_space_watch(node, volume)?, start_trash(node, volume)?]);
+    }
     for mailbox in node.mailboxes.iter() {
         mailbox.send(Message::Run(Box::new(|shard| disk_share::exchange(shard))));
     }
-    let run = move || {
+    Ok(threads)
+}
+
+fn start_space_watch(node: &Arc<NodeState>, volume: VolumeIx) -> Result<JoinHandle<()>, String> {
+    /// Until the next attempt where the volume cannot be sampled, ms.
+    const RETRY_MS: u64 = 100;
+    let node = Arc::clone(node);
+    let (mut space, mut machine) = (Space::online(&node, volume), DiskSpace::new(node.shards));
+    space.sample(&node, volume, &mut machine, &node.data_dirs[volume].shares);
+    spawn("space", move || {
+        let dir = &node.data_dirs[volume];
         while !node.lifecycle.is_stopping.load(Ordering::Acquire) {
-            let plan = space.sample(&node, &mut machine, &node.data_dir.shares);
+            let plan = space.sample(&node, volume, &mut machine, &dir.shares);
             if let Some(plan) = plan {
-                space.keep_reserve(&*node.data_dir.disk, plan.file);
+                space.keep_reserve(&*dir.disk, plan.file);
             }
             std::thread::sleep(Duration::from_millis(plan.map_or(RETRY_MS, |plan| plan.period_ms)));
         }
-    };
-    std::thread::Builder::new().name("space".into()).spawn(run).map_err(|e| e.to_string())
+    })
 }
 
-/// Starts the thread that empties the trash.
-pub(super) fn start_trash(node: &Arc<NodeState>) -> Result<JoinHandle<()>, String> {
+fn start_trash(node: &Arc<NodeState>, volume: VolumeIx) -> Result<JoinHandle<()>, String> {
     let node = Arc::clone(node);
-    let run = move || exit_on_failure(&node, node.data_dir.trash.run(&node.data_dir.device));
-    std::thread::Builder::new()
-        .name("trash".into())
-        .spawn(run)
-        .map_err(|e| format!("cannot start the trash thread: {e}"))
+    spawn("trash", move || {
+        let dir = &node.data_dirs[volume];
+        exit_on_failure(&node, volume, dir.trash.run(&dir.device));
+    })
 }
 
-fn exit_on_failure(node: &NodeState, emptied: io::Result<()>) {
+fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> Result<JoinHandle<()>, String> {
+    let thread = std::thread::Builder::new().name(name.into()).spawn(run);
+    thread.map_err(|e| format!("cannot start the {name} thread: {}", host::tasks::explained(&e)))
+}
+
+fn exit_on_failure(node: &NodeState, volume: VolumeIx, emptied: io::Result<()>) {
     if let Err(error) = emptied {
-        node.fatal(&format!("emptying the trash failed: {error}"));
+        node.fail_directory(volume, &format!("emptying the trash failed: {error}"));
     }
 }
 
@@ -329,9 +369,9 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let (node, mut space) = (node(folder.path(), 1), space());
         // As before recovery.
-        space.look(&node);
+        look(&node);
         assert!(names(&folder).is_empty(), "recovery may need the room");
-        space.keep_reserve(&*node.data_dir.disk, FILE);
+        space.keep_reserve(&*node.data_dirs[VolumeIx::FIRST].disk, FILE);
         assert_eq!(names(&folder), [RESERVE_FILE]);
     }
 }

@@ -11,6 +11,7 @@ use std::cell::Cell;
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 thread_local! {
     static CLASS: Cell<Option<Class>> = const { Cell::new(None) };
@@ -36,8 +37,9 @@ fn in_one_turn<T>(device: &Device, operation: impl FnOnce() -> T) -> T {
 
 pub(crate) struct ScheduledDisk {
     inner: Arc<dyn Disk>,
-    device: Arc<Device>,
-    trash: Arc<Trash>,
+    pub device: Arc<Device>,
+    pub trash: Arc<Trash>,
+    pub written_bytes: Arc<AtomicU64>,
     /// A file without changes. Its sync flushes the device's cache, but commits no journal and writes no inode.
     clean_file: Option<Arc<dyn File>>,
 }
@@ -46,13 +48,15 @@ struct ScheduledFile {
     inner: Arc<dyn File>,
     device: Arc<Device>,
     trash: Arc<Trash>,
+    written_bytes: Arc<AtomicU64>,
     /// The file to sync so that this one's writes leave all caches.
     flushed_by: Arc<dyn File>,
 }
 
 impl ScheduledDisk {
     pub fn new(inner: Arc<dyn Disk>, device: Arc<Device>, trash: Arc<Trash>) -> ScheduledDisk {
-        ScheduledDisk { clean_file: inner.open("VERSION", Open::Read).ok(), inner, device, trash }
+        let clean_file = inner.open("VERSION", Open::Read).ok();
+        ScheduledDisk { inner, device, trash, written_bytes: Arc::default(), clean_file }
     }
 }
 
@@ -65,6 +69,7 @@ impl Disk for ScheduledDisk {
             inner,
             device: Arc::clone(&self.device),
             trash: Arc::clone(&self.trash),
+            written_bytes: Arc::clone(&self.written_bytes),
             flushed_by,
         }))
     }
@@ -141,17 +146,19 @@ impl File for ScheduledFile {
     }
 
     fn write_at(&self, position: u64, bytes: &[u8]) -> io::Result<()> {
-        match CLASS.get() {
-            Some(_) => self.write_parts_at(position, &[bytes]),
-            None => self.trash.with_space(|| self.inner.write_at(position, bytes)),
+        if CLASS.get().is_some() {
+            return self.write_parts_at(position, &[bytes]);
         }
+        self.written_bytes.fetch_add(bytes.len() as u64, Ordering::Relaxed);
+        self.trash.with_space(|| self.inner.write_at(position, bytes))
     }
 
     fn write_parts_at(&self, position: u64, parts: &[&[u8]]) -> io::Result<()> {
+        let (mut done, total) = (0, parts.iter().map(|part| part.len()).sum::<usize>());
+        self.written_bytes.fetch_add(total as u64, Ordering::Relaxed);
         let Some(class) = CLASS.get() else {
             return self.trash.with_space(|| self.inner.write_parts_at(position, parts));
         };
-        let (mut done, total) = (0, parts.iter().map(|part| part.len()).sum::<usize>());
         while done < total {
             let turn = self.device.turn(class, Operation::Write, (total - done) as u64);
             let len = turn.bytes() as usize;

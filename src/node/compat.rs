@@ -2,7 +2,7 @@
 
 use super::data_dir::is_any_set;
 use super::slot::Slot;
-use super::{DataDir, Identity, NOBODY, StaticSettings, connections, exit};
+use super::{DataDir, DataDirs, Identity, NOBODY, StaticSettings, connections, exit};
 use crate::control::ControlMessage;
 use crate::machine::config::BrokerConfig;
 use crate::runtime::mailbox::Mailbox;
@@ -21,6 +21,7 @@ use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::Disk;
 use ringlog_storage::job::Files;
 use ringlog_storage::reader::Segments;
+use ringlog_storage::store::VolumeIx;
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::net::IpAddr;
@@ -232,6 +233,8 @@ fn borrow(node: &Arc<Node>) -> NodeState {
     };
     let settings =
         StaticSettings { file: node.file.clone(), broker: node.config.clone().into(), quorum: node.quorum };
+    let mut data_dirs = DataDirs::new(node.data_dir.clone(), Arc::clone(&node.disk), node.shards);
+    data_dirs.room = Arc::clone(&node.disk_room);
     let data_dir = DataDir {
         files: Arc::clone(&node.files),
         segments: Arc::clone(&node.segments),
@@ -240,10 +243,12 @@ fn borrow(node: &Arc<Node>) -> NodeState {
         stores_full: Slot::borrowed(node, |node| &node.stores_full),
         stores_stalled: Slot::borrowed(node, |node| &node.stores_stuck),
         committed_ms: Slot::borrowed(node, |node| &node.committed_ms),
-        ..DataDir::new(node.data_dir.clone(), Arc::clone(&node.disk), node.shards)
+        // A single directory has no entry in the metadata, so its id is not used.
+        ..data_dirs.open(Uuid::nil(), node.data_dir.clone(), Arc::clone(&node.disk), 1)
     };
+    data_dirs.set_online(vec![data_dir]);
     let security = Security::plaintext(node.node_id, node.advertised.clone());
-    let mut state = NodeState::new(node.node_id, node.shards, identity, settings, data_dir, security);
+    let mut state = NodeState::new(node.node_id, node.shards, identity, settings, data_dirs, security);
     state.counters = node.counters.iter().map(|view| Arc::new((&**view).into())).collect();
     state.pulses = node.pulses.clone();
     state.control_plane.counters = Arc::clone(&node.cluster);
@@ -265,6 +270,7 @@ fn borrow(node: &Arc<Node>) -> NodeState {
 /// state's. Mailboxes and atomics cannot be shared in this direction, and are empty.
 impl From<&NodeState> for Node {
     fn from(state: &NodeState) -> Node {
+        let first = &state.data_dirs[VolumeIx::FIRST];
         Node {
             node_id: state.node_id,
             shards: state.shards,
@@ -276,13 +282,13 @@ impl From<&NodeState> for Node {
             rack: state.identity.rack.clone(),
             file: state.settings.file.clone(),
             config: state.settings.broker.clone().into(),
-            data_dir: state.data_dir.path.clone(),
+            data_dir: first.path.clone(),
             counters: state.counters.iter().map(|counters| Arc::new((&**counters).into())).collect(),
             pulses: state.pulses.clone(),
-            disk: Arc::clone(&state.data_dir.disk),
-            files: Arc::clone(&state.data_dir.files),
-            segments: Arc::clone(&state.data_dir.segments),
-            disk_room: Arc::clone(&state.data_dir.room),
+            disk: Arc::clone(&first.disk),
+            files: Arc::clone(&first.files),
+            segments: Arc::clone(&first.segments),
+            disk_room: Arc::clone(&first.room),
             peer_metrics: Arc::clone(&state.control_plane.peers),
             cluster: Arc::clone(&state.control_plane.counters),
             mailboxes: Vec::new(),

@@ -1,4 +1,4 @@
-//! A data directory: its open files, and what the shards and the space thread publish about its volume.
+//! A data directory: its open files, and what the shards and the space thread publish about it.
 
 use super::per_shard;
 use super::slot::Slot;
@@ -11,12 +11,16 @@ use ringlog_storage::reader::Segments;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use uuid::Uuid;
 
-/// The most segments that are open for reading.
+/// The most segments that are open for reading, in all directories together.
 const READ_FILES_MAX: usize = 512;
 
 pub(crate) struct DataDir {
+    pub id: Uuid,
     pub path: PathBuf,
+    /// See [`host::drives::file_system_of`].
+    pub file_system: Option<u64>,
     /// Its background I/O waits for `device`.
     pub disk: Arc<dyn Disk>,
     pub device: Arc<Device>,
@@ -25,9 +29,9 @@ pub(crate) struct DataDir {
     pub files: Arc<Files>,
     /// The segments that are open for reading.
     pub segments: Arc<Segments>,
-    /// The volume's size and free space at the last sample.
+    /// The directory's part of its file system's size and free space, at the last sample.
     pub room: Arc<DiskRoom>,
-    /// Whether the volume is so full that produce requests are refused.
+    /// Whether the directory is so full that produce requests are refused.
     pub is_low: Slot<AtomicBool>,
     /// In bytes. The space thread sets it at each sample, and shards subtract the large batches that they admit in between.
     pub headroom: AtomicU64,
@@ -39,6 +43,10 @@ pub(crate) struct DataDir {
     pub stores_stalled: Slot<Vec<AtomicBool>>,
     /// When the last commit of any shard completed.
     pub committed_ms: Slot<AtomicU64>,
+    /// Through `disk` and through the shards' rings.
+    pub written_bytes: Arc<AtomicU64>,
+    /// Set from a failed write until the process has ended.
+    pub has_failed: AtomicBool,
 }
 
 /// One shard's share of the free space, and its usage. All values are bytes.
@@ -54,17 +62,25 @@ pub(crate) struct DiskShare {
 
 impl DataDir {
     /// The headroom and the shares are unlimited until the space thread starts.
-    pub fn new(path: PathBuf, disk: Arc<dyn Disk>, shards: usize) -> DataDir {
+    pub(super) fn new(
+        id: Uuid,
+        path: PathBuf,
+        disk: ScheduledDisk,
+        shards: usize,
+        directory_count: usize,
+    ) -> DataDir {
         let unlimited = |_| DiskShare { share: AtomicU64::new(u64::MAX), ..DiskShare::default() };
-        let device = Arc::new(Device::new(shards));
-        let trash = Arc::new(Trash::new(path.clone(), Arc::clone(&disk)));
+        let files_max = written_files_max(host::clients_max().unwrap_or(0)) / directory_count;
         DataDir {
+            id,
+            file_system: host::drives::file_system_of(&path),
             path,
-            disk: Arc::new(ScheduledDisk::new(disk, Arc::clone(&device), Arc::clone(&trash))),
-            device,
-            trash,
-            files: Arc::new(Files::new(written_files_max(host::clients_max().unwrap_or(0)))),
-            segments: Arc::new(Segments::new(READ_FILES_MAX)),
+            device: Arc::clone(&disk.device),
+            trash: Arc::clone(&disk.trash),
+            written_bytes: Arc::clone(&disk.written_bytes),
+            disk: Arc::new(disk),
+            files: Arc::new(Files::new(files_max.max(1))),
+            segments: Arc::new(Segments::divided(READ_FILES_MAX, directory_count)),
             room: Arc::default(),
             is_low: Slot::default(),
             headroom: AtomicU64::new(u64::MAX),
@@ -72,6 +88,7 @@ impl DataDir {
             stores_full: per_shard(shards).into(),
             stores_stalled: per_shard(shards).into(),
             committed_ms: Slot::default(),
+            has_failed: AtomicBool::new(false),
         }
     }
 

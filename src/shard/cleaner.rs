@@ -1,8 +1,9 @@
 //! Carries out the log cleaner's effects.
 
-use super::{NodeState, Shard, decompress};
+use super::{NodeState, Shard, decompress, storage_io};
 use crate::clock::monotonic_ns;
 use crate::device::with_class;
+use crate::node::DataDir;
 use crate::runtime::blocking::blocking;
 use crate::runtime::perturb::{Step, pause};
 use crate::runtime::task::begin_later;
@@ -17,8 +18,11 @@ use std::sync::PoisonError;
 pub(super) async fn run_step(shard: Rc<Shard>, pass: Box<Pass>, budget: Budget) {
     let pass = decompress::compact(&shard, pass, budget).await;
     if let PassStatus::Ended(Err(Failure::Fatal(error))) = pass.status() {
-        return shard.shared.fatal(&format!("writing a compacted segment failed: {error}"));
+        return shard
+            .shared
+            .fail_directory(pass.volume(), &format!("writing a compacted segment failed: {error}"));
     }
+    storage_io::halt_if_failed(&shard.shared.data_dirs[pass.volume()]).await;
     pause(Step::Job).await;
     shard.pulse().beat();
     shard.input().replicas.on_cleaner_step(shard.timing.read_time(), pass);
@@ -26,12 +30,12 @@ pub(super) async fn run_step(shard: Rc<Shard>, pass: Box<Pass>, budget: Budget) 
 
 /// The part of a step that runs on the worker thread.
 pub(super) fn work(node: &NodeState, pass: &mut Pass, budget: Budget, limits: DecodeLimits) {
-    let device = &node.data_dir.device;
+    let DataDir { device, disk, .. } = &node.data_dirs[pass.volume()];
     pass.set_yield(device.is_busy().then(|| yield_in_slices(device.stats(Class::Compaction).debt)));
     if let Some(map) = pass.unused_key_map() {
         *map = replace_spare(node, None).unwrap_or_default();
     }
-    with_class(Class::Compaction, || pass.run_within(&*node.data_dir.disk, budget, limits));
+    with_class(Class::Compaction, || pass.run_within(&**disk, budget, limits));
     if let Some(map) = pass.unused_key_map().map(std::mem::take) {
         // In a virtual machine that returns free pages to its host, freeing this much stalls the disk.
         drop(replace_spare(node, device.is_busy().then_some(map)));
@@ -59,7 +63,7 @@ fn replace_spare(node: &NodeState, map: Option<KeyMap>) -> Option<KeyMap> {
 
 /// Frees the spare key map if the disk is idle.
 pub(super) fn release_key_map(shard: &Shard) {
-    if !shard.shared.data_dir.device.is_busy()
+    if !shard.shared.data_dirs.is_busy()
         && let Some(map) = replace_spare(&shard.shared, None)
     {
         begin_later(blocking(move || drop(map)));

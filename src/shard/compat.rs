@@ -34,6 +34,7 @@ use ringlog_net::fetch::FetchRequest;
 use ringlog_net::frame::{FrameLimits, RequestHead};
 use ringlog_net::produce::ProduceRequest;
 use ringlog_storage::PartitionKey;
+use ringlog_storage::store::VolumeIx;
 use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::wal::Lsn;
 use std::fmt::Display;
@@ -274,8 +275,10 @@ impl Shard {
         queries::confirm_leadership(self).await.is_ok()
     }
     pub async fn durable(self: &Rc<Self>, lsn: Lsn) {
-        let _ = WaitToken::wait(|token| self.input().replicas.await_durable(self.timing.time(), lsn, token))
-            .await;
+        let _ = WaitToken::wait(|token| {
+            self.input().replicas.await_durable(self.timing.time(), VolumeIx::FIRST, lsn, token)
+        })
+        .await;
     }
     pub fn watch(&self, key: &PartitionKey, seen: i64, reads_followers: bool, watcher: Watcher) {
         watch::watch(self, key, seen, reads_followers, watcher);
@@ -344,17 +347,17 @@ impl Shard {
         self.timing.handled(bytes)
     }
     pub fn commit_begins(&self, last_lsn: Lsn) {
-        self.timing.commit_begins(last_lsn)
+        self.timing.commit_begins(VolumeIx::FIRST, last_lsn)
     }
     pub fn commits_end(&self, durable: Lsn) {
-        self.timing.commits_end(durable)
+        self.timing.commits_end(VolumeIx::FIRST, durable)
     }
     pub fn followed(&self, taken_ns: u64, bytes: usize) {
-        self.timing.followed(self.store().wal().next_lsn() - 1, taken_ns, bytes)
+        self.timing.followed(VolumeIx::FIRST, self.store().wal().next_lsn() - 1, taken_ns, bytes)
     }
     pub fn done(&self, appended: Appended, waited_for_replicas: bool) -> Done {
         let until = if waited_for_replicas { Until::HighWatermark } else { Until::Durable };
-        self.timing.done(AppendTiming { appended, waited_for: Some(until) })
+        self.timing.done(AppendTiming { appended, waited_for: Some(until), volume: VolumeIx::FIRST })
     }
     pub fn heard_from(&self, node: i32) {
         self.timing.heard_from(node)

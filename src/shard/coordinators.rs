@@ -20,7 +20,7 @@ pub(super) fn route(shard: &Shard, topic: &str, partition: i32) -> Result<usize,
             shard.counters().requests_forwarded.increment();
             Ok(owner)
         }
-        Some(Place::OtherBrokers) => Err(ErrorCode::NOT_COORDINATOR),
+        Some(Place::OtherBrokers | Place::Offline) => Err(ErrorCode::NOT_COORDINATOR),
         None => Err(ErrorCode::COORDINATOR_NOT_AVAILABLE),
     }
 }
@@ -47,10 +47,11 @@ pub(super) async fn load(shard: Rc<Shard>, id: LoadId) {
             LoadStep::Read(read) => {
                 let SegmentRead { offset, limit, max_bytes, .. } = read;
                 let segment = read.segment.clone();
-                let result = file_reads::read_once(&shard, move |segments, disk| {
-                    segments.copy_records(disk, &segment, offset, limit, max_bytes)
-                })
-                .await;
+                let result =
+                    file_reads::read_once(&shard, segment.location.volume(), move |segments, disk| {
+                        segments.copy_records(disk, &segment, offset, limit, max_bytes)
+                    })
+                    .await;
                 shard.input().on_load_read(shard.timing.read_time(), id, &read, result);
             }
         }

@@ -10,11 +10,11 @@
 //! | largest | 256 MiB, for large zstd windows and snappy blocks | 4 GiB | more than the budget; one runs at a time in the whole process |
 
 use crate::clock::wall_ms;
-use crate::runtime::blocking::{Lane, blocking_in};
+use crate::runtime::blocking::{Lane, blocking_in_set};
 use crate::runtime::perturb::{Step, pause};
 use crate::shard::file_reads::SEARCHES_MAX;
 use crate::shard::memory::Held;
-use crate::shard::storage_io::DmaCommit;
+use crate::shard::storage_io::{DmaCommit, thread_set};
 use crate::shard::{Shard, cleaner};
 use bytes::Bytes;
 use ringlog_machine::budget::Class;
@@ -53,12 +53,13 @@ fn attempts(first_bytes: usize) -> impl Iterator<Item = DecodeLimits> {
 /// Runs an attempt on a helper thread. The largest attempts of all shards take turns, because the memory total has room
 /// for only one window of that size.
 async fn run_attempt<T: Send + 'static>(
+    set: usize,
     lane: Lane,
     limits: DecodeLimits,
     attempt: impl FnOnce() -> T + Send + 'static,
 ) -> T {
     static LARGEST: Mutex<()> = Mutex::new(());
-    blocking_in(lane, move || {
+    blocking_in_set(set, lane, move || {
         let _turn =
             (limits == DecodeLimits::MAX).then(|| LARGEST.lock().unwrap_or_else(PoisonError::into_inner));
         attempt()
@@ -90,7 +91,7 @@ pub(super) async fn validate(
         let check = move || {
             batch::check_within(&records, &rules, wall_ms(), limits.window_bytes).map(Checked::into_owned)
         };
-        let checked = run_attempt(Lane::General, limits, check).await;
+        let checked = run_attempt(0, Lane::General, limits, check).await;
         pause(Step::Check).await;
         drop(held);
         let needs_more = checked.as_ref().is_err_and(|refusal| refusal.kind == RefusalKind::OpensTooLarge);
@@ -103,6 +104,7 @@ pub(super) async fn validate(
 
 /// Runs a step of a compaction pass, off the shard. Later attempts handle only the batch that needs them.
 pub(super) async fn compact(shard: &Rc<Shard>, mut pass: Box<Pass>, budget: Budget) -> Box<Pass> {
+    let set = thread_set(shard, pass.volume());
     for limits in attempts(COMPACTION_BYTES) {
         // Beside the window, a step holds a small batch's records, and the batch that it rewrites.
         let batch_bytes = 2 * COMPACTION_BYTES + pass.deferred_batch_bytes().unwrap_or(0);
@@ -112,7 +114,7 @@ pub(super) async fn compact(shard: &Rc<Shard>, mut pass: Box<Pass>, budget: Budg
             cleaner::work(&node, &mut pass, budget, limits);
             pass
         };
-        pass = run_attempt(Lane::Read, limits, step).await;
+        pass = run_attempt(set, Lane::Read, limits, step).await;
         if pass.deferred_batch_bytes().is_none() {
             break;
         }
@@ -145,18 +147,22 @@ async fn run_search(
     ix: PartitionIx,
     plan: impl Fn(&Store<DmaCommit>) -> TimeSearch,
 ) -> Result<Option<Found>, SearchError> {
+    let current_volume = || {
+        let volume = shard.replicas().table().get(ix).map(|_| shard.store().volume_of(ix));
+        volume.ok_or(io::Error::from(ErrorKind::NotFound))
+    };
     for limits in attempts(SEARCH_BYTES) {
         // Memory before the permit, so that a search that waits for memory blocks no fetch.
         let held = acquire_memory(shard, limits.window_bytes).await;
-        let permit = shard.file_reads.thread_permit().await;
-        if shard.replicas().table().get(ix).is_none() {
-            return Err(io::Error::from(ErrorKind::NotFound).into());
-        }
+        let permit = shard.file_reads.thread_permit(current_volume()?).await;
+        // The log may have been moved or deleted meanwhile.
+        let volume = current_volume()?;
+        let (dir, set) = (&shard.shared.data_dirs[volume], thread_set(shard, volume));
         // Planned last, because a plan keeps tail chunks in memory.
         let plan = plan(&shard.store());
-        let (disk, segments) = (shard.shared.data_dir.disk.clone(), shard.shared.data_dir.segments.clone());
+        let (disk, segments) = (dir.disk.clone(), dir.segments.clone());
         let found =
-            run_attempt(Lane::General, limits, move || plan.run_within(&segments, &*disk, limits)).await;
+            run_attempt(set, Lane::General, limits, move || plan.run_within(&segments, &*disk, limits)).await;
         pause(Step::Read).await;
         drop((permit, held));
         let needs_more = found.as_ref().is_err_and(|failed| failed.error.kind() == ErrorKind::FileTooLarge);

@@ -4,13 +4,16 @@
 
 use super::host::{ShardHost, WaitToken};
 use super::{
-    Shard, cleaner, controller, decompress, groups, outbox, peers, produce, storage_io, transactions, watch,
+    Commit, Shard, cleaner, controller, decompress, groups, outbox, peers, produce, storage_io, transactions,
+    watch,
 };
 use crate::runtime::signal::Signal;
 use crate::runtime::task::{self, begin_later};
 use ringlog_machine::io::{Class, Debt};
-use ringlog_machine::replica::{Effect, LogEvent, Time, Validation};
+use ringlog_machine::replica::{Effect, LogEvent, MoveEvent, MoveLog, Time, Validation};
 use ringlog_machine::shard::{ShardEffect, ShardMachine};
+use ringlog_storage::store::VolumeIx;
+use ringlog_storage::wal::writer::WalWriter;
 use std::cell::{Ref, RefCell, RefMut};
 use std::rc::Rc;
 
@@ -49,8 +52,10 @@ pub(super) async fn run(shard: Rc<Shard>) {
     loop {
         shard.driver.has_input.wait().await;
         drain(&shard, shard.timing.read_time());
-        while submit_commit(&shard) {}
-        if shard.store().wal().is_stalled() {
+        for volume in shard.storage.volumes() {
+            while submit_commit(&shard, volume) {}
+        }
+        if any_wal(&shard, WalWriter::is_stalled) {
             // The WAL has no room, and has asked for a new file.
             drain(&shard, shard.timing.time());
         }
@@ -59,12 +64,14 @@ pub(super) async fn run(shard: Rc<Shard>) {
 
 /// Carries out all effects now, but leaves the commit and direct writes to the end of the turn if they can wait.
 pub(super) fn flush(shard: &Rc<Shard>) {
-    let is_urgent = || shard.store().wal().is_stalled() || task::need_preempt();
-    while is_urgent() && submit_commit(shard) {}
+    for volume in shard.storage.volumes() {
+        let is_urgent = || shard.store().volume(volume).wal().is_stalled() || task::need_preempt();
+        while is_urgent() && submit_commit(shard, volume) {}
+    }
     shard.driver.set_gathering(!task::need_preempt());
     drain(shard, shard.timing.time());
     shard.driver.set_gathering(false);
-    if shard.store().wal().has_due() || shard.store().wal().is_held() {
+    if any_wal(shard, |wal| wal.has_due() || wal.is_held()) {
         shard.driver.has_input.set();
     }
 }
@@ -73,13 +80,18 @@ pub(super) fn flush(shard: &Rc<Shard>) {
 pub(super) fn tick(shard: &Rc<Shard>) {
     shard.input().tick(shard.timing.time());
     flush(shard);
-    storage_io::format::raise_when_wanted(shard);
+    shard.storage.volumes().for_each(|volume| storage_io::format::raise_when_wanted(shard, volume));
+}
+
+fn any_wal(shard: &Shard, test: impl Fn(&WalWriter<Commit>) -> bool) -> bool {
+    let store = shard.store();
+    store.volumes().any(|volume| test(store.volume(volume).wal()))
 }
 
 /// Returns whether there was a commit, and room for it.
-fn submit_commit(shard: &Rc<Shard>) -> bool {
-    let commit = shard.driver.machine.borrow_mut().replicas.next_commit();
-    commit.map(|commit| storage_io::start_commit(shard, commit)).is_some()
+fn submit_commit(shard: &Rc<Shard>, volume: VolumeIx) -> bool {
+    let commit = shard.driver.machine.borrow_mut().replicas.next_commit(volume);
+    commit.map(|commit| storage_io::start_commit(shard, volume, commit)).is_some()
 }
 
 fn drain(shard: &Rc<Shard>, now: Time) {
@@ -96,20 +108,27 @@ fn drain(shard: &Rc<Shard>, now: Time) {
         shard.counters().produce_bytes.add(bytes);
         shard.counters().produce_records.add(records);
     }
-    let copied_bytes = shard.driver.machine.borrow_mut().replicas.take_copied_bytes();
-    if copied_bytes > 0 {
-        shard.shared.data_dir.device.record(Class::Copy, copied_bytes, now.monotonic_ns);
+    for (volume, dir) in shard.shared.data_dirs.iter() {
+        let copied_bytes = shard.driver.machine.borrow_mut().replicas.take_copied_bytes(volume);
+        if copied_bytes > 0 {
+            dir.device.record(Class::Copy, copied_bytes, now.monotonic_ns);
+        }
+        publish_debts(shard, volume);
     }
-    let store = shard.store();
-    let debt = if store.has_jobs_out() { store.flush_debt() } else { Debt::NONE };
-    shard.shared.data_dir.device.set_debt(Class::Flush, shard.id, debt);
-    storage_io::publish_wal_debt(shard);
-    if store.wants_format_8() {
-        // An append may be waiting, so this cannot be left to the next tick.
-        storage_io::format::raise_when_wanted(shard);
-    }
-    if !store.wal().is_idle() || store.wal().has_unstated() || store.is_checkpointing() {
+    if any_wal(shard, |wal| !wal.is_idle() || wal.has_unstated()) || shard.store().is_checkpointing() {
         shard.timers.note_activity();
+    }
+}
+
+/// Reports a volume's debts to its device, and raises its format if an append needs that.
+fn publish_debts(shard: &Rc<Shard>, volume: VolumeIx) {
+    let store = shard.store();
+    let debt = if store.has_jobs_out() { store.volume(volume).flush_debt() } else { Debt::NONE };
+    storage_io::set_debt(shard, volume, Class::Flush, debt);
+    storage_io::publish_wal_debt(shard, volume);
+    if store.volume(volume).wants_format_8() {
+        // An append may be waiting, so this cannot be left to the next tick.
+        storage_io::format::raise_when_wanted(shard, volume);
     }
 }
 
@@ -147,6 +166,7 @@ fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {
         Effect::Log(LogEvent::Compaction { topic, partition, event }) => {
             cleaner::log(&topic, partition, event)
         }
+        Effect::Log(LogEvent::Move(entry)) => log_move(*entry),
         Effect::Log(LogEvent::CorruptReplica { topic, partition, offset }) => tracing::error!(
             %topic,
             partition,
@@ -154,5 +174,22 @@ fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {
             "replica is corrupt and will be replicated again once enough other replicas are in the ISR; \
              `ringlog check` lists the damage"
         ),
+    }
+}
+
+fn log_move(MoveLog { topic, partition, source, target, event }: MoveLog) {
+    match event {
+        MoveEvent::Started { bytes } => {
+            tracing::info!(%topic, partition, %source, %target, bytes, "moving the replica to another directory");
+        }
+        MoveEvent::Finished { bytes, duration_ms, paused_ms } => {
+            tracing::info!(%topic, partition, %source, %target, bytes, duration_ms, paused_ms, "moved the replica");
+        }
+        MoveEvent::Cancelled => {
+            tracing::info!(%topic, partition, %source, %target, "cancelled the replica's move")
+        }
+        MoveEvent::Failed(error) => {
+            tracing::warn!(%topic, partition, %source, %target, %error, "cannot move the replica");
+        }
     }
 }

@@ -314,7 +314,9 @@ impl Fetch {
                     let unconfirmed = reads.iter_mut().filter(|read| read.needs_confirmation);
                     unconfirmed.for_each(|read| read.error = ErrorCode::NOT_LEADER_OR_FOLLOWER);
                 }
-                self.load_aborted(&parts, &mut reads).await;
+                if !self.load_aborted(&parts, &mut reads).await {
+                    continue;
+                }
                 self.remember_starved_shard(&shards, &reads);
                 return (parts, reads, held);
             }

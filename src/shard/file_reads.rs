@@ -1,8 +1,9 @@
 //! Reads of segment files. They run on worker threads, a few at a time, and the device schedules those of records.
 
 use super::Shard;
+use super::storage_io::blocking_on;
 use crate::device::with_class;
-use crate::runtime::blocking::{Lane, blocking_in};
+use crate::runtime::blocking::Lane;
 use crate::runtime::perturb::{Step, pause};
 use crate::runtime::semaphore::{Permit, Semaphore};
 use crate::runtime::task::{begin_later, poll_remote};
@@ -12,12 +13,14 @@ use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::{Disk, is_damage};
 use ringlog_storage::read_plan::ColdRead;
 use ringlog_storage::reader::{ColdRecords, Reading, Segments};
+use ringlog_storage::store::VolumeIx;
 use ringlog_storage::transactions::AbortedLookup;
 use std::cell::Cell;
 use std::io;
 use std::rc::Rc;
 
-/// The most reads of segment files that a shard runs at a time for consumers. Followers have as many, and so have lookups.
+/// The most reads of segment files that a shard runs at a time in one directory for consumers. Followers have as many,
+/// and so have lookups.
 pub const COLD_READS_MAX: usize = 3;
 /// The most searches by timestamp at a time. Each holds memory for decompression, or waits for it.
 pub(super) const SEARCHES_MAX: usize = 3;
@@ -40,27 +43,36 @@ impl Reader {
 }
 
 pub(super) struct FileReads {
+    volumes: Box<[VolumeReads]>,
+    searches: Semaphore,
+}
+
+/// Each directory has its own permits, so that a slow drive cannot hold them all.
+struct VolumeReads {
     /// For lookups, which are not scheduled.
     threads: Semaphore,
     /// By [`Reader`].
     readers: [Semaphore; 2],
-    searches: Semaphore,
     /// Reads of records that run or wait for their turn, including reads ahead.
     in_progress: Cell<usize>,
 }
 
 impl FileReads {
-    pub fn new() -> FileReads {
-        FileReads {
+    pub fn new(volumes: usize) -> FileReads {
+        let volume = |_| VolumeReads {
             threads: Semaphore::new(COLD_READS_MAX),
             readers: [COLD_READS_MAX; 2].map(Semaphore::new),
-            searches: Semaphore::new(SEARCHES_MAX),
             in_progress: Cell::new(0),
-        }
+        };
+        FileReads { volumes: (0..volumes).map(volume).collect(), searches: Semaphore::new(SEARCHES_MAX) }
     }
 
-    pub async fn thread_permit(&self) -> Permit<'_> {
-        self.threads.acquire().await
+    fn of(&self, volume: VolumeIx) -> &VolumeReads {
+        &self.volumes[volume.index()]
+    }
+
+    pub async fn thread_permit(&self, volume: VolumeIx) -> Permit<'_> {
+        self.of(volume).threads.acquire().await
     }
 
     pub async fn search_permit(&self) -> Permit<'_> {
@@ -70,16 +82,33 @@ impl FileReads {
 
 /// Whether any shard is writing commits, or was a moment ago.
 pub(super) fn is_disk_busy(shard: &Shard) -> bool {
-    shard.storage.commits_in_flight.get() > 0 || shard.shared.data_dir.device.is_busy()
+    shard.storage.volumes().any(|volume| is_volume_busy(shard, volume))
+}
+
+/// The same for the device of one directory.
+pub(super) fn is_volume_busy(shard: &Shard, volume: VolumeIx) -> bool {
+    shard.storage[volume].commits_in_flight.get() > 0 || shard.shared.data_dirs[volume].device.is_busy()
+}
+
+/// The same for the device of one of this shard's partitions.
+pub(super) fn is_partition_busy(shard: &Shard, key: &PartitionKey) -> bool {
+    let volume = if shard.storage.has_one_volume() { Some(VolumeIx::FIRST) } else { volume_of(shard, key) };
+    volume.is_some_and(|volume| is_volume_busy(shard, volume))
+}
+
+fn volume_of(shard: &Shard, key: &PartitionKey) -> Option<VolumeIx> {
+    shard.replicas().table().find(key).ok().map(|partition| shard.store().volume_of(partition.ix))
 }
 
 async fn on_thread<T: Send + 'static>(
     shard: &Shard,
+    volume: VolumeIx,
     lane: Lane,
     read: impl FnOnce(&Segments, &dyn Disk) -> T + Send + 'static,
 ) -> T {
-    let (disk, segments) = (shard.shared.data_dir.disk.clone(), shard.shared.data_dir.segments.clone());
-    let result = blocking_in(lane, move || read(&segments, &*disk)).await;
+    let dir = &shard.shared.data_dirs[volume];
+    let (disk, segments) = (dir.disk.clone(), dir.segments.clone());
+    let result = blocking_on(shard, volume, lane, move || read(&segments, &*disk)).await;
     pause(Step::Read).await;
     result
 }
@@ -87,10 +116,11 @@ async fn on_thread<T: Send + 'static>(
 /// Runs a lookup or a coordinator's read, without waiting for the scheduler.
 pub(super) async fn read_once<T: Send + 'static>(
     shard: &Shard,
+    volume: VolumeIx,
     read: impl FnOnce(&Segments, &dyn Disk) -> T + Send + 'static,
 ) -> T {
-    let _permit = shard.file_reads.thread_permit().await;
-    on_thread(shard, Lane::General, read).await
+    let _permit = shard.file_reads.thread_permit(volume).await;
+    on_thread(shard, volume, Lane::General, read).await
 }
 
 /// Returns the records of a read and their end offset, from the read-ahead or else from the file. `None` if they are no
@@ -101,42 +131,43 @@ pub(super) async fn read(
     reader: Reader,
     is_wanted: impl Fn() -> bool,
 ) -> Option<io::Result<(ColdRecords, i64)>> {
-    let ahead = poll_remote(|waker| shard.shared.data_dir.segments.take_ahead(&mut reading, waker));
+    let volume = reading.segment().location.volume();
+    let ahead = poll_remote(|waker| shard.shared.data_dirs[volume].segments.take_ahead(&mut reading, waker));
     let result = match ahead.await {
         Some(found) => Some(Ok(found)),
-        None => read_file(shard, reading, reader, is_wanted, InProgress::new(shard)).await,
+        None => read_file(shard, reading, reader, is_wanted, InProgress::new(shard, volume)).await,
     };
-    start_read_ahead(shard, reader);
+    start_read_ahead(shard, volume, reader);
     result
 }
 
 /// Starts reads ahead for as long as this shard has room for them.
-fn start_read_ahead(shard: &Rc<Shard>, reader: Reader) {
-    let next =
-        || shard.shared.data_dir.segments.next_ahead(shard.file_reads.in_progress.get(), is_disk_busy(shard));
+fn start_read_ahead(shard: &Rc<Shard>, volume: VolumeIx, reader: Reader) {
+    let (segments, reads) = (&shard.shared.data_dirs[volume].segments, shard.file_reads.of(volume));
+    let next = || segments.next_ahead(reads.in_progress.get(), is_volume_busy(shard, volume));
     while let Some(reading) = next() {
-        let (shard, in_progress) = (Rc::clone(shard), InProgress::new(shard));
+        let (shard, in_progress) = (Rc::clone(shard), InProgress::new(shard, volume));
         begin_later(async move {
             // The stream has the records. An error is left to the demand read that meets it.
             drop(read_file(&shard, reading, reader, || true, in_progress).await);
-            start_read_ahead(&shard, reader);
+            start_read_ahead(&shard, volume, reader);
         });
     }
 }
 
-/// Counts a read in [`FileReads::in_progress`] until it is dropped.
-struct InProgress(Rc<Shard>);
+/// Counts a read in [`VolumeReads::in_progress`] until it is dropped.
+struct InProgress(Rc<Shard>, VolumeIx);
 
 impl InProgress {
-    fn new(shard: &Rc<Shard>) -> InProgress {
-        shard.file_reads.in_progress.update(|count| count + 1);
-        InProgress(Rc::clone(shard))
+    fn new(shard: &Rc<Shard>, volume: VolumeIx) -> InProgress {
+        shard.file_reads.of(volume).in_progress.update(|count| count + 1);
+        InProgress(Rc::clone(shard), volume)
     }
 }
 
 impl Drop for InProgress {
     fn drop(&mut self) {
-        self.0.file_reads.in_progress.update(|count| count - 1);
+        self.0.file_reads.of(self.1).in_progress.update(|count| count - 1);
     }
 }
 
@@ -148,24 +179,25 @@ async fn read_file(
     is_wanted: impl Fn() -> bool,
     _in_progress: InProgress,
 ) -> Option<io::Result<(ColdRecords, i64)>> {
-    let _permit = shard.file_reads.readers[reader as usize].acquire().await;
+    let volume = reading.segment().location.volume();
+    let _permit = shard.file_reads.of(volume).readers[reader as usize].acquire().await;
     while is_wanted() {
         let step = move |segments: &Segments, disk: &dyn Disk| {
             (with_class(reader.class(), || segments.read_on(disk, &mut reading, usize::MAX)), reading)
         };
         let result;
-        (result, reading) = on_thread(shard, Lane::Read, step).await;
+        (result, reading) = on_thread(shard, volume, Lane::Read, step).await;
         if let Some(result) = result.transpose() {
             let records = result.as_ref().ok().map(|(records, _)| records);
-            shard.shared.data_dir.segments.finished(&reading, records);
+            shard.shared.data_dirs[volume].segments.finished(&reading, records);
             return Some(result);
         }
     }
     None
 }
 
-/// Reports a failed read to the partition's shard, and returns the error for the client. `None` if compaction has
-/// replaced the segment: the caller plans the read again.
+/// Reports a failed read to the partition's shard, and returns the error for the client. `None` if compaction or a move
+/// has replaced the segment: the caller plans the read again.
 pub(super) async fn report_error(
     shard: &Rc<Shard>,
     key: PartitionKey,
@@ -189,21 +221,27 @@ pub(super) async fn report_error(
     code
 }
 
-/// Reports a failed read of a file of aborted ranges to the partition's shard.
-pub(super) fn report_aborted_error(
-    shard: &Shard,
+/// Reports a failed read of a file of aborted ranges to the partition's shard, and returns the error for the client.
+/// `None` if the log has moved to another directory: the caller plans the read again.
+pub(super) async fn report_aborted_error(
+    shard: &Rc<Shard>,
     key: PartitionKey,
     offset: i64,
     lookup: AbortedLookup,
     error: io::Error,
-) {
+) -> Option<ErrorCode> {
     let owner = shard.replicas().shard_of(&key);
-    shard.send(owner, move |owner| {
+    let report = move |owner: &Rc<Shard>| {
+        if volume_of(owner, &key).is_some_and(|volume| volume != lookup.volume()) {
+            return None;
+        }
         let file = lookup.files().last().expect("the file that has failed is still to be read");
         if owner.input().replicas.on_aborted_file_error(&key, offset, file, is_damage(&error)) {
             let image = owner.image();
             let topic = image.topic(key.topic).map(|topic| tracing::field::display(&topic.name));
             tracing::error!(topic, partition = key.partition, file, %error, "cannot read aborted transactions");
         }
-    });
+        Some(ErrorCode::KAFKA_STORAGE_ERROR)
+    };
+    shard.compute(owner, report).await
 }

@@ -11,6 +11,7 @@ use ringlog_machine::awaited::Awaited;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::partition::Quotas;
 use ringlog_machine::replica::{CleanerLimits, Host, Time};
+use ringlog_storage::store::VolumeIx;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError, Weak};
 
@@ -55,17 +56,17 @@ impl Host for ShardHost {
     type WaitToken = WaitToken;
     type RequestToken = RequestToken;
 
-    fn is_disk_low(&self) -> bool {
-        self.node.is_disk_low()
+    fn is_disk_low(&self, volume: VolumeIx) -> bool {
+        self.node.is_disk_low(volume)
     }
 
-    fn disk_headroom(&self) -> u64 {
-        self.node.data_dir.headroom.load(Ordering::Relaxed)
+    fn disk_headroom(&self, volume: VolumeIx) -> u64 {
+        self.node.data_dirs[volume].headroom.load(Ordering::Relaxed)
     }
 
-    fn take_disk_headroom(&self, bytes: u64) {
+    fn take_disk_headroom(&self, volume: VolumeIx, bytes: u64) {
         let take = |left: u64| Some(left.saturating_sub(bytes));
-        let _ = self.node.data_dir.headroom.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
+        let _ = self.node.data_dirs[volume].headroom.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
     }
 
     fn with_awaited<T>(&self, access: impl FnOnce(&mut Awaited) -> T) -> T {
@@ -77,7 +78,7 @@ impl Host for ShardHost {
     }
 
     fn is_disk_busy(&self, _: Time) -> bool {
-        self.node.data_dir.device.is_busy()
+        self.node.data_dirs.is_busy()
     }
 
     fn with_quotas(&self, access: impl FnOnce(&mut Quotas)) {

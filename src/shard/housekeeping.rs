@@ -71,9 +71,12 @@ pub(super) async fn run(shard: Rc<Shard>) {
 }
 
 fn publish_debts(shard: &Shard) {
-    let (device, replicas) = (&shard.shared.data_dir.device, shard.replicas());
-    device.set_debt(io::Class::Compaction, shard.id, replicas.cleaner().debt());
-    device.set_debt(io::Class::Copy, shard.id, replicas.replication().copy_debt());
+    let replicas = shard.replicas();
+    let (compaction, copy) = (replicas.cleaner().debt(), replicas.replication().copy_debt());
+    for volume in shard.storage.volumes() {
+        storage_io::set_debt(shard, volume, io::Class::Compaction, compaction);
+        storage_io::set_debt(shard, volume, io::Class::Copy, copy);
+    }
 }
 
 fn publish_gauges(shard: &Shard) {
@@ -86,7 +89,7 @@ fn publish_gauges(shard: &Shard) {
     let (copied_bytes, copy_rate) = shard.replicas().replication().copy_stats();
     counters.replica_copy_bytes.set_total(copied_bytes);
     counters.replica_copy_limit_bytes_per_second.set(copy_rate.unwrap_or(0));
-    counters.wal_used_bytes.set(store.wal().used_bytes());
+    counters.wal_used_bytes.set(store.volumes().map(|volume| store.volume(volume).wal().used_bytes()).sum());
     counters.interruptions_useful.set_total(shard.pulse().useful_interruptions());
     counters.partitions.set(shard.replicas().table().partitions().len() as u64);
     counters.partitions_offline.set(store.offline() as u64);
@@ -140,14 +143,16 @@ pub(super) async fn stop(shard: &Rc<Shard>) -> bool {
     shard.peers.disconnect_all();
     shard.input().replicas.stop();
 
+    let is_idle = |volume| shard.store().volume(volume).wal().is_idle();
+    let is_full = |volume| shard.store().volume(volume).is_full();
     // Only `async` topics have acknowledged what a full disk keeps from being written.
-    while !shard.store().wal().is_idle() && !shard.store().is_full() {
+    while shard.storage.volumes().any(|volume| !is_idle(volume) && !is_full(volume)) {
         shard.pulse().beat();
         timer::sleep(Duration::from_millis(1)).await;
     }
-    let is_written = shard.store().wal().is_idle();
+    let is_written = shard.storage.volumes().all(is_idle);
     while !shard.input().replicas.store_mut().write_out() {
-        if shard.store().is_full() {
+        if shard.storage.volumes().any(is_full) {
             return false;
         }
         shard.pulse().beat();
@@ -172,24 +177,26 @@ mod tests {
     use super::*;
     use crate::runtime::perturb::Perturbation;
     use crate::shard::tests::lab::Lab;
+    use ringlog_storage::store::VolumeIx;
 
     #[test]
     fn a_disk_hangs_only_while_the_machine_does_not_stand_still() {
         const PATIENCE_MS: u64 = 1_000;
         let lab = Lab::start(1, &[("replica.lag.time.max.ms", "1000")], Perturbation::default());
         let (stood_still, hangs_after_ms) = lab.on(0, |shard| {
-            let (out, mut now) = (shard.storage.commits_in_flight.get(), shard.timing.now_ms());
+            let io = &shard.storage[VolumeIx::FIRST];
+            let (out, mut now) = (io.commits_in_flight.get(), shard.timing.now_ms());
             // The disk has just begun with one more.
-            shard.storage.commits_in_flight.set(out + 1);
-            shard.storage.progress_ms.set(now);
+            io.commits_in_flight.set(out + 1);
+            io.progress_ms.set(now);
             let mut is_stuck_after = |ms: u64| {
                 now += ms;
                 storage_io::check_disk(shard, now, ms);
-                shard.shared.data_dir.is_stalled()
+                shard.shared.data_dirs.is_stalled()
             };
             let stood_still = is_stuck_after(10 * PATIENCE_MS);
             let looks = (1..=PATIENCE_MS).find(|_| is_stuck_after(BUSY_TICK_MS));
-            shard.storage.commits_in_flight.set(out);
+            io.commits_in_flight.set(out);
             (stood_still, looks.map(|looks| looks * BUSY_TICK_MS))
         });
         assert!(!stood_still);

@@ -76,7 +76,7 @@ pub use peers::reencode_replication_frame;
 pub use storage_io::DmaCommit as Commit;
 
 use crate::clock::monotonic_ms;
-use crate::node::{ControlMessage, SharedState};
+use crate::node::{ControlMessage, SharedState, offline_directories};
 use crate::runtime::oneshot;
 use crate::runtime::perturb::{Step, pause};
 use crate::runtime::task;
@@ -105,8 +105,8 @@ use ringlog_storage::store::Store;
 use std::cell::{Ref, RefCell, RefMut};
 use std::net::TcpStream;
 use std::rc::Rc;
-use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::sync::{Arc, PoisonError};
 use storage_io::StorageIo;
 use timers::Timers;
 use timing::{Doing, Timing};
@@ -214,7 +214,8 @@ impl Shard {
         map: Arc<ShardMap>,
     ) -> Shard {
         let config = image.resolve_broker_config(node.node_id, &node.settings.file);
-        let timing = Timing::new(Arc::clone(&node.counters[id]), Arc::clone(&node.data_dir.device));
+        let volumes = node.data_dirs.online().len();
+        let timing = Timing::new(Arc::clone(&node.counters[id]), node.data_dirs.devices(), volumes);
         let memory = Memory::new(&node, id, &config);
         let requests = Requests {
             produces: produce::forward::Forwarded::default(),
@@ -232,6 +233,7 @@ impl Shard {
             shard: id,
             shards: node.shards,
             map,
+            directories: node.data_dirs.online().iter().map(|dir| dir.id).collect(),
             static_settings: node.settings.file.clone(),
         };
         let replicas =
@@ -241,8 +243,8 @@ impl Shard {
             node: Arc::new((&*node).into()),
             shared: node,
             driver: Driver::new(ShardMachine::new(replicas, SNAPSHOTS)),
-            storage: StorageIo::default(),
-            file_reads: FileReads::new(),
+            storage: StorageIo::new(id, volumes),
+            file_reads: FileReads::new(volumes),
             peers: Peers::default(),
             clients: Clients::default(),
             requests,
@@ -279,6 +281,10 @@ impl Shard {
         }
         self.shared.replicas.partitions.fetch_add(open(), Ordering::Relaxed);
         self.shared.replicas.partitions.fetch_sub(open_before, Ordering::Relaxed);
+        if self.id == 0 {
+            let paths = offline_directories(image, self.shared.node_id).map(|dir| dir.path.clone()).collect();
+            *self.shared.data_dirs.offline_paths.lock().unwrap_or_else(PoisonError::into_inner) = paths;
+        }
         state_changes::report(self, image, &delta);
     }
 

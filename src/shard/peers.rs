@@ -144,11 +144,9 @@ async fn receive_from_leader(shard: &Rc<Shard>, leader: Leader, connection: Rc<C
     shard.input().replicas.on_leader_connection(leader, true);
     let receive = |message: Message<'_>| {
         match message {
-            Message::Records(head, records) => {
-                let now = shard.timing.time();
+            Message::Records(head, records) => super::timing::follow(shard, records.len(), |now| {
                 shard.input().replicas.on_leader_records(now, leader, head, records);
-                shard.timing.followed(shard.store().wal().next_lsn() - 1, now.monotonic_ns, records.len());
-            }
+            }),
             Message::Tell(message) => shard.input().replicas.on_leader_message(leader, &message),
             Message::PurgeOffset(message) => shard.input().replicas.on_purge_offset(leader, message),
             Message::Ask(_) | Message::Call(_) | Message::OffsetsRequest(_) | Message::OffsetsResponse(_) => {

@@ -17,6 +17,7 @@ use ringlog_machine::io::ClassSet;
 use ringlog_machine::latency::{Appended, Commits, Done, KEPT_MINUTES, Slowest, Stage, TICK_NS, Trace};
 use ringlog_machine::replica::{AppendTiming, Time, Until};
 use ringlog_net::TopicRef;
+use ringlog_storage::store::VolumeIx;
 use ringlog_storage::wal::Lsn;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -69,9 +70,8 @@ pub struct Timing {
     handled: Cell<usize>,
     /// When the next tick is due. A shard that is later than this has not been watching its sockets either.
     tick_due_ns: Cell<u64>,
-    commits: RefCell<Commits>,
-    /// Appends as follower that are not durable yet.
-    followed: RefCell<VecDeque<Appended>>,
+    /// By volume.
+    wals: Box<[WalTimes]>,
     /// The broker that made progress last.
     heard_from: Cell<i32>,
     slowest: RefCell<Slowest<(SlowRequest, ClassSet)>>,
@@ -82,7 +82,16 @@ pub struct Timing {
     disturbed: Cell<(u64, u64)>,
     rings: Option<Rings>,
     counters: Arc<ShardCounters>,
-    device: Arc<Device>,
+    devices: Vec<Arc<Device>>,
+}
+
+#[derive(Default)]
+struct WalTimes {
+    commits: RefCell<Commits>,
+    /// Appends as follower that are not durable yet.
+    followed: RefCell<VecDeque<Appended>>,
+    /// The next LSN before the latest records from a leader.
+    lsn_before: Cell<Lsn>,
 }
 
 /// The latency trace of a request. It travels with the request until the response is sent.
@@ -117,13 +126,12 @@ impl Traced {
 
 impl Timing {
     /// Must be called on the shard's executor.
-    pub(crate) fn new(counters: Arc<ShardCounters>, device: Arc<Device>) -> Timing {
+    pub(crate) fn new(counters: Arc<ShardCounters>, devices: Vec<Arc<Device>>, volumes: usize) -> Timing {
         Timing {
             now_ns: Cell::default(),
             handled: Cell::default(),
             tick_due_ns: Cell::default(),
-            commits: RefCell::default(),
-            followed: RefCell::default(),
+            wals: (0..volumes).map(|_| WalTimes::default()).collect(),
             heard_from: Cell::default(),
             slowest: RefCell::default(),
             stalls: RefCell::default(),
@@ -131,7 +139,7 @@ impl Timing {
             disturbed: Cell::default(),
             rings: Rings::find(),
             counters,
-            device,
+            devices,
         }
     }
 
@@ -182,17 +190,18 @@ impl Timing {
     }
 
     /// A commit was submitted.
-    pub fn commit_begins(&self, last_lsn: Lsn) {
-        self.commits.borrow_mut().begins(last_lsn, self.read_clock());
+    pub fn commit_begins(&self, volume: VolumeIx, last_lsn: Lsn) {
+        self.wals[volume.index()].commits.borrow_mut().begins(last_lsn, self.read_clock());
     }
 
     /// The WAL is durable up to this frame.
-    pub fn commits_end(&self, durable: Lsn) {
-        self.commits.borrow_mut().end(durable, self.read_clock());
+    pub fn commits_end(&self, volume: VolumeIx, durable: Lsn) {
+        let wal = &self.wals[volume.index()];
+        wal.commits.borrow_mut().end(durable, self.read_clock());
         loop {
-            let first = self.followed.borrow_mut().pop_front_if(|first| first.lsn <= durable);
+            let first = wal.followed.borrow_mut().pop_front_if(|first| first.lsn <= durable);
             let Some(appended) = first else { return };
-            let done = self.commits.borrow().done(appended, None);
+            let done = wal.commits.borrow().done(appended, None);
             let mut trace = Trace::new(done.taken_ns);
             trace.mark_done(&done);
             self.counters.times.record(REPLICA_SLOT, &trace);
@@ -200,13 +209,13 @@ impl Timing {
     }
 
     /// Records from a leader were appended, up to the frame `lsn`.
-    pub fn followed(&self, lsn: Lsn, taken_ns: u64, bytes: usize) {
+    pub fn followed(&self, volume: VolumeIx, lsn: Lsn, taken_ns: u64, bytes: usize) {
         let appended = Appended { lsn, taken_ns, appended_ns: self.handled(bytes) };
-        self.followed.borrow_mut().push_back(appended);
+        self.wals[volume.index()].followed.borrow_mut().push_back(appended);
     }
 
     /// The times of an append that is acknowledged now.
-    pub fn done(&self, AppendTiming { appended, waited_for }: AppendTiming) -> Done {
+    pub fn done(&self, AppendTiming { appended, waited_for, volume }: AppendTiming) -> Done {
         let replicated = match waited_for {
             None => {
                 return Done {
@@ -218,7 +227,7 @@ impl Timing {
             Some(Until::HighWatermark) => Some((self.now_ns(), self.heard_from.get())),
             Some(Until::Durable | Until::LowWatermark) => None,
         };
-        self.commits.borrow().done(appended, replicated)
+        self.wals[volume.index()].commits.borrow().done(appended, replicated)
     }
 
     /// Records which broker has just made progress: a follower, or this one's disk. The acknowledgements that follow name
@@ -238,9 +247,10 @@ impl Timing {
         }
     }
 
-    /// The classes at the device during a request that ends now. Counting back from the end leaves out a long poll's wait.
+    /// The classes at any device during a request that ends now. Counting back from the end leaves out a long poll's wait.
     fn classes_during(&self, trace: &Trace) -> ClassSet {
-        self.device.classes_since(self.now_ns().saturating_sub(u64::from(trace.total()) * TICK_NS))
+        let since_ns = self.now_ns().saturating_sub(u64::from(trace.total()) * TICK_NS);
+        self.devices.iter().flat_map(|device| device.classes_since(since_ns).iter()).collect()
     }
 
     #[cold]
@@ -292,6 +302,21 @@ impl Timing {
     }
 }
 
+/// Runs `append`, which takes `bytes` of records from a leader, and times them in the WAL that they went to.
+pub(super) fn follow(shard: &Shard, bytes: usize, append: impl FnOnce(Time)) {
+    let (timing, now) = (&shard.timing, shard.timing.time());
+    let next_lsn = |volume| shard.store().volume(volume).wal().next_lsn();
+    let wals = || shard.storage.volumes().zip(&timing.wals);
+    wals().for_each(|(volume, wal)| wal.lsn_before.set(next_lsn(volume)));
+    append(now);
+    let is_only = shard.storage.has_one_volume();
+    if let Some((volume, _)) =
+        wals().find(|(volume, wal)| is_only || next_lsn(*volume) > wal.lsn_before.get())
+    {
+        timing.followed(volume, next_lsn(volume) - 1, now.monotonic_ns, bytes);
+    }
+}
+
 /// Adds a request's first partition to its trace, if the request is slow so far.
 pub(super) fn name_if_slow(shard: &Shard, traced: &mut Traced, topic: &TopicRef<'_>, index: i32) {
     if !shard.timing.is_slow(&traced.trace) {
@@ -322,7 +347,7 @@ pub(super) fn check_stall(shard: &Shard, doing: Doing, began_ns: u64) {
         doing: doing.name().to_owned(),
         major_faults: faults - before.0,
         preemptions: preemptions - before.1,
-        commits_out: shard.storage.commits_in_flight.get(),
+        commits_out: shard.storage.commits_in_flight(),
         jobs_out: shard.storage.jobs_in_flight.get(),
         rings: shard.timing.rings.as_ref().map(Rings::depths),
     };

@@ -98,8 +98,9 @@ fn plan_parts(
     consumer: &Consumer,
     mut budget: FetchBudget,
 ) -> Vec<PartitionRead> {
-    let plan_one = |part| {
-        let read = shard.replicas().read(part, consumer, budget, || file_reads::is_disk_busy(shard));
+    let plan_one = |part: &PartitionFetch| {
+        let read =
+            shard.replicas().read(part, consumer, budget, || file_reads::is_partition_busy(shard, &part.key));
         budget = budget.after(&read);
         read
     };
@@ -182,6 +183,7 @@ impl Fetch {
                 Some((topic, Some(Place::Local(_)))) => Ok((topic, self.shard.id)),
                 Some((topic, Some(Place::Shard(owner)))) => Ok((topic, owner)),
                 Some((_, Some(Place::OtherBrokers))) => Err(ErrorCode::NOT_LEADER_OR_FOLLOWER),
+                Some((_, Some(Place::Offline))) => Err(ErrorCode::KAFKA_STORAGE_ERROR),
                 None if matches!(wanted.topic, TopicKey::Id(_)) => Err(ErrorCode::UNKNOWN_TOPIC_ID),
                 None | Some((_, None)) => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
             };
@@ -230,25 +232,26 @@ impl Fetch {
     }
 
     /// Reads the files of aborted ranges that the records need. Records are never returned without their ranges.
-    pub(super) async fn load_aborted(&self, parts: &[PartitionFetch], reads: &mut [PartitionRead]) {
+    /// Returns false if a log has moved to another directory, so that the reads must be planned again.
+    pub(super) async fn load_aborted(&self, parts: &[PartitionFetch], reads: &mut [PartitionRead]) -> bool {
         for read in reads {
             let Some(mut lookup) = read.aborted.take_if(|lookup| lookup.files().len() > 0) else { continue };
-            match file_reads::read_once(&self.shard, move |_, disk| (lookup.load(disk), lookup)).await {
-                (Ok(()), lookup) => read.aborted = Some(lookup),
-                (Err(error), lookup) => {
-                    *read = PartitionRead::error(read.index, ErrorCode::KAFKA_STORAGE_ERROR);
-                    if let Some(part) = parts.iter().find(|part| part.index == read.index) {
-                        file_reads::report_aborted_error(
-                            &self.shard,
-                            part.key,
-                            part.params.fetch_offset,
-                            *lookup,
-                            error,
-                        );
-                    }
-                }
+            let volume = lookup.volume();
+            let (result, lookup) =
+                file_reads::read_once(&self.shard, volume, move |_, disk| (lookup.load(disk), lookup)).await;
+            let Err(error) = result else {
+                read.aborted = Some(lookup);
+                continue;
+            };
+            let part =
+                parts.iter().find(|part| part.index == read.index).expect("only local partitions are read");
+            let offset = part.params.fetch_offset;
+            match file_reads::report_aborted_error(&self.shard, part.key, offset, *lookup, error).await {
+                Some(code) => *read = PartitionRead::error(read.index, code),
+                None => return false,
             }
         }
+        true
     }
 
     async fn read_file(&self, file: SegmentRead, read: &mut PartitionRead) {

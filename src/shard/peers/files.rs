@@ -12,7 +12,8 @@ use std::rc::Rc;
 
 pub(in crate::shard) async fn read(shard: Rc<Shard>, read: FileRead) {
     // The follower's window bounds the memory of a copy.
-    let segment = ColdRead { direct: file_reads::is_disk_busy(&shard), ..read.read.clone() };
+    let direct = file_reads::is_volume_busy(&shard, read.read.location.volume());
+    let segment = ColdRead { direct, ..read.read.clone() };
     let reading = Reading::planned(segment, read.offset, read.limit, read.max_bytes)
         .copied(shard.peers.encrypts_to(read.to));
     let result =
@@ -29,7 +30,7 @@ pub(in crate::shard) async fn read(shard: Rc<Shard>, read: FileRead) {
 /// Checks whether a batch that a follower received corrupt is corrupt in its file too.
 pub(super) async fn check(shard: Rc<Shard>, check: FileCheck) {
     let (segment, offset, epoch) = (check.read.clone(), check.offset, check.epoch);
-    let is_corrupt = file_reads::read_once(&shard, move |segments, disk| {
+    let is_corrupt = file_reads::read_once(&shard, segment.location.volume(), move |segments, disk| {
         let batch = segments.copy_records(disk, &segment, offset, i64::MAX, 1);
         batch.map_or_else(|error| is_damage(&error), |batch| !is_whole_at(&batch, offset, epoch))
     });

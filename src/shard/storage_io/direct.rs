@@ -1,8 +1,9 @@
 //! Direct writes. They go through the shard's ring, so that the runs of one turn share a system call and a cache flush.
 
 use super::resubmit::is_written;
+use super::{blocking_on, halt_if_failed};
 use crate::clock::monotonic_ns;
-use crate::runtime::blocking::{Lane, blocking_in};
+use crate::runtime::blocking::Lane;
 use crate::runtime::perturb::{Step, pause};
 use crate::runtime::reactor::{self, VectoredWrite};
 use crate::shard::Shard;
@@ -10,10 +11,12 @@ use ringlog_machine::metadata::features::LEVEL_9;
 use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::disk::{File, is_full};
 use ringlog_storage::job::{self, Job, JobId, Output};
+use ringlog_storage::store::VolumeIx;
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 struct Run {
     file: Arc<dyn File>,
@@ -32,22 +35,24 @@ impl VectoredWrite for Run {
 
 pub(super) async fn write(shard: Rc<Shard>, id: JobId, job: Job) {
     pause(Step::Job).await;
-    let (device, began_ns) = (&shard.shared.data_dir.device, monotonic_ns());
+    let volume = VolumeIx::of_job(id);
+    let (device, began_ns) = (&shard.shared.data_dirs[volume].device, monotonic_ns());
     device.begin_foreground(shard.id);
     shard.counters().direct_write_bytes.set_total(shard.store().direct_bytes());
     shard.storage.jobs_in_flight.update(|count| count + 1);
-    let result = submit(&shard, job).await;
+    let result = submit(&shard, volume, job).await;
     shard.storage.jobs_in_flight.update(|count| count - 1);
     pause(Step::Job).await;
     let output = match result {
         Ok(output) => output,
-        Err(error) => return shard.shared.fatal(&format!("direct write failed: {error}")),
+        Err(error) => return shard.shared.fail_directory(volume, &format!("direct write failed: {error}")),
     };
+    halt_if_failed(&shard.shared.data_dirs[volume]).await;
     let now = shard.timing.read_time();
     shard.input().replicas.on_job(now, id, output);
     device.end_foreground(shard.id, began_ns, now.monotonic_ns);
-    shard.storage.progress_ms.set(now.ms());
-    shard.timing.commits_end(shard.store().wal().durable());
+    shard.storage[volume].progress_ms.set(now.ms());
+    shard.timing.commits_end(volume, shard.store().volume(volume).wal().durable());
     shard.timing.heard_from(shard.shared.node_id);
     // Until the released commit is submitted, the WAL looks as if it had no room for it.
     shard.pump();
@@ -55,8 +60,8 @@ pub(super) async fn write(shard: Rc<Shard>, id: JobId, job: Job) {
 }
 
 /// A worker thread takes over if the segment is not open, or if the ring's write was cancelled or short.
-async fn submit(shard: &Shard, job: Job) -> io::Result<Output> {
-    let data_dir = &shard.shared.data_dir;
+async fn submit(shard: &Shard, volume: VolumeIx, job: Job) -> io::Result<Output> {
+    let data_dir = &shard.shared.data_dirs[volume];
     // Release 0.2.0 does not wait for the write lock, so the ring is used only once a rollback is ruled out.
     if shard.replicas().image().metadata_level() >= LEVEL_9
         && let Some(write) = job.as_direct_write(&data_dir.files)
@@ -66,10 +71,12 @@ async fn submit(shard: &Shard, job: Job) -> io::Result<Output> {
         // The worker can free space by emptying the trash.
         let result = result.or_else(|error| if is_full(&error) { Ok(0) } else { Err(error.into()) });
         let named = |error| io::Error::other(format!("{} at byte {}: {error}", write.path, write.position));
-        if is_written(result, write.parts.iter().map(ChunkSlice::len).sum()).map_err(named)? {
+        let bytes: usize = write.parts.iter().map(ChunkSlice::len).sum();
+        if is_written(result, bytes).map_err(named)? {
+            data_dir.written_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
             return Ok(Output::Done);
         }
     }
     let (disk, files) = (data_dir.disk.clone(), data_dir.files.clone());
-    blocking_in(Lane::Direct, move || job::run(&*disk, &files, job)).await
+    blocking_on(shard, volume, Lane::Direct, move || job::run(&*disk, &files, job)).await
 }

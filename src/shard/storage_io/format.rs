@@ -1,12 +1,12 @@
-//! Raises the data directory's format when the store first wants a feature that needs it.
+//! Raises a data directory's format when the store first wants a feature that needs it.
 
-use super::Shard;
+use super::{Shard, blocking_on};
 use crate::clock::monotonic_ms;
-use crate::runtime::blocking::{Lane, blocking_in};
+use crate::runtime::blocking::Lane;
 use crate::runtime::task;
 use crate::version_file::{COMPACTION_FORMAT, DIRECT_FORMAT, raise_format};
 use ringlog_machine::metadata::features::LEVEL_4;
-use ringlog_storage::store::DIRECT_RUN_BYTES;
+use ringlog_storage::store::{DIRECT_RUN_BYTES, VolumeIx};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -14,28 +14,36 @@ use std::sync::Arc;
 const RETRY_MS: u64 = 10_000;
 
 /// Raises the format if that is due, and then enables the feature.
-pub(in crate::shard) fn raise_when_wanted(shard: &Rc<Shard>) {
+pub(in crate::shard) fn raise_when_wanted(shard: &Rc<Shard>, volume: VolumeIx) {
     // Format 8 is wanted only after this broker or a leader has seen the level that rules out a rollback.
-    let format = if shard.store().wants_format_8() {
+    let format = if shard.store().volume(volume).wants_format_8() {
         COMPACTION_FORMAT
-    } else if shard.store().wants_direct_writes() && shard.replicas().image().metadata_level() >= LEVEL_4 {
+    } else if shard.store().volume(volume).wants_direct_writes()
+        && shard.replicas().image().metadata_level() >= LEVEL_4
+    {
         DIRECT_FORMAT
     } else {
         return;
     };
-    if monotonic_ms() >= shard.storage.next_format_attempt_ms.get() {
-        shard.storage.next_format_attempt_ms.set(u64::MAX);
-        task::spawn(raise(Rc::clone(shard), format));
+    if monotonic_ms() >= shard.storage[volume].next_format_attempt_ms.get() {
+        shard.storage[volume].next_format_attempt_ms.set(u64::MAX);
+        task::spawn(raise(Rc::clone(shard), volume, format));
     }
 }
 
-async fn raise(shard: Rc<Shard>, format: u32) {
-    let disk = Arc::clone(&shard.shared.data_dir.disk);
-    let result = blocking_in(Lane::Direct, move || raise_format(&*disk, format)).await;
-    shard.storage.next_format_attempt_ms.set(if result.is_ok() { 0 } else { monotonic_ms() + RETRY_MS });
+async fn raise(shard: Rc<Shard>, volume: VolumeIx, format: u32) {
+    let disk = Arc::clone(&shard.shared.data_dirs[volume].disk);
+    let result = blocking_on(&shard, volume, Lane::Direct, move || raise_format(&*disk, format)).await;
+    shard.storage[volume].next_format_attempt_ms.set(if result.is_ok() {
+        0
+    } else {
+        monotonic_ms() + RETRY_MS
+    });
     match (result, format) {
-        (Ok(()), DIRECT_FORMAT) => shard.input().replicas.store_mut().enable_direct_writes(DIRECT_RUN_BYTES),
-        (Ok(()), _) => shard.input().replicas.store_mut().enable_format_8(),
+        (Ok(()), DIRECT_FORMAT) => {
+            shard.input().replicas.store_mut().volume_mut(volume).enable_direct_writes(DIRECT_RUN_BYTES)
+        }
+        (Ok(()), _) => shard.input().replicas.store_mut().volume_mut(volume).enable_format_8(),
         (Err(error), DIRECT_FORMAT) => {
             tracing::warn!(%error, "cannot raise the format in VERSION; large batches are still written twice");
         }

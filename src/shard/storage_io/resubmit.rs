@@ -5,10 +5,12 @@
 //! from its buffer. That write is a plain system call on a worker thread: it needs no kernel thread, it continues after a
 //! short write, and its error is the disk's own. Background writes and the metadata log always work that way.
 
-use crate::runtime::blocking::{Lane, blocking_in};
+use super::{Shard, blocking_on};
+use crate::runtime::blocking::Lane;
 use crate::runtime::file::{FileError, is_cancelled};
 use ringlog_storage::chunk::AlignedBuffer;
-use ringlog_storage::disk::{Disk, Open, sync_failed};
+use ringlog_storage::disk::{Open, sync_failed};
+use ringlog_storage::store::VolumeIx;
 use std::io;
 use std::sync::Arc;
 
@@ -29,7 +31,8 @@ pub(super) fn is_written(result: Result<usize, FileError>, len: usize) -> io::Re
 /// # Errors
 /// The disk failed.
 pub(super) async fn resubmit(
-    disk: Arc<dyn Disk>,
+    shard: &Shard,
+    volume: VolumeIx,
     path: String,
     position: u64,
     commit: &[u8],
@@ -37,8 +40,9 @@ pub(super) async fn resubmit(
     tracing::debug!(%path, position, "resubmitting a cancelled or short WAL write");
     let mut copy = AlignedBuffer::zeroed(commit.len());
     copy.copy_from_slice(commit);
-    // The one lane whose thread always runs: at a task limit no other can be started.
-    blocking_in(Lane::Wal, move || {
+    let disk = Arc::clone(&shard.shared.data_dirs[volume].disk);
+    // This lane's thread is already running: at a task limit no other can be started.
+    blocking_on(shard, volume, Lane::Wal, move || {
         let file = disk.open(&path, Open::Direct)?;
         file.write_at(position, &copy)?;
         file.sync().map_err(sync_failed)

@@ -92,7 +92,7 @@ fn delete_and_make_again(lab: &Lab, client: &mut Client, before: i64) {
 }
 
 fn topic_folders(lab: &Lab) -> usize {
-    std::fs::read_dir(lab.node().data_dir.path.join("topics")).map_or(0, Iterator::count)
+    std::fs::read_dir(lab.node().data_dirs.online()[0].path.join("topics")).map_or(0, Iterator::count)
 }
 
 /// A job that fails ends the process.

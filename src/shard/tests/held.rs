@@ -119,12 +119,12 @@ fn hold_commit(lab: &Lab) -> (Client, i32) {
     let mut producer = lab.client();
     lab.perturbation.hold(Step::Commit);
     let append = producer.send(&produce(-1, &[("t", 0, record(b"new"))]), PRODUCE);
-    wait("a commit is at the disk", || lab.on(0, |shard| shard.storage.commits_in_flight.get() > 0));
+    wait("a commit is at the disk", || lab.on(0, |shard| shard.storage.commits_in_flight() > 0));
     (producer, append)
 }
 
 fn scheduled_bytes(lab: &Lab, class: io::Class) -> u64 {
-    lab.on(0, move |shard| shard.shared.data_dir.device.stats(class).bytes)
+    lab.on(0, move |shard| shard.shared.data_dirs.online()[0].device.stats(class).bytes)
 }
 
 /// The kernel's read-ahead under a mapping would escape the scheduler.

@@ -28,7 +28,9 @@ fn a_partition_that_cannot_be_read_for_a_while_is_loaded_when_it_can() {
     let (file, aside) = (files(&folder, "log").remove(0), data.path().join("aside"));
     std::fs::rename(&file, &aside).unwrap();
     std::os::unix::fs::symlink(&file, &file).unwrap();
-    lab.node().data_dir.segments.forget(file.strip_prefix(data.path()).unwrap().to_str().unwrap());
+    lab.node().data_dirs.online()[0]
+        .segments
+        .forget(file.strip_prefix(data.path()).unwrap().to_str().unwrap());
     lab.perturbation.hold(Step::Read);
     lead(&lab, OFFSETS_TOPIC, 0, Some(0));
     wait("it was to be read", || lab.perturbation.standing(Step::Read) == 1);
