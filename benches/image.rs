@@ -68,6 +68,7 @@ fn registration(id: i32) -> Registration {
         unsynced: Vec::new(),
         clean: true,
         unfenced: true,
+        directories: Vec::new(),
     }
 }
 

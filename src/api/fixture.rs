@@ -159,5 +159,6 @@ fn registration(id: i32) -> Registration {
         unsynced: Vec::new(),
         clean: true,
         unfenced: true,
+        directories: Vec::new(),
     }
 }

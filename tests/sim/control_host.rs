@@ -79,6 +79,7 @@ pub fn registration(config: &Config) -> Registration {
         unsynced: Vec::new(),
         clean: true,
         unfenced: false,
+        directories: Vec::new(),
     }
 }
 

@@ -93,6 +93,7 @@ impl Cluster {
             unsynced: Vec::new(),
             clean: true,
             unfenced: true,
+            directories: Vec::new(),
         }));
     }
 

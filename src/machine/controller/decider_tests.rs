@@ -41,6 +41,7 @@ fn registration(rack: Option<String>) -> Registration {
         unsynced: Vec::new(),
         clean: true,
         unfenced: true,
+        directories: Vec::new(),
     }
 }
 

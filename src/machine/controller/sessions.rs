@@ -7,6 +7,7 @@ use super::life::REST_MS;
 use super::{Beaten, BrokerLoad, Heartbeat, Mutant, Wants, mutant};
 use crate::metadata::balancing::StoredMode;
 use crate::metadata::{Broker, BrokerState, Command, Image, Partition, Reports};
+use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A broker that is further behind than this (entries of the metadata log) does not go into service yet; one that is in
@@ -411,7 +412,7 @@ impl Session {
 /// Whether clients wait for a broker that is out of service: no other broker is in service, or a partition lacks it as its
 /// leader or to reach `min.insync.replicas`.
 fn is_needed(image: &Image, id: i32) -> bool {
-    let is_eligible = || image.partitions().any(|(_, _, partition)| partition.elr.contains(&id));
+    let is_eligible = || has_online_replica(image, id, |partition| partition.elr.contains(&id));
     !image.has_unfenced_but(id) || is_eligible() || is_awaited(image, id)
 }
 
@@ -424,7 +425,13 @@ pub fn is_awaited(image: &Image, id: i32) -> bool {
         let led_last = isr.is_empty() && elr.is_empty() && *last_known_leader == Some(id);
         partition.leader.is_none() && (isr.contains(&id) || elr.contains(&id) || led_last)
     };
-    image.leaderless_count() > 0 && image.partitions().any(|(_, _, partition)| waits(partition))
+    image.leaderless_count() > 0 && has_online_replica(image, id, waits)
+}
+
+fn has_online_replica(image: &Image, id: i32, matches: impl Fn(&Partition) -> bool) -> bool {
+    image.partitions().any(|(topic, partition, state)| {
+        matches(state) && !image.is_replica_offline(id, &PartitionKey { topic: topic.id, partition })
+    })
 }
 
 #[cfg(test)]

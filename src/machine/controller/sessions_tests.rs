@@ -33,6 +33,7 @@ fn registration(id: i32, incarnation: u128) -> Registration {
         unsynced: Vec::new(),
         clean: true,
         unfenced: false,
+        directories: Vec::new(),
     }
 }
 

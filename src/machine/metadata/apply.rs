@@ -103,6 +103,7 @@ impl Image {
             }
             Record::Quota { entity, key, value } => self.security.set_quota(entity, *key, *value),
             Record::LoginSecret(secret) => self.security.set_login_secret(*secret),
+            Record::Directory { node, record } => self.directories.apply(*node, record),
         }
     }
 
@@ -130,6 +131,7 @@ impl Image {
         for topic in self.topics_by_name() {
             topic_records(self, topic, &mut records);
         }
+        self.directories.snapshot(&mut records);
         self.balancing.snapshot(&mut records);
         self.security.snapshot(&mut records);
         for (node, window) in self.windows.iter().filter(|_| !mutant::on(Mutant::WindowNotInSnapshot)) {
@@ -167,6 +169,7 @@ impl Image {
         assert!(!self.loads.contains_key(&id), "who holds replicas is not forgotten");
         self.brokers.remove(&id).expect("only a registered broker is forgotten");
         self.shards.loads.remove(&id);
+        self.directories.on_unregistered(id);
         if let Some(window) = self.windows.get_mut(&id) {
             Arc::make_mut(window).retire();
         }
@@ -204,6 +207,7 @@ impl Image {
             let key = PartitionKey { topic: id, partition: index };
             self.shards.count_replicas(&key, replicas_before, -1);
             self.shards.count_replicas(&key, &partition.replicas, 1);
+            self.directories.on_replicas(&key, replicas_before, &partition.replicas);
         }
         if let Some(before) = before {
             assert!(before.leader_epoch <= partition.leader_epoch, "leader epochs never go back");
@@ -243,6 +247,7 @@ impl Image {
         }
         self.shards.keys.remove(&id);
         self.balancing.on_topic_deleted(id);
+        self.directories.on_topic_deleted(id);
     }
 
     /// Adds a partition to what its brokers carry, or takes it away.

@@ -12,15 +12,16 @@ const ELECTIONS_MAX: usize = 1_000;
 /// are to be asked one after the other.
 #[must_use]
 pub fn restore_preferred_leaders(image: &Image, behind: &BTreeSet<i32>) -> Vec<Command> {
-    let may_go_back = |partition: &Partition| {
+    let may_go_back = |topic, index, partition: &Partition| {
         let preferred = partition.replicas[0];
         partition.leader.is_some_and(|leader| leader != preferred)
             && partition.adding.is_empty()
             && partition.isr.contains(&preferred)
-            && image.is_unfenced(preferred)
+            && image.can_take_over(preferred, topic, index)
             && !behind.contains(&preferred)
     };
-    let partitions = image.partitions().filter(|(_, _, partition)| may_go_back(partition));
+    let partitions =
+        image.partitions().filter(|(topic, index, partition)| may_go_back(topic.id, *index, partition));
     let named: Vec<(&str, i32)> = partitions.map(|(topic, index, _)| (&*topic.name, index)).collect();
     election_steps(false, &named)
 }

@@ -43,6 +43,7 @@ impl Image {
         }
         self.shards.check_keys(self);
         self.shards.check_loads(self);
+        self.directories.check(self);
         self.check_balancing();
         self.check_security();
         self.windows.values().for_each(|window| window.check());

@@ -5,6 +5,7 @@
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
+use super::directories::{DirectoryChange, DirectoryReport};
 use super::features::{BrokerFeatures, LEVEL_9};
 use super::record::{Capacity, Endpoint};
 use crate::balance::{Change, PlannedMoves, Step};
@@ -57,7 +58,7 @@ pub struct Registration {
     pub id: i32,
     /// The cluster that its data folder belongs to; none if the folder is fresh.
     pub cluster_id: Option<Uuid>,
-    /// Names the data folder.
+    /// The node's identity. It is the id of the original data directory, until a lost Raft log is replaced.
     pub directory: Uuid,
     /// Names the process.
     pub incarnation: Uuid,
@@ -83,6 +84,9 @@ pub struct Registration {
     pub clean: bool,
     /// Whether it goes into service at once: a single node does; in a cluster heartbeats decide.
     pub unfenced: bool,
+    /// Its data directories. Empty means one that is online and has the identity's id.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub directories: Vec<DirectoryReport>,
 }
 
 /// Settings as a client gives them, by name; a value of none is refused as Kafka does.
@@ -316,6 +320,8 @@ pub enum Command {
     /// Starts the next steps of the balancer's plan. It never leaves the active controller.
     #[serde(skip_deserializing)]
     StartMoves(PlannedMoves),
+    /// Changes data directories, or moves replicas between them. Each change is decided by itself.
+    AlterDirectories(Vec<DirectoryChange>),
 }
 
 /// The in-sync replicas that a leader asks for (AlterPartition, KIP-497).
@@ -352,7 +358,10 @@ impl Command {
     /// that level its outcome is not stored, so a retry is decided again.
     pub(crate) fn min_level(&self) -> Option<i16> {
         match self {
-            Command::AlterSecurity(_) | Command::AlterBalance(_) | Command::StartMoves(_) => Some(LEVEL_9),
+            Command::AlterSecurity(_)
+            | Command::AlterBalance(_)
+            | Command::StartMoves(_)
+            | Command::AlterDirectories(_) => Some(LEVEL_9),
             _ => None,
         }
     }
@@ -453,4 +462,6 @@ pub enum Reply {
     BalanceAltered(Result<bool, ApiError>),
     /// To [`Command::StartMoves`]: the steps that were not out of date.
     MovesStarted(Vec<Step>),
+    /// To [`Command::AlterDirectories`].
+    DirectoriesAltered(Vec<Result<(), ApiError>>),
 }

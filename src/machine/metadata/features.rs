@@ -10,7 +10,7 @@
 //! | 6 | ACLs and their mode, SCRAM credentials, quotas |
 //! | 7 | nothing new; brokers compact logs, which needs data directory format 8 and a new replication frame |
 //! | 8 | nothing new; brokers serve transactions, and send each other verifications and markers |
-//! | 9 | settings that release 0.2.0 refuses; outcomes of security and balance changes, which travel as commands; brokers also write commits beside their direct writes |
+//! | 9 | settings that release 0.2.0 refuses; outcomes of security and balance changes, which travel as commands; several data directories; brokers also write commits beside their direct writes |
 //!
 //! Level 1 is that of a folder which a version without Raft wrote. No broker of such a version can join a cluster, so what
 //! level 2 adds is written at either. From level 3 on whoever decides must look at the level first.

@@ -11,6 +11,8 @@ use uuid::Uuid;
 
 use super::balancing::{Balancing, BrokerMode};
 use super::cow::CowMap;
+use super::directories::DirectoryState;
+use super::directories::table::Tables;
 use super::features::{LEVEL_MIN, METADATA_LEVEL};
 use super::names::{TopicNames, is_internal};
 use super::origin::{Origin, Standing, Window};
@@ -24,7 +26,7 @@ use crate::config::{
 
 static NO_SETTINGS: Settings = Settings::new();
 
-/// The option that keeps new replicas off a broker (KIP-1066). It takes `*` alone: a broker has one data folder.
+/// The option that keeps new replicas out of data directories (KIP-1066): their paths, or `*` for all.
 pub(super) const CORDONED: &str = "cordoned.log.dirs";
 
 /// How many replicas and leaders a broker has been given.
@@ -50,6 +52,7 @@ pub struct Image {
     pub(super) cluster_settings: Arc<Settings>,
     pub(super) broker_settings: BTreeMap<i32, Arc<Settings>>,
     pub(super) replaced: ReplacedDirectories,
+    pub(super) directories: Tables,
     pub(super) balancing: Balancing,
     pub(super) security: SecurityState,
     pub(super) next_producer_id: i64,
@@ -120,12 +123,16 @@ impl Image {
         self.broker(id).is_some_and(|broker| broker.state != BrokerState::Fenced)
     }
 
-    /// Whether this broker gets no new replicas: it is cordoned or draining.
+    /// Whether this broker gets no new replicas: it is draining, or each of its directories is cordoned, draining or offline.
     #[must_use]
     pub fn is_cordoned(&self, id: i32) -> bool {
-        let directories = self.broker_settings(id).get(CORDONED);
-        directories.is_some_and(|directories| split_list(directories).next().is_some())
-            || self.broker_mode(id) == BrokerMode::Draining
+        let is_closed = match self.directories(id) {
+            [] => {
+                self.broker_settings(id).get(CORDONED).is_some_and(|paths| split_list(paths).next().is_some())
+            }
+            directories => !directories.iter().any(|directory| self.is_directory_open(id, directory)),
+        };
+        is_closed || self.broker_mode(id) == BrokerMode::Draining
     }
 
     /// All partitions: (topic, index, partition), in the order of [`Image::topics`].
@@ -207,11 +214,21 @@ impl Image {
         self.shards.key(partition)
     }
 
-    /// Whether the metadata count on records in this directory: it is the node's registered one, or has claims.
+    /// Whether the metadata count on records in this directory: the node has registered with it, or it has claims.
     #[doc(hidden)]
     pub fn relies_on_directory(&self, node: i32, directory: Uuid) -> bool {
-        self.broker(node).is_some_and(|broker| broker.directory == directory)
-            || self.replaced.contains(node, directory)
+        let is_registered = match self.directory(node, directory) {
+            Some(known) if known.state == DirectoryState::Dropped => return false,
+            // One that has never been online may not be formatted completely.
+            Some(known) => {
+                known.is_online() || known.start > 0 || self.directory_replicas(node, directory) > 0
+            }
+            None => {
+                self.directories(node).is_empty()
+                    && self.broker(node).is_some_and(|broker| broker.directory == directory)
+            }
+        };
+        is_registered || self.replaced.contains(node, directory)
     }
 
     /// The partitions, as `topic-index`, whose only known complete copy is in the node's registered directory. Users' topics

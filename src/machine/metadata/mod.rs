@@ -24,6 +24,8 @@ pub mod compat;
 mod cow;
 mod decide;
 mod delta;
+#[doc(hidden)]
+pub mod directories;
 mod election;
 #[doc(hidden)]
 pub mod features;
@@ -62,7 +64,7 @@ pub use cow::CowMap;
 #[cfg(test)]
 pub(crate) use decide::fixture;
 pub use decide::{Context, Decided, Decision, Reports, decide, decide_all};
-pub(crate) use decide::{move_leader, reassign_one};
+pub(crate) use decide::{alter_directories, move_leader, reassign_one};
 pub use delta::{Delta, PartitionDelta, TopicDelta};
 #[doc(hidden)]
 pub use features::BrokerFeatures;

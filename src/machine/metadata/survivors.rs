@@ -12,6 +12,7 @@
 //! | none | the new voter | `Lost` |
 
 use super::balancing::{factor_record, mode_record};
+use super::directories::choice::assign_new_replicas;
 use super::image::Image;
 use super::record::{Broker, BrokerState, Partition, Record, Topic};
 use super::replaced::ReplacedDirectories;
@@ -46,11 +47,14 @@ pub(crate) fn for_survivors(
     survivors: &BTreeSet<i32>,
 ) -> (Image, BTreeMap<PartitionKey, Survival>) {
     let (mut image, mut outcomes) = (old.clone(), BTreeMap::new());
+    let mut records = Vec::with_capacity(old.partition_count());
     for (topic, index, before) in old.partitions() {
         let (partition, survival) = surviving(before, voter, survivors);
-        image.apply_record(&Record::Partition { topic: topic.id, index, partition });
+        records.push(Record::Partition { topic: topic.id, index, partition });
         outcomes.insert(PartitionKey { topic: topic.id, partition: index }, survival);
     }
+    assign_new_replicas(old, &mut records);
+    records.iter().for_each(|record| image.apply_record(record));
     old.topics().filter_map(|topic| regrowth(old, topic, survivors)).for_each(|it| image.apply_record(&it));
     // A decommission must not drain one of the few brokers that are left.
     old.stored_modes().keys().for_each(|node| image.apply_record(&mode_record(*node, None)));

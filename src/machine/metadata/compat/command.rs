@@ -12,7 +12,11 @@ use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use uuid::Uuid;
 
-const RELEASED_RECORDS: &str = "a released command makes only records that have a released form";
+/// The reply if a decision needs records that have no released form.
+fn unsupported() -> Reply {
+    let message = "The legacy metadata types cannot describe brokers with several data directories.";
+    Reply::Refused(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message))
+}
 
 /// Legacy: a request to the metadata machine.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -209,7 +213,9 @@ impl TryFrom<current::Command> for Command {
     fn try_from(command: current::Command) -> Result<Self, DecodeError> {
         Ok(match command {
             current::Command::FormCluster { cluster_id } => Self::FormCluster { cluster_id },
-            current::Command::RegisterBroker(it) => Self::RegisterBroker(it.into()),
+            current::Command::RegisterBroker(it) if it.directories.is_empty() => {
+                Self::RegisterBroker(it.into())
+            }
             current::Command::CreateTopics { topics, validate_only } => {
                 Self::CreateTopics { topics, validate_only }
             }
@@ -421,8 +427,10 @@ pub struct Decision {
 #[must_use]
 pub fn decide(image: &Image, context: &mut Context<'_>, command: &Command) -> Decision {
     let decision = current::decide(image, context, &command.clone().into());
-    let records = decision.records.into_iter().map(|record| record.try_into().expect(RELEASED_RECORDS));
-    Decision { records: records.collect(), made: decision.made, reply: Reply::view(decision.reply) }
+    match decision.records.into_iter().map(Record::try_from).collect() {
+        Ok(records) => Decision { records, made: decision.made, reply: Reply::view(decision.reply) },
+        Err(_) => Decision { records: Vec::new(), made: decision.made, reply: unsupported() },
+    }
 }
 
 /// Legacy: the result of [`decide_all`].
@@ -439,9 +447,9 @@ pub struct Decided {
 pub fn decide_all(image: &Image, context: &mut Context<'_>, timestamp_ms: i64, asked: &[Asked]) -> Decided {
     let asked: Vec<current::Asked> = asked.iter().cloned().map(Into::into).collect();
     let decided = current::decide_all(image, context, timestamp_ms, &asked);
-    Decided {
-        batch: decided.batch.map(|batch| batch.try_into().expect(RELEASED_RECORDS)),
-        replies: decided.replies.into_iter().map(Reply::view).collect(),
+    match decided.batch.map(Batch::try_from).transpose() {
+        Ok(batch) => Decided { batch, replies: decided.replies.into_iter().map(Reply::view).collect() },
+        Err(_) => Decided { batch: None, replies: vec![unsupported(); decided.replies.len()] },
     }
 }
 

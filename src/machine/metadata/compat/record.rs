@@ -260,6 +260,7 @@ impl From<Registration> for metadata::Registration {
             unsynced: from.unsynced,
             clean: from.clean,
             unfenced: from.unfenced,
+            directories: Vec::new(),
         }
     }
 }

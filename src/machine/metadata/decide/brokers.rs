@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use super::Context;
-use super::directories;
+use super::directories::{claims, report};
 use super::features::{check_supported, raise_for_founders};
 use super::held::{Held, each_held, has_lost};
 use super::reassign::complete;
@@ -20,6 +20,7 @@ use crate::metadata::id_text;
 use crate::metadata::image::Image;
 use crate::metadata::mutant::{self, Mutant};
 use crate::metadata::record::{Broker, BrokerState, Record};
+use crate::metadata::replaced::Claims;
 
 /// Registers a broker. A new process (incarnation) gives up everything that the one before led, in new leader
 /// epochs, in the same batch, so that no broker leads twice in one epoch; where it may, it is elected again at once.
@@ -27,7 +28,8 @@ use crate::metadata::record::{Broker, BrokerState, Record};
 /// Where a repair gave up records, the broker leads only once it has copied what it lacks, unless nobody can have more than is
 /// left here, or elections may be unclean and no other one has everything.
 ///
-/// Another data directory counts as having lost everything, except the partitions that it [reclaims](directories::reclaimed).
+/// Another data directory counts as having lost everything, except the partitions that it [reclaims](claims::reclaimed).
+/// A broker with several directories loses nothing that way: see [`report`].
 pub(super) fn register(
     image: &Image,
     context: &Context<'_>,
@@ -42,48 +44,11 @@ pub(super) fn register(
         return Ok(known.epoch);
     }
     let (id, epoch) = (registration.id, image.next_broker_epoch);
-    let new_directory = before.is_some_and(|known| known.directory != registration.directory);
-    let [reported, unsynced] = [&registration.lost, &registration.unsynced]
-        .map(|partitions| partitions.iter().copied().collect::<BTreeSet<(Uuid, i32)>>());
-    // An older version does not say which: where the topic is `async` now, any may be.
-    let may_be_any = !registration.clean && unsynced.is_empty();
-    let claims = directories::reclaimed(image, registration);
-    let (mut partitions, mut lost_here) = (Vec::new(), BTreeSet::new());
-    each_held(image, context, id, &mut partitions, |held| {
-        let partition = (held.topic.id, held.index);
-        let restored = claims.get(&partition).map(|claim| claim.restore(id, held.partition));
-        let lost = (new_directory && restored.is_none() && !mutant::on(Mutant::NewDiskTrusted))
-            || (reported.contains(&partition) && may_be_elsewhere(held, id));
-        let how = if lost {
-            lost_here.insert(partition);
-            Departure::Lost
-        } else if unsynced.contains(&partition) || (may_be_any && held.config.durability == Durability::Async)
-        {
-            Departure::Unsynced
-        } else if !registration.unfenced {
-            Departure::Fenced
-        } else {
-            Departure::Restarted
-        };
-        let mut after = depart(restored.as_ref().unwrap_or(held.partition), id, how, held.min_isr());
-        if after.leader.is_none() {
-            let usable = |other| {
-                if other == id { registration.unfenced && !lost } else { image.is_unfenced(other) }
-            };
-            // Only this registration says what this broker holds now.
-            let unclean = |other| match other == id {
-                true => held.config.unclean_leader_election,
-                false => held.may_lead_uncleanly(other),
-            };
-            elect(&mut after, &context.reports.behind, usable, unclean);
-            let copies = image.copies(held.topic, &after);
-            complete(&mut after, copies, &context.reports.behind, usable);
-        }
-        let gave_up = held.partition.leader == Some(id);
-        (after, gave_up)
-    });
-    records.push(Record::Broker(broker(registration, epoch, lost_here)));
-    records.extend(directories::update(image, registration, &partitions));
+    let mut draft = report::register(image, registration)?;
+    let (mut partitions, lost) = restart_replicas((image, &draft.image), context, registration);
+    records.push(Record::Broker(broker(registration, epoch, lost)));
+    records.append(&mut draft.records);
+    records.extend(claims::update(image, registration, &partitions));
     records.append(&mut partitions);
     agree(image, context, records);
     if let Some(StoredMode::Removed { directory }) = image.stored_modes().get(&id) {
@@ -95,6 +60,71 @@ pub(super) fn register(
     let has_balancer = matches!(raised, Some(Record::Feature { level, .. }) if level >= LEVEL_5);
     records.extend(raised.into_iter().chain(has_balancer.then(founded_record)));
     Ok(epoch)
+}
+
+/// The partition records of a registration, and the broker's lost partitions. `image` is `before` with the broker's new
+/// directory table.
+fn restart_replicas(
+    (before, image): (&Image, &Image),
+    context: &Context<'_>,
+    registration: &Registration,
+) -> (Vec<Record>, BTreeSet<(Uuid, i32)>) {
+    let id = registration.id;
+    let new_directory = claims::replaces(before, registration);
+    let has_table = !image.directories(id).is_empty();
+    let [reported, unsynced] = [&registration.lost, &registration.unsynced]
+        .map(|partitions| partitions.iter().copied().collect::<BTreeSet<(Uuid, i32)>>());
+    // An older version does not say which: where the topic is `async` now, any may be.
+    let may_be_any = !registration.clean && unsynced.is_empty();
+    let claims: Claims =
+        claims::reclaimed(before, registration).into_iter().flat_map(|(_, claims)| claims).collect();
+    let (mut partitions, mut lost_here) = (Vec::new(), BTreeSet::new());
+    each_held(image, context, id, &mut partitions, |held| {
+        let partition = (held.topic.id, held.index);
+        let restored = claims.get(&partition).map(|claim| claim.restore(id, held.partition));
+        // The broker cannot know what an offline directory holds. It reports that when the directory is back.
+        let is_offline = image.is_replica_offline(id, &held.key());
+        // It does not report a loss again that it registered before an outage, or that a drop caused.
+        let is_still_lost = has_table
+            && restored.is_none()
+            && has_lost(image, held.topic, held.index, id)
+            && (is_offline || may_be_elsewhere(held, id));
+        let lost = (new_directory && restored.is_none() && !mutant::on(Mutant::NewDiskTrusted))
+            || (!is_offline && reported.contains(&partition) && may_be_elsewhere(held, id));
+        lost_here.extend((lost || is_still_lost).then_some(partition));
+        let how = if lost {
+            Departure::Lost
+        } else if is_offline {
+            Departure::Fenced
+        } else if unsynced.contains(&partition) || (may_be_any && held.config.durability == Durability::Async)
+        {
+            Departure::Unsynced
+        } else if !registration.unfenced {
+            Departure::Fenced
+        } else {
+            Departure::Restarted
+        };
+        let mut after = depart(restored.as_ref().unwrap_or(held.partition), id, how, held.min_isr());
+        if after.leader.is_none() {
+            let usable = |other| {
+                let is_in_service =
+                    if other == id { registration.unfenced && !lost } else { image.is_unfenced(other) };
+                is_in_service && image.is_electable(other, &held.key())
+            };
+            // Only this registration says what this broker holds now.
+            let unclean = |other| match other == id {
+                true => held.config.unclean_leader_election && !is_still_lost,
+                false => held.may_lead_uncleanly(other),
+            };
+            let last = held.last_resorts();
+            elect(&mut after, &last, usable, unclean);
+            let copies = image.copies(held.topic, &after);
+            complete(&mut after, copies, &last, usable);
+        }
+        let gave_up = held.partition.leader == Some(id);
+        (after, gave_up)
+    });
+    (partitions, lost_here)
 }
 
 /// Whether another replica may hold what this broker gave up: it has all that was acknowledged, or has lost none of it

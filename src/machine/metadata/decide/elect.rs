@@ -51,7 +51,7 @@ pub(crate) fn move_leader(
     let is_permutation =
         order.len() == partition.replicas.len() && order.iter().all(|id| partition.replicas.contains(id));
     assert!(is_permutation && !partition.is_reassigning(), "a leader move copies no replica");
-    let may_lead = image.is_unfenced(leader) && !context.reports.behind.contains(&leader);
+    let may_lead = image.can_take_over(leader, topic.id, index) && !context.reports.behind.contains(&leader);
     if !(may_lead && partition.leader.is_some() && partition.isr.contains(&leader)) {
         return Err(ApiError::bare(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE));
     }
@@ -87,15 +87,16 @@ fn elect_one(
     }
     let mut after = partition.clone();
     if unclean {
-        elect(&mut after, behind, |id| image.is_unfenced(id), |id| !has_lost(image, topic, index, id));
+        let usable = |id| image.can_lead(id, topic.id, index);
+        elect(&mut after, behind, usable, |id| !has_lost(image, topic, index, id));
         if after.leader.is_none() {
             return refuse(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE);
         }
         let copies = image.copies(topic, &after);
-        complete(&mut after, copies, behind, |id| image.is_unfenced(id));
+        complete(&mut after, copies, behind, usable);
     } else {
         let preferred = partition.replicas[0];
-        let may_lead = image.is_unfenced(preferred) && !behind.contains(&preferred);
+        let may_lead = image.can_take_over(preferred, topic.id, index) && !behind.contains(&preferred);
         if !(partition.isr.contains(&preferred) && may_lead) {
             return refuse(ErrorCode::PREFERRED_LEADER_NOT_AVAILABLE);
         }

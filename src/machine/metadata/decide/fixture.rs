@@ -124,6 +124,7 @@ pub(crate) fn registration(id: i32) -> Registration {
         unsynced: Vec::new(),
         clean: true,
         unfenced: true,
+        directories: Vec::new(),
     }
 }
 

@@ -6,6 +6,8 @@ use crate::config::{Settings, TopicConfig};
 use crate::metadata::election::{elect, trim_eligible, with_epochs};
 use crate::metadata::image::Image;
 use crate::metadata::record::{Partition, Record, Topic};
+use ringlog_storage::PartitionKey;
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 /// A partition and what holds for it.
@@ -19,6 +21,19 @@ pub(super) struct Held<'a> {
 }
 
 impl Held<'_> {
+    pub(super) fn key(&self) -> PartitionKey {
+        PartitionKey { topic: self.topic.id, partition: self.index }
+    }
+
+    /// The replicas that lead only if no other can: their broker is behind, or their directory is full.
+    pub(super) fn last_resorts(&self) -> Cow<'_, BTreeSet<i32>> {
+        let mut last = Cow::Borrowed(self.behind);
+        for id in self.partition.replicas.iter().filter(|id| self.image.is_replica_full(**id, &self.key())) {
+            last.to_mut().insert(*id);
+        }
+        last
+    }
+
     /// In-sync replicas from which on records are acknowledged.
     pub(super) fn min_isr(&self) -> usize {
         self.image.min_insync(self.topic, self.partition)
@@ -27,11 +42,13 @@ impl Held<'_> {
     /// What the partition is once it has a leader among the brokers that may be used, where it had none and one can. A
     /// reassignment that waited for that is done.
     pub(super) fn with_leader(&self, mut partition: Partition, usable: impl Fn(i32) -> bool) -> Partition {
+        let usable = |id| usable(id) && self.image.is_electable(id, &self.key());
+        let last = self.last_resorts();
         if partition.leader.is_none() {
-            elect(&mut partition, self.behind, &usable, |broker| self.may_lead_uncleanly(broker));
+            elect(&mut partition, &last, usable, |broker| self.may_lead_uncleanly(broker));
         }
         let copies = self.image.copies(self.topic, &partition);
-        complete(&mut partition, copies, self.behind, usable);
+        complete(&mut partition, copies, &last, usable);
         partition
     }
 

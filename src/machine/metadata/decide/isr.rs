@@ -7,7 +7,7 @@
 //! | does not lead in that epoch | FENCED_LEADER_EPOCH |
 //! | follows from another version of the partition | INVALID_UPDATE_VERSION: it looks at its image and asks again |
 //! | leaves itself out, or names who is no replica | INVALID_REQUEST |
-//! | names a broker out of service, or another process of it | INELIGIBLE_REPLICA |
+//! | names a broker out of service, another process of it, or an offline replica | INELIGIBLE_REPLICA |
 //! | otherwise | so it is |
 
 use super::Context;
@@ -20,6 +20,7 @@ use crate::metadata::image::Image;
 use crate::metadata::mutant::{self, Mutant};
 use crate::metadata::record::{Broker, BrokerState, Record};
 use crate::rows;
+use ringlog_storage::PartitionKey;
 
 /// The table's name.
 const TABLE: &str = "ISR change";
@@ -62,10 +63,12 @@ fn change_one(
     if !asked.contains(&broker) || !asked.iter().all(|id| partition.replicas.contains(id)) {
         return refuse(ErrorCode::INVALID_REQUEST, "In sync are the leader and replicas, nobody else.");
     }
+    let key = PartitionKey { topic: topic.id, partition: change.index };
     let may_join = |(id, epoch): &(i32, i64)| {
         let known = image.broker(*id);
         let is_it = |known: &Broker| known.epoch == *epoch || mutant::on(Mutant::StaleReplicaJoins);
         known.is_some_and(|known| known.state == BrokerState::Unfenced && is_it(known))
+            && !image.is_replica_offline(*id, &key)
     };
     if !change.isr.iter().all(|one| partition.isr.contains(&one.0) || may_join(one)) {
         return refuse(ErrorCode::INELIGIBLE_REPLICA, "A replica that is to be in sync is not in service.");
@@ -77,7 +80,7 @@ fn change_one(
     after.elr.retain(|id| !asked.contains(id));
     after.isr = asked;
     let copies = image.copies(topic, &after);
-    complete(&mut after, copies, &context.reports.behind, |id| image.is_unfenced(id));
+    complete(&mut after, copies, &context.reports.behind, |id| image.can_lead(id, topic.id, change.index));
     records.extend(partition_record(image, (topic, change.index), partition, after, false));
     Ok(())
 }

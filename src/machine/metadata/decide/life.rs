@@ -5,6 +5,7 @@ use super::held::each_held;
 use crate::error::ErrorCode;
 use crate::metadata::balancing::{BrokerMode, StoredMode, mode_record};
 use crate::metadata::command::ApiError;
+use crate::metadata::directories::Directory;
 use crate::metadata::election::{Departure, depart, elect};
 use crate::metadata::image::{CORDONED, Image};
 use crate::metadata::mutant::{self, Mutant};
@@ -42,6 +43,11 @@ pub(super) fn unfence(
     epoch: i64,
     records: &mut Vec<Record>,
 ) -> Result<(), ApiError> {
+    let directories = image.directories(id);
+    if !directories.is_empty() && !directories.iter().any(Directory::is_online) {
+        let message = format!("Broker {id} has no online data directory: restart it with a new one.");
+        return Err(ApiError::new(ErrorCode::INVALID_REQUEST, message));
+    }
     if enter(image, id, epoch, BrokerState::Unfenced, records)? {
         each_held(image, context, id, records, |held| {
             let usable = |other| other == id || image.is_unfenced(other);
@@ -77,6 +83,7 @@ pub(super) fn stop(
     let mut leads = 0;
     each_held(image, context, id, records, |held| {
         let partition = held.partition;
+        let others = |other: &i32| others(other) && image.is_electable(*other, &held.key());
         let is_waited_for = comes_back || partition.replicas.iter().any(|replica| *replica != id);
         // An eligible replica lacks only what this broker alone has acknowledged (`acks=1`). From a full disk it copies that
         // first; a disk that hangs may not even let this broker lead.
@@ -92,7 +99,7 @@ pub(super) fn stop(
         }
         let mut after = depart(partition, id, Departure::Fenced, held.min_isr());
         if partition.leader == Some(id) {
-            elect(&mut after, &context.reports.behind, |other| others(&other), |_| false);
+            elect(&mut after, &held.last_resorts(), |other| others(&other), |_| false);
         }
         (after, false)
     });
@@ -127,7 +134,7 @@ pub(super) fn unregister(
             records.push(mode_record(id, Some(StoredMode::Removed { directory: broker.directory })));
         }
     }
-    if image.is_cordoned(id) {
+    if image.is_cordoned(id) || image.broker_settings(id).contains_key(CORDONED) {
         // Whoever joins with this id later is to get partitions.
         records.push(Record::BrokerSetting { broker: Some(id), name: CORDONED.to_owned(), value: None });
     }

@@ -40,7 +40,7 @@ pub(super) fn lose(
             return Err(ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message));
         };
         let refuse = |message: &str| Err(ApiError::new(ErrorCode::ELIGIBLE_LEADERS_NOT_AVAILABLE, message));
-        let other = |id: i32| id != broker && image.is_unfenced(id);
+        let other = |id: i32| id != broker && image.can_lead(id, topic.id, index);
         // One that leads is there, also while its disk takes nothing.
         let is_there = |id: &i32| other(*id) || (*id != broker && partition.leader == Some(*id));
         if !partition.isr.iter().any(is_there) {

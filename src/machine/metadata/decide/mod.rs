@@ -23,6 +23,8 @@ use std::collections::BTreeSet;
 use uuid::Uuid;
 
 use super::command::{ApiError, Command, Registration, Reply};
+use super::directories::DirectoryChange;
+use super::directories::choice::assign_new_replicas;
 use super::image::Image;
 use super::record::{Record, Topic};
 use crate::balance::admin as balance;
@@ -32,6 +34,7 @@ use crate::limits::PRODUCER_ID_BLOCK;
 use crate::security::request as security;
 
 pub use all::{Decided, decide_all};
+pub(crate) use directories::alter_directories;
 pub(crate) use elect::move_leader;
 pub(crate) use reassign::reassign_one;
 
@@ -88,68 +91,8 @@ pub struct Decision {
 #[must_use]
 pub fn decide(image: &Image, context: &mut Context<'_>, command: &Command) -> Decision {
     let mut records = Vec::new();
-    let reply = match command {
-        Command::FormCluster { cluster_id } => Reply::Formed(form(image, *cluster_id, &mut records)),
-        Command::RegisterBroker(registration) => {
-            Reply::Registered(brokers::register(image, context, registration, &mut records))
-        }
-        Command::CreateTopics { topics, .. } => {
-            Reply::Created(create::create_topics(image, context, topics, &mut records))
-        }
-        Command::DeleteTopics { topics } => {
-            Reply::Deleted(delete::delete_topics(image, context, topics, &mut records))
-        }
-        Command::CreatePartitions { topics, .. } => {
-            Reply::Partitions(partitions::create_partitions(image, context, topics, &mut records))
-        }
-        Command::AlterConfigs { resources, .. } => {
-            Reply::Altered(settings::replace(image, context, resources, &mut records))
-        }
-        Command::IncrementalAlterConfigs { resources, .. } => {
-            Reply::Altered(settings::change(image, context, resources, &mut records))
-        }
-        Command::FenceBroker { id, epoch } => {
-            Reply::Fenced(life::fence(image, context, *id, *epoch, &mut records))
-        }
-        Command::UnfenceBroker { id, epoch } => {
-            Reply::Unfenced(life::unfence(image, context, *id, *epoch, &mut records))
-        }
-        Command::StopBroker { id, epoch, comes_back } => {
-            Reply::Stopping(life::stop(image, context, *id, *epoch, *comes_back, &mut records))
-        }
-        Command::UnregisterBroker { id } => {
-            Reply::Unregistered(life::unregister(image, context, *id, &mut records))
-        }
-        Command::UpdateFeatures { updates, .. } => {
-            Reply::FeaturesUpdated(features::update(image, context, updates, &mut records))
-        }
-        Command::ElectLeaders { unclean, partitions } => Reply::Elected(elect::elect_leaders(
-            image,
-            context,
-            *unclean,
-            partitions.as_deref(),
-            &mut records,
-        )),
-        Command::ChangeIsr { broker, epoch, changes } => {
-            Reply::IsrChanged(isr::change(image, context, (*broker, *epoch), changes, &mut records))
-        }
-        Command::LoseRecords { broker, epoch, partitions } => {
-            Reply::RecordsLost(lost::lose(image, context, (*broker, *epoch), partitions, &mut records))
-        }
-        Command::AlterPartitionReassignments { partitions, allow_factor_change } => Reply::Reassigned(
-            reassign::reassign(image, context, partitions, *allow_factor_change, &mut records),
-        ),
-        Command::AllocateProducerIds => Reply::ProducerIds(allocate_producer_ids(image, &mut records)),
-        Command::AlterSecurity(request) => {
-            Reply::SecurityAltered(security::alter(image, request, &mut records))
-        }
-        Command::AlterBalance(change) => {
-            Reply::BalanceAltered(balance::alter(image, context, change, &mut records))
-        }
-        Command::StartMoves(moves) => {
-            Reply::MovesStarted(balance::start_moves(image, context, moves, &mut records))
-        }
-    };
+    let reply = dispatch(image, context, command, &mut records);
+    assign_new_replicas(image, &mut records);
     let made = records.len() + items_scanned(image, command, &records) / LOOKS_PER_RECORD;
     if command.validate_only() {
         records.clear();
@@ -157,10 +100,78 @@ pub fn decide(image: &Image, context: &mut Context<'_>, command: &Command) -> De
     Decision { records, made, reply }
 }
 
+fn dispatch(image: &Image, context: &mut Context<'_>, command: &Command, records: &mut Vec<Record>) -> Reply {
+    match command {
+        Command::FormCluster { cluster_id } => Reply::Formed(form(image, *cluster_id, records)),
+        Command::RegisterBroker(registration) => {
+            Reply::Registered(brokers::register(image, context, registration, records))
+        }
+        Command::CreateTopics { topics, .. } => {
+            Reply::Created(create::create_topics(image, context, topics, records))
+        }
+        Command::DeleteTopics { topics } => {
+            Reply::Deleted(delete::delete_topics(image, context, topics, records))
+        }
+        Command::CreatePartitions { topics, .. } => {
+            Reply::Partitions(partitions::create_partitions(image, context, topics, records))
+        }
+        Command::AlterConfigs { resources, .. } => {
+            Reply::Altered(settings::replace(image, context, resources, records))
+        }
+        Command::IncrementalAlterConfigs { resources, .. } => {
+            Reply::Altered(settings::change(image, context, resources, records))
+        }
+        Command::FenceBroker { id, epoch } => {
+            Reply::Fenced(life::fence(image, context, *id, *epoch, records))
+        }
+        Command::UnfenceBroker { id, epoch } => {
+            Reply::Unfenced(life::unfence(image, context, *id, *epoch, records))
+        }
+        Command::StopBroker { id, epoch, comes_back } => {
+            Reply::Stopping(life::stop(image, context, *id, *epoch, *comes_back, records))
+        }
+        Command::UnregisterBroker { id } => {
+            Reply::Unregistered(life::unregister(image, context, *id, records))
+        }
+        Command::UpdateFeatures { updates, .. } => {
+            Reply::FeaturesUpdated(features::update(image, context, updates, records))
+        }
+        Command::ElectLeaders { unclean, partitions } => {
+            Reply::Elected(elect::elect_leaders(image, context, *unclean, partitions.as_deref(), records))
+        }
+        Command::ChangeIsr { broker, epoch, changes } => {
+            Reply::IsrChanged(isr::change(image, context, (*broker, *epoch), changes, records))
+        }
+        Command::LoseRecords { broker, epoch, partitions } => {
+            Reply::RecordsLost(lost::lose(image, context, (*broker, *epoch), partitions, records))
+        }
+        Command::AlterPartitionReassignments { partitions, allow_factor_change } => {
+            Reply::Reassigned(reassign::reassign(image, context, partitions, *allow_factor_change, records))
+        }
+        Command::AllocateProducerIds => Reply::ProducerIds(allocate_producer_ids(image, records)),
+        Command::AlterSecurity(request) => Reply::SecurityAltered(security::alter(image, request, records)),
+        Command::AlterBalance(change) => {
+            Reply::BalanceAltered(balance::alter(image, context, change, records))
+        }
+        Command::StartMoves(moves) => {
+            Reply::MovesStarted(balance::start_moves(image, context, moves, records))
+        }
+        Command::AlterDirectories(changes) => {
+            Reply::DirectoriesAltered(alter_directories(image, context, changes, records))
+        }
+    }
+}
+
 /// An upper bound of the partitions or ACLs that deciding a command has scanned.
 fn items_scanned(image: &Image, command: &Command, records: &[Record]) -> usize {
     match command {
         Command::AlterSecurity(security::Request::DeleteAcls(filters)) => filters.len() * image.acls().len(),
+        Command::AlterDirectories(changes) => {
+            let scans = |change: &&DirectoryChange| {
+                matches!(change, DirectoryChange::SetFull { .. } | DirectoryChange::Drop { .. })
+            };
+            changes.iter().filter(scans).count() * image.partition_count()
+        }
         _ if looks_through_all(image, command, records) => image.partition_count(),
         _ => 0,
     }

@@ -84,7 +84,7 @@ pub(crate) fn reassign_one(
         );
         return Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, message));
     }
-    complete(&mut after, copies, &context.reports.behind, |id| image.is_unfenced(id));
+    complete(&mut after, copies, &context.reports.behind, |id| image.can_lead(id, topic.id, one.index));
     let is_moving = after.is_reassigning();
     records.extend(partition_record(image, (topic, one.index), partition, after, false));
     if image.has_balancer() && one.replicas.is_some() {

@@ -45,7 +45,7 @@ pub struct Capacity {
 pub struct Broker {
     /// Node id.
     pub id: i32,
-    /// Names the data folder: another one means that what this broker held is gone.
+    /// The node's identity. Without a directory table, another one means that what this broker held is gone.
     pub directory: Uuid,
     /// Names the process: drawn at each start.
     pub incarnation: Uuid,

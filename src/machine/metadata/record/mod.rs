@@ -20,6 +20,7 @@ pub use topic::{Partition, Topic};
 
 use super::balancing::{Reason, StoredMode};
 use super::codec::{DecodeError, Reader, Writer};
+use super::directories::record::{self as directory, DirectoryRecord};
 use super::origin::Origin;
 use super::replaced::Claims;
 use super::reserved::{self, stored_as_setting};
@@ -193,6 +194,13 @@ pub enum Record {
     },
     /// The login secret. It is written with the first credential, and never removed. Level 6.
     LoginSecret(LoginSecret),
+    /// A change to a node's data directories. Level 9, or earlier if every broker supports that level.
+    Directory {
+        /// The node id.
+        node: i32,
+        /// The change.
+        record: DirectoryRecord,
+    },
 }
 
 const CLUSTER: u8 = 1;
@@ -207,7 +215,7 @@ const PRODUCER_IDS: u8 = 9;
 const OUTCOME: u8 = 10;
 const BROKER_UNREGISTERED: u8 = 11;
 const BROKER_EPOCHS: u8 = 12;
-const KIND_MAX: u8 = BROKER_EPOCHS;
+const KIND_MAX: u8 = directory::PREFERENCE;
 
 /// The version of every kind at first. A record that says nothing beyond it is still written so, which keeps the
 /// many partitions of a snapshot short.
@@ -287,11 +295,12 @@ impl Record {
             }
             Record::Outcome { origin, reply } => {
                 start(w, OUTCOME);
-                w.signed(i64::from(origin.node));
-                w.id(origin.incarnation);
-                w.unsigned(origin.sequence);
-                w.unsigned(origin.low);
+                write_origin(w, origin);
                 w.bytes(reply);
+            }
+            Record::Directory { node, record } => {
+                start(w, record.kind());
+                record.write(w, *node);
             }
             stored_as_setting!() => self.reserved_setting().encode(w.0),
         }
@@ -345,6 +354,7 @@ impl Record {
             }
             BROKER_UNREGISTERED => Record::BrokerUnregistered { id: r.small()? },
             BROKER_EPOCHS => Record::BrokerEpochs { next: r.signed()? },
+            directory::TABLE..=directory::PREFERENCE => DirectoryRecord::read(r, kind)?,
             _ => return Err(DecodeError::Invalid("record kind")),
         };
         r.end()?;
@@ -373,6 +383,7 @@ impl Record {
                 "incarnation": origin.incarnation, "sequence": origin.sequence, "low": origin.low,
                 "reply_bytes": reply.len() }),
             Record::ProducerIds { next } => json!({ "kind": "producer_ids", "next": next }),
+            Record::Directory { node, record } => record.to_json(*node),
             stored_as_setting!() => {
                 let mut json = self.reserved_setting().to_json();
                 if matches!(self, Record::Credential { credential: Some(_), .. } | Record::LoginSecret(_)) {
@@ -398,7 +409,14 @@ impl Record {
     }
 }
 
-fn index(r: &mut Reader<'_>) -> Result<i32, DecodeError> {
+fn write_origin(w: &mut Writer<'_>, origin: &Origin) {
+    w.signed(i64::from(origin.node));
+    w.id(origin.incarnation);
+    w.unsigned(origin.sequence);
+    w.unsigned(origin.low);
+}
+
+pub(super) fn index(r: &mut Reader<'_>) -> Result<i32, DecodeError> {
     let index = r.small()?;
     if index < 0 { Err(DecodeError::Invalid("partition index")) } else { Ok(index) }
 }

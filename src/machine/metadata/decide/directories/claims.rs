@@ -1,30 +1,56 @@
 //! What a registration does to the claims of a node's replaced data directories ([`replaced`]).
 
 use crate::metadata::command::Registration;
+use crate::metadata::directories::DirectoryState;
 use crate::metadata::image::Image;
 use crate::metadata::record::Record;
 use crate::metadata::replaced::{self, Claim, Claims};
+use uuid::Uuid;
 
-/// The claims that the registering directory takes up again: it was replaced, and no broker has led these partitions since.
-pub(super) fn reclaimed(image: &Image, registration: &Registration) -> Claims {
-    let Registration { id, directory, .. } = *registration;
+/// Whether a registration replaces the node's only directory. The directories of a table go offline instead.
+pub(in crate::metadata::decide) fn replaces(image: &Image, registration: &Registration) -> bool {
+    let is_kept =
+        |id: Uuid| id == registration.directory || registration.directories.iter().any(|it| it.id == id);
+    image.directories(registration.id).is_empty()
+        && image.broker(registration.id).is_some_and(|known| !is_kept(known.directory))
+}
+
+/// The claims that each returning directory takes up again: no broker has led these partitions since it was replaced.
+pub(in crate::metadata::decide) fn reclaimed(
+    image: &Image,
+    registration: &Registration,
+) -> Vec<(Uuid, Claims)> {
+    let node = registration.id;
     // A controller that ignores claims may have registered it already, and consumed its report of lost records.
-    let is_back = image.broker(id).is_some_and(|known| known.directory != directory);
-    let own = image.replaced.of_node(id).find(|(replaced, _)| is_back && *replaced == directory);
-    own.map_or_else(Claims::new, |(_, claims)| holding(image, claims))
+    let was_away = |id: Uuid| {
+        !image.directories(node).is_empty() || image.broker(node).is_some_and(|known| known.directory != id)
+    };
+    let back = image.replaced.of_node(node).filter(|(id, _)| was_away(*id) && is_online(registration, *id));
+    back.map(|(id, claims)| (id, holding(image, claims))).collect()
+}
+
+fn is_online(registration: &Registration, id: Uuid) -> bool {
+    match &registration.directories[..] {
+        [] => id == registration.directory,
+        reports => reports.iter().any(|it| it.id == id && it.state == DirectoryState::Online),
+    }
 }
 
 /// The records that store the claims of the directory that this registration replaces, and drop those that are used up.
 /// `partitions` are the partition records of the registration.
-pub(super) fn update(image: &Image, registration: &Registration, partitions: &[Record]) -> Vec<Record> {
-    let Registration { id, directory, .. } = *registration;
+pub(in crate::metadata::decide) fn update(
+    image: &Image,
+    registration: &Registration,
+    partitions: &[Record],
+) -> Vec<Record> {
+    let id = registration.id;
     let mut records = Vec::new();
     for (replaced, claims) in image.replaced.of_node(id) {
-        if replaced == directory || holding(image, claims).is_empty() {
+        if is_online(registration, replaced) || holding(image, claims).is_empty() {
             records.push(replaced::record(id, replaced, &Claims::new()));
         }
     }
-    let Some(previous) = image.broker(id).filter(|known| known.directory != directory) else {
+    let Some(previous) = image.broker(id).filter(|_| replaces(image, registration)) else {
         return records;
     };
     let claim = |record: &Record| {

@@ -1,0 +1,216 @@
+//! AlterDirectories. Each change is decided on the result of those before it.
+
+use super::drop::drop_directory;
+use super::{Draft, invalid};
+use crate::error::ErrorCode;
+use crate::metadata::command::ApiError;
+use crate::metadata::decide::Context;
+use crate::metadata::decide::held::each_where;
+use crate::metadata::decide::life::registered;
+use crate::metadata::directories::mutant::{self, Mutant};
+use crate::metadata::directories::{
+    Directory, DirectoryChange, DirectoryMove, DirectoryRecord, DirectoryState,
+};
+use crate::metadata::features::{LEVEL_9, METADATA_LEVEL};
+use crate::metadata::image::Image;
+use crate::metadata::record::{Partition, Record};
+use crate::metadata::sharding;
+use ringlog_storage::PartitionKey;
+use uuid::Uuid;
+
+/// Decides each change by itself, and appends the records. Those already in `records` must not remove a replica that is
+/// moved, unless `image` includes them.
+pub(crate) fn alter_directories(
+    image: &Image,
+    context: &Context<'_>,
+    changes: &[DirectoryChange],
+    records: &mut Vec<Record>,
+) -> Vec<Result<(), ApiError>> {
+    let level = image.metadata_level();
+    if level < LEVEL_9 {
+        let message = format!(
+            "Changing data directories needs {METADATA_LEVEL} {LEVEL_9}, but the cluster is at level {level}. Upgrade all \
+             brokers, then run `ringlog cluster features --set {METADATA_LEVEL}={LEVEL_9}`."
+        );
+        return vec![Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message)); changes.len()];
+    }
+    let mut draft = Draft::new(image);
+    let results = changes.iter().map(|change| alter(&mut draft, context, change)).collect();
+    records.append(&mut draft.records);
+    results
+}
+
+fn alter(draft: &mut Draft<'_>, context: &Context<'_>, change: &DirectoryChange) -> Result<(), ApiError> {
+    match *change {
+        DirectoryChange::Move { node, topic, index, target } => {
+            start_move(draft, node, PartitionKey { topic, partition: index }, target)
+        }
+        DirectoryChange::EndMove { node, epoch, topic, index, id, is_complete } => {
+            end_move(draft, (node, epoch), PartitionKey { topic, partition: index }, id, is_complete)
+        }
+        DirectoryChange::SetFull { node, epoch, directory, is_full } => {
+            registered(&draft.image, node, epoch)?;
+            let known = find(&draft.image, node, directory)?;
+            check_online(node, &known)?;
+            draft.update(node, &Directory { is_full, ..known });
+            if is_full {
+                hand_over(draft, context, node);
+            }
+            Ok(())
+        }
+        DirectoryChange::Drain { node, directory, is_draining } => {
+            let known = find(&draft.image, node, directory)?;
+            if is_draining {
+                check_drain(&draft.image, node, &known)?;
+            }
+            draft.update(node, &Directory { is_draining, ..known });
+            Ok(())
+        }
+        DirectoryChange::Retry { node, directory } => {
+            let known = find(&draft.image, node, directory)?;
+            check_retry(&draft.image, node, &known)?;
+            draft.update(node, &Directory { is_retry_requested: true, ..known });
+            Ok(())
+        }
+        DirectoryChange::Drop { node, directory, accept_data_loss } => {
+            let known = find(&draft.image, node, directory)?;
+            drop_directory(draft, context, node, known, accept_data_loss)
+        }
+    }
+}
+
+fn find(image: &Image, node: i32, id: Uuid) -> Result<Directory, ApiError> {
+    image.broker(node).ok_or_else(|| ApiError::not_registered(node))?;
+    image.directory(node, id).cloned().ok_or_else(|| {
+        let message = match image.directories(node) {
+            [] => format!("Broker {node} has only one data directory."),
+            _ => format!("Broker {node} has no data directory {id}: see `ringlog disk list`."),
+        };
+        ApiError::new(ErrorCode::LOG_DIR_NOT_FOUND, message)
+    })
+}
+
+fn check_online(node: i32, directory: &Directory) -> Result<(), ApiError> {
+    if directory.is_online() {
+        return Ok(());
+    }
+    let (path, state) = (&directory.path, directory.state.name());
+    let message =
+        format!("Data directory {path} of broker {node} is offline ({state}): see `ringlog disk list`.");
+    Err(ApiError::new(ErrorCode::KAFKA_STORAGE_ERROR, message))
+}
+
+fn check_target(image: &Image, node: i32, target: Uuid) -> Result<(), ApiError> {
+    let known = find(image, node, target)?;
+    check_online(node, &known)?;
+    let (code, why) = match known {
+        _ if image.accepts_replicas(node, target) => return Ok(()),
+        Directory { is_full: true, .. } => (ErrorCode::KAFKA_STORAGE_ERROR, "full"),
+        Directory { is_draining: true, .. } => (ErrorCode::INVALID_REPLICA_ASSIGNMENT, "draining"),
+        _ => (ErrorCode::INVALID_REPLICA_ASSIGNMENT, "cordoned"),
+    };
+    Err(ApiError::new(
+        code,
+        format!("Data directory {} of broker {node} is {why}: choose another.", known.path),
+    ))
+}
+
+fn check_drain(image: &Image, node: i32, directory: &Directory) -> Result<(), ApiError> {
+    check_online(node, directory)?;
+    if image.directories(node).iter().any(|it| it.id != directory.id && image.is_directory_open(node, it)) {
+        return Ok(());
+    }
+    invalid(format!(
+        "No other data directory of broker {node} can take the replicas of {}: add one, or decommission the broker.",
+        directory.path
+    ))
+}
+
+fn check_retry(image: &Image, node: i32, Directory { path, state, .. }: &Directory) -> Result<(), ApiError> {
+    match state {
+        DirectoryState::Dropped => invalid(format!(
+            "Data directory {path} of broker {node} was dropped: empty it and restart the broker to use the drive again."
+        )),
+        // A fenced broker may have stopped because of a failure that it has not registered yet.
+        DirectoryState::Online if image.is_active(node) => {
+            invalid(format!("Data directory {path} of broker {node} is online and needs no retry."))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn start_move(draft: &mut Draft<'_>, node: i32, key: PartitionKey, target: Uuid) -> Result<(), ApiError> {
+    let image = &*draft.image;
+    let broker = image.broker(node).ok_or_else(|| ApiError::not_registered(node))?;
+    let partition = image.partition(key.topic, key.partition);
+    let partition = partition.ok_or_else(|| ApiError::bare(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION))?;
+    let is_only_directory = image.directories(node).is_empty() && target == broker.directory;
+    if !partition.replicas.contains(&node) {
+        if !is_only_directory {
+            check_target(image, node, target)?;
+            draft.push(DirectoryRecord::Preference { key, directory: target }.of(node));
+        }
+        let message = format!("Broker {node} has no replica of this partition yet.");
+        return Err(ApiError::new(ErrorCode::REPLICA_NOT_AVAILABLE, message));
+    }
+    if is_only_directory {
+        return Ok(());
+    }
+    let source = find(image, node, image.directory_of(node, &key).unwrap_or(broker.directory))?;
+    check_online(node, &source)?;
+    if target == image.directory_move(node, &key).map_or(source.id, |running| running.target) {
+        return Ok(());
+    }
+    let mut started = None;
+    if target != source.id {
+        check_target(image, node, target)?;
+        // Brokers see only the last move that a batch starts for a replica, so the batch's base identifies it.
+        let id = Uuid::from_u64_pair(image.offset().unwrap_or(0) as u64, sharding::hash(&key) ^ node as u64);
+        started = Some(DirectoryMove { id, target });
+    }
+    draft.push(DirectoryRecord::Move { key, started }.of(node));
+    Ok(())
+}
+
+/// After a restart or a cancel the source may have taken appends that the target lacks, so a late request must fail.
+fn end_move(
+    draft: &mut Draft<'_>,
+    (node, epoch): (i32, i64),
+    key: PartitionKey,
+    id: Uuid,
+    is_complete: bool,
+) -> Result<(), ApiError> {
+    let mut running = draft.image.directory_move(node, &key);
+    if !mutant::on(Mutant::EndMoveNotFenced) {
+        registered(&draft.image, node, epoch)?;
+        running = running.filter(|it| it.id == id);
+    }
+    let record = match running {
+        Some(running) if is_complete => DirectoryRecord::assignment(key, running.target),
+        Some(_) => DirectoryRecord::Move { key, started: None },
+        None => {
+            return Err(ApiError::new(ErrorCode::NO_REASSIGNMENT_IN_PROGRESS, "The move has already ended."));
+        }
+    };
+    draft.push(record.of(node));
+    Ok(())
+}
+
+/// Gives the leaderships in a node's full directories to ISR members that have space.
+fn hand_over(draft: &mut Draft<'_>, context: &Context<'_>, node: i32) {
+    let (image, reports, mut records) = (&*draft.image, context.reports, Vec::new());
+    let leads = |partition: &Partition| partition.leader == Some(node);
+    each_where(image, context, leads, &mut records, |held| {
+        let mut after = held.partition.clone();
+        if image.is_replica_full(node, &held.key()) {
+            let heirs = after.replicas.iter().copied().filter(|id| {
+                after.isr.contains(id)
+                    && image.can_take_over(*id, held.topic.id, held.index)
+                    && !reports.hanging.contains(id)
+            });
+            after.leader = heirs.min_by_key(|id| reports.behind.contains(id)).or(after.leader);
+        }
+        (after, false)
+    });
+    draft.extend(records);
+}

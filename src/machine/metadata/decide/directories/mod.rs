@@ -1,0 +1,91 @@
+//! Decisions about data directories.
+//!
+//! | file | what it decides |
+//! |---|---|
+//! | `report` | the directories of a registration |
+//! | `claims` | the claims of replaced directories |
+//! | `alter` | moves, and the flags of a directory |
+//! | `drop` | giving up a directory |
+
+mod alter;
+pub(super) mod claims;
+mod drop;
+pub(super) mod report;
+
+pub(crate) use alter::alter_directories;
+
+use crate::error::ErrorCode;
+use crate::metadata::command::ApiError;
+use crate::metadata::directories::{Directory, DirectoryRecord, DirectoryState, choice};
+use crate::metadata::image::Image;
+use crate::metadata::record::Record;
+use ringlog_storage::PartitionKey;
+use std::borrow::Cow;
+use uuid::Uuid;
+
+/// The records of a decision in several steps, and the image with those applied.
+pub(super) struct Draft<'a> {
+    pub(super) image: Cow<'a, Image>,
+    pub(super) records: Vec<Record>,
+}
+
+impl<'a> Draft<'a> {
+    fn new(image: &'a Image) -> Draft<'a> {
+        Draft { image: Cow::Borrowed(image), records: Vec::new() }
+    }
+
+    fn push(&mut self, record: Record) {
+        self.image.to_mut().apply_record(&record);
+        self.records.push(record);
+    }
+
+    fn extend(&mut self, records: Vec<Record>) {
+        records.into_iter().for_each(|record| self.push(record));
+    }
+
+    /// Replaces one directory of a table.
+    fn update(&mut self, node: i32, directory: &Directory) {
+        let table = self.image.directories.of(node).expect("the directory is from this table");
+        if !table.directories.contains(directory) {
+            let updated =
+                table.directories.iter().map(|it| if it.id == directory.id { directory } else { it });
+            let record = table.with(updated.cloned().collect());
+            self.push(record.of(node));
+            self.cancel_blocked_moves(node);
+        }
+    }
+
+    /// Cancels the moves whose source is offline, or whose target no longer accepts replicas.
+    fn cancel_blocked_moves(&mut self, node: i32) {
+        let image = &*self.image;
+        let blocked = image.directory_moves().filter(|(of, key, it)| {
+            *of == node && (image.is_replica_offline(node, key) || !image.accepts_replicas(node, it.target))
+        });
+        let records =
+            blocked.map(|(_, key, _)| DirectoryRecord::Move { key, started: None }.of(node)).collect();
+        self.extend(records);
+    }
+
+    /// Assigns the replicas of dropped directories to online ones, if there are any.
+    fn vacate_dropped(&mut self, node: i32) {
+        let image = &*self.image;
+        let dropped = image.directories(node).iter().filter(|it| it.state == DirectoryState::Dropped);
+        let keys = dropped.flat_map(|it| replicas_in(image, node, it.id));
+        let mut records = Vec::new();
+        choice::assign(image, node, keys.map(|key| (key, image.shard_key(&key))).collect(), &mut records);
+        self.extend(records);
+    }
+}
+
+/// The replicas that are assigned to a directory.
+fn replicas_in(image: &Image, node: i32, directory: Uuid) -> Vec<PartitionKey> {
+    let held = image.partitions().filter(|(_, _, partition)| partition.replicas.contains(&node));
+    held.map(|(topic, partition, _)| PartitionKey { topic: topic.id, partition })
+        .filter(|key| image.directory_of(node, key) == Some(directory))
+        .take(image.directory_replicas(node, directory) as usize)
+        .collect()
+}
+
+fn invalid(message: String) -> Result<(), ApiError> {
+    Err(ApiError::new(ErrorCode::INVALID_REQUEST, message))
+}
