@@ -1,7 +1,7 @@
 //! A broker process: everything is checked, recovered and started here, and stopped in order.
 //!
 //! ```text
-//! certificates are loaded, addresses are bound, the data directory is checked
+//! certificates are loaded, addresses are bound, the data directories are inspected
 //!   -> control executor: the metadata are current     (`Milestones::current`)
 //!   -> the data are recovered, and dealt to shards    (only the metadata say which topics there still are)
 //!   -> this process is registered                     (`Milestones::registered`)
@@ -25,11 +25,10 @@ mod space;
 
 use crate::api::table::slot_name;
 use crate::clock::monotonic_ms;
-use crate::control::metadata_dir::{self, MetadataDir};
 use crate::control::{self, Milestones};
 use crate::host;
 use crate::host::file_system::Medium;
-use crate::node::{ControlMessage, DataDir, Identity, StaticSettings};
+use crate::node::{ControlMessage, DataDirs, Identity, StaticSettings};
 use crate::runtime::executor::ExecutorJoinHandle;
 use crate::runtime::oneshot;
 use crate::runtime::watchdog::Watchdog;
@@ -40,24 +39,25 @@ use crate::shard::{Message, NodeState};
 use crate::telemetry::http::{self, HttpServer, Source};
 use crate::telemetry::metrics::Metrics;
 use crate::tls::Reloader;
-use crate::version_file::{self, VersionFile};
+use crate::version_file;
 use acceptor::accept_clients;
+use data_dir::Directories;
 use executors::{Placements, not_started, start_control, start_shards, wait_for_shards, watched};
 use futures_lite::future::block_on;
 use ringlog_machine::config::{BrokerConfig, Layers, QuorumConfig, Settings};
-use ringlog_machine::metadata::{Capacity, Image};
-use ringlog_storage::disk::{Disk, RealDisk};
+use ringlog_machine::metadata::{Capacity, Image, Registration};
+use ringlog_storage::disk::Disk;
 use socket2::SockRef;
-use space::{Space, make_room_for_recovery, start_space_watch, start_trash};
 use std::net::{Shutdown, SocketAddr, TcpListener};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
+use uuid::Uuid;
 
 /// What a broker is started with.
 pub struct Options {
-    /// The data folder, created if absent.
+    /// The data directory, created if absent. For several, list them all in the setting `log.dirs`, and any one here.
     pub data_dir: PathBuf,
     /// Where clients connect, unless the setting `listeners` names the client listeners.
     pub listen: String,
@@ -99,9 +99,7 @@ pub struct Broker {
     control: ExecutorJoinHandle<()>,
     threads: Vec<JoinHandle<()>>,
     _watchdog: Watchdog,
-    _lock: std::fs::File,
-    /// Locked, too.
-    _elsewhere: Option<MetadataDir>,
+    _directories: Directories,
     started_ms: u64,
 }
 
@@ -123,33 +121,27 @@ impl Broker {
         let bootstrap = Bootstrap::load(&security.config)?;
         security::publish(&mut options.settings, &security.config);
         let config = resolve(&options);
-        let metadata_log_dir = config.metadata_log_dir.as_deref();
-        data_dir::prepare(&options.data_dir, metadata_log_dir, medium)?;
-        let lock = host::lock(&options.data_dir, host::explained_to_broker)?;
+        let mut directories = Directories::open(&mut options, &config, medium)?;
         let clients = security::bind(&mut security)?;
         let address = clients[0].1;
         let http_listener = options.http.as_deref().map(listen::http).transpose()?;
-        let elsewhere = metadata_dir::find_on(&options.data_dir, options.node_id, metadata_log_dir, medium)?;
-        let disk: Arc<dyn Disk> = Arc::new(match &elsewhere {
-            Some(elsewhere) => elsewhere.disk(&options.data_dir)?,
-            None => RealDisk::new(&options.data_dir),
-        });
-        let space = Space::of(&options);
-        space.give_up_reserve(&*disk);
         let (peering, peer_address) = peering::bind(&options)?.unzip();
-        let folder = data::look(&*disk, &options, elsewhere.as_ref())?;
-        let node = Arc::new(make_node(&options, &disk, security, peer_address, config, sizing.shards)?);
-        node.data_dir.trash.resume().map_err(|e| format!("cannot list the trash directory: {e}"))?;
+        let (disk, folder) = directories.read_home(&options)?;
+        let metrics = Arc::clone(&security.metrics);
+        let quorum = resolve_quorum(&options)?;
+        security.audit =
+            AuditLog::start(&security.config, &directories.audit_path(), options.node_id, metrics);
+        let settings = StaticSettings { file: settings(&options), broker: config, quorum };
+        let node = Arc::new(make_node(&options, disk, security, peer_address, settings, sizing.shards));
         let reloader = security::start_reloader(&node.security)?;
         let watchdog =
             Watchdog::start(watched(&node)).map_err(|e| format!("cannot start the watchdog thread: {e}"))?;
-        space.look(&node);
         let http = http_listener.map(|listener| start_http(listener, &node)).transpose()?;
-        // As it was before `data::look` wrote it in this version's format.
-        let found = VersionFile { format: folder.was_format, ..folder.version.clone() };
+        let identity = folder.version.directory_id;
         let (milestones, reached) = milestones();
         let control = start_control(Arc::clone(&node), folder, peering, milestones, &placements)?;
-        let shards = match serve(&node, bootstrap, &options, &found, &placements, reached) {
+        let shards = match serve(&node, bootstrap, &options, identity, &mut directories, &placements, reached)
+        {
             Ok(shards) => shards,
             Err(why) => {
                 node.control.send(ControlMessage::Stop);
@@ -161,7 +153,7 @@ impl Broker {
             }
         };
         let (listeners, mut threads) = accept_clients(clients, &node)?;
-        threads.extend([start_space_watch(&node, space)?, start_trash(&node)?]);
+        threads.extend(space::start_threads(&node)?);
         node.lifecycle.is_serving.store(true, Ordering::Release);
         sizing.log();
         Ok(Broker {
@@ -174,8 +166,7 @@ impl Broker {
             control,
             threads,
             _watchdog: watchdog,
-            _lock: lock,
-            _elsewhere: elsewhere,
+            _directories: directories,
             started_ms: monotonic_ms() - began,
         })
     }
@@ -184,13 +175,15 @@ impl Broker {
     #[must_use]
     pub fn ready_line(&self) -> String {
         let http = self.http.as_ref().map_or_else(|| "off".to_owned(), |http| http.address().to_string());
+        let data: Vec<_> =
+            self.node.data_dirs.online().iter().map(|dir| dir.path.display().to_string()).collect();
         format!(
             "ringlog ready: {} node {}, {} shards, {} partitions, http {http}, data {}, {} ms",
             self.address,
             self.node.node_id,
             self.node.shards,
             self.node.replicas.partitions.load(Ordering::Relaxed),
-            self.node.data_dir.path.display(),
+            data.join(","),
             self.started_ms
         )
     }
@@ -229,7 +222,7 @@ impl Broker {
         if let Err(error) = self.control.join() {
             tracing::error!(%error, "control executor failed during shutdown");
         }
-        self.node.data_dir.trash.stop();
+        self.node.data_dirs.online().iter().for_each(|dir| dir.trash.stop());
         for thread in self.threads {
             let _ = thread.join();
         }
@@ -238,9 +231,11 @@ impl Broker {
         }
         self.node.security.audit.stop();
         // A full disk kept something from being written out.
-        is_clean &= !self.node.data_dir.is_full();
-        if is_clean && let Err(error) = version_file::mark_clean(&*self.node.data_dir.disk) {
-            tracing::warn!(%error, "cannot record the clean shutdown; the next start treats it as a crash");
+        for dir in self.node.data_dirs.online().iter().filter(|dir| is_clean && !dir.is_full()) {
+            if let Err(error) = version_file::mark_clean(&*dir.disk) {
+                let directory = dir.path.display();
+                tracing::warn!(%directory, %error, "cannot record the clean shutdown; the next start treats it as a crash");
+            }
         }
         tracing::info!("stopped");
     }
@@ -249,7 +244,7 @@ impl Broker {
 fn start_http(listener: TcpListener, node: &Arc<NodeState>) -> Result<HttpServer, String> {
     let metrics = Metrics::for_shards(node.counters.clone(), &node.control_plane.counters)
         .with_peers(Arc::clone(&node.control_plane.peers))
-        .with_disk(Arc::clone(&node.data_dir.room))
+        .with_disk(Arc::clone(&node.data_dirs.room))
         .with_collector(sampler::Sampler::new(node))
         .with_collector(Arc::clone(&node.security.metrics))
         .with_collector(health::io_metrics(node))
@@ -281,7 +276,8 @@ fn serve(
     node: &Arc<NodeState>,
     bootstrap: Option<Bootstrap>,
     options: &Options,
-    found: &VersionFile,
+    identity: Uuid,
+    directories: &mut Directories,
     placements: &Placements,
     reached: Reached,
 ) -> Result<Vec<ExecutorJoinHandle<bool>>, String> {
@@ -290,18 +286,23 @@ fn serve(
     let image = block_on(reached.current).map_err(ended)??;
     security::check_peers(security, options, &image)?;
     security::warn_of_missing_listeners(&security.config, options, &image);
-    make_room_for_recovery(&*node.data_dir.disk, options)?;
-    let recovered =
-        data::recover(&*node.data_dir.disk, options, found, (&node.settings.broker, node.shards), &image)?;
-    let registration = data::registration(found, &recovered, node, &image, options);
+    let mut plan = directories.prepare(node.node_id, &image)?;
+    let volumes = directories.recover(&mut plan, node, &image)?;
+    space::look(node);
+    let disk_bytes = host::total_bytes(node.data_dirs.online().iter().map(|dir| dir.path.as_path()));
+    let registration = Registration {
+        directories: plan.reports(&|dir| host::file_system_bytes(Path::new(&dir.path)).unwrap_or(0)),
+        capacity: Capacity { disk_bytes, ..node.identity.capacity },
+        ..data::registration(identity, &volumes, node, &image, options)
+    };
     node.control.send(ControlMessage::Recovered(Box::new(registration)));
     let image = block_on(reached.registered).map_err(ended)??;
     // The mode may have changed during recovery. From now on the controller checks this broker's registration.
     security::check_peers(security, options, &image)?;
     security::warn_of_unenforced_acls(&security.config, options, &image);
     // Before the shards append anything: a crash from now on may take records that were in memory alone.
-    version_file::note_registered(&*node.data_dir.disk)
-        .map_err(|e| format!("VERSION cannot be written: {e}"))?;
+    directories.note_registered(&mut plan)?;
+    let recovered = volumes.into_iter().map(|(_, recovered)| recovered).collect();
     let (ready, is_ready) = mpsc::channel();
     let mut shards = start_shards(node, &image, recovered, placements, &ready)?;
     drop(ready);
@@ -325,23 +326,26 @@ fn settings(options: &Options) -> Settings {
         ("node.id", Some(options.node_id.to_string())),
         ("broker.id", Some(options.node_id.to_string())),
         ("broker.rack", options.rack.clone()),
-        ("log.dirs", Some(options.data_dir.display().to_string())),
     ];
     let told = told.into_iter().filter_map(|(name, value)| Some((name.to_owned(), value?)));
     options.settings_with_listeners().into_iter().chain(told).collect()
 }
 
-fn make_node(
-    options: &Options,
-    disk: &Arc<dyn Disk>,
-    mut security: Security,
-    peer_address: Option<(String, u16)>,
-    config: BrokerConfig,
-    shards: usize,
-) -> Result<NodeState, String> {
+fn resolve_quorum(options: &Options) -> Result<QuorumConfig, String> {
     let none = Settings::new();
     let quorum = QuorumConfig::resolve(Layers { broker: &none, cluster: &none, file: &options.settings });
     quorum.check().map_err(|wrong| wrong.join("; "))?;
+    Ok(quorum)
+}
+
+fn make_node(
+    options: &Options,
+    home_disk: Arc<dyn Disk>,
+    security: Security,
+    peer_address: Option<(String, u16)>,
+    settings: StaticSettings,
+    shards: usize,
+) -> NodeState {
     let capacity = Capacity {
         cores: u32::try_from(shards).unwrap_or(u32::MAX),
         disk_bytes: host::file_system_bytes(&options.data_dir).unwrap_or(0),
@@ -349,19 +353,16 @@ fn make_node(
     };
     let identity =
         Identity { incarnation: control::usable_id(), peer_address, rack: options.rack.clone(), capacity };
-    let settings = StaticSettings { file: settings(options), broker: config, quorum };
-    let data_dir = DataDir::new(options.data_dir.clone(), Arc::clone(disk), shards);
-    security.audit =
-        AuditLog::start(&security.config, &data_dir.path, options.node_id, Arc::clone(&security.metrics));
-    Ok(NodeState::new(options.node_id, shards, identity, settings, data_dir, security))
+    let data_dirs = DataDirs::new(options.data_dir.clone(), home_disk, shards);
+    NodeState::new(options.node_id, shards, identity, settings, data_dirs, security)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use ringlog_machine::config::describe;
+    use ringlog_storage::disk::RealDisk;
     use ringlog_tests::broker::folder;
-    use std::path::Path;
 
     #[test]
     fn a_stop_needs_no_way_to_the_addresses_of_the_broker() {
@@ -418,13 +419,17 @@ mod tests {
         let options = Options { data_dir: data_dir.to_owned(), ..options() };
         let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(data_dir));
         let security = Security::plaintext(1, ("localhost".to_owned(), 1));
-        Arc::new(make_node(&options, &disk, security, None, resolve(&options), shards).unwrap())
+        let quorum = resolve_quorum(&options).expect("the defaults are valid");
+        let settings = StaticSettings { file: settings(&options), broker: resolve(&options), quorum };
+        let node = make_node(&options, Arc::clone(&disk), security, None, settings, shards);
+        node.data_dirs.set_online(vec![node.data_dirs.open(Uuid::nil(), data_dir.to_owned(), disk, 1)]);
+        Arc::new(node)
     }
 
     #[test]
     fn admin_clients_are_told_what_the_options_of_the_command_line_say() {
         let mut options = options();
-        (options.node_id, options.data_dir) = (7, PathBuf::from("/data"));
+        options.node_id = 7;
         (options.listen, options.rack) = ("0.0.0.0:9092".to_owned(), Some("a".to_owned()));
         options.settings = Settings::from([("num.partitions".to_owned(), "3".to_owned())]);
         let (settings, none) = (settings(&options), Settings::new());
@@ -434,7 +439,6 @@ mod tests {
             ("broker.id", "7"),
             ("broker.rack", "a"),
             ("listeners", "PLAINTEXT://0.0.0.0:9092"),
-            ("log.dirs", "/data"),
             ("num.partitions", "3"),
         ] {
             let entry = described.iter().find(|entry| entry.name == name).unwrap();

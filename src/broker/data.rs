@@ -10,13 +10,15 @@ use crate::control::start::DataFolder;
 use crate::shard::NodeState;
 use crate::version_file::{self, BASE_FORMAT, IN_MEMORY_FORMAT, RAFT_FORMAT, UNFINISHED_REPAIR, VersionFile};
 use ringlog_machine::config::BrokerConfig;
+use ringlog_machine::files::directories::Membership;
 use ringlog_machine::metadata::features::{BrokerFeatures, LEVEL_MAX, METADATA_LEVEL};
 use ringlog_machine::metadata::sharding::{SHARDS_MAX, Sharding};
 use ringlog_machine::metadata::{Endpoint, Image, Registration, supported_features};
 use ringlog_machine::peer;
 use ringlog_storage::disk::{Disk, Open};
-use ringlog_storage::layout;
 use ringlog_storage::recovery::{self, Error, FIRST_FILE_BYTES, Loss, Plan, Recovered, Unreadable};
+use ringlog_storage::{PartitionKey, layout};
+use std::path::Path;
 use uuid::Uuid;
 
 /// Most partitions that the refusal to start for damage names: it is one line. `ringlog check` names all of them.
@@ -32,7 +34,11 @@ pub(super) fn look(
     elsewhere: Option<&MetadataDir>,
 ) -> Result<DataFolder, String> {
     let known = version_file::read(disk, options.node_id)?;
-    check_repaired(disk, options, known.as_ref())?;
+    let membership = Membership::read(disk)?;
+    if membership.is_none() {
+        // With several directories, an interrupted repair takes only its own one offline.
+        check_repaired(disk, &options.data_dir, known.as_ref())?;
+    }
     let cannot = |e: std::io::Error| format!("the metadata cannot be read: {e}");
     let read = raft_log::read(disk).map_err(cannot)?;
     if known.as_ref().is_some_and(|known| control::recovery::is_interrupted(known, &read.stored)) {
@@ -45,6 +51,9 @@ pub(super) fn look(
     let carried = if read.stored.is_fresh() { raft_log::carried_over(disk).map_err(cannot)? } else { None };
     let formed = read.stored.snapshot().map(|snapshot| snapshot.members.cluster);
     let cluster = formed.or(carried.as_ref().map(|carried| carried.cluster));
+    // A home that replaces a lost one has no metadata until the cluster sends them.
+    let is_rejoining = membership.is_some_and(|it| it.is_rejoining);
+    let cluster = cluster.or(known.as_ref().filter(|_| is_rejoining).and_then(|known| known.cluster_id));
     check_whole(disk, known.as_ref(), cluster).map_err(|why| match elsewhere {
         Some(elsewhere) => {
             format!("{why} (metadata.log.dir={}: is it mounted?)", elsewhere.place().display())
@@ -73,7 +82,11 @@ pub(super) fn look(
 }
 
 /// Refuses a folder whose repair was interrupted: this process would go on without what only the repair remembers.
-fn check_repaired(disk: &dyn Disk, options: &Options, known: Option<&VersionFile>) -> Result<(), String> {
+pub(super) fn check_repaired(
+    disk: &dyn Disk,
+    path: &Path,
+    known: Option<&VersionFile>,
+) -> Result<(), String> {
     if known.is_none_or(|known| known.lost.is_empty()) {
         return Ok(());
     }
@@ -83,7 +96,7 @@ fn check_repaired(disk: &dyn Disk, options: &Options, known: Option<&VersionFile
         Ok(_) => Err(format!(
             "a repair of the data directory was interrupted; nothing was changed. Finish it with \
              `ringlog check --data-dir {} --repair`",
-            options.data_dir.display()
+            path.display()
         )),
     }
 }
@@ -113,50 +126,57 @@ fn check_whole(disk: &dyn Disk, known: Option<&VersionFile>, cluster: Option<Uui
     }
 }
 
-/// Drains the log into the segments and begins a new generation. `image` is as new as this process at least: a topic that it
-/// does not know was deleted, and what is left of that is set aside.
-pub(super) fn recover(
-    disk: &dyn Disk,
-    options: &Options,
-    version: &VersionFile,
-    (config, shards): (&BrokerConfig, usize),
-    image: &Image,
-) -> Result<Recovered, String> {
-    let shards_u32 = u32::try_from(shards).ok().filter(|_| shards <= SHARDS_MAX).ok_or("too many shards")?;
-    let sharding = Sharding::for_start(image, version.node_id, shards);
-    let shard = |key: &ringlog_storage::PartitionKey| sharding.recovery_shard(image, key);
-    let knows = |topic: Uuid| image.topic(topic).is_some();
-    let mut plan = Plan {
-        shards: shards_u32,
-        shard_of: &shard,
-        knows: &knows,
-        expects_data: has_data(image, version),
-        random: &mut || Uuid::new_v4().as_u64_pair().0,
-        wall_ms: wall_ms(),
-        first_file_bytes: FIRST_FILE_BYTES.min(config.wal_max_bytes / 4).max(1 << 20),
-    };
-    // The shards' caches are still empty, so recovery can use their memory.
-    let caches = config.memory_bytes.saturating_add(config.backlog_cache_bytes);
-    let memory_bytes = caches.saturating_mul(u64::from(shards_u32));
-    let reuse = Some(super::executors::store_settings(config).wal);
-    let result = recovery::recover_within(disk, &mut plan, memory_bytes, reuse);
-    let recovered = result.map_err(|error| match error {
+/// What the recoveries of a broker's directories have in common.
+pub(super) struct Recovery<'a> {
+    pub config: &'a BrokerConfig,
+    pub shards: usize,
+    /// How many directories recover at once, and share the memory.
+    pub directories: usize,
+    /// Current, so a topic that it lacks was deleted, and its data are set aside.
+    pub image: &'a Image,
+}
+
+impl Recovery<'_> {
+    /// Drains a directory's WAL into the segments and begins a new generation.
+    pub fn run(
+        &self,
+        disk: &dyn Disk,
+        path: &Path,
+        version: &VersionFile,
+        expects_data: bool,
+    ) -> Result<Recovered, String> {
+        let Recovery { config, shards, directories, image } = *self;
+        let shards_u32 =
+            u32::try_from(shards).ok().filter(|_| shards <= SHARDS_MAX).ok_or("too many shards")?;
+        let sharding = Sharding::for_start(image, version.node_id, shards);
+        let shard = |key: &PartitionKey| sharding.recovery_shard(image, key);
+        let knows = |topic: Uuid| image.topic(topic).is_some();
+        let mut plan = Plan {
+            shards: shards_u32,
+            shard_of: &shard,
+            knows: &knows,
+            expects_data,
+            random: &mut || Uuid::new_v4().as_u64_pair().0,
+            wall_ms: wall_ms(),
+            first_file_bytes: FIRST_FILE_BYTES.min(config.wal_max_bytes / 4).max(1 << 20),
+        };
+        // The shards' caches are still empty, so recovery can use their memory.
+        let caches = config.memory_bytes.saturating_add(config.backlog_cache_bytes);
+        let memory_bytes = caches.saturating_mul(u64::from(shards_u32)) / directories as u64;
+        let reuse = Some(super::executors::store_settings(config).wal);
+        let result = recovery::recover_within(disk, &mut plan, memory_bytes, reuse);
+        let recovered = result.map_err(|error| match error {
         Error::Io(e) => format!("recovery of the data directory failed: {e}"),
         damaged @ Error::Damaged { .. } => format!(
             "acknowledged data are damaged: {damaged}{}; nothing outside metadata/raft/ was changed. Inspect it with \
              `ringlog check --data-dir {}`",
             touches(&damaged, image),
-            options.data_dir.display()
+            path.display()
         ),
     })?;
-    report(&recovered, version.clean);
-    Ok(recovered)
-}
-
-/// Whether a generation must be there: a broker registers only once its folder has one, so one that the metadata know
-/// has had one. The folder of a broker that joins has none, whatever topics there are.
-fn has_data(image: &Image, version: &VersionFile) -> bool {
-    image.relies_on_directory(version.node_id, version.directory_id)
+        report(&recovered, version.clean);
+        Ok(recovered)
+    }
 }
 
 /// Which partitions and offsets damage touches, to be put behind what it is.
@@ -203,10 +223,10 @@ fn report(recovered: &Recovered, was_clean: bool) {
     }
 }
 
-/// How this process registers, on a folder that was found to say this: it gives up what the one before led and leads it again in new epochs.
+/// How this process registers, given each online directory's `VERSION` and recovery. The caller adds the directories.
 pub(super) fn registration(
-    found: &VersionFile,
-    recovered: &Recovered,
+    identity: Uuid,
+    volumes: &[(VersionFile, Recovered)],
     node: &NodeState,
     image: &Image,
     options: &Options,
@@ -221,9 +241,15 @@ pub(super) fn registration(
     endpoints
         .extend(node.identity.peer_address.iter().map(|address| endpoint(peer::plan::LISTENER, address)));
     let features = features(node, image, node.security.config.secures_peers(options.has_open_peer_port()));
-    warn_if_replacing(found, node, image);
-    let unsynced = if found.clean { Vec::new() } else { unsynced(recovered, node.node_id, image) };
-    let lost = shared(&found.lost, node.node_id, image);
+    warn_if_replacing(identity, node, image);
+    let (mut may_lack, mut lost) = (Vec::new(), Vec::new());
+    for (version, recovered) in volumes {
+        let is_here = |partition: &(Uuid, i32)| may_hold(image, version, *partition);
+        if !version.clean {
+            may_lack.extend(unsynced(recovered, node.node_id, image).into_iter().filter(is_here));
+        }
+        lost.extend(shared(&version.lost, node.node_id, image).into_iter().filter(is_here));
+    }
     if !lost.is_empty() {
         tracing::warn!(
             partitions = lost.len(),
@@ -234,7 +260,7 @@ pub(super) fn registration(
     Registration {
         id: node.node_id,
         cluster_id: image.cluster_id(),
-        directory: found.directory_id,
+        directory: identity,
         incarnation: node.identity.incarnation,
         start: 0,
         endpoints,
@@ -243,20 +269,31 @@ pub(super) fn registration(
         capacity: node.identity.capacity,
         lost,
         // A folder of an older format does not say where.
-        clean: unsynced.is_empty() && (found.clean || found.format >= IN_MEMORY_FORMAT),
-        unsynced,
+        clean: may_lack.is_empty()
+            && volumes.iter().all(|(it, _)| it.clean || it.was_format() >= IN_MEMORY_FORMAT),
+        unsynced: may_lack,
+        directories: Vec::new(),
         unfenced: false,
     }
 }
 
+/// Whether the replica is assigned to this directory, or may be by the time the broker has registered.
+fn may_hold(image: &Image, directory: &VersionFile, (topic, partition): (Uuid, i32)) -> bool {
+    let (node, id, key) = (directory.node_id, directory.directory_id, PartitionKey { topic, partition });
+    image.directory_of(node, &key).is_none_or(|assigned| assigned == id)
+        || image.directory_move(node, &key).is_some_and(|moving| moving.target == id)
+}
+
 /// Warns when the node registers with another data directory than last time, which may be a mistake.
-fn warn_if_replacing(found: &VersionFile, node: &NodeState, image: &Image) {
-    let Some(known) = image.broker(node.node_id).filter(|known| known.directory != found.directory_id) else {
+fn warn_if_replacing(identity: Uuid, node: &NodeState, image: &Image) {
+    // With a table of directories, a new identity loses no replicas.
+    let known = image.broker(node.node_id).filter(|_| image.directories(node.node_id).is_empty());
+    let Some(known) = known.filter(|known| known.directory != identity) else {
         return;
     };
     let sole = image.sole_copies(node.node_id);
     let (node, data_dir, previous_directory_id) =
-        (node.node_id, node.data_dir.path.display(), known.directory);
+        (node.node_id, node.data_dirs.home_path.display(), known.directory);
     if sole.is_empty() {
         tracing::warn!(
             node, %data_dir, %previous_directory_id,
@@ -278,7 +315,7 @@ fn warn_if_replacing(found: &VersionFile, node: &NodeState, image: &Image) {
 fn features(node: &NodeState, image: &Image, has_secured_peers: bool) -> BrokerFeatures {
     // Read again: the control executor writes the level when it founds the cluster.
     let wanted =
-        version_file::read_any(&*node.data_dir.disk).ok().flatten().and_then(|file| file.founder_level);
+        version_file::read_any(&*node.data_dirs.home_disk).ok().flatten().and_then(|file| file.founder_level);
     let wanted = wanted.filter(|level| *level > image.metadata_level());
     if wanted.is_none() && image.metadata_level() < LEVEL_MAX {
         tracing::warn!(

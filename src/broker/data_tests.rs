@@ -5,10 +5,10 @@ use crate::broker::resolve;
 use crate::broker::tests::options;
 use crate::control::start::{begin, open_log};
 use ringlog_machine::consensus::Peer;
+use ringlog_machine::files::directories::{self, Location, Locations};
 use ringlog_machine::metadata::{self, Batch, BrokerState, Capacity, Record};
 use ringlog_storage::disk::{Entry, File, RealDisk, Shared};
 use std::io;
-use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -112,6 +112,18 @@ fn registered_broker(id: i32, directory: Uuid) -> Record {
     })
 }
 
+fn recover(
+    disk: &dyn Disk,
+    options: &Options,
+    version: &VersionFile,
+    image: &Image,
+) -> Result<Recovered, String> {
+    let locations = Locations { data: vec![Location { path: "data", disk }], metadata: None };
+    let plan = directories::Plan::decide(&directories::inspect(1, &locations)?, image, &mut Uuid::nil)?;
+    let recovery = Recovery { config: &resolve(options), shards: 1, directories: 1, image };
+    recovery.run(disk, &options.data_dir, version, plan.online[0].expects_data)
+}
+
 /// What a start knows of the cluster before it registers.
 fn start(dir: &Path, changes: u64) -> Result<VersionFile, String> {
     let options = Options { data_dir: dir.to_owned(), ..options() };
@@ -124,7 +136,7 @@ fn start(dir: &Path, changes: u64) -> Result<VersionFile, String> {
     open_log(&disk, folder, &stored)?;
     let image = control::read_image(&*disk).expect("it was just written");
     let version = version_file::read(&*disk, 1)?.expect("it was just written");
-    recover(&*disk, &options, &version, (&resolve(&options), 1), &image)?;
+    recover(&*disk, &options, &version, &image)?;
     assert_eq!(version.cluster_id, image.cluster_id());
     Ok(version)
 }
@@ -228,7 +240,8 @@ fn a_generation_is_missed_only_in_a_folder_that_was_registered() {
         clean: false,
         lost: Vec::new(),
     };
-    let start = |image: &Image| recover(&disk, &options, &version, (&resolve(&options), 1), image).map(drop);
+    version_file::write(&disk, &version).unwrap();
+    let start = |image: &Image| recover(&disk, &options, &version, image).map(drop);
     let missed = start(&registered(this)).expect_err("it had a generation");
     assert!(missed.contains("wal/CURRENT: the file is missing"), "{missed}");
     start(&registered(other)).expect("the disk was replaced: its node is registered on the one before");

@@ -67,8 +67,10 @@ fn the_released_executors_serve_a_client_with_the_callers_node() {
         .unwrap();
 
     let (config, image) = (&shared.settings.broker, block_on(reached.current).unwrap().unwrap());
-    let mut recovered = data::recover(&*node.disk, &options, &version, (config, 1), &image).unwrap();
-    let registration = data::registration(&version, &recovered, shared, &image, &options);
+    let recovery = data::Recovery { config, shards: 1, directories: 1, image: &image };
+    let volumes = [(version.clone(), recovery.run(&*node.disk, &options.data_dir, &version, false).unwrap())];
+    let registration = data::registration(version.directory_id, &volumes, shared, &image, &options);
+    let [(_, mut recovered)] = volumes;
     node.control.send(ControlMessage::Recovered(Box::new(registration.into())));
     let image = block_on(reached.registered).unwrap().unwrap();
     let (settings, own) = (executors::store_settings(config), Arc::clone(&node));
@@ -119,7 +121,8 @@ fn a_shard_without_a_control_executor_reports_to_the_caller() {
     let _watchdog = Watchdog::start(vec![Watched::new(Arc::clone(&node.pulses[0]), || true)]).unwrap();
     let (config, version) =
         (&embedded.state.settings.broker, data::look(&*node.disk, &options, None).unwrap().version);
-    let mut recovered = data::recover(&*node.disk, &options, &version, (config, 1), &image).unwrap();
+    let recovery = data::Recovery { config, shards: 1, directories: 1, image: &image };
+    let mut recovered = recovery.run(&*node.disk, &options.data_dir, &version, false).unwrap();
     let (settings, own) = (executors::store_settings(config), Arc::clone(&node));
     let run = move || {
         let store = Store::new(settings, recovered.shards.remove(0), 1);

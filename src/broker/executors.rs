@@ -258,16 +258,17 @@ mod tests {
     fn a_shard_that_cannot_begin_is_named_and_not_waited_for() {
         let folder = folder();
         let (node, options, image) = (node(folder.path(), 2), options(), Arc::<Image>::default());
-        let version = data::look(&*node.data_dir.disk, &options, None).unwrap().version;
+        let version = data::look(&*node.data_dirs.home_disk, &options, None).unwrap().version;
         let recovered =
-            data::recover(&*node.data_dir.disk, &options, &version, (&node.settings.broker, 2), &image)
+            data::Recovery { config: &node.settings.broker, shards: 2, directories: 1, image: &image }
+                .run(&*node.data_dirs.home_disk, &options.data_dir, &version, false)
                 .unwrap();
         let gone = executor::missing_core();
         let placements = Placements { shards: vec![Placement::Unbound, gone], control: Placement::Unbound };
         let watched = Watched::new(Arc::clone(&node.pulses[0]), || true);
         let watchdog = Watchdog::start(vec![watched]).unwrap();
         let (ready, is_ready) = mpsc::channel();
-        let mut shards = start_shards(&node, &image, recovered, &placements, &ready).unwrap();
+        let mut shards = start_shards(&node, &image, vec![recovered], &placements, &ready).unwrap();
         drop(ready);
         let (tell, told) = mpsc::channel();
         std::thread::spawn(move || tell.send((wait_for_shards(&mut shards, &is_ready), shards)));

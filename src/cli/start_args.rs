@@ -9,8 +9,8 @@ use super::units;
 /// Options of `ringlog start`.
 #[derive(Args, Debug, Clone)]
 pub struct StartArgs {
-    /// Data directory; created if absent
-    #[arg(long, value_name = "DIR", default_value = "./ringlog-data")]
+    /// Data directory; created if absent. Repeatable, once for each drive
+    #[arg(long, value_name = "DIR", default_value = "./ringlog-data", action = ArgAction::Append)]
     pub data_dir: PathBuf,
     /// Listener for clients, such as SASL_SSL://:9093; repeatable. No name means PLAINTEXT, :PORT all interfaces, port 0 a free port
     #[arg(long, value_name = "[NAME://]HOST:PORT", default_value = "127.0.0.1:9092")]

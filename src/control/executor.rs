@@ -203,8 +203,8 @@ impl Executor {
             log_bytes: self.writer.bytes(),
             log_has_reserve: self.writer.has_reserve(),
             disk: DiskState {
-                is_full: node.data_dir.is_full(),
-                is_stalled: node.data_dir.is_stalled(),
+                is_full: node.data_dirs.is_full(),
+                is_stalled: node.data_dirs.is_stalled(),
                 is_slow: node.pulses.iter().any(|pulse| pulse.is_disk_slow()),
             },
             usage: usage(node),
@@ -455,8 +455,8 @@ fn is_routine(input: &Input) -> bool {
 fn usage(node: &NodeState) -> Usage {
     let shards = || node.counters.iter();
     Usage {
-        disk_bytes: node.data_dir.room.bytes.get(),
-        disk_free_bytes: node.data_dir.room.free_bytes.get(),
+        disk_bytes: node.data_dirs.room.bytes.get(),
+        disk_free_bytes: node.data_dirs.room.free_bytes.get(),
         received_bytes: shards().map(|shard| shard.produce_bytes.get()).sum(),
         sent_bytes: shards().map(|shard| shard.fetch_bytes.get() + shard.replicated_bytes.get()).sum(),
     }

@@ -135,7 +135,7 @@ pub(super) fn exit(node: &NodeState, exit: &Exit) -> String {
         Exit::Replaced => format!(
             "another process took node id {} with a data directory other than {}: give each broker its own --node-id",
             node.node_id,
-            node.data_dir.path.display()
+            node.data_dirs.home_path.display()
         ),
         Exit::Rejected(rejection) => format!("{}; nothing was changed", rejected(rejection)),
         Exit::RegistrationRefused(error) => {

@@ -11,12 +11,15 @@
 //! | is set | still here | refuse: it is to be moved |
 //! | is set | there, or nowhere yet | there |
 //!
+//! Once a broker has several data directories, `metadata.log.dir` is its home and depends on none of them.
+//!
 //! That there is a log where one must be is looked at when it is read.
 
 use super::raft_log::DIR;
 use crate::host;
 use crate::host::file_system::Medium;
 use crate::version_file::{self, VersionFile};
+use ringlog_machine::files::directories::Membership;
 use ringlog_storage::disk::{RealDisk, make_dirs_durably};
 use std::fs::File;
 use std::path::{Path, PathBuf};
@@ -89,6 +92,14 @@ fn made(data: &Path, place: &Path) -> Result<Option<PathBuf>, String> {
 }
 
 impl MetadataDir {
+    /// Creates, checks and locks a directory that is the broker's home.
+    pub(crate) fn open(place: &Path, medium: Medium) -> Result<MetadataDir, String> {
+        let created = std::fs::create_dir_all(place).and_then(|()| place.canonicalize());
+        let place = created.map_err(|e| format!("metadata.log.dir={}: {e}", place.display()))?;
+        host::check_data_dir_on(&place, medium)?;
+        Ok(MetadataDir { _lock: host::lock(&place, host::explained_to_broker)?, place })
+    }
+
     /// Where it is.
     pub fn place(&self) -> &Path {
         &self.place
@@ -115,6 +126,19 @@ impl MetadataDir {
         // Only the data folder's own file is kept true in this.
         let version = VersionFile { clean: false, ..version.clone() };
         version_file::write(&RealDisk::new(&self.place), &version).map_err(cannot)
+    }
+}
+
+/// The home of the stopped broker that `data` belongs to, at the path where it was last seen.
+pub(crate) fn home_of(data: &Path) -> PathBuf {
+    let disk = RealDisk::new(data);
+    match (version_file::read_any(&disk), Membership::read(&disk)) {
+        (Ok(Some(version)), Ok(Some(membership)))
+            if version.directory_id != membership.identity || version.metadata_log_dir.is_some() =>
+        {
+            PathBuf::from(membership.home_path)
+        }
+        _ => data.to_owned(),
     }
 }
 

@@ -15,7 +15,7 @@ use crate::runtime::task;
 use crate::runtime::timer::sleep;
 use crate::runtime::watchdog::Pulse;
 use crate::shard::NodeState;
-use crate::version_file::{self, VersionFile};
+use crate::version_file::{self, DIRECTORIES_FORMAT, VersionFile};
 use bytes::Bytes;
 use futures_lite::FutureExt;
 use ringlog_machine::consensus::formation::{Answer, Folder, Refused, Verdict, WaitFor, decide, hold_back};
@@ -109,6 +109,11 @@ fn carried_image(carried: &CarriedOver) -> Result<Bytes, String> {
 }
 
 impl DataFolder {
+    /// Whether the Raft log is new, but the broker's directories hold replicas of an existing cluster.
+    fn must_join(&self) -> bool {
+        self.version.format >= DIRECTORIES_FORMAT && self.state() == Folder::Fresh
+    }
+
     fn state(&self) -> Folder {
         match self.read.stored.snapshot() {
             Some(snapshot) => Folder::Formed { cluster: snapshot.members.cluster },
@@ -139,6 +144,9 @@ fn outcome(folder: &DataFolder, verdict: &Verdict) -> Result<Option<Stored>, Str
     };
     match verdict {
         Verdict::Start | Verdict::Join { .. } => Ok(Some(folder.read.stored.clone())),
+        Verdict::Found(_) if folder.must_join() => Err(
+            "this broker has lost its metadata log, and must copy it from its cluster: set --voters or --join".to_owned(),
+        ),
         // A start of an older version that was interrupted may have drawn the id.
         Verdict::Found(voters) => {
             founding(folder.version.cluster_id.unwrap_or_else(super::usable_id), voters)
@@ -195,7 +203,11 @@ async fn form(
     if matches!(state, Folder::Formed { .. }) {
         return Ok(Some(folder.read.stored.clone()));
     }
-    let own = Answer::Fresh { directory: me.directory, listed: voters.clone() };
+    // A broker that must join neither founds a cluster nor lets another voter count it as a founder.
+    let unlisted = BTreeSet::new();
+    let voters = if folder.must_join() { &unlisted } else { voters };
+    let own =
+        (!folder.must_join()).then(|| Answer::Fresh { directory: me.directory, listed: voters.clone() });
     let answers: Rc<RefCell<BTreeMap<i32, Answer>>> = Rc::default();
     let began_ms = monotonic_ms();
     let (mut asked_ms, mut looked_ms, mut said) = (0, 0, (began_ms, None));
@@ -336,7 +348,7 @@ pub(super) async fn open(
         _ => begin(&folder, me)?,
     };
     stored.count_up();
-    let disk = Arc::clone(&node.data_dir.disk);
+    let disk = Arc::clone(&node.data_dirs.home_disk);
     let opened = move || open_log(&disk, folder, &stored).map(|log| (log, stored));
     let (log, stored) = blocking(opened).await?;
     let config = Config {

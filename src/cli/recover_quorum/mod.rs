@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use clap::Args;
-use ringlog_storage::disk::Disk;
+use ringlog_storage::disk::{Disk, RealDisk};
 use ringlog_storage::survey::{Surveyed, survey};
 use ringlog_storage::{PartitionKey, layout};
 
@@ -23,6 +23,7 @@ use report::Report;
 use ringlog_machine::consensus::Peer;
 use ringlog_machine::consensus::log::{Snapshot, Stored};
 use ringlog_machine::control::recovery::{self, Recovery, Refusal};
+use ringlog_machine::files::directories::Membership;
 
 /// Options of `ringlog recover-quorum`.
 #[derive(Args, Debug)]
@@ -30,7 +31,7 @@ use ringlog_machine::control::recovery::{self, Recovery, Refusal};
 Stop all surviving brokers first. Without --accept-data-loss the command only shows what may be lost.
 The procedure is in docs/operating/quorum-recovery.md.")]
 pub struct RecoverQuorumArgs {
-    /// Data directory of a stopped broker that has survived
+    /// Data directory of a stopped broker that has survived; any one, if it has several
     #[arg(long, value_name = "DIR", env = "RINGLOG_DATA_DIR", default_value = "./ringlog-data")]
     data_dir: PathBuf,
     /// Other brokers whose data directories have survived; they keep their replicas
@@ -49,8 +50,9 @@ pub struct RecoverQuorumArgs {
 
 /// Runs the subcommand.
 pub fn run(args: &RecoverQuorumArgs) -> Result<(), Failure> {
-    let dir = &args.data_dir;
-    require_data_dir(dir)?;
+    require_data_dir(&args.data_dir)?;
+    let dir = &metadata_dir::home_of(&args.data_dir);
+    let siblings = siblings(&args.data_dir, dir)?;
     refuse_strangers(dir)?;
     let _lock = host::lock(dir, host::explained).map_err(Failure::failed)?;
     let disk: Arc<dyn Disk> = Arc::new(metadata_dir::disk_of(dir));
@@ -62,7 +64,11 @@ pub fn run(args: &RecoverQuorumArgs) -> Result<(), Failure> {
         true => recovery::resume(&read.stored).map_err(refused)?,
         false => decide(args, &version, &read.stored)?,
     };
-    let logs = logs(&*disk, dir)?;
+    let logs = match siblings {
+        None => logs(&*disk, dir)?,
+        // A damaged directory will be offline, which does not prevent the recovery.
+        Some(paths) => paths.iter().flat_map(|path| logs(&RealDisk::new(path), path)).flatten().collect(),
+    };
     let report =
         Report { args, node: version.node_id, stored: &read.stored, recovery: &recovery, logs, is_resumed };
     if !args.accept_data_loss {
@@ -82,6 +88,25 @@ pub fn run(args: &RecoverQuorumArgs) -> Result<(), Failure> {
         ))
     })?;
     report.print()
+}
+
+/// The data directories that are present, if the broker has several. Refuses a home that is missing or was replaced.
+fn siblings(given: &Path, home: &Path) -> Result<Option<Vec<PathBuf>>, Failure> {
+    let membership = |path: &Path| Membership::read(&RealDisk::new(path));
+    let id = |path: &Path| Some(version_file::read_any(&RealDisk::new(path)).ok()??.directory_id);
+    let Some(own) = membership(given).map_err(|why| damaged(given, why))? else { return Ok(None) };
+    let present = own.siblings.iter().filter(|it| !it.failed && id(Path::new(&it.path)) == Some(it.id));
+    let paths: Vec<_> = present.map(|it| PathBuf::from(&it.path)).collect();
+    let is_retired =
+        paths.iter().flat_map(|path| membership(path)).flatten().any(|it| it.retired.contains(&own.identity));
+    if is_retired || id(home) != Some(own.identity) {
+        return Err(Failure::failed(format!(
+            "nothing was changed: this broker's metadata log is no longer in {}; set --data-dir to the directory that \
+             has it, or use another survivor",
+            home.display()
+        )));
+    }
+    Ok(Some(paths))
 }
 
 fn decide(args: &RecoverQuorumArgs, version: &VersionFile, stored: &Stored) -> Result<Recovery, Failure> {

@@ -98,7 +98,7 @@ impl Report<'_> {
         let members = &self.recovery.snapshot.members;
         let is_written =
             self.args.accept_data_loss && members.is_voter(self.node) && !members.learners.is_empty();
-        is_written.then(|| self.args.data_dir.join(EXPORT))
+        is_written.then(|| crate::control::metadata_dir::home_of(&self.args.data_dir).join(EXPORT))
     }
 
     /// Users' topics come first.

@@ -4,6 +4,7 @@ use crate::cli::start_args::StartArgs;
 use crate::config::keys::{self, FLAGS};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use std::path::PathBuf;
 
 const EPHEMERAL: &str = "ephemeral";
 const USER_FILE: &str = "bootstrap-user-file";
@@ -22,6 +23,8 @@ Examples:
 #[derive(Debug, Clone)]
 pub(crate) struct StartCommand {
     pub(crate) args: StartArgs,
+    /// The data directories after `args.data_dir`.
+    pub(super) more_data_dirs: Vec<PathBuf>,
     pub(super) ephemeral: bool,
     pub(super) bootstrap_user_file: Option<String>,
     /// The flags that are on the command line. The others hold defaults, which a file or the environment overrides.
@@ -67,6 +70,13 @@ impl FromArgMatches for StartCommand {
         args.advertise = all("advertise");
         Ok(StartCommand {
             args,
+            more_data_dirs: matches
+                .get_many::<PathBuf>("data_dir")
+                .into_iter()
+                .flatten()
+                .skip(1)
+                .cloned()
+                .collect(),
             bootstrap_user_file: matches.get_one::<String>(&id(USER_FILE)).cloned(),
             ephemeral: matches.get_flag(EPHEMERAL),
             given: FLAGS.iter().map(|(flag, _)| *flag).filter(is_given).collect(),

@@ -27,7 +27,7 @@ struct Chooser<'a> {
 
 /// Removes the keys that stand for flags from `entries`, and applies them to `command`.
 pub(super) fn fill(command: &mut StartCommand, entries: &mut Entries, problems: &mut Vec<Problem>) -> Chosen {
-    let StartCommand { args, ephemeral, bootstrap_user_file, given } = command;
+    let StartCommand { args, more_data_dirs, ephemeral, bootstrap_user_file, given } = command;
     let listeners::Listeners { bound, advertised } = listeners::take(entries, problems);
     let node_id = node_id(entries, problems);
     let log_dirs = strongest([entries.take("log.dir"), entries.take("log.dirs")]);
@@ -66,11 +66,10 @@ pub(super) fn fill(command: &mut StartCommand, entries: &mut Entries, problems: 
     }
 
     if let Some(entry) = chooser.chosen.get("data-dir").filter(|entry| entry.name.starts_with("log.dir")) {
-        match split_list(&entry.value).collect::<Vec<_>>()[..] {
-            [only] => args.data_dir = PathBuf::from(only),
-            _ => chooser.problems.push(entry.problem(
-                "a broker has exactly one data directory: keep one, and combine several disks with RAID or LVM",
-            )),
+        let mut paths = split_list(&entry.value).map(PathBuf::from);
+        match paths.next() {
+            Some(first) => (args.data_dir, *more_data_dirs) = (first, paths.collect()),
+            None => chooser.problems.push(entry.problem("list at least one data directory")),
         }
     }
     chooser.chosen

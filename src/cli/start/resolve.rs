@@ -63,6 +63,7 @@ pub(super) fn resolve(
     let chosen = flags::fill(&mut command, &mut entries, &mut flag_problems);
     flag_problems.extend(quorum::check_roles(&entries));
     let mut checked = settings::check(&entries, &mut problems);
+    checked.settings.extend(log_dirs(&command, &mut problems));
     let user_file = command.bootstrap_user_file.clone();
     checked.settings.extend(user_file.map(|path| (keys::key("bootstrap-user-file"), path)));
     if flag_problems.is_empty() {
@@ -95,6 +96,25 @@ pub(super) fn resolve(
         notices.push(Notice::Ignored(checked.ignored));
     }
     Ok(Resolved { command, settings: checked.settings, notices })
+}
+
+/// The setting that passes several data directories to the broker.
+fn log_dirs(command: &StartCommand, problems: &mut Vec<Problem>) -> Option<(String, String)> {
+    if command.more_data_dirs.is_empty() {
+        return None;
+    }
+    let mut list = Vec::new();
+    for path in std::iter::once(&command.args.data_dir).chain(&command.more_data_dirs) {
+        match path.to_str().filter(|text| !text.contains(',') && text.trim() == *text) {
+            Some(text) => list.push(text),
+            None => problems.push(Origin::CommandLine.problem(format!(
+                "--data-dir {}: with several directories, each path must be UTF-8, without commas or surrounding \
+                 spaces; repeat the flag for each directory",
+                path.display()
+            ))),
+        }
+    }
+    Some(("log.dirs".to_owned(), list.join(",")))
 }
 
 /// Replaces the quorum's settings by the values in effect, which DescribeConfigs then reports.

@@ -88,6 +88,23 @@ fn flags_override_the_environment_which_overrides_the_file() {
 }
 
 #[test]
+fn every_source_lists_several_data_directories() {
+    for (file, variables, flags) in [
+        ("log.dirs=/a, /b", "", ""),
+        ("log.dir=/a,/b", "", ""),
+        ("log.dirs=/c,/d", "LOG_DIRS=/a,/b", ""),
+        ("", "DATA_DIR=/c", "--set log.dirs=/a,/b"),
+        ("log.dirs=/c,/d", "", "--data-dir /a --data-dir /b"),
+    ] {
+        let resolved = run(file, variables, flags).unwrap();
+        assert_eq!(resolved.command.args.data_dir.to_str(), Some("/a"));
+        assert_eq!(resolved.settings["log.dirs"], "/a,/b");
+    }
+    assert!(!run("log.dirs=/a,/b", "", "--data-dir /a").unwrap().settings.contains_key("log.dirs"));
+    assert!(run("", "", "--data-dir /a,/b --data-dir /c").unwrap_err().errors[0].contains("without commas"));
+}
+
+#[test]
 fn a_single_node_file_forms_its_own_cluster() {
     let unadvertised = SINGLE.replace(",CONTROLLER://localhost:9093", "");
     for file in [SINGLE, &unadvertised] {
@@ -132,7 +149,7 @@ fn files_that_cannot_work_are_refused_with_the_fix() {
     );
     assert_refused("process.roles=broker", 1, "needs a cluster to join");
     assert_refused("process.roles=brokr", 1, "one of: broker, controller");
-    assert_refused("log.dirs=/a,/b", 1, "exactly one data directory");
+    assert_refused("log.dirs=,", 1, "at least one data directory");
     assert_refused("node.id=1\nbroker.id=2", 2, "differs from node.id=1");
     assert_refused("broker.id=-1", 1, "does not generate node ids");
     assert_refused("log.dirs=", 1, "the value is empty");

@@ -38,7 +38,7 @@ settings! {
         .flag("--listen"),
     new("advertised.listeners", List, "", "Addresses advertised to clients and other brokers; defaults to the listeners.")
         .null().flag("--advertise"),
-    new("log.dirs", List, "./ringlog-data", "The data directory; exactly one.").flag("--data-dir"),
+    new("log.dirs", List, "./ringlog-data", "The data directories, one for each drive, in any order.").flag("--data-dir"),
     new("cordoned.log.dirs", List, "",
         "With * or the path of its data directory, this broker gets no new partitions and keeps those that it has.")
         .per_broker(),
@@ -99,6 +99,10 @@ settings! {
         "Directory of the metadata log and its snapshots; defaults to the data directory.")
         .null()
         => metadata_log_dir: Option<String>,
+    new("ringlog.replace.metadata.log", Kind::String, "",
+        "Gives up the lost metadata log with this id, which the refusal to start names. A broker with several data \
+         directories then rejoins its cluster, and keeps their replicas.")
+        => replace_metadata_log: String,
     new("metadata.log.max.record.bytes.between.snapshots", Long, "20971520",
         "Bytes of the metadata log after which a snapshot is taken. Less than 64 KiB counts as 64 KiB.")
         .unit(Bytes).at_least(1)

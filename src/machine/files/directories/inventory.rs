@@ -143,6 +143,14 @@ impl Inventory {
         self.newest().map(|membership| membership.identity)
     }
 
+    /// The position of the original directory, unless it is missing, or known to have failed or been dropped.
+    #[must_use]
+    pub fn original(&self) -> Option<usize> {
+        let newest = self.newest()?;
+        let (index, original) = self.find(newest.sibling(newest.original)?.id)?;
+        (!self.is_marked(original.id(), original.start())).then_some(index)
+    }
+
     /// Finds the home.
     ///
     /// # Errors

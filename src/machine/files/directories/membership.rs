@@ -46,6 +46,9 @@ pub struct Sibling {
 }
 
 impl Membership {
+    /// The name of the file.
+    pub const PATH: &str = PATH;
+
     /// Reads the file, if there is one.
     ///
     /// # Errors
