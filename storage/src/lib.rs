@@ -43,6 +43,7 @@ pub mod store;
 pub mod survey;
 #[doc(hidden)]
 pub mod transactions;
+mod volume_ix;
 pub mod wal;
 
 use uuid::Uuid;

@@ -4,6 +4,7 @@ use crate::buffers::size_for;
 use crate::disk::{BLOCK, parent};
 use crate::index::Place;
 use crate::partition::TailRead;
+use crate::volume_ix::VolumeIx;
 use std::fmt;
 
 /// Bytes of an open segment that are read at least: what is looked for may lie behind the place that an index knows. With
@@ -69,14 +70,23 @@ impl ColdRead {
 /// how segments are stored. A segment that compaction has rewritten has a new location.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentLocation {
+    volume: VolumeIx,
     log_path: String,
     index_path: String,
 }
 
 impl SegmentLocation {
     /// Two files, relative to the data directory.
-    pub(crate) fn local(log_path: String, index_path: String) -> SegmentLocation {
-        SegmentLocation { log_path, index_path }
+    pub(crate) fn local(volume: VolumeIx, log_path: String, index_path: String) -> SegmentLocation {
+        SegmentLocation { volume, log_path, index_path }
+    }
+
+    /// The volume that holds the segment.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn volume(&self) -> VolumeIx {
+        self.volume
     }
 
     pub(crate) fn log_path(&self) -> &str {

@@ -22,7 +22,7 @@ fn segment(disk: &FaultyDisk, offsets: Range<i64>, bytes: &[u8]) -> ColdRead {
     disk.make_dirs("topics").unwrap();
     disk.open(&log, Open::Replace).unwrap().write_at(0, bytes).unwrap();
     ColdRead {
-        location: SegmentLocation::local(log, format!("topics/{base}.idx")),
+        location: SegmentLocation::local(crate::store::VolumeIx::FIRST, log, format!("topics/{base}.idx")),
         base,
         end,
         bytes: bytes.len() as u64,

@@ -18,7 +18,7 @@ use ringlog_storage::chunk::AlignedBuffer;
 use ringlog_storage::disk::{BLOCK, Disk, File, Open};
 use ringlog_storage::read_plan::ReadPlan;
 use ringlog_storage::recovery::{Error, Plan, Recovered, recover_within, reused_wal_files, space};
-use ringlog_storage::store::{LogSettings, Store, StoreSettings};
+use ringlog_storage::store::{LogSettings, Store, StoreSettings, VolumeIx};
 use ringlog_storage::wal::format::FileUse;
 use ringlog_storage::wal::writer::WalSettings;
 use std::collections::BTreeSet;
@@ -287,12 +287,14 @@ impl World {
             let reused = reused_wal_files(&self.disk, &state.first_file).expect("no crash is set");
             let mut store: Store<Vec<u8>> = Store::new(self.style.settings, state, self.rng.next());
             if self.style.reuses_wal {
-                store.adopt_wal_files(reused);
+                store.volume_mut(VolumeIx::FIRST).adopt_wal_files(reused);
                 self.counts.add("WAL files reused after a restart", reused as u64);
             }
-            store.set_bulk_sync(self.style.bulk_sync_files_min);
+            store.volume_mut(VolumeIx::FIRST).set_bulk_sync(self.style.bulk_sync_files_min);
             store.backlog_cache_mut().set_limit(self.rng.pick(&[0, 0, 100 << 10, 1 << 20]));
-            self.style.direct_run_bytes.inspect(|bytes| store.enable_direct_writes(*bytes));
+            self.style
+                .direct_run_bytes
+                .inspect(|bytes| store.volume_mut(VolumeIx::FIRST).enable_direct_writes(*bytes));
             // Every fourth generation is written as release 0.2.0 would.
             if store.wal().generation() % 4 != 2 {
                 store.allow_overlap();
@@ -416,7 +418,11 @@ impl World {
                 self.shards[at].run_job(&mut self.rng, &mut self.model, &mut self.counts)?;
             }
             (76, _) if self.style.little_space => {
-                self.shards[at].store.set_disk_share(self.rng.pick(&[0, 512 << 10, u64::MAX]));
+                self.shards[at].store.volume_mut(VolumeIx::FIRST).set_disk_share(self.rng.pick(&[
+                    0,
+                    512 << 10,
+                    u64::MAX,
+                ]));
                 self.counts.note("disk shares set");
             }
             (76..82, _) => self.tick(at),

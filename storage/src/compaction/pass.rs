@@ -13,6 +13,7 @@ use crate::disk::{BLOCK, Disk, block_floor, is_damage};
 use crate::index::SegmentIndex;
 use crate::job::remove_if_there;
 use crate::layout::SegmentId;
+use crate::volume_ix::VolumeIx;
 use std::fmt;
 
 /// An output below this fraction of `segment.bytes` takes the next input whatever its size. Otherwise segments that shrink
@@ -110,6 +111,7 @@ enum Phase {
 
 /// A pass over one log. It moves between the shard and a worker thread.
 pub struct Pass {
+    volume: VolumeIx,
     key: PartitionKey,
     pub(crate) options: PassOptions,
     segment_bytes: u64,
@@ -139,6 +141,7 @@ impl Pass {
     }
 
     pub(crate) fn new(
+        volume: VolumeIx,
         key: PartitionKey,
         options: PassOptions,
         segment_bytes: u64,
@@ -148,6 +151,7 @@ impl Pass {
     ) -> Pass {
         let current = inputs.partition_point(|input| input.segment.end <= filter.mapped.start);
         Pass {
+            volume,
             key,
             options,
             segment_bytes,
@@ -164,6 +168,14 @@ impl Pass {
             written_bytes: 0,
             yield_cpu: None,
         }
+    }
+
+    /// The volume that holds the log.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn volume(&self) -> VolumeIx {
+        self.volume
     }
 
     /// What the pass needs next.

@@ -60,7 +60,7 @@ impl ColdRead {
 impl From<ColdRead> for read_plan::ColdRead {
     fn from(read: ColdRead) -> Self {
         let ColdRead { log, idx, base, end, bytes, sealed, unindexed, start, cuts } = read;
-        let location = SegmentLocation::local(log, idx);
+        let location = SegmentLocation::local(crate::store::VolumeIx::FIRST, log, idx);
         Self { location, base, end, bytes, sealed, direct: false, unindexed, start, cuts }
     }
 }

@@ -26,6 +26,7 @@ use crate::index::SegmentIndex;
 use crate::log_state::LogState;
 use crate::mutant::{self, Mutant};
 use crate::random::SplitMix;
+use crate::volume_ix::VolumeIx;
 use crate::wal::writer::{CommitBuffer, WalWriter};
 use crate::wal::{Frame, Lsn};
 use cleaning::Cleaning;
@@ -92,6 +93,7 @@ pub(crate) struct Queues {
 
 /// What is known of a partition's directory.
 pub(crate) struct Directory {
+    pub volume: VolumeIx,
     pub exists: bool,
     /// Its entries in the parent directories are synced.
     pub is_durable: bool,
@@ -144,7 +146,12 @@ pub(crate) struct PartitionLog {
 
 impl PartitionLog {
     /// The partition as recovery or a checkpoint left it.
-    pub fn new(state: &PartitionState, settings: LogSettings, mut random: SplitMix) -> PartitionLog {
+    pub fn new(
+        volume: VolumeIx,
+        state: &PartitionState,
+        settings: LogSettings,
+        mut random: SplitMix,
+    ) -> PartitionLog {
         let at = state.active();
         let mut active = OpenSegment::new(at.base, random.draw());
         active.end = at.end;
@@ -181,6 +188,7 @@ impl PartitionLog {
             flushing: false,
             queues: Queues::default(),
             directory: Directory {
+                volume,
                 exists: has_files,
                 is_durable: has_files,
                 has_new_files: false,

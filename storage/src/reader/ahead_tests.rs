@@ -41,7 +41,7 @@ impl Lab {
         let disk = FaultyDisk::new(directory.path());
         disk.make_dirs("topics/t").unwrap();
         let plan = ColdRead {
-            location: SegmentLocation::local(LOG.to_owned(), String::new()),
+            location: SegmentLocation::local(crate::store::VolumeIx::FIRST, LOG.to_owned(), String::new()),
             base: 0,
             end: BATCHES,
             bytes: 0,

@@ -39,7 +39,8 @@ impl<B: CommitBuffer> Store<B> {
     /// Logs the purge offset that holds for the records that are appended next.
     pub fn set_purge_offset(&mut self, ix: PartitionIx, offset: i64) {
         assert!(self.request_format_8(ix), "the format allows the frame");
-        self.volume.log_frame(ix, &mut self.shard.logs[ix], &Frame::PurgeOffset { offset });
+        let (volume, log) = self.volume_and_log(ix);
+        volume.log_frame(ix, log, &Frame::PurgeOffset { offset });
     }
 
     /// Begins a pass. It must be run until it has ended, and then be given to [`end_pass`](Self::end_pass).
@@ -73,7 +74,15 @@ impl<B: CommitBuffer> Store<B> {
             segment: *segment,
         };
         let inputs = log.sealed.iter().map(input).collect();
-        Pass::new(log.key, options, log.settings.segment_bytes, state.last_revision, filter, inputs)
+        Pass::new(
+            log.directory.volume,
+            log.key,
+            options,
+            log.settings.segment_bytes,
+            state.last_revision,
+            filter,
+            inputs,
+        )
     }
 
     /// Whether a pass still applies to its log. Call it before every other use of the pass, and cancel the pass if not.
@@ -109,11 +118,11 @@ impl<B: CommitBuffer> Store<B> {
         state.rewritten_end = state.rewritten_end.max(output.end);
         let freed = log.tail.forget_before(output.end);
         if mutant::on(Mutant::InputsRemovedEarly) && log.cleaning.on_checkpoint(0) {
-            self.volume.removals.remove_replaced(ix);
+            self.volume_and_log(ix).0.removals.remove_replaced(ix);
         }
         self.shard.memory.release(freed);
         self.with_replaced.insert(ix);
-        self.volume.cycle.has_replaced = true;
+        self.volume_and_log(ix).0.cycle.has_replaced = true;
         true
     }
 
@@ -141,16 +150,16 @@ impl<B: CommitBuffer> Store<B> {
 
     /// Begins a checkpoint now if replaced segments wait for one.
     pub fn release_replaced(&mut self) {
-        if self.volume.cycle.has_replaced {
-            self.begin_checkpoint();
+        for volume in self.volumes.iter_mut().filter(|volume| volume.cycle.has_replaced) {
+            volume.begin_checkpoint(&mut self.shard);
         }
     }
 
     /// A log whose compaction state is about to change without a frame. The next checkpoint includes it.
     fn change_compaction(&mut self, ix: PartitionIx) -> &mut PartitionLog {
-        let log = &mut self.shard.logs[ix];
+        let (volume, log) = self.volume_and_log(ix);
         log.cleaning.changes += 1;
-        self.volume.cycle.note_dirty(ix, log);
+        volume.cycle.note_dirty(ix, log);
         log
     }
 }

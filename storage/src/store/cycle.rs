@@ -8,7 +8,7 @@ use super::flush::{Flushes, is_flush_due};
 use super::jobs::{Jobs, Out};
 use super::logs::Logs;
 use super::removal::Removals;
-use super::{PartitionIx, RETRY_FULL_AFTER_MS, SYNCS_MAX, StoreSettings, StoreState};
+use super::{PartitionIx, RETRY_FULL_AFTER_MS, SYNCS_MAX, StoreSettings, StoreState, VolumeIx};
 use crate::PartitionKey;
 use crate::checkpoint::{Checkpoint, Entry, Kind, PartitionState};
 use crate::disk::mutant as bulk_mutant;
@@ -18,7 +18,7 @@ use crate::mutant::{self, Mutant};
 use crate::partition::PartitionLog;
 use crate::wal::Lsn;
 use crate::wal::writer::{CommitBuffer, WalWriter};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Delta files before the next base, as brokers have it.
 pub const DELTAS_MAX: u64 = 32;
@@ -82,6 +82,7 @@ impl Chain {
 
 /// See the module's documentation.
 pub(super) struct Cycle {
+    volume: VolumeIx,
     phase: Phase,
     dirty: Vec<PartitionIx>,
     captured: Vec<PartitionIx>,
@@ -91,6 +92,10 @@ pub(super) struct Cycle {
     quiet: Vec<(PartitionIx, Lsn)>,
     /// Partitions whose files are gone, named by every checkpoint until the WAL need not hold any of their frames.
     removed: Vec<(PartitionKey, Lsn)>,
+    /// Deleted partitions whose frames a recovery could replay. That would remove the files of a new log with the same key.
+    deleted: BTreeSet<PartitionKey>,
+    /// Whether deletions are checkpointed early, because their keys may come back from another volume.
+    pub expects_reopening: bool,
     /// Partitions that recovery found and that are not open. Every base names them.
     unopened: BTreeMap<PartitionKey, PartitionState>,
     kind: Kind,
@@ -107,14 +112,17 @@ pub(super) struct Cycle {
 }
 
 impl Cycle {
-    pub fn new(settings: &StoreSettings, state: StoreState) -> Cycle {
+    pub fn new(volume: VolumeIx, settings: &StoreSettings, state: StoreState) -> Cycle {
         Cycle {
+            volume,
             phase: Phase::Idle,
             dirty: Vec::new(),
             captured: Vec::new(),
             waits_for: 0,
             quiet: Vec::new(),
             removed: Vec::new(),
+            deleted: BTreeSet::new(),
+            expects_reopening: false,
             unopened: state.partitions.into_iter().map(|partition| (partition.key, partition)).collect(),
             kind: Kind::Delta,
             chain: Chain {
@@ -149,6 +157,18 @@ impl Cycle {
         if !std::mem::replace(&mut log.queues.checkpoint, true) {
             self.dirty.push(ix);
         }
+    }
+
+    pub fn on_log_deleted(&mut self, key: PartitionKey) {
+        self.deleted.insert(key);
+    }
+
+    pub fn can_open(&self, key: &PartitionKey) -> bool {
+        !self.deleted.contains(key)
+    }
+
+    pub fn unopened(&self) -> Vec<PartitionKey> {
+        self.unopened.keys().copied().collect()
     }
 
     /// A deleted partition's files are gone.
@@ -200,6 +220,8 @@ impl Cycle {
             RETRY_FULL_AFTER_MS
         } else if self.has_replaced {
             REPLACED_WAIT_MS.min(REPLACED_WAIT_MS_PER_PARTITION * self.dirty().len() as u64)
+        } else if self.expects_reopening && !self.removed.is_empty() {
+            REPLACED_WAIT_MS.min(REPLACED_WAIT_MS_PER_PARTITION * (self.dirty().len() as u64 + 1))
         } else {
             u64::MAX
         };
@@ -232,7 +254,7 @@ impl Cycle {
         self.kind = if is_due && is_whole { Kind::Base } else { Kind::Delta };
         let candidates = match self.kind {
             Kind::Delta => self.dirty.clone(),
-            Kind::Base => logs.handles().collect(),
+            Kind::Base => logs.handles(self.volume).collect(),
         };
         for ix in candidates {
             let Some(log) = logs.get_mut(ix) else { continue };
@@ -431,7 +453,9 @@ impl Cycle {
     ) {
         let Phase::Checkpoint(Some(covered)) = self.phase else { unreachable!("the checkpoint was written") };
         self.chain.push(self.kind);
-        self.removed.retain(|(_, deleted)| *deleted > covered);
+        for (key, _) in self.removed.extract_if(.., |(_, deleted)| *deleted <= covered) {
+            self.deleted.remove(&key);
+        }
         for ix in std::mem::take(&mut self.captured) {
             let Some(log) = logs.get_mut(ix) else { continue };
             let Some(capture) = &log.coverage.capture else { continue };

@@ -10,7 +10,7 @@ use crate::producer::Producers;
 use crate::store::fixture::{batch, commit_last, open, store, store_of, take_jobs};
 use crate::store::life::Life;
 use crate::store::logs::{PRODUCERS_KEPT_MS, PRODUCERS_TOGETHER_MAX};
-use crate::store::{Event, LogSettings, Store};
+use crate::store::{Event, LogSettings, Store, VolumeIx};
 use uuid::Uuid;
 
 fn key(partition: i32) -> PartitionKey {
@@ -19,7 +19,7 @@ fn key(partition: i32) -> PartitionKey {
 
 /// Writes checkpoints until the next one is a base.
 fn until_base(life: &mut Life<'_>, ix: PartitionIx) {
-    while life.store.volume.cycle.chain.deltas < life.store.volume.cycle.chain.deltas_max {
+    while life.store.volumes[0].cycle.chain.deltas < life.store.volumes[0].cycle.chain.deltas_max {
         assert!(life.append(ix, 10));
         life.checkpoint_without(&[]);
     }
@@ -31,7 +31,7 @@ fn a_base_replaces_every_checkpoint_before_it() {
         let folder = tempfile::tempdir().unwrap();
         let disk = FaultyDisk::new(folder.path());
         let mut life = Life::start(&disk);
-        life.store.volume.cycle.chain.deltas_max = deltas_max;
+        life.store.volumes[0].cycle.chain.deltas_max = deltas_max;
         let ix = life.open(key(0), LogSettings::default());
         let files = || disk.list(&layout::checkpoint_dir(1, 0)).unwrap().len() as u64;
         until_base(&mut life, ix);
@@ -65,7 +65,7 @@ fn a_partition_that_is_opened_while_a_base_finds_no_room_is_not_forgotten() {
         }
         life.run(id, job);
     };
-    assert_eq!(life.store.volume.cycle.kind, Kind::Base);
+    assert_eq!(life.store.volumes[0].cycle.kind, Kind::Base);
     life.open(key(1), LogSettings::default());
     disk.broken(&[Broken::full(Fault::Write, ".ckpt")]);
     life.run(id, job);
@@ -89,10 +89,10 @@ fn a_cut_waits_for_no_checkpoint_that_waits_for_room() {
         life.settle();
         assert!(life.append(cut, 10) && life.append(other, 10));
         // A base would forget what it leaves out.
-        life.store.volume.cycle.chain.deltas = DELTAS_MAX;
+        life.store.volumes[0].cycle.chain.deltas = DELTAS_MAX;
         disk.broken(&[Broken::full(Fault::Write, path)]);
         life.store.begin_checkpoint();
-        assert_eq!(life.store.volume.cycle.kind, Kind::Base);
+        assert_eq!(life.store.volumes[0].cycle.kind, Kind::Base);
         life.go_on_until(|life| life.store.is_full());
         assert!(life.store.truncate(cut, 1));
         life.go_on_until(|life| life.events.contains(&Event::Truncated(cut)));
@@ -200,7 +200,7 @@ fn from_the_disks_minimum_on_one_job_syncs_all_files_before_the_checkpoint() {
     let by_file = ["sync segments", "sync segments", "write checkpoint"];
     for (partitions, expected) in [(9, &by_file[..]), (10, &["sync file system", "write checkpoint"])] {
         let mut store = store();
-        store.set_bulk_sync(Some(10));
+        store.volume_mut(VolumeIx::FIRST).set_bulk_sync(Some(10));
         for partition in 0..partitions {
             let ix = open(&mut store, partition, LogSettings::default());
             store.append(ix, &batch(1, 10), 0, 1);
@@ -247,7 +247,7 @@ fn a_checkpoint_of_many_partitions_waits_for_half_of_the_wal() {
                 break;
             }
         }
-        assert_eq!(store.volume.wal.used_bytes() >> 20, due_mib);
+        assert_eq!(store.volumes[0].wal.used_bytes() >> 20, due_mib);
     }
 }
 
@@ -271,7 +271,7 @@ fn a_checkpoint_writes_the_chunks_and_the_padded_block_of_a_partition_with_one_r
 /// Leaves the disk free for segment writes of any size.
 fn commit_last_to_disk(life: &mut Life<'_>) {
     life.commit();
-    life.store.volume.wal.state_durable();
+    life.store.volumes[0].wal.state_durable();
     life.commit();
 }
 
@@ -293,7 +293,7 @@ fn a_checkpoint_waits_for_whatever_is_written_last_and_looks_there_first() {
         store.begin_checkpoint();
         write(&mut store, Output::FullFor(vec![last]));
         assert!(take_jobs(&mut store).is_empty(), "nothing is synced yet");
-        assert_eq!(store.volume.cycle.waits_for, last);
+        assert_eq!(store.volumes[0].cycle.waits_for, last);
         store.tick(store.shard.now_ms + RETRY_FULL_AFTER_MS);
         write(&mut store, Output::Done);
         while store.is_checkpointing() {

@@ -204,11 +204,11 @@ impl DirectWrites {
         bytes / CHECKPOINT_FACTOR >= checkpoint_bytes
     }
 
-    pub fn check(&self, logs: &Logs, durable: Lsn) {
+    pub fn check<'a>(&self, logs: impl Iterator<Item = &'a PartitionLog>, durable: Lsn) {
         let DirectWrites { waiting, in_progress, .. } = self;
         assert!(in_progress.len() <= DIRECT_WRITES_MAX);
         assert!(waiting.iter().is_sorted_by_key(|run| run.first_lsn));
-        let open = logs.iter().flat_map(|log| log.rolled.iter().chain([&log.active]));
+        let open = logs.flat_map(|log| log.rolled.iter().chain([&log.active]));
         assert_eq!(open.filter(|segment| segment.direct_run_bytes() > 0).count(), waiting.len());
         assert!(self.first_unsynced().is_none_or(|lsn| lsn > durable));
     }

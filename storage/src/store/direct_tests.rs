@@ -11,7 +11,7 @@ use crate::job::{Files, Output, run};
 use crate::layout;
 use crate::store::fixture::recovered;
 use crate::store::life::Life;
-use crate::store::{LogSettings, PartitionIx};
+use crate::store::{LogSettings, PartitionIx, VolumeIx};
 use crate::survey::{cut, survey};
 use uuid::Uuid;
 
@@ -39,7 +39,7 @@ fn produce(life: &mut Life<'_>, ix: PartitionIx, bytes: usize) -> bool {
 /// A partition with two batches, whose next large batch goes direct.
 fn streaming(disk: &FaultyDisk) -> (Life<'_>, PartitionIx) {
     let mut life = Life::start(disk);
-    life.store.enable_direct_writes(DIRECT_RUN_BYTES);
+    life.store.volume_mut(VolumeIx::FIRST).enable_direct_writes(DIRECT_RUN_BYTES);
     let ix = life.open(KEY, LogSettings::default());
     assert_eq!([LARGE; 2].map(|bytes| produce(&mut life, ix, bytes)), [false, true]);
     (life, ix)
@@ -77,9 +77,9 @@ fn nothing_goes_direct_before_the_format_allows_it() {
     let disk = FaultyDisk::new(directory.path());
     let mut life = Life::start(&disk);
     let ix = life.open(KEY, LogSettings::default());
-    assert!(!produce(&mut life, ix, 100_000) && !life.store.wants_direct_writes());
+    assert!(!produce(&mut life, ix, 100_000) && !life.store.volume(VolumeIx::FIRST).wants_direct_writes());
     assert_eq!([LARGE; 2].map(|bytes| produce(&mut life, ix, bytes)), [false; 2]);
-    assert!(life.store.wants_direct_writes());
+    assert!(life.store.volume(VolumeIx::FIRST).wants_direct_writes());
 }
 
 #[test]
@@ -88,7 +88,7 @@ fn idle_partitions_take_no_space_from_direct_writes() {
     let disk = FaultyDisk::new(directory.path());
     let (mut life, ix) = streaming(&disk);
     (1..1_000).for_each(|partition| _ = life.open(PartitionKey { partition, ..KEY }, LogSettings::default()));
-    life.store.set_disk_share(8 << 20);
+    life.store.volume_mut(VolumeIx::FIRST).set_disk_share(8 << 20);
     assert!((0..30).all(|_| produce(&mut life, ix, LARGE)));
 }
 
@@ -97,7 +97,7 @@ fn medium_batches_go_direct_only_while_many_of_them_wait() {
     let directory = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(directory.path());
     let (mut life, ix) = streaming(&disk);
-    life.store.volume.wal.resize(1 << 20, 64 << 20);
+    life.store.volumes[0].wal.resize(1 << 20, 64 << 20);
     let mut is_last_direct = |waiting: usize, commits: usize| {
         let commit = |_| {
             (1..waiting).for_each(|_| assert!(life.append(ix, 64 << 10)));
@@ -248,7 +248,7 @@ fn partitions_do_not_keep_their_last_direct_batch_beyond_the_memory_limit() {
     let directory = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(directory.path());
     let mut life = Life::start(&disk);
-    life.store.enable_direct_writes(DIRECT_RUN_BYTES);
+    life.store.volume_mut(VolumeIx::FIRST).enable_direct_writes(DIRECT_RUN_BYTES);
     life.store.shard.memory.configured = 2 << 20;
     let open = |partition| life.open(PartitionKey { partition, ..KEY }, LogSettings::default());
     let partitions: Vec<_> = (0..8).map(open).collect();
@@ -263,15 +263,15 @@ fn a_flush_inherits_the_priority_of_a_direct_write_behind_it() {
     let directory = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(directory.path());
     let (mut life, ix) = streaming(&disk);
-    life.store.volume.wal.resize(1 << 20, 64 << 20);
+    life.store.volumes[0].wal.resize(1 << 20, 64 << 20);
     life.store.shard.memory.configured = 16 << 20;
     assert!((0..150).all(|_| life.append(ix, 7_000)) && life.commit());
     let jobs: Vec<_> = std::iter::from_fn(|| life.store.next_job()).collect();
     assert!(jobs.iter().any(|(_, job)| job.name() == "write segments"));
-    assert!(life.store.flush_debt() < Debt::FULL);
+    assert!(life.store.volume(VolumeIx::FIRST).flush_debt() < Debt::FULL);
     assert!(life.append(ix, LARGE));
     assert!(std::iter::from_fn(|| life.store.next_job()).all(|(_, job)| !job.is_direct_write()));
-    assert_eq!(life.store.flush_debt(), Debt::FULL);
+    assert_eq!(life.store.volume(VolumeIx::FIRST).flush_debt(), Debt::FULL);
 }
 
 #[test]
@@ -279,7 +279,7 @@ fn an_allocation_that_finds_no_space_only_pauses_direct_writes() {
     let directory = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(directory.path());
     let mut life = Life::start(&disk);
-    life.store.enable_direct_writes(DIRECT_RUN_BYTES);
+    life.store.volume_mut(VolumeIx::FIRST).enable_direct_writes(DIRECT_RUN_BYTES);
     let ix = life.open(KEY, LogSettings::default());
     assert!(life.append(ix, LARGE) && life.commit());
     while let Some((id, job)) = life.store.next_job() {

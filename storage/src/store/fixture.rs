@@ -80,7 +80,7 @@ pub fn commit_all(store: &mut Store<Vec<u8>>) {
 /// The same, and no commit follows but the one that says so: segments wait for none.
 pub fn commit_last(store: &mut Store<Vec<u8>>) {
     commit_all(store);
-    store.volume.wal.state_durable();
+    store.volumes[0].wal.state_durable();
     commit_all(store);
 }
 

@@ -235,7 +235,7 @@ mod tests {
     use crate::layout::segment_file;
     use crate::store::fixture::{batch, commit_all, commit_last, open, store, take_jobs};
     use crate::store::life::Life;
-    use crate::store::{FLUSHES_MAX, LogSettings};
+    use crate::store::{FLUSHES_MAX, LogSettings, VolumeIx};
     use uuid::Uuid;
 
     #[test]
@@ -330,9 +330,9 @@ mod tests {
         store.append(ix, &batch(1, 10), 0, 1);
         commit_all(&mut store);
         store.begin_checkpoint();
-        assert_eq!(store.flush_debt(), Debt::NONE);
+        assert_eq!(store.volume(VolumeIx::FIRST).flush_debt(), Debt::NONE);
         assert!(store.truncate(ix, 0));
-        assert_eq!(store.flush_debt(), Debt::FULL);
+        assert_eq!(store.volume(VolumeIx::FIRST).flush_debt(), Debt::FULL);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use super::flush::Write;
 use super::removal::Step;
-use super::{FLUSHES_MAX, PartitionIx, REMOVALS_MAX, RETRY_FULL_AFTER_MS};
+use super::{FLUSHES_MAX, PartitionIx, REMOVALS_MAX, RETRY_FULL_AFTER_MS, VolumeIx};
 use crate::job::{Job, JobId, Output, Work};
 use crate::partition::SpareFile;
 use crate::transactions::AbortedFile;
@@ -82,6 +82,10 @@ pub(super) struct Jobs {
 }
 
 impl Jobs {
+    pub fn new(volume: VolumeIx) -> Jobs {
+        Jobs { next_id: volume.first_job(), ..Jobs::default() }
+    }
+
     pub fn start(&mut self, work: Work, out: Out) {
         let id = self.next_id;
         self.next_id += 1;

@@ -1,6 +1,6 @@
 //! The open partitions of a shard, by handle and by key.
 
-use super::PartitionIx;
+use super::{PartitionIx, VolumeIx};
 use crate::PartitionKey;
 use crate::partition::PartitionLog;
 use hashbrown::HashMap;
@@ -21,11 +21,15 @@ pub(super) struct Logs {
 }
 
 impl Logs {
+    /// Adds a log without its key. The caller either adds the key or deletes the log.
     pub fn insert(&mut self, log: PartitionLog) -> PartitionIx {
         let ix = PartitionIx(u32::try_from(self.slots.len()).expect("partitions of a shard are bounded"));
-        assert!(self.by_key.insert(log.key, ix).is_none(), "a partition is opened once");
         self.slots.push(Some(Box::new(log)));
         ix
+    }
+
+    pub fn insert_key(&mut self, key: PartitionKey, ix: PartitionIx) {
+        assert!(self.by_key.insert(key, ix).is_none(), "a partition is opened once");
     }
 
     /// Forgets the key of a deleted log.
@@ -69,9 +73,14 @@ impl Logs {
         self.by_key.len()
     }
 
-    /// Every handle that was ever issued.
-    pub fn handles(&self) -> impl Iterator<Item = PartitionIx> {
-        (0..self.slots.len()).map(|at| PartitionIx(at as u32))
+    /// The handles of a volume's logs.
+    pub fn handles(&self, volume: VolumeIx) -> impl Iterator<Item = PartitionIx> {
+        let all = (0..self.slots.len()).map(|at| PartitionIx(at as u32));
+        all.filter(move |ix| self.get(*ix).is_some_and(|log| log.directory.volume == volume))
+    }
+
+    pub fn of_volume(&self, volume: VolumeIx) -> impl Iterator<Item = &PartitionLog> {
+        self.iter().filter(move |log| log.directory.volume == volume)
     }
 
     pub fn iter(&self) -> impl Iterator<Item = &PartitionLog> {

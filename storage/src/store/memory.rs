@@ -31,6 +31,8 @@ pub(super) struct TailMemory {
     grown: usize,
     /// The logs that have a tail, in the order in which they give up a chunk.
     eviction: VecDeque<PartitionIx>,
+    /// The number of volumes that share the memory.
+    pub volumes: usize,
     pub spares: Spares,
     pub cache: BacklogCache,
 }
@@ -43,6 +45,7 @@ impl TailMemory {
             used: 0,
             grown: INITIAL_BYTES,
             eviction: VecDeque::new(),
+            volumes: 1,
             spares: Spares::new(),
             cache: BacklogCache::default(),
         }
@@ -67,12 +70,20 @@ impl TailMemory {
     }
 
     /// Full once durable records use half as much again as the limit. `wal_backlog_bytes` are not durable yet.
+    ///
+    /// One of several volumes has debt only if its own `unwritten_bytes` approach its share, so that a slow disk does not hold
+    /// the commits of the others.
     #[inline]
-    pub fn flush_debt(&self, wal_backlog_bytes: u64) -> Debt {
+    pub fn flush_debt(&self, wal_backlog_bytes: u64, unwritten_bytes: u64) -> Debt {
         // Each partition has up to two chunks that no write frees.
         let limit = self.limit().max(self.eviction.len() * 2 * CHUNK_BYTES_MIN);
         let durable = self.used.saturating_sub(wal_backlog_bytes as usize);
-        Debt::between(durable as u64, limit as u64, limit.saturating_add(limit / 2) as u64)
+        let debt = Debt::between(durable as u64, limit as u64, limit.saturating_add(limit / 2) as u64);
+        if self.volumes == 1 {
+            return debt;
+        }
+        let share = (limit / self.volumes) as u64;
+        debt.min(Debt::between(unwritten_bytes.saturating_sub(wal_backlog_bytes), share / 2, share))
     }
 
     /// A log's tail has grown by `bytes`.
@@ -157,8 +168,8 @@ impl TailMemory {
 mod tests {
     use crate::job::Output;
     use crate::partition::CHUNK_BYTES_MIN;
-    use crate::store::LogSettings;
     use crate::store::fixture::{batch, commit_all, open, store, take_jobs};
+    use crate::store::{LogSettings, VolumeIx};
 
     #[test]
     fn partitions_do_not_keep_a_large_last_batch_beyond_the_limit() {
@@ -194,7 +205,7 @@ mod tests {
                 (0..PARTITIONS).map(|at| open(&mut store, at as i32, LogSettings::default())).collect();
             parts.iter().for_each(|ix| _ = store.append(*ix, &batch(1, 5 << 10), 0, 1));
             commit_all(&mut store);
-            while !store.volume.flushes.has_waiting() {
+            while !store.volumes[0].flushes.has_waiting() {
                 store.append(parts[0], &batch(1, 5 << 10), 0, 1);
                 commit_all(&mut store);
             }
@@ -248,16 +259,23 @@ mod tests {
             store.append(ix, &batch(1, 20 << 10), 0, 1);
         }
         commit_all(&mut store);
-        assert!(!store.segments_lag(), "no write is in progress that would end the wait");
+        assert!(
+            !store.volume(VolumeIx::FIRST).segments_lag(),
+            "no write is in progress that would end the wait"
+        );
         let mut jobs = take_jobs(&mut store);
-        assert!(store.segments_lag());
+        assert!(store.volume(VolumeIx::FIRST).segments_lag());
         while !jobs.is_empty() {
             let disk_jobs = jobs.into_iter().filter(|(_, name)| *name != "prepare memory");
             disk_jobs.for_each(|(id, _)| store.job_done(id, Output::Done));
             commit_all(&mut store);
             jobs = take_jobs(&mut store);
         }
-        assert!(!store.segments_lag() && store.memory() <= 384 << 10, "{} bytes", store.memory());
+        assert!(
+            !store.volume(VolumeIx::FIRST).segments_lag() && store.memory() <= 384 << 10,
+            "{} bytes",
+            store.memory()
+        );
     }
 
     #[test]

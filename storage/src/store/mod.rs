@@ -27,7 +27,8 @@
 //! | | `space`, `format` | the share of the disk; the directory's format |
 //!
 //! This file has the methods that drive a store. Those on one log are in `write`, `read` (with `search`), `compaction` and
-//! `transactions`.
+//! `transactions`. A store has one *volume* for each data directory, and `view` has the methods on one of them. `open` and the
+//! methods of `Store` that expose a WAL mean the first volume.
 
 mod cache;
 mod compaction;
@@ -52,11 +53,11 @@ mod search;
 mod space;
 mod transactions;
 mod truncate;
+mod view;
 mod volume;
 mod write;
 
 use crate::PartitionKey;
-use crate::background::Debt;
 use crate::checkpoint::PartitionState;
 pub use crate::compat::read::{ColdRead, ReadPlan, Unsearched};
 use crate::job::{Job, JobId, Output};
@@ -65,6 +66,8 @@ use crate::partition::PartitionLog;
 pub use crate::partition::ReusePolicy;
 pub use crate::partition::{Appended, LogSettings, TailRead};
 use crate::random::SplitMix;
+#[doc(hidden)]
+pub use crate::volume_ix::VolumeIx;
 use crate::wal::format::FileUse;
 use crate::wal::writer::{CommitBuffer, Submission, WalSettings, WalWriter};
 #[doc(hidden)]
@@ -82,6 +85,8 @@ pub use search::TimeSearch;
 #[doc(hidden)]
 pub use space::DiskUsage;
 use std::collections::{BTreeSet, VecDeque};
+#[doc(hidden)]
+pub use view::{VolumeMut, VolumeRef};
 use volume::Volume;
 
 /// Jobs that write, seal, index or cut segments and may be out at once.
@@ -162,7 +167,9 @@ impl ShardState {
 /// See the module's documentation.
 pub struct Store<B> {
     shard: ShardState,
-    volume: Volume<B>,
+    volumes: Vec<Volume<B>>,
+    /// The volumes take turns at [`next_job`](Self::next_job).
+    last_polled: usize,
     /// The logs that may have segments on the disk that compaction has replaced.
     with_replaced: BTreeSet<PartitionIx>,
     aborted_ranges_per_file: usize,
@@ -182,65 +189,87 @@ impl<B: CommitBuffer> Store<B> {
         };
         Store {
             shard,
-            volume: Volume::new(&settings, state),
+            volumes: vec![Volume::new(VolumeIx::FIRST, &settings, state)],
+            last_polled: 0,
             with_replaced: BTreeSet::new(),
             aborted_ranges_per_file: transactions::ABORTED_RANGES_PER_FILE,
         }
     }
 
-    /// Gives a new store its [reused WAL files](crate::recovery::reused_wal_files). Recovery must have had the same settings.
+    /// Adds a recovered data directory. The memory stays that of [`new`](Self::new), for all volumes together.
     #[doc(hidden)]
-    pub fn adopt_wal_files(&mut self, count: usize) {
-        self.volume.wal.adopt_files(count);
+    pub fn add_volume(&mut self, settings: StoreSettings, state: StoreState) -> VolumeIx {
+        let ix = VolumeIx(u16::try_from(self.volumes.len()).expect("data directories are bounded"));
+        self.volumes.push(Volume::new(ix, &settings, state));
+        self.volumes.iter_mut().for_each(|volume| volume.cycle.expects_reopening = true);
+        self.shard.memory.volumes = self.volumes.len();
+        ix
+    }
+
+    /// All volumes.
+    #[doc(hidden)]
+    pub fn volumes(&self) -> impl ExactSizeIterator<Item = VolumeIx> + Clone + use<B> {
+        (0..self.volumes.len() as u16).map(VolumeIx)
+    }
+
+    /// One volume.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn volume(&self, volume: VolumeIx) -> VolumeRef<'_, B> {
+        VolumeRef { volume: &self.volumes[volume.index()], shard: &self.shard }
+    }
+
+    /// One volume, for changing it.
+    #[doc(hidden)]
+    pub fn volume_mut(&mut self, volume: VolumeIx) -> VolumeMut<'_, B> {
+        VolumeMut { volume: &mut self.volumes[volume.index()], shard: &mut self.shard }
     }
 
     /// Opens a partition of this shard: what recovery found of it, or an empty one. No I/O.
     pub fn open(&mut self, key: PartitionKey, settings: LogSettings) -> PartitionIx {
-        if let Some(ix) = self.shard.logs.find(&key) {
-            return ix;
-        }
-        let recovered = self.volume.cycle.take_unopened(&key);
-        let was_recovered = recovered.is_some();
-        let state = recovered.unwrap_or_else(|| PartitionState::fresh(key));
-        let log = PartitionLog::new(&state, settings, SplitMix::new(self.shard.random.draw()));
-        let ix = self.shard.logs.insert(log);
-        if was_recovered {
-            self.volume.cycle.capture_opened(ix, &mut self.shard.logs[ix]);
-        }
-        ix
+        self.shard.logs.find(&key).unwrap_or_else(|| self.volumes[0].open(&mut self.shard, key, settings))
     }
 
     /// Whether there is anything of a partition: it is open, or recovery found it.
     #[must_use]
     pub fn holds(&self, key: &PartitionKey) -> bool {
-        self.shard.logs.find(key).is_some() || self.volume.cycle.has_unopened(key)
+        self.shard.logs.find(key).is_some()
+            || self.volumes.iter().any(|volume| volume.cycle.has_unopened(key))
     }
 
     /// The next commit to write.
     pub fn next_commit(&mut self) -> Option<Submission<B>> {
-        self.volume.next_commit()
+        self.volumes[0].next_commit()
     }
 
     /// The path of a file of the WAL.
     #[must_use]
     pub fn wal_path(&self, file: u32) -> String {
-        self.volume.wal_path(file)
+        self.volumes[0].wal_path(file)
     }
 
     /// The disk has a commit.
     pub fn commit_written(&mut self, commit: u64) {
-        self.volume.commit_written(&mut self.shard, commit);
+        self.volumes[0].commit_written(&mut self.shard, commit);
     }
 
     /// The next blocking job to do.
     pub fn next_job(&mut self) -> Option<(JobId, Job)> {
-        self.volume.plan_jobs(&mut self.shard);
-        self.volume.jobs.pop()
+        for _ in 0..self.volumes.len() {
+            self.last_polled =
+                if self.last_polled + 1 < self.volumes.len() { self.last_polled + 1 } else { 0 };
+            let volume = &mut self.volumes[self.last_polled];
+            volume.plan_jobs(&mut self.shard);
+            if let Some(job) = volume.jobs.pop() {
+                return Some(job);
+            }
+        }
+        None
     }
 
     /// A job is done.
     pub fn job_done(&mut self, id: JobId, output: Output) {
-        self.volume.job_done(&mut self.shard, id, output);
+        self.volumes[VolumeIx::of_job(id).index()].job_done(&mut self.shard, id, output);
     }
 
     /// The next event.
@@ -252,41 +281,40 @@ impl<B: CommitBuffer> Store<B> {
     pub fn tick(&mut self, now_ms: u64) {
         assert!(now_ms >= self.shard.now_ms, "the clock is monotone");
         self.shard.now_ms = now_ms;
-        self.volume.tick(&mut self.shard);
+        self.volumes.iter_mut().for_each(|volume| volume.tick(&mut self.shard));
     }
 
     /// When [`tick`](Self::tick) is wanted next, if nothing else happens before.
     #[must_use]
     pub fn next_deadline(&self) -> Option<u64> {
-        self.volume.next_deadline(self.shard.now_ms)
+        self.volumes.iter().filter_map(|volume| volume.next_deadline(self.shard.now_ms)).min()
     }
 
     /// Begins a checkpoint now, unless one is under way.
     pub fn begin_checkpoint(&mut self) {
-        self.volume.begin_checkpoint(&mut self.shard);
+        self.volumes.iter_mut().for_each(|volume| volume.begin_checkpoint(&mut self.shard));
     }
 
     /// Whether a checkpoint is under way.
     #[must_use]
     pub fn is_checkpointing(&self) -> bool {
-        self.volume.cycle.is_active()
+        self.volumes.iter().any(|volume| volume.cycle.is_active())
     }
 
     /// Whether a checkpoint has something to do.
     #[must_use]
     pub fn is_dirty(&self) -> bool {
-        self.volume.cycle.is_dirty()
+        self.volumes.iter().any(|volume| volume.cycle.is_dirty())
     }
 
     /// Has all that was appended put in checkpoints, before the process ends. One that is under way lacks what came after it
     /// began, so another one may follow. Returns whether that is done; it is asked again until then.
     pub fn write_out(&mut self) -> bool {
-        let is_at_rest = !self.is_checkpointing() && !self.has_jobs_out();
-        if is_at_rest && self.is_dirty() {
-            self.begin_checkpoint();
-            return false;
+        let mut is_done = true;
+        for volume in &mut self.volumes {
+            is_done &= volume.write_out(&mut self.shard);
         }
-        is_at_rest
+        is_done
     }
 
     /// Forgets producers that have written nothing for so long, see [`expire`](crate::producer::Producers::expire). Where too
@@ -298,7 +326,7 @@ impl<B: CommitBuffer> Store<B> {
     /// The WAL's machine, for its figures.
     #[must_use]
     pub fn wal(&self) -> &WalWriter<B> {
-        &self.volume.wal
+        &self.volumes[0].wal
     }
 
     /// Bytes of memory that tail chunks use.
@@ -310,37 +338,19 @@ impl<B: CommitBuffer> Store<B> {
     /// Whether blocking jobs are out or waiting.
     #[must_use]
     pub fn has_jobs_out(&self) -> bool {
-        !self.volume.jobs.is_idle()
+        self.volumes.iter().any(|volume| !volume.jobs.is_idle())
     }
 
-    /// Whether the disk has no room for something that must be written.
+    /// Whether any disk has no room for something that must be written.
     #[must_use]
     pub fn is_full(&self) -> bool {
-        self.volume.jobs.is_disk_full()
+        self.volumes.iter().any(|volume| volume.jobs.is_disk_full())
     }
 
     /// How many partitions are offline.
     #[must_use]
     pub fn offline(&self) -> usize {
-        self.volume.last_blocks.offline_count(&self.shard.logs)
-    }
-
-    /// Whether commits should wait for the segment writes in progress. Durable records stay in memory until their segments
-    /// have them, so a WAL that is faster than the segments would otherwise fill the memory up to its own size.
-    ///
-    /// This is true only while a write is in progress: ask again when a job is done.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn segments_lag(&self) -> bool {
-        self.volume.jobs.is_writing()
-            && self.shard.memory.flush_debt(self.volume.wal.backlog_bytes()) == Debt::FULL
-    }
-
-    /// How urgent segment writes and checkpoints are.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn flush_debt(&self) -> Debt {
-        self.volume.flush_debt(&self.shard)
+        self.volumes.iter().map(|volume| volume.last_blocks.offline_count(&self.shard.logs)).sum()
     }
 
     /// The cache that takes the evicted chunks.
@@ -356,90 +366,36 @@ impl<B: CommitBuffer> Store<B> {
         &mut self.shard.memory.cache
     }
 
-    /// Lets checkpoints sync many files with one call. The argument is the disk's
-    /// [`bulk_sync_files_min`](crate::disk::Disk::bulk_sync_files_min).
-    #[doc(hidden)]
-    pub fn set_bulk_sync(&mut self, files_min: Option<usize>) {
-        self.volume.cycle.bulk_sync_files_min = files_min;
-    }
-
-    /// Limits the WAL to about `share` bytes if that is less than its configured limit, and preallocation to a fraction of
-    /// them. Free WAL files above the limit are removed.
-    #[doc(hidden)]
-    pub fn set_disk_share(&mut self, share: u64) {
-        self.volume.space.set_share(share, &mut self.volume.wal);
-    }
-
-    /// What the shard holds and needs of the disk.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn disk_usage(&self) -> DiskUsage {
-        self.volume.space.usage(&self.volume.wal, self.volume.cycle.dirty().len())
-    }
-
-    /// How urgent the removal of files is.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn removal_debt(&self) -> Debt {
-        self.volume.removal_debt()
-    }
-
-    /// Whether direct writes are not enabled and would pay.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn wants_direct_writes(&self) -> bool {
-        self.volume.direct.wants_enabling()
-    }
-
-    /// From now on, runs of `run_bytes` and more are written directly. The data directory must have format 7.
-    #[doc(hidden)]
-    pub fn enable_direct_writes(&mut self, run_bytes: u64) {
-        self.volume.direct.enable(run_bytes);
-    }
-
     /// From now on, a commit may be written beside its direct writes. Release 0.2.0 must no longer recover this directory.
     #[doc(hidden)]
     pub fn allow_overlap(&mut self) {
-        self.volume.direct.may_overlap = true;
+        self.volumes.iter_mut().for_each(|volume| volume.direct.may_overlap = true);
     }
 
     /// While this is set, runs grow instead of starting on an idle disk. Ask for jobs again after clearing it.
     #[doc(hidden)]
     pub fn set_gathering(&mut self, is_gathering: bool) {
-        self.volume.direct.is_gathering = is_gathering;
+        self.volumes.iter_mut().for_each(|volume| volume.direct.is_gathering = is_gathering);
     }
 
     /// Bytes of all direct writes so far.
     #[doc(hidden)]
     #[must_use]
     pub fn direct_bytes(&self) -> u64 {
-        self.volume.direct.bytes_total()
+        self.volumes.iter().map(|volume| volume.direct.bytes_total()).sum()
     }
 
     /// How many segments have taken the file of an expired one.
     #[doc(hidden)]
     #[must_use]
     pub fn segments_reused(&self) -> u64 {
-        self.volume.reuse.segments_total
-    }
-
-    /// The data directory has format 8. The logs that have waited get [`Event::BlockLoaded`], on which appends are retried.
-    #[doc(hidden)]
-    pub fn enable_format_8(&mut self) {
-        self.shard.events.extend(self.volume.format.open().into_iter().map(Event::BlockLoaded));
-    }
-
-    /// Whether a log waits for [`enable_format_8`](Self::enable_format_8).
-    #[doc(hidden)]
-    #[must_use]
-    pub fn wants_format_8(&self) -> bool {
-        self.volume.format.has_waiting()
+        self.volumes.iter().map(|volume| volume.reuse.segments_total).sum()
     }
 
     /// Asserts every invariant.
     pub fn check(&self) {
         self.shard.memory.check(&self.shard.logs);
-        self.volume.check(&self.shard.logs);
+        self.volumes.iter().for_each(|volume| volume.check(&self.shard.logs));
     }
 
     pub(crate) fn log(&self, ix: PartitionIx) -> &PartitionLog {
@@ -448,5 +404,10 @@ impl<B: CommitBuffer> Store<B> {
 
     pub(crate) fn log_mut(&mut self, ix: PartitionIx) -> &mut PartitionLog {
         &mut self.shard.logs[ix]
+    }
+
+    fn volume_and_log(&mut self, ix: PartitionIx) -> (&mut Volume<B>, &mut PartitionLog) {
+        let log = &mut self.shard.logs[ix];
+        (&mut self.volumes[log.directory.volume.index()], log)
     }
 }

@@ -1,7 +1,7 @@
 //! The methods that return one log's state, and plan its reads and searches without I/O.
 
 use super::cache::LogId;
-use super::{PartitionIx, Store, TimeSearch, search};
+use super::{PartitionIx, Store, TimeSearch, VolumeIx, search};
 use crate::batch::BatchInfo;
 use crate::checkpoint::SegmentState;
 use crate::index::Place;
@@ -10,9 +10,23 @@ use crate::partition::{OpenSegment, PartitionLog, Truncation};
 use crate::producer;
 use crate::read_plan::{ColdRead, ReadPlan, SegmentLocation};
 use crate::wal::Lsn;
-use crate::wal::writer::CommitBuffer;
+use crate::wal::writer::{CommitBuffer, WalWriter};
 
 impl<B: CommitBuffer> Store<B> {
+    /// The volume that holds a log.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn volume_of(&self, ix: PartitionIx) -> VolumeIx {
+        self.log(ix).directory.volume
+    }
+
+    /// The WAL that a log's LSNs belong to.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn wal_of(&self, ix: PartitionIx) -> &WalWriter<B> {
+        &self.volumes[self.volume_of(ix).index()].wal
+    }
+
     /// First offset that may be read.
     #[must_use]
     pub fn start_offset(&self, ix: PartitionIx) -> i64 {
@@ -213,7 +227,11 @@ pub(super) fn reads_since(log: &PartitionLog, offset: i64, timestamp: i64) -> Ve
 fn sealed_read(partition: &PartitionLog, segment: &SegmentState) -> ColdRead {
     let id = partition.state.compaction.segment(segment.base);
     ColdRead {
-        location: SegmentLocation::local(id.log_file(&partition.key), id.index_file(&partition.key)),
+        location: SegmentLocation::local(
+            partition.directory.volume,
+            id.log_file(&partition.key),
+            id.index_file(&partition.key),
+        ),
         base: segment.base,
         end: segment.end,
         bytes: segment.bytes,
@@ -228,6 +246,7 @@ fn sealed_read(partition: &PartitionLog, segment: &SegmentState) -> ColdRead {
 fn open_read(partition: &PartitionLog, segment: &OpenSegment, start: Option<Place>) -> ColdRead {
     ColdRead {
         location: SegmentLocation::local(
+            partition.directory.volume,
             layout::segment_file(&partition.key, segment.base),
             layout::index_file(&partition.key, segment.base),
         ),

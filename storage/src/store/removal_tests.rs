@@ -7,7 +7,7 @@ use crate::disk::faulty::FaultyDisk;
 use crate::job::{JobId, Output};
 use crate::store::fixture::{batch, commit_all, commit_last, open, store, store_of, take_jobs};
 use crate::store::life::Life;
-use crate::store::{FLUSHES_MAX, LogSettings, Store};
+use crate::store::{FLUSHES_MAX, LogSettings, Store, VolumeIx};
 use uuid::Uuid;
 
 const STEPS: [&str; 4] = ["list directory", "remove file", "remove directory", "sync removals"];
@@ -17,9 +17,10 @@ fn steps(out: &[(JobId, &str)]) -> Vec<usize> {
 }
 
 fn next_dropped(store: &mut Store<Vec<u8>>) -> Option<Current> {
-    let (durable, last_blocks) = (store.wal().durable(), &store.volume.last_blocks);
+    let volume = &mut store.volumes[0];
+    let (durable, last_blocks) = (volume.wal.durable(), &volume.last_blocks);
     let conditions = Conditions { durable, wal_wants_room: false, last_blocks };
-    store.volume.removals.next_dropped(&mut store.shard.logs, &conditions)
+    volume.removals.next_dropped(&mut store.shard.logs, &conditions)
 }
 
 /// Two files in each folder.
@@ -91,7 +92,7 @@ fn a_topic_of_ten_thousand_partitions_is_removed_a_file_at_a_time_beside_the_wri
     assert!(counts["remove directory"] == all && counts["remove file"] >= 2 * all - 2, "{counts:?}");
     assert!(counts["sync removals"] <= all / 64 + 1, "{counts:?}");
     assert_eq!(store.shard.logs.iter().count(), kept.len());
-    let places = store.shard.logs.handles().count() * size_of::<usize>();
+    let places = (all + kept.len()) * size_of::<usize>();
     assert_eq!(store.shard.logs.table_bytes(), places, "what is left of a partition is its place");
 }
 
@@ -103,7 +104,9 @@ fn a_deletion_inherits_the_debt_of_the_wal() {
     let kept = 100..100 + 3 * FLUSHES_MAX as i32;
     let kept: Vec<_> = kept.map(|partition| open(&mut store, partition, LogSettings::default())).collect();
     let mut out = Vec::new();
-    while store.wal().used_bytes() < store.volume.space.checkpoint_due_bytes(usize::from(u16::MAX)) / 8 * 9 {
+    while store.wal().used_bytes()
+        < store.volumes[0].space.checkpoint_due_bytes(usize::from(u16::MAX)) / 8 * 9
+    {
         for ix in &kept {
             store.append(*ix, &batch(1, 20 << 10), 0, 1);
             store.roll(*ix);
@@ -111,11 +114,11 @@ fn a_deletion_inherits_the_debt_of_the_wal() {
         do_all_but_seals(&mut store, &mut out);
     }
     assert_eq!(out.len(), FLUSHES_MAX, "other seals wait: {out:?}");
-    assert_eq!(store.removal_debt(), Debt::NONE);
+    assert_eq!(store.volume(VolumeIx::FIRST).removal_debt(), Debt::NONE);
     for ix in gone {
         store.delete(ix);
     }
-    assert!(store.removal_debt() > Debt::NONE);
+    assert!(store.volume(VolumeIx::FIRST).removal_debt() > Debt::NONE);
     do_all_but_seals(&mut store, &mut out);
     assert_eq!(out.len(), FLUSHES_MAX, "and still do: {out:?}");
     assert_eq!(store.shard.logs.iter().count(), kept.len());
@@ -130,11 +133,14 @@ fn many_segments_below_the_log_start_are_a_debt() {
     let mut store = store_of(vec![PartitionState { segments, ..PartitionState::fresh(key) }]);
     let trimmed = open(&mut store, 0, LogSettings::default());
     store.advance_start(trimmed, SEGMENTS / 2);
-    assert_eq!(store.removal_debt(), Debt::NONE);
+    assert_eq!(store.volume(VolumeIx::FIRST).removal_debt(), Debt::NONE);
     store.advance_start(trimmed, SEGMENTS);
-    assert!(store.removal_debt() > Debt::NONE);
+    assert!(store.volume(VolumeIx::FIRST).removal_debt() > Debt::NONE);
     do_all_but_seals(&mut store, &mut Vec::new());
-    assert_eq!((store.log(trimmed).dropped.len(), store.removal_debt()), (0, Debt::NONE));
+    assert_eq!(
+        (store.log(trimmed).dropped.len(), store.volume(VolumeIx::FIRST).removal_debt()),
+        (0, Debt::NONE)
+    );
 }
 
 #[test]
@@ -145,9 +151,9 @@ fn many_replaced_segments_are_a_debt() {
     let cleaning = &mut store.log_mut(compacted).cleaning;
     cleaning.on_replaced((0..DEBT_SEGMENTS.1 as i64).flat_map(|base| layout::segment_files(&key, base)), 1);
     assert!(cleaning.on_checkpoint(0));
-    store.volume.removals.remove_replaced(compacted);
-    store.volume.removals.current = next_dropped(&mut store);
-    assert_eq!(store.removal_debt(), Debt::FULL);
+    store.volumes[0].removals.remove_replaced(compacted);
+    store.volumes[0].removals.current = next_dropped(&mut store);
+    assert_eq!(store.volume(VolumeIx::FIRST).removal_debt(), Debt::FULL);
 }
 
 #[test]
@@ -155,7 +161,7 @@ fn what_went_with_its_partition_is_left_out_when_its_turn_comes_and_not_before()
     let mut store = store();
     let parts: Vec<_> = (0..4).map(|partition| open(&mut store, partition, LogSettings::default())).collect();
     for ix in &parts {
-        store.volume.removals.remove_later(0, *ix, vec![0]);
+        store.volumes[0].removals.remove_later(0, *ix, vec![0]);
     }
     for gone in [0, 3] {
         store.shard.logs.remove(parts[gone]);
@@ -163,12 +169,13 @@ fn what_went_with_its_partition_is_left_out_when_its_turn_comes_and_not_before()
     for (next, left) in [(1, 2), (2, 1)] {
         let found = next_dropped(&mut store);
         assert!(matches!(found, Some(Current::Segments { partition, .. }) if partition == parts[next]));
-        assert_eq!(store.volume.removals.dropped.len(), left, "a look at the first ones, not at all");
+        assert_eq!(store.volumes[0].removals.dropped.len(), left, "a look at the first ones, not at all");
     }
-    assert!(next_dropped(&mut store).is_none() && store.volume.removals.dropped.is_empty());
-    store.volume.removals.remove_later(store.wal().durable() + 1, parts[1], vec![0]);
+    assert!(next_dropped(&mut store).is_none() && store.volumes[0].removals.dropped.is_empty());
+    let not_durable = store.wal().durable() + 1;
+    store.volumes[0].removals.remove_later(not_durable, parts[1], vec![0]);
     assert!(next_dropped(&mut store).is_none(), "its frame is not durable");
-    assert_eq!(store.volume.removals.dropped.len(), 1);
+    assert_eq!(store.volumes[0].removals.dropped.len(), 1);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use crate::disk::faulty::{Broken, Fault, FaultyDisk};
 use crate::disk::{Disk, Open, read_file};
 use crate::layout::{index_file, partition_dir, segment_file, spare_file};
 use crate::store::life::Life;
-use crate::store::{LogSettings, PartitionIx, ReusePolicy, StartCause};
+use crate::store::{LogSettings, PartitionIx, ReusePolicy, StartCause, VolumeIx};
 use uuid::Uuid;
 
 const KEY: PartitionKey = PartitionKey { topic: Uuid::from_u128(1), partition: 0 };
@@ -64,7 +64,7 @@ fn a_steady_log_allocates_nothing_and_writes_directly_from_the_second_batch_of_a
     let directory = tempfile::tempdir().unwrap();
     let disk = FaultyDisk::new(directory.path());
     let (mut life, ix) = log_from(&disk, 8, StartCause::Retention);
-    life.store.enable_direct_writes(1);
+    life.store.volume_mut(VolumeIx::FIRST).enable_direct_writes(1);
     for base in (16..48).step_by(4) {
         assert!(life.append(ix, RECORD_BYTES));
         life.commit();
@@ -100,7 +100,11 @@ fn expired_records_do_not_linger() {
         ("a pause", |life, _| life.wait(10_000), Some(ONE)),
         ("DeleteRecords", |life, ix| _ = life.store.advance_start(ix, 9), Some(ONE)),
         ("compaction is enabled", |life, ix| life.store.set_reuse_policy(ix, None), Some(ONE)),
-        ("the disk fills", |life, _| life.store.set_disk_share(128 << 20), Some(ONE)),
+        (
+            "the disk fills",
+            |life, _| life.store.volume_mut(VolumeIx::FIRST).set_disk_share(128 << 20),
+            Some(ONE),
+        ),
         ("a full truncation", |life, ix| life.store.restart_at(ix, 0), None),
         ("the partition is deleted", |life, ix| _ = life.store.delete(ix), None),
     ];

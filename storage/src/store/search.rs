@@ -11,11 +11,13 @@ use crate::partition::PartitionLog;
 use crate::pieces::Pieces;
 use crate::read_plan::ColdRead;
 use crate::reader::{Found, Searcher, Segments};
+use crate::volume_ix::VolumeIx;
 use std::io;
 use std::ops::Range;
 
 /// A search for the first record below a limit that is at least as new as a timestamp.
 pub struct TimeSearch {
+    volume: VolumeIx,
     timestamp: i64,
     /// See [`Searcher::new`]. It equals `timestamp`, except in a search for the largest timestamp.
     enough: i64,
@@ -45,6 +47,14 @@ impl From<io::Error> for SearchError {
 }
 
 impl TimeSearch {
+    /// The volume that holds its files.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn volume(&self) -> VolumeIx {
+        self.volume
+    }
+
     /// Searches within limits that apply to all batches together. Blocking.
     ///
     /// # Errors
@@ -86,7 +96,16 @@ pub(super) fn plan(log: &PartitionLog, timestamp: i64, limit: i64) -> TimeSearch
     let cold = reads_since(log, start, timestamp).into_iter();
     let cold = cold.filter(|c| c.bytes > 0 && in_file(c.base)).collect();
     let tail = log.tail.span(place.max(tail_from).max(start), limit);
-    TimeSearch { timestamp, enough: timestamp, start, limit, cold, tail_from, tail }
+    TimeSearch {
+        volume: log.directory.volume,
+        timestamp,
+        enough: timestamp,
+        start,
+        limit,
+        cold,
+        tail_from,
+        tail,
+    }
 }
 
 /// See [`Store::search_max_timestamp`](super::Store::search_max_timestamp).

@@ -1,7 +1,7 @@
 //! The disk space of a volume beyond its records: WAL files and preallocated blocks.
 //!
-//! The broker divides the free space among the shards (`Store::set_disk_share`), and subtracts what they have yet to
-//! write (`Store::disk_usage`) before it accepts more.
+//! The broker divides the free space among the shards (`VolumeMut::set_disk_share`), and subtracts what they have yet to
+//! write (`VolumeRef::disk_usage`) before it accepts more.
 
 use super::logs::Logs;
 use super::{PartitionIx, StoreSettings};
@@ -61,6 +61,10 @@ impl Space {
     pub fn new(settings: &StoreSettings) -> Space {
         let limits = Limits { wal: settings.wal, checkpoint_bytes: settings.checkpoint_bytes };
         Space { configured: limits, current: limits, share: u64::MAX, unwritten: 0 }
+    }
+
+    pub fn unwritten(&self) -> u64 {
+        self.unwritten
     }
 
     pub fn appended(&mut self, bytes: u64) {
@@ -133,8 +137,8 @@ impl Space {
 mod tests {
     use crate::PartitionKey;
     use crate::disk::faulty::FaultyDisk;
-    use crate::store::LogSettings;
     use crate::store::life::Life;
+    use crate::store::{LogSettings, VolumeIx};
     use uuid::Uuid;
 
     fn key(partition: i32) -> PartitionKey {
@@ -148,13 +152,13 @@ mod tests {
         let mut life = Life::start(&disk);
         let ix = life.open(key(0), LogSettings::default());
         let mut wal_bytes_at = |share| {
-            life.store.set_disk_share(share);
+            life.store.volume_mut(VolumeIx::FIRST).set_disk_share(share);
             // A commit that is larger than a file would get a file of its own, beyond the share.
             for _ in 0..20 {
                 (0..4).for_each(|_| assert!(life.append(ix, 50 << 10)));
                 life.settle();
             }
-            life.store.disk_usage().wal
+            life.store.volume(VolumeIx::FIRST).disk_usage().wal
         };
         assert!((2 << 20..=4 << 20).contains(&wal_bytes_at(1 << 40)));
         assert!(wal_bytes_at(1 << 20) < 1100 << 10);
@@ -169,11 +173,11 @@ mod tests {
         let [kept, deleted] = [0, 1].map(|partition| life.open(key(partition), LogSettings::default()));
         assert!(life.append(kept, 1000) && life.append(deleted, 2000));
         let bytes = [kept, deleted].map(|ix| life.store.bytes(ix));
-        assert_eq!(life.store.disk_usage().unwritten, bytes[0] + bytes[1]);
+        assert_eq!(life.store.volume(VolumeIx::FIRST).disk_usage().unwritten, bytes[0] + bytes[1]);
         life.store.delete(deleted);
-        assert_eq!(life.store.disk_usage().unwritten, bytes[0]);
+        assert_eq!(life.store.volume(VolumeIx::FIRST).disk_usage().unwritten, bytes[0]);
         life.settle();
-        let usage = life.store.disk_usage();
+        let usage = life.store.volume(VolumeIx::FIRST).disk_usage();
         assert_eq!((usage.unwritten, usage.recovery), (0, 0));
     }
 }

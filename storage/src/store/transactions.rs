@@ -46,7 +46,9 @@ impl<B: CommitBuffer> Store<B> {
         let log = self.log(ix);
         // Compaction may have removed an earlier marker. Its range would then hide the producer's later transactions.
         let start = offsets.start.max(log.state.compaction.clean_offset);
-        log.state.transactions.aborted.lookup(&log.key, start..offsets.end)
+        let mut lookup = log.state.transactions.aborted.lookup(&log.key, start..offsets.end);
+        lookup.volume = log.directory.volume;
+        lookup
     }
 
     /// The log can be truncated only at or above this offset, or fully.
@@ -57,8 +59,8 @@ impl<B: CommitBuffer> Store<B> {
 
     /// Settles the transactions whose markers are committed, and moves aborted ranges to a file if there are enough.
     pub fn settle_transactions(&mut self, ix: PartitionIx, high_watermark: i64) {
-        let (count, is_full) = (self.aborted_ranges_per_file, self.is_full());
-        let log = self.log_mut(ix);
+        let count = self.aborted_ranges_per_file;
+        let (volume, log) = self.volume_and_log(ix);
         if log.truncation.is_some() {
             return;
         }
@@ -66,13 +68,13 @@ impl<B: CommitBuffer> Store<B> {
         transactions.settle(high_watermark);
         if log.directory.is_durable
             && !log.flushing
-            && !is_full
+            && !volume.jobs.is_disk_full()
             && let Some((file, bytes)) =
                 transactions.aborted.next_file(count, transactions.truncation_floor())
         {
             log.flushing = true;
             let path = file.path(&log.key);
-            self.volume.jobs.start(Work::WriteAborted { path, bytes }, Out::WriteAborted(ix, file));
+            volume.jobs.start(Work::WriteAborted { path, bytes }, Out::WriteAborted(ix, file));
         }
     }
 }

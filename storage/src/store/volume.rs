@@ -1,4 +1,4 @@
-//! What a shard keeps for one data directory. An LSN and a job id have a meaning only within their volume.
+//! What a shard keeps for one data directory. An LSN has a meaning only within its volume.
 //!
 //! Each part owns its queue and its rules. [`Volume`] runs the parts in order and passes results between them.
 
@@ -15,13 +15,16 @@ use super::removal::{Conditions, Removals};
 use super::reuse::{Reuse, StartCause};
 use super::space::Space;
 use super::truncate::Truncations;
-use super::{Event, PartitionIx, STATE_DURABLE_AFTER_MS, ShardState, StoreSettings, StoreState};
+use super::{Event, PartitionIx, STATE_DURABLE_AFTER_MS, ShardState, StoreSettings, StoreState, VolumeIx};
+use crate::PartitionKey;
 use crate::background::Debt;
 use crate::batch::Checked;
+use crate::checkpoint::PartitionState;
 use crate::job::{Work, use_id};
 use crate::layout;
 use crate::mutant::{self, Mutant};
-use crate::partition::{Appended, DirectLimits, PartitionLog};
+use crate::partition::{Appended, DirectLimits, LogSettings, PartitionLog};
+use crate::random::SplitMix;
 use crate::wal::writer::{CommitBuffer, Submission, WalWriter};
 use crate::wal::{Frame, Lsn, mutant as wal_mutant};
 use std::collections::VecDeque;
@@ -43,7 +46,10 @@ struct Pending {
 }
 
 pub(super) struct Volume<B> {
+    pub ix: VolumeIx,
     shard_id: u32,
+    /// Its logs that are not deleted.
+    log_count: usize,
     pub wal: WalWriter<B>,
     /// In LSN order.
     pending: VecDeque<Pending>,
@@ -62,16 +68,18 @@ pub(super) struct Volume<B> {
 }
 
 impl<B: CommitBuffer> Volume<B> {
-    pub fn new(settings: &StoreSettings, state: StoreState) -> Volume<B> {
+    pub fn new(ix: VolumeIx, settings: &StoreSettings, state: StoreState) -> Volume<B> {
         Volume {
+            ix,
             shard_id: state.shard,
+            log_count: 0,
             wal: WalWriter::new(settings.wal, state.first_file),
             pending: VecDeque::new(),
             idle_since: None,
-            cycle: Cycle::new(settings, state),
+            cycle: Cycle::new(ix, settings, state),
             space: Space::new(settings),
             format: FormatGate::default(),
-            jobs: Jobs::default(),
+            jobs: Jobs::new(ix),
             flushes: Flushes::new(settings.write_bytes),
             direct: DirectWrites::new(),
             truncations: Truncations::default(),
@@ -83,6 +91,43 @@ impl<B: CommitBuffer> Volume<B> {
 
     pub fn wal_path(&self, file: u32) -> String {
         layout::wal_file(self.wal.generation(), self.shard_id, file)
+    }
+
+    /// Opens what recovery found of a partition, or an empty log.
+    pub fn open(&mut self, shard: &mut ShardState, key: PartitionKey, settings: LogSettings) -> PartitionIx {
+        let stored = self.cycle.take_unopened(&key);
+        let ix = self.insert_log(shard, key, stored, settings);
+        shard.logs.insert_key(key, ix);
+        ix
+    }
+
+    /// Deletes what recovery found of a partition that is not open here.
+    pub fn discard(&mut self, shard: &mut ShardState, key: &PartitionKey) {
+        if let Some(stored) = self.cycle.take_unopened(key) {
+            let ix = self.insert_log(shard, *key, Some(stored), LogSettings::default());
+            self.delete(shard, ix);
+        }
+    }
+
+    fn insert_log(
+        &mut self,
+        shard: &mut ShardState,
+        key: PartitionKey,
+        stored: Option<PartitionState>,
+        settings: LogSettings,
+    ) -> PartitionIx {
+        let is_stored = stored.is_some();
+        // A new log's checkpoint entry must exclude the frames of a deleted log with the same key.
+        let fresh = || PartitionState { applied: self.cycle.covered(), ..PartitionState::fresh(key) };
+        let state = stored.unwrap_or_else(fresh);
+        let mut log = PartitionLog::new(self.ix, &state, settings, SplitMix::new(shard.random.draw()));
+        log.coverage.last_lsn = state.applied.min(self.cycle.covered());
+        let ix = shard.logs.insert(log);
+        self.log_count += 1;
+        if is_stored {
+            self.cycle.capture_opened(ix, &mut shard.logs[ix]);
+        }
+        ix
     }
 
     /// Applies a frame that changes no segment to a log, and appends it to the WAL.
@@ -189,6 +234,8 @@ impl<B: CommitBuffer> Volume<B> {
         let lsn = self.log_frame(ix, log, &Frame::Delete);
         self.space.settled(log.pending_bytes());
         log.deleted = Some(lsn);
+        self.log_count -= 1;
+        self.cycle.on_log_deleted(log.key);
         // Direct writes still need the tail: a crash may keep their frames and lose the deletion.
         if !log.has_direct_batches() {
             shard.memory.release(log.tail.clear());
@@ -257,7 +304,11 @@ impl<B: CommitBuffer> Volume<B> {
             return Debt::FULL;
         }
         let space = self.space.flush_debt(&self.wal, self.cycle.dirty().len());
-        space.max(shard.memory.flush_debt(self.wal.backlog_bytes()))
+        space.max(self.memory_debt(shard))
+    }
+
+    pub fn memory_debt(&self, shard: &ShardState) -> Debt {
+        shard.memory.flush_debt(self.wal.backlog_bytes(), self.space.unwritten())
     }
 
     fn plan_flushes(&mut self, shard: &mut ShardState) {
@@ -269,7 +320,7 @@ impl<B: CommitBuffer> Volume<B> {
                 debt: self.flush_debt(shard),
                 is_disk_idle: (self.wal.is_idle() && !self.wal.has_unstated()) || self.wal.is_stalled(),
                 has_truncations: !self.truncations.partitions().is_empty(),
-                preallocation_max: self.space.preallocation_max(shard.logs.live_count()),
+                preallocation_max: self.space.preallocation_max(self.log_count),
             };
             self.flushes.plan(&mut shard.logs, &mut self.jobs, &pressure);
         }
@@ -307,6 +358,16 @@ impl<B: CommitBuffer> Volume<B> {
         self.direct.checkpoint_begins();
         let (truncating, last_lsn) = (self.truncations.partitions(), self.wal.next_lsn() - 1);
         self.cycle.begin(&mut shard.logs, &mut self.flushes, truncating, last_lsn, shard.now_ms);
+    }
+
+    /// See [`Store::write_out`](super::Store::write_out).
+    pub fn write_out(&mut self, shard: &mut ShardState) -> bool {
+        let is_at_rest = !self.cycle.is_active() && self.jobs.is_idle();
+        if is_at_rest && self.cycle.is_dirty() {
+            self.begin_checkpoint(shard);
+            return false;
+        }
+        is_at_rest
     }
 
     fn checkpoint_due_bytes(&self) -> u64 {
@@ -353,8 +414,10 @@ impl<B: CommitBuffer> Volume<B> {
 
     pub fn check(&self, logs: &Logs) {
         self.wal.check();
-        self.direct.check(logs, self.wal.durable());
-        for log in logs.iter().filter(|log| log.deleted.is_none()) {
+        self.direct.check(logs.of_volume(self.ix), self.wal.durable());
+        let live = || logs.of_volume(self.ix).filter(|log| log.deleted.is_none());
+        assert_eq!(live().count(), self.log_count, "a volume counts its logs");
+        for log in live() {
             log.check();
             if let Some(dirty) = log.coverage.dirty {
                 assert!(dirty > self.cycle.covered(), "what is covered is not dirty");

@@ -41,13 +41,15 @@ impl<B: CommitBuffer> Store<B> {
     }
 
     fn read_last_block(&mut self, ix: PartitionIx) {
-        self.volume.last_blocks.load(ix, &self.shard.logs[ix], &mut self.volume.jobs);
+        let (volume, log) = self.volume_and_log(ix);
+        volume.last_blocks.load(ix, log, &mut volume.jobs);
     }
 
-    /// Whether a log may use format 8 now. If not, the store [wants](Self::wants_format_8) it.
+    /// Whether a log may use format 8 now. If not, its volume [wants](super::VolumeRef::wants_format_8) it.
     #[doc(hidden)]
     pub fn request_format_8(&mut self, ix: PartitionIx) -> bool {
-        self.volume.format.request(ix, &self.shard.logs[ix])
+        let (volume, log) = self.volume_and_log(ix);
+        volume.format.request(ix, log)
     }
 
     /// Whether the append of a batch must wait for the format.
@@ -98,16 +100,17 @@ impl<B: CommitBuffer> Store<B> {
         if self.wants_prefetch() {
             self.log(ix).tail.prefetch_chunk(batch.info.size);
         }
-        self.volume.append(&mut self.shard, ix, batch, leader_epoch, wall_ms)
+        let volume = self.volume_of(ix);
+        self.volumes[volume.index()].append(&mut self.shard, ix, batch, leader_epoch, wall_ms)
     }
 
     /// Notes that leader epoch `epoch` begins at the log's end, before it has a record. Returns the frame to wait for
     /// before anybody is told; none where the epoch has begun already. An epoch below the log's latest is never begun.
     pub fn start_epoch(&mut self, ix: PartitionIx, epoch: i32) -> Option<Lsn> {
         assert!(self.log(ix).truncation.is_none(), "a log that is being cut has no leader here");
-        let log = &mut self.shard.logs[ix];
-        let lsn = log.start_epoch(&mut self.volume.wal, epoch)?;
-        self.volume.cycle.note_dirty(ix, log);
+        let (volume, log) = self.volume_and_log(ix);
+        let lsn = log.start_epoch(&mut volume.wal, epoch)?;
+        volume.cycle.note_dirty(ix, log);
         Some(lsn)
     }
 
@@ -115,9 +118,9 @@ impl<B: CommitBuffer> Store<B> {
     /// the log's new end. Each one noted is a frame in the log: the caller says how often. Returns that frame; none
     /// where the watermark is not above the one noted before.
     pub fn note_high_watermark(&mut self, ix: PartitionIx, offset: i64) -> Option<Lsn> {
-        let log = &mut self.shard.logs[ix];
-        let lsn = log.note_high_watermark(&mut self.volume.wal, offset)?;
-        self.volume.cycle.note_dirty(ix, log);
+        let (volume, log) = self.volume_and_log(ix);
+        let lsn = log.note_high_watermark(&mut volume.wal, offset)?;
+        volume.cycle.note_dirty(ix, log);
         Some(lsn)
     }
 
@@ -125,16 +128,17 @@ impl<B: CommitBuffer> Store<B> {
     /// before; and as long as it is not, a crash leaves the log as one where they did. Nothing happens while the log is
     /// being cut.
     pub fn note_in_memory(&mut self, ix: PartitionIx, counts: bool) {
-        let log = &mut self.shard.logs[ix];
+        let (volume, log) = self.volume_and_log(ix);
         if log.state.in_memory.is_some() != counts && log.truncation.is_none() {
-            self.volume.log_frame(ix, log, &Frame::InMemory { counts });
+            volume.log_frame(ix, log, &Frame::InMemory { counts });
         }
     }
 
     /// Starts a new segment, so that the old one can be deleted by retention. Nothing happens to an empty one, nor
     /// while the log is being cut.
     pub fn roll(&mut self, ix: PartitionIx) {
-        self.volume.roll(ix, &mut self.shard.logs[ix]);
+        let (volume, log) = self.volume_and_log(ix);
+        volume.roll(ix, log);
     }
 
     /// Moves the log start offset forward and lets go of the segments below it. Returns the frame to wait for
@@ -147,7 +151,8 @@ impl<B: CommitBuffer> Store<B> {
     /// As [`advance_start`](Self::advance_start). The cause decides whether the segments may be reused.
     #[doc(hidden)]
     pub fn advance_start_for(&mut self, ix: PartitionIx, start: i64, cause: StartCause) -> Lsn {
-        self.volume.advance_start(&mut self.shard, ix, start, cause)
+        let volume = self.volume_of(ix);
+        self.volumes[volume.index()].advance_start(&mut self.shard, ix, start, cause)
     }
 
     /// A log reuses its expired segments only while it has a policy.
@@ -156,12 +161,13 @@ impl<B: CommitBuffer> Store<B> {
         self.log_mut(ix).directory.spares.set_policy(policy);
     }
 
-    /// Deletes a partition: logged first, removed once that is durable. The handle is dead from now on, and the key
-    /// is never opened again.
+    /// Deletes a partition: logged first, removed once that is durable. The handle is dead from now on. The key
+    /// may be opened in the same volume again once the files are removed and a checkpoint covers the deletion.
     pub fn delete(&mut self, ix: PartitionIx) -> Lsn {
         let key = self.log(ix).key;
         self.shard.logs.remove_key(&key);
-        self.volume.delete(&mut self.shard, ix)
+        let volume = self.volume_of(ix);
+        self.volumes[volume.index()].delete(&mut self.shard, ix)
     }
 
     /// Cuts the log so that only batches wholly below `to` stay; `to` is at least the log start. Should the log start
@@ -178,7 +184,8 @@ impl<B: CommitBuffer> Store<B> {
         if to >= self.log(ix).end() {
             return false;
         }
-        self.volume.truncations.request(ix, &mut self.shard.logs[ix], Target::Below(to));
+        let (volume, log) = self.volume_and_log(ix);
+        volume.truncations.request(ix, log, Target::Below(to));
         true
     }
 
@@ -189,7 +196,8 @@ impl<B: CommitBuffer> Store<B> {
     /// # Panics
     /// When a truncation of the partition is under way.
     pub fn restart_at(&mut self, ix: PartitionIx, start: i64) {
-        self.volume.truncations.request(ix, &mut self.shard.logs[ix], Target::Restart(start));
+        let (volume, log) = self.volume_and_log(ix);
+        volume.truncations.request(ix, log, Target::Restart(start));
     }
 
     /// Says that the segment with this offset is damaged, before a truncation that removes it for that: its file is kept

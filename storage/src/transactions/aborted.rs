@@ -12,6 +12,7 @@ use crate::PartitionKey;
 use crate::codec::{Put, Take};
 use crate::disk::{Disk, read_file};
 use crate::layout;
+use crate::volume_ix::VolumeIx;
 use std::collections::VecDeque;
 use std::io;
 use std::ops::Range;
@@ -129,6 +130,7 @@ impl AbortedIndex {
                 .map(|file| (file.path(key), *file))
                 .collect(),
             offsets,
+            volume: VolumeIx::FIRST,
         }
     }
 
@@ -161,9 +163,18 @@ pub struct AbortedLookup {
     offsets: Range<i64>,
     ranges: Vec<AbortedRange>,
     files: Vec<(String, AbortedFile)>,
+    pub(crate) volume: VolumeIx,
 }
 
 impl AbortedLookup {
+    /// The volume that holds its files.
+    #[doc(hidden)]
+    #[inline]
+    #[must_use]
+    pub fn volume(&self) -> VolumeIx {
+        self.volume
+    }
+
     /// Whether there is certainly no range.
     #[must_use]
     pub fn is_empty(&self) -> bool {
