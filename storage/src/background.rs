@@ -9,7 +9,7 @@ pub enum Class {
     Flush,
     /// Consumers' reads.
     Read,
-    /// Copies of replicas that are out of sync.
+    /// Copies of replicas that are out of sync, and moves between data directories.
     Copy,
     Compaction,
     /// New WAL files, and blocks for direct writes.

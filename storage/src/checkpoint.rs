@@ -33,6 +33,9 @@ use uuid::Uuid;
 /// others write each second, this is still more than the two minutes for which a client sends a batch again.
 pub const PRODUCERS_MAX: u32 = 20_000;
 
+/// The LSN of an [`Entry::Deleted`] that stands for the incomplete target of a move. Recovery removes its files. No frame has it.
+pub(crate) const INCOMPLETE: Lsn = 0;
+
 const MAGIC: &[u8; 8] = b"RLCHKPNT";
 /// Version 1 had no high watermarks, version 2 did not say of segments when they were written, and version 3 not where
 /// records count in memory: all are read.

@@ -8,7 +8,9 @@
 mod direct;
 mod files;
 pub(crate) mod indexes;
+pub(crate) mod moving;
 mod reuse;
+mod wal_file;
 
 use crate::background::Class;
 use crate::batch::{HEADER_BYTES, peek};
@@ -17,8 +19,8 @@ use crate::chunk::{AlignedBuffer, Chunk, ChunkSlice};
 pub use crate::cut::CutPoint;
 use crate::cut::{self, CutFiles, Search};
 use crate::disk::{
-    BLOCK, Disk, File, Open, cut_to_blocks, is_damage, is_full, make_dirs_durably, parent, remove_tree,
-    replace_file, sync_failed,
+    BLOCK, Disk, File, Open, cut_to_blocks, is_damage, is_full, parent, remove_tree, replace_file,
+    sync_failed,
 };
 use crate::index::{SCAN_INTERVAL_BYTES, SegmentIndex};
 use crate::mutant::{self, Mutant};
@@ -27,10 +29,12 @@ use crate::wal::writer::FileRequest;
 #[doc(hidden)]
 pub use direct::DirectWrite;
 pub use files::Files;
+use moving::MoveWork;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::LazyLock;
+pub(crate) use wal_file::prepare_wal;
+use wal_file::prepare_wal_or_none;
 
 /// Tries at making a folder that others remove: more than other shards have partitions to remove at a time.
 const FOLDER_TRIES: usize = 1000;
@@ -85,6 +89,8 @@ pub(crate) enum Work {
     FindCut(Search),
     /// Cut a log's files.
     Cut(CutFiles),
+    /// A step of a move between volumes. Appends or checkpoints wait for an urgent one.
+    Move { work: MoveWork, is_urgent: bool },
 }
 
 /// Blocks of a segment to be written, once `reserved..allocate` is reserved.
@@ -127,6 +133,7 @@ impl Job {
     pub fn cuts(&self) -> Option<(String, u64)> {
         match &self.0 {
             Work::Cut(cut) => Some((cut.dir.clone(), cut.cuts)),
+            Work::Move { work: MoveWork::Announce { dir, cuts, .. }, .. } => Some((dir.clone(), *cuts)),
             _ => None,
         }
     }
@@ -163,6 +170,7 @@ impl Job {
             // Until it is done, large batches are written twice.
             Work::Reuse { .. } => None,
             Work::PrepareChunks { .. } => None,
+            Work::Move { is_urgent, .. } => (!is_urgent).then_some(Class::Copy),
             Work::PrepareWal { .. } | Work::Allocate { .. } => Some(Class::Preallocation),
             Work::RemoveWal { .. }
             | Work::RemoveFile { .. }
@@ -200,6 +208,7 @@ impl Job {
             Work::ReadBlock { .. } => "read block",
             Work::FindCut(_) => "find where to truncate",
             Work::Cut(_) => "truncate",
+            Work::Move { ref work, .. } => work.name(),
         }
     }
 }
@@ -346,6 +355,7 @@ fn run_work(disk: &dyn Disk, files: &Files, work: Work) -> io::Result<Output> {
             });
         }
         Work::Cut(cut) => return cut::cut(disk, files, &cut),
+        Work::Move { work, .. } => work.run(disk)?,
     }
     Ok(Output::Done)
 }
@@ -438,52 +448,6 @@ pub(crate) fn remove_partition(disk: &dyn Disk, dir: &str) -> io::Result<()> {
 /// The use id made of a random number: the number.
 pub(crate) fn use_id(random: u64) -> u64 {
     if mutant::on(Mutant::SameUseId) { 7 } else { random }
-}
-
-/// Half a new file would hold the room that others need to make some. One that was used before has all that it needs, and
-/// stays.
-fn prepare_wal_or_none(disk: &dyn Disk, path: &str, request: &FileRequest) -> io::Result<()> {
-    let prepared = prepare_wal(disk, path, request);
-    if prepared.as_ref().is_err_and(is_full) && request.zeros.is_some() {
-        remove_if_there(disk, path)?;
-    }
-    prepared
-}
-
-/// Makes, fills and heads a WAL file, as far as it is asked for. The zeros and the head are synced before the file is used: a
-/// use begins with a durable use id.
-pub(crate) fn prepare_wal(disk: &dyn Disk, path: &str, request: &FileRequest) -> io::Result<()> {
-    const FILL: usize = 1 << 20;
-    let is_new = matches!(request.zeros, Some((0, _)));
-    if is_new {
-        make_dirs_durably(disk, parent(path))?;
-    }
-    let file = disk.open(path, Open::Direct)?;
-    if is_new {
-        file.set_len(0)?;
-        file.allocate(0, request.usage.file_bytes)?;
-    }
-    if let Some((mut at, to)) = request.zeros {
-        static ZEROS: LazyLock<AlignedBuffer> = LazyLock::new(|| AlignedBuffer::zeroed(FILL));
-        while at < to {
-            let n = (to - at).min(FILL as u64) as usize;
-            file.write_at(at, &ZEROS[..n])?;
-            at += n as u64;
-        }
-    }
-    if !request.is_last() {
-        return Ok(());
-    }
-    let mut block = AlignedBuffer::zeroed(BLOCK);
-    block.copy_from_slice(&request.usage.encode());
-    file.write_at(0, &block)?;
-    if !mutant::on(Mutant::UnsyncedHead) {
-        file.sync().map_err(sync_failed)?;
-    }
-    if request.zeros.is_some() {
-        disk.sync_dir(parent(path)).map_err(sync_failed)?;
-    }
-    Ok(())
 }
 
 fn read_block(disk: &dyn Disk, path: &str, position: u64, len: usize) -> io::Result<Vec<u8>> {

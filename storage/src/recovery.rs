@@ -17,7 +17,7 @@ mod replay;
 pub mod space;
 mod wal_reuse;
 
-use crate::checkpoint::{Bad, Checkpoint, Entry, Kind, PartitionState};
+use crate::checkpoint::{Bad, Checkpoint, Entry, INCOMPLETE, Kind, PartitionState};
 use crate::disk::{Disk, Open, block_floor, make_dirs_durably, read_file, remove_tree, replace_file};
 use crate::job::{prepare_wal, use_id};
 use crate::layout::{self, Current};
@@ -35,7 +35,7 @@ pub use log_file::Unreadable;
 pub(crate) use log_file::{LogFile, read_wal_heads};
 pub(crate) use references::References;
 use replay::Replay;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::Arc;
 use uuid::Uuid;
@@ -384,6 +384,8 @@ pub(crate) struct Checkpoints {
     pub(crate) states: BTreeMap<PartitionKey, PartitionState>,
     /// Deleted partitions, with the frame that says so.
     pub(crate) deleted: BTreeMap<PartitionKey, Lsn>,
+    /// The targets of moves that never became complete. They count as deleted, but may have files.
+    pub(crate) incomplete: BTreeSet<PartitionKey>,
     pub(crate) covered: Lsn,
     pub(crate) durable: Lsn,
 }
@@ -401,15 +403,22 @@ impl Checkpoints {
         if checkpoint.kind == Kind::Base {
             self.states.clear();
             self.deleted.clear();
+            self.incomplete.clear();
         }
         self.covered = self.covered.max(checkpoint.covered);
         self.durable = self.durable.max(checkpoint.durable);
         for entry in checkpoint.entries {
             match entry {
                 Entry::State(state) => {
+                    self.incomplete.remove(&state.key);
                     self.states.insert(state.key, state);
                 }
+                Entry::Deleted { key, applied: INCOMPLETE } => {
+                    self.incomplete.insert(key);
+                    self.deleted.insert(key, self.covered);
+                }
                 Entry::Deleted { key, applied } => {
+                    self.incomplete.remove(&key);
                     self.states.remove(&key);
                     self.deleted.insert(key, applied);
                 }

@@ -14,6 +14,10 @@ pub enum Mutant {
     ReusedWhileMapped,
     /// Recovery leaves expired records beyond the end of a reused segment.
     StaleTailKept,
+    /// A log accepts appends while its move has paused it.
+    PausedLogChanges,
+    /// A move is ready although the files in its target are not synced.
+    ReadyBeforeDurable,
 }
 
 crate::mutant_switch!();

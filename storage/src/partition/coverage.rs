@@ -1,10 +1,15 @@
-//! Which of a log's frames are in checkpoints, and what the checkpoint in progress has captured.
+//! Which of a log's frames are in checkpoints, and what the checkpoint in progress has captured. A move changes
+//! whose checkpoints those are.
 
+use super::direct::DirectSegment;
 use super::{PartitionLog, encoded};
 use crate::checkpoint::{PartitionState, SegmentState};
-use crate::disk::block_floor;
+use crate::disk::{block_ceil, block_floor};
 use crate::mutant::{self, Mutant};
+use crate::random::SplitMix;
+use crate::volume_ix::VolumeIx;
 use crate::wal::Lsn;
+use std::mem::take;
 
 /// What a checkpoint will say of a partition once the bytes it names are synced.
 pub(crate) struct Capture {
@@ -52,9 +57,12 @@ impl PartitionLog {
     pub fn take_capture(&mut self) {
         assert!(self.coverage.capture.is_none(), "one checkpoint at a time");
         self.coverage.after_capture = None;
-        let no_aborts_below = self.state.start.max(self.state.compaction.clean_offset);
-        self.cleaning
-            .on_replaced(self.state.transactions.aborted.expire_files(&self.key, no_aborts_below), 0);
+        // The target of a move has these files too, and would never remove them.
+        if !self.directory.is_paused {
+            let no_aborts_below = self.state.start.max(self.state.compaction.clean_offset);
+            self.cleaning
+                .on_replaced(self.state.transactions.aborted.expire_files(&self.key, no_aborts_below), 0);
+        }
         self.active.wants_image = block_floor(self.active.bytes) != self.active.bytes;
         self.coverage.capture = Some(Capture {
             lsn: self.coverage.last_lsn,
@@ -101,5 +109,49 @@ impl PartitionLog {
             self.active.note_checkpoint(captured.bytes, self.settings.segment_bytes);
         }
         self.coverage.dirty = self.coverage.after_capture.take();
+    }
+
+    /// The checkpoint entry for a copy of this log, which is written out. `applied` is an LSN of the copy's volume.
+    pub fn copied_state(&self, applied: Lsn) -> PartitionState {
+        assert!(self.rolled.is_empty(), "all segments but the last are sealed");
+        let state = &self.state;
+        let mut compaction = state.compaction.clone();
+        compaction.revisions.retain(|base, _| *base >= self.first_segment());
+        PartitionState {
+            key: self.key,
+            applied,
+            log_start: state.start,
+            high_watermark: state.high_watermark,
+            in_memory: state.in_memory.is_some(),
+            segments: self.sealed.iter().copied().chain([self.active.state()]).collect(),
+            epochs: PartitionState::encode_epochs(&state.epochs, &compaction, &state.transactions),
+            producers: encoded(|out| state.producers.snapshot(out)),
+        }
+    }
+
+    /// Continues the log in its `copy`, which a checkpoint of `target` holds. Returns a log that stands for the files and the
+    /// frames in the old volume.
+    pub fn switch_volume(&mut self, target: VolumeIx, copy: &PartitionState) -> PartitionLog {
+        assert!(*copy.active() == self.active.state() && !self.flushing, "a paused log equals its copy");
+        let mut old = PartitionLog::new(self.directory.volume, copy, self.settings, SplitMix::new(0));
+        (old.coverage, old.cleaning) = (take(&mut self.coverage), take(&mut self.cleaning));
+        (old.dropped, old.damage) = (take(&mut self.dropped), take(&mut self.damage));
+        (old.direct, old.queues.checkpoint) = (take(&mut self.direct), take(&mut self.queues.checkpoint));
+        self.queues.flush = false;
+        self.coverage.last_lsn = copy.applied;
+        self.state.in_memory = copy.in_memory.then_some(0);
+        self.state.compaction = copy.compaction();
+        self.cuts += 1;
+
+        let directory = &mut self.directory;
+        (directory.volume, directory.cuts_at_arrival) = (target, self.cuts);
+        (directory.exists, directory.is_durable, directory.has_new_files) = (true, true, false);
+        directory.spares.clear();
+
+        let active = &mut self.active;
+        (active.synced, active.allocated, active.reused_bytes) = (active.bytes, block_ceil(active.bytes), 0);
+        active.wants_image = block_floor(active.bytes) != active.bytes;
+        active.direct = DirectSegment::default();
+        old
     }
 }

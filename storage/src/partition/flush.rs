@@ -41,7 +41,7 @@ impl PartitionLog {
             Some(front) if front.is_held_by_direct_batches() => false,
             Some(front) => front.written < front.durable || front.written == front.bytes,
             None => {
-                self.active.wants_index
+                (self.active.wants_index && !self.directory.is_paused)
                     || self.wanted_allocation().is_some()
                     || self.active_target() > self.active.written
             }
@@ -70,15 +70,21 @@ impl PartitionLog {
     /// How far the active segment should be allocated for direct writes. Its first background write creates the file and
     /// the producer snapshot, and only after its first batch is durable.
     fn wanted_allocation(&self) -> Option<u64> {
-        self.active.direct.wanted_allocation.filter(|_| self.rolled.is_empty() && self.active.written > 0)
+        self.active
+            .direct
+            .wanted_allocation
+            .filter(|_| self.rolled.is_empty() && self.active.written > 0 && !self.directory.is_paused)
     }
 
     /// How far the active segment should be written: to the end of its full chunks, or to where a checkpoint
-    /// wants it.
+    /// or a move wants it.
     fn active_target(&self) -> u64 {
         let active = &self.active;
         if active.is_held_by_direct_batches() {
             return 0;
+        }
+        if self.directory.is_paused {
+            return active.durable;
         }
         let full = self.tail.full_until(active.base, active.durable);
         let captured = self

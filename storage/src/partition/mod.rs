@@ -21,7 +21,7 @@ mod truncate;
 use crate::PartitionKey;
 use crate::batch::{BatchInfo, Checked, crc_is_right};
 use crate::checkpoint::{PartitionState, SegmentState};
-use crate::disk::block_floor;
+use crate::disk::{block_floor, mutant as disk_mutant};
 use crate::index::SegmentIndex;
 use crate::log_state::LogState;
 use crate::mutant::{self, Mutant};
@@ -94,6 +94,10 @@ pub(crate) struct Queues {
 /// What is known of a partition's directory.
 pub(crate) struct Directory {
     pub volume: VolumeIx,
+    /// A move has paused the log: its records are written out, and then neither its state nor its segments change.
+    pub is_paused: bool,
+    /// [`PartitionLog::cuts`] after the last move. Reads with fewer were planned for files in another volume.
+    pub cuts_at_arrival: u64,
     pub exists: bool,
     /// Its entries in the parent directories are synced.
     pub is_durable: bool,
@@ -121,7 +125,7 @@ pub(crate) struct PartitionLog {
     pub durable_end: i64,
     /// A truncation that is under way.
     pub truncation: Option<Truncation>,
-    /// Truncations since the start of the process: what was known of files before one is not true after it.
+    /// Truncations and moves since the start of the process: what was known of files before one is not true after it.
     pub cuts: u64,
     /// Segments below the log start whose files are not removed yet. Checkpoints name them, so that a crash
     /// neither loses them before the frame that moved the log start is durable nor leaves their files behind.
@@ -189,6 +193,8 @@ impl PartitionLog {
             queues: Queues::default(),
             directory: Directory {
                 volume,
+                is_paused: false,
+                cuts_at_arrival: 0,
                 exists: has_files,
                 is_durable: has_files,
                 has_new_files: false,
@@ -224,6 +230,12 @@ impl PartitionLog {
         self.damage.last_block == Some((self.active.base, self.active.bytes)) && self.needs_block()
     }
 
+    /// Whether a move forbids new frames.
+    #[inline]
+    pub fn rejects_changes(&self) -> bool {
+        self.directory.is_paused && !disk_mutant::on(disk_mutant::Mutant::PausedLogChanges)
+    }
+
     /// Applies a frame to the state and appends it to the WAL. The caller updates the segments.
     pub fn log_frame<B: CommitBuffer>(&mut self, wal: &mut WalWriter<B>, frame: &Frame<'_>) -> Lsn {
         self.log_frame_for(wal, frame, 0)
@@ -236,6 +248,7 @@ impl PartitionLog {
         frame: &Frame<'_>,
         direct_bytes: u64,
     ) -> Lsn {
+        assert!(!self.rejects_changes(), "a paused log does not change");
         if let Err(rule) = self.state.apply(wal.next_lsn(), frame) {
             panic!("{}: a new frame breaks the rule that {rule}", self.key);
         }

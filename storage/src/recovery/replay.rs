@@ -129,6 +129,13 @@ impl<'a> Replay<'a> {
     /// Brings everything to the disk and returns the partitions.
     pub fn finish(self) -> io::Result<Vec<PartitionState>> {
         let disk = self.disk;
+        for key in &self.checkpoints.incomplete {
+            assert!(
+                !self.partitions.contains_key(key),
+                "{key}: the target of a move has no frames until it is complete"
+            );
+            remove_partition(disk, &layout::partition_dir(key))?;
+        }
         let mut partitions: Vec<_> = self.partitions.into_iter().collect();
         partitions.sort_unstable_by_key(|(key, _)| *key);
         let written: Vec<String> =

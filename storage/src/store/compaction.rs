@@ -46,6 +46,7 @@ impl<B: CommitBuffer> Store<B> {
     /// Begins a pass. It must be run until it has ended, and then be given to [`end_pass`](Self::end_pass).
     pub fn begin_pass(&mut self, ix: PartitionIx, options: PassOptions) -> Pass {
         assert!(self.request_format_8(ix), "the format allows compaction");
+        self.moves.restart(&mut self.shard, ix);
         let mut aborted = self.aborted(ix, 0..options.end_offset);
         let end_offset = aborted
             .end_of_files(ABORTED_FILES_MAX)

@@ -4,6 +4,8 @@
 //! A cycle holds nobody up: appends go on meanwhile and belong to the next one. Every so often it captures all
 //! partitions and writes a new base, which replaces the files before it.
 
+mod incoming;
+
 use super::flush::{Flushes, is_flush_due};
 use super::jobs::{Jobs, Out};
 use super::logs::Logs;
@@ -56,6 +58,8 @@ struct Chain {
     next: u64,
     deltas: u64,
     deltas_max: u64,
+    /// A move is writing the next file.
+    is_lent: bool,
 }
 
 impl Chain {
@@ -98,6 +102,8 @@ pub(super) struct Cycle {
     pub expects_reopening: bool,
     /// Partitions that recovery found and that are not open. Every base names them.
     unopened: BTreeMap<PartitionKey, PartitionState>,
+    /// The targets of moves, each with its state once it is complete. Every base names them.
+    incoming: BTreeMap<PartitionKey, Option<PartitionState>>,
     kind: Kind,
     chain: Chain,
     covered: Lsn,
@@ -124,6 +130,7 @@ impl Cycle {
             deleted: BTreeSet::new(),
             expects_reopening: false,
             unopened: state.partitions.into_iter().map(|partition| (partition.key, partition)).collect(),
+            incoming: BTreeMap::new(),
             kind: Kind::Delta,
             chain: Chain {
                 generation: state.first_file.generation,
@@ -132,6 +139,7 @@ impl Cycle {
                 next: state.next_checkpoint,
                 deltas: 0,
                 deltas_max: settings.deltas_max,
+                is_lent: false,
             },
             covered: 0,
             captured_lsn: 0,
@@ -164,7 +172,7 @@ impl Cycle {
     }
 
     pub fn can_open(&self, key: &PartitionKey) -> bool {
-        !self.deleted.contains(key)
+        !self.deleted.contains(key) && !self.incoming.contains_key(key)
     }
 
     pub fn unopened(&self) -> Vec<PartitionKey> {
@@ -173,6 +181,7 @@ impl Cycle {
 
     /// A deleted partition's files are gone.
     pub fn on_log_removed(&mut self, ix: PartitionIx, log: &PartitionLog) {
+        self.incoming.remove(&log.key);
         self.removed.push((log.key, log.deleted.expect("only deleted partitions are removed")));
         self.dirty.retain(|other| *other != ix);
         self.captured.retain(|other| *other != ix);
@@ -287,7 +296,7 @@ impl Cycle {
                 None => self.begin_sync(logs, jobs),
             }
         }
-        if self.phase == Phase::Checkpoint(None) && !jobs.is_disk_full() {
+        if self.phase == Phase::Checkpoint(None) && !jobs.is_disk_full() && !self.chain.is_lent {
             let covered = self.write_checkpoint(logs, jobs, wal.durable());
             if mutant::on(Mutant::RecycleEarly) {
                 wal.recycle(covered);
@@ -410,6 +419,7 @@ impl Cycle {
         let mut entries: Vec<Entry> = logs.filter_map(|log| log.captured_state().map(Entry::State)).collect();
         if self.kind == Kind::Base {
             entries.extend(self.unopened.values().cloned().map(Entry::State));
+            entries.extend(self.incoming.iter().map(|(key, state)| incoming::entry(*key, state.clone())));
         }
         let removed = self.removed.iter();
         entries.extend(removed.map(|(key, applied)| Entry::Deleted { key: *key, applied: *applied }));

@@ -51,7 +51,7 @@ impl Flushes {
 
     pub fn enqueue(&mut self, ix: PartitionIx, log: &mut PartitionLog) {
         let is_queued = std::mem::replace(&mut log.queues.flush, true);
-        if delays_direct_writes(log) {
+        if is_urgent(log) {
             if is_queued && let Some(at) = self.due.iter().position(|queued| *queued == ix) {
                 self.due.remove(at);
             }
@@ -72,6 +72,12 @@ impl Flushes {
         self.captured.push_back(ix);
     }
 
+    /// The log has moved to another volume.
+    pub fn forget(&mut self, ix: PartitionIx) {
+        self.due.retain(|other| *other != ix);
+        self.captured.retain(|other| *other != ix);
+    }
+
     pub fn has_waiting(&self) -> bool {
         !self.due.is_empty() || !self.captured.is_empty()
     }
@@ -81,7 +87,7 @@ impl Flushes {
         assert!(!jobs.is_disk_full(), "writes pause while the disk is full");
         let lags = pressure.debt > Debt::NONE;
         while let Some(&next) = self.due.front() {
-            let is_awaited = logs.get(next).is_some_and(delays_direct_writes);
+            let is_awaited = logs.get(next).is_some_and(is_urgent);
             let are_many = pressure.is_disk_idle && self.due.len() > FLUSHES_MAX;
             let Some(most) = self.allowance(jobs, pressure, lags || are_many || is_awaited) else { break };
             start_next(&mut self.due, logs, jobs, most, pressure.preallocation_max);
@@ -105,9 +111,9 @@ impl Flushes {
 }
 
 /// Whether direct writes wait for the log's next jobs. Batches are logged meanwhile, and the first direct write has to
-/// carry all of them.
-fn delays_direct_writes(log: &PartitionLog) -> bool {
-    log.next_to_reuse().is_some() || log.active.direct.wanted_allocation.is_some()
+/// carry all of them. The appends of a paused log wait for these jobs too.
+fn is_urgent(log: &PartitionLog) -> bool {
+    log.next_to_reuse().is_some() || log.active.direct.wanted_allocation.is_some() || log.directory.is_paused
 }
 
 /// Starts a queue's next job: a seal, an index, or writes of `most` bytes at most. Small

@@ -29,4 +29,13 @@ impl FormatGate {
         }
         may_use
     }
+
+    /// Whether a log of another volume may be stored here now. If not, it waits.
+    pub fn admit(&mut self, ix: PartitionIx, log: &PartitionLog) -> bool {
+        let fits = self.is_open || !(log.state.compaction.is_used() || log.state.transactions.is_used());
+        if !fits {
+            self.waiting.insert(ix);
+        }
+        fits
+    }
 }

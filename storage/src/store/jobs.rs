@@ -3,6 +3,7 @@
 use super::flush::Write;
 use super::removal::Step;
 use super::{FLUSHES_MAX, PartitionIx, REMOVALS_MAX, RETRY_FULL_AFTER_MS, VolumeIx};
+use crate::job::moving::MoveWork;
 use crate::job::{Job, JobId, Output, Work};
 use crate::partition::SpareFile;
 use crate::transactions::AbortedFile;
@@ -43,6 +44,7 @@ pub(super) enum Out {
     FindCut(PartitionIx),
     Cut(PartitionIx),
     RemoveWal(u32),
+    Move,
 }
 
 impl Out {
@@ -96,6 +98,11 @@ impl Jobs {
         self.queue.push_back((id, Job(work)));
     }
 
+    pub fn start_move(&mut self, work: MoveWork, is_urgent: bool) -> JobId {
+        self.start(Work::Move { work, is_urgent }, Out::Move);
+        self.next_id - 1
+    }
+
     #[inline]
     pub fn pop(&mut self) -> Option<(JobId, Job)> {
         self.queue.pop_front()
@@ -107,8 +114,10 @@ impl Jobs {
         self.flushes -= usize::from(out.is_flush());
         self.truncations -= usize::from(out.is_cut());
         self.removals -= usize::from(out.is_removal());
-        // An allocation for direct writes is optional, and far larger than what has to be written.
-        if matches!(output, Output::Full | Output::FullFor(_)) && !matches!(out, Out::Allocate { .. }) {
+        // An allocation for direct writes is optional, and far larger than what has to be written. A move fails instead.
+        if matches!(output, Output::Full | Output::FullFor(_))
+            && !matches!(out, Out::Allocate { .. } | Out::Move)
+        {
             self.retry_ms = Some(now_ms + RETRY_FULL_AFTER_MS);
         }
         out

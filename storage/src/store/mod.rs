@@ -17,6 +17,7 @@
 //! |---|---|---|
 //! | shard | `logs` | the open partitions and their handles |
 //! | | `memory`, `cache` | tail memory and its eviction; the backlog cache |
+//! | | `moves` | moves of logs between volumes |
 //! | data directory | `volume` | the WAL, the appends in flight, and all parts below |
 //! | | `jobs` | blocking jobs and their limits; the pause after a full disk |
 //! | | `flush`, `direct` | background and direct writes of segments |
@@ -46,6 +47,7 @@ mod last_block;
 pub(crate) mod life;
 mod logs;
 mod memory;
+mod moves;
 mod read;
 mod removal;
 mod reuse;
@@ -77,6 +79,9 @@ pub use cycle::DELTAS_MAX;
 pub use direct::DIRECT_RUN_BYTES;
 use logs::Logs;
 use memory::TailMemory;
+use moves::Moves;
+#[doc(hidden)]
+pub use moves::{MovePhase, MoveStatus};
 #[doc(hidden)]
 pub use reuse::StartCause;
 #[doc(hidden)]
@@ -127,7 +132,7 @@ pub struct StoreSettings {
 pub enum Event {
     /// More of the partition is durable.
     Durable(PartitionIx),
-    /// The block that appending waited for is there.
+    /// The block that appending waited for is there, or the state of the log's move has changed.
     BlockLoaded(PartitionIx),
     /// The block that appending waited for cannot be read: see [`Store::is_offline`].
     Offline(PartitionIx),
@@ -170,6 +175,7 @@ pub struct Store<B> {
     volumes: Vec<Volume<B>>,
     /// The volumes take turns at [`next_job`](Self::next_job).
     last_polled: usize,
+    moves: Moves,
     /// The logs that may have segments on the disk that compaction has replaced.
     with_replaced: BTreeSet<PartitionIx>,
     aborted_ranges_per_file: usize,
@@ -191,6 +197,7 @@ impl<B: CommitBuffer> Store<B> {
             shard,
             volumes: vec![Volume::new(VolumeIx::FIRST, &settings, state)],
             last_polled: 0,
+            moves: Moves::default(),
             with_replaced: BTreeSet::new(),
             aborted_ranges_per_file: transactions::ABORTED_RANGES_PER_FILE,
         }
@@ -255,6 +262,9 @@ impl<B: CommitBuffer> Store<B> {
 
     /// The next blocking job to do.
     pub fn next_job(&mut self) -> Option<(JobId, Job)> {
+        if !self.moves.is_empty() {
+            self.moves.plan(&mut self.shard, &mut self.volumes);
+        }
         for _ in 0..self.volumes.len() {
             self.last_polled =
                 if self.last_polled + 1 < self.volumes.len() { self.last_polled + 1 } else { 0 };
@@ -269,7 +279,11 @@ impl<B: CommitBuffer> Store<B> {
 
     /// A job is done.
     pub fn job_done(&mut self, id: JobId, output: Output) {
+        let is_full = matches!(output, Output::Full);
         self.volumes[VolumeIx::of_job(id).index()].job_done(&mut self.shard, id, output);
+        if !self.moves.is_empty() {
+            self.moves.on_job_done(&mut self.shard, &mut self.volumes, id, is_full);
+        }
     }
 
     /// The next event.
@@ -287,6 +301,10 @@ impl<B: CommitBuffer> Store<B> {
     /// When [`tick`](Self::tick) is wanted next, if nothing else happens before.
     #[must_use]
     pub fn next_deadline(&self) -> Option<u64> {
+        // A move can change its phase in `next_job`, after the caller has taken the events.
+        if !self.moves.is_empty() && !self.shard.events.is_empty() {
+            return Some(self.shard.now_ms);
+        }
         self.volumes.iter().filter_map(|volume| volume.next_deadline(self.shard.now_ms)).min()
     }
 
@@ -310,6 +328,7 @@ impl<B: CommitBuffer> Store<B> {
     /// Has all that was appended put in checkpoints, before the process ends. One that is under way lacks what came after it
     /// began, so another one may follow. Returns whether that is done; it is asked again until then.
     pub fn write_out(&mut self) -> bool {
+        self.moves.is_stopping = true;
         let mut is_done = true;
         for volume in &mut self.volumes {
             is_done &= volume.write_out(&mut self.shard);
@@ -394,6 +413,7 @@ impl<B: CommitBuffer> Store<B> {
 
     /// Asserts every invariant.
     pub fn check(&self) {
+        self.moves.check(&self.shard);
         self.shard.memory.check(&self.shard.logs);
         self.volumes.iter().for_each(|volume| volume.check(&self.shard.logs));
     }

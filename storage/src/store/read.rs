@@ -1,7 +1,7 @@
 //! The methods that return one log's state, and plan its reads and searches without I/O.
 
 use super::cache::LogId;
-use super::{PartitionIx, Store, TimeSearch, VolumeIx, search};
+use super::{MoveStatus, PartitionIx, Store, TimeSearch, VolumeIx, search};
 use crate::batch::BatchInfo;
 use crate::checkpoint::SegmentState;
 use crate::index::Place;
@@ -25,6 +25,21 @@ impl<B: CommitBuffer> Store<B> {
     #[must_use]
     pub fn wal_of(&self, ix: PartitionIx) -> &WalWriter<B> {
         &self.volumes[self.volume_of(ix).index()].wal
+    }
+
+    /// The progress of a log's move, if it has one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn move_status(&self, ix: PartitionIx) -> Option<MoveStatus> {
+        self.moves.status(&self.shard, ix)
+    }
+
+    /// Whether a move has paused the log. Appends [must wait](Self::must_wait) then. `roll`, `note_high_watermark`,
+    /// `note_in_memory` and `settle_transactions` do nothing, `delete` cancels the move, and any other change panics.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_paused(&self, ix: PartitionIx) -> bool {
+        self.log(ix).rejects_changes()
     }
 
     /// First offset that may be read.
@@ -143,11 +158,14 @@ impl<B: CommitBuffer> Store<B> {
         self.log(ix).cuts == read.cuts && !self.is_replaced(ix, read)
     }
 
-    /// Whether compaction has replaced the segment of a planned read. Its records are in another file then.
+    /// Whether compaction or a move has replaced the segment of a planned read. Its records are in another file then.
     #[doc(hidden)]
     #[must_use]
     pub fn is_replaced(&self, ix: PartitionIx, read: &ColdRead) -> bool {
         let log = self.log(ix);
+        if read.cuts < log.directory.cuts_at_arrival {
+            return true;
+        }
         (log.first_segment()..log.state.compaction.rewritten_end).contains(&read.base)
             && self.segment_at(ix, read.base).location != read.location
     }

@@ -109,6 +109,16 @@ impl Removals {
         self.dropped.retain(|dropped| dropped.partition != ix);
     }
 
+    /// Log `ix` has moved to another volume, and `old` stands for its files here.
+    pub fn on_log_moved(&mut self, ix: PartitionIx, old: PartitionIx) {
+        self.forget_segments_of(ix);
+        if let Some(Current::Segments { partition, .. }) = &mut self.current
+            && *partition == ix
+        {
+            *partition = old;
+        }
+    }
+
     /// Deleted partitions inherit `wal_debt`, because they hold WAL frames until their files are gone.
     pub fn debt(&self, wal_debt: Debt) -> Debt {
         let (from, to) = DEBT_SEGMENTS;

@@ -67,6 +67,11 @@ impl Reuse {
         self.segments_total += 1;
     }
 
+    /// The log has moved to another volume.
+    pub fn forget(&mut self, ix: PartitionIx) {
+        self.holders.remove(&ix);
+    }
+
     /// Queues the removal of unwanted spare files. Returns the logs that have to roll.
     pub fn tick(
         &mut self,

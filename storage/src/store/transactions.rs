@@ -61,7 +61,7 @@ impl<B: CommitBuffer> Store<B> {
     pub fn settle_transactions(&mut self, ix: PartitionIx, high_watermark: i64) {
         let count = self.aborted_ranges_per_file;
         let (volume, log) = self.volume_and_log(ix);
-        if log.truncation.is_some() {
+        if log.truncation.is_some() || log.directory.is_paused {
             return;
         }
         let transactions = &mut log.state.transactions;

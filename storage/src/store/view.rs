@@ -33,7 +33,7 @@ impl<'a, B: CommitBuffer> VolumeRef<'a, B> {
             || self.volume.cycle.has_unopened(key)
     }
 
-    /// False until a deleted copy's files are removed and a checkpoint covers its deletion.
+    /// False until a deleted copy's files are removed and a checkpoint covers its deletion, and for the target of a move.
     #[must_use]
     pub fn can_open(&self, key: &PartitionKey) -> bool {
         self.volume.cycle.can_open(key)

@@ -3,6 +3,7 @@
 //! Each part owns its queue and its rules. [`Volume`] runs the parts in order and passes results between them.
 
 mod completion;
+mod handover;
 
 use super::cycle::Cycle;
 use super::direct::DirectWrites;
@@ -65,6 +66,8 @@ pub(super) struct Volume<B> {
     pub removals: Removals,
     pub reuse: Reuse,
     pub last_blocks: LastBlocks,
+    /// A paused log waits for this volume's segment writes or for its checkpoint file.
+    pub delays_move: bool,
 }
 
 impl<B: CommitBuffer> Volume<B> {
@@ -86,6 +89,7 @@ impl<B: CommitBuffer> Volume<B> {
             removals: Removals::default(),
             reuse: Reuse::default(),
             last_blocks: LastBlocks::default(),
+            delays_move: false,
         }
     }
 
@@ -195,7 +199,7 @@ impl<B: CommitBuffer> Volume<B> {
     }
 
     pub fn roll(&mut self, ix: PartitionIx, log: &mut PartitionLog) {
-        if log.active.bytes > 0 && log.truncation.is_none() {
+        if log.active.bytes > 0 && log.truncation.is_none() && !log.rejects_changes() {
             log.roll_now(&mut self.wal);
             self.cycle.note_dirty(ix, log);
             self.flushes.enqueue(ix, log);
@@ -298,9 +302,9 @@ impl<B: CommitBuffer> Volume<B> {
             && !wal_mutant::on(wal_mutant::Mutant::NoRoomForDirectFrames)
     }
 
-    /// A flush that a commit or a truncation waits for has full debt.
+    /// A flush that a commit, a truncation or a paused log waits for has full debt.
     pub fn flush_debt(&self, shard: &ShardState) -> Debt {
-        if self.direct.waits_for_flush() || !self.truncations.partitions().is_empty() {
+        if self.direct.waits_for_flush() || self.delays_move || !self.truncations.partitions().is_empty() {
             return Debt::FULL;
         }
         let space = self.space.flush_debt(&self.wal, self.cycle.dirty().len());

@@ -2,7 +2,7 @@
 
 #[cfg(doc)]
 use super::Event;
-use super::{Appended, DIRECT_RUN_BYTES, LogSettings, PartitionIx, ReusePolicy, StartCause, Store};
+use super::{Appended, DIRECT_RUN_BYTES, LogSettings, PartitionIx, ReusePolicy, StartCause, Store, VolumeIx};
 use crate::batch::{BatchInfo, Checked};
 use crate::partition::Target;
 use crate::prefetch;
@@ -22,7 +22,7 @@ impl<B: CommitBuffer> Store<B> {
     /// [`Event::BlockLoaded`] follows then, or [`Event::Offline`]. Where it waits for a truncation, [`Event::Truncated`]
     /// follows, or [`Event::TruncationFailed`]. One to a partition that [is offline](Self::is_offline) waits for ever.
     pub fn must_wait(&mut self, ix: PartitionIx) -> bool {
-        if self.log(ix).truncation.is_some() || self.log(ix).is_offline() {
+        if self.log(ix).truncation.is_some() || self.log(ix).is_offline() || self.is_paused(ix) {
             return true;
         }
         if !self.log(ix).needs_block() {
@@ -35,7 +35,7 @@ impl<B: CommitBuffer> Store<B> {
     /// Reads the last block of an [offline](Self::is_offline) partition again. If that succeeds, it takes appends again.
     #[doc(hidden)]
     pub fn retry_offline(&mut self, ix: PartitionIx) {
-        if self.log(ix).is_offline() && self.log(ix).truncation.is_none() {
+        if self.log(ix).is_offline() && self.log(ix).truncation.is_none() && !self.is_paused(ix) {
             self.read_last_block(ix);
         }
     }
@@ -119,6 +119,9 @@ impl<B: CommitBuffer> Store<B> {
     /// where the watermark is not above the one noted before.
     pub fn note_high_watermark(&mut self, ix: PartitionIx, offset: i64) -> Option<Lsn> {
         let (volume, log) = self.volume_and_log(ix);
+        if log.rejects_changes() {
+            return None;
+        }
         let lsn = log.note_high_watermark(&mut volume.wal, offset)?;
         volume.cycle.note_dirty(ix, log);
         Some(lsn)
@@ -129,7 +132,7 @@ impl<B: CommitBuffer> Store<B> {
     /// being cut.
     pub fn note_in_memory(&mut self, ix: PartitionIx, counts: bool) {
         let (volume, log) = self.volume_and_log(ix);
-        if log.state.in_memory.is_some() != counts && log.truncation.is_none() {
+        if log.state.in_memory.is_some() != counts && log.truncation.is_none() && !log.rejects_changes() {
             volume.log_frame(ix, log, &Frame::InMemory { counts });
         }
     }
@@ -164,6 +167,7 @@ impl<B: CommitBuffer> Store<B> {
     /// Deletes a partition: logged first, removed once that is durable. The handle is dead from now on. The key
     /// may be opened in the same volume again once the files are removed and a checkpoint covers the deletion.
     pub fn delete(&mut self, ix: PartitionIx) -> Lsn {
+        self.cancel_move(ix);
         let key = self.log(ix).key;
         self.shard.logs.remove_key(&key);
         let volume = self.volume_of(ix);
@@ -184,6 +188,7 @@ impl<B: CommitBuffer> Store<B> {
         if to >= self.log(ix).end() {
             return false;
         }
+        self.moves.restart(&mut self.shard, ix);
         let (volume, log) = self.volume_and_log(ix);
         volume.truncations.request(ix, log, Target::Below(to));
         true
@@ -196,6 +201,7 @@ impl<B: CommitBuffer> Store<B> {
     /// # Panics
     /// When a truncation of the partition is under way.
     pub fn restart_at(&mut self, ix: PartitionIx, start: i64) {
+        self.moves.restart(&mut self.shard, ix);
         let (volume, log) = self.volume_and_log(ix);
         volume.truncations.request(ix, log, Target::Restart(start));
     }
@@ -205,5 +211,37 @@ impl<B: CommitBuffer> Store<B> {
     pub fn keep_damaged(&mut self, ix: PartitionIx, offset: i64) {
         let segment = self.segment_start(ix, offset);
         self.log_mut(ix).damage.segment = Some(segment);
+    }
+
+    /// Begins to move a log to another volume, and deletes any copy that is there. [`Event::BlockLoaded`] follows each change
+    /// of phase, and the end. A truncation or a new compaction pass restarts the copy.
+    #[doc(hidden)]
+    pub fn begin_move(&mut self, ix: PartitionIx, target: VolumeIx) {
+        self.moves.begin(&mut self.shard, &mut self.volumes[target.index()], ix);
+    }
+
+    /// Sets how many more bytes a move may copy before its pause, rounded up to a block. At first there is no limit.
+    #[doc(hidden)]
+    pub fn set_move_budget(&mut self, ix: PartitionIx, bytes: u64) {
+        self.moves.set_budget(ix, bytes);
+    }
+
+    /// [Pauses](Self::is_paused) a log whose move has caught up.
+    #[doc(hidden)]
+    pub fn pause_move(&mut self, ix: PartitionIx) {
+        self.moves.pause(&mut self.shard, ix);
+    }
+
+    /// Switches a log whose move is ready to the target, and deletes the source. Its earlier LSNs are durable, and mean
+    /// nothing from now on.
+    #[doc(hidden)]
+    pub fn finish_move(&mut self, ix: PartitionIx) {
+        self.moves.finish(&mut self.shard, &mut self.volumes, ix);
+    }
+
+    /// Ends a log's move, if it has one, and deletes the target.
+    #[doc(hidden)]
+    pub fn cancel_move(&mut self, ix: PartitionIx) {
+        self.moves.cancel(&mut self.shard, &mut self.volumes, ix);
     }
 }

@@ -74,6 +74,10 @@ pub(crate) struct AbortedIndex {
 }
 
 impl AbortedIndex {
+    pub fn files(&self) -> &[AbortedFile] {
+        &self.files
+    }
+
     pub fn push(&mut self, range: AbortedRange) {
         self.recent.push_back(range);
     }

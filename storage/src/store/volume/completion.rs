@@ -80,6 +80,8 @@ impl<B: CommitBuffer> Volume<B> {
                 }
                 self.flushes.resume(ix, &mut logs[ix]);
             }
+            // A move spans two volumes, so the store passes the result on.
+            Out::Move => {}
             Out::Cycle => self.on_cycle_job_done(shard, done),
             Out::Remove(step) => self.on_removal_done(logs, step, output),
             Out::ReadBlock { partition, base } => self.on_block_read(shard, partition, base, output),
