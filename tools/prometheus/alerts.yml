@@ -162,6 +162,27 @@ groups:
           summary: The disk of broker {{ $labels.instance }} does not complete writes.
           runbook: docs/operating/runbooks.md#a-disk-stalls
 
+      - alert: RinglogDirectoryOffline
+        expr: ringlog_directory_online == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: Data directory {{ $labels.directory }} of broker {{ $labels.instance }} is offline.
+          runbook: docs/operating/runbooks.md#a-data-directory-is-offline
+
+      # RinglogDiskFilling covers a broker with one directory.
+      - alert: RinglogDirectoryFilling
+        expr: >-
+          (ringlog_directory_free_bytes / ringlog_directory_bytes < 0.15 or ringlog_directory_full == 1)
+          and on (job, instance) count by (job, instance) (ringlog_directory_bytes) > 1
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: Data directory {{ $labels.directory }} of broker {{ $labels.instance }} is full or nearly full.
+          runbook: docs/operating/runbooks.md#a-data-directory-is-nearly-full
+
       - alert: RinglogDamagedReplicas
         expr: sum by (job, instance) (ringlog_partitions_offline) > 0
         for: 5m

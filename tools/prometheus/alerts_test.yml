@@ -64,6 +64,14 @@ tests:
       - {series: 'ringlog_disk_bytes{job="ringlog", instance="b"}', values: 1000x30}
       - {series: 'ringlog_disk_free_bytes{job="ringlog", instance="b"}', values: 390-3x30}
       - {series: 'ringlog_disk_full{job="ringlog", instance="a"}', values: 1x30}
+      # Broker b has only one directory.
+      - {series: 'ringlog_directory_bytes{job="ringlog", instance="a", directory="/d1"}', values: 1000x30}
+      - {series: 'ringlog_directory_free_bytes{job="ringlog", instance="a", directory="/d1"}', values: 100x30}
+      - {series: 'ringlog_directory_bytes{job="ringlog", instance="a", directory="/d2"}', values: 1000x30}
+      - {series: 'ringlog_directory_free_bytes{job="ringlog", instance="a", directory="/d2"}', values: 900x30}
+      - {series: 'ringlog_directory_online{job="ringlog", instance="a", directory="/d3"}', values: 0x30}
+      - {series: 'ringlog_directory_bytes{job="ringlog", instance="b", directory="/d1"}', values: 1000x30}
+      - {series: 'ringlog_directory_free_bytes{job="ringlog", instance="b", directory="/d1"}', values: 100x30}
       - {series: 'ringlog_disk_stalled{job="ringlog", instance="a"}', values: 1x30}
       - {series: 'ringlog_partitions_offline{job="ringlog", instance="a", shard="0"}', values: 1x30}
       - {series: 'ringlog_tls_certificate_expiry_seconds{job="ringlog", instance="a", certificate="peer"}', values: 864000x30}
@@ -101,6 +109,8 @@ tests:
           - {labels: '{alertname="RinglogDiskFilling"}', value: 2}
           - {labels: '{alertname="RinglogDiskFull"}', value: 1}
           - {labels: '{alertname="RinglogDiskStalled"}', value: 1}
+          - {labels: '{alertname="RinglogDirectoryOffline"}', value: 1}
+          - {labels: '{alertname="RinglogDirectoryFilling"}', value: 1}
           - {labels: '{alertname="RinglogDamagedReplicas"}', value: 1}
           - {labels: '{alertname="RinglogFileDescriptors"}', value: 1}
           - {labels: '{alertname="RinglogConsumerLag"}', value: 1}
