@@ -18,6 +18,7 @@
 //! | `config_sources` | configuration from properties files, TOML, the environment and flags |
 //! | `damage` | a segment that lost its end takes only its partition offline |
 //! | `direct_writes` | large batches are written once, and only where a rollback is ruled out |
+//! | `directory_health` | metrics and health checks with two data directories, and after one has failed |
 //! | `disk_full` | produce is refused, the rest goes on, room brings it back |
 //! | `fatal` | a disk that fails under load: exit 1, and nothing acknowledged is lost |
 //! | `fetch` | waiting, limits, sessions, times, cold reads |
@@ -89,6 +90,7 @@ mod compatibility;
 mod config_sources;
 mod damage;
 mod direct_writes;
+mod directory_health;
 mod disk_full;
 mod fatal;
 mod fetch;
