@@ -2,12 +2,12 @@
 //! reason, and makes no record.
 
 use super::goals::repair::INTERNAL_FACTOR;
-use super::{BalanceMode, BrokerMode, Change, PlannedMoves, Reason, Step};
+use super::{BalanceMode, BrokerMode, Change, PlannedMoves, Reason, Step, directories};
 use crate::config::BalanceConfig;
 use crate::config::min_insync;
 use crate::error::ErrorCode;
 use crate::metadata::balancing::{StoredMode, factor_record, mode_record, rebalance_record};
-use crate::metadata::features::LEVEL_5;
+use crate::metadata::features::{LEVEL_5, LEVEL_9};
 use crate::metadata::{
     ApiError, Context, Image, METADATA_LEVEL, Reassign, Record, Topic, is_internal, move_leader, reassign_one,
 };
@@ -21,12 +21,26 @@ fn refuse<T>(message: String) -> Result<T, ApiError> {
 
 /// Refuses if the metadata level has no balancer.
 pub(crate) fn check_level(image: &Image) -> Result<(), ApiError> {
-    if image.has_balancer() {
+    require_level(image, LEVEL_5)
+}
+
+impl Change {
+    /// Checks that every controller of the cluster can decode this change.
+    ///
+    /// # Errors
+    /// It is newer than the balancer, and than the metadata level.
+    pub fn check_level(&self, image: &Image) -> Result<(), ApiError> {
+        if matches!(self, Change::Directory { .. }) { require_level(image, LEVEL_9) } else { Ok(()) }
+    }
+}
+
+fn require_level(image: &Image, level: i16) -> Result<(), ApiError> {
+    if image.metadata_level() >= level {
         return Ok(());
     }
     refuse(format!(
-        "This needs {METADATA_LEVEL} {LEVEL_5}, but the cluster is at level {}. Upgrade all brokers, then run `ringlog \
-         cluster features --set {METADATA_LEVEL}={LEVEL_5}`; after that the cluster cannot be rolled back.",
+        "This needs {METADATA_LEVEL} {level}, but the cluster is at level {}. Upgrade all brokers, then run `ringlog \
+         cluster features --set {METADATA_LEVEL}={level}`; after that the cluster cannot be rolled back.",
         image.metadata_level()
     ))
 }
@@ -52,6 +66,7 @@ pub(crate) fn start_moves(
     records: &mut Vec<Record>,
 ) -> Vec<Step> {
     let started = moves.steps.iter().filter(|step| start(image, context, step, records)).cloned().collect();
+    directories::changes::start(image, context, moves, records);
     let resized = moves.resized_topics.iter().filter(|topic| image.topic(**topic).is_some());
     records.extend(resized.map(|topic| factor_record(*topic, None)));
     records.extend(moves.ends_rebalance.then(|| rebalance_record(false)));
@@ -77,6 +92,9 @@ pub fn decide(image: &Image, context: &Context<'_>, change: &Change) -> Records 
         }
         Change::SetReplicationFactor { topic, factor } => {
             set_factor(image, context, find_topic(image, topic)?, *factor)
+        }
+        Change::Directory { node, id, path, action } => {
+            directories::changes::decide(image, context, (*node, *id, path), *action)
         }
         Change::Cancel { topic, partition } => cancel(image, context, topic.as_deref(), *partition),
     }

@@ -13,6 +13,7 @@
 //! | `plan` | the planner's input and output, the order of the goals, and which steps may start |
 //! | `model` | the assignment that the goals change |
 //! | `goals/` | one file for each goal |
+//! | `directories/` | moves between the data directories of one broker |
 //! | `observations` | what the active controller knows besides the image |
 //! | `presence` | how long each broker has been up or down |
 //! | `topology` | racks and capacities that are probably temporary |
@@ -25,6 +26,7 @@
 //! | `mutant` | deliberate bugs for the simulator |
 
 pub(crate) mod admin;
+mod directories;
 mod goals;
 mod loads;
 mod model;
@@ -46,13 +48,15 @@ mod topology;
 pub use crate::config::BalanceMode;
 pub use crate::control::{PlanJob, Planned};
 pub use crate::metadata::balancing::{BrokerMode, Move, PartitionId, Reason};
+pub(crate) use directories::can_move_replicas;
 pub use loads::LogSample;
 pub(crate) use observations::Observations;
 pub(crate) use plan::Overloaded;
 pub use plan::{Blocked, Plan, Situation, Step, plan};
 pub(crate) use presence::Presence;
 pub use request::{
-    BrokerStatus, Change, MoveStatus, PlanSummary, PlannedMoves, Query, Request, Response, Status,
+    BrokerStatus, Change, DirectoryAction, DirectoryStatus, MoveStatus, PlanSummary, PlannedMoves, Query,
+    Request, Response, Status,
 };
 
 /// Something that the balancer has done, for logs and metrics.

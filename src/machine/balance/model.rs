@@ -8,12 +8,13 @@ use super::presence::Presence;
 use super::{BrokerMode, Reason};
 use crate::metadata::{Image, Partition, Topic};
 use crate::placement::{self, Candidate};
+use ringlog_storage::PartitionKey;
 use std::ops::Range;
 
 /// Relief of a disk ends this far below its limit.
 pub(super) const DISK_MARGIN: f64 = 0.10;
 /// No replica goes to a disk that would then be fuller than this, unless the limit is higher.
-const DISK_USAGE_MAX: f64 = 0.95;
+pub(super) const DISK_USAGE_MAX: f64 = 0.95;
 /// Disks that differ by less are equally full.
 const DISK_TOLERANCE: f64 = 0.01;
 
@@ -24,7 +25,7 @@ pub(super) enum Freedom {
     None,
     /// It is moving already.
     Evacuation,
-    /// It was assigned by hand, another move of it was cancelled, or a replica is out of sync.
+    /// It was assigned by hand, another move of it was cancelled, or a replica is out of sync or in a full directory.
     Disk,
     /// It has been moved recently.
     Counts,
@@ -184,12 +185,14 @@ impl<'a> Model<'a> {
                 matches!(rest, Some(Rest::Cancelled(Reason::Dead | Reason::Drain | Reason::Disk)));
             let is_pinned =
                 matches!(rest, Some(Rest::Cancelled(_))) || manual.is_some_and(|all| all.contains(&index));
+            let key = PartitionKey { topic: topic.id, partition: index };
+            let is_full = state.isr.iter().any(|node| image.is_replica_full(*node, &key));
             let is_leaderless = state.leader.is_none() && !mutant::on(Mutant::MovesLeaderless);
             let freedom = if is_leaderless || (is_repair_cancelled && !state.is_reassigning()) {
                 Freedom::None
             } else if state.is_reassigning() {
                 Freedom::Evacuation
-            } else if state.isr.len() < state.replicas.len() || is_pinned {
+            } else if state.isr.len() < state.replicas.len() || is_pinned || is_full {
                 Freedom::Disk
             } else if rest.is_some() {
                 Freedom::Counts
@@ -456,14 +459,16 @@ impl<'a> Model<'a> {
         self.parts[part].change.is_some()
     }
 
-    /// The partitions that cannot be balanced until a replica on a broker in service has caught up.
-    pub fn catching_up(&self) -> u64 {
-        let is_behind = |state: &Partition, node: &usize| {
-            let node = &self.nodes[*node];
-            node.is_target && !state.isr.contains(&node.id)
-        };
-        let parts = self.parts.iter().filter(|part| part.freedom == Freedom::Disk);
-        parts.filter(|part| part.replicas.iter().any(|node| is_behind(part.state, node))).count() as u64
+    pub fn key(&self, part: usize) -> PartitionKey {
+        PartitionKey {
+            topic: self.topics[self.parts[part].topic].topic.id,
+            partition: self.parts[part].index,
+        }
+    }
+
+    /// Whether the replica on this broker is in an offline directory.
+    pub fn is_offline(&self, part: usize, node: usize) -> bool {
+        self.situation.image.is_replica_offline(self.nodes[node].id, &self.key(part))
     }
 
     pub fn has_steps(&self) -> bool {

@@ -1,5 +1,6 @@
 //! What the active controller has observed in its term, from which it makes each [`Situation`].
 
+use super::directories::{History, can_move_replicas};
 use super::loads::Loads;
 use super::moves::Moves;
 use super::plan::{BrokerView, Overloaded};
@@ -22,6 +23,7 @@ pub(crate) struct Observations {
     /// The brokers that have reported their loads. `None` once the wait for them is over.
     reported: Option<BTreeSet<i32>>,
     pub moves: Moves,
+    pub directories: History,
     /// At the last refresh: each broker's presence, and whether its disk was over the limit, if known.
     last_seen: Vec<(Presence, Option<bool>)>,
 }
@@ -36,6 +38,7 @@ impl Observations {
             loads: Arc::default(),
             reported: Some(BTreeSet::new()),
             moves: Moves::default(),
+            directories: History::default(),
             last_seen: Vec::new(),
         };
         observations.on_image(now_ms, image, config);
@@ -51,6 +54,7 @@ impl Observations {
         self.config = config;
         self.presences.on_image(now_ms, image);
         self.topology.on_image(now_ms, image);
+        self.directories.on_image(now_ms, image);
         let mut ended = Vec::new();
         self.moves.on_image(now_ms, image, &self.loads, &mut ended);
         if !ended.is_empty() {
@@ -72,7 +76,7 @@ impl Observations {
 
     /// Whether the loads are known well enough to plan: every broker in service has reported, or has had the time to.
     pub fn has_loads(&mut self, now_ms: u64, image: &Image) -> bool {
-        if image.brokers().nth(1).is_none() {
+        if !can_move_replicas(image) {
             return true;
         }
         let is_late = now_ms - self.since_ms >= self.config.delay_ms;
@@ -90,6 +94,7 @@ impl Observations {
         let seen =
             self.presences.at(now_ms, &self.config).map(|(id, presence)| (presence, is_over_limit(id)));
         let before = std::mem::replace(&mut self.last_seen, seen.collect());
+        self.directories.expire(now_ms, self.config.rest_ms);
         self.moves.expire(now_ms, self.config.rest_ms) || before != self.last_seen
     }
 
@@ -118,6 +123,7 @@ impl Observations {
             brokers: brokers.collect(),
             loads: Arc::clone(&self.loads),
             rests: self.moves.rests(),
+            directories: self.directories.at(now_ms, &self.config),
             overloaded: overloaded.clone(),
             is_requested: image.is_rebalancing(),
             include_manual: false,

@@ -3,7 +3,7 @@
 //! | rank | goal | pursued |
 //! |---|---|---|
 //! | 1 | no replicas on draining brokers, no leaders in maintenance, requested replication factors | always |
-//! | 1 | no replicas on dead brokers, three replicas of internal topics | in the modes repair and full |
+//! | 1 | no replicas on dead brokers or directories, three replicas of internal topics | in the modes repair and full |
 //! | 2 | replicas on as many racks as possible | the same |
 //! | 3 | no disk over its limit | the same |
 //! | 4 | replica counts, then leader counts, in proportion to capacity: each in total, then per topic | in the mode full, while no broker comes or goes |
@@ -12,9 +12,10 @@
 //! An operator's rebalance pursues them all. Every move or swap of goals 4 and 5 strictly reduces one imbalance and raises
 //! none that comes before it, so under constant load the plan ends empty.
 
+use super::directories::{self, DirectoryStep, Timeouts};
 use super::goals::{counts, disk, leaders, load, repair};
 use super::loads::Loads;
-use super::model::{Model, REPLICAS};
+use super::model::{Freedom, Model, REPLICAS};
 use super::moves::Rest;
 use super::presence::Presence;
 use super::topology::{self, RecentChanges, Wait};
@@ -27,7 +28,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 /// A replica above this size is large.
-const LARGE_BYTES: u64 = 64 << 20;
+pub(super) const LARGE_BYTES: u64 = 64 << 20;
 /// So is one that gets this many bytes per second: the throttle lets every copy outrun its producers.
 const LARGE_BYTES_PER_S: u64 = 1 << 20;
 /// The most large replicas that one broker copies at once.
@@ -66,6 +67,7 @@ pub struct Situation {
     pub(crate) brokers: BTreeMap<i32, BrokerView>,
     pub(crate) loads: Arc<Loads>,
     pub(crate) rests: BTreeMap<PartitionId, Rest>,
+    pub(crate) directories: Timeouts,
     /// From the last plan.
     pub(crate) overloaded: Overloaded,
     /// Whether an operator has requested a rebalance.
@@ -92,6 +94,7 @@ impl Situation {
             brokers: image.brokers().map(|broker| (broker.id, view(broker.id))).collect(),
             loads: Arc::default(),
             rests: BTreeMap::new(),
+            directories: Timeouts::default(),
             overloaded: Overloaded::new(),
             is_requested: true,
             include_manual: false,
@@ -103,7 +106,8 @@ impl Situation {
 
     /// The situation once an operator has requested a rebalance.
     pub(crate) fn into_requested(self, include_manual: bool) -> Situation {
-        Situation { is_requested: true, include_manual, rests: BTreeMap::new(), ..self }
+        let directories = Timeouts { dead: self.directories.dead, ..Timeouts::default() };
+        Situation { is_requested: true, include_manual, rests: BTreeMap::new(), directories, ..self }
     }
 
     pub(super) fn repairs(&self) -> bool {
@@ -214,6 +218,8 @@ pub struct Blocked {
     /// The brokers that goals 4 and 5 wait for.
     pub(super) awaited: BTreeMap<i32, Obstacle>,
     pub(super) wait: Option<Wait>,
+    /// What holds back moves between directories.
+    pub(super) directories: Vec<String>,
     pub(crate) is_repair_suspended: bool,
 }
 
@@ -252,7 +258,8 @@ impl Blocked {
         });
         let awaited = describe(&self.awaited).map(|causes| format!("balancing waits: {causes}"));
         let wait = self.wait.as_ref().map(Wait::message);
-        partitions.chain(disks).chain(suspended).chain(paused).chain(awaited).chain(wait).collect()
+        let causes = partitions.chain(disks).chain(suspended).chain(paused).chain(awaited).chain(wait);
+        causes.chain(self.directories.iter().cloned()).collect()
     }
 }
 
@@ -266,6 +273,10 @@ pub struct Plan {
     pub queued: Vec<Step>,
     /// What is left undone.
     pub blocked: Blocked,
+    /// The moves between directories that may start now.
+    pub(crate) directory_steps: Vec<DirectoryStep>,
+    /// Their number, with those in progress.
+    pub(crate) directory_moves: u64,
     /// Whether moves of the balancer are in progress.
     pub(crate) has_own_moves: bool,
     /// Topics that have reached their requested replication factor.
@@ -282,6 +293,7 @@ impl Plan {
         self.ready.is_empty()
             && self.queued.is_empty()
             && !self.has_own_moves
+            && self.directory_moves == 0
             && self.blocked.catching_up == 0
     }
 
@@ -294,6 +306,7 @@ impl Plan {
             step_count: steps().count() as u64,
             replicas_moved: steps().map(|step| step.added().count() as u64).sum(),
             bytes: steps().map(|step| step.bytes).sum(),
+            has_directory_moves: self.directory_moves > 0,
             blocked: self.blocked.messages(),
         }
     }
@@ -306,7 +319,7 @@ pub fn plan(situation: &Situation) -> Plan {
     let imbalance = model.imbalance();
     let mut overloaded = situation.overloaded.clone();
     model.blocked.is_paused = situation.is_paused();
-    model.blocked.catching_up = if situation.is_requested { model.catching_up() } else { 0 };
+    model.blocked.catching_up = if situation.is_requested { catching_up(&model) } else { 0 };
     // First, because it takes no time, and an operator waits for it.
     leaders::leave_maintenance(&mut model);
     repair::evacuate(&mut model);
@@ -339,8 +352,31 @@ pub fn plan(situation: &Situation) -> Plan {
     let (ready, mut queued) = admit(situation, steps);
     assert!(ready.len() <= STARTED_MAX, "the ready steps fit one entry of the metadata log");
     queued.append(&mut later);
+    let mut local = directories::plan(situation);
+    local.steps.truncate(STARTED_MAX);
+    model.blocked.directories = local.blocked;
     let Model { blocked, has_own_moves, .. } = model;
-    Plan { ready, queued, blocked, has_own_moves, resized_topics, overloaded, imbalance }
+    Plan {
+        ready,
+        queued,
+        blocked,
+        directory_steps: local.steps,
+        directory_moves: local.moves,
+        has_own_moves,
+        resized_topics,
+        overloaded,
+        imbalance,
+    }
+}
+
+/// The partitions that cannot be balanced until an online replica on a broker in service has caught up.
+fn catching_up(model: &Model<'_>) -> u64 {
+    let is_behind = |part: usize, at: usize| {
+        let node = &model.nodes[at];
+        node.is_target && !model.parts[part].state.isr.contains(&node.id) && !model.is_offline(part, at)
+    };
+    let parts = model.parts.iter().enumerate().filter(|(_, part)| part.freedom == Freedom::Disk);
+    parts.filter(|(at, part)| part.replicas.iter().any(|node| is_behind(*at, *node))).count() as u64
 }
 
 /// Splits steps into those that may start now, and the rest.

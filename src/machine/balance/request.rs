@@ -1,6 +1,7 @@
 //! The operator's requests and their responses. They travel as JSON from clients and as MessagePack between brokers, so
 //! field names are part of the protocol, and a field that is added later needs a default.
 
+use super::directories::DirectoryStep;
 use super::{BalanceMode, BrokerMode, Reason, Step};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
@@ -23,6 +24,7 @@ pub enum Query {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct PlannedMoves {
     pub(crate) steps: Vec<Step>,
+    pub(crate) directory_steps: Vec<DirectoryStep>,
     /// The topics that have reached their new replication factor.
     pub(crate) resized_topics: Vec<Uuid>,
     /// Whether a requested rebalance is over.
@@ -99,6 +101,34 @@ pub enum Change {
         /// Only that of this partition.
         partition: Option<i32>,
     },
+    /// Changes a data directory. It needs metadata level 9.
+    Directory {
+        /// The broker.
+        node: i32,
+        /// The directory's id.
+        id: Uuid,
+        /// Its path, for the logs. It must match the id.
+        path: String,
+        /// The change.
+        action: DirectoryAction,
+    },
+}
+
+/// What an operator can do with a data directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum DirectoryAction {
+    /// Moves its replicas to the broker's other directories.
+    Drain,
+    /// Ends a drain, and cancels its moves.
+    CancelDrain,
+    /// Gives up the directory and its replicas.
+    Drop {
+        /// Accepts that one of them is the last complete copy.
+        accept_data_loss: bool,
+    },
+    /// Readmits a failed directory at the broker's next start.
+    Retry,
 }
 
 /// The controller's response.
@@ -142,6 +172,54 @@ pub struct Status {
     pub blocked: Vec<String>,
     /// What would not survive the loss of one broker.
     pub warnings: Vec<String>,
+    /// The directories of the brokers that have, or have had, several.
+    #[serde(default)]
+    pub directories: Vec<DirectoryStatus>,
+    /// The moves between directories that are in progress or about to start, as of the last plan.
+    #[serde(default)]
+    pub directory_moves: u64,
+}
+
+/// One data directory.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DirectoryStatus {
+    /// Its broker.
+    pub node: i32,
+    /// Its id.
+    pub id: Uuid,
+    /// Its last known path.
+    pub path: String,
+    /// `online`, `missing`, `failed` or `dropped`.
+    pub state: String,
+    /// Whether its id is the broker's identity. It then holds the metadata log, unless `metadata.log.dir` does.
+    pub is_identity: bool,
+    /// Whether an operator is emptying it.
+    pub is_draining: bool,
+    /// Whether it refuses writes for lack of space.
+    pub is_full: bool,
+    /// Whether its broker tries it again at the next start.
+    pub is_retry_requested: bool,
+    /// The replicas that are assigned to it.
+    pub replicas: u64,
+    /// The moves to it from the broker's other directories.
+    pub moving_in: u64,
+    /// The moves from it to them.
+    pub moving_out: u64,
+}
+
+impl DirectoryStatus {
+    /// Whether its broker uses it.
+    #[must_use]
+    pub fn is_online(&self) -> bool {
+        self.state == "online"
+    }
+
+    /// Whether an operator has given it up.
+    #[must_use]
+    pub fn is_dropped(&self) -> bool {
+        self.state == "dropped"
+    }
 }
 
 /// One broker.
@@ -200,6 +278,9 @@ pub struct PlanSummary {
     pub replicas_moved: u64,
     /// The bytes that they copy.
     pub bytes: u64,
+    /// Whether replicas also move between the directories of a broker. Those moves are not steps.
+    #[serde(default)]
+    pub has_directory_moves: bool,
     /// What keeps the balancer from its goals.
     pub blocked: Vec<String>,
 }

@@ -1,8 +1,10 @@
 //! The parts of the status that follow from the image alone.
 
-use super::{BrokerMode, BrokerStatus, topology};
+use super::{BrokerMode, BrokerStatus, DirectoryStatus, directories, topology};
 use crate::metadata::Image;
-use std::collections::BTreeSet;
+use crate::metadata::directories::DirectoryState;
+use ringlog_storage::PartitionKey;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The most topics that one warning names.
 const NAMED_MAX: usize = 5;
@@ -12,7 +14,11 @@ pub(crate) fn brokers(image: &Image, voters: &BTreeSet<i32>, behind: &BTreeSet<i
     let leaders_to_move = |node: i32| {
         let may_lead = |id: &i32| *id != node && image.is_unfenced(*id) && !behind.contains(id);
         let led = image.partitions().filter(|(_, _, it)| it.leader == Some(node) && !it.is_reassigning());
-        led.filter(|(_, _, it)| it.isr.iter().any(may_lead)).count() as u64
+        let movable = led.filter(|&(topic, partition, it)| {
+            let key = PartitionKey { topic: topic.id, partition };
+            it.isr.iter().any(|id| may_lead(id) && !image.is_replica_full(*id, &key))
+        });
+        movable.count() as u64
     };
     let status = |node: i32| {
         let (mode, load) = (image.broker_mode(node), image.load(node));
@@ -27,6 +33,49 @@ pub(crate) fn brokers(image: &Image, voters: &BTreeSet<i32>, behind: &BTreeSet<i
         }
     };
     image.brokers().map(|broker| status(broker.id)).collect()
+}
+
+/// The directories of all brokers that have a table.
+pub(crate) fn directories(image: &Image) -> Vec<DirectoryStatus> {
+    let mut moves = BTreeMap::<_, (u64, u64)>::new();
+    for (node, key, it) in image.directory_moves() {
+        moves.entry((node, Some(it.target))).or_default().0 += 1;
+        moves.entry((node, image.directory_of(node, &key))).or_default().1 += 1;
+    }
+    let all = directories::all(image).map(|(node, it)| {
+        let (moving_in, moving_out) = moves.get(&(node, Some(it.id))).copied().unwrap_or_default();
+        DirectoryStatus {
+            node,
+            id: it.id,
+            path: it.path.clone(),
+            state: it.state.name().to_owned(),
+            is_identity: image.broker(node).is_some_and(|broker| broker.directory == it.id),
+            is_draining: it.is_draining,
+            is_full: it.is_full,
+            is_retry_requested: it.is_retry_requested,
+            replicas: image.directory_replicas(node, it.id),
+            moving_in,
+            moving_out,
+        }
+    });
+    all.collect()
+}
+
+/// One warning for each offline directory, with its fix.
+pub(crate) fn offline_directories(image: &Image) -> Vec<String> {
+    let warnings = directories::offline(image).map(|(node, it)| {
+let (path, state, replicas) = (&it.path, it.state.name(), image.directory_replicas(node, it.id));
+let fix = match it.state {
+DirectoryState::Missing => "mount it and ".to_owned(),
+_ if it.is_retry_requested => String::new(),
+_ => format!("run `ringlog disk retry {node} {path}` and "),
+};
+format!(
+            "directory {path} of broker {node} is offline ({state}) with {replicas} replica(s); {fix}restart the broker, or \
+             run `ringlog disk drop {node} {path}`"
+)
+});
+    warnings.collect()
 }
 
 /// What would not survive the loss of one broker, and missing racks: one message for each kind of risk, with its fix.

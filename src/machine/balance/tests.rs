@@ -1,5 +1,6 @@
 //! The planner and the operator's changes, on real images. The cluster simulator adds faults.
 
+mod directories;
 mod topics;
 mod waits;
 

@@ -17,7 +17,9 @@ use crate::balance::{
 use crate::controller::{Sessions, VoterChange};
 use crate::error::ErrorCode;
 use crate::metadata::balancing::StoredMode;
+use crate::metadata::directories::DirectoryChange;
 use crate::metadata::{ApiError, Asked, Command, Image, Origin, Reply};
+use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
 
 /// The interval of the checks that no image triggers: timers, disks, and the next steps of retiring brokers.
@@ -93,6 +95,22 @@ impl Balancer {
 
     pub(super) fn on_load_report(&mut self, cx: &Context, from: i32, samples: &[LogSample]) {
         self.observations.on_report(cx.now_ms, cx.image(), from, samples);
+    }
+
+    /// A command has arrived from any node.
+    pub(super) fn on_command(&mut self, cx: &Context, command: &Command) {
+        let Command::AlterDirectories(changes) = command else { return };
+        for change in changes {
+            if let DirectoryChange::Move { node, topic, index: partition, .. } = *change {
+                self.observations.directories.on_requested(
+                    cx.now_ms,
+                    cx.image(),
+                    node,
+                    PartitionKey { topic, partition },
+                );
+                self.planning.generation += 1;
+            }
+        }
     }
 
     /// The reply to any command of the controller's own.
@@ -230,9 +248,12 @@ impl Balancer {
             Work::Change(change) => {
                 self.planning.generation += 1;
                 match change {
-                    Change::Rebalance { .. }
-                    | Change::Decommission { .. }
-                    | Change::SetReplicationFactor { .. } => {
+                    Change::Rebalance { .. } => {
+                        self.observations.moves.end_rests();
+                        self.observations.directories.end_rests();
+                    }
+                    Change::Directory { node, .. } => self.observations.directories.end_backoff(node),
+                    Change::Decommission { .. } | Change::SetReplicationFactor { .. } => {
                         self.observations.moves.end_rests();
                     }
                     Change::Recommission { .. } => self.preferred.check_soon(),
@@ -275,7 +296,13 @@ impl Balancer {
                 .into_iter()
                 .chain(retire::obstacle(image, cx.consensus.members()))
                 .collect(),
-            warnings: balance::status::warnings(image, &voters),
+            warnings: [
+                balance::status::offline_directories(image),
+                balance::status::warnings(image, &voters),
+            ]
+            .concat(),
+            directories: balance::status::directories(image),
+            directory_moves: outlook.directory_moves,
         }
     }
 
@@ -304,10 +331,10 @@ fn config(cx: &Context) -> crate::config::BalanceConfig {
     cx.image().balance_config(cx.node_id(), &cx.config.settings)
 }
 
-/// A single broker has nothing to move, but its requests must end too.
+/// A single broker with one directory has nothing to move, but its requests must end too.
 fn needs_plans(image: &Image) -> bool {
     let has_requests = image.is_rebalancing() || !image.target_factors().is_empty();
-    image.has_balancer() && (image.brokers().nth(1).is_some() || has_requests)
+    image.has_balancer() && (balance::can_move_replicas(image) || has_requests)
 }
 
 /// Offers the controller role to each active voter in turn. A transfer that fails changes nothing.

@@ -144,6 +144,7 @@ impl ActiveController {
     }
 
     pub(super) fn on_local_command(&mut self, cx: &Context, asked: Asked) {
+        self.balancer.iter_mut().for_each(|balancer| balancer.on_command(cx, &asked.command));
         self.decider.on_request(asked, cx.node_id(), &mut self.actions);
     }
 
@@ -152,6 +153,7 @@ impl ActiveController {
         if let Some(Waiter::Peer(superseded, _)) = self.waiters.insert(key(&asked.origin), waiter) {
             cx.drop_request(superseded);
         }
+        self.balancer.iter_mut().for_each(|balancer| balancer.on_command(cx, &asked.command));
         let from = asked.origin.node;
         self.decider.on_request(asked, from, &mut self.actions);
     }

@@ -2,6 +2,7 @@
 
 use super::Effect;
 use super::context::Context;
+use crate::balance::can_move_replicas;
 
 /// The interval for the logs that are being moved.
 const MOVING_INTERVAL_MS: u64 = 1_000;
@@ -25,7 +26,7 @@ impl LoadReports {
             return;
         }
         if !(image.has_balancer()
-            && image.brokers().nth(1).is_some()
+            && can_move_replicas(image)
             && role.leader.is_some()
             && cx.loader.has_shards())
         {

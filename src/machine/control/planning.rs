@@ -49,6 +49,8 @@ pub(super) struct Outlook {
     /// The steps that have not started, and their bytes.
     pub steps: u64,
     pub bytes: u64,
+    /// The moves between directories that are in progress or about to start.
+    pub directory_moves: u64,
     pub blocked: Blocked,
     pub imbalance: [u64; 2],
     pub overloaded: Overloaded,
@@ -68,11 +70,28 @@ impl PlanJob {
                 let (steps, bytes) = (all().count() as u64, all().map(|step| step.bytes).sum());
                 let ends_rebalance = self.situation.is_requested && plan.is_finished();
                 let has_new_brokers = self.situation.brokers.values().any(|it| it.presence == Presence::New);
-                let balance::Plan { ready, resized_topics, blocked, imbalance, overloaded, .. } = plan;
-                let moves = PlannedMoves { steps: ready, resized_topics, ends_rebalance };
+                let balance::Plan {
+                    ready,
+                    directory_steps,
+                    directory_moves,
+                    resized_topics,
+                    blocked,
+                    imbalance,
+                    overloaded,
+                    ..
+                } = plan;
+                let moves = PlannedMoves { steps: ready, directory_steps, resized_topics, ends_rebalance };
                 Outcome::Act(
                     Actions { generation, moves },
-                    Box::new(Outlook { steps, bytes, blocked, imbalance, overloaded, has_new_brokers }),
+                    Box::new(Outlook {
+                        steps,
+                        bytes,
+                        directory_moves,
+                        blocked,
+                        imbalance,
+                        overloaded,
+                        has_new_brokers,
+                    }),
                 )
             }
         };

@@ -22,7 +22,7 @@ pub(in crate::balance) fn leave_maintenance(model: &mut Model<'_>) {
                 continue;
             }
             let heirs =
-                state.isr.iter().map(|id| model.node_of(*id)).filter(|node| model.nodes[*node].may_lead);
+                state.isr.iter().map(|id| model.node_of(*id)).filter(|node| may_lead(model, part, *node));
             if let Some(to) = lowest(heirs, |&node| leaders[node] as f64 / model.nodes[node].weight) {
                 leaders[to] += 1;
                 // A cancel keeps the replicas in place, not the leader.
@@ -59,11 +59,17 @@ pub(in crate::balance) fn even_out(model: &mut Model<'_>) {
     assert_eq!(model.replica_counts(), replica_counts, "the leader goal moves no replica");
 }
 
+fn may_lead(model: &Model<'_>, part: usize, node: usize) -> bool {
+    let node = &model.nodes[node];
+    node.may_lead && !model.situation.image.is_replica_full(node.id, &model.key(part))
+}
+
 fn elect_preferred(model: &mut Model<'_>) {
     for part in 0..model.parts.len() {
         let (state, preferred) = (model.parts[part].state, model.parts[part].replicas[0]);
         let node = &model.nodes[preferred];
-        let is_due = state.leader != Some(node.id) && node.may_lead && state.isr.contains(&node.id);
+        let is_due =
+            state.leader != Some(node.id) && may_lead(model, part, preferred) && state.isr.contains(&node.id);
         if is_due && model.parts[part].freedom >= Freedom::Disk {
             model.elect(part, preferred, Reason::Leaders);
         }

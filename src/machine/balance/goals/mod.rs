@@ -9,7 +9,10 @@ mod topic_leaders;
 mod topic_replicas;
 
 /// The item with the lowest key, and of equal ones the first. Keys are never NaN.
-fn lowest<T, K: PartialOrd>(items: impl IntoIterator<Item = T>, mut key: impl FnMut(&T) -> K) -> Option<T> {
+pub(super) fn lowest<T, K: PartialOrd>(
+    items: impl IntoIterator<Item = T>,
+    mut key: impl FnMut(&T) -> K,
+) -> Option<T> {
     let keyed = items.into_iter().map(|item| (key(&item), item));
     keyed.reduce(|best, next| if next.0 < best.0 { next } else { best }).map(|(_, item)| item)
 }

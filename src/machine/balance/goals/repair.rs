@@ -4,7 +4,7 @@
 use super::lowest;
 use crate::balance::model::{Freedom, Model, Node, REPLICAS};
 use crate::balance::presence::Presence;
-use crate::balance::{BrokerMode, Reason, topology};
+use crate::balance::{BrokerMode, Reason, directories, topology};
 use crate::metadata::is_internal;
 use std::collections::BTreeSet;
 use uuid::Uuid;
@@ -24,6 +24,8 @@ pub(super) fn best_target(
     let may_take = |node: &usize| {
         model.nodes[*node].is_target
             && !replicas.contains(node)
+            && !(model.parts[part].state.replicas.contains(&model.nodes[*node].id)
+                && model.is_offline(part, *node))
             && model.has_room_for_repair(*node, bytes)
             && accepts(model, *node)
     };
@@ -39,12 +41,15 @@ pub(super) fn best_target(
     })
 }
 
-/// Moves replicas off dead and draining brokers, and finds other targets for moves to absent ones.
+/// Moves replicas off dead directories and dead and draining brokers, and finds other targets for moves to absent ones.
 pub(in crate::balance) fn evacuate(model: &mut Model<'_>) {
     if model.situation.repairs() {
         mark_dead(model);
     }
-    let is_affected = |node: &&Node| node.evacuation.is_some() || !node.is_target;
+    let degraded: BTreeSet<i32> =
+        directories::offline(&model.situation.image).map(|(node, _)| node).collect();
+    let is_affected =
+        |node: &&Node| node.evacuation.is_some() || !node.is_target || degraded.contains(&node.id);
     let mut parts: Vec<usize> =
         model.nodes.iter().filter(is_affected).flat_map(|node| node.held.clone()).collect();
     // The partitions with the fewest copies go first.
@@ -95,14 +100,17 @@ fn mark_dead(model: &mut Model<'_>) {
 }
 
 fn reason_to_leave(model: &Model<'_>, part: usize, node: usize) -> Option<Reason> {
+    let (situation, key, is_offline) = (model.situation, model.key(part), model.is_offline(part, node));
     let (node, part) = (&model.nodes[node], &model.parts[part]);
+    let directory = situation.image.directory_of(node.id, &key).filter(|_| situation.repairs());
+    let is_dead = directory.is_some_and(|id| situation.directories.dead.contains(&(node.id, id)));
     let is_own_move = || {
         let record = model.situation.image.move_of(model.topics[part.topic].topic.id, part.index);
         record.is_some_and(|it| it.reason != Reason::Manual)
     };
-    let is_absent = matches!(node.presence, Presence::Absent | Presence::Dead);
+    let is_absent = is_offline || matches!(node.presence, Presence::Absent | Presence::Dead);
     let is_stuck = is_absent && part.state.adding.contains(&node.id) && is_own_move();
-    node.evacuation.or(is_stuck.then_some(Reason::Retarget))
+    node.evacuation.or(is_stuck.then_some(Reason::Retarget)).or(is_dead.then_some(Reason::Dead))
 }
 
 /// Returns whether the replica could leave.
@@ -110,7 +118,9 @@ fn leave(model: &mut Model<'_>, part: usize, from: usize, reason: Reason) -> boo
     let (state, replicas) = (model.parts[part].state, &model.parts[part].replicas);
     // A replica that was about to be removed needs no copy.
     let removing = state.removing.iter().map(|id| model.node_of(*id));
-    let mut kept = removing.filter(|node| model.nodes[*node].is_target && !replicas.contains(node));
+    let mut kept = removing.filter(|node| {
+        model.nodes[*node].is_target && !replicas.contains(node) && !model.is_offline(part, *node)
+    });
     let kept = kept.next().filter(|_| state.adding.contains(&model.nodes[from].id));
     if let Some(to) = kept.or_else(|| best_target(model, part, Some(from), |_, _| true)) {
         model.replace(part, from, to, reason);
