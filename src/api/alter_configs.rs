@@ -33,8 +33,8 @@ pub fn plan(request: &AlterConfigsRequest) -> Changes<Settings> {
     changes
 }
 
-/// Refuses to cordon a directory that the broker does not have. `broker` is this broker's id and data directory.
-pub(crate) fn check_cordoned(changes: &mut Changes<Settings>, broker: (i32, &Path)) {
+/// Refuses to cordon a directory that the broker does not have. `broker` is this broker's id and data directories.
+pub(crate) fn check_cordoned(changes: &mut Changes<Settings>, broker: (i32, &[&Path])) {
     changes.refuse(|of, settings| {
         settings
             .iter()

@@ -1,19 +1,77 @@
-//! AlterReplicaLogDirs (34): replicas move to another data folder of their broker. Here it has one, so that nothing moves.
-//! `kafka-reassign-partitions.sh` asks for it where its plan names folders, as the one for the way back does.
+//! AlterReplicaLogDirs (34): moves replicas to another data directory of their broker. Naming a replica's current directory
+//! cancels its move. `kafka-reassign-partitions.sh` repeats the request while it gets REPLICA_NOT_AVAILABLE.
 
 use crate::api::access::{self, Permission, Restricted, Scope, permission};
 use crate::api::audit::{Audit, Listed};
 use crate::api::definition::error_codes;
-use crate::api::partitions::find_here;
+use crate::api::partitions::{Outline, find, find_here};
+use crate::api::wire::topic_name;
 use crate::api::{Api, View};
 use kafka_protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult,
 };
 use kafka_protocol::messages::{AlterReplicaLogDirsRequest, AlterReplicaLogDirsResponse};
 use ringlog_machine::error::ErrorCode;
+use ringlog_machine::metadata::directories::{DirectoryChange, DirectoryState};
+use ringlog_machine::metadata::features::LEVEL_9;
 use serde_json::{Value, json};
+use std::path::Path;
+use uuid::Uuid;
 
-/// The response; `log_dir` is the data folder as DescribeLogDirs names it.
+/// The moves that a broker with a table of directories proposes.
+pub(crate) fn plan(request: &AlterReplicaLogDirsRequest, view: View<'_>) -> (Outline, Vec<DirectoryChange>) {
+    let (mut outline, mut moves) = (Outline::default(), Vec::new());
+    for dir in &request.dirs {
+        let target = find_target(view, dir.path.as_str());
+        for named in &dir.topics {
+            outline.topic(named.name.as_str());
+            let topic = view.image.topic_named(named.name.as_str());
+            for &index in &named.partitions {
+                let change = target.and_then(|target| {
+                    Ok(DirectoryChange::Move {
+                        node: view.node_id,
+                        topic: find(topic, index)?.topic,
+                        index,
+                        target,
+                    })
+                });
+                outline.partition(index, change.as_ref().err().copied());
+                moves.extend(change);
+            }
+        }
+    }
+    (outline, moves)
+}
+
+fn find_target(view: View<'_>, path: &str) -> Result<Uuid, ErrorCode> {
+    let all = view.image.directories(view.node_id).iter();
+    let named =
+        all.filter(|it| it.state != DirectoryState::Dropped && Path::new(&it.path) == Path::new(path));
+    match named.max_by_key(|it| it.state == DirectoryState::Online) {
+        None => Err(ErrorCode::LOG_DIR_NOT_FOUND),
+        Some(it) if it.state != DirectoryState::Online => Err(ErrorCode::KAFKA_STORAGE_ERROR),
+        // An older controller would not respond.
+        Some(_) if view.image.metadata_level() < LEVEL_9 => Err(ErrorCode::UNSUPPORTED_VERSION),
+        Some(it) => Ok(it.id),
+    }
+}
+
+/// The response. `results` are in the order of the planned moves.
+pub(crate) fn respond(outline: Outline, results: Vec<Result<(), ErrorCode>>) -> AlterReplicaLogDirsResponse {
+    let topics = outline.answered(results).into_iter().map(|(name, partitions)| {
+        let partitions = partitions.into_iter().map(|(index, result)| {
+            AlterReplicaLogDirPartitionResult::default()
+                .with_partition_index(index)
+                .with_error_code(result.err().unwrap_or(ErrorCode::NONE).0)
+        });
+        AlterReplicaLogDirTopicResult::default()
+            .with_topic_name(topic_name(&name))
+            .with_partitions(partitions.collect())
+    });
+    AlterReplicaLogDirsResponse::default().with_results(topics.collect())
+}
+
+/// The response of a broker whose only directory is `log_dir`, so that nothing moves.
 #[must_use]
 pub fn reply(
     request: &AlterReplicaLogDirsRequest,

@@ -3,6 +3,7 @@
 
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{Broker, BrokerState, Endpoint, Image, Partition, check_topic_name};
+use ringlog_storage::PartitionKey;
 
 /// What is said of a topic that is not there, whatever kept it from being created. Clients do not ask again after another
 /// error, and what keeps a topic from being created may pass.
@@ -42,9 +43,16 @@ pub(super) fn is_reachable(image: &Image, listener: &str, id: i32) -> bool {
         .is_some_and(|broker| broker.state != BrokerState::Fenced && endpoint(broker, listener).is_some())
 }
 
-/// The replicas that clients cannot reach.
-pub(super) fn offline(image: &Image, listener: &str, partition: &Partition) -> Vec<i32> {
-    partition.replicas.iter().copied().filter(|id| !is_reachable(image, listener, *id)).collect()
+/// The replicas that clients cannot reach, or whose directory is offline.
+pub(super) fn offline(image: &Image, listener: &str, key: &PartitionKey, partition: &Partition) -> Vec<i32> {
+    // A replica in the ISR is online, which saves the lookup for most.
+    let is_offline = |id: &i32| !partition.isr.contains(id) && image.is_replica_offline(*id, key);
+    partition
+        .replicas
+        .iter()
+        .copied()
+        .filter(|id| !is_reachable(image, listener, *id) || is_offline(id))
+        .collect()
 }
 
 /// The leader, if clients can reach it; else why not. A leader without the client's listener is LISTENER_NOT_FOUND

@@ -3,6 +3,7 @@
 pub(super) mod commands;
 
 use crate::api::access::Access;
+use crate::api::describe_log_dirs::{LogDir, OnDisk, Replica, Replicas};
 use crate::api::leaders::Leaders;
 use crate::api::metadata::Wanted;
 use crate::api::partitions::Plan;
@@ -79,6 +80,19 @@ pub fn metadata_reply(
     view: View<'_>,
 ) -> MetadataResponse {
     metadata::reply_to(version, wanted, request, unrestricted(view), &[])
+}
+
+/// Legacy: the response of a broker with one directory. `answers` are in the order of the plan's questions.
+#[must_use]
+pub fn describe_log_dirs_reply(
+    version: i16,
+    plan: Plan<()>,
+    answers: Vec<Result<OnDisk, ErrorCode>>,
+    log_dir: LogDir<'_>,
+) -> DescribeLogDirsResponse {
+    let results = answers.into_iter().map(|log| Ok(Replica { directory: None, log: log?, future: None }));
+    let result = Replicas::new(plan, results.collect()).describe(version, None, log_dir);
+    DescribeLogDirsResponse::default().with_results(vec![result])
 }
 
 impl<'a> Leaders<'a> {

@@ -1,9 +1,11 @@
-//! DescribeLogDirs (35): the data folder, how large each partition in it is, and how full its file system.
+//! DescribeLogDirs (35): the data directories, their replicas, and the space on their file systems.
+
+pub use crate::api::compat::describe_log_dirs_reply as reply;
 
 use crate::api::access::{self, Permission, Restricted, Scope, permission};
 use crate::api::audit::Audit;
 use crate::api::definition::error_codes;
-use crate::api::partitions::{About, Plan, find_here};
+use crate::api::partitions::{About, Answered, Plan, find_here};
 use crate::api::wire::{text, topic_name};
 use crate::api::{Api, View};
 use kafka_protocol::messages::describe_log_dirs_response::{
@@ -13,8 +15,9 @@ use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::Topic;
 use std::sync::Arc;
+use uuid::Uuid;
 
-/// The data folder.
+/// An online data directory.
 #[derive(Clone, Copy, Debug)]
 pub struct LogDir<'a> {
     /// Where it is.
@@ -66,35 +69,57 @@ fn add(plan: &mut Plan<()>, view: View<'_>, topic: &Arc<Topic>, partitions: impl
     }
 }
 
-/// The response; `answers` are in the order of the plan's questions. A partition that could not be asked (it is being moved
-/// or deleted) is left out.
-#[must_use]
-pub fn reply(
-    version: i16,
-    plan: Plan<()>,
-    answers: Vec<Result<OnDisk, ErrorCode>>,
-    log_dir: LogDir<'_>,
-) -> DescribeLogDirsResponse {
-    let partition = |(index, answer): (i32, Result<OnDisk, ErrorCode>)| {
-        let OnDisk { bytes, lacks } = answer.ok()?;
-        let partition = DescribeLogDirsPartition::default().with_partition_index(index);
-        Some(partition.with_partition_size(signed(bytes)).with_offset_lag(signed(lacks)))
-    };
-    let topics = plan.answered(answers).into_iter().filter_map(|(name, partitions)| {
-        let partitions: Vec<_> = partitions.into_iter().filter_map(partition).collect();
-        let topic = DescribeLogDirsTopic::default().with_name(topic_name(&name));
-        (!partitions.is_empty()).then(|| topic.with_partitions(partitions))
-    });
-    // Kafka's number for a size that is not known.
-    let unknown = -1;
-    let volume = |size: Option<u64>| if version >= 4 { size.map_or(unknown, signed) } else { unknown };
-    DescribeLogDirsResponse::default().with_results(vec![
+/// A replica of this broker.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Replica {
+    /// `None` on a broker without a table of directories.
+    pub directory: Option<Uuid>,
+    pub log: OnDisk,
+    /// The target of its move and the copy there, whose lag is measured against `log`.
+    pub future: Option<(Uuid, OnDisk)>,
+}
+
+/// The replicas that a request names, by topic.
+pub(crate) struct Replicas(Vec<Answered<Replica>>);
+
+impl Replicas {
+    /// `results` are in the order of the plan's questions.
+    pub fn new(plan: Plan<()>, results: Vec<Result<Replica, ErrorCode>>) -> Replicas {
+        Replicas(plan.answered(results))
+    }
+
+    /// The entry of an online directory. It omits replicas that are not open.
+    pub fn describe(&self, version: i16, id: Option<Uuid>, log_dir: LogDir<'_>) -> DescribeLogDirsResult {
+        let partition = |&(index, result): &(i32, Result<Replica, ErrorCode>)| {
+            let (log, is_future) = match result.ok()? {
+                Replica { directory, log, .. } if directory == id => (log, false),
+                Replica { future: Some((target, log)), .. } if Some(target) == id => (log, true),
+                _ => return None,
+            };
+            let partition =
+                DescribeLogDirsPartition::default().with_partition_index(index).with_is_future_key(is_future);
+            Some(partition.with_partition_size(signed(log.bytes)).with_offset_lag(signed(log.lacks)))
+        };
+        let topics = self.0.iter().filter_map(|(name, partitions)| {
+            let partitions: Vec<_> = partitions.iter().filter_map(partition).collect();
+            let topic = DescribeLogDirsTopic::default();
+            (!partitions.is_empty()).then(|| topic.with_name(topic_name(name)).with_partitions(partitions))
+        });
+        // An unknown size is -1.
+        let size = |bytes: Option<u64>| bytes.filter(|_| version >= 4).map_or(-1, signed);
         DescribeLogDirsResult::default()
             .with_log_dir(text(log_dir.path))
             .with_topics(topics.collect())
-            .with_total_bytes(volume(log_dir.total_bytes))
-            .with_usable_bytes(volume(log_dir.usable_bytes)),
-    ])
+            .with_total_bytes(size(log_dir.total_bytes))
+            .with_usable_bytes(size(log_dir.usable_bytes))
+    }
+}
+
+/// The entry of an offline directory. Kafka's clients accept no other error there.
+pub(crate) fn offline(path: &str) -> DescribeLogDirsResult {
+    DescribeLogDirsResult::default()
+        .with_log_dir(text(path))
+        .with_error_code(ErrorCode::KAFKA_STORAGE_ERROR.0)
 }
 
 fn signed(number: u64) -> i64 {
@@ -153,6 +178,22 @@ mod tests {
         let told = result.topics[0].partitions.iter();
         let told: Vec<_> = told.map(|p| (p.partition_index, p.partition_size, p.offset_lag)).collect();
         assert_eq!(told, [(2, 7, 3)]);
+    }
+
+    #[test]
+    fn a_moving_replica_is_a_future_replica_in_its_target() {
+        let topic =
+            DescribableLogDirTopic::default().with_topic(topic_name("orders")).with_partitions(vec![0]);
+        let request = DescribeLogDirsRequest::default().with_topics(Some(vec![topic]));
+        let ids = [1, 2, 3].map(Uuid::from_u128);
+        let future = Some((ids[1], OnDisk { bytes: 2, lacks: 5 }));
+        let replica = Replica { directory: Some(ids[0]), log: OnDisk { bytes: 7, lacks: 0 }, future };
+        let replicas = Replicas::new(plan(&request, Fixture::new().view()), vec![Ok(replica)]);
+        let logs = ids.map(|id| {
+            let log = replicas.describe(4, Some(id), DIR).topics.pop()?.partitions.remove(0);
+            Some((log.partition_size, log.offset_lag, log.is_future_key))
+        });
+        assert_eq!(logs, [Some((7, 0, false)), Some((2, 5, true)), None]);
     }
 
     #[test]

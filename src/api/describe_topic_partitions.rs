@@ -17,6 +17,7 @@ use kafka_protocol::messages::{
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{Partition, Topic, is_internal};
 use ringlog_machine::security::acl::ResourceType;
+use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
 
 /// Most partitions in one answer (Kafka: `max.request.partition.size.limit`).
@@ -130,13 +131,15 @@ fn known(
     view: ClientView<'_>,
 ) -> DescribeTopicPartitionsResponseTopic {
     let partitions = (0..).zip(&topic.partitions).skip(start).take(end - start);
-    header(&topic.name, view)
-        .with_topic_id(topic.id)
-        .with_partitions(partitions.map(|(index, state)| partition(index, state, view)).collect())
+    header(&topic.name, view).with_topic_id(topic.id).with_partitions(
+        partitions
+            .map(|(index, state)| partition(PartitionKey { topic: topic.id, partition: index }, state, view))
+            .collect(),
+    )
 }
 
 fn partition(
-    index: i32,
+    key: PartitionKey,
     state: &Partition,
     view: ClientView<'_>,
 ) -> DescribeTopicPartitionsResponsePartition {
@@ -144,14 +147,14 @@ fn partition(
     let last_known: Vec<i32> = state.last_known_leader.into_iter().collect();
     DescribeTopicPartitionsResponsePartition::default()
         .with_error_code(leader.err().unwrap_or(ErrorCode::NONE).0)
-        .with_partition_index(index)
+        .with_partition_index(key.partition)
         .with_leader_id(BrokerId(leader.unwrap_or(-1)))
         .with_leader_epoch(state.leader_epoch)
         .with_replica_nodes(broker_ids(&state.replicas))
         .with_isr_nodes(broker_ids(&state.isr))
         .with_eligible_leader_replicas(Some(broker_ids(&state.elr)))
         .with_last_known_elr(Some(broker_ids(&last_known)))
-        .with_offline_replicas(broker_ids(&cluster::offline(view.image, view.listener, state)))
+        .with_offline_replicas(broker_ids(&cluster::offline(view.image, view.listener, &key, state)))
 }
 
 impl Api for DescribeTopicPartitionsRequest {

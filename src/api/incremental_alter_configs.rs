@@ -64,8 +64,8 @@ fn settings(asked: &AlterConfigsResource) -> Result<Vec<SettingChange>, ApiError
     changes.collect()
 }
 
-/// Refuses to cordon a directory that the broker does not have. `broker` is this broker's id and data directory.
-pub(crate) fn check_cordoned(changes: &mut Changes<Vec<SettingChange>>, broker: (i32, &Path)) {
+/// Refuses to cordon a directory that the broker does not have. `broker` is this broker's id and data directories.
+pub(crate) fn check_cordoned(changes: &mut Changes<Vec<SettingChange>>, broker: (i32, &[&Path])) {
     changes.refuse(|of, changes| {
         let mut added = changes.iter().filter(|change| matches!(change.op, AlterOp::Set | AlterOp::Append));
         added.try_for_each(|change| {

@@ -22,6 +22,7 @@ use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{NewTopic, Partition, Topic, check_topic_name, id_text, is_internal};
 use ringlog_machine::security::acl::ResourceType;
 use ringlog_machine::transaction::TRANSACTION_TOPIC;
+use ringlog_storage::PartitionKey;
 use std::collections::HashSet;
 use uuid::Uuid;
 
@@ -227,7 +228,13 @@ fn known_topic(version: i16, topic: &Topic, view: ClientView<'_>) -> MetadataRes
         .with_name(Some(topic_name(&topic.name)))
         .with_topic_id(if version >= 10 { topic.id } else { Uuid::nil() })
         .with_is_internal(version >= 1 && is_internal(&topic.name))
-        .with_partitions(partitions.map(|(index, state)| partition(version, index, state, view)).collect())
+        .with_partitions(
+            partitions
+                .map(|(index, state)| {
+                    partition(version, PartitionKey { topic: topic.id, partition: index }, state, view)
+                })
+                .collect(),
+        )
 }
 
 fn missing_name(name: &str) -> MetadataResponseTopic {
@@ -235,8 +242,13 @@ fn missing_name(name: &str) -> MetadataResponseTopic {
     MetadataResponseTopic::default().with_error_code(error.0).with_name(Some(topic_name(name)))
 }
 
-fn partition(version: i16, index: i32, state: &Partition, view: ClientView<'_>) -> MetadataResponsePartition {
-    let offline = cluster::offline(view.image, view.listener, state);
+fn partition(
+    version: i16,
+    key: PartitionKey,
+    state: &Partition,
+    view: ClientView<'_>,
+) -> MetadataResponsePartition {
+    let offline = cluster::offline(view.image, view.listener, &key, state);
     let leader = cluster::leader(view.image, view.listener, state, version >= 6);
     let reachable = |ids: &[i32]| -> Vec<i32> {
         // Version 0 names only brokers that it also lists.
@@ -249,7 +261,7 @@ fn partition(version: i16, index: i32, state: &Partition, view: ClientView<'_>) 
     };
     let response = MetadataResponsePartition::default()
         .with_error_code(error.0)
-        .with_partition_index(index)
+        .with_partition_index(key.partition)
         .with_leader_id(BrokerId(leader.unwrap_or(-1)))
         .with_replica_nodes(broker_ids(&reachable(&state.replicas)))
         .with_isr_nodes(broker_ids(&reachable(&state.isr)));

@@ -67,18 +67,21 @@ pub(super) fn to_change(kind: i8, name: &str) -> Result<ConfigResource, ApiError
     }
 }
 
-/// Checks the directories that a setting cordons. A broker has one data directory, so naming it cordons the whole broker.
-/// The controller does not know the path; as in Kafka, the broker itself checks it.
+/// Checks the directories that a setting cordons. As in Kafka, only the broker itself accepts a path.
 pub(super) fn check_cordoned(
     resource: &ConfigResource,
     (name, value): (&str, Option<&str>),
-    (node_id, data_dir): (i32, &Path),
+    (node_id, data_dirs): (i32, &[&Path]),
 ) -> Result<(), ApiError> {
     let (&ConfigResource::Broker(id), CORDONED, Some(value)) = (resource, name, value) else { return Ok(()) };
-    let is_known = |entry: &&str| *entry == "*" || (id == node_id && Path::new(entry) == data_dir);
+    let is_known = |entry: &&str| *entry == "*" || (id == node_id && data_dirs.contains(&Path::new(entry)));
     let Some(entry) = split_list(value).find(|entry| !is_known(entry)) else { return Ok(()) };
     let why = if id == node_id {
-        format!("the data directory of broker {id} is {}", data_dir.display())
+        let paths: Vec<_> = data_dirs.iter().map(|path| path.to_string_lossy()).collect();
+        match &paths[..] {
+            [path] => format!("the data directory of broker {id} is {path}"),
+            _ => format!("the data directories of broker {id} are {}", paths.join(", ")),
+        }
     } else {
         format!("only broker {id} can check a path, so send the request there")
     };

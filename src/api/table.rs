@@ -262,10 +262,10 @@ apis! {
         versions(1, 4).flexible_since(4), "settings of topics and brokers";
     33 AlterConfigs(AlterConfigsRequest) => admin::alter_configs,
         versions(0, 2).flexible_since(2).exclusive(), "replace settings";
-    34 AlterReplicaLogDirs(AlterReplicaLogDirsRequest) => partitions::alter_replica_log_dirs,
+    34 AlterReplicaLogDirs(AlterReplicaLogDirsRequest) => directories::alter_replica_log_dirs,
         versions(1, 2).flexible_since(2).exclusive(),
-        "move replicas between log directories (a broker has only one)";
-    35 DescribeLogDirs(DescribeLogDirsRequest) => partitions::describe_log_dirs,
+        "move replicas between log directories";
+    35 DescribeLogDirs(DescribeLogDirsRequest) => directories::describe_log_dirs,
         versions(1, 5).flexible_since(2).served_up_to(4), "log directory and partition sizes";
     37 CreatePartitions(CreatePartitionsRequest) => admin::create_partitions,
         versions(0, 3).flexible_since(2).exclusive(), "give topics more partitions";
@@ -305,7 +305,7 @@ apis! {
         versions(0, 0).since_level(LEVEL_5).exclusive(), "the balancer's moves and plans";
     20_001 AlterBalance(AlterBalanceRequest) => cluster::alter_balance,
         versions(0, 0).since_level(LEVEL_5).exclusive(),
-        "rebalance, decommission, maintenance, moves and replication factors";
+        "rebalance, decommission, maintenance, moves, replication factors and directories";
     20_002 DescribeCompaction(DescribeCompactionRequest) => partitions::describe_compaction,
         versions(0, 0).since_level(LEVEL_7), "the compaction status of a topic's replicas";
     17 SaslHandshake(SaslHandshakeRequest) => sasl::handshake,

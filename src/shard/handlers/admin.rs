@@ -12,7 +12,9 @@ use crate::shard::{PROPOSAL_MS, access, controller, quotas};
 use crate::telemetry::levels;
 use kafka_protocol::messages::*;
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{Command, ConfigResource, CreatedTopic, NewTopic, Reply};
+use ringlog_machine::metadata::directories::DirectoryState;
+use ringlog_machine::metadata::{Command, ConfigResource, CreatedTopic, Image, NewTopic, Reply};
+use std::path::Path;
 
 /// The least time that a metadata change gets, in ms: a client that sends a timeout of 0 still wants the change made.
 const CHANGE_MS_MIN: u64 = 1_000;
@@ -42,6 +44,19 @@ pub(super) async fn propose(call: &Call, timeout_ms: i32, command: Command) -> R
 pub(super) async fn propose_for(call: &Call, limit_ms: u64, command: Command) -> Result<Reply, ErrorCode> {
     let decided = controller::propose(&call.shard, command, limit_ms);
     call.shard.timers.within(i32::try_from(limit_ms).unwrap_or(i32::MAX), decided).await?
+}
+
+/// The paths of this broker's data directories, including offline ones.
+fn data_paths<'a>(call: &'a Call, image: &'a Image) -> Vec<&'a Path> {
+    let node = &call.shard.shared;
+    match image.directories(node.node_id) {
+        [] => node.data_dirs.online().iter().map(|dir| dir.path.as_path()).collect(),
+        table => table
+            .iter()
+            .filter(|it| it.state != DirectoryState::Dropped)
+            .map(|it| Path::new(&it.path))
+            .collect(),
+    }
 }
 
 /// Creates topics that a request of another API needs. Fails at once if there is no controller, or the client is over
@@ -130,7 +145,7 @@ pub(super) async fn alter_configs(
     let mut changes = alter_configs::plan(&request);
     alter_configs::check_cordoned(
         &mut changes,
-        (call.shard.shared.node_id, &call.shard.shared.data_dir.path),
+        (call.shard.shared.node_id, &data_paths(call, &call.shard.image())),
     );
     let command = alter_configs::to_command(&request, &mut changes);
     let results = alter(call, command).await;
@@ -146,7 +161,7 @@ pub(super) async fn incremental_alter_configs(
     });
     incremental_alter_configs::check_cordoned(
         &mut changes,
-        (call.shard.shared.node_id, &call.shard.shared.data_dir.path),
+        (call.shard.shared.node_id, &data_paths(call, &call.shard.image())),
     );
     let command = incremental_alter_configs::to_command(&request, &mut changes);
     let results = alter(call, command).await;

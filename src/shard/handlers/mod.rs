@@ -8,6 +8,7 @@ mod acls;
 mod admin;
 mod cluster;
 mod compat;
+mod directories;
 mod groups;
 mod metadata;
 mod offsets;

@@ -4,13 +4,8 @@ use super::Call;
 use crate::api::access::Authorized;
 use crate::api::describe_compaction::{DescribeCompactionRequest, DescribeCompactionResponse};
 use crate::api::partitions::About;
-use crate::api::{
-    alter_replica_log_dirs, delete_records, describe_log_dirs, describe_producers, list_offsets,
-    offset_for_leader_epoch,
-};
+use crate::api::{delete_records, describe_producers, list_offsets, offset_for_leader_epoch};
 use crate::clock::wall_ms;
-use crate::host;
-use crate::runtime::blocking::blocking;
 use crate::runtime::join::all;
 use crate::shard::ask::{Ask, Question, Told};
 use crate::shard::{Shard, queries};
@@ -18,7 +13,6 @@ use kafka_protocol::messages::*;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::replica::CompactionStatus;
 use std::rc::Rc;
-use std::sync::Arc;
 
 /// Queries partitions. `answer` unpacks each result, and returns `None` for one that does not match its question.
 async fn ask<Q, A>(
@@ -85,31 +79,6 @@ pub(super) async fn offset_for_leader_epoch(
     offset_for_leader_epoch::reply(plan, answers)
 }
 
-pub(super) async fn describe_log_dirs(
-    call: &Call,
-    request: Authorized<DescribeLogDirsRequest>,
-) -> DescribeLogDirsResponse {
-    let mut plan = describe_log_dirs::plan(&request, call.view(&call.shard.image()));
-    let answers = ask(
-        call,
-        plan.take_questions(),
-        |()| Question::Size,
-        |told| match told {
-            Told::Size(size) => Some(size),
-            _ => None,
-        },
-    );
-    let answers = answers.await;
-    let disk = Arc::clone(&call.shard.shared.data_dir.disk);
-    // The file system call may block.
-    let dir = call.shard.shared.data_dir.path.clone();
-    let space = move || (host::file_system_bytes(&dir), disk.free_bytes().ok());
-    let (total_bytes, usable_bytes) = blocking(space).await;
-    let path = call.shard.shared.data_dir.path.to_string_lossy();
-    let log_dir = describe_log_dirs::LogDir { path: &path, total_bytes, usable_bytes };
-    describe_log_dirs::reply(call.version, plan, answers, log_dir)
-}
-
 pub(super) async fn describe_compaction(
     call: &Call,
     request: Authorized<DescribeCompactionRequest>,
@@ -127,15 +96,6 @@ pub(super) async fn describe_compaction(
     };
     let shards = all((0..call.shard.shared.shards).map(of_shard).collect()).await;
     DescribeCompactionResponse(Ok(shards.into_iter().flatten().flatten().collect()))
-}
-
-pub(super) async fn alter_replica_log_dirs(
-    call: &Call,
-    request: Authorized<AlterReplicaLogDirsRequest>,
-) -> AlterReplicaLogDirsResponse {
-    let image = call.shard.image();
-    let log_dir = call.shard.shared.data_dir.path.to_string_lossy();
-    alter_replica_log_dirs::reply(&request, call.view(&image), &log_dir)
 }
 
 pub(super) async fn describe_producers(
