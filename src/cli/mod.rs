@@ -7,6 +7,7 @@ mod client;
 mod cluster;
 mod completions;
 mod consume;
+mod disk;
 mod doctor;
 mod dump;
 mod escape;
@@ -81,6 +82,8 @@ enum Command {
     Transaction(transaction::TransactionArgs),
     /// Show cluster status; manage voters, brokers, features and log levels
     Cluster(cluster::ClusterArgs),
+    /// List, drain, drop or retry the data directories of brokers
+    Disk(disk::DiskArgs),
     /// Create, list or delete SCRAM users, or change a password
     User(user::UserArgs),
     /// Add, list or remove ACLs; show or set whether they are enforced
@@ -199,6 +202,7 @@ pub fn run() -> ExitCode {
         Command::Group(args) => group::run(args),
         Command::Transaction(args) => transaction::run(&args),
         Command::Cluster(args) => cluster::run(args),
+        Command::Disk(args) => disk::run(&args),
         Command::User(args) => user::run(&args),
         Command::Acl(args) => acl::run(&args),
         Command::Quota(args) => quota::run(&args),

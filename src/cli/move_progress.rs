@@ -16,7 +16,17 @@ const MESSAGE_INTERVAL_MS: u64 = 10_000;
 /// Polls the balancer until `is_done`, and returns its last status.
 pub(super) fn wait(
     client: &mut Client,
+    is_done: impl FnMut(&Status) -> Result<bool, Failure>,
+) -> Result<Status, Failure> {
+    wait_with(client, "cluster moves", is_done, |_, status| (bytes_left(status), summary(status)))
+}
+
+/// The same for the work that `command` shows. `measure` returns the bytes that are left, and a summary.
+pub(super) fn wait_with(
+    client: &mut Client,
+    command: &str,
     mut is_done: impl FnMut(&Status) -> Result<bool, Failure>,
+    mut measure: impl FnMut(&mut Client, &Status) -> (u64, String),
 ) -> Result<Status, Failure> {
     let (stop, bar) = (Stop::install()?, progress(Some(1), "{elapsed} [{bar:30}] {msg}"));
     let (mut blocked, mut total_bytes, mut next_message_ms) =
@@ -32,18 +42,21 @@ pub(super) fn wait(
         }
         match is_done(&status) {
             Ok(false) if stop.asked() => {
-                break Err(Failure::failed("interrupted; the work continues: see `ringlog cluster moves`"));
+                break Err(Failure::failed(format!(
+                    "interrupted; the work continues: see `ringlog {command}`"
+                )));
             }
             Ok(false) => {}
             result => break result.map(|_| status),
         }
-        total_bytes = bytes_left(&status).max(total_bytes);
+        let (left, message) = measure(client, &status);
+        total_bytes = left.max(total_bytes);
         bar.set_length(total_bytes);
-        bar.set_position(total_bytes - bytes_left(&status));
-        bar.set_message(summary(&status));
+        bar.set_position(total_bytes - left);
+        bar.set_message(message.clone());
         if bar.is_hidden() && monotonic_ms() >= next_message_ms {
             next_message_ms += MESSAGE_INTERVAL_MS;
-            warn(summary(&status));
+            warn(message);
         }
         std::thread::sleep(POLL_INTERVAL);
     };
@@ -62,5 +75,9 @@ pub(super) fn summary(status: &Status) -> String {
         format!(" at {}/s, about {}", DecimalBytes(rate), HumanDuration(Duration::from_secs(seconds)))
     });
     let (moves, queued) = (counted(status.moves.len(), "move"), counted(status.queued_steps, "step"));
-    format!("{moves} in progress, {queued} queued, {} left{pace}", DecimalBytes(left))
+    let local = match status.directory_moves {
+        0 => String::new(),
+        count => format!("; {} between directories", counted(count, "move")),
+    };
+    format!("{moves} in progress, {queued} queued, {} left{pace}{local}", DecimalBytes(left))
 }

@@ -17,7 +17,7 @@ use std::path::Path;
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 
 /// The complete lines of the first file of a series.
-fn lines(data: &Path, series: &str) -> Vec<Value> {
+pub(crate) fn lines(data: &Path, series: &str) -> Vec<Value> {
     let text = fs::read_to_string(data.join(format!("audit/{series}-00000001.jsonl"))).unwrap_or_default();
     let complete = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
     complete.map(|line| serde_json::from_str(line).unwrap()).collect()

@@ -112,8 +112,11 @@ fn print_plan(connect: &ConnectArgs, plan: &PlanSummary) -> Result<(), Failure> 
         ]);
     }
     plan.blocked.iter().for_each(warn);
+    if plan.has_directory_moves {
+        print_line("replicas would move between the directories of a broker")?;
+    }
     if plan.steps.is_empty() {
-        return print_line("nothing to move");
+        return if plan.has_directory_moves { Ok(()) } else { print_line("nothing to move") };
     }
     table.print()?;
     let hidden = if plan.steps.len() > SHOWN_STEPS_MAX {

@@ -34,7 +34,11 @@ pub(super) fn nodes(ids: &[i32]) -> String {
 
 fn is_idle(status: &Status) -> bool {
     let has_request = status.is_rebalancing || status.is_planning || !status.changing_factor.is_empty();
-    status.moves.is_empty() && status.queued_steps == 0 && !has_request && !status.is_delayed
+    status.moves.is_empty()
+        && status.queued_steps == 0
+        && status.directory_moves == 0
+        && !has_request
+        && !status.is_delayed
 }
 
 pub(super) fn moves(connect: &ConnectArgs, args: &MovesArgs) -> Result<(), Failure> {

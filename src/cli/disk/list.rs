@@ -1,0 +1,132 @@
+//! `disk list`: the controller's table of directories, and the sizes that their brokers report.
+
+use crate::cli::ConnectArgs;
+use crate::cli::client::{Client, caps, check, error, shown_id};
+use crate::cli::failure::Failure;
+use crate::cli::output::{Table, print_json, warn};
+use indicatif::DecimalBytes;
+use kafka_protocol::messages::DescribeLogDirsRequest;
+use kafka_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
+use ringlog_machine::balance::{BrokerStatus, DirectoryStatus};
+use serde::Serialize;
+use serde_json::json;
+
+/// One directory. `None` is unknown.
+#[derive(Default, Serialize)]
+struct Row {
+    node: i32,
+    path: Option<String>,
+    id: Option<String>,
+    /// As of the broker's last registration.
+    state: String,
+    is_fenced: bool,
+    is_draining: bool,
+    is_full: bool,
+    is_retry_requested: bool,
+    replicas: u64,
+    moving_in: u64,
+    moving_out: u64,
+    log_bytes: Option<u64>,
+    free_bytes: Option<u64>,
+    total_bytes: Option<u64>,
+}
+
+impl Row {
+    /// The only directory of a broker without a table.
+    fn of_broker(broker: &BrokerStatus, log_dir: Option<&DescribeLogDirsResult>) -> Row {
+        let known = |bytes: i64| u64::try_from(bytes).ok();
+        let logs = log_dir.map(|it| it.topics.iter().flat_map(|topic| &topic.partitions));
+        Row {
+            node: broker.node,
+            path: log_dir.map(|it| it.log_dir.to_string()),
+            state: "online".to_owned(),
+            is_fenced: broker.is_fenced,
+            replicas: broker.replicas,
+            log_bytes: logs.map(|logs| logs.filter_map(|log| known(log.partition_size)).sum()),
+            free_bytes: log_dir.and_then(|it| known(it.usable_bytes)),
+            total_bytes: log_dir.and_then(|it| known(it.total_bytes)),
+            ..Row::default()
+        }
+    }
+
+    fn of_directory(
+        broker: &BrokerStatus,
+        directory: &DirectoryStatus,
+        log_dirs: &[DescribeLogDirsResult],
+    ) -> Row {
+        let log_dir = log_dirs.iter().find(|it| it.error_code == 0 && it.log_dir.as_str() == directory.path);
+        Row {
+            path: Some(directory.path.clone()),
+            id: Some(shown_id(&directory.id)),
+            state: directory.state.clone(),
+            is_draining: directory.is_draining,
+            is_full: directory.is_full,
+            is_retry_requested: directory.is_retry_requested,
+            replicas: directory.replicas,
+            moving_in: directory.moving_in,
+            moving_out: directory.moving_out,
+            ..Row::of_broker(broker, log_dir.filter(|_| directory.is_online()))
+        }
+    }
+
+    fn cells(self) -> Vec<String> {
+        let text = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+        let flags = [
+            (self.is_fenced, ",fenced"),
+            (self.is_draining, ",draining"),
+            (self.is_full, ",full"),
+            (self.is_retry_requested, ",retry"),
+        ];
+        let state = flags.iter().filter(|(is_set, _)| *is_set).fold(self.state, |all, (_, flag)| all + flag);
+        let mut cells = vec![self.node.to_string(), text(self.path), state];
+        cells.extend([self.replicas, self.moving_in, self.moving_out].map(|count| count.to_string()));
+        let sizes = [self.log_bytes, self.free_bytes, self.total_bytes];
+        cells.extend(sizes.map(|size| text(size.map(|bytes| DecimalBytes(bytes).to_string()))));
+        cells.push(text(self.id));
+        cells
+    }
+}
+
+/// A broker's directories with all their logs, in one attempt.
+pub(super) fn log_dirs(client: &mut Client, node: i32) -> error::Result<Vec<DescribeLogDirsResult>> {
+    let response = client.call_node(node, &DescribeLogDirsRequest::default().with_topics(None), caps::ANY)?;
+    check(response.error_code, || "describing the directories".to_owned(), None)?;
+    Ok(response.results)
+}
+
+pub(super) fn run(connect: &ConnectArgs, node: Option<i32>) -> Result<(), Failure> {
+    let mut client = connect.client()?;
+    let status = client.retry(Client::balance_status)?;
+    node.map_or(Ok(()), |node| super::check_registered(&status, node))?;
+    let mut rows = Vec::new();
+    for broker in status.brokers.iter().filter(|broker| node.is_none_or(|node| node == broker.node)) {
+        let reported = if broker.is_fenced { Ok(Vec::new()) } else { log_dirs(&mut client, broker.node) };
+        let reported = reported.unwrap_or_else(|error| {
+            warn(format!("the sizes of broker {} are unknown: {error}", broker.node));
+            Vec::new()
+        });
+        let mut table = status.directories.iter().filter(|it| it.node == broker.node).peekable();
+        if table.peek().is_none() {
+            rows.push(Row::of_broker(broker, reported.first()));
+        }
+        rows.extend(table.filter(|it| !it.is_dropped()).map(|it| Row::of_directory(broker, it, &reported)));
+    }
+    rows.sort_by(|a, b| (a.node, &a.path).cmp(&(b.node, &b.path)));
+    if connect.json {
+        return print_json(&json!({ "directories": rows }));
+    }
+    let mut table = Table::new(&[
+        "NODE",
+        "PATH",
+        "STATE",
+        "REPLICAS",
+        "MOVING IN",
+        "MOVING OUT",
+        "LOGS",
+        "FREE",
+        "SIZE",
+        "ID",
+    ]);
+    rows.into_iter().for_each(|row| table.row(row.cells()));
+    table.print()
+}
