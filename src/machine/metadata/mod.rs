@@ -41,6 +41,8 @@ mod origin;
 mod props;
 #[cfg(test)]
 mod props_asked;
+#[cfg(test)]
+mod props_directories;
 mod record;
 mod replaced;
 mod reserved;

@@ -197,7 +197,7 @@ fn epochs(image: &Image) -> BTreeMap<(Uuid, i32), (i32, i32)> {
 }
 
 /// A leader has an epoch of its own, and is in service or was when it became one.
-fn check_leaders(before: &Image, after: &Image) {
+pub(super) fn check_leaders(before: &Image, after: &Image) {
     for topic in after.topics() {
         for (index, new) in (0..).zip(&topic.partitions) {
             let old = before.partition(topic.id, index);
@@ -231,16 +231,17 @@ fn check_restart(before: &Image, after: &Image, command: &Command) {
 }
 
 /// A partition whose in-sync or eligible replica is in service has a leader.
-fn check_led(image: &Image) {
-    for partition in image.topics().flat_map(|topic| &topic.partitions) {
-        let eligible = partition.isr.iter().chain(&partition.elr).any(|id| image.is_unfenced(*id));
+pub(super) fn check_led(image: &Image) {
+    for (topic, index, partition) in image.partitions() {
+        let eligible =
+            partition.isr.iter().chain(&partition.elr).any(|id| image.can_lead(*id, topic.id, index));
         assert!(!eligible || partition.leader.is_some(), "someone could lead: {partition:?}");
     }
 }
 
 /// Who is a replica no more has deleted its log: nothing that it told counts in the epoch that follows. A reassignment that
 /// can be done is.
-fn check_replicas(before: &Image, after: &Image) {
+pub(super) fn check_replicas(before: &Image, after: &Image) {
     for topic in after.topics() {
         for (index, new) in (0..).zip(&topic.partitions) {
             let old = before.partition(topic.id, index);
@@ -342,7 +343,7 @@ fn check_reply(reply: &Reply, after: &Image) {
 }
 
 /// The log read back from bytes makes the same image, and so does a snapshot of it.
-fn replay(cluster: &Cluster) -> Result<(), TestCaseError> {
+pub(super) fn replay(cluster: &Cluster) -> Result<(), TestCaseError> {
     let mut again = Image::default();
     for batch in &cluster.log {
         again.replay(&Batch::decode(&batch.encode()).expect("what was written can be read"));

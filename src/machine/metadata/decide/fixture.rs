@@ -1,7 +1,12 @@
 //! A small cluster to decide on, for tests.
 
 use super::*;
-use crate::metadata::{Asked, Batch, Capacity, ConfigResource, Endpoint, Registration};
+use crate::metadata::directories::{DirectoryReport, DirectoryState};
+use crate::metadata::{
+    Asked, Batch, Capacity, ConfigResource, Endpoint, IsrChange, LEVEL_MAX, METADATA_LEVEL, Registration,
+    supported_features,
+};
+use ringlog_storage::PartitionKey;
 
 pub(crate) struct Cluster {
     pub(crate) image: Image,
@@ -195,5 +200,72 @@ impl Cluster {
         let (offset, base) = (self.log.len() as i64, self.image.offset());
         let records = vec![Record::Partition { topic, index: 0, partition }];
         self.append(Batch { offset, base, timestamp_ms: 0, records });
+    }
+}
+
+/// The id of a node's directory. Number 0 has the id of the node's identity.
+pub(crate) fn dir(node: i32, number: u64) -> Uuid {
+    Uuid::from_u64_pair(number, 1000 + node as u64)
+}
+
+/// Fixtures of data directories, which are named by their numbers.
+impl Cluster {
+    /// Brokers 1 to `brokers` at the highest metadata level, each with these directories.
+    pub(crate) fn with_directories(brokers: i32, online: &[u64]) -> Cluster {
+        let mut cluster = Cluster::unformed();
+        (1..=brokers).for_each(|node| cluster.restart(node, online));
+        let level = Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_MAX };
+        assert_eq!(cluster.record(|_, _| Ok(vec![level])), Ok(()));
+        cluster
+    }
+
+    /// The registration of a node's next process.
+    pub(crate) fn next_process(&self, node: i32, online: &[u64]) -> Registration {
+        let start = self.log.len() as u64 + 1;
+        let report = |number: &u64| DirectoryReport {
+            id: dir(node, *number),
+            path: format!("/d{number}"),
+            state: DirectoryState::Online,
+            start,
+            total_bytes: 1 << 40,
+        };
+        Registration {
+            incarnation: Uuid::from_u64_pair(start, 0),
+            features: supported_features().into(),
+            directories: online.iter().map(report).collect(),
+            ..registration(node)
+        }
+    }
+
+    pub(crate) fn register(&mut self, registration: Registration) -> Result<i64, ApiError> {
+        let Reply::Registered(result) = self.run(&Command::RegisterBroker(registration)) else { panic!() };
+        result
+    }
+
+    pub(crate) fn restart(&mut self, node: i32, online: &[u64]) {
+        self.register(self.next_process(node, online)).expect("the directories are valid");
+    }
+
+    pub(crate) fn alter(&mut self, change: DirectoryChange) -> Result<(), ApiError> {
+        let Reply::DirectoriesAltered(mut results) = self.run(&Command::AlterDirectories(vec![change]))
+        else {
+            panic!()
+        };
+        results.remove(0)
+    }
+
+    /// The leader's request to add a replica to the ISR, if there is a leader and the replica is out of sync.
+    pub(crate) fn expand_isr(&self, key: PartitionKey, node: i32) -> Option<Command> {
+        let partition =
+            self.image.partition(key.topic, key.partition).filter(|it| !it.isr.contains(&node))?;
+        let broker = partition.leader?;
+        let change = IsrChange {
+            topic: key.topic,
+            index: key.partition,
+            leader_epoch: partition.leader_epoch,
+            partition_epoch: partition.partition_epoch,
+            isr: partition.isr.iter().chain([&node]).map(|id| (*id, self.epoch(*id))).collect(),
+        };
+        Some(Command::ChangeIsr { broker, epoch: self.epoch(broker), changes: vec![change] })
     }
 }

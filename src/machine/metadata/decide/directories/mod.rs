@@ -11,6 +11,8 @@ mod alter;
 pub(super) mod claims;
 mod drop;
 pub(super) mod report;
+#[cfg(test)]
+mod tests;
 
 pub(crate) use alter::alter_directories;
 
