@@ -40,7 +40,7 @@ settings! {
         .null().flag("--advertise"),
     new("log.dirs", List, "./ringlog-data", "The data directories, one for each drive, in any order.").flag("--data-dir"),
     new("cordoned.log.dirs", List, "",
-        "With * or the path of its data directory, this broker gets no new partitions and keeps those that it has.")
+        "Data directories that get no new partitions and keep those that they have; * for the whole broker.")
         .per_broker(),
     // The cluster's metadata.
     new("ringlog.raft.profile", Kind::String, "lan",
