@@ -1,5 +1,8 @@
 //! Tests of starts that are interrupted, and of folders of which a part is gone.
 
+#[path = "data_directories_tests.rs"]
+mod several_directories;
+
 use super::*;
 use crate::broker::resolve;
 use crate::broker::tests::options;

@@ -63,7 +63,7 @@ fn free_addresses<const N: usize>() -> [String; N] {
 }
 
 /// The values that DescribeConfigs reports for broker 1.
-fn described<const N: usize>(address: &str, names: [&str; N]) -> [String; N] {
+pub(crate) fn described<const N: usize>(address: &str, names: [&str; N]) -> [String; N] {
     let resource = DescribeConfigsResource::default()
         .with_resource_type(Resource::Broker as i8)
         .with_resource_name("1".into())

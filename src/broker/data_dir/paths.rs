@@ -2,6 +2,7 @@
 
 use ringlog_machine::config::{Settings, split_list};
 use ringlog_machine::files::directories::{Location, Locations};
+use ringlog_machine::metadata::directories::DIRECTORIES_MAX;
 use ringlog_storage::disk::RealDisk;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Component, Path, PathBuf};
@@ -14,8 +15,6 @@ const KAFKA_ENTRIES: [&str; 5] = [
     "replication-offset-checkpoint",
     "log-start-offset-checkpoint",
 ];
-/// The most data directories of a broker.
-const DIRECTORIES_MAX: usize = 64;
 /// The most nested symbolic links that are followed.
 const LINKS_MAX: u32 = 8;
 
