@@ -7,6 +7,7 @@ use crate::disk::SimDisk;
 use ringlog_machine::awaited::Awaited;
 use ringlog_machine::control::Token;
 use ringlog_machine::coordinator::SnapshotPolicy;
+use ringlog_machine::files::directories::Plan;
 use ringlog_machine::latency::Commits;
 use ringlog_machine::partition::{Leader, Leadership, Quotas, Settings};
 use ringlog_machine::replica::{CleanerLimits, Host, Partition, ReplicaManager, Time};
@@ -15,7 +16,7 @@ use ringlog_storage::PartitionKey;
 use ringlog_storage::job::Files;
 use ringlog_storage::read_plan::{ColdRead, ReadPlan};
 use ringlog_storage::reader::Segments;
-use ringlog_storage::store::{LogSettings, PartitionIx, Store, StoreSettings, StoreState};
+use ringlog_storage::store::{LogSettings, PartitionIx, Store, StoreSettings, StoreState, VolumeIx};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -37,11 +38,12 @@ pub struct SimHost {
     awaited: Rc<RefCell<Awaited>>,
     quotas: Rc<RefCell<Quotas>>,
     cleaner_limits: Rc<RefCell<CleanerLimits>>,
-    is_disk_low: Rc<Cell<bool>>,
+    /// By volume.
+    is_disk_low: Vec<Rc<Cell<bool>>>,
 }
 
 impl SimHost {
-    pub fn new(sizes: Sizes, is_disk_low: Rc<Cell<bool>>) -> SimHost {
+    pub fn new(sizes: Sizes, is_disk_low: Vec<Rc<Cell<bool>>>) -> SimHost {
         SimHost {
             sizes,
             awaited: Rc::default(),
@@ -58,16 +60,16 @@ impl Host for SimHost {
     type WaitToken = u64;
     type RequestToken = u64;
 
-    // Set only in elastic clusters. Other disks fill up without warning, and the store finds out.
-    fn is_disk_low(&self) -> bool {
-        self.is_disk_low.get()
+    // A disk may also fill up without this warning, and the store finds out.
+    fn is_disk_low(&self, volume: VolumeIx) -> bool {
+        self.is_disk_low[volume.index()].get()
     }
 
-    fn disk_headroom(&self) -> u64 {
+    fn disk_headroom(&self, _: VolumeIx) -> u64 {
         u64::MAX
     }
 
-    fn take_disk_headroom(&self, _: u64) {}
+    fn take_disk_headroom(&self, _: VolumeIx, _: u64) {}
 
     fn with_awaited<T>(&self, access: impl FnOnce(&mut Awaited) -> T) -> T {
         access(&mut self.awaited.borrow_mut())
@@ -102,8 +104,12 @@ impl Host for SimHost {
 #[derive(Default)]
 pub struct Process {
     pub incarnation: Uuid,
-    /// The result of recovery, until the shards start.
-    pub recovered: Vec<StoreState>,
+    /// The drive of each volume, from recovery on.
+    pub drives: Vec<usize>,
+    /// The result of recovery by volume and shard, until the shards start.
+    pub recovered: Vec<Vec<StoreState>>,
+    /// In a world with several directories: the plan of this start, until the shards start.
+    pub plan: Option<Plan>,
     /// Empty until the broker is registered.
     pub shards: Vec<Shard>,
     /// The commands that the control node has not completed.
@@ -114,13 +120,31 @@ pub struct Process {
     pub downtime_us: Option<u64>,
 }
 
-/// A shard's machine, and the state that a real shard keeps around it.
-pub struct Shard {
-    pub machine: ShardMachine<SimHost>,
+/// A shard's access to one data directory.
+pub struct Volume {
+    pub directory: Uuid,
     pub disk: SimDisk,
     pub files: Files,
     pub segments: Segments,
     pub commits: Commits,
+}
+
+impl Volume {
+    pub fn new(directory: Uuid, disk: SimDisk) -> Volume {
+        Volume {
+            directory,
+            disk,
+            files: Files::new(4),
+            segments: Segments::new(4),
+            commits: Commits::default(),
+        }
+    }
+}
+
+/// A shard's machine, and the state that a real shard keeps around it.
+pub struct Shard {
+    pub machine: ShardMachine<SimHost>,
+    pub volumes: Vec<Volume>,
     pub tick_us: Option<u64>,
     /// The open connections to leaders.
     pub links: BTreeMap<Leader, u64>,
@@ -134,7 +158,7 @@ pub struct Shard {
 }
 
 /// What the checkers remember of a replica, to notice when it changes.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Observed {
     pub led_epoch: Option<i32>,
     pub start: i64,
@@ -147,13 +171,14 @@ pub struct Observed {
 }
 
 impl Shard {
-    pub fn new(machine: ShardMachine<SimHost>, disk: SimDisk, originals: Rc<RefCell<Originals>>) -> Shard {
+    pub fn new(
+        machine: ShardMachine<SimHost>,
+        volumes: Vec<Volume>,
+        originals: Rc<RefCell<Originals>>,
+    ) -> Shard {
         Shard {
             machine,
-            disk,
-            files: Files::new(4),
-            segments: Segments::new(4),
-            commits: Commits::default(),
+            volumes,
             tick_us: None,
             links: BTreeMap::new(),
             requests: BTreeMap::new(),
@@ -161,6 +186,11 @@ impl Shard {
             corrupt: BTreeMap::new(),
             originals,
         }
+    }
+
+    /// The volume that a file read goes to.
+    pub fn volume_for(&self, read: &ColdRead) -> &Volume {
+        &self.volumes[read.location.volume().index()]
     }
 
     pub fn manager(&self) -> &ReplicaManager<SimHost> {
@@ -196,6 +226,10 @@ pub struct Replica<'a> {
 }
 
 impl<'a> Replica<'a> {
+    pub fn volume(self) -> &'a Volume {
+        &self.shard.volumes[self.store.volume_of(self.ix).index()]
+    }
+
     pub fn start(self) -> i64 {
         self.store.start_offset(self.ix)
     }
@@ -297,8 +331,8 @@ impl<'a> Replica<'a> {
                 read.end_offset,
             ),
             ReadPlan::Cold(read) => {
-                let read =
-                    self.shard.segments.read_records(&self.shard.disk, &read, offset, self.end(), max_bytes);
+                let Volume { segments, disk, .. } = self.shard.volume_for(&read);
+                let read = segments.read_records(disk, &read, offset, self.end(), max_bytes);
                 let (records, end) = read.unwrap_or_else(|error| panic!("a segment is unreadable: {error}"));
                 (records.as_bytes().to_vec(), end)
             }

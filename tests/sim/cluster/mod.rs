@@ -5,6 +5,7 @@
 //! `RINGLOG_SIM_TRACE=1` prints all that happens in a seed.
 
 mod broker;
+mod drive;
 mod history;
 mod mutants;
 mod originals;
@@ -371,4 +372,25 @@ impl Simulated for Transactional {
 #[test]
 fn seeds_with_transactions() {
     seeds::run_all::<Transactional>();
+}
+
+/// Brokers have up to three data directories. Drives fail, and replicas move between them.
+struct WithDirectories;
+
+impl Simulated for WithDirectories {
+    const SEEDS: u64 = 20;
+    // The first twenty seeds miss a move during a reassignment.
+    const FIRST: u64 = 221;
+    const EXPECTED: &'static [&'static str] = world::directories::EXPECTED;
+    const REPEAT: &'static str =
+        "RINGLOG_SIM_TRACE=1 cargo test --release -p ringlog-sim cluster::seeds_with_directories";
+
+    fn run(seed: u64, counts: &mut Counts) -> u64 {
+        world::directories::run(seed, counts)
+    }
+}
+
+#[test]
+fn seeds_with_directories() {
+    seeds::run_all::<WithDirectories>();
 }

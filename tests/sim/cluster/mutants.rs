@@ -1,16 +1,20 @@
 //! Deliberate bugs in replication, sharding, the coordinators and the balancer, each with the check that the simulator catches it by.
 
+use super::world::directories::histories;
 use super::world::{World, a_leader_is_emptied_before_a_log_begins_anew, directed};
 use super::{Compacted, Elastic, OnlyLosses, OnlyUnclean, Transactional};
 use crate::counts::Counts;
 use crate::seeds::{Simulated, must_be_caught};
 use ringlog_machine::balance::mutant as balance;
 use ringlog_machine::coordinator::mutant as coordinator;
+use ringlog_machine::metadata::directories::mutant as assignment;
 use ringlog_machine::metadata::mutant as metadata;
 use ringlog_machine::metadata::sharding::mutant as sharding;
+use ringlog_machine::partition::directory_mutant as directory;
 use ringlog_machine::partition::mutant as partition;
 use ringlog_machine::security::mutant as security;
 use ringlog_storage::compaction::mutant as compaction;
+use ringlog_storage::disk::mutant as disk;
 use ringlog_storage::mutant as storage;
 use ringlog_storage::transactions::mutant as transactions;
 
@@ -105,9 +109,9 @@ bugs! { OnlyUnclean:
     old_start_stays: partition OldStartStays, "leads without what was acknowledged";
 }
 
-/// Bugs that need one of the histories in [`directed`]. Each history becomes a module of tests.
+/// Bugs that need one of the histories in [`directed`] or [`histories`]. Each history becomes a module of tests.
 macro_rules! directed {
-    ($($history:ident { $($bugs:tt)* })*) => {
+    ($source:ident: $($history:ident { $($bugs:tt)* })*) => {
         $(
             mod $history {
                 use super::*;
@@ -119,7 +123,7 @@ macro_rules! directed {
                     const REPEAT: &'static str = World::REPEAT;
 
                     fn run(seed: u64, _: &mut Counts) -> u64 {
-                        directed::run(seed, directed::$history);
+                        $source::run(seed, $source::$history);
                         0
                     }
                 }
@@ -130,7 +134,7 @@ macro_rules! directed {
     };
 }
 
-directed! {
+directed! { directed:
     an_acl_deletion_is_retried {
         security_not_deduplicated: security NotDeduplicated, "does not return its first result";
     }
@@ -177,5 +181,30 @@ directed! {
     }
     a_joining_replica_loses_its_memory {
         stale_replica_joins: metadata StaleReplicaJoins, "is in sync without what was acknowledged";
+    }
+}
+
+directed! { histories:
+    a_broker_crashes_before_its_move_commits {
+        discards_assigned_copy: directory DiscardsAssignedCopy, "without what was acknowledged";
+    }
+    a_move_commits_during_recovery {
+        ready_before_durable: disk ReadyBeforeDurable, "a segment is unreadable";
+    }
+    the_target_goes_missing_after_a_move {
+        opens_offline_empty: directory OpensOfflineEmpty, "is open outside its assigned directory";
+        discards_while_offline: directory DiscardsWhileOffline, "while the assigned one is offline";
+        offline_replica_leads: assignment OfflineReplicaLeads, "an offline replica leads";
+    }
+    the_commit_of_a_move_is_late {
+        resumes_on_timeout: directory ResumesOnTimeout, "before the outcome of its move is known";
+        paused_log_changes: disk PausedLogChanges, "before the outcome of its move is known";
+        end_move_not_fenced: assignment EndMoveNotFenced, "commits before its copy is ready";
+    }
+    an_eligible_replica_is_dropped {
+        dropped_stays_eligible: assignment DroppedStaysEligible, "is in sync without what was acknowledged";
+    }
+    a_deletion_follows_a_move {
+        lsn_of_wrong_volume: directory LsnOfWrongVolume, "deleted records are back", from 2;
     }
 }

@@ -12,6 +12,7 @@
 //! | `compaction`, `tombstones` | write and check compacted topics; directed histories for them |
 //! | `workers`, `transactions` | play transactional producers; carry their calls, and check atomicity |
 //! | `lost_quorum` | loses most voters for good, and recovers the survivors |
+//! | `directories` | gives brokers several drives, fails them, and moves replicas between them |
 //! | `security` | changes ACLs, and checks that acknowledged changes hold |
 
 mod admin;
@@ -20,6 +21,7 @@ mod clients;
 mod compaction;
 mod control;
 pub mod directed;
+pub mod directories;
 mod elastic;
 mod faults;
 mod groups;
@@ -51,6 +53,7 @@ pub use clients::Request;
 pub use compaction::COMPACTION_EXPECTED;
 use control::ControlEvent;
 pub use control::Proposer;
+use directories::{Directories, DirectoryEvent};
 use elastic::Elastic;
 pub use elastic::{ELASTIC_EXPECTED, a_large_elastic_cluster, an_elastic_cluster};
 pub use faults::Fault;
@@ -122,6 +125,7 @@ enum Event {
     Load,
     /// In an elastic cluster: measures the disks, and looks at the brokers and the quorum.
     Survey,
+    Directory(DirectoryEvent),
 }
 
 /// A cluster, its clients and its checkers.
@@ -171,6 +175,7 @@ pub struct World {
     faults: Vec<Fault>,
     topics: u64,
     elastic: Elastic,
+    directories: Directories,
     acl_admin: AclAdmin,
     transactions: Transactions,
     is_traced: bool,
@@ -263,6 +268,7 @@ impl World {
             is_replacing: false,
             topics: 0,
             elastic: Elastic::disabled(),
+            directories: Directories::default(),
             acl_admin: AclAdmin::default(),
             transactions: Transactions::default(),
             is_traced: std::env::var_os("RINGLOG_SIM_TRACE").is_some(),
@@ -290,6 +296,15 @@ impl World {
 
     /// Runs the seed. Returns the hash of all that happened.
     pub fn run(mut self, counts: &mut Counts) -> u64 {
+        self.set_up();
+        self.inject_faults(8_000_000);
+        self.check_convergence();
+        self.go_on_without_one();
+        self.finish(counts)
+    }
+
+    /// Forms the cluster, and creates its topics.
+    fn set_up(&mut self) {
         self.form();
         // The topics that come before the raise have no shard keys. It may also come later, or never.
         let raise_before = self.rng.below(if self.is_compacted() { 2 } else { 4 });
@@ -304,16 +319,20 @@ impl World {
             self.create_transaction_topics();
         }
         self.await_commands();
+    }
+
+    /// Runs clients and random faults for some seconds.
+    fn inject_faults(&mut self, longest_us: u64) {
         self.is_calm = false;
         self.after(1_000, Event::Client);
         self.after(500_000, Event::Fault);
-        if self.promise == Promise::Copies && self.rng.percent(50) {
+        if self.promise == Promise::Copies && !self.directories.is_enabled && self.rng.percent(50) {
             // Also in worlds whose faults replace no disk.
             let (at, pause) = (self.rng.index(self.nodes.len()), self.rng.between(10_000, 2_000_000));
             self.is_replacing = true;
             self.after(pause, Event::Replace(at));
         }
-        let chaos = self.rng.between(2_000_000, 8_000_000);
+        let chaos = self.rng.between(2_000_000, longest_us);
         if self.acl_admin.is_enabled {
             self.change_acls(chaos);
         } else {
@@ -321,6 +340,9 @@ impl World {
         }
         self.transactions.workers.clear();
         self.calm();
+    }
+
+    fn check_convergence(&mut self) {
         self.until_well();
         if self.transactions.is_enabled {
             self.check_transactions();
@@ -334,8 +356,6 @@ impl World {
         assert!(is_done, "requests are not answered though all was well: {}", self.ails());
         self.check_compaction_converges();
         self.consume_everything();
-        self.go_on_without_one();
-        self.finish(counts)
     }
 
     fn finish(mut self, counts: &mut Counts) -> u64 {
@@ -430,6 +450,7 @@ impl World {
             Event::Restore(at) => self.restore_directory(at),
             Event::Load => self.constant_load(),
             Event::Survey => self.survey(),
+            Event::Directory(event) => self.directory_event(event),
         }
     }
 

@@ -181,8 +181,10 @@ impl World {
             );
             if let Some(file) = read.from_file.take() {
                 let mut reading = file.reading(&consumer);
-                let pieces =
-                    || shard.segments.read_on(&shard.disk, &mut reading, usize::MAX).expect("the disk works");
+                let volume = shard.volume_for(&file.segment);
+                let pieces = || {
+                    volume.segments.read_on(&volume.disk, &mut reading, usize::MAX).expect("the disk works")
+                };
                 let (records, end) = std::iter::repeat_with(pieces).flatten().next().expect("a read ends");
                 read.fill(&file, records, end);
             }

@@ -91,7 +91,7 @@ impl World {
     /// Runs a step of a pass. Now and then the power fails at one of its disk operations, or right after it.
     pub(super) fn clean(&mut self, id: ShardId, mut pass: Box<Pass>, budget: Budget) {
         let loses_power = !self.is_calm && self.promise != Promise::Memory && self.rng.below(1_000) == 0;
-        let disk = self.shard(id).disk.clone();
+        let disk = self.shard(id).volumes[pass.volume().index()].disk.clone();
         disk.crash_in(loses_power.then(|| 1 + self.rng.below(6)));
         pass.run(&disk, budget);
         disk.crash_in(None);
@@ -210,7 +210,7 @@ fn garbage(replica: Replica<'_>) -> Option<String> {
     let is_orphan = |path: &String| {
         path.rsplit('/').next().and_then(SegmentId::parse).is_some_and(|(id, _)| !segments.contains(&id))
     };
-    replica.shard.disk.files(&layout::partition_dir(&key)).into_iter().find(is_orphan).or_else(|| {
+    replica.volume().disk.files(&layout::partition_dir(&key)).into_iter().find(is_orphan).or_else(|| {
         let records = replica.records();
         let live = live_offsets(&records, replica.start());
         let dead =

@@ -2,7 +2,7 @@
 
 use super::node::{random_id, shard_count};
 use super::{Event, Promise, ShardEvent, ShardId, World};
-use crate::cluster::broker::{Process, Shard, SimHost};
+use crate::cluster::broker::{Process, Shard, SimHost, Volume};
 use crate::control_host::{Body, Message, Output, registration};
 use crate::disk::Survives;
 use crate::seeds::is_repeated;
@@ -12,7 +12,7 @@ use ringlog_machine::metadata::sharding::{ShardMap, Sharding};
 use ringlog_machine::metadata::{Capacity, Command, Image, Registration, Reply};
 use ringlog_machine::replica::{ReplicaManager, ShardIdentity};
 use ringlog_machine::shard::ShardMachine;
-use ringlog_storage::recovery::{Plan, recover};
+use ringlog_storage::recovery::{Plan, Recovered, recover};
 use ringlog_storage::store::Store;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -32,6 +32,8 @@ pub(super) enum ControlEvent {
     /// The connection to a killed process was reset.
     PeerKilled(i32, Uuid),
     Planned(Box<Planned>),
+    /// A recovery that takes time is over.
+    Recovered(Box<Registration>),
     SampleLoad {
         only_moving: bool,
     },
@@ -45,6 +47,8 @@ pub enum Proposer {
     Admin,
     AclAdmin,
     Operator,
+    /// The result is discarded.
+    Detached,
     /// `expands_isr` is set for an ISR change.
     Shard {
         shard: usize,
@@ -62,13 +66,15 @@ impl World {
         match &node.backup {
             // Each start raises the run counter, which must not catch up with the registered one.
             Some((_, stored)) if node.is_restored => node.control.stored = stored.clone(),
-            None if rng.percent(30) => {
-                node.backup = Some((node.disk.copy(rng.fork()), node.control.stored.clone()));
+            None if !self.directories.is_enabled && rng.percent(30) => {
+                node.backup = Some((node.drives[0].disk.copy(rng.fork()), node.control.stored.clone()));
             }
             _ => {}
         }
         let (before, incarnation) = (node.control.config.shards, random_id(rng));
         let shards = if rng.percent(30) && !self.elastic.is_enabled { shard_count(rng) } else { before };
+        // Each shard has a WAL in every directory, so more would mostly cost time.
+        let shards = if self.directories.is_enabled { 2 - shards % 2 } else { shards };
         self.counts.add("restarts with another shard count", u64::from(shards != before && node.run > 0));
         (node.control.config.shards, node.control.config.settings) = (shards, self.settings.clone());
         node.control.start(node.time(self.now_us).ms(), incarnation);
@@ -80,12 +86,13 @@ impl World {
 
     /// Ends a process. A power loss also affects the disk of a node that is already down.
     pub(super) fn crash(&mut self, at: usize, survives: Survives) {
+        self.interrupt_moves(at, survives);
         let (node, is_kill) = (&mut self.nodes[at], survives == Survives::Written);
         if node.process.is_some() || !is_kill {
             let has_restarted = node.was_killed && !node.shards().is_empty();
             self.counts.add("kills, then restarts, then power losses", u64::from(has_restarted && !is_kill));
             node.was_killed = is_kill;
-            node.disk.power_on(survives);
+            node.disks().for_each(|disk| disk.power_on(survives));
         }
         let ends: Vec<_> =
             node.replicas().map(|it| (it.partition.key, it.durable(), it.counted_end())).collect();
@@ -103,7 +110,7 @@ impl World {
         for proposer in process.proposals.values() {
             match proposer {
                 Proposer::Admin => self.after(10_000, Event::Admin),
-                Proposer::AclAdmin | Proposer::Operator => {}
+                Proposer::AclAdmin | Proposer::Operator | Proposer::Detached => {}
                 Proposer::Shard { expands_isr, .. } => {
                     self.counts.add("ISR changes whose leader crashed", u64::from(expands_isr.is_some()));
                 }
@@ -144,6 +151,7 @@ impl World {
                         ControlEvent::Propose(proposer, command, timeout_ms),
                     );
                 }
+                self.delay_move_commit(at, &command);
                 self.propose(at, proposer, *command, timeout_ms);
             }
             ControlEvent::ShardApplied(shard, offset) => {
@@ -152,6 +160,9 @@ impl World {
             ControlEvent::PeerKilled(peer, incarnation) => {
                 self.nodes[at].control.node().on_disconnected(now_ms, peer);
                 self.nodes[at].control.node().on_process_gone(now_ms, peer, Some(incarnation));
+            }
+            ControlEvent::Recovered(registration) => {
+                self.nodes[at].control.node().on_recovered(now_ms, *registration)
             }
             ControlEvent::Planned(planned) => self.nodes[at].control.node().on_planned(now_ms, *planned),
             ControlEvent::SampleLoad { only_moving } => {
@@ -185,8 +196,12 @@ impl World {
     fn disk_state(&self, at: usize) -> DiskState {
         let node = &self.nodes[at];
         let is_slow_for = |us: u64| (node.slow_us.start + us..node.slow_us.end).contains(&self.now_us);
+        let is_full = |volume| node.shards().iter().any(|shard| shard.manager().is_read_only(volume));
         DiskState {
-            is_full: node.shards().iter().any(|shard| shard.manager().is_read_only()),
+            is_full: node
+                .shards()
+                .first()
+                .is_some_and(|shard| shard.manager().store().volumes().all(is_full)),
             is_stalled: is_slow_for(STALLED_US),
             is_slow: is_slow_for(STALLED_US / 2),
         }
@@ -223,7 +238,13 @@ impl World {
     }
 
     /// Messages overtake each other, except for the chunks of a snapshot.
-    fn send_message(&mut self, from: usize, message: Message) {
+    pub(super) fn send_message(&mut self, from: usize, message: Message) {
+        if let Some(delayed) = self.directories.delayed.get_mut(&from)
+            && message.from.incarnation == delayed.incarnation
+            && matches!(message.body, Body::Request { .. })
+        {
+            return delayed.requests.push(message);
+        }
         let to = message.to as usize;
         if self.is_reachable(from, to) {
             let is_bulk = matches!(message.body, Body::Raft { is_bulk: true, .. });
@@ -234,6 +255,7 @@ impl World {
 
     fn carry_out_control(&mut self, at: usize, effect: Effect) {
         match effect {
+            Effect::Recover(image) if self.directories.is_enabled => self.recover_directories(at, &image),
             Effect::Recover(image) => self.recover(at, &image),
             Effect::StartShards(image) => self.start_shards(at, &image),
             Effect::PublishImage(image) => {
@@ -251,6 +273,9 @@ impl World {
                 let delay_us = self.rng.below(20_000);
                 self.on_control(at, delay_us, ControlEvent::Exit);
             }
+            Effect::Exit(why) if self.uses_dropped_directory(at) => {
+                self.refuse_start(at, &format!("{why:?}"))
+            }
             Effect::Exit(why) => {
                 assert!(self.nodes[at].is_restored, "broker {at} exits: {why:?}");
                 self.put_empty_disk(at);
@@ -262,7 +287,7 @@ impl World {
                 };
                 self.on_control(at, delay_us, ControlEvent::Planned(Box::new(job.run())));
             }
-            Effect::SampleLoad { only_moving } if self.elastic.is_enabled => {
+            Effect::SampleLoad { only_moving } if self.elastic.is_enabled || self.directories.is_enabled => {
                 self.on_control(at, 1_000, ControlEvent::SampleLoad { only_moving });
             }
             Effect::CompleteBalance { token, result } => self.elastic.on_response(token, result),
@@ -279,6 +304,19 @@ impl World {
     }
 
     fn recover(&mut self, at: usize, image: &Image) {
+        let recovered = self.recover_drive(at, 0, image, false).unwrap_or_else(|e| panic!("recovery: {e}"));
+        let (now_ms, registration) =
+            (self.time(at).ms(), self.finish_recovery(at, image, vec![(0, recovered)]));
+        self.nodes[at].control.node().on_recovered(now_ms, registration);
+    }
+
+    pub(super) fn recover_drive(
+        &mut self,
+        at: usize,
+        drive: usize,
+        image: &Image,
+        expects_data: bool,
+    ) -> Result<Recovered, String> {
         let (now, mut rng) = (self.time(at), self.rng.fork());
         let node = &mut self.nodes[at];
         let shards = node.control.config.shards;
@@ -287,16 +325,30 @@ impl World {
             shards: shards as u32,
             shard_of: &|key| sharding.recovery_shard(image, key),
             knows: &|topic| image.topic(topic).is_some(),
-            expects_data: false,
+            expects_data,
             random: &mut || rng.next(),
             first_file_bytes: 64 << 10,
             wall_ms: now.wall_ms,
         };
+        let disk = &node.drives[drive].disk;
         // On a full disk, recovery uses the reserve.
-        node.disk.set_full(false);
-        let recovered = recover(&node.disk, &mut plan).unwrap_or_else(|e| panic!("recovery: {e}"));
-        node.disk.take_segment_writes();
-        let unsynced: Vec<_> = recovered.may_lack().map(|key| (key.topic, key.partition)).collect();
+        disk.set_full(false);
+        let recovered = recover(disk, &mut plan).map_err(|error| error.to_string());
+        disk.take_segment_writes();
+        recovered
+    }
+
+    /// Keeps each volume's drive and recovered state for the shards, and returns the registration.
+    pub(super) fn finish_recovery(
+        &mut self,
+        at: usize,
+        image: &Image,
+        volumes: Vec<(usize, Recovered)>,
+    ) -> Registration {
+        let node = &self.nodes[at];
+        let shards = node.control.config.shards;
+        let unsynced = volumes.iter().flat_map(|(_, recovered)| recovered.may_lack());
+        let unsynced: Vec<_> = unsynced.map(|key| (key.topic, key.partition)).collect();
         let mut registration = Registration {
             capacity: Capacity { cores: shards as u32, ..Capacity::default() },
             clean: unsynced.is_empty(),
@@ -304,40 +356,56 @@ impl World {
             rack: node.rack.clone(),
             ..registration(&node.control.config)
         };
-        registration.features.hash_base = sharding.stated_hash_base();
-        node.control.node().on_recovered(now.ms(), registration);
-        self.process(at).recovered = recovered.shards;
+        registration.features.hash_base = Sharding::for_start(image, at as i32, shards).stated_hash_base();
+        let process = self.process(at);
+        (process.drives, process.recovered) =
+            volumes.into_iter().map(|(drive, it)| (drive, it.shards)).unzip();
+        registration
     }
 
     fn start_shards(&mut self, at: usize, image: &Arc<Image>) {
         assert!(!self.nodes[at].is_restored, "broker {at} is registered with an older copy of its directory");
+        if !self.note_registered(at) {
+            return;
+        }
         let (now, node_id) = (self.time(at), at as i32);
-        let host = SimHost::new(self.sizes, Rc::clone(&self.nodes[at].is_disk_low));
-        let (states, incarnation) =
-            (std::mem::take(&mut self.process(at).recovered), self.process(at).incarnation);
-        let shards = states.len();
-        let logs = states.iter().enumerate();
+        let process = self.process(at);
+        let (mut states, incarnation) = (std::mem::take(&mut process.recovered), process.incarnation);
+        let drives = process.drives.clone();
+        let drives: Vec<_> = drives.into_iter().map(|drive| self.nodes[at].drives[drive].clone()).collect();
+        let host = SimHost::new(self.sizes, drives.iter().map(|drive| Rc::clone(&drive.is_low)).collect());
+        let shards = states[0].len();
+        let logs = states.iter().flat_map(|volume| volume.iter().enumerate());
         let logs = logs.flat_map(|(shard, state)| state.partitions.iter().map(move |log| (log.key, shard)));
         let map = Arc::new(ShardMap::new(image, node_id, shards, logs));
-        for (shard, state) in states.into_iter().enumerate() {
+        for shard in 0..shards {
+            let directories = drives.iter().map(|drive| drive.directory).collect();
             let (map, static_settings) = (Arc::clone(&map), self.settings.clone());
-            let identity = ShardIdentity { node_id, incarnation, shard, shards, map, static_settings };
+            let identity =
+                ShardIdentity { node_id, incarnation, shard, shards, map, static_settings, directories };
             let config = image.resolve_broker_config(node_id, &self.settings);
-            let mut store = Store::new(self.sizes.store, state, self.rng.next());
+            let mut store = Store::new(self.sizes.store, states[0].remove(0), self.rng.next());
+            for volume in &mut states[1..] {
+                store.add_volume(self.sizes.store, volume.remove(0));
+            }
             // Every batch that is large enough goes direct.
-            store.enable_direct_writes(1);
+            for volume in store.volumes() {
+                store.volume_mut(volume).enable_direct_writes(1);
+            }
             store.set_aborted_ranges_per_file(3);
             let replicas = ReplicaManager::new(now, host.clone(), identity, config, store);
             let started = Shard::new(
                 ShardMachine::new(replicas, self.sizes.snapshots),
-                self.nodes[at].disk.clone(),
+                drives.iter().map(|drive| Volume::new(drive.directory, drive.disk.clone())).collect(),
                 Rc::clone(&self.originals),
             );
             self.process(at).shards.push(started);
         }
+        let spares = self.spare_copies(at, image);
         for shard in 0..shards {
             self.shard_event(ShardId { at, shard }, ShardEvent::Image(Arc::clone(image)));
         }
+        self.check_opened(at, &spares);
     }
 
     fn complete_proposal(&mut self, at: usize, token: Token, result: Result<Reply, ErrorCode>) {
@@ -345,6 +413,7 @@ impl World {
         match self.process(at).proposals.remove(&token).expect("a proposal completes once") {
             Proposer::Admin => self.on_command_result(result),
             Proposer::AclAdmin => self.on_acl_result(at, token, result),
+            Proposer::Detached => {}
             Proposer::Operator => self.elastic.on_reply(token, result),
             Proposer::Shard { shard, id, expands_isr } => {
                 if matches!(&result, Ok(Reply::IsrChanged(Ok(results))) if results[0].is_ok()) {

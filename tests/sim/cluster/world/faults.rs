@@ -115,7 +115,7 @@ impl World {
             Fault::FullDisk => {
                 self.log(|| format!("the disk of broker {at} is full"));
                 self.counts.note("full disks");
-                self.nodes[at].disk.set_full(true);
+                self.nodes[at].drives[0].disk.set_full(true);
             }
             Fault::SlowDisk => {
                 self.counts.note("slow disks");
@@ -238,7 +238,8 @@ impl World {
         self.counts.note("directories restored");
         self.crash(at, Survives::Percent(0));
         let node = &mut self.nodes[at];
-        (node.disk, node.is_restored) = (node.backup.as_ref().expect("it was checked above").0.clone(), true);
+        (node.drives[0].disk, node.is_restored) =
+            (node.backup.as_ref().expect("it was checked above").0.clone(), true);
         node.note_all_gone();
         self.log(|| format!("broker {at} has an older copy of its directory"));
         self.after(10_000, Event::Start(at));
@@ -281,7 +282,7 @@ impl World {
     }
 
     /// Whether a broker may lose its memory: the others have all records, and stay.
-    fn are_others_well(&self, at: usize) -> bool {
+    pub(super) fn are_others_well(&self, at: usize) -> bool {
         let stays = |node: &Node| !node.is_cut_off && !node.is_stopping();
         let is_well =
             |(other, node)| other == at || (stays(node) && self.is_awake(other) && self.is_whole(other));
@@ -352,7 +353,7 @@ impl World {
         self.log(|| "mended".to_owned());
         for node in &mut self.nodes {
             (node.is_cut_off, node.slow_us, node.control.stalled_until_ms) = (false, 0..0, 0);
-            node.disk.set_full(false);
+            node.disks().for_each(|disk| disk.set_full(false));
         }
     }
 

@@ -2,7 +2,7 @@
 
 use super::wires::Frame;
 use super::{ControlEvent, Fault, Promise, Proposer, ShardId, World};
-use crate::cluster::broker::{Replica, SimHost};
+use crate::cluster::broker::{Replica, SimHost, Volume};
 use crate::seeds::is_repeated;
 use crate::trace::Trace;
 use bytes::Bytes;
@@ -20,7 +20,7 @@ use ringlog_storage::batch::{self, Checked};
 use ringlog_storage::compaction::{Budget, Pass};
 use ringlog_storage::job::{self, Job, JobId, Output};
 use ringlog_storage::read_plan::ColdRead;
-use ringlog_storage::store::PartitionIx;
+use ringlog_storage::store::{PartitionIx, VolumeIx};
 use std::io;
 use std::sync::Arc;
 
@@ -36,6 +36,7 @@ pub(super) enum ShardEvent {
     Tick,
     Image(Arc<Image>),
     Commit {
+        volume: VolumeIx,
         commit: u64,
         write: u64,
     },
@@ -64,8 +65,10 @@ impl World {
         match event {
             ShardEvent::Tick if shard.tick_us.take_if(|due_us| *due_us <= now_us).is_none() => return,
             ShardEvent::Tick => {
-                if replicas.store().wants_format_8() {
-                    replicas.store_mut().enable_format_8();
+                for volume in replicas.store().volumes() {
+                    if replicas.store().volume(volume).wants_format_8() {
+                        replicas.store_mut().volume_mut(volume).enable_format_8();
+                    }
                 }
                 shard.machine.tick(now);
             }
@@ -75,12 +78,13 @@ impl World {
                 self.shard_mut(id).machine.apply_image(now, &image);
                 self.on_control(id.at, 0, ControlEvent::ShardApplied(id.shard, image.offset()));
             }
-            ShardEvent::Commit { commit, write } => {
-                shard.disk.complete(write).expect("the disk works");
-                replicas.on_commit(now, commit);
-                shard.commits.end(replicas.store().wal().durable(), now.monotonic_ns);
+            ShardEvent::Commit { volume, commit, write } => {
+                let Volume { disk, commits, .. } = &mut shard.volumes[volume.index()];
+                disk.complete(write).expect("the disk works");
+                replicas.on_commit(now, volume, commit);
+                commits.end(replicas.store().volume(volume).wal().durable(), now.monotonic_ns);
             }
-            ShardEvent::Job(job_id, job) => self.run_job(id, job_id, *job),
+            ShardEvent::Job(job_id, job) => return self.run_job(id, job_id, *job),
             ShardEvent::Clean(pass, budget) => return self.clean(id, pass, budget),
             ShardEvent::Validate(validation) => {
                 let result = batch::check(&validation.records, &validation.rules, now.wall_ms);
@@ -161,14 +165,22 @@ impl World {
 
     /// Returns whether there were any.
     fn submit_commits(&mut self, id: ShardId) -> bool {
+        let mut any = false;
+        for volume in self.shard(id).manager().store().volumes() {
+            any |= self.submit_commits_of(id, volume);
+        }
+        any
+    }
+
+    fn submit_commits_of(&mut self, id: ShardId, volume: VolumeIx) -> bool {
         let (now, slow_us, mut any) = (self.time(id.at), self.nodes[id.at].slow_us.clone(), false);
-        while let Some(submission) = self.shard_mut(id).machine.replicas.next_commit() {
+        while let Some(submission) = self.shard_mut(id).machine.replicas.next_commit(volume) {
             any = true;
             let shard = self.shard_mut(id);
-            let path = shard.manager().store().wal_path(submission.file);
-            let write =
-                shard.disk.submit(&path, submission.position, &submission.buffer).expect("the disk works");
-            shard.commits.begins(submission.last_lsn, now.monotonic_ns);
+            let path = shard.manager().store().volume(volume).wal_path(submission.file);
+            let Volume { disk, commits, .. } = &mut shard.volumes[volume.index()];
+            let write = disk.submit(&path, submission.position, &submission.buffer).expect("the disk works");
+            commits.begins(submission.last_lsn, now.monotonic_ns);
             let delay_us = match slow_us.contains(&self.now_us) {
                 true if slow_us.end == u64::MAX => NEVER_US,
                 true => self.rng.below(SLOW_US),
@@ -176,7 +188,11 @@ impl World {
                 false if self.promise == Promise::Memory => self.rng.below(20_000),
                 false => self.rng.below(2_000),
             };
-            self.on_shard(id, 100 + delay_us, ShardEvent::Commit { commit: submission.commit, write });
+            self.on_shard(
+                id,
+                100 + delay_us,
+                ShardEvent::Commit { volume, commit: submission.commit, write },
+            );
         }
         any
     }
@@ -200,7 +216,17 @@ impl World {
                         delay_us += 400_000;
                     }
                 }
-                let proposer = Proposer::Shard { shard: id.shard, id: proposal, expands_isr };
+                let mut proposer = Proposer::Shard { shard: id.shard, id: proposal, expands_isr };
+                if let Command::AlterDirectories(changes) = &command
+                    && let Some(late_us) = self.on_directory_proposal(id, changes)
+                {
+                    self.on_shard(
+                        id,
+                        1_000,
+                        ShardEvent::Proposed(proposal, Box::new(Err(ErrorCode::REQUEST_TIMED_OUT))),
+                    );
+                    (proposer, delay_us) = (Proposer::Detached, late_us);
+                }
                 self.on_control(
                     id.at,
                     delay_us,
@@ -215,6 +241,7 @@ impl World {
             Effect::Log(LogEvent::Compaction { topic, partition, event }) => {
                 self.on_compaction(id, self.key_by_name(id, &topic, partition), &event)
             }
+            Effect::Log(LogEvent::Move(event)) => self.log(|| format!("{id:?}: {event:?}")),
             Effect::Call(to, call) => self.send_call(id, to, &call),
             Effect::Peer(effect) => self.carry_out_peer(id, effect),
             // `pump` always does.
@@ -288,15 +315,25 @@ impl World {
     fn run_job(&mut self, id: ShardId, job_id: JobId, job: Job) {
         let (now, is_corrupt, cuts) = (self.time(id.at), self.job_meets_corruption(job.name()), job.cuts());
         self.counts.add("direct writes", u64::from(job.is_direct_write()));
+        let volume = VolumeIx::of_job(job_id);
+        self.log(|| format!("{id:?} runs a job in {volume:?}: {}", job.name()));
+        let fails_in = self.operations_until_failure(id);
         let shard = self.shard_mut(id);
+        let Volume { disk, files, segments, commits, .. } = &mut shard.volumes[volume.index()];
+        disk.crash_in(fails_in);
         let output = match is_corrupt {
-            true => Output::Damaged("a block of the log".to_owned()),
-            false => job::run(&shard.disk, &shard.files, job).expect("the disk works"),
+            true => Ok(Output::Damaged("a block of the log".to_owned())),
+            false => job::run(&*disk, files, job),
         };
-        shard.disk.take_segment_writes();
-        cuts.iter().for_each(|(dir, cuts)| shard.segments.cut(dir, *cuts));
-        shard.machine.replicas.on_job(now, job_id, output);
-        shard.commits.end(shard.machine.replicas.store().wal().durable(), now.monotonic_ns);
+        disk.crash_in(None);
+        disk.take_segment_writes();
+        if disk.has_crashed() {
+            return self.on_job_failed(id.at, volume);
+        }
+        cuts.iter().for_each(|(dir, cuts)| segments.cut(dir, *cuts));
+        shard.machine.replicas.on_job(now, job_id, output.expect("the disk works"));
+        commits.end(shard.machine.replicas.store().volume(volume).wal().durable(), now.monotonic_ns);
+        self.pump(id);
     }
 
     /// Whether a job cannot read its log. That happens to one log at a time: a leader that cannot append hands its
@@ -350,7 +387,8 @@ impl World {
             None => Err(io::ErrorKind::NotFound.into()),
             Some(_) if is_corrupt => Err(io::ErrorKind::InvalidData.into()),
             Some(_) => {
-                let found = shard.segments.read_records(&shard.disk, read, offset, limit, max_bytes);
+                let Volume { segments, disk, .. } = shard.volume_for(read);
+                let found = segments.read_records(disk, read, offset, limit, max_bytes);
                 let (records, end) = found.expect("what was neither truncated nor deleted can be read");
                 Ok((Bytes::copy_from_slice(records.as_bytes()), end))
             }
@@ -367,7 +405,8 @@ impl World {
                 shard.replica(key).and_then(|replica| shard.current_key(replica.ix, segment, *offset));
             let result = match current {
                 Some(_) if !fails => {
-                    shard.segments.copy_records(&shard.disk, segment, *offset, *limit, *max_bytes)
+                    let Volume { segments, disk, .. } = shard.volume_for(segment);
+                    segments.copy_records(disk, segment, *offset, *limit, *max_bytes)
                 }
                 _ => Err(io::ErrorKind::Interrupted.into()),
             };

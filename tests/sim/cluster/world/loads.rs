@@ -76,7 +76,7 @@ impl World {
             let disk_free_bytes = DISK_BYTES.saturating_sub(self.nodes[at].filler_bytes + self.log_bytes(at));
             let (node, is_full) = (&mut self.nodes[at], disk_free_bytes == 0);
             node.control.usage = Usage { disk_bytes: DISK_BYTES, disk_free_bytes, ..Usage::default() };
-            let was_full = node.is_disk_low.replace(is_full);
+            let was_full = node.drives[0].is_low.replace(is_full);
             self.elastic.counts.add("brokers with a full disk", u64::from(is_full && !was_full));
         }
     }

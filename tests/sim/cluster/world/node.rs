@@ -1,6 +1,7 @@
 //! The hosts of the brokers, and what their disks promise.
 
 use crate::cluster::broker::{Process, Replica, Shard};
+use crate::cluster::drive::Drive;
 use crate::cluster::history::Batch;
 use crate::control_host::{self, ControlHost};
 use crate::disk::SimDisk;
@@ -9,10 +10,8 @@ use ringlog_machine::consensus::Peer;
 use ringlog_machine::consensus::log::Stored;
 use ringlog_machine::replica::Time;
 use ringlog_storage::PartitionKey;
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::rc::Rc;
 use uuid::Uuid;
 
 /// The wall clock at the start of a seed.
@@ -20,7 +19,10 @@ const EPOCH_MS: i64 = 1_700_000_000_000;
 
 /// A host, and what the checkers know about it.
 pub struct Node {
-    pub disk: SimDisk,
+    /// One for each data directory.
+    pub drives: Vec<Drive>,
+    /// `metadata.log.dir`. It holds the identity; the Raft log itself is in `control`.
+    pub metadata_disk: Option<SimDisk>,
     /// The control node and its Raft log.
     pub control: ControlHost,
     /// An older copy of the data directory.
@@ -44,8 +46,6 @@ pub struct Node {
     pub rack: Option<String>,
     /// The part of its modelled disk that is taken by other files than logs.
     pub filler_bytes: u64,
-    /// Its modelled disk is full.
-    pub is_disk_low: Rc<Cell<bool>>,
     /// What was durable when its last process ended.
     pub durable: BTreeMap<PartitionKey, i64>,
     /// What counted on a previous disk, in memory, or in a log that was truncated or removed. A leader may have been told of
@@ -77,7 +77,8 @@ impl Node {
             };
             (control.connected, control.wall_offset_ms) = (connected, EPOCH_MS);
             Node {
-                disk: SimDisk::new(rng.fork()),
+                drives: vec![Drive::new(0, me.directory, rng)],
+                metadata_disk: None,
                 control,
                 backup: None,
                 is_restored: false,
@@ -91,7 +92,6 @@ impl Node {
                 is_absent: false,
                 rack: None,
                 filler_bytes: 0,
-                is_disk_low: Rc::default(),
                 durable: BTreeMap::new(),
                 gone: BTreeMap::new(),
             }
@@ -99,13 +99,23 @@ impl Node {
         peers.iter().map(node).collect()
     }
 
-    /// Gives a stopped node an empty disk.
-    pub fn replace_disk(&mut self, rng: &mut Rng) {
+    /// Gives a stopped node a new identity and an empty Raft log.
+    pub fn replace_raft_log(&mut self, identity: Uuid) {
         let mut config = self.control.config.clone();
-        config.me.directory = random_id(rng);
+        config.me.directory = identity;
         self.control = ControlHost::joiner(config, std::mem::take(&mut self.control.connected));
         self.control.wall_offset_ms = EPOCH_MS;
-        (self.disk, self.backup, self.is_restored) = (SimDisk::new(rng.fork()), None, false);
+    }
+
+    pub fn disks(&self) -> impl Iterator<Item = &SimDisk> {
+        self.drives.iter().map(|drive| &drive.disk).chain(&self.metadata_disk)
+    }
+
+    /// Gives a stopped node an empty disk.
+    pub fn replace_disk(&mut self, rng: &mut Rng) {
+        self.replace_raft_log(random_id(rng));
+        self.drives = vec![Drive::new(0, self.control.config.me.directory, rng)];
+        (self.backup, self.is_restored) = (None, false);
         self.note_all_gone();
     }
 
@@ -183,7 +193,7 @@ impl Node {
 }
 
 /// What an acknowledged record outlives, by what its topic asks for.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Promise {
     /// At least two disks hold it: a disk may lose what was durable.
     Copies,

@@ -137,7 +137,7 @@ impl World {
             producer.batches.iter().filter(|it| it.to != Some(to)).map(|it| it.sequence).collect();
         self.producers.insert(key, producer);
         for sequence in unsent {
-            if self.is_backlogged(id) {
+            if self.is_backlogged(id, &key) {
                 return;
             }
             let batches = &mut self.producers.get_mut(&key).expect("it was just inserted").batches;
@@ -159,14 +159,15 @@ impl World {
         }
     }
 
-    fn is_backlogged(&self, id: ShardId) -> bool {
-        let wal = self.shard(id).manager().store().wal();
+    fn is_backlogged(&self, id: ShardId, key: &PartitionKey) -> bool {
+        let replica = self.shard(id).replica(key).expect("the shard has it");
+        let wal = replica.store.wal_of(replica.ix);
         wal.is_stalled() || wal.backlog_bytes() > BACKLOG_MAX
     }
 
     /// Returns whether the request was sent.
     fn append(&mut self, id: ShardId, key: PartitionKey, bytes: &[u8], acks: Acks, sender: Sender) -> bool {
-        if self.is_backlogged(id) {
+        if self.is_backlogged(id, &key) {
             return false;
         }
         let (now, replica) = (self.time(id.at), self.shard(id).replica(&key).expect("the shard has it"));
@@ -227,7 +228,7 @@ impl World {
         if let Sender::Idempotent { is_retry: true, .. } = produce.sender {
             self.counts.add("batches sent again and found", u64::from(base < produce.log_end));
         } else {
-            self.check_latency(id, ack.timing.appended);
+            self.check_latency(id, ack.timing);
         }
         if let Some((producer, (producer_id, sequence))) = self.producers.get_mut(&key).zip(batch.sent) {
             // A committed batch implies those before it.

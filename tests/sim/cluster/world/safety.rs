@@ -3,8 +3,9 @@
 use super::{Promise, ShardId, World};
 use crate::cluster::broker::{Observed, Replica};
 use crate::cluster::history::Batch;
-use ringlog_machine::latency::{Appended, Stage, TICK_NS, Trace};
+use ringlog_machine::latency::{Stage, TICK_NS, Trace};
 use ringlog_machine::metadata::{BrokerState, Image, Partition};
+use ringlog_machine::replica::AppendTiming;
 use ringlog_storage::PartitionKey;
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -22,6 +23,7 @@ impl World {
         self.trace.note("image", "", self.now_us);
         let before = std::mem::replace(&mut self.image, Arc::clone(&image));
         self.check_keys_are_kept(&before);
+        self.on_directories_committed(&before);
         let mut has_registration = false;
         for broker in image.brokers() {
             let known = before.broker(broker.id).filter(|known| known.epoch == broker.epoch);
@@ -95,6 +97,7 @@ impl World {
 
     /// Checks what an input has changed in a shard's replicas.
     pub(super) fn observe(&mut self, id: ShardId) {
+        self.observe_directories(id);
         let shard = self.shard(id);
         let change = |replica: Replica<'_>| {
             let (key, is) = (replica.partition.key, replica.observe());
@@ -102,6 +105,7 @@ impl World {
             (was != is).then_some((key, was, is))
         };
         for (key, was, is) in shard.replicas().filter_map(change).collect::<Vec<_>>() {
+            self.log(|| format!("{id:?} has {key}: {is:?}"));
             self.shard_mut(id).observed.insert(key, is);
             if is.led_epoch.is_some() && was.led_epoch.is_some() && is.is_replicated != was.is_replicated {
                 self.counts.note("partitions led alone that got followers");
@@ -172,10 +176,12 @@ impl World {
     }
 
     /// After a truncation, two other brokers hold every acknowledged batch, or one if there is no second. That does not
-    /// hold while a replaced disk is being refilled.
+    /// hold while a replaced disk is being refilled, or after a directory was dropped.
     fn check_copies_left(&self, at: usize, key: PartitionKey) {
         let replaced = self.counts.get("disks replaced") + self.counts.get("directories restored");
-        let is_promised = self.promise == Promise::Copies && (replaced == 0 || !self.is_replacing);
+        let is_promised = self.promise == Promise::Copies
+            && (replaced == 0 || !self.is_replacing)
+            && self.counts.get("directories dropped with replicas") == 0;
         let Some(record) = self.image.partition(key.topic, key.partition).filter(|_| is_promised) else {
             return;
         };
@@ -217,11 +223,12 @@ impl World {
     }
 
     /// Every in-sync or eligible replica in the newest image has these acknowledged batches.
-    fn check_in_sync(&self, key: PartitionKey, acknowledged: &[Batch]) {
+    pub(super) fn check_in_sync(&self, key: PartitionKey, acknowledged: &[Batch]) {
         let record = self.record(&key);
         for at in record.isr.iter().chain(&record.elr).map(|id| *id as usize) {
-            // The controller learns what a broker has lost only when it registers.
-            let (node, is_registered) = (&self.nodes[at], self.is_registered(at));
+            // The controller learns what a broker has lost only when it registers with that directory online.
+            let node = &self.nodes[at];
+            let is_registered = self.is_registered(at) && !self.image.is_replica_offline(at as i32, &key);
             let has = |batch: &Batch| {
                 if is_registered { node.has(&key, batch) } else { node.has_told(&key, batch) }
             };
@@ -250,9 +257,10 @@ impl World {
     }
 
     /// The stages of an append's latency follow each other, and add up to the whole time.
-    pub(super) fn check_latency(&mut self, id: ShardId, appended: Appended) {
+    pub(super) fn check_latency(&mut self, id: ShardId, timing: AppendTiming) {
+        let AppendTiming { appended, volume, .. } = timing;
         let now_ns = self.time(id.at).monotonic_ns;
-        let done = self.shard(id).commits.done(appended, Some((now_ns, 0)));
+        let done = self.shard(id).volumes[volume.index()].commits.done(appended, Some((now_ns, 0)));
         let mut trace = Trace::new(appended.taken_ns);
         trace.mark_done(&done);
         let sum: u64 = Stage::ALL.iter().map(|stage| u64::from(trace.spent(*stage))).sum();

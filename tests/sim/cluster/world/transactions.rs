@@ -141,7 +141,8 @@ impl World {
         assert!(next <= read.last_stable_offset, "{key}: read beyond the last stable offset");
         let mut lookup = *read.aborted.unwrap_or_default();
         self.counts.add("files of aborted ranges read", lookup.files().len() as u64);
-        lookup.load(&self.shard(id).disk).expect("the files of aborted ranges are readable");
+        let disk = &self.shard(id).volumes[lookup.volume().index()].disk;
+        lookup.load(disk).expect("the files of aborted ranges are readable");
         let (mut ranges, mut aborting, mut seen) =
             (lookup.into_ranges().into_iter().peekable(), BTreeSet::new(), Vec::new());
         for record in records(&bytes) {

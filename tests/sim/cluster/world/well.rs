@@ -55,7 +55,7 @@ impl World {
         self.nodes.iter().all(is_whole)
     }
 
-    fn is_serving(&self, at: usize) -> bool {
+    pub(super) fn is_serving(&self, at: usize) -> bool {
         let stage = self.nodes[at].control.process().map(|process| process.node.stage());
         let is_unfenced = self.is_registered(at) && self.image.is_unfenced(at as i32);
         stage == Some(Stage::Serving) && is_unfenced && self.is_awake(at) && !self.nodes[at].is_stopping()
