@@ -17,6 +17,19 @@ pub const fn key(partition: i32) -> PartitionKey {
     PartitionKey { topic: Uuid::nil(), partition }
 }
 
+/// The settings of a small store.
+pub fn store_settings() -> StoreSettings {
+    let wal = WalSettings { file_bytes: MIB, max_bytes: 4 * MIB, commits_in_flight: 4 };
+    StoreSettings {
+        wal,
+        memory_bytes: 1 << 20,
+        write_bytes: 256 << 10,
+        checkpoint_bytes: MIB,
+        checkpoint_ms: 1_000,
+        deltas_max: DELTAS_MAX,
+    }
+}
+
 /// Broker 1, whose disk holds a log of 250 records for each of so many partitions: in three segments of so many bytes.
 pub fn broker(partitions: i32, bytes: u64) -> (Replication, Store<Vec<u8>>, Vec<PartitionIx>) {
     let segment = |base, end| SegmentState { end, bytes, ..SegmentState::empty(base) };
@@ -26,18 +39,9 @@ pub fn broker(partitions: i32, bytes: u64) -> (Replication, Store<Vec<u8>>, Vec<
     };
     let first_file =
         FileUse { generation: 1, use_id: 1, sequence: 1, file_bytes: MIB, first_lsn: 1, shard: 0 };
-    let wal = WalSettings { file_bytes: MIB, max_bytes: 4 * MIB, commits_in_flight: 4 };
-    let settings = StoreSettings {
-        wal,
-        memory_bytes: 1 << 20,
-        write_bytes: 256 << 10,
-        checkpoint_bytes: MIB,
-        checkpoint_ms: 1_000,
-        deltas_max: DELTAS_MAX,
-    };
     let logs = (0..partitions).map(key).map(log).collect();
     let state = StoreState { shard: 0, first_file, partitions: logs, next_checkpoint: 1 };
-    let mut store = Store::new(settings, state, 7);
+    let mut store = Store::new(store_settings(), state, 7);
     let settings = Settings {
         lag_ms: 1_000,
         window_bytes: MIB,

@@ -54,7 +54,7 @@ pub mod directory_mutant;
 #[cfg(not(feature = "mutants"))]
 pub(crate) mod directory_mutant;
 #[cfg(test)]
-mod fixture;
+pub(crate) mod fixture;
 mod following;
 mod intake;
 mod lag;

@@ -24,6 +24,8 @@ mod cleaner;
 mod directories;
 mod effect;
 mod fetch;
+#[cfg(test)]
+mod fixture;
 mod host;
 mod logs;
 mod metadata;
@@ -37,6 +39,8 @@ mod resume;
 mod retention;
 mod roles;
 mod table;
+#[cfg(test)]
+mod tests;
 mod transactions;
 mod waits;
 

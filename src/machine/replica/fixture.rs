@@ -1,0 +1,301 @@
+//! For tests: broker 1 with one shard and two data directories, in a cluster whose controller the test drives.
+
+use super::*;
+use crate::awaited::Awaited;
+use crate::config::Settings;
+use crate::error::ErrorCode;
+use crate::metadata::directories::{DirectoryChange, DirectoryReport, DirectoryState};
+use crate::metadata::features::{LEVEL_9, METADATA_LEVEL, supported_features};
+use crate::metadata::fixture::{Cluster, registration};
+use crate::metadata::sharding::ShardMap;
+use crate::metadata::{Command, Record, Registration, Reply};
+use crate::partition::{Ask, Leader, Quotas, fixture};
+use ringlog_storage::PartitionKey;
+use ringlog_storage::chunk::AlignedBuffer;
+use ringlog_storage::disk::{Disk, Open, RealDisk};
+use ringlog_storage::job::{Files, run};
+use ringlog_storage::recovery::{Plan, recover};
+use std::cell::{Cell, RefCell};
+use std::path::PathBuf;
+use uuid::Uuid;
+
+/// The ids of the directories.
+pub const A: Uuid = Uuid::from_u128(1001);
+pub const B: Uuid = Uuid::from_u128(7001);
+
+#[derive(Default)]
+pub struct TestHost {
+    pub full: Cell<Option<VolumeIx>>,
+    quotas: RefCell<Quotas>,
+}
+
+impl Host for TestHost {
+    type Buffer = Vec<u8>;
+    type AppendToken = ();
+    type WaitToken = ();
+    type RequestToken = ();
+
+    fn is_disk_low(&self, volume: VolumeIx) -> bool {
+        self.full.get() == Some(volume)
+    }
+    fn disk_headroom(&self, _: VolumeIx) -> u64 {
+        1 << 30
+    }
+    fn take_disk_headroom(&self, _: VolumeIx, _: u64) {}
+    fn with_awaited<T>(&self, access: impl FnOnce(&mut Awaited) -> T) -> T {
+        access(&mut Awaited::default())
+    }
+    fn with_quotas(&self, access: impl FnOnce(&mut Quotas)) {
+        access(&mut self.quotas.borrow_mut());
+    }
+    fn with_cleaner_limits<T>(&self, access: impl FnOnce(&mut CleanerLimits) -> T) -> Option<T> {
+        Some(access(&mut CleanerLimits::default()))
+    }
+    fn is_disk_busy(&self, _: Time) -> bool {
+        false
+    }
+}
+
+/// Which proposals reach the controller. The others time out.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Reach {
+    All,
+    Barriers,
+    Nothing,
+}
+
+pub struct Broker {
+    pub cluster: Cluster,
+    pub manager: ReplicaManager<TestHost>,
+    pub now: Time,
+    pub reach: Reach,
+    /// The results of appends and deletions.
+    pub results: Vec<Result<i64, ErrorCode>>,
+    pub events: Vec<MoveEvent>,
+    pub sent: Vec<(Leader, Ask)>,
+    pub timed_out: Vec<Command>,
+    disks: Vec<(RealDisk, Files)>,
+    root: PathBuf,
+}
+
+impl Drop for Broker {
+    fn drop(&mut self) {
+        _ = std::fs::remove_dir_all(&self.root);
+    }
+}
+
+/// Recovers the directories, and registers a new process with them.
+fn start(
+    cluster: &mut Cluster,
+    root: &std::path::Path,
+    online: &[Uuid],
+    now: Time,
+) -> (ReplicaManager<TestHost>, Vec<(RealDisk, Files)>) {
+    let start = cluster.log.len() as u64;
+    let (mut disks, mut states, mut directories) = (Vec::new(), Vec::new(), Vec::new());
+    for &id in online {
+        let path = root.join(id.to_string());
+        std::fs::create_dir_all(&path).expect("a directory");
+        let disk = RealDisk::new(&path);
+        let mut plan = Plan {
+            shards: 1,
+            shard_of: &|_| 0,
+            knows: &|_| true,
+            expects_data: false,
+            random: &mut || start,
+            first_file_bytes: 1 << 20,
+            wall_ms: 0,
+        };
+        states.push(recover(&disk, &mut plan).expect("recovery").shards.remove(0));
+        disks.push((disk, Files::new(8)));
+        directories.push(DirectoryReport {
+            id,
+            path: format!("/{id}"),
+            state: DirectoryState::Online,
+            start,
+            total_bytes: 0,
+        });
+    }
+    let mut store = Store::new(fixture::store_settings(), states.remove(0), start);
+    states.into_iter().for_each(|state| _ = store.add_volume(fixture::store_settings(), state));
+    store.volumes().for_each(|volume| store.volume_mut(volume).enable_format_8());
+
+    let incarnation = Uuid::from_u64_pair(1, start);
+    let features = supported_features().into();
+    cluster.fence(1);
+    let reply = cluster.run(&Command::RegisterBroker(Registration {
+        incarnation,
+        start,
+        directories,
+        features,
+        ..registration(1)
+    }));
+    assert!(matches!(reply, Reply::Registered(Ok(_))), "{reply:?}");
+    let (map, static_settings) = (Arc::new(ShardMap::new(&cluster.image, 1, 1, [])), Settings::new());
+    let config = cluster.image.resolve_broker_config(1, &static_settings);
+    let identity = ShardIdentity {
+        node_id: 1,
+        incarnation,
+        shard: 0,
+        shards: 1,
+        map,
+        static_settings,
+        directories: online.into(),
+    };
+    (ReplicaManager::new(now, TestHost::default(), identity, config, store), disks)
+}
+
+impl Broker {
+    /// `name` is unique among the tests.
+    pub fn new(name: &str) -> Broker {
+        let root = std::env::temp_dir().join(format!("ringlog-replica-{name}-{}", std::process::id()));
+        let (mut cluster, now) = (Cluster::of(2), Time { monotonic_ns: 0, wall_ms: 1 });
+        cluster
+            .record(|_, _| Ok(vec![Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_9 }]))
+            .expect("a record");
+        let (manager, disks) = start(&mut cluster, &root, &[A, B], now);
+        let (results, events, sent, timed_out) = Default::default();
+        Broker { cluster, manager, now, reach: Reach::All, results, events, sent, timed_out, disks, root }
+    }
+
+    /// Crashes and starts with these directories. The new manager has no image yet.
+    pub fn restart(&mut self, online: &[Uuid]) {
+        (self.manager, self.disks) = start(&mut self.cluster, &self.root, online, self.now);
+    }
+
+    /// Creates a topic of one partition. The first goes to `A`, and the second to `B`.
+    pub fn create(&mut self, name: &str, replicas: &[i32]) -> PartitionKey {
+        let topic = self.cluster.on(name, replicas);
+        self.settle();
+        PartitionKey { topic, partition: 0 }
+    }
+
+    pub fn ix(&self, key: PartitionKey) -> PartitionIx {
+        self.manager.table.find(&key).expect("it is open").ix
+    }
+
+    /// The offsets of a log.
+    pub fn offsets(&self, key: PartitionKey) -> std::ops::Range<i64> {
+        self.manager.store().start_offset(self.ix(key))..self.manager.store().end_offset(self.ix(key))
+    }
+
+    /// The online directories that have a copy.
+    pub fn copies(&self, key: PartitionKey) -> Vec<Uuid> {
+        let store = self.manager.store();
+        let holding = store.volumes().filter(|volume| store.volume(*volume).holds(&key));
+        holding.map(|volume| self.manager.metadata.identity.directories[volume.index()]).collect()
+    }
+
+    pub fn produce(&mut self, key: PartitionKey, batch: &[u8]) {
+        let options = AppendOptions { acks: Acks::Leader, timeout_ms: 1_000, zstd_allowed: true };
+        self.manager.append(
+            self.now,
+            &key,
+            Records { bytes: batch, frame: None },
+            Origin::Client(()),
+            options,
+        );
+        self.settle();
+    }
+
+    pub fn alter(&mut self, change: DirectoryChange) {
+        assert_eq!(
+            self.cluster.run(&Command::AlterDirectories(vec![change])),
+            Reply::DirectoriesAltered(vec![Ok(())])
+        );
+    }
+
+    pub fn request_move(&mut self, key: PartitionKey, target: Uuid) {
+        self.alter(DirectoryChange::Move { node: 1, topic: key.topic, index: 0, target });
+    }
+
+    /// Runs a move to `B` until its `EndMove` has timed out, and returns that command.
+    pub fn pause(&mut self, key: PartitionKey) -> Command {
+        self.reach = Reach::Barriers;
+        self.timed_out.clear();
+        self.request_move(key, B);
+        self.run_until(|broker| !broker.timed_out.is_empty());
+        assert!(self.manager.store().is_paused(self.ix(key)));
+        self.timed_out.remove(0)
+    }
+
+    pub fn run_for(&mut self, ms: u64) {
+        let end_ms = self.now.ms() + ms;
+        self.run_until(|broker| broker.now.ms() >= end_ms);
+    }
+
+    #[track_caller]
+    pub fn run_until(&mut self, is_reached: impl Fn(&Broker) -> bool) {
+        for _ in 0..5_000 {
+            self.settle();
+            if is_reached(self) {
+                return;
+            }
+            self.now =
+                Time { monotonic_ns: self.now.monotonic_ns + 20_000_000, wall_ms: self.now.wall_ms + 20 };
+            self.manager.tick(self.now);
+        }
+        panic!("the state is never reached: {:?}", self.events);
+    }
+
+    /// Does everything that needs no time.
+    pub fn settle(&mut self) {
+        loop {
+            self.publish();
+            if let Some(effect) = self.manager.poll(self.now) {
+                self.carry_out(effect);
+            } else if !self.manager.store().volumes().any(|volume| self.commit(volume)) {
+                return self.manager.check();
+            }
+        }
+    }
+
+    fn publish(&mut self) {
+        if self.manager.image().offset() != self.cluster.image.offset() {
+            self.manager.apply_image(self.now, &Arc::new(self.cluster.image.clone()));
+        }
+    }
+
+    fn commit(&mut self, volume: VolumeIx) -> bool {
+        let Some(submission) = self.manager.next_commit(volume) else { return false };
+        let path = self.manager.store().volume(volume).wal_path(submission.file);
+        let mut bytes = AlignedBuffer::zeroed(submission.buffer.len());
+        bytes.copy_from_slice(&submission.buffer);
+        let file = self.disks[volume.index()].0.open(&path, Open::Direct).expect("a WAL file");
+        file.write_at(submission.position, &bytes).expect("a write");
+        self.manager.on_commit(self.now, volume, submission.commit);
+        true
+    }
+
+    fn carry_out(&mut self, effect: Effect<TestHost>) {
+        match effect {
+            Effect::Appended((), result) => {
+                self.results.push(result.map(|ack| ack.base_offset).map_err(|error| error.code))
+            }
+            Effect::Completed((), result) => self.results.push(result),
+            Effect::Job(id, job) => {
+                let (disk, files) = &self.disks[VolumeIx::of_job(id).index()];
+                self.manager.on_job(self.now, id, run(disk, files, job).expect("a job"));
+            }
+            Effect::Clean(mut pass, budget) => {
+                pass.run(&self.disks[pass.volume().index()].0, budget);
+                self.manager.on_cleaner_step(self.now, pass);
+            }
+            Effect::Propose { id, command, .. } => {
+                let is_barrier = matches!(command, Command::CreateTopics { .. });
+                let result = if self.reach == Reach::All || (self.reach == Reach::Barriers && is_barrier) {
+                    Ok(self.cluster.run(&command))
+                } else {
+                    self.timed_out.push(command);
+                    Err(ErrorCode::REQUEST_TIMED_OUT)
+                };
+                self.publish();
+                self.manager.on_proposal(self.now, id, result);
+            }
+            Effect::Peer(PeerEffect::Connect(leader)) => self.manager.on_leader_connection(leader, true),
+            Effect::Peer(PeerEffect::SendToLeader(leader, message)) => self.sent.push((leader, message)),
+            Effect::Log(LogEvent::Move(log)) => self.events.push(log.event),
+            _ => {}
+        }
+    }
+}
