@@ -20,6 +20,7 @@
 //! | `direct_writes` | large batches are written once, and only where a rollback is ruled out |
 //! | `directory_health` | metrics and health checks with two data directories, and after one has failed |
 //! | `directory_startup` | added, moved, missing, damaged and wrong data directories, and a lost metadata log |
+//! | `directory_load` | several data directories under load: a failing device, and moves |
 //! | `disk_full` | produce is refused, the rest goes on, room brings it back |
 //! | `fatal` | a disk that fails under load: exit 1, and nothing acknowledged is lost |
 //! | `fetch` | waiting, limits, sessions, times, cold reads |
@@ -97,6 +98,7 @@ mod directory_startup;
 mod directory_tools;
 mod disk_commands;
 mod directory_startup;
+mod directory_load;
 mod disk_full;
 mod fatal;
 mod fetch;

@@ -88,7 +88,7 @@ fn read(client: &mut Client, name: &str) -> Vec<Vec<u8>> {
     values(&client.read_all(name, 0, 0))
 }
 
-fn values(batches: &[Stored]) -> Vec<Vec<u8>> {
+pub(crate) fn values(batches: &[Stored]) -> Vec<Vec<u8>> {
     let records = |bytes: &[u8]| {
         let records = ringlog_storage::batch::records_of(bytes, 1 << 20).unwrap();
         records.iter().map(|record| record.unwrap().value.unwrap().to_vec()).collect::<Vec<_>>()
