@@ -1,6 +1,7 @@
 //! `ringlog doctor`: whether this host suits a broker, and what to change where it does not. Each finding names its
 //! fix. Nothing is left behind: the file that is written to measure the disk never has a name.
 
+mod directories;
 mod limits;
 
 use std::fs::{self, OpenOptions};
@@ -41,9 +42,9 @@ const DATA_DIR_CHECK: &str = "data folder";
 /// What `ringlog doctor` takes.
 #[derive(Args, Debug)]
 pub struct DoctorArgs {
-    /// Data directory to check; it does not have to exist yet
+    /// Data directory to check; it does not have to exist yet; repeatable
     #[arg(long, value_name = "DIR", env = "RINGLOG_DATA_DIR", default_value = "./ringlog-data")]
-    data_dir: PathBuf,
+    data_dir: Vec<PathBuf>,
     /// Print the report as one JSON document
     #[arg(long)]
     json: bool,
@@ -77,12 +78,14 @@ struct Finding {
     fix: String,
     /// Figures for programs.
     figures: Value,
+    /// The directory concerned, if several are checked.
+    data_dir: Option<String>,
 }
 
 impl Finding {
     fn new(check: &'static str, level: Level, found: impl Into<String>, fix: impl Into<String>) -> Finding {
         let fix = if level == Level::Ok { String::new() } else { fix.into() };
-        Finding { check, level, found: found.into(), fix, figures: Value::Null }
+        Finding { check, level, found: found.into(), fix, figures: Value::Null, data_dir: None }
     }
 
     fn with(mut self, figures: Value) -> Finding {
@@ -91,20 +94,32 @@ impl Finding {
     }
 
     /// The check's name in the text report. The JSON name is stable.
-    fn label(&self) -> &'static str {
-        if self.check == DATA_DIR_CHECK { "data directory" } else { self.check }
+    fn label(&self) -> String {
+        let name = if self.check == DATA_DIR_CHECK { "data directory" } else { self.check };
+        self.data_dir.as_ref().map_or_else(|| name.to_owned(), |dir| format!("{name} ({dir})"))
     }
 
     fn json(&self) -> Value {
-        json!({ "check": self.check, "level": self.level.name(), "found": self.found,
-            "fix": if self.fix.is_empty() { Value::Null } else { json!(self.fix) }, "figures": self.figures })
+        let mut json = json!({ "check": self.check, "level": self.level.name(), "found": self.found,
+            "fix": if self.fix.is_empty() { Value::Null } else { json!(self.fix) }, "figures": self.figures });
+        if let Some(dir) = &self.data_dir {
+            json["data_dir"] = json!(dir);
+        }
+        json
     }
 }
 
 /// Runs the subcommand.
 pub fn run(args: &DoctorArgs) -> Result<(), Failure> {
     let mut findings = host_findings();
-    findings.extend(folder_findings(&args.data_dir));
+    let has_several = args.data_dir.len() > 1;
+    for dir in &args.data_dir {
+        let named = |finding| Finding { data_dir: has_several.then(|| dir.display().to_string()), ..finding };
+        findings.extend(folder_findings(dir).into_iter().map(named));
+    }
+    if has_several {
+        findings.extend(directories::findings(&args.data_dir));
+    }
     let fails = findings.iter().filter(|f| f.level == Level::Fail).count();
     let printed = print(&findings, fails, args);
     if fails == 0 {
@@ -120,12 +135,14 @@ fn print(findings: &[Finding], fails: usize, args: &DoctorArgs) -> Result<(), Fa
     if args.json {
         let warns = findings.iter().filter(|f| f.level == Level::Warn).count();
         let list: Vec<Value> = findings.iter().map(Finding::json).collect();
-        return output::print_json(&json!({ "data_dir": args.data_dir.display().to_string(), "fails": fails,
-            "warnings": warns, "findings": list }));
+        return output::print_json(
+            &json!({ "data_dir": args.data_dir[0].display().to_string(), "fails": fails,
+            "warnings": warns, "findings": list }),
+        );
     }
     let mut table = Table::new(&["CHECK", "RESULT", "DETAILS"]);
     for finding in findings {
-        table.row(vec![finding.label().into(), finding.level.name().into(), finding.found.clone()]);
+        table.row(vec![finding.label(), finding.level.name().into(), finding.found.clone()]);
     }
     table.print()?;
     for finding in findings.iter().filter(|f| f.level != Level::Ok) {

@@ -187,6 +187,20 @@ fn the_plan_is_shown_and_nothing_is_written() {
 }
 
 #[test]
+fn the_disks_of_all_data_directories_are_tuned_once() {
+    let host = Host::new();
+    let schedulers = || {
+        rows(
+            &host.tune(&["--data-dir", "/srv", "--data-dir", "/data/b", "--json"]).done().json(),
+            "io_scheduler",
+        )
+    };
+    assert_eq!(schedulers(), ["nvme0n1: mq-deadline -> none pending", "sda: - -> - skipped"]);
+    fs::remove_file(host.path("sys/dev/block/8:0")).unwrap();
+    assert_eq!(schedulers(), ["nvme0n1: mq-deadline -> none pending", "/srv: - -> - skipped"]);
+}
+
+#[test]
 fn apply_writes_the_plan_and_undo_restores_everything() {
     let host = Host::new();
     let before = host.settings();

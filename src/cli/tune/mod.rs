@@ -15,7 +15,7 @@ mod survey;
 mod tree;
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
 
@@ -35,9 +35,9 @@ pub(super) struct TuneArgs {
     /// Restore the values that --apply saved; needs root
     #[arg(long, conflicts_with = "apply")]
     undo: bool,
-    /// The broker's data directory, whose disks are tuned; it need not exist yet
+    /// The broker's data directory, whose disks are tuned; it need not exist yet; repeatable
     #[arg(long, value_name = "DIR", env = "RINGLOG_DATA_DIR", default_value = "./ringlog-data")]
-    data_dir: PathBuf,
+    data_dir: Vec<PathBuf>,
     /// Cores that handle disk and network interrupts, such as 0-3,6 [default: each device's NUMA node]
     #[arg(long, value_name = "LIST", value_parser = units::core_list)]
     irq_cores: Option<CoreList>,
@@ -74,6 +74,12 @@ pub(super) fn run(args: &TuneArgs) -> Result<(), Failure> {
             items.len()
         ))),
     }
+}
+
+/// The names of the disks that hold a directory, below any partitions, LVM and RAID. Empty if they are unknown.
+pub(super) fn disk_names(dir: &Path) -> Vec<String> {
+    let Ok(tree) = Tree::open(Path::new("/")) else { return Vec::new() };
+    survey::disks_of(&tree, dir).iter().map(|disk| survey::name_of(disk)).collect()
 }
 
 fn make_plan(tree: &Tree, args: &TuneArgs) -> Result<Vec<Item>, Failure> {

@@ -35,8 +35,10 @@ pub(super) struct Host {
     /// The online cores.
     pub cores: Vec<u32>,
     pub governors: Vec<Governor>,
-    /// The disks that hold the data directory.
+    /// The disks that hold the data directories.
     pub disks: Vec<Disk>,
+    /// The data directories for which no disk was found.
+    pub diskless_dirs: Vec<PathBuf>,
     /// Those disks and the network interfaces.
     pub devices: Vec<Device>,
     pub irqbalance_runs: bool,
@@ -165,7 +167,7 @@ pub(super) fn count(items: &[Item], status: Status) -> usize {
 /// The plan of `--apply`. `irq_cores` is not empty, and overrides the cores that handle interrupts.
 pub(super) fn plan(host: &Host, irq_cores: Option<&[u32]>) -> Vec<Item> {
     let mut items = governors(&host.governors);
-    items.extend(schedulers(&host.disks));
+    items.extend(schedulers(&host.disks, &host.diskless_dirs));
     items.extend(interrupts(host, irq_cores));
     items.push(huge_pages(host.huge_pages.as_ref()));
     items.extend(SYSCTLS.iter().map(|(name, bound)| sysctl(name, *bound, host.sysctls.get(name))));
@@ -198,9 +200,9 @@ fn governors(governors: &[Governor]) -> Vec<Item> {
     governors.iter().map(item).collect()
 }
 
-fn schedulers(disks: &[Disk]) -> Vec<Item> {
+fn schedulers(disks: &[Disk], diskless_dirs: &[PathBuf]) -> Vec<Item> {
+    let reason = "found no block device for the data directory: point --data-dir at ext4 or XFS";
     if disks.is_empty() {
-        let reason = "found no block device for the data directory: point --data-dir at ext4 or XFS";
         return vec![Item::skip(Tuner::IoScheduler, "all", reason)];
     }
     let item = |disk: &Disk| match &disk.scheduler {
@@ -210,7 +212,8 @@ fn schedulers(disks: &[Disk]) -> Vec<Item> {
         }
         Some(scheduler) => Item::set(Tuner::IoScheduler, &disk.name, scheduler, "none"),
     };
-    disks.iter().map(item).collect()
+    let skip = |dir: &PathBuf| Item::skip(Tuner::IoScheduler, &dir.display().to_string(), reason);
+    disks.iter().map(item).chain(diskless_dirs.iter().map(skip)).collect()
 }
 
 /// Pins each interrupt to one core, round-robin, so that no shard handles all of them.

@@ -9,14 +9,16 @@ use crate::cli::units;
 
 const CPUFREQ: &str = "/sys/devices/system/cpu/cpufreq";
 
-pub(super) fn host(tree: &Tree, data_dir: &Path) -> Host {
-    let disks = disks_of(tree, data_dir);
+pub(super) fn host(tree: &Tree, data_dirs: &[PathBuf]) -> Host {
+    let disks: BTreeSet<PathBuf> = data_dirs.iter().flat_map(|dir| disks_of(tree, dir)).collect();
+    let diskless = data_dirs.iter().filter(|dir| disks_of(tree, dir).is_empty());
     let devices = disks.iter().cloned().chain(network_interfaces(tree));
     let sysctl = |name: &str| setting(tree, format!("/proc/sys/{}", name.replace('.', "/")));
     Host {
         cores: core_list(tree, "/sys/devices/system/cpu/online"),
         governors: governors(tree),
         disks: disks.iter().map(|dir| disk(tree, dir)).collect(),
+        diskless_dirs: diskless.cloned().collect(),
         devices: devices.filter_map(|dir| device(tree, &dir)).collect(),
         irqbalance_runs: is_running(tree, "irqbalance"),
         huge_pages: setting(tree, "/sys/kernel/mm/transparent_hugepage/enabled"),
@@ -33,7 +35,7 @@ fn core_list(tree: &Tree, path: impl AsRef<Path>) -> Vec<u32> {
     tree.read(path).and_then(|text| units::core_list(&text).ok()).map(|list| list.0).unwrap_or_default()
 }
 
-fn name_of(dir: &Path) -> String {
+pub(super) fn name_of(dir: &Path) -> String {
     dir.file_name().unwrap_or_default().to_string_lossy().into_owned()
 }
 
@@ -49,7 +51,7 @@ fn governors(tree: &Tree) -> Vec<Governor> {
 }
 
 /// The sysfs directories of the disks that hold `data_dir`, below any partitions, LVM and RAID.
-fn disks_of(tree: &Tree, data_dir: &Path) -> BTreeSet<PathBuf> {
+pub(super) fn disks_of(tree: &Tree, data_dir: &Path) -> BTreeSet<PathBuf> {
     let mut disks = BTreeSet::new();
     let mut seen = BTreeSet::new();
     let top = device_number(tree, data_dir).map(|number| Path::new("/sys/dev/block").join(number));
