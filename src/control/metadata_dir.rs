@@ -25,7 +25,7 @@ use std::fs::File;
 use std::path::{Path, PathBuf};
 
 /// The folder of the log in a folder of its own.
-const RAFT: &str = "raft";
+pub(crate) const RAFT: &str = "raft";
 
 /// A folder of its own for the log, locked as long as the value lives.
 pub struct MetadataDir {

@@ -21,6 +21,7 @@
 //! | `directory_health` | metrics and health checks with two data directories, and after one has failed |
 //! | `directory_startup` | added, moved, missing, damaged and wrong data directories, and a lost metadata log |
 //! | `directory_load` | several data directories under load: a failing device, and moves |
+//! | `directory_tools` | `check`, `dump` and `doctor` with several data directories |
 //! | `disk_full` | produce is refused, the rest goes on, room brings it back |
 //! | `fatal` | a disk that fails under load: exit 1, and nothing acknowledged is lost |
 //! | `fetch` | waiting, limits, sessions, times, cold reads |
@@ -99,6 +100,7 @@ mod directory_tools;
 mod disk_commands;
 mod directory_startup;
 mod directory_load;
+mod directory_tools;
 mod disk_full;
 mod fatal;
 mod fetch;

@@ -10,25 +10,34 @@ use ringlog_storage::recovery::{Error, Touched};
 use ringlog_storage::survey::{Hole, Surveyed, survey};
 use uuid::Uuid;
 
+use super::directories::{self, Role};
 use super::report::{Finding, Offsets, Repair, Report};
 use super::segments::check_partition;
 use super::transactions;
 use super::unfinished::{self, Unfinished};
 use crate::cli::output;
 use crate::control;
-use crate::version_file::{RAFT_FORMAT, VersionFile};
+use crate::version_file::{DIRECTORIES_FORMAT, RAFT_FORMAT, VersionFile};
+use ringlog_machine::control::committed_image;
+use ringlog_machine::files::directories::Membership;
 use ringlog_machine::metadata::Image;
 
 const RESTORE: &str = "restore it from a backup; or, if every partition has another in-sync replica, start this \
                        broker with an empty data directory";
+const RESTORE_OR_DROP: &str = "restore the file; or, if its partitions have other in-sync replicas, give up this \
+                               directory with `ringlog disk drop`";
 
 /// What the data folder holds, as far as it could be read.
 #[derive(Default)]
 pub struct Folder {
     /// The metadata.
     pub image: Image,
+    /// The part of them that is known to be committed. Empty for a broker with one directory.
+    committed: Image,
     /// Whether the metadata could be read.
     pub has_image: bool,
+    /// `VERSION`, if it could be read.
+    pub version: Option<VersionFile>,
     /// Which generation is current.
     pub current: Option<Current>,
     /// All partitions.
@@ -46,6 +55,13 @@ pub struct Folder {
 }
 
 impl Folder {
+    /// What this directory's copy of a partition is.
+    pub fn role(&self, key: &PartitionKey) -> Role {
+        self.version
+            .as_ref()
+            .map_or(Role::Replica, |version| directories::role(&self.image, &self.committed, version, key))
+    }
+
     /// The shard on which a repair keeps a partition: the one that holds it. The local metadata may lack its shard key, and
     /// the next start assigns all partitions again.
     pub fn shard_of(&self, key: &PartitionKey) -> u32 {
@@ -77,21 +93,20 @@ pub fn look(disk: &dyn Disk) -> io::Result<(Folder, Report)> {
     folder.unfinished = unfinished::read(disk, named.as_ref())?;
     let lost = named.iter().flat_map(|version| &version.lost);
     folder.given_up = lost.map(|&(topic, partition)| PartitionKey { topic, partition }).collect();
-    if folder.has_image && folder.image.cluster_id().is_none() {
-        let has_lost = named
-            .as_ref()
-            .is_some_and(|version| version.was_format() >= RAFT_FORMAT && version.cluster_id.is_some());
-        let what = match layout::holds_data(disk)? {
-            true => Some("the data directory has data but no metadata: the broker refuses to start"),
-            false => has_lost.then_some(
-                "the data directory belongs to a cluster but has no metadata: the broker refuses to start",
-            ),
-        };
-        report.findings.extend(what.map(|what| Finding::new("metadata", what, RESTORE)));
+    if named.as_ref().is_some_and(|version| !folder.image.directories(version.node_id).is_empty()) {
+        let stored = control::raft_log::read(disk)?.stored;
+        folder.committed = committed_image(&stored).map_err(|e| io::Error::other(e.to_string()))?;
     }
+    folder.version.clone_from(&named);
+    check_membership(disk, &mut folder, &mut report)?;
     // Who is registered with this folder had made the file before.
     let is_registered = named.as_ref().is_none_or(|version| {
-        folder.image.broker(version.node_id).is_some_and(|broker| broker.directory == version.directory_id)
+        let table = folder.image.directories(version.node_id);
+        table.iter().any(|known| known.id == version.directory_id)
+            || folder
+                .image
+                .broker(version.node_id)
+                .is_some_and(|broker| broker.directory == version.directory_id)
     });
     match layout::read_current(disk) {
         Ok(None) if is_registered && folder.image.topic_count() > 0 => {
@@ -115,15 +130,44 @@ pub fn look(disk: &dyn Disk) -> io::Result<(Folder, Report)> {
             raise_start(partition, start);
         }
     }
-    let total = folder.partitions.values().flat_map(|p| &p.state.segments).map(|s| s.bytes).sum();
+    let counted = || folder.partitions.values().filter(|it| folder.role(&it.state.key) != Role::Leftover);
+    let total = counted().flat_map(|p| &p.state.segments).map(|s| s.bytes).sum();
     let bar = output::progress(Some(total), "{bar:40} {bytes}/{total_bytes} {binary_bytes_per_sec} {eta}");
-    for partition in folder.partitions.values() {
+    for partition in counted() {
         check_partition(disk, &folder.image, partition, &bar, &mut report)?;
         transactions::check(disk, partition, &mut report)?;
     }
     bar.finish_and_clear();
     look_for_strangers(disk, &folder, &mut report)?;
+    if named.is_some_and(|version| version.format >= DIRECTORIES_FORMAT) {
+        let unrepairable =
+            report.findings.iter_mut().filter(|it| it.repair == Repair::No(RESTORE) && it.path != "metadata");
+        unrepairable.for_each(|finding| finding.repair = Repair::No(RESTORE_OR_DROP));
+    }
     Ok((folder, report))
+}
+
+/// Checks what ties the directory to its broker and its cluster.
+fn check_membership(disk: &dyn Disk, folder: &mut Folder, report: &mut Report) -> io::Result<()> {
+    if let Err(why) = Membership::read(disk) {
+        report.findings.push(Finding::new(Membership::PATH, why, RESTORE));
+        // Only this file leads to the metadata of another directory.
+        folder.has_image &= folder.image.cluster_id().is_some();
+    }
+    if folder.has_image && folder.image.cluster_id().is_none() {
+        let has_lost = folder
+            .version
+            .as_ref()
+            .is_some_and(|version| version.was_format() >= RAFT_FORMAT && version.cluster_id.is_some());
+        let what = match layout::holds_data(disk)? {
+            true => Some("the data directory has data but no metadata: the broker refuses to start"),
+            false => has_lost.then_some(
+                "the data directory belongs to a cluster but has no metadata: the broker refuses to start",
+            ),
+        };
+        report.findings.extend(what.map(|what| Finding::new("metadata", what, RESTORE)));
+    }
+    Ok(())
 }
 
 /// Returns what the file says, if it can be read.
@@ -186,6 +230,7 @@ fn look_at_shard(
     let touched = survey.touched();
     if let Some((hole, touched)) = survey.hole.zip(touched) {
         let mut finding = hole_finding(&hole, shard, &touched, &folder.image);
+        finding.loses.retain(|offsets| folder.role(&offsets.key) != Role::Leftover);
         if folder.unfinished.as_ref().is_some_and(|unfinished| unfinished.accepts(shard, &hole)) {
             // What the interrupted repair has cut cannot say any more whose it was: `VERSION` does.
             finding.loses.clear();
@@ -241,8 +286,9 @@ fn names(disk: &dyn Disk, dir: &str) -> io::Result<Vec<(String, bool)>> {
 /// Reports what nobody knows, and notes what is waiting to be removed or was set aside.
 fn look_for_strangers(disk: &dyn Disk, folder: &Folder, report: &mut Report) -> io::Result<()> {
     // The last one is ext4's own, where the folder is a mount.
-    const KNOWN: [&str; 10] = [
+    const KNOWN: [&str; 11] = [
         "VERSION",
+        Membership::PATH,
         "LOCK",
         "RESERVE",
         "metadata",
@@ -353,6 +399,15 @@ fn look_at_topics(
         for (name, is_dir) in names(disk, &path)? {
             let inside = format!("{path}/{name}");
             let key = name.parse().ok().map(|partition| PartitionKey { topic, partition });
+            let note = match key.map(|key| folder.role(&key)) {
+                Some(Role::Leftover) => Some("is a leftover copy: the replica is in another directory"),
+                Some(Role::Moving) => Some("belongs to a move between directories that may be unfinished"),
+                Some(Role::Replica) | None => None,
+            };
+            if let Some(note) = note {
+                report.notes.push(format!("{inside} {note}"));
+                continue;
+            }
             let known = key.and_then(|key| folder.partitions.get(&key)).filter(|_| is_dir);
             let Some(partition) = known else {
                 strangers.push(inside);

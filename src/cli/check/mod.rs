@@ -1,6 +1,7 @@
 //! `ringlog check`: reads every byte of a stopped broker's data and reports what is wrong, what it touches and what a
 //! repair would lose. Changes nothing, unless it is told to repair.
 
+mod directories;
 mod look;
 mod repair;
 mod report;
@@ -10,17 +11,18 @@ mod tests;
 mod transactions;
 mod unfinished;
 
+use std::fs::File;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use ringlog_storage::disk::RealDisk;
 use serde_json::{Value, json};
 
 use super::escape;
 use super::failure::Failure;
 use super::output;
-use crate::control::metadata_dir;
 use crate::host;
 use crate::version_file;
 use report::{Finding, Report};
@@ -28,9 +30,9 @@ use report::{Finding, Report};
 /// What `ringlog check` takes.
 #[derive(Args, Debug)]
 pub struct CheckArgs {
-    /// Data directory of a stopped broker
+    /// Data directory of a stopped broker; repeatable
     #[arg(long, value_name = "DIR", env = "RINGLOG_DATA_DIR", default_value = "./ringlog-data")]
-    data_dir: PathBuf,
+    data_dir: Vec<PathBuf>,
     /// Print the report as one JSON document
     #[arg(long)]
     json: bool,
@@ -42,34 +44,85 @@ pub struct CheckArgs {
     accept_loss: Vec<String>,
 }
 
+/// One directory that has been checked.
+struct Checked<'a> {
+    dir: &'a Path,
+    disk: RealDisk,
+    contents: look::Folder,
+    report: Report,
+    /// What a repair has done, and what it has left.
+    repaired: Option<(Vec<String>, Report)>,
+}
+
 /// Runs the subcommand.
 pub fn run(args: &CheckArgs) -> Result<(), Failure> {
-    let dir = &args.data_dir;
+    let dirs = &args.data_dir;
+    directories::refuse_duplicates(dirs)?;
+    let _locks = dirs.iter().map(|dir| lock(dir, args.repair)).collect::<Result<Vec<_>, _>>()?;
+    let mut all = dirs.iter().map(|dir| check(dir, args)).collect::<Result<Vec<_>, _>>()?;
+    all[0].report.notes.extend(directories::unlisted(&dirs[0], dirs));
+    let repaired = if args.repair { repair_all(&mut all, args) } else { Ok(()) };
+    // A failure in one directory must not hide what was changed in another.
+    if repaired.is_err() && all.iter().all(|checked| checked.repaired.is_none()) {
+        return repaired;
+    }
+    let printed = print(&all, args.json);
+    let left = all.iter().map(|it| it.repaired.as_ref().map_or(&it.report, |(_, left)| left).findings.len());
+    repaired.and(verdict(left.sum())).and(printed)
+}
+
+fn lock(dir: &Path, repairs: bool) -> Result<Option<File>, Failure> {
     require_data_dir(dir)?;
-    if args.repair {
+    if repairs {
         refuse_strangers(dir)?;
     }
     // The file is there wherever a broker ever ran; a check makes none.
-    let _lock = if args.repair || dir.join("LOCK").exists() {
-        Some(host::lock(dir, host::explained).map_err(Failure::failed)?)
-    } else {
-        None
-    };
-    let disk = metadata_dir::disk_of(dir);
-    version_file::refuse_newer(&disk).map_err(Failure::failed)?;
+    let locks = repairs || dir.join("LOCK").exists();
+    locks.then(|| host::lock(dir, host::explained).map_err(Failure::failed)).transpose()
+}
+
+fn check<'a>(dir: &'a Path, args: &CheckArgs) -> Result<Checked<'a>, Failure> {
+    version_file::refuse_newer(&RealDisk::new(dir))
+        .map_err(|why| name_dir(Failure::failed(why), dir, args))?;
+    let disk = directories::disk(dir, &args.data_dir)?;
     let failed = |e: io::Error| {
         Failure::failed(format!("cannot check {}: {}", dir.display(), host::explained(dir, &e)))
     };
-    let (folder, mut report) = look::look(&disk).map_err(failed)?;
-    report.findings.extend(folder.unfinished.is_some().then(unfinished::finding));
-    if !args.repair || report.findings.is_empty() {
-        let printed = print(&report, None, args);
-        return verdict(&report).and(printed);
+    let (contents, mut report) = look::look(&disk).map_err(failed)?;
+    report.findings.extend(contents.unfinished.is_some().then(unfinished::finding));
+    Ok(Checked { dir, disk, contents, report, repaired: None })
+}
+
+/// Repairs the directories with findings. A refusal for one of them comes before the first change in any.
+fn repair_all(all: &mut [Checked<'_>], args: &CheckArgs) -> Result<(), Failure> {
+    let knows = |it: &Checked<'_>, name: &String| {
+        repair::accepted(&it.contents, &it.report, std::slice::from_ref(name)).is_ok()
+    };
+    let mut plans = Vec::new();
+    for (index, checked) in all.iter().enumerate().filter(|(_, it)| !it.report.findings.is_empty()) {
+        // A partition that is not in the metadata is known only to its own directory.
+        let mut names = args.accept_loss.clone();
+        names.retain(|name| knows(checked, name) || !all.iter().any(|other| knows(other, name)));
+        repair::validate(&checked.contents, &checked.report, &names)
+            .map_err(|e| name_dir(e, checked.dir, args))?;
+        plans.push((index, names));
     }
-    // What is left is what counts.
-    let (done, after) = repair::repair(&disk, &folder, &report, &args.accept_loss)?;
-    let printed = print(&report, Some((&done, &after)), args);
-    verdict(&after).and(printed)
+    for (index, names) in plans {
+        let Checked { dir, disk, contents, report, repaired } = &mut all[index];
+        *repaired =
+            Some(repair::repair(&*disk, contents, report, &names).map_err(|e| name_dir(e, dir, args))?);
+    }
+    Ok(())
+}
+
+/// Adds the directory to a failure, if there are several.
+fn name_dir(failure: Failure, dir: &Path, args: &CheckArgs) -> Failure {
+    match failure {
+        Failure::Failed(why) if args.data_dir.len() > 1 => {
+            Failure::failed(format!("{}: {why}", dir.display()))
+        }
+        other => other,
+    }
 }
 
 pub(super) fn require_data_dir(dir: &Path) -> Result<(), Failure> {
@@ -105,28 +158,42 @@ pub(super) fn refuse_strangers(dir: &Path) -> Result<(), Failure> {
     )))
 }
 
-fn verdict(report: &Report) -> Result<(), Failure> {
-    match report.findings.len() {
+fn verdict(findings: usize) -> Result<(), Failure> {
+    match findings {
         0 => Ok(()),
         1 => Err(Failure::failed("1 finding: see the report on standard output")),
         n => Err(Failure::failed(format!("{n} findings: see the report on standard output"))),
     }
 }
 
-fn print(
-    report: &Report,
-    repaired: Option<(&Vec<String>, &Report)>,
-    args: &CheckArgs,
-) -> Result<(), Failure> {
-    let (repairs, left) = repaired.map_or((&[][..], None), |(done, left)| (done.as_slice(), Some(left)));
-    if args.json {
-        let list = |report: &Report| report.findings.iter().map(Finding::json).collect::<Vec<Value>>();
-        return output::print_json(&json!({
-            "data_dir": args.data_dir.display().to_string(), "findings": list(report), "notes": report.notes,
-            "partitions": report.partitions, "segments": report.segments, "batches": report.batches,
-            "bytes": report.bytes, "repairs": repairs, "left_after_repair": left.map(list),
-        }));
+fn print(all: &[Checked<'_>], as_json: bool) -> Result<(), Failure> {
+    match (all, as_json) {
+        ([only], true) => output::print_json(&to_json(only)),
+        ([only], false) => print_text(only),
+        (_, true) => {
+            output::print_json(&json!({ "directories": all.iter().map(to_json).collect::<Vec<_>>() }))
+        }
+        (_, false) => all.iter().try_for_each(|checked| {
+            output::print_line(&format!("{}:", escape::terminal(&checked.dir.to_string_lossy())))?;
+            print_text(checked)
+        }),
     }
+}
+
+fn to_json(Checked { dir, report, repaired, .. }: &Checked<'_>) -> Value {
+    let (repairs, left) =
+        repaired.as_ref().map_or((&[][..], None), |(done, left)| (done.as_slice(), Some(left)));
+    let list = |report: &Report| report.findings.iter().map(Finding::json).collect::<Vec<Value>>();
+    json!({
+        "data_dir": dir.display().to_string(), "findings": list(report), "notes": report.notes,
+        "partitions": report.partitions, "segments": report.segments, "batches": report.batches,
+        "bytes": report.bytes, "repairs": repairs, "left_after_repair": left.map(list),
+    })
+}
+
+fn print_text(Checked { report, repaired, .. }: &Checked<'_>) -> Result<(), Failure> {
+    let (repairs, left) =
+        repaired.as_ref().map_or((&[][..], None), |(done, left)| (done.as_slice(), Some(left)));
     for finding in &report.findings {
         output::print_line(&finding.text())?;
     }

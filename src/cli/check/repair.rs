@@ -28,6 +28,7 @@ use ringlog_storage::salvage::{Part, SegmentWalk};
 use ringlog_storage::survey::{copy_range, cut};
 use uuid::Uuid;
 
+use super::directories::Role;
 use super::look::{Folder, look};
 use super::report::{Finding, Offsets, Repair, Report};
 use super::segments::exists;
@@ -40,13 +41,12 @@ use ringlog_machine::metadata::Image;
 
 const RETRY: &str = "fix the cause and run the same command again; do not change stray/damaged/ until then";
 
-/// Repairs what was found and accepted. Returns a line for each thing done, and what is left.
-pub fn repair(
-    disk: &dyn Disk,
+/// Refuses a repair that is impossible or not accepted. Returns the named partitions, and the shards whose WAL it truncates.
+pub fn validate(
     folder: &Folder,
     report: &Report,
     accept_loss: &[String],
-) -> Result<(Vec<String>, Report), Failure> {
+) -> Result<(BTreeSet<PartitionKey>, Vec<u32>), Failure> {
     let accepted = accepted(folder, report, accept_loss)?;
     if folder.blind || !folder.has_image {
         return Err(Failure::failed(
@@ -55,6 +55,17 @@ pub fn repair(
         ));
     }
     let cuts = cuts_wanted(report, &accepted)?;
+    Ok((accepted, cuts))
+}
+
+/// Repairs what was found and accepted. Returns a line for each thing done, and what is left.
+pub fn repair(
+    disk: &dyn Disk,
+    folder: &Folder,
+    report: &Report,
+    accept_loss: &[String],
+) -> Result<(Vec<String>, Report), Failure> {
+    let (accepted, cuts) = validate(folder, report, accept_loss)?;
     // Or the run before did, and was interrupted.
     let cuts_logs = !cuts.is_empty() || folder.unfinished.is_some();
     let truncates = report.findings.iter().any(|f| {
@@ -79,7 +90,10 @@ pub fn repair(
     }
     if cuts_logs {
         let holes = report.findings.iter().filter(|f| matches!(f.repair, Repair::CutLog { .. }));
-        note_lost(disk, holes.flat_map(|finding| &finding.loses)).map_err(failed)?;
+        // Leftovers are recorded too: the next start decides with current metadata which copy counts.
+        let touched = holes.clone().flat_map(|finding| &finding.touches);
+        let leftovers = touched.filter(|offsets| folder.role(&offsets.key) == Role::Leftover);
+        note_lost(disk, holes.flat_map(|finding| &finding.loses).chain(leftovers)).map_err(failed)?;
         unfinished::note(disk, &cutting).map_err(failed)?;
     }
     for shard in cuts {
@@ -162,7 +176,11 @@ fn healed(image: &Image, before: &Report, now: &Report) -> Vec<String> {
 }
 
 /// The partitions that were named.
-fn accepted(folder: &Folder, report: &Report, names: &[String]) -> Result<BTreeSet<PartitionKey>, Failure> {
+pub fn accepted(
+    folder: &Folder,
+    report: &Report,
+    names: &[String],
+) -> Result<BTreeSet<PartitionKey>, Failure> {
     // Frames behind a hole may be all that tells of a partition, and `VERSION` once they are cut.
     let loses = report.findings.iter().flat_map(|finding| &finding.loses).map(|offsets| offsets.key);
     let losing: BTreeSet<PartitionKey> = loses.chain(folder.given_up.iter().copied()).collect();

@@ -109,7 +109,7 @@ fn what_a_newer_binary_wrote_is_not_looked_at() {
     let before = lab.all_files();
     for repair in [false, true] {
         let accept_loss = vec!["t/0".to_owned()];
-        let args = super::CheckArgs { data_dir: lab.path(""), json: false, repair, accept_loss };
+        let args = super::CheckArgs { data_dir: vec![lab.path("")], json: false, repair, accept_loss };
         let refusal = super::run(&args).unwrap_err().to_string();
         assert!(refusal.contains("run the newer Ringlog version that wrote it"), "{refusal}");
     }

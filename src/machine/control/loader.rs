@@ -192,11 +192,21 @@ pub fn founding_snapshot(cluster: Uuid) -> Bytes {
 /// The image in a stopped broker's log, with every entry that the broker may have acknowledged. The cluster's image may be
 /// newer, and may lack the last of these entries.
 pub fn stored_image(stored: &Stored) -> Result<Image, DecodeError> {
+    image_at(stored, u64::MAX)
+}
+
+/// As [`stored_image`], but only of the entries that are known to be committed.
+#[doc(hidden)]
+pub fn committed_image(stored: &Stored) -> Result<Image, DecodeError> {
+    image_at(stored, stored.hard_state().commit)
+}
+
+fn image_at(stored: &Stored, last_index: u64) -> Result<Image, DecodeError> {
     let mut image = match stored.snapshot() {
         Some(snapshot) => decode_snapshot(&snapshot.data)?,
         None => Image::default(),
     };
-    for (index, data) in stored.proposed() {
+    for (index, data) in stored.proposed().take_while(|(index, _)| *index <= last_index) {
         image.replay(&decode_entry(index, data)?);
     }
     Ok(image)

@@ -59,7 +59,7 @@ mod ticks;
 pub use effect::{Effect, Event, Exit, PeerView};
 pub use input::{Config, DiskState, Sample, Token};
 pub use load::Usage;
-pub use loader::stored_image;
+pub use loader::{committed_image, stored_image};
 pub use loader::{encode_snapshot, founding_snapshot};
 pub use node::ControlNode;
 pub use planning::{PlanJob, Planned};

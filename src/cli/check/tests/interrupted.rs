@@ -227,7 +227,7 @@ fn only_a_hole_that_was_accepted_is_cut_without_names() {
 #[test]
 fn a_repair_that_was_interrupted_is_a_finding_until_one_ends_or_the_broker_runs() {
     let check = |lab: &Lab, repair: bool| {
-        let args = CheckArgs { data_dir: lab.path(""), json: false, repair, accept_loss: Vec::new() };
+        let args = CheckArgs { data_dir: vec![lab.path("")], json: false, repair, accept_loss: Vec::new() };
         run(&args).map_err(|failure| failure.to_string())
     };
     let interrupted = || {
