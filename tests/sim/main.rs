@@ -1,5 +1,6 @@
 //! The deterministic simulators, each from a seed: of storage over a disk that loses what a crash may lose (`world`, with
-//! the files beside it), of whole clusters (`cluster`), of the control plane (`consensus`), and of the I/O scheduler (`io`).
+//! the files beside it), of moves between its volumes (`volumes`),
+//! of whole clusters (`cluster`), of the control plane (`consensus`), and of the I/O scheduler (`io`).
 //!
 //! `RINGLOG_SIM_SEEDS` says how many seeds to run, `RINGLOG_SIM_SEED` with which to start. A failure names its
 //! seed and the command that repeats it.
@@ -27,6 +28,7 @@ mod survey;
 mod trace;
 mod traffic;
 mod unreserved;
+mod volumes;
 mod world;
 
 use seeds::Simulated;

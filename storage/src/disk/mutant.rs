@@ -1,4 +1,5 @@
-//! Deliberate bugs in the use of [`Disk::sync_topics`](super::Disk::sync_topics) and in the reuse of segments, for the simulator to catch.
+//! Deliberate bugs in the use of [`Disk::sync_topics`](super::Disk::sync_topics), in the reuse of segments and in moves,
+//! for the simulator to catch.
 
 /// A deliberate bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
