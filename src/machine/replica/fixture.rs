@@ -1,5 +1,7 @@
 //! For tests: broker 1 with one shard and two data directories, in a cluster whose controller the test drives.
 
+mod disk;
+
 use super::*;
 use crate::awaited::Awaited;
 use crate::config::Settings;
@@ -10,13 +12,12 @@ use crate::metadata::fixture::{Cluster, registration};
 use crate::metadata::sharding::ShardMap;
 use crate::metadata::{Command, Record, Registration, Reply};
 use crate::partition::{Ask, Leader, Quotas, fixture};
+use disk::MemoryDisk;
 use ringlog_storage::PartitionKey;
-use ringlog_storage::chunk::AlignedBuffer;
-use ringlog_storage::disk::{Disk, Open, RealDisk};
+use ringlog_storage::disk::{Disk, Open};
 use ringlog_storage::job::{Files, run};
 use ringlog_storage::recovery::{Plan, recover};
 use std::cell::{Cell, RefCell};
-use std::path::PathBuf;
 use uuid::Uuid;
 
 /// The ids of the directories.
@@ -74,29 +75,22 @@ pub struct Broker {
     pub events: Vec<MoveEvent>,
     pub sent: Vec<(Leader, Ask)>,
     pub timed_out: Vec<Command>,
-    disks: Vec<(RealDisk, Files)>,
-    root: PathBuf,
-}
-
-impl Drop for Broker {
-    fn drop(&mut self) {
-        _ = std::fs::remove_dir_all(&self.root);
-    }
+    disks: Vec<(MemoryDisk, Files)>,
+    /// The disks of `A` and `B`, whether they are online or not.
+    drives: [MemoryDisk; 2],
 }
 
 /// Recovers the directories, and registers a new process with them.
 fn start(
     cluster: &mut Cluster,
-    root: &std::path::Path,
+    drives: [MemoryDisk; 2],
     online: &[Uuid],
     now: Time,
-) -> (ReplicaManager<TestHost>, Vec<(RealDisk, Files)>) {
+) -> (ReplicaManager<TestHost>, Vec<(MemoryDisk, Files)>) {
     let start = cluster.log.len() as u64;
     let (mut disks, mut states, mut directories) = (Vec::new(), Vec::new(), Vec::new());
     for &id in online {
-        let path = root.join(id.to_string());
-        std::fs::create_dir_all(&path).expect("a directory");
-        let disk = RealDisk::new(&path);
+        let disk = drives[usize::from(id == B)];
         let mut plan = Plan {
             shards: 1,
             shard_of: &|_| 0,
@@ -146,21 +140,20 @@ fn start(
 }
 
 impl Broker {
-    /// `name` is unique among the tests.
-    pub fn new(name: &str) -> Broker {
-        let root = std::env::temp_dir().join(format!("ringlog-replica-{name}-{}", std::process::id()));
+    pub fn new() -> Broker {
+        let drives = [MemoryDisk::empty(), MemoryDisk::empty()];
         let (mut cluster, now) = (Cluster::of(2), Time { monotonic_ns: 0, wall_ms: 1 });
         cluster
             .record(|_, _| Ok(vec![Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_9 }]))
             .expect("a record");
-        let (manager, disks) = start(&mut cluster, &root, &[A, B], now);
+        let (manager, disks) = start(&mut cluster, drives, &[A, B], now);
         let (results, events, sent, timed_out) = Default::default();
-        Broker { cluster, manager, now, reach: Reach::All, results, events, sent, timed_out, disks, root }
+        Broker { cluster, manager, now, reach: Reach::All, results, events, sent, timed_out, disks, drives }
     }
 
     /// Crashes and starts with these directories. The new manager has no image yet.
     pub fn restart(&mut self, online: &[Uuid]) {
-        (self.manager, self.disks) = start(&mut self.cluster, &self.root, online, self.now);
+        (self.manager, self.disks) = start(&mut self.cluster, self.drives, online, self.now);
     }
 
     /// Creates a topic of one partition. The first goes to `A`, and the second to `B`.
@@ -259,10 +252,8 @@ impl Broker {
     fn commit(&mut self, volume: VolumeIx) -> bool {
         let Some(submission) = self.manager.next_commit(volume) else { return false };
         let path = self.manager.store().volume(volume).wal_path(submission.file);
-        let mut bytes = AlignedBuffer::zeroed(submission.buffer.len());
-        bytes.copy_from_slice(&submission.buffer);
         let file = self.disks[volume.index()].0.open(&path, Open::Direct).expect("a WAL file");
-        file.write_at(submission.position, &bytes).expect("a write");
+        file.write_at(submission.position, &submission.buffer).expect("a write");
         self.manager.on_commit(self.now, volume, submission.commit);
         true
     }

@@ -18,6 +18,7 @@
 //! | `transactions` | verifies transactional writes with their coordinators, and appends markers |
 //! | `peers` | messages and file reads of replication |
 //! | `proposals` | requests to the controller: ISR changes, corrupt replicas, full directories, confirming leadership |
+//! | `fixture` | a broker with two data directories, for the tests |
 
 mod append;
 mod cleaner;

@@ -16,8 +16,8 @@ use std::sync::Arc;
 const STORAGE_ERROR: Result<i64, ErrorCode> = Err(ErrorCode::KAFKA_STORAGE_ERROR);
 
 /// A broker that leads a partition in `A`, with two records.
-fn leader(name: &str, replicas: &[i32]) -> (Broker, PartitionKey) {
-    let mut broker = Broker::new(name);
+fn leader(replicas: &[i32]) -> (Broker, PartitionKey) {
+    let mut broker = Broker::new();
     let key = broker.create("t", replicas);
     (0..2).for_each(|_| broker.produce(key, &batch(0, 100)));
     assert_eq!((std::mem::take(&mut broker.results), broker.copies(key)), (vec![Ok(0), Ok(1)], vec![A]));
@@ -69,7 +69,7 @@ fn keyed(offset: i64, epoch: i32) -> Vec<u8> {
 #[test]
 fn requests_wait_until_the_image_shows_the_outcome_of_a_move() {
     for outcome in [A, B] {
-        let (mut broker, key) = leader("outcome", &[1]);
+        let (mut broker, key) = leader(&[1]);
         let end_move = broker.pause(key);
         broker.manager.delete_records(broker.now, (&key, -1), 1, 1_000, ());
         (0..2).for_each(|_| broker.produce(key, &batch(0, 100)));
@@ -93,7 +93,7 @@ fn requests_wait_until_the_image_shows_the_outcome_of_a_move() {
 
 #[test]
 fn a_log_does_not_pause_without_a_controller() {
-    let (mut broker, key) = leader("barrier", &[1]);
+    let (mut broker, key) = leader(&[1]);
     broker.reach = Reach::Nothing;
     broker.request_move(key, B);
     broker.run_until(|broker| broker.timed_out.len() > 2);
@@ -105,7 +105,7 @@ fn a_log_does_not_pause_without_a_controller() {
 
 #[test]
 fn a_long_pause_releases_producers_and_defers_retention() {
-    let (mut broker, key) = leader("stalled", &[1]);
+    let (mut broker, key) = leader(&[1]);
     broker.pause(key);
     configure(&mut broker, ConfigResource::Topic("t".to_owned()), "retention.ms", "1");
     broker.produce(key, &batch(0, 100));
@@ -117,7 +117,7 @@ fn a_long_pause_releases_producers_and_defers_retention() {
 
 #[test]
 fn a_paused_leader_resigns_at_once() {
-    let (mut broker, key) = leader("resigns", &[1, 2]);
+    let (mut broker, key) = leader(&[1, 2]);
     broker.pause(key);
     broker.manager.delete_records(broker.now, (&key, -1), 0, 1_000, ());
     broker.produce(key, &batch(0, 100));
@@ -128,7 +128,7 @@ fn a_paused_leader_resigns_at_once() {
 
 #[test]
 fn a_replica_that_is_elected_while_paused_starts_its_epoch_afterwards() {
-    let mut broker = Broker::new("elected");
+    let mut broker = Broker::new();
     let key = broker.create("t", &[2, 1]);
     replicate(&mut broker, key, 0, 0);
     broker.pause(key);
@@ -144,7 +144,7 @@ fn a_replica_that_is_elected_while_paused_starts_its_epoch_afterwards() {
 #[test]
 fn a_paused_follower_fetches_again_what_it_could_not_apply() {
     for case in ["records", "log start", "truncation"] {
-        let mut broker = Broker::new("follower");
+        let mut broker = Broker::new();
         let key = broker.create("t", &[2, 1]);
         (0..2).for_each(|offset| _ = replicate(&mut broker, key, offset, 0));
         let end_move = broker.pause(key);
@@ -170,7 +170,7 @@ fn a_paused_follower_fetches_again_what_it_could_not_apply() {
 
 #[test]
 fn a_full_directory_does_not_hold_a_followers_window() {
-    let mut broker = Broker::new("window");
+    let mut broker = Broker::new();
     let [full, healthy] = ["t", "u"].map(|name| broker.create(name, &[2, 1]));
     let mut bytes = replicate(&mut broker, full, 0, 0);
     broker.manager.host().full.set(Some(VolumeIx::FIRST));
@@ -188,7 +188,7 @@ fn a_full_directory_does_not_hold_a_followers_window() {
 
 #[test]
 fn a_full_directory_rejects_only_its_own_appends_and_is_reported() {
-    let (mut broker, healthy) = leader("full", &[1]);
+    let (mut broker, healthy) = leader(&[1]);
     let full = broker.create("u", &[1]);
     broker.manager.host().full.set(Some(VolumeIx(1)));
     broker.request_move(healthy, B);
@@ -202,7 +202,7 @@ fn a_full_directory_rejects_only_its_own_appends_and_is_reported() {
 
 #[test]
 fn a_deletion_waits_for_the_wal_of_its_own_volume() {
-    let (mut broker, busy) = leader("lsn", &[1]);
+    let (mut broker, busy) = leader(&[1]);
     let key = broker.create("u", &[1]);
     [busy; 8].into_iter().chain([key]).for_each(|key| broker.produce(key, &batch(0, 100)));
     broker.manager.delete_records(broker.now, (&key, -1), 1, 1_000, ());
@@ -216,7 +216,7 @@ fn a_deletion_waits_for_the_wal_of_its_own_volume() {
 
 #[test]
 fn a_move_that_commits_during_a_restart_keeps_both_copies_until_the_assigned_one_opens() {
-    let (mut broker, key) = leader("restart", &[1]);
+    let (mut broker, key) = leader(&[1]);
     let end_move = broker.pause(key);
     let stale = Arc::new(broker.cluster.image.clone());
     broker.cluster.run(&end_move);
@@ -235,7 +235,7 @@ fn a_move_that_commits_during_a_restart_keeps_both_copies_until_the_assigned_one
 
 #[test]
 fn every_copy_of_a_removed_replica_is_deleted() {
-    let (mut broker, key) = leader("removed", &[1, 2]);
+    let (mut broker, key) = leader(&[1, 2]);
     broker.pause(key);
     reassign(&mut broker, &[2]);
     broker.restart(&[A, B]);
@@ -246,7 +246,7 @@ fn every_copy_of_a_removed_replica_is_deleted() {
 
 #[test]
 fn a_replica_that_returns_is_opened_in_its_new_directory() {
-    let (mut broker, key) = leader("returns", &[1, 2]);
+    let (mut broker, key) = leader(&[1, 2]);
     for (closed, open) in [(A, B), (B, A)] {
         reassign(&mut broker, &[2]);
         broker.alter(DirectoryChange::Drain { node: 1, directory: open, is_draining: false });
@@ -266,7 +266,7 @@ fn a_replica_that_returns_is_opened_in_its_new_directory() {
 
 #[test]
 fn dropping_the_source_of_a_move_does_not_complete_it() {
-    let (mut broker, key) = leader("dropped", &[1, 2]);
+    let (mut broker, key) = leader(&[1, 2]);
     broker.reach = Reach::Nothing;
     broker.request_move(key, B);
     broker.run_until(|broker| !broker.timed_out.is_empty());
@@ -279,7 +279,7 @@ fn dropping_the_source_of_a_move_does_not_complete_it() {
 #[test]
 fn compaction_stops_for_a_move_and_resumes_after_it() {
     for outcome in [A, B] {
-        let mut broker = Broker::new("compaction");
+        let mut broker = Broker::new();
         let key = broker.create("t", &[1]);
         configure(&mut broker, ConfigResource::Topic("t".to_owned()), "cleanup.policy", "compact");
         (0..3).for_each(|_| broker.produce(key, &keyed(0, 0)));
@@ -298,7 +298,7 @@ fn compaction_stops_for_a_move_and_resumes_after_it() {
 
 #[test]
 fn moves_run_two_at_a_time_and_share_the_throttle() {
-    let mut broker = Broker::new("throttle");
+    let mut broker = Broker::new();
     let keys = ["t", "u", "v"].map(|name| broker.create(name, &[1]));
     configure(
         &mut broker,
