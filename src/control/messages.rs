@@ -5,6 +5,7 @@ use ringlog_machine::balance;
 use ringlog_machine::consensus::{Part, RefusedFolder, Role};
 use ringlog_machine::control::{DiskState, Event, Exit, Rejection};
 use ringlog_machine::error::ErrorCode;
+use ringlog_machine::files::directories::Inventory;
 use ringlog_machine::peer::admit::Refusal;
 use tracing::{debug, info, warn};
 
@@ -137,6 +138,9 @@ pub(super) fn exit(node: &NodeState, exit: &Exit) -> String {
             node.node_id,
             node.data_dirs.home_path.display()
         ),
+        Exit::Retired(identity) => {
+            Inventory::retired_message(&node.data_dirs.home_path.display().to_string(), *identity)
+        }
         Exit::Rejected(rejection) => format!("{}; nothing was changed", rejected(rejection)),
         Exit::RegistrationRefused(error) => {
             let fix = match error.code {

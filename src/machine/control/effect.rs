@@ -138,6 +138,8 @@ pub enum Exit {
     NoPeerListener,
     /// Another process has taken this node id with another data directory.
     Replaced,
+    /// The operator has replaced the Raft log that has this identity.
+    Retired(uuid::Uuid),
     /// A peer rejected this node's connection.
     Rejected(Box<Rejection>),
     /// The controller refused the registration.

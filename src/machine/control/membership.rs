@@ -72,7 +72,9 @@ impl Membership {
     }
 
     pub(super) fn on_join_response(&mut self, cx: &mut Context, response: JoinResponse) {
-        if response.is_replaced {
+        if response.is_retired && !cx.loader.has_shards() {
+            cx.emit(Effect::Exit(Exit::Retired(cx.config.me.directory)));
+        } else if response.is_replaced {
             match when_replaced(cx.loader.has_shards(), cx.consensus.takes_part()) {
                 WhenReplaced::Wait => {}
                 WhenReplaced::Rejoin => self.is_joining = true,
@@ -98,9 +100,14 @@ impl Membership {
             cx.is_peer_view_stale |= self.joiners.insert(peer.node, at.clone()) != Some(at);
         }
         let step = cx.consensus.change(change, &mut cx.actions);
+        let is_replaced = step == Ok(Step::Refuse(Refused::Replaced));
+        let is_retired = is_replaced
+            && !cx.image().directories(peer.node).is_empty()
+            && cx.image().broker(peer.node).is_some_and(|broker| broker.directory != peer.directory);
         JoinResponse {
             is_done: step == Ok(Step::Done),
-            is_replaced: step == Ok(Step::Refuse(Refused::Replaced)),
+            is_replaced,
+            is_retired,
             voters: self.voter_addresses(cx),
         }
     }

@@ -142,6 +142,9 @@ pub(super) struct JoinResponse {
     pub(super) is_done: bool,
     /// Another data directory of the sender's node is the member.
     pub(super) is_replaced: bool,
+    /// The node has several data directories, and has registered with another identity. The sender must not rejoin.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_retired: bool,
     /// A learner needs the voters' addresses because it responds on connections that it opens itself.
     pub(super) voters: Vec<Address>,
 }

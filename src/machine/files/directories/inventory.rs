@@ -187,6 +187,15 @@ impl Inventory {
         )
     }
 
+    /// The refusal to start on a home that has been replaced.
+    #[must_use]
+    pub fn retired_message(path: &str, identity: Uuid) -> String {
+        format!(
+            "the metadata log in {path} has been replaced: mount and list the directory that has the new one. {}",
+            Inventory::replacement_hint(identity)
+        )
+    }
+
     /// Where [`Inventory::replace_home`] puts the new home: in `metadata.log.dir`, else in a surviving data directory.
     ///
     /// # Errors

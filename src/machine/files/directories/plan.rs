@@ -354,11 +354,7 @@ fn next_membership(inventory: &Inventory, home: &Formatted, image: &Image) -> Re
     let mut retired = inventory.retired();
     let is_replaced = registered.is_some_and(|it| it != home.id() && !retired.contains(&it));
     if is_replaced && home.membership.is_some() && !before.is_rejoining {
-        return Err(format!(
-            "the metadata log in {} has been replaced: mount and list the directory that has the new one. {}",
-            home.path,
-            Inventory::replacement_hint(home.id())
-        ));
+        return Err(Inventory::retired_message(&home.path, home.id()));
     }
     retired.extend(inventory.memberships().map(|it| it.identity).chain(registered));
     retired.remove(&home.id());
