@@ -290,10 +290,10 @@ fn serve(
     let volumes = directories.recover(&mut plan, node, &image)?;
     space::look(node);
     let disk_bytes = host::total_bytes(node.data_dirs.online().iter().map(|dir| dir.path.as_path()));
+    let reports = plan.reports(&|dir| host::file_system_bytes(Path::new(&dir.path)).unwrap_or(0));
     let registration = Registration {
-        directories: plan.reports(&|dir| host::file_system_bytes(Path::new(&dir.path)).unwrap_or(0)),
         capacity: Capacity { disk_bytes, ..node.identity.capacity },
-        ..data::registration(identity, &volumes, node, &image, options)
+        ..data::registration(identity, &volumes, reports, node, &image, options)
     };
     node.control.send(ControlMessage::Recovered(Box::new(registration)));
     let image = block_on(reached.registered).map_err(ended)??;

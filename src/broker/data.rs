@@ -11,6 +11,8 @@ use crate::shard::NodeState;
 use crate::version_file::{self, BASE_FORMAT, IN_MEMORY_FORMAT, RAFT_FORMAT, UNFINISHED_REPAIR, VersionFile};
 use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::files::directories::Membership;
+use ringlog_machine::files::directories::report_misplaced;
+use ringlog_machine::metadata::directories::DirectoryReport;
 use ringlog_machine::metadata::features::{BrokerFeatures, LEVEL_MAX, METADATA_LEVEL};
 use ringlog_machine::metadata::sharding::{SHARDS_MAX, Sharding};
 use ringlog_machine::metadata::{Endpoint, Image, Registration, supported_features};
@@ -227,6 +229,7 @@ fn report(recovered: &Recovered, was_clean: bool) {
 pub(super) fn registration(
     identity: Uuid,
     volumes: &[(VersionFile, Recovered)],
+    mut directories: Vec<DirectoryReport>,
     node: &NodeState,
     image: &Image,
     options: &Options,
@@ -242,9 +245,14 @@ pub(super) fn registration(
         .extend(node.identity.peer_address.iter().map(|address| endpoint(peer::plan::LISTENER, address)));
     let features = features(node, image, node.security.config.secures_peers(options.has_open_peer_port()));
     warn_if_replacing(identity, node, image);
+    let online = volumes.iter().map(|(version, recovered)| (version.directory_id, recovered));
+    report_misplaced(&mut directories, online, image, node.node_id);
     let (mut may_lack, mut lost) = (Vec::new(), Vec::new());
     for (version, recovered) in volumes {
-        let is_here = |partition: &(Uuid, i32)| may_hold(image, version, *partition);
+        let report = directories.iter().find(|report| report.id == version.directory_id);
+        let is_here = |partition: &(Uuid, i32)| {
+            may_hold(image, version, *partition) || report.is_some_and(|it| it.misplaced.contains(partition))
+        };
         if !version.clean {
             may_lack.extend(unsynced(recovered, node.node_id, image).into_iter().filter(is_here));
         }
@@ -272,7 +280,7 @@ pub(super) fn registration(
         clean: may_lack.is_empty()
             && volumes.iter().all(|(it, _)| it.clean || it.was_format() >= IN_MEMORY_FORMAT),
         unsynced: may_lack,
-        directories: Vec::new(),
+        directories,
         unfenced: false,
     }
 }

@@ -69,7 +69,8 @@ fn the_released_executors_serve_a_client_with_the_callers_node() {
     let (config, image) = (&shared.settings.broker, block_on(reached.current).unwrap().unwrap());
     let recovery = data::Recovery { config, shards: 1, directories: 1, image: &image };
     let volumes = [(version.clone(), recovery.run(&*node.disk, &options.data_dir, &version, false).unwrap())];
-    let registration = data::registration(version.directory_id, &volumes, shared, &image, &options);
+    let registration =
+        data::registration(version.directory_id, &volumes, Vec::new(), shared, &image, &options);
     let [(_, mut recovered)] = volumes;
     node.control.send(ControlMessage::Recovered(Box::new(registration.into())));
     let image = block_on(reached.registered).unwrap().unwrap();

@@ -333,3 +333,21 @@ fn a_replacement_founds_no_cluster_and_the_old_home_can_still_recover_the_quorum
     assert_kept(cluster.broker(1), &partitions);
     assert_eq!(cluster.client(1).log_dirs()[&home].error, 0);
 }
+
+#[test]
+fn metadata_that_are_older_than_a_move_keep_the_moved_log() {
+    let drives = Drives(folder());
+    let broker = drives.start("a b").ready();
+    let [partition] = fill(&broker, [drives.path("a")]);
+    broker.stop();
+    drives.copy("a/metadata", "backup");
+    let broker = drives.start("a b").ready();
+    broker.client().move_replica("t", partition, &drives.path("b"));
+    broker.stop();
+    drives.rename("a/metadata", "lost");
+    drives.rename("backup", "a/metadata");
+
+    let broker = drives.start("a b").ready();
+    assert_kept(&broker, &[partition]);
+    assert_eq!(broker.client().log_dir_of("t", partition), Some(drives.path("b")));
+}

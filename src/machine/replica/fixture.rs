@@ -108,6 +108,7 @@ fn start(
             state: DirectoryState::Online,
             start,
             total_bytes: 0,
+            misplaced: Vec::new(),
         });
     }
     let mut store = Store::new(fixture::store_settings(), states.remove(0), start);

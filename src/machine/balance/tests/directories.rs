@@ -44,6 +44,7 @@ impl Drives {
             state: if failed == Some(index) { DirectoryState::Failed } else { DirectoryState::Online },
             start,
             total_bytes: gb * GB,
+            misplaced: Vec::new(),
         });
         let reply = self.lab.cluster.run(&Command::RegisterBroker(Registration {
             features: BrokerFeatures::from(crate::metadata::supported_features()),

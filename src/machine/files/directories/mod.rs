@@ -14,11 +14,14 @@
 //! | `membership` | `DIRECTORIES`: a directory's start count, siblings and failure marks |
 //! | `inventory` | what the paths hold, the operator's mistakes, and the home |
 //! | `plan` | which directories are online, and the writes that start them |
+//! | `misplaced` | logs that are outside their assigned directories |
 
 mod inventory;
 mod membership;
+mod misplaced;
 mod plan;
 
 pub use inventory::{Home, Inventory, Location, Locations, REPLACE_HOME, inspect};
 pub use membership::{Membership, Sibling, mark_failed};
+pub use misplaced::report_misplaced;
 pub use plan::{Offline, Online, Plan};

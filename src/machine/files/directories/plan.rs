@@ -292,6 +292,7 @@ impl Plan {
             state,
             start,
             total_bytes,
+            misplaced: Vec::new(),
         };
         let start = self.membership.start;
         let online = self

@@ -228,6 +228,7 @@ impl Cluster {
             state: DirectoryState::Online,
             start,
             total_bytes: 1 << 40,
+            misplaced: Vec::new(),
         };
         Registration {
             incarnation: Uuid::from_u64_pair(start, 0),

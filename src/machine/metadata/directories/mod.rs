@@ -78,6 +78,9 @@ pub struct DirectoryReport {
     pub start: u64,
     /// The size of its file system, or 0 if unknown. Ignored unless it is online.
     pub total_bytes: u64,
+    /// The partitions (topic id, index) whose log is here, and is missing from their assigned, online directory.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub misplaced: Vec<(Uuid, i32)>,
 }
 
 /// One directory in a broker's table.

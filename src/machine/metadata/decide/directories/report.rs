@@ -6,7 +6,8 @@
 //! | no table | the same identity, or a report of the registered directory | stay in that directory, the original |
 //! | no table | neither | are lost, and the replaced directory gets claims |
 //!
-//! In each case, a replaced directory that is back gets the replicas for which its claims hold.
+//! In each case, a replaced directory that is back gets the replicas for which its claims hold, and a misplaced log is
+//! assigned to the directory that has it.
 
 use super::{Draft, claims, invalid};
 use crate::error::ErrorCode;
@@ -38,6 +39,14 @@ pub(in crate::metadata::decide) fn register<'a>(
         }
     };
     draft.push(DirectoryRecord::Table { original, directories: merge(known, &reports) }.of(node));
+    for report in &reports {
+        for &(topic, partition) in &report.misplaced {
+            if image.partition(topic, partition).is_some_and(|it| it.replicas.contains(&node)) {
+                draft
+                    .push(DirectoryRecord::assignment(PartitionKey { topic, partition }, report.id).of(node));
+            }
+        }
+    }
     for (directory, claims) in claims::reclaimed(image, registration) {
         for (topic, partition) in claims.into_keys() {
             draft.push(DirectoryRecord::assignment(PartitionKey { topic, partition }, directory).of(node));
@@ -56,7 +65,14 @@ fn reports(image: &Image, registration: &Registration) -> Vec<DirectoryReport> {
         let known =
             image.directory(registration.id, id).map(|it| (it.path.clone(), it.start, it.total_bytes));
         let (path, start, total_bytes) = known.unwrap_or_else(|| (id.to_string(), 0, 0));
-        reports.push(DirectoryReport { id, path, state: DirectoryState::Online, start, total_bytes });
+        reports.push(DirectoryReport {
+            id,
+            path,
+            state: DirectoryState::Online,
+            start,
+            total_bytes,
+            misplaced: Vec::new(),
+        });
     }
     reports.sort_by(|a, b| (&a.path, a.id).cmp(&(&b.path, b.id)));
     reports
@@ -140,6 +156,7 @@ fn original(image: &Image, registration: &Registration, reports: &[DirectoryRepo
         state: DirectoryState::Missing,
         start: 0,
         total_bytes: 0,
+        misplaced: Vec::new(),
     };
     reports.iter().find(|it| it.id == id).cloned().unwrap_or_else(missing)
 }

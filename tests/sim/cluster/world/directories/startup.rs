@@ -4,7 +4,9 @@ use crate::cluster::drive::{Absence, Drive};
 use crate::cluster::world::node::random_id;
 use crate::cluster::world::{ControlEvent, Event, Node, World};
 use crate::disk::{SimDisk, Survives};
-use ringlog_machine::files::directories::{Home, Location, Locations, Membership, Plan, inspect};
+use ringlog_machine::files::directories::{
+    Home, Location, Locations, Membership, Plan, inspect, report_misplaced,
+};
 use ringlog_machine::files::version_file::{self, BASE_FORMAT, VersionFile};
 use ringlog_machine::metadata::directories::DirectoryState;
 use ringlog_machine::metadata::{Image, LEVEL_MAX};
@@ -81,12 +83,12 @@ impl World {
             return;
         }
         let volumes = volumes.unwrap_or_else(|why| panic!("recovery of broker {at}: {why}"));
-        let mut reports = plan.reports(&|_| 64 << 30);
+        let mut reports = plan.reports(&|_| 1 << 40);
         let online =
             plan.online.iter().zip(&volumes).map(|(directory, (_, recovered))| (directory.id, recovered));
         report_misplaced(&mut reports, online, image, at as i32);
         let mut registration = self.finish_recovery(at, image, volumes);
-        registration.directories = plan.reports(&|_| 1 << 40);
+        registration.directories = reports;
         self.process(at).plan = Some(plan);
         for request in self.directories.delayed.remove(&at).into_iter().flat_map(|it| it.requests) {
             self.send_message(at, request);
