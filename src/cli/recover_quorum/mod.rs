@@ -106,6 +106,15 @@ fn siblings(given: &Path, home: &Path) -> Result<Option<Vec<PathBuf>>, Failure> 
             home.display()
         )));
     }
+    // A rehearsal on a copy must not rewrite the real metadata log.
+    if given != home && paths.iter().all(|path| path.canonicalize().ok() != given.canonicalize().ok()) {
+        return Err(Failure::failed(format!(
+            "nothing was changed: {} is a copy, has moved or has failed; set --data-dir to the directory with the \
+             metadata log, last seen at {}",
+            given.display(),
+            home.display()
+        )));
+    }
     Ok(Some(paths))
 }
 
