@@ -305,6 +305,21 @@ fn a_lost_home_is_replaced_and_the_other_directory_keeps_its_replicas() {
 }
 
 #[test]
+fn empty_directories_do_not_lock_out_an_unmounted_one() {
+    let (mut cluster, drives) = (Cluster::start_with_dirs(3, 1, &[]), Drives(folder()));
+    let partitions = fill(cluster.broker(1), [cluster.data_dirs(1).remove(0)]);
+    cluster.take(1).stop();
+    let unmounted = cluster.change_folder(1, folder());
+    cluster.use_extra_dirs(1, vec![drives.path("b")]);
+    let errors = cluster.refused(1);
+    assert!(errors.contains("has the only complete copy of t-"), "{errors}");
+    cluster.change_folder(1, unmounted);
+    cluster.use_extra_dirs(1, vec![drives.path("c")]);
+    cluster.start_again(&[1]);
+    assert_kept(cluster.broker(1), &partitions);
+}
+
+#[test]
 fn a_lost_metadata_directory_costs_no_replica() {
     let metadata = folder();
     let setting = format!("metadata.log.dir={}/{{id}}", metadata.path().display());
@@ -321,6 +336,9 @@ fn a_replacement_founds_no_cluster_and_the_old_home_can_still_recover_the_quorum
     (1..=3).for_each(|id| cluster.take(id).kill());
     let drives = Drives(folder());
     drives.copy(text(&other), "survivor");
+    let rehearsal =
+        run(&["recover-quorum", "--data-dir", text(&drives.path("survivor")), "--accept-data-loss"]);
+    assert!(rehearsal.failed().contains("is a copy"));
     let lost = drives.assert_refused(drives.start("survivor"), "is missing or unreadable");
     let joining = cluster.twin(1, &drives.path("survivor")).args(&["--set", suggested(&lost)]).begun();
     joining.wait_stderr("replacing the lost metadata log", 1);

@@ -90,6 +90,7 @@ impl Plan {
         };
         if !plan.has_several && inventory.data.len() > 1 {
             check_level(image, own)?;
+            check_replacement(image, own)?;
         }
         plan.add_absent(inventory, image);
         let blocker = plan.offline.first().map(|absent| {
@@ -368,6 +369,21 @@ fn next_membership(inventory: &Inventory, home: &Formatted, image: &Image) -> Re
         start: starts.max().unwrap_or(0) + 1,
         ..before
     })
+}
+
+/// Refuses several new directories in place of one that has sole copies. It may only be unmounted, and could not return.
+fn check_replacement(image: &Image, home: &Formatted) -> Result<(), String> {
+    let node = home.version.node_id;
+    let is_replacing = image.broker(node).is_some_and(|broker| broker.directory != home.id());
+    let sole = if is_replacing { image.sole_copies(node) } else { Vec::new() };
+    match sole.first() {
+        None => Ok(()),
+        Some(partition) => Err(format!(
+            "the directory that node {node} last ran on has the only complete copy of {partition}, and is missing: empty \
+             {0}, then mount and list that directory. If it is lost, start once with only {0}",
+            home.path
+        )),
+    }
 }
 
 /// Refuses a second directory while the cluster may still be rolled back.
