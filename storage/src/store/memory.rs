@@ -78,12 +78,18 @@ impl TailMemory {
         // Each partition has up to two chunks that no write frees.
         let limit = self.limit().max(self.eviction.len() * 2 * CHUNK_BYTES_MIN);
         let durable = self.used.saturating_sub(wal_backlog_bytes as usize);
-        let debt = Debt::between(durable as u64, limit as u64, limit.saturating_add(limit / 2) as u64);
+        let debt =
+            |excess: usize| Debt::between(durable as u64, limit as u64, limit.saturating_add(excess) as u64);
         if self.volumes == 1 {
-            return debt;
+            return debt(limit / 2);
         }
-        let share = (limit / self.volumes) as u64;
-        debt.min(Debt::between(unwritten_bytes.saturating_sub(wal_backlog_bytes), share / 2, share))
+        // Half of the excess is reserved for the shares, so the total does not depend on the number of volumes.
+        let share = (limit / 4 / self.volumes) as u64;
+        debt(limit / 4).min(Debt::between(
+            unwritten_bytes.saturating_sub(wal_backlog_bytes),
+            share / 2,
+            share,
+        ))
     }
 
     /// A log's tail has grown by `bytes`.
@@ -170,6 +176,22 @@ mod tests {
     use crate::partition::CHUNK_BYTES_MIN;
     use crate::store::fixture::{batch, commit_all, open, store, take_jobs};
     use crate::store::{LogSettings, VolumeIx};
+
+    #[test]
+    fn volumes_that_lag_one_after_another_stay_within_the_total() {
+        const LIMIT: usize = 64 << 20;
+        for volumes in [1, 2, 4, 16] {
+            let mut memory = super::TailMemory { volumes, ..super::TailMemory::new(LIMIT) };
+            for _ in 0..volumes {
+                let before = memory.used;
+                while memory.flush_debt(0, (memory.used - before) as u64) < super::Debt::FULL {
+                    memory.used += 64 << 10;
+                }
+                assert!(memory.used > before, "each volume has a share");
+            }
+            assert!(memory.used <= LIMIT + LIMIT / 2, "{volumes} volumes use {} bytes", memory.used);
+        }
+    }
 
     #[test]
     fn partitions_do_not_keep_a_large_last_batch_beyond_the_limit() {
