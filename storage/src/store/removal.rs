@@ -86,6 +86,8 @@ pub(super) struct Removals {
     current: Option<Current>,
     /// Deleted partitions whose folder is gone, but not durably.
     unsynced: Vec<PartitionIx>,
+    /// A move waits until a deleted partition is gone.
+    is_awaited: bool,
     is_out: bool,
 }
 
@@ -146,6 +148,11 @@ impl Removals {
         }
     }
 
+    /// Puts deleted partitions before expired segments, of which there may always be more.
+    pub fn prefer_deletions(&mut self) {
+        self.is_awaited = self.deletes();
+    }
+
     /// Removes a deleted partition once frame `lsn` is durable.
     pub fn delete_later(&mut self, lsn: Lsn, partition: PartitionIx) {
         self.deletions.push_back((lsn, partition));
@@ -162,12 +169,16 @@ impl Removals {
     }
 
     fn next_step(&mut self, logs: &mut Logs, conditions: &Conditions<'_>) -> Option<(Work, Step)> {
-        if self.unsynced.len() >= UNSYNCED_MAX {
+        if self.unsynced.len() >= UNSYNCED_MAX || (self.is_awaited && !self.unsynced.is_empty()) {
             return Some(self.sync_partitions(logs));
         }
         if self.current.is_none() {
             // What holds the WAL goes first where its room is wanted.
-            let first = if conditions.wal_wants_room { self.next_deletion(logs, conditions) } else { None };
+            let first = if conditions.wal_wants_room || self.is_awaited {
+                self.next_deletion(logs, conditions)
+            } else {
+                None
+            };
             self.current = first
                 .or_else(|| self.next_dropped(logs, conditions))
                 .or_else(|| self.next_deletion(logs, conditions));
@@ -294,7 +305,10 @@ impl Removals {
                 };
                 self.unsynced.push(partition);
             }
-            Step::SyncPartitions(gone) => return gone,
+            Step::SyncPartitions(gone) => {
+                self.is_awaited = false;
+                return gone;
+            }
         }
         Vec::new()
     }

@@ -97,6 +97,22 @@ fn a_topic_of_ten_thousand_partitions_is_removed_a_file_at_a_time_beside_the_wri
 }
 
 #[test]
+fn a_deletion_that_a_move_waits_for_overtakes_expired_segments() {
+    let mut store = store();
+    let [gone, kept] = [0, 1].map(|partition| open(&mut store, partition, LogSettings::default()));
+    (1..100).for_each(|base| store.volumes[0].removals.remove_later(0, kept, vec![base]));
+    store.delete(gone);
+    store.volumes[0].removals.prefer_deletions();
+    for _ in 0..20 {
+        commit_last(&mut store);
+        for (id, name) in take_jobs(&mut store) {
+            store.job_done(id, answer(name));
+        }
+    }
+    assert!(store.shard.logs.get(gone).is_none() && !store.volumes[0].removals.dropped.is_empty());
+}
+
+#[test]
 fn a_deletion_inherits_the_debt_of_the_wal() {
     let mut store = store();
     let gone: Vec<_> =

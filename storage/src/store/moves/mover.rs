@@ -136,7 +136,9 @@ impl Mover {
                 Task::Other,
             );
         }
-        if target.cycle.can_open(&self.key) && !target.cycle.is_writing_file() {
+        if !target.cycle.can_open(&self.key) {
+            target.removals.prefer_deletions();
+        } else if !target.cycle.is_writing_file() {
             let (path, checkpoint) = target.cycle.begin_insertion(self.key, None);
             let (dir, cuts) = (layout::partition_dir(&self.key), log.cuts);
             self.setup = Setup::Announced;
