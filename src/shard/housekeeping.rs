@@ -75,7 +75,7 @@ fn publish_debts(shard: &Shard) {
     let (compaction, copy) = (replicas.cleaner().debt(), replicas.replication().copy_debt());
     for volume in shard.storage.volumes() {
         storage_io::set_debt(shard, volume, io::Class::Compaction, compaction);
-        storage_io::set_debt(shard, volume, io::Class::Copy, copy);
+        storage_io::set_debt(shard, volume, io::Class::Copy, copy.max(replicas.move_debt(volume)));
     }
 }
 

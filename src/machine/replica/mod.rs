@@ -386,6 +386,11 @@ impl<H: Host> ReplicaManager<H> {
         &self.logs.replication
     }
 
+    /// How far the moves from or to a volume have fallen behind the producers.
+    pub fn move_debt(&self, volume: VolumeIx) -> crate::io::Debt {
+        self.moves.debt(volume)
+    }
+
     pub fn cleaner(&self) -> &Cleaner {
         &self.cleaner
     }

@@ -7,15 +7,19 @@
 //! A proposal that has timed out may still be committed. So only the image ends a pause, and until then neither copy
 //! changes. The barrier keeps a log from pausing while no controller can end the pause.
 
+mod debt;
+
 use super::effect::Outbox;
 use super::metadata::Metadata;
 use super::proposals::Proposals;
 use super::{Effect, Host, LogEvent, MoveEvent, MoveLog, PartitionTable};
 use crate::error::ErrorCode;
+use crate::io::Debt;
 use crate::metadata::Reply;
 use crate::metadata::directories::DirectoryChange;
 use crate::partition::directory_mutant::{self as mutant, Mutant};
 use crate::partition::{Share, Traffic};
+use debt::Shortfall;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::{MovePhase, PartitionIx, Store, VolumeIx};
 use std::rc::Rc;
@@ -53,6 +57,7 @@ struct Move {
     paused_ms: Option<u64>,
     /// The copied bytes that the throttle has counted.
     charged_bytes: u64,
+    shortfall: Shortfall,
     /// Why this broker aborts the move.
     failure: Option<String>,
     /// `u64::MAX` while an `EndMove` is in flight.
@@ -205,6 +210,7 @@ impl Moves {
                 began_ms: cx.now_ms,
                 paused_ms: None,
                 charged_bytes: 0,
+                shortfall: Shortfall::default(),
                 failure: None,
                 next_proposal_ms: 0,
             };
@@ -266,6 +272,7 @@ impl Moves {
         for running in &mut self.running {
             let Some(status) = cx.store.move_status(running.ix) else { continue };
             running.charge(cx, status.copied_bytes, &mut self.share);
+            running.shortfall.observe(status.total_bytes, status.copied_bytes);
             if running.failure.is_some() {
                 cx.store.set_move_budget(running.ix, 0);
             } else if running.paused_ms.is_none() {
@@ -285,6 +292,12 @@ impl Moves {
     #[inline]
     pub fn next_deadline(&self) -> Option<u64> {
         (!self.running.is_empty() || !self.share.is_settled()).then_some(self.next_grant_ms)
+    }
+
+    /// The highest debt of the moves from or to a volume.
+    pub fn debt(&self, volume: VolumeIx) -> Debt {
+        let moves = self.running.iter().filter(|running| [running.source, running.target].contains(&volume));
+        moves.map(|running| running.shortfall.debt()).max().unwrap_or_default()
     }
 
     /// The logs that have been paused for too long.
