@@ -22,6 +22,7 @@
 //! | `directory_startup` | added, moved, missing, damaged and wrong data directories, and a lost metadata log |
 //! | `directory_load` | several data directories under load: a failing device, and moves |
 //! | `directory_tools` | `check`, `dump` and `doctor` with several data directories |
+//! | `disk_commands` | `ringlog disk`, the log directory APIs, and balancing within a broker |
 //! | `disk_full` | produce is refused, the rest goes on, room brings it back |
 //! | `fatal` | a disk that fails under load: exit 1, and nothing acknowledged is lost |
 //! | `fetch` | waiting, limits, sessions, times, cold reads |
@@ -98,9 +99,6 @@ mod directory_load;
 mod directory_startup;
 mod directory_tools;
 mod disk_commands;
-mod directory_startup;
-mod directory_load;
-mod directory_tools;
 mod disk_full;
 mod fatal;
 mod fetch;

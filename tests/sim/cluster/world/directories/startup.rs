@@ -83,7 +83,7 @@ impl World {
             return;
         }
         let volumes = volumes.unwrap_or_else(|why| panic!("recovery of broker {at}: {why}"));
-        let mut reports = plan.reports(&|_| 1 << 40);
+        let mut reports = plan.reports(&|_| 64 << 30);
         let online =
             plan.online.iter().zip(&volumes).map(|(directory, (_, recovered))| (directory.id, recovered));
         report_misplaced(&mut reports, online, image, at as i32);
