@@ -28,8 +28,11 @@ const SOLE: usize = 4;
 fn start(disk: &SmallDisk) -> (Cluster, Vec<Load>) {
     let mut cluster =
         Cluster::stopped_with_dirs(3, 1, &["wal.max.bytes=33554432", "ringlog.balance.mode=off"]);
-    cluster.use_extra_dirs(VICTIM, vec![disk.data()]);
     cluster.start_again(&[1, 2, 3]);
+    // The device is added later, so that it does not get the metadata log.
+    cluster.take(VICTIM).stop();
+    cluster.use_extra_dirs(VICTIM, vec![disk.data()]);
+    cluster.start_again(&[VICTIM]);
     let (mut client, dirs) = (cluster.client(VICTIM), cluster.data_dirs(VICTIM));
     for (name, replicas, fails) in TOPICS {
         let mut request = create_topic(name, -1, &[]);
