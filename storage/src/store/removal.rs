@@ -169,7 +169,9 @@ impl Removals {
     }
 
     fn next_step(&mut self, logs: &mut Logs, conditions: &Conditions<'_>) -> Option<(Work, Step)> {
-        if self.unsynced.len() >= UNSYNCED_MAX || (self.is_awaited && !self.unsynced.is_empty()) {
+        let unsynced_max = if self.is_awaited { 1 } else { UNSYNCED_MAX };
+        // The sync drops those logs, and the current removal may belong to one of them.
+        if self.current.is_none() && self.unsynced.len() >= unsynced_max {
             return Some(self.sync_partitions(logs));
         }
         if self.current.is_none() {
