@@ -48,14 +48,14 @@ bugs! { World:
     state_goes_too: coordinator StateGoesToo, "is committed where", from 8;
     truncation_forgotten: storage TruncationForgotten, "batches follow one another", from 7;
     recovery_ignores_keys: sharding RecoveryIgnoresKeys, "without what was acknowledged", from 6;
-    keys_not_in_snapshot: sharding KeysNotInSnapshot, "its shard key has changed", from 15;
+    keys_not_in_snapshot: sharding KeysNotInSnapshot, "its shard key has changed", from 39;
     key_modulo_shards: sharding KeyModuloShards, "do not overlap", from 3;
 }
 
 bugs! { OnlyLosses:
-    cuts_what_counts: partition CutsWhatCounts, "without what was acknowledged", from 23;
+    cuts_what_counts: partition CutsWhatCounts, "without what was acknowledged", from 61;
     copies_given_up: metadata CopiesGivenUp, "are left with", from 8;
-    reads_for_gone: partition ReadsForGone, "the cluster is not well", from 114;
+    reads_for_gone: partition ReadsForGone, "the cluster is not well", from 131;
 }
 
 bugs! { Elastic:
@@ -65,7 +65,7 @@ bugs! { Elastic:
     moves_manual: balance MovesManual, "changes a manual assignment";
     ignores_racks: balance IgnoresRacks, "onto fewer racks", from 3;
     moves_without_gain: balance MovesWithoutGain, "partitions keep moving", from 2;
-    skips_empty_brokers: balance SkipsEmptyBrokers, "replica counts are uneven", from 7;
+    skips_empty_brokers: balance SkipsEmptyBrokers, "replica counts are uneven", from 21;
     dead_too_soon: balance DeadTooSoon, "before its timeout", from 5;
 }
 
@@ -81,8 +81,8 @@ bugs! {
     Transactional:
     aborted_ranges_not_in_checkpoint: transactions AbortedRangesNotInCheckpoint, "is not atomic", from 15;
     cleaner_keeps_aborted: transactions CleanerKeepsAborted, "a deleted key is back";
-    late_marker_accepted: transactions LateMarkerAccepted, "is not atomic", from 7;
-    late_verification_accepted: transactions LateVerificationAccepted, "a transaction hangs";
+    late_marker_accepted: transactions LateMarkerAccepted, "is not atomic", from 16;
+    late_verification_accepted: transactions LateVerificationAccepted, "a transaction hangs", from 9;
     markers_not_resent: transactions MarkersNotResent, "a transaction hangs", from 2;
     pending_offsets_ignored: transactions PendingOffsetsIgnored, "does not emit each input";
 }
