@@ -52,7 +52,7 @@ pub(crate) struct DataDir {
 /// One shard's share of the free space, and its usage. All values are bytes.
 #[derive(Default)]
 pub(crate) struct DiskShare {
-    /// Set by the space thread: see [`Store::set_disk_share`](ringlog_storage::store::Store::set_disk_share).
+    /// Set by the space thread: see [`set_disk_share`](ringlog_storage::store::VolumeMut::set_disk_share).
     pub share: AtomicU64,
     /// Set by the shard, like the fields below: see [`DiskUsage`](ringlog_storage::store::DiskUsage).
     pub wal: AtomicU64,

@@ -59,7 +59,7 @@ fn is_reusable(disk: &dyn Disk, path: &str, generation: u64, file_bytes: u64) ->
 }
 
 /// The number of files that recovery has moved into the WAL that begins with `first`. Call it before the store runs, and pass
-/// it to [`Store::adopt_wal_files`](crate::store::Store::adopt_wal_files).
+/// it to [`adopt_wal_files`](crate::store::VolumeMut::adopt_wal_files).
 ///
 /// # Errors
 /// The directory cannot be listed.
