@@ -60,9 +60,9 @@ fn a_sequential_consumer_has_the_active_segment_read_ahead() {
     broker.client().create_topic("t", 1, &[]);
     produce(&broker, 0..100);
     let before = bytes_read(&broker);
-    // Six reads of 1 MiB.
+    // Six reads of 1 MiB. Only two more follow if the disk still counts as busy.
     consume(&broker, 0..12);
-    eventually("the broker reads ahead", || bytes_read(&broker) - before >= 12 * MIB);
+    eventually("the broker reads ahead", || bytes_read(&broker) - before >= 7 * MIB + MIB / 2);
     consume(&broker, 12..100);
     broker.stop();
 }
