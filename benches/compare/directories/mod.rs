@@ -29,7 +29,6 @@ use drive::Drive;
 
 /// Four drives together must stay well below what the real disk under them can write.
 const DRIVE_BYTES_PER_S: u64 = 20_000_000;
-/// The kernel grants a limited device its bytes 100 ms at a time, so several times that must be in flight.
 const SATURATING_LOAD: &str = "produce --partitions 8 --connections 8 --in-flight 16 --batch-bytes 256KiB";
 const MOVED_BYTES: f64 = 1e9;
 const PARTITIONS: i32 = 4;
