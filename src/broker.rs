@@ -126,7 +126,7 @@ impl Broker {
         let address = clients[0].1;
         let http_listener = options.http.as_deref().map(listen::http).transpose()?;
         let (peering, peer_address) = peering::bind(&options)?.unzip();
-        let (disk, folder) = directories.read_home(&options)?;
+        let (disk, stored) = directories.read_home(&options)?;
         let metrics = Arc::clone(&security.metrics);
         let quorum = resolve_quorum(&options)?;
         security.audit =
@@ -137,9 +137,9 @@ impl Broker {
         let watchdog =
             Watchdog::start(watched(&node)).map_err(|e| format!("cannot start the watchdog thread: {e}"))?;
         let http = http_listener.map(|listener| start_http(listener, &node)).transpose()?;
-        let identity = folder.version.directory_id;
+        let identity = stored.version.directory_id;
         let (milestones, reached) = milestones();
-        let control = start_control(Arc::clone(&node), folder, peering, milestones, &placements)?;
+        let control = start_control(Arc::clone(&node), stored, peering, milestones, &placements)?;
         let shards = match serve(&node, bootstrap, &options, identity, &mut directories, &placements, reached)
         {
             Ok(shards) => shards,

@@ -131,9 +131,9 @@ impl Directories {
         if self.home != Home::Separate {
             Space::of(home, options.node_id).give_up_reserve(&disk);
         }
-        let folder =
+        let stored =
             data::look(&disk, options, self.metadata_dir.as_ref()).map_err(|why| self.with_hint(why))?;
-        Ok((Arc::new(disk), folder))
+        Ok((Arc::new(disk), stored))
     }
 
     /// Decides which directories are used, and locks and formats them. `image` is current.

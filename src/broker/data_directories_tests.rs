@@ -19,8 +19,8 @@ impl Lab {
         for name in ["a", "b", "c", "d"] {
             std::fs::create_dir(root.path().join(name)).expect("it can be created");
         }
-        let folder = look(&RealDisk::new(&root.path().join("a")), &options(), None).expect("it is empty");
-        Lab { root, table: Vec::new(), identity: folder.version.directory_id }
+        let stored = look(&RealDisk::new(&root.path().join("a")), &options(), None).expect("it is empty");
+        Lab { root, table: Vec::new(), identity: stored.version.directory_id }
     }
 
     fn disk(&self, name: &str) -> RealDisk {
