@@ -1,6 +1,8 @@
 //! Pure state machines: inputs and a clock value in, outputs out. No sockets, files, timers, threads,
 //! randomness or `async`; the simulator runs exactly this code.
 
+#[doc(hidden)]
+pub mod assignor;
 pub mod awaited;
 #[doc(hidden)]
 pub mod balance;
@@ -24,6 +26,8 @@ pub mod group;
 pub mod io;
 pub mod latency;
 pub mod limits;
+#[doc(hidden)]
+pub mod membership;
 pub mod metadata;
 pub mod partition;
 pub mod peer;
@@ -35,6 +39,8 @@ pub mod rows;
 pub mod security;
 #[doc(hidden)]
 pub mod shard;
+#[doc(hidden)]
+pub mod share;
 #[doc(hidden)]
 pub mod transaction;
 pub mod unsynced;
