@@ -40,6 +40,7 @@ const PIPELINED: Shapes = &[
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
 static ALLOCATED_BYTES: AtomicU64 = AtomicU64::new(0);
+static FREED_BYTES: AtomicU64 = AtomicU64::new(0);
 static COPIED_BYTES: AtomicU64 = AtomicU64::new(0);
 
 /// Shorter copies move values, not records: these are of 1 KiB.
@@ -106,11 +107,13 @@ unsafe impl GlobalAlloc for Counting {
 
     unsafe fn realloc(&self, memory: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         count(size);
+        FREED_BYTES.fetch_add(layout.size() as u64, Ordering::Relaxed);
         // SAFETY: the memory came from there, and the caller keeps the contract of `realloc`.
         unsafe { mimalloc::MiMalloc.realloc(memory, layout, size) }
     }
 
     unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
+        FREED_BYTES.fetch_add(layout.size() as u64, Ordering::Relaxed);
         // SAFETY: the memory came from there.
         unsafe { mimalloc::MiMalloc.dealloc(memory, layout) }
     }
@@ -120,7 +123,7 @@ unsafe impl GlobalAlloc for Counting {
 pub fn serve(file: PathBuf) -> ExitCode {
     thread::spawn(move || {
         loop {
-            let counts = [&ALLOCATIONS, &ALLOCATED_BYTES, &COPIED_BYTES]
+            let counts = [&ALLOCATIONS, &ALLOCATED_BYTES, &COPIED_BYTES, &FREED_BYTES]
                 .map(|count| count.load(Ordering::Relaxed).to_string());
             // Renamed, so that nobody reads half of it.
             let next = file.with_extension("next");
@@ -157,6 +160,16 @@ impl Counts {
             switches += counts.filter_map(|line| line.rsplit('\t').next()?.parse::<f64>().ok()).sum::<f64>();
         }
         Ok(Counts { at_ns: monotonic_ns(), allocations, bytes, copied, switches })
+    }
+}
+
+/// The bytes that a counted broker has allocated and not freed.
+pub fn heap_bytes(server: &Server) -> Outcome<f64> {
+    thread::sleep(5 * WRITE_EACH);
+    let text = fs::read_to_string(server.counts_file())?;
+    match text.split(' ').map(str::parse).collect::<Result<Vec<f64>, _>>()?[..] {
+        [_, allocated, _, freed] => Ok(allocated - freed),
+        _ => Err("the counts file does not have four values".into()),
     }
 }
 

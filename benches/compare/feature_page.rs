@@ -6,6 +6,11 @@ use crate::results::Results;
 /// A title, a row of the results, and its metrics with their labels.
 pub type Section<'a> = (&'a str, &'a str, &'a [(&'a str, &'a str)]);
 
+/// The metrics of `Turn::record_pair`, with these labels.
+pub fn pair<'a>(reference: &'a str, value: &'a str) -> [(&'a str, &'a str); 3] {
+    [("reference", reference), ("value", value), ("ratio", "ratio")]
+}
+
 /// The sections that have figures, with a column for each peer.
 pub fn sections(results: &Results, sections: &[Section]) -> String {
     let mut text = String::new();

@@ -85,6 +85,13 @@ impl Turn<'_> {
         self.record(&self.setup.row(self.step), metric, value);
     }
 
+    /// Records two figures and their ratio in that row.
+    pub fn record_pair(&mut self, reference: f64, value: f64) {
+        self.record_own("reference", reference);
+        self.record_own("value", value);
+        self.record_own("ratio", value / reference);
+    }
+
     /// Records a time series in that row.
     pub fn record_series(&mut self, seconds: Vec<Second>) {
         self.found.series.entry(self.setup.row(self.step)).or_default().insert(self.peer, seconds);

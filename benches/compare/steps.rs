@@ -3,9 +3,9 @@
 use super::background::{Kind, beside};
 use super::peers::Peer::{self, Bare, Baseline, BaselineCounted, Counted, Disk, Kafka, KafkaSynced, Ringlog};
 use super::run::Turn;
-use super::server::Server;
+use super::server::{Layout, Server};
 use super::{
-    Outcome, background, backlog, clients, compaction, counts, directories, loads, moves, partitions,
+    Outcome, background, backlog, clients, compaction, counts, directories, groups, loads, moves, partitions,
     security, shards, steady, transactions,
 };
 use Action::{Own, Shared};
@@ -144,6 +144,17 @@ pub const DIRECTORIES: &[Step] = &[
     Step::new("two-shards", Own(|turn| directories::scaling(turn, 2))).every(&[Ringlog]),
     Step::new("move", Own(directories::moving)).every(&[Ringlog]),
     Step::new("failure", Own(directories::failure)).every(&[Ringlog]),
+];
+
+/// The steps of `--groups`. Each runs its own rounds.
+pub const GROUPS: &[Step] = &[
+    Step::new("join", Own(groups::rebalance::join)),
+    Step::new("rebalance", Own(groups::rebalance::beside_produce)),
+    Step::new("scaled-cpu", Own(groups::rebalance::scaled_cpu)),
+    Step::new("scaled-memory", Own(groups::rebalance::scaled_memory)),
+    Step::new("queue", Own(groups::queue::throughput)),
+    Step::new("acknowledgement", Own(|turn| groups::queue::acknowledgement(turn, Layout::Default))),
+    Step::new("replicated-acknowledgement", Own(|turn| groups::queue::acknowledgement(turn, Layout::Three))),
 ];
 
 /// The steps of `--security`. Each runs its own rounds.

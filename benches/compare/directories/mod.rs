@@ -15,6 +15,8 @@ use ringlog::clock::monotonic_ns;
 use ringlog_tests::client::Client;
 use ringlog_tests::requests;
 
+use crate::Outcome;
+use crate::feature_page::{self, pair};
 use crate::generator::{Topic, number};
 use crate::moves::connect;
 use crate::probe::Probe;
@@ -24,7 +26,6 @@ use crate::run::Turn;
 use crate::server::Server;
 use crate::throttle::Throttle;
 use crate::timeline::{Recording, merge, print_p99, quantile_ms, timing};
-use crate::{Outcome, feature_page};
 use drive::Drive;
 
 /// Four drives together must stay well below what the real disk under them can write.
@@ -49,7 +50,7 @@ pub fn scaling(turn: &mut Turn, shards: usize) -> Outcome<()> {
         number(&Topic::new(&server, "load").run(&format!("{SATURATING_LOAD} {timing}"))?, "mb_per_s")
     };
     let (one, four) = (rate_on(1)?, rate_on(4)?);
-    record_pair(turn, one, four);
+    turn.record_pair(one, four);
     Ok(())
 }
 
@@ -79,7 +80,7 @@ pub fn moving(turn: &mut Turn) -> Outcome<()> {
         server.print_slowest()?;
     }
     turn.record_own("max_ms", quantile_ms(&merge(&during)?, 1.0));
-    record_pair(turn, quantile_ms(&merge(&before)?, 0.99), quantile_ms(&merge(&during)?, 0.99));
+    turn.record_pair(quantile_ms(&merge(&before)?, 0.99), quantile_ms(&merge(&during)?, 0.99));
     Ok(())
 }
 
@@ -129,19 +130,12 @@ pub fn failure(turn: &mut Turn) -> Outcome<()> {
         Ok(seconds_since(began_ns) * 1e3)
     };
     let (killed, failed) = (outage_ms(false)?, outage_ms(true)?);
-    record_pair(turn, killed, failed);
+    turn.record_pair(killed, failed);
     Ok(())
-}
-
-fn record_pair(turn: &mut Turn, reference: f64, value: f64) {
-    turn.record_own("reference", reference);
-    turn.record_own("value", value);
-    turn.record_own("ratio", value / reference);
 }
 
 /// All sections with figures.
 pub fn tables(results: &Results) -> String {
-    let pair = |reference, value| [("reference", reference), ("value", value), ("ratio", "ratio")];
     let scaling = pair("one drive, MB/s", "four drives, MB/s");
     let details = [("max_ms", "slowest request, ms"), ("mb_per_s", "final size by time, MB/s")];
     let moving = [&pair("produce p99 before, ms", "produce p99 during, ms")[..], &details].concat();
