@@ -9,6 +9,8 @@
 pub mod fetch;
 pub mod frame;
 pub mod guard;
+#[doc(hidden)]
+pub mod messages;
 pub mod outgoing;
 pub mod peer;
 pub mod produce;

@@ -101,6 +101,27 @@ impl<R> FetchResponse<R> {
     pub fn into_parts(self) -> Vec<Part<R>> {
         self.parts
     }
+
+    /// Ends the frame in `buf`, and inserts each of `records` at its position.
+    #[inline]
+    pub(crate) fn interleave(mut buf: BytesMut, records: Vec<(usize, R)>, record_bytes: usize) -> Self {
+        wire::end_frame(&mut buf, 0, record_bytes);
+        let size = buf.len() + record_bytes;
+        let buf = buf.freeze();
+        let mut parts = Vec::with_capacity(2 * records.len() + 1);
+        let mut written = 0;
+        for (at, records) in records {
+            if at > written {
+                parts.push(Part::Bytes(buf.slice(written..at)));
+                written = at;
+            }
+            parts.push(Part::Records(records));
+        }
+        if written < buf.len() {
+            parts.push(Part::Bytes(buf.slice(written..)));
+        }
+        FetchResponse { parts, size }
+    }
 }
 
 /// What opens a response, before its topics.
@@ -214,22 +235,7 @@ impl<R> FetchResponseWriter<R> {
             self.buf.put_u8(u8::from(!endpoints.is_empty()));
             wire::node_endpoints(&mut self.buf, 0, endpoints);
         }
-        wire::end_frame(&mut self.buf, 0, self.record_bytes);
-        let size = self.buf.len() + self.record_bytes;
-        let buf = self.buf.freeze();
-        let mut parts = Vec::with_capacity(2 * self.records.len() + 1);
-        let mut written = 0;
-        for (at, records) in self.records {
-            if at > written {
-                parts.push(Part::Bytes(buf.slice(written..at)));
-                written = at;
-            }
-            parts.push(Part::Records(records));
-        }
-        if written < buf.len() {
-            parts.push(Part::Bytes(buf.slice(written..)));
-        }
-        FetchResponse { parts, size }
+        FetchResponse::interleave(self.buf, self.records, self.record_bytes)
     }
 
     fn aborted(&mut self, transactions: Option<&[(i64, i64)]>) {

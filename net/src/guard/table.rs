@@ -2,9 +2,10 @@
 //!
 //! Fields stand in the order and under the names of Kafka's schemas
 //! (`clients/src/main/resources/common/message/*Request.json`), in which null is allowed from the same versions.
-//! Versions end where those of `kafka-protocol` end; a test holds both together. Adding an API is one entry here and
+//! Versions end where those of their decoders end; a test holds both together. Adding an API is one entry here and
 //! one generator in the property tests, which fail without it.
 
+mod groups;
 mod transactions;
 
 use super::schema::{
@@ -55,13 +56,13 @@ const LISTENERS_MAX: u32 = 20;
 const FILTERS_MAX: u32 = 100;
 
 /// The skeletons, by ascending API key.
-pub(super) static APIS: [Api; 55] = [
+pub(super) static APIS: [Api; 64] = [
     api(0, "Produce", 3..=13, 9, LARGE, PRODUCE),
     api(1, "Fetch", 4..=18, 12, LARGE, FETCH),
-    api(2, "ListOffsets", 1..=10, 6, LARGE, LIST_OFFSETS),
+    api(2, "ListOffsets", 1..=11, 6, LARGE, LIST_OFFSETS),
     api(3, "Metadata", 0..=13, 9, LARGE, METADATA),
-    api(8, "OffsetCommit", 2..=9, 8, LARGE, OFFSET_COMMIT),
-    api(9, "OffsetFetch", 1..=9, 6, LARGE, OFFSET_FETCH),
+    api(8, "OffsetCommit", 2..=10, 8, LARGE, OFFSET_COMMIT),
+    api(9, "OffsetFetch", 1..=10, 6, LARGE, OFFSET_FETCH),
     api(10, "FindCoordinator", 0..=6, 3, LARGE, FIND_COORDINATOR),
     api(11, "JoinGroup", 0..=9, 6, SMALL, JOIN_GROUP),
     api(12, "Heartbeat", 0..=4, 4, SMALL, HEARTBEAT),
@@ -70,7 +71,7 @@ pub(super) static APIS: [Api; 55] = [
     api(15, "DescribeGroups", 0..=6, 5, LARGE, DESCRIBE_GROUPS),
     api(16, "ListGroups", 0..=5, 3, SMALL, LIST_GROUPS),
     api(17, "SaslHandshake", 0..=1, NEVER, SMALL, SASL_HANDSHAKE),
-    api(18, "ApiVersions", 0..=4, 3, SMALL, API_VERSIONS),
+    api(18, "ApiVersions", 0..=5, 3, SMALL, API_VERSIONS),
     api(19, "CreateTopics", 2..=7, 5, LARGE, CREATE_TOPICS),
     api(20, "DeleteTopics", 1..=6, 4, LARGE, DELETE_TOPICS),
     api(21, "DeleteRecords", 0..=2, 2, LARGE, DELETE_RECORDS),
@@ -79,18 +80,18 @@ pub(super) static APIS: [Api; 55] = [
     api(24, "AddPartitionsToTxn", 0..=3, 3, MEDIUM, transactions::ADD_PARTITIONS),
     api(25, "AddOffsetsToTxn", 0..=4, 3, SMALL, transactions::ADD_OFFSETS),
     api(26, "EndTxn", 0..=5, 3, SMALL, transactions::END),
-    api(27, "WriteTxnMarkers", 1..=1, 1, MEDIUM, transactions::WRITE_MARKERS),
-    api(28, "TxnOffsetCommit", 0..=5, 3, LARGE, transactions::OFFSET_COMMIT),
+    api(27, "WriteTxnMarkers", 1..=2, 1, MEDIUM, transactions::WRITE_MARKERS),
+    api(28, "TxnOffsetCommit", 0..=6, 3, LARGE, transactions::OFFSET_COMMIT),
     api(29, "DescribeAcls", 1..=3, 2, SMALL, ACL_FILTER),
     api(30, "CreateAcls", 1..=3, 2, LARGE, CREATE_ACLS),
     api(31, "DeleteAcls", 1..=3, 2, LARGE, DELETE_ACLS),
     api(32, "DescribeConfigs", 1..=4, 4, LARGE, DESCRIBE_CONFIGS),
     api(33, "AlterConfigs", 0..=2, 2, LARGE, ALTER_CONFIGS),
     api(34, "AlterReplicaLogDirs", 1..=2, 2, LARGE, ALTER_REPLICA_LOG_DIRS),
-    api(35, "DescribeLogDirs", 1..=4, 2, LARGE, DESCRIBE_LOG_DIRS),
+    api(35, "DescribeLogDirs", 1..=5, 2, LARGE, DESCRIBE_LOG_DIRS),
     api(36, "SaslAuthenticate", 0..=2, 2, SMALL, SASL_AUTHENTICATE),
     api(37, "CreatePartitions", 0..=3, 2, LARGE, CREATE_PARTITIONS),
-    api(42, "DeleteGroups", 0..=2, 2, MEDIUM, DELETE_GROUPS),
+    api(42, "DeleteGroups", 0..=3, 2, MEDIUM, DELETE_GROUPS),
     api(43, "ElectLeaders", 0..=2, 2, LARGE, ELECT_LEADERS),
     api(44, "IncrementalAlterConfigs", 0..=1, 1, LARGE, INCREMENTAL_ALTER_CONFIGS),
     api(45, "AlterPartitionReassignments", 0..=1, 0, LARGE, ALTER_REASSIGNMENTS),
@@ -107,10 +108,19 @@ pub(super) static APIS: [Api; 55] = [
     api(64, "UnregisterBroker", 0..=0, 0, SMALL, UNREGISTER_BROKER),
     api(65, "DescribeTransactions", 0..=0, 0, LARGE, transactions::DESCRIBE),
     api(66, "ListTransactions", 0..=2, 0, MEDIUM, transactions::LIST),
+    api(68, "ConsumerGroupHeartbeat", 0..=1, 0, LARGE, groups::CONSUMER_HEARTBEAT),
+    api(69, "ConsumerGroupDescribe", 0..=1, 0, LARGE, groups::DESCRIBE),
     api(74, "ListConfigResources", 0..=1, 0, SMALL, LIST_CONFIG_RESOURCES),
     api(75, "DescribeTopicPartitions", 0..=0, 0, LARGE, DESCRIBE_TOPIC_PARTITIONS),
-    api(80, "AddRaftVoter", 0..=0, 0, SMALL, ADD_RAFT_VOTER),
+    api(76, "ShareGroupHeartbeat", 1..=1, 0, LARGE, groups::SHARE_HEARTBEAT),
+    api(77, "ShareGroupDescribe", 1..=1, 0, LARGE, groups::DESCRIBE),
+    api(78, "ShareFetch", 1..=2, 0, LARGE, groups::SHARE_FETCH),
+    api(79, "ShareAcknowledge", 1..=2, 0, LARGE, groups::SHARE_ACKNOWLEDGE),
+    api(80, "AddRaftVoter", 0..=1, 0, SMALL, ADD_RAFT_VOTER),
     api(81, "RemoveRaftVoter", 0..=0, 0, SMALL, REMOVE_RAFT_VOTER),
+    api(90, "DescribeShareGroupOffsets", 0..=1, 0, LARGE, groups::DESCRIBE_OFFSETS),
+    api(91, "AlterShareGroupOffsets", 0..=0, 0, LARGE, groups::ALTER_OFFSETS),
+    api(92, "DeleteShareGroupOffsets", 0..=0, 0, LARGE, groups::DELETE_OFFSETS),
 ];
 
 const fn api(
@@ -267,8 +277,12 @@ const LIST_GROUPS: &[Field] =
 
 const SASL_HANDSHAKE: &[Field] = &[str("mechanism")];
 
-const API_VERSIONS: &[Field] =
-    &[str("client_software_name").since(3), str("client_software_version").since(3)];
+const API_VERSIONS: &[Field] = &[
+    str("client_software_name").since(3),
+    str("client_software_version").since(3),
+    str("cluster_id").nullable().since(5),
+    i32("node_id").since(5),
+];
 
 const CREATE_TOPICS: &[Field] =
     &[structs("topics", TOPICS_MAX, CREATE_TOPICS_TOPIC), i32("timeout_ms"), bool("validate_only")];
@@ -463,6 +477,7 @@ const ADD_RAFT_VOTER: &[Field] = &[
     i32("voter_id"),
     uuid("voter_directory_id"),
     structs("listeners", LISTENERS_MAX, &[str("name"), str("host"), i16("port")]),
+    bool("ack_when_committed").since(1),
 ];
 
 const REMOVE_RAFT_VOTER: &[Field] =

@@ -7,7 +7,8 @@ mod writer;
 pub(crate) use put::Put;
 pub(crate) use reader::{At, Reader, STRING_BYTES_MAX};
 pub(crate) use writer::{
-    array_len, begin_frame, end_frame, node_endpoints, nullable_string, put_uvarint, string, tag,
+    array_len, begin_frame, end_frame, endpoint_array, node_endpoints, nullable_string, put_uvarint, string,
+    tag,
 };
 
 use std::fmt;

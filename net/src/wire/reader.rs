@@ -45,7 +45,7 @@ impl<'a> Reader<'a> {
     }
 
     #[inline]
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], Cause> {
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], Cause> {
         let (head, rest) = self.rest.split_first_chunk::<N>().ok_or(Cause::Truncated)?;
         self.rest = rest;
         Ok(*head)

@@ -83,17 +83,22 @@ pub(crate) fn node_endpoints(buf: &mut BytesMut, number: u32, endpoints: &[NodeE
         return;
     }
     let mut content = BytesMut::new();
-    array_len(&mut content, true, endpoints.len());
-    for endpoint in endpoints {
-        content.put_i32(endpoint.node_id);
-        string(&mut content, true, endpoint.host);
-        content.put_i32(endpoint.port);
-        nullable_string(&mut content, true, endpoint.rack);
-        content.put_u8(0);
-    }
+    endpoint_array(&mut content, endpoints);
     put_uvarint(buf, number);
     put_uvarint(buf, u32::try_from(content.len()).expect("a few endpoints"));
     buf.put_slice(&content);
+}
+
+/// Writes brokers' endpoints as a compact array.
+pub(crate) fn endpoint_array(buf: &mut BytesMut, endpoints: &[NodeEndpoint<'_>]) {
+    array_len(buf, true, endpoints.len());
+    for endpoint in endpoints {
+        buf.put_i32(endpoint.node_id);
+        string(buf, true, endpoint.host);
+        buf.put_i32(endpoint.port);
+        nullable_string(buf, true, endpoint.rack);
+        buf.put_u8(0);
+    }
 }
 
 #[cfg(test)]

@@ -1,9 +1,10 @@
-//! Random requests of every API and version that the guard knows, made and encoded with `kafka-protocol`.
+//! Random requests of every API and version that the guard knows, made and encoded with `kafka-protocol` or `ringlog_net::messages`.
 
 use super::source::Gen;
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::*;
 use kafka_protocol::protocol::{Decodable, Encodable, Message, VersionRange};
+use ringlog_net::messages as latest;
 use std::collections::BTreeMap;
 
 /// Sets fields of a message: always, or only in versions that have them.
@@ -20,11 +21,13 @@ macro_rules! build {
 }
 
 // The fuzz target includes this file by its path, which changes where a submodule is looked for.
+#[path = "groups.rs"]
+mod groups;
 #[path = "transactions.rs"]
 mod transactions;
 
 macro_rules! requests {
-    ($($key:literal $ty:ident |$g:ident, $v:ident| $make:expr;)*) => {
+    ($($key:literal $ty:ty |$g:ident, $v:ident| $make:expr;)*) => {
         /// An encoded body of a random request.
         pub fn encoded(api_key: i16, version: i16, source: &mut Gen) -> Vec<u8> {
             let mut body = BytesMut::new();
@@ -45,7 +48,7 @@ macro_rules! requests {
         pub fn decoded(api_key: i16, version: i16, mut body: Bytes) -> Result<(Vec<u8>, usize), String> {
             match api_key {
                 $($key => {
-                    let message = $ty::decode(&mut body, version).map_err(|error| error.to_string())?;
+                    let message = <$ty>::decode(&mut body, version).map_err(|error| error.to_string())?;
                     let mut again = BytesMut::new();
                     message.encode(&mut again, version).map_err(|error| error.to_string())?;
                     Ok((again.to_vec(), body.len()))
@@ -65,7 +68,7 @@ macro_rules! requests {
         /// The versions that the library knows.
         pub fn library_versions(api_key: i16) -> VersionRange {
             match api_key {
-                $($key => $ty::VERSIONS,)*
+                $($key => <$ty>::VERSIONS,)*
                 _ => panic!("no generator for API key {api_key}"),
             }
         }
@@ -128,7 +131,7 @@ requests! {
         with_rack_id if v >= 11 => g.str();
         with_unknown_tagged_fields => g.tags();
     });
-    2 ListOffsetsRequest |g, v| build!(g, v, ListOffsetsRequest, {
+    2 latest::ListOffsetsRequest |g, v| build!(g, v, ListOffsetsRequest, {
         with_replica_id => g.i32().into();
         with_isolation_level if v >= 2 => g.i8();
         with_topics => g.vec(|g| build!(g, v, list_offsets_request::ListOffsetsTopic, {
@@ -143,7 +146,7 @@ requests! {
         }));
         with_timeout_ms if v >= 10 => g.i32();
         with_unknown_tagged_fields => g.tags();
-    });
+    }).into();
     3 MetadataRequest |g, v| build!(g, v, MetadataRequest, {
         with_topics => {
             let topics = g.vec(|g| build!(g, v, metadata_request::MetadataRequestTopic, {
@@ -158,7 +161,7 @@ requests! {
         with_include_topic_authorized_operations if v >= 8 => g.bool();
         with_unknown_tagged_fields => g.tags();
     });
-    8 OffsetCommitRequest |g, v| build!(g, v, OffsetCommitRequest, {
+    8 latest::OffsetCommitRequest |g, v| build!(g, v, OffsetCommitRequest, {
         with_group_id => g.str();
         with_generation_id_or_member_epoch => g.i32();
         with_member_id => g.str();
@@ -166,24 +169,21 @@ requests! {
         with_retention_time_ms if v <= 4 => g.i64();
         with_topics => g.vec(|g| build!(g, v, offset_commit_request::OffsetCommitRequestTopic, {
             with_name => g.str();
+            with_topic_id => g.uuid();
             with_partitions => g.vec(|g| build!(g, v, offset_commit_request::OffsetCommitRequestPartition, {
                 with_partition_index => g.i32();
                 with_committed_offset => g.i64();
                 with_committed_leader_epoch if v >= 6 => g.i32();
                 with_committed_metadata => g.opt(Gen::str);
-                with_unknown_tagged_fields => g.tags();
             }));
-            with_unknown_tagged_fields => g.tags();
         }));
-        with_unknown_tagged_fields => g.tags();
-    });
-    9 OffsetFetchRequest |g, v| build!(g, v, OffsetFetchRequest, {
+    }).into();
+    9 latest::OffsetFetchRequest |g, v| build!(g, v, OffsetFetchRequest, {
         with_group_id if v <= 7 => g.str();
         with_topics if v <= 7 => {
             let topics = g.vec(|g| build!(g, v, offset_fetch_request::OffsetFetchRequestTopic, {
                 with_name => g.str();
                 with_partition_indexes => g.vec(Gen::i32);
-                with_unknown_tagged_fields => g.tags();
             }));
             if v >= 2 && g.below(4) == 0 { None } else { Some(topics) }
         };
@@ -193,14 +193,12 @@ requests! {
             with_member_epoch if v >= 9 => g.i32();
             with_topics => g.opt(|g| g.vec(|g| build!(g, v, offset_fetch_request::OffsetFetchRequestTopics, {
                 with_name => g.str();
+                with_topic_id => g.uuid();
                 with_partition_indexes => g.vec(Gen::i32);
-                with_unknown_tagged_fields => g.tags();
             })));
-            with_unknown_tagged_fields => g.tags();
         }));
         with_require_stable if v >= 7 => g.bool();
-        with_unknown_tagged_fields => g.tags();
-    });
+    }).into();
     10 FindCoordinatorRequest |g, v| build!(g, v, FindCoordinatorRequest, {
         with_key if v <= 3 => g.str();
         with_key_type if v >= 1 => g.i8();
@@ -269,11 +267,11 @@ requests! {
         with_unknown_tagged_fields => g.tags();
     });
     17 SaslHandshakeRequest |g, v| SaslHandshakeRequest::default().with_mechanism(g.str());
-    18 ApiVersionsRequest |g, v| build!(g, v, ApiVersionsRequest, {
-        with_client_software_name if v >= 3 => g.str();
-        with_client_software_version if v >= 3 => g.str();
-        with_unknown_tagged_fields => g.tags();
-    });
+    18 latest::ApiVersionsRequest |g, v| latest::ApiVersionsRequest {
+        base: ApiVersionsRequest::default().with_client_software_name(g.str()).with_client_software_version(g.str()),
+        cluster_id: g.opt(Gen::str),
+        node_id: g.i32(),
+    };
     19 CreateTopicsRequest |g, v| build!(g, v, CreateTopicsRequest, {
         with_topics => g.vec(|g| build!(g, v, create_topics_request::CreatableTopic, {
             with_name => g.str();
@@ -342,8 +340,8 @@ requests! {
     24 AddPartitionsToTxnRequest |g, v| transactions::add_partitions_to_txn(g, v);
     25 AddOffsetsToTxnRequest |g, v| transactions::add_offsets_to_txn(g, v);
     26 EndTxnRequest |g, v| transactions::end_txn(g, v);
-    27 WriteTxnMarkersRequest |g, v| transactions::write_txn_markers(g, v);
-    28 TxnOffsetCommitRequest |g, v| transactions::txn_offset_commit(g, v);
+    27 latest::WriteTxnMarkersRequest |g, v| transactions::write_txn_markers(g);
+    28 latest::TxnOffsetCommitRequest |g, v| transactions::txn_offset_commit(g);
     29 DescribeAclsRequest |g, v| build!(g, v, DescribeAclsRequest, {
         with_resource_type_filter => g.i8();
         with_resource_name_filter => g.opt(Gen::str);
@@ -417,14 +415,14 @@ requests! {
         }));
         with_unknown_tagged_fields => g.tags();
     });
-    35 DescribeLogDirsRequest |g, v| build!(g, v, DescribeLogDirsRequest, {
+    35 latest::DescribeLogDirsRequest |g, v| build!(g, v, DescribeLogDirsRequest, {
         with_topics => g.opt(|g| g.vec(|g| build!(g, v, describe_log_dirs_request::DescribableLogDirTopic, {
             with_topic => g.str();
             with_partitions => g.vec(Gen::i32);
             with_unknown_tagged_fields => g.tags();
         })));
         with_unknown_tagged_fields => g.tags();
-    });
+    }).into();
     36 SaslAuthenticateRequest |g, v| build!(g, v, SaslAuthenticateRequest, {
         with_auth_bytes => g.bytes();
         with_unknown_tagged_fields => g.tags();
@@ -445,10 +443,10 @@ requests! {
         with_validate_only => g.bool();
         with_unknown_tagged_fields => g.tags();
     });
-    42 DeleteGroupsRequest |g, v| build!(g, v, DeleteGroupsRequest, {
+    42 latest::DeleteGroupsRequest |g, v| build!(g, v, DeleteGroupsRequest, {
         with_groups_names => g.vec(Gen::str);
         with_unknown_tagged_fields => g.tags();
-    });
+    }).into();
     43 ElectLeadersRequest |g, v| build!(g, v, ElectLeadersRequest, {
         with_election_type if v >= 1 => g.i8();
         with_topic_partitions => g.opt(|g| g.vec(|g| build!(g, v, elect_leaders_request::TopicPartitions, {
@@ -604,6 +602,8 @@ requests! {
     });
     65 DescribeTransactionsRequest |g, v| transactions::describe_transactions(g, v);
     66 ListTransactionsRequest |g, v| transactions::list_transactions(g, v);
+    68 ConsumerGroupHeartbeatRequest |g, v| groups::consumer_heartbeat(g, v);
+    69 ConsumerGroupDescribeRequest |g, v| groups::consumer_describe(g);
     74 ListConfigResourcesRequest |g, v| build!(g, v, ListConfigResourcesRequest, {
         with_resource_types if v >= 1 => { let mut all = g.vec(Gen::i8); all.truncate(100); all };
         with_unknown_tagged_fields => g.tags();
@@ -621,7 +621,11 @@ requests! {
         }));
         with_unknown_tagged_fields => g.tags();
     });
-    80 AddRaftVoterRequest |g, v| build!(g, v, AddRaftVoterRequest, {
+    76 ShareGroupHeartbeatRequest |g, v| groups::share_heartbeat(g);
+    77 ShareGroupDescribeRequest |g, v| groups::share_describe(g);
+    78 latest::ShareFetchRequest |g, v| groups::share_fetch(g);
+    79 latest::ShareAcknowledgeRequest |g, v| groups::share_acknowledge(g);
+    80 latest::AddRaftVoterRequest |g, v| build!(g, v, AddRaftVoterRequest, {
         with_cluster_id => g.opt(Gen::str);
         with_timeout_ms => g.i32();
         with_voter_id => g.i32();
@@ -630,14 +634,15 @@ requests! {
             with_name => g.str();
             with_host => g.str();
             with_port => g.i16().cast_unsigned();
-            with_unknown_tagged_fields => g.tags();
         }));
-        with_unknown_tagged_fields => g.tags();
-    });
+    }).into();
     81 RemoveRaftVoterRequest |g, v| build!(g, v, RemoveRaftVoterRequest, {
         with_cluster_id => g.opt(Gen::str);
         with_voter_id => g.i32();
         with_voter_directory_id => g.uuid();
         with_unknown_tagged_fields => g.tags();
     });
+    90 latest::DescribeShareGroupOffsetsRequest |g, v| groups::describe_offsets(g);
+    91 AlterShareGroupOffsetsRequest |g, v| groups::alter_offsets(g);
+    92 DeleteShareGroupOffsetsRequest |g, v| groups::delete_offsets(g);
 }

@@ -3,6 +3,7 @@
 
 mod allocator;
 mod generate;
+mod java;
 mod source;
 
 use allocator::peak_of;

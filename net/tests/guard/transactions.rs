@@ -36,46 +36,44 @@ pub fn end_txn(g: &mut Gen, _v: i16) -> EndTxnRequest {
     })
 }
 
-pub fn write_txn_markers(g: &mut Gen, _v: i16) -> WriteTxnMarkersRequest {
-    build!(g, _v, WriteTxnMarkersRequest, {
-        with_markers => g.vec(|g| build!(g, _v, write_txn_markers_request::WritableTxnMarker, {
-            with_producer_id => g.i64().into();
-            with_producer_epoch => g.i16();
-            with_transaction_result => g.bool();
-            with_topics => g.vec(|g| build!(g, _v, write_txn_markers_request::WritableTxnMarkerTopic, {
-                with_name => g.str();
-                with_partition_indexes => g.vec(Gen::i32);
-                with_unknown_tagged_fields => g.tags();
-            }));
-            with_coordinator_epoch => g.i32();
-            with_unknown_tagged_fields => g.tags();
-        }));
-        with_unknown_tagged_fields => g.tags();
-    })
+pub fn write_txn_markers(g: &mut Gen) -> latest::WriteTxnMarkersRequest {
+    let markers = g.vec(|g| latest::WritableTxnMarker {
+        producer_id: g.i64().into(),
+        producer_epoch: g.i16(),
+        transaction_result: g.bool(),
+        topics: g.vec(|g| {
+            write_txn_markers_request::WritableTxnMarkerTopic::default()
+                .with_name(g.str())
+                .with_partition_indexes(g.vec(Gen::i32))
+        }),
+        coordinator_epoch: g.i32(),
+        transaction_version: g.i8(),
+    });
+    latest::WriteTxnMarkersRequest { markers }
 }
 
-pub fn txn_offset_commit(g: &mut Gen, v: i16) -> TxnOffsetCommitRequest {
-    build!(g, v, TxnOffsetCommitRequest, {
-        with_transactional_id => g.str();
-        with_producer_id => g.i64().into();
-        with_producer_epoch => g.i16();
-        with_group_id => g.str();
-        with_generation_id if v >= 3 => g.i32();
-        with_member_id if v >= 3 => g.str();
-        with_group_instance_id if v >= 3 => g.opt(Gen::str);
-        with_topics => g.vec(|g| build!(g, v, txn_offset_commit_request::TxnOffsetCommitRequestTopic, {
-            with_name => g.str();
-            with_partitions => g.vec(|g| build!(g, v, txn_offset_commit_request::TxnOffsetCommitRequestPartition, {
-                with_partition_index => g.i32();
-                with_committed_offset => g.i64();
-                with_committed_leader_epoch if v >= 2 => g.i32();
-                with_committed_metadata => g.opt(Gen::str);
-                with_unknown_tagged_fields => g.tags();
-            }));
-            with_unknown_tagged_fields => g.tags();
-        }));
-        with_unknown_tagged_fields => g.tags();
-    })
+pub fn txn_offset_commit(g: &mut Gen) -> latest::TxnOffsetCommitRequest {
+    let partition = |g: &mut Gen| {
+        txn_offset_commit_request::TxnOffsetCommitRequestPartition::default()
+            .with_partition_index(g.i32())
+            .with_committed_offset(g.i64())
+            .with_committed_leader_epoch(g.i32())
+            .with_committed_metadata(g.opt(Gen::str))
+    };
+    latest::TxnOffsetCommitRequest {
+        transactional_id: g.str(),
+        group_id: g.str(),
+        producer_id: g.i64().into(),
+        producer_epoch: g.i16(),
+        generation_id: g.i32(),
+        member_id: g.str(),
+        group_instance_id: g.opt(Gen::str),
+        topics: g.vec(|g| latest::TxnOffsetCommitRequestTopic {
+            name: g.str(),
+            topic_id: g.uuid(),
+            partitions: g.vec(partition),
+        }),
+    }
 }
 
 pub fn describe_transactions(g: &mut Gen, _v: i16) -> DescribeTransactionsRequest {

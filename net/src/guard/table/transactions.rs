@@ -1,7 +1,7 @@
 //! The skeletons of the requests about transactions.
 
 use super::{FILTERS_MAX, PARTITIONS_MAX, TOPICS_MAX};
-use crate::guard::schema::{Field, bool, i16, i32, i32s, i64, i64s, str, strs, structs};
+use crate::guard::schema::{Field, bool, i8, i16, i32, i32s, i64, i64s, str, strs, structs, uuid};
 
 /// Transactional ids, or producer ids, in a request.
 const IDS_MAX: u32 = 100_000;
@@ -26,6 +26,7 @@ const MARKER: &[Field] = &[
     bool("transaction_result"),
     structs("topics", TOPICS_MAX, &[str("name"), i32s("partition_indexes", PARTITIONS_MAX)]),
     i32("coordinator_epoch"),
+    i8("transaction_version").since(2),
 ];
 
 pub(super) const OFFSET_COMMIT: &[Field] = &[
@@ -36,8 +37,10 @@ pub(super) const OFFSET_COMMIT: &[Field] = &[
     i32("generation_id").since(3),
     str("member_id").since(3),
     str("group_instance_id").nullable().since(3),
-    structs("topics", TOPICS_MAX, &[str("name"), structs("partitions", PARTITIONS_MAX, OFFSET)]),
+    structs("topics", TOPICS_MAX, OFFSET_TOPIC),
 ];
+const OFFSET_TOPIC: &[Field] =
+    &[str("name").until(5), uuid("topic_id").since(6), structs("partitions", PARTITIONS_MAX, OFFSET)];
 const OFFSET: &[Field] = &[
     i32("partition_index"),
     i64("committed_offset"),
