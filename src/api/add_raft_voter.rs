@@ -1,5 +1,5 @@
 //! AddRaftVoter (80): a learner becomes a voter of the metadata log (KIP-853). The listeners that a request names are not
-//! looked at: a broker registers where it is.
+//! looked at: a broker registers where it is. The response waits for the commit, even if `ack_when_committed` is false.
 
 use crate::api::access::{self, Permission, Restricted, Scope, permission};
 use crate::api::audit::Audit;
@@ -9,6 +9,7 @@ use kafka_protocol::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 use ringlog_machine::controller::VoterChange;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Image};
+use ringlog_net::messages as latest;
 use serde_json::{Value, json};
 
 /// The change.
@@ -28,23 +29,23 @@ pub fn reply(result: &Result<(), ApiError>) -> AddRaftVoterResponse {
     AddRaftVoterResponse::default().with_error_code(code).with_error_message(message)
 }
 
-impl Api for AddRaftVoterRequest {
+impl Api for latest::AddRaftVoterRequest {
     const PERMISSIONS: &[Permission] = &[permission!(Alter on Cluster)];
     const AUDIT: Audit<Self> = Some(audit_items);
 
-    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<AddRaftVoterResponse> {
-        access::whole(scope.access.check_cluster(), |error| reply(&Err(access::api_error(error))))
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<latest::AddRaftVoterResponse> {
+        access::whole(scope.access.check_cluster(), |error| reply(&Err(access::api_error(error))).into())
     }
 
-    fn set_throttle_ms(response: &mut AddRaftVoterResponse, ms: i32) {
+    fn set_throttle_ms(response: &mut latest::AddRaftVoterResponse, ms: i32) {
         response.throttle_time_ms = ms;
     }
 
-    fn visit_error_codes(response: &AddRaftVoterResponse, visit: &mut dyn FnMut(ErrorCode)) {
+    fn visit_error_codes(response: &latest::AddRaftVoterResponse, visit: &mut dyn FnMut(ErrorCode)) {
         visit(ErrorCode(response.error_code));
     }
 }
 
-fn audit_items(request: &AddRaftVoterRequest, visit: &mut dyn FnMut(Value)) {
+fn audit_items(request: &latest::AddRaftVoterRequest, visit: &mut dyn FnMut(Value)) {
     visit(json!({"node": request.voter_id}));
 }

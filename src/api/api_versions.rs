@@ -1,8 +1,7 @@
 //! ApiVersions (18): what this broker speaks (KIP-35, KIP-511) and which features it has (KIP-584).
 //!
-//! Features come from the image: finalized levels as they are, supported ranges from this broker's registration. A
-//! feature that is not finalized is absent, and Java then does without: no `group.version` means classic groups, no
-//! `share.version` no share groups. `transaction.version` follows from the metadata level. `metadata.version`
+//! Features come from the image: finalized levels as they are, supported ranges from this broker's registration.
+//! `group.version`, `share.version` and `transaction.version` follow from the metadata level. `metadata.version`
 //! and `kraft.version` speak of Kafka's own metadata log and are never there. Kafka UI takes the version of Kafka from the
 //! first one: without it, it shows "Unknown"; with it, it would offer what is not served here, such as quotas.
 
@@ -14,10 +13,41 @@ use crate::api::{Api, View};
 use kafka_protocol::messages::api_versions_response::{ApiVersion, FinalizedFeatureKey, SupportedFeatureKey};
 use kafka_protocol::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::features::{LEVEL_8, TRANSACTION_VERSION};
+use ringlog_machine::metadata::features::IMPLIED_FEATURES;
+use ringlog_machine::metadata::id_text;
+use ringlog_net::messages as latest;
 
 /// The first version that may name features whose lowest level is 0 (KIP-1022): earlier clients fail on them.
 const FEATURE_LEVEL_ZERO_SINCE: i16 = 4;
+
+/// The response to an authenticated client. If the client meant to reach another cluster or broker, its metadata is stale and
+/// it must bootstrap again (KIP-1242).
+pub(crate) fn respond(
+    version: i16,
+    request: &latest::ApiVersionsRequest,
+    view: View<'_>,
+) -> latest::ApiVersionsResponse {
+    let response = respond_before_login(version, request, view);
+    let is_misrouted = request.cluster_id.as_deref().is_some_and(|cluster| {
+        request.node_id != view.node_id || view.image.cluster_id().is_some_and(|id| id_text(id) != cluster)
+    });
+    if is_misrouted && response.error_code == ErrorCode::NONE.0 {
+        return refuse(ErrorCode::REBOOTSTRAP_REQUIRED).into();
+    }
+    response
+}
+
+/// The response before a SASL login. As in Kafka, it does not reveal whether the cluster and node ids match.
+pub(crate) fn respond_before_login(
+    version: i16,
+    request: &latest::ApiVersionsRequest,
+    view: View<'_>,
+) -> latest::ApiVersionsResponse {
+    if request.cluster_id.is_some() != (request.node_id != -1) {
+        return refuse(ErrorCode::INVALID_REQUEST).into();
+    }
+    reply(version, request, view).into()
+}
 
 /// The answer to a version that is served.
 #[must_use]
@@ -25,15 +55,16 @@ pub fn reply(version: i16, request: &ApiVersionsRequest, view: View<'_>) -> ApiV
     let named =
         is_software_name(&request.client_software_name) && is_software_name(&request.client_software_version);
     if version >= 3 && !named {
-        return ApiVersionsResponse::default().with_error_code(ErrorCode::INVALID_REQUEST.0);
+        return refuse(ErrorCode::INVALID_REQUEST);
     }
     let response = ApiVersionsResponse::default().with_api_keys(kafka_specs().map(range).collect());
     if version < 3 {
         return response;
     }
     let supported = view.image.broker(view.node_id).into_iter().flat_map(|broker| broker.feature_levels());
-    let implied = (view.image.metadata_level() >= LEVEL_8).then_some((TRANSACTION_VERSION, 2));
-    let supported = supported.chain(implied.map(|(name, level)| (name, (0, level))));
+    let implied = IMPLIED_FEATURES.iter().filter(|(_, _, since)| view.image.metadata_level() >= *since);
+    let implied = implied.map(|&(name, level, _)| (name, level));
+    let supported = supported.chain(implied.clone().map(|(name, level)| (name, (0, level))));
     let supported = supported.filter(|(_, (min, _))| *min > 0 || version >= FEATURE_LEVEL_ZERO_SINCE).map(
         |(name, (min, max))| {
             SupportedFeatureKey::default().with_name(text(name)).with_min_version(min).with_max_version(max)
@@ -56,9 +87,11 @@ pub fn reply(version: i16, request: &ApiVersionsRequest, view: View<'_>) -> ApiV
 /// and the versions of ApiVersions alone (KIP-511).
 #[must_use]
 pub fn unsupported_version() -> ApiVersionsResponse {
-    ApiVersionsResponse::default()
-        .with_error_code(ErrorCode::UNSUPPORTED_VERSION.0)
-        .with_api_keys(vec![range(ApiId::ApiVersions.spec())])
+    refuse(ErrorCode::UNSUPPORTED_VERSION).with_api_keys(vec![range(ApiId::ApiVersions.spec())])
+}
+
+fn refuse(error: ErrorCode) -> ApiVersionsResponse {
+    ApiVersionsResponse::default().with_error_code(error.0)
 }
 
 fn range(api: &ApiSpec) -> ApiVersion {
@@ -75,20 +108,20 @@ fn is_software_name(name: &str) -> bool {
         && bytes.iter().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'.' | b'-'))
 }
 
-impl Api for ApiVersionsRequest {
+impl Api for latest::ApiVersionsRequest {
     /// Open to every client: it is needed to bootstrap.
     const PERMISSIONS: &[Permission] = &[];
     const AUDIT: Audit<Self> = None;
 
-    fn restrict(&mut self, _: Scope<'_>) -> Restricted<ApiVersionsResponse> {
+    fn restrict(&mut self, _: Scope<'_>) -> Restricted<latest::ApiVersionsResponse> {
         Restricted::No
     }
 
-    fn set_throttle_ms(response: &mut ApiVersionsResponse, ms: i32) {
+    fn set_throttle_ms(response: &mut latest::ApiVersionsResponse, ms: i32) {
         response.throttle_time_ms = ms;
     }
 
-    fn visit_error_codes(response: &ApiVersionsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+    fn visit_error_codes(response: &latest::ApiVersionsResponse, visit: &mut dyn FnMut(ErrorCode)) {
         visit(ErrorCode(response.error_code));
     }
 }
@@ -97,6 +130,8 @@ impl Api for ApiVersionsRequest {
 mod tests {
     use super::*;
     use crate::api::fixture::Fixture;
+    use ringlog_machine::metadata::Record;
+    use ringlog_machine::metadata::features::METADATA_LEVEL;
 
     fn request() -> ApiVersionsRequest {
         ApiVersionsRequest::default()
@@ -107,7 +142,7 @@ mod tests {
     #[test]
     fn every_api_of_the_table_with_produce_from_zero() {
         let fixture = Fixture::new();
-        for version in 0..=4 {
+        for version in 0..=5 {
             let response = reply(version, &request(), fixture.view());
             assert_eq!((response.error_code, response.api_keys.len()), (0, kafka_specs().count()));
             let produce = &response.api_keys[0];
@@ -131,6 +166,43 @@ mod tests {
     }
 
     #[test]
+    fn kafkas_features_follow_from_the_metadata_level() {
+        let mut fixture = Fixture::new();
+        let all = [("group.version", 1), ("share.version", 2), ("transaction.version", 2)];
+        for (level, implied) in [(7, &all[..0]), (9, &all[2..]), (10, &all[..])] {
+            fixture.apply(vec![Record::Feature { name: METADATA_LEVEL.into(), level }]);
+            let response = reply(4, &request(), fixture.view());
+            let finalized: Vec<_> =
+                response.finalized_features.iter().map(|it| (&*it.name, it.max_version_level)).collect();
+            let supported: Vec<_> =
+                response.supported_features.iter().map(|it| (&*it.name, it.max_version)).collect();
+            // The first entries are the stored level and the registered range.
+            assert_eq!((&finalized[1..], &supported[1..]), (implied, implied), "level {level}");
+        }
+    }
+
+    #[test]
+    fn a_client_of_another_cluster_or_broker_must_bootstrap_again() {
+        let fixture = Fixture::new();
+        let (view, cluster) = (fixture.view(), id_text(fixture.image.cluster_id().unwrap()));
+        let (cluster, node) = (Some(cluster.as_str()), view.node_id);
+        let (none, invalid) = (ErrorCode::NONE, ErrorCode::INVALID_REQUEST);
+        for (cluster_id, node_id, before_login, after_login) in [
+            (None, -1, none, none),
+            (cluster, node, none, none),
+            (cluster, node + 1, none, ErrorCode::REBOOTSTRAP_REQUIRED),
+            (Some("other"), node, none, ErrorCode::REBOOTSTRAP_REQUIRED),
+            (cluster, -1, invalid, invalid),
+            (None, node, invalid, invalid),
+        ] {
+            let request =
+                latest::ApiVersionsRequest { base: request(), cluster_id: cluster_id.map(text), node_id };
+            assert_eq!(respond_before_login(5, &request, view).error_code, before_login.0, "{request:?}");
+            assert_eq!(respond(5, &request, view).error_code, after_login.0, "{request:?}");
+        }
+    }
+
+    #[test]
     fn software_names() {
         let fixture = Fixture::new();
         for (name, ok) in [("librdkafka", true), ("a", true), ("", false), ("-a", false), ("a b", false)] {
@@ -146,6 +218,6 @@ mod tests {
         let response = unsupported_version();
         let keys: Vec<_> =
             response.api_keys.iter().map(|api| (api.api_key, api.min_version, api.max_version)).collect();
-        assert_eq!((response.error_code, keys), (35, vec![(18, 0, 4)]));
+        assert_eq!((response.error_code, keys), (35, vec![(18, 0, 5)]));
     }
 }

@@ -9,6 +9,7 @@ use crate::api::wire::group_id;
 use kafka_protocol::messages::delete_groups_response::DeletableGroupResult;
 use kafka_protocol::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 use ringlog_machine::error::ErrorCode;
+use ringlog_net::messages as latest;
 use serde_json::{Value, json};
 
 /// The groups, each once, to be dealt out to their coordinators.
@@ -26,35 +27,35 @@ pub fn reply(results: &[(String, ErrorCode)]) -> DeleteGroupsResponse {
     DeleteGroupsResponse::default().with_results(results.collect())
 }
 
-impl Api for DeleteGroupsRequest {
+impl Api for latest::DeleteGroupsRequest {
     const PERMISSIONS: &[Permission] = &[permission!(Delete on Group)];
     const AUDIT: Audit<Self> = Some(audit_items);
 
-    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<DeleteGroupsResponse> {
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<latest::DeleteGroupsResponse> {
         access::split(
             &mut self.groups_names,
             |group| scope.access.check_group(group),
             |group, error| {
                 DeletableGroupResult::default().with_group_id(group.clone()).with_error_code(error.0)
             },
-            |results| DeleteGroupsResponse::default().with_results(results),
+            |results| DeleteGroupsResponse::default().with_results(results).into(),
         )
     }
 
-    fn merge(response: &mut DeleteGroupsResponse, denied: DeleteGroupsResponse) {
+    fn merge(response: &mut latest::DeleteGroupsResponse, denied: latest::DeleteGroupsResponse) {
         response.results.extend(denied.results);
     }
 
-    fn set_throttle_ms(response: &mut DeleteGroupsResponse, ms: i32) {
+    fn set_throttle_ms(response: &mut latest::DeleteGroupsResponse, ms: i32) {
         response.throttle_time_ms = ms;
     }
 
-    fn visit_error_codes(response: &DeleteGroupsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+    fn visit_error_codes(response: &latest::DeleteGroupsResponse, visit: &mut dyn FnMut(ErrorCode)) {
         error_codes!(visit, response: results [code]);
     }
 }
 
-fn audit_items(request: &DeleteGroupsRequest, visit: &mut dyn FnMut(Value)) {
+fn audit_items(request: &latest::DeleteGroupsRequest, visit: &mut dyn FnMut(Value)) {
     for group in &request.groups_names {
         visit(json!({"group": group.as_str()}));
     }

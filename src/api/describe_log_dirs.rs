@@ -14,6 +14,7 @@ use kafka_protocol::messages::describe_log_dirs_response::{
 use kafka_protocol::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::Topic;
+use ringlog_net::messages as latest;
 use std::sync::Arc;
 use uuid::Uuid;
 
@@ -122,26 +123,46 @@ pub(crate) fn offline(path: &str) -> DescribeLogDirsResult {
         .with_error_code(ErrorCode::KAFKA_STORAGE_ERROR.0)
 }
 
+/// The response with these entries. A directory is cordoned (KIP-1066) if it is online and an operator has closed it to new
+/// replicas: by `cordoned.log.dirs`, or by draining it or its broker.
+pub(crate) fn respond(
+    results: Vec<DescribeLogDirsResult>,
+    view: View<'_>,
+) -> latest::DescribeLogDirsResponse {
+    let (image, node) = (view.image, view.node_id);
+    let is_cordoned = |path: &str| {
+        let entry = image.directories(node).iter().find(|it| it.is_online() && it.path == path);
+        image.is_cordoned(node)
+            || entry.is_some_and(|it| it.is_draining || image.is_directory_cordoned(node, it))
+    };
+    let mut response =
+        latest::DescribeLogDirsResponse::from(DescribeLogDirsResponse::default().with_results(results));
+    for result in &mut response.results {
+        result.is_cordoned = result.error_code == ErrorCode::NONE.0 && is_cordoned(&result.log_dir);
+    }
+    response
+}
+
 fn signed(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-impl Api for DescribeLogDirsRequest {
+impl Api for latest::DescribeLogDirsRequest {
     const PERMISSIONS: &[Permission] = &[permission!(Describe on Cluster)];
     const AUDIT: Audit<Self> = None;
 
     /// Versions below 3 have no error code, so the client sees no directories.
-    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<DescribeLogDirsResponse> {
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<latest::DescribeLogDirsResponse> {
         access::whole(scope.access.check_cluster(), |error| {
-            DescribeLogDirsResponse::default().with_error_code(error.0)
+            DescribeLogDirsResponse::default().with_error_code(error.0).into()
         })
     }
 
-    fn set_throttle_ms(response: &mut DescribeLogDirsResponse, ms: i32) {
+    fn set_throttle_ms(response: &mut latest::DescribeLogDirsResponse, ms: i32) {
         response.throttle_time_ms = ms;
     }
 
-    fn visit_error_codes(response: &DescribeLogDirsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+    fn visit_error_codes(response: &latest::DescribeLogDirsResponse, visit: &mut dyn FnMut(ErrorCode)) {
         error_codes!(visit, response: code results [code]);
     }
 }
@@ -151,6 +172,8 @@ mod tests {
     use super::*;
     use crate::api::fixture::Fixture;
     use kafka_protocol::messages::describe_log_dirs_request::DescribableLogDirTopic;
+    use ringlog_machine::metadata::Record;
+    use ringlog_machine::metadata::directories::{Directory, DirectoryRecord, DirectoryState};
 
     const DIR: LogDir<'_> =
         LogDir { path: "/var/lib/ringlog", total_bytes: Some(100), usable_bytes: Some(40) };
@@ -194,6 +217,40 @@ mod tests {
             Some((log.partition_size, log.offset_lag, log.is_future_key))
         });
         assert_eq!(logs, [Some((7, 0, false)), Some((2, 5, true)), None]);
+    }
+
+    #[test]
+    fn an_online_directory_that_is_listed_or_draining_is_cordoned() {
+        const PATHS: [&str; 3] = ["/open", "/listed", "/draining"];
+        let mut fixture = Fixture::new();
+        let mut cordoned_after = |record| {
+            fixture.apply(vec![record]);
+            let mut results =
+                PATHS.map(|path| DescribeLogDirsResult::default().with_log_dir(text(path))).to_vec();
+            results.push(offline("/listed"));
+            respond(results, fixture.view()).results.iter().map(|it| it.is_cordoned).collect::<Vec<_>>()
+        };
+        let cordon = |paths: &str| Record::BrokerSetting {
+            broker: Some(1),
+            name: "cordoned.log.dirs".into(),
+            value: Some(paths.into()),
+        };
+        assert_eq!(cordoned_after(cordon("*")), [true, true, true, false], "without a table of directories");
+        assert_eq!(cordoned_after(cordon("")), [false; 4]);
+        let directories = (1..).zip(PATHS).map(|(id, path)| Directory {
+            id: Uuid::from_u128(id),
+            path: path.into(),
+            state: DirectoryState::Online,
+            start: 0,
+            total_bytes: 0,
+            is_draining: path == "/draining",
+            is_full: false,
+            is_retry_requested: false,
+        });
+        let record =
+            DirectoryRecord::Table { original: Uuid::from_u128(1), directories: directories.collect() };
+        assert_eq!(cordoned_after(Record::Directory { node: 1, record }), [false, false, true, false]);
+        assert_eq!(cordoned_after(cordon("/listed")), [false, true, true, false]);
     }
 
     #[test]

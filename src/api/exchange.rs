@@ -94,7 +94,8 @@ impl<R: Api> Messages<R> {
         request
     }
 
-    fn response(&mut self) -> &mut R::Response {
+    /// The response, once the handler or authorization has made it.
+    pub(crate) fn response(&mut self) -> &mut R::Response {
         let State::Responded(response) = &mut self.state else { out_of_order() };
         response
     }

@@ -4,8 +4,8 @@
 use crate::api::View;
 use ringlog_machine::config::Settings;
 use ringlog_machine::metadata::{
-    Batch, Capacity, Command, Context, Decision, Endpoint, Image, NewTopic, Reassign, Registration, Reports,
-    decide,
+    Batch, Capacity, Command, Context, Decision, Endpoint, Image, NewTopic, Reassign, Record, Registration,
+    Reports, decide,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
@@ -132,9 +132,14 @@ impl Fixture {
     fn run(&mut self, command: &Command) {
         let decision = self.decide(command);
         assert!(!decision.records.is_empty(), "{:?}", decision.reply);
+        self.apply(decision.records);
+    }
+
+    /// Applies records as the next batch.
+    pub(super) fn apply(&mut self, records: Vec<Record>) {
         let base = self.image.offset();
         let offset = base.map_or(0, |offset| offset + 1);
-        let batch = Batch { offset, base, timestamp_ms: 0, records: decision.records };
+        let batch = Batch { offset, base, timestamp_ms: 0, records };
         self.image.replay(&batch);
     }
 }

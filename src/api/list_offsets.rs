@@ -12,6 +12,7 @@ use kafka_protocol::messages::list_offsets_response::{
 use kafka_protocol::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::Image;
+use ringlog_net::messages as latest;
 use std::collections::{HashMap, HashSet};
 
 /// What a partition answers.
@@ -98,11 +99,11 @@ pub fn reply(version: i16, plan: Plan<i64>, answers: Vec<Result<Found, ErrorCode
     ListOffsetsResponse::default().with_topics(topics.collect())
 }
 
-impl Api for ListOffsetsRequest {
+impl Api for latest::ListOffsetsRequest {
     const PERMISSIONS: &[Permission] = &[permission!(Describe on Topic)];
     const AUDIT: Audit<Self> = None;
 
-    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<ListOffsetsResponse> {
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<latest::ListOffsetsResponse> {
         access::split(
             &mut self.topics,
             |topic| scope.access.check_topic(&topic.name),
@@ -114,19 +115,19 @@ impl Api for ListOffsetsRequest {
                     .with_name(topic.name.clone())
                     .with_partitions(results.collect())
             },
-            |topics| ListOffsetsResponse::default().with_topics(topics),
+            |topics| ListOffsetsResponse::default().with_topics(topics).into(),
         )
     }
 
-    fn merge(response: &mut ListOffsetsResponse, denied: ListOffsetsResponse) {
-        response.topics.extend(denied.topics);
+    fn merge(response: &mut latest::ListOffsetsResponse, denied: latest::ListOffsetsResponse) {
+        response.topics.extend(denied.base.topics);
     }
 
-    fn set_throttle_ms(response: &mut ListOffsetsResponse, ms: i32) {
+    fn set_throttle_ms(response: &mut latest::ListOffsetsResponse, ms: i32) {
         response.throttle_time_ms = ms;
     }
 
-    fn visit_error_codes(response: &ListOffsetsResponse, visit: &mut dyn FnMut(ErrorCode)) {
+    fn visit_error_codes(response: &latest::ListOffsetsResponse, visit: &mut dyn FnMut(ErrorCode)) {
         error_codes!(visit, response: topics [partitions [code]]);
     }
 }
@@ -161,7 +162,7 @@ mod tests {
     #[test]
     fn special_timestamps_by_version() {
         for (timestamp, since) in [(-1, 1), (-2, 1), (-3, 7), (-4, 8), (-5, 9), (-6, 11), (-7, 99), (0, 1)] {
-            for version in 1..=10 {
+            for version in 1..=11 {
                 let code = if version >= since { ErrorCode::NONE } else { ErrorCode::UNSUPPORTED_VERSION };
                 assert_eq!(codes(version, &request(&[(0, timestamp)])), [code.0], "{timestamp} {version}");
             }
@@ -178,7 +179,7 @@ mod tests {
     #[test]
     fn an_end_that_is_not_known_yet_is_said_in_a_code_that_the_client_knows() {
         let fixture = Fixture::new();
-        for version in 1..=10 {
+        for version in 1..=11 {
             let mut plan = plan(version, &request(&[(0, -1)]), &fixture.image);
             plan.take_questions();
             let response = reply(version, plan, vec![Err(ErrorCode::OFFSET_NOT_AVAILABLE)]);

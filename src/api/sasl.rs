@@ -7,14 +7,14 @@ use crate::api::table::ApiId;
 use crate::api::wire::text;
 use bytes::Bytes;
 use kafka_protocol::messages::{
-    ApiVersionsRequest, SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest,
-    SaslHandshakeResponse,
+    SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest, SaslHandshakeResponse,
 };
 use ringlog_machine::config::security::Mechanism;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::security::sasl::Failure;
 use ringlog_net::frame::RequestHead;
 use ringlog_net::guard;
+use ringlog_net::messages::ApiVersionsRequest;
 
 /// The longest session that a response announces. Java clients convert it to nanoseconds, which must not overflow.
 const LIFETIME_MS_MAX: u64 = 365 * 24 * 3_600_000;

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use kafka_protocol::messages::*;
 use ringlog_machine::connection::Access;
 use ringlog_machine::metadata::features::{LEVEL_5, LEVEL_7};
-use ringlog_net::GuardError;
+use ringlog_net::{GuardError, messages as latest};
 use std::fmt::Write;
 
 /// One row of the table.
@@ -79,7 +79,7 @@ impl ApiSpec {
         self.key < 20_000
     }
 
-    /// For an API whose later versions `kafka-protocol` does not have, or only Kafka's brokers send.
+    /// For an API whose later versions only Kafka's brokers send.
     const fn served_up_to(self, max: i16) -> ApiSpec {
         assert!(max < self.kafka_max);
         ApiSpec { max, ..self }
@@ -218,14 +218,14 @@ apis! {
         1 Fetch([permission!(Read on Topic)]),
             versions(4, 18).flexible_since(12), "read records, waiting for new ones";
     }
-    2 ListOffsets(ListOffsetsRequest) => partitions::list_offsets,
-        versions(1, 11).flexible_since(6).served_up_to(10), "first, last and timestamped offsets";
+    2 ListOffsets(latest::ListOffsetsRequest) => partitions::list_offsets,
+        versions(1, 11).flexible_since(6), "first, last and timestamped offsets";
     3 Metadata(MetadataRequest) => metadata::metadata,
         versions(0, 13).flexible_since(9).exclusive(), "brokers, topics and leaders; creates topics";
-    8 OffsetCommit(OffsetCommitRequest) => offsets::offset_commit,
-        versions(2, 10).flexible_since(8).served_up_to(9), "store a group's offsets";
-    9 OffsetFetch(OffsetFetchRequest) => offsets::offset_fetch,
-        versions(1, 10).flexible_since(6).served_up_to(9), "read groups' offsets";
+    8 OffsetCommit(latest::OffsetCommitRequest) => offsets::offset_commit,
+        versions(2, 10).flexible_since(8), "store a group's offsets";
+    9 OffsetFetch(latest::OffsetFetchRequest) => offsets::offset_fetch,
+        versions(1, 10).flexible_since(6), "read groups' offsets";
     10 FindCoordinator(FindCoordinatorRequest) => groups::find_coordinator,
         versions(0, 6).flexible_since(3).exclusive(), "which broker coordinates a group or a transaction";
     11 JoinGroup(JoinGroupRequest) => groups::join_group,
@@ -240,8 +240,8 @@ apis! {
         versions(0, 6).flexible_since(5), "state and members of groups";
     16 ListGroups(ListGroupsRequest) => groups::list_groups,
         versions(0, 5).flexible_since(3), "all groups, by state and type";
-    18 ApiVersions(ApiVersionsRequest) => metadata::api_versions,
-        versions(0, 5).flexible_since(3).served_up_to(4), "this table";
+    18 ApiVersions(latest::ApiVersionsRequest) => metadata::api_versions,
+        versions(0, 5).flexible_since(3), "this table";
     19 CreateTopics(CreateTopicsRequest) => admin::create_topics,
         versions(2, 7).flexible_since(5).exclusive(), "create topics";
     20 DeleteTopics(DeleteTopicsRequest) => admin::delete_topics,
@@ -265,12 +265,12 @@ apis! {
     34 AlterReplicaLogDirs(AlterReplicaLogDirsRequest) => directories::alter_replica_log_dirs,
         versions(1, 2).flexible_since(2).exclusive(),
         "move replicas between log directories";
-    35 DescribeLogDirs(DescribeLogDirsRequest) => directories::describe_log_dirs,
-        versions(1, 5).flexible_since(2).served_up_to(4), "log directory and partition sizes";
+    35 DescribeLogDirs(latest::DescribeLogDirsRequest) => directories::describe_log_dirs,
+        versions(1, 5).flexible_since(2), "log directory and partition sizes";
     37 CreatePartitions(CreatePartitionsRequest) => admin::create_partitions,
         versions(0, 3).flexible_since(2).exclusive(), "give topics more partitions";
-    42 DeleteGroups(DeleteGroupsRequest) => groups::delete_groups,
-        versions(0, 3).flexible_since(2).served_up_to(2).exclusive(), "delete empty groups";
+    42 DeleteGroups(latest::DeleteGroupsRequest) => groups::delete_groups,
+        versions(0, 3).flexible_since(2).exclusive(), "delete empty groups";
     43 ElectLeaders(ElectLeadersRequest) => cluster::elect_leaders,
         versions(0, 2).flexible_since(2).exclusive(), "elect partitions' leaders";
     44 IncrementalAlterConfigs(IncrementalAlterConfigsRequest) => admin::incremental_alter_configs,
@@ -296,8 +296,8 @@ apis! {
         versions(0, 1).flexible_since(0), "list configurable resources";
     75 DescribeTopicPartitions(DescribeTopicPartitionsRequest) => metadata::describe_topic_partitions,
         versions(0, 0).flexible_since(0), "topics and partitions, page by page";
-    80 AddRaftVoter(AddRaftVoterRequest) => cluster::add_raft_voter,
-        versions(0, 1).flexible_since(0).served_up_to(0).exclusive(),
+    80 AddRaftVoter(latest::AddRaftVoterRequest) => cluster::add_raft_voter,
+        versions(0, 1).flexible_since(0).exclusive(),
         "make a learner of the metadata log a voter";
     81 RemoveRaftVoter(RemoveRaftVoterRequest) => cluster::remove_raft_voter,
         versions(0, 0).flexible_since(0).exclusive(), "make a voter a learner";
@@ -326,14 +326,32 @@ apis! {
         versions(0, 4).flexible_since(3), "add a group to a transaction";
     26 EndTxn(EndTxnRequest) => transactions::end_txn,
         versions(0, 5).flexible_since(3), "commit or abort a transaction";
-    27 WriteTxnMarkers(WriteTxnMarkersRequest) => transactions::write_txn_markers,
-        versions(1, 2).flexible_since(1).served_up_to(1).exclusive(), "abort a hanging transaction";
-    28 TxnOffsetCommit(TxnOffsetCommitRequest) => offsets::txn_offset_commit,
-        versions(0, 6).flexible_since(3).served_up_to(5), "store a group's offsets in a transaction";
+    27 WriteTxnMarkers(latest::WriteTxnMarkersRequest) => transactions::write_txn_markers,
+        versions(1, 2).flexible_since(1).exclusive(), "abort a hanging transaction";
+    28 TxnOffsetCommit(latest::TxnOffsetCommitRequest) => offsets::txn_offset_commit,
+        versions(0, 6).flexible_since(3), "store a group's offsets in a transaction";
     65 DescribeTransactions(DescribeTransactionsRequest) => transactions::describe_transactions,
         versions(0, 0).flexible_since(0), "state and partitions of transactions";
     66 ListTransactions(ListTransactionsRequest) => transactions::list_transactions,
         versions(0, 2).flexible_since(0), "transactional ids, by state, duration and pattern";
+    68 ConsumerGroupHeartbeat(ConsumerGroupHeartbeatRequest) => consumer_groups::heartbeat,
+        versions(0, 1).flexible_since(0), "join, stay in or leave a consumer group";
+    69 ConsumerGroupDescribe(ConsumerGroupDescribeRequest) => consumer_groups::describe,
+        versions(0, 1).flexible_since(0), "state and members of consumer groups";
+    76 ShareGroupHeartbeat(ShareGroupHeartbeatRequest) => share_groups::heartbeat,
+        versions(1, 1).flexible_since(0), "join, stay in or leave a share group";
+    77 ShareGroupDescribe(ShareGroupDescribeRequest) => share_groups::describe,
+        versions(1, 1).flexible_since(0), "state and members of share groups";
+    78 ShareFetch(latest::ShareFetchRequest) => super::share::fetch,
+        versions(1, 2).flexible_since(0), "acquire records, and acknowledge earlier ones";
+    79 ShareAcknowledge(latest::ShareAcknowledgeRequest) => super::share::acknowledge,
+        versions(1, 2).flexible_since(0), "accept, release, reject or renew acquired records";
+    90 DescribeShareGroupOffsets(latest::DescribeShareGroupOffsetsRequest) => share_groups::describe_offsets,
+        versions(0, 1).flexible_since(0), "start offsets and lag of share groups";
+    91 AlterShareGroupOffsets(AlterShareGroupOffsetsRequest) => share_groups::alter_offsets,
+        versions(0, 0).flexible_since(0).exclusive(), "reset a share group's start offsets";
+    92 DeleteShareGroupOffsets(DeleteShareGroupOffsetsRequest) => share_groups::delete_offsets,
+        versions(0, 0).flexible_since(0).exclusive(), "delete a share group's state for topics";
 }
 
 /// The slot of the API with this key, if it is served.
@@ -431,7 +449,10 @@ mod tests {
             by_key().iter().filter(|api| api.ordering == Access::Exclusive).map(|api| api.key).collect();
         assert_eq!(
             exclusive,
-            [3, 10, 17, 19, 20, 21, 27, 30, 31, 33, 34, 36, 37, 42, 43, 44, 45, 47, 49, 51, 57, 64, 80, 81]
+            [
+                3, 10, 17, 19, 20, 21, 27, 30, 31, 33, 34, 36, 37, 42, 43, 44, 45, 47, 49, 51, 57, 64, 80,
+                81, 91, 92
+            ]
         );
     }
 

@@ -1,23 +1,22 @@
 //! Every version of every response: what an API answers, filled, can be encoded, and what is decoded of it encodes to
 //! the same bytes. So nothing is set that the version cannot say, apart from what Kafka's schemas call ignorable.
 
+mod group_apis;
 mod transaction_apis;
 
 use crate::api::fixture::Fixture;
 use crate::api::table::{ApiId, kafka_specs};
 use crate::api::wire::{group_id, text, topic_name};
 use crate::api::*;
-use bytes::Bytes;
 use kafka_protocol::messages as m;
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request};
 use ringlog_machine::controller::{LogFigures, MemberFigures, QuorumReplica, QuorumState};
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group as g;
 use ringlog_machine::metadata::{ApiError, CreatedTopic, DeletedTopic, PartitionResult};
 use ringlog_machine::security::acl::{Acl, PatternType};
 use ringlog_machine::security::credential::{Credential, Credentials, ScramHash};
 use ringlog_machine::security::quota::{Entity, QuotaKey, Quotas, Selector};
-use ringlog_net::{guard, response};
+use ringlog_net::{guard, messages as latest, response};
 use ringlog_storage::producer::ActiveProducer;
 use std::collections::BTreeSet;
 use uuid::Uuid;
@@ -55,8 +54,7 @@ fn every_version_of_every_response_encodes() {
     let mut tried = Tried::default();
     metadata_apis(&mut tried);
     partition_apis(&mut tried);
-    member_apis(&mut tried);
-    group_apis(&mut tried);
+    group_apis::try_all(&mut tried);
     topic_apis(&mut tried);
     quorum_apis(&mut tried);
     config_apis(&mut tried);
@@ -73,8 +71,12 @@ fn metadata_apis(tried: &mut Tried) {
     let named = m::ApiVersionsRequest::default()
         .with_client_software_name(text("a"))
         .with_client_software_version(text("1"));
-    tried.every_version(ApiId::ApiVersions, |v| api_versions::reply(v, &named, fixture.view()));
-    tried.every_version(ApiId::ApiVersions, |_| api_versions::unsupported_version());
+    tried.every_version(ApiId::ApiVersions, |v| {
+        api_versions::respond(v, &named.clone().into(), fixture.view())
+    });
+    tried.every_version(ApiId::ApiVersions, |_| {
+        latest::ApiVersionsResponse::from(api_versions::unsupported_version())
+    });
     let all = m::MetadataRequest::default()
         .with_topics(None)
         .with_include_topic_authorized_operations(true)
@@ -125,7 +127,7 @@ fn partition_apis(tried: &mut Tried) {
         let mut plan = list_offsets::plan(v, &list, image);
         plan.take_questions();
         let found = list_offsets::Found { offset: 1, timestamp: 2, leader_epoch: 3 };
-        list_offsets::reply(v, plan, vec![Ok(found)])
+        latest::ListOffsetsResponse::from(list_offsets::reply(v, plan, vec![Ok(found)]))
     });
     let delete = {
         use m::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
@@ -156,7 +158,7 @@ fn partition_apis(tried: &mut Tried) {
         let size = describe_log_dirs::OnDisk { bytes: 5, lacks: 1 };
         let sizes = plan.take_questions().iter().map(|_| Ok(size)).collect();
         let dir = describe_log_dirs::LogDir { path: "/d", total_bytes: Some(9), usable_bytes: Some(3) };
-        describe_log_dirs::reply(v, plan, sizes, dir)
+        describe_log_dirs::respond(describe_log_dirs::reply(v, plan, sizes, dir).results, fixture.view())
     });
     let move_dirs = {
         use m::alter_replica_log_dirs_request::{AlterReplicaLogDir, AlterReplicaLogDirTopic};
@@ -180,107 +182,6 @@ fn partition_apis(tried: &mut Tried) {
     for outcome in [Ok(5), Err(ErrorCode::REQUEST_TIMED_OUT)] {
         tried.every_version(ApiId::InitProducerId, |_| init_producer_id::reply(outcome));
     }
-}
-
-fn member_apis(tried: &mut Tried) {
-    let member = g::JoinMember {
-        member_id: "m".into(),
-        instance_id: Some("i".into()),
-        metadata: Bytes::from_static(b"x"),
-    };
-    let join = g::JoinReply {
-        error: ErrorCode::NONE,
-        generation: 3,
-        protocol_type: Some("consumer".into()),
-        protocol: Some("range".into()),
-        leader: "m".into(),
-        skip_assignment: true,
-        member_id: "m".into(),
-        members: vec![member],
-    };
-    tried.every_version(ApiId::JoinGroup, |v| join_group::reply(v, &join));
-    let sync = g::SyncReply {
-        error: ErrorCode::REBALANCE_IN_PROGRESS,
-        protocol_type: Some("consumer".into()),
-        protocol: Some("range".into()),
-        assignment: Bytes::from_static(b"x"),
-    };
-    tried.every_version(ApiId::SyncGroup, |v| sync_group::reply(v, &sync));
-    tried.every_version(ApiId::SyncGroup, |_| sync_group::refuse(ErrorCode::INCONSISTENT_GROUP_PROTOCOL));
-    tried.every_version(ApiId::Heartbeat, |_| heartbeat::reply(ErrorCode::ILLEGAL_GENERATION));
-    let left = g::LeftMember {
-        member_id: "m".into(),
-        instance_id: Some("i".into()),
-        error: ErrorCode::UNKNOWN_MEMBER_ID,
-    };
-    let leave = g::LeaveReply { error: ErrorCode::NONE, members: vec![left] };
-    tried.every_version(ApiId::LeaveGroup, |v| leave_group::reply(v, &leave));
-}
-
-fn group_apis(tried: &mut Tried) {
-    let member = g::DescribedMember {
-        member_id: "m".into(),
-        instance_id: Some("i".into()),
-        client_id: "c".into(),
-        client_host: "/h".into(),
-        metadata: Bytes::from_static(b"x"),
-        assignment: Bytes::from_static(b"y"),
-    };
-    let group = g::GroupDescription {
-        error: ErrorCode::NONE,
-        error_message: Some("why".into()),
-        group: "g".into(),
-        state: "Stable",
-        protocol_type: "consumer".into(),
-        protocol: "range".into(),
-        members: vec![member],
-    };
-    let describe = m::DescribeGroupsRequest::default().with_include_authorized_operations(true);
-    tried.every_version(ApiId::DescribeGroups, |v| {
-        describe_groups::reply(v, &describe, std::slice::from_ref(&group))
-    });
-    let listed = g::ListedGroup {
-        group: "g".into(),
-        protocol_type: "consumer".into(),
-        state: "Stable",
-        group_type: "classic",
-    };
-    let list = [g::ListReply { error: ErrorCode::NONE, groups: vec![listed] }];
-    tried.every_version(ApiId::ListGroups, |v| list_groups::reply(v, &list));
-    let deleted = [("g".to_owned(), ErrorCode::NON_EMPTY_GROUP)];
-    tried.every_version(ApiId::DeleteGroups, |_| delete_groups::reply(&deleted));
-    offset_apis(tried);
-}
-
-fn offset_apis(tried: &mut Tried) {
-    let fixture = Fixture::new();
-    let (metadata, topic_id) = ("m".to_owned(), [9; 16]);
-    let partition = g::FetchedPartition { partition: 2, offset: 7, leader_epoch: 3, metadata, topic_id };
-    let topic = g::FetchedTopic { name: "t".into(), topic_id, partitions: vec![partition] };
-    let fetched = |error| g::FetchedGroup { group: "g".into(), error, topics: vec![topic.clone()] };
-    let asked = m::offset_fetch_request::OffsetFetchRequestTopic::default()
-        .with_name(topic_name("t"))
-        .with_partition_indexes(vec![2]);
-    let request = m::OffsetFetchRequest::default().with_topics(Some(vec![asked]));
-    for error in [ErrorCode::NONE, ErrorCode::NOT_COORDINATOR] {
-        tried.every_version(ApiId::OffsetFetch, |v| offset_fetch::reply(v, &request, &[fetched(error)]));
-    }
-    let commit = {
-        use m::offset_commit_request::{OffsetCommitRequestPartition, OffsetCommitRequestTopic};
-        let partitions = vec![OffsetCommitRequestPartition::default()];
-        let topic =
-            OffsetCommitRequestTopic::default().with_name(topic_name("orders")).with_partitions(partitions);
-        m::OffsetCommitRequest::default().with_topics(vec![topic])
-    };
-    tried.every_version(ApiId::OffsetCommit, |v| {
-        let (commit, plan) = offset_commit::plan(v, &commit, &fixture.image);
-        offset_commit::reply(plan, Some(&commit.unwrap().refuse(ErrorCode::ILLEGAL_GENERATION)))
-    });
-    let delete = m::OffsetDeleteRequest::default().with_group_id(group_id("g"));
-    tried.every_version(ApiId::OffsetDelete, |_| {
-        let refused = g::OffsetDeleteReply { error: ErrorCode::NON_EMPTY_GROUP, topics: vec![] };
-        offset_delete::reply(offset_delete::plan(&delete, &fixture.image).1, Some(&refused))
-    });
 }
 
 fn topic_apis(tried: &mut Tried) {
@@ -342,7 +243,9 @@ fn quorum_apis(tried: &mut Tried) {
         m::ElectLeadersRequest::default().with_topic_partitions(Some(vec![topic.with_partitions(vec![1])]))
     };
     for result in [Ok(()), Err(error())] {
-        tried.every_version(ApiId::AddRaftVoter, |_| add_raft_voter::reply(&result));
+        tried.every_version(ApiId::AddRaftVoter, |_| {
+            latest::AddRaftVoterResponse::from(add_raft_voter::reply(&result))
+        });
         tried.every_version(ApiId::RemoveRaftVoter, |_| remove_raft_voter::reply(&result));
         tried.every_version(ApiId::UnregisterBroker, |_| unregister_broker::reply(&result));
         tried.every_version(ApiId::UpdateFeatures, |v| update_features::reply(v, &features, result.clone()));
@@ -483,11 +386,11 @@ fn what_old_versions_leave_out() {
     assert_eq!(describe_cluster::reply(0, &request, fixture.view()).error_code, 0);
     let request = received(0, &m::FindCoordinatorRequest::default().with_key(text("g")));
     assert_eq!(find_coordinator::reply(0, &request, fixture.view()).error_code, 0);
-    for version in 5..=9 {
-        let request = received(version, &m::OffsetCommitRequest::default());
+    for version in 5..=10 {
+        let request = received(version, &latest::OffsetCommitRequest::default());
         assert_eq!(request.retention_time_ms, -1, "OffsetCommit {version}");
     }
-    let request = m::OffsetFetchRequest::default().with_topics(None);
-    let groups = offset_fetch::groups(2, &received(2, &request));
+    let request = latest::OffsetFetchRequest::from(m::OffsetFetchRequest::default().with_topics(None));
+    let groups = offset_fetch::groups(2, &received(2, &request).base);
     assert!(groups[0].topics.is_none(), "null asks for every topic");
 }

@@ -1,5 +1,5 @@
 //! WriteTxnMarkers (27): an operator aborts a hanging transaction (KIP-664). Coordinators send their markers over the peer
-//! port, so a commit is refused.
+//! port, so a commit is refused and `transaction_version`, which only a coordinator sets, is ignored.
 
 use crate::api::access::{self, Permission, Restricted, Scope, permission};
 use crate::api::audit::{Audit, Listed};
@@ -9,9 +9,9 @@ use crate::api::{Api, View};
 use kafka_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult,
 };
-use kafka_protocol::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::transaction::Producer;
+use ringlog_net::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use ringlog_storage::PartitionKey;
 use serde_json::{Value, json};
 
@@ -62,7 +62,7 @@ pub(crate) fn reply(
         });
         WritableTxnMarkerResult::default().with_producer_id(marker.producer_id).with_topics(topics.collect())
     });
-    WriteTxnMarkersResponse::default().with_markers(markers.collect())
+    kafka_protocol::messages::WriteTxnMarkersResponse::default().with_markers(markers.collect()).into()
 }
 
 impl Api for WriteTxnMarkersRequest {

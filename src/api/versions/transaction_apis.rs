@@ -9,8 +9,8 @@ pub(super) fn try_all(tried: &mut Tried) {
     let add = m::AddPartitionsToTxnRequest::default().with_v3_and_below_topics(vec![topic]);
     let topic =
         m::write_txn_markers_request::WritableTxnMarkerTopic::default().with_partition_indexes(vec![0]);
-    let marker = m::write_txn_markers_request::WritableTxnMarker::default().with_topics(vec![topic]);
-    let markers = m::WriteTxnMarkersRequest::default().with_markers(vec![marker]);
+    let marker = latest::WritableTxnMarker { topics: vec![topic], ..Default::default() };
+    let markers = latest::WriteTxnMarkersRequest { markers: vec![marker] };
     let list = m::ListTransactionsRequest::default().with_state_filters(vec![text("unknown")]);
     for result in [Ok(Producer { id: 7, epoch: 3 }), Err(ErrorCode::PRODUCER_FENCED)] {
         tried.every_version(ApiId::InitProducerId, |v| init_producer_id::respond(v, result));
@@ -30,7 +30,7 @@ pub(super) fn try_all(tried: &mut Tried) {
         let mut outline = partitions::Outline::default();
         outline.topic("orders");
         outline.partition(0, Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
-        txn_offset_commit::reply(v, outline, None)
+        txn_offset_commit::reply(v, outline, &[Uuid::max()], None)
     });
     tried.every_version(ApiId::DescribeTransactions, |_| {
         let state = describe_transactions::state(&text("t").into(), Err(error().code), Access::UNRESTRICTED);

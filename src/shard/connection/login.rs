@@ -173,7 +173,8 @@ impl Login<'_> {
                 }
                 LoginRequest::ApiVersions(Some(request)) => {
                     let image = shard.image();
-                    let response = api_versions::reply(version, &request, handlers::view(shard, &image));
+                    let response =
+                        api_versions::respond_before_login(version, &request, handlers::view(shard, &image));
                     response::encode(version, id, &response)
                 }
                 LoginRequest::Handshake(request) => {

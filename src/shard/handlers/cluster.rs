@@ -14,6 +14,7 @@ use kafka_protocol::messages::*;
 use ringlog_machine::controller::{QuorumAsk, QuorumTold, VoterChange};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, Command, PartitionResult, Reply};
+use ringlog_net::messages::{AddRaftVoterRequest, AddRaftVoterResponse};
 
 /// The timeout of a request to the quorum's leader that carries none, in ms: half as long as Kafka's clients wait.
 const QUORUM_MS: u64 = PROPOSAL_MS / 2;
@@ -52,7 +53,7 @@ pub(super) async fn add_raft_voter(
         Ok(voters) => change(call, voters, timeout_ms).await,
         Err(error) => Err(error),
     };
-    add_raft_voter::reply(&result)
+    add_raft_voter::reply(&result).into()
 }
 
 pub(super) async fn remove_raft_voter(

@@ -14,6 +14,7 @@ use kafka_protocol::messages::*;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::directories::DirectoryState;
 use ringlog_machine::metadata::{Command, Reply};
+use ringlog_net::messages::{DescribeLogDirsRequest, DescribeLogDirsResponse};
 use ringlog_storage::PartitionKey;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -49,7 +50,7 @@ pub(super) async fn describe_log_dirs(
         let log_dir = LogDir { path: &path, total_bytes, usable_bytes };
         results.push(replicas.describe(call.version, entry.map(|it| it.id), log_dir));
     }
-    DescribeLogDirsResponse::default().with_results(results)
+    describe_log_dirs::respond(results, call.view(&image))
 }
 
 /// The directories come from the image, so a move is visible as soon as AlterReplicaLogDirs has returned.

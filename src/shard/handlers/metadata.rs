@@ -9,6 +9,7 @@ use crate::shard::access;
 use kafka_protocol::messages::*;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::Image;
+use ringlog_net::messages::{ApiVersionsRequest, ApiVersionsResponse};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// The least time between two warnings of one kind, in ms.
@@ -24,7 +25,7 @@ pub(super) async fn api_versions(
     request: Authorized<ApiVersionsRequest>,
 ) -> ApiVersionsResponse {
     let image = call.shard.image();
-    api_versions::reply(call.version, &request, call.view(&image))
+    api_versions::respond(call.version, &request, call.view(&image))
 }
 
 pub(super) async fn metadata(call: &Call, request: Authorized<MetadataRequest>) -> MetadataResponse {

@@ -12,6 +12,7 @@ use crate::shard::{Shard, queries};
 use kafka_protocol::messages::*;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::replica::CompactionStatus;
+use ringlog_net::messages::{ListOffsetsRequest, ListOffsetsResponse};
 use std::rc::Rc;
 
 /// Queries partitions. `answer` unpacks each result, and returns `None` for one that does not match its question.
@@ -42,7 +43,7 @@ pub(super) async fn list_offsets(
     let read_committed = request.isolation_level == 1;
     let list = async move |owner: &Rc<Shard>, query| queries::list_offset(owner, query, read_committed).await;
     let answers = queries::spread(&call.shard, plan.take_questions(), |query| query.key, list).await;
-    list_offsets::reply(call.version, plan, answers)
+    list_offsets::reply(call.version, plan, answers).into()
 }
 
 pub(super) async fn delete_records(

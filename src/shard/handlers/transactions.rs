@@ -17,6 +17,7 @@ use crate::shard::{Shard, access, queries, transactions};
 use kafka_protocol::messages::*;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::transaction::{Producer, Reply, Request, TransactionCoordinator};
+use ringlog_net::messages::{WriteTxnMarkersRequest, WriteTxnMarkersResponse};
 use std::rc::Rc;
 use std::sync::Arc;
 
