@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
 
+use ringlog_machine::config::groups::GROUP_OPTIONS;
 use ringlog_machine::config::{
     BROKER_OPTIONS, Check, Kind, OptionDef, TOPIC_OPTIONS, UNLISTED_TOPIC_OPTIONS, Unit, Update,
     broker_options,
@@ -77,6 +78,17 @@ broker option in the last column gives its default.
 |---|---|---|---|---|---|
 ";
 
+const GROUP: &str = "
+## Group options
+
+Set them with `ringlog group config` or `kafka-configs.sh --entity-type groups`, also before the group exists. They stay when
+the group is deleted. A number must lie between the broker's `min` and `max` options of the same name, such as
+`group.share.min.session.timeout.ms`.
+
+| Name | Type | Values | Default | What it does | Default from |
+|---|---|---|---|---|---|
+";
+
 fn render() -> String {
     let mut out = String::from(HEAD);
     out.push_str(BROKER);
@@ -99,11 +111,18 @@ fn render() -> String {
         row(&mut out, &[&names.join(", "), description]);
     }
     out.push_str(TOPIC);
-    for option in TOPIC_OPTIONS.iter().chain(UNLISTED_TOPIC_OPTIONS) {
-        let from = option.synonym.map_or_else(String::new, |synonym| format!("`{synonym}`"));
-        row(&mut out, &[&name(option), &kind(option), &values(option), &default(option), option.doc, &from]);
-    }
+    rows_with_synonyms(&mut out, TOPIC_OPTIONS);
+    rows_with_synonyms(&mut out, UNLISTED_TOPIC_OPTIONS);
+    out.push_str(GROUP);
+    rows_with_synonyms(&mut out, GROUP_OPTIONS);
     out
+}
+
+fn rows_with_synonyms(out: &mut String, options: &[OptionDef]) {
+    for option in options {
+        let from = option.synonym.map_or_else(String::new, |synonym| format!("`{synonym}`"));
+        row(out, &[&name(option), &kind(option), &values(option), &default(option), option.doc, &from]);
+    }
 }
 
 fn row(out: &mut String, cells: &[&str]) {

@@ -1,6 +1,7 @@
 //! The broker options: those of Kafka's that Ringlog heeds, under Kafka's names and with Kafka's defaults unless
 //! the documentation says otherwise, and Ringlog's own.
 
+use super::groups::{ConsumerGroupSettings, DeliverySettings, ShareGroupSettings};
 use super::option::{Check, Kind, OptionDef, Unit};
 use super::quorum::replica_lag_ms;
 use super::table::{Value, settings};
@@ -21,7 +22,12 @@ settings! {
     /// The general broker options, by subject.
     pub const BROKER_OPTIONS;
     /// The parsed settings of one broker. The quorum's timeouts are as given: `QuorumConfig` has those in effect.
-    pub struct BrokerConfig { transaction_log: TransactionLogConfig }
+    pub struct BrokerConfig {
+        transaction_log: TransactionLogConfig,
+        consumer_groups: ConsumerGroupSettings,
+        share_groups: ShareGroupSettings,
+        delivery: DeliverySettings
+    }
     pub fn resolve(Layers<'_>);
 
     // Identity.

@@ -2,12 +2,13 @@
 //! and documentation, as Kafka reports them.
 
 use super::aliases::aliases;
+use super::groups::{GROUP_OPTIONS, bounded};
 use super::layers::{Layers, Settings, TopicLayers};
 use super::lookup::broker_options;
 use super::no_effect::UNLISTED_TOPIC_OPTIONS;
 use super::option::{OptionDef, Update};
 use super::topic::default_min_insync;
-use super::{Kind, QuorumConfig, TOPIC_OPTIONS};
+use super::{BrokerConfig, Kind, QuorumConfig, TOPIC_OPTIONS};
 
 /// Where a value comes from. The numbers are Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -131,6 +132,28 @@ pub fn cluster<'a>(cluster: &'a Settings, keys: Option<&[String]>) -> Vec<Entry<
         .collect()
 }
 
+/// Describes a group's options. [`Source`] is released and has no variant for a group, so the group's own settings have
+/// [`Source::DynamicTopic`]. As in Kafka, the options without effect appear only where they are set.
+#[doc(hidden)]
+pub fn group<'a>(
+    own: &'a Settings,
+    layers: Layers<'a>,
+    broker: &BrokerConfig,
+    keys: Option<&[String]>,
+) -> Vec<Entry<'a>> {
+    selected(GROUP_OPTIONS.iter(), keys)
+        .filter(|def| def.has_effect || own.contains_key(def.name))
+        .map(|def| {
+            let synonyms = own_synonyms(def, own, layers);
+            let value = match bounded(broker, def.name) {
+                Some(number) => Some(number.value(own).to_string()),
+                None => own.get(def.name).map(String::as_str).or(def.default).map(str::to_owned),
+            };
+            entry(def, value, synonyms, false)
+        })
+        .collect()
+}
+
 fn selected(
     options: impl Iterator<Item = &'static OptionDef>,
     keys: Option<&[String]>,
@@ -138,11 +161,17 @@ fn selected(
     options.filter(move |def| keys.is_none_or(|keys| keys.iter().any(|key| key == def.name)))
 }
 
-fn topic_entry<'a>(def: &'static OptionDef, own: &'a Settings, layers: &TopicLayers<'a>) -> Entry<'a> {
-    let mut synonyms = def.synonym.map_or_else(Vec::new, |name| broker_synonyms(name, layers.broker));
+/// The own value of a topic or group, followed by the broker's.
+fn own_synonyms<'a>(def: &OptionDef, own: &'a Settings, broker: Layers<'a>) -> Vec<Synonym<'a>> {
+    let mut synonyms = def.synonym.map_or_else(Vec::new, |name| broker_synonyms(name, broker));
     if let Some(value) = own.get(def.name) {
         synonyms.insert(0, Synonym { name: def.name, value, source: Source::DynamicTopic });
     }
+    synonyms
+}
+
+fn topic_entry<'a>(def: &'static OptionDef, own: &'a Settings, layers: &TopicLayers<'a>) -> Entry<'a> {
+    let synonyms = own_synonyms(def, own, layers.broker);
     let value = match def.kind {
         Kind::Int | Kind::Long => Some(layers.number(def.name).to_string()),
         Kind::Boolean | Kind::Double | Kind::String | Kind::List => layers.text(def.name).map(str::to_owned),

@@ -3,7 +3,8 @@
 
 use crate::config::without_listener_prefix;
 
-/// Prefixes of whole families that are ignored. No setting that has an effect starts with one.
+/// Prefixes of whole families that are ignored. No setting that has an effect starts with one, except
+/// the group settings: earlier releases accepted any name in those families.
 const IGNORED_PREFIXES: &[&str] = &[
     "add.partitions.to.txn.",
     "alter.log.dirs.",

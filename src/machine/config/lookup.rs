@@ -1,5 +1,6 @@
 //! Finding an option by name, and the nearest name for one that does not exist.
 
+use super::groups::{CONSUMER_GROUP_OPTIONS, DELIVERY_OPTIONS, SHARE_GROUP_OPTIONS};
 use super::listener::listener_option;
 use super::no_effect::{LEVEL_9_BROKER_OPTIONS, NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
 use super::security::SECURITY_OPTIONS;
@@ -31,6 +32,9 @@ pub fn broker_options() -> impl Iterator<Item = &'static OptionDef> {
         .chain(TRANSACTION_OPTIONS)
         .chain(TRANSACTION_LOG_OPTIONS)
         .chain(COORDINATOR_OPTIONS)
+        .chain(CONSUMER_GROUP_OPTIONS)
+        .chain(SHARE_GROUP_OPTIONS)
+        .chain(DELIVERY_OPTIONS)
         .chain(SECURITY_OPTIONS)
         .chain(NO_EFFECT_BROKER_OPTIONS)
         .chain(LEVEL_9_BROKER_OPTIONS)
@@ -72,7 +76,7 @@ pub fn nearest_broker_option(name: &str) -> &'static str {
     nearest(broker_options(), name)
 }
 
-fn nearest(options: impl Iterator<Item = &'static OptionDef>, name: &str) -> &'static str {
+pub(super) fn nearest(options: impl Iterator<Item = &'static OptionDef>, name: &str) -> &'static str {
     let distance = |def: &&OptionDef| strsim::damerau_levenshtein(def.name, name);
     options.min_by_key(distance).expect("the tables are not empty").name
 }
@@ -98,7 +102,12 @@ mod tests {
 
     #[test]
     fn every_default_passes_its_own_check_and_every_synonym_exists() {
-        for def in TOPIC_BY_NAME.values().copied().chain(broker_options()) {
+        for def in TOPIC_BY_NAME
+            .values()
+            .copied()
+            .chain(broker_options())
+            .chain(crate::config::groups::GROUP_OPTIONS)
+        {
             if let Some(default) = def.default {
                 def.validate(default).unwrap();
             }

@@ -14,6 +14,8 @@ pub mod compat;
 mod coordinators;
 pub mod describe;
 #[doc(hidden)]
+pub mod groups;
+#[doc(hidden)]
 pub mod kafka;
 mod layers;
 mod level;

@@ -1,6 +1,7 @@
 //! Kafka's topic settings and dynamic broker settings that configure something Ringlog does not have. They are checked,
 //! stored and described, so that tools can copy a Kafka configuration whole.
 
+use super::groups::DEAD_LETTERS_OPTION;
 use super::option::{Kind, OptionDef, Unit};
 use Kind::{Boolean, Double, Int, List, Long, String};
 use Unit::{Bytes, Milliseconds};
@@ -9,10 +10,10 @@ const THREADS: &str =
     "No effect: each shard does this work for its own partitions; --shards sets their number.";
 pub(super) const REMOTE: &str =
     "No effect: there is no remote storage, so all retained records stay on local disks.";
-const ASSIGNMENT: &str =
-    "No effect: only classic groups are served, and their members compute the assignment.";
+pub(super) const OFFLOAD: &str = "No effect: large assignments are always computed on a worker thread.";
+const STREAMS_GROUPS: &str = "No effect: there are no streams groups.";
 const PLUGINS: &str = "No effect: Ringlog loads no Java classes.";
-const SHARE_GROUPS: &str = "No effect: there are no share groups yet.";
+const SHARE_STATE: &str = "No effect: the group coordinator stores the state of share groups.";
 const KERBEROS: &str = "No effect: Kerberos is not supported.";
 const PEER_LOGIN: &str =
     "No effect: brokers authenticate each other with certificates that name the node id.";
@@ -50,7 +51,7 @@ pub const UNLISTED_TOPIC_OPTIONS: &[OptionDef] = &[
     )
     .null()
     .unit(Bytes),
-    level_9("errors.deadletterqueue.group.enable", Boolean, "false", SHARE_GROUPS),
+    DEAD_LETTERS_OPTION,
     DECOMPRESSED_BYTES.synonym("max.decompressed.message.bytes"),
     level_9("remote.copy.lag.bytes", Long, "-1", REMOTE)
         .unit(Bytes)
@@ -84,9 +85,9 @@ pub const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
     level_3("remote.log.manager.fetch.max.bytes.per.second", Long, LONG_MAX, REMOTE).at_least(1),
     level_3("remote.log.manager.follower.thread.pool.size", Int, "2", REMOTE).at_least(1),
     level_3("remote.log.reader.threads", Int, "10", REMOTE).at_least(1),
-    level_3("group.consumer.assignment.interval.ms", Int, "1000", ASSIGNMENT).unit(Milliseconds).at_least(0),
-    level_3("group.share.assignment.interval.ms", Int, "1000", ASSIGNMENT).unit(Milliseconds).at_least(0),
-    level_3("group.streams.assignment.interval.ms", Int, "1000", ASSIGNMENT).unit(Milliseconds).at_least(0),
+    level_3("group.streams.assignment.interval.ms", Int, "1000", STREAMS_GROUPS)
+        .unit(Milliseconds)
+        .at_least(0),
     level_3(
         "group.coordinator.cached.buffer.max.bytes",
         Int,
@@ -95,7 +96,7 @@ pub const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
     )
     .unit(Bytes)
     .at_least(512 * 1024),
-    level_3("share.coordinator.cached.buffer.max.bytes", Int, "1048588", SHARE_GROUPS)
+    level_3("share.coordinator.cached.buffer.max.bytes", Int, "1048588", SHARE_STATE)
         .unit(Bytes)
         .at_least(512 * 1024),
     level_3(
@@ -130,11 +131,9 @@ pub const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
 /// More broker settings without effect. The metadata holds them only from level 9 on.
 #[doc(hidden)]
 pub const LEVEL_9_BROKER_OPTIONS: &[OptionDef] = &[
-    level_9("errors.deadletterqueue.auto.create.topics.enable", Boolean, "false", SHARE_GROUPS),
-    level_9("errors.deadletterqueue.topic.name.prefix", String, "dlq.", SHARE_GROUPS),
-    level_9("group.consumer.assignor.offload.enable", Boolean, "true", ASSIGNMENT),
-    level_9("group.share.assignor.offload.enable", Boolean, "true", ASSIGNMENT),
-    level_9("group.streams.assignor.offload.enable", Boolean, "true", ASSIGNMENT),
+    level_9("group.consumer.assignor.offload.enable", Boolean, "true", OFFLOAD),
+    level_9("group.share.assignor.offload.enable", Boolean, "true", OFFLOAD),
+    level_9("group.streams.assignor.offload.enable", Boolean, "true", STREAMS_GROUPS),
     level_9("log.remote.copy.lag.bytes", Long, "-1", REMOTE).unit(Bytes).at_least(-1),
     level_9("log.remote.copy.lag.ms", Long, "0", REMOTE).unit(Milliseconds).at_least(-1),
     DECOMPRESSED_BYTES,
@@ -192,9 +191,10 @@ mod tests {
         };
         let topic = TOPIC_OPTIONS.iter().chain(UNLISTED_TOPIC_OPTIONS).map(|def| (def, true));
         let broker = broker_options().filter(|def| def.update != Update::ReadOnly).map(|def| (def, false));
-        // Replication, placement and the authorizer read these from the metadata themselves.
+        // Replication, placement, the authorizer and share groups read these from the metadata themselves.
         let is_resolved = |name: &str| {
-            !name.contains(".throttled.") && !["cordoned.log.dirs", "ringlog.acl.mode"].contains(&name)
+            !name.contains(".throttled.")
+                && !["cordoned.log.dirs", "ringlog.acl.mode", DEAD_LETTERS_OPTION.name].contains(&name)
         };
         for (def, is_topic) in topic.chain(broker) {
             if def.check == Check::OnlyDefault || !is_resolved(def.name) {

@@ -103,7 +103,7 @@ pub struct OptionDef {
     pub check: Check,
     /// When it may change. Topic options always may.
     pub update: Update,
-    /// For a topic option: the broker option that gives its default.
+    /// For a topic or group option: the broker option that gives its default.
     pub synonym: Option<&'static str>,
     /// The option of `ringlog start` that says it, where file and `--set` must not.
     pub flag: Option<&'static str>,
@@ -113,6 +113,8 @@ pub struct OptionDef {
     pub has_effect: bool,
     /// The lowest `ringlog.metadata.level` at which the metadata may hold it.
     pub level: i16,
+    /// Whether the value is converted to lower case where it enters.
+    pub ignores_case: bool,
 }
 
 impl OptionDef {
@@ -137,6 +139,7 @@ impl OptionDef {
             doc,
             has_effect: true,
             level: LEVEL_MIN,
+            ignores_case: false,
         }
     }
 
@@ -165,6 +168,10 @@ impl OptionDef {
 
     pub(super) const fn one_of(self, words: &'static [&'static str]) -> Self {
         self.check(Check::OneOf(words))
+    }
+
+    pub(super) const fn any_case(self) -> Self {
+        Self { ignores_case: true, ..self }
     }
 
     pub(super) const fn synonym(mut self, name: &'static str) -> Self {

@@ -14,7 +14,7 @@ pub fn canonical(def: Option<&OptionDef>, value: &str) -> String {
         Kind::Boolean => parse_bool(value).map(|flag| flag.to_string()),
         Kind::Int | Kind::Long => value.parse::<i64>().ok().map(|number| number.to_string()),
         Kind::Double => double(value),
-        Kind::String => None,
+        Kind::String => def.ignores_case.then(|| value.to_ascii_lowercase()),
         Kind::List => {
             let mut seen = BTreeSet::new();
             Some(split_list(value).filter(|word| seen.insert(*word)).collect::<Vec<_>>().join(","))

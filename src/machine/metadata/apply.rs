@@ -104,6 +104,9 @@ impl Image {
             Record::Quota { entity, key, value } => self.security.set_quota(entity, *key, *value),
             Record::LoginSecret(secret) => self.security.set_login_secret(*secret),
             Record::Directory { node, record } => self.directories.apply(*node, record),
+            Record::GroupSetting { group, name, value } => {
+                Arc::make_mut(&mut self.groups).set(group, name, value.as_deref())
+            }
         }
     }
 
@@ -134,6 +137,7 @@ impl Image {
         self.directories.snapshot(&mut records);
         self.balancing.snapshot(&mut records);
         self.security.snapshot(&mut records);
+        self.groups.snapshot(&mut records);
         for (node, window) in self.windows.iter().filter(|_| !mutant::on(Mutant::WindowNotInSnapshot)) {
             records.extend(window.records(*node));
         }
@@ -266,7 +270,7 @@ impl Image {
     }
 }
 
-fn set(settings: &mut Settings, name: &str, value: Option<&str>) {
+pub(super) fn set(settings: &mut Settings, name: &str, value: Option<&str>) {
     match value {
         Some(value) => settings.insert(name.to_owned(), value.to_owned()),
         None => settings.remove(name),

@@ -14,6 +14,7 @@ impl Image {
     pub fn check(&self) {
         assert_eq!(self.topics.len(), self.names.ids.len(), "names and ids are one to one");
         assert_eq!(self.topics.len(), self.names.folded.len(), "no two names collide");
+        self.groups.check();
         let mut loads: BTreeMap<i32, Load> = BTreeMap::new();
         let mut partitions = 0;
         for topic in self.topics() {

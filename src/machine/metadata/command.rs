@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::directories::{DirectoryChange, DirectoryReport};
-use super::features::{BrokerFeatures, LEVEL_9};
+use super::features::{BrokerFeatures, LEVEL_9, LEVEL_10};
 use super::record::{Capacity, Endpoint};
 use crate::balance::{Change, PlannedMoves, Step};
 use crate::config::Settings;
@@ -322,6 +322,15 @@ pub enum Command {
     StartMoves(PlannedMoves),
     /// Changes data directories, or moves replicas between them. Each change is decided by itself.
     AlterDirectories(Vec<DirectoryChange>),
+    /// Changes the settings of groups. Each group is changed completely or not at all.
+    AlterGroupConfigs {
+        /// Each group id with its changes.
+        groups: Vec<(String, Vec<SettingChange>)>,
+        /// Whether a group's other settings are removed, as in AlterConfigs.
+        replaces: bool,
+        /// Whether the changes are only checked.
+        validate_only: bool,
+    },
 }
 
 /// The in-sync replicas that a leader asks for (AlterPartition, KIP-497).
@@ -349,6 +358,7 @@ impl Command {
             | Command::AlterConfigs { validate_only, .. }
             | Command::IncrementalAlterConfigs { validate_only, .. }
             | Command::AlterSecurity(security::Request::AlterQuotas { validate_only, .. })
+            | Command::AlterGroupConfigs { validate_only, .. }
             | Command::UpdateFeatures { validate_only, .. } => *validate_only,
             _ => false,
         }
@@ -362,6 +372,7 @@ impl Command {
             | Command::AlterBalance(_)
             | Command::StartMoves(_)
             | Command::AlterDirectories(_) => Some(LEVEL_9),
+            Command::AlterGroupConfigs { .. } => Some(LEVEL_10),
             _ => None,
         }
     }
@@ -464,4 +475,6 @@ pub enum Reply {
     MovesStarted(Vec<Step>),
     /// To [`Command::AlterDirectories`].
     DirectoriesAltered(Vec<Result<(), ApiError>>),
+    /// To [`Command::AlterGroupConfigs`].
+    GroupsAltered(Vec<Result<(), ApiError>>),
 }

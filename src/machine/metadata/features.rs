@@ -11,6 +11,7 @@
 //! | 7 | nothing new; brokers compact logs, which needs data directory format 8 and a new replication frame |
 //! | 8 | nothing new; brokers serve transactions, and send each other verifications and markers |
 //! | 9 | settings that release 0.2.0 refuses; outcomes of security and balance changes, which travel as commands; several data directories; brokers also write commits beside their direct writes |
+//! | 10 | group settings; brokers also serve consumer and share groups, which need new records in `__consumer_offsets` and a new peer frame |
 //!
 //! Level 1 is that of a folder which a version without Raft wrote. No broker of such a version can join a cluster, so what
 //! level 2 adds is written at either. From level 3 on whoever decides must look at the level first.
@@ -28,7 +29,7 @@ pub const METADATA_LEVEL: &str = "ringlog.metadata.level";
 /// The lowest level that this version can apply.
 pub const LEVEL_MIN: i16 = 1;
 /// The highest.
-pub const LEVEL_MAX: i16 = LEVEL_9;
+pub const LEVEL_MAX: i16 = LEVEL_10;
 /// The first level that release 0.1.0 cannot apply.
 pub(crate) const LEVEL_3: i16 = 3;
 /// The first level with shard keys and direct segment writes.
@@ -48,9 +49,17 @@ pub const LEVEL_8: i16 = 8;
 /// The first level that release 0.2.0 cannot apply.
 #[doc(hidden)]
 pub const LEVEL_9: i16 = 9;
+/// The first level with consumer groups, share groups and group settings.
+#[doc(hidden)]
+pub const LEVEL_10: i16 = 10;
 /// Kafka's feature for the transaction protocol. It is not stored: clients see level 2 from [`LEVEL_8`] on.
 #[doc(hidden)]
 pub const TRANSACTION_VERSION: &str = "transaction.version";
+/// Kafka's features that follow from the metadata level and are not stored: the name, the level that clients see, and the
+/// metadata level from which they see it.
+#[doc(hidden)]
+pub const IMPLIED_FEATURES: [(&str, i16, i16); 3] =
+    [("group.version", 1, LEVEL_10), ("share.version", 2, LEVEL_10), (TRANSACTION_VERSION, 2, LEVEL_8)];
 
 /// What a registering process supports. It is sent and stored as one map: see `reserved/features.rs`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,10 +10,12 @@ use ringlog_storage::PartitionKey;
 use uuid::Uuid;
 
 use super::balancing::{Balancing, BrokerMode};
+use super::command::ApiError;
 use super::cow::CowMap;
 use super::directories::DirectoryState;
 use super::directories::table::Tables;
-use super::features::{LEVEL_MIN, METADATA_LEVEL};
+use super::features::{LEVEL_10, LEVEL_MIN, METADATA_LEVEL};
+use super::groups::GroupSettings;
 use super::names::{TopicNames, is_internal};
 use super::origin::{Origin, Standing, Window};
 use super::record::{Broker, BrokerState, Partition, Topic};
@@ -23,6 +25,7 @@ use super::sharding::{ShardKey, ShardState};
 use crate::config::{
     BalanceConfig, BrokerConfig, Durability, Layers, Settings, TopicConfig, min_insync, split_list,
 };
+use crate::error::ErrorCode;
 
 static NO_SETTINGS: Settings = Settings::new();
 
@@ -51,6 +54,7 @@ pub struct Image {
     pub(super) shards: ShardState,
     pub(super) cluster_settings: Arc<Settings>,
     pub(super) broker_settings: BTreeMap<i32, Arc<Settings>>,
+    pub(super) groups: Arc<GroupSettings>,
     pub(super) replaced: ReplacedDirectories,
     pub(super) directories: Tables,
     pub(super) balancing: Balancing,
@@ -251,6 +255,33 @@ impl Image {
     #[must_use]
     pub fn broker_settings(&self, id: i32) -> &Settings {
         self.broker_settings.get(&id).map_or(&NO_SETTINGS, |settings| settings)
+    }
+
+    /// A group's own settings.
+    #[doc(hidden)]
+    pub fn group_settings(&self, group: &str) -> &Settings {
+        self.groups.get(group).unwrap_or(&NO_SETTINGS)
+    }
+
+    /// The groups that have settings of their own, in no particular order.
+    #[doc(hidden)]
+    pub fn groups_with_settings(&self) -> impl Iterator<Item = &str> {
+        self.groups.groups()
+    }
+
+    /// Fails with UNSUPPORTED_VERSION while the metadata level allows only classic groups.
+    #[doc(hidden)]
+    pub fn check_groups_level(&self) -> Result<(), ApiError> {
+        let level = self.metadata_level();
+        if level >= LEVEL_10 {
+            return Ok(());
+        }
+        let message = format!(
+            "The consumer protocol, share groups and group settings need {METADATA_LEVEL} {LEVEL_10}, but the cluster is at \
+             level {level}. Upgrade all brokers, then run `ringlog cluster features --set {METADATA_LEVEL}={LEVEL_10}`; after \
+             that the cluster cannot be rolled back."
+        );
+        Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message))
     }
 
     /// The first producer id that was not handed out.

@@ -29,6 +29,7 @@ pub mod directories;
 mod election;
 #[doc(hidden)]
 pub mod features;
+mod groups;
 mod ids;
 mod image;
 #[cfg(feature = "mutants")]

@@ -144,7 +144,7 @@ fn update_features() -> impl Strategy<Value = Command> {
         UpgradeType::UnsafeDowngrade,
         UpgradeType::Unknown,
     ]);
-    let feature = prop::sample::select(vec![METADATA_LEVEL, "group.version"]);
+    let feature = prop::sample::select(vec![METADATA_LEVEL, "example.version"]);
     let one = (feature, -1..4i16, upgrade).prop_map(|(name, level, upgrade)| FeatureUpdate {
         name: name.to_owned(),
         level,

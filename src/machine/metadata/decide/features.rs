@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::{Context, repeated};
 use crate::error::ErrorCode;
 use crate::metadata::command::{ApiError, FeatureUpdate, Registration, UpgradeType};
-use crate::metadata::features::{LEVEL_8, METADATA_LEVEL, TRANSACTION_VERSION, supported_features};
+use crate::metadata::features::{IMPLIED_FEATURES, METADATA_LEVEL, supported_features};
 use crate::metadata::image::Image;
 use crate::metadata::record::Record;
 
@@ -42,8 +42,8 @@ fn check(image: &Image, controller: i32, update: &FeatureUpdate, before: i16) ->
     if *level < 0 {
         return invalid("A feature version cannot be less than 0.");
     }
-    if name == TRANSACTION_VERSION {
-        return invalid(&format!("It cannot be set: it is 2 from {METADATA_LEVEL}={LEVEL_8} on."));
+    if let Some((_, implied, since)) = IMPLIED_FEATURES.iter().find(|(feature, ..)| feature == name) {
+        return invalid(&format!("It cannot be set: it is {implied} from {METADATA_LEVEL}={since} on."));
     }
     if let Some(why) = who_lacks(image, controller, name, *level) {
         return invalid(&why);
@@ -143,7 +143,7 @@ mod tests {
     use crate::metadata::{BrokerFeatures, Command, LEVEL_MAX, Reply};
     use uuid::Uuid;
 
-    const F: &str = "group.version";
+    const F: &str = "example.version";
 
     fn cluster(ranges: &[(i16, i16)]) -> Cluster {
         let mut cluster = Cluster::unformed();

@@ -9,6 +9,7 @@ mod elect;
 mod features;
 #[cfg(test)]
 pub(crate) mod fixture;
+mod groups;
 mod held;
 mod isr;
 mod life;
@@ -120,6 +121,9 @@ fn dispatch(image: &Image, context: &mut Context<'_>, command: &Command, records
         }
         Command::IncrementalAlterConfigs { resources, .. } => {
             Reply::Altered(settings::change(image, context, resources, records))
+        }
+        Command::AlterGroupConfigs { groups, replaces, .. } => {
+            Reply::GroupsAltered(groups::alter(image, context, groups, *replaces, records))
         }
         Command::FenceBroker { id, epoch } => {
             Reply::Fenced(life::fence(image, context, *id, *epoch, records))

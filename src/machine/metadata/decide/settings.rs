@@ -27,7 +27,8 @@ pub(super) fn replace(
     records: &mut Vec<Record>,
 ) -> Results {
     let results = each(resources, |resource, settings| {
-        check_names(resource, settings.iter().map(|(name, _)| name.as_str()))?;
+        check_resource(resource)?;
+        check_names(settings.iter().map(|(name, _)| name.as_str()))?;
         check_nulls(settings.iter().filter(|(_, value)| value.is_none()).map(|(name, _)| name.as_str()))?;
         let given = settings.iter().filter_map(|(name, value)| {
             Some((name.clone(), canonical(option(resource, name), value.as_ref()?)))
@@ -51,12 +52,11 @@ pub(super) fn change(
     records: &mut Vec<Record>,
 ) -> Results {
     let results = each(resources, |resource, changes| {
-        check_names(resource, changes.iter().map(|change| change.name.as_str()))?;
-        let needs_value = |change: &&SettingChange| change.op != AlterOp::Delete && change.value.is_none();
-        check_nulls(changes.iter().filter(needs_value).map(|change| change.name.as_str()))?;
+        check_resource(resource)?;
+        check_changes(changes)?;
         let mut settings = current(image, resource)?.clone();
         for change in changes {
-            apply_change(resource, &mut settings, change)?;
+            apply_change(option(resource, &change.name), &mut settings, change)?;
         }
         alter(image, context, resource, &settings, records)
     });
@@ -82,14 +82,25 @@ fn each<T>(
         .collect()
 }
 
-fn invalid_request(message: impl Into<String>) -> ApiError {
+pub(super) fn invalid_request(message: impl Into<String>) -> ApiError {
     ApiError::new(ErrorCode::INVALID_REQUEST, message)
 }
 
-fn check_names<'a>(resource: &ConfigResource, names: impl Iterator<Item = &'a str>) -> Result<(), ApiError> {
+fn check_resource(resource: &ConfigResource) -> Result<(), ApiError> {
     if *resource == ConfigResource::Topic(String::new()) {
         return Err(invalid_request("Default topic resources are not allowed."));
     }
+    Ok(())
+}
+
+/// Refuses repeated names and missing values.
+pub(super) fn check_changes(changes: &[SettingChange]) -> Result<(), ApiError> {
+    check_names(changes.iter().map(|change| change.name.as_str()))?;
+    let needs_value = |change: &&SettingChange| change.op != AlterOp::Delete && change.value.is_none();
+    check_nulls(changes.iter().filter(needs_value).map(|change| change.name.as_str()))
+}
+
+fn check_names<'a>(names: impl Iterator<Item = &'a str>) -> Result<(), ApiError> {
     let twice: Vec<&str> = repeated(names).into_iter().collect();
     if twice.is_empty() {
         return Ok(());
@@ -132,13 +143,13 @@ fn option(resource: &ConfigResource, name: &str) -> Option<&'static OptionDef> {
     }
 }
 
-fn apply_change(
-    resource: &ConfigResource,
+pub(super) fn apply_change(
+    def: Option<&OptionDef>,
     settings: &mut Settings,
     change: &SettingChange,
 ) -> Result<(), ApiError> {
     let name = &change.name;
-    let value = canonical(option(resource, name), change.value.as_deref().unwrap_or_default());
+    let value = canonical(def, change.value.as_deref().unwrap_or_default());
     match change.op {
         AlterOp::Set => {
             settings.insert(name.clone(), value);
@@ -147,7 +158,7 @@ fn apply_change(
             settings.remove(name);
         }
         AlterOp::Append | AlterOp::Subtract => {
-            let def = option(resource, name).filter(|def| def.kind == Kind::List);
+            let def = def.filter(|def| def.kind == Kind::List);
             let Some(def) = def else {
                 let op = if change.op == AlterOp::Append { "APPEND" } else { "SUBTRACT" };
                 let message = format!("Can't {op} to key {name} because its type is not LIST.");
@@ -241,7 +252,7 @@ fn own_value(context: &Context<'_>, name: &str) -> Option<String> {
 }
 
 /// Each setting that differs, with its new value.
-fn difference(before: &Settings, after: &Settings) -> Vec<(String, Option<String>)> {
+pub(super) fn difference(before: &Settings, after: &Settings) -> Vec<(String, Option<String>)> {
     let set = after.iter().filter(|(name, value)| before.get(*name) != Some(value));
     let removed = before.keys().filter(|name| !after.contains_key(*name));
     set.map(|(name, value)| (name.clone(), Some(value.clone())))

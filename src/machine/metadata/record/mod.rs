@@ -201,6 +201,15 @@ pub enum Record {
         /// The change.
         record: DirectoryRecord,
     },
+    /// A setting of a group, which need not exist. Level 10.
+    GroupSetting {
+        /// The group id.
+        group: String,
+        /// The option's name.
+        name: String,
+        /// `None` removes the setting.
+        value: Option<String>,
+    },
 }
 
 const CLUSTER: u8 = 1;
@@ -215,7 +224,8 @@ const PRODUCER_IDS: u8 = 9;
 const OUTCOME: u8 = 10;
 const BROKER_UNREGISTERED: u8 = 11;
 const BROKER_EPOCHS: u8 = 12;
-const KIND_MAX: u8 = directory::PREFERENCE;
+const GROUP_SETTING: u8 = 17;
+const KIND_MAX: u8 = GROUP_SETTING;
 
 /// The version of every kind at first. A record that says nothing beyond it is still written so, which keeps the
 /// many partitions of a snapshot short.
@@ -272,14 +282,12 @@ impl Record {
             Record::TopicSetting { topic, name, value } => {
                 start(w, TOPIC_SETTING);
                 w.id(*topic);
-                w.text(name);
-                w.option(value.as_deref(), Writer::text);
+                write_setting(w, name, value.as_deref());
             }
             Record::BrokerSetting { broker, name, value } => {
                 start(w, BROKER_SETTING);
                 w.option(*broker, |w, id| w.signed(i64::from(id)));
-                w.text(name);
-                w.option(value.as_deref(), Writer::text);
+                write_setting(w, name, value.as_deref());
             }
             Record::ProducerIds { next } => {
                 start(w, PRODUCER_IDS);
@@ -301,6 +309,11 @@ impl Record {
             Record::Directory { node, record } => {
                 start(w, record.kind());
                 record.write(w, *node);
+            }
+            Record::GroupSetting { group, name, value } => {
+                start(w, GROUP_SETTING);
+                w.text(group);
+                write_setting(w, name, value.as_deref());
             }
             stored_as_setting!() => self.reserved_setting().encode(w.0),
         }
@@ -355,6 +368,9 @@ impl Record {
             BROKER_UNREGISTERED => Record::BrokerUnregistered { id: r.small()? },
             BROKER_EPOCHS => Record::BrokerEpochs { next: r.signed()? },
             directory::TABLE..=directory::PREFERENCE => DirectoryRecord::read(r, kind)?,
+            GROUP_SETTING => {
+                Record::GroupSetting { group: r.text()?, name: r.text()?, value: r.option(Reader::text)? }
+            }
             _ => return Err(DecodeError::Invalid("record kind")),
         };
         r.end()?;
@@ -384,6 +400,9 @@ impl Record {
                 "reply_bytes": reply.len() }),
             Record::ProducerIds { next } => json!({ "kind": "producer_ids", "next": next }),
             Record::Directory { node, record } => record.to_json(*node),
+            Record::GroupSetting { group, name, value } => {
+                json!({ "kind": "group_setting", "group": group, "name": name, "value": value })
+            }
             stored_as_setting!() => {
                 let mut json = self.reserved_setting().to_json();
                 if matches!(self, Record::Credential { credential: Some(_), .. } | Record::LoginSecret(_)) {
@@ -407,6 +426,11 @@ impl Record {
     fn reserved_setting(&self) -> Record {
         reserved::to_setting(self).expect("the record matches `stored_as_setting`")
     }
+}
+
+fn write_setting(w: &mut Writer<'_>, name: &str, value: Option<&str>) {
+    w.text(name);
+    w.option(value, Writer::text);
 }
 
 fn write_origin(w: &mut Writer<'_>, origin: &Origin) {

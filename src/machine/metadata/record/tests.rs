@@ -142,12 +142,22 @@ proptest! {
 #[test]
 fn newer_kinds_and_versions_are_named() {
     let newer = Record::decode(&[KIND_MAX + 1, 0]).unwrap_err();
-    assert_eq!(newer, DecodeError::Newer { what: "record kind", found: 17, known: 16 });
+    assert_eq!(newer, DecodeError::Newer { what: "record kind", found: 18, known: 17 });
     let mut bytes = encoded(&Record::ProducerIds { next: 5 });
     bytes[1] = 1;
     let newer = Record::decode(&bytes).unwrap_err();
     assert_eq!(newer, DecodeError::Newer { what: "record version", found: 1, known: 0 });
     assert_eq!(Record::decode(&[0, 0]), Err(DecodeError::Invalid("record kind")));
+}
+
+#[test]
+fn the_bytes_of_a_group_setting() {
+    for (value, bytes) in [(Some("v"), &b"\x11\0\x01g\x01n\x01\x01v"[..]), (None, b"\x11\0\x01g\x01n\0")] {
+        let record =
+            Record::GroupSetting { group: "g".into(), name: "n".into(), value: value.map(String::from) };
+        assert_eq!(encoded(&record), bytes);
+        assert_eq!(Record::decode(bytes), Ok(record));
+    }
 }
 
 /// The bytes are on disks: a change that breaks this breaks them.
