@@ -29,6 +29,7 @@ mod record_json;
 mod recover_quorum;
 mod secret;
 mod security;
+mod settings;
 mod start;
 pub mod start_args;
 mod stop;
@@ -76,7 +77,7 @@ enum Command {
     Produce(produce::ProduceArgs),
     /// Print the records of topics to standard output
     Consume(consume::ConsumeArgs),
-    /// List, describe, reset or delete consumer groups
+    /// List, describe, configure, reset or delete consumer groups and share groups
     Group(group::GroupArgs),
     /// List, describe or abort transactions
     Transaction(transaction::TransactionArgs),

@@ -14,9 +14,9 @@ use serde_json::json;
 
 use super::client::error::Result as ClientResult;
 use super::client::{Client, caps, check, wire_text};
-use super::cluster::config;
 use super::failure::Failure;
 use super::output::{Table, print_escaped, print_json, warn};
+use super::settings;
 use super::{ConnectArgs, secret};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::security::Secret;
@@ -148,7 +148,7 @@ fn confirm_lockout(
     deleted: &[String],
     has_consent: bool,
 ) -> Result<(), Failure> {
-    let settings = match config::describe(client, None) {
+    let settings = match settings::of_broker(client, None) {
         Ok((_, settings)) => settings,
         // Deleting a user does not require the right to read settings.
         Err(error) => {

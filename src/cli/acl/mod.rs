@@ -19,9 +19,9 @@ use serde_json::json;
 use super::ConnectArgs;
 use super::client::error::{ClientError, Result as ClientResult};
 use super::client::{Client, caps, check, wire_text};
-use super::cluster::config;
 use super::failure::Failure;
 use super::output::{Table, counted, print_escaped, print_json, print_line};
+use super::settings::{self, Resource};
 use entry::{COLUMNS, Entry};
 use ringlog_machine::security::acl::ANY_CODE;
 use selection::Selection;
@@ -135,10 +135,10 @@ fn set_or_show_mode(connect: &ConnectArgs, wanted: Option<&str>) -> Result<(), F
     let mut client = connect.client()?;
     let mode = match wanted {
         Some(mode) => {
-            config::alter(&mut client, None, &[(MODE_SETTING, wanted)]).map(|()| mode.to_owned())?
+            Resource::AllBrokers.alter(&mut client, &[(MODE_SETTING, wanted)]).map(|()| mode.to_owned())?
         }
         None => {
-            let (node, settings) = config::describe(&mut client, None)?;
+            let (node, settings) = settings::of_broker(&mut client, None)?;
             settings.into_iter().find(|it| it.name == MODE_SETTING).and_then(|it| it.value).ok_or_else(
                 || {
                     Failure::failed(format!(

@@ -2,7 +2,7 @@
 
 mod balance;
 mod brokers;
-pub(super) mod config;
+mod config;
 mod elect;
 mod features;
 mod list_moves;
