@@ -202,9 +202,12 @@ fn advice(code: ErrorCode) -> Option<&'static str> {
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => "see `ringlog topic list`",
         ErrorCode::TOPIC_ALREADY_EXISTS => "choose another name, or use --if-not-exists",
         ErrorCode::OFFSET_OUT_OF_RANGE => "the offset is outside the log; see `ringlog topic describe`",
-        ErrorCode::NON_EMPTY_GROUP => "stop the group's members first",
+        ErrorCode::NON_EMPTY_GROUP | ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC => "stop the group's members first",
         ErrorCode::TRANSACTIONAL_ID_NOT_FOUND => "see `ringlog transaction list`",
         ErrorCode::GROUP_ID_NOT_FOUND => "see `ringlog group list`",
+        ErrorCode::INVALID_RECORD_STATE => {
+            "read the output faster, or raise the group's share.record.lock.duration.ms"
+        }
         ErrorCode::NOT_ENOUGH_REPLICAS => {
             "the ISR is smaller than min.insync.replicas; see `ringlog topic describe`"
         }

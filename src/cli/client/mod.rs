@@ -14,6 +14,7 @@ mod mismatch;
 pub mod offsets;
 pub mod profile;
 pub mod records;
+pub mod share_offsets;
 pub mod stream;
 pub mod token;
 

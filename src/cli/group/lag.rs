@@ -1,29 +1,30 @@
-//! The lag of a consumer group, by partition.
+//! The lag of a group, by partition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use kafka_protocol::messages::describe_groups_response::DescribedGroup;
-
+use super::description::{Group, GroupType};
 use crate::cli::client::error::Result;
-use crate::cli::client::membership::decode_assignment;
-use crate::cli::client::{Client, TopicPartition};
+use crate::cli::client::{Client, TopicPartition, share_offsets};
 use crate::cli::output::{counted, warn};
 use ringlog_machine::error::ErrorCode;
 
 /// A group's position in one partition.
-#[derive(Debug, Default, Clone, Copy)]
+#[derive(Debug, Default, Clone)]
 pub(super) struct PartitionLag {
+    /// In a share group, the start offset.
     pub committed: Option<i64>,
     /// The log start offset and the high watermark; none if the partition has no leader or does not exist.
     pub bounds: Option<(i64, i64)>,
-    /// The member that the partition is assigned to, as an index into the group's members.
-    pub member: Option<usize>,
+    /// The members that the partition is assigned to, as indexes into the group's members.
+    pub members: Vec<usize>,
+    /// `None` if unknown.
+    pub lag: Option<i64>,
 }
 
 impl PartitionLag {
     /// Records that the group has not committed; without a commit, all that the log holds. A commit beyond the end, as
     /// after an unclean election, does not show what was consumed, so the lag is unknown.
-    pub fn lag(&self) -> Option<i64> {
+    fn uncommitted(&self) -> Option<i64> {
         let (start, end) = self.bounds?;
         Some(end - self.committed.unwrap_or(start)).filter(|lag| *lag >= 0)
     }
@@ -35,15 +36,22 @@ pub(super) struct GroupLag(pub BTreeMap<TopicPartition, PartitionLag>);
 
 impl GroupLag {
     /// Fetches the committed offsets of a group and the bounds of its partitions.
-    pub fn fetch(client: &mut Client, name: &str, group: &DescribedGroup) -> Result<GroupLag> {
+    pub fn fetch(client: &mut Client, name: &str, group: &Group) -> Result<GroupLag> {
         let mut partitions = BTreeMap::<TopicPartition, PartitionLag>::new();
-        for (at, offset) in client.committed(name)? {
-            partitions.entry(at).or_default().committed = Some(offset);
+        if group.kind == GroupType::Share {
+            // Records finish out of order, so only the coordinator can count them.
+            for (at, offset) in share_offsets::describe(client, name)? {
+                let partition = partitions.entry(at).or_default();
+                (partition.committed, partition.lag) = (Some(offset.start), offset.lag);
+            }
+        } else {
+            for (at, offset) in client.committed(name)? {
+                partitions.entry(at).or_default().committed = Some(offset);
+            }
         }
         for (index, member) in group.members.iter().enumerate() {
-            // Other protocols, such as Connect's, have their own assignment format.
-            for at in decode_assignment(&member.member_assignment).unwrap_or_default() {
-                partitions.entry(at).or_default().member = Some(index);
+            for at in &member.assignment {
+                partitions.entry(at.clone()).or_default().members.push(index);
             }
         }
         let topics: BTreeSet<String> = partitions.keys().map(|at| at.topic.clone()).collect();
@@ -58,7 +66,11 @@ impl GroupLag {
                 if bounds.is_none() {
                     leaderless.push(at.to_string());
                 }
-                partitions.entry(at).or_default().bounds = bounds;
+                let partition = partitions.entry(at).or_default();
+                partition.bounds = bounds;
+                if group.kind != GroupType::Share {
+                    partition.lag = partition.uncommitted();
+                }
             }
         }
         if !leaderless.is_empty() {
@@ -69,12 +81,12 @@ impl GroupLag {
 
     /// The sum of the lags that are known.
     pub fn total(&self) -> i64 {
-        self.0.values().filter_map(PartitionLag::lag).sum()
+        self.0.values().filter_map(|partition| partition.lag).sum()
     }
 
     /// The number of partitions whose lag is unknown.
     pub fn unknown(&self) -> usize {
-        self.0.values().filter(|partition| partition.lag().is_none()).count()
+        self.0.values().filter(|partition| partition.lag.is_none()).count()
     }
 
     /// The total, qualified where the number alone would mislead.
@@ -85,7 +97,8 @@ impl GroupLag {
         }
         let mut text = format!("lag {}", self.total());
         let uncommitted = self.0.values().filter(|partition| partition.committed.is_none());
-        let lags: Vec<i64> = uncommitted.filter_map(PartitionLag::lag).filter(|lag| *lag > 0).collect();
+        let lags: Vec<i64> =
+            uncommitted.filter_map(|partition| partition.lag).filter(|lag| *lag > 0).collect();
         if !lags.is_empty() {
             let (sum, partitions) = (lags.iter().sum::<i64>(), counted(lags.len(), "partition"));
             text.push_str(&format!(" ({sum} in {partitions} without a commit)"));
@@ -117,27 +130,33 @@ mod tests {
     use super::*;
 
     fn partition(committed: Option<i64>, bounds: Option<(i64, i64)>) -> PartitionLag {
-        PartitionLag { committed, bounds, member: None }
+        let partition = PartitionLag { committed, bounds, ..PartitionLag::default() };
+        PartitionLag { lag: partition.uncommitted(), ..partition }
     }
 
-    fn group(partitions: &[PartitionLag]) -> GroupLag {
-        GroupLag((0..).zip(partitions).map(|(index, lag)| (TopicPartition::new("t", index), *lag)).collect())
+    fn group(partitions: &[&PartitionLag]) -> GroupLag {
+        GroupLag(
+            (0..)
+                .zip(partitions)
+                .map(|(index, &lag)| (TopicPartition::new("t", index), lag.clone()))
+                .collect(),
+        )
     }
 
     #[test]
     fn lag_counts_from_the_commit_or_else_from_the_log_start() {
-        assert_eq!(partition(Some(3), Some((0, 5))).lag(), Some(2));
-        assert_eq!(partition(Some(3), Some((4, 5))).lag(), Some(2), "as Kafka's tools count it");
-        assert_eq!(partition(None, Some((100, 600))).lag(), Some(500));
-        assert_eq!(partition(None, Some((7, 7))).lag(), Some(0));
-        assert_eq!(partition(Some(3), None).lag(), None);
-        assert_eq!(partition(Some(9), Some((0, 5))).lag(), None);
+        assert_eq!(partition(Some(3), Some((0, 5))).lag, Some(2));
+        assert_eq!(partition(Some(3), Some((4, 5))).lag, Some(2), "as Kafka's tools count it");
+        assert_eq!(partition(None, Some((100, 600))).lag, Some(500));
+        assert_eq!(partition(None, Some((7, 7))).lag, Some(0));
+        assert_eq!(partition(Some(3), None).lag, None);
+        assert_eq!(partition(Some(9), Some((0, 5))).lag, None);
     }
 
     #[test]
     fn the_summary_names_what_the_total_assumes_or_omits() {
-        let (known, offline) = (partition(Some(3), Some((0, 5))), partition(Some(3), None));
-        let (unread, empty) = (partition(None, Some((0, 500))), partition(None, Some((0, 0))));
+        let (known, offline) = &(partition(Some(3), Some((0, 5))), partition(Some(3), None));
+        let (unread, empty) = &(partition(None, Some((0, 500))), partition(None, Some((0, 0))));
         assert_eq!(group(&[known, known, empty]).summary(), "lag 4");
         assert_eq!(group(&[known, unread]).summary(), "lag 502 (500 in 1 partition without a commit)");
         assert_eq!(group(&[known, offline, offline]).summary(), "lag 2, unknown for 2 partitions");

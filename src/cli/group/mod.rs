@@ -1,19 +1,18 @@
-//! `ringlog group`: list, describe, reset, delete.
+//! `ringlog group`: list, describe, config, reset, delete.
 
+mod config;
+mod delete;
+mod description;
 mod lag;
 mod reset;
 mod show;
 
 use clap::{Args, Subcommand};
-use kafka_protocol::messages::{DeleteGroupsRequest, GroupId};
-use kafka_protocol::protocol::StrBytes;
-use serde_json::json;
 
-use super::client::{self, Client, caps, check};
 use super::failure::Failure;
-use super::output::{print_escaped, print_json, warn};
 use super::partition::{self, Partition};
 use super::{ConnectArgs, units};
+use description::GroupType;
 
 /// Options of `ringlog group`.
 #[derive(Args, Debug)]
@@ -26,12 +25,16 @@ pub struct GroupArgs {
 
 #[derive(Subcommand, Debug)]
 enum GroupCommand {
-    /// List consumer groups
+    /// List classic, consumer and share groups
     List(ListArgs),
     /// Show the members, committed offsets and lag of groups
     ///
     /// Lag is the end offset minus the committed offset. In a partition without a commit, every record counts as lag.
+    /// A share group has finished all records below its committed offset, and its lag counts the unfinished ones.
     Describe(DescribeArgs),
+    /// Show or change the settings of a consumer group or share group, which need not exist yet
+    #[command(subcommand)]
+    Config(config::ConfigCommand),
     /// Reset the committed offsets of a group without active members
     Reset(ResetArgs),
     /// Delete groups without active members, and their committed offsets
@@ -44,6 +47,9 @@ struct ListArgs {
     /// List only groups in this state (Empty, Stable, PreparingRebalance, ...); repeatable
     #[arg(long = "state", value_name = "STATE")]
     states: Vec<String>,
+    /// List only groups of this type; repeatable
+    #[arg(long = "type", value_name = "TYPE", ignore_case = true)]
+    types: Vec<GroupType>,
 }
 
 /// Options of `ringlog group describe`.
@@ -52,6 +58,9 @@ struct DescribeArgs {
     /// Groups to describe
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
+    /// Show one row per member instead of one per partition; JSON always has both
+    #[arg(long)]
+    members: bool,
 }
 
 /// Options of `ringlog group reset`.
@@ -76,6 +85,9 @@ struct ResetArgs {
     /// Show the new offsets without committing them
     #[arg(long)]
     dry_run: bool,
+    /// If the group does not exist, create it as a share group
+    #[arg(long)]
+    share: bool,
 }
 
 /// Options of `ringlog group delete`.
@@ -84,6 +96,9 @@ struct DeleteArgs {
     /// Groups to delete
     #[arg(required = true, value_name = "GROUP")]
     groups: Vec<String>,
+    /// Keep the groups, and delete only their offsets in this topic; repeatable
+    #[arg(long = "topic", value_name = "TOPIC")]
+    topics: Vec<String>,
 }
 
 /// Runs one of the subcommands.
@@ -92,46 +107,8 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
     match args.command {
         GroupCommand::List(args) => show::list(connect, &args),
         GroupCommand::Describe(args) => show::describe(connect, &args),
+        GroupCommand::Config(command) => config::run(connect, &command),
         GroupCommand::Reset(args) => reset::run(connect, &args),
-        GroupCommand::Delete(args) => delete(connect, &args),
+        GroupCommand::Delete(args) => delete::run(connect, &args),
     }
-}
-
-/// Deletes each group that can be deleted and prints which were; the first error is the command's own.
-fn delete(connect: &ConnectArgs, args: &DeleteArgs) -> Result<(), Failure> {
-    let mut client = connect.client()?;
-    let (mut deleted, mut failed, mut first) = (Vec::new(), Vec::new(), None);
-    // Whoever goes away while it is told does not stop the rest.
-    let mut printed = Ok(());
-    for group in &args.groups {
-        match client.retry(|client| delete_one(client, group)) {
-            Ok(()) => {
-                deleted.push(group);
-                if !connect.json {
-                    printed = printed.and(print_escaped(&format!("deleted {group}")));
-                }
-            }
-            Err(error) => {
-                let code = error.code().map_or("FAILED", |code| code.name());
-                failed.push(json!({ "group": group, "error": code }));
-                match first {
-                    None => first = Some(error),
-                    Some(_) => warn(&error),
-                }
-            }
-        }
-    }
-    if connect.json {
-        printed = print_json(&json!({ "deleted": deleted, "failed": failed }));
-    }
-    first.map_or(printed, |error| Err(error.into()))
-}
-
-fn delete_one(client: &mut Client, group: &str) -> client::error::Result<()> {
-    let names = vec![GroupId(StrBytes::from_string(group.to_owned()))];
-    let request = DeleteGroupsRequest::default().with_groups_names(names);
-    for result in client.call_coordinator(group, &request, caps::ANY)?.results {
-        check(result.error_code, || format!("group `{group}`"), None)?;
-    }
-    Ok(())
 }

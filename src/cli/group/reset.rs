@@ -3,17 +3,16 @@
 use serde_json::{Value, json};
 
 use super::ResetArgs;
-use super::show::describe_one;
+use super::description::{Group, GroupType};
 use crate::cli::ConnectArgs;
 use crate::cli::client::offsets::{Committer, Offsets};
-use crate::cli::client::{Client, TopicPartition};
+use crate::cli::client::{Client, TopicPartition, share_offsets};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Table, counted, print_json};
 use crate::cli::partition;
 use crate::cli::topic::partitions_of;
 use crate::cli::units::Position;
 use crate::telemetry::stderr::say;
-use ringlog_machine::error::ErrorCode;
 
 /// `group reset`.
 pub fn run(connect: &ConnectArgs, args: &ResetArgs) -> Result<(), Failure> {
@@ -21,8 +20,14 @@ pub fn run(connect: &ConnectArgs, args: &ResetArgs) -> Result<(), Failure> {
         partition::check_topics(&args.partitions, &args.topics)?;
     }
     let mut client = connect.client()?;
-    refuse_members(&mut client, &args.group)?;
-    let before = client.committed(&args.group)?;
+    let is_share = type_of_empty_group(&mut client, args)? == GroupType::Share;
+    let before: Offsets = match is_share {
+        true => {
+            let offsets = share_offsets::describe(&mut client, &args.group)?;
+            offsets.into_iter().map(|(at, offset)| (at, offset.start)).collect()
+        }
+        false => client.committed(&args.group)?,
+    };
     let partitions = partitions_to_reset(&mut client, args, &before)?;
     if partitions.is_empty() {
         return Err(Failure::failed(format!(
@@ -35,21 +40,30 @@ pub fn run(connect: &ConnectArgs, args: &ResetArgs) -> Result<(), Failure> {
         clamp(&mut client, &partitions, &mut after)?;
     }
     if !args.dry_run {
-        client.commit(&args.group, &Committer::tool(), &after)?;
+        match is_share {
+            true => share_offsets::alter(&mut client, &args.group, &after)?,
+            false => client.commit(&args.group, &Committer::tool(), &after)?,
+        }
     }
     report(connect, args, &before, &after)
 }
 
 /// Offsets committed under running members would be overwritten by them at once; the broker refuses it too,
 /// but with a code that does not say so. A group that does not exist yet may be given offsets.
-fn refuse_members(client: &mut Client, group: &str) -> Result<(), Failure> {
-    match client.retry(|client| describe_one(client, group)) {
-        Ok(found) if !found.members.is_empty() => Err(Failure::failed(format!(
-            "group `{group}` has {}; stop its consumers first",
-            counted(found.members.len(), "active member")
+fn type_of_empty_group(client: &mut Client, args: &ResetArgs) -> Result<GroupType, Failure> {
+    let name = &args.group;
+    match Group::find(client, name)? {
+        Some(group) if !group.members.is_empty() => Err(Failure::failed(format!(
+            "group `{name}` has {}; stop its consumers first",
+            counted(group.members.len(), "active member")
         ))),
-        Err(error) if error.code() != Some(ErrorCode::GROUP_ID_NOT_FOUND) => Err(error.into()),
-        _ => Ok(()),
+        Some(group) if args.share && group.kind != GroupType::Share => Err(Failure::failed(format!(
+            "group `{name}` is a {} group; delete it first, or omit --share",
+            group.kind.name()
+        ))),
+        Some(group) => Ok(group.kind),
+        None if args.share => Ok(GroupType::Share),
+        None => Ok(GroupType::Classic),
     }
 }
 

@@ -2,27 +2,23 @@
 
 use std::collections::BTreeMap;
 
-use kafka_protocol::messages::describe_groups_response::DescribedGroup;
-use kafka_protocol::messages::{DescribeGroupsRequest, GroupId, ListGroupsRequest};
+use kafka_protocol::messages::ListGroupsRequest;
 use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
 
+use super::description::{Group, GroupType};
 use super::lag::GroupLag;
 use super::{DescribeArgs, ListArgs};
 use crate::cli::ConnectArgs;
-use crate::cli::client::error::{ClientError, Result};
-use crate::cli::client::{Client, caps, check};
+use crate::cli::client::{Client, TopicPartition, caps, check};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Table, counted, print_escaped, print_json, print_line, warn};
-use ringlog_machine::error::ErrorCode;
 
-/// DescribeGroups' state of a group that does not exist.
-const DEAD: &str = "Dead";
 /// The topic whose partition leaders coordinate the groups.
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 
 /// `group list`.
-pub fn list(connect: &ConnectArgs, args: &ListArgs) -> std::result::Result<(), Failure> {
+pub fn list(connect: &ConnectArgs, args: &ListArgs) -> Result<(), Failure> {
     let mut client = connect.client()?;
     let states = args.states.iter().map(|state| StrBytes::from_string(state.clone())).collect();
     let request = ListGroupsRequest::default().with_states_filter(states);
@@ -36,6 +32,12 @@ pub fn list(connect: &ConnectArgs, args: &ListArgs) -> std::result::Result<(), F
         }
         Ok(())
     })?;
+    // Filtered here because ListGroups has no types before version 5, when every group is classic.
+    groups.retain(|_, group| {
+        let kind =
+            if group.group_type.is_empty() { GroupType::Classic.name() } else { group.group_type.as_str() };
+        args.types.is_empty() || args.types.iter().any(|wanted| wanted.name().eq_ignore_ascii_case(kind))
+    });
     warn_if_incomplete(&mut client);
     if connect.json {
         let list: Vec<Value> = groups
@@ -74,11 +76,11 @@ fn warn_if_incomplete(client: &mut Client) {
 }
 
 /// `group describe`.
-pub fn describe(connect: &ConnectArgs, args: &DescribeArgs) -> std::result::Result<(), Failure> {
+pub fn describe(connect: &ConnectArgs, args: &DescribeArgs) -> Result<(), Failure> {
     let mut client = connect.client()?;
     let mut documents = Vec::new();
     for (index, name) in args.groups.iter().enumerate() {
-        let group = client.retry(|client| describe_one(client, name))?;
+        let group = Group::get(&mut client, name)?;
         let lag = GroupLag::fetch(&mut client, name, &group)?;
         if connect.json {
             documents.push(document(name, &group, &lag));
@@ -86,33 +88,33 @@ pub fn describe(connect: &ConnectArgs, args: &DescribeArgs) -> std::result::Resu
             if index > 0 {
                 print_line("")?;
             }
-            print_group(name, &group, &lag)?;
+            print_escaped(&headline(name, &group, &lag))?;
+            match args.members {
+                true => print_members(&group)?,
+                false => print_partitions(&group, &lag)?,
+            }
         }
     }
     if connect.json { print_json(&json!({ "groups": documents })) } else { Ok(()) }
 }
 
-/// The group as its coordinator sees it. One that is not there is an error.
-pub fn describe_one(client: &mut Client, name: &str) -> Result<DescribedGroup> {
-    let id = GroupId(StrBytes::from_string(name.to_owned()));
-    let request = DescribeGroupsRequest::default().with_groups(vec![id]);
-    let response = client.call_coordinator(name, &request, caps::ANY)?;
-    let missing = || ClientError::kafka(ErrorCode::GROUP_ID_NOT_FOUND.0, format!("group `{name}`"));
-    let group = response.groups.into_iter().next().ok_or_else(missing)?;
-    check(group.error_code, || format!("group `{name}`"), group.error_message.as_ref())?;
-    // Up to version 5 a group that does not exist is "Dead" and no error.
-    if group.group_state.as_str() == DEAD { Err(missing()) } else { Ok(group) }
-}
-
-fn document(name: &str, group: &DescribedGroup, lag: &GroupLag) -> Value {
+fn document(name: &str, group: &Group, lag: &GroupLag) -> Value {
+    let listed = |partitions: &[TopicPartition]| -> Value {
+        partitions.iter().map(|at| json!({ "topic": at.topic, "partition": at.partition })).collect()
+    };
     let members: Vec<Value> = group
         .members
         .iter()
         .map(|member| {
             json!({
-                "member_id": member.member_id.as_str(),
+                "member_id": member.id.as_str(),
                 "client_id": member.client_id.as_str(),
-                "host": member.client_host.as_str(),
+                "host": member.host.as_str(),
+                "type": member.kind.name(),
+                "instance_id": member.instance_id.as_deref(),
+                "epoch": member.epoch,
+                "assignment": listed(&member.assignment),
+                "target_assignment": member.target.as_deref().map(listed),
             })
         })
         .collect();
@@ -121,21 +123,26 @@ fn document(name: &str, group: &DescribedGroup, lag: &GroupLag) -> Value {
         .iter()
         .map(|(at, partition)| {
             let (start, end) = partition.bounds.unzip();
+            let ids: Vec<&str> =
+                partition.members.iter().map(|index| group.members[*index].id.as_str()).collect();
             json!({
                 "topic": at.topic,
                 "partition": at.partition,
                 "committed_offset": partition.committed,
                 "log_start_offset": start,
                 "end_offset": end,
-                "lag": partition.lag(),
-                "member_id": partition.member.map(|index| group.members[index].member_id.as_str()),
+                "lag": partition.lag,
+                "member_id": ids.first(),
+                "member_ids": ids,
             })
         })
         .collect();
     json!({
         "group": name,
-        "state": group.group_state.as_str(),
-        "protocol": group.protocol_data.as_str(),
+        "type": group.kind.name(),
+        "state": group.state.as_str(),
+        "protocol": group.assignor.as_str(),
+        "epoch": group.epoch,
         "members": members,
         "partitions": partitions,
         "lag": lag.total(),
@@ -143,34 +150,59 @@ fn document(name: &str, group: &DescribedGroup, lag: &GroupLag) -> Value {
     })
 }
 
-fn print_group(name: &str, group: &DescribedGroup, lag: &GroupLag) -> std::result::Result<(), Failure> {
-    let protocol = match group.protocol_data.as_str() {
-        "" => String::new(),
-        protocol => format!("  assignor {protocol}"),
-    };
-    print_escaped(&format!(
-        "group {name}  {}{protocol}  {}  {}",
-        group.group_state.as_str(),
-        counted(group.members.len(), "member"),
-        lag.summary()
-    ))?;
+fn headline(name: &str, group: &Group, lag: &GroupLag) -> String {
+    let mut parts = vec![format!("group {name}"), group.state.to_string()];
+    parts.extend(group.epoch.map(|epoch| format!("type {}  epoch {epoch}", group.kind.name())));
+    if !group.assignor.is_empty() {
+        parts.push(format!("assignor {}", group.assignor.as_str()));
+    }
+    parts.extend([counted(group.members.len(), "member"), lag.summary()]);
+    parts.join("  ")
+}
+
+fn cell(value: Option<impl ToString>) -> String {
+    value.map_or("-".to_owned(), |value| value.to_string())
+}
+
+fn print_partitions(group: &Group, lag: &GroupLag) -> Result<(), Failure> {
     if lag.0.is_empty() {
         return Ok(());
     }
-    let shown = |offset: Option<i64>| offset.map_or("-".to_owned(), |offset| offset.to_string());
     let mut table = Table::new(&["TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "MEMBER", "HOST", "START"]);
     for (at, partition) in &lag.0 {
-        let member = partition.member.map(|index| &group.members[index]);
+        let (member, host) = match partition.members[..] {
+            [] => (None, None),
+            [index] => (Some(group.members[index].id.to_string()), Some(group.members[index].host.as_str())),
+            _ => (Some(counted(partition.members.len(), "member")), None),
+        };
         let (start, end) = partition.bounds.unzip();
         table.row(vec![
             at.topic.clone(),
             at.partition.to_string(),
-            shown(partition.committed),
-            shown(end),
-            shown(partition.lag()),
-            member.map_or("-".to_owned(), |member| member.member_id.to_string()),
-            member.map_or("-".to_owned(), |member| member.client_host.to_string()),
-            shown(start),
+            cell(partition.committed),
+            cell(end),
+            cell(partition.lag),
+            cell(member),
+            cell(host),
+            cell(start),
+        ]);
+    }
+    table.print()
+}
+
+fn print_members(group: &Group) -> Result<(), Failure> {
+    let mut table =
+        Table::new(&["MEMBER", "INSTANCE", "CLIENT", "HOST", "TYPE", "EPOCH", "PARTITIONS", "TARGET"]);
+    for member in &group.members {
+        table.row(vec![
+            member.id.to_string(),
+            cell(member.instance_id.as_deref()),
+            member.client_id.to_string(),
+            member.host.to_string(),
+            member.kind.name().to_owned(),
+            cell(member.epoch),
+            member.assignment.len().to_string(),
+            cell(member.target.as_ref().map(Vec::len)),
         ]);
     }
     table.print()

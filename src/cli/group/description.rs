@@ -1,0 +1,177 @@
+//! One description for classic, consumer and share groups, each of which has its own API.
+
+use clap::ValueEnum;
+use kafka_protocol::messages::consumer_group_describe_response::Assignment;
+use kafka_protocol::messages::{
+    ConsumerGroupDescribeRequest, DescribeGroupsRequest, ShareGroupDescribeRequest,
+};
+use kafka_protocol::protocol::StrBytes;
+
+use crate::cli::client::error::{ClientError, Result};
+use crate::cli::client::membership::decode_assignment;
+use crate::cli::client::{Client, TopicPartition, caps, check, wire_text};
+use ringlog_machine::error::ErrorCode;
+
+/// Up to version 5, DescribeGroups reports a missing group with this state instead of an error.
+const DEAD: &str = "Dead";
+/// ConsumerGroupDescribe's type of a member that uses the classic protocol.
+const CLASSIC_MEMBER: i8 = 0;
+
+/// The type of a group, and the protocol of a member.
+#[derive(ValueEnum, Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum GroupType {
+    Classic,
+    Consumer,
+    Share,
+}
+
+impl GroupType {
+    pub fn name(self) -> &'static str {
+        match self {
+            GroupType::Classic => "classic",
+            GroupType::Consumer => "consumer",
+            GroupType::Share => "share",
+        }
+    }
+}
+
+/// A group as its coordinator describes it.
+#[derive(Debug)]
+pub(super) struct Group {
+    pub kind: GroupType,
+    pub state: StrBytes,
+    pub assignor: StrBytes,
+    /// `None` for a classic group.
+    pub epoch: Option<i32>,
+    pub members: Vec<Member>,
+}
+
+#[derive(Debug)]
+pub(super) struct Member {
+    /// It differs from the group's type during a migration.
+    pub kind: GroupType,
+    pub id: StrBytes,
+    pub instance_id: Option<StrBytes>,
+    pub client_id: StrBytes,
+    pub host: StrBytes,
+    /// `None` in a classic group.
+    pub epoch: Option<i32>,
+    pub assignment: Vec<TopicPartition>,
+    /// What it will own after reconciliation. Only consumer groups have a target.
+    pub target: Option<Vec<TopicPartition>>,
+}
+
+impl Group {
+    /// Describes a group of any type, or returns `None` if it does not exist.
+    pub fn find(client: &mut Client, name: &str) -> Result<Option<Group>> {
+        // In this order, a group that migrates between two requests is still found.
+        for describe in [classic, consumer, share] {
+            match client.retry(|client| describe(client, name)) {
+                Err(error) if is_absent(&error) => {}
+                result => return result.map(Some),
+            }
+        }
+        Ok(None)
+    }
+
+    /// Describes a group that must exist.
+    pub fn get(client: &mut Client, name: &str) -> Result<Group> {
+        Group::find(client, name)?.ok_or_else(|| not_found(name))
+    }
+}
+
+/// Whether there is no such group of the requested type, or the cluster lacks that type.
+fn is_absent(error: &ClientError) -> bool {
+    matches!(error, ClientError::Unsupported { .. })
+        || matches!(error.code(), Some(ErrorCode::GROUP_ID_NOT_FOUND | ErrorCode::UNSUPPORTED_VERSION))
+}
+
+fn not_found(name: &str) -> ClientError {
+    ClientError::kafka(ErrorCode::GROUP_ID_NOT_FOUND.0, format!("group `{name}`"))
+}
+
+fn partitions(topic: &str, indexes: &[i32]) -> impl Iterator<Item = TopicPartition> {
+    indexes.iter().map(move |index| TopicPartition::new(topic, *index))
+}
+
+fn classic(client: &mut Client, name: &str) -> Result<Group> {
+    let request = DescribeGroupsRequest::default().with_groups(vec![wire_text(name).into()]);
+    let group =
+        client.call_coordinator(name, &request, caps::ANY)?.groups.pop().ok_or_else(|| not_found(name))?;
+    check(group.error_code, || format!("group `{name}`"), group.error_message.as_ref())?;
+    if group.group_state.as_str() == DEAD {
+        return Err(not_found(name));
+    }
+    let members = group.members.into_iter().map(|member| Member {
+        kind: GroupType::Classic,
+        id: member.member_id,
+        instance_id: member.group_instance_id,
+        client_id: member.client_id,
+        host: member.client_host,
+        epoch: None,
+        // Other protocols, such as Connect's, have their own assignment format.
+        assignment: decode_assignment(&member.member_assignment).unwrap_or_default(),
+        target: None,
+    });
+    Ok(Group {
+        kind: GroupType::Classic,
+        state: group.group_state,
+        assignor: group.protocol_data,
+        epoch: None,
+        members: members.collect(),
+    })
+}
+
+fn consumer(client: &mut Client, name: &str) -> Result<Group> {
+    let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![wire_text(name).into()]);
+    let group =
+        client.call_coordinator(name, &request, caps::ANY)?.groups.pop().ok_or_else(|| not_found(name))?;
+    check(group.error_code, || format!("group `{name}`"), group.error_message.as_ref())?;
+    let flatten = |assignment: &Assignment| -> Vec<TopicPartition> {
+        assignment.topic_partitions.iter().flat_map(|it| partitions(&it.topic_name, &it.partitions)).collect()
+    };
+    let members = group.members.into_iter().map(|member| Member {
+        kind: if member.member_type == CLASSIC_MEMBER { GroupType::Classic } else { GroupType::Consumer },
+        id: member.member_id,
+        instance_id: member.instance_id,
+        client_id: member.client_id,
+        host: member.client_host,
+        epoch: Some(member.member_epoch),
+        assignment: flatten(&member.assignment),
+        target: Some(flatten(&member.target_assignment)),
+    });
+    Ok(Group {
+        kind: GroupType::Consumer,
+        state: group.group_state,
+        assignor: group.assignor_name,
+        epoch: Some(group.group_epoch),
+        members: members.collect(),
+    })
+}
+
+fn share(client: &mut Client, name: &str) -> Result<Group> {
+    let request = ShareGroupDescribeRequest::default().with_group_ids(vec![wire_text(name).into()]);
+    let group =
+        client.call_coordinator(name, &request, caps::ANY)?.groups.pop().ok_or_else(|| not_found(name))?;
+    check(group.error_code, || format!("group `{name}`"), group.error_message.as_ref())?;
+    let members = group.members.into_iter().map(|member| {
+        let topics = member.assignment.topic_partitions.iter();
+        Member {
+            kind: GroupType::Share,
+            id: member.member_id,
+            instance_id: None,
+            client_id: member.client_id,
+            host: member.client_host,
+            epoch: Some(member.member_epoch),
+            assignment: topics.flat_map(|it| partitions(&it.topic_name, &it.partitions)).collect(),
+            target: None,
+        }
+    });
+    Ok(Group {
+        kind: GroupType::Share,
+        state: group.group_state,
+        assignor: group.assignor_name,
+        epoch: Some(group.group_epoch),
+        members: members.collect(),
+    })
+}
