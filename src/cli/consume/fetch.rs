@@ -50,7 +50,7 @@ impl Fetched {
     }
 }
 
-fn malformed(peer: &str, at: &TopicPartition, what: &str) -> ClientError {
+pub(super) fn malformed(peer: &str, at: &TopicPartition, what: &str) -> ClientError {
     ClientError::Malformed { peer: peer.to_owned(), what: format!("{at}: {what}") }
 }
 

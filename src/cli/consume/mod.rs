@@ -1,9 +1,10 @@
-//! `ringlog consume`: records to standard output, alone or as a member of a consumer group.
+//! `ringlog consume`: records to standard output, alone or as a member of a consumer group or share group.
 
 mod export;
 mod fetch;
 mod format;
 mod printer;
+mod share;
 
 use std::collections::BTreeMap;
 use std::io::{self, IsTerminal};
@@ -34,7 +35,8 @@ use ringlog_machine::error::ErrorCode;
 const EXAMPLES: &str = r"Examples:
   ringlog consume orders --exit-at-end
   ringlog consume orders --from @-1h --format '%p %o %k %s\n'
-  ringlog consume orders --group billing --count 100 --format json";
+  ringlog consume orders --group billing --count 100 --format json
+  ringlog consume jobs --share-group workers";
 
 /// Options of `ringlog consume`.
 #[derive(Args, Debug)]
@@ -63,6 +65,11 @@ pub struct ConsumeArgs {
     /// Join this consumer group, and commit the offsets of the printed records
     #[arg(short, short_alias = 'G', long, value_name = "GROUP")]
     group: Option<String>,
+    /// Join this share group, and accept the printed records. A new group starts at the end, unless
+    /// `ringlog group config` has set its share.auto.offset.reset
+    #[arg(long, value_name = "GROUP",
+        conflicts_with_all = ["group", "partitions", "from", "from_beginning", "isolation", "export"])]
+    share_group: Option<String>,
     /// Exit after N records
     #[arg(short, short_alias = 'n', long, visible_alias = "max-messages", value_name = "N",
         value_parser = clap::value_parser!(u64).range(1..))]
@@ -111,18 +118,26 @@ const LOOK_MS: u64 = 1_000;
 pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
     partition::check_topics(&args.partitions, args.topics())?;
     let stop = Stop::install()?;
-    let mut client = args.connect.consumer(args.isolation.as_deref())?.with_short_tries();
+    let client = match args.share_group {
+        // Its isolation level is a setting of the group, so the client property causes a warning.
+        Some(_) => args.connect.client()?,
+        None => args.connect.consumer(args.isolation.as_deref())?,
+    };
+    let mut client = client.with_short_tries();
     for topic in args.topics() {
         client.retry(|client| client.topic(topic, false))?;
     }
     client.read_committed |= args.export;
     let mut printer = Printer::new(args);
-    match &args.group {
-        None => read_alone(&mut client, args, &stop, &mut printer).map_err(|failure| match failure {
-            Failure::StdoutClosed if args.export => incomplete("standard output was closed"),
-            other => other,
-        })?,
-        Some(group) => {
+    match (&args.group, &args.share_group) {
+        (None, Some(group)) => share::run(&mut client, args, group, &stop, &mut printer)?,
+        (None, None) => {
+            read_alone(&mut client, args, &stop, &mut printer).map_err(|failure| match failure {
+                Failure::StdoutClosed if args.export => incomplete("standard output was closed"),
+                other => other,
+            })?
+        }
+        (Some(group), _) => {
             let mut member = Member::join(&mut client, group, args.topics())?;
             let read = read_as_member(&mut client, args, &stop, &mut printer, group, &mut member);
             leave(&mut client, &mut member, read)?;
