@@ -2,6 +2,7 @@
 //! dump goes on behind it where it can. Reads only; works beside a running broker too, which may then be writing.
 
 mod checkpoint;
+mod groups;
 mod metadata;
 mod records;
 mod segment;
@@ -29,7 +30,7 @@ enum What {
     /// Print a write-ahead log (WAL) file: wal/GENERATION/SHARD/N.wal
     Wal(RecordArgs),
     /// Print a log segment: topics/TOPIC_ID/PARTITION/BASE_OFFSET.log
-    Segment(RecordArgs),
+    Segment(SegmentArgs),
     /// Print a segment's index: topics/TOPIC_ID/PARTITION/BASE_OFFSET.idx
     Index(FileArgs),
     /// Print aborted transactions: topics/TOPIC_ID/PARTITION/OFFSET.aborted
@@ -58,10 +59,19 @@ struct RecordArgs {
     records: bool,
 }
 
+#[derive(Args, Debug)]
+struct SegmentArgs {
+    #[command(flatten)]
+    common: RecordArgs,
+    /// In a segment of __consumer_offsets, also decode the records of consumer and share groups; implies --records
+    #[arg(long)]
+    groups: bool,
+}
+
 /// Runs the subcommand.
 pub fn run(args: &DumpArgs) -> Result<(), Failure> {
     let (What::Wal(RecordArgs { file, .. })
-    | What::Segment(RecordArgs { file, .. })
+    | What::Segment(SegmentArgs { common: RecordArgs { file, .. }, .. })
     | What::Index(file)
     | What::Aborted(file)
     | What::Metadata(file)
@@ -70,7 +80,7 @@ pub fn run(args: &DumpArgs) -> Result<(), Failure> {
     let mut out = Lines::new(file.json);
     match &args.what {
         What::Wal(args) => wal::dump(&source, args.records, &mut out)?,
-        What::Segment(args) => segment::dump(&source, args.records, &mut out)?,
+        What::Segment(args) => segment::dump(&source, args, &mut out)?,
         What::Index(_) => segment::dump_index(&source, &mut out)?,
         What::Aborted(_) => transactions::dump(&source, &mut out)?,
         What::Metadata(_) => metadata::dump(&source, &mut out)?,

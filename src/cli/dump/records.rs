@@ -6,7 +6,8 @@ use ringlog_storage::batch::{BatchInfo, Record, RecordStream, TimestampType};
 use ringlog_storage::compression::DecodeLimits;
 use serde_json::{Map, Value, json};
 
-use super::Lines;
+use super::{Lines, groups};
+use crate::cli::escape;
 use crate::cli::failure::Failure;
 
 /// Bytes of a key or value shown to people; `--json` shows all.
@@ -67,7 +68,7 @@ pub fn header_text(info: &BatchInfo) -> String {
 }
 
 /// Prints the records of a batch.
-pub fn print(batch: &[u8], out: &mut Lines) -> Result<(), Failure> {
+pub fn print(batch: &[u8], decodes_groups: bool, out: &mut Lines) -> Result<(), Failure> {
     let (info, mut records) = match RecordStream::of_batch(batch, DecodeLimits::MAX) {
         Ok(opened) => opened,
         Err(error) => return wrong(&error, out),
@@ -79,6 +80,14 @@ pub fn print(batch: &[u8], out: &mut Lines) -> Result<(), Failure> {
                 let offset = info.base_offset + i64::from(record.offset_delta);
                 let time = info.timestamp_of(record.timestamp_delta);
                 out.line(|| record_text(offset, time, &record), || record_json(offset, time, &record))?;
+                if decodes_groups
+                    && let Some(decoded) = record.key.and_then(|key| groups::decode(key, record.value))
+                {
+                    out.line(
+                        || format!("      {}", escape::terminal(&decoded.to_string())),
+                        || json!({ "type": "group_record", "offset": offset, "record": decoded }),
+                    )?;
+                }
             }
             Err(error) => wrong(&error, out)?,
         }

@@ -5,11 +5,11 @@ use ringlog_storage::index::{IndexError, SegmentIndex};
 use ringlog_storage::salvage::{Part, SegmentWalk};
 use serde_json::{Map, json};
 
-use super::{Lines, Source, records};
+use super::{Lines, SegmentArgs, Source, records};
 use crate::cli::failure::Failure;
 
 /// Prints a segment, batch by batch.
-pub fn dump(source: &Source, with_records: bool, out: &mut Lines) -> Result<(), Failure> {
+pub fn dump(source: &Source, args: &SegmentArgs, out: &mut Lines) -> Result<(), Failure> {
     let base = source.base_offset().unwrap_or(0);
     let mut walk =
         SegmentWalk::open(source.disk(), &source.name, base, None).map_err(|e| source.failure(&e))?;
@@ -37,8 +37,8 @@ pub fn dump(source: &Source, with_records: bool, out: &mut Lines) -> Result<(), 
                         records::header_json(object, &info)
                     },
                 )?;
-                if with_records {
-                    records::print(bytes, out)?;
+                if args.common.records || args.groups {
+                    records::print(bytes, args.groups, out)?;
                 }
             }
             Part::Damage(found) => {

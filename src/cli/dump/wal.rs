@@ -180,7 +180,7 @@ fn print_commit(bytes: &[u8], info: &CommitInfo, with_records: bool, out: &mut L
         if let Frame::Append { batch, .. } = frame
             && with_records
         {
-            records::print(batch.0, out)?;
+            records::print(batch.0, false, out)?;
         }
         at += frame.encoded_len();
     }
