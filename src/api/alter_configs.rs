@@ -3,18 +3,18 @@
 use crate::api::access::{self, Permission, Restricted, Scope, permission};
 use crate::api::audit::{self, Audit};
 use crate::api::definition::error_codes;
-use crate::api::resource::{self, Changes};
 use crate::api::wire::outcome;
-use crate::api::{Api, Outcomes};
+use crate::api::{Api, Outcomes, resource};
 use kafka_protocol::messages::alter_configs_response::AlterConfigsResourceResponse;
 use kafka_protocol::messages::{AlterConfigsRequest, AlterConfigsResponse};
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{Command, ConfigResource};
+use ringlog_machine::metadata::{AlterOp, Command, ConfigResource, SettingChange};
 use ringlog_machine::security::acl::AclMode;
 use serde_json::{Value, json};
 use std::path::Path;
 
 pub use crate::api::compat::commands::alter_configs as command;
+pub(crate) use crate::api::resource::Changes;
 
 /// The settings that a resource is to have.
 pub type Settings = Vec<(String, Option<String>)>;
@@ -26,6 +26,11 @@ pub fn plan(request: &AlterConfigsRequest) -> Changes<Settings> {
     for asked in &request.resources {
         let settings =
             asked.configs.iter().map(|c| (c.name.to_string(), c.value.as_ref().map(|v| v.to_string())));
+        if asked.resource_type == resource::GROUP {
+            let settings = settings.map(|(name, value)| SettingChange { name, op: AlterOp::Set, value });
+            changes.add_group(&asked.resource_name, settings.collect());
+            continue;
+        }
         let change = resource::to_change(asked.resource_type, &asked.resource_name)
             .map(|resource| (resource, settings.collect()));
         changes.add(asked.resource_type, &asked.resource_name, change);

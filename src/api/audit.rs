@@ -2,9 +2,10 @@
 //!
 //! Each API lists its fields one by one, so a secret reaches the log only if the API names it.
 
-use crate::api::resource::{BROKER, BROKER_LOGGER, TOPIC};
+use crate::api::resource::{BROKER, BROKER_LOGGER, GROUP, TOPIC};
 use kafka_protocol::messages::BrokerId;
 use kafka_protocol::protocol::StrBytes;
+use ringlog_machine::config::groups::group_option;
 use ringlog_machine::config::{Update, broker_setting, topic_option};
 use serde_json::{Value, json};
 use std::fmt::Display;
@@ -49,6 +50,7 @@ pub(super) fn ids(brokers: &[BrokerId]) -> Value {
 pub(super) fn shown(resource_type: i8, setting: &str, value: Option<&StrBytes>) -> Value {
     let is_public = match resource_type {
         TOPIC => topic_option(setting).is_some(),
+        GROUP => group_option(setting).is_some(),
         BROKER => broker_setting(setting).is_some_and(|option| option.update != Update::ReadOnly),
         other => other == BROKER_LOGGER,
     };
@@ -64,6 +66,7 @@ pub(super) fn config_resource(
         TOPIC => json!("TOPIC"),
         BROKER => json!("BROKER"),
         BROKER_LOGGER => json!("BROKER_LOGGER"),
+        GROUP => json!("GROUP"),
         other => json!(other),
     };
     json!({"resource_type": resource_type, "resource": name, "settings": settings.listed()})
@@ -99,7 +102,7 @@ mod tests {
             "listener.name.outside.ssl.keystore.key",
             "ssl.keystore.pasword",
         ] {
-            assert_eq!([TOPIC, BROKER, 99].map(|kind| value(kind, setting)), [HIDDEN; 3], "{setting}");
+            assert_eq!([TOPIC, BROKER, GROUP, 99].map(|kind| value(kind, setting)), [HIDDEN; 4], "{setting}");
         }
     }
 

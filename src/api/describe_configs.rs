@@ -1,4 +1,4 @@
-//! DescribeConfigs (32): settings of topics and brokers, with where each comes from.
+//! DescribeConfigs (32): settings of topics, groups and brokers, with where each comes from.
 
 use crate::api::access::{self, Permission, Restricted, Scope, permission};
 use crate::api::audit::Audit;
@@ -13,13 +13,15 @@ use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
 use kafka_protocol::protocol::StrBytes;
 use ringlog_machine::config::describe::{self, Entry, Source};
 use ringlog_machine::config::security::is_sensitive;
-use ringlog_machine::config::{Layers, ListenerEntry, Settings, Update, listener_entries};
+use ringlog_machine::config::{BrokerConfig, Layers, ListenerEntry, Settings, Update, listener_entries};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{ApiError, check_topic_name};
 use std::collections::HashSet;
 
 /// Kafka's number for the source of a level that is the broker's own and can be changed.
 const SOURCE_LOGGER: i8 = 6;
+/// Kafka's number for the source of a group's own setting.
+const SOURCE_GROUP: i8 = 8;
 /// Kafka's number for the type of a secret.
 const TYPE_PASSWORD: i8 = 9;
 
@@ -36,6 +38,7 @@ pub fn results(
 ) -> impl Iterator<Item = DescribeConfigsResult> {
     let mut seen = HashSet::new();
     let once = request.resources.iter().filter(move |asked| seen.insert(identity(asked)));
+    let mut broker = None;
     once.map(move |asked| {
         let result = DescribeConfigsResult::default()
             .with_resource_type(asked.resource_type)
@@ -46,6 +49,16 @@ pub fn results(
                 let configs = entries.into_iter().map(|entry| broker_config(version, request, entry));
                 configs.chain(listener_configs(version, request, asked, view)).collect()
             }),
+            resource::GROUP => {
+                let broker =
+                    broker.get_or_insert_with(|| view.image.resolve_broker_config(view.node_id, view.file));
+                group_entries(asked, view, broker).map(|entries| {
+                    entries
+                        .into_iter()
+                        .map(|entry| with_group_source(config(version, request, entry)))
+                        .collect()
+                })
+            }
             _ => entries(asked, view)
                 .map(|entries| entries.into_iter().map(|entry| config(version, request, entry)).collect()),
         };
@@ -69,14 +82,39 @@ fn identity(asked: &DescribeConfigsResource) -> (i8, Result<i32, &str>) {
     (kind, if is_number { name.parse().map_err(|_| name) } else { Err(name) })
 }
 
+/// `None` selects all settings. An empty list means the same.
+fn keys(asked: &DescribeConfigsResource) -> Option<Vec<String>> {
+    let keys = asked.configuration_keys.as_ref().filter(|keys| !keys.is_empty())?;
+    Some(keys.iter().map(|key| key.to_string()).collect())
+}
+
+fn group_entries<'a>(
+    asked: &DescribeConfigsResource,
+    view: View<'a>,
+    broker: &BrokerConfig,
+) -> Result<Vec<Entry<'a>>, ApiError> {
+    // Not an error, because Kafka's tools describe the settings of every group.
+    if view.image.check_groups_level().is_err() {
+        return Ok(Vec::new());
+    }
+    if asked.resource_name.is_empty() {
+        return Err(resource::invalid("Group name must not be empty"));
+    }
+    let own = view.image.group_settings(&asked.resource_name);
+    Ok(describe::group(own, view.image.layers(view.node_id, view.file), broker, keys(asked).as_deref()))
+}
+
+/// See [`describe::group`].
+fn with_group_source(mut config: DescribeConfigsResourceResult) -> DescribeConfigsResourceResult {
+    let sources =
+        config.synonyms.iter_mut().map(|synonym| &mut synonym.source).chain([&mut config.config_source]);
+    sources.filter(|source| **source == Source::DynamicTopic as i8).for_each(|source| *source = SOURCE_GROUP);
+    config
+}
+
 fn entries<'a>(asked: &DescribeConfigsResource, view: View<'a>) -> Result<Vec<Entry<'a>>, ApiError> {
     let name = asked.resource_name.as_str();
-    let keys: Option<Vec<String>> = asked
-        .configuration_keys
-        .as_ref()
-        // An empty list asks for all, as null does.
-        .filter(|keys| !keys.is_empty())
-        .map(|keys| keys.iter().map(|key| key.to_string()).collect());
+    let keys = keys(asked);
     let keys = keys.as_deref();
     let layers = view.image.layers(view.node_id, view.file);
     match asked.resource_type {
@@ -100,8 +138,6 @@ fn entries<'a>(asked: &DescribeConfigsResource, view: View<'a>) -> Result<Vec<En
             }
             Ok(entries)
         }
-        // They have none. Kafka's tools ask for those of every group.
-        resource::GROUP => Ok(Vec::new()),
         other => Err(resource::unsupported(other)),
     }
 }
@@ -312,7 +348,32 @@ mod tests {
     }
 
     #[test]
-    fn groups_have_no_settings() {
+    fn a_groups_own_settings_override_the_brokers() {
+        use ringlog_machine::metadata::{LEVEL_MAX, METADATA_LEVEL, Record};
+        let mut fixture = Fixture::new().set("group.share.delivery.count.limit", "4");
+        let name = "share.delivery.count.limit";
+        fixture.image.apply_record(&Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_MAX });
+        fixture.image.apply_record(&Record::GroupSetting {
+            group: "own".into(),
+            name: name.into(),
+            value: Some("3".into()),
+        });
+        for (group, value, sources) in [("own", "3", &[8, 4, 5][..]), ("other", "4", &[4, 5])] {
+            let asked = DescribeConfigsResource::default()
+                .with_resource_type(resource::GROUP)
+                .with_resource_name(text(group))
+                .with_configuration_keys(Some(vec![text(name)]));
+            let request =
+                DescribeConfigsRequest::default().with_include_synonyms(true).with_resources(vec![asked]);
+            let config = results(4, &request, fixture.view(), &[]).next().unwrap().configs.remove(0);
+            assert_eq!((config.value.as_deref(), config.config_source), (Some(value), sources[0]));
+            assert_eq!(config.synonyms.iter().map(|it| it.source).collect::<Vec<_>>(), sources);
+        }
+        assert_eq!(resource::names(&fixture.image, resource::GROUP).unwrap(), ["own"]);
+    }
+
+    #[test]
+    fn groups_have_no_settings_below_level_10() {
         let result = describe(4, resource::GROUP, "g", None);
         assert_eq!((result.error_code, result.configs.len()), (0, 0));
     }

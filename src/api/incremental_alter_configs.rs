@@ -34,6 +34,11 @@ pub fn plan(
         if kind == resource::BROKER_LOGGER {
             let levels = this_broker(name, node_id).and_then(|()| settings(asked));
             changes.add_done(kind, name, levels.and_then(|levels| alter(&levels)));
+        } else if kind == resource::GROUP {
+            match settings(asked) {
+                Ok(settings) => changes.add_group(name, settings),
+                Err(error) => changes.add_done(kind, name, Err(error)),
+            }
         } else {
             let change = resource::to_change(kind, name).and_then(|of| Ok((of, settings(asked)?)));
             changes.add(kind, name, change);
@@ -204,6 +209,24 @@ mod tests {
         assert_eq!(codes, [0, ErrorCode::INVALID_REQUEST.0, ErrorCode::INVALID_CONFIG.0, 0]);
         let message = response.responses[2].error_message.as_ref().unwrap();
         assert_eq!(&**message, "Logger k does not exist!");
+    }
+
+    #[test]
+    fn groups_and_topics_keep_their_order_in_the_response() {
+        let resources =
+            [(resource::GROUP, "a"), (resource::TOPIC, "a"), (resource::GROUP, "b")].map(|(kind, name)| {
+                AlterConfigsResource::default().with_resource_type(kind).with_resource_name(text(name))
+            });
+        let mut changes =
+            plan(&IncrementalAlterConfigsRequest::default().with_resources(resources.into()), 1, |_| Ok(()));
+        let groups = vec![("a".into(), vec![]), ("b".into(), vec![])];
+        assert_eq!(
+            changes.group_command(false, true),
+            Some(Command::AlterGroupConfigs { groups, replaces: false, validate_only: true })
+        );
+        changes.set_group_results([Ok(()), Err(ApiError::bare(ErrorCode::INVALID_CONFIG))]);
+        let response = reply(changes, Err(ErrorCode::REQUEST_TIMED_OUT));
+        assert_eq!(response.responses.iter().map(|it| it.error_code).collect::<Vec<_>>(), [0, 7, 40]);
     }
 
     #[test]

@@ -5,7 +5,7 @@ use crate::api::access::{Access, permission};
 use kafka_protocol::protocol::StrBytes;
 use ringlog_machine::config::split_list;
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::metadata::{ApiError, ConfigResource, Image};
+use ringlog_machine::metadata::{ApiError, Command, ConfigResource, Image, SettingChange};
 use ringlog_machine::security::acl::CLUSTER_NAME;
 use std::path::Path;
 
@@ -94,7 +94,12 @@ pub(super) fn names(image: &Image, kind: i8) -> Option<Vec<String>> {
     match kind {
         TOPIC => Some(image.topics_by_name().iter().map(|topic| topic.name.to_string()).collect()),
         BROKER | BROKER_LOGGER => Some(image.brokers().map(|broker| broker.id.to_string()).collect()),
-        CLIENT_METRICS | GROUP => Some(Vec::new()),
+        GROUP => {
+            let mut groups: Vec<String> = image.groups_with_settings().map(str::to_owned).collect();
+            groups.sort_unstable();
+            Some(groups)
+        }
+        CLIENT_METRICS => Some(Vec::new()),
         _ => None,
     }
 }
@@ -107,6 +112,8 @@ pub struct Changes<C> {
     pub commands: Vec<(ConfigResource, C)>,
     /// Kind and name of each resource, with what came of it if that is known already.
     resources: Vec<(i8, StrBytes, Known)>,
+    /// The changes of groups, each with its index in `resources`. They need a command of their own.
+    groups: Vec<(usize, Vec<SettingChange>)>,
 }
 
 /// What came of a resource, where it is known before the metadata machine has decided.
@@ -117,7 +124,7 @@ pub(super) type Outcome = (i8, StrBytes, Result<(), ApiError>);
 
 impl<C> Default for Changes<C> {
     fn default() -> Self {
-        Changes { commands: Vec::new(), resources: Vec::new() }
+        Changes { commands: Vec::new(), resources: Vec::new(), groups: Vec::new() }
     }
 }
 
@@ -136,6 +143,32 @@ impl<C> Changes<C> {
     /// A resource that is no metadata: what came of it is known.
     pub(super) fn add_done(&mut self, kind: i8, name: &StrBytes, result: Result<(), ApiError>) {
         self.resources.push((kind, name.clone(), Some(result)));
+    }
+
+    /// The group stays unsupported until [`Changes::set_group_results`], which callers of the released functions lack.
+    pub(super) fn add_group(&mut self, name: &StrBytes, changes: Vec<SettingChange>) {
+        self.groups.push((self.resources.len(), changes));
+        self.add_done(GROUP, name, Err(unsupported(GROUP)));
+    }
+
+    /// The command for the groups, if there are any.
+    pub(crate) fn group_command(&self, replaces: bool, validate_only: bool) -> Option<Command> {
+        let groups = self
+            .groups
+            .iter()
+            .map(|(index, changes)| (self.resources[*index].1.to_string(), changes.clone()));
+        (!self.groups.is_empty()).then(|| Command::AlterGroupConfigs {
+            groups: groups.collect(),
+            replaces,
+            validate_only,
+        })
+    }
+
+    /// Takes the results of that command, in its order.
+    pub(crate) fn set_group_results(&mut self, results: impl IntoIterator<Item = Result<(), ApiError>>) {
+        for ((index, _), result) in self.groups.iter().zip(results) {
+            self.resources[*index].2 = Some(result);
+        }
     }
 
     /// Refuses the commands that fail a check, so that the metadata machine does not see them.

@@ -2,6 +2,7 @@
 
 use super::{Call, MISMATCH};
 use crate::api::access::Authorized;
+use crate::api::alter_configs::Changes;
 use crate::api::{
     Outcomes, alter_configs, create_partitions, create_topics, delete_topics, describe_configs,
     incremental_alter_configs, list_config_resources,
@@ -13,7 +14,7 @@ use crate::telemetry::levels;
 use kafka_protocol::messages::*;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::directories::DirectoryState;
-use ringlog_machine::metadata::{Command, ConfigResource, CreatedTopic, Image, NewTopic, Reply};
+use ringlog_machine::metadata::{ApiError, Command, ConfigResource, CreatedTopic, Image, NewTopic, Reply};
 use std::path::Path;
 
 /// The least time that a metadata change gets, in ms: a client that sends a timeout of 0 still wants the change made.
@@ -149,6 +150,7 @@ pub(super) async fn alter_configs(
     );
     let command = alter_configs::to_command(&request, &mut changes);
     let results = alter(call, command).await;
+    alter_groups(call, changes.group_command(true, request.validate_only), &mut changes).await;
     alter_configs::reply(changes, results)
 }
 
@@ -165,6 +167,7 @@ pub(super) async fn incremental_alter_configs(
     );
     let command = incremental_alter_configs::to_command(&request, &mut changes);
     let results = alter(call, command).await;
+    alter_groups(call, changes.group_command(false, request.validate_only), &mut changes).await;
     incremental_alter_configs::reply(changes, results)
 }
 
@@ -174,6 +177,27 @@ async fn alter(call: &Call, command: Option<Command>) -> Outcomes<ConfigResource
     match controller::propose(&call.shard, command, PROPOSAL_MS).await? {
         Reply::Altered(results) => Ok(results),
         _ => unreachable!("{MISMATCH}"),
+    }
+}
+
+/// Proposes the changes of groups, and stores their results in `changes`.
+async fn alter_groups<C>(call: &Call, command: Option<Command>, changes: &mut Changes<C>) {
+    let Some(command) = command else { return };
+    let decided = async {
+        // An older controller does not respond to the command.
+        call.shard.image().check_groups_level()?;
+        controller::propose(&call.shard, command, PROPOSAL_MS).await.map_err(ApiError::bare)
+    };
+    match decided.await {
+        Ok(Reply::GroupsAltered(results)) => {
+            let mut errors = results.iter().filter_map(|result| result.as_ref().err());
+            if let Some(error) = errors.find(|error| error.code == ErrorCode::POLICY_VIOLATION) {
+                tracing::warn!(limit = error.message, "rejecting group settings");
+            }
+            changes.set_group_results(results);
+        }
+        Ok(_) => unreachable!("{MISMATCH}"),
+        Err(error) => changes.set_group_results(std::iter::repeat(Err(error))),
     }
 }
 
