@@ -17,6 +17,7 @@ use ringlog_machine::security::acl::{CLUSTER_NAME, Operation, ResourceType, WILD
 use ringlog_machine::security::authorizer::Authorizer;
 use std::collections::HashSet;
 use std::ops::Deref;
+use uuid::Uuid;
 
 /// One clause of an access rule: the operation that is required on each named resource of a type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,6 +118,11 @@ impl<'a> Access<'a> {
         Access(Some(checks))
     }
 
+    /// Whether the ACLs can deny anything.
+    pub(crate) fn is_enforced(self) -> bool {
+        self.0.is_some_and(|checks| checks.is_enforced)
+    }
+
     /// Checks the API's rule for a resource.
     pub(crate) fn check(self, resource_type: ResourceType, name: &str) -> Result<(), ErrorCode> {
         self.0.map_or(Ok(()), |checks| self.require(checks.clause(resource_type), name))
@@ -181,6 +187,17 @@ pub(crate) struct Scope<'a> {
     pub access: Access<'a>,
     pub version: i16,
     pub image: &'a Image,
+}
+
+impl Scope<'_> {
+    /// Checks a topic that requests give by name, or by id from version `ids_since` on. An unknown id is denied, because it
+    /// has no name to check.
+    pub(super) fn check_topic(self, ids_since: i16, name: &str, id: Uuid) -> Result<(), ErrorCode> {
+        if self.version < ids_since {
+            return self.access.check_topic(name);
+        }
+        self.access.check_topic(&self.image.topic(id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?.name)
+    }
 }
 
 /// What is left of a request.

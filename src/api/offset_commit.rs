@@ -15,7 +15,11 @@ use kafka_protocol::messages::{OffsetCommitRequest, OffsetCommitResponse};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::group::{CommitPartition, CommitReply, CommitRequest, CommitTopic};
 use ringlog_machine::metadata::Image;
-use ringlog_net::guard;
+use ringlog_net::{guard, messages};
+use uuid::Uuid;
+
+/// The first version that gives topics by id.
+pub(super) const TOPIC_IDS_SINCE: i16 = 10;
 
 /// What the coordinator is asked, none if every partition was refused, and what becomes of each partition.
 #[must_use]
@@ -23,15 +27,17 @@ pub fn plan(version: i16, request: &OffsetCommitRequest, image: &Image) -> (Opti
     let mut outline = Outline::default();
     let mut topics = Vec::new();
     for topic in &request.topics {
-        let name = topic.name.as_str();
+        let is_by_id = version >= TOPIC_IDS_SINCE;
+        let known = if is_by_id { image.topic(topic.topic_id) } else { image.topic_named(&topic.name) };
+        let unknown_id = (is_by_id && known.is_none()).then_some(ErrorCode::UNKNOWN_TOPIC_ID);
+        let name = known.map_or(topic.name.as_str(), |known| &*known.name);
         outline.topic(name);
-        let known = image.topic_named(name);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
         for partition in &topic.partitions {
             // Its replacement characters did not fit into a string, so no limit admits it.
             let is_truncated = partition.committed_metadata.as_deref().is_some_and(guard::is_truncated);
             let too_large = is_truncated.then_some(ErrorCode::OFFSET_METADATA_TOO_LARGE);
-            let refused = find(known, partition.partition_index).err().or(too_large);
+            let refused = unknown_id.or(find(known, partition.partition_index).err()).or(too_large);
             outline.partition(partition.partition_index, refused);
             if refused.is_none() {
                 partitions.push(commit(version, partition));
@@ -78,7 +84,18 @@ pub fn reply(outline: Outline, committed: Option<&CommitReply>) -> OffsetCommitR
     OffsetCommitResponse::default().with_topics(topics.collect())
 }
 
-impl Api for OffsetCommitRequest {
+/// The response for any version. `ids` are the topic ids of the request, in its order.
+pub(crate) fn reply_with_ids(
+    outline: Outline,
+    ids: &[Uuid],
+    committed: Option<&CommitReply>,
+) -> OffsetCommitResponse {
+    let mut response = reply(outline, committed);
+    response.topics.iter_mut().zip(ids).for_each(|(topic, id)| topic.topic_id = *id);
+    response
+}
+
+impl Api for messages::OffsetCommitRequest {
     const PERMISSIONS: &[Permission] = &[permission!(Read on Group), permission!(Read on Topic)];
     const AUDIT: Audit<Self> = None;
 
@@ -87,13 +104,14 @@ impl Api for OffsetCommitRequest {
         let group = scope.access.check_group(&self.group_id);
         access::split(
             &mut self.topics,
-            |topic| group.and_then(|()| scope.access.check_topic(&topic.name)),
+            |topic| group.and_then(|()| scope.check_topic(TOPIC_IDS_SINCE, &topic.name, topic.topic_id)),
             |topic, error| {
                 let result = OffsetCommitResponsePartition::default().with_error_code(error.0);
                 let results =
                     topic.partitions.iter().map(|p| result.clone().with_partition_index(p.partition_index));
                 OffsetCommitResponseTopic::default()
                     .with_name(topic.name.clone())
+                    .with_topic_id(topic.topic_id)
                     .with_partitions(results.collect())
             },
             |topics| OffsetCommitResponse::default().with_topics(topics),
@@ -152,6 +170,23 @@ mod tests {
             codes(&reply(plan, Some(&answer))),
             [vec![(0, unknown)], vec![(0, 0), (9, unknown), (2, 12)], vec![(0, 0)]]
         );
+    }
+
+    #[test]
+    fn version_10_gives_topics_by_id() {
+        let fixture = Fixture::new();
+        let ids = [Uuid::max(), fixture.image.topic_id("orders").unwrap()];
+        let request = OffsetCommitRequest::default()
+            .with_topics(ids.map(|id| topic("", &[0, 9]).with_topic_id(id)).into());
+        let (commit, outline) = plan(10, &request, &fixture.image);
+        let commit = commit.unwrap();
+        assert_eq!(
+            (commit.topics[0].name.as_str(), commit.topics[0].topic_id),
+            ("orders", ids[1].into_bytes())
+        );
+        let response = reply_with_ids(outline, &ids, Some(&commit.refuse(ErrorCode::NONE)));
+        assert_eq!(codes(&response), [[(0, 100), (9, 100)], [(0, 0), (9, 3)]]);
+        assert_eq!(response.topics.iter().map(|topic| topic.topic_id).collect::<Vec<_>>(), ids);
     }
 
     #[test]

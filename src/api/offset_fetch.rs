@@ -6,24 +6,99 @@ use crate::api::access::{self, Access, Permission, Restricted, Scope, permission
 use crate::api::audit::Audit;
 use crate::api::definition::error_codes;
 use crate::api::wire::{group_id, text, topic_id, topic_name};
-use kafka_protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopic};
+use kafka_protocol::messages::offset_fetch_request::{
+    OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
+};
 use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use kafka_protocol::messages::{GroupId, OffsetFetchRequest, OffsetFetchResponse};
+use ringlog_machine::coordinator::GroupRequest;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::group::{
-    FetchGroup, FetchRequest, FetchTopic, FetchedGroup, FetchedPartition, FetchedTopic, NO_TOPIC_ID,
+    FetchGroup, FetchRequest, FetchTopic, FetchedGroup, FetchedPartition, FetchedTopic, NO_TOPIC_ID, Request,
 };
+use ringlog_machine::membership::FetchingMember;
 use ringlog_machine::metadata::Image;
 use ringlog_machine::security::acl::ResourceType;
+use ringlog_net::messages;
 use std::collections::{HashMap, HashSet};
+use uuid::Uuid;
 
 /// The first version with an error for the group as a whole.
 const GROUP_ERROR_SINCE: i16 = 2;
 /// The first version that asks for several groups.
 const GROUPS_SINCE: i16 = 8;
+/// The first version that gives topics by id.
+const TOPIC_IDS_SINCE: i16 = 10;
+
+/// A group to fetch, with the member that the request names for it.
+pub(crate) type GroupAndMember = (FetchGroup, Option<FetchingMember>);
+
+/// Names the topics that a request gives by id, and removes the unknown ones. Returns their errors, for [`Api::merge`].
+pub(crate) fn resolve_ids(
+    version: i16,
+    request: &mut OffsetFetchRequest,
+    image: &Image,
+) -> OffsetFetchResponse {
+    if version < TOPIC_IDS_SINCE {
+        return OffsetFetchResponse::default();
+    }
+    for topic in request.groups.iter_mut().flat_map(|group| group.topics.iter_mut().flatten()) {
+        topic.name = image.topic(topic.topic_id).map(|known| topic_name(&known.name)).unwrap_or_default();
+    }
+    remove_refused(
+        &mut request.groups,
+        |_| Ok(()),
+        |topic| if topic.name.is_empty() { Err(ErrorCode::UNKNOWN_TOPIC_ID) } else { Ok(()) },
+    )
+}
+
+/// Adds the members to the result of [`groups`]. An admin client names no member.
+pub(crate) fn with_members(groups: Vec<FetchGroup>, request: &OffsetFetchRequest) -> Vec<GroupAndMember> {
+    let mut seen = HashSet::new();
+    let mut members =
+        request.groups.iter().filter(|group| seen.insert(group.group_id.as_str())).map(|group| {
+            (group.member_id.is_some() || group.member_epoch >= 0).then(|| FetchingMember {
+                member_id: group.member_id.as_deref().unwrap_or_default().to_owned(),
+                member_epoch: group.member_epoch,
+            })
+        });
+    groups.into_iter().map(|group| (group, members.next().flatten())).collect()
+}
+
+/// The request to one coordinator.
+pub(crate) fn to_request(
+    version: i16,
+    request: &OffsetFetchRequest,
+    groups: Vec<GroupAndMember>,
+) -> GroupRequest {
+    let (groups, members): (Vec<_>, Vec<_>) = groups.into_iter().unzip();
+    let mut fetch = plan(version, request, groups);
+    // An earlier commit of this connection may not be in the log yet. Wait for it, even if the client did not set
+    // `require_stable`.
+    let is_stable = std::mem::replace(&mut fetch.require_stable, true);
+    if members.iter().any(Option::is_some) {
+        GroupRequest::MemberFetch { fetch, members, is_stable }
+    } else if is_stable {
+        GroupRequest::StableFetch(fetch)
+    } else {
+        Request::Fetch(fetch).into()
+    }
+}
+
+/// Sets the ids of the topics that the request does not name. A deleted topic has no id, so it is left out.
+pub(crate) fn add_ids(version: i16, groups: &mut [FetchedGroup], are_all: &[bool], image: &Image) {
+    for (group, _) in
+        groups.iter_mut().zip(are_all).filter(|(_, are_all)| **are_all && version >= TOPIC_IDS_SINCE)
+    {
+        group.topics.retain_mut(|topic| {
+            topic.topic_id = topic_id(image, &topic.name);
+            topic.topic_id != NO_TOPIC_ID
+        });
+    }
+}
 
 /// The groups, each once, to be dealt out to their coordinators.
 #[must_use]
@@ -123,6 +198,7 @@ fn grouped_topic(topic: &FetchedTopic) -> OffsetFetchResponseTopics {
             .with_metadata(Some(text(&partition.metadata)))
     };
     OffsetFetchResponseTopics::default()
+        .with_topic_id(Uuid::from_bytes(topic.topic_id))
         .with_name(topic_name(&topic.name))
         .with_partitions(topic.partitions.iter().map(partition).collect())
 }
@@ -163,14 +239,18 @@ fn refused_topic(topic: &OffsetFetchRequestTopic, error: ErrorCode) -> OffsetFet
         .with_partitions(topic.partition_indexes.iter().map(partition).collect())
 }
 
-impl Api for OffsetFetchRequest {
+impl Api for messages::OffsetFetchRequest {
     const PERMISSIONS: &[Permission] = &[permission!(Describe on Group), permission!(Describe on Topic)];
     const AUDIT: Audit<Self> = None;
 
     /// The handler filters the offsets of a group whose topics are not named.
     fn restrict(&mut self, scope: Scope<'_>) -> Restricted<OffsetFetchResponse> {
         if scope.version >= GROUPS_SINCE {
-            return restrict_groups(&mut self.groups, scope);
+            return Restricted::Partly(remove_refused(
+                &mut self.groups,
+                |group| scope.access.check_group(&group.group_id),
+                |topic| scope.check_topic(TOPIC_IDS_SINCE, &topic.name, topic.topic_id),
+            ));
         }
         if let Err(error) = scope.access.check_group(&self.group_id) {
             return Restricted::Wholly(refuse(scope.version, self, error));
@@ -205,39 +285,34 @@ impl Api for OffsetFetchRequest {
     }
 }
 
-/// The response holds each denied group, and each allowed group with its denied topics.
-fn restrict_groups(
+/// Removes what fails a check. The response holds each refused group, and each other group with its refused topics.
+fn remove_refused(
     groups: &mut Vec<OffsetFetchRequestGroup>,
-    scope: Scope<'_>,
-) -> Restricted<OffsetFetchResponse> {
+    check_group: impl Fn(&OffsetFetchRequestGroup) -> Result<(), ErrorCode>,
+    check_topic: impl Fn(&OffsetFetchRequestTopics) -> Result<(), ErrorCode>,
+) -> OffsetFetchResponse {
     // The handler serves only the first entry of a group.
     let mut seen = HashSet::new();
     groups.retain(|group| seen.insert(group.group_id.clone()));
     let result = |id: &GroupId| OffsetFetchResponseGroup::default().with_group_id(id.clone());
-    let mut denied = access::remove_denied(
-        groups,
-        |group| scope.access.check_group(&group.group_id),
-        |group, error| result(&group.group_id).with_error_code(error.0),
-    );
+    let mut denied = access::remove_denied(groups, check_group, |group, error| {
+        result(&group.group_id).with_error_code(error.0)
+    });
     for group in groups {
         let Some(topics) = &mut group.topics else { continue };
-        let topics = access::remove_denied(
-            topics,
-            |topic| scope.access.check_topic(&topic.name),
-            |topic, error| {
-                let result = OffsetFetchResponsePartitions::default()
-                    .with_committed_offset(-1)
-                    .with_error_code(error.0);
-                let results =
-                    topic.partition_indexes.iter().map(|index| result.clone().with_partition_index(*index));
-                OffsetFetchResponseTopics::default()
-                    .with_name(topic.name.clone())
-                    .with_partitions(results.collect())
-            },
-        );
+        let topics = access::remove_denied(topics, &check_topic, |topic, error| {
+            let result =
+                OffsetFetchResponsePartitions::default().with_committed_offset(-1).with_error_code(error.0);
+            let results =
+                topic.partition_indexes.iter().map(|index| result.clone().with_partition_index(*index));
+            OffsetFetchResponseTopics::default()
+                .with_name(topic.name.clone())
+                .with_topic_id(topic.topic_id)
+                .with_partitions(results.collect())
+        });
         denied.push(result(&group.group_id).with_topics(topics));
     }
-    Restricted::Partly(OffsetFetchResponse::default().with_groups(denied))
+    OffsetFetchResponse::default().with_groups(denied)
 }
 
 #[cfg(test)]
@@ -294,6 +369,18 @@ mod tests {
         let groups = groups(8, &request);
         let topics = groups[0].topics.iter().flatten().map(|topic| &topic.partitions[..]);
         assert_eq!((groups.len(), topics.collect::<Vec<_>>()), (1, vec![&[0, 2][..], &[1]]));
+    }
+
+    #[test]
+    fn each_group_keeps_its_member() {
+        let group = |name| OffsetFetchRequestGroup::default().with_group_id(group_id(name));
+        let member = group("b").with_member_id(Some(text("m"))).with_member_epoch(4);
+        let request = OffsetFetchRequest::default().with_groups(vec![group("a"), group("a"), member]);
+        let planned = to_request(9, &request, with_members(groups(9, &request), &request));
+        let GroupRequest::MemberFetch { members, is_stable: false, .. } = planned else {
+            panic!("{planned:?}")
+        };
+        assert!(matches!(members[..], [None, Some(FetchingMember { member_epoch: 4, .. })]));
     }
 
     #[test]

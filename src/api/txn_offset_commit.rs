@@ -10,20 +10,20 @@ use crate::api::{Api, offset_commit};
 use kafka_protocol::messages::offset_commit_request::{
     OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
-use kafka_protocol::messages::txn_offset_commit_request::TxnOffsetCommitRequestTopic;
-use kafka_protocol::messages::txn_offset_commit_response::{
-    TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
-};
-use kafka_protocol::messages::{
-    OffsetCommitRequest, TopicName, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
-};
+use kafka_protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponsePartition;
+use kafka_protocol::messages::{OffsetCommitRequest, TopicName};
 use ringlog_machine::coordinator::GroupRequest;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::group::CommitReply;
 use ringlog_machine::metadata::Image;
 use ringlog_machine::replica::InTransaction;
 use ringlog_machine::transaction::{Producer, TRANSACTION_PARTITIONS_MAX};
+use ringlog_net::messages::{
+    TxnOffsetCommitRequest, TxnOffsetCommitRequestTopic, TxnOffsetCommitResponse,
+    TxnOffsetCommitResponseTopic,
+};
 use ringlog_storage::transactions::OPEN_TRANSACTIONS_MAX;
+use uuid::Uuid;
 
 /// Earlier clients do not retry COORDINATOR_LOAD_IN_PROGRESS (KAFKA-7296).
 const RETRIES_LOADING_SINCE: i16 = 2;
@@ -31,7 +31,9 @@ const RETRIES_LOADING_SINCE: i16 = 2;
 const ABORTABLE_VERSION: i16 = 4;
 /// The first version that adds the group's partition to the transaction (KIP-890).
 const ADDS_PARTITION_SINCE: i16 = 5;
-/// The version of OffsetCommit with the same fields and errors.
+/// The first version that gives topics by id, and has GROUP_ID_NOT_FOUND and STALE_MEMBER_EPOCH (KIP-1319).
+const TOPIC_IDS_SINCE: i16 = 6;
+/// The version of OffsetCommit with the fields and errors of the versions before that.
 const COMMIT_VERSION: i16 = 8;
 
 /// The request to the group's coordinator, or the response if no partition is left for it.
@@ -42,14 +44,21 @@ pub(crate) fn plan(
 ) -> Result<(GroupRequest, Outline), TxnOffsetCommitResponse> {
     if let Err(error) = check_level(image) {
         let topics = request.topics.iter().map(|topic| refused_topic(topic, error.code));
-        return Err(TxnOffsetCommitResponse::default().with_topics(topics.collect()));
+        return Err(response(topics.collect()));
     }
-    let (commit, outline) = offset_commit::plan(COMMIT_VERSION, &as_offset_commit(request), image);
-    let Some(commit) = commit else { return Err(reply(version, outline, None)) };
+    let commit_version =
+        if version >= TOPIC_IDS_SINCE { offset_commit::TOPIC_IDS_SINCE } else { COMMIT_VERSION };
+    let (commit, outline) = offset_commit::plan(commit_version, &as_offset_commit(request), image);
+    let Some(commit) = commit else { return Err(reply(version, outline, &topic_ids(request), None)) };
     let producer = Producer { id: request.producer_id.0, epoch: request.producer_epoch };
     let transaction =
         InTransaction { id: request.transactional_id.as_str().into(), adds: version >= ADDS_PARTITION_SINCE };
     Ok((GroupRequest::CommitInTransaction(commit, producer, transaction), outline))
+}
+
+/// The topic ids of a request, for [`reply`].
+pub(crate) fn topic_ids(request: &TxnOffsetCommitRequest) -> Vec<Uuid> {
+    request.topics.iter().map(|topic| topic.topic_id).collect()
 }
 
 fn as_offset_commit(request: &TxnOffsetCommitRequest) -> OffsetCommitRequest {
@@ -63,6 +72,7 @@ fn as_offset_commit(request: &TxnOffsetCommitRequest) -> OffsetCommitRequest {
         });
         OffsetCommitRequestTopic::default()
             .with_name(topic.name.clone())
+            .with_topic_id(topic.topic_id)
             .with_partitions(partitions.collect())
     });
     OffsetCommitRequest::default()
@@ -76,6 +86,7 @@ fn as_offset_commit(request: &TxnOffsetCommitRequest) -> OffsetCommitRequest {
 pub(crate) fn reply(
     version: i16,
     outline: Outline,
+    ids: &[Uuid],
     committed: Option<&CommitReply>,
 ) -> TxnOffsetCommitResponse {
     let error = |code| match ErrorCode(code) {
@@ -84,12 +95,19 @@ pub(crate) fn reply(
         }
         ErrorCode::PRODUCER_FENCED => ErrorCode::INVALID_PRODUCER_EPOCH,
         ErrorCode::INVALID_TXN_STATE if version == ABORTABLE_VERSION => ErrorCode::TRANSACTION_ABORTABLE,
+        ErrorCode::STALE_MEMBER_EPOCH | ErrorCode::GROUP_ID_NOT_FOUND if version < TOPIC_IDS_SINCE => {
+            ErrorCode::ILLEGAL_GENERATION
+        }
         error => error,
     };
-    let topics = offset_commit::reply(outline, committed).topics.into_iter().map(|topic| {
-        topic_result(topic.name, topic.partitions.iter().map(|it| (it.partition_index, error(it.error_code))))
+    let topics = offset_commit::reply_with_ids(outline, ids, committed).topics.into_iter().map(|topic| {
+        topic_result(
+            topic.name,
+            topic.topic_id,
+            topic.partitions.iter().map(|it| (it.partition_index, error(it.error_code))),
+        )
     });
-    TxnOffsetCommitResponse::default().with_topics(topics.collect())
+    response(topics.collect())
 }
 
 /// The limits of which one has refused the offsets, if so.
@@ -102,18 +120,27 @@ pub(crate) fn limit_reason(reply: &CommitReply) -> Option<String> {
     })
 }
 
+fn response(topics: Vec<TxnOffsetCommitResponseTopic>) -> TxnOffsetCommitResponse {
+    TxnOffsetCommitResponse { topics, ..Default::default() }
+}
+
 fn refused_topic(topic: &TxnOffsetCommitRequestTopic, error: ErrorCode) -> TxnOffsetCommitResponseTopic {
-    topic_result(topic.name.clone(), topic.partitions.iter().map(|it| (it.partition_index, error)))
+    topic_result(
+        topic.name.clone(),
+        topic.topic_id,
+        topic.partitions.iter().map(|it| (it.partition_index, error)),
+    )
 }
 
 fn topic_result(
     name: TopicName,
+    topic_id: Uuid,
     errors: impl Iterator<Item = (i32, ErrorCode)>,
 ) -> TxnOffsetCommitResponseTopic {
     let partitions = errors.map(|(index, error)| {
         TxnOffsetCommitResponsePartition::default().with_partition_index(index).with_error_code(error.0)
     });
-    TxnOffsetCommitResponseTopic::default().with_name(name).with_partitions(partitions.collect())
+    TxnOffsetCommitResponseTopic { name, topic_id, partitions: partitions.collect() }
 }
 
 impl Api for TxnOffsetCommitRequest {
@@ -126,9 +153,9 @@ impl Api for TxnOffsetCommitRequest {
         let group = id.and_then(|()| scope.access.check_group(&self.group_id));
         access::split(
             &mut self.topics,
-            |topic| group.and_then(|()| scope.access.check_topic(&topic.name)),
+            |topic| group.and_then(|()| scope.check_topic(TOPIC_IDS_SINCE, &topic.name, topic.topic_id)),
             refused_topic,
-            |topics| TxnOffsetCommitResponse::default().with_topics(topics),
+            response,
         )
     }
 
@@ -142,5 +169,38 @@ impl Api for TxnOffsetCommitRequest {
 
     fn visit_error_codes(response: &TxnOffsetCommitResponse, visit: &mut dyn FnMut(ErrorCode)) {
         error_codes!(visit, response: topics [partitions [code]]);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::fixture::Fixture;
+    use crate::api::wire::topic_name;
+    use ringlog_machine::metadata::{LEVEL_MAX, METADATA_LEVEL, Record};
+
+    #[test]
+    fn version_6_has_topic_ids_and_reports_a_stale_member_epoch() {
+        let mut image = Fixture::new().image;
+        image.apply_record(&Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_MAX });
+        for (version, name, topic_id, error) in [
+            (5, "orders", Uuid::nil(), ErrorCode::ILLEGAL_GENERATION),
+            (6, "", image.topic_id("orders").unwrap(), ErrorCode::STALE_MEMBER_EPOCH),
+        ] {
+            let topic = TxnOffsetCommitRequestTopic {
+                name: topic_name(name),
+                topic_id,
+                partitions: vec![Default::default()],
+            };
+            let request = TxnOffsetCommitRequest { topics: vec![topic], ..Default::default() };
+            let Ok((GroupRequest::CommitInTransaction(commit, ..), outline)) =
+                plan(version, &request, &image)
+            else {
+                panic!("the partition exists")
+            };
+            let stale = commit.refuse(ErrorCode::STALE_MEMBER_EPOCH);
+            let topic = reply(version, outline, &topic_ids(&request), Some(&stale)).topics.remove(0);
+            assert_eq!((topic.topic_id, topic.partitions[0].error_code), (topic_id, error.0));
+        }
     }
 }

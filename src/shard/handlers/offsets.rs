@@ -3,23 +3,27 @@
 use super::groups::{call_group, call_groups};
 use super::{Call, MISMATCH};
 use crate::api::access::Authorized;
-use crate::api::{offset_commit, offset_delete, offset_fetch, txn_offset_commit};
+use crate::api::{Api, offset_commit, offset_delete, offset_fetch, txn_offset_commit};
 use crate::shard::{access, transactions};
 use kafka_protocol::messages::*;
-use ringlog_machine::coordinator::GroupRequest;
-use ringlog_machine::group::{FetchRequest, Reply, Request};
+use ringlog_machine::coordinator::GroupReply;
+use ringlog_machine::group::{Reply, Request};
+use ringlog_net::messages::{
+    OffsetCommitRequest, OffsetFetchRequest, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
+};
 
 pub(super) async fn offset_commit(
     call: &Call,
     request: Authorized<OffsetCommitRequest>,
 ) -> OffsetCommitResponse {
+    let ids: Vec<_> = request.topics.iter().map(|topic| topic.topic_id).collect();
     let (commit, plan) = offset_commit::plan(call.version, &request.into_inner(), &call.shard.image());
-    let Some(commit) = commit else { return offset_commit::reply(plan, None) };
+    let Some(commit) = commit else { return offset_commit::reply_with_ids(plan, &ids, None) };
     let group = commit.group.clone();
     let Reply::Commit(reply) = call_group(call, &group, Request::Commit(commit)).await else {
         unreachable!("{MISMATCH}")
     };
-    offset_commit::reply(plan, Some(&reply))
+    offset_commit::reply_with_ids(plan, &ids, Some(&reply))
 }
 
 pub(super) async fn txn_offset_commit(
@@ -27,6 +31,7 @@ pub(super) async fn txn_offset_commit(
     request: Authorized<TxnOffsetCommitRequest>,
 ) -> TxnOffsetCommitResponse {
     let (id, group) = (request.transactional_id.to_string(), request.group_id.to_string());
+    let ids = txn_offset_commit::topic_ids(&request);
     let (commit, outline) =
         match txn_offset_commit::plan(call.version, &request.into_inner(), &call.shard.image()) {
             Ok(planned) => planned,
@@ -36,33 +41,25 @@ pub(super) async fn txn_offset_commit(
     if let Some(reason) = txn_offset_commit::limit_reason(&reply) {
         transactions::log_limit(&id, &reason);
     }
-    txn_offset_commit::reply(call.version, outline, Some(&reply))
+    txn_offset_commit::reply(call.version, outline, &ids, Some(&reply))
 }
 
 pub(super) async fn offset_fetch(
     call: &Call,
     request: Authorized<OffsetFetchRequest>,
 ) -> OffsetFetchResponse {
-    let version = call.version;
+    let (version, mut request) = (call.version, request.into_inner());
+    let unknown = offset_fetch::resolve_ids(version, &mut request, &call.shard.image());
     let mut groups = offset_fetch::groups(version, &request);
     offset_fetch::name_topics(&mut groups, &call.shard.image());
     let are_all: Vec<bool> = groups.iter().map(|group| group.topics.is_none()).collect();
     let fetched = call_groups(
         call,
-        groups,
-        |group| &group.group,
-        |groups| {
-            // An earlier commit of this connection may not be in the log yet. Wait for it, even if the client did not
-            // set `require_stable`.
-            let fetch = offset_fetch::plan(version, &request, groups);
-            if fetch.require_stable {
-                GroupRequest::StableFetch(fetch)
-            } else {
-                Request::Fetch(FetchRequest { require_stable: true, ..fetch }).into()
-            }
-        },
+        offset_fetch::with_members(groups, &request),
+        |(group, _)| &group.group,
+        |groups| offset_fetch::to_request(version, &request, groups),
         |reply| match reply {
-            Reply::Fetch(reply) => reply.groups,
+            GroupReply::Plain(Reply::Fetch(reply)) => reply.groups,
             _ => unreachable!("{MISMATCH}"),
         },
     );
@@ -70,7 +67,10 @@ pub(super) async fn offset_fetch(
     let image = call.shard.image();
     offset_fetch::leave_out_gone(&mut fetched, &are_all, &image);
     offset_fetch::leave_out_hidden(&mut fetched, &are_all, access::of(call, &image));
-    offset_fetch::reply(version, &request, &fetched)
+    offset_fetch::add_ids(version, &mut fetched, &are_all, &image);
+    let mut response = offset_fetch::reply(version, &request, &fetched);
+    OffsetFetchRequest::merge(&mut response, unknown);
+    response
 }
 
 pub(super) async fn offset_delete(
