@@ -1,10 +1,14 @@
 //! Requests about several groups: dealt out to the partitions of `__consumer_offsets` that hold the groups, and the
 //! answers put back in the order asked.
 
+use crate::api::access::Access;
 use crate::api::find_coordinator::offsets_partition;
-use kafka_protocol::messages::GroupId;
+use kafka_protocol::messages::{GroupId, TopicName};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::membership::{GroupError, MemberDescription};
 use ringlog_machine::metadata::Image;
 use std::collections::{BTreeMap, HashSet};
+use uuid::Uuid;
 
 /// What goes to one partition of `__consumer_offsets`.
 #[derive(Debug, PartialEq, Eq)]
@@ -29,7 +33,7 @@ impl<T> Part<T> {
 }
 
 /// Each name once. There is room for many in a request, and what is said of one group may be long.
-pub(super) fn once(names: &[GroupId]) -> Vec<String> {
+pub(crate) fn once(names: &[GroupId]) -> Vec<String> {
     let mut seen = HashSet::new();
     names.iter().filter(|name| seen.insert(name.as_str())).map(|name| name.to_string()).collect()
 }
@@ -62,6 +66,36 @@ pub fn join<R>(parts: impl IntoIterator<Item = (Places, Vec<R>)>) -> Vec<R> {
     answers.sort_by_key(|(place, _)| *place);
     assert!(answers.iter().enumerate().all(|(at, (place, _))| at == *place), "nothing is lost or doubled");
     answers.into_iter().map(|(_, answer)| answer).collect()
+}
+
+/// Checks the metadata level for a request about a consumer or share group.
+pub(crate) fn check_level(image: &Image) -> Result<(), GroupError> {
+    image.check_groups_level().map_err(|error| GroupError::new(error.code, error.message))
+}
+
+/// Authorizes a heartbeat. One forbidden topic fails it as a whole.
+pub(super) fn check_subscription(
+    access: Access<'_>,
+    group: &str,
+    topics: Option<&[TopicName]>,
+) -> Result<(), ErrorCode> {
+    access.check_group(group)?;
+    topics.unwrap_or_default().iter().try_for_each(|topic| access.check_topic(topic))
+}
+
+/// Authorizes the topics in a member's assignments, except those that are `checked` already. One forbidden topic fails the
+/// group's whole description, because a partial assignment would mislead (KAFKA-18813).
+pub(crate) fn check_assigned(
+    access: Access<'_>,
+    image: &Image,
+    member: &MemberDescription,
+    checked: &mut HashSet<Uuid>,
+) -> Result<(), GroupError> {
+    let ids = member.assignment.iter().chain(member.target.iter()).map(|(id, _)| id);
+    let mut topics = ids.filter(|id| checked.insert(*id)).filter_map(|id| image.topic(id));
+    let result = topics.try_for_each(|topic| access.check_topic(&topic.name));
+    result
+        .map_err(|code| GroupError::new(code, "The group consumes a topic that the client may not describe."))
 }
 
 #[cfg(test)]

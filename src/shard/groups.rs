@@ -3,36 +3,32 @@
 use super::host::RequestToken;
 use super::{Shard, coordinators, queries};
 use crate::runtime::task::begin_later;
-use ringlog_machine::coordinator::{CoordinatorEffect, GroupRequest, StateMachine};
+use ringlog_machine::coordinator::{CoordinatorEffect, GroupReply, GroupRequest};
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::{Coordinator, FetchRequest, Reply};
+use ringlog_machine::group::FetchRequest;
 use ringlog_machine::latency::Done;
 use ringlog_machine::metadata::OFFSETS_TOPIC;
 use ringlog_machine::transaction::TRANSACTION_TOPIC;
 use std::rc::Rc;
 
 /// A coordinator's reply, and the times of the append that it waited for, if any.
-pub type GroupResponse = (Reply, Done);
+pub type GroupResponse = (GroupReply, Done);
 
 /// Sends a request to the coordinator of a partition of `__consumer_offsets`. A request that writes is failed after
 /// `offsets.commit.timeout.ms`, but may still take effect.
 pub(super) async fn request(shard: &Rc<Shard>, partition: i32, request: GroupRequest) -> GroupResponse {
-    let refuse = |error| Coordinator::reject(&request, error);
     let owner = match coordinators::route(shard, OFFSETS_TOPIC, partition) {
         Ok(owner) => owner,
-        Err(error) => return (refuse(error), Done::default()),
+        Err(error) => return (request.refuse(error), Done::default()),
     };
-    let timeout_reply = match &request {
-        GroupRequest::Plain(request) => request.late(),
-        GroupRequest::CommitInTransaction(..) => Some(refuse(ErrorCode::COORDINATOR_NOT_AVAILABLE)),
-        GroupRequest::StableFetch(_) => Some(refuse(ErrorCode::NOT_COORDINATOR)),
-    };
+    let timeout_reply = request.late();
     let response = async {
-        if let GroupRequest::StableFetch(fetch) = &request
+        if let GroupRequest::StableFetch(fetch) | GroupRequest::MemberFetch { fetch, is_stable: true, .. } =
+            &request
             && needs_confirmation(shard, owner, partition, fetch).await
             && queries::confirm_leadership(shard).await.is_err()
         {
-            return (Coordinator::reject(&request, ErrorCode::NOT_COORDINATOR), Done::default());
+            return (request.refuse(ErrorCode::NOT_COORDINATOR), Done::default());
         }
         let handle = move |owner: &Rc<Shard>, sender| {
             let token = RequestToken::Group(sender);
@@ -59,13 +55,14 @@ async fn needs_confirmation(shard: &Rc<Shard>, owner: usize, partition: i32, fet
     shard.compute(owner, lacks_members).await
 }
 
-pub(super) fn carry_out(shard: &Rc<Shard>, effect: CoordinatorEffect<RequestToken, Reply>) {
+pub(super) fn carry_out(shard: &Rc<Shard>, effect: CoordinatorEffect<RequestToken, GroupReply>) {
     match effect {
         CoordinatorEffect::Reply(token, reply, timing) => {
             let RequestToken::Group(token) = token else { unreachable!("`request` has made the token") };
             let _ = token.send((reply, timing.map(|timing| shard.timing.done(timing)).unwrap_or_default()));
         }
         CoordinatorEffect::Load(id) => begin_later(coordinators::load(Rc::clone(shard), id)),
+        CoordinatorEffect::Job(job) => begin_later(coordinators::run_job(Rc::clone(shard), job)),
         CoordinatorEffect::Loaded { duration_us } => shard.counters().group_load_seconds.record(duration_us),
         CoordinatorEffect::LoadFailed { partition, error } => {
             tracing::error!(topic = %OFFSETS_TOPIC, partition, %error, "cannot load consumer groups");

@@ -1,4 +1,6 @@
-//! Consumer groups. A request goes to the coordinator of the group's partition of `__consumer_offsets`. Until that topic
+//! Classic groups, and the routing for groups of all types.
+//!
+//! A request goes to the coordinator of the group's partition of `__consumer_offsets`. Until that topic
 //! exists the response is NOT_COORDINATOR, which makes the client send FindCoordinator, which creates the topic.
 
 use super::admin::auto_create;
@@ -13,24 +15,33 @@ use crate::api::{
 use crate::runtime::join::all;
 use crate::shard::access;
 use kafka_protocol::messages::*;
-use ringlog_machine::coordinator::{GroupRequest, StateMachine};
+use ringlog_machine::coordinator::{GroupReply, GroupRequest};
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::group::{Coordinator, ListReply, Reply, Request};
+use ringlog_machine::group::{ListReply, Reply, Request};
 use ringlog_machine::metadata::NewTopic;
+use ringlog_net::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 
 /// Calls the coordinator of a partition. There is no partition before the topic exists.
-async fn coordinator(call: &Call, partition: Option<i32>, request: impl Into<GroupRequest>) -> Reply {
+async fn coordinator(call: &Call, partition: Option<i32>, request: impl Into<GroupRequest>) -> GroupReply {
     let request = request.into();
-    let Some(partition) = partition else { return Coordinator::reject(&request, ErrorCode::NOT_COORDINATOR) };
+    let Some(partition) = partition else { return request.refuse(ErrorCode::NOT_COORDINATOR) };
     let (reply, written) = crate::shard::groups::request(&call.shard, partition, request).await;
     call.record_write(written);
     reply
 }
 
 /// Calls the coordinator of a group.
-pub(super) async fn call_group(call: &Call, group: &str, request: impl Into<GroupRequest>) -> Reply {
+pub(super) async fn call_coordinator(call: &Call, group: &str, request: GroupRequest) -> GroupReply {
     let partition = find_coordinator::offsets_partition(&call.shard.image(), group);
     coordinator(call, partition, request).await
+}
+
+/// The same for a request that has a classic reply.
+pub(super) async fn call_group(call: &Call, group: &str, request: impl Into<GroupRequest>) -> Reply {
+    let GroupReply::Plain(reply) = call_coordinator(call, group, request.into()).await else {
+        unreachable!("{MISMATCH}")
+    };
+    reply
 }
 
 /// Logs a member that a full group rejected: the client does not retry.
@@ -51,7 +62,7 @@ pub(super) async fn call_groups<T, Q: Into<GroupRequest>, R>(
     items: Vec<T>,
     group: impl Fn(&T) -> &str,
     request: impl Fn(Vec<T>) -> Q,
-    answers: impl Fn(Reply) -> Vec<R>,
+    answers: impl Fn(GroupReply) -> Vec<R>,
 ) -> Vec<R> {
     let parts = split(&call.shard.image(), items, group);
     let (mut places, mut asked) = (Vec::with_capacity(parts.len()), Vec::with_capacity(parts.len()));
@@ -140,7 +151,7 @@ pub(super) async fn describe_groups(
         |group| group,
         |groups| Request::Describe(describe_groups::plan(version, groups)),
         |reply| match reply {
-            Reply::Describe(groups) => groups,
+            GroupReply::Plain(Reply::Describe(groups)) => groups,
             _ => unreachable!("{MISMATCH}"),
         },
     );
@@ -157,7 +168,7 @@ pub(super) async fn list_groups(call: &Call, request: Authorized<ListGroupsReque
     let mut lists: Vec<ListReply> = replies
         .into_iter()
         .map(|reply| match reply {
-            Reply::List(list) => list,
+            GroupReply::Plain(Reply::List(list)) => list,
             _ => unreachable!("{MISMATCH}"),
         })
         .collect();
@@ -176,10 +187,10 @@ pub(super) async fn delete_groups(
         |group| group,
         Request::Delete,
         |reply| match reply {
-            Reply::Delete(results) => results,
+            GroupReply::Plain(Reply::Delete(results)) => results,
             _ => unreachable!("{MISMATCH}"),
         },
     );
     let deleted = deleted.await;
-    delete_groups::reply(&deleted)
+    delete_groups::reply(&deleted).into()
 }

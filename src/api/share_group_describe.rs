@@ -1,0 +1,88 @@
+//! ShareGroupDescribe (77): the state, members and assignments of share groups.
+
+use crate::api::access::{self, Access, Permission, Restricted, Scope, permission};
+use crate::api::audit::Audit;
+use crate::api::definition::error_codes;
+use crate::api::wire::{group_id, some_text, text, topic_name};
+use crate::api::{Api, operations};
+use kafka_protocol::messages::share_group_describe_response::{
+    Assignment, DescribedGroup, Member, TopicPartitions,
+};
+use kafka_protocol::messages::{ShareGroupDescribeRequest, ShareGroupDescribeResponse};
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::membership::{Description, GroupError, MemberDescription, Partitions};
+use ringlog_machine::metadata::Image;
+
+/// One group of the response. Its members come from [`member`].
+pub(crate) fn group(
+    request: &ShareGroupDescribeRequest,
+    id: &str,
+    result: Result<(Description, Vec<Member>), GroupError>,
+    access: Access<'_>,
+) -> DescribedGroup {
+    let group = DescribedGroup::default().with_group_id(group_id(id));
+    let (description, members) = match result {
+        Ok(described) => described,
+        Err(error) => {
+            return group
+                .with_error_code(error.code.0)
+                .with_error_message(some_text(error.message.as_deref()));
+        }
+    };
+    let operations =
+        operations::if_asked(request.include_authorized_operations, || operations::on_group(access, id));
+    group
+        .with_group_state(text(description.state))
+        .with_group_epoch(description.group_epoch)
+        .with_assignment_epoch(description.assignment_epoch)
+        .with_assignor_name(text(description.assignor))
+        .with_members(members)
+        .with_authorized_operations(operations)
+}
+
+pub(crate) fn member(member: &MemberDescription, image: &Image) -> Member {
+    Member::default()
+        .with_member_id(text(&member.member_id))
+        .with_member_epoch(member.member_epoch)
+        .with_rack_id(some_text(member.rack_id.as_deref()))
+        .with_client_id(text(&member.client_id))
+        .with_client_host(text(&member.client_host))
+        .with_subscribed_topic_names(member.topics.iter().map(|name| topic_name(name)).collect())
+        .with_assignment(assignment(&member.assignment, image))
+}
+
+/// Leaves out deleted topics, which have no name.
+fn assignment(partitions: &Partitions, image: &Image) -> Assignment {
+    let topics = partitions.by_topic().filter_map(|(id, indexes)| {
+        let name = topic_name(&image.topic(id)?.name);
+        Some(TopicPartitions::default().with_topic_id(id).with_topic_name(name).with_partitions(indexes))
+    });
+    Assignment::default().with_topic_partitions(topics.collect())
+}
+
+impl Api for ShareGroupDescribeRequest {
+    const PERMISSIONS: &[Permission] = &[permission!(Describe on Group), permission!(Describe on Topic)];
+    const AUDIT: Audit<Self> = None;
+
+    fn restrict(&mut self, scope: Scope<'_>) -> Restricted<ShareGroupDescribeResponse> {
+        // The handler checks the assigned topics.
+        access::split(
+            &mut self.group_ids,
+            |group| scope.access.check_group(group),
+            |group, error| DescribedGroup::default().with_group_id(group.clone()).with_error_code(error.0),
+            |groups| ShareGroupDescribeResponse::default().with_groups(groups),
+        )
+    }
+
+    fn merge(response: &mut ShareGroupDescribeResponse, denied: ShareGroupDescribeResponse) {
+        response.groups.extend(denied.groups);
+    }
+
+    fn set_throttle_ms(response: &mut ShareGroupDescribeResponse, ms: i32) {
+        response.throttle_time_ms = ms;
+    }
+
+    fn visit_error_codes(response: &ShareGroupDescribeResponse, visit: &mut dyn FnMut(ErrorCode)) {
+        error_codes!(visit, response: groups [code]);
+    }
+}
