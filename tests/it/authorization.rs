@@ -3,6 +3,7 @@
 //! The administrator is `User:ANONYMOUS` on the listener PLAINTEXT. The users under test log in on the listener USERS.
 
 mod every_api;
+mod groups;
 mod records;
 mod transactions;
 
@@ -18,6 +19,7 @@ use kafka_protocol::messages::*;
 use kafka_protocol::protocol::StrBytes;
 use ringlog_machine::security::acl::Operation::{self, *};
 use ringlog_machine::security::acl::{CLUSTER_NAME, PatternType, Permission, ResourceType};
+use ringlog_net::messages as latest;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::client::Client;
 use ringlog_tests::requests::{Resource, create_topic, record, topic};

@@ -69,7 +69,10 @@ impl Probe<'_> {
             ApiKey::ListOffsets => {
                 let of = ListOffsetsTopic::default().with_name(topic(NAMED));
                 let of = of.with_partitions(vec![ListOffsetsPartition::default().with_timestamp(-1)]);
-                self.expect(ListOffsetsRequest::default().with_topics(vec![of]), &[TOPIC_DENIED]);
+                self.expect(
+                    latest::ListOffsetsRequest::from(ListOffsetsRequest::default().with_topics(vec![of])),
+                    &[TOPIC_DENIED],
+                );
             }
             ApiKey::OffsetForLeaderEpoch => {
                 let of = OffsetForLeaderTopic::default().with_topic(topic(NAMED));
@@ -141,11 +144,28 @@ impl Probe<'_> {
         match key {
             ApiKey::AddPartitionsToTxn => self.expect(producer.add_partitions(&[NAMED]), denied),
             ApiKey::AddOffsetsToTxn => self.expect(producer.add_offsets(NAMED), denied),
-            ApiKey::TxnOffsetCommit => self.expect(producer.offset_commit(NAMED, &[NAMED], 9), denied),
+            ApiKey::TxnOffsetCommit => {
+                let of = latest::TxnOffsetCommitRequestTopic {
+                    name: topic(NAMED),
+                    topic_id: self.secret_id,
+                    partitions: vec![Default::default()],
+                };
+                let request = latest::TxnOffsetCommitRequest {
+                    transactional_id: text(NAMED).into(),
+                    group_id: text(NAMED).into(),
+                    topics: vec![of],
+                    ..Default::default()
+                };
+                self.expect(request, denied);
+            }
             ApiKey::EndTxn => self.expect(producer.end_request(true), denied),
             ApiKey::DescribeTransactions => self.expect(producer.describe(), denied),
             ApiKey::ListTransactions => self.expect(ListTransactionsRequest::default(), &[]),
-            ApiKey::WriteTxnMarkers => self.expect(producer.marker(NAMED, false), &[CLUSTER_DENIED]),
+            ApiKey::WriteTxnMarkers => {
+                let topics = producer.marker(NAMED, false).markers.remove(0).topics;
+                let markers = vec![latest::WritableTxnMarker { topics, ..Default::default() }];
+                self.expect(latest::WriteTxnMarkersRequest { markers }, &[CLUSTER_DENIED]);
+            }
             _ => return None,
         }
         Some(())
@@ -171,11 +191,18 @@ impl Probe<'_> {
             ApiKey::DescribeGroups => {
                 self.expect(DescribeGroupsRequest::default().with_groups(vec![group]), denied)
             }
-            ApiKey::DeleteGroups => {
-                self.expect(DeleteGroupsRequest::default().with_groups_names(vec![group]), denied)
-            }
+            ApiKey::DeleteGroups => self.expect(
+                latest::DeleteGroupsRequest::from(
+                    DeleteGroupsRequest::default().with_groups_names(vec![group]),
+                ),
+                denied,
+            ),
             ApiKey::ListGroups => self.expect(ListGroupsRequest::default(), &[]),
-            ApiKey::OffsetCommit => self.expect(commit(NAMED, &[NAMED], 9), denied),
+            ApiKey::OffsetCommit => {
+                let mut request = latest::OffsetCommitRequest::from(commit(NAMED, &[NAMED], 9));
+                request.topics[0].topic_id = self.secret_id;
+                self.expect(request, denied);
+            }
             ApiKey::OffsetFetch if self.version < 8 => {
                 let of = offset_fetch_request::OffsetFetchRequestTopic::default().with_name(topic(NAMED));
                 let topics = (self.version < 2).then(|| vec![of.with_partition_indexes(vec![0])]);
@@ -183,7 +210,10 @@ impl Probe<'_> {
             }
             ApiKey::OffsetFetch => {
                 let of = OffsetFetchRequestGroup::default().with_group_id(group).with_topics(None);
-                self.expect(OffsetFetchRequest::default().with_groups(vec![of]), denied);
+                self.expect(
+                    latest::OffsetFetchRequest::from(OffsetFetchRequest::default().with_groups(vec![of])),
+                    denied,
+                );
             }
             ApiKey::OffsetDelete => {
                 let of = OffsetDeleteRequestTopic::default().with_name(topic(NAMED));
@@ -193,6 +223,35 @@ impl Probe<'_> {
                     denied,
                 );
             }
+            _ => return None,
+        }
+        Some(())
+    }
+
+    fn consumer_and_share_groups(&mut self, key: ApiKey) -> Option<()> {
+        let (group, denied) = (GroupId(text(NAMED)), &[GROUP_DENIED]);
+        let (group_id, member_id) = (Some(group.clone()), Some(text("AAAAAAAAAAAAAAAAAAAAAg")));
+        match key {
+            ApiKey::ConsumerGroupHeartbeat => self.expect(groups::join_consumer(NAMED, &[NAMED]), denied),
+            ApiKey::ShareGroupHeartbeat => self.expect(groups::join_share("missing", &[NAMED]), denied),
+            ApiKey::ConsumerGroupDescribe => {
+                self.expect(ConsumerGroupDescribeRequest::default().with_group_ids(vec![group]), denied)
+            }
+            ApiKey::ShareGroupDescribe => {
+                self.expect(ShareGroupDescribeRequest::default().with_group_ids(vec![group]), denied)
+            }
+            ApiKey::ShareFetch => {
+                self.expect(latest::ShareFetchRequest { group_id, member_id, ..Default::default() }, denied)
+            }
+            ApiKey::ShareAcknowledge => self.expect(
+                latest::ShareAcknowledgeRequest { group_id, member_id, ..Default::default() },
+                denied,
+            ),
+            ApiKey::DescribeShareGroupOffsets => self.expect(groups::describe_offsets(NAMED, None), denied),
+            ApiKey::AlterShareGroupOffsets => {
+                self.expect(groups::alter_offsets("missing", &[NAMED], 0), denied)
+            }
+            ApiKey::DeleteShareGroupOffsets => self.expect(groups::delete_offsets(NAMED, &[NAMED]), denied),
             _ => return None,
         }
         Some(())
@@ -235,7 +294,10 @@ impl Probe<'_> {
             ApiKey::SaslHandshake | ApiKey::SaslAuthenticate => {}
             ApiKey::ApiVersions => {
                 let request = ApiVersionsRequest::default().with_client_software_name(text("it"));
-                self.expect(request.with_client_software_version(text("1")), &[]);
+                self.expect(
+                    latest::ApiVersionsRequest::from(request.with_client_software_version(text("1"))),
+                    &[],
+                );
             }
             ApiKey::DescribeCluster => self.expect(DescribeClusterRequest::default(), &[]),
             ApiKey::DescribeAcls => self.expect(describe_acls(), denied),
@@ -278,9 +340,10 @@ impl Probe<'_> {
     fn cluster(&mut self, key: ApiKey) -> Option<()> {
         let denied = &[CLUSTER_DENIED];
         match key {
-            ApiKey::DescribeLogDirs => {
-                self.expect(DescribeLogDirsRequest::default().with_topics(None), self.cluster_denied_since(3))
-            }
+            ApiKey::DescribeLogDirs => self.expect(
+                latest::DescribeLogDirsRequest::from(DescribeLogDirsRequest::default().with_topics(None)),
+                self.cluster_denied_since(3),
+            ),
             ApiKey::AlterReplicaLogDirs => {
                 let of = AlterReplicaLogDirTopic::default().with_name(topic(NAMED)).with_partitions(vec![0]);
                 let dir = AlterReplicaLogDir::default().with_path(text("/")).with_topics(vec![of]);
@@ -306,7 +369,7 @@ impl Probe<'_> {
             ApiKey::UnregisterBroker => {
                 self.expect(UnregisterBrokerRequest::default().with_broker_id(BrokerId(1)), denied)
             }
-            ApiKey::AddRaftVoter => self.expect(AddRaftVoterRequest::default(), denied),
+            ApiKey::AddRaftVoter => self.expect(latest::AddRaftVoterRequest::default(), denied),
             ApiKey::RemoveRaftVoter => self.expect(RemoveRaftVoterRequest::default(), denied),
             _ => return None,
         }
@@ -385,6 +448,7 @@ fn a_principal_without_acls_changes_nothing_and_learns_no_names() {
                 Probe::records,
                 Probe::topics,
                 Probe::groups,
+                Probe::consumer_and_share_groups,
                 Probe::transactions,
                 Probe::settings,
                 Probe::security,
