@@ -1,9 +1,10 @@
-//! What the shell does alike for all coordinators: finds the shard of one, reads its log, and logs its limits.
+//! What the shell does alike for all coordinators: finds the shard of one, reads its log, runs its jobs, and logs its limits.
 
 use super::{Shard, file_reads, handlers};
 use crate::clock::monotonic_ms;
+use crate::runtime::blocking::blocking;
 use crate::runtime::task;
-use ringlog_machine::coordinator::{LoadId, LoadStep};
+use ringlog_machine::coordinator::{Job, LoadId, LoadStep};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::replica::{Place, SegmentRead};
 use ringlog_net::TopicRef;
@@ -56,4 +57,14 @@ pub(super) async fn load(shard: Rc<Shard>, id: LoadId) {
             }
         }
     }
+}
+
+/// Runs a job of a group coordinator on a worker thread.
+pub(super) async fn run_job(shard: Rc<Shard>, job: Job) {
+    let result = blocking(move || job.run()).await;
+    shard.pulse().beat();
+    let now = shard.timing.read_time();
+    shard.input().with_groups(now, |groups, replicas| groups.on_job(now, replicas, result));
+    // The result may have set a deadline.
+    shard.timers.note_activity();
 }

@@ -1,5 +1,5 @@
-//! Sends requests to the transaction coordinators, carries out their effects, and delivers the calls between them and
-//! partition leaders.
+//! Sends requests to the transaction coordinators, carries out their effects, and delivers the calls between all
+//! coordinators and partition leaders.
 
 use super::host::RequestToken;
 use super::produce::forward::Item;
@@ -86,6 +86,7 @@ pub(super) fn carry_out(shard: &Rc<Shard>, effect: CoordinatorEffect<RequestToke
             let _ = token.send((reply, timing.map(|timing| shard.timing.done(timing)).unwrap_or_default()));
         }
         CoordinatorEffect::Load(id) => begin_later(coordinators::load(Rc::clone(shard), id)),
+        CoordinatorEffect::Job(_) => unreachable!("a transaction coordinator has no jobs"),
         // The loaded transactions have timeouts.
         CoordinatorEffect::Loaded { .. } => shard.timers.note_activity(),
         CoordinatorEffect::LoadFailed { partition, error } => {

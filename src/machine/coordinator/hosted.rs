@@ -3,7 +3,9 @@
 use super::load::{Loader, Progress};
 use super::mutant::{self, Mutant};
 use super::snapshot::{Snapshots, batches};
-use super::{CoordinatorEffect, Environment, LoadId, LoadStep, Output, SnapshotPolicy, StateMachine};
+use super::{
+    CoordinatorEffect, Environment, Job, JobResult, LoadId, LoadStep, Output, SnapshotPolicy, StateMachine,
+};
 use crate::error::ErrorCode;
 use crate::group::StateRecord;
 use crate::metadata::Delta;
@@ -18,6 +20,7 @@ use ringlog_storage::disk::is_damage;
 use ringlog_storage::store::PartitionIx;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
+use std::rc::Rc;
 use std::sync::Arc;
 
 /// The append id of a snapshot's batches. State machines count their ids up from zero.
@@ -39,11 +42,12 @@ pub(super) struct Context<'a, M: StateMachine, H: Host> {
 
 enum Phase {
     Loading(Loader),
-    /// The load has failed, and starts again at this time.
+    /// The load or an applied append has failed. The next load starts at this time.
     Backoff(u64),
     /// The log is replayed, but its end is not committed yet: another leader could still truncate it.
     Uncommitted(Loader),
-    Active,
+    /// With the load that has built the state.
+    Active(Loader),
     /// The log is corrupt, or the leadership is over.
     Resigned,
 }
@@ -61,6 +65,7 @@ pub(super) struct Hosted<M: StateMachine, H: Host> {
     /// The tokens of the requests that have no reply yet, by the id that the state machine knows.
     requests: BTreeMap<u64, H::RequestToken>,
     last_request: u64,
+    appends_in_flight: usize,
     /// The requests whose transaction is being verified.
     unverified: BTreeMap<u64, M::Request>,
     snapshots: Snapshots<M::Request>,
@@ -81,6 +86,7 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
             offline_ms: None,
             requests: BTreeMap::new(),
             last_request: 0,
+            appends_in_flight: 0,
             unverified: BTreeMap::new(),
             snapshots: Snapshots::default(),
         };
@@ -90,6 +96,10 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
 
     pub fn machine(&self) -> &M {
         &self.machine
+    }
+
+    pub fn is_active(&self) -> bool {
+        matches!(self.phase, Phase::Active(_))
     }
 
     fn start_load(&mut self, cx: &mut Context<'_, M, H>) {
@@ -156,9 +166,10 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
 
     /// All that was loaded is committed.
     pub fn activate(&mut self, cx: &mut Context<'_, M, H>) {
-        let Phase::Uncommitted(loader) = std::mem::replace(&mut self.phase, Phase::Active) else {
+        let Phase::Uncommitted(loader) = std::mem::replace(&mut self.phase, Phase::Resigned) else {
             unreachable!("a coordinator waits for the high watermark once, after loading")
         };
+        self.phase = Phase::Active(loader.clone());
         self.snapshots.on_loaded(loader.start_offset, loader.bytes, cx.now.ms() + cx.policy.retention_ms);
         self.machine.activate(cx.now, &self.environment(cx));
         let duration_us = (cx.now.monotonic_ns - loader.id.began_ns) / 1_000;
@@ -176,10 +187,16 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         assert!(self.requests.is_empty(), "a state machine that resigns replies to every request");
     }
 
+    fn reload(&mut self, cx: &mut Context<'_, M, H>) {
+        self.resign(cx, ErrorCode::COORDINATOR_NOT_AVAILABLE);
+        (self.snapshots, self.has_failed_to_load) = (Snapshots::default(), false);
+        self.fail_load(cx, &io::Error::other("an append has failed, so the partition is loaded again"));
+    }
+
     pub fn handle(&mut self, cx: &mut Context<'_, M, H>, token: H::RequestToken, request: M::Request) {
         self.last_request += 1;
         self.requests.insert(self.last_request, token);
-        match M::transaction_of(&request).filter(|_| matches!(self.phase, Phase::Active)) {
+        match M::transaction_of(&request).filter(|_| self.is_active()) {
             Some((producer, transaction)) => {
                 self.unverified.insert(self.last_request, request);
                 cx.replicas.verify_for_coordinator(cx.now, self.ix, producer, transaction, self.last_request);
@@ -208,7 +225,17 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
     }
 
     pub fn on_marker(&mut self, now: Time, producer_id: i64, outcome: Outcome) {
-        self.machine.on_marker(now, producer_id, outcome);
+        // A marker from before a reload is replayed at its place in the log.
+        if !matches!(self.phase, Phase::Backoff(_) | Phase::Loading(_)) {
+            self.machine.on_marker(now, producer_id, outcome);
+        }
+    }
+
+    pub fn on_job(&mut self, cx: &mut Context<'_, M, H>, result: JobResult) {
+        if matches!(&self.phase, Phase::Active(loader) if loader.id == result.owner) {
+            self.machine.on_job(cx.now, &self.environment(cx), result.output);
+            self.drain(cx, None);
+        }
     }
 
     pub fn on_call(&mut self, cx: &mut Context<'_, M, H>, call: Call) {
@@ -223,9 +250,11 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
     fn environment(&self, cx: &Context<'_, M, H>) -> Environment {
         Environment {
             image: Arc::clone(cx.replicas.image()),
+            config: Rc::clone(cx.replicas.config()),
             address: cx.replicas.address(),
             key: self.key,
             leader_epoch: self.leader_epoch,
+            end_offset: if let Phase::Active(loader) = &self.phase { loader.end_offset } else { 0 },
             is_under_min_isr: self.is_under_min_isr(cx),
             is_read_only: self.is_read_only(cx),
             transactions: cx.replicas.transaction_config(),
@@ -254,6 +283,10 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         id: u64,
         result: Result<AppendTiming, ErrorCode>,
     ) {
+        self.appends_in_flight -= 1;
+        if !self.is_active() {
+            return;
+        }
         if id == SNAPSHOT_APPEND {
             self.snapshots.on_batch(result.is_ok());
             return self.finish_snapshot(cx);
@@ -270,7 +303,8 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
 
     pub fn next_deadline(&self) -> Option<u64> {
         match self.phase {
-            Phase::Backoff(until_ms) => Some(until_ms),
+            // A queued append would land behind the end of the load.
+            Phase::Backoff(until_ms) => (self.appends_in_flight == 0).then_some(until_ms),
             // Timers pause while requests are held back, because they may be waiting for those requests.
             _ if self.snapshots.is_holding() => None,
             _ => self.machine.next_deadline(),
@@ -282,6 +316,7 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
             return;
         }
         if let Phase::Backoff(_) = self.phase {
+            cx.replicas.begin_reload(self.ix);
             return self.start_load(cx);
         }
         self.machine.tick(cx.now, &self.environment(cx));
@@ -305,26 +340,27 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
     /// Carries out the state machine's outputs. `timing` is that of the append that caused them.
     fn drain(&mut self, cx: &mut Context<'_, M, H>, timing: Option<AppendTiming>) {
         while let Some(output) = self.machine.poll() {
-            let bytes = match output {
-                Output::Append(id, records) => self.append(cx, id, &records, None),
-                Output::AppendInTransaction(id, records, producer) => {
-                    self.append(cx, id, &records, Some(producer))
+            match (output, &self.phase) {
+                (Output::Reply(id, reply), _) => self.reply(cx, id, reply, timing),
+                (Output::Call(to, call), _) => cx.replicas.send_call(to, call),
+                (Output::LimitReached(limit, id), _) => {
+                    cx.effects.push_back(CoordinatorEffect::LimitReached { limit, id })
                 }
-                Output::Reply(id, reply) => {
-                    self.reply(cx, id, reply, timing);
-                    continue;
+                // The rest builds on a state that is being discarded.
+                (_, Phase::Resigned) => {}
+                (Output::Append(id, records), _) => self.append(cx, Origin::Coordinator(id), &records, None),
+                (Output::AppendApplied(id, records), _) => {
+                    self.append(cx, Origin::Applied(id), &records, None)
                 }
-                Output::LimitReached(limit, id) => {
-                    cx.effects.push_back(CoordinatorEffect::LimitReached { limit, id });
-                    continue;
+                (Output::AppendInTransaction(id, records, producer), _) => {
+                    self.append(cx, Origin::Coordinator(id), &records, Some(producer))
                 }
-                Output::Call(to, call) => {
-                    cx.replicas.send_call(to, call);
-                    continue;
+                (Output::Job(work), Phase::Active(loader)) => {
+                    cx.effects.push_back(CoordinatorEffect::Job(Job { owner: loader.id, work }))
                 }
-            };
-            // A full disk rejects the batch.
-            self.snapshots.on_growth(if self.is_read_only(cx) { 0 } else { bytes });
+                (Output::Job(_), _) => unreachable!("only an active coordinator starts jobs"),
+                (Output::Reload, _) => self.reload(cx),
+            }
         }
     }
 
@@ -333,15 +369,15 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         cx.effects.push_back(CoordinatorEffect::Reply(token, reply, timing));
     }
 
-    /// Appends records as one batch, and returns its size.
+    /// Appends records as one batch.
     fn append(
-        &self,
+        &mut self,
         cx: &mut Context<'_, M, H>,
-        id: u64,
+        origin: Origin<H::AppendToken>,
         records: &[StateRecord],
         producer: Option<Producer>,
-    ) -> u64 {
-        assert!(matches!(self.phase, Phase::Active), "only an active coordinator appends");
+    ) {
+        assert!(self.is_active(), "only an active coordinator appends");
         assert!(self.is_current(cx.replicas), "a coordinator appends only during its own leadership");
         let mut builder = BatchBuilder::new(Codec::None);
         if let Some(Producer { id, epoch }) = producer {
@@ -352,14 +388,10 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         }
         let batch = builder.build(0, 0);
         let options = AppendOptions { acks: Acks::All, timeout_ms: 0, zstd_allowed: true };
-        cx.replicas.append(
-            cx.now,
-            &self.key,
-            Records { bytes: &batch, frame: None },
-            Origin::Coordinator(id),
-            options,
-        );
-        batch.len() as u64
+        cx.replicas.append(cx.now, &self.key, Records { bytes: &batch, frame: None }, origin, options);
+        self.appends_in_flight += 1;
+        // A full disk rejects the batch.
+        self.snapshots.on_growth(if self.is_read_only(cx) { 0 } else { batch.len() as u64 });
     }
 
     fn is_current(&self, replicas: &ReplicaManager<H>) -> bool {
@@ -398,7 +430,7 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         let Some(records) = self.machine.snapshot(cx.now) else { return };
         self.snapshots.on_write(cx.replicas.store().end_offset(self.ix), batches(&records).count());
         for batch in batches(&records) {
-            self.append(cx, SNAPSHOT_APPEND, batch, None);
+            self.append(cx, Origin::Coordinator(SNAPSHOT_APPEND), batch, None);
         }
         // An empty state has no batch to wait for.
         self.finish_snapshot(cx);
@@ -427,10 +459,7 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
 
     pub fn check(&self, replicas: &ReplicaManager<H>) {
         assert!(self.is_current(replicas), "a coordinator ends with its leadership");
-        assert!(
-            matches!(self.phase, Phase::Active) || self.requests.is_empty(),
-            "only an active coordinator defers replies"
-        );
+        assert!(self.is_active() || self.requests.is_empty(), "only an active coordinator defers replies");
         self.machine.check();
     }
 

@@ -11,13 +11,19 @@
 //! | `mod` | the [`StateMachine`] contract, and the runtime's effects |
 //! | `runtime` | starts and stops state machines, and routes requests and events to them |
 //! | `hosted` | one state machine: its requests and its appends |
+//! | `environment` | what a state machine knows of its partition and its broker |
+//! | `journal` | holds a state machine's responses back until their records are committed |
+//! | `job` | computations for a worker thread |
 //! | `load` | replays a partition |
 //! | `snapshot` | rewrites the live state, so that the log before it can be deleted |
-//! | `groups` | consumer groups as a state machine |
+//! | `groups` | groups of all types as a state machine |
 //! | `mutant` | deliberate bugs for the simulator |
 
+mod environment;
 mod groups;
 mod hosted;
+mod job;
+mod journal;
 mod load;
 #[cfg(feature = "mutants")]
 pub mod mutant;
@@ -25,34 +31,27 @@ pub mod mutant;
 mod mutant;
 mod runtime;
 mod snapshot;
+#[cfg(test)]
+mod tests;
 
-pub use groups::GroupRequest;
+pub use environment::Environment;
+pub use groups::{GroupCoordinator, GroupReply, GroupRequest};
+pub use job::{Job, JobOutput, JobResult, Work};
+pub(crate) use journal::Journal;
 pub use load::{LoadId, LoadStep};
 pub use runtime::CoordinatorRuntime;
 pub use snapshot::{HELD_REQUESTS_MAX, SnapshotPolicy};
 
-use crate::config::{BrokerConfig, CoordinatorMemory, TransactionConfig};
+use crate::config::BrokerConfig;
 use crate::error::ErrorCode;
 use crate::group::StateRecord;
-use crate::metadata::{Delta, Image};
+use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
+use crate::metadata::Delta;
 use crate::replica::{AppendTiming, InTransaction, Time};
 use crate::transaction::{Address, Call, Outcome, Producer};
-use ringlog_storage::PartitionKey;
-use std::sync::Arc;
 
-/// What a state machine knows of its partition and its broker during one input.
-pub struct Environment {
-    pub(crate) image: Arc<Image>,
-    pub(crate) address: Address,
-    pub(crate) key: PartitionKey,
-    pub(crate) leader_epoch: i32,
-    /// Appends in flight do not complete while this holds.
-    pub(crate) is_under_min_isr: bool,
-    pub(crate) is_read_only: bool,
-    pub(crate) transactions: TransactionConfig,
-    pub(crate) memory: CoordinatorMemory,
-    pub(crate) producer_epoch_max: i16,
-}
+/// The most bytes of keys and values in one append. The rest of the batch is left for the records' framing.
+pub const APPEND_BYTES_MAX: usize = LEVEL_2_MESSAGE_BYTES_MAX as usize / 4 * 3;
 
 /// The state of one partition of an internal topic.
 ///
@@ -95,8 +94,11 @@ pub trait StateMachine {
     /// A transaction marker in this partition was replayed, or is committed.
     fn on_marker(&mut self, _now: Time, _producer_id: i64, _outcome: Outcome) {}
 
-    /// A message from a partition's leader has arrived, in any phase.
+    /// A message from a partition's leader has arrived. Those of share groups reach only an active state machine.
     fn on_call(&mut self, _now: Time, _env: &Environment, _call: Call) {}
+
+    /// An [`Output::Job`] is done.
+    fn on_job(&mut self, _now: Time, _env: &Environment, _output: JobOutput) {}
 
     /// An append is committed, or it is not in the log and never will be.
     fn on_appended(&mut self, now: Time, env: &Environment, id: u64, result: Result<(), ErrorCode>);
@@ -135,6 +137,12 @@ pub enum Output<R> {
     Append(u64, Vec<StateRecord>),
     /// The same within a producer's transaction.
     AppendInTransaction(u64, Vec<StateRecord>, Producer),
+    /// Like `Append`, for a change that cannot be rolled back. The state machine has checked the ISR and the disk.
+    AppendApplied(u64, Vec<StateRecord>),
+    /// An `AppendApplied` has failed: append nothing more, resign, and load a new state machine from the log.
+    Reload,
+    /// Run this off the shard, and report `on_job` unless the state machine has resigned by then.
+    Job(Work),
     /// Send a message to another shard.
     Call(Address, Call),
     /// The reply to the request with this id.
@@ -149,12 +157,14 @@ pub enum CoordinatorEffect<T, R> {
     Reply(T, R, Option<AppendTiming>),
     /// Call `load_step` until it returns [`LoadStep::Done`]. Other work may run between the steps.
     Load(LoadId),
+    /// Run the job on a worker thread, and pass its result to `on_job`. The next job waits for that.
+    Job(Job),
     /// A partition is loaded and serves requests.
     Loaded {
         /// The time since the load began.
         duration_us: u64,
     },
-    /// A partition could not be loaded. Unless its log is corrupt, the load is retried.
+    /// A partition could not be loaded, or must be loaded again. Unless its log is corrupt, the load is retried.
     LoadFailed {
         /// The partition.
         partition: i32,

@@ -1,7 +1,7 @@
 //! Starts and stops the state machines of one internal topic, and routes requests and events to them.
 
 use super::hosted::{Context, Effects, Hosted};
-use super::{CoordinatorEffect, LoadId, LoadStep, SnapshotPolicy, StateMachine};
+use super::{CoordinatorEffect, Job, JobResult, LoadId, LoadStep, SnapshotPolicy, StateMachine};
 use crate::error::ErrorCode;
 use crate::metadata::Delta;
 use crate::replica::{CoordinatorEvent, Host, Place, ReplicaManager, SegmentRead, Time};
@@ -22,6 +22,9 @@ pub struct CoordinatorRuntime<M: StateMachine, H: Host> {
     policy: SnapshotPolicy,
     next_snapshot_check_ms: u64,
     effects: Effects<M, H>,
+    waiting_jobs: VecDeque<Job>,
+    /// One job runs at a time, because produce requests need the same worker threads.
+    is_job_running: bool,
 }
 
 impl<M: StateMachine, H: Host> CoordinatorRuntime<M, H> {
@@ -33,12 +36,29 @@ impl<M: StateMachine, H: Host> CoordinatorRuntime<M, H> {
             policy,
             next_snapshot_check_ms: 0,
             effects: VecDeque::new(),
+            waiting_jobs: VecDeque::new(),
+            is_job_running: false,
         }
     }
 
     /// The next effect to carry out.
     pub fn poll(&mut self) -> Option<CoordinatorEffect<H::RequestToken, M::Reply>> {
-        self.effects.pop_front()
+        while let Some(effect) = self.effects.pop_front() {
+            let CoordinatorEffect::Job(job) = effect else { return Some(effect) };
+            self.waiting_jobs.push_back(job);
+        }
+        let job = self.waiting_jobs.pop_front_if(|_| !self.is_job_running)?;
+        self.is_job_running = true;
+        Some(CoordinatorEffect::Job(job))
+    }
+
+    /// A [`CoordinatorEffect::Job`] is done.
+    pub fn on_job(&mut self, now: Time, replicas: &mut ReplicaManager<H>, result: JobResult) {
+        self.is_job_running = false;
+        let mut cx = Context { now, replicas, policy: self.policy, effects: &mut self.effects };
+        if let Some(hosted) = self.hosted.get_mut(&result.owner.ix) {
+            hosted.on_job(&mut cx, result);
+        }
     }
 
     /// Handles an event of a partition. Events of other topics are ignored.
@@ -70,6 +90,7 @@ impl<M: StateMachine, H: Host> CoordinatorRuntime<M, H> {
             CoordinatorEvent::Resigned => {
                 hosted.resign(&mut cx, ErrorCode::NOT_COORDINATOR);
                 self.hosted.remove(&ix);
+                self.waiting_jobs.retain(|job| job.owner.ix != ix);
             }
         }
     }
@@ -97,12 +118,17 @@ impl<M: StateMachine, H: Host> CoordinatorRuntime<M, H> {
 
     /// Delivers a message to the state machine of a partition of the topic, if that is here.
     pub fn on_call(&mut self, now: Time, replicas: &mut ReplicaManager<H>, partition: i32, call: Call) {
-        if let Some(hosted) = Self::locate(replicas, partition).and_then(|ix| self.hosted.get_mut(&ix)) {
-            hosted.on_call(
-                &mut Context { now, replicas, policy: self.policy, effects: &mut self.effects },
-                call,
-            );
-        }
+        let hosted = Self::locate(replicas, partition).and_then(|ix| self.hosted.get_mut(&ix));
+        let mut cx = Context { now, replicas, policy: self.policy, effects: &mut self.effects };
+        let (to, refusal) = match (hosted, call) {
+            (None, Call::Share(call)) => call.refuse(ErrorCode::NOT_COORDINATOR),
+            (None, _) => return,
+            (Some(hosted), Call::Share(call)) if !hosted.is_active() => {
+                call.refuse(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
+            }
+            (Some(hosted), call) => return hosted.on_call(&mut cx, call),
+        };
+        cx.replicas.send_call(to, refusal);
     }
 
     /// The state machine of a partition of the topic, by its index.

@@ -15,7 +15,8 @@ use crate::budget::large_batch::{Capacity, SMALL_BYTES_MAX};
 use crate::error::ErrorCode;
 use crate::latency::Appended;
 use crate::limits::{LEVEL_2_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
-use crate::transaction::Marker;
+use crate::share::call::{DeadLetter, ShareCall};
+use crate::transaction::{Call, Marker};
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, BatchInfo, Checked, Refusal, RefusalKind, Rules, TimestampType};
@@ -24,6 +25,8 @@ use ringlog_storage::store::{PartitionIx, VolumeIx};
 
 /// With this many bytes on their way to the disk, producers of `ringlog.durability=async` topics wait for the disk too.
 const ASYNC_BACKLOG_BYTES_MAX: u64 = 16 << 20;
+const DEAD_LETTER_OPTIONS: AppendOptions =
+    AppendOptions { acks: Acks::All, timeout_ms: 5_000, zstd_allowed: true };
 
 /// The producer's `acks`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,10 +45,14 @@ pub enum Origin<T> {
     Client(T),
     /// The partition's coordinator, with its id for the append. The topic's limits and the timeout do not apply.
     Coordinator(u64),
+    /// The same for a change that the coordinator cannot roll back. It has checked the ISR and the disk before it decided.
+    Applied(u64),
     /// A transaction coordinator. The same holds for it.
     Marker(Box<Marker>),
     /// An operator who aborts the transaction of this producer id.
     ForcedAbort(i64),
+    /// A share group. It is treated like a producer.
+    DeadLetter(Box<DeadLetter>),
 }
 
 /// The parameters of a produce request.
@@ -95,7 +102,11 @@ impl<H: Host> AppendRequest<H> {
     }
 
     fn is_client(&self) -> bool {
-        matches!(self.origin, Origin::Client(_))
+        matches!(self.origin, Origin::Client(_) | Origin::DeadLetter(_))
+    }
+
+    fn is_applied(&self) -> bool {
+        matches!(self.origin, Origin::Applied(_))
     }
 }
 
@@ -154,6 +165,16 @@ impl<H: Host> ReplicaManager<H> {
         let request =
             AppendRequest { origin, options, received_ns: now.monotonic_ns, has_transactional_id: false };
         self.enqueue(now, ix, request, records);
+    }
+
+    /// Handles a [`ShareCall::DeadLetter`], and responds to it.
+    pub(crate) fn append_dead_letter(&mut self, now: Time, letter: DeadLetter, batch: &Bytes) {
+        let target = letter.target;
+        if let Err(error) = self.table.find(&target) {
+            return self.send_call(letter.from, Call::Share(ShareCall::DeadLetterDone(letter, Err(error))));
+        }
+        let records = Records { bytes: batch, frame: Some(batch) };
+        self.append(now, &target, records, Origin::DeadLetter(Box::new(letter)), DEAD_LETTER_OPTIONS);
     }
 
     pub(super) fn enqueue(
@@ -276,11 +297,7 @@ impl<H: Host> ReplicaManager<H> {
                 "A transactional batch needs a transactional id in its request.",
             )));
         }
-        // A transaction coordinator cannot take a record back. It checks the ISR and the disk before it decides.
-        if request.options.acks == Acks::All
-            && !self.logs.has_min_isr(partition)
-            && !partition.is_transaction_log()
-        {
+        if request.options.acks == Acks::All && !self.logs.has_min_isr(partition) && !request.is_applied() {
             return Err(Failure::Retriable(ErrorCode::NOT_ENOUGH_REPLICAS.into()));
         }
 
@@ -365,10 +382,9 @@ impl<H: Host> ReplicaManager<H> {
     ) -> Result<(), Failure> {
         let storage_error = |text| Failure::Retriable(AppendError::new(ErrorCode::KAFKA_STORAGE_ERROR, text));
         let volume = self.logs.store.volume_of(partition.ix);
-        // What ends a transaction may use the disk's reserve.
-        let uses_reserve = || {
-            partition.is_transaction_log() || (info.is_control() && !self.logs.store.volume(volume).is_full())
-        };
+        // Markers and applied changes may use the disk's reserve.
+        let uses_reserve =
+            || request.is_applied() || (info.is_control() && !self.logs.store.volume(volume).is_full());
         if self.is_read_only(volume) && !uses_reserve() {
             return Err(storage_error(
                 "The disk is full. Produce requests are rejected until space is freed.",

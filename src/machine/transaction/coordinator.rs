@@ -156,7 +156,7 @@ impl TransactionCoordinator {
             return Decision::Refused(ErrorCode::POLICY_VIOLATION);
         };
         if !displaced.is_empty() {
-            self.journal.outputs.push_back(Output::LimitReached(EXPIRES_EARLY, id.to_string()));
+            self.journal.push(Output::LimitReached(EXPIRES_EARLY, id.to_string()));
             self.delete(now, &displaced);
         }
         self.insert(Arc::clone(id), transaction);
@@ -394,7 +394,7 @@ impl StateMachine for TransactionCoordinator {
                     self.complete(now, env, &marker.id);
                 }
             }
-            Call::Verified(..) | Call::Marker(_) => unreachable!("they go to a partition's leader"),
+            Call::Verified(..) | Call::Marker(_) | Call::Share(_) => unreachable!("they go elsewhere"),
         }
     }
 
@@ -452,7 +452,7 @@ impl StateMachine for TransactionCoordinator {
     }
 
     fn poll(&mut self) -> Option<Output<Reply>> {
-        self.journal.outputs.pop_front()
+        self.journal.poll()
     }
 
     fn snapshot(&self, now: Time) -> Option<Vec<StateRecord>> {

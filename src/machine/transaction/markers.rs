@@ -104,7 +104,9 @@ fn send(now_ms: u64, env: &Environment, unwritten: &mut Unwritten, journal: &mut
         if now_ms >= *due_ms || marker.leader_epoch != partition.leader_epoch {
             (marker.leader_epoch, *due_ms) = (partition.leader_epoch, now_ms + RESEND_MS);
             let to = Address::of_leader(&env.image, key).filter(|_| own_epoch == Some(env.leader_epoch));
-            journal.outputs.extend(to.map(|to| Output::Call(to, Call::Marker(marker.clone()))));
+            if let Some(to) = to {
+                journal.push(Output::Call(to, Call::Marker(marker.clone())));
+            }
         }
         true
     });

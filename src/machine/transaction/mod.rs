@@ -18,7 +18,7 @@
 //! | `records` | that state as a record of `__transaction_state` |
 //! | `coordinator` | all ids of one partition of that topic |
 //! | `usage` | their memory, and the order in which they expire |
-//! | `journal` | holds outputs back until the records before them are committed |
+//! | `journal` | its outputs, the requests that wait for an append, and the ids of failed appends |
 //! | `markers` | sends the markers of prepared transactions until all are written |
 //!
 //! The leader's side is `machine/replica/transactions/`, and offsets in transactions are in `machine/group/pending.rs`.

@@ -36,19 +36,12 @@ impl Harness {
         let mut coordinator =
             TransactionCoordinator::new(&image.resolve_broker_config(1, &Settings::default()));
         let env = Environment {
-            image: Arc::new(image),
-            address: Address { node: 1, shard: 0 },
-            key: PartitionKey { topic: Uuid::from_u128(3), partition: 0 },
-            leader_epoch: 0,
-            is_under_min_isr: false,
-            is_read_only: false,
             transactions: TransactionConfig {
                 max_timeout_ms: TIMEOUT_MS,
                 id_expiration_ms: EXPIRATION_MS as i64,
                 expiry_interval_ms: 1_000,
             },
-            memory: CoordinatorMemory::resolve(Image::default().layers(1, &Settings::default())),
-            producer_epoch_max: i16::MAX,
+            ..Environment::fixture(Arc::new(image))
         };
         let now = Time { monotonic_ns: 0, wall_ms: 0 };
         coordinator.activate(now, &env);
@@ -64,9 +57,9 @@ impl Harness {
         let mut replies = Vec::new();
         while let Some(output) = self.coordinator.poll() {
             match output {
-                Output::Append(id, _) => self.coordinator.on_appended(self.now, &self.env, id, Ok(())),
+                Output::AppendApplied(id, _) => self.coordinator.on_appended(self.now, &self.env, id, Ok(())),
                 Output::Reply(_, reply) => replies.push(reply),
-                Output::AppendInTransaction(..) | Output::Call(..) | Output::LimitReached(..) => {}
+                _ => {}
             }
         }
         replies
@@ -192,7 +185,9 @@ fn a_failed_record_is_appended_again_before_anything_that_depends_on_it_leaves()
     [init("x"), add("x", 0..1)].into_iter().for_each(|it| assert_eq!(harness.call(it), DONE));
     harness.send(end("x", Outcome::Commit));
     for replies in [&[RETRY][..], &[]] {
-        let Some(Output::Append(id, written)) = harness.coordinator.poll() else { panic!("no append") };
+        let Some(Output::AppendApplied(id, written)) = harness.coordinator.poll() else {
+            panic!("no append")
+        };
         let logged = records::decode_value(written[0].value.as_ref().unwrap()).unwrap().unwrap();
         assert_eq!(logged.status, Status::Prepare(Outcome::Commit));
         harness.coordinator.on_appended(harness.now, &harness.env, id, Err(ErrorCode::KAFKA_STORAGE_ERROR));
