@@ -1,10 +1,11 @@
-//! The messages between transaction coordinators and partition leaders. They go one way from shard to shard, and may be
+//! The messages between coordinators and partition leaders. They go one way from shard to shard, and may be
 //! lost, repeated, reordered or late. A response repeats its request, so neither side needs a connection's state.
 
 use super::{Outcome, Producer};
 use crate::error::ErrorCode;
 use crate::metadata::Image;
 use crate::metadata::sharding::Sharding;
+use crate::share::call::ShareCall;
 use ringlog_storage::PartitionKey;
 use std::sync::Arc;
 
@@ -88,4 +89,21 @@ pub enum Call {
     Marker(Marker),
     /// Its response: whether the marker is committed.
     MarkerDone(Marker, bool),
+    /// A message of a share group.
+    Share(ShareCall),
+}
+
+impl Call {
+    /// The response that fails this request or replaces this response, and its destination.
+    pub(crate) fn refuse(self, error: ErrorCode) -> (Address, Call) {
+        match self {
+            Call::Verify(verify) | Call::Verified(verify, _) => {
+                (verify.from, Call::Verified(verify, Err(error)))
+            }
+            Call::Marker(marker) | Call::MarkerDone(marker, _) => {
+                (marker.from, Call::MarkerDone(marker, false))
+            }
+            Call::Share(call) => call.refuse(error),
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! A connection between shards of two brokers, for replication or for the calls of transactions.
+//! A connection between shards of two brokers, for replication or for calls.
 
 use super::frame::{self, Message};
 use crate::runtime::fd::PollableFd;

@@ -1,4 +1,4 @@
-//! The frames of a replication connection. All numbers are little-endian.
+//! The frames of a replication connection. Numbers are little-endian, except inside a share call.
 //!
 //! ```text
 //! frame                                                  entries, by kind
@@ -18,6 +18,7 @@
 //!                                                         12 call     see `call`; from metadata level 8
 //!                                                         13 query    topic 16 bytes, partition i32; from release 0.3.0
 //!                                                         14 offsets  the same, then log start i64, watermark i64
+//!                                                         15 share    see `ShareCall::encode`; from metadata level 10
 //! ```
 
 mod call;
@@ -26,6 +27,7 @@ use crate::telemetry::consumer_lag::OffsetRange;
 use bytes::Bytes;
 use ringlog_machine::limits::MESSAGE_BYTES_MAX;
 use ringlog_machine::partition::{Ask, Broken, DurableEnd, FetchFrom, Head, Mark, PurgeOffset, Tell};
+use ringlog_machine::share::call::ShareCall;
 use ringlog_machine::transaction::Call;
 use ringlog_storage::PartitionKey;
 use uuid::Uuid;
@@ -107,6 +109,7 @@ enum Kind {
     Call = 12,
     OffsetsRequest = 13,
     OffsetsResponse = 14,
+    ShareCall = 15,
 }
 
 /// The content of a frame.
@@ -223,7 +226,10 @@ pub(super) fn purge_offset(PurgeOffset { slot, offset }: PurgeOffset) -> Bytes {
 }
 
 pub(super) fn call(call: &Call) -> Bytes {
-    frame(Kind::Call, &call::encode(call), 0)
+    match call {
+        Call::Share(call) => frame(Kind::ShareCall, &call.encode(), 0),
+        _ => frame(Kind::Call, &call::encode(call), 0),
+    }
 }
 
 pub(super) fn offsets_request(keys: &[PartitionKey]) -> Bytes {
@@ -352,6 +358,7 @@ fn open(kind: u32, body: &[u8]) -> Result<Message<'_>, Broken> {
             Message::OffsetsRequest(all::<Key>(body)?.iter().map(Key::get).collect())
         }
         14 => Message::OffsetsResponse(all::<Offsets>(body)?.iter().map(Offsets::get).collect()),
+        15 => Message::Call(Call::Share(ShareCall::decode(body).map_err(|_| Broken)?)),
         _ => return Err(Broken),
     })
 }
@@ -360,6 +367,8 @@ fn open(kind: u32, body: &[u8]) -> Result<Message<'_>, Broken> {
 mod tests {
     use super::*;
     use proptest::prelude::*;
+    use ringlog_machine::share::call::{Load, Route};
+    use ringlog_machine::transaction::Address;
 
     const BATCHES: &[u8] = b"batches";
 
@@ -387,11 +396,14 @@ mod tests {
         let asks = asks.into_iter().map(|word| (ask(&word), Message::Ask(word)));
         let tells = tells.into_iter().map(|word| (tell(&word), Message::Tell(word)));
         let ranges = vec![(key, OffsetRange { log_start: 2, high_watermark: 1 << 40 })];
-        let offsets = [
+        let route = Route { from: Address { node: 1, shard: 2 }, coordinator: 3, group: "g".into() };
+        let load = Call::Share(ShareCall::Load(route, vec![Load { key, leader_epoch: 4, ticket: 5 }]));
+        let others = [
+            (vec![call(&load)], Message::Call(load)),
             (vec![offsets_request(&[key])], Message::OffsetsRequest(vec![key])),
             (vec![offsets_response(&ranges)], Message::OffsetsResponse(ranges)),
         ];
-        asks.chain(tells).chain(offsets).chain([(sent, Message::Records(head, BATCHES))]).collect()
+        asks.chain(tells).chain(others).chain([(sent, Message::Records(head, BATCHES))]).collect()
     }
 
     #[test]
@@ -421,7 +433,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn damage_is_found_or_does_no_harm(which in 0..13usize, at in 0..64usize, flip in 1..255u8) {
+        fn damage_is_found_or_does_no_harm(which in 0..14usize, at in 0..64usize, flip in 1..255u8) {
             let (frames, word) = words().swap_remove(which);
             let mut all = frames.concat();
             let entries = frames[0].len();

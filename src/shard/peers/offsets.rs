@@ -7,15 +7,35 @@
 use super::connection::Connection;
 use super::dial;
 use super::frame::{self, ENTRIES_MAX, Message};
+use crate::runtime::join;
 use crate::shard::Shard;
 use crate::telemetry::consumer_lag::{OffsetRange, Ranges};
 use ringlog_machine::partition::{Broken, Lane, Leader};
 use ringlog_storage::PartitionKey;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 
 /// How long a connected leader may take to respond.
 const TIMEOUT_MS: i32 = 5_000;
+
+/// Returns the ranges of partitions on any brokers. It leaves out those whose leader does not respond.
+pub(in crate::shard) async fn ranges(shard: &Rc<Shard>, keys: &[PartitionKey]) -> Ranges {
+    let mut by_leader: BTreeMap<i32, Vec<PartitionKey>> = BTreeMap::new();
+    for key in keys {
+        if let Some(leader) = shard.image().partition(key.topic, key.partition).and_then(|it| it.leader) {
+            by_leader.entry(leader).or_default().push(*key);
+        }
+    }
+    let queries = by_leader.into_iter().map(|(leader, keys)| async move {
+        if leader == shard.shared.node_id {
+            Ranges::from_iter(local_ranges(shard, keys.into()).await)
+        } else {
+            query(shard, leader, &keys).await.unwrap_or_default()
+        }
+    });
+    join::all(queries.collect()).await.into_iter().flatten().collect()
+}
 
 /// Returns the ranges of those partitions that broker `node` leads, or the reason for a failure.
 pub(in crate::shard) async fn query(
@@ -48,12 +68,16 @@ pub(in crate::shard) async fn query(
 
 /// Responds to a request.
 pub(super) async fn serve(shard: Rc<Shard>, connection: Rc<Connection>, keys: Arc<[PartitionKey]>) {
+    connection.push([frame::offsets_response(&local_ranges(&shard, keys).await)]);
+}
+
+async fn local_ranges(shard: &Rc<Shard>, keys: Arc<[PartitionKey]>) -> Vec<(PartitionKey, OffsetRange)> {
     let mut ranges = Vec::new();
     for owner in 0..shard.shared.shards {
         let keys = Arc::clone(&keys);
         ranges.extend(shard.compute(owner, move |owner| led_ranges(owner, &keys)).await);
     }
-    connection.push([frame::offsets_response(&ranges)]);
+    ranges
 }
 
 fn led_ranges(shard: &Shard, keys: &[PartitionKey]) -> Vec<(PartitionKey, OffsetRange)> {
