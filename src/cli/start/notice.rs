@@ -19,6 +19,8 @@ pub(super) enum Notice {
     Unread(Unread),
     /// A value that Kafka accepts is replaced by the nearest safe one.
     Adjusted { setting: String, given: String, used: u64 },
+    /// An assignor class that Ringlog does not have.
+    CustomAssignor { setting: String, class: String },
     /// The heartbeat interval makes the session this long, in ms. Only the controller's session timeout counts.
     LongerSession(u64),
     /// A ZooKeeper-era file starts a single broker.
@@ -55,6 +57,9 @@ impl Notice {
             }
             Notice::Adjusted { setting, given, used } => {
                 tracing::warn!(%setting, %given, used, "using the nearest safe value of a setting");
+            }
+            Notice::CustomAssignor { setting, class } => {
+                tracing::warn!(%setting, %class, "ignoring custom assignor: Ringlog loads no Java classes");
             }
             Notice::LongerSession(session_ms) => tracing::warn!(
                 session_ms,

@@ -10,6 +10,7 @@ use crate::config::listeners::ADVERTISED;
 use crate::config::source::{self, Entries, Entry, Origin, Problem};
 use crate::config::{environment, file, settings, templates};
 use crate::host;
+use ringlog_machine::config::groups::unsupported_assignors;
 use ringlog_machine::config::security::SecurityConfig;
 use ringlog_machine::config::{Layers, QuorumConfig, Settings};
 use std::ffi::OsString;
@@ -91,6 +92,7 @@ pub(super) fn resolve(
         return Err(Refused { errors: source::report(problems), is_usage });
     }
     notices.extend(adjust_timing(&mut checked.settings));
+    notices.extend(custom_assignors(&checked.settings));
     notices.extend(checked.strays.iter().map(|stray| Notice::Stray(stray.to_string())));
     if !checked.ignored.is_empty() {
         notices.push(Notice::Ignored(checked.ignored));
@@ -134,6 +136,13 @@ fn adjust_timing(settings: &mut Settings) -> Vec<Notice> {
         notices.push(Notice::LongerSession(quorum.broker_session_ms));
     }
     notices
+}
+
+fn custom_assignors(settings: &Settings) -> impl Iterator<Item = Notice> {
+    settings.iter().flat_map(|(setting, value)| {
+        let classes = unsupported_assignors(setting, value).into_iter();
+        classes.map(move |class| Notice::CustomAssignor { setting: setting.clone(), class: class.to_owned() })
+    })
 }
 
 fn variables_read(entries: &[Entry]) -> Option<Notice> {

@@ -181,6 +181,14 @@ fn timeouts_are_adjusted_with_a_warning() {
 }
 
 #[test]
+fn a_custom_assignor_is_ignored_with_a_warning() {
+    for (setting, builtin) in [("group.consumer.assignors", "range"), ("group.share.assignors", "simple")] {
+        let warning = Notice::CustomAssignor { setting: setting.into(), class: "com.example.Own".into() };
+        assert_eq!(run(&format!("{setting}=com.example.Own,{builtin}"), "", "").unwrap().notices[0], warning);
+    }
+}
+
+#[test]
 fn a_kraft_file_without_a_quorum_starts_with_a_warning() {
     let notices = |file: &str| run(file, "", "").unwrap().notices;
     assert!(notices(&format!("process.roles=broker,controller\n{LISTENERS}")).contains(&Notice::NoQuorum));
