@@ -14,7 +14,7 @@ use crate::telemetry::directories::{self, DirectorySample, Usage};
 use crate::telemetry::probe::Probe;
 use crate::telemetry::topics::{TopicSeries, TopicUsage};
 use crate::telemetry::transactions::TransactionSeries;
-use crate::telemetry::{compaction, errors};
+use crate::telemetry::{compaction, errors, groups};
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::DescriptorEncoder;
 use prometheus_client::metrics::MetricType;
@@ -112,6 +112,7 @@ impl Collector for Sampler {
         topics.encode(&mut encoder)?;
         let of_transactions: Vec<_> = samples.iter().map(|sample| &sample.transactions).collect();
         transactions.encode(&mut encoder, &of_transactions, began_ms)?;
+        groups::encode(&mut encoder, &samples.iter().map(|sample| &sample.groups).collect::<Vec<_>>())?;
 
         let consumed = consumed_topics(&samples, &image, leaders, &self.node, began_ms + LEADERS_WAIT_MS);
         let commits = samples.iter().flat_map(|sample| &sample.commits);

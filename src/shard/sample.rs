@@ -8,6 +8,7 @@ use crate::shard::{Message, NodeState, Shard};
 use crate::telemetry::compaction::CompactionSample;
 use crate::telemetry::consumer_lag::{Commits, OffsetRange, Ranges};
 use crate::telemetry::errors::ErrorCounts;
+use crate::telemetry::groups::GroupSample;
 use crate::telemetry::topics::TopicUsage;
 use crate::telemetry::transactions::TransactionSample;
 use ringlog_machine::group::{CommittedOffset, NO_TOPIC_ID};
@@ -15,6 +16,7 @@ use ringlog_machine::metadata::Image;
 use ringlog_machine::replica::{CompactionStatus, TopicView};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::mpsc::Sender;
@@ -32,6 +34,7 @@ pub(crate) struct ShardSample {
     pub(crate) transactions: TransactionSample,
     /// Of the groups that this shard coordinates.
     pub(crate) commits: Vec<Commits>,
+    pub(crate) groups: GroupSample,
     pub(crate) errors: ErrorCounts,
     pub(crate) compaction: CompactionSample,
 }
@@ -47,12 +50,14 @@ impl ShardSample {
 
     /// Yields between groups and between topics, because there may be very many of them.
     async fn take(shard: &Shard) -> ShardSample {
+        let groups = GroupSample::new(shard.driver.machine().shares().stats());
         let mut sample = ShardSample {
             image: shard.image(),
             topics: Vec::new(),
             ranges: Vec::new(),
             transactions: TransactionSample::default(),
             commits: Vec::new(),
+            groups,
             errors: shard.requests.errors.clone(),
             compaction: CompactionSample {
                 totals: shard.replicas().cleaner().totals(),
@@ -92,6 +97,17 @@ impl ShardSample {
         let machine = shard.driver.machine();
         let coordinator = machine.groups().machine(partition)?;
         let group: Arc<str> = Arc::from(coordinator.next_group(after)?);
+        if let Some(summary) = coordinator.summary(&group) {
+            self.groups.add(summary);
+        }
+        let mut shared: BTreeMap<Uuid, Vec<(i32, i64)>> = BTreeMap::new();
+        for (key, stored) in coordinator.shares().of_group(&group) {
+            let offset = stored.snapshot.start_offset + stored.snapshot.finished();
+            shared.entry(key.topic).or_default().push((key.partition, offset));
+        }
+        for (topic, offsets) in shared {
+            self.commits.push(Commits { group: Arc::clone(&group), topic, offsets, is_share: true });
+        }
         for (name, offsets) in coordinator.durable_offsets(&group) {
             let Some(topic) = self.image.topic_id(name) else { continue };
             // Offsets of a deleted topic of the same name may not have been removed yet.
@@ -100,7 +116,7 @@ impl ShardSample {
             let current = offsets.filter(|(_, commit)| is_current(commit));
             let offsets: Vec<_> = current.map(|(index, commit)| (index, commit.offset)).collect();
             if !offsets.is_empty() {
-                self.commits.push(Commits { group: Arc::clone(&group), topic, offsets });
+                self.commits.push(Commits { group: Arc::clone(&group), topic, offsets, is_share: false });
             }
         }
         Some(group)

@@ -1,7 +1,8 @@
 //! Consumer lag per group and topic, computed from committed offsets and the offset ranges of partitions.
 //!
 //! A partition's lag is its high watermark minus the committed offset. A group that has committed for some partitions of
-//! a topic lags by all retained records of the other partitions.
+//! a topic lags by all retained records of the other partitions. A share group's lag is its unfinished records in the
+//! partitions that it has started to read.
 
 use super::topics::OTHER;
 use prometheus_client::encoding::DescriptorEncoder;
@@ -42,8 +43,10 @@ impl OffsetRange {
 pub(crate) struct Commits {
     pub(crate) group: Arc<str>,
     pub(crate) topic: Uuid,
-    /// Partition index and offset, each partition at most once.
+    /// Partition index and offset, each partition at most once. For a share group, the offset is its start offset plus the
+    /// finished records above that.
     pub(crate) offsets: Vec<(i32, i64)>,
+    pub(crate) is_share: bool,
 }
 
 /// A topic that groups consume.
@@ -64,12 +67,21 @@ impl ConsumedTopic {
 
     /// The lag over the known partitions. It costs one step per commit, however many partitions the topic has.
     fn lag(&self, offsets: &[(i32, i64)]) -> Option<i128> {
-        // Clients commit -1 for "no offset".
-        let corrections = offsets.iter().filter(|(_, offset)| *offset >= 0).filter_map(|&(index, offset)| {
-            let range = (*self.ranges.get(usize::try_from(index).ok()?)?)?;
-            Some(range.records_from(offset) - range.retained())
-        });
+        let corrections =
+            self.known(offsets).map(|(range, offset)| range.records_from(offset) - range.retained());
         Some(self.retained? + corrections.sum::<i128>())
+    }
+
+    /// A share group starts at the end by default, so partitions without an offset do not count.
+    fn share_lag(&self, offsets: &[(i32, i64)]) -> Option<i128> {
+        self.known(offsets).map(|(range, offset)| range.records_from(offset)).reduce(|a, b| a + b)
+    }
+
+    fn known(&self, offsets: &[(i32, i64)]) -> impl Iterator<Item = (OffsetRange, i64)> {
+        // Clients commit -1 for "no offset".
+        let valid = offsets.iter().filter(|(_, offset)| *offset >= 0);
+        valid
+            .filter_map(|&(index, offset)| Some(((*self.ranges.get(usize::try_from(index).ok()?)?)?, offset)))
     }
 }
 
@@ -93,7 +105,12 @@ impl<'a> ConsumerLags<'a> {
         let mut lags: BTreeMap<(Cow<'a, str>, &'a str), i128> = BTreeMap::new();
         for commits in commits {
             let Some(topic) = topics.get(&commits.topic) else { continue };
-            let Some(lag) = topic.lag(&commits.offsets) else { continue };
+            let lag = if commits.is_share {
+                topic.share_lag(&commits.offsets)
+            } else {
+                topic.lag(&commits.offsets)
+            };
+            let Some(lag) = lag else { continue };
             *lags.entry((group_label(&commits.group), &*topic.name)).or_default() += lag;
         }
         let mut series: Vec<_> = lags.into_iter().map(|((group, topic), lag)| (group, topic, lag)).collect();
@@ -160,12 +177,20 @@ mod tests {
     }
 
     #[test]
+    fn a_share_group_lags_only_where_it_has_a_start_offset() {
+        let known = topic(&[Some((0, 10)), Some((100, 600)), None]);
+        assert_eq!(known.share_lag(&[(0, 4), (1, -1), (2, 0)]), Some(6));
+        assert_eq!(known.share_lag(&[(1, -1), (2, 0)]), None);
+    }
+
+    #[test]
     fn the_largest_lags_get_series() {
         let topics = HashMap::from([(Uuid::nil(), topic(&[Some((0, 10)), None]))]);
         let commits = [("a", 9), ("b", 0), ("c", 7)].map(|(group, offset)| Commits {
             group: Arc::from(group),
             topic: Uuid::nil(),
             offsets: vec![(0, offset)],
+            is_share: false,
         });
         let lags = ConsumerLags::new(commits.iter(), &topics, 1);
         assert_eq!(lags.series, [(Cow::from("b"), "t", 10), (Cow::from(OTHER), OTHER, 4)]);

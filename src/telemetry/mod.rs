@@ -12,6 +12,7 @@ pub(crate) mod directories;
 pub(crate) mod errors;
 mod exposition;
 pub mod get;
+pub(crate) mod groups;
 pub mod histogram;
 pub mod http;
 pub(crate) mod io;
