@@ -30,6 +30,7 @@
 //! | `frames` | bad input: a clear answer, or one line and a closed connection |
 //! | `frozen` | a disk that takes nothing for a while: timeouts, what `async` may answer |
 //! | `fuzz` | the corpus of the fuzz targets |
+//! | `groups` | consumer and share groups: commands, settings, metrics, limits and their metadata level |
 //! | `half_sent` | clients that begin a request and do not go on: what it costs the others, and its end |
 //! | `healing` | records that a replica has lost, and copies from the others |
 //! | `health` | what the broker says of itself and of its disk |
@@ -106,6 +107,7 @@ mod floods;
 mod frames;
 mod frozen;
 mod fuzz;
+mod groups;
 mod half_sent;
 mod healing;
 mod health;

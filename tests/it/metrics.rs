@@ -20,7 +20,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 /// The series of one metric in a scrape: the labels as they are written, and the value.
-fn series(broker: &Broker, name: &str) -> BTreeMap<String, f64> {
+pub fn series(broker: &Broker, name: &str) -> BTreeMap<String, f64> {
     let (status, text) = broker.get("/metrics");
     assert_eq!(status, 200);
     let mut all = BTreeMap::new();
@@ -34,7 +34,7 @@ fn series(broker: &Broker, name: &str) -> BTreeMap<String, f64> {
 
 /// Waits until a metric has exactly these series. On a loaded machine, a scrape can return a shard's previous sample.
 #[track_caller]
-fn expect(broker: &Broker, name: &str, expected: &[(&str, usize)]) {
+pub fn expect(broker: &Broker, name: &str, expected: &[(&str, usize)]) {
     let expected: BTreeMap<_, _> =
         expected.iter().map(|(labels, n)| ((*labels).to_owned(), *n as f64)).collect();
     let mut last = None;
@@ -80,7 +80,7 @@ fn start(data: &Path) -> Start {
     Start::new(data).shards(3).set("offsets.topic.num.partitions", 4)
 }
 
-const LAG: &str = "ringlog_consumer_lag_records";
+pub const LAG: &str = "ringlog_consumer_lag_records";
 
 #[test]
 fn topic_traffic_and_size_are_summed_over_shards_until_the_topic_is_deleted() {
