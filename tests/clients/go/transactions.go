@@ -87,7 +87,7 @@ func franzTransactSession() {
 	}
 	for _, commits := range [][]kgo.TransactionEndTry{{true, false, true, false}, {true}} {
 		s, err := kgo.NewGroupTransactSession(kgo.SeedBrokers(bootstrap), kgo.TransactionalID(prefix), kgo.ConsumerGroup(prefix),
-			kgo.InstanceID("only"), kgo.ConsumeTopics(input), kgo.RequireStableFetchOffsets(), kgo.FetchMaxWait(50*time.Millisecond))
+			kgo.InstanceID("only"), kgo.ConsumeTopics(input), kgo.FetchMaxWait(50*time.Millisecond))
 		must(err)
 		for _, commit := range commits {
 			fetches := s.PollRecords(background, 1)
