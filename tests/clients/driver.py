@@ -22,11 +22,11 @@ import harness
 import installed
 
 MODULES = ["test_protocol", "test_protocol_topics", "test_protocol_log", "test_protocol_groups",
-           "test_protocol_settings", "test_protocol_transactions",
+           "test_protocol_settings", "test_protocol_transactions", "test_protocol_consumer_groups", "test_protocol_share_groups",
            "test_batches", "test_kcat",
            "test_librdkafka", "test_librdkafka_groups", "test_librdkafka_admin", "test_kafka_python", "test_aiokafka", "test_kafkajs", "test_java_tools", "test_java_client",
            "test_go", "test_compaction", "test_transactions", "test_hdr", "test_prometheus", "test_security", "test_authorization",
-           "test_together"]
+           "test_authorization_groups", "test_groups", "test_group_tools", "test_together"]
 TAIL_LINES = 40
 # The exit code of a test whose client is missing.
 SKIPPED = 77

@@ -20,6 +20,9 @@ PEER = os.path.join(ROOT, "tools/peers/kafka/kafka")
 # Short runs: no optimising compiler, no parallel collector, classes from the archive that tests/setup dumped.
 JAVA_FLAGS = (f"-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:SharedArchiveFile={CACHE}/kafka.jsa -Xshare:auto "
               "-Xlog:cds=off -Xlog:cds+dynamic=off -Xlog:class+path=off")
+# The brokers under test have these settings, so that groups settle and locks expire quickly.
+with open(os.path.join(HERE, "broker-settings")) as _settings:
+    BROKER_SETTINGS = dict(line.strip().split("=") for line in _settings)
 
 
 @dataclass

@@ -53,6 +53,33 @@ class Login:
     token: str = ""
     certificate: str = ""  # a PEM file with the key and the certificate
 
+    def protocol(self) -> str:
+        return ("SASL_" if self.mechanism else "") + ("SSL" if self.ca else "PLAINTEXT")
+
+    def java_properties(self, directory: Path, token_url: str = "") -> Path:
+        """Writes the settings of Kafka's Java client to a file named after the login."""
+        directory.mkdir(exist_ok=True)
+        path = directory / f"{self.name}.properties"
+        package = "org.apache.kafka.common.security"
+        settings = {"bootstrap.servers": self.bootstrap, "security.protocol": self.protocol()}
+        if self.ca:
+            settings |= {"ssl.truststore.type": "PEM", "ssl.truststore.location": self.ca}
+        if self.certificate:
+            settings |= {"ssl.keystore.type": "PEM", "ssl.keystore.location": self.certificate}
+        elif self.token:
+            settings |= {
+                "sasl.mechanism": self.mechanism,
+                "sasl.jaas.config": f"{package}.oauthbearer.OAuthBearerLoginModule required;",
+                "sasl.login.callback.handler.class": f"{package}.oauthbearer.OAuthBearerLoginCallbackHandler",
+                "sasl.oauthbearer.token.endpoint.url": token_url,
+            }
+        elif self.password:
+            module = "plain.PlainLoginModule" if self.mechanism == "PLAIN" else "scram.ScramLoginModule"
+            jaas = f'{package}.{module} required username="{self.name}" password="{self.password}";'
+            settings |= {"sasl.mechanism": self.mechanism, "sasl.jaas.config": jaas}
+        path.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
+        return path
+
 
 @dataclass(frozen=True)
 class Broker:
@@ -64,31 +91,7 @@ class Broker:
     reauthenticating: Login
 
     def java_properties(self, login: Login, subdirectory: str) -> Path:
-        """Writes the settings of Kafka's Java client to a file named after the login."""
-        path = self.directory / subdirectory / f"{login.name}.properties"
-        path.parent.mkdir(exist_ok=True)
-        package = "org.apache.kafka.common.security"
-        settings = {
-            "bootstrap.servers": login.bootstrap,
-            "security.protocol": "SASL_SSL" if login.mechanism else "SSL",
-            "ssl.truststore.type": "PEM",
-            "ssl.truststore.location": login.ca,
-        }
-        if login.certificate:
-            settings |= {"ssl.keystore.type": "PEM", "ssl.keystore.location": login.certificate}
-        elif login.token:
-            settings |= {
-                "sasl.mechanism": login.mechanism,
-                "sasl.jaas.config": f"{package}.oauthbearer.OAuthBearerLoginModule required;",
-                "sasl.login.callback.handler.class": f"{package}.oauthbearer.OAuthBearerLoginCallbackHandler",
-                "sasl.oauthbearer.token.endpoint.url": self.token_url(),
-            }
-        else:
-            module = "plain.PlainLoginModule" if login.mechanism == "PLAIN" else "scram.ScramLoginModule"
-            jaas = f'{package}.{module} required username="{login.name}" password="{login.password}";'
-            settings |= {"sasl.mechanism": login.mechanism, "sasl.jaas.config": jaas}
-        path.write_text("".join(f"{name}={value}\n" for name, value in settings.items()))
-        return path
+        return login.java_properties(self.directory / subdirectory, self.token_url())
 
     def token_url(self) -> str:
         return (self.directory / "token").as_uri()

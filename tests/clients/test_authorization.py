@@ -11,7 +11,7 @@ import tempfile
 
 import batches
 import wire
-from harness import PEER, ROOT, create_topic, eventually, same, test
+from harness import BROKER_SETTINGS, PEER, ROOT, create_topic, eventually, same, test
 from ports import reserve
 from protocol import NONE, UNKNOWN_TOPIC_OR_PARTITION, coordinator, fetch_body, offset_of, produce_body
 
@@ -54,6 +54,7 @@ def secured_broker(t):
     passwords = " ".join(f'user_{user}="pw"' for user in USERS)
     jaas = f"org.apache.kafka.common.security.plain.PlainLoginModule required {passwords};"
     settings = {
+        **BROKER_SETTINGS,
         "listeners": listeners,
         "advertised.listeners": listeners,
         "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,USERS:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
@@ -68,6 +69,7 @@ def secured_broker(t):
         data = os.path.join(directory, "data")
         if t.against == "kafka":
             settings["listeners"] += f",CONTROLLER://127.0.0.1:{port + 100}"
+            settings["share.coordinator.state.topic.num.partitions"] = 1
             try:
                 t.run(PEER, "start", "--port", port, "--dir", data, *arguments(settings), timeout_s=240)
                 yield admin, users
@@ -204,6 +206,21 @@ def cases(secret_id):
     yield "IncrementalAlterConfigs", loggers, CLUSTER_DENIED, {ALTER_CONFIGS}
     yield from cluster_cases(topics)
     yield from transaction_cases(topics)
+    yield from group_cases()
+
+
+def group_cases():
+    """The ACLs on the group. test_authorization_groups.py covers those on its topics."""
+    group = {"GroupId": "absent"}
+    member = {**group, "MemberId": "A" * 22}
+    for kind in ("Consumer", "Share"):
+        yield f"{kind}GroupHeartbeat", {**member, "MemberEpoch": 1}, GROUP_DENIED, {READ}
+        yield f"{kind}GroupDescribe", {"GroupIds": [NAMED]}, GROUP_DENIED, IMPLIES_DESCRIBE
+    for api in ("ShareFetch", "ShareAcknowledge"):
+        yield api, {**member, "ShareSessionEpoch": 1}, GROUP_DENIED, {READ}
+    yield "DescribeShareGroupOffsets", {"Groups": [{**group, "Topics": None}]}, GROUP_DENIED, IMPLIES_DESCRIBE
+    yield "AlterShareGroupOffsets", {"GroupId": SECRET}, GROUP_DENIED, {READ}
+    yield "DeleteShareGroupOffsets", group, GROUP_DENIED, {DELETE}
 
 
 def add_partitions_body(name, topics, producer_id=0):
@@ -262,12 +279,11 @@ def cluster_cases(topics):
 
 
 def served_versions(connection):
-    """By API name, without the Produce versions that are only listed and the offset APIs' versions with topic ids."""
+    """By API name, without the Produce versions that are only listed."""
     served = {}
     for key in connection.call("ApiVersions", 0).ApiKeys:
         name = wire.api_names()[key.ApiKey]
         low, high = wire.versions(name)
-        high = 9 if name in ("OffsetCommit", "OffsetFetch") else high
         # Later versions are for brokers only.
         high = 3 if name == "AddPartitionsToTxn" else high
         served[name] = range(max(low, key.MinVersion), min(high, key.MaxVersion) + 1)

@@ -16,11 +16,12 @@ from protocol import *  # noqa: F403 - error codes and bodies
 
 # Key: (lowest version that Kafka advertises, highest that the clients in use send). Wider is right, narrower is not.
 SERVED = {
-    0: (0, 12), 1: (4, 17), 2: (1, 10), 3: (0, 13), 8: (2, 9), 9: (1, 9), 10: (0, 6), 11: (0, 9), 12: (0, 4), 13: (0, 5),
-    14: (0, 5), 15: (0, 6), 16: (0, 5), 18: (0, 4), 19: (2, 7), 20: (1, 6), 21: (0, 2), 22: (0, 5), 23: (2, 4), 29: (1, 3),
-    30: (1, 3), 31: (1, 3), 32: (1, 4), 33: (0, 2), 34: (1, 2), 35: (1, 4), 37: (0, 3), 42: (0, 2), 44: (0, 1), 47: (0, 0),
+    0: (0, 12), 1: (4, 17), 2: (1, 11), 3: (0, 13), 8: (2, 10), 9: (1, 10), 10: (0, 6), 11: (0, 9), 12: (0, 4), 13: (0, 5),
+    14: (0, 5), 15: (0, 6), 16: (0, 5), 18: (0, 5), 19: (2, 7), 20: (1, 6), 21: (0, 2), 22: (0, 5), 23: (2, 4), 29: (1, 3),
+    30: (1, 3), 31: (1, 3), 32: (1, 4), 33: (0, 2), 34: (1, 2), 35: (1, 5), 37: (0, 3), 42: (0, 3), 44: (0, 1), 47: (0, 0),
     60: (0, 2), 61: (0, 0), 74: (0, 0), 75: (0, 0),
-    24: (0, 3), 25: (0, 4), 26: (0, 5), 27: (1, 1), 28: (0, 5), 65: (0, 0), 66: (0, 2),
+    24: (0, 3), 25: (0, 4), 26: (0, 5), 27: (1, 2), 28: (0, 6), 65: (0, 0), 66: (0, 2),
+    68: (0, 1), 69: (0, 1), 76: (1, 1), 77: (1, 1), 78: (1, 2), 79: (1, 2), 90: (0, 1), 91: (0, 0), 92: (0, 0),
 }
 
 
@@ -48,6 +49,28 @@ def api_versions_unknown_version_gets_the_v0_body(t):
         own = [(k.MinVersion, k.MaxVersion) for k in body.ApiKeys if k.ApiKey == 18]
         assert own and own[0][0] == 0 and own[0][1] >= 4, f"range of ApiVersions: {own}"
         same(c.call("ApiVersions", 0).ErrorCode, NONE, "the next request")
+
+
+@test()
+def api_versions_checks_the_cluster_and_node_id(t):
+    """A client that has reached another broker than it expects must bootstrap again (KIP-1242)."""
+    with t.connect() as c:
+        known = c.call("Metadata", 12, {"Topics": []})
+    cluster, node, rebootstrap_required = known.ClusterId, known.Brokers[0].NodeId, 129
+    for cluster_id, node_id, want in ((cluster, node, NONE), (None, -1, NONE), ("other", node, rebootstrap_required),
+                                      (cluster, node + 1, rebootstrap_required), (cluster, -1, INVALID_REQUEST),
+                                      (None, node, INVALID_REQUEST)):
+        with t.connect() as c:
+            response = c.call("ApiVersions", 5, {**software(), "ClusterId": cluster_id, "NodeId": node_id})
+            same(response.ErrorCode, want, f"cluster {cluster_id}, node {node_id}")
+
+
+@test()
+def features_of_groups(t):
+    """The finalized features show that consumer groups, share groups and dead letters are available."""
+    with t.connect() as c:
+        levels = {f.Name: f.MaxVersionLevel for f in c.call("ApiVersions", 4, software()).FinalizedFeatures}
+    same((levels["group.version"], levels["share.version"]), (1, 2))
 
 
 @test()

@@ -21,12 +21,17 @@ def run_logins(t, broker, *command, **env):
 
 
 def librdkafka_settings(login):
-    settings = {"bootstrap.servers": login.bootstrap, "ssl.ca.location": login.ca}
-    if login.certificate:
-        identity = {"ssl.certificate.location": login.certificate, "ssl.key.location": login.certificate}
-        return {**settings, "security.protocol": "SSL", **identity}
-    password = {"sasl.username": login.name, "sasl.password": login.password} if login.password else {}
-    return {**settings, "security.protocol": "SASL_SSL", "sasl.mechanism": login.mechanism, **password}
+    settings = {
+        "bootstrap.servers": login.bootstrap,
+        "security.protocol": login.protocol(),
+        "ssl.ca.location": login.ca,
+        "ssl.certificate.location": login.certificate,
+        "ssl.key.location": login.certificate,
+        "sasl.mechanism": login.mechanism,
+        "sasl.username": login.password and login.name,
+        "sasl.password": login.password,
+    }
+    return {name: value for name, value in settings.items() if value}
 
 
 def kcat(t, login, *arguments, **options):

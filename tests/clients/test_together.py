@@ -14,7 +14,7 @@ from pathlib import Path
 import aiokafka
 import confluent_kafka
 import kafka
-from harness import CACHE, HERE, JAVA_FLAGS, PEER, eventually, same, test
+from harness import BROKER_SETTINGS, CACHE, HERE, JAVA_FLAGS, PEER, eventually, same, test
 from installed import need
 from ports import reserve
 from secured import BINARY, PASSWORD, Broker, Login
@@ -24,7 +24,7 @@ TOPIC, PARTITIONS = "orders", 8
 # Every client prints the value among other fields. It is `v-PARTITION-KEY-ROUND`.
 VALUE = re.compile(r"\bv-\d+-\w+-\w+")
 SETTINGS = [
-    "group.initial.rebalance.delay.ms=0",
+    *(f"{name}={value}" for name, value in BROKER_SETTINGS.items()),
     "log.cleaner.backoff.ms=200",
     "offsets.topic.num.partitions=3",
     "ringlog.balance.delay.ms=0",

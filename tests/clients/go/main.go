@@ -23,7 +23,7 @@ var tests = map[string]func(){
 	"franzLogins": franzLogins, "saramaLogins": saramaLogins, "franzFollow": franzFollow, "saramaFollow": saramaFollow,
 	"franzServe": franzServe, "saramaServe": saramaServe, "franzTransactSession": franzTransactSession,
 	"kafkaGoCodecs": kafkaGoCodecs, "kafkaGoGroup": kafkaGoGroup, "kafkaGoLogins": kafkaGoLogins, "kafkaGoFollow": kafkaGoFollow,
-	"kafkaGoServe": kafkaGoServe,
+	"kafkaGoServe": kafkaGoServe, "franzMembers": franzMembers,
 }
 
 func main() {
