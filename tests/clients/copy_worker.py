@@ -1,6 +1,6 @@
 """A consume-transform-produce loop with librdkafka, for exactly_once.py.
 
-    copy_worker.py BOOTSTRAP INPUT OUTPUT TRANSACTIONAL_ID SESSION_MS
+    copy_worker.py BOOTSTRAP INPUT OUTPUT TRANSACTIONAL_ID SESSION_MS classic|consumer
 
 It aborts some transactions on purpose. It exits at any error, and its supervisor starts it again.
 """
@@ -19,19 +19,22 @@ TIMEOUT_S = 10
 
 
 class Worker:
-    def __init__(self, bootstrap: str, source: str, target: str, name: str, session_ms: str) -> None:
+    def __init__(self, bootstrap: str, source: str, target: str, name: str, session_ms: str, protocol: str) -> None:
         common = {"bootstrap.servers": bootstrap, "reconnect.backoff.max.ms": 500, "retry.backoff.max.ms": 200}
         self.source, self.target = source, target
         self.producer = Producer({**common, "transactional.id": name, "transaction.timeout.ms": 10000})
         self.producer.init_transactions(TIMEOUT_S)
         group = {"group.id": target, "auto.offset.reset": "earliest", "enable.auto.commit": False}
-        self.consumer = Consumer({**common, **group, "session.timeout.ms": session_ms, "heartbeat.interval.ms": 200})
+        if protocol == "classic":
+            group |= {"session.timeout.ms": session_ms, "heartbeat.interval.ms": 200}
+        self.consumer = Consumer({**common, **group, "group.protocol": protocol})
         self.messages: list[Any] = []
         self.consumer.subscribe([source], on_assign=self.on_rebalance, on_revoke=self.on_rebalance)
 
-    def on_rebalance(self, *_: object) -> None:
-        self.messages.clear()
-        # Offsets are committed with the generation in which their records were read.
+    def on_rebalance(self, _: object, partitions: list[Any]) -> None:
+        moved = {it.partition for it in partitions}
+        self.messages = [message for message in self.messages if message.partition() not in moved]
+        # Offsets are committed with a generation or epoch in which the member owned their partitions.
         self.membership = self.consumer.consumer_group_metadata()
 
     def collect(self) -> None:

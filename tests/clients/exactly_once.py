@@ -1,12 +1,14 @@
 """Exactly-once processing under faults. The script `exactly-once` runs it.
 
-The input has the values 1, 2, 3 and so on for each key. Two librdkafka workers copy it, and two Streams workers emit a
-running count. So a read_committed consumer must find exactly the input's sequences in both outputs.
+The input has the values 1, 2, 3 and so on for each key. Two librdkafka workers copy it with each group protocol, and
+two Streams workers emit a running count. So a read_committed consumer must find exactly the input's sequences in every
+output. The share group of queue_load.py runs through the same faults.
 """
 
 import argparse
 import collections
 import contextlib
+import itertools
 import random
 import shutil
 import signal
@@ -20,8 +22,11 @@ from pathlib import Path
 from typing import Any
 
 from confluent_kafka import OFFSET_BEGINNING, Consumer, Producer, TopicPartition
-from harness import HERE, ROOT, Case, eventually, same
+from group_protocol import configure
+from harness import BROKER_SETTINGS, HERE, ROOT, Case, eventually, same
+from members import LIBRARIES, program
 from ports import reserve
+from queue_load import Queue
 from secured import BINARY
 from test_authorization import arguments
 
@@ -30,10 +35,11 @@ KEYS = [f"k{n}" for n in range(12)]
 TICK_S = 0.05
 PATIENCE_S = 300
 JAVA_LOG = {"log4j2.configurationFile": f"{ROOT}/tools/peers/kafka/log4j2.properties"}
+PROTOCOLS = "classic", "consumer"
 SETTINGS = {
+    **BROKER_SETTINGS,
     "default.replication.factor": 3,
     "min.insync.replicas": 2,
-    "group.initial.rebalance.delay.ms": 0,
     "group.min.session.timeout.ms": 1000,
     "log.cleaner.backoff.ms": 500,
     "offsets.topic.num.partitions": 6,
@@ -44,14 +50,17 @@ SETTINGS = {
 class Process:
     """A broker or a worker. The kernel kills it if this script dies."""
 
-    def __init__(self, stack: contextlib.ExitStack, log: Path, command: list[str]) -> None:
+    def __init__(self, stack: contextlib.ExitStack, log: Path, command: list[str], name: str = "", stdin: str = ""):
         self.log, self.command, self.starts = log, command, 0
+        self.name, self.stdin = name or log.stem, stdin
         self.start()
         stack.callback(self.kill)
 
     def start(self) -> None:
         with self.log.open("a") as log:
-            self.child = subprocess.Popen(["setpriv", "--pdeathsig", "KILL", *self.command], stdout=log, stderr=log)
+            command = ["setpriv", "--pdeathsig", "KILL", *self.command]
+            self.child = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=log, stderr=log, text=True)
+        print(self.stdin, end="", file=self.child.stdin, flush=True)
         self.starts += 1
         self.is_killed = False
 
@@ -83,7 +92,7 @@ class Records:
     """Writes the input and checks the outputs."""
 
     def __init__(self, t: Case) -> None:
-        self.input, *self.outputs = (t.topic(name, PARTITIONS) for name in ("input", "copied", "counted"))
+        self.input, *self.outputs = (t.topic(name, PARTITIONS) for name in ("input", *PROTOCOLS, "counted"))
         common = {"bootstrap.servers": t.bootstrap, "log_level": 0, "reconnect.backoff.max.ms": 500}
         self.producer = Producer({**common, "enable.idempotence": True})
         reading = {"isolation.level": "read_committed", "enable.auto.commit": False, "auto.offset.reset": "error"}
@@ -119,29 +128,44 @@ class Run:
         bootstrap, self.brokers = (bootstrap, []) if bootstrap else start_brokers(stack, directory)
         t = Case(bootstrap, "ringlog", directory.name)
         self.records, self.random = Records(t), random.Random(options.seed)
-        source, (copied, counted) = self.records.input, self.records.outputs
-        self.copiers, self.counters = [], []
+        source, (*copies, counted) = self.records.input, self.records.outputs
+        self.queue = Queue(t, directory, options.session_ms)
+        with t.connect() as c:
+            configure(c, copies[-1], {"consumer.session.timeout.ms": session})
+        self.workers: dict[str, list[Process]] = collections.defaultdict(list)
+        for library in LIBRARIES:
+            command, join = program(library, self.queue.login, directory), self.queue.join_command(library)
+            self.workers["share"].append(Process(stack, self.queue.events.path, command, f"share-{library}", join))
         for n in range(2):
-            command = [sys.executable, f"{HERE}/copy_worker.py", bootstrap, source, copied, t.name("txn"), session]
-            self.copiers.append(Process(stack, directory / f"copier{n}.log", command))
+            for protocol, copy in zip(PROTOCOLS, copies, strict=True):
+                command = [sys.executable, f"{HERE}/copy_worker.py", bootstrap, source, copy, t.name("txn"), session]
+                self.workers[protocol].append(Process(stack, directory / f"{protocol}{n}.log", [*command, protocol]))
             state = tempfile.mkdtemp(dir=directory)
             command = t.java("Counter.run", input=source, output=counted, directory=state, session=session, **JAVA_LOG)
-            self.counters.append(Process(stack, directory / f"counter{n}.log", command))
+            self.workers["counter"].append(Process(stack, directory / f"counter{n}.log", command))
+
+    def write(self) -> None:
+        self.records.write()
+        self.queue.write()
+
+    def missing(self) -> dict[str, int]:
+        return {**self.records.missing(), "queue": self.queue.missing()}
 
     def supervise_until(self, is_done: Callable[[], bool], writes: bool) -> None:
         deadline = time.monotonic() + PATIENCE_S
         while not is_done():
-            assert time.monotonic() < deadline, f"timed out with results missing: {self.records.missing()}"
-            same([broker.log.stem for broker in self.brokers if broker.has_failed()], [], "brokers that have exited")
-            for worker in filter(Process.has_failed, self.copiers + self.counters):
+            assert time.monotonic() < deadline, f"timed out with results missing: {self.missing()}"
+            same([broker.name for broker in self.brokers if broker.has_failed()], [], "brokers that have exited")
+            for worker in filter(Process.has_failed, itertools.chain(*self.workers.values())):
                 worker.start()
             if writes:
-                self.records.write()
+                self.write()
             self.records.check()
+            self.queue.check()
 
     def hangs(self) -> int:
         """How often a copier has ended itself because send_offsets_to_transaction overran its timeout."""
-        return sum(copier.log.read_text().count("Timeout (0:") for copier in self.copiers)
+        return sum(copier.log.read_text().count("Timeout (0:") for kind in PROTOCOLS for copier in self.workers[kind])
 
     def load(self, seconds: float) -> None:
         end = time.monotonic() + seconds
@@ -150,8 +174,8 @@ class Run:
     def catch_up(self) -> None:
         """The second time shows duplicates of the first time's last results."""
         for _ in range(2):
-            self.records.write()
-            self.supervise_until(lambda: not any(self.records.missing().values()), writes=False)
+            self.write()
+            self.supervise_until(lambda: not any(self.missing().values()), writes=False)
 
     def kill(self, victims: list[Process]) -> None:
         for victim in victims:
@@ -172,8 +196,8 @@ class Run:
         """Each fault hits a broker and a worker of each kind while results flow. Returns what was done."""
         history = []
         for fault in self.random.sample([self.kill, self.pause], 2):
-            victims = [self.random.choice(kind) for kind in (self.brokers, self.copiers, self.counters) if kind]
-            history.append(" ".join([fault.__name__, *(victim.log.stem for victim in victims)]))
+            victims = [self.random.choice(kind) for kind in (self.brokers, *self.workers.values()) if kind]
+            history.append(" ".join([fault.__name__, *(victim.name for victim in victims)]))
             self.load(self.random.uniform(0.5, 1.5))
             fault(victims)
             self.load(0.5)
@@ -197,7 +221,8 @@ def main() -> int:
                 began, faults = time.monotonic(), run.round()
                 passed += 1
                 results = sum(run.records.read.values())
-                so_far = f"{results} exact results and {run.hangs()} librdkafka hangs so far"
+                queued = f"{len(run.queue.events.accepted)} accepted records, {len(run.queue.dead)} dead letters"
+                so_far = f"{results} exact results, {queued} and {run.hangs()} librdkafka hangs so far"
                 print(f"ok round{passed} {time.monotonic() - began:.1f} s: {faults}; {so_far}")
     except Exception as error:
         traceback.print_exc()
