@@ -35,11 +35,7 @@ impl Group {
 
     /// The group as ListGroups shows it, if it passes the filters.
     pub(super) fn list(&self, list: &ListRequest) -> Option<ListedGroup> {
-        let passes = |filter: &[String], name: &str| {
-            filter.is_empty() || filter.iter().any(|f| f.eq_ignore_ascii_case(name))
-        };
-        let listed = passes(&list.states, self.state.name()) && passes(&list.types, GROUP_TYPE);
-        listed.then(|| ListedGroup {
+        list.includes(self.state.name(), GROUP_TYPE).then(|| ListedGroup {
             group: self.id.to_string(),
             protocol_type: self.protocol_type.clone().unwrap_or_default(),
             state: self.state.name(),
@@ -48,8 +44,18 @@ impl Group {
     }
 }
 
+impl ListRequest {
+    /// Whether a group passes both filters.
+    pub(crate) fn includes(&self, state: &str, group_type: &str) -> bool {
+        let passes = |filter: &[String], name: &str| {
+            filter.is_empty() || filter.iter().any(|f| f.eq_ignore_ascii_case(name))
+        };
+        passes(&self.states, state) && passes(&self.types, group_type)
+    }
+}
+
 /// An unknown group as DescribeGroups shows it: an error since KIP-1043, a Dead group before.
-pub(super) fn describe_unknown(group: &str, not_found_is_error: bool) -> GroupDescription {
+pub(crate) fn describe_unknown(group: &str, not_found_is_error: bool) -> GroupDescription {
     let error = if not_found_is_error { ErrorCode::GROUP_ID_NOT_FOUND } else { ErrorCode::NONE };
     GroupDescription {
         error_message: not_found_is_error.then(|| format!("Group {group} not found.")),

@@ -55,7 +55,7 @@ impl Reader {
         Ok(self.input.split_to(length))
     }
 
-    fn array<const N: usize>(&mut self) -> Result<[u8; N], CodecError> {
+    pub(crate) fn array<const N: usize>(&mut self) -> Result<[u8; N], CodecError> {
         let bytes = self.take(N)?;
         let mut array = [0; N];
         array.copy_from_slice(&bytes);
@@ -141,6 +141,13 @@ impl Reader {
         Ok(length)
     }
 
+    pub(crate) fn list<T>(
+        &mut self,
+        mut read: impl FnMut(&mut Reader) -> Result<T, CodecError>,
+    ) -> Result<Vec<T>, CodecError> {
+        (0..self.array_length(1)?).map(|_| read(self)).collect()
+    }
+
     /// Reads the tagged fields at the end of a struct and hands each to `field`. A plain struct has none.
     pub(crate) fn tagged_fields(&mut self, mut field: impl FnMut(usize, &[u8])) -> Result<(), CodecError> {
         if !self.flexible {
@@ -155,7 +162,7 @@ impl Reader {
     }
 }
 
-/// Builds a key or a value. In the flexible form it writes strings and one tagged field, which is all that is needed.
+/// Builds a key or a value.
 pub(crate) struct Writer {
     output: BytesMut,
     flexible: bool,
@@ -168,7 +175,7 @@ impl Writer {
         Writer { output, flexible: false }
     }
 
-    /// From here on strings have their compact form.
+    /// From here on strings, bytes and arrays have their compact forms.
     pub(crate) fn set_flexible(&mut self) {
         self.flexible = true;
     }
@@ -228,17 +235,26 @@ impl Writer {
     pub(crate) fn nullable_string(&mut self, value: Option<&str>) {
         match value {
             Some(value) => self.string(value),
+            None if self.flexible => self.varint(0),
             None => self.output.put_i16(-1),
         }
     }
 
     pub(crate) fn bytes(&mut self, value: &[u8]) {
-        self.output.put_i32(i32::try_from(value.len()).expect("a request's frame is smaller than 2 GiB"));
+        self.array_length(value.len());
         self.output.put_slice(value);
     }
 
     pub(crate) fn array_length(&mut self, length: usize) {
-        self.output.put_i32(i32::try_from(length).expect("a group has fewer than 2^31 members"));
+        if self.flexible {
+            return self.compact_array_length(length);
+        }
+        self.output.put_i32(i32::try_from(length).expect("a record is smaller than 2 GiB"));
+    }
+
+    pub(crate) fn list<T>(&mut self, items: &[T], mut write: impl FnMut(&mut Writer, &T)) {
+        self.array_length(items.len());
+        items.iter().for_each(|item| write(self, item));
     }
 
     pub(crate) fn finish(self) -> Bytes {

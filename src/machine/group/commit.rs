@@ -6,7 +6,7 @@ use crate::error::ErrorCode;
 
 use super::coordinator::Cx;
 use super::limit;
-use super::offsets::{CommittedOffset, IsGone, NO_TOPIC_ID};
+use super::offsets::{CommittedOffset, IsGone, IsRetained, NO_TOPIC_ID};
 use super::outbox::{AppendId, Change, Then};
 use super::pending::PendingOffsets;
 use super::records::{StateRecord, encode_group_key, encode_offset_key, encode_offset_value};
@@ -136,13 +136,14 @@ impl Group {
         FetchedGroup { group: fetch.group.clone(), error: ErrorCode::NONE, topics }
     }
 
-    /// Handles an OffsetDelete request (KIP-496).
+    /// Handles an OffsetDelete request (KIP-496). `is_subscribed` covers the members of a consumer group.
     pub(super) fn delete_offsets(
         &mut self,
         cx: &mut Cx,
         token: u64,
         delete: &OffsetDeleteRequest,
         pending: &PendingOffsets,
+        is_subscribed: &dyn Fn(&str) -> bool,
     ) {
         let error = match self.state {
             Empty => ErrorCode::NONE,
@@ -157,7 +158,7 @@ impl Group {
         }
         let (mut doomed, mut topics) = (Vec::new(), Vec::new());
         for (name, asked) in &delete.topics {
-            let subscribed = self.is_subscribed(name);
+            let subscribed = self.is_subscribed(name) || is_subscribed(name);
             let error = if subscribed { ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC } else { ErrorCode::NONE };
             for &partition in asked {
                 // One whose tombstone is in flight gets another, for the reply to wait for.
@@ -184,7 +185,7 @@ impl Group {
     }
 
     /// Deletes expired offsets, and the group with the last of them (KIP-211).
-    pub(super) fn expire(&mut self, cx: &mut Cx, is_gone: IsGone) {
+    pub(super) fn expire(&mut self, cx: &mut Cx, is_gone: IsGone, is_retained: IsRetained) {
         // Their tombstones may have failed when the topics were deleted.
         self.delete_topics(cx, is_gone);
         let since_ms = match (&self.protocol_type, self.state) {
@@ -209,7 +210,7 @@ impl Group {
         };
         let (mut doomed, mut kept) = (Vec::new(), false);
         for (topic, partition, offset, quiet) in self.offsets.iter_latest() {
-            if quiet && expired(offset) && !self.is_subscribed(topic) {
+            if quiet && expired(offset) && !self.is_subscribed(topic) && !is_retained(&self.id, topic) {
                 doomed.push((topic.to_owned(), partition));
             } else {
                 kept = true;

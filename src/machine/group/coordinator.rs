@@ -12,7 +12,7 @@ use super::admin::describe_unknown;
 use super::commit::fetch_topic;
 use super::limit;
 use super::member::MemberBytes;
-use super::offsets::{CommittedOffset, IsGone};
+use super::offsets::{CommittedOffset, IsGone, IsRetained};
 use super::outbox::{Action, AppendId, Change, InFlight, Outbox, Then};
 use super::pending::PendingOffsets;
 use super::records::{StateRecord, encode_group_key};
@@ -230,7 +230,7 @@ impl Coordinator {
             Request::Commit(commit) => self.commit(now, token, &commit, producer),
             Request::Fetch(fetch) => self.fetch(token, fetch),
             Request::OffsetDelete(delete) => match self.groups.get_mut(&*delete.group) {
-                Some(group) => group.delete_offsets(&mut cx, token, &delete, &self.pending),
+                Some(group) => group.delete_offsets(&mut cx, token, &delete, &self.pending, &|_| false),
                 None => {
                     cx.io.reply(token, Request::OffsetDelete(delete).refuse(ErrorCode::GROUP_ID_NOT_FOUND))
                 }
@@ -252,7 +252,7 @@ impl Coordinator {
     }
 
     /// What is wrong with a request whatever its group's state.
-    fn validate(&self, request: &Request) -> Result<(), ErrorCode> {
+    pub(crate) fn validate(&self, request: &Request) -> Result<(), ErrorCode> {
         let (group, may_be_empty) = match request {
             Request::Join(JoinRequest { group, .. }) => (group, false),
             Request::Sync(sync) => (&sync.group, false),
@@ -469,11 +469,15 @@ impl Coordinator {
 
     /// Fires the timers that are due. `is_gone` says of an offset whether its topic is gone.
     pub fn tick(&mut self, now: Now, is_gone: IsGone) {
+        self.fire_timers(now, is_gone, &|_, _| false);
+    }
+
+    pub(super) fn fire_timers(&mut self, now: Now, is_gone: IsGone, is_retained: IsRetained) {
         while let Some(key) = self.io.timers.pop_due(now.monotonic_ms) {
             let mut cx = Cx { now, settings: &self.settings, io: &mut self.io };
             let group = match key {
                 TimerKey::Expiry => {
-                    self.expire_some(now, is_gone);
+                    self.expire_some(now, is_gone, is_retained);
                     continue;
                 }
                 TimerKey::Session { group, member } => {
@@ -500,7 +504,7 @@ impl Coordinator {
     }
 
     /// Looks for expired offsets in the next groups.
-    fn expire_some(&mut self, now: Now, is_gone: IsGone) {
+    fn expire_some(&mut self, now: Now, is_gone: IsGone, is_retained: IsRetained) {
         use std::ops::Bound::{Excluded, Unbounded};
         let from = self.expiry_after.take().map_or(Unbounded, Excluded);
         let next: Vec<Rc<str>> = self
@@ -515,7 +519,7 @@ impl Coordinator {
                 continue;
             }
             let mut cx = Cx { now, settings: &self.settings, io: &mut self.io };
-            self.groups.get_mut(id).expect("it is one of the keys").expire(&mut cx, is_gone);
+            self.groups.get_mut(id).expect("it is one of the keys").expire(&mut cx, is_gone, is_retained);
             self.drop_if_vacant(id);
         }
         let round_is_over = next.len() < EXPIRY_GROUPS_PER_TICK;
@@ -564,8 +568,16 @@ impl Coordinator {
 
     /// Asserts every invariant. For simulators and tests; it walks all state.
     pub fn check(&self) {
+        self.check_with(0);
+    }
+
+    /// `other_bytes` is the memory of the members of consumer and share groups.
+    pub(crate) fn check_with(&self, other_bytes: usize) {
         self.io.check();
-        assert_eq!(self.member_bytes.get(), self.groups.values().map(Group::bytes).sum::<usize>());
+        assert_eq!(
+            self.member_bytes.get() - other_bytes,
+            self.groups.values().map(Group::bytes).sum::<usize>()
+        );
         for (id, group) in &self.groups {
             assert_eq!(*id, group.id);
             group.check();

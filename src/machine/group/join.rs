@@ -96,8 +96,7 @@ impl Group {
 
     /// A member without an id: a new process.
     fn join_new(&mut self, cx: &mut Cx, token: u64, join: &JoinRequest) {
-        let prefix = join.instance_id.as_ref().unwrap_or(&join.client_id);
-        let member_id: Rc<str> = Rc::from(format!("{prefix}-{}", join.uuid));
+        let member_id: Rc<str> = Rc::from(join.new_member_id());
         assert!(
             !self.members.contains_key(&member_id) && !self.pending_joins.contains(&member_id),
             "member ids are made from fresh UUIDs"

@@ -2,15 +2,15 @@
 
 use super::Coordinator;
 
-pub(super) const MEMBER_BYTES: &str =
+pub(crate) const MEMBER_BYTES: &str =
     "ringlog.group.members.max.bytes: raise it, or use fewer members or smaller subscriptions.";
 pub(super) const PENDING_MEMBERS: &str =
     "unused member ids of one group: stop the client that requests member ids without joining.";
-pub(super) const GROUPS: &str =
+pub(crate) const GROUPS: &str =
     "groups per partition of __consumer_offsets: delete groups, or lower offsets.retention.minutes.";
 pub(super) const PENDING_OFFSETS: &str =
     "offsets in open transactions per partition of __consumer_offsets: end transactions.";
-pub(super) const IN_FLIGHT_BYTES: &str = "writes to __consumer_offsets that wait for replication: check its replicas with `ringlog cluster status`.";
+pub(crate) const IN_FLIGHT_BYTES: &str = "writes to __consumer_offsets that wait for replication: check its replicas with `ringlog cluster status`.";
 pub(super) const COMMIT_BYTES: &str = "size of one offset commit: commit fewer partitions at a time.";
 pub(super) const RECORD_BYTES: &str = "size of one group's subscriptions and assignments: split the group. It may have \
      32 MiB, or up to 100 MiB with metadata level 3 and four times its size per shard in ringlog.memory.total.bytes.";

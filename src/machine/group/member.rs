@@ -16,15 +16,15 @@ const PROTOCOL_BYTES: usize = 128;
 
 /// Bytes that the members of all groups of a coordinator take.
 #[derive(Clone, Default)]
-pub(super) struct MemberBytes(Rc<Cell<usize>>);
+pub(crate) struct MemberBytes(Rc<Cell<usize>>);
 
 impl MemberBytes {
-    pub(super) fn get(&self) -> usize {
+    pub(crate) fn get(&self) -> usize {
         self.0.get()
     }
 
     /// What took so many bytes takes others now.
-    pub(super) fn change(&self, before: usize, after: usize) {
+    pub(crate) fn change(&self, before: usize, after: usize) {
         self.0.set(self.0.get() + after - before);
     }
 }
@@ -35,28 +35,28 @@ pub(super) fn pending_bytes(id: &str) -> usize {
 }
 
 /// Bytes that a member's protocols take.
-pub(super) fn protocol_bytes(protocols: &[(String, Bytes)]) -> usize {
+pub(crate) fn protocol_bytes(protocols: &[(String, Bytes)]) -> usize {
     protocols.iter().map(|(name, metadata)| PROTOCOL_BYTES + name.len() + metadata.len()).sum()
 }
 
 /// A member: what it said when it joined, what it is assigned, and which of its requests are parked.
 #[derive(Clone)]
-pub(super) struct Member {
-    pub(super) id: Rc<str>,
-    pub(super) instance_id: Option<Rc<str>>,
-    pub(super) client_id: String,
-    pub(super) client_host: String,
-    pub(super) session_timeout_ms: i32,
-    pub(super) rebalance_timeout_ms: i32,
+pub(crate) struct Member {
+    pub(crate) id: Rc<str>,
+    pub(crate) instance_id: Option<Rc<str>>,
+    pub(crate) client_id: String,
+    pub(crate) client_host: String,
+    pub(crate) session_timeout_ms: i32,
+    pub(crate) rebalance_timeout_ms: i32,
     /// Supported protocols, the preferred one first, each once.
-    pub(super) protocols: Vec<(String, Bytes)>,
-    pub(super) assignment: Bytes,
+    pub(crate) protocols: Vec<(String, Bytes)>,
+    pub(crate) assignment: Bytes,
     /// The parked JoinGroup request.
     pub(super) awaiting_join: Option<u64>,
     /// The parked SyncGroup request.
     pub(super) awaiting_sync: Option<u64>,
     /// Whether the member waits in its first JoinGroup, so that it cannot know its member id yet.
-    pub(super) is_new: bool,
+    pub(crate) is_new: bool,
 }
 
 impl Member {
@@ -134,13 +134,18 @@ impl Member {
 }
 
 impl JoinRequest {
+    /// The id for a member that has none.
+    pub(crate) fn new_member_id(&self) -> String {
+        format!("{}-{}", self.instance_id.as_ref().unwrap_or(&self.client_id), self.uuid)
+    }
+
     /// The rebalance timeout, which is the session timeout for clients from before KIP-62.
-    pub(super) fn effective_rebalance_timeout_ms(&self) -> i32 {
+    pub(crate) fn effective_rebalance_timeout_ms(&self) -> i32 {
         if self.rebalance_timeout_ms < 0 { self.session_timeout_ms } else { self.rebalance_timeout_ms }
     }
 
     /// The protocols without repeated names; the first of a name counts.
-    pub(super) fn distinct_protocols(&self) -> Vec<(String, Bytes)> {
+    pub(crate) fn distinct_protocols(&self) -> Vec<(String, Bytes)> {
         let mut seen = BTreeSet::new();
         self.protocols.iter().filter(|(name, _)| seen.insert(name)).cloned().collect()
     }

@@ -10,10 +10,11 @@
 mod admin;
 pub(super) mod codec;
 mod commit;
-mod consumer_protocol;
+pub(crate) mod consumer_protocol;
 mod coordinator;
+mod embedded;
 mod join;
-mod limit;
+pub(crate) mod limit;
 mod load;
 mod member;
 mod offsets;
@@ -22,12 +23,17 @@ mod pending;
 mod records;
 mod reply;
 mod request;
-mod settings;
+pub(crate) mod settings;
 mod state;
 mod sync;
 #[cfg(test)]
 mod tests;
 mod timers;
+
+pub(crate) use admin::describe_unknown;
+pub(crate) use embedded::Generation;
+pub(crate) use member::{Member as ClassicMember, MemberBytes, protocol_bytes};
+pub(crate) use timers::Timers;
 
 pub use coordinator::{Coordinator, Now};
 pub use load::LoadError;

@@ -36,6 +36,9 @@ pub struct CommittedOffset {
 /// Whether an offset is of a topic, known by its name, that is gone.
 pub type IsGone<'a> = &'a dyn Fn(&str, &CommittedOffset) -> bool;
 
+/// Whether a consumer group, given first, keeps the offsets of a topic from expiring.
+pub(crate) type IsRetained<'a> = &'a dyn Fn(&str, &str) -> bool;
+
 #[derive(Default)]
 struct Slot {
     durable: Option<CommittedOffset>,

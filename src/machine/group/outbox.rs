@@ -12,7 +12,7 @@ use super::offsets::CommittedOffset;
 use super::pending::OffsetKey;
 use super::records::StateRecord;
 use super::reply::Reply;
-use super::timers::Timers;
+use super::timers::{TimerKey, Timers};
 use ringlog_storage::transactions::Producer;
 
 /// Bytes that an append in flight takes besides its records, with the request that waits for it, about.
@@ -99,7 +99,7 @@ struct Waiter {
 /// Actions for the shell, appends in flight, and timers.
 #[derive(Default)]
 pub(super) struct Outbox {
-    pub(super) timers: Timers,
+    pub(super) timers: Timers<TimerKey>,
     /// The last limit that a request has met, and its group.
     pub(super) reached: Option<(&'static str, String)>,
     actions: VecDeque<Action>,

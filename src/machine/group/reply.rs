@@ -225,7 +225,7 @@ pub struct ListedGroup {
 
 impl JoinReply {
     /// A refusal.
-    pub(super) fn refused(member_id: &str, error: ErrorCode) -> JoinReply {
+    pub(crate) fn refused(member_id: &str, error: ErrorCode) -> JoinReply {
         JoinReply {
             error,
             generation: -1,
@@ -248,7 +248,7 @@ impl SyncReply {
 
 impl FetchedGroup {
     /// A refusal.
-    pub(super) fn refused(group: &str, error: ErrorCode) -> FetchedGroup {
+    pub(crate) fn refused(group: &str, error: ErrorCode) -> FetchedGroup {
         FetchedGroup { group: group.to_owned(), error, topics: Vec::new() }
     }
 }
@@ -272,7 +272,7 @@ impl Reply {
     /// Turns an answer that waited for its records into a failure, because they could not be appended. What had
     /// failed before keeps its own error.
     #[must_use]
-    pub(super) fn fail(self, error: ErrorCode) -> Reply {
+    pub(crate) fn fail(self, error: ErrorCode) -> Reply {
         let or = |code: ErrorCode| if code.is_error() { code } else { error };
         match self {
             Reply::Join(join) => Reply::Join(JoinReply::refused(&join.member_id, error)),

@@ -3,7 +3,7 @@
 use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
 
 /// Longest string that a record of `__consumer_offsets` can hold: their strings carry a 16-bit length.
-pub(super) const RECORD_STRING_BYTES_MAX: usize = i16::MAX as usize;
+pub(crate) const RECORD_STRING_BYTES_MAX: usize = i16::MAX as usize;
 /// Longest client id, instance id or protocol name of a member, so that the member id made from it (which adds
 /// a dash and a UUID) still fits a record.
 pub(super) const MEMBER_STRING_BYTES_MAX: usize = RECORD_STRING_BYTES_MAX - 64;
@@ -11,17 +11,17 @@ pub(super) const MEMBER_STRING_BYTES_MAX: usize = RECORD_STRING_BYTES_MAX - 64;
 /// that the group is full.
 pub(super) const PENDING_MEMBERS_MAX: usize = 100_000;
 /// Groups of one coordinator. Beyond it, a request that would create one is told to try again.
-pub(super) const GROUPS_MAX: usize = 1_000_000;
+pub(crate) const GROUPS_MAX: usize = 1_000_000;
 /// Tombstones in one append when offsets expire or topics are deleted, so that a batch stays far below
 /// `max.message.bytes`.
 pub(super) const TOMBSTONES_PER_APPEND_MAX: usize = 500;
 /// Times the memory of members at which new ones are refused, at which those are that were there.
-pub(super) const MEMBERS_STAY_TIMES: usize = 4;
+pub(crate) const MEMBERS_STAY_TIMES: usize = 4;
 /// Groups looked at in one go when offsets expire; the rest follows at the next tick.
 pub(super) const EXPIRY_GROUPS_PER_TICK: usize = 256;
 
 /// Bytes of records in one append, so that they fit a batch. An OffsetCommit that would need more is refused.
-pub(super) const APPEND_BYTES_MAX: usize = LEVEL_2_MESSAGE_BYTES_MAX as usize - 4096;
+pub(crate) const APPEND_BYTES_MAX: usize = LEVEL_2_MESSAGE_BYTES_MAX as usize - 4096;
 /// Bytes that an offset's record takes in a batch besides group, topic and metadata, at most.
 pub(super) const OFFSET_RECORD_BYTES: usize = 80;
 

@@ -164,7 +164,7 @@ impl Group {
         self.logged = Some(value);
     }
 
-    /// Forgets the generation, as the group's tombstone says. Used while loading.
+    /// Forgets the generation, as the group's tombstone says. Used while loading, and for a migration.
     pub(super) fn restore_tombstone(&mut self) {
         self.clear_generation();
         self.generation = 0;

@@ -30,15 +30,20 @@ struct Armed {
 }
 
 /// The queue.
-#[derive(Default)]
-pub(super) struct Timers {
-    armed: BTreeMap<TimerKey, Armed>,
-    queue: BTreeSet<(u64, TimerKey)>,
+pub(crate) struct Timers<K> {
+    armed: BTreeMap<K, Armed>,
+    queue: BTreeSet<(u64, K)>,
 }
 
-impl Timers {
+impl<K> Default for Timers<K> {
+    fn default() -> Timers<K> {
+        Timers { armed: BTreeMap::new(), queue: BTreeSet::new() }
+    }
+}
+
+impl<K: Clone + Ord> Timers<K> {
     /// Arms a timer, or moves it if it was armed.
-    pub(super) fn set(&mut self, key: TimerKey, due_ms: u64) {
+    pub(crate) fn set(&mut self, key: K, due_ms: u64) {
         if let Some(armed) = self.armed.get_mut(&key) {
             armed.due_ms = due_ms;
             if armed.queued_ms <= due_ms {
@@ -57,7 +62,7 @@ impl Timers {
     }
 
     /// Disarms a timer; nothing happens if it is not armed.
-    pub(super) fn cancel(&mut self, key: &TimerKey) {
+    pub(crate) fn cancel(&mut self, key: &K) {
         if let Some((key, armed)) = self.armed.remove_entry(key) {
             let was_queued = self.queue.remove(&(armed.queued_ms, key));
             assert!(was_queued, "an armed timer is in the queue");
@@ -65,12 +70,12 @@ impl Timers {
     }
 
     /// Whether a timer is armed.
-    pub(super) fn is_armed(&self, key: &TimerKey) -> bool {
+    pub(crate) fn is_armed(&self, key: &K) -> bool {
         self.armed.contains_key(key)
     }
 
     /// Takes a timer that is due, the earliest first, and disarms it.
-    pub(super) fn pop_due(&mut self, now_ms: u64) -> Option<TimerKey> {
+    pub(crate) fn pop_due(&mut self, now_ms: u64) -> Option<K> {
         loop {
             let (queued_ms, _) = self.queue.first()?;
             if *queued_ms > now_ms {
@@ -88,18 +93,18 @@ impl Timers {
     }
 
     /// When to look next. May be earlier than the next due timer, never later.
-    pub(super) fn next_ms(&self) -> Option<u64> {
+    pub(crate) fn next_ms(&self) -> Option<u64> {
         self.queue.first().map(|(queued_ms, _)| *queued_ms)
     }
 
     /// Disarms everything.
-    pub(super) fn clear(&mut self) {
+    pub(crate) fn clear(&mut self) {
         self.armed.clear();
         self.queue.clear();
     }
 
     /// Asserts that queue and deadlines agree.
-    pub(super) fn check(&self) {
+    pub(crate) fn check(&self) {
         assert_eq!(self.armed.len(), self.queue.len());
         for (queued_ms, key) in &self.queue {
             let armed = self.armed.get(key).expect("a queued timer is armed");
