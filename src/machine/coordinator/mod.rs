@@ -16,11 +16,9 @@
 //! | `job` | computations for a worker thread |
 //! | `load` | replays a partition |
 //! | `snapshot` | rewrites the live state, so that the log before it can be deleted |
-//! | `groups` | groups of all types as a state machine |
 //! | `mutant` | deliberate bugs for the simulator |
 
 mod environment;
-mod groups;
 mod hosted;
 mod job;
 mod journal;
@@ -34,8 +32,8 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 
+pub use crate::membership::{GroupCoordinator, GroupReply, GroupRequest};
 pub use environment::Environment;
-pub use groups::{GroupCoordinator, GroupReply, GroupRequest};
 pub use job::{Job, JobOutput, JobResult, Work};
 pub(crate) use journal::Journal;
 pub use load::{LoadId, LoadStep};

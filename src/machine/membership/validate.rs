@@ -1,0 +1,64 @@
+//! The checks of a heartbeat that do not depend on its group.
+
+use super::limit::RECORD_STRING_BYTES_MAX;
+use super::{GroupError, GroupType, Heartbeat, JOIN_EPOCH, LEAVE_EPOCH, Partitions, STATIC_LEAVE_EPOCH};
+use crate::coordinator::Environment;
+use crate::error::ErrorCode;
+
+pub(super) fn level(env: &Environment) -> Result<(), GroupError> {
+    env.image.check_groups_level().map_err(|error| GroupError::new(error.code, error.message))
+}
+
+pub(super) fn heartbeat(heartbeat: &Heartbeat, env: &Environment) -> Result<(), GroupError> {
+    level(env)?;
+    if let Some(problem) = invalid_string(heartbeat).or_else(|| missing_field(heartbeat)) {
+        return Err(GroupError::new(ErrorCode::INVALID_REQUEST, problem));
+    }
+    let supported = &env.config.consumer_groups.assignors;
+    match &heartbeat.assignor {
+        Some(name) if !supported.iter().any(|it| it == name) => {
+            let message =
+                format!("Assignor {name:.100} is not supported. Use one of: {}.", supported.join(", "));
+            Err(GroupError::new(ErrorCode::UNSUPPORTED_ASSIGNOR, message))
+        }
+        _ => Ok(()),
+    }
+}
+
+fn invalid_string(heartbeat: &Heartbeat) -> Option<&'static str> {
+    let ids = [
+        (Some(&heartbeat.member_id), "MemberId must not be empty."),
+        (Some(&heartbeat.group), "GroupId must not be empty."),
+        (heartbeat.instance_id.as_ref(), "InstanceId must not be empty."),
+        (heartbeat.rack_id.as_ref(), "RackId must not be empty."),
+    ];
+    if let Some((_, problem)) = ids.iter().find(|(id, _)| id.is_some_and(|id| id.trim().is_empty())) {
+        return Some(problem);
+    }
+    let others = heartbeat.topics.iter().flatten().chain(&heartbeat.pattern).chain([&heartbeat.client_id]);
+    let mut stored = ids.iter().filter_map(|(id, _)| *id).chain(others);
+    stored.any(|text| text.len() > RECORD_STRING_BYTES_MAX).then_some("A string is longer than 32,767 bytes.")
+}
+
+fn missing_field(heartbeat: &Heartbeat) -> Option<&'static str> {
+    use GroupType::{Consumer, Share};
+    Some(match (heartbeat.group_type, heartbeat.member_epoch) {
+        (Consumer, JOIN_EPOCH) if heartbeat.rebalance_timeout_ms.is_none() => {
+            "A joining member must set RebalanceTimeoutMs."
+        }
+        (Consumer, JOIN_EPOCH) if !heartbeat.owned.as_ref().is_some_and(Partitions::is_empty) => {
+            "A joining member must set TopicPartitions to an empty list."
+        }
+        (Consumer, JOIN_EPOCH) if heartbeat.topics.is_none() && heartbeat.pattern.is_none() => {
+            "A joining member must set SubscribedTopicNames or SubscribedTopicRegex."
+        }
+        (Share, JOIN_EPOCH) if heartbeat.topics.as_ref().is_none_or(Vec::is_empty) => {
+            "A joining member must set SubscribedTopicNames."
+        }
+        (Consumer, STATIC_LEAVE_EPOCH) if heartbeat.instance_id.is_none() => {
+            "MemberEpoch -2 needs an InstanceId."
+        }
+        (Consumer, STATIC_LEAVE_EPOCH) | (_, LEAVE_EPOCH..) => return None,
+        _ => "MemberEpoch is invalid.",
+    })
+}
