@@ -69,10 +69,7 @@ async fn run_attempt<T: Send + 'static>(
 
 /// Waits for memory to decompress in.
 async fn acquire_memory(shard: &Rc<Shard>, bytes: usize) -> Held {
-    match shard.memory.acquire(Class::Opened, bytes) {
-        Ok(held) => held,
-        Err(queued) => shard.memory.granted(queued).await,
-    }
+    shard.memory.wait_for(Class::Opened, bytes).await
 }
 
 /// Checks a batch that must be decompressed or compressed, off the shard.

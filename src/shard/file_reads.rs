@@ -9,6 +9,7 @@ use crate::runtime::semaphore::{Permit, Semaphore};
 use crate::runtime::task::{begin_later, poll_remote};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::io::Class;
+use ringlog_machine::replica::{Consumer, PartitionRead, SegmentRead};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::{Disk, is_damage};
 use ringlog_storage::read_plan::ColdRead;
@@ -141,6 +142,44 @@ pub(super) async fn read(
     result
 }
 
+/// Reads the records of a consumer's planned read from their file.
+pub(super) async fn fill(
+    shard: &Rc<Shard>,
+    file: SegmentRead,
+    consumer: &Consumer,
+    result: &mut PartitionRead,
+    is_wanted: impl Fn() -> bool,
+) {
+    (result.bytes, result.memory) = (0, 0);
+    match read(shard, file.reading(consumer), Reader::Consumer, is_wanted).await {
+        None => {}
+        Some(Ok((records, end_offset))) => result.fill(&file, records, end_offset),
+        Some(Err(error)) => match report_error(shard, file.key, file.offset, file.segment, &error).await {
+            Some(code) => *result = PartitionRead::error(result.index, code),
+            None => result.resume_offset = Some(file.offset),
+        },
+    }
+}
+
+/// Reads the files of aborted ranges for a read from `offset`. Returns false if the log has moved to another directory, so
+/// that the read must be planned again.
+pub(super) async fn load_aborted(
+    shard: &Rc<Shard>,
+    key: PartitionKey,
+    offset: i64,
+    read: &mut PartitionRead,
+) -> bool {
+    let Some(mut lookup) = read.aborted.take_if(|lookup| lookup.files().len() > 0) else { return true };
+    match read_once(shard, lookup.volume(), move |_, disk| (lookup.load(disk), lookup)).await {
+        (Ok(()), lookup) => read.aborted = Some(lookup),
+        (Err(error), lookup) => match report_aborted_error(shard, key, offset, *lookup, error).await {
+            Some(code) => *read = PartitionRead::error(read.index, code),
+            None => return false,
+        },
+    }
+    true
+}
+
 /// Starts reads ahead for as long as this shard has room for them.
 fn start_read_ahead(shard: &Rc<Shard>, volume: VolumeIx, reader: Reader) {
     let (segments, reads) = (&shard.shared.data_dirs[volume].segments, shard.file_reads.of(volume));
@@ -223,7 +262,7 @@ pub(super) async fn report_error(
 
 /// Reports a failed read of a file of aborted ranges to the partition's shard, and returns the error for the client.
 /// `None` if the log has moved to another directory: the caller plans the read again.
-pub(super) async fn report_aborted_error(
+async fn report_aborted_error(
     shard: &Rc<Shard>,
     key: PartitionKey,
     offset: i64,

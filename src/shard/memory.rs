@@ -201,6 +201,14 @@ impl Memory {
         })
     }
 
+    /// Reserves memory for a task, and waits until there is room.
+    pub async fn wait_for(self: &Rc<Self>, class: Class, bytes: usize) -> Held {
+        match self.acquire(class, bytes) {
+            Ok(held) => held,
+            Err(queued) => self.granted(queued).await,
+        }
+    }
+
     pub async fn granted(self: &Rc<Self>, queued: oneshot::LocalReceiver<Reservation>) -> Held {
         self.hold(queued.await.expect("a queued task gets its memory in the end"))
     }

@@ -10,13 +10,11 @@ use crate::api::context::RequestContext;
 use crate::api::table::ApiId;
 use crate::runtime::join::all;
 use crate::shard::access::{self, TopicGate};
-use crate::shard::file_reads::{self, Reader};
+use crate::shard::file_reads;
 use crate::shard::{Shard, watch};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::fetch_session::Plan;
-use ringlog_machine::replica::{
-    Consumer, FetchBudget, PartitionFetch, PartitionRead, Place, SegmentRead, TopicView,
-};
+use ringlog_machine::replica::{Consumer, FetchBudget, PartitionFetch, PartitionRead, Place, TopicView};
 use ringlog_storage::PartitionKey;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -227,49 +225,27 @@ impl Fetch {
 
     /// Reads the records that are in files, several files at a time.
     pub(super) async fn read_files(&self, reads: &mut [PartitionRead]) {
-        let files = reads.iter_mut().filter_map(|read| Some(self.read_file(read.from_file.take()?, read)));
+        let files = reads.iter_mut().filter_map(|read| {
+            let file = read.from_file.take()?;
+            Some(file_reads::fill(&self.shard, file, &self.consumer, read, || !self.conn.is_closed()))
+        });
         all(files.collect()).await;
     }
 
     /// Reads the files of aborted ranges that the records need. Records are never returned without their ranges.
     /// Returns false if a log has moved to another directory, so that the reads must be planned again.
     pub(super) async fn load_aborted(&self, parts: &[PartitionFetch], reads: &mut [PartitionRead]) -> bool {
-        for read in reads {
-            let Some(mut lookup) = read.aborted.take_if(|lookup| lookup.files().len() > 0) else { continue };
-            let volume = lookup.volume();
-            let (result, lookup) =
-                file_reads::read_once(&self.shard, volume, move |_, disk| (lookup.load(disk), lookup)).await;
-            let Err(error) = result else {
-                read.aborted = Some(lookup);
-                continue;
-            };
-            let part =
-                parts.iter().find(|part| part.index == read.index).expect("only local partitions are read");
-            let offset = part.params.fetch_offset;
-            match file_reads::report_aborted_error(&self.shard, part.key, offset, *lookup, error).await {
-                Some(code) => *read = PartitionRead::error(read.index, code),
-                None => return false,
+        for read in reads.iter_mut().filter(|read| read.aborted.iter().any(|lookup| lookup.files().len() > 0))
+        {
+            let at = parts
+                .binary_search_by_key(&read.index, |part| part.index)
+                .expect("only local partitions are read");
+            if !file_reads::load_aborted(&self.shard, parts[at].key, parts[at].params.fetch_offset, read)
+                .await
+            {
+                return false;
             }
         }
         true
-    }
-
-    async fn read_file(&self, file: SegmentRead, read: &mut PartitionRead) {
-        (read.bytes, read.memory) = (0, 0);
-        match file_reads::read(&self.shard, file.reading(&self.consumer), Reader::Consumer, || {
-            !self.conn.is_closed()
-        })
-        .await
-        {
-            None => {}
-            Some(Ok((records, end_offset))) => read.fill(&file, records, end_offset),
-            Some(Err(error)) => {
-                match file_reads::report_error(&self.shard, file.key, file.offset, file.segment, &error).await
-                {
-                    Some(code) => *read = PartitionRead::error(read.index, code),
-                    None => read.resume_offset = Some(file.offset),
-                }
-            }
-        }
     }
 }
