@@ -1,19 +1,20 @@
-//! Everything that one shard decides: its replicas, and the coordinators on top of them. The broker and the simulator
-//! both run this machine.
+//! Everything that one shard decides: its replicas, and the coordinators and share partitions on top of them. The broker
+//! and the simulator both run this machine.
 
 use super::coordinator::{
-    CoordinatorEffect, CoordinatorRuntime, GroupRequest, LoadId, LoadStep, SnapshotPolicy,
+    CoordinatorEffect, CoordinatorRuntime, GroupCoordinator, GroupReply, GroupRequest, LoadId, LoadStep,
+    SnapshotPolicy,
 };
 use super::error::ErrorCode;
-use super::group::{Coordinator, Reply};
 use super::metadata::{Delta, Image};
 use super::replica::{Effect, Host, ReplicaManager, SegmentRead, Time};
+use super::share::{ShareEffect, ShareManager};
 use super::transaction::{self, Call, Marker, TransactionCoordinator, Verify};
 use std::io;
 use std::sync::Arc;
 
 /// The runtime of the group coordinators.
-pub type Groups<H> = CoordinatorRuntime<Coordinator, H>;
+pub type Groups<H> = CoordinatorRuntime<GroupCoordinator, H>;
 
 /// The runtime of the transaction coordinators.
 pub type Transactions<H> = CoordinatorRuntime<TransactionCoordinator, H>;
@@ -23,9 +24,11 @@ pub enum ShardEffect<H: Host> {
     /// From the replica manager.
     Replica(Effect<H>),
     /// From the group coordinators.
-    Group(CoordinatorEffect<H::RequestToken, Reply>),
+    Group(CoordinatorEffect<H::RequestToken, GroupReply>),
     /// From the transaction coordinators.
     Transaction(CoordinatorEffect<H::RequestToken, transaction::Reply>),
+    /// From the share manager.
+    Share(ShareEffect<H::RequestToken>),
 }
 
 /// A [`ReplicaManager`] and the coordinator runtimes that it feeds. It has the manager's contract, with the methods of the
@@ -35,12 +38,14 @@ pub struct ShardMachine<H: Host> {
     pub replicas: ReplicaManager<H>,
     groups: Groups<H>,
     transactions: Transactions<H>,
+    shares: ShareManager<H>,
 }
 
 impl<H: Host> ShardMachine<H> {
     /// A machine over a manager that has not applied an image yet.
     pub fn new(replicas: ReplicaManager<H>, snapshots: SnapshotPolicy) -> ShardMachine<H> {
         ShardMachine {
+            shares: ShareManager::new(replicas.address().shard),
             replicas,
             groups: CoordinatorRuntime::new(snapshots),
             transactions: CoordinatorRuntime::new(snapshots),
@@ -77,6 +82,14 @@ impl<H: Host> ShardMachine<H> {
         input(&mut self.transactions, &mut self.replicas)
     }
 
+    /// Gives the share manager an input.
+    pub fn with_shares<T>(
+        &mut self,
+        input: impl FnOnce(&mut ShareManager<H>, &mut ReplicaManager<H>) -> T,
+    ) -> T {
+        input(&mut self.shares, &mut self.replicas)
+    }
+
     /// The next effect to carry out.
     pub fn poll(&mut self, now: Time) -> Option<ShardEffect<H>> {
         loop {
@@ -92,7 +105,11 @@ impl<H: Host> ShardMachine<H> {
             if let Some(effect) = self.replicas.poll(now) {
                 return Some(ShardEffect::Replica(effect));
             }
-            if !self.route_events(now) {
+            // Last, so that the writes of a turn share their calls.
+            if let Some(effect) = self.shares.poll() {
+                return Some(ShardEffect::Share(effect));
+            }
+            if !(self.route_events(now) || self.shares.advance(now, &mut self.replicas)) {
                 return None;
             }
         }
@@ -134,7 +151,13 @@ impl<H: Host> ShardMachine<H> {
 
     /// An [`Effect::Call`] of any shard has arrived.
     pub fn on_call(&mut self, now: Time, call: Call) {
-        self.with_transactions(now, |runtime, replicas| match call {
+        self.route_events(now);
+        let ShardMachine { replicas, groups, transactions: runtime, shares } = self;
+        match call {
+            Call::Share(call) => match call.to_coordinator().map(|route| route.coordinator) {
+                Some(coordinator) => groups.on_call(now, replicas, coordinator, Call::Share(call)),
+                None => shares.on_call(now, replicas, call),
+            },
             Call::Verified(verify, result) => replicas.on_verification(now, &verify, result),
             Call::Marker(marker) => replicas.on_marker(now, marker),
             Call::Verify(verify) if runtime.machine_of(replicas, verify.coordinator).is_none() => {
@@ -143,7 +166,7 @@ impl<H: Host> ShardMachine<H> {
             Call::Verify(Verify { coordinator, .. }) | Call::MarkerDone(Marker { coordinator, .. }, _) => {
                 runtime.on_call(now, replicas, coordinator, call)
             }
-        });
+        }
     }
 
     /// Continues a [`CoordinatorEffect::Load`] of any coordinator.
@@ -171,6 +194,7 @@ impl<H: Host> ShardMachine<H> {
     /// Does what is due.
     pub fn tick(&mut self, now: Time) {
         self.replicas.tick(now);
+        self.shares.tick(now);
         self.with_groups(now, |groups, replicas| groups.tick(now, replicas));
         self.with_transactions(now, |runtime, replicas| runtime.tick(now, replicas));
     }
@@ -182,6 +206,7 @@ impl<H: Host> ShardMachine<H> {
             .into_iter()
             .chain(self.groups.next_deadline())
             .chain(self.transactions.next_deadline())
+            .chain(self.shares.next_deadline())
             .min()
     }
 
@@ -195,9 +220,15 @@ impl<H: Host> ShardMachine<H> {
         &self.transactions
     }
 
+    /// The share sessions and share partitions.
+    pub fn shares(&self) -> &ShareManager<H> {
+        &self.shares
+    }
+
     /// Asserts every invariant. They hold whenever [`poll`](Self::poll) has returned `None`.
     pub fn check(&self) {
         self.replicas.check();
+        self.shares.check();
         self.groups.check(&self.replicas);
         self.transactions.check(&self.replicas);
     }

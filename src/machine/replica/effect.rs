@@ -5,6 +5,7 @@ use crate::error::ErrorCode;
 use crate::latency::Appended;
 use crate::metadata::Command;
 use crate::partition::{Ask, Head, Leader, PurgeOffset, Tell};
+use crate::share::call::ShareCall;
 use crate::transaction::{Address, Call, Outcome};
 use bytes::Bytes;
 use ringlog_storage::batch::Rules;
@@ -41,7 +42,7 @@ pub enum Effect<H: Host> {
     },
     /// Network or file I/O for replication.
     Peer(PeerEffect),
-    /// Deliver a message about a transaction to a shard, perhaps this one, by `ShardMachine::on_call`. It may be lost.
+    /// Deliver a message about a transaction or a share group to a shard, perhaps this one, by `ShardMachine::on_call`. It may be lost.
     Call(Address, Box<Call>),
     /// `next_deadline` may have moved forward: do not sleep through it.
     Reschedule,
@@ -258,13 +259,20 @@ pub enum CoordinatorEvent {
 pub(super) struct Outbox<H: Host> {
     effects: VecDeque<Effect<H>>,
     coordinator_events: VecDeque<(PartitionIx, CoordinatorEvent)>,
+    /// The partitions whose `await_growth` has ended.
+    pub grown: Vec<PartitionIx>,
     /// Bytes and records appended as leader.
     pub produced: (u64, u64),
 }
 
 impl<H: Host> Default for Outbox<H> {
     fn default() -> Outbox<H> {
-        Outbox { effects: VecDeque::new(), coordinator_events: VecDeque::new(), produced: (0, 0) }
+        Outbox {
+            effects: VecDeque::new(),
+            coordinator_events: VecDeque::new(),
+            grown: Vec::new(),
+            produced: (0, 0),
+        }
     }
 }
 
@@ -296,7 +304,14 @@ impl<H: Host> Outbox<H> {
                 self.notify_coordinator(ix, CoordinatorEvent::Marker(producer_id, Outcome::Abort))
             }
             Origin::ForcedAbort(_) => {}
-            Origin::Coordinator(id) => {
+            Origin::DeadLetter(letter) => {
+                let (to, result) = (letter.from, result.map(drop).map_err(|error| error.code));
+                self.push(Effect::Call(
+                    to,
+                    Box::new(Call::Share(ShareCall::DeadLetterDone(*letter, result))),
+                ));
+            }
+            Origin::Coordinator(id) | Origin::Applied(id) => {
                 let result = result.map(|ack| ack.timing).map_err(|error| error.code);
                 self.notify_coordinator(ix, CoordinatorEvent::Appended(id, result));
             }

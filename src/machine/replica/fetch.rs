@@ -12,6 +12,7 @@ use ringlog_storage::read_plan::{ColdRead, ReadPlan};
 use ringlog_storage::reader::{ColdRecords, Reading};
 use ringlog_storage::store::PartitionIx;
 use ringlog_storage::transactions::AbortedLookup;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The most bytes that a response takes from files while the disk writes commits. The response holds that memory
@@ -107,6 +108,20 @@ impl RecordHandle {
         match self {
             RecordHandle::Tail(slice) => slice.as_bytes(),
             RecordHandle::Cold(records) => records.as_bytes(),
+        }
+    }
+
+    /// A handle to some of its bytes. They must not be in a mapping.
+    pub(crate) fn part(&self, part: Range<usize>) -> RecordHandle {
+        match self {
+            RecordHandle::Tail(slice) => RecordHandle::Tail(slice.part(part.start, part.end)),
+            RecordHandle::Cold(ColdRecords::Read(buffer, all)) => RecordHandle::Cold(ColdRecords::Read(
+                Arc::clone(buffer),
+                all.start + part.start..all.start + part.end,
+            )),
+            RecordHandle::Cold(ColdRecords::Mapped(..)) => {
+                unreachable!("records that are searched are copied")
+            }
         }
     }
 

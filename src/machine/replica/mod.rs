@@ -26,7 +26,7 @@ mod directories;
 mod effect;
 mod fetch;
 #[cfg(test)]
-mod fixture;
+pub(crate) mod fixture;
 mod host;
 mod logs;
 mod metadata;
@@ -64,7 +64,7 @@ pub use transactions::InTransaction;
 pub use waits::Until;
 
 use crate::config::{BrokerConfig, CoordinatorMemory, TransactionConfig};
-use crate::metadata::Image;
+use crate::metadata::{Image, Topic};
 use crate::partition::Replication;
 use effect::Outbox;
 use logs::Logs;
@@ -403,6 +403,16 @@ impl<H: Host> ReplicaManager<H> {
     /// The offset below which consumers may read.
     pub fn high_watermark(&self, partition: &Partition) -> i64 {
         self.logs.offset(partition, Until::HighWatermark)
+    }
+
+    /// Whether a leader's high watermark covers all that earlier leaders acknowledged.
+    pub(crate) fn is_high_watermark_current(&self, ix: PartitionIx) -> bool {
+        self.table.leader(ix).is_ok_and(|partition| self.logs.is_high_watermark_current(partition))
+    }
+
+    /// A topic's `max.message.bytes`, with this broker's default.
+    pub(crate) fn max_message_bytes(&self, topic: &Topic) -> usize {
+        self.metadata.topic_config(topic).max_message_bytes as usize
     }
 
     /// The offset below which `read_committed` consumers may read.

@@ -40,6 +40,22 @@ impl<H: Host> ReplicaManager<H> {
         self.wait(now, ix, (Until::HighWatermark, offset), None, Waiter::Coordinator);
     }
 
+    /// A coordinator replays a led partition again.
+    pub(crate) fn begin_reload(&mut self, ix: PartitionIx) {
+        self.table.get_mut(ix).expect("a led partition is open").is_loading = true;
+    }
+
+    /// Reports a led partition to [`next_grown`](Self::next_grown) once its high watermark has moved or its leadership has
+    /// ended.
+    pub(crate) fn await_growth(&mut self, now: Time, ix: PartitionIx) {
+        let next = self.high_watermark(self.table.get(ix).expect("a led partition is open")) + 1;
+        self.wait(now, ix, (Until::HighWatermark, next), None, Waiter::Growth);
+    }
+
+    pub(crate) fn next_grown(&mut self) -> Option<PartitionIx> {
+        self.out.grown.pop()
+    }
+
     /// Completes `token` once a frame of a volume's WAL is durable. The offset in the result has no meaning.
     pub fn await_durable(&mut self, now: Time, volume: VolumeIx, lsn: Lsn, token: H::WaitToken) {
         self.waits.insert_wal(WalPosition { volume, lsn }, WalWaiter::Host(token));
@@ -102,6 +118,7 @@ impl<H: Host> ReplicaManager<H> {
             }
             Waiter::Deletion(deletion) => self.continue_deletion(now, ix, deletion),
             Waiter::Coordinator => self.out.notify_coordinator(ix, CoordinatorEvent::Committed),
+            Waiter::Growth => self.out.grown.push(ix),
         }
     }
 
@@ -130,6 +147,7 @@ impl<H: Host> ReplicaManager<H> {
             Waiter::Deletion(deletion) => self.out.push(Effect::Completed(deletion.token, Err(error))),
             // It has resigned.
             Waiter::Coordinator => {}
+            Waiter::Growth => self.out.grown.push(ix),
         }
     }
 
@@ -149,7 +167,10 @@ impl<H: Host> ReplicaManager<H> {
     /// its records are in the log, and will either be committed or be truncated by another leader.
     pub fn fail_unreplicated(&mut self, ix: PartitionIx, error: ErrorCode) {
         let is_client = |waiter: &Waiter<H>| {
-            matches!(waiter, Waiter::Append(PendingAck { origin: Origin::Client(_), .. }))
+            matches!(
+                waiter,
+                Waiter::Append(PendingAck { origin: Origin::Client(_) | Origin::DeadLetter(_), .. })
+            )
         };
         for entry in self.waits.take(ix, Until::HighWatermark, is_client) {
             self.fail(ix, entry.waiter, error);

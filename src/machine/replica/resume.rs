@@ -17,7 +17,6 @@ use ringlog_storage::disk::BLOCK;
 use ringlog_storage::reader::ColdRecords;
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
 
 /// Where a batch has its length, which counts the bytes after this field.
 const LENGTH_FIELD: Range<usize> = 8..12;
@@ -29,15 +28,7 @@ const WAIT_ROUNDING_MS: u64 = 2;
 /// Leaves out the empty batches that a consumer must not get. `records` are whole batches that are not in a mapping.
 pub(super) fn trim(records: &[RecordHandle]) -> Vec<RecordHandle> {
     let pieces: Vec<&[u8]> = records.iter().map(RecordHandle::as_bytes).collect();
-    let part = |(index, part): (usize, Range<usize>)| match &records[index] {
-        RecordHandle::Tail(slice) => RecordHandle::Tail(slice.part(part.start, part.end)),
-        RecordHandle::Cold(ColdRecords::Read(buffer, all)) => RecordHandle::Cold(ColdRecords::Read(
-            Arc::clone(buffer),
-            all.start + part.start..all.start + part.end,
-        )),
-        RecordHandle::Cold(ColdRecords::Mapped(..)) => unreachable!("a compacted log is copied"),
-    };
-    sent_parts(&pieces).into_iter().map(part).collect()
+    sent_parts(&pieces).into_iter().map(|(index, part)| records[index].part(part)).collect()
 }
 
 /// A position in batches that are divided into pieces at any byte.

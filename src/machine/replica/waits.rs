@@ -31,6 +31,8 @@ pub(super) enum Waiter<H: Host> {
     Deletion(Deletion<H>),
     /// A coordinator that has loaded the log.
     Coordinator,
+    /// Share partitions that wait for records.
+    Growth,
 }
 
 /// What continues when a WAL frame is durable.

@@ -1,0 +1,288 @@
+//! One group's state of one partition on its leader, from its load until it is fenced or idle.
+//!
+//! Records are delivered only once the state is loaded and has a committed start offset.
+
+use super::call::{Load, Loaded, Stored, Version, Written};
+use super::context::{Context, RETRY_MS};
+use super::dead_letters::DeadLetters;
+use super::mutant::{self, Mutant};
+use super::partition::{Lock, SharePartition};
+use super::persistence::{RESEND_MS, Writer, is_fenced};
+use super::reader::{Fetch, Reader};
+use super::waits::{AckPart, POLL_MS_MAX, Waits};
+use super::{Acknowledgement, Delivery, ShareEffect};
+use crate::config::groups::OffsetReset;
+use crate::error::ErrorCode;
+use crate::replica::Host;
+
+/// A partition without requests, locks or pending work is dropped after this time.
+const IDLE_MS: u64 = 60_000;
+/// The same for a partition that could not be loaded. Waiting fetches return to it more often.
+const UNLOADED_IDLE_MS: u64 = 2 * POLL_MS_MAX;
+/// The longest time in which a new log start offset or a lost leadership goes unnoticed.
+const CHECK_MS: u64 = 10_000;
+/// A full window is normal under load. It is logged once it has not moved for this time.
+const STALL_MS: u64 = 1_000;
+
+/// The state of a partition that has a start offset.
+pub(super) struct Active {
+    pub records: SharePartition,
+    pub writer: Writer,
+    pub reader: Reader,
+    pub dead_letters: DeadLetters,
+    /// Nothing is delivered before this revision is committed.
+    first_revision: u64,
+    /// The start offset at which a fetch last found the window full, and since when.
+    full_since: Option<(i64, u64)>,
+}
+
+enum Phase {
+    Unloaded,
+    /// The group has no start offset yet. The next attempt to find one is due at the time; `None` during a search.
+    Starting(Version, Option<u64>),
+    Active(Box<Active>),
+    /// The manager drops the partition, and the next fetch loads it again.
+    Obsolete,
+}
+
+impl Phase {
+    fn active(version: Version, records: SharePartition) -> Phase {
+        let (first_revision, writer) = (records.revision(), Writer::new(version));
+        let (reader, dead_letters) = Default::default();
+        Phase::Active(Box::new(Active {
+            records,
+            writer,
+            reader,
+            dead_letters,
+            first_revision,
+            full_since: None,
+        }))
+    }
+}
+
+struct PendingLoad {
+    ticket: u64,
+    send_ms: u64,
+}
+
+pub(super) struct Hosted {
+    phase: Phase,
+    load: Option<PendingLoad>,
+    /// The ids of waiting fetches, oldest first. Some have ended.
+    polls: Vec<u64>,
+    used_ms: u64,
+}
+
+impl Hosted {
+    pub fn new(now_ms: u64, ticket: u64) -> Hosted {
+        Hosted {
+            phase: Phase::Unloaded,
+            load: Some(PendingLoad { ticket, send_ms: 0 }),
+            polls: Vec::new(),
+            used_ms: now_ms,
+        }
+    }
+
+    pub fn active(&self) -> Option<&Active> {
+        if let Phase::Active(active) = &self.phase { Some(active) } else { None }
+    }
+
+    pub fn active_mut(&mut self) -> Option<&mut Active> {
+        if let Phase::Active(active) = &mut self.phase { Some(active) } else { None }
+    }
+
+    /// The state, if records may be delivered.
+    fn serving(&mut self) -> Option<&mut Active> {
+        let is_validated = self.load.is_none();
+        self.active_mut().filter(|active| is_validated && active.writer.committed >= active.first_revision)
+    }
+
+    /// Suspends delivery until a new load has confirmed the state epoch. An earlier load may predate a reset.
+    pub fn revalidate<H: Host>(&mut self, cx: &mut Context<'_, H>) {
+        self.used_ms = cx.now.ms();
+        if !mutant::on(Mutant::SkipsRevalidation) {
+            self.load = Some(PendingLoad { ticket: cx.common.number_above(0), send_ms: 0 });
+        }
+    }
+
+    pub fn on_loaded<H: Host>(&mut self, cx: &mut Context<'_, H>, Loaded { load, result }: Loaded) {
+        let is_awaited = |pending: &&mut PendingLoad| {
+            (pending.ticket, cx.identity.leader_epoch) == (load.ticket, load.leader_epoch)
+        };
+        let Some(pending) = self.load.as_mut().filter(is_awaited) else { return };
+        let known = match &self.phase {
+            Phase::Unloaded => None,
+            Phase::Starting(version, _) => Some(version.state_epoch),
+            Phase::Active(active) => Some(active.writer.version.state_epoch),
+            Phase::Obsolete => return,
+        };
+        match (result, known) {
+            (Ok(Stored { version, snapshot, .. }), None) if snapshot.start_offset < 0 => {
+                (self.phase, self.load) = (Phase::Starting(version, Some(0)), None);
+            }
+            (Ok(Stored { version, snapshot, .. }), None) => {
+                let log_end = cx.replicas.store().end_offset(cx.identity.ix);
+                let records = SharePartition::restore(&snapshot, log_end, cx.config);
+                (self.phase, self.load) = (Phase::active(version, records), None);
+            }
+            (Ok(stored), Some(state_epoch)) if stored.version.state_epoch == state_epoch => self.load = None,
+            (Err(error), _) if !is_fenced(error) => pending.send_ms = cx.now.ms() + RETRY_MS,
+            // Fetches stay empty, because Kafka's clients take a group error in a partition for a bug.
+            (Err(_), None) => {}
+            (_, Some(_)) => self.end(&mut cx.common.waits),
+        }
+    }
+
+    pub fn on_written<H: Host>(&mut self, cx: &mut Context<'_, H>, written: &Written) {
+        let waits = &mut cx.common.waits;
+        if self.active_mut().is_some_and(|active| !active.writer.on_written(cx.now.ms(), waits, written)) {
+            self.end(waits);
+        }
+    }
+
+    /// Applies `share.auto.offset.reset`. Returns when to try again.
+    fn start<H: Host>(&mut self, cx: &mut Context<'_, H>) -> Option<u64> {
+        let Phase::Starting(version, Some(due_ms)) = self.phase else { return None };
+        if cx.now.ms() < due_ms {
+            return Some(due_ms);
+        }
+        if !cx.replicas.is_high_watermark_current(cx.identity.ix) {
+            return Some(cx.now.ms() + RETRY_MS);
+        }
+        self.phase = match cx.config.delivery.offset_reset {
+            OffsetReset::Earliest => Phase::active(version, SharePartition::starting_at(cx.readable.start)),
+            OffsetReset::Latest => Phase::active(version, SharePartition::starting_at(cx.readable.end)),
+            OffsetReset::ByDuration(duration_ms) => {
+                let timestamp = cx.now.wall_ms.saturating_sub(duration_ms).max(0);
+                let (id, key) = (cx.identity.id, cx.identity.key);
+                cx.common.push(ShareEffect::Search { id, key, timestamp, end: cx.readable.end });
+                Phase::Starting(version, None)
+            }
+        };
+        None
+    }
+
+    pub fn on_search(&mut self, now_ms: u64, offset: Option<i64>) {
+        let Phase::Starting(version, None) = self.phase else { return };
+        self.phase = match offset {
+            Some(offset) => Phase::active(version, SharePartition::starting_at(offset)),
+            None => Phase::Starting(version, Some(now_ms + RESEND_MS)),
+        };
+    }
+
+    /// Returns `None` if there are neither records nor an error.
+    pub fn acquire<H: Host>(&mut self, cx: &mut Context<'_, H>, fetch: &mut Fetch) -> Option<Delivery> {
+        self.used_ms = cx.now.ms();
+        let active = self.serving()?;
+        active.records.skip(0..cx.readable.start);
+        let delivery = active.reader.acquire(cx, &mut active.records, fetch);
+        if delivery.error.is_error() || !delivery.acquired.is_empty() {
+            return Some(delivery);
+        }
+        active.report_stall(cx);
+        None
+    }
+
+    pub fn add_poll<T>(&mut self, waits: &Waits<T>, id: u64) {
+        if self.polls.len() == self.polls.capacity() {
+            self.polls.retain(|id| waits.is_waiting(*id));
+            // Keeps the cost of these sweeps constant per poll.
+            self.polls.reserve(self.polls.len());
+        }
+        self.polls.push(id);
+    }
+
+    /// The records change at once, so that the next fetch need not wait for the commit. Only the response does.
+    pub fn acknowledge<H: Host>(
+        &mut self,
+        cx: &mut Context<'_, H>,
+        lock: Lock,
+        acks: &[Acknowledgement],
+        part: AckPart,
+    ) {
+        self.used_ms = cx.now.ms();
+        let Some(Active { records, writer, .. }) = self.active_mut() else {
+            return cx.common.waits.complete(part, ErrorCode::INVALID_RECORD_STATE);
+        };
+        let before = records.revision();
+        let result = records.acknowledge(acks, lock, cx.config, &mut cx.common.stats);
+        if records.revision() > before && !mutant::on(Mutant::ConfirmsEarly) {
+            writer.hold(&cx.common.waits, records.revision(), part);
+        } else {
+            cx.common.waits.complete(part, result.err().unwrap_or(ErrorCode::NONE));
+        }
+    }
+
+    /// Does all that follows from earlier inputs and the time. Returns when to call it again, or `None` if the partition
+    /// must be dropped.
+    pub fn advance<H: Host>(&mut self, cx: &mut Context<'_, H>) -> Option<u64> {
+        let (now_ms, start_ms) = (cx.now.ms(), self.start(cx));
+        let (work_ms, idle_ms) = match &mut self.phase {
+            Phase::Active(active) => (active.advance(cx), IDLE_MS),
+            Phase::Unloaded | Phase::Starting(..) => (None, UNLOADED_IDLE_MS),
+            Phase::Obsolete => return None,
+        };
+        if work_ms.is_none() && now_ms >= self.used_ms + idle_ms {
+            return None;
+        }
+        if let Some(load) = self.load.as_mut().filter(|load| now_ms >= load.send_ms) {
+            load.send_ms = now_ms + RESEND_MS;
+            let (key, leader_epoch) = (cx.identity.key, cx.identity.leader_epoch);
+            cx.common.outgoing.load(&cx.identity.group, Load { key, leader_epoch, ticket: load.ticket });
+        }
+        self.wake_polls(cx);
+        let load_ms = self.load.as_ref().map(|load| load.send_ms);
+        [start_ms, work_ms, load_ms, Some(now_ms + CHECK_MS)].into_iter().flatten().min()
+    }
+
+    fn wake_polls<H: Host>(&mut self, cx: &mut Context<'_, H>) {
+        if self.polls.is_empty() {
+            return;
+        }
+        let active = self.serving().filter(|active| !active.reader.is_blocked());
+        match active.and_then(|active| active.records.next_available(cx.readable.clone(), cx.config)) {
+            Some(_) => self.polls.drain(..).for_each(|id| cx.common.waits.wake(id)),
+            None => cx.watch_log(),
+        }
+    }
+
+    /// Drops the state, fails its acknowledgements, and wakes its fetches.
+    pub fn end<T>(&mut self, waits: &mut Waits<T>) {
+        if let Phase::Active(active) = std::mem::replace(&mut self.phase, Phase::Obsolete) {
+            active.writer.fail(waits);
+        }
+        self.polls.drain(..).for_each(|id| waits.wake(id));
+    }
+}
+
+impl Active {
+    fn report_stall<H: Host>(&mut self, cx: &mut Context<'_, H>) {
+        if !self.records.is_full(cx.readable.clone(), cx.config) {
+            return;
+        }
+        let (start, now_ms) = (self.records.start_offset(), cx.now.ms());
+        match self.full_since.filter(|(offset, _)| *offset == start) {
+            Some((_, since_ms)) if now_ms < since_ms + STALL_MS => return,
+            Some(_) => {
+                let group = cx.identity.group.clone();
+                cx.common
+                    .push(ShareEffect::LimitReached { limit: "share.partition.max.record.locks", group });
+            }
+            None => {}
+        }
+        self.full_since = Some((start, now_ms));
+    }
+
+    /// Returns the next deadline, or `None` if nothing is in progress.
+    fn advance<H: Host>(&mut self, cx: &mut Context<'_, H>) -> Option<u64> {
+        self.records.expire(cx.now.ms(), cx.config, &mut cx.common.stats);
+        self.records.skip(0..cx.readable.start);
+        let deadlines = [
+            self.dead_letters.advance(cx, &mut self.records, self.writer.committed),
+            self.writer.advance(cx, &self.records),
+            self.reader.advance(cx.now.ms()),
+            Some(self.records.expiry_ms()).filter(|expiry_ms| *expiry_ms < u64::MAX),
+        ];
+        deadlines.into_iter().flatten().min()
+    }
+}
