@@ -104,6 +104,8 @@ pub(crate) struct ControlPlane {
 pub(crate) struct Replicas {
     /// The number of open partitions.
     pub partitions: Slot<AtomicUsize>,
+    /// The number of share sessions.
+    pub share_sessions: AtomicUsize,
     /// Whether each shard is catching up a replica outside the ISR.
     pub shards_copying: Slot<Vec<AtomicBool>>,
     /// Batches that must precede others of their producers. Locked only when a batch is refused, and when a log does not

@@ -5,7 +5,6 @@ pub use ringlog_machine::config::compat::rules;
 
 use super::ask::{Ask, Told};
 use super::connection::Conn;
-use super::groups::GroupResponse;
 use super::host::WaitToken;
 use super::memory::Held;
 use super::produce::{Produce, ProducePart};
@@ -20,6 +19,7 @@ use futures_channel::oneshot::Receiver;
 use futures_lite::FutureExt;
 use ringlog_machine::budget::{Class, Grant, Reservation};
 use ringlog_machine::connection::RequestId;
+use ringlog_machine::coordinator::GroupReply;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::group::Request;
 use ringlog_machine::latency::{Appended, Done};
@@ -291,8 +291,15 @@ impl Shard {
     }
 
     // Groups.
-    pub async fn group(self: &Rc<Self>, partition: i32, request: Request) -> GroupResponse {
-        groups::request(self, partition, request.into()).await
+    pub async fn group(
+        self: &Rc<Self>,
+        partition: i32,
+        request: Request,
+    ) -> (ringlog_machine::group::Reply, ringlog_machine::latency::Done) {
+        let (GroupReply::Plain(reply), done) = groups::request(self, partition, request.into()).await else {
+            unreachable!("a classic request has a classic reply")
+        };
+        (reply, done)
     }
     pub fn load_groups(self: &Rc<Self>) {
         let Some(topic) = self.topic(&TopicRef::Name(OFFSETS_TOPIC)) else { return };

@@ -217,15 +217,24 @@ fn start_handler(
         client_id: frame::client_id(frame.bytes).map(Cow::into_owned),
         client_address: context.client_address,
         written: Default::default(),
+        fetched: Default::default(),
     };
     // These two wait for other members, possibly for minutes. What they hold meanwhile is charged to the group.
     let waits_for_group = matches!(api, ApiId::JoinGroup | ApiId::SyncGroup);
-    let stage = if waits_for_group { Stage::Wait } else { Stage::Work };
+    let stage = if waits_for_group || api == ApiId::ShareFetch { Stage::Wait } else { Stage::Work };
     let memory = (!waits_for_group).then_some(memory);
     task::spawn(async move {
         if undone(Rule::HandlersInOrder) {
             pause(Step::Answer).await;
         }
+        // A share session's requests run one at a time. As for Fetch, no records are read behind an unsent response.
+        if matches!(api, ApiId::ShareFetch | ApiId::ShareAcknowledge)
+            && let Some(conn) = call.conn.upgrade()
+        {
+            conn.turn(id).await;
+        }
+        // A long poll drops its request before it waits.
+        let memory = memory.filter(|_| api != ApiId::ShareFetch);
         let (shard, response) = (&call.shard, handlers::serve(&call, body).await);
         drop(memory);
         if let Some(conn) = call.conn.upgrade() {
@@ -237,7 +246,8 @@ fn start_handler(
             traced.part_done(&written);
             traced.mark(stage, shard.timing.read_clock());
             match response {
-                Ok(frame) => {
+                Ok(parts @ Response::Parts(..)) => conn.complete(id, parts, traced),
+                Ok(Response::Bytes(frame)) => {
                     let held = Held::by(&conn, frame.len());
                     conn.complete(id, Response::Parts(vec![Part::Bytes(frame)], Some(held)), traced);
                 }

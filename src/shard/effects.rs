@@ -4,8 +4,8 @@
 
 use super::host::{ShardHost, WaitToken};
 use super::{
-    Commit, Shard, cleaner, controller, decompress, groups, outbox, peers, produce, storage_io, transactions,
-    watch,
+    Commit, Shard, cleaner, controller, decompress, groups, outbox, peers, produce, share, storage_io,
+    transactions, watch,
 };
 use crate::runtime::signal::Signal;
 use crate::runtime::task::{self, begin_later};
@@ -100,6 +100,7 @@ fn drain(shard: &Rc<Shard>, now: Time) {
             ShardEffect::Replica(effect) => carry_out(shard, effect),
             ShardEffect::Transaction(effect) => transactions::carry_out(shard, effect),
             ShardEffect::Group(effect) => groups::carry_out(shard, effect),
+            ShardEffect::Share(effect) => share::carry_out(shard, effect),
         }
     }
     outbox::flush(shard);

@@ -5,7 +5,7 @@ mod answer;
 mod poll;
 mod read;
 
-pub(super) use poll::{wake, wake_all};
+pub(super) use poll::{LongPoll, wake, wake_all};
 pub use read::ShardFetch;
 
 use super::connection::Conn;
@@ -195,7 +195,7 @@ fn session_request(version: i16, request: &FetchRequest<'_>) -> SessionRequest<T
 
 /// The most bytes of a response, unless its first batch is larger. It is at most half of the response budget, so that
 /// smaller responses can pass one that waits for memory.
-fn response_bytes_max(config: &BrokerConfig) -> usize {
+pub(super) fn response_bytes_max(config: &BrokerConfig) -> usize {
     u64::from(config.fetch_max_bytes).min(config.budget_response_bytes / 2) as usize
 }
 

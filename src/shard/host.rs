@@ -38,6 +38,7 @@ impl WaitToken {
 pub enum RequestToken {
     Group(oneshot::Sender<GroupResponse>),
     Transaction(oneshot::Sender<TransactionResponse>),
+    Share(oneshot::Sender<Vec<ErrorCode>>),
 }
 
 pub struct ShardHost {

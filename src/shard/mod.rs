@@ -15,6 +15,7 @@
 //! | `scratch` | the receive buffers that the connections share |
 //! | `dispatch`, `handlers` | the request pipeline; the APIs other than Produce and Fetch |
 //! | `produce`, `fetch`, `watch` | spread a request over the shards of its partitions, and collect the results |
+//! | `share` | the same for ShareFetch and ShareAcknowledge; carries out the effects of share partitions |
 //! | `ask`, `queries` | the same for other requests about partitions |
 //! | `coordinators`, `groups`, `transactions` | finds and loads coordinators; sends them requests, and delivers their calls |
 //! | `balancer` | samples the logs for the balancer |
@@ -58,6 +59,7 @@ mod queries;
 mod quotas;
 pub(crate) mod sample;
 mod scratch;
+mod share;
 mod state_changes;
 mod storage_io;
 #[cfg(test)]
@@ -150,6 +152,7 @@ struct Requests {
     produces: produce::forward::Forwarded,
     outboxes: outbox::Outboxes,
     fetches: fetch::Fetches,
+    shares: share::ShareState,
     producer_ids: handlers::ProducerIds,
     recently_fenced: RefCell<RecentlyFenced>,
     errors: ErrorCounts,
@@ -221,6 +224,7 @@ impl Shard {
             produces: produce::forward::Forwarded::default(),
             outboxes: outbox::Outboxes::new(node.shards),
             fetches: fetch::Fetches::new((config.fetch_session_slots as usize).div_ceil(node.shards)),
+            shares: share::ShareState::default(),
             producer_ids: handlers::ProducerIds::default(),
             recently_fenced: RefCell::default(),
             errors: ErrorCounts::default(),

@@ -21,7 +21,7 @@ pub(in crate::shard) struct Inbox {
 }
 
 /// A registered long poll. Dropping it ends its watchers on all shards, without a message.
-pub(super) struct LongPoll {
+pub(in crate::shard) struct LongPoll {
     shard: Rc<Shard>,
     pub number: u64,
     inbox: Rc<Inbox>,
@@ -35,6 +35,11 @@ impl LongPoll {
         let number = fetches.next_number();
         fetches.polls.borrow_mut().insert(number, Rc::clone(&inbox));
         LongPoll { shard: Rc::clone(shard), number, inbox, watched: Vec::new() }
+    }
+
+    /// Set when the poll is woken.
+    pub fn signal(&self) -> &Rc<Signal> {
+        &self.inbox.signal
     }
 }
 

@@ -3,6 +3,7 @@
 use super::{Call, HandlerError, serve};
 use crate::api::context::Session;
 use crate::api::table::{ApiId, Kind};
+use crate::shard::connection::Response;
 use crate::shard::{Context, Shard};
 use bytes::Bytes;
 use ringlog_machine::latency::Done;
@@ -25,7 +26,10 @@ pub async fn handle(
     body: Bytes,
 ) -> (Result<Bytes, HandlerError>, Done) {
     let call = anonymous(shard, kind.into(), context);
-    let response = serve(&call, body).await;
+    let response = serve(&call, body).await.map(|response| match response {
+        Response::Bytes(frame) => frame,
+        Response::Parts(..) => unreachable!("no `Kind` with a handler returns records"),
+    });
     (response, call.written.get())
 }
 
@@ -43,5 +47,6 @@ fn anonymous(shard: Rc<Shard>, api: ApiId, context: Context) -> Call {
         client_id: context.client_id,
         client_address: address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
         written: Cell::default(),
+        fetched: Cell::default(),
     }
 }

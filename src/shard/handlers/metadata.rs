@@ -48,7 +48,7 @@ pub(super) async fn metadata(call: &Call, request: Authorized<MetadataRequest>) 
 }
 
 /// Logs why a topic was not created: a client learns only that it is unknown, and keeps retrying.
-pub(super) fn log_not_created<T>(created: &Outcomes<String, T>) {
+pub(in crate::shard) fn log_not_created<T>(created: &Outcomes<String, T>) {
     static DUE_MS: AtomicU64 = AtomicU64::new(0);
     let refused = created.iter().flatten().find_map(|(name, result)| {
         // If another client was faster, the topic exists.

@@ -8,6 +8,7 @@ mod acls;
 mod admin;
 mod cluster;
 mod compat;
+mod consumer_groups;
 mod directories;
 mod groups;
 mod metadata;
@@ -15,14 +16,15 @@ mod offsets;
 mod partitions;
 mod producers;
 mod sasl;
+mod share_groups;
 mod transactions;
 
 pub use compat::handle;
-pub(super) use metadata::is_due;
+pub(super) use metadata::{is_due, log_not_created};
 pub(super) use producers::ProducerIds;
 
-use super::connection::Conn;
-use super::{Shard, access, audit, quotas};
+use super::connection::{Conn, Response};
+use super::{Shard, access, audit, quotas, share};
 use crate::api::context::{RequestContext, Session};
 use crate::api::table::{ApiId, Exchange, route};
 use crate::api::{View, api_versions};
@@ -78,6 +80,8 @@ pub(super) struct Call {
     pub client_address: IpAddr,
     /// The timing of the coordinator write that the request waited for; of the last to finish, if there were several.
     pub written: Cell<Done>,
+    /// The partitions of a ShareFetch response. Their records are not copied into the response struct.
+    pub fetched: Cell<Option<Box<share::Fetched>>>,
 }
 
 impl Call {
@@ -104,7 +108,7 @@ impl Call {
         view(&self.shard, image)
     }
 
-    fn count_error(&self, code: ErrorCode) {
+    pub(super) fn count_error(&self, code: ErrorCode) {
         self.shard.requests.errors.count(self.api.spec().key, code);
     }
 }
@@ -118,10 +122,10 @@ pub(super) fn view<'a>(shard: &'a Shard, image: &'a Image) -> View<'a> {
 }
 
 /// Serves a request with all steps of the pipeline. Returns the response frame, length prefix included.
-pub(super) async fn serve(call: &Call, body: Bytes) -> Result<Bytes, HandlerError> {
+pub(super) async fn serve(call: &Call, body: Bytes) -> Result<Response, HandlerError> {
     if call.api == ApiId::ApiVersions && !call.api.spec().serves(call.version) {
         call.count_error(ErrorCode::UNSUPPORTED_VERSION);
-        return unsupported_api_versions(call.correlation_id);
+        return unsupported_api_versions(call.correlation_id).map(Response::Bytes);
     }
     let mut exchange = Exchange::decode(call.api, call.version, body).map_err(HandlerError::Malformed)?;
     if access::authorize(call, exchange.steps()) {
@@ -132,9 +136,17 @@ pub(super) async fn serve(call: &Call, body: Bytes) -> Result<Bytes, HandlerErro
             quotas::charge_mutations(call, exchange.steps(), &admission);
         }
     }
-    let steps = exchange.steps();
-    steps.complete(quotas::response_throttle_ms(call), &mut |code| call.count_error(code));
-    steps.encode(call.version, call.correlation_id).map_err(HandlerError::Unencodable)
+    exchange.steps().complete(quotas::response_throttle_ms(call), &mut |code| call.count_error(code));
+    if let Exchange::ShareFetch(messages) = &mut exchange
+        && let Some(fetched) = call.fetched.take()
+    {
+        return Ok(fetched.encode(call, messages.response()));
+    }
+    exchange
+        .steps()
+        .encode(call.version, call.correlation_id)
+        .map(Response::Bytes)
+        .map_err(HandlerError::Unencodable)
 }
 
 /// Runs the handler that the API's row names.
