@@ -10,7 +10,9 @@ use ringlog_machine::coordinator::SnapshotPolicy;
 use ringlog_machine::files::directories::Plan;
 use ringlog_machine::latency::Commits;
 use ringlog_machine::partition::{Leader, Leadership, Quotas, Settings};
-use ringlog_machine::replica::{CleanerLimits, Host, Partition, ReplicaManager, Time};
+use ringlog_machine::replica::{
+    CleanerLimits, Consumer, Host, Partition, PartitionRead, ReplicaManager, SegmentRead, Time,
+};
 use ringlog_machine::shard::ShardMachine;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::job::Files;
@@ -193,6 +195,15 @@ impl Shard {
         &self.volumes[read.location.volume().index()]
     }
 
+    /// Completes a consumer's read from a file.
+    pub fn read_file(&self, read: &mut PartitionRead, file: &SegmentRead, consumer: &Consumer) {
+        let (mut reading, Volume { segments, disk, .. }) =
+            (file.reading(consumer), self.volume_for(&file.segment));
+        let pieces = || segments.read_on(disk, &mut reading, usize::MAX).expect("the disk works");
+        let (records, end) = std::iter::repeat_with(pieces).flatten().next().expect("a read ends");
+        read.fill(file, records, end);
+    }
+
     pub fn manager(&self) -> &ReplicaManager<SimHost> {
         &self.machine.replicas
     }
@@ -314,11 +325,16 @@ impl<'a> Replica<'a> {
 
     /// All records that the log holds now.
     pub fn records(self) -> Vec<Record> {
-        let (mut all, mut offset) = (Vec::new(), self.start());
+        records(&self.bytes_from(self.start()))
+    }
+
+    /// The stored batches from an offset to the log end.
+    pub fn bytes_from(self, mut offset: i64) -> Vec<u8> {
+        let mut all = Vec::new();
         while offset < self.end() {
             let bytes;
             (bytes, offset) = self.read_bytes(offset, 1 << 20);
-            all.extend(records(&bytes));
+            all.extend_from_slice(&bytes);
         }
         all
     }

@@ -89,9 +89,14 @@ impl History {
         all.map(|(batch, _)| *batch).collect()
     }
 
-    /// The same but for what a user has deleted.
+    /// A leader has deleted the records below this offset. Its successor may still have them.
+    pub fn deleted_below(&self, key: &PartitionKey) -> i64 {
+        self.starts.get(key).copied().unwrap_or(0)
+    }
+
+    /// All that was acknowledged but for what a user has deleted.
     pub fn kept(&self, key: &PartitionKey) -> Vec<Batch> {
-        let start = self.starts.get(key).copied().unwrap_or(0);
+        let start = self.deleted_below(key);
         let mut kept = self.acknowledged(key);
         kept.retain(|batch| batch.end > start);
         kept
@@ -147,7 +152,7 @@ impl History {
     /// A log that is led in an epoch, from its first batch to its last: nothing that was acknowledged or seen before is
     /// missing, and what idempotent producers wrote is there once and in order.
     pub fn judges(&self, key: PartitionKey, log: &[Batch], epoch: i32, who: &str) {
-        let start = self.starts.get(&key).copied().unwrap_or(0);
+        let start = self.deleted_below(&key);
         let mut next: BTreeMap<i64, i64> = BTreeMap::new();
         for batch in log {
             let Some((producer, sequence)) = batch.sent else { continue };

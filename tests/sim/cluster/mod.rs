@@ -374,6 +374,46 @@ fn seeds_with_transactions() {
     seeds::run_all::<Transactional>();
 }
 
+/// All faults, with the members of classic, consumer and share groups.
+struct WithGroups;
+
+impl Simulated for WithGroups {
+    const SEEDS: u64 = 10;
+    const ENOUGH: u64 = 40;
+    const EXPECTED: &'static [&'static str] = world::members::EXPECTED;
+    const REPEAT: &'static str =
+        "RINGLOG_SIM_TRACE=1 cargo test --release -p ringlog-sim cluster::seeds_with_groups";
+
+    fn run(seed: u64, counts: &mut Counts) -> u64 {
+        world::members::run(seed, counts)
+    }
+}
+
+#[test]
+fn seeds_with_groups() {
+    seeds::run_all::<WithGroups>();
+}
+
+/// All faults, with classic and consumer groups that rebalance and migrate all the time.
+struct Rebalancing;
+
+impl Simulated for Rebalancing {
+    const SEEDS: u64 = 10;
+    const ENOUGH: u64 = 40;
+    const EXPECTED: &'static [&'static str] = world::members::REBALANCES_EXPECTED;
+    const REPEAT: &'static str =
+        "RINGLOG_SIM_TRACE=1 cargo test --release -p ringlog-sim cluster::seeds_with_rebalances";
+
+    fn run(seed: u64, counts: &mut Counts) -> u64 {
+        world::members::run_rebalances(seed, counts)
+    }
+}
+
+#[test]
+fn seeds_with_rebalances() {
+    seeds::run_all::<Rebalancing>();
+}
+
 /// Brokers have up to three data directories. Drives fail, and replicas move between them.
 struct WithDirectories;
 

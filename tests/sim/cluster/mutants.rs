@@ -1,18 +1,22 @@
 //! Deliberate bugs in replication, sharding, the coordinators and the balancer, each with the check that the simulator catches it by.
 
 use super::world::directories::histories;
+use super::world::members::histories as group_histories;
 use super::world::{World, a_leader_is_emptied_before_a_log_begins_anew, directed};
-use super::{Compacted, Elastic, OnlyLosses, OnlyUnclean, Transactional};
+use super::{Compacted, Elastic, OnlyLosses, OnlyUnclean, Rebalancing, Transactional, WithGroups};
 use crate::counts::Counts;
 use crate::seeds::{Simulated, must_be_caught};
 use ringlog_machine::balance::mutant as balance;
 use ringlog_machine::coordinator::mutant as coordinator;
+use ringlog_machine::membership::mutant as membership;
 use ringlog_machine::metadata::directories::mutant as assignment;
 use ringlog_machine::metadata::mutant as metadata;
 use ringlog_machine::metadata::sharding::mutant as sharding;
 use ringlog_machine::partition::directory_mutant as directory;
 use ringlog_machine::partition::mutant as partition;
 use ringlog_machine::security::mutant as security;
+use ringlog_machine::share::mutant as share;
+use ringlog_machine::share::state::mutant as share_state;
 use ringlog_storage::compaction::mutant as compaction;
 use ringlog_storage::disk::mutant as disk;
 use ringlog_storage::mutant as storage;
@@ -181,6 +185,46 @@ directed! { directed:
     }
     a_joining_replica_loses_its_memory {
         stale_replica_joins: metadata StaleReplicaJoins, "is in sync without what was acknowledged";
+    }
+}
+
+mod groups {
+    use super::*;
+
+    bugs! { Rebalancing:
+        assigns_before_revocation: membership AssignsBeforeRevocation, "has two owners";
+        migration_drops_owners: membership MigrationDropsOwners, "has two owners", from 5;
+        removal_not_logged: membership RemovalNotLogged, "replay differs from the live state";
+        stale_commit_accepted: membership StaleCommitAccepted, "a former owner commits";
+    }
+
+    bugs! { WithGroups:
+        releases_others_locks: share ReleasesOthersLocks, "a record has two locks";
+        forgets_accepted: share ForgetsAccepted, "a finished record is delivered again", from 2;
+        start_passes_released: share StartPassesReleased, "the start offset passes an unfinished record";
+        delivers_aborted: share DeliversAborted, "is not atomic", from 6;
+        archives_early: share ArchivesEarly, "a failed record has no dead letter", from 16;
+        ignores_leader_epoch: share_state IgnoresLeaderEpoch, "the start offset goes back", from 3;
+        ignores_sequence: share_state IgnoresSequence, "the start offset goes back", from 3;
+    }
+
+    directed! { group_histories:
+        a_partition_is_added {
+            topic_change_ignored: membership TopicChangeIgnored, "does not converge";
+        }
+        a_member_stalls_until_the_window_is_full {
+            ignores_holder: share IgnoresHolder, "records that it does not hold", from 4;
+            locks_never_expire: share LocksNeverExpire, "a record stays locked";
+        }
+        an_idle_leader_misses_a_reset {
+            skips_revalidation: share SkipsRevalidation, "does not finish its records";
+            reset_keeps_version: share_state ResetKeepsVersion, "does not finish its records";
+        }
+        a_coordinator_loses_its_tail {
+            replies_before_commit: membership RepliesBeforeCommit, "has lost a confirmed member epoch";
+            leader_confirms_early: share ConfirmsEarly, "a finished record is delivered again";
+            coordinator_confirms_early: share_state ConfirmsEarly, "a finished record is delivered again";
+        }
     }
 }
 

@@ -16,7 +16,7 @@ pub struct Record {
     pub marker: Option<Outcome>,
     /// The number of the transaction that wrote it, from its header.
     pub transaction: Option<usize>,
-    timestamp: i64,
+    pub timestamp: i64,
     /// Of the value and the headers.
     hash: u32,
 }

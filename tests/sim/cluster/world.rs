@@ -13,6 +13,7 @@
 //! | `workers`, `transactions` | play transactional producers; carry their calls, and check atomicity |
 //! | `lost_quorum` | loses most voters for good, and recovers the survivors |
 //! | `directories` | gives brokers several drives, fails them, and moves replicas between them |
+//! | `members` | plays the members of classic, consumer and share groups, and checks them |
 //! | `security` | changes ACLs, and checks that acknowledged changes hold |
 
 mod admin;
@@ -29,6 +30,7 @@ mod io;
 mod lasting;
 mod loads;
 pub mod lost_quorum;
+pub mod members;
 mod moves;
 mod node;
 mod operator;
@@ -59,6 +61,7 @@ pub use elastic::{ELASTIC_EXPECTED, a_large_elastic_cluster, an_elastic_cluster}
 pub use faults::Fault;
 use groups::Group;
 use io::ShardEvent;
+use members::{MemberEvent, Members};
 use node::Node;
 pub use node::Promise;
 use producers::Producer;
@@ -106,7 +109,7 @@ enum Event {
     Frame(u64, Frame),
     /// A replication connection breaks.
     Break(u64),
-    /// A message about a transaction arrives.
+    /// A message about a transaction or a share group arrives.
     Call(ShardId, Box<Call>),
     /// The transactional worker with this ticket sends a request.
     Worker(u64),
@@ -126,6 +129,7 @@ enum Event {
     /// In an elastic cluster: measures the disks, and looks at the brokers and the quorum.
     Survey,
     Directory(DirectoryEvent),
+    Member(Box<MemberEvent>),
 }
 
 /// A cluster, its clients and its checkers.
@@ -178,6 +182,7 @@ pub struct World {
     directories: Directories,
     acl_admin: AclAdmin,
     transactions: Transactions,
+    members: Members,
     is_traced: bool,
 }
 
@@ -271,6 +276,7 @@ impl World {
             directories: Directories::default(),
             acl_admin: AclAdmin::default(),
             transactions: Transactions::default(),
+            members: Members::default(),
             is_traced: std::env::var_os("RINGLOG_SIM_TRACE").is_some(),
         }
     }
@@ -451,6 +457,7 @@ impl World {
             Event::Load => self.constant_load(),
             Event::Survey => self.survey(),
             Event::Directory(event) => self.directory_event(event),
+            Event::Member(event) => self.member_event(*event),
         }
     }
 

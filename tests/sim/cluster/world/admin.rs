@@ -79,7 +79,7 @@ impl World {
         self.command(Command::UpdateFeatures { updates, validate_only: false });
     }
 
-    fn add_partition(&mut self, key: PartitionKey) {
+    pub(super) fn add_partition(&mut self, key: PartitionKey) {
         let topic = self.image.topic(key.topic).expect("the topic exists");
         let count = topic.partitions.len() as i32 + 1;
         let topics = vec![MorePartitions { name: topic.name.to_string(), count, assignments: None }];

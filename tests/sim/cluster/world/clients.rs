@@ -1,6 +1,7 @@
 //! The mix of client requests; consumers; DeleteRecords.
 
 use super::groups::Commit;
+use super::members::{Acks, Caller};
 use super::producers::Produce;
 use super::{Event, ShardEvent, ShardId, World};
 use crate::cluster::originals::records;
@@ -24,6 +25,9 @@ pub enum Request {
     FetchOffsets(PartitionKey),
     /// A request of the transactional worker with this ticket.
     Worker(u64),
+    /// A request about a group with members.
+    Group(Box<Caller>),
+    Acknowledge(Acks),
 }
 
 impl World {
@@ -180,13 +184,7 @@ impl World {
                 || from % 2 == 1,
             );
             if let Some(file) = read.from_file.take() {
-                let mut reading = file.reading(&consumer);
-                let volume = shard.volume_for(&file.segment);
-                let pieces = || {
-                    volume.segments.read_on(&volume.disk, &mut reading, usize::MAX).expect("the disk works")
-                };
-                let (records, end) = std::iter::repeat_with(pieces).flatten().next().expect("a read ends");
-                read.fill(&file, records, end);
+                shard.read_file(&mut read, &file, &consumer);
             }
             if resumed.complete(std::slice::from_mut(&mut read)) {
                 break read;

@@ -26,7 +26,7 @@ pub const COMPACTION_EXPECTED: &[&str] = &[
 const KEY_INTERVAL_US: u64 = 30_000;
 
 /// The offsets that a consumer keeps after reading records from `start` on: the last value of each key, and all without a key.
-fn live_offsets(records: &[Record], start: i64) -> BTreeSet<i64> {
+pub(super) fn live_offsets(records: &[Record], start: i64) -> BTreeSet<i64> {
     let records = scan(records, start).0.into_iter();
     let last: BTreeMap<_, _> =
         records.map(|record| (record.key.as_ref().ok_or(record.offset), record)).collect();

@@ -2,6 +2,7 @@
 
 use super::{Request, ShardId, World};
 use crate::cluster::history::Batch;
+use ringlog_machine::coordinator::GroupReply;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::group::{
     self, CommitPartition, CommitRequest, CommitTopic, FetchGroup, FetchRequest, Reply,
@@ -93,8 +94,16 @@ impl World {
         self.pump(id);
     }
 
-    pub(super) fn on_group_reply(&mut self, id: ShardId, token: u64, reply: &Reply) {
+    pub(super) fn on_group_reply(&mut self, id: ShardId, token: u64, reply: GroupReply) {
         match (self.end(id, token), reply) {
+            (Request::Group(caller), reply) => self.on_coordinator_reply(token, *caller, reply),
+            (request, GroupReply::Plain(reply)) => self.on_offsets_reply(id, request, &reply),
+            (request, reply) => unreachable!("{request:?} gets {reply:?}"),
+        }
+    }
+
+    fn on_offsets_reply(&mut self, id: ShardId, request: Request, reply: &Reply) {
+        match (request, reply) {
             (Request::CommitOffset(Commit { key, offset, batch }), Reply::Commit(reply)) => {
                 if reply.topics[0].partitions[0].1 == ErrorCode::NONE {
                     batch.into_iter().for_each(|batch| self.on_acknowledged(id, key, batch));

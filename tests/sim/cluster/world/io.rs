@@ -6,7 +6,7 @@ use crate::cluster::broker::{Replica, SimHost, Volume};
 use crate::seeds::is_repeated;
 use crate::trace::Trace;
 use bytes::Bytes;
-use ringlog_machine::coordinator::{CoordinatorEffect, LoadId, LoadStep};
+use ringlog_machine::coordinator::{CoordinatorEffect, JobResult, LoadId, LoadStep};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{Command, Image, IsrChange, Reply};
 use ringlog_machine::partition::Leader;
@@ -14,6 +14,7 @@ use ringlog_machine::replica::{
     Effect, FileCheck, FileRead, LogEvent, PeerEffect, SegmentRead, TICK_INTERVAL_MS_MAX, Validation,
 };
 use ringlog_machine::shard::ShardEffect;
+use ringlog_machine::share::ShareEffect;
 use ringlog_machine::transaction::Call;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, Checked};
@@ -49,6 +50,8 @@ pub(super) enum ShardEvent {
     Load(LoadId, Option<Box<SegmentRead>>),
     Clean(Box<Pass>, Budget),
     Call(Box<Call>),
+    GroupJob(Box<JobResult>),
+    ShareWork(Box<ShareEffect<u64>>),
     Connect(Leader),
     /// A follower's connection has closed.
     Disconnected(u64),
@@ -73,6 +76,10 @@ impl World {
                 shard.machine.tick(now);
             }
             ShardEvent::Call(call) => shard.machine.on_call(now, *call),
+            ShardEvent::GroupJob(result) => {
+                shard.machine.with_groups(now, |groups, replicas| groups.on_job(now, replicas, *result))
+            }
+            ShardEvent::ShareWork(work) => self.do_share_work(id, *work),
             ShardEvent::Image(image) => {
                 self.before_image(id, &image);
                 self.shard_mut(id).machine.apply_image(now, &image);
@@ -138,7 +145,16 @@ impl World {
                 }
                 ShardEffect::Replica(effect) => self.carry_out(id, effect),
                 ShardEffect::Group(CoordinatorEffect::Reply(token, reply, _)) => {
-                    self.on_group_reply(id, token, &reply)
+                    self.on_group_reply(id, token, reply)
+                }
+                ShardEffect::Share(effect) => self.carry_out_share(id, effect),
+                ShardEffect::Group(CoordinatorEffect::Job(job)) => {
+                    self.counts.note("coordinator jobs");
+                    let delay_us = self.rng.pick(&[100, 1_000, 1_000, 20_000, 200_000]);
+                    self.on_shard(id, delay_us, ShardEvent::GroupJob(Box::new(job.run())));
+                }
+                ShardEffect::Transaction(CoordinatorEffect::Job(_)) => {
+                    unreachable!("transactions have no jobs")
                 }
                 ShardEffect::Group(CoordinatorEffect::Load(load))
                 | ShardEffect::Transaction(CoordinatorEffect::Load(load)) => {
@@ -306,7 +322,7 @@ impl World {
     }
 
     /// Reads a file, which is slow now and then.
-    fn after_read(&mut self, id: ShardId, event: ShardEvent) {
+    pub(super) fn after_read(&mut self, id: ShardId, event: ShardEvent) {
         let most_us = if self.rng.percent(10) { 300_000 } else { 5_000 };
         let delay_us = 200 + self.rng.below(most_us);
         self.on_shard(id, delay_us, event);

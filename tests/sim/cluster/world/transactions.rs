@@ -1,5 +1,6 @@
 //! Worlds with transactions: the network between coordinators and leaders, `read_committed` consumers, and the checks.
 
+use super::members::DEAD_LETTER_TOPIC;
 use super::wires::pair;
 use super::workers::{LOOPS, Worker};
 use super::{CALM_US, Event, ShardEvent, ShardId, World};
@@ -45,7 +46,7 @@ pub(super) struct Attempt {
 pub(super) struct Transactions {
     pub is_enabled: bool,
     /// The share of the calls that are lost, of those that are repeated, and of those that are late.
-    unreliable_percent: u64,
+    pub unreliable_percent: u64,
     /// By ticket.
     pub workers: BTreeMap<u64, Worker>,
     pub attempts: Vec<Attempt>,
@@ -90,8 +91,12 @@ impl World {
         }
     }
 
+    /// Whether only brokers write to a partition.
     pub(super) fn is_internal(&self, key: &PartitionKey) -> bool {
-        self.is_offsets(key) || self.image.topic_id(TRANSACTION_TOPIC) == Some(key.topic)
+        self.is_offsets(key)
+            || [TRANSACTION_TOPIC, DEAD_LETTER_TOPIC]
+                .iter()
+                .any(|name| self.image.topic_id(name) == Some(key.topic))
     }
 
     pub(super) fn is_output(&self, key: &PartitionKey) -> bool {

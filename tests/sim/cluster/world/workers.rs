@@ -198,6 +198,10 @@ impl World {
         let delayed =
             if is_delayable && self.rng.percent(10) { worker.delayed.replace(step.clone()) } else { None };
         let sender = (worker.index, worker.is_v2);
+        if let Step::CommitOffset(producer, _) = step {
+            let transaction = InTransaction { id: name(worker.index), adds: worker.is_v2 };
+            self.commit_with_worker(self.offsets_of(worker.index), (producer, transaction));
+        }
         let ticket = self.park(worker, REQUEST_TIMEOUT_US);
         if let Some(delayed) = delayed {
             self.send_step(0, sender, delayed);
