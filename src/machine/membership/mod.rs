@@ -49,6 +49,8 @@ mod reply;
 mod request;
 mod subscriptions;
 mod target;
+#[cfg(test)]
+mod tests;
 mod validate;
 
 pub use coordinator::GroupCoordinator;
