@@ -223,12 +223,39 @@ groups:
           summary: "Partitions missing from the consumer lag of broker {{ $labels.instance }}: {{ $value }}."
           runbook: docs/operating/monitoring.md#consumer-lag
 
+      - alert: RinglogGroupRebalancing
+        expr: sum by (job, instance, type) (ringlog_groups{state!~"Empty|Stable"}) > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: Groups of type {{ $labels.type }} on broker {{ $labels.instance }} keep rebalancing.
+          runbook: docs/operating/groups.md#a-group-keeps-rebalancing
+
+      - alert: RinglogShareDeliveryLimit
+        expr: increase(ringlog_share_records_total{event="exhausted"}[15m]) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: Records of share groups on broker {{ $labels.instance }} have reached the delivery limit.
+          runbook: docs/operating/groups.md#records-reach-the-delivery-limit
+
+      - alert: RinglogDeadLettersFailing
+        expr: ringlog_share_dead_letters_pending > 0 and increase(ringlog_share_dead_letter_failures_total[3m]) > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: Broker {{ $labels.instance }} cannot write dead letters, which stalls their share groups.
+          runbook: docs/operating/groups.md#dead-letters-cannot-be-written
+
       # The excluded codes are steps of the protocol, not failures.
       - alert: RinglogErrorRate
         expr: >-
           sum by (job, api, code) (rate(ringlog_response_errors_total{
-            api=~"Produce|Fetch|OffsetCommit",
-            code!~"REBALANCE_IN_PROGRESS|FETCH_SESSION_ID_NOT_FOUND|INVALID_FETCH_SESSION_EPOCH"
+            api=~"Produce|Fetch|OffsetCommit|ShareFetch|ShareAcknowledge",
+            code!~"REBALANCE_IN_PROGRESS|STALE_MEMBER_EPOCH|FETCH_SESSION_ID_NOT_FOUND|INVALID_FETCH_SESSION_EPOCH"
           }[5m])) > 1
         for: 10m
         labels:

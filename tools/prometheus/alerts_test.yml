@@ -14,6 +14,11 @@ tests:
       - {series: 'ringlog_isr_shrinks_total{job="ringlog", instance="b", shard="0"}', values: 0x5 90x35}
       - {series: 'ringlog_balance_blocked_partitions{job="ringlog", instance="b"}', values: 0x5 3x5 0x30}
       - {series: 'ringlog_consumer_lag_records{job="ringlog", instance="b", group="g", topic="t"}', values: 50000x10 0x30}
+      - {series: 'ringlog_groups{job="ringlog", instance="a", type="consumer", state="Reconciling"}', values: 1x10 0x30}
+      - {series: 'ringlog_groups{job="ringlog", instance="a", type="share", state="Stable"}', values: 5x40}
+      - {series: 'ringlog_share_records_total{job="ringlog", instance="a", event="exhausted"}', values: 7x40}
+      - {series: 'ringlog_share_dead_letters_pending{job="ringlog", instance="a"}', values: 3x40}
+      - {series: 'ringlog_share_dead_letter_failures_total{job="ringlog", instance="a"}', values: 0x5 9x35}
       - {series: 'ringlog_disk_bytes{job="ringlog", instance="a"}', values: 1000x40}
       - {series: 'ringlog_disk_free_bytes{job="ringlog", instance="a"}', values: 300x40}
       - {series: 'ringlog_tls_certificate_expiry_seconds{job="ringlog", instance="a", certificate="peer"}', values: 2592000x40}
@@ -86,6 +91,10 @@ tests:
       - {series: 'ringlog_compaction_read_bytes_total{job="ringlog", instance="a"}', values: 1000x30}
       - {series: 'ringlog_compaction_undecodable_batches{job="ringlog", instance="a"}', values: 1x30}
       - {series: 'ringlog_consumer_lag_unknown_partitions{job="ringlog", instance="a"}', values: 2x30}
+      - {series: 'ringlog_groups{job="ringlog", instance="a", type="consumer", state="Reconciling"}', values: 1x30}
+      - {series: 'ringlog_share_records_total{job="ringlog", instance="a", event="exhausted"}', values: 0x15 1x15}
+      - {series: 'ringlog_share_dead_letters_pending{job="ringlog", instance="a"}', values: 3x30}
+      - {series: 'ringlog_share_dead_letter_failures_total{job="ringlog", instance="a"}', values: 0+60x30}
       - series: 'ringlog_response_errors_total{job="ringlog", instance="a", api="Produce", code="NOT_ENOUGH_REPLICAS"}'
         values: 0+600x30
       - {series: 'ringlog_request_seconds_bucket{job="ringlog", instance="a", api="Produce", le="0.25"}', values: 0+90x30}
@@ -115,6 +124,9 @@ tests:
           - {labels: '{alertname="RinglogFileDescriptors"}', value: 1}
           - {labels: '{alertname="RinglogConsumerLag"}', value: 1}
           - {labels: '{alertname="RinglogConsumerLagIncomplete"}', value: 1}
+          - {labels: '{alertname="RinglogGroupRebalancing"}', value: 1}
+          - {labels: '{alertname="RinglogShareDeliveryLimit"}', value: 1}
+          - {labels: '{alertname="RinglogDeadLettersFailing"}', value: 1}
           - {labels: '{alertname="RinglogErrorRate"}', value: 1}
           - {labels: '{alertname="RinglogProduceLatency"}', value: 1}
           - {labels: '{alertname="RinglogTransactionStuck"}', value: 1}
