@@ -315,7 +315,12 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         if self.next_deadline().is_none_or(|at_ms| cx.now.ms() < at_ms) {
             return;
         }
-        if let Phase::Backoff(_) = self.phase {
+        if let Phase::Backoff(until_ms) = &mut self.phase {
+            // A load would take an offline log for corrupt, and resign for good. `retry_offline` may still bring it back.
+            if cx.replicas.store().is_offline(self.ix) {
+                *until_ms = cx.now.ms() + LOAD_RETRY_MS;
+                return;
+            }
             cx.replicas.begin_reload(self.ix);
             return self.start_load(cx);
         }

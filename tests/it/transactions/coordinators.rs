@@ -116,6 +116,41 @@ fn coordinators_whose_appends_fail_continue_once_their_logs_are_readable() {
     wait_committed(&broker, &["a", "b"]);
 }
 
+#[test]
+fn a_group_coordinator_reloads_after_a_failed_append_once_its_log_is_readable() {
+    let join = |member: &str| {
+        ShareGroupHeartbeatRequest::default()
+            .with_group_id(text("q").into())
+            .with_member_id(text(member))
+            .with_subscribed_topic_names(Some(vec![text("t").into()]))
+    };
+    let members = |client: &mut Client| -> Vec<String> {
+        let request = ShareGroupDescribeRequest::default().with_group_ids(vec![text("q").into()]);
+        let (_, response) = client.retry(&request, 1, |it| it.groups[0].error_code);
+        response.groups[0].members.iter().map(|it| it.member_id.to_string()).collect()
+    };
+    let data = folder();
+    let broker = single(data.path()).ready();
+    let mut client = broker.client();
+    client.find_coordinator("q");
+    assert_eq!(client.retry(&join("before"), 1, |it| it.error_code).0, ErrorCode::NONE);
+    broker.stop();
+
+    let broker = single(data.path()).ready();
+    let mut client = broker.client();
+    assert_eq!(members(&mut client), ["before"]);
+    let file = files(&partition_folder(data.path(), client.topic_id(OFFSETS_TOPIC), 0), "log").remove(0);
+    let aside = data.path().join("aside");
+    std::fs::rename(&file, &aside).unwrap();
+    assert_eq!(ErrorCode(client.call(&join("failed"), 1).error_code), ErrorCode::NOT_COORDINATOR);
+    eventually("the log is still offline when the reload is due", || {
+        broker.stderr().lines().filter(|it| it.contains("last block")).count() >= 3
+    });
+    std::fs::rename(aside, file).unwrap();
+    assert_eq!(client.retry(&join("after"), 1, |it| it.error_code).0, ErrorCode::NONE);
+    assert_eq!(members(&mut client), ["after", "before"]);
+}
+
 /// The markers, values and tombstones that a group coordinator has to load.
 fn to_load(client: &mut Client) -> [usize; 3] {
     let mut counts = [0; 3];
