@@ -85,7 +85,7 @@ fn nonsense_closes_the_connection_with_one_line() {
 fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
     let data = folder();
     let broker = Start::new(data.path()).ready();
-    for version in [5i16, 99, i16::MAX] {
+    for version in [6i16, 99, i16::MAX] {
         let mut client = broker.client();
         client.send_raw(&framed(&[head(18, version), vec![0]].concat())).unwrap();
         let answer = read_frame(&mut client.stream).unwrap();
@@ -93,7 +93,7 @@ fn an_unknown_version_of_api_versions_is_answered_in_version_0() {
         let count = i32::from_be_bytes(answer[6..10].try_into().unwrap());
         let own = (0..count as usize).map(|i| &answer[10 + 6 * i..16 + 6 * i]);
         let own: Vec<_> = own.filter(|api| api[..2] == [0, 18]).collect();
-        assert_eq!(own, [[0, 18, 0, 0, 0, 4]], "it says which versions there are");
+        assert_eq!(own, [[0, 18, 0, 0, 0, 5]], "it says which versions there are");
         client.ping();
     }
     broker.stop();
