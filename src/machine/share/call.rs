@@ -95,6 +95,8 @@ pub struct Stored {
     /// The topic's partition count when the group got its first state for the topic. As in Kafka, later partitions start
     /// at offset 0 whatever `share.auto.offset.reset` is, so that none of their records is skipped.
     pub initial_partitions: i32,
+    /// The leader epoch of the last write, or -1 after a creation or reset. The snapshot covers no record of a later epoch.
+    pub written_epoch: i32,
 }
 
 /// Fences the earlier leaders of a partition, and requests its state.

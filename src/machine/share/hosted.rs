@@ -120,9 +120,13 @@ impl Hosted {
             (Ok(Stored { version, snapshot, .. }), None) if snapshot.start_offset < 0 => {
                 (self.phase, self.load) = (Phase::Starting(version, Some(0)), None);
             }
-            (Ok(Stored { version, snapshot, .. }), None) => {
-                let log_end = cx.replicas.store().end_offset(cx.identity.ix);
-                let records = SharePartition::restore(&snapshot, log_end, cx.config);
+            (Ok(Stored { version, snapshot, written_epoch, .. }), None) => {
+                // After an unclean election, the offsets beyond that epoch's end may already have new records.
+                let (store, ix) = (cx.replicas.store(), cx.identity.ix);
+                let log_end = store.end_offset(ix);
+                let end =
+                    store.epochs(ix).end_offset_for(written_epoch, log_end).map_or(log_end, |(_, end)| end);
+                let records = SharePartition::restore(&snapshot, end, cx.config);
                 (self.phase, self.load) = (Phase::active(version, records), None);
             }
             (Ok(stored), Some(state_epoch)) if stored.version.state_epoch == state_epoch => self.load = None,

@@ -10,7 +10,7 @@
 //! letter    node i32, shard i32, group, source key, leader epoch i32, ticket u64, target key
 //! key       topic 16 bytes, partition i32
 //! load      key, leader epoch i32, ticket u64
-//! stored    version, snapshot, initial partitions i32
+//! stored    version, snapshot, initial partitions i32, written epoch i32
 //! version   state epoch (i32, u64), leader epoch i32, sequence u64
 //! snapshot  start offset i64, a byte string of ranges: first i64, last i64, state u8, delivery count i16
 //! ```
@@ -95,7 +95,7 @@ structs! {
     PartitionKey { topic, partition }
     Stamp { coordinator_epoch, append }
     Version { state_epoch, leader_epoch, sequence }
-    Stored { version, snapshot, initial_partitions }
+    Stored { version, snapshot, initial_partitions, written_epoch }
     Route { from, coordinator, group }
     Load { key, leader_epoch, ticket }
     Loaded { load, result }
@@ -243,7 +243,7 @@ mod tests {
         let range =
             StoredRange { first: 11, last: 1 << 40, state: StoredState::Archiving, delivery_count: 12 };
         let snapshot = Snapshot { start_offset: 10, ranges: vec![range] };
-        let stored = Stored { version, snapshot: snapshot.clone(), initial_partitions: 13 };
+        let stored = Stored { version, snapshot: snapshot.clone(), initial_partitions: 13, written_epoch: 5 };
         let (target, error) = (PartitionKey { partition: 14, ..key }, ErrorCode::NOT_COORDINATOR);
         let letter =
             DeadLetter { from, group: "é".into(), source: key, leader_epoch: 6, ticket: 15, target };

@@ -62,7 +62,10 @@ impl Change<'_> {
         }
         let initial_partitions = known.initial_partitions;
         self.admit(0, snapshot.ranges.len().saturating_sub(known.snapshot.ranges.len()))?;
-        self.store(key, Stored { version, snapshot, initial_partitions });
+        self.store(
+            key,
+            Stored { version, snapshot, initial_partitions, written_epoch: version.leader_epoch },
+        );
         Ok(())
     }
 
@@ -95,6 +98,7 @@ impl Change<'_> {
             },
             snapshot: Snapshot { start_offset, ranges: Vec::new() },
             initial_partitions: self.table.initial_partitions(self.group, topic),
+            written_epoch: -1,
         }
     }
 

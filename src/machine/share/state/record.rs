@@ -16,7 +16,7 @@ use ringlog_storage::PartitionKey;
 pub(super) const KEY_VERSION: i16 = 20_000;
 const VALUE_VERSION: i16 = 0;
 /// The size of a key and a value, without the group id and the ranges.
-pub(super) const FIXED_BYTES: usize = 66;
+pub(super) const FIXED_BYTES: usize = 70;
 
 /// The record of a state, or its tombstone.
 pub(super) fn record(
@@ -74,6 +74,7 @@ mod tests {
             },
             snapshot: Snapshot { start_offset: 7, ranges: vec![range] },
             initial_partitions: 11,
+            written_epoch: 12,
         };
         let record = record(Time { monotonic_ns: 0, wall_ms: 0 }, "g", &partition, Some(&stored));
         let (key, value) = (record.key, record.value.unwrap());
@@ -82,7 +83,7 @@ mod tests {
             "4e20 0001 67 00000000000000000000000000000001 00000002".replace(' ', "")
         );
         let expected = "0000 00000003 0000000000000004 00000005 0000000000000006 0000000000000007 \
-                        00000013 0000000000000008 0000000000000009 02 000a 0000000b";
+                        00000013 0000000000000008 0000000000000009 02 000a 0000000b 0000000c";
         assert_eq!(format!("{value:x}"), expected.replace(' ', ""));
         assert_eq!(key.len() + value.len(), FIXED_BYTES + 1 + 0x13);
         assert_eq!(decode_record(&key, Some(&value)), Ok(("g".to_owned(), partition, Some(stored))));

@@ -117,6 +117,7 @@ fn a_new_leader_gets_the_last_write_and_fences_the_old_one() {
     assert_eq!(harness.write(write(old, 5, 10, 2)), Ok(()));
     let new = harness.load(0, 2).unwrap();
     assert_eq!(new.snapshot, write(old, 5, 10, 2).snapshot);
+    assert_eq!(new.written_epoch, 1);
     assert_eq!(harness.write(write(old, 6, 20, 0)), Err(ErrorCode::FENCED_LEADER_EPOCH));
     assert_eq!(harness.load(0, 1), Err(ErrorCode::FENCED_LEADER_EPOCH));
     assert_eq!(harness.write(write(new.version, 1, 30, 0)), Ok(()));

@@ -116,9 +116,12 @@ fn an_unclean_election_shortens_a_shared_log(world: &mut World, key: PartitionKe
     world.check_queue_drains(QUEUE);
     [A, B].into_iter().for_each(|at| world.kill(at));
     world.start(C);
+    // `C` cannot load the state until the new records are in its log.
+    let client = world.members.in_slot(QUEUE, 1).expect("the member is running");
+    let session = SessionId { client, group: QUEUE, at: C };
+    world.park_session(session, SETTLE_US);
     world.elect_uncleanly(&key, C);
     world.members.groups[QUEUE].queue.reset(key, Some(end), world.now_us);
-    // A leader compares the state with its log when a member first fetches.
-    world.pause(500);
     world.write_batches(&key, 2);
+    world.park_session(session, 0);
 }
