@@ -1,9 +1,11 @@
 //! The classic coordinator as a part of the broker's group coordinator, where it also stores the offsets of consumer groups.
 
+use super::consumer_protocol::CONSUMER_PROTOCOL_TYPE;
 use super::coordinator::{Coordinator, Cx, Now, Phase};
 use super::limit;
 use super::member::{Member, MemberBytes};
 use super::offsets::{CommittedOffset, IsRetained, NO_TOPIC_ID};
+use super::records::{StateRecord, encode_group_key};
 use super::reply::{OffsetDeleteReply, Reply};
 use super::request::OffsetDeleteRequest;
 use super::settings::GroupSettings;
@@ -130,6 +132,21 @@ impl Coordinator {
         (group.initial_delay, group.new_member_added) = (None, false);
         group.restore_tombstone();
         self.drop_if_vacant(id);
+    }
+
+    /// Turns the offsets of a former consumer group into an empty classic group, so that their retention counts from now
+    /// and not from their commit. Returns its record for the caller to append, or `None` if no offsets remain.
+    pub(crate) fn adopt_offsets(&mut self, now: Now, id: &str) -> Option<StateRecord> {
+        let group = self.groups.get_mut(id).filter(|group| group.state == GroupState::Empty)?;
+        group.protocol_type = Some(CONSUMER_PROTOCOL_TYPE.to_owned());
+        group.state_since_ms = Some(now.wall_ms);
+        group.subscribed = group.compute_subscribed();
+        group.logged = Some(group.encode(None));
+        Some(StateRecord {
+            key: encode_group_key(id),
+            value: group.logged.clone(),
+            timestamp_ms: now.wall_ms,
+        })
     }
 
     /// Handles OffsetDelete for a consumer group.

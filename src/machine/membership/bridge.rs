@@ -74,7 +74,7 @@ impl Bridge {
     }
 
     /// The reply to a classic member with the append that it waits for, unless the classic coordinator replies.
-    fn serve_member(&self, groups: &mut Groups, cx: &mut Cx, request: &Request) -> Option<(u64, Reply)> {
+    fn serve_member(&mut self, groups: &mut Groups, cx: &mut Cx, request: &Request) -> Option<(u64, Reply)> {
         use GroupType::Consumer;
         let (id, result) = match request {
             Request::Join(join) => {
@@ -91,6 +91,7 @@ impl Bridge {
                 } else {
                     // An empty consumer group becomes a classic one.
                     groups.delete(cx, &join.group);
+                    cx.shared.batch.extend(self.classic.adopt_offsets(cx.now.into(), &join.group));
                     return None;
                 };
                 (&join.group, result)
@@ -178,6 +179,7 @@ impl Bridge {
             if result == Some(ErrorCode::NONE) {
                 shares.delete_group(cx.now, &id, &mut cx.shared.batch);
                 groups.delete(cx, &id);
+                cx.shared.flush();
             }
             if result.is_none_or(|code| !code.is_error()) {
                 append = groups.last_append(&id).max(append);

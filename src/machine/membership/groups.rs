@@ -78,11 +78,10 @@ impl Groups {
         assert!(self.by_id.insert(Arc::clone(&group.id), group).is_none(), "a group id has one type");
     }
 
-    /// Deletes an empty group, and appends the batch.
+    /// Deletes an empty group.
     pub fn delete(&mut self, cx: &mut Cx, id: &str) {
         self.by_id.remove(id).expect("the caller has found the group").delete(cx);
         self.last_deletion = cx.shared.next_append();
-        cx.shared.flush();
     }
 
     pub fn heartbeat(&mut self, classic: &mut Coordinator, cx: &mut Cx, token: u64, heartbeat: Heartbeat) {

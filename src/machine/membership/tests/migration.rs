@@ -163,3 +163,24 @@ fn a_classic_join_does_not_wait_for_a_stuck_append() {
     lab.release();
     assert_eq!(join_error(&lab, waiting), ErrorCode::COORDINATOR_NOT_AVAILABLE);
 }
+
+#[test]
+fn an_abandoned_classic_join_does_not_expire_old_offsets() {
+    for fails_over in [false, true] {
+        let mut lab = Lab::new();
+        let retention_ms = lab.env.config.offsets_retention_ms;
+        lab.start(join("a"));
+        lab.commit("a", lab.member("a").member_epoch, 0);
+        lab.wait(retention_ms);
+        let token =
+            lab.send(Request::Join(JoinRequest { require_known_member_id: true, ..classic_join("", &[]) }));
+        assert_eq!(join_error(&lab, token), ErrorCode::MEMBER_ID_REQUIRED);
+        if fails_over {
+            lab.fail_over();
+        }
+        lab.wait(retention_ms / 2);
+        assert!(lab.has_offsets());
+        lab.wait(retention_ms / 2);
+        assert!(lab.is_log_empty());
+    }
+}
