@@ -5,10 +5,17 @@ use crate::api::access::Access;
 use crate::api::find_coordinator::offsets_partition;
 use kafka_protocol::messages::{GroupId, TopicName};
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::membership::{GroupError, MemberDescription};
+use ringlog_machine::membership::{Description, GroupError, MemberDescription};
 use ringlog_machine::metadata::Image;
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use uuid::Uuid;
+
+/// The memory for the subscribed topic names in one describe response. Members share these lists in the coordinator, so the
+/// memory limit for members does not bound their copies.
+const DESCRIBED_BYTES_MAX: usize = 256 << 20;
+const DESCRIBED_BYTES: &str = "subscribed topic names in one describe response (256 MiB): describe fewer groups at a time, or subscribe by pattern.";
+/// The memory of a name in a response, without its text. The text is held twice while the response is encoded.
+const DESCRIBED_NAME_BYTES: usize = 64;
 
 /// What goes to one partition of `__consumer_offsets`.
 #[derive(Debug, PartialEq, Eq)]
@@ -98,6 +105,33 @@ pub(crate) fn check_assigned(
         .map_err(|code| GroupError::new(code, "The group consumes a topic that the client may not describe."))
 }
 
+/// Fails the descriptions that do not fit one response, and reports the limit and the group for each.
+pub(crate) fn limit_descriptions(
+    results: &mut [(String, Result<Description, GroupError>)],
+    mut report: impl FnMut(&'static str, &str),
+) {
+    let mut bytes_left = DESCRIBED_BYTES_MAX;
+    for (id, result) in results {
+        match bytes_left.checked_sub(result.as_ref().map_or(0, subscription_bytes)) {
+            Some(rest) => bytes_left = rest,
+            None => {
+                report(DESCRIBED_BYTES, id);
+                let message = format!("The group exceeds the limit on {DESCRIBED_BYTES}");
+                *result = Err(GroupError::new(ErrorCode::MESSAGE_TOO_LARGE, message));
+            }
+        }
+    }
+}
+
+/// Reads each shared list once.
+fn subscription_bytes(description: &Description) -> usize {
+    let size =
+        |names: &[String]| names.iter().map(|name| DESCRIBED_NAME_BYTES + 2 * name.len()).sum::<usize>();
+    let mut sizes = HashMap::new();
+    let lists = description.members.iter().map(|member| &*member.topics);
+    lists.map(|names| *sizes.entry(names.as_ptr()).or_insert_with(|| size(names))).sum()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -116,6 +150,24 @@ mod tests {
             (places, items)
         });
         assert_eq!(join(answers), groups);
+    }
+
+    #[test]
+    fn the_groups_of_a_request_share_the_limit_on_descriptions() {
+        let member = MemberDescription { topics: vec!["t".repeat(50); 1_000].into(), ..Default::default() };
+        let mut results =
+            [("huge", 2_000), ("fits", 1_000), ("late", 1_000), ("small", 1)].map(|(id, count)| {
+                let members = vec![member.clone(); count];
+                (
+                    id.to_owned(),
+                    Ok(Description { state: "", group_epoch: 1, assignment_epoch: 1, assignor: "", members }),
+                )
+            });
+        let mut reported = Vec::new();
+        limit_descriptions(&mut results, |_, id| reported.push(id.to_owned()));
+        assert_eq!(reported, ["huge", "late"]);
+        let refused = Some(ErrorCode::MESSAGE_TOO_LARGE);
+        assert_eq!(results.map(|(_, result)| result.err().map(|it| it.code)), [refused, None, refused, None]);
     }
 
     #[test]

@@ -142,7 +142,7 @@ fn membership_apis(tried: &mut Tried) {
         rack_id: Some("r".into()),
         client_id: "c".into(),
         client_host: "/h".into(),
-        topics: vec!["orders".into()],
+        topics: ["orders".to_owned()].into(),
         pattern: Some("o.*".into()),
         assignment: partitions.clone(),
         target: partitions,

@@ -5,6 +5,7 @@ use super::group::Group;
 use super::{Description, GroupType, MemberDescription, Summary, target};
 use crate::assignor::Assignor;
 use crate::group::{ListRequest, ListedGroup};
+use std::sync::Arc;
 
 fn state(group: &Group) -> &'static str {
     if group.members.is_empty() {
@@ -43,7 +44,7 @@ pub(super) fn description(group: &Group, default: Assignor) -> Description {
         rack_id: member.profile.rack_id.clone(),
         client_id: member.profile.client_id.clone(),
         client_host: member.profile.client_host.clone(),
-        topics: member.profile.topics.to_vec(),
+        topics: Arc::clone(&member.profile.topics),
         pattern: member.profile.pattern.as_deref().map(str::to_owned),
         assignment: member.current.assigned.partitions.clone(),
         target: member.target.clone(),

@@ -2,6 +2,7 @@
 
 use super::{GroupType, Partitions};
 use crate::error::ErrorCode;
+use std::sync::Arc;
 
 /// An error, with a message if the code alone does not explain it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +44,7 @@ pub struct Description {
 }
 
 /// A member in a [`Description`]. Its partitions may belong to topics that were just deleted.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberDescription {
     pub member_id: String,
     pub member_epoch: i32,
@@ -51,7 +52,8 @@ pub struct MemberDescription {
     pub rack_id: Option<String>,
     pub client_id: String,
     pub client_host: String,
-    pub topics: Vec<String>,
+    /// Members with the same subscription share the list.
+    pub topics: Arc<[String]>,
     pub pattern: Option<String>,
     pub assignment: Partitions,
     pub target: Partitions,

@@ -3,10 +3,10 @@
 use super::groups::{call_coordinator, call_groups};
 use super::{Call, MISMATCH};
 use crate::api::access::Authorized;
-use crate::api::groups::{check_assigned, check_level, once};
+use crate::api::groups::{check_assigned, check_level, limit_descriptions, once};
 use crate::api::{Client, consumer_group_describe, consumer_group_heartbeat};
 use crate::runtime::task;
-use crate::shard::access;
+use crate::shard::{access, coordinators};
 use kafka_protocol::messages::*;
 use ringlog_machine::coordinator::{GroupReply, GroupRequest};
 use ringlog_machine::membership::{
@@ -68,8 +68,10 @@ pub(super) async fn descriptions(
         GroupReply::Describe(results) => results,
         _ => unreachable!("{MISMATCH}"),
     };
-    call_groups(call, groups, |group| group, |groups| GroupRequest::Describe(group_type, groups), results)
-        .await
+    let request = |groups| GroupRequest::Describe(group_type, groups);
+    let mut results = call_groups(call, groups, |group| group, request, results).await;
+    limit_descriptions(&mut results, coordinators::log_limit);
+    results
 }
 
 /// Takes the members out of a description, authorizes their topics and converts them. It yields, because a group may have

@@ -20,6 +20,7 @@ fn a_partition_moves_only_after_its_revocation_even_across_a_failover() {
     lab.heartbeat(lab.report("a")).unwrap();
     assert_eq!(lab.heartbeat(lab.report("b")).unwrap().assignment.unwrap().len(), 1);
     assert_eq!(lab.group().state, "Stable");
+    assert!(Arc::ptr_eq(&lab.member("a").topics, &lab.member("b").topics), "descriptions share the list");
 }
 
 #[test]
