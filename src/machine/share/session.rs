@@ -45,6 +45,8 @@ pub struct SessionRequest {
 #[derive(Clone, Debug)]
 pub struct SessionPlan {
     pub member: Member,
+    /// The session of another connection that this one replaces. The caller releases it on every shard.
+    pub replaced: Option<Member>,
     /// The partitions that were not in the session before.
     pub entered: Vec<PartitionKey>,
     partitions: Arc<[PartitionKey]>,
@@ -133,15 +135,18 @@ impl ShareSessions {
         let known = self.sessions.get(&key);
         let others = self.partitions - known.map_or(0, |session| session.partitions.len());
         let empty = |holder| Session { holder, connection, next_epoch: epoch, partitions: Arc::default() };
+        let replaced = known
+            .filter(|known| epoch == OPEN_EPOCH && known.connection != connection)
+            .map(|known| Member { group: Arc::clone(&group), holder: known.holder });
         let mut session = match (known, epoch) {
-            // A member that reopens its session keeps its locks.
-            (Some(known), OPEN_EPOCH | CLOSE_EPOCH) => empty(known.holder),
-            (Some(known), _) if known.next_epoch == epoch => known.clone(),
-            (Some(_), _) => return Err(SessionError::WrongEpoch),
-            (None, OPEN_EPOCH) if has_room => {
+            (_, OPEN_EPOCH) if replaced.is_some() || (known.is_none() && has_room) => {
                 self.last_holder += 1;
                 empty(Holder(self.last_holder))
             }
+            // A member that reopens its session on the same connection keeps its locks.
+            (Some(known), OPEN_EPOCH | CLOSE_EPOCH) => empty(known.holder),
+            (Some(known), _) if known.next_epoch == epoch => known.clone(),
+            (Some(_), _) => return Err(SessionError::WrongEpoch),
             (None, OPEN_EPOCH) => return Err(SessionError::Limit("group.share.max.share.sessions")),
             (None, _) => return Err(SessionError::NotFound),
         };
@@ -159,7 +164,7 @@ impl ShareSessions {
             self.sessions.insert(key, session);
         }
         let first = self.order.draw() as usize % partitions.len().max(1);
-        Ok(SessionPlan { member, entered, partitions, first })
+        Ok(SessionPlan { member, replaced, entered, partitions, first })
     }
 
     /// Closes the sessions that a connection has opened. The caller releases their members on every shard.
@@ -229,10 +234,15 @@ mod tests {
     }
 
     #[test]
-    fn a_reopened_session_keeps_its_locks_and_moves_to_the_new_connection() {
+    fn a_reopened_session_keeps_its_locks_only_on_the_same_connection() {
         let mut sessions = ShareSessions::new(0);
         let member = sessions.begin(request(0, &[0], &[]), true).unwrap().member;
-        sessions.begin(SessionRequest { connection: (1, 1), ..request(0, &[0], &[]) }, false).unwrap();
+        assert_eq!(sessions.begin(request(0, &[0], &[]), false).unwrap().member, member);
+        let moved =
+            sessions.begin(SessionRequest { connection: (1, 1), ..request(0, &[0], &[]) }, false).unwrap();
+        assert_ne!(moved.member, member);
+        assert_eq!(moved.replaced, Some(member));
+        let member = moved.member;
         assert_eq!(sessions.close_connection((0, 1)), []);
         assert_eq!(sessions.close_connection((1, 1)), std::slice::from_ref(&member));
         assert!(matches!(sessions.begin(request(0, &[], &[]), false), Err(SessionError::Limit(_))));

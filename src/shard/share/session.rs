@@ -36,6 +36,7 @@ pub(super) async fn begin(client: &Client<'_>, plan: &mut Plan) -> Result<Sessio
         coordinators::log_limit(limit, &plan.group);
         ApiError::new(error.code(), format!("The broker has reached a limit: {limit}."))
     })?;
+    session.replaced.iter().for_each(|replaced| release(shard, replaced));
     for (owner, keys) in client.locate_all(session.entered.iter().copied()).0 {
         let member = session.member.clone();
         run_on(shard, owner, move |owner| {
