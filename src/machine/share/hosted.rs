@@ -9,8 +9,9 @@ use super::mutant::{self, Mutant};
 use super::partition::{Lock, SharePartition};
 use super::persistence::{RESEND_MS, Writer, is_fenced};
 use super::reader::{Fetch, Reader};
+use super::validation::Validation;
 use super::waits::{AckPart, POLL_MS_MAX, Waits};
-use super::{Acknowledgement, Delivery, ShareEffect};
+use super::{Acknowledgement, Delivery, Holder, ShareEffect};
 use crate::config::groups::OffsetReset;
 use crate::error::ErrorCode;
 use crate::replica::Host;
@@ -19,8 +20,6 @@ use crate::replica::Host;
 const IDLE_MS: u64 = 60_000;
 /// The same for a partition that could not be loaded. Waiting fetches return to it more often.
 const UNLOADED_IDLE_MS: u64 = 2 * POLL_MS_MAX;
-/// The longest time in which a new log start offset or a lost leadership goes unnoticed.
-const CHECK_MS: u64 = 10_000;
 /// A full window is normal under load. It is logged once it has not moved for this time.
 const STALL_MS: u64 = 1_000;
 
@@ -60,27 +59,16 @@ impl Phase {
     }
 }
 
-struct PendingLoad {
-    ticket: u64,
-    send_ms: u64,
-}
-
 pub(super) struct Hosted {
     phase: Phase,
-    load: Option<PendingLoad>,
+    pub validation: Validation,
     /// The ids of waiting fetches, oldest first. Some have ended.
     polls: Vec<u64>,
-    used_ms: u64,
 }
 
 impl Hosted {
-    pub fn new(now_ms: u64, ticket: u64) -> Hosted {
-        Hosted {
-            phase: Phase::Unloaded,
-            load: Some(PendingLoad { ticket, send_ms: 0 }),
-            polls: Vec::new(),
-            used_ms: now_ms,
-        }
+    pub fn new(now_ms: u64) -> Hosted {
+        Hosted { phase: Phase::Unloaded, validation: Validation::new(now_ms), polls: Vec::new() }
     }
 
     pub fn active(&self) -> Option<&Active> {
@@ -93,23 +81,14 @@ impl Hosted {
 
     /// The state, if records may be delivered.
     fn serving(&mut self) -> Option<&mut Active> {
-        let is_validated = self.load.is_none();
+        let is_validated = !self.validation.blocks_all();
         self.active_mut().filter(|active| is_validated && active.writer.committed >= active.first_revision)
     }
 
-    /// Suspends delivery until a new load has confirmed the state epoch. An earlier load may predate a reset.
-    pub fn revalidate<H: Host>(&mut self, cx: &mut Context<'_, H>) {
-        self.used_ms = cx.now.ms();
-        if !mutant::on(Mutant::SkipsRevalidation) {
-            self.load = Some(PendingLoad { ticket: cx.common.number_above(0), send_ms: 0 });
-        }
-    }
-
     pub fn on_loaded<H: Host>(&mut self, cx: &mut Context<'_, H>, Loaded { load, result }: Loaded) {
-        let is_awaited = |pending: &&mut PendingLoad| {
-            (pending.ticket, cx.identity.leader_epoch) == (load.ticket, load.leader_epoch)
-        };
-        let Some(pending) = self.load.as_mut().filter(is_awaited) else { return };
+        if !self.validation.is_in_flight(load.ticket) || load.leader_epoch != cx.identity.leader_epoch {
+            return;
+        }
         let known = match &self.phase {
             Phase::Unloaded => None,
             Phase::Starting(version, _) => Some(version.state_epoch),
@@ -118,7 +97,7 @@ impl Hosted {
         };
         match (result, known) {
             (Ok(Stored { version, snapshot, .. }), None) if snapshot.start_offset < 0 => {
-                (self.phase, self.load) = (Phase::Starting(version, Some(0)), None);
+                self.phase = Phase::Starting(version, Some(0));
             }
             (Ok(Stored { version, snapshot, written_epoch, .. }), None) => {
                 // After an unclean election, the offsets beyond that epoch's end may already have new records.
@@ -127,14 +106,15 @@ impl Hosted {
                 let end =
                     store.epochs(ix).end_offset_for(written_epoch, log_end).map_or(log_end, |(_, end)| end);
                 let records = SharePartition::restore(&snapshot, end, cx.config);
-                (self.phase, self.load) = (Phase::active(version, records), None);
+                self.phase = Phase::active(version, records);
             }
-            (Ok(stored), Some(state_epoch)) if stored.version.state_epoch == state_epoch => self.load = None,
-            (Err(error), _) if !is_fenced(error) => pending.send_ms = cx.now.ms() + RETRY_MS,
+            (Ok(stored), Some(state_epoch)) if stored.version.state_epoch == state_epoch => {}
+            (Err(error), _) if !is_fenced(error) => return self.validation.on_refused(cx.now.ms()),
             // Fetches stay empty, because Kafka's clients take a group error in a partition for a bug.
-            (Err(_), None) => {}
-            (_, Some(_)) => self.end(&mut cx.common.waits),
+            (Err(_), None) => return,
+            (_, Some(_)) => return self.end(&mut cx.common.waits),
         }
+        self.validation.on_confirmed(cx.now.ms(), &mut cx.common.waits, load.ticket);
     }
 
     pub fn on_written<H: Host>(&mut self, cx: &mut Context<'_, H>, written: &Written) {
@@ -176,7 +156,11 @@ impl Hosted {
 
     /// Returns `None` if there are neither records nor an error.
     pub fn acquire<H: Host>(&mut self, cx: &mut Context<'_, H>, fetch: &mut Fetch) -> Option<Delivery> {
-        self.used_ms = cx.now.ms();
+        self.validation.on_fetch(cx.now.ms(), cx.common);
+        if self.validation.blocks(fetch.lock.holder) {
+            fetch.is_validating |= self.active().is_some();
+            return None;
+        }
         let active = self.serving()?;
         active.records.skip(0..cx.readable.start);
         let delivery = active.reader.acquire(cx, &mut active.records, fetch);
@@ -187,7 +171,10 @@ impl Hosted {
         None
     }
 
-    pub fn add_poll<T>(&mut self, waits: &Waits<T>, id: u64) {
+    pub fn add_poll<T>(&mut self, waits: &Waits<T>, holder: Holder, id: u64) {
+        if self.validation.hold_poll(holder, id) {
+            return;
+        }
         if self.polls.len() == self.polls.capacity() {
             self.polls.retain(|id| waits.is_waiting(*id));
             // Keeps the cost of these sweeps constant per poll.
@@ -204,7 +191,6 @@ impl Hosted {
         acks: &[Acknowledgement],
         part: AckPart,
     ) {
-        self.used_ms = cx.now.ms();
         let Some(Active { records, writer, .. }) = self.active_mut() else {
             return cx.common.waits.complete(part, ErrorCode::INVALID_RECORD_STATE);
         };
@@ -226,17 +212,15 @@ impl Hosted {
             Phase::Unloaded | Phase::Starting(..) => (None, UNLOADED_IDLE_MS),
             Phase::Obsolete => return None,
         };
-        if work_ms.is_none() && now_ms >= self.used_ms + idle_ms {
+        if work_ms.is_none() && now_ms >= self.validation.used_ms + idle_ms {
             return None;
         }
-        if let Some(load) = self.load.as_mut().filter(|load| now_ms >= load.send_ms) {
-            load.send_ms = now_ms + RESEND_MS;
+        if let Some(ticket) = self.validation.advance(now_ms, cx.common) {
             let (key, leader_epoch) = (cx.identity.key, cx.identity.leader_epoch);
-            cx.common.outgoing.load(&cx.identity.group, Load { key, leader_epoch, ticket: load.ticket });
+            cx.common.outgoing.load(&cx.identity.group, Load { key, leader_epoch, ticket });
         }
         self.wake_polls(cx);
-        let load_ms = self.load.as_ref().map(|load| load.send_ms);
-        [start_ms, work_ms, load_ms, Some(now_ms + CHECK_MS)].into_iter().flatten().min()
+        [start_ms, work_ms, Some(self.validation.due_ms)].into_iter().flatten().min()
     }
 
     fn wake_polls<H: Host>(&mut self, cx: &mut Context<'_, H>) {
@@ -256,6 +240,7 @@ impl Hosted {
             active.writer.fail(waits);
         }
         self.polls.drain(..).for_each(|id| waits.wake(id));
+        self.validation.wake_below(waits, u64::MAX);
     }
 }
 

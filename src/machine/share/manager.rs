@@ -82,7 +82,9 @@ impl<H: Host> ShareManager<H> {
     ) {
         for key in keys {
             if let Ok(id) = self.open(now, replicas, &member.group, key) {
-                self.input(now, replicas, id, |hosted, cx| hosted.revalidate(cx));
+                self.input(now, replicas, id, |hosted, cx| {
+                    hosted.validation.on_enter(now.ms(), cx.common, member.holder)
+                });
             }
         }
     }
@@ -119,7 +121,9 @@ impl<H: Host> ShareManager<H> {
         let mut ids: Vec<PartitionId> =
             self.by_group.get(&member.group).into_iter().flat_map(BTreeMap::values).copied().collect();
         ids.retain(|id| {
-            let active = self.partitions.get_mut(id).and_then(|entry| entry.hosted.active_mut());
+            let hosted = &mut self.partitions.get_mut(id).expect("it is indexed").hosted;
+            hosted.validation.on_close(member.holder);
+            let active = hosted.active_mut();
             active
                 .is_some_and(|active| active.records.release(member.holder, &config, &mut self.common.stats))
         });
@@ -139,7 +143,14 @@ impl<H: Host> ShareManager<H> {
     ) -> Acquisition {
         let config = config_of(replicas, &member.group);
         let read_bytes = buffers::read_bytes(replicas.config(), self.partitions.len());
-        let mut fetch = Fetch { lock: lock_for(now, member, &config), quota, read_bytes, reads: 0, steps: 0 };
+        let mut fetch = Fetch {
+            lock: lock_for(now, member, &config),
+            quota,
+            read_bytes,
+            reads: 0,
+            steps: 0,
+            is_validating: false,
+        };
         if self.closed.contains(&member.holder) {
             fetch.quota.records = 0;
         }
@@ -154,7 +165,10 @@ impl<H: Host> ShareManager<H> {
                     let reads = fetch.reads;
                     let found =
                         self.visit(now, replicas, &config, id, |hosted, cx| hosted.acquire(cx, &mut fetch));
-                    deliveries.extend(found.flatten());
+                    if let Some(delivery) = found.flatten() {
+                        deliveries.push(delivery);
+                        continue;
+                    }
                     // A partition whose read is deferred would wake the poll at once.
                     if fetch.reads == reads || !fetch.has_deferred_read() {
                         watched.push(id);
@@ -162,13 +176,15 @@ impl<H: Host> ShareManager<H> {
                 }
             }
         }
-        if fetch.quota.is_empty && deliveries.is_empty() {
+        if fetch.quota.is_empty {
             let poll = self.common.waits.add_poll(now.ms(), poll);
             for id in watched {
-                self.partitions.entry(id).and_modify(|entry| entry.hosted.add_poll(&self.common.waits, poll));
+                self.partitions
+                    .entry(id)
+                    .and_modify(|entry| entry.hosted.add_poll(&self.common.waits, member.holder, poll));
             }
         }
-        Acquisition { deliveries, quota: fetch.quota, is_reading: fetch.reads > 0 }
+        Acquisition { deliveries, quota: fetch.quota, is_pending: fetch.reads > 0 || fetch.is_validating }
     }
 
     /// An estimate of the bytes that a fetch could acquire, for MinBytes. `None` if it should try now, because a
@@ -276,8 +292,7 @@ impl<H: Host> ShareManager<H> {
         }
         let id = PartitionId(self.common.number_above(0));
         self.by_group.entry(Arc::clone(&group)).or_default().insert(*key, id);
-        let (identity, hosted) =
-            (Identity { id, group, key: *key, ix, leader_epoch }, Hosted::new(now.ms(), id.0));
+        let (identity, hosted) = (Identity { id, group, key: *key, ix, leader_epoch }, Hosted::new(now.ms()));
         self.partitions.insert(id, Entry { identity, hosted, due_ms: u64::MAX, is_changed: false });
         Ok(id)
     }

@@ -122,8 +122,8 @@ pub struct Acquisition {
     pub deliveries: Vec<Delivery>,
     /// What is left. It is full if the member's session is closed.
     pub quota: Quota,
-    /// Whether available records are being read from a file.
-    pub is_reading: bool,
+    /// Whether available records are being read from a file, or a partition's state is being confirmed. Both end soon.
+    pub is_pending: bool,
 }
 
 /// A read that the host completes as it does for a fetch: it reads `from_file`, and loads the files of `aborted`.

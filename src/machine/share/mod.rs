@@ -7,7 +7,7 @@
 //! | `manager`, `message` | [`ShareManager`]: the leader's side on one shard; its inputs and effects |
 //! | `session` | share sessions: which partitions a member fetches, and the order of its requests |
 //! | `partition` | the state of each record that a group has in flight in one partition |
-//! | `hosted`, `persistence` | one such partition on its leader; loads and writes its state |
+//! | `hosted`, `validation`, `persistence` | one such partition on its leader; when it loads its state; how it writes it |
 //! | `reader`, `batches`, `buffers` | finds the batches to deliver; indexes them; keeps those that came from files |
 //! | `dead_letters` | copies rejected and exhausted records to the dead-letter topic |
 //! | `context`, `waits` | what the partitions of a shard share; the requests that wait for them |
@@ -28,6 +28,7 @@ mod persistence;
 mod reader;
 mod session;
 pub mod state;
+mod validation;
 mod waits;
 
 pub use dead_letters::{DeadLetterBatch, DeadLetterJob};

@@ -28,6 +28,8 @@ pub(super) struct Fetch {
     /// The partitions so far that need a file read.
     pub reads: usize,
     pub steps: usize,
+    /// Whether a loaded partition was skipped until its state is confirmed.
+    pub is_validating: bool,
 }
 
 impl Fetch {

@@ -17,8 +17,8 @@ use std::sync::Arc;
 
 /// The most bytes of a response, unless its first batch is larger. Each attempt reserves this much in advance.
 const RESPONSE_BYTES_MAX: usize = 2 << 20;
-/// How long a request waits for a file read beyond MaxWaitMs, which covers only the wait for records to become available.
-const READ_WAIT_MS: u64 = 1_000;
+/// How long a request waits for a file read or a state check, even if MaxWaitMs is lower or another partition has an error.
+const PENDING_WAIT_MS: u64 = 1_000;
 /// How often a request checks whether MinBytes are available.
 const MIN_BYTES_CHECK_MS: u64 = 20;
 
@@ -29,7 +29,8 @@ pub(super) async fn run(
     limits: Limits,
 ) -> (Vec<Delivery>, Option<Held>) {
     let (shard, conn, member) = (&client.call.shard, &client.conn, &session.member);
-    let deadline_ms = monotonic_ms() + limits.max_wait_ms;
+    let began_ms = monotonic_ms();
+    let deadline_ms = began_ms + limits.max_wait_ms;
     let may_wait = |until_ms| {
         let now_ms = monotonic_ms();
         now_ms < until_ms && !shard.memory.is_held_up_by(conn) && !conn.is_session_expired(now_ms)
@@ -48,8 +49,9 @@ pub(super) async fn run(
         } else {
             let (found, held) = attempt(client, member, shards, limits, poll.number).await;
             deliveries.extend(found.deliveries);
-            let until_ms = deadline_ms + if found.is_reading { READ_WAIT_MS } else { 0 };
-            if is_idle || !deliveries.is_empty() || found.quota.is_full() || !may_wait(until_ms) {
+            let records_ms = if deliveries.is_empty() { deadline_ms } else { 0 };
+            let until_ms = records_ms.max(if found.is_pending { began_ms + PENDING_WAIT_MS } else { 0 });
+            if is_idle || held.is_some() || found.quota.is_full() || !may_wait(until_ms) {
                 return (deliveries, held);
             }
             until_ms
@@ -93,7 +95,7 @@ async fn attempt(
     let mut held = shard.memory.wait_for(Class::Responses, reserved).await;
     let max_bytes = reserved.min(quotas::fetch_bytes_max(shard, &client.conn));
     let quota = Quota::new(limits.max_records, max_bytes, limits.is_strict);
-    let mut total = Acquisition { deliveries: Vec::new(), quota, is_reading: false };
+    let mut total = Acquisition { deliveries: Vec::new(), quota, is_pending: false };
     for (owner, keys) in shards {
         if total.quota.is_full() || client.conn.is_closed() {
             break;
@@ -104,7 +106,7 @@ async fn attempt(
         };
         let found = shard.compute(owner, acquire).await;
         total.deliveries.extend(found.deliveries);
-        (total.quota, total.is_reading) = (found.quota, total.is_reading || found.is_reading);
+        (total.quota, total.is_pending) = (found.quota, total.is_pending || found.is_pending);
     }
     let bytes: usize = total.deliveries.iter().map(Delivery::bytes).sum();
     if bytes == 0 {
