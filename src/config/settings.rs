@@ -9,6 +9,9 @@ use ringlog_machine::config::{
     static_conflicts,
 };
 
+/// Released versions start with any value of a setting in these families.
+const LENIENT_PREFIXES: [&str; 2] = ["group.consumer.", "group.share."];
+
 /// The valid entries.
 pub(crate) struct Checked {
     /// Values in their canonical spelling, without units.
@@ -17,11 +20,14 @@ pub(crate) struct Checked {
     pub(crate) ignored: Vec<String>,
     /// Unknown keys that are ignored, as in Kafka.
     pub(crate) strays: Vec<Problem>,
+    /// Invalid values for which the default is used.
+    pub(crate) defaulted: Vec<Problem>,
 }
 
 /// Checks every entry, and then the valid ones against each other.
 pub(crate) fn check(entries: &Entries, problems: &mut Vec<Problem>) -> Checked {
     let (mut settings, mut ignored, mut strays) = (Settings::new(), Vec::new(), Vec::new());
+    let mut defaulted = Vec::new();
     for entry @ Entry { name, value, origin } in entries.iter() {
         let result = match broker_setting(name) {
             Some(def) => units::to_number(def, value).and_then(|value| {
@@ -42,6 +48,7 @@ pub(crate) fn check(entries: &Entries, problems: &mut Vec<Problem>) -> Checked {
         match result {
             Ok(()) if has_effect(name) || providers::is_declaration(name) => {}
             Ok(()) => ignored.push(name.clone()),
+            Err(message) if is_lenient(name) => defaulted.push(origin.problem(message)),
             Err(message) => problems.push(origin.problem(message)),
         }
     }
@@ -49,7 +56,11 @@ pub(crate) fn check(entries: &Entries, problems: &mut Vec<Problem>) -> Checked {
         let valid = entries.iter().filter(|entry| settings.contains_key(&entry.name));
         problems.push(first_named(valid, &message).unwrap_or(&Origin::CommandLine).problem(message));
     }
-    Checked { settings, ignored, strays }
+    Checked { settings, ignored, strays, defaulted }
+}
+
+fn is_lenient(name: &str) -> bool {
+    LENIENT_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
 }
 
 /// The contradictions between the timeouts of the metadata quorum.

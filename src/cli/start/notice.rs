@@ -11,6 +11,8 @@ pub(super) enum Notice {
     Ignored(Vec<String>),
     /// An unknown key in the file, with its place.
     Stray(String),
+    /// An invalid value that the default replaces, with its place.
+    Defaulted(String),
     /// The password of a store or key keeps its `${...}`, for this reason.
     LiteralPassword(String),
     /// An unknown variable that resembles a known one.
@@ -45,6 +47,7 @@ impl Notice {
                 tracing::info!(settings = %settings.join(","), "ignoring Kafka settings that Ringlog does not need");
             }
             Notice::Stray(reason) => tracing::warn!(reason, "ignoring unknown configuration key"),
+            Notice::Defaulted(reason) => tracing::warn!(reason, "using the default for an invalid setting"),
             Notice::LiteralPassword(reason) => tracing::warn!(reason, "using a password as it is written"),
             Notice::Misspelled { variable, nearest } => {
                 tracing::warn!(%variable, %nearest, "ignoring unknown environment variable");

@@ -94,6 +94,7 @@ pub(super) fn resolve(
     notices.extend(adjust_timing(&mut checked.settings));
     notices.extend(custom_assignors(&checked.settings));
     notices.extend(checked.strays.iter().map(|stray| Notice::Stray(stray.to_string())));
+    notices.extend(checked.defaulted.iter().map(|invalid| Notice::Defaulted(invalid.to_string())));
     if !checked.ignored.is_empty() {
         notices.push(Notice::Ignored(checked.ignored));
     }

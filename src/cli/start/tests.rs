@@ -189,6 +189,14 @@ fn a_custom_assignor_is_ignored_with_a_warning() {
 }
 
 #[test]
+fn an_invalid_group_setting_gets_its_default_with_a_warning() {
+    let name = "group.share.delivery.count.limit";
+    let Resolved { settings, notices, .. } = run(&format!("{name}=20"), "", "").unwrap();
+    assert!(matches!(&notices[..], [Notice::Defaulted(why)] if why.contains(name)), "{notices:?}");
+    assert!(!settings.contains_key(name));
+}
+
+#[test]
 fn a_kraft_file_without_a_quorum_starts_with_a_warning() {
     let notices = |file: &str| run(file, "", "").unwrap().notices;
     assert!(notices(&format!("process.roles=broker,controller\n{LISTENERS}")).contains(&Notice::NoQuorum));
