@@ -14,6 +14,8 @@ use std::sync::Arc;
 /// The heartbeat interval of a member that waits for partitions, and for how many normal intervals it gets it.
 const WAITING_INTERVAL_MS: u64 = 50;
 const WAITING_INTERVALS_MAX: u64 = 2;
+/// The interval is longer in a large group, whose waiting members would otherwise delay the shard's producers.
+const WAITING_HEARTBEATS_PER_MS_MAX: u64 = 2;
 
 /// Handles a valid heartbeat. `resolution` is that of its pattern, if the pattern is new to the group.
 pub(super) fn handle(
@@ -195,5 +197,6 @@ fn interval_ms(group: &mut Group, cx: &Cx, id: &str) -> i32 {
         member.waiting_since_ms
     });
     let is_short = since_ms.is_some_and(|since_ms| now_ms < since_ms + WAITING_INTERVALS_MAX * normal_ms);
-    i32::try_from(if is_short { normal_ms.min(WAITING_INTERVAL_MS) } else { normal_ms }).unwrap_or(i32::MAX)
+    let short_ms = WAITING_INTERVAL_MS.max(group.members.len() as u64 / WAITING_HEARTBEATS_PER_MS_MAX);
+    i32::try_from(if is_short { normal_ms.min(short_ms) } else { normal_ms }).unwrap_or(i32::MAX)
 }

@@ -36,6 +36,14 @@ fn a_waiting_member_has_a_short_interval_for_two_normal_ones() {
 }
 
 #[test]
+fn the_short_interval_grows_with_the_group() {
+    let mut lab = Lab::new();
+    let intervals: Vec<_> =
+        (0..110).map(|id| lab.heartbeat(join(&id.to_string())).unwrap().heartbeat_interval_ms).collect();
+    assert_eq!((intervals[99], intervals[109]), (50, 55));
+}
+
+#[test]
 fn the_previous_epoch_gets_the_assignment_again_and_others_are_fenced() {
     let mut lab = Lab::new();
     lab.heartbeat(join("a")).unwrap();
