@@ -83,13 +83,13 @@ fn identity(asked: &DescribeConfigsResource) -> (i8, Result<i32, &str>) {
 }
 
 /// `None` selects all settings. An empty list means the same.
-fn keys(asked: &DescribeConfigsResource) -> Option<Vec<String>> {
-    let keys = asked.configuration_keys.as_ref().filter(|keys| !keys.is_empty())?;
+fn keys(resource: &DescribeConfigsResource) -> Option<Vec<String>> {
+    let keys = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty())?;
     Some(keys.iter().map(|key| key.to_string()).collect())
 }
 
 fn group_entries<'a>(
-    asked: &DescribeConfigsResource,
+    resource: &DescribeConfigsResource,
     view: View<'a>,
     broker: &BrokerConfig,
 ) -> Result<Vec<Entry<'a>>, ApiError> {
@@ -97,11 +97,11 @@ fn group_entries<'a>(
     if view.image.check_groups_level().is_err() {
         return Ok(Vec::new());
     }
-    if asked.resource_name.is_empty() {
+    if resource.resource_name.is_empty() {
         return Err(resource::invalid("Group name must not be empty"));
     }
-    let own = view.image.group_settings(&asked.resource_name);
-    Ok(describe::group(own, view.image.layers(view.node_id, view.file), broker, keys(asked).as_deref()))
+    let own = view.image.group_settings(&resource.resource_name);
+    Ok(describe::group(own, view.image.layers(view.node_id, view.file), broker, keys(resource).as_deref()))
 }
 
 /// See [`describe::group`].
