@@ -57,6 +57,8 @@ impl Connection {
         node: i32,
         mut on_message: impl FnMut(Message<'_>) -> Result<(), Broken>,
     ) {
+        // A request handler runs inside its connection's borrow of the scratch buffer until it first waits.
+        futures_lite::future::yield_now().await;
         let (transport, mut reader) = (self.link.transport(), FrameReader::default());
         loop {
             let began_ns = shard.timing.read_clock();
