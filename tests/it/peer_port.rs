@@ -28,7 +28,7 @@ impl Stranger {
         stranger.send(&Message::Hello(Hello {
             identity: Identity { node_id: 77, cluster_id: None, directory, incarnation, broker_epoch: None },
             versions: VERSIONS,
-            metadata: VersionRange { lowest: 1, highest: 9 },
+            metadata: VersionRange { lowest: 1, highest: u16::MAX },
             stream: Stream::Requests,
             expected_node_id: None,
             shard: 0,
