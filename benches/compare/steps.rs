@@ -153,6 +153,7 @@ pub const GROUPS: &[Step] = &[
     Step::new("scaled-cpu", Own(groups::rebalance::scaled_cpu)),
     Step::new("scaled-memory", Own(groups::rebalance::scaled_memory)),
     Step::new("queue", Own(groups::queue::throughput)),
+    Step::new("queue-from-disk", Own(groups::queue::from_disk)),
     Step::new("acknowledgement", Own(|turn| groups::queue::acknowledgement(turn, Layout::Default))),
     Step::new("replicated-acknowledgement", Own(|turn| groups::queue::acknowledgement(turn, Layout::Three))),
 ];

@@ -53,7 +53,11 @@ pub fn tables(results: &Results) -> String {
     let mut text =
         against_kafka("A join into a group of 100", "join", &[("seconds", "until it has settled, s")]);
     for (row, ..) in queue::LOADS {
-        let metrics = [("per_s", "accepted records/s"), ("cpu_us", "broker CPU per record, µs")];
+        let metrics = [
+            ("per_s", "accepted records/s"),
+            ("cpu_us", "broker CPU per record, µs"),
+            ("disk_mb", "read from disk, MB"),
+        ];
         text += &against_kafka(&format!("Share group: {row}"), row, &metrics);
     }
 
@@ -61,7 +65,12 @@ pub fn tables(results: &Results) -> String {
     let rebalance = [&pair("produce p99 without, ms", "produce p99 during, ms")[..], &details].concat();
     let latency = pair("produce p50, ms", "acknowledgement p50, ms");
     let sizes = pair("1,000 members", "10,000 members");
-    let own: [(_, _, &[_]); 5] = [
+    let own: [(_, _, &[_]); 6] = [
+        (
+            "Share group: 100 partitions, 1 KiB, from disk",
+            "queue-from-disk",
+            &[("per_s", "accepted records/s")],
+        ),
         ("1,000 members rebalance 10,000 partitions", "rebalance", &rebalance),
         ("Broker CPU for forming a group, s", "scaled-cpu", &sizes),
         ("Memory of a group, MB", "scaled-memory", &sizes),

@@ -16,7 +16,7 @@ use super::{check, coordinator_of, start_all};
 use crate::Outcome;
 use crate::generator::Topic;
 use crate::moves::{connect, partitions};
-use crate::process::{PATIENCE, cpu_during, seconds_since, wait_until};
+use crate::process::{PATIENCE, cpu_during, io_bytes, seconds_since, wait_until};
 use crate::run::Turn;
 use crate::server::{Layout, Server};
 use crate::timeline::quantile_ms;
@@ -35,10 +35,16 @@ const TOPIC_BYTES: f64 = 400e6;
 /// Kafka's JVM runs each load for this long before the rounds.
 const WARMUP_SECONDS: f64 = 12.0;
 
-/// Each pass reads the same backlog with a new group.
+/// Each pass reads the same backlog with a new group. Both brokers have it in memory.
 pub fn throughput(turn: &mut Turn) -> Outcome<()> {
     let (setup, servers) = (turn.setup, start_all(turn)?);
     servers.iter().try_for_each(Server::pause)?;
+    // Ringlog's cache grows only after it has had to drop records.
+    for server in servers.iter().filter(|server| !server.peer.is_kafka()) {
+        let backlog = Backlog::write(server, 100, 1024, setup.scale.sized(3.0 * TOPIC_BYTES))?;
+        server.await_idle()?;
+        backlog.topic.delete()?;
+    }
     for (row, partitions, record_bytes) in LOADS {
         let mut backlogs = Vec::new();
         for server in &servers {
@@ -55,14 +61,36 @@ pub fn throughput(turn: &mut Turn) -> Outcome<()> {
             for backlog in &backlogs {
                 let server = backlog.topic.server;
                 server.resume()?;
+                let disk_bytes = io_bytes(server.pids[0], "read_bytes")?;
                 let (per_s, cpu_us) = backlog.pass()?;
+                let disk_bytes = io_bytes(server.pids[0], "read_bytes")? - disk_bytes;
                 server.pause()?;
                 (turn.peer, turn.round) = (server.peer, round);
                 turn.record(row, "per_s", per_s);
                 turn.record(row, "cpu_us", cpu_us);
+                turn.record(row, "disk_mb", disk_bytes as f64 / 1e6);
             }
             backlogs.reverse();
         }
+        for backlog in backlogs.into_iter().filter(|backlog| !backlog.topic.server.peer.is_kafka()) {
+            backlog.topic.delete()?;
+        }
+    }
+    Ok(())
+}
+
+/// The last load with its backlog on disk. Acknowledgements are commits, so the I/O scheduler paces the reads.
+pub fn from_disk(turn: &mut Turn) -> Outcome<()> {
+    let [.., (_, partitions, record_bytes)] = LOADS;
+    let server = Server::start(turn.setup, turn.peer, Layout::Uncached { brokers: 1, shards: 1 })?;
+    let backlog = Backlog::write(&server, partitions, record_bytes, turn.setup.scale.sized(TOPIC_BYTES))?;
+    server.await_idle()?;
+    for round in 1..=turn.setup.args.rounds {
+        turn.round = round;
+        turn.record_own("per_s", backlog.pass()?.0);
+    }
+    if turn.setup.args.headline.verbose {
+        server.print_slowest()?;
     }
     Ok(())
 }
