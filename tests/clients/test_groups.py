@@ -71,6 +71,9 @@ def migration(m, libraries, assignor="range"):
     for protocol in ("consumer", "classic"):
         for index, library in enumerate(libraries):
             m.close(names[index])
+            if (protocol, index) == ("consumer", 0) and "franz_go" in libraries:
+                # The conversion fails waiting joins, as in Kafka, and franz-go then reports its partitions as lost.
+                m.settle()
             names[index] = m.start(library, protocol, assignor)
             m.settle()
             if protocol == "consumer":
