@@ -83,6 +83,7 @@ class Events:
         match [event, *arguments]:
             case ["assigned", topic, index]:
                 if (owner := self.owners.setdefault((topic, int(index)), member)) != member:
+                    print(self.path.read_text())
                     raise RuntimeError(f"{member} and {owner} both own {topic}-{index}")
             case ["revoked", topic, index]:
                 del self.owners[topic, int(index)]
