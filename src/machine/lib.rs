@@ -23,6 +23,8 @@ pub mod fetch_session;
 pub mod files;
 pub mod group;
 #[doc(hidden)]
+pub mod import;
+#[doc(hidden)]
 pub mod io;
 pub mod latency;
 pub mod limits;

@@ -12,6 +12,7 @@
 //! | 8 | nothing new; brokers serve transactions, and send each other verifications and markers |
 //! | 9 | settings that release 0.2.0 refuses; outcomes of security and balance changes, which travel as commands; several data directories; brokers also write commits beside their direct writes |
 //! | 10 | group settings; brokers also serve consumer and share groups, which need new records in `__consumer_offsets` and a new peer frame |
+//! | 11 | the state of imports, and reports of backups |
 //!
 //! Level 1 is that of a folder which a version without Raft wrote. No broker of such a version can join a cluster, so what
 //! level 2 adds is written at either. From level 3 on whoever decides must look at the level first.
@@ -29,7 +30,7 @@ pub const METADATA_LEVEL: &str = "ringlog.metadata.level";
 /// The lowest level that this version can apply.
 pub const LEVEL_MIN: i16 = 1;
 /// The highest.
-pub const LEVEL_MAX: i16 = LEVEL_10;
+pub const LEVEL_MAX: i16 = LEVEL_11;
 /// The first level that release 0.1.0 cannot apply.
 pub(crate) const LEVEL_3: i16 = 3;
 /// The first level with shard keys and direct segment writes.
@@ -52,6 +53,9 @@ pub const LEVEL_9: i16 = 9;
 /// The first level with consumer groups, share groups and group settings.
 #[doc(hidden)]
 pub const LEVEL_10: i16 = 10;
+/// The first level with imports and backups.
+#[doc(hidden)]
+pub const LEVEL_11: i16 = 11;
 /// Kafka's feature for the transaction protocol. It is not stored: clients see level 2 from [`LEVEL_8`] on.
 #[doc(hidden)]
 pub const TRANSACTION_VERSION: &str = "transaction.version";
