@@ -169,6 +169,9 @@ fn updated(old: &Profile, heartbeat: &Heartbeat) -> Option<Profile> {
 /// Takes the member's next step of reconciliation. Returns whether its partitions have changed.
 fn step(group: &mut Group, cx: &mut Cx, id: &Arc<str>, heartbeat: &Heartbeat) -> Result<bool, ErrorCode> {
     let member = &group.members[id];
+    if acknowledges_older_assignment(&member.current, heartbeat) {
+        return Ok(false);
+    }
     let Some(next) = reconcile::next(group, member, heartbeat.owned.as_ref(), &cx.env.image) else {
         return Ok(false);
     };
@@ -183,6 +186,15 @@ fn step(group: &mut Group, cx: &mut Cx, id: &Arc<str>, heartbeat: &Heartbeat) ->
     let has_changed = next.assigned.partitions != member.current.assigned.partitions;
     group.set_current(cx, id, next);
     Ok(has_changed)
+}
+
+/// A client reports the last assignment that it has applied, and may be applying the current one meanwhile. So the
+/// partitions that such a report lacks are not free. After a full heartbeat they are: the client may never have received
+/// them, and would then not acknowledge their revocation.
+fn acknowledges_older_assignment(current: &Current, heartbeat: &Heartbeat) -> bool {
+    current.state != MemberState::Unrevoked
+        && !is_full(heartbeat)
+        && heartbeat.owned.as_ref().is_some_and(|owned| !current.assigned.partitions.is_subset(owned))
 }
 
 fn interval_ms(group: &mut Group, cx: &Cx, id: &str) -> i32 {

@@ -24,6 +24,19 @@ fn a_partition_moves_only_after_its_revocation_even_across_a_failover() {
 }
 
 #[test]
+fn a_late_acknowledgement_of_an_earlier_assignment_frees_no_partition() {
+    let mut lab = Lab::new();
+    assert_eq!(lab.heartbeat(join("a")).unwrap().assignment, Some(partitions(&[])));
+    let reply = lab.heartbeat(beat("a", lab.member("a").member_epoch)).unwrap();
+    assert_eq!(reply.assignment, Some(partitions(&[0, 1])));
+    lab.wait(INTERVAL_MS);
+    lab.heartbeat(join("b")).unwrap();
+    lab.heartbeat(Heartbeat { owned: Some(partitions(&[])), ..beat("a", reply.member_epoch) }).unwrap();
+    assert_eq!(lab.heartbeat(lab.report("b")).unwrap().assignment, Some(partitions(&[])));
+    assert_eq!(lab.settle(), [1, 1]);
+}
+
+#[test]
 fn a_waiting_member_has_a_short_interval_for_two_normal_ones() {
     let mut lab = Lab::new();
     lab.start(join("a"));
