@@ -26,6 +26,8 @@ pub(crate) struct Device {
     scheduler: Mutex<Scheduler<Arc<Waiter>>>,
     /// Whether a foreground completion may let a request start.
     has_waiting: AtomicBool,
+    /// When a producer's records last became durable.
+    produced_ms: AtomicU64,
     shards: Vec<ShardLoad>,
     classes: [ClassCounters; Class::ALL.len()],
 }
@@ -77,6 +79,7 @@ impl Device {
         Device {
             scheduler: Mutex::default(),
             has_waiting: AtomicBool::new(false),
+            produced_ms: AtomicU64::new(0),
             shards: (0..shards).map(|_| ShardLoad::default()).collect(),
             classes: Default::default(),
         }
@@ -93,6 +96,14 @@ impl Device {
         load.completed_ns.store(now_ns, Relaxed);
         load.writes.fetch_sub(1, SeqCst);
         self.poll();
+    }
+
+    /// A producer's records have become durable, on a leader or a follower.
+    pub fn on_produced(&self, now_ms: u64) {
+        // All shards share this cache line, so it is written only once a millisecond.
+        if self.produced_ms.load(Relaxed) < now_ms {
+            self.produced_ms.store(now_ms, Relaxed);
+        }
     }
 
     /// Of the shards' debts for a class, the highest counts.
@@ -204,6 +215,8 @@ impl Device {
                 *highest = Debt(debt.load(Relaxed)).max(*highest);
             }
         }
+        let expiry_ns = self.produced_ms.load(Relaxed) * 1_000_000 + IDLE_AFTER_NS;
+        load.is_only_coordinators = load.completed_ns >= Some(expiry_ns);
         load
     }
 }

@@ -82,6 +82,10 @@ impl Host for ShardHost {
         self.node.data_dirs.is_busy()
     }
 
+    fn on_produced(&self, now: Time, volume: VolumeIx) {
+        self.node.data_dirs[volume].device.on_produced(now.ms());
+    }
+
     fn with_quotas(&self, access: impl FnOnce(&mut Quotas)) {
         access(&mut self.node.replicas.quotas.lock().unwrap_or_else(PoisonError::into_inner));
     }

@@ -79,7 +79,7 @@ pub fn throughput(turn: &mut Turn) -> Outcome<()> {
     Ok(())
 }
 
-/// The last load with its backlog on disk. Acknowledgements are commits, so the I/O scheduler paces the reads.
+/// The last load with its backlog on disk.
 pub fn from_disk(turn: &mut Turn) -> Outcome<()> {
     let [.., (_, partitions, record_bytes)] = LOADS;
     let server = Server::start(turn.setup, turn.peer, Layout::Uncached { brokers: 1, shards: 1 })?;

@@ -7,6 +7,7 @@
 //! | Condition | A request starts | With |
 //! |---|---|---|
 //! | no foreground I/O for [`IDLE_AFTER_NS`] | at once | the largest piece |
+//! | a consumer's read, and no producer's records for as long | at once | the largest piece |
 //! | nothing is ahead, or its piece fits into its class's limit too | at once; a read, within its share | the bytes that fit the limit |
 //! | its class has waited for [`PATIENCE_SLICES`] | then | the same |
 //!
@@ -46,6 +47,9 @@ pub struct Load {
     pub completed_ns: Option<u64>,
     /// How long that write took.
     pub took_ns: u64,
+    /// Whether the writes of the last [`IDLE_AFTER_NS`] had only coordinators' records. Consumers cause those with their
+    /// commits and acknowledgements, so their reads do not yield to them.
+    pub is_only_coordinators: bool,
     /// By class.
     pub debts: [Debt; CLASSES],
 }
@@ -202,8 +206,9 @@ impl<T> Scheduler<T> {
         self.foreground_ns = (31 * self.foreground_ns + sample_ns.min(4 * self.slice_ns())) / 32;
     }
 
-    fn is_idle(&self) -> bool {
-        !self.load.is_writing && self.load.completed_ns.is_none_or(|ns| self.now_ns >= ns + IDLE_AFTER_NS)
+    fn is_idle_for(&self, class: Class) -> bool {
+        let is_quiet = self.load.completed_ns.is_none_or(|ns| self.now_ns >= ns + IDLE_AFTER_NS);
+        (is_quiet && !self.load.is_writing) || (class == Class::Read && self.load.is_only_coordinators)
     }
 
     fn limit_ns(&self, class: Class) -> u64 {
@@ -220,7 +225,7 @@ impl<T> Scheduler<T> {
         let ahead_ns = self.finished_ns + current.map(|piece| piece.cost_ns).sum::<u64>();
         let fits = ahead_ns == 0 || ahead_ns + self.piece(request).1 <= self.limit_ns(request.class);
         let has_share = request.class != Class::Read || self.now_ns >= self.reads_resume_ns;
-        self.is_idle()
+        self.is_idle_for(request.class)
             || (fits && has_share)
             || is_overdue(self.served[request.class as usize].0.max(*since_ns))
     }
@@ -228,7 +233,7 @@ impl<T> Scheduler<T> {
     /// The size of a full piece for this request.
     fn piece_bytes_max(&self, request: &Request) -> u64 {
         let (min, max) = request.operation.piece_bytes();
-        if self.is_idle() {
+        if self.is_idle_for(request.class) {
             return max;
         }
         self.costs[request.operation as usize].bytes_in(self.limit_ns(request.class)).clamp(min, max)
@@ -253,8 +258,13 @@ impl<T> Scheduler<T> {
 mod tests {
     use super::*;
 
-    const WRITING: Load =
-        Load { is_writing: true, completed_ns: None, took_ns: 0, debts: [Debt::NONE; CLASSES] };
+    const WRITING: Load = Load {
+        is_writing: true,
+        completed_ns: None,
+        took_ns: 0,
+        is_only_coordinators: false,
+        debts: [Debt::NONE; CLASSES],
+    };
 
     fn with_writes(load: Load, classes: &[Class], bytes: u64) -> Scheduler<Class> {
         let mut scheduler = Scheduler::default();
@@ -293,6 +303,19 @@ mod tests {
             (1..=1_000).filter(has_read).count()
         });
         assert!((230..280).contains(&pieces[0]) && pieces[1] > pieces[0] * 3 / 2, "{pieces:?}");
+    }
+
+    #[test]
+    fn only_reads_ignore_the_commits_of_coordinators() {
+        let load = Load { is_only_coordinators: true, ..WRITING };
+        let mut scheduler = with_writes(load, &[Class::Flush; 2], 1 << 20);
+        assert!(scheduler.next_grant().is_some() && scheduler.next_grant().is_none());
+        let read = Request { class: Class::Read, operation: Operation::Read, bytes: 1 << 20 };
+        for (load, bytes) in [(load, Some(1 << 20)), (load, Some(1 << 20)), (WRITING, None)] {
+            scheduler.observe(0, load);
+            scheduler.request(read, Class::Read);
+            assert_eq!(scheduler.next_grant().map(|(_, grant)| grant.bytes), bytes);
+        }
     }
 
     #[test]

@@ -55,6 +55,9 @@ pub trait Host {
     /// Whether any shard has written a commit a moment ago.
     fn is_disk_busy(&self, now: Time) -> bool;
 
+    /// Records of a topic that is not internal have become durable.
+    fn on_produced(&self, _now: Time, _volume: VolumeIx) {}
+
     /// Lets the simulator use smaller windows than the broker's settings allow.
     fn tune_replication(&self, settings: Settings) -> Settings {
         settings

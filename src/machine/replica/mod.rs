@@ -261,7 +261,12 @@ impl<H: Host> ReplicaManager<H> {
             let Some(partition) = self.table.get_mut(ix) else { continue };
             self.logs.on_store_event(now, partition, event);
             match event {
-                Event::Durable(_) => self.complete_waits(now, ix),
+                Event::Durable(_) => {
+                    if !crate::metadata::is_internal(&partition.topic) {
+                        self.host.on_produced(now, self.logs.store.volume_of(ix));
+                    }
+                    self.complete_waits(now, ix);
+                }
                 Event::BlockLoaded(_) if self.metadata.has_assignments() => self.on_move_progress(now, ix),
                 Event::BlockLoaded(_) | Event::Offline(_) => self.resume_queue(now, ix),
                 Event::Truncated(_) | Event::TruncationFailed(_) => {
