@@ -19,6 +19,8 @@ pub mod deadlines;
 #[doc(hidden)]
 pub mod disk_space;
 pub mod error;
+#[doc(hidden)]
+pub mod export;
 pub mod fetch_session;
 pub mod files;
 pub mod group;
