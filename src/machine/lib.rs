@@ -33,6 +33,8 @@ pub mod limits;
 #[doc(hidden)]
 pub mod membership;
 pub mod metadata;
+#[doc(hidden)]
+pub mod objects;
 pub mod partition;
 pub mod peer;
 pub mod placement;

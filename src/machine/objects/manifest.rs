@@ -1,0 +1,265 @@
+//! A manifest: the objects of one copy of a partition, in offset order and without gaps.
+//!
+//! It is the root of an append-only tree. [`PAGE_ENTRIES`] entries of one height move into an immutable *page*, which
+//! takes their place. An append therefore writes a few KiB, however long the log is.
+//!
+//! Entries are never removed. The holder of a [`ManifestRef`] stores a start offset beside it, and does not reference
+//! the objects and pages that end at or below that offset.
+
+use std::ops::Range;
+
+use bytes::{Buf, BufMut};
+use serde::{Deserialize, Serialize};
+
+use super::format::{self, FormatError, Source, ensure};
+use super::{GET_BYTES_MAX, IdSource, ObjectId, StoreRequest};
+
+const MAGIC: [u8; 4] = *b"RLMF";
+const PAGE_ENTRIES: usize = 16;
+/// A higher page would cover more offsets than exist.
+const HEIGHT_MAX: u8 = 16;
+/// Keeps sums of sizes from overflowing.
+const RECORD_BYTES_MAX: u64 = 1 << 60;
+
+/// An object, or a page of further entries.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Entry {
+    /// Where it is stored.
+    pub id: ObjectId,
+    /// 0 for an object. A page is higher than its entries.
+    pub height: u8,
+    /// The offsets that it covers.
+    pub offsets: Range<i64>,
+    /// Its size in the store.
+    pub stored_bytes: u64,
+    /// The size of the batches that it covers.
+    pub record_bytes: u64,
+    /// The leader epoch of the last batch.
+    pub last_epoch: i32,
+    /// The greatest timestamp.
+    pub max_timestamp: i64,
+}
+
+impl Entry {
+    /// The request that reads all of it.
+    pub fn get(&self) -> StoreRequest {
+        StoreRequest::Get { name: self.id.name(), range: Some(0..self.stored_bytes) }
+    }
+
+    /// The position of an object's footer.
+    pub fn footer(&self) -> Range<u64> {
+        self.record_bytes..self.stored_bytes
+    }
+
+    /// Decodes the page that this entry describes.
+    pub fn decode_page(&self, bytes: &[u8]) -> Result<Vec<Entry>, FormatError> {
+        let (_, entries) = decode(self.id, bytes)?;
+        ensure(summarize(self.id, bytes.len(), &entries) == *self, "it differs from its manifest")?;
+        Ok(entries)
+    }
+
+    fn encode(&self, out: &mut Vec<u8>) {
+        format::put_id(out, self.id);
+        out.put_u8(self.height);
+        out.put_i64(self.offsets.end);
+        out.put_u64(self.stored_bytes);
+        out.put_u64(self.record_bytes);
+        out.put_i32(self.last_epoch);
+        out.put_i64(self.max_timestamp);
+    }
+
+    fn decode(input: &mut &[u8], start: i64) -> Result<Entry, FormatError> {
+        let entry = Entry {
+            id: format::get_id(input)?,
+            height: input.try_get_u8()?,
+            offsets: start..input.try_get_i64()?,
+            stored_bytes: input.try_get_u64()?,
+            record_bytes: input.try_get_u64()?,
+            last_epoch: input.try_get_i32()?,
+            max_timestamp: input.try_get_i64()?,
+        };
+        ensure(start >= 0 && !entry.offsets.is_empty(), "an entry has invalid offsets")?;
+        ensure(entry.height <= HEIGHT_MAX, "its pages are nested too deeply")?;
+        let has_footer = entry.height > 0 || entry.record_bytes < entry.stored_bytes;
+        ensure(has_footer && entry.stored_bytes <= GET_BYTES_MAX, "an entry has an invalid size")?;
+        Ok(entry)
+    }
+}
+
+/// A reference to a stored manifest. Its serialized form is part of the backup format.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ManifestRef {
+    /// Where the manifest is stored.
+    pub id: ObjectId,
+    /// Its size in the store.
+    pub bytes: u64,
+    /// Identifies the copy. Only its newest committed manifest may be extended, so that one lists all its objects.
+    pub copy: u64,
+    /// The start offset of the first object.
+    pub start: i64,
+    /// The end offset of the last object.
+    pub end: i64,
+}
+
+impl ManifestRef {
+    /// The request that reads the manifest.
+    pub fn get(&self) -> StoreRequest {
+        StoreRequest::Get { name: self.id.name(), range: Some(0..self.bytes) }
+    }
+}
+
+/// The root of a manifest.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Manifest {
+    /// The partition.
+    pub source: Source,
+    copy: u64,
+    entries: Vec<Entry>,
+}
+
+impl Manifest {
+    /// Starts a new copy of a partition.
+    pub fn new(source: Source) -> Manifest {
+        Manifest { source, copy: 0, entries: Vec::new() }
+    }
+
+    /// Decodes the result of [`ManifestRef::get`].
+    pub fn decode(reference: &ManifestRef, bytes: &[u8]) -> Result<Manifest, FormatError> {
+        let (source, entries) = decode(reference.id, bytes)?;
+        let offsets = summarize(reference.id, bytes.len(), &entries).offsets;
+        ensure(offsets == (reference.start..reference.end), "its offsets differ from its reference")?;
+        Ok(Manifest { source, copy: reference.copy, entries })
+    }
+
+    /// The entries of the root.
+    pub fn entries(&self) -> &[Entry] {
+        &self.entries
+    }
+
+    /// Appends an object.
+    ///
+    /// # Panics
+    /// Unless it starts at the manifest's end. A gap or a divergence needs a new copy.
+    pub fn push(&mut self, object: Entry) {
+        match self.entries.last() {
+            Some(last) => assert_eq!(last.offsets.end, object.offsets.start, "a manifest has no gaps"),
+            None => self.copy = object.id.random,
+        }
+        self.entries.push(object);
+    }
+
+    /// Returns a reference for commit `version + 1`, and the puts that must succeed first, or `None` without objects.
+    ///
+    /// If that commit loses, the manifest must be loaded again.
+    pub fn write(&mut self, ids: &mut IdSource, version: u64) -> Option<(ManifestRef, Vec<StoreRequest>)> {
+        self.entries.first()?;
+        let mut puts = Vec::new();
+        let mut put = |entries: &[Entry]| {
+            let id = ids.issue(version);
+            let bytes = encode(id, &self.source, entries);
+            let page = summarize(id, bytes.len(), entries);
+            puts.push(StoreRequest::Put { name: id.name(), payload: bytes.into() });
+            page
+        };
+        let mut root: Vec<Entry> = Vec::new();
+        for entry in std::mem::take(&mut self.entries) {
+            root.push(entry);
+            while let Some(first) = root.len().checked_sub(PAGE_ENTRIES)
+                && root[first..].iter().all(|entry| entry.height == root[first].height)
+            {
+                let page = put(&root.split_off(first));
+                root.push(page);
+            }
+        }
+        let Entry { id, stored_bytes: bytes, offsets, .. } = put(&root);
+        self.entries = root;
+        Some((ManifestRef { id, bytes, copy: self.copy, start: offsets.start, end: offsets.end }, puts))
+    }
+}
+
+fn encode(id: ObjectId, source: &Source, entries: &[Entry]) -> Vec<u8> {
+    let mut out = format::begin(id, source);
+    out.put_i64(entries[0].offsets.start);
+    format::put_list(&mut out, entries, Entry::encode);
+    format::seal(out, MAGIC)
+}
+
+/// Returns at least one entry.
+fn decode(id: ObjectId, bytes: &[u8]) -> Result<(Source, Vec<Entry>), FormatError> {
+    let (source, mut input) = format::open(bytes, MAGIC, id)?;
+    let (mut end, mut total) = (input.try_get_i64()?, 0_u64);
+    let entries = format::get_list(&mut input, |input| {
+        let entry = Entry::decode(input, end)?;
+        (end, total) = (entry.offsets.end, total.saturating_add(entry.record_bytes));
+        Ok(entry)
+    })?;
+    ensure(input.is_empty() && !entries.is_empty(), "it has the wrong number of entries")?;
+    ensure(total <= RECORD_BYTES_MAX, "an entry has an invalid size")?;
+    Ok((source, entries))
+}
+
+/// The entry for a page of at least one entry.
+fn summarize(id: ObjectId, stored_bytes: usize, entries: &[Entry]) -> Entry {
+    let mut page = Entry { id, stored_bytes: stored_bytes as u64, record_bytes: 0, ..entries[0].clone() };
+    for entry in entries {
+        page.height = page.height.max(entry.height + 1);
+        page.offsets.end = entry.offsets.end;
+        page.record_bytes += entry.record_bytes;
+        page.last_epoch = entry.last_epoch;
+        page.max_timestamp = page.max_timestamp.max(entry.max_timestamp);
+    }
+    page
+}
+
+/// What a [`Walk`] has reached.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// The next object. It may extend beyond the walk's offsets on either side.
+    Object(Entry),
+    /// Send this request and pass its data to [`Walk::loaded`]. The step repeats until that succeeds.
+    Load(ObjectId, StoreRequest),
+    /// All objects have been returned.
+    Done,
+}
+
+/// Visits the objects that overlap an offset range, in order. It holds one page for each height.
+#[derive(Clone, Debug)]
+pub struct Walk {
+    root: Option<ManifestRef>,
+    offsets: Range<i64>,
+    /// The next entry is the last.
+    pending: Vec<Entry>,
+}
+
+impl Walk {
+    /// Starts a walk. Loading fails unless the manifest covers all of `offsets`.
+    pub fn new(manifest: ManifestRef, offsets: Range<i64>) -> Walk {
+        Walk { root: (!offsets.is_empty()).then_some(manifest), offsets, pending: Vec::new() }
+    }
+
+    /// Returns the next step.
+    pub fn step(&mut self) -> Step {
+        match (&self.root, self.pending.last()) {
+            (Some(root), _) => Step::Load(root.id, root.get()),
+            (None, Some(page)) if page.height > 0 => Step::Load(page.id, page.get()),
+            (None, _) => self.pending.pop().map_or(Step::Done, Step::Object),
+        }
+    }
+
+    /// Takes the data of a [`Step::Load`]. After an error, the read can be repeated.
+    pub fn loaded(&mut self, bytes: &[u8]) -> Result<(), FormatError> {
+        let Range { start, end } = self.offsets;
+        let entries = match &self.root {
+            Some(root) => {
+                ensure(root.start <= start && end <= root.end, "it lacks offsets of the partition")?;
+                Manifest::decode(root, bytes)?.entries
+            }
+            None => self.pending.last().expect("a page is being loaded").decode_page(bytes)?,
+        };
+        self.root = None;
+        self.pending.pop();
+        let overlaps = |entry: &Entry| entry.offsets.start < end && start < entry.offsets.end;
+        self.pending.extend(entries.into_iter().rev().filter(overlaps));
+        Ok(())
+    }
+}
