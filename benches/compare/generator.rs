@@ -84,11 +84,7 @@ impl<'a> Topic<'a> {
 
     /// Starts `ringlog bench` so that it yields its core to any other thread, like a client on another machine.
     pub fn spawn_yielding(&self, options: &str) -> Outcome<Load> {
-        // It would starve beside other tests.
-        let policy = if self.server.is_smoke_test { "--batch" } else { "--idle" };
-        let mut command = Command::new("chrt");
-        command.args([policy, "0"]).arg(ringlog()).args(self.command(options).get_args());
-        Load::spawn(command, false)
+        Load::spawn_yielding(self.server, &self.command(options))
     }
 
     /// Starts `ringlog bench`.
@@ -145,6 +141,15 @@ impl Load {
             longer
         });
         Ok(Load { child: command.stdout(Stdio::piped()).spawn()?, longer })
+    }
+
+    /// Starts a client of `server` at the lowest CPU priority.
+    pub fn spawn_yielding(server: &Server, client: &Command) -> Outcome<Load> {
+        // It would starve beside other tests.
+        let policy = if server.is_smoke_test { "--batch" } else { "--idle" };
+        let mut command = Command::new("chrt");
+        command.args([policy, "0"]).arg(client.get_program()).args(client.get_args());
+        Load::spawn(command, false)
     }
 
     pub fn is_running(&mut self) -> Outcome<bool> {

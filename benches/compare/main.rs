@@ -6,7 +6,7 @@
 //! cargo bench --bench compare -- --report         # writes their saved results into the manual and the README
 //! cargo bench --bench compare -- --steady --only saturated --no-kafka --time 25 --size 33 --verbose
 //! cargo bench --bench compare                     # five rounds of short loads; --replicated for three brokers
-//! cargo bench --bench compare -- --moves          # or --security, --compaction, --transactions, --directories, --groups
+//! cargo bench --bench compare -- --moves          # or --security, --compaction, --transactions, --directories, --groups, --transfers
 //! cargo bench --bench compare -- --quick          # only checks that the steps run
 //! ```
 //!
@@ -19,7 +19,7 @@
 //! | `run` | rounds, failures and interruptions |
 //! | `server`, `kafka`, `process`, `warm` | start and stop brokers, read their CPU time, warm them up |
 //! | `generator`, `timeline` | topics, and `ringlog bench`; its latencies second by second |
-//! | `background/`, `steady/`, `moves/`, `security/`, `compaction/`, `transactions/`, `directories/`, `groups/` | the steps and tables of the options with these names |
+//! | `background/`, `steady/`, `moves/`, `security/`, `compaction/`, `transactions/`, `directories/`, `groups/`, `transfers/` | the steps and tables of the options with these names |
 //! | `loads`, `backlog`, `partitions`, `shards`, `clients`, `counts` | the short loads |
 //! | `disk`, `throttle` | the device's counters and streaming rate; a write limit on it |
 //! | `bare`, `probe` | a minimal durable server; waiting until its latency is low |
@@ -59,6 +59,7 @@ mod steps;
 mod throttle;
 mod timeline;
 mod transactions;
+mod transfers;
 mod warm;
 
 use std::error::Error;
@@ -89,7 +90,7 @@ struct Args {
     /// Measure nothing: write the saved results of --background and --steady into this repository's pages
     #[arg(long, group = "suite", value_name = "DIR", num_args = 0..=1, default_missing_value = ".")]
     report: Option<PathBuf>,
-    /// Number of rounds (1 with --background or --steady; 3 with --moves, --directories, --groups, --compaction or --transactions; 15 with --security); with --add, 0 runs only the missing steps of the single pass
+    /// Number of rounds (1 with --background or --steady; 3 with --moves, --directories, --groups, --transfers, --compaction or --transactions; 15 with --security); with --add, 0 runs only the missing steps of the single pass
     #[arg(
         long,
         value_name = "N",
@@ -99,6 +100,7 @@ struct Args {
         default_value_if("moves", "true", "3"),
         default_value_if("directories", "true", "3"),
         default_value_if("groups", "true", "3"),
+        default_value_if("transfers", "true", "3"),
         default_value_if("compaction", "true", "3"),
         default_value_if("transactions", "true", "3"),
         default_value_if("security", "true", "15")
@@ -140,6 +142,12 @@ struct Args {
     /// Measure consumer and share groups: rebalances, accepted records per second, and acknowledgements
     #[arg(long, group = "suite", conflicts_with_all = ["add", "baseline"])]
     groups: bool,
+    /// Measure migration against MirrorMaker 2, backup against consuming, and restore against producing
+    #[arg(long, group = "suite", conflicts_with_all = ["add", "baseline", "seconds"])]
+    transfers: bool,
+    /// Directory for backups; like an object store, it should not share the brokers' disk
+    #[arg(long, value_name = "DIR", default_value = "/dev/shm")]
+    store: PathBuf,
     /// Run only the steps with these names; a text that is no name selects all that contain it
     #[arg(long, value_name = "LIST", value_delimiter = ',')]
     only: Vec<String>,
@@ -209,6 +217,7 @@ impl Args {
             (self.transactions, "transactions"),
             (self.directories, "directories"),
             (self.groups, "groups"),
+            (self.transfers, "transfers"),
         ];
         suites.into_iter().find_map(|(is_selected, name)| is_selected.then_some(name))
     }
@@ -323,6 +332,8 @@ fn measure(args: Args) -> Outcome<()> {
         runner.step_by_step(steps::DIRECTORIES)?;
     } else if args.groups {
         runner.once(steps::GROUPS)?;
+    } else if args.transfers {
+        runner.once(steps::TRANSFERS)?;
     } else if args.security {
         runner.once(steps::SECURITY)?;
     } else if args.compaction {
@@ -340,6 +351,7 @@ fn measure(args: Args) -> Outcome<()> {
         Args { transactions: true, .. } => transactions::page::tables(&results),
         Args { directories: true, .. } => directories::tables(&results),
         Args { groups: true, .. } => groups::tables(&results),
+        Args { transfers: true, .. } => transfers::tables(&results),
         _ if is_headline => headline_table(&results, &args.out, args.headline.png)?,
         _ => report::tables(setup, &results),
     };

@@ -6,7 +6,7 @@ use super::run::Turn;
 use super::server::{Layout, Server};
 use super::{
     Outcome, background, backlog, clients, compaction, counts, directories, groups, loads, moves, partitions,
-    security, shards, steady, transactions,
+    security, shards, steady, transactions, transfers,
 };
 use Action::{Own, Shared};
 
@@ -72,9 +72,10 @@ pub const BACKGROUND: &[Step] = &[
     Step::new("backlog-sealed", Own(|turn| beside(turn, &[Kind::SealedBacklog]))).every(&[Ringlog]),
     Step::new("backlog-active", Own(|turn| beside(turn, &[Kind::ActiveBacklog]))).every(&[Ringlog]),
     Step::new("copy", Own(|turn| beside(turn, &[Kind::Copy]))).every(&[Ringlog]),
+    Step::new("backup", Own(|turn| beside(turn, &[Kind::Backup]))).every(&[Ringlog]),
     Step::new("start", Own(background::start)).every(&[Ringlog]),
     Step::new("restart", Own(background::restart)).every(&[Ringlog]),
-    Step::new("all", Own(|turn| beside(turn, &Kind::ALL))).every(&[Ringlog]),
+    Step::new("all", Own(|turn| beside(turn, &Kind::COMBINED))).every(&[Ringlog]),
 ];
 /// The steps that `--idle` leaves out.
 pub const ONLY_UNDER_LOAD: [&str; 3] = ["start", "restart", "all"];
@@ -156,6 +157,13 @@ pub const GROUPS: &[Step] = &[
     Step::new("queue-from-disk", Own(groups::queue::from_disk)),
     Step::new("acknowledgement", Own(|turn| groups::queue::acknowledgement(turn, Layout::Default))),
     Step::new("replicated-acknowledgement", Own(|turn| groups::queue::acknowledgement(turn, Layout::Three))),
+];
+
+/// The steps of `--transfers`. Each runs its own rounds.
+pub const TRANSFERS: &[Step] = &[
+    Step::new("migration", Own(transfers::migration::measure)),
+    Step::new("backup", Own(transfers::backup::backup)),
+    Step::new("restore", Own(transfers::backup::restore)),
 ];
 
 /// The steps of `--security`. Each runs its own rounds.

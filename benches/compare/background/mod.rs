@@ -66,7 +66,7 @@ pub fn beside(turn: &mut Turn, kinds: &[Kind]) -> Outcome<()> {
     let mut server = Server::start(setup, turn.peer, layout)?;
     set(&server, Resource::Broker, "", "ringlog.balance.mode", "off")?;
     set(&server, Resource::Broker, "", "log.cleaner.backoff.ms", BACKOFF_MS)?;
-    let works = kinds.iter().map(|kind| Work::prepare(*kind, &server, &setup.scale));
+    let works = kinds.iter().map(|kind| Work::prepare(*kind, &server, setup));
     let works = works.collect::<Outcome<Vec<_>>>()?;
     // This empties the memory for recent records, and the list of slowest requests.
     server.restart_killed()?;

@@ -6,7 +6,7 @@ use crate::report::{cell, markdown};
 use crate::results::Results;
 
 /// The steps, with their titles.
-const ROWS: [(&str, &str); 9] = [
+const ROWS: [(&str, &str); 10] = [
     ("retention", "retention deletes segments"),
     ("topic-deletion", "a topic is deleted"),
     ("compaction", "a log is compacted"),
@@ -15,6 +15,7 @@ const ROWS: [(&str, &str); 9] = [
     ("start", "after a start"),
     ("restart", "after a restart"),
     ("copy", "replicas are copied"),
+    ("backup", "a topic is backed up"),
     ("all", "all at once, on 2 shards"),
 ];
 const HEADER: [&str; 10] = [

@@ -15,8 +15,10 @@ use crate::compaction::set;
 use crate::generator::{Load, Topic, without_errors};
 use crate::moves::{connect, partitions, reassign};
 use crate::process::wait_until;
-use crate::scale::{SEGMENT_BYTES_MIN, Scale};
+use crate::run::Setup;
+use crate::scale::SEGMENT_BYTES_MIN;
 use crate::server::Server;
+use crate::transfers::backup::Store;
 use crate::{Outcome, disk};
 
 const DELETED_BYTES: f64 = 2e9;
@@ -32,10 +34,12 @@ pub enum Kind {
     SealedBacklog,
     ActiveBacklog,
     Copy,
+    Backup,
 }
 
 impl Kind {
-    pub const ALL: [Kind; 6] = [
+    /// The work of the row `all`.
+    pub const COMBINED: [Kind; 6] = [
         Kind::Retention,
         Kind::TopicDeletion,
         Kind::Compaction,
@@ -61,17 +65,18 @@ pub struct Work {
     /// The segments that the work has yet to delete.
     pub doomed: Vec<PathBuf>,
     consumer: Option<Load>,
+    store: Option<Store>,
 }
 
 impl Work {
     /// Writes the topic.
-    pub fn prepare(kind: Kind, server: &Server, scale: &Scale) -> Outcome<Work> {
+    pub fn prepare(kind: Kind, server: &Server, setup: &Setup) -> Outcome<Work> {
         let dir = server.dir.join("node0/topics");
         let list = || -> BTreeSet<PathBuf> {
             fs::read_dir(&dir).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
         };
         let earlier = list();
-        let mut bytes = scale.sized(if kind.reads() { OTHER_BYTES } else { DELETED_BYTES });
+        let mut bytes = setup.scale.sized(if kind.reads() { OTHER_BYTES } else { DELETED_BYTES });
         let topic = write(kind, server, bytes)?;
         let mut segments = Vec::new();
         wait_until("the topic has segment files", || {
@@ -88,7 +93,8 @@ impl Work {
             bytes = segments.iter().flat_map(fs::metadata).map(|file| file.len() as f64).sum();
         }
         let doomed = if kind.deletes() { segments } else { Vec::new() };
-        Ok(Work { kind, bytes, topic, doomed, consumer: None })
+        let store = (kind == Kind::Backup).then(|| Store::new(setup)).transpose()?;
+        Ok(Work { kind, bytes, topic, doomed, consumer: None, store })
     }
 
     pub fn start(&mut self, server: &Server) -> Outcome<()> {
@@ -104,6 +110,12 @@ impl Work {
                 self.consumer = Some(topic.spawn_yielding("consume --passes 1 --connections 1")?);
                 Ok(())
             }
+            Kind::Backup => {
+                let store = self.store.as_ref().expect("`prepare` has made it");
+                let command = store.command("backup create", &Topic::existing(server, &self.topic));
+                self.consumer = Some(Load::spawn_yielding(server, &command)?);
+                Ok(())
+            }
             Kind::Copy => reassign(&mut connect(server), &self.topic, PARTITIONS, &[1, 2]),
         }
     }
@@ -117,7 +129,10 @@ impl Work {
             return Ok(false);
         }
         if let Some(consumer) = self.consumer.take() {
-            without_errors(consumer.finish()?)?;
+            let report = consumer.finish()?;
+            if self.kind != Kind::Backup {
+                without_errors(report)?;
+            }
         }
         self.doomed.retain(|path| path.exists());
         Ok(self.doomed.is_empty())

@@ -1,0 +1,110 @@
+//! Backs a topic up from disk into a directory of `--store`, and restores it into a new broker.
+
+use std::fs;
+use std::process::{Command, Stdio};
+
+use ringlog::clock::monotonic_ns;
+use tempfile::TempDir;
+
+use super::{PARTITIONS, record_pair, write_topics};
+use crate::generator::{Topic, number};
+use crate::peers::Peer;
+use crate::process::{memory_mib, seconds_since, wait_until};
+use crate::run::{Setup, Turn};
+use crate::server::{Layout, Server, ringlog};
+use crate::timeline::timing;
+use crate::{Outcome, disk};
+
+const UNCACHED: Layout = Layout::Uncached { brokers: 1, shards: 1 };
+
+/// An empty object store. Dropping it deletes its objects.
+pub struct Store(TempDir);
+
+/// The figures of a command, from its start to its exit.
+struct Cost {
+    seconds: f64,
+    peak_mib: f64,
+}
+
+impl Store {
+    pub fn new(setup: &Setup) -> Outcome<Store> {
+        Ok(Store(tempfile::tempdir_in(&setup.args.store)?))
+    }
+
+    /// `backup create` or `restore` for one topic.
+    pub fn command(&self, verb: &str, topic: &Topic) -> Command {
+        let mut command = Command::new(ringlog());
+        command.args(verb.split(' ')).arg(format!("file://{}", self.0.path().display()));
+        command.args(["--json", "--topic", &topic.name, "--bootstrap", &topic.server.bootstrap]);
+        command
+    }
+
+    fn run(&self, verb: &str, topic: &Topic) -> Outcome<Cost> {
+        let (began_ns, mut peak_mib) = (monotonic_ns(), 0.0);
+        let mut child = self.command(verb, topic).stdout(Stdio::null()).spawn()?;
+        let ended = wait_until("the command has ended", || {
+            // The field is gone once the process has exited.
+            peak_mib = memory_mib(&[child.id()], "VmHWM:").unwrap_or(peak_mib);
+            Ok(child.try_wait()?.is_some())
+        });
+        child.kill()?;
+        if !child.wait()?.success() {
+            ended?;
+            return Err(format!("`ringlog {verb}` has failed").into());
+        }
+        Ok(Cost { seconds: seconds_since(began_ns), peak_mib })
+    }
+
+    fn mb(&self) -> f64 {
+        disk::files(self.0.path()).iter().flat_map(fs::metadata).map(|file| file.len() as f64 / 1e6).sum()
+    }
+}
+
+pub fn backup(turn: &mut Turn) -> Outcome<()> {
+    let (setup, server) = (turn.setup, Server::start(turn.setup, turn.peer, UNCACHED)?);
+    let [large, small] = write_topics(turn, &server)?;
+    let evict = || server.await_idle().map(|()| disk::evict(&disk::segments(&server.dir)));
+    for round in 1..=setup.args.rounds {
+        turn.round = round;
+        evict()?;
+        let consumed = large.run("consume --passes 1")?;
+        evict()?;
+        let all = Store::new(setup)?.run("backup create", &large)?;
+        let tenth = Store::new(setup)?.run("backup create", &small)?;
+        let mb_per_s = number(&consumed, "bytes")? / 1e6 / all.seconds;
+        record_pair(turn, "backup-rate", number(&consumed, "mb_per_s")?, mb_per_s);
+        record_pair(turn, "backup-memory", tenth.peak_mib, all.peak_mib);
+    }
+    Ok(())
+}
+
+/// Each round first adds a restore point with about 10 MB of new records.
+pub fn restore(turn: &mut Turn) -> Outcome<()> {
+    let (setup, server) = (turn.setup, Server::start(turn.setup, turn.peer, UNCACHED)?);
+    let [large, small] = write_topics(turn, &server)?;
+    let (store, small_store) = (Store::new(setup)?, Store::new(setup)?);
+    store.run("backup create", &large)?;
+    small_store.run("backup create", &small)?;
+    for round in 1..=setup.args.rounds {
+        turn.round = round;
+        let (produce, stored_mb) = (format!("produce --partitions {PARTITIONS}"), store.mb());
+        let added = large.run(&format!("{produce} --rate 10MB/s {}", timing(0.0, 1.0)))?;
+        store.run("backup create", &large)?;
+        record_pair(turn, "increment", number(&added, "bytes")? / 1e6, store.mb() - stored_mb);
+
+        let all = on_new_broker(setup, &large, |topic| store.run("restore", topic))?;
+        let load = format!("{produce} --in-flight 32 {}", timing(0.0, all.seconds));
+        let produced = on_new_broker(setup, &large, |topic| topic.run(&load))?;
+        let tenth = on_new_broker(setup, &small, |topic| small_store.run("restore", topic))?;
+        record_pair(turn, "restore-rate", number(&produced, "mb_per_s")?, store.mb() / all.seconds);
+        record_pair(turn, "restore-memory", tenth.peak_mib, all.peak_mib);
+    }
+    Ok(())
+}
+
+/// Runs `work` for a topic of the same name on an empty broker.
+fn on_new_broker<T>(setup: &Setup, topic: &Topic, work: impl FnOnce(&Topic) -> Outcome<T>) -> Outcome<T> {
+    let server = Server::start(setup, Peer::Ringlog, Layout::Default)?;
+    server.await_idle()?;
+    work(&Topic::existing(&server, &topic.name))
+}
