@@ -49,4 +49,6 @@ pub mod shard;
 pub mod share;
 #[doc(hidden)]
 pub mod transaction;
+#[doc(hidden)]
+pub mod transfer;
 pub mod unsynced;

@@ -5,6 +5,7 @@ use std::io;
 
 use crate::cli::failure::Failure;
 use ringlog_machine::error::ErrorCode;
+use ringlog_machine::transfer::kafka::is_retriable;
 
 /// Result of a client call.
 pub type Result<T> = std::result::Result<T, ClientError>;
@@ -88,7 +89,7 @@ impl ClientError {
     }
 
     /// What went wrong, without advice.
-    fn problem(&self) -> String {
+    pub fn problem(&self) -> String {
         match self {
             ClientError::Io { peer, source } if source.kind() == io::ErrorKind::UnexpectedEof => {
                 format!("{peer} closed the connection")
@@ -164,31 +165,6 @@ impl ClientError {
     }
 }
 
-/// The codes that Kafka's own clients try again.
-fn is_retriable(code: ErrorCode) -> bool {
-    matches!(
-        code,
-        ErrorCode::LEADER_NOT_AVAILABLE
-            | ErrorCode::NOT_LEADER_OR_FOLLOWER
-            | ErrorCode::REQUEST_TIMED_OUT
-            | ErrorCode::REPLICA_NOT_AVAILABLE
-            | ErrorCode::NETWORK_EXCEPTION
-            | ErrorCode::COORDINATOR_LOAD_IN_PROGRESS
-            | ErrorCode::COORDINATOR_NOT_AVAILABLE
-            | ErrorCode::NOT_COORDINATOR
-            | ErrorCode::NOT_ENOUGH_REPLICAS
-            | ErrorCode::NOT_ENOUGH_REPLICAS_AFTER_APPEND
-            | ErrorCode::NOT_CONTROLLER
-            | ErrorCode::KAFKA_STORAGE_ERROR
-            | ErrorCode::FENCED_LEADER_EPOCH
-            | ErrorCode::UNKNOWN_LEADER_EPOCH
-            | ErrorCode::OFFSET_NOT_AVAILABLE
-            | ErrorCode::CONCURRENT_TRANSACTIONS
-            | ErrorCode::UNSTABLE_OFFSET_COMMIT
-            | ErrorCode::THROTTLING_QUOTA_EXCEEDED
-    )
-}
-
 impl fmt::Display for ClientError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.problem())?;
@@ -197,7 +173,7 @@ impl fmt::Display for ClientError {
 }
 
 /// What to do about a code. A broker's own text, where it sends one, says no more than what is wrong.
-fn advice(code: ErrorCode) -> Option<&'static str> {
+pub fn advice(code: ErrorCode) -> Option<&'static str> {
     Some(match code {
         ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => "see `ringlog topic list`",
         ErrorCode::TOPIC_ALREADY_EXISTS => "choose another name, or use --if-not-exists",
