@@ -1,7 +1,9 @@
 //! One blocking connection to a broker: frames out, frames in, versions agreed once at the start.
 
+pub mod raw;
+
 use std::collections::BTreeMap;
-use std::io::{self, Read, Write};
+use std::io::{self, IoSlice};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::thread;
@@ -25,6 +27,9 @@ use ringlog_machine::metadata::features::METADATA_LEVEL;
 /// Longest answer read. A frame that announces more is not read at all: it is either no Kafka or an attack.
 pub const RESPONSE_BYTES_MAX: usize = 256 << 20;
 
+/// The timeout of a response starts over after this many bytes, so that a large one can cross a slow link.
+const PROGRESS_BYTES: usize = 256 << 10;
+
 /// The share of a session's lifetime after which the client re-authenticates.
 const SESSION_PERCENT: u64 = 80;
 
@@ -34,6 +39,11 @@ trait Outgoing {
 
     /// Appends the header and the body.
     fn write(&self, header: &RequestHeader, frame: &mut BytesMut) -> anyhow::Result<()>;
+
+    /// The rest of the body, which is sent without being copied.
+    fn parts(&self) -> &[Bytes] {
+        &[]
+    }
 }
 
 impl<R: Request> Outgoing for R {
@@ -189,11 +199,13 @@ impl Connection {
                 api_name(request.key())
             ))
         })?;
-        let length =
-            i32::try_from(frame.len() - 4).map_err(|_| self.malformed("request over 2 GiB".into()))?;
+        let length = frame.len() - 4 + request.parts().iter().map(Bytes::len).sum::<usize>();
+        let length = i32::try_from(length).map_err(|_| self.malformed("request over 2 GiB".into()))?;
         frame[..4].copy_from_slice(&length.to_be_bytes());
         self.stream.set_write_timeout(limit(timeout_ms)).map_err(|e| self.io(e))?;
-        self.stream.write_all(&frame).map_err(|error| io_or_timeout(&self.peer, error, timeout_ms))
+        let mut parts = vec![IoSlice::new(&frame)];
+        parts.extend(request.parts().iter().map(|part| IoSlice::new(part)));
+        self.stream.write_parts(&mut parts).map_err(|error| io_or_timeout(&self.peer, error, timeout_ms))
     }
 
     /// ApiVersions first, in version 3; a broker that does not know it answers with version 0's body (KIP-511).
@@ -243,39 +255,41 @@ impl Connection {
     }
 
     fn read_frame(&mut self, deadline: u64, timeout_ms: u64) -> Result<Bytes> {
-        let mut length = [0; 4];
-        self.read_full(&mut length, deadline, timeout_ms)?;
+        let length = self.read_full(4, deadline, timeout_ms)?.try_into().expect("four bytes were read");
         if let Some(error) = mismatch::tls_alert(&self.peer, length) {
             return Err(error);
         }
         let length = i32::from_be_bytes(length);
         let size = usize::try_from(length).ok().filter(|size| (4..=RESPONSE_BYTES_MAX).contains(size));
         let size = size.ok_or_else(|| self.malformed(format!("a frame of {length} bytes")))?;
-        // Grown while it arrives: a length alone takes no memory.
-        let mut frame = Vec::with_capacity(size.min(1 << 20));
-        while frame.len() < size {
-            let from = frame.len();
-            frame.resize(size.min(from + (1 << 20)), 0);
-            self.read_full(&mut frame[from..], deadline, timeout_ms)?;
-        }
-        Ok(Bytes::from(frame))
+        self.read_full(size, deadline, timeout_ms).map(Bytes::from)
     }
 
-    fn read_full(&mut self, mut buffer: &mut [u8], deadline: u64, timeout_ms: u64) -> Result<()> {
-        while !buffer.is_empty() {
+    fn read_full(&mut self, size: usize, mut deadline: u64, timeout_ms: u64) -> Result<Vec<u8>> {
+        // Its pages are untouched until bytes arrive, so a length alone uses no memory.
+        let mut buffer = Vec::with_capacity(size);
+        assert_eq!(buffer.capacity(), size, "a read must not reach into the next frame");
+        let (mut renewed_at, mut socket_timeout_ms) = (0, 0);
+        while buffer.len() < size {
+            if buffer.len() >= renewed_at + PROGRESS_BYTES {
+                (renewed_at, deadline) = (buffer.len(), monotonic_ms() + timeout_ms);
+            }
             let left = deadline.saturating_sub(monotonic_ms());
             if left == 0 {
                 return Err(ClientError::Timeout { peer: self.peer.clone(), ms: timeout_ms });
             }
-            self.stream.set_read_timeout(limit(left)).map_err(|error| self.io(error))?;
-            match self.stream.read(buffer) {
+            if left != socket_timeout_ms {
+                socket_timeout_ms = left;
+                self.stream.set_read_timeout(limit(left)).map_err(|error| self.io(error))?;
+            }
+            match self.stream.read_spare(&mut buffer) {
                 Ok(0) => return Err(self.io(io::ErrorKind::UnexpectedEof.into())),
-                Ok(count) => buffer = &mut buffer[count..],
+                Ok(_) => {}
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
                 Err(error) => return Err(io_or_timeout(&self.peer, error, timeout_ms)),
             }
         }
-        Ok(())
+        Ok(buffer)
     }
 
     fn io(&self, source: io::Error) -> ClientError {
@@ -340,6 +354,7 @@ fn api_name(key: i16) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::io::{Read, Write};
     use std::net::TcpListener;
 
     /// A peer that reads one request and answers with these bytes, then closes.

@@ -1,11 +1,12 @@
 //! A blocking socket, with or without TLS, that one thread may read while another writes.
 
-use std::io::{self, Read, Write};
-use std::net::TcpStream;
+use std::io::{self, BufRead, IoSlice, Read, Write};
+use std::net::{Shutdown, TcpStream};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use rustix::buffer::spare_capacity;
 use rustls::pki_types::ServerName;
 use rustls::{ClientConfig, ClientConnection};
 
@@ -62,6 +63,42 @@ impl Stream {
         self.socket.set_write_timeout(Some(timeout))
     }
 
+    /// Ends the connection, which also wakes a thread that uses a clone.
+    pub fn shut_down(&self) {
+        // It fails only if the connection has ended already.
+        let _ = self.socket.shutdown(Shutdown::Both);
+    }
+
+    /// Reads into the spare capacity of `buffer`, without clearing it first. Returns 0 at the end of the stream.
+    pub fn read_spare(&mut self, buffer: &mut Vec<u8>) -> io::Result<usize> {
+        let Some(tls) = &mut self.tls else {
+            return Ok(rustix::io::read(&self.socket, spare_capacity(buffer))?);
+        };
+        tls.fill(&mut self.socket)?;
+        let mut session = lock(&tls.session);
+        let mut reader = session.reader();
+        let plaintext = match reader.fill_buf() {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(0),
+            plaintext => plaintext?,
+        };
+        let count = plaintext.len().min(buffer.capacity() - buffer.len());
+        buffer.extend_from_slice(&plaintext[..count]);
+        reader.consume(count);
+        Ok(count)
+    }
+
+    /// Writes all of `parts` without joining them first.
+    pub fn write_parts(&mut self, mut parts: &mut [IoSlice<'_>]) -> io::Result<()> {
+        while !parts.is_empty() {
+            match self.write_vectored(parts) {
+                Ok(count) => IoSlice::advance_slices(&mut parts, count),
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
     /// Waits until a byte or the end of the stream has arrived.
     pub fn await_readable(&mut self) -> io::Result<()> {
         match &mut self.tls {
@@ -85,9 +122,25 @@ impl Read for Stream {
 
 impl Write for Stream {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        let Some(tls) = &mut self.tls else { return self.socket.write(bytes) };
+        if self.tls.is_some() {
+            self.write_vectored(&[IoSlice::new(bytes)])
+        } else {
+            self.socket.write(bytes)
+        }
+    }
+
+    fn write_vectored(&mut self, parts: &[IoSlice<'_>]) -> io::Result<usize> {
+        let Some(tls) = &mut self.tls else { return self.socket.write_vectored(parts) };
         let mut session = lock(&tls.session);
-        let count = session.writer().write(&bytes[..bytes.len().min(CHUNK_BYTES)])?;
+        let mut count = 0;
+        for part in parts {
+            let part = &part[..part.len().min(CHUNK_BYTES - count)];
+            session.writer().write_all(part)?;
+            count += part.len();
+            if count == CHUNK_BYTES {
+                break;
+            }
+        }
         tls.sending.clear();
         while session.wants_write() {
             session.write_tls(&mut tls.sending)?;
