@@ -36,6 +36,7 @@ mod stop;
 mod tls;
 mod topic;
 mod transaction;
+mod transfer;
 mod tune;
 pub mod units;
 mod user;

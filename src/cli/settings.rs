@@ -17,7 +17,7 @@ use super::output::{Table, print_escaped, print_json};
 
 /// Kafka's resource types.
 const BROKER: i8 = 4;
-const GROUP: i8 = 32;
+pub(super) const GROUP: i8 = 32;
 /// The operations of IncrementalAlterConfigs.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -43,11 +43,7 @@ pub(super) struct Setting {
 impl Resource<'_> {
     /// Sets or removes settings, all or none.
     pub fn alter(self, client: &mut Client, changes: &[Change<'_>]) -> ClientResult<()> {
-        let configs = changes.iter().map(|(name, value)| {
-            let config =
-                AlterableConfig::default().with_name(wire_text(name)).with_value(value.map(wire_text));
-            config.with_config_operation(if value.is_some() { SET } else { DELETE })
-        });
+        let configs = changes.iter().copied().map(alterable);
         let (kind, name) = self.type_and_name();
         let resource = AlterConfigsResource::default().with_resource_type(kind).with_resource_name(name);
         let request = IncrementalAlterConfigsRequest::default()
@@ -132,6 +128,12 @@ impl fmt::Display for Resource<'_> {
             Resource::Group(group) => write!(f, "group `{group}`"),
         }
     }
+}
+
+/// A change as IncrementalAlterConfigs carries it.
+pub(super) fn alterable((name, value): Change<'_>) -> AlterableConfig {
+    let config = AlterableConfig::default().with_name(wire_text(name)).with_value(value.map(wire_text));
+    config.with_config_operation(if value.is_some() { SET } else { DELETE })
 }
 
 /// The id and the settings of one broker, by default the first.

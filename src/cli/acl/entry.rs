@@ -3,7 +3,8 @@
 use kafka_protocol::messages::describe_acls_response::{AclDescription, DescribeAclsResource};
 use serde_json::{Map, Value};
 
-use ringlog_machine::security::acl::{Operation, PatternType, Permission, ResourceType};
+use crate::cli::client::acls;
+use ringlog_machine::security::acl::{Acl, Operation, PatternType, Permission, ResourceType};
 
 /// The table's header. In lower case, these are the JSON keys.
 pub(super) const COLUMNS: [&str; 7] =
@@ -24,15 +25,15 @@ pub(super) struct Entry {
 impl Entry {
     /// `None` if a code is unknown.
     pub(super) fn decode(resource: &DescribeAclsResource, acl: &AclDescription) -> Option<Entry> {
-        Some(Entry {
-            principal: acl.principal.to_string(),
-            resource_type: ResourceType::from_code(resource.resource_type)?,
-            name: resource.resource_name.to_string(),
-            pattern_type: PatternType::from_code(resource.pattern_type)?,
-            operation: Operation::from_code(acl.operation)?,
-            permission: Permission::from_code(acl.permission_type)?,
-            host: acl.host.to_string(),
-        })
+        let Acl { principal, resource_type, name, pattern_type, operation, permission, host } =
+            acls::decode(resource, acl)?;
+        Some(Entry { principal, resource_type, name, pattern_type, operation, permission, host })
+    }
+
+    pub(super) fn acl(&self) -> Acl {
+        let Entry { principal, resource_type, name, pattern_type, operation, permission, host } =
+            self.clone();
+        Acl { principal, resource_type, name, pattern_type, operation, permission, host }
     }
 
     /// One cell for each of [`COLUMNS`], with Kafka's names spelled as in the options.

@@ -11,19 +11,15 @@ mod selection;
 use std::collections::BTreeSet;
 
 use clap::{Args, Subcommand};
-use kafka_protocol::messages::create_acls_request::AclCreation;
-use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
-use kafka_protocol::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 use serde_json::json;
 
 use super::ConnectArgs;
 use super::client::error::{ClientError, Result as ClientResult};
-use super::client::{Client, caps, check, wire_text};
+use super::client::{Client, acls, caps, check};
 use super::failure::Failure;
 use super::output::{Table, counted, print_escaped, print_json, print_line};
 use super::settings::{self, Resource};
 use entry::{COLUMNS, Entry};
-use ringlog_machine::security::acl::ANY_CODE;
 use selection::Selection;
 
 const MODE_SETTING: &str = "ringlog.acl.mode";
@@ -153,14 +149,7 @@ fn set_or_show_mode(connect: &ConnectArgs, wanted: Option<&str>) -> Result<(), F
 
 /// All ACLs of the cluster.
 fn describe(client: &mut Client) -> ClientResult<BTreeSet<Entry>> {
-    let request = DescribeAclsRequest::default()
-        .with_resource_type_filter(ANY_CODE)
-        .with_resource_name_filter(None)
-        .with_pattern_type_filter(ANY_CODE)
-        .with_principal_filter(None)
-        .with_host_filter(None)
-        .with_operation(ANY_CODE)
-        .with_permission_type(ANY_CODE);
+    let request = acls::describe_request();
     client.retry(|client| {
         let response = client.call_any(&request, caps::ANY)?;
         check(response.error_code, || "listing ACLs".to_owned(), response.error_message.as_ref())?;
@@ -176,17 +165,7 @@ fn describe(client: &mut Client) -> ClientResult<BTreeSet<Entry>> {
 }
 
 fn create(client: &mut Client, entries: &[Entry]) -> ClientResult<()> {
-    let creations = entries.iter().map(|entry| {
-        AclCreation::default()
-            .with_resource_type(entry.resource_type.code())
-            .with_resource_name(wire_text(&entry.name))
-            .with_resource_pattern_type(entry.pattern_type.code())
-            .with_principal(wire_text(&entry.principal))
-            .with_host(wire_text(&entry.host))
-            .with_operation(entry.operation.code())
-            .with_permission_type(entry.permission.code())
-    });
-    let request = CreateAclsRequest::default().with_creations(creations.collect());
+    let request = acls::create_request(entries.iter().map(Entry::acl));
     client.retry(|client| {
         let results = client.call_any(&request, caps::ANY)?.results;
         results
@@ -196,17 +175,7 @@ fn create(client: &mut Client, entries: &[Entry]) -> ClientResult<()> {
 }
 
 fn delete(client: &mut Client, entries: &[Entry]) -> ClientResult<()> {
-    let filters = entries.iter().map(|entry| {
-        DeleteAclsFilter::default()
-            .with_resource_type_filter(entry.resource_type.code())
-            .with_resource_name_filter(Some(wire_text(&entry.name)))
-            .with_pattern_type_filter(entry.pattern_type.code())
-            .with_principal_filter(Some(wire_text(&entry.principal)))
-            .with_host_filter(Some(wire_text(&entry.host)))
-            .with_operation(entry.operation.code())
-            .with_permission_type(entry.permission.code())
-    });
-    let request = DeleteAclsRequest::default().with_filters(filters.collect());
+    let request = acls::delete_request(entries.iter().map(Entry::acl));
     let what = || "removing ACLs".to_owned();
     client.retry(|client| {
         client.call_any(&request, caps::ANY)?.filter_results.iter().try_for_each(|result| {

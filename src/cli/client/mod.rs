@@ -1,6 +1,7 @@
 //! A small blocking Kafka client, for the subcommands: it finds leaders, coordinators and the controller, and
 //! tries again what a moment's wait may cure. Threads rather than async, because a command has one thing to do.
 
+pub mod acls;
 mod balance;
 pub mod codec;
 pub mod connection;
@@ -17,6 +18,7 @@ pub mod records;
 pub mod share_offsets;
 pub mod stream;
 pub mod token;
+mod worker;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -44,6 +46,8 @@ pub mod caps {
     pub const PRODUCE: i16 = 12;
     /// Fetch 13 names topics by id.
     pub const FETCH: i16 = 12;
+    /// Later versions only add queries for tiered storage.
+    pub const LIST_OFFSETS: i16 = 7;
     /// FindCoordinator 4 asks for many keys at once.
     pub const FIND_COORDINATOR: i16 = 3;
     /// OffsetFetch 8 asks for many groups at once.
@@ -130,6 +134,8 @@ pub struct Client {
     timeout_ms: u64,
     /// So long a broker may leave a request unanswered.
     silence_ms: u64,
+    /// Whether [`Client::retry`] makes more than one attempt.
+    retries: bool,
     connections: HashMap<String, Connection>,
     brokers: BTreeMap<i32, String>,
     controller: i32,
@@ -146,6 +152,7 @@ impl Client {
             profile,
             timeout_ms,
             silence_ms: timeout_ms,
+            retries: true,
             connections: HashMap::new(),
             brokers: BTreeMap::new(),
             controller: -1,
@@ -204,6 +211,9 @@ impl Client {
 
     /// Prepares the next attempt and returns the next backoff, or fails if `error` is final.
     fn back_off(&mut self, error: ClientError, backoff_ms: u64, deadline_ms: u64) -> Result<u64> {
+        if !self.retries {
+            return Err(error);
+        }
         if !error.is_retriable() || monotonic_ms() + backoff_ms >= deadline_ms {
             return Err(self.diagnose(error));
         }

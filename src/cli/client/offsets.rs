@@ -17,9 +17,9 @@ use crate::cli::units::Position;
 use crate::clock::wall_ms;
 
 /// ListOffsets' timestamp that stands for the log end.
-const LATEST: i64 = -1;
+pub const LATEST: i64 = -1;
 /// ListOffsets' timestamp that stands for the log start.
-const EARLIEST: i64 = -2;
+pub const EARLIEST: i64 = -2;
 
 /// Offsets by partition.
 pub type Offsets = BTreeMap<TopicPartition, i64>;
@@ -138,7 +138,7 @@ impl Client {
                 .with_replica_id(BrokerId(-1))
                 .with_isolation_level(self.read_committed.into())
                 .with_topics(topics);
-            for topic in self.call_node(leader, &request, 7)?.topics {
+            for topic in self.call_node(leader, &request, caps::LIST_OFFSETS)?.topics {
                 for partition in topic.partitions {
                     let at = TopicPartition::new(&topic.name, partition.partition_index);
                     check_led(partition.error_code, || format!("offsets of {at}"), None)?;

@@ -48,8 +48,8 @@ pub fn describe(client: &mut Client, group: &str) -> Result<BTreeMap<TopicPartit
     })
 }
 
-/// Sets start offsets. Every record from there on is delivered again.
-pub fn alter(client: &mut Client, group: &str, offsets: &Offsets) -> Result<()> {
+/// The request of [`alter`].
+pub fn alter_request(group: &str, offsets: &Offsets) -> AlterShareGroupOffsetsRequest {
     let mut topics: BTreeMap<&str, Vec<_>> = BTreeMap::new();
     for (at, offset) in offsets {
         let partition = AlterShareGroupOffsetsRequestPartition::default().with_partition_index(at.partition);
@@ -60,9 +60,14 @@ pub fn alter(client: &mut Client, group: &str, offsets: &Offsets) -> Result<()> 
             .with_topic_name(topic_name(name))
             .with_partitions(partitions)
     });
-    let request = AlterShareGroupOffsetsRequest::default()
+    AlterShareGroupOffsetsRequest::default()
         .with_group_id(wire_text(group).into())
-        .with_topics(topics.collect());
+        .with_topics(topics.collect())
+}
+
+/// Sets start offsets. Every record from there on is delivered again.
+pub fn alter(client: &mut Client, group: &str, offsets: &Offsets) -> Result<()> {
+    let request = alter_request(group, offsets);
     client.retry(|client| {
         let response = client.call_coordinator(group, &request, caps::ANY)?;
         check(response.error_code, || format!("group `{group}`"), response.error_message.as_ref())?;

@@ -9,6 +9,8 @@ mod show;
 
 use clap::{Args, Subcommand};
 
+use super::client::Client;
+use super::client::error::Result as ClientResult;
 use super::failure::Failure;
 use super::partition::{self, Partition};
 use super::{ConnectArgs, units};
@@ -111,4 +113,9 @@ pub fn run(args: GroupArgs) -> Result<(), Failure> {
         GroupCommand::Reset(args) => reset::run(connect, &args),
         GroupCommand::Delete(args) => delete::run(connect, &args),
     }
+}
+
+/// The number of members of a group of any type. An unknown group has none.
+pub(super) fn count_members(client: &mut Client, group: &str) -> ClientResult<usize> {
+    Ok(description::Group::find(client, group)?.map_or(0, |group| group.members.len()))
 }

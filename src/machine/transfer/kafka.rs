@@ -46,7 +46,7 @@ pub struct TopicMetadata {
 #[derive(Clone, Copy, Debug)]
 pub struct PartitionMetadata {
     pub leader: Option<i32>,
-    /// -1 before Kafka 2.1.
+    /// -1 before Kafka 2.4.
     pub leader_epoch: i32,
     pub replicas: usize,
 }

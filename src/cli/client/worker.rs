@@ -1,0 +1,47 @@
+//! The clients of worker threads, whose caller decides on retries.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::Client;
+use super::connection::raw::RawRequest;
+use super::error::Result;
+
+impl Client {
+    /// A client of the same cluster that has its own connections and never retries.
+    pub fn for_worker(&self) -> Client {
+        Client {
+            bootstrap: self.bootstrap.clone(),
+            profile: Arc::clone(&self.profile),
+            retries: false,
+            connections: HashMap::new(),
+            brokers: self.brokers.clone(),
+            coordinators: HashMap::new(),
+            topics: BTreeMap::new(),
+            ..*self
+        }
+    }
+
+    /// Reads the brokers' addresses again, and forgets the coordinators.
+    pub fn refresh_routes(&mut self) -> Result<()> {
+        self.coordinators.clear();
+        self.refresh(Some(&[]), false)
+    }
+
+    /// Calls the broker `node`, or any broker, and returns the body of the response.
+    pub fn call_raw(&mut self, node: Option<i32>, request: &RawRequest) -> Result<Bytes> {
+        let (mut body, silence_ms) = (Bytes::new(), self.silence_ms);
+        let mut call = |client: &mut Client, peer: &str| {
+            let result = client.connection(peer)?.call_raw(request, silence_ms);
+            body = result.inspect_err(|error| client.drop_if_broken(peer, error))?;
+            Ok(())
+        };
+        match node {
+            Some(node) => self.peer_of(node).and_then(|peer| call(self, &peer))?,
+            None => self.try_peers(&mut call)?,
+        }
+        Ok(body)
+    }
+}
