@@ -142,7 +142,7 @@ impl<H: Host> ShardMachine<H> {
         now: Time,
         partition: i32,
         token: H::RequestToken,
-        request: transaction::Request,
+        request: impl Into<transaction::Input>,
     ) {
         self.with_transactions(now, |runtime, replicas| {
             runtime.handle(now, replicas, partition, token, request)

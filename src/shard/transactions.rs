@@ -8,10 +8,11 @@ use crate::clock::monotonic_ms;
 use crate::runtime::task::begin_later;
 use ringlog_machine::coordinator::CoordinatorEffect;
 use ringlog_machine::error::ErrorCode;
+use ringlog_machine::export;
 use ringlog_machine::latency::Done;
 use ringlog_machine::replica::TIMEOUT_RESOLUTION_MS;
 use ringlog_machine::transaction::{
-    Address, Call, HOLD_MS, Producer, Reply, Request, TRANSACTION_TOPIC, TransactionCoordinator,
+    Address, Call, HOLD_MS, Input, Producer, Reply, TRANSACTION_TOPIC, TransactionCoordinator,
 };
 use ringlog_storage::PartitionKey;
 use std::rc::Rc;
@@ -20,6 +21,7 @@ use std::sync::atomic::AtomicU64;
 /// After this time a request gets a retriable error. It may still take effect.
 const TIMEOUT_MS: i32 = 5_000;
 const _: () = assert!(HOLD_MS < TIMEOUT_MS as u64);
+const _: () = assert!(export::HOLD_MS_MAX < TIMEOUT_MS as u64);
 
 /// A coordinator's reply, and the times of the append that it waited for, if any.
 pub type TransactionResponse = (Reply, Done);
@@ -28,7 +30,7 @@ pub type TransactionResponse = (Reply, Done);
 pub(super) async fn request(
     shard: &Rc<Shard>,
     partition: i32,
-    request: Request,
+    request: Input,
 ) -> Result<TransactionResponse, ErrorCode> {
     let owner = coordinators::route(shard, TRANSACTION_TOPIC, partition)?;
     let response = shard.call(owner, move |owner, sender| {

@@ -1,20 +1,19 @@
 //! The transactional ids of one partition of `__transaction_state`.
 
+mod inputs;
+
+use super::hold::Hold;
 use super::journal::{Caller, Journal, record};
 use super::markers::Markers;
 use super::state::{Decision, Epochs};
 use super::usage::{EXPIRES_EARLY, Usage};
 use super::{
-    Call, HOLD_MS, Producer, Reply, Request, Stamp, Status, TRANSACTION_TOPIC, TRANSACTIONAL_ID_BYTES_MAX,
-    Transaction, Verify, records,
+    HOLD_MS, Outcome, Producer, Reply, Request, Stamp, Status, TRANSACTIONAL_ID_BYTES_MAX, Transaction,
+    Verify,
 };
-use crate::config::BrokerConfig;
-use crate::coordinator::{Environment, Output, StateMachine};
+use crate::coordinator::{Environment, Output};
 use crate::error::ErrorCode;
-use crate::group::StateRecord;
-use crate::metadata::Delta;
 use crate::replica::Time;
-use ringlog_storage::transactions::mutant::{self, Mutant};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -24,8 +23,6 @@ pub(super) const WAITING_MAX: usize = 50_000;
 pub(super) const IN_FLIGHT_BYTES_MAX: usize = 16 << 20;
 /// From this many partitions on, a transaction's verifications share records. Smaller ones save the wait for that.
 const SHARED_RECORD_PARTITIONS: usize = 64;
-/// The time between a failed append and the next attempt.
-const REWRITE_MS: u64 = 500;
 /// The ids that expire in one tick.
 const EXPIRY_IDS_PER_TICK: usize = 1_000;
 
@@ -62,6 +59,7 @@ pub struct TransactionCoordinator {
     markers: Markers,
     /// In the order of their deadlines.
     held: VecDeque<Held>,
+    hold: Hold,
     usage: Usage,
     /// When expired ids are removed next.
     expiry_ms: u64,
@@ -101,7 +99,7 @@ impl TransactionCoordinator {
         let require = |holds: bool, error| if holds { Ok(()) } else { Err(error) };
         self.unavailable.map_or(Ok(()), Err)?;
         require((1..=TRANSACTIONAL_ID_BYTES_MAX).contains(&request.id().len()), ErrorCode::INVALID_REQUEST)?;
-        let is_overloaded = self.journal.waiting() + self.held.len() >= WAITING_MAX
+        let is_overloaded = self.journal.waiting() + self.held.len() + self.hold.commits.len() >= WAITING_MAX
             || self.journal.in_flight_bytes() >= IN_FLIGHT_BYTES_MAX;
         require(!env.is_under_min_isr && !is_overloaded, ErrorCode::COORDINATOR_NOT_AVAILABLE)?;
         // The disk's reserve is only for ending transactions.
@@ -184,6 +182,9 @@ impl TransactionCoordinator {
         {
             return self.journal.defer(append, caller, request);
         }
+        if self.hold.is_active() && matches!(request, Request::End { outcome: Outcome::Commit, .. }) {
+            return self.hold.commits.push((caller, request));
+        }
         let decision = self.decide(now, env, &caller, &request);
         if matches!(decision, Decision::Changed | Decision::AbortsFirst) {
             self.log_change(now, request.id());
@@ -227,8 +228,7 @@ impl TransactionCoordinator {
         decision: Decision,
     ) {
         let entry = self.entries.get(request.id());
-        // The smallest record that changes nothing: no id is empty.
-        let mut confirm = || self.journal.append(vec![record("", None, now.wall_ms)]);
+        let mut confirm = || self.journal.confirm(now.wall_ms);
         let (reply, append) = match (decision, entry) {
             (Decision::Waits | Decision::AbortsFirst, _) => {
                 return self.held.push_back(Held { deadline_ms: now.ms() + HOLD_MS, caller, request });
@@ -307,10 +307,46 @@ impl TransactionCoordinator {
         assert!(!self.markers.has(id), "a transaction completes after its last marker");
         self.entries.get_mut(id).expect("an id with markers does not expire").transaction.complete();
         self.log_change(now, id);
+        self.hold.on_complete(id, &mut self.journal);
         let released: VecDeque<Held>;
         (released, self.held) =
             std::mem::take(&mut self.held).into_iter().partition(|held| held.request.id() == id);
         released.into_iter().for_each(|held| self.serve(now, env, held.caller, held.request));
+    }
+
+    fn begin_hold(&mut self, now: Time, env: &Environment, token: u64, holder: u64) {
+        // Under min ISR the release could not prove the hold, so producers would wait for nothing.
+        if let Some(error) =
+            self.unavailable.or(env.is_under_min_isr.then_some(ErrorCode::COORDINATOR_NOT_AVAILABLE))
+        {
+            return self.journal.fail(Caller::Client(token), error);
+        }
+        let prepared = self.preparing.values().chain(self.markers.ids());
+        let commits =
+            prepared.filter(|id| self.entries[*id].transaction.status == Status::Prepare(Outcome::Commit));
+        self.hold.begin(now.ms(), env.leader_epoch, commits.cloned());
+        self.hold.join(holder, token, &mut self.journal);
+    }
+
+    fn release_hold(&mut self, now: Time, env: &Environment, token: u64, holder: u64) {
+        let caller = Caller::Client(token);
+        let Some(held) = self.hold.release(holder, &mut self.journal) else {
+            return self.journal.fail(caller, self.unavailable.unwrap_or(ErrorCode::REQUEST_TIMED_OUT));
+        };
+        let stamp = Stamp { coordinator_epoch: env.leader_epoch, append: self.journal.confirm(now.wall_ms) };
+        self.journal.respond(caller, Reply::Held(held), stamp);
+        self.resume_commits(now, env);
+    }
+
+    fn resume_commits(&mut self, now: Time, env: &Environment) {
+        for (caller, request) in std::mem::take(&mut self.hold.commits) {
+            self.serve(now, env, caller, request);
+        }
+    }
+
+    /// Timeouts wait for a hold, which must not make a punctual commit fail.
+    fn next_timeout(&self) -> Option<&(u64, Arc<str>)> {
+        self.timeouts.first().filter(|_| !self.hold.is_active())
     }
 
     fn expire_ids(&mut self, now: Time, env: &Environment) {
@@ -327,174 +363,5 @@ impl TransactionCoordinator {
         assert!(ids.iter().all(|id| !self.entries[id].transaction.status.is_open()), "open ids stay");
         self.journal.append(ids.iter().map(|id| record(id, None, now.wall_ms)).collect());
         ids.iter().for_each(|id| self.remove(id));
-    }
-}
-
-impl StateMachine for TransactionCoordinator {
-    const TOPIC: &'static str = TRANSACTION_TOPIC;
-    type Request = Request;
-    type Reply = Reply;
-
-    fn new(_: &BrokerConfig) -> TransactionCoordinator {
-        TransactionCoordinator {
-            unavailable: Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS),
-            entries: BTreeMap::new(),
-            timeouts: BTreeSet::new(),
-            preparing: BTreeMap::new(),
-            markers: Markers::default(),
-            held: VecDeque::new(),
-            usage: Usage::default(),
-            expiry_ms: 0,
-            journal: Journal::default(),
-            rewrite_ms: None,
-        }
-    }
-
-    fn replay(&mut self, key: &[u8], value: Option<&[u8]>, _: i64, _: Option<i64>) -> Result<(), String> {
-        let id = records::decode_key(key).map_err(|error| error.to_string())?.ok_or("unknown key version")?;
-        match value.map(records::decode_value).transpose().map_err(|error| error.to_string())? {
-            Some(transaction) => {
-                self.insert(id.into(), transaction.ok_or("unknown value version or status")?)
-            }
-            None => self.remove(&id),
-        }
-        Ok(())
-    }
-
-    fn activate(&mut self, now: Time, env: &Environment) {
-        self.unavailable = None;
-        let open = self.entries.iter().filter(|(_, entry)| entry.transaction.status.is_open());
-        for (id, status) in
-            open.map(|(id, entry)| (Arc::clone(id), entry.transaction.status)).collect::<Vec<_>>()
-        {
-            if status == Status::Ongoing {
-                self.update_timeout(now, &id);
-            } else if !mutant::on(Mutant::MarkersNotResent) {
-                self.send_markers(now, env, &id);
-            }
-        }
-    }
-
-    fn handle(&mut self, now: Time, env: &Environment, id: u64, request: Request) {
-        self.serve(now, env, Caller::Client(id), request);
-    }
-
-    fn on_call(&mut self, now: Time, env: &Environment, call: Call) {
-        match call {
-            Call::Verify(verify) => {
-                let request = Request::Add {
-                    id: Arc::clone(&verify.id),
-                    producer: verify.producer,
-                    partitions: vec![verify.key],
-                };
-                self.serve(now, env, Caller::Leader(verify), request);
-            }
-            Call::MarkerDone(marker, is_committed) => {
-                if self.markers.on_response(now.ms(), &marker, is_committed) {
-                    self.complete(now, env, &marker.id);
-                }
-            }
-            Call::Verified(..) | Call::Marker(_) | Call::Share(_) => unreachable!("they go elsewhere"),
-        }
-    }
-
-    fn on_appended(&mut self, now: Time, env: &Environment, id: u64, result: Result<(), ErrorCode>) {
-        if result.is_err() {
-            self.journal.on_failed(id);
-            self.resign(ErrorCode::COORDINATOR_NOT_AVAILABLE);
-            self.rewrite_ms = Some(now.ms() + REWRITE_MS);
-            return;
-        }
-        self.journal.on_committed(id);
-        if self.unavailable.is_some() && self.journal.is_settled() {
-            return self.activate(now, env);
-        }
-        self.serve_deferred(now, env, id);
-        if let Some(id) = self.preparing.remove(&id) {
-            self.send_markers(now, env, &id);
-        }
-    }
-
-    fn on_image(&mut self, now: Time, env: &Environment, _: &Delta) {
-        self.resend_markers(now, env);
-    }
-
-    fn tick(&mut self, now: Time, env: &Environment) {
-        if self.unavailable.is_some() {
-            return self.rewrite_failed(now);
-        }
-        while let Some((_, id)) =
-            self.timeouts.first().filter(|(deadline_ms, _)| now.ms() >= *deadline_ms).cloned()
-        {
-            let transaction =
-                &mut self.entries.get_mut(&id).expect("an ongoing id does not expire").transaction;
-            transaction.fence(Some(transaction.producer));
-            self.log_change(now, &id);
-        }
-        while let Some(held) = self.held.pop_front_if(|held| now.ms() >= held.deadline_ms) {
-            self.journal.fail(held.caller, ErrorCode::CONCURRENT_TRANSACTIONS);
-        }
-        self.resend_markers(now, env);
-        if now.ms() >= self.expiry_ms {
-            self.expire_ids(now, env);
-        }
-    }
-
-    fn next_deadline(&self) -> Option<u64> {
-        let timeout_ms = self.timeouts.first().map(|(deadline_ms, _)| *deadline_ms);
-        let deadlines = [
-            timeout_ms,
-            self.held.front().map(|held| held.deadline_ms),
-            self.markers.next_deadline(),
-            Some(self.expiry_ms),
-        ];
-        deadlines.into_iter().flatten().min().filter(|_| self.unavailable.is_none()).or(self.rewrite_ms)
-    }
-
-    fn poll(&mut self) -> Option<Output<Reply>> {
-        self.journal.poll()
-    }
-
-    fn snapshot(&self, now: Time) -> Option<Vec<StateRecord>> {
-        Some(self.list().ok()?.map(|(id, transaction)| record(id, Some(transaction), now.wall_ms)).collect())
-    }
-
-    fn resign(&mut self, error: ErrorCode) {
-        (self.unavailable, self.markers, self.rewrite_ms) = (Some(error), Markers::default(), None);
-        self.preparing.clear();
-        self.journal.fail_all(error);
-        self.held.drain(..).for_each(|held| self.journal.fail(held.caller, error));
-    }
-
-    fn reject(_: &Request, error: ErrorCode) -> Reply {
-        Reply::Failed(error)
-    }
-
-    /// The state always equals the log's end, so a snapshot need not wait for anything.
-    fn bypasses_snapshot(_: &Request) -> bool {
-        true
-    }
-
-    fn check(&self) {
-        for (id, Entry { transaction, deadline_ms, .. }) in
-            self.entries.iter().filter(|_| self.unavailable.is_none())
-        {
-            let has_timeout = deadline_ms.is_some_and(|ms| self.timeouts.contains(&(ms, Arc::clone(id))));
-            assert_eq!(
-                has_timeout,
-                transaction.status == Status::Ongoing,
-                "every ongoing transaction can time out"
-            );
-            assert!(transaction.status.is_open() || transaction.partitions.is_empty());
-        }
-        let mut usage = Usage::default();
-        self.entries.iter().for_each(|(id, entry)| usage.add(id, &entry.transaction));
-        assert_eq!(usage, self.usage);
-        for held in &self.held {
-            assert!(
-                matches!(self.entries[held.request.id()].transaction.status, Status::Prepare(_)),
-                "requests wait only for markers"
-            );
-        }
     }
 }

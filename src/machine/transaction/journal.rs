@@ -39,6 +39,11 @@ impl Journal {
         append
     }
 
+    /// Appends the smallest record that changes nothing: no id is empty. A deposed coordinator cannot commit it.
+    pub fn confirm(&mut self, wall_ms: i64) -> u64 {
+        self.append(vec![record("", None, wall_ms)])
+    }
+
     pub fn push(&mut self, output: Output<Reply>) {
         self.journal.push(output);
     }

@@ -17,6 +17,7 @@
 //! | `state` | one transactional id, and the tables for InitProducerId and EndTxn |
 //! | `records` | that state as a record of `__transaction_state` |
 //! | `coordinator` | all ids of one partition of that topic |
+//! | `hold` | defers commits while a backup takes its cut |
 //! | `usage` | their memory, and the order in which they expire |
 //! | `journal` | its outputs, the requests that wait for an append, and the ids of failed appends |
 //! | `markers` | sends the markers of prepared transactions until all are written |
@@ -25,6 +26,7 @@
 
 mod call;
 mod coordinator;
+mod hold;
 mod journal;
 mod markers;
 mod records;
@@ -36,7 +38,7 @@ mod usage;
 
 pub use call::{Address, Call, Marker, Stamp, Verify};
 pub use coordinator::TransactionCoordinator;
-pub use request::{Reply, Request};
+pub use request::{Input, Reply, Request};
 pub use ringlog_storage::transactions::{Outcome, Producer};
 pub use state::{Status, Transaction};
 

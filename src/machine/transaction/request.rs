@@ -2,8 +2,26 @@
 
 use super::{Outcome, Producer};
 use crate::error::ErrorCode;
+use crate::export::HoldStamp;
 use ringlog_storage::PartitionKey;
 use std::sync::Arc;
+
+/// A request to a coordinator.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Input {
+    /// From a producer.
+    Producer(Request),
+    /// [`Alter::Hold`](crate::export::Alter::Hold), with its id.
+    Hold(u64),
+    /// [`Alter::Release`](crate::export::Alter::Release), with its id.
+    Release(u64),
+}
+
+impl From<Request> for Input {
+    fn from(request: Request) -> Input {
+        Input::Producer(request)
+    }
+}
 
 /// A request about one transactional id.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -62,7 +80,7 @@ impl Request {
     }
 }
 
-/// The reply to a [`Request`].
+/// The reply to an [`Input`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reply {
     /// The producer that the client continues with.
@@ -71,4 +89,17 @@ pub enum Reply {
     Failed(ErrorCode),
     /// Nothing has changed. The id is new or its epochs are used up: send the request again with a new producer id.
     NeedsProducerId,
+    /// To [`Input::Hold`] and [`Input::Release`].
+    Held(HoldStamp),
+}
+
+impl Reply {
+    /// The result of an [`Input::Hold`] or an [`Input::Release`].
+    pub fn held(self) -> Result<HoldStamp, ErrorCode> {
+        match self {
+            Reply::Held(stamp) => Ok(stamp),
+            Reply::Failed(error) => Err(error),
+            Reply::Done(_) | Reply::NeedsProducerId => unreachable!("only producers get these"),
+        }
+    }
 }

@@ -1,10 +1,11 @@
-//! The coordinator's limits and the expiry of ids. The cluster simulator covers its protocol.
+//! The coordinator's limits, holds and the expiry of ids. The cluster simulator covers its protocol.
 
 use super::coordinator::{IN_FLIGHT_BYTES_MAX, WAITING_MAX};
 use super::*;
 use crate::config::{CoordinatorMemory, Settings, TransactionConfig};
 use crate::coordinator::{Environment, Output, StateMachine};
 use crate::error::ErrorCode;
+use crate::export::HOLD_MS_MAX;
 use crate::metadata::{Image, Partition, Record};
 use crate::replica::Time;
 use ringlog_storage::PartitionKey;
@@ -48,8 +49,8 @@ impl Harness {
         Harness { coordinator, env, now }
     }
 
-    fn send(&mut self, request: Request) {
-        self.coordinator.handle(self.now, &self.env, 0, request);
+    fn send(&mut self, request: impl Into<Input>) {
+        self.coordinator.handle(self.now, &self.env, 0, request.into());
     }
 
     /// Commits all appends, and returns the replies.
@@ -65,7 +66,7 @@ impl Harness {
         replies
     }
 
-    fn call(&mut self, request: Request) -> Reply {
+    fn call(&mut self, request: impl Into<Input>) -> Reply {
         self.send(request);
         let [reply] = self.commit()[..] else { panic!("a request has one reply") };
         reply
@@ -207,4 +208,73 @@ fn the_default_limits_follow_the_memory_total() {
         [("ringlog.memory.total.bytes".to_owned(), "17179869184".to_owned())].into_iter().collect();
     let memory = CoordinatorMemory::resolve(Image::default().layers(1, &settings));
     assert_eq!((memory.member_bytes, memory.transactional_id_bytes), (1 << 30, 2 << 30));
+}
+
+const ENDED: Reply = Reply::Failed(ErrorCode::REQUEST_TIMED_OUT);
+
+/// A coordinator with the ongoing transactions `a` and `b`.
+fn ongoing() -> Harness {
+    let mut harness = Harness::new(1);
+    for id in ["a", "b"] {
+        assert_eq!([harness.call(init(id)), harness.call(add(id, 0..1))], [DONE; 2]);
+    }
+    harness
+}
+
+#[test]
+fn commits_wait_for_the_last_holder_and_aborts_for_none() {
+    let mut harness = ongoing();
+    let held = harness.call(Input::Hold(1));
+    assert!(held.held().is_ok());
+    harness.send(end("a", Outcome::Commit));
+    assert_eq!(harness.call(end("b", Outcome::Abort)), DONE);
+    assert_eq!(
+        [Input::Hold(2), Input::Release(1), Input::Release(1)].map(|it| harness.call(it)),
+        [held, held, ENDED]
+    );
+    harness.send(Input::Release(2));
+    assert_eq!(harness.commit(), [held, DONE]);
+}
+
+#[test]
+fn a_hold_begins_when_the_earlier_commits_are_complete() {
+    let mut harness = ongoing();
+    harness.send(end("a", Outcome::Commit));
+    harness.send(Input::Hold(1));
+    assert_eq!(harness.commit(), [DONE]);
+    // The marker of a deleted topic counts as written.
+    harness.env.image = Arc::default();
+    harness.coordinator.tick(harness.now, &harness.env);
+    assert!(matches!(harness.commit()[..], [Reply::Held(_)]));
+}
+
+#[test]
+fn an_abandoned_hold_ends_without_failing_a_commit_and_cannot_be_revived() {
+    let mut harness = ongoing();
+    let start_ms = TIMEOUT_MS as u64 - 1_000;
+    harness.advance_to(start_ms);
+    let held = harness.call(Input::Hold(1));
+    harness.send(end("a", Outcome::Commit));
+    harness.advance_to(start_ms + 1_000);
+    assert_eq!(harness.call(Input::Hold(2)), held);
+    harness.advance_to(start_ms + HOLD_MS_MAX);
+    let statuses = ["a", "b"].map(|id| harness.coordinator.describe(id).unwrap().status);
+    assert_eq!(statuses, [Outcome::Commit, Outcome::Abort].map(Status::Prepare));
+    assert_eq!(harness.call(Input::Release(1)), ENDED);
+
+    // A late copy of the first request.
+    harness.send(Input::Hold(1));
+    harness.send(Input::Release(1));
+    assert!(!harness.commit().contains(&held));
+}
+
+#[test]
+fn a_deposed_coordinator_cannot_prove_its_hold() {
+    let mut harness = ongoing();
+    [1, 2].into_iter().for_each(|holder| assert!(harness.call(Input::Hold(holder)).held().is_ok()));
+    harness.send(end("a", Outcome::Commit));
+    harness.send(Input::Release(1));
+    assert!(matches!(harness.coordinator.poll(), Some(Output::AppendApplied(..))));
+    harness.coordinator.resign(ErrorCode::NOT_COORDINATOR);
+    assert_eq!(harness.commit(), [Reply::Failed(ErrorCode::NOT_COORDINATOR); 2]);
 }

@@ -29,7 +29,7 @@ pub(super) async fn coordinate(
     let mut request = planned?;
     let partition = partition_of(&call.shard.image(), request.id())?;
     loop {
-        let (reply, written) = transactions::request(&call.shard, partition, request.clone()).await?;
+        let (reply, written) = transactions::request(&call.shard, partition, request.clone().into()).await?;
         call.record_write(written);
         if reply == Reply::Failed(ErrorCode::POLICY_VIOLATION) {
             transactions::log_limit(request.id(), &limit_reason(&request));
@@ -37,6 +37,7 @@ pub(super) async fn coordinate(
         match reply {
             Reply::Done(producer) => return Ok(producer),
             Reply::Failed(error) => return Err(error),
+            Reply::Held(_) => unreachable!("{}", super::MISMATCH),
             Reply::NeedsProducerId => {
                 request = request.with_unused_producer_id(producer_id(&call.shard).await?)
             }
