@@ -1,18 +1,18 @@
 //! Plans a consumer's read of one partition. Records in memory are returned at once; those in files are only located, so
 //! that the host can reserve memory before it reads them.
 
-use super::{Effect, Host, Partition, ReplicaManager, resume};
+use super::{Effect, Host, Partition, RecordHandle, ReplicaManager, export, resume};
 use crate::error::ErrorCode;
+use crate::export::LogState;
+use crate::export::wire::PartitionHead;
 use crate::fetch_session::{FetchParams, PartitionResult};
 use crate::metadata::BrokerState;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::HEADER_BYTES;
-use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::read_plan::{ColdRead, ReadPlan};
 use ringlog_storage::reader::{ColdRecords, Reading};
 use ringlog_storage::store::PartitionIx;
 use ringlog_storage::transactions::AbortedLookup;
-use std::ops::Range;
 use std::sync::Arc;
 
 /// The most bytes that a response takes from files while the disk writes commits. The response holds that memory
@@ -32,6 +32,8 @@ pub struct Consumer {
     pub copies_records: bool,
     /// Whether it reads only up to the last stable offset, and needs the aborted ranges.
     pub read_committed: bool,
+    /// Whether it is a backup, which gets the batches as they are stored, and the [state of the log](PartitionRead::exported).
+    pub exports: bool,
 }
 
 /// One partition of a fetch request.
@@ -93,48 +95,6 @@ impl FetchBudget {
     }
 }
 
-/// Record batches on their way to a socket. The handle may be sent to another shard.
-pub enum RecordHandle {
-    /// In a tail chunk.
-    Tail(ChunkSlice),
-    /// In a mapping, or in a buffer that was read from a file.
-    Cold(ColdRecords),
-}
-
-impl RecordHandle {
-    /// The bytes. Only the kernel may read those of a mapping.
-    #[must_use]
-    pub fn as_bytes(&self) -> &[u8] {
-        match self {
-            RecordHandle::Tail(slice) => slice.as_bytes(),
-            RecordHandle::Cold(records) => records.as_bytes(),
-        }
-    }
-
-    /// A handle to some of its bytes. They must not be in a mapping.
-    pub(crate) fn part(&self, part: Range<usize>) -> RecordHandle {
-        match self {
-            RecordHandle::Tail(slice) => RecordHandle::Tail(slice.part(part.start, part.end)),
-            RecordHandle::Cold(ColdRecords::Read(buffer, all)) => RecordHandle::Cold(ColdRecords::Read(
-                Arc::clone(buffer),
-                all.start + part.start..all.start + part.end,
-            )),
-            RecordHandle::Cold(ColdRecords::Mapped(..)) => {
-                unreachable!("records that are searched are copied")
-            }
-        }
-    }
-
-    /// The bytes of broker memory that it keeps in use. A mapping uses none.
-    #[must_use]
-    pub fn memory(&self) -> usize {
-        match self {
-            RecordHandle::Tail(slice) => slice.len(),
-            RecordHandle::Cold(records) => records.memory(),
-        }
-    }
-}
-
 /// Records that must still be read from a segment file. Any shard may read them.
 pub struct SegmentRead {
     /// The partition.
@@ -149,7 +109,7 @@ pub struct SegmentRead {
     pub max_bytes: usize,
     /// Whether a first batch above `max_bytes` is returned.
     pub allows_oversized: bool,
-    /// The log may have empty batches. Its records are copied, because nothing may search a mapping for them.
+    /// Empty batches are left out. The records are copied, because nothing may search a mapping for them.
     pub(crate) is_compacted: bool,
 }
 
@@ -157,9 +117,9 @@ impl SegmentRead {
     /// The read for a consumer.
     #[must_use]
     pub fn reading(&self, consumer: &Consumer) -> Reading {
-        Reading::planned(self.segment.clone(), self.offset, self.limit, self.max_bytes)
-            .copied(consumer.copies_records || self.is_compacted)
-            .skipping_empty()
+        let reading = Reading::planned(self.segment.clone(), self.offset, self.limit, self.max_bytes)
+            .copied(consumer.copies_records || self.is_compacted);
+        if consumer.exports { reading } else { reading.skipping_empty() }
     }
 }
 
@@ -195,6 +155,8 @@ pub struct PartitionRead {
     pub has_more: bool,
     /// The read has found no records, and continues here: see [`ResumedReads`](super::ResumedReads).
     pub resume_offset: Option<i64>,
+    /// For a backup: the log when the read was planned. A later purge offset would not hold for these records.
+    pub log: Option<Box<LogState>>,
 }
 
 impl PartitionRead {
@@ -217,6 +179,7 @@ impl PartitionRead {
             memory: 0,
             has_more: false,
             resume_offset: None,
+            log: None,
         }
     }
 
@@ -257,6 +220,16 @@ impl PartitionRead {
                 || read.preferred_replica.is_some()
         };
         reads.iter().map(|read| read.bytes).sum::<usize>() >= min_bytes || reads.iter().any(is_urgent)
+    }
+
+    /// The result of a backup's finished read.
+    pub fn exported(&self) -> PartitionHead {
+        match (&self.log, self.error) {
+            (Some(log), _) => Ok((**log, self.bytes)),
+            // The records were deleted after the read was planned. A retry returns the new log start.
+            (None, ErrorCode::OFFSET_OUT_OF_RANGE) => Err(ErrorCode::OFFSET_NOT_AVAILABLE),
+            (None, error) => Err(error),
+        }
     }
 
     /// What the fetch session needs to know.
@@ -302,6 +275,14 @@ impl<H: Host> ReplicaManager<H> {
             log_start_offset,
             ..PartitionRead::error(index, ErrorCode::NONE)
         };
+        if consumer.exports {
+            let log = export::log_state(self, partition, &params);
+            let empty = PartitionRead { log: Some(Box::new(log)), ..empty };
+            if log.is_diverged || offset < log_start_offset {
+                return empty;
+            }
+            return self.read_records(partition, (&params, consumer), budget, is_disk_busy, empty);
+        }
         // A newer leader may have what lies beyond this log.
         let out_of_range = |is_beyond: bool| PartitionRead {
             needs_confirmation: is_beyond && partition.is_replicated,
@@ -350,7 +331,8 @@ impl<H: Host> ReplicaManager<H> {
             segment.direct = true;
             max_bytes = max_bytes.min(budget.direct_bytes);
         }
-        let is_compacted = partition.compaction.is_some() || store.compaction_state(partition.ix).is_used();
+        let is_compacted = !consumer.exports
+            && (partition.compaction.is_some() || store.compaction_state(partition.ix).is_used());
         match plan {
             ReadPlan::OutOfRange => PartitionRead::error(empty.index, ErrorCode::OFFSET_OUT_OF_RANGE),
             ReadPlan::Empty => empty,

@@ -12,7 +12,9 @@
 //! | `directories`, `moves` | which copy of a replica is used; moves replicas between data directories |
 //! | `append`, `queue` | validates, appends and acknowledges batches; keeps blocked appends in order |
 //! | `waits`, `progress` | the wait lists, and what completes or fails their entries |
-//! | `fetch`, `offsets` | plans reads; answers ListOffsets and OffsetForLeaderEpoch |
+//! | `fetch`, `record_handle`, `offsets` | plans reads; answers ListOffsets and OffsetForLeaderEpoch |
+//! | `import` | appends the batches of a migration or a restore at their original offsets |
+//! | `export` | a leader's side of a backup: the state of its logs, and leases |
 //! | `retention` | advances the log start offset: by time, by size, and for DeleteRecords |
 //! | `cleaner`, `resume` | compacts logs; lets fetches continue past what that has removed |
 //! | `transactions` | verifies transactional writes with their coordinators, and appends markers |
@@ -24,6 +26,7 @@ mod append;
 mod cleaner;
 mod directories;
 mod effect;
+pub mod export;
 mod fetch;
 #[cfg(test)]
 pub(crate) mod fixture;
@@ -36,6 +39,7 @@ mod peers;
 mod progress;
 mod proposals;
 mod queue;
+mod record_handle;
 mod resume;
 mod retention;
 mod roles;
@@ -52,11 +56,12 @@ pub use effect::{
     Ack, AppendError, AppendTiming, CoordinatorEvent, Effect, FileCheck, FileRead, LogEvent, MoveEvent,
     MoveLog, PeerEffect, Validation,
 };
-pub use fetch::{Consumer, FetchBudget, PartitionFetch, PartitionRead, RecordHandle, SegmentRead};
+pub use fetch::{Consumer, FetchBudget, PartitionFetch, PartitionRead, SegmentRead};
 pub use host::{Host, Time};
 pub use metadata::ShardIdentity;
 pub use offsets::{OffsetLookup, TimestampTarget};
 pub use proposals::PROPOSAL_TIMEOUT_MS;
+pub use record_handle::RecordHandle;
 pub use resume::ResumedReads;
 pub use retention::FIRST_RETENTION_MS;
 pub use table::{Partition, PartitionTable, Place, TopicTraffic, TopicView, rules};
@@ -286,6 +291,7 @@ impl<H: Host> ReplicaManager<H> {
         self.schedule.last_tick_ms = now_ms;
         self.logs.store.tick(now_ms);
         self.expire_waits(now);
+        self.resume_postponed_deletions(now);
         self.expire_verifications(now);
         self.check_followers(now);
         self.pace_copies(now);
@@ -402,7 +408,7 @@ impl<H: Host> ReplicaManager<H> {
 
     /// What compaction has yet to do in a partition. `None` if it is not compacted.
     pub(crate) fn compaction_backlog(&self, partition: &Partition, wall_ms: i64) -> Option<Backlog> {
-        cleaner::backlog(&self.logs, partition, wall_ms)
+        cleaner::backlog(&self.logs, partition, wall_ms, i64::MAX)
     }
 
     /// The offset below which consumers may read.

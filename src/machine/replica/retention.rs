@@ -15,6 +15,8 @@ use ringlog_storage::store::{PartitionIx, ReusePolicy, StartCause};
 pub const FIRST_RETENTION_MS: u64 = 30_000;
 /// Segments of up to this size are cheap to delete and allocate, and are not reused.
 const SMALL_SEGMENT_BYTES: u64 = 1 << 20;
+/// DeleteRecords waits for a backup's lease for half of its timeout, and at most this long.
+const POSTPONE_MS_MAX: u64 = 15_000;
 
 pub(super) fn interval_ms(config: &BrokerConfig) -> u64 {
     config.retention_check_interval_ms.max(SECOND_MS)
@@ -36,6 +38,8 @@ pub(super) struct Deletion<H: Host> {
     offset: i64,
     timeout_ms: u64,
     next: Step,
+    /// Set once it has met a lease.
+    pub postponed_until_ms: Option<u64>,
 }
 
 #[derive(Clone, Copy)]
@@ -64,7 +68,8 @@ impl<H: Host> ReplicaManager<H> {
             Ok(partition) => partition.ix,
             Err(error) => return self.out.push(Effect::Completed(token, Err(error))),
         };
-        let deletion = Deletion { token, offset, timeout_ms, next: Step::AwaitAppends };
+        let deletion =
+            Deletion { token, offset, timeout_ms, next: Step::AwaitAppends, postponed_until_ms: None };
         if self.queues.len(ix) > 0 {
             self.queues.push_back(ix, Queued::Deletion(deletion));
         } else {
@@ -97,6 +102,13 @@ impl<H: Host> ReplicaManager<H> {
                         .out
                         .push(Effect::Completed(deletion.token, Err(ErrorCode::OFFSET_OUT_OF_RANGE)));
                 }
+                let until_ms = deletion
+                    .postponed_until_ms
+                    .unwrap_or(now.ms() + POSTPONE_MS_MAX.min(deletion.timeout_ms / 2));
+                if offset > self.leased_from(now, partition) && now.ms() < until_ms {
+                    let deletion = Deletion { offset, postponed_until_ms: Some(until_ms), ..deletion };
+                    return self.waits.insert_paused(ix, deletion);
+                }
                 let frame = self.advance_start(ix, offset);
                 let deletion = Deletion { offset, next: Step::AwaitFollowers, ..deletion };
                 self.waits.insert_wal(frame, WalWaiter::Deletion(ix, deletion));
@@ -112,6 +124,19 @@ impl<H: Host> ReplicaManager<H> {
                 let low_watermark = self.logs.offset(partition, Until::LowWatermark);
                 self.out.push(Effect::Completed(deletion.token, Ok(low_watermark)));
             }
+        }
+    }
+
+    /// The first offset that a backup still needs.
+    fn leased_from(&self, now: Time, partition: &Partition) -> i64 {
+        let (store, ix) = (&self.logs.store, partition.ix);
+        let bounds = self.cleaner.leases.bounds(now.ms(), partition, self.is_read_only(store.volume_of(ix)));
+        bounds.uncopied.max(store.start_offset(ix))
+    }
+
+    pub(super) fn resume_postponed_deletions(&mut self, now: Time) {
+        for (ix, deletion) in self.waits.take_postponed() {
+            self.continue_deletion(now, ix, deletion);
         }
     }
 
@@ -135,6 +160,7 @@ impl<H: Host> ReplicaManager<H> {
     /// Deletes segments by time and size, and expires idle producers.
     pub fn apply_retention(&mut self, now: Time) {
         self.logs.store.expire_producers(self.metadata.config.producer_id_expiration_ms);
+        self.cleaner.leases.remove_expired(now.ms());
         let mut starts = Vec::new();
         for partition in self.table.partitions() {
             let (store, ix) = (&mut self.logs.store, partition.ix);
@@ -158,13 +184,18 @@ impl<H: Host> ReplicaManager<H> {
         // A follower takes the log start offset from its leader.
         let is_follower = partition.is_replicated && !partition.is_leader;
         let config = &partition.config;
-        if !config.cleanup_policy.delete || is_follower || partition.has_coordinator() {
+        if !config.cleanup_policy.delete
+            || is_follower
+            || partition.has_coordinator()
+            || partition.is_importing()
+        {
             return None;
         }
         let before =
             config.retention_ms.map(|ms| now.wall_ms.saturating_sub(i64::try_from(ms).unwrap_or(i64::MAX)));
         let segments = self.logs.store.segments(partition.ix);
-        let start = retained_from(&segments, before, config.retention_bytes, self.high_watermark(partition))?;
+        let limit = self.high_watermark(partition).min(self.leased_from(now, partition));
+        let start = retained_from(&segments, before, config.retention_bytes, limit)?;
         (start > self.logs.store.start_offset(partition.ix)).then_some(start)
     }
 }

@@ -81,7 +81,7 @@ pub(super) struct Waits<H: Host> {
     spare: Vec<PartitionWaits<H>>,
     /// Sorted by volume and LSN.
     wal: VecDeque<(WalPosition, WalWaiter<H>)>,
-    /// The deletions that wait until a move no longer pauses their log.
+    /// The deletions that wait until a move no longer pauses their log, or for a backup's lease.
     paused: Vec<(PartitionIx, Deletion<H>)>,
     deadlines: Deadlines<Position>,
 }
@@ -244,6 +244,10 @@ impl<H: Host> Waits<H> {
 
     pub fn take_paused(&mut self, ix: PartitionIx) -> Vec<Deletion<H>> {
         self.paused.extract_if(.., |(other, _)| *other == ix).map(|(_, deletion)| deletion).collect()
+    }
+
+    pub fn take_postponed(&mut self) -> Vec<(PartitionIx, Deletion<H>)> {
+        self.paused.extract_if(.., |(_, deletion)| deletion.postponed_until_ms.is_some()).collect()
     }
 
     pub fn check(&self, table: &PartitionTable) {

@@ -7,6 +7,7 @@
 //! [`ringlog_storage::compaction`] rewrites the segments, and `machine/partition/purge.rs` protects the followers.
 
 mod debt;
+pub(super) mod leases;
 mod limits;
 mod policy;
 mod running;
@@ -24,6 +25,8 @@ use crate::config::{CleanerConfig, CompactionConfig};
 use crate::io::Debt;
 use crate::limits::MESSAGE_BYTES_MAX;
 use debt::Growth;
+use leases::Leases;
+use ringlog_storage::PartitionKey;
 use ringlog_storage::compaction::mutant::{self, Mutant};
 use ringlog_storage::compaction::{Failure, Pass, PassOptions, PassStatus};
 use ringlog_storage::store::PartitionIx;
@@ -58,11 +61,12 @@ impl<'a, H: Host> Context<'a, H> {
     }
 }
 
-/// The backlog of a compacted partition.
+/// The backlog of a compacted partition, below `limit`.
 pub(super) fn backlog<B: CommitBuffer>(
     logs: &Logs<B>,
     partition: &Partition,
     wall_ms: i64,
+    limit: i64,
 ) -> Option<Backlog> {
     let (store, ix, config) = (&logs.store, partition.ix, partition.compaction?);
     let committed = if mutant::on(Mutant::CleansUncommitted) {
@@ -73,7 +77,7 @@ pub(super) fn backlog<B: CommitBuffer>(
     Some(Backlog::of(
         store.sealed_segments(ix),
         store.compaction_state(ix).clean_offset,
-        committed,
+        committed.min(limit),
         &config,
         wall_ms,
     ))
@@ -116,6 +120,9 @@ pub struct Cleaner {
     unfinished: BTreeMap<PartitionIx, Unfinished>,
     totals: CleanerTotals,
     growth: Growth,
+    pub(super) leases: Leases,
+    /// For the logs with a pass that is not covered by their clean offset: its leader epoch and its end offset.
+    pass_ends: BTreeMap<PartitionKey, (i32, i64)>,
 }
 
 impl Cleaner {
@@ -149,6 +156,15 @@ impl Cleaner {
         }
     }
 
+    /// The offset below which records may have replaced earlier ones in this leader epoch. The clean offset moves only when
+    /// a pass has succeeded, but its outputs are read before that.
+    pub(super) fn pass_end(&self, partition: &Partition) -> i64 {
+        self.pass_ends
+            .get(&partition.key)
+            .filter(|(epoch, _)| *epoch == partition.leader_epoch)
+            .map_or(0, |(_, end)| *end)
+    }
+
     pub(super) fn is_idle(&self) -> bool {
         self.running.is_none() && self.queue.is_empty()
     }
@@ -172,10 +188,12 @@ impl Cleaner {
         (self.scanned_ms, self.rescans_soon) = (cx.now.ms(), false);
         self.unfinished
             .retain(|ix, _| cx.table.get(*ix).is_some_and(|partition| partition.compaction.is_some()));
+        self.pass_ends.retain(|key, _| cx.table.find(key).is_ok());
         let (mut due, mut due_bytes) = (Vec::new(), 0);
         for partition in cx.table.partitions() {
             let (ix, wall_ms) = (partition.ix, cx.now.wall_ms);
-            let Some((config, backlog)) = partition.compaction.zip(backlog(cx.logs, partition, wall_ms))
+            let Some((config, backlog)) =
+                partition.compaction.zip(backlog(cx.logs, partition, wall_ms, i64::MAX))
             else {
                 continue;
             };
@@ -205,7 +223,9 @@ impl Cleaner {
         {
             return None;
         }
-        let backlog = backlog(cx.logs, partition, cx.now.wall_ms)?;
+        let leased =
+            self.leases.bounds(cx.now.ms(), partition, cx.host.is_disk_low(cx.logs.store.volume_of(ix)));
+        let backlog = backlog(cx.logs, partition, cx.now.wall_ms, leased.stable)?;
         let Logs { store, replication, .. } = &mut *cx.logs;
         let state = store.compaction_state(ix);
         let removes_tombstone = |offset: i64| state.first_tombstone.is_some_and(|first| first < offset);
@@ -216,7 +236,7 @@ impl Cleaner {
         // A loading coordinator may have read a value, and not yet its tombstone.
         let mut allow = |offset: i64, wait_ms: u64| {
             (removes_tombstone(offset) && !partition.is_loading)
-                .then(|| offset.min(replication.purge_limit(ix, cx.now.ms(), wait_ms)))
+                .then(|| offset.min(leased.uncopied).min(replication.purge_limit(ix, cx.now.ms(), wait_ms)))
         };
         let wait_ms = self.config.replica_wait_ms;
         let mut allowed = allow(expired, wait_ms);
@@ -269,6 +289,8 @@ impl Cleaner {
         assert!(!self.is_stopped, "no pass begins during a shutdown");
         assert!(cx.logs.actions.is_empty(), "earlier records leave before a higher purge offset");
         let (partition, config) = cx.cleanable(ix).expect("it has a plan");
+        let pass_end = self.pass_end(partition).max(plan.backlog.end_offset);
+        self.pass_ends.insert(partition.key, (partition.leader_epoch, pass_end));
         let retention_ms = partition.config.retention_ms.filter(|_| partition.config.cleanup_policy.delete);
         let options = PassOptions {
             end_offset: plan.backlog.end_offset,
@@ -315,6 +337,9 @@ impl Cleaner {
         match result {
             Ok(()) => {
                 self.totals.passes += 1;
+                if self.pass_end(found) <= cx.logs.store.compaction_state(ix).clean_offset {
+                    self.pass_ends.remove(&found.key);
+                }
                 self.unfinished.remove(&ix);
                 self.unfinished.extend(pass.is_partial().then_some((ix, Unfinished::MapWasFull)));
                 let state = cx.logs.store.compaction_state(ix);
