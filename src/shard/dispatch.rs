@@ -218,6 +218,7 @@ fn start_handler(
         client_address: context.client_address,
         written: Default::default(),
         fetched: Default::default(),
+        encoded: Default::default(),
     };
     // These two wait for other members, possibly for minutes. What they hold meanwhile is charged to the group.
     let waits_for_group = matches!(api, ApiId::JoinGroup | ApiId::SyncGroup);
@@ -228,7 +229,7 @@ fn start_handler(
             pause(Step::Answer).await;
         }
         // A share session's requests run one at a time. As for Fetch, no records are read behind an unsent response.
-        if matches!(api, ApiId::ShareFetch | ApiId::ShareAcknowledge)
+        if matches!(api, ApiId::ShareFetch | ApiId::ShareAcknowledge | ApiId::Export)
             && let Some(conn) = call.conn.upgrade()
         {
             conn.turn(id).await;

@@ -2,9 +2,11 @@
 //! too few bytes, it waits for the next change of a high watermark.
 
 mod answer;
+mod export;
 mod poll;
 mod read;
 
+pub(super) use export::export;
 pub(super) use poll::{LongPoll, wake, wake_all};
 pub use read::ShardFetch;
 
@@ -22,7 +24,7 @@ use ringlog_machine::connection::RequestId;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::fetch_session::{
     FetchParams, FetchPartition, FetchRequest as SessionRequest, FetchSessions, INITIAL_EPOCH, NO_SESSION,
-    PartitionResult, Plan, owner_shard, session_id_candidate,
+    PartitionResult, owner_shard, session_id_candidate,
 };
 use ringlog_machine::latency::Stage;
 use ringlog_machine::replica::{Consumer, PartitionFetch, PartitionRead, ResumedReads};
@@ -99,7 +101,6 @@ impl Fetches {
 struct Fetch {
     shard: Rc<Shard>,
     conn: Rc<Conn>,
-    id: RequestId,
     version: i16,
     correlation_id: i32,
     max_wait_ms: u64,
@@ -109,8 +110,8 @@ struct Fetch {
     /// Whether partitions keep their position, in the client's requests or in the session, until they return something.
     keeps_order: bool,
     resumed: RefCell<ResumedReads>,
-    /// `None` once the response is complete.
-    traced: Cell<Option<Traced>>,
+    /// `None` once the response is complete, and for an export, whose handler responds.
+    pending: Cell<Option<(RequestId, Traced)>>,
 }
 
 /// Starts a request in a task of its own. `memory` is the request's, and is held until its response is the next to leave.
@@ -133,7 +134,6 @@ pub(super) fn start(
     let fetch = Fetch {
         shard: Rc::clone(shard),
         conn: Rc::clone(conn),
-        id,
         version: context.version,
         correlation_id: context.correlation_id,
         max_wait_ms: u64::try_from(request.max_wait_ms).unwrap_or(0),
@@ -145,10 +145,11 @@ pub(super) fn start(
             rack: (has_rack && config.reads_from_nearest).then(|| Arc::from(request.rack_id)),
             copies_records: conn.encrypts(),
             read_committed: request.isolation_level == 1,
+            exports: false,
         },
         keeps_order: request.session_epoch >= INITIAL_EPOCH,
         resumed: RefCell::new(ResumedReads::new(context.version, request.session_epoch >= INITIAL_EPOCH)),
-        traced: Cell::new(Some(traced)),
+        pending: Cell::new(Some((id, traced))),
     };
     if request.replica_id >= 0 {
         // Only a peer connection proves that the sender is a broker.
@@ -158,7 +159,7 @@ pub(super) fn start(
     task::spawn(async move {
         // A client may pipeline fetches and read no response. Records read for a later one would hold memory that others
         // need, behind the client's own long poll or an unread response.
-        fetch.conn.turn(fetch.id).await;
+        fetch.conn.turn(id).await;
         drop(memory);
         fetch.run(session).await.unwrap_or_else(|error| fetch.fail(error));
         fetch.shard.pulse().beat();
@@ -202,9 +203,9 @@ pub(super) fn response_bytes_max(config: &BrokerConfig) -> usize {
 impl Fetch {
     /// Attributes the time since the last mark to a stage.
     fn mark(&self, stage: Stage) {
-        if let Some(mut traced) = self.traced.take() {
+        if let Some((id, mut traced)) = self.pending.take() {
             traced.mark(stage, self.shard.timing.read_clock());
-            self.traced.set(Some(traced));
+            self.pending.set(Some((id, traced)));
         }
     }
 
@@ -233,7 +234,7 @@ impl Fetch {
         };
         let plan = shard.compute(home, begin).await?;
 
-        let (parts, reads, held) = self.read_until_enough(&plan).await;
+        let (parts, reads, held) = self.read_until_enough(&plan.partitions).await;
 
         let results: Vec<PartitionResult> = reads.iter().map(PartitionRead::for_session).collect();
         let draw = |_| session_id_candidate(home, shards, shard.requests.fetches.random.borrow_mut().draw());
@@ -250,22 +251,21 @@ impl Fetch {
         if finish.error.is_error() {
             return Err(finish.error);
         }
-        self.count(&parts, &reads);
+        reads.iter().for_each(|read| shard.requests.errors.count(guard::FETCH, read.error));
+        self.count_bytes(&parts, &reads);
         self.mark(Stage::Read);
         if let Some(((topic, partition), _)) =
             topics.iter().zip(&finish.include).find(|(_, included)| **included)
         {
-            let mut traced = self.traced.take().expect("there is no response yet");
+            let (id, mut traced) = self.pending.take().expect("there is no response yet");
             timing::name_if_slow(shard, &mut traced, &topic.as_ref(), *partition);
-            self.traced.set(Some(traced));
+            self.pending.set(Some((id, traced)));
         }
         self.answer(finish.session_id, topics, reads, held, &finish.include, &shard.image());
         Ok(())
     }
 
-    /// Counts the bytes and the errors of the response.
-    fn count(&self, parts: &[PartitionFetch], reads: &[PartitionRead]) {
-        reads.iter().for_each(|read| self.shard.requests.errors.count(guard::FETCH, read.error));
+    fn count_bytes(&self, parts: &[PartitionFetch], reads: &[PartitionRead]) {
         for part in parts.iter().filter(|part| reads[part.index].bytes > 0) {
             let bytes = reads[part.index].bytes as u64;
             self.shard.counters().fetch_bytes.add(bytes);
@@ -278,7 +278,7 @@ impl Fetch {
     /// The long poll. Returns the partitions on this broker, the results of all partitions, and the memory that they hold.
     async fn read_until_enough(
         &self,
-        plan: &Plan<TopicKey>,
+        plan: &[FetchPartition<TopicKey>],
     ) -> (Vec<PartitionFetch>, Vec<PartitionRead>, Option<Held>) {
         let requested_ms = monotonic_ms() + self.max_wait_ms;
         let deadline_ms = || requested_ms + self.resumed.borrow().extra_wait_ms();
@@ -333,7 +333,7 @@ impl Fetch {
     /// Reads again with a lower limit if other fetches have used the quota since this one began.
     async fn read_within_quota(
         &self,
-        plan: &Plan<TopicKey>,
+        plan: &[FetchPartition<TopicKey>],
         mut planned: Vec<PartitionRead>,
     ) -> (Vec<PartitionRead>, Option<Held>) {
         let mut max_bytes = self.max_bytes;
@@ -352,7 +352,7 @@ impl Fetch {
     /// Charges planned reads to the budget, and then reads the files. If it has to wait for memory, it plans again.
     async fn read_with_memory(
         &self,
-        plan: &Plan<TopicKey>,
+        plan: &[FetchPartition<TopicKey>],
         mut reads: Vec<PartitionRead>,
     ) -> (Vec<PartitionRead>, Option<Held>) {
         let memory = |reads: &[PartitionRead]| reads.iter().map(|read| read.memory).sum::<usize>();

@@ -26,8 +26,8 @@ impl Fetch {
     }
 
     fn complete(&self, response: Response) {
-        let traced = self.traced.take().expect("it is answered once");
-        self.conn.complete(self.id, response, traced);
+        let (id, traced) = self.pending.take().expect("it is answered once");
+        self.conn.complete(id, response, traced);
     }
 
     pub(super) fn answer_error(&self, error: ErrorCode) {

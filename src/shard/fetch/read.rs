@@ -13,7 +13,7 @@ use crate::shard::access::{self, TopicGate};
 use crate::shard::file_reads;
 use crate::shard::{Shard, watch};
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::fetch_session::Plan;
+use ringlog_machine::fetch_session::FetchPartition;
 use ringlog_machine::replica::{Consumer, FetchBudget, PartitionFetch, PartitionRead, Place, TopicView};
 use ringlog_storage::PartitionKey;
 use std::rc::Rc;
@@ -107,7 +107,12 @@ fn plan_parts(
 
 impl Fetch {
     /// Plans a response of at most `max_bytes`. If the fetch `may_wait`, other shards that have too little leave watchers.
-    pub(super) async fn plan_reads(&self, plan: &Plan<TopicKey>, max_bytes: usize, may_wait: bool) -> Round {
+    pub(super) async fn plan_reads(
+        &self,
+        plan: &[FetchPartition<TopicKey>],
+        max_bytes: usize,
+        may_wait: bool,
+    ) -> Round {
         let (home, mut round) = (self.shard.id, self.locate(plan));
         self.plan_local_reads(&mut round, max_bytes);
         if round.shards.iter().all(|(owner, _)| *owner == home) {
@@ -166,12 +171,12 @@ impl Fetch {
     }
 
     /// Groups the plan's partitions by shard. Those that are denied or not on this broker get their errors.
-    fn locate(&self, plan: &Plan<TopicKey>) -> Round {
-        let count = plan.partitions.len();
+    fn locate(&self, plan: &[FetchPartition<TopicKey>]) -> Round {
+        let count = plan.len();
         let (mut parts, mut reads) = (Vec::with_capacity(count), Vec::with_capacity(count));
         let mut shards: Vec<ShardParts> = Vec::new();
         let checks_acls = !access::is_off(&self.shard);
-        for (index, wanted) in plan.partitions.iter().enumerate() {
+        for (index, wanted) in plan.iter().enumerate() {
             let topic = self.shard.topic(&wanted.topic.as_ref());
             if checks_acls && let Err(error) = self.authorize(&wanted.topic, topic.as_deref()) {
                 reads.push(PartitionRead::error(index, error));
@@ -205,7 +210,7 @@ impl Fetch {
     fn authorize(&self, named: &TopicKey, topic: Option<&TopicView>) -> Result<(), ErrorCode> {
         let client_id = self.conn.client_id.borrow();
         let context = RequestContext {
-            api: ApiId::Fetch,
+            api: if self.consumer.exports { ApiId::Export } else { ApiId::Fetch },
             version: self.version,
             correlation_id: self.correlation_id,
             client_id: Some(&client_id),

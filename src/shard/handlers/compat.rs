@@ -48,5 +48,6 @@ fn anonymous(shard: Rc<Shard>, api: ApiId, context: Context) -> Call {
         client_address: address.unwrap_or(Ipv4Addr::UNSPECIFIED.into()),
         written: Cell::default(),
         fetched: Cell::default(),
+        encoded: Cell::default(),
     }
 }

@@ -10,6 +10,7 @@ mod cluster;
 mod compat;
 mod consumer_groups;
 mod directories;
+mod export;
 mod groups;
 mod metadata;
 mod offsets;
@@ -82,6 +83,8 @@ pub(super) struct Call {
     pub written: Cell<Done>,
     /// The partitions of a ShareFetch response. Their records are not copied into the response struct.
     pub fetched: Cell<Option<Box<share::Fetched>>>,
+    /// The frame, if the handler has encoded it. The response struct then only supplies the error codes.
+    pub encoded: Cell<Option<Box<Result<Response, HandlerError>>>>,
 }
 
 impl Call {
@@ -137,6 +140,9 @@ pub(super) async fn serve(call: &Call, body: Bytes) -> Result<Response, HandlerE
         }
     }
     exchange.steps().complete(quotas::response_throttle_ms(call), &mut |code| call.count_error(code));
+    if let Some(encoded) = call.encoded.take() {
+        return *encoded;
+    }
     if let Exchange::ShareFetch(messages) = &mut exchange
         && let Some(fetched) = call.fetched.take()
     {

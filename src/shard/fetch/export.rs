@@ -1,0 +1,50 @@
+//! A backup's read: a fetch without a session or a wait.
+
+use super::{Fetch, TopicKey, response_bytes_max};
+use crate::shard::connection::Conn;
+use crate::shard::handlers::Call;
+use crate::shard::memory::Held;
+use crate::shard::quotas;
+use ringlog_machine::export::Position;
+use ringlog_machine::fetch_session::FetchPartition;
+use ringlog_machine::replica::{Consumer, PartitionRead};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+/// Returns the result of each partition, and the memory that they hold.
+pub(in crate::shard) async fn export(
+    call: &Call,
+    conn: Rc<Conn>,
+    positions: &[Position],
+    max_bytes: u32,
+    partition_max_bytes: u32,
+) -> (Vec<PartitionRead>, Option<Held>) {
+    let shard = &call.shard;
+    let max_bytes = (max_bytes as usize)
+        .min(response_bytes_max(&shard.config()))
+        .min(quotas::fetch_bytes_max(shard, &conn));
+    let fetch = Fetch {
+        shard: Rc::clone(shard),
+        consumer: Consumer { exports: true, copies_records: conn.encrypts(), ..Consumer::default() },
+        conn,
+        version: call.version,
+        correlation_id: call.correlation_id,
+        max_wait_ms: 0,
+        min_bytes: 0,
+        max_bytes,
+        keeps_order: false,
+        resumed: RefCell::default(),
+        pending: Cell::new(None),
+    };
+    let partition = |position: &Position| FetchPartition {
+        topic: TopicKey::Id(position.topic),
+        partition: position.partition,
+        params: position.params(partition_max_bytes),
+    };
+    let plan: Vec<_> = positions.iter().map(partition).collect();
+    let round = fetch.plan_reads(&plan, max_bytes, false).await;
+    let (reads, held) = fetch.read_within_quota(&plan, round.reads).await;
+    fetch.count_bytes(&round.parts, &reads);
+    quotas::charge_fetch(shard, &fetch.conn, reads.iter().map(|read| read.bytes).sum());
+    (reads, held)
+}
