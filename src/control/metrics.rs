@@ -186,6 +186,8 @@ impl Metrics {
         let unfenced = image.brokers().filter(|broker| image.is_unfenced(broker.id)).count();
         counters.brokers_unfenced.set(unfenced as u64);
         counters.partitions_leaderless.set(image.leaderless_count() as u64);
+        let backup_ms = image.last_backup_ms().and_then(|ms| u64::try_from(ms).ok());
+        counters.backup_last_success_timestamp_seconds.set(backup_ms.unwrap_or(0) / 1_000);
         let others = status.peers.iter().filter(|peer| peer.node != me);
         let lag = |peer: &PeerStatus| (peer.node, status.last.saturating_sub(peer.matched));
         counters.set_lags(others.map(lag).collect());

@@ -66,6 +66,7 @@ cluster_counters! {
     raft_proposal_seconds: Latency = "Time from proposing a metadata change to applying it.",
     failover_seconds: Latency = "Time from a broker's last heartbeat to the election of new leaders for its partitions.",
     partitions_leaderless: Gauge = "Partitions without a leader, in the whole cluster.",
+    backup_last_success_timestamp_seconds: Gauge = "When the last backup of the cluster finished, or 0.",
 }
 
 /// Parts in the group, as the label `state` has them.

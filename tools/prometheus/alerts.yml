@@ -301,3 +301,13 @@ groups:
         annotations:
           summary: The audit log of broker {{ $labels.instance }} has lost {{ $value | humanize }} lines.
           runbook: docs/operating/audit.md#dropped-lines
+
+      # 26 hours allow for a daily backup. A cluster that was never backed up does not fire.
+      - alert: RinglogBackupOld
+        expr: time() - max by (job) (ringlog_backup_last_success_timestamp_seconds > 0) > 26 * 3600
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: The last backup of {{ $labels.job }} finished {{ $value | humanizeDuration }} ago.
+          runbook: docs/operating/backup.md#problems

@@ -140,3 +140,15 @@ tests:
             exp_annotations:
               summary: Group g is 20k records behind in topic t.
               runbook: docs/operating/monitoring.md#consumers-lag
+
+  - name: only a cluster whose backups have stopped fires
+    interval: 5m
+    input_series:
+      - {series: 'ringlog_backup_last_success_timestamp_seconds{job="ringlog", instance="a"}', values: 1x330}
+      - {series: 'ringlog_backup_last_success_timestamp_seconds{job="ringlog-daily", instance="a"}', values: 1x290 87000x40}
+      - {series: 'ringlog_backup_last_success_timestamp_seconds{job="ringlog-never", instance="a"}', values: 0x330}
+    promql_expr_test:
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 27h
+        exp_samples:
+          - {labels: '{alertname="RinglogBackupOld", job="ringlog"}', value: 1}
