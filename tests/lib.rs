@@ -30,6 +30,8 @@ pub mod requests;
 pub mod rng;
 #[path = "lib/runner.rs"]
 pub mod runner;
+#[path = "lib/s3.rs"]
+pub mod s3;
 #[path = "lib/sasl.rs"]
 pub mod sasl;
 #[path = "lib/small_disk.rs"]
