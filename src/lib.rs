@@ -15,6 +15,7 @@ pub mod control;
 mod device;
 pub mod host;
 pub mod node;
+mod objects;
 mod runtime;
 mod security;
 pub mod shard;

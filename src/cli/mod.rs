@@ -33,6 +33,7 @@ mod settings;
 mod start;
 pub mod start_args;
 mod stop;
+mod store;
 mod tls;
 mod topic;
 mod transaction;

@@ -42,6 +42,7 @@ const SRC: &[&str] = &[
     "main.rs",
     "node",
     "node.rs",
+    "objects",
     "runtime",
     "security",
     "shard",

@@ -1,0 +1,73 @@
+//! The flags that select an object store.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use clap::Args;
+
+use super::failure::Failure;
+use crate::objects::{Access, Addressing, Checksum, Credentials, Location, S3Options, Store};
+
+/// The pauses between attempts to open a store. They are short, because a wrong endpoint looks like an outage.
+const RETRY_PAUSES_MS: [u64; 2] = [100, 900];
+const HEADING: &str = "S3";
+
+// `open` parses the values that may hold a secret, because clap would quote them in its errors.
+#[derive(Args, Debug)]
+pub(crate) struct StoreArgs {
+    /// The backup: `s3://BUCKET/PREFIX` or `file:///PATH`
+    url: String,
+    /// The S3 server, unless it is Amazon's
+    #[arg(long, value_name = "URL", env = "AWS_ENDPOINT_URL", hide_env_values = true, help_heading = HEADING)]
+    endpoint: Option<String>,
+    /// The bucket's region (default: AWS_DEFAULT_REGION, or us-east-1)
+    #[arg(long, env = "AWS_REGION", help_heading = HEADING)]
+    region: Option<String>,
+    /// `env` for AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, `file:PATH` for a credentials file, or `role` for the
+    /// role of the instance or pod
+    #[arg(long, value_name = "SOURCE", default_value = "env", help_heading = HEADING)]
+    credentials: String,
+    /// A PEM file with further CAs to trust for the S3 server
+    #[arg(long, value_name = "FILE", env = "AWS_CA_BUNDLE", help_heading = HEADING)]
+    store_ca_file: Option<PathBuf>,
+    /// Whether the bucket is part of the path or of the host name (default: path with --endpoint)
+    #[arg(long, value_name = "STYLE", value_parser = ["path", "virtual"], help_heading = HEADING)]
+    addressing: Option<String>,
+    /// The checksum of uploads (default: crc64 if the server verifies it, or else the slower md5)
+    #[arg(long, value_name = "NAME", value_parser = ["crc64", "md5"], help_heading = HEADING)]
+    upload_checksum: Option<String>,
+}
+
+impl StoreArgs {
+    /// Opens the store, and checks that it is usable.
+    pub(crate) fn open(&self, access: Access) -> Result<Store, Failure> {
+        let (location, options) = (Location::parse(&self.url).map_err(Failure::usage)?, self.s3_options()?);
+        let mut pauses = RETRY_PAUSES_MS.into_iter();
+        loop {
+            match (Store::open(&location, &options, access), pauses.next()) {
+                (Err(error), Some(ms)) if error.is_retriable() => {
+                    std::thread::sleep(Duration::from_millis(ms))
+                }
+                (result, _) => return result.map_err(|error| Failure::failed(error.message)),
+            }
+        }
+    }
+
+    fn s3_options(&self) -> Result<S3Options, Failure> {
+        let region = self.region.clone().or_else(|| std::env::var("AWS_DEFAULT_REGION").ok());
+        Ok(S3Options {
+            endpoint: self.endpoint.clone(),
+            region: region.filter(|region| !region.is_empty()),
+            credentials: Credentials::parse(&self.credentials).map_err(Failure::usage)?,
+            ca_file: self.store_ca_file.clone(),
+            addressing: self
+                .addressing
+                .as_ref()
+                .map(|it| if it == "path" { Addressing::Path } else { Addressing::Virtual }),
+            checksum: self
+                .upload_checksum
+                .as_ref()
+                .map(|it| if it == "md5" { Checksum::Md5 } else { Checksum::Crc64 }),
+        })
+    }
+}

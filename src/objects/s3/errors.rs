@@ -1,0 +1,97 @@
+//! Classifies S3's errors. The library's messages quote URLs and response bodies, which can contain session tokens, so
+//! only an error's code or innermost cause is shown.
+
+use std::error::Error;
+use std::fmt;
+
+use object_store::client::{HttpError, HttpErrorKind};
+use ringlog_machine::objects::StoreError;
+use ringlog_machine::objects::StoreErrorKind::{
+    self, AlreadyExists, Denied, Full, Invalid, NotFound, Unavailable,
+};
+
+const CODE_BYTES_MAX: usize = 64;
+
+/// A response with an error status.
+#[derive(Debug)]
+pub(super) struct Refusal {
+    pub(super) status: u16,
+    /// S3's error code, or empty.
+    code: String,
+    /// The bucket's region, or empty.
+    region: String,
+}
+
+impl Refusal {
+    pub(super) fn parse(status: u16, region: Option<&str>, body: &str) -> Refusal {
+        let element = |tag: &str| Some(body.split_once(tag)?.1.split_once('<')?.0);
+        let bounded =
+            |text: Option<&str>| text.filter(|it| it.len() <= CODE_BYTES_MAX).unwrap_or("").to_owned();
+        Refusal { status, code: bounded(element("<Code>")), region: bounded(region.or(element("<Region>"))) }
+    }
+
+    /// The response that caused an error.
+    pub(super) fn of(error: &object_store::Error) -> Option<&Refusal> {
+        causes(error).find_map(|cause| cause.downcast_ref())
+    }
+
+    fn classify(&self) -> (StoreErrorKind, String) {
+        let (kind, fix) = match (self.status, self.code.as_str()) {
+            // Any other 404 is about the bucket, or comes from a proxy.
+            (404, "NoSuchKey") => (NotFound, "the object does not exist"),
+            (_, "NoSuchBucket") => (Invalid, "the bucket does not exist: create it, or check the URL"),
+            (304 | 412, _) => (AlreadyExists, "the object already exists"),
+            (301, _) | (_, "AuthorizationHeaderMalformed") if !self.region.is_empty() => {
+                return (Invalid, format!("use --region {}", self.region));
+            }
+            (_, "RequestTimeTooSkewed") => (Denied, "correct this host's clock"),
+            (_, "ExpiredToken") => (Denied, "renew the credentials"),
+            (_, "InvalidObjectState") => (Invalid, "restore the object from its archival storage class"),
+            (status, code) if status == 507 || code.ends_with("QuotaExceeded") => {
+                (Full, "the store is full: free some space and run the command again")
+            }
+            (401 | 403, _) | (_, "InvalidToken") => (Denied, "check the credentials and their permissions"),
+            (501, _) => (Invalid, "use a server that supports conditional writes and upload checksums"),
+            // 409 reports a concurrent write, which may still fail. It does not prove that the name is taken.
+            (408 | 409 | 429 | 500.., _) | (_, "RequestTimeout" | "BadDigest" | "IncompleteBody") => {
+                (Unavailable, "try again later")
+            }
+            _ => (Invalid, "check the URL, --endpoint and --region"),
+        };
+        (kind, fix.to_owned())
+    }
+}
+
+impl fmt::Display for Refusal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(format!("HTTP {} {}", self.status, self.code).trim_end())
+    }
+}
+
+impl Error for Refusal {}
+
+fn causes(error: &object_store::Error) -> impl Iterator<Item = &(dyn Error + 'static)> {
+    std::iter::successors(Some(error as &(dyn Error + 'static)), |&cause| cause.source())
+}
+
+pub(super) fn root_cause(error: &object_store::Error) -> String {
+    causes(error).last().map(ToString::to_string).unwrap_or_default()
+}
+
+/// The error of an attempt to do `action`.
+pub(super) fn explain(action: &str, error: &object_store::Error) -> StoreError {
+    let cause = root_cause(error);
+    let transport = causes(error).find_map(|cause| cause.downcast_ref()).map(HttpError::kind);
+    let (kind, fix) = match Refusal::of(error) {
+        Some(refusal) => refusal.classify(),
+        None if cause.contains("certificate") => (Invalid, "check --endpoint and --store-ca-file".into()),
+        None if cause.contains("InvalidContentType") => {
+            (Invalid, "the server does not use TLS: start --endpoint with http://".into())
+        }
+        // A bulk delete reports its failures in a successful response.
+        None if cause.contains("AccessDenied") => (Denied, "check the permissions of the credentials".into()),
+        None if transport == Some(HttpErrorKind::InvalidRequest) => (Invalid, "check --endpoint".into()),
+        None => (Unavailable, "check --endpoint and the network".into()),
+    };
+    StoreError::new(kind, format!("cannot {action}: {cause} ({fix})"))
+}

@@ -1,0 +1,223 @@
+//! A store in an S3 bucket, through `object_store`.
+//!
+//! Checksums and copies run on the calling threads. The runtime's own threads only serve the connections.
+
+mod credentials;
+mod errors;
+mod http;
+mod options;
+#[cfg(test)]
+mod tests;
+
+use std::ops::Range;
+use std::time::Duration;
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD as BASE64;
+use bytes::Bytes;
+use futures_lite::{StreamExt, stream};
+use md5::{Digest, Md5};
+use object_store::aws::AmazonS3;
+use object_store::list::{PaginatedListOptions, PaginatedListStore};
+use object_store::path::Path;
+use object_store::{GetOptions, ObjectStore, PutMode, PutOptions};
+use ringlog_machine::objects::{Listed, ObjectName, Payload, StoreError, StoreErrorKind};
+use tokio::runtime::{self, Runtime};
+
+use super::{Access, Backend, invalid, read_buffer};
+pub(crate) use credentials::Credentials;
+use errors::{Refusal, explain};
+use http::{ContentMd5, OtherBody};
+pub(crate) use options::{Addressing, Checksum, S3Options};
+
+const THREADS_MAX: usize = 4;
+/// The longest wait for a response, or for the next bytes of a download.
+const SILENCE_S_MAX: u64 = 30;
+/// A slower upload times out.
+const UPLOAD_BYTES_PER_S_MIN: u64 = 64 << 10;
+/// The most keys that S3 lists or deletes in one request.
+const KEYS_MAX: usize = 1_000;
+/// The object with which writers test the server. It stays, so that a writer needs no permission to delete.
+const PROBE: &str = "probe";
+
+pub(super) struct S3 {
+    client: AmazonS3,
+    runtime: Runtime,
+    bucket: String,
+    /// Empty, or ends with a slash.
+    prefix: String,
+    checksum: Checksum,
+}
+
+impl S3 {
+    pub(super) fn open(
+        bucket: &str,
+        prefix: &str,
+        options: &S3Options,
+        access: Access,
+    ) -> Result<S3, StoreError> {
+        let checksum = options.checksum.unwrap_or(Checksum::Crc64);
+        let client = options.client(bucket, checksum).map_err(invalid)?;
+        let threads = std::thread::available_parallelism().map_or(1, |cores| cores.get().min(THREADS_MAX));
+        let runtime = (runtime::Builder::new_multi_thread()
+            .worker_threads(threads)
+            .thread_name("s3")
+            .enable_all()
+            .build())
+        .map_err(|error| invalid(format!("cannot start the threads of the S3 client: {error}")))?;
+        let mut store =
+            S3 { client, runtime, bucket: bucket.to_owned(), prefix: prefix.to_owned(), checksum };
+        let probe = ObjectName::new(PROBE).expect("the name is valid");
+        store.check_access()?;
+        if access != Access::Read {
+            if options.checksum.is_none() && !store.verifies_checksum(&probe)? {
+                store.checksum = Checksum::Md5;
+                store.client = options.client(bucket, store.checksum).map_err(invalid)?;
+            }
+            store.check_condition(&probe)?;
+        }
+        Ok(store)
+    }
+
+    fn check_access(&self) -> Result<(), StoreError> {
+        self.wait("", 0, self.client.credentials().get_credential()).map_err(|error| {
+            let message = "cannot obtain the credentials of a role (attach one to this host, or use other --credentials)";
+            StoreError::new(error.kind, message)
+        })?;
+        let options = PaginatedListOptions { max_keys: Some(1), ..PaginatedListOptions::default() };
+        self.wait(&self.action("open", ""), 0, self.client.list_paginated(Some(&self.prefix), options))
+            .map(drop)
+    }
+
+    /// Whether the server accepts an intact upload and refuses a corrupted one.
+    fn verifies_checksum(&self, probe: &ObjectName) -> Result<bool, StoreError> {
+        let payload = Payload::from(vec![b'1']);
+        match self.put(probe, &payload) {
+            Err(error) if error.kind == StoreErrorKind::Invalid => return Ok(false),
+            result => result?,
+        }
+        let mut options = PutOptions::default();
+        options.extensions.insert(OtherBody(Bytes::from_static(b"0")));
+        let path = self.path(probe);
+        self.wait(&self.action("write", PROBE), 0, async {
+            let result = self.client.put_opts(&path, payload.0.into_iter().collect(), options).await;
+            Ok(result.is_err_and(|error| Refusal::of(&error).is_some_and(|it| it.status == 400)))
+        })
+    }
+
+    /// On a server that ignores the condition, two writers would overwrite each other's commits.
+    fn check_condition(&self, probe: &ObjectName) -> Result<(), StoreError> {
+        let put = || self.put_if_absent(probe, &vec![b'1'].into());
+        match put().and_then(|()| put()) {
+            Err(error) if error.kind == StoreErrorKind::AlreadyExists => Ok(()),
+            Err(error) => Err(error),
+            Ok(()) => Err(invalid(format!(
+                "cannot {}: the server ignores If-None-Match (use one that supports conditional writes)",
+                self.action("write to", "")
+            ))),
+        }
+    }
+
+    fn path(&self, name: &ObjectName) -> Path {
+        Path::parse(format!("{}{name}", self.prefix)).expect("the prefix and the name were validated")
+    }
+
+    fn action(&self, verb: &str, name: &str) -> String {
+        format!("{verb} s3://{}/{}{name}", self.bucket, self.prefix)
+    }
+
+    /// Runs one step of `action`, which uploads `bytes`.
+    fn wait<T>(
+        &self,
+        action: &str,
+        bytes: u64,
+        step: impl Future<Output = object_store::Result<T>>,
+    ) -> Result<T, StoreError> {
+        let seconds = SILENCE_S_MAX + bytes / UPLOAD_BYTES_PER_S_MIN;
+        match self.runtime.block_on(async { tokio::time::timeout(Duration::from_secs(seconds), step).await })
+        {
+            Ok(result) => result.map_err(|error| explain(action, &error)),
+            Err(_) => Err(StoreError::new(
+                StoreErrorKind::Unavailable,
+                format!("cannot {action}: no response for {seconds} s (check --endpoint and the network)"),
+            )),
+        }
+    }
+
+    fn upload(&self, name: &ObjectName, payload: &Payload, mode: PutMode) -> Result<(), StoreError> {
+        let mut options = PutOptions::from(mode);
+        if self.checksum == Checksum::Md5 {
+            let digest = payload.0.iter().fold(Md5::new(), Digest::chain_update).finalize();
+            options
+                .extensions
+                .insert(ContentMd5(BASE64.encode(digest).parse().expect("Base64 is a valid header")));
+        }
+        let path = self.path(name);
+        let put = self.client.put_opts(&path, payload.0.iter().cloned().collect(), options);
+        self.wait(&self.action("write", name.as_str()), payload.bytes(), put).map(drop)
+    }
+}
+
+impl Backend for S3 {
+    fn put(&self, name: &ObjectName, payload: &Payload) -> Result<(), StoreError> {
+        self.upload(name, payload, PutMode::Overwrite)
+    }
+
+    fn put_if_absent(&self, name: &ObjectName, payload: &Payload) -> Result<(), StoreError> {
+        self.upload(name, payload, PutMode::Create)
+    }
+
+    fn get(&self, name: &ObjectName, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {
+        let (action, path) = (self.action("read", name.as_str()), self.path(name));
+        let options = GetOptions { range: range.map(Into::into), ..GetOptions::default() };
+        let response = self.wait(&action, 0, async {
+            match self.client.get_opts(&path, options).await {
+                // The object ends before the range starts.
+                Err(error) if Refusal::of(&error).is_some_and(|it| it.status == 416) => Ok(None),
+                result => result.map(Some),
+            }
+        })?;
+        let Some(response) = response else { return Ok(Bytes::new()) };
+        let mut buffer = read_buffer(name, response.range.end - response.range.start)?;
+        let mut chunks = response.into_stream();
+        while let Some(chunk) = self.wait(&action, 0, chunks.try_next())? {
+            buffer.extend_from_slice(&chunk);
+        }
+        Ok(buffer.into())
+    }
+
+    fn list(
+        &self,
+        directory: &ObjectName,
+        after: Option<&ObjectName>,
+        limit: usize,
+    ) -> Result<Vec<Listed>, StoreError> {
+        let (action, prefix) =
+            (self.action("list", directory.as_str()), format!("{}{directory}/", self.prefix));
+        let offset = after.map(|name| format!("{}{name}", self.prefix));
+        let mut options = PaginatedListOptions { offset, ..PaginatedListOptions::default() };
+        let mut page = Vec::new();
+        while page.len() < limit {
+            options.max_keys = Some(KEYS_MAX.min(limit - page.len()));
+            let response = self.wait(&action, 0, self.client.list_paginated(Some(&prefix), options))?;
+            page.extend(response.result.objects.iter().filter_map(|object| {
+                let name = ObjectName::new(object.location.as_ref().strip_prefix(&self.prefix)?)?;
+                Some(Listed { name, bytes: object.size })
+            }));
+            if response.page_token.is_none() {
+                break;
+            }
+            options =
+                PaginatedListOptions { page_token: response.page_token, ..PaginatedListOptions::default() };
+        }
+        Ok(page)
+    }
+
+    fn delete(&self, names: &[ObjectName]) -> Result<(), StoreError> {
+        let action = self.action("delete from", "");
+        let paths: Vec<_> = names.iter().map(|name| Ok(self.path(name))).collect();
+        let mut deleted = self.client.delete_stream(stream::iter(paths).boxed());
+        while self.wait(&action, 0, deleted.try_next())?.is_some() {}
+        Ok(())
+    }
+}
