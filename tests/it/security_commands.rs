@@ -8,13 +8,13 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 
 /// A broker with the certificates of `tls init`, and a listener for each protocol. The first is plaintext.
-struct Secured {
-    broker: Broker,
+pub(crate) struct Secured {
+    pub broker: Broker,
     dir: TempDir,
 }
 
 impl Secured {
-    fn start(settings: &[(&str, &str)]) -> Secured {
+    pub fn start(settings: &[(&str, &str)]) -> Secured {
         let dir = folder();
         let path = |name: &str| dir.path().join(name).display().to_string();
         let _ =
@@ -50,15 +50,15 @@ impl Secured {
         Running::start(&line.split_whitespace().chain(["-b", &address]).collect::<Vec<_>>())
     }
 
-    fn run(&self, listener: &str, line: &str) -> Ran {
+    pub fn run(&self, listener: &str, line: &str) -> Ran {
         self.begin(listener, line).end()
     }
 }
 
-const ALICE: &str = "--tls-ca DIR/tls/ca.pem --sasl-user alice --sasl-password-file DIR/password";
+pub(crate) const ALICE: &str = "--tls-ca DIR/tls/ca.pem --sasl-user alice --sasl-password-file DIR/password";
 
 /// A new cluster raises its metadata level shortly after it is ready.
-fn await_level(broker: &Broker) {
+pub(crate) fn await_level(broker: &Broker) {
     eventually("the metadata level is the highest", || {
         let features = document(broker, "cluster features");
         let mut features = features["features"].as_array().unwrap().iter();

@@ -15,7 +15,7 @@ use ringlog_tests::broker::eventually;
 use ringlog_tests::client::Client;
 use ringlog_tests::requests::{PRODUCE, produce, produced, topic};
 
-const RETRIABLE: [ErrorCode; 9] = [
+pub const RETRIABLE: [ErrorCode; 9] = [
     ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
     ErrorCode::NOT_LEADER_OR_FOLLOWER,
     ErrorCode::REQUEST_TIMED_OUT,
