@@ -6,6 +6,7 @@ mod every_api;
 mod groups;
 mod records;
 mod transactions;
+mod transfers;
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
@@ -51,7 +52,7 @@ fn text(text: &str) -> StrBytes {
 struct Secured {
     admin: Client,
     broker: Broker,
-    _data: TempDir,
+    data: TempDir,
 }
 
 impl Secured {
@@ -70,7 +71,7 @@ impl Secured {
             .ready();
         let mut admin = broker.client();
         topics.iter().for_each(|name| admin.create_topic(name, 1, &[]));
-        Secured { admin, broker, _data: data }
+        Secured { admin, broker, data }
     }
 
     fn login(&self, user: &str) -> Client {

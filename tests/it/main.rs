@@ -24,6 +24,7 @@
 //! | `directory_tools` | `check`, `dump` and `doctor` with several data directories |
 //! | `disk_commands` | `ringlog disk`, the log directory APIs, and balancing within a broker |
 //! | `disk_full` | produce is refused, the rest goes on, room brings it back |
+//! | `export` | the broker's side of a backup: stored batches, holds, and the report |
 //! | `fatal` | a disk that fails under load: exit 1, and nothing acknowledged is lost |
 //! | `fetch` | waiting, limits, sessions, times, cold reads |
 //! | `floods` | idle, slow and unauthenticated connections do not keep a client out |
@@ -101,6 +102,7 @@ mod directory_startup;
 mod directory_tools;
 mod disk_commands;
 mod disk_full;
+mod export;
 mod fatal;
 mod fetch;
 mod floods;

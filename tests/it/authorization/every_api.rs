@@ -19,7 +19,6 @@ use kafka_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use kafka_protocol::protocol::Request;
-use ringlog_tests::client::read_frame;
 use ringlog_tests::requests::{fetch, produce};
 use uuid::Uuid;
 
@@ -376,22 +375,22 @@ impl Probe<'_> {
         Some(())
     }
 
-    /// Ringlog's own APIs, whose bodies are JSON.
+    /// Ringlog's own APIs.
     fn own(&mut self, key: i16) {
         let body = match key {
-            20_000 => "{}",
+            20_000 | 20_005 | 20_007 => "{}",
             20_001 => r#"{"rebalance":{"include_manual":false}}"#,
             20_002 => r#"{"topic":"secret"}"#,
+            20_003 => return assert_eq!(transfers::probe(self.client, self.secret_id), CLUSTER_DENIED),
+            20_004 => r#"{"Stop":[]}"#,
+            20_006 => r#"{"action":"Cut","partitions":[]}"#,
+            20_008 => r#""Report""#,
             _ => panic!("API {key} needs a case here"),
         };
-        let frame =
-            [&key.to_be_bytes()[..], &self.version.to_be_bytes(), &[0; 4], &[0xff; 2], body.as_bytes()]
-                .concat();
-        self.client
-            .send_raw(&[&u32::try_from(frame.len()).unwrap().to_be_bytes()[..], &frame].concat())
-            .unwrap();
-        let response = read_frame(&mut self.client.stream).unwrap();
-        let response: serde_json::Value = serde_json::from_slice(&response[4..]).unwrap();
+        let response = crate::export::call_raw(self.client, key, body.as_bytes());
+        // Export's JSON follows its length.
+        let json_at = if key == 20_006 { 4 } else { 0 };
+        let response: serde_json::Value = serde_json::from_slice(&response[json_at..]).unwrap();
         assert_eq!(response["Err"]["code"], CLUSTER_DENIED, "{response}");
     }
 }
