@@ -5,6 +5,8 @@
 pub mod assignor;
 pub mod awaited;
 #[doc(hidden)]
+pub mod backup;
+#[doc(hidden)]
 pub mod balance;
 pub mod budget;
 pub mod config;

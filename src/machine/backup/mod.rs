@@ -1,0 +1,9 @@
+//! The machines of `ringlog backup`. `docs/internals/backup-format.md` describes what they store.
+
+pub mod catalog;
+pub mod create;
+pub mod list;
+mod live;
+pub mod mutant;
+pub mod prune;
+pub mod verify;
