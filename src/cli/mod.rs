@@ -1,6 +1,7 @@
 //! The command line. One file or folder per subcommand; cli.md's promises to scripts are kept here.
 
 mod acl;
+mod backup;
 mod bench;
 mod check;
 mod client;
@@ -87,6 +88,8 @@ enum Command {
     Cluster(cluster::ClusterArgs),
     /// List, drain, drop or retry the data directories of brokers
     Disk(disk::DiskArgs),
+    /// Back up a running cluster to S3 or a directory; list, verify or prune the backup
+    Backup(backup::BackupArgs),
     /// Create, list or delete SCRAM users, or change a password
     User(user::UserArgs),
     /// Add, list or remove ACLs; show or set whether they are enforced
@@ -206,6 +209,7 @@ pub fn run() -> ExitCode {
         Command::Transaction(args) => transaction::run(&args),
         Command::Cluster(args) => cluster::run(args),
         Command::Disk(args) => disk::run(&args),
+        Command::Backup(args) => backup::run(&args),
         Command::User(args) => user::run(&args),
         Command::Acl(args) => acl::run(&args),
         Command::Quota(args) => quota::run(&args),

@@ -69,7 +69,7 @@ mod mutant;
 mod pacing;
 mod parting;
 mod position;
-mod purge;
+pub(crate) mod purge;
 mod quota;
 mod repair;
 mod replication;
