@@ -118,6 +118,7 @@ impl LogState {
                 self.high_watermark = self.high_watermark.max(start);
                 self.epochs.truncate_from_start(start);
                 self.transactions.advance_start(start);
+                self.compaction.advance_start(start);
             }
             Frame::EpochStart { epoch, start } => {
                 require(epoch >= 0 && start == self.end, "a valid epoch begins at the log end")?;
@@ -162,7 +163,7 @@ impl LogState {
             self.transactions.on_records(&info);
         }
         if info.is_emptied() {
-            self.compaction.on_emptied_batch();
+            self.compaction.on_emptied_batch(self.end);
         }
         Ok(SegmentChange::Append { info, rolls })
     }

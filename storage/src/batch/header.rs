@@ -13,6 +13,10 @@ pub const HEADER_BYTES: usize = 61;
 pub const MAGIC: u8 = 2;
 /// Producer id of a batch that no idempotent producer sent.
 pub const NO_PRODUCER_ID: i64 = -1;
+/// Set in the producer id of an imported batch. Otherwise new records of a local producer with the same id could be
+/// dropped as duplicates.
+#[doc(hidden)]
+pub const IMPORTED_PRODUCER_BIT: i64 = 1 << 62;
 /// Base sequence of a batch that no idempotent producer sent.
 pub const NO_SEQUENCE: i32 = -1;
 /// Timestamp of a record that has none.

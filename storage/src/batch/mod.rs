@@ -32,12 +32,12 @@ mod stream;
 mod validate;
 
 pub use build::BatchBuilder;
-#[doc(hidden)]
-pub use header::MAX_BASE_OFFSET;
 pub use header::{
     Attributes, BatchInfo, HEADER_BYTES, HeaderError, MAGIC, NO_PRODUCER_ID, NO_SEQUENCE, NO_TIMESTAMP,
     TimestampType, crc_is_right, peek,
 };
+#[doc(hidden)]
+pub use header::{IMPORTED_PRODUCER_BIT, MAX_BASE_OFFSET};
 pub use records::{Decompressed, Headers, OpenError, Record, RecordError, RecordIter, records_of};
 #[doc(hidden)]
 pub use retain::filler;

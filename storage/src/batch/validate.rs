@@ -139,6 +139,19 @@ impl Checked<'_> {
         bytes
     }
 
+    /// The same batch with [`IMPORTED_PRODUCER_BIT`](super::IMPORTED_PRODUCER_BIT), if it has a producer id.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn imported(mut self) -> Self {
+        if (0..super::IMPORTED_PRODUCER_BIT).contains(&self.info.producer_id) {
+            self.info.producer_id |= super::IMPORTED_PRODUCER_BIT;
+            self.header.producer_id = I64::new(self.info.producer_id);
+            self.info.crc = self.header.crc_with(&self.body);
+            self.header.crc = U32::new(self.info.crc);
+        }
+        self
+    }
+
     /// What follows the header.
     pub fn body(&self) -> &[u8] {
         &self.body

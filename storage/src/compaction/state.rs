@@ -47,12 +47,24 @@ impl CompactionState {
         *self != CompactionState::default()
     }
 
-    /// A follower has copied a batch that its leader has emptied. An entry without effect makes the state
+    /// A follower or an import has appended an empty batch. An entry without effect makes the state
     /// [used](Self::is_used) in every log with such batches, even if the topic is no longer compacted. The revision must not
     /// change: the next pass removes the files of an interrupted one by that number.
-    pub(crate) fn on_emptied_batch(&mut self) {
-        if self.history.is_empty() {
-            self.history.push((0, 0));
+    ///
+    /// The entry's time is the negated end offset of the last such batch, or 0 if release 0.2.0 wrote it.
+    pub(crate) fn on_emptied_batch(&mut self, end: i64) {
+        match &mut self.history[..] {
+            [] => self.history.push((0, -end)),
+            [(0, negated_end)] if *negated_end < 0 => *negated_end = (-end).min(*negated_end),
+            _ => {}
+        }
+    }
+
+    /// The log now starts at `start`. If that is after its last empty batch, consumers can be served from mappings again.
+    /// Most imported logs begin with fillers.
+    pub(crate) fn advance_start(&mut self, start: i64) {
+        if matches!(self.history[..], [(0, negated_end @ ..0)] if negated_end.saturating_add(start) >= 0) {
+            self.history.clear();
         }
     }
 

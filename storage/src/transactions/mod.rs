@@ -144,6 +144,8 @@ impl Transactions {
         let (first_offset, last_offset) = (info.base_offset, info.last_offset());
         match self.open.get_mut(&info.producer_id) {
             Some(open) => open.last_offset = last_offset,
+            // Kafka's cleaner keeps the header of a producer's last batch. It has no records that need an outcome.
+            None if info.is_emptied() => {}
             None => self.insert(OpenTransaction {
                 producer: Producer::of(info),
                 first_offset,
