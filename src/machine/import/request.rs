@@ -17,7 +17,7 @@ use uuid::Uuid;
 
 /// The most partitions of one [`ImportRequest`].
 pub const PARTITIONS_MAX: usize = 1_000;
-/// The most topics of one [`Change`] other than [`Change::Open`], and of one [`DescribeImports`] or its response.
+/// The most topics of one [`Change`] that is not atomic, and of one [`DescribeImports`] or its response.
 pub const TOPICS_MAX: usize = 1_000;
 /// The most checkpoints of one [`Change::Save`]. A page of [`Described`] ends with the topic that reaches this number.
 pub const CHECKPOINTS_MAX: usize = 5_000;
@@ -151,6 +151,9 @@ pub struct Checkpoint {
     pub caught_up_ms: i64,
     /// How many offsets the source deleted before they were copied.
     pub expired: i64,
+    /// A leader epoch and high watermark of the source beyond `offset`. Records below it replace compacted ones that the
+    /// copy lacks.
+    pub relies_on: Option<(i32, i64)>,
 }
 
 /// A run of a topic's import.
@@ -201,6 +204,37 @@ pub enum Change {
     Open(Vec<(Run, i32)>),
     /// Deletes topics that are not open.
     Delete(Vec<Run>),
+}
+
+impl Change {
+    /// The name in the audit log.
+    pub fn name(&self) -> &'static str {
+        match self {
+            Change::Create { .. } => "create",
+            Change::BeginRun(_) => "begin_run",
+            Change::AddPartitions(_) => "add_partitions",
+            Change::Configure(_) => "configure",
+            Change::Save(_) => "save",
+            Change::Stop(_) => "stop",
+            Change::Seal(_) => "seal",
+            Change::Open(_) => "open",
+            Change::Delete(_) => "delete",
+        }
+    }
+
+    /// The existing topics that it changes.
+    pub fn topic_ids(&self) -> Vec<Uuid> {
+        match self {
+            Change::Create { .. } => Vec::new(),
+            Change::BeginRun(ids) | Change::Stop(ids) => ids.clone(),
+            Change::AddPartitions(topics) | Change::Open(topics) => {
+                topics.iter().map(|(run, _)| run.topic).collect()
+            }
+            Change::Configure(topics) => topics.iter().map(|(run, _)| run.topic).collect(),
+            Change::Save(topics) => topics.iter().map(|(run, _)| run.topic).collect(),
+            Change::Seal(runs) | Change::Delete(runs) => runs.iter().map(|run| run.topic).collect(),
+        }
+    }
 }
 
 /// The response to a [`Change`]: each topic's current run, in the order of the request.

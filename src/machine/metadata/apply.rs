@@ -104,6 +104,7 @@ impl Image {
             Record::Quota { entity, key, value } => self.security.set_quota(entity, *key, *value),
             Record::LoginSecret(secret) => self.security.set_login_secret(*secret),
             Record::Directory { node, record } => self.directories.apply(*node, record),
+            Record::Transfer(record) => Arc::make_mut(&mut self.transfers).apply(record),
             Record::GroupSetting { group, name, value } => {
                 Arc::make_mut(&mut self.groups).set(group, name, value.as_deref())
             }
@@ -116,7 +117,7 @@ impl Image {
     pub fn to_snapshot(&self) -> Option<Batch> {
         let offset = self.offset?;
         let mut records =
-            Vec::with_capacity(self.partitions + 2 * self.topic_count() + self.brokers.len() + 8);
+            Vec::with_capacity(self.counts.partitions + 2 * self.topic_count() + self.brokers.len() + 8);
         records.extend(self.cluster_id.map(|id| Record::Cluster { id }));
         records.extend(
             self.features.iter().map(|(name, level)| Record::Feature { name: name.clone(), level: *level }),
@@ -138,6 +139,7 @@ impl Image {
         self.balancing.snapshot(&mut records);
         self.security.snapshot(&mut records);
         self.groups.snapshot(&mut records);
+        self.transfers.snapshot(&mut records);
         for (node, window) in self.windows.iter().filter(|_| !mutant::on(Mutant::WindowNotInSnapshot)) {
             records.extend(window.records(*node));
         }
@@ -170,7 +172,7 @@ impl Image {
     }
 
     fn apply_unregistration(&mut self, id: i32) {
-        assert!(!self.loads.contains_key(&id), "who holds replicas is not forgotten");
+        assert!(!self.counts.loads.contains_key(&id), "who holds replicas is not forgotten");
         self.brokers.remove(&id).expect("only a registered broker is forgotten");
         self.shards.loads.remove(&id);
         self.directories.on_unregistered(id);
@@ -252,21 +254,23 @@ impl Image {
         self.shards.keys.remove(&id);
         self.balancing.on_topic_deleted(id);
         self.directories.on_topic_deleted(id);
+        Arc::make_mut(&mut self.transfers).imports.remove(&id);
     }
 
     /// Adds a partition to what its brokers carry, or takes it away.
     fn count(&mut self, partition: &Partition, sign: i64) {
         let add = |count: &mut u64| *count = count.checked_add_signed(sign).expect("counted before");
         for replica in &partition.replicas {
-            add(&mut self.loads.entry(*replica).or_default().replicas);
+            add(&mut self.counts.loads.entry(*replica).or_default().replicas);
         }
         if let Some(leader) = partition.leader {
-            add(&mut self.loads.entry(leader).or_default().leaders);
+            add(&mut self.counts.loads.entry(leader).or_default().leaders);
         }
         if sign < 0 {
-            self.loads.retain(|_, load| *load != super::Load::default());
+            self.counts.loads.retain(|_, load| *load != super::Load::default());
         }
-        self.partitions = self.partitions.checked_add_signed(sign as isize).expect("counted before");
+        self.counts.partitions =
+            self.counts.partitions.checked_add_signed(sign as isize).expect("counted before");
     }
 }
 

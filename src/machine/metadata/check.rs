@@ -15,6 +15,7 @@ impl Image {
         assert_eq!(self.topics.len(), self.names.ids.len(), "names and ids are one to one");
         assert_eq!(self.topics.len(), self.names.folded.len(), "no two names collide");
         self.groups.check();
+        self.transfers.check(self);
         let mut loads: BTreeMap<i32, Load> = BTreeMap::new();
         let mut partitions = 0;
         for topic in self.topics() {
@@ -36,8 +37,8 @@ impl Image {
                 }
             }
         }
-        assert_eq!(self.loads, loads, "what brokers carry is counted right");
-        assert_eq!(self.partitions, partitions, "partitions are counted right");
+        assert_eq!(self.counts.loads, loads, "what brokers carry is counted right");
+        assert_eq!(self.counts.partitions, partitions, "partitions are counted right");
         for (id, broker) in &self.brokers {
             assert_eq!(*id, broker.id, "brokers are found by id");
             assert!(broker.epoch < self.next_broker_epoch, "broker epochs are given once");

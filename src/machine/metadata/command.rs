@@ -6,11 +6,12 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::directories::{DirectoryChange, DirectoryReport};
-use super::features::{BrokerFeatures, LEVEL_9, LEVEL_10};
+use super::features::{BrokerFeatures, LEVEL_9, LEVEL_10, LEVEL_11};
 use super::record::{Capacity, Endpoint};
 use crate::balance::{Change, PlannedMoves, Step};
 use crate::config::Settings;
 use crate::error::ErrorCode;
+use crate::import::request as import;
 use crate::security::request as security;
 
 /// Why something was refused.
@@ -331,6 +332,13 @@ pub enum Command {
         /// Whether the changes are only checked.
         validate_only: bool,
     },
+    /// Creates importing topics, or changes their imports.
+    AlterImports(import::Change),
+    /// A backup has committed a restore point.
+    ReportBackup {
+        /// The wall clock of the broker that received the report.
+        time_ms: i64,
+    },
 }
 
 /// The in-sync replicas that a leader asks for (AlterPartition, KIP-497).
@@ -359,6 +367,7 @@ impl Command {
             | Command::IncrementalAlterConfigs { validate_only, .. }
             | Command::AlterSecurity(security::Request::AlterQuotas { validate_only, .. })
             | Command::AlterGroupConfigs { validate_only, .. }
+            | Command::AlterImports(import::Change::Create { validate_only, .. })
             | Command::UpdateFeatures { validate_only, .. } => *validate_only,
             _ => false,
         }
@@ -373,6 +382,7 @@ impl Command {
             | Command::StartMoves(_)
             | Command::AlterDirectories(_) => Some(LEVEL_9),
             Command::AlterGroupConfigs { .. } => Some(LEVEL_10),
+            Command::AlterImports(_) | Command::ReportBackup { .. } => Some(LEVEL_11),
             _ => None,
         }
     }
@@ -477,4 +487,8 @@ pub enum Reply {
     DirectoriesAltered(Vec<Result<(), ApiError>>),
     /// To [`Command::AlterGroupConfigs`].
     GroupsAltered(Vec<Result<(), ApiError>>),
+    /// To [`Command::AlterImports`].
+    ImportsAltered(import::Changed),
+    /// To [`Command::ReportBackup`].
+    BackupReported(Result<(), ApiError>),
 }

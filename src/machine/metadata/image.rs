@@ -14,8 +14,9 @@ use super::command::ApiError;
 use super::cow::CowMap;
 use super::directories::DirectoryState;
 use super::directories::table::Tables;
-use super::features::{LEVEL_10, LEVEL_MIN, METADATA_LEVEL};
+use super::features::{LEVEL_10, LEVEL_11, LEVEL_MIN, METADATA_LEVEL};
 use super::groups::GroupSettings;
+use super::imports::Transfers;
 use super::names::{TopicNames, is_internal};
 use super::origin::{Origin, Standing, Window};
 use super::record::{Broker, BrokerState, Partition, Topic};
@@ -26,6 +27,7 @@ use crate::config::{
     BalanceConfig, BrokerConfig, Durability, Layers, Settings, TopicConfig, min_insync, split_list,
 };
 use crate::error::ErrorCode;
+use crate::import::request::{DescribeImports, Described, ImportState, Kind, Phase};
 
 static NO_SETTINGS: Settings = Settings::new();
 
@@ -55,6 +57,7 @@ pub struct Image {
     pub(super) cluster_settings: Arc<Settings>,
     pub(super) broker_settings: BTreeMap<i32, Arc<Settings>>,
     pub(super) groups: Arc<GroupSettings>,
+    pub(super) transfers: Arc<Transfers>,
     pub(super) replaced: ReplacedDirectories,
     pub(super) directories: Tables,
     pub(super) balancing: Balancing,
@@ -63,8 +66,13 @@ pub struct Image {
     pub(super) windows: BTreeMap<i32, Arc<Window>>,
     // Derived from the above, kept so that nothing has to walk all topics.
     pub(super) names: TopicNames,
-    pub(super) loads: BTreeMap<i32, Load>,
-    pub(super) partitions: usize,
+    pub(super) counts: Counts,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Counts {
+    pub loads: BTreeMap<i32, Load>,
+    pub partitions: usize,
 }
 
 impl Image {
@@ -152,7 +160,7 @@ impl Image {
     /// What a broker has been given.
     #[must_use]
     pub fn load(&self, broker: i32) -> Load {
-        self.loads.get(&broker).copied().unwrap_or_default()
+        self.counts.loads.get(&broker).copied().unwrap_or_default()
     }
 
     /// How many topics there are.
@@ -164,14 +172,14 @@ impl Image {
     /// How many partitions all topics have together.
     #[must_use]
     pub fn partition_count(&self) -> usize {
-        self.partitions
+        self.counts.partitions
     }
 
     /// How many of them nobody leads.
     #[must_use]
     pub fn leaderless_count(&self) -> usize {
-        let led: u64 = self.loads.values().map(|load| load.leaders).sum();
-        self.partitions - usize::try_from(led).expect("no more are led than there are")
+        let led: u64 = self.counts.loads.values().map(|load| load.leaders).sum();
+        self.counts.partitions - usize::try_from(led).expect("no more are led than there are")
     }
 
     /// Every topic, in no particular order.
@@ -272,16 +280,62 @@ impl Image {
     /// Fails with UNSUPPORTED_VERSION while the metadata level allows only classic groups.
     #[doc(hidden)]
     pub fn check_groups_level(&self) -> Result<(), ApiError> {
+        self.check_level(LEVEL_10, "The consumer protocol, share groups and group settings")
+    }
+
+    /// Fails with UNSUPPORTED_VERSION while the metadata level allows no imports and backups.
+    #[doc(hidden)]
+    pub fn check_import_level(&self) -> Result<(), ApiError> {
+        self.check_level(LEVEL_11, "Migration, backup and restore")
+    }
+
+    fn check_level(&self, needed: i16, features: &str) -> Result<(), ApiError> {
         let level = self.metadata_level();
-        if level >= LEVEL_10 {
+        if level >= needed {
             return Ok(());
         }
         let message = format!(
-            "The consumer protocol, share groups and group settings need {METADATA_LEVEL} {LEVEL_10}, but the cluster is at \
-             level {level}. Upgrade all brokers, then run `ringlog cluster features --set {METADATA_LEVEL}={LEVEL_10}`; after \
+            "{features} need {METADATA_LEVEL} {needed}, but the cluster is at \
+             level {level}. Upgrade all brokers, then run `ringlog cluster features --set {METADATA_LEVEL}={needed}`; after \
              that the cluster cannot be rolled back."
         );
         Err(ApiError::new(ErrorCode::UNSUPPORTED_VERSION, message))
+    }
+
+    /// A topic's import, whether or not it is finished.
+    #[doc(hidden)]
+    pub fn import(&self, topic: Uuid) -> Option<&ImportState> {
+        self.transfers.imports.get(&topic).map(|import| &import.state)
+    }
+
+    pub(crate) fn import_or_error(&self, topic: Uuid) -> Result<&ImportState, ApiError> {
+        self.import(topic).ok_or_else(|| match self.topic(topic) {
+            Some(_) => ApiError::new(ErrorCode::INVALID_REQUEST, "The topic was not created by an import."),
+            None => ApiError::new(ErrorCode::UNKNOWN_TOPIC_ID, "The topic has been deleted."),
+        })
+    }
+
+    /// The kind of a topic's import, until it is finished.
+    pub(crate) fn importing(&self, topic: Uuid) -> Option<Kind> {
+        self.import(topic).filter(|state| state.phase != Phase::Open).map(|state| state.source.kind)
+    }
+
+    /// Whether a topic is being mirrored or restored.
+    #[doc(hidden)]
+    pub fn is_importing(&self, topic: Uuid) -> bool {
+        self.importing(topic).is_some()
+    }
+
+    /// One page of the imports.
+    #[doc(hidden)]
+    pub fn describe_imports(&self, request: &DescribeImports) -> Described {
+        self.transfers.describe(self, request)
+    }
+
+    /// The wall-clock time at which a backup last reported a restore point.
+    #[doc(hidden)]
+    pub fn last_backup_ms(&self) -> Option<i64> {
+        self.transfers.last_backup_ms
     }
 
     /// The first producer id that was not handed out.

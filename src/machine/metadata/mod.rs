@@ -32,6 +32,7 @@ pub mod features;
 mod groups;
 mod ids;
 mod image;
+mod imports;
 #[cfg(feature = "mutants")]
 pub mod mutant;
 #[cfg(not(feature = "mutants"))]
@@ -76,5 +77,7 @@ pub use ids::{id_text, is_usable_id};
 pub use image::{Image, Load};
 pub use names::{OFFSETS_TOPIC, check_topic_name, is_internal};
 pub use origin::{Asked, OUTCOMES_MAX, Origin, Standing};
+#[doc(hidden)]
+pub use record::TransferRecord;
 pub use record::{Broker, BrokerState, Capacity, Endpoint, Partition, Record, Topic};
 pub use wire::{COMMAND_BYTES_MAX, REPLY_BYTES_MAX};

@@ -11,6 +11,7 @@ mod features;
 pub(crate) mod fixture;
 mod groups;
 mod held;
+mod imports;
 mod isr;
 mod life;
 mod lost;
@@ -157,6 +158,12 @@ fn dispatch(image: &Image, context: &mut Context<'_>, command: &Command, records
         Command::AlterBalance(change) => {
             Reply::BalanceAltered(balance::alter(image, context, change, records))
         }
+        Command::AlterImports(change) => {
+            Reply::ImportsAltered(imports::alter(image, context, change, records))
+        }
+        Command::ReportBackup { time_ms } => {
+            Reply::BackupReported(imports::report_backup(image, *time_ms, records))
+        }
         Command::StartMoves(moves) => {
             Reply::MovesStarted(balance::start_moves(image, context, moves, records))
         }
@@ -188,7 +195,7 @@ fn looks_through_all(image: &Image, command: &Command, records: &[Record]) -> bo
         | Command::FenceBroker { id, .. }
         | Command::UnfenceBroker { id, .. }
         | Command::StopBroker { id, .. } => image.load(*id).replicas > 0,
-        Command::AlterConfigs { .. } | Command::IncrementalAlterConfigs { .. } => {
+        Command::AlterConfigs { .. } | Command::IncrementalAlterConfigs { .. } | Command::AlterImports(_) => {
             settings::are_judged_anew(records)
         }
         _ => false,

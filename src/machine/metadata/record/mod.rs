@@ -14,9 +14,11 @@ mod broker;
 #[cfg(test)]
 pub(super) mod tests;
 mod topic;
+mod transfer;
 
 pub use broker::{Broker, BrokerState, Capacity, Endpoint};
 pub use topic::{Partition, Topic};
+pub use transfer::TransferRecord;
 
 use super::balancing::{Reason, StoredMode};
 use super::codec::{DecodeError, Reader, Writer};
@@ -210,6 +212,8 @@ pub enum Record {
         /// `None` removes the setting.
         value: Option<String>,
     },
+    /// A change to an import, or the report of a backup. Level 11.
+    Transfer(TransferRecord),
 }
 
 const CLUSTER: u8 = 1;
@@ -225,7 +229,7 @@ const OUTCOME: u8 = 10;
 const BROKER_UNREGISTERED: u8 = 11;
 const BROKER_EPOCHS: u8 = 12;
 const GROUP_SETTING: u8 = 17;
-const KIND_MAX: u8 = GROUP_SETTING;
+const KIND_MAX: u8 = transfer::BACKUP_FINISHED;
 
 /// The version of every kind at first. A record that says nothing beyond it is still written so, which keeps the
 /// many partitions of a snapshot short.
@@ -315,6 +319,10 @@ impl Record {
                 w.text(group);
                 write_setting(w, name, value.as_deref());
             }
+            Record::Transfer(record) => {
+                start(w, record.kind());
+                record.write(w);
+            }
             stored_as_setting!() => self.reserved_setting().encode(w.0),
         }
     }
@@ -371,6 +379,7 @@ impl Record {
             GROUP_SETTING => {
                 Record::GroupSetting { group: r.text()?, name: r.text()?, value: r.option(Reader::text)? }
             }
+            transfer::IMPORT..=transfer::BACKUP_FINISHED => Record::Transfer(TransferRecord::read(r, kind)?),
             _ => return Err(DecodeError::Invalid("record kind")),
         };
         r.end()?;
@@ -403,6 +412,7 @@ impl Record {
             Record::GroupSetting { group, name, value } => {
                 json!({ "kind": "group_setting", "group": group, "name": name, "value": value })
             }
+            Record::Transfer(record) => record.to_json(),
             stored_as_setting!() => {
                 let mut json = self.reserved_setting().to_json();
                 if matches!(self, Record::Credential { credential: Some(_), .. } | Record::LoginSecret(_)) {
