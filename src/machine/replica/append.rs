@@ -9,10 +9,11 @@
 use super::queue::{Queued, Validity};
 use super::waits::{PendingAck, Waiter};
 use super::{
-    Ack, AppendError, AppendTiming, Effect, Host, Partition, ReplicaManager, Time, Until, Validation,
+    Ack, AppendError, AppendTiming, Effect, Host, Partition, ReplicaManager, Time, Until, Validation, import,
 };
 use crate::budget::large_batch::{Capacity, SMALL_BYTES_MAX};
 use crate::error::ErrorCode;
+use crate::import::request::ImportPartition;
 use crate::latency::Appended;
 use crate::limits::{LEVEL_2_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
 use crate::share::call::{DeadLetter, ShareCall};
@@ -125,6 +126,8 @@ pub(super) enum Failure {
     Fatal(AppendError),
     /// Its sequence numbers do not fit the log. That is fatal only if no other leader has continued the log.
     OutOfSequence(AppendError),
+    /// The topic is importing. That is fatal only if the import has not just finished.
+    Importing,
     /// It must be validated off the shard, by these rules.
     Compressed(Rules),
     /// The store is reading the log's last block, truncating it, or has paused it for a move. An event follows.
@@ -167,6 +170,16 @@ impl<H: Host> ReplicaManager<H> {
         self.enqueue(now, ix, request, records);
     }
 
+    /// Handles one partition of an Import request, behind all earlier ones. `token` comes back in an [`Effect::Imported`].
+    pub fn import(&mut self, now: Time, request: ImportPartition, timeout_ms: u64, token: H::WaitToken) {
+        import::begin(self, now, request, timeout_ms, token);
+    }
+
+    /// Carries out an [`Effect::ResumeImports`].
+    pub fn resume_imports(&mut self, now: Time) {
+        import::next_slice(self, now);
+    }
+
     /// Handles a [`ShareCall::DeadLetter`], and responds to it.
     pub(crate) fn append_dead_letter(&mut self, now: Time, letter: DeadLetter, batch: &Bytes) {
         let target = letter.target;
@@ -207,6 +220,11 @@ impl<H: Host> ReplicaManager<H> {
         while let Some(queued) = self.queues.pop_ready(ix) {
             match queued {
                 Queued::Deletion(deletion) => self.continue_deletion(now, ix, deletion),
+                Queued::Import(import) => {
+                    if !import.proceed(self, now, ix) {
+                        return;
+                    }
+                }
                 Queued::Append(request, batch, validity) => {
                     let records = Records { bytes: &batch, frame: Some(&batch) };
                     if !self.append_in_turn(now, ix, request, records, validity) {
@@ -262,6 +280,11 @@ impl<H: Host> ReplicaManager<H> {
             Failure::Retriable(error) => self.reject_retriable(now, ix, request, records, error),
             Failure::Fatal(error) => self.out.respond(ix, request.origin, Err(error)),
             Failure::OutOfSequence(error) => self.reject_if_still_leader(now, ix, request.origin, error),
+            Failure::Importing => {
+                let partition = self.table.get(ix).expect("a deleted partition has no requests");
+                self.expect_retry(now, &partition.topic, partition.key.partition, records);
+                self.reject_if_still_leader(now, ix, request.origin, import::refusal(partition));
+            }
             Failure::Compressed(_) | Failure::StoreBusy => unreachable!("such a batch stays queued"),
         }
     }
@@ -275,6 +298,9 @@ impl<H: Host> ReplicaManager<H> {
         validity: &Validity,
     ) -> Result<Logged, Failure> {
         let partition = self.table.leader(ix).map_err(|code| Failure::Retriable(code.into()))?;
+        if partition.is_importing() {
+            return Err(Failure::Importing);
+        }
         self.logs.store.prefetch_lists(ix);
         let validated;
         let batch = match validity {
@@ -328,7 +354,7 @@ impl<H: Host> ReplicaManager<H> {
         if info.has_producer_id() {
             self.check_transaction(partition, &request.origin, info)?;
         }
-        self.admit(partition, request, info)?;
+        self.admit(partition, Some(request), info)?;
         if self.logs.store.must_wait(ix) || self.logs.store.must_wait_for_format(ix, info) {
             return Err(Failure::StoreBusy);
         }
@@ -339,10 +365,7 @@ impl<H: Host> ReplicaManager<H> {
             let stamp = if let Origin::Marker(marker) = &request.origin { Some(marker.stamp) } else { None };
             self.fence.on_marker((ix, info.producer_id), stamp);
         }
-        let (bytes, count) = (info.size as u64, u64::try_from(info.record_count).unwrap_or(0));
-        partition.traffic.produced_bytes.update(|total| total + bytes);
-        partition.traffic.produced_records.update(|total| total + count);
-        self.out.produced = (self.out.produced.0 + bytes, self.out.produced.1 + count);
+        self.out.count_produced(partition, info);
 
         let is_async = partition.is_async();
         let may_skip_disk = is_async
@@ -373,25 +396,30 @@ impl<H: Host> ReplicaManager<H> {
         self.wait(now, ix, (until, end_offset), deadline_ms, Waiter::Append(pending));
     }
 
-    /// Checks that the disk, the memory and the cluster's metadata level allow a batch.
-    fn admit(
+    /// Checks that the disk, the memory and the cluster's metadata level allow a batch. An import has no `request`.
+    pub(super) fn admit(
         &self,
         partition: &Partition,
-        request: &AppendRequest<H>,
+        request: Option<&AppendRequest<H>>,
         info: &BatchInfo,
     ) -> Result<(), Failure> {
         let storage_error = |text| Failure::Retriable(AppendError::new(ErrorCode::KAFKA_STORAGE_ERROR, text));
         let volume = self.logs.store.volume_of(partition.ix);
         // Markers and applied changes may use the disk's reserve.
-        let uses_reserve =
-            || request.is_applied() || (info.is_control() && !self.logs.store.volume(volume).is_full());
+        let uses_reserve = || {
+            request.is_some_and(AppendRequest::is_applied)
+                || (info.is_control() && !self.logs.store.volume(volume).is_full())
+        };
         if self.is_read_only(volume) && !uses_reserve() {
             return Err(storage_error(
                 "The disk is full. Produce requests are rejected until space is freed.",
             ));
         }
-        let unchecked_bytes_max =
-            if request.is_client() { SMALL_BYTES_MAX } else { LEVEL_2_MESSAGE_BYTES_MAX.unsigned_abs() };
+        let unchecked_bytes_max = if request.is_none_or(AppendRequest::is_client) {
+            SMALL_BYTES_MAX
+        } else {
+            LEVEL_2_MESSAGE_BYTES_MAX.unsigned_abs()
+        };
         if info.size as u64 > unchecked_bytes_max {
             let identity = &self.metadata.identity;
             let capacity = Capacity {
@@ -483,6 +511,7 @@ impl<H: Host> ReplicaManager<H> {
                     self.reject_retriable(now, ix, request, &records, error.into())
                 }
                 Queued::Deletion(deletion) => self.out.push(Effect::Completed(deletion.token, Err(error))),
+                Queued::Import(queued) => self.out.push(import::failed(queued.token, error)),
             }
         }
     }
@@ -502,6 +531,7 @@ impl<H: Host> ReplicaManager<H> {
                     self.out.respond(partition.ix, request.origin, result);
                 }
                 Queued::Deletion(deletion) => self.out.push(Effect::Completed(deletion.token, Err(error))),
+                Queued::Import(queued) => self.out.push(import::failed(queued.token, error)),
             }
         }
     }

@@ -1,14 +1,15 @@
 //! The outputs of a [`ReplicaManager`](super::ReplicaManager).
 
-use super::{CompactionEvent, Host, Origin, Until};
+use super::{CompactionEvent, Host, Origin, Partition, Until, import};
 use crate::error::ErrorCode;
+use crate::import::request::Imported;
 use crate::latency::Appended;
-use crate::metadata::Command;
+use crate::metadata::{ApiError, Command};
 use crate::partition::{Ask, Head, Leader, PurgeOffset, Tell};
 use crate::share::call::ShareCall;
 use crate::transaction::{Address, Call, Outcome};
 use bytes::Bytes;
-use ringlog_storage::batch::Rules;
+use ringlog_storage::batch::{BatchInfo, Rules};
 use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::compaction::{Budget, Pass};
 use ringlog_storage::job::{Job, JobId};
@@ -25,6 +26,10 @@ pub enum Effect<H: Host> {
     ReleaseMemory(H::AppendToken, usize),
     /// A wait is over. The method that took the token says what the offset means.
     Completed(H::WaitToken, Result<i64, ErrorCode>),
+    /// Respond to one partition of an import.
+    Imported(H::WaitToken, Result<Imported, ApiError>),
+    /// Let other work run, and then call `resume_imports`.
+    ResumeImports,
     /// Decompress and validate a batch off the shard, and report `on_validated`.
     Validate(Validation),
     /// Run a blocking job of the store, and report `on_job`.
@@ -285,6 +290,15 @@ impl<H: Host> Outbox<H> {
         self.coordinator_events.push_back((ix, event));
     }
 
+    /// Counts a batch that was appended as leader.
+    #[inline]
+    pub fn count_produced(&mut self, partition: &Partition, info: &BatchInfo) {
+        let (bytes, count) = (info.size as u64, u64::try_from(info.record_count).unwrap_or(0));
+        partition.traffic.produced_bytes.update(|total| total + bytes);
+        partition.traffic.produced_records.update(|total| total + count);
+        self.produced = (self.produced.0 + bytes, self.produced.1 + count);
+    }
+
     /// Sends the result of an append to its origin.
     pub fn respond(
         &mut self,
@@ -298,7 +312,9 @@ impl<H: Host> Outbox<H> {
                 if result.is_ok() {
                     self.notify_coordinator(ix, CoordinatorEvent::Marker(marker.producer.id, marker.outcome));
                 }
-                self.push(Effect::Call(marker.from, Box::new(Call::MarkerDone(*marker, result.is_ok()))));
+                // An importing partition has refused all records of the transaction, so it needs no marker.
+                let is_done = result.err().is_none_or(|error| error.code == import::REFUSAL);
+                self.push(Effect::Call(marker.from, Box::new(Call::MarkerDone(*marker, is_done))));
             }
             Origin::ForcedAbort(producer_id) if result.is_ok() => {
                 self.notify_coordinator(ix, CoordinatorEvent::Marker(producer_id, Outcome::Abort))

@@ -283,6 +283,9 @@ impl<H: Host> ReplicaManager<H> {
             }
             return self.read_records(partition, (&params, consumer), budget, is_disk_busy, empty);
         }
+        if partition.is_restoring() {
+            return PartitionRead::error(index, ErrorCode::REPLICA_NOT_AVAILABLE);
+        }
         // A newer leader may have what lies beyond this log.
         let out_of_range = |is_beyond: bool| PartitionRead {
             needs_confirmation: is_beyond && partition.is_replicated,

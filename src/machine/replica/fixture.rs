@@ -265,6 +265,10 @@ impl Broker {
                 self.results.push(result.map(|ack| ack.base_offset).map_err(|error| error.code))
             }
             Effect::Completed((), result) => self.results.push(result),
+            Effect::Imported((), result) => {
+                self.results.push(result.map(|imported| imported.end_offset).map_err(|error| error.code))
+            }
+            Effect::ResumeImports => self.manager.resume_imports(self.now),
             Effect::Job(id, job) => {
                 let (disk, files) = &self.disks[VolumeIx::of_job(id).index()];
                 self.manager.on_job(self.now, id, run(disk, files, job).expect("a job"));

@@ -31,6 +31,7 @@ mod fetch;
 #[cfg(test)]
 pub(crate) mod fixture;
 mod host;
+mod import;
 mod logs;
 mod metadata;
 mod moves;
@@ -114,7 +115,8 @@ struct Schedule {
 ///   commit durably, and reports [`on_commit`](Self::on_commit).
 /// - [`tick`](Self::tick) is due at [`next_deadline`](Self::next_deadline), and at least every
 ///   [`TICK_INTERVAL_MS_MAX`].
-/// - Every token comes back in exactly one [`Effect::Appended`] or [`Effect::Completed`], unless it is cancelled.
+/// - Every token comes back in exactly one [`Effect::Appended`], [`Effect::Imported`] or [`Effect::Completed`], unless it
+///   is cancelled.
 /// - Appends to one partition take effect in the order of the calls.
 pub struct ReplicaManager<H: Host> {
     host: H,

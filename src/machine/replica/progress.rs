@@ -1,7 +1,7 @@
 //! What ends a wait: the offset is reached, the deadline passes, or the partition can no longer reach it.
 
 use super::waits::{Entry, PendingAck, Waiter, WalWaiter};
-use super::{Acks, CoordinatorEvent, Effect, Host, Origin, ReplicaManager, Time, Until};
+use super::{Acks, CoordinatorEvent, Effect, Host, Origin, ReplicaManager, Time, Until, import};
 use crate::error::ErrorCode;
 use crate::partition::WalPosition;
 use ringlog_storage::PartitionKey;
@@ -117,6 +117,8 @@ impl<H: Host> ReplicaManager<H> {
                 self.out.respond(ix, origin, Ok(ack));
             }
             Waiter::Deletion(deletion) => self.continue_deletion(now, ix, deletion),
+            Waiter::Import(written) => written.proceed(self, now, ix),
+            Waiter::ImportGap => import::resume_later(self, ix),
             Waiter::Coordinator => self.out.notify_coordinator(ix, CoordinatorEvent::Committed),
             Waiter::Growth => self.out.grown.push(ix),
         }
@@ -126,6 +128,7 @@ impl<H: Host> ReplicaManager<H> {
         while let Some(waiter) = self.waits.pop_wal(volume, &self.logs.store) {
             match waiter {
                 WalWaiter::Deletion(ix, deletion) => self.continue_deletion(now, ix, deletion),
+                WalWaiter::Import(ix, written) => written.proceed(self, now, ix),
                 WalWaiter::Host(token) => self.out.push(Effect::Completed(token, Ok(-1))),
             }
         }
@@ -145,6 +148,9 @@ impl<H: Host> ReplicaManager<H> {
             }
             Waiter::Append(PendingAck { origin, .. }) => self.out.respond(ix, origin, Err(error.into())),
             Waiter::Deletion(deletion) => self.out.push(Effect::Completed(deletion.token, Err(error))),
+            Waiter::Import(written) => self.out.push(import::failed(written.token, error)),
+            // The request is still queued, and finds the error itself.
+            Waiter::ImportGap => import::resume_later(self, ix),
             // It has resigned.
             Waiter::Coordinator => {}
             Waiter::Growth => self.out.grown.push(ix),
@@ -170,6 +176,8 @@ impl<H: Host> ReplicaManager<H> {
             matches!(
                 waiter,
                 Waiter::Append(PendingAck { origin: Origin::Client(_) | Origin::DeadLetter(_), .. })
+                    | Waiter::Import(_)
+                    | Waiter::ImportGap
             )
         };
         for entry in self.waits.take(ix, Until::HighWatermark, is_client) {

@@ -222,7 +222,8 @@ impl<H: Host> ReplicaManager<H> {
         match self
             .table
             .get(ix)
-            .filter(|partition| partition.is_replicated)
+            // The end of an import raises the leader epoch too.
+            .filter(|partition| partition.is_replicated || partition.is_importing())
             .map(|partition| partition.leader_epoch)
         {
             Some(leader_epoch) => {

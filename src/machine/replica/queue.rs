@@ -4,6 +4,7 @@
 //! head of its partition's queue, so that later requests cannot overtake it.
 
 use super::append::AppendRequest;
+use super::import::{Import, Slices};
 use super::retention::Deletion;
 use super::{Host, Map, PartitionTable};
 use bytes::Bytes;
@@ -14,12 +15,13 @@ use std::collections::VecDeque;
 pub(super) enum Queued<H: Host> {
     Append(AppendRequest<H>, Bytes, Validity),
     Deletion(Deletion<H>),
+    Import(Import<H>),
 }
 
 impl<H: Host> Queued<H> {
     /// Whether no validation has begun.
     fn is_untouched(&self) -> bool {
-        matches!(self, Queued::Append(_, _, Validity::Unknown) | Queued::Deletion(_))
+        matches!(self, Queued::Append(_, _, Validity::Unknown) | Queued::Deletion(_) | Queued::Import(_))
     }
 }
 
@@ -34,11 +36,12 @@ pub(super) enum Validity {
 pub(super) struct AppendQueues<H: Host> {
     queues: Map<PartitionIx, VecDeque<Queued<H>>>,
     last_validation: u64,
+    pub imports: Slices,
 }
 
 impl<H: Host> Default for AppendQueues<H> {
     fn default() -> AppendQueues<H> {
-        AppendQueues { queues: Map::default(), last_validation: 0 }
+        AppendQueues { queues: Map::default(), last_validation: 0, imports: Slices::default() }
     }
 }
 

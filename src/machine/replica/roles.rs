@@ -52,7 +52,7 @@ impl<H: Host> ReplicaManager<H> {
                     self.update_role(now, ix);
                 }
             }
-            if change.settings {
+            if change.settings || before.importing(change.topic.id) != image.importing(change.topic.id) {
                 self.configure_topic(now, &change.topic);
             }
         }
@@ -167,7 +167,9 @@ impl<H: Host> ReplicaManager<H> {
                         .volume_mut(volume)
                         .open(key, self.host.tune_log(log_settings(&config)));
                     self.logs.store.set_reuse_policy(ix, reuse_policy(&self.metadata.config, &config));
-                    self.table.insert(Partition::new(key, ix, &view, &config, compaction));
+                    let mut partition = Partition::new(key, ix, &view, &config, compaction);
+                    partition.set_import(self.metadata.image.importing(topic.id));
+                    self.table.insert(partition);
                     Place::Local(ix)
                 }
                 None if !is_replica => Place::OtherBrokers,
@@ -207,7 +209,9 @@ impl<H: Host> ReplicaManager<H> {
         let compaction = self.metadata.compaction_config(&config);
         view.cleanup_policy.set(config.cleanup_policy);
         for ix in view.local() {
-            self.table.get_mut(ix).expect("a local partition is open").configure(&config, compaction);
+            let partition = self.table.get_mut(ix).expect("a local partition is open");
+            partition.configure(&config, compaction);
+            partition.set_import(self.metadata.image.importing(topic.id));
             self.logs.store.configure(ix, self.host.tune_log(log_settings(&config)));
             self.logs.store.set_reuse_policy(ix, reuse_policy(&self.metadata.config, &config));
             // Min ISR, durability and throttles are part of the role.

@@ -3,6 +3,7 @@
 use super::Map;
 use crate::config::{CleanupPolicy, CompactionConfig, Compression, Durability, TimestampType, TopicConfig};
 use crate::error::ErrorCode;
+use crate::import::request::Kind;
 use crate::metadata::OFFSETS_TOPIC;
 use crate::transaction::TRANSACTION_TOPIC;
 use crate::unsynced::Unsynced;
@@ -39,6 +40,8 @@ pub struct Partition {
     pub compaction: Option<CompactionConfig>,
     /// Whether a coordinator is replaying the log.
     pub(super) is_loading: bool,
+    /// Set until the topic's import is finished.
+    pub(super) import: Option<Kind>,
     pub(super) rules: Rules,
     /// Appends that were acknowledged from memory and are not durable yet, if `flush.ms` bounds them.
     pub(super) unsynced: Unsynced,
@@ -66,6 +69,7 @@ impl Partition {
             is_replicated: false,
             compaction,
             is_loading: false,
+            import: None,
             rules: rules(config),
             unsynced: Unsynced::default(),
             redirected: Cell::new(None),
@@ -77,10 +81,30 @@ impl Partition {
         (self.rules, self.config, self.compaction) = (rules(config), Rc::clone(config), compaction);
     }
 
+    /// Follows `new` and `configure`. An importing log is not compacted, so that it can be compared with its source.
+    pub(super) fn set_import(&mut self, import: Option<Kind>) {
+        self.import = import;
+        self.compaction.take_if(|_| import.is_some());
+    }
+
+    /// Whether only an import appends to the log.
+    #[must_use]
+    #[inline]
+    pub fn is_importing(&self) -> bool {
+        self.import.is_some()
+    }
+
+    /// Whether consumers must not read the log yet.
+    #[must_use]
+    #[inline]
+    pub fn is_restoring(&self) -> bool {
+        self.import == Some(Kind::Restore)
+    }
+
     /// Whether records count as written while they are only in memory.
     #[must_use]
     pub fn is_async(&self) -> bool {
-        self.config.durability == Durability::Async && !self.is_transaction_log()
+        self.config.durability == Durability::Async && !self.is_transaction_log() && !self.is_importing()
     }
 
     pub(super) fn is_transaction_log(&self) -> bool {

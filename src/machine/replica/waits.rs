@@ -1,5 +1,6 @@
 //! The requests that wait for an offset of a partition, or for a frame of the WAL.
 
+use super::import::Written;
 use super::retention::Deletion;
 use super::{Ack, Acks, Host, Map, Origin, PartitionTable};
 use crate::deadlines::Deadlines;
@@ -29,6 +30,9 @@ impl Until {
 pub(super) enum Waiter<H: Host> {
     Append(PendingAck<H>),
     Deletion(Deletion<H>),
+    Import(Written<H>),
+    /// A queued import that fills a long gap.
+    ImportGap,
     /// A coordinator that has loaded the log.
     Coordinator,
     /// Share partitions that wait for records.
@@ -38,6 +42,7 @@ pub(super) enum Waiter<H: Host> {
 /// What continues when a WAL frame is durable.
 pub(super) enum WalWaiter<H: Host> {
     Deletion(PartitionIx, Deletion<H>),
+    Import(PartitionIx, Written<H>),
     Host(H::WaitToken),
 }
 

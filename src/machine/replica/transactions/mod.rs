@@ -258,7 +258,7 @@ impl<H: Host> ReplicaManager<H> {
     /// [unsettled](ringlog_storage::transactions::Transactions::is_unsettled) transaction.
     ///
     /// # Errors
-    /// This broker does not lead the partition, or the producer has no open transaction with this epoch.
+    /// This broker does not lead the partition, the topic is importing, or the producer has no open transaction with this epoch.
     pub fn abort_transaction(
         &mut self,
         now: Time,
@@ -266,7 +266,11 @@ impl<H: Host> ReplicaManager<H> {
         producer: Producer,
         coordinator_epoch: i32,
     ) -> Result<(), ErrorCode> {
-        let open = self.logs.store.transactions(self.table.find_leader(key, -1)?.ix).open_of(producer.id);
+        let partition = self.table.find_leader(key, -1)?;
+        if partition.is_importing() {
+            return Err(super::import::REFUSAL);
+        }
+        let open = self.logs.store.transactions(partition.ix).open_of(producer.id);
         if open.ok_or(ErrorCode::INVALID_TXN_STATE)?.producer.epoch > producer.epoch {
             return Err(ErrorCode::INVALID_PRODUCER_EPOCH);
         }
