@@ -25,6 +25,18 @@ const LIMIT_KNOWN_AT: usize = LENGTH_BYTES + 2;
 /// The most tagged fields a request header may carry. Kafka defines none.
 const HEADER_TAGS_MAX: u32 = 64;
 
+/// The API key of Ringlog's Import.
+#[doc(hidden)]
+pub const IMPORT: i16 = 20_003;
+
+/// Whether an API's requests have the size limit and the memory budget of Produce.
+#[doc(hidden)]
+#[inline]
+#[must_use]
+pub fn carries_records(api_key: i16) -> bool {
+    matches!(api_key, guard::PRODUCE | IMPORT)
+}
+
 /// How long a frame may be, in bytes, its length prefix not counted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameLimits {
@@ -78,7 +90,7 @@ impl fmt::Display for FrameError {
             FrameError::TooShort { len } => write!(f, "request of {len} bytes is too short for a header"),
             FrameError::TooLong { api_key, len, max } => {
                 let settings = match *api_key {
-                    guard::PRODUCE => "socket.request.max.bytes",
+                    guard::PRODUCE | IMPORT => "socket.request.max.bytes",
                     _ => "the lower of ringlog.request.max.bytes and socket.request.max.bytes",
                 };
                 write!(
@@ -112,7 +124,7 @@ pub fn scan(unread: &[u8], limits: &FrameLimits) -> Result<Scan, FrameError> {
         return Ok(Scan::Need(LIMIT_KNOWN_AT));
     };
     let api_key = i16::from_be_bytes(*api_key);
-    let max = if api_key == guard::PRODUCE { limits.produce_bytes_max } else { limits.other_bytes_max };
+    let max = if carries_records(api_key) { limits.produce_bytes_max } else { limits.other_bytes_max };
     if len > max {
         return Err(FrameError::TooLong { api_key, len, max });
     }

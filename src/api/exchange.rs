@@ -6,7 +6,7 @@
 use crate::api::access::{self, Authorized, Decision, Scope};
 use crate::api::quota::{Mutation, MutationQuota};
 use crate::api::table::{ApiSpec, Exchange};
-use crate::api::{Api, View, balance};
+use crate::api::{Api, View};
 use bytes::Bytes;
 use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::error::ErrorCode;
@@ -168,8 +168,8 @@ fn out_of_order() -> ! {
 /// Returns a body that is safe to decode. It is a repaired copy if one of its strings is not UTF-8.
 pub(super) fn checked_body(api: &ApiSpec, version: i16, body: Bytes) -> Result<Bytes, GuardError> {
     if !api.is_kafkas() {
-        // JSON reserves no memory for announced lengths, so a limit on its size replaces the guard.
-        return if body.len() <= balance::REQUEST_BYTES_MAX { Ok(body) } else { Err(UNDECODABLE) };
+        // These decoders reserve no memory for announced lengths, so a limit on the size replaces the guard.
+        return if body.len() <= api.body_bytes_max { Ok(body) } else { Err(UNDECODABLE) };
     }
     match guard::check(api.key, version, &body) {
         Err(GuardError { cause: Cause::NotUtf8, .. }) => {
@@ -184,6 +184,7 @@ pub(super) fn checked_body(api: &ApiSpec, version: i16, body: Bytes) -> Result<B
 mod tests {
     use super::*;
     use crate::api::access::Access;
+    use crate::api::balance;
     use crate::api::fixture::Fixture;
     use crate::api::quota::can_refuse_mutations;
     use crate::api::table::{ApiId, SPECS};

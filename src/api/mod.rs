@@ -59,6 +59,7 @@ pub(crate) mod export_metadata;
 pub mod find_coordinator;
 pub mod groups;
 pub mod heartbeat;
+pub(crate) mod import;
 pub mod incremental_alter_configs;
 pub mod init_producer_id;
 pub mod join_group;

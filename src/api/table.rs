@@ -8,13 +8,17 @@ mod compat;
 pub use compat::{APIS, Api, Kind, find};
 
 use crate::api::access::{Permission, permission};
-use crate::api::balance::{AlterBalanceRequest, DescribeBalanceRequest};
+use crate::api::alter_backup::AlterBackupRequest;
+use crate::api::balance::{self, AlterBalanceRequest, DescribeBalanceRequest};
 use crate::api::describe_compaction::DescribeCompactionRequest;
 use crate::api::exchange::{self, Messages, Steps};
+use crate::api::export::ExportRequest;
+use crate::api::export_metadata::ExportMetadataRequest;
+use crate::api::import::{AlterImportsRequest, DescribeImportsRequest, ImportMessage};
 use bytes::Bytes;
 use kafka_protocol::messages::*;
 use ringlog_machine::connection::Access;
-use ringlog_machine::metadata::features::{LEVEL_5, LEVEL_7};
+use ringlog_machine::metadata::features::{LEVEL_5, LEVEL_7, LEVEL_11};
 use ringlog_net::{GuardError, messages as latest};
 use std::fmt::Write;
 
@@ -45,6 +49,8 @@ pub(crate) struct ApiSpec {
     pub is_handler_timed: bool,
     /// For one of Ringlog's own APIs: a broker serves it if it supports this metadata level.
     pub since_level: Option<i16>,
+    /// For one of Ringlog's own APIs: the largest request body. The limit of its frame applies too.
+    pub body_bytes_max: usize,
     /// The description in `docs/reference/protocol.md`.
     pub purpose: &'static str,
 }
@@ -64,6 +70,7 @@ const fn versions(min: i16, max: i16) -> ApiSpec {
         refuses_mutations_since: None,
         is_handler_timed: true,
         since_level: None,
+        body_bytes_max: balance::REQUEST_BYTES_MAX,
         purpose: "",
     }
 }
@@ -101,6 +108,10 @@ impl ApiSpec {
 
     const fn since_level(self, level: i16) -> ApiSpec {
         ApiSpec { since_level: Some(level), ..self }
+    }
+
+    const fn body_bytes_max(self, body_bytes_max: usize) -> ApiSpec {
+        ApiSpec { body_bytes_max, ..self }
     }
 
     /// Completes a row from the API's definition. The assertions fail at compile time.
@@ -352,6 +363,19 @@ apis! {
         versions(0, 0).flexible_since(0).exclusive(), "reset a share group's start offsets";
     92 DeleteShareGroupOffsets(DeleteShareGroupOffsetsRequest) => share_groups::delete_offsets,
         versions(0, 0).flexible_since(0).exclusive(), "delete a share group's state for topics";
+    20_003 Import(ImportMessage) => import::import,
+        versions(0, 0).since_level(LEVEL_11).body_bytes_max(usize::MAX), "append batches at their original offsets";
+    // The limit allows one request that opens 100,000 topics.
+    20_004 AlterImports(AlterImportsRequest) => import::alter,
+        versions(0, 0).since_level(LEVEL_11).body_bytes_max(8 << 20).exclusive(), "begin, change and finish imports";
+    20_005 DescribeImports(DescribeImportsRequest) => import::describe,
+        versions(0, 0).since_level(LEVEL_11).body_bytes_max(256 << 10), "the state of imports";
+    20_006 Export(ExportRequest) => export::export,
+        versions(0, 0).since_level(LEVEL_11), "read batches for a backup";
+    20_007 ExportMetadata(ExportMetadataRequest) => export::metadata,
+        versions(0, 0).since_level(LEVEL_11).exclusive(), "read the metadata for a backup";
+    20_008 AlterBackup(AlterBackupRequest) => export::alter,
+        versions(0, 0).since_level(LEVEL_11).exclusive(), "hold commits, report a backup, restore credentials";
 }
 
 /// The slot of the API with this key, if it is served.

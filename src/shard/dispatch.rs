@@ -138,7 +138,7 @@ fn order(shard: &Rc<Shard>, conn: &Rc<Conn>, frame: &Frame<'_>, reservation: Res
     let opened = conn.machine.borrow_mut().open(shard.timing.now_ms(), response, frame.api.spec().ordering);
     let trace = conn.trace_next(frame::LENGTH_BYTES + frame.bytes.len());
     let memory = match frame.api {
-        ApiId::Produce => shard.memory.hold(reservation),
+        ApiId::Produce | ApiId::Import => shard.memory.hold(reservation),
         _ => shard.memory.hold_for(conn, reservation),
     };
     if opened.ready {

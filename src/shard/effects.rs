@@ -140,6 +140,11 @@ fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {
         Effect::Completed(WaitToken::Poll(watcher), _) => watch::wake(shard, watcher),
         Effect::Completed(WaitToken::RemotePoll(fetch), _) => watch::wake_remote(shard, &fetch),
         Effect::Completed(WaitToken::Task(task), result) => _ = task.send(result),
+        Effect::Imported(WaitToken::Import(task), result) => _ = task.send(result),
+        Effect::Imported(..) | Effect::Completed(WaitToken::Import(_), _) => {
+            unreachable!("a token comes back in the effect of its request")
+        }
+        Effect::ResumeImports => begin_later(resume_imports(Rc::clone(shard))),
         Effect::Job(id, job) => storage_io::start_job(shard, id, job),
         Effect::Clean(pass, budget) => begin_later(cleaner::run_step(Rc::clone(shard), pass, budget)),
         Effect::Call(to, call) => transactions::send_call(shard, to, call),
@@ -176,6 +181,12 @@ fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {
              `ringlog check` lists the damage"
         ),
     }
+}
+
+async fn resume_imports(shard: Rc<Shard>) {
+    task::yield_if_needed().await;
+    shard.pulse().beat();
+    shard.input().replicas.resume_imports(shard.timing.read_time());
 }
 
 fn log_move(MoveLog { topic, partition, source, target, event }: MoveLog) {

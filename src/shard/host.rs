@@ -9,6 +9,8 @@ use super::{Commit, NodeState};
 use crate::runtime::oneshot;
 use ringlog_machine::awaited::Awaited;
 use ringlog_machine::error::ErrorCode;
+use ringlog_machine::import::request::Imported;
+use ringlog_machine::metadata::ApiError;
 use ringlog_machine::partition::Quotas;
 use ringlog_machine::replica::{CleanerLimits, Host, Time};
 use ringlog_storage::store::VolumeIx;
@@ -23,6 +25,8 @@ pub enum WaitToken {
     RemotePoll(Weak<ShardFetch>),
     /// A task of this shard.
     Task(oneshot::Sender<Result<i64, ErrorCode>>),
+    /// A task that waits for an import instead.
+    Import(oneshot::Sender<Result<Imported, ApiError>>),
 }
 
 impl WaitToken {

@@ -134,7 +134,9 @@ impl ShardSample {
                 let range = OffsetRange { log_start, high_watermark: replicas.high_watermark(partition) };
                 self.ranges.push((partition.key, range));
                 let first = replicas.store().transactions(ix).first_undecided(range.high_watermark);
-                self.transactions.undecided.extend(partition.is_leader.then_some(partition.key).zip(first));
+                // An imported transaction waits for its source's marker, so it does not hang.
+                let is_reported = partition.is_leader && !partition.is_importing();
+                self.transactions.undecided.extend(is_reported.then_some(partition.key).zip(first));
             }
         }
         let usage = TopicUsage::new(&topic.traffic, size_bytes.unwrap_or(0));

@@ -39,7 +39,7 @@ fn await_records(shard: &Shard, key: &PartitionKey, seen: i64, reads_followers: 
     replicas.cancel_polls(key, |token| match token {
         WaitToken::Poll(Watcher::Here(signal)) => signal.strong_count() == 0,
         WaitToken::RemotePoll(fetch) => fetch.strong_count() == 0,
-        WaitToken::Poll(Watcher::Shard { .. }) | WaitToken::Task(_) => false,
+        WaitToken::Poll(Watcher::Shard { .. }) | WaitToken::Task(_) | WaitToken::Import(_) => false,
     });
     replicas.await_records(key, seen, reads_followers, token);
 }

@@ -289,6 +289,6 @@ fn dispatch_frames(
 
 /// The budget class of the first frame, or `None` if its API key has not arrived.
 fn class_of(frame: &[u8]) -> Option<Class> {
-    let key = frame.get(frame::LENGTH_BYTES..frame::LENGTH_BYTES + 2)?;
-    Some(if key == [0, 0] { Class::Produce } else { Class::Requests })
+    let key = i16::from_be_bytes(*frame.get(frame::LENGTH_BYTES..)?.first_chunk()?);
+    Some(if frame::carries_records(key) { Class::Produce } else { Class::Requests })
 }

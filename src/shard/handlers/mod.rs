@@ -12,6 +12,7 @@ mod consumer_groups;
 mod directories;
 mod export;
 mod groups;
+mod import;
 mod metadata;
 mod offsets;
 mod partitions;
