@@ -2,6 +2,7 @@
 
 mod change;
 mod compaction;
+mod import;
 mod show;
 
 use clap::{Args, Subcommand};

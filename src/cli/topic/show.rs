@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::change::TOPIC_RESOURCE;
 use super::compaction::Compaction;
-use super::{DescribeArgs, ListArgs};
+use super::{DescribeArgs, ListArgs, import};
 use crate::cli::ConnectArgs;
 use crate::cli::client::error::Result;
 use crate::cli::client::offsets::Offsets;
@@ -70,16 +70,20 @@ pub fn describe(connect: &ConnectArgs, args: &DescribeArgs) -> std::result::Resu
         // Only the brokers that have just responded, so that an unreachable one is not waited for twice.
         let compaction =
             Compaction::fetch(&mut client, name, sizes.keys().map(|(_, broker)| *broker).collect());
+        let import = sizes.keys().next().and_then(|(_, broker)| import::fetch(&mut client, name, *broker));
         let mut configs = client.retry(|client| configs_of(client, name))?;
         configs.retain(|config| args.all_configs || config.config_source == SOURCE_TOPIC);
         configs.sort_by(|a, b| a.name.cmp(&b.name));
         if connect.json {
-            documents.push(document(&topic, &bounds, (&lags, &sizes), &compaction, &configs));
+            let mut document = document(&topic, &bounds, (&lags, &sizes), &compaction, &configs);
+            document["import"] = json!(import.as_ref().map(import::to_json));
+            documents.push(document);
         } else {
             if index > 0 {
                 print_line("")?;
             }
             print_topic(&topic, &bounds, (&lags, &sizes), &compaction, &configs)?;
+            import.iter().try_for_each(|state| print_escaped(&import::to_text(state)))?;
         }
     }
     if connect.json { print_json(&json!({ "topics": documents })) } else { Ok(()) }
