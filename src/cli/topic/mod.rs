@@ -2,7 +2,7 @@
 
 mod change;
 mod compaction;
-mod import;
+pub(super) mod import;
 mod show;
 
 use clap::{Args, Subcommand};

@@ -11,7 +11,7 @@ use crate::cli::client::error::ClientError;
 use crate::cli::client::{Client, TopicPartition, caps, check_led, topic_name};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Table, print_escaped, print_json, warn};
-use crate::cli::topic::partitions_of;
+use crate::cli::topic::{import, partitions_of};
 
 /// An open transaction in a partition.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -29,7 +29,11 @@ pub fn describe(connect: &ConnectArgs, topic: &str) -> Result<(), Failure> {
     if let Some(reason) = missing_coordinators(&mut client) {
         warn(format_args!("transactions may only seem to hang: {reason}"));
     }
-    for at in partitions_of(&mut client, topic, &[])? {
+    let all = partitions_of(&mut client, topic, &[])?;
+    // The source's markers, or the end of the import, decide the transactions of an importing topic.
+    let leader = all.first().and_then(|at| client.leader(at).ok());
+    let is_importing = leader.and_then(|leader| import::fetch(&mut client, topic, leader)).is_some();
+    for at in all {
         for (open, id) in client.retry(|client| open_with_ids(client, &at))? {
             documents.push(json!({
                 "topic": at.topic,
@@ -38,10 +42,10 @@ pub fn describe(connect: &ConnectArgs, topic: &str) -> Result<(), Failure> {
                 "producer_epoch": open.epoch,
                 "first_offset": open.first_offset,
                 "transactional_id": id,
-                "hanging": id.is_none(),
+                "hanging": id.is_none() && !is_importing,
             }));
             let numbers = [at.partition.into(), open.producer_id, open.epoch.into(), open.first_offset];
-            let id = id.unwrap_or_else(|| "(hanging)".to_owned());
+            let id = id.unwrap_or_else(|| if is_importing { "(importing)" } else { "(hanging)" }.to_owned());
             table.row(numbers.iter().map(i64::to_string).chain([id]).collect());
         }
     }
