@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `requests` | `guard`, `produce_fetch` |
 //! | `batch` | `batch` |
+//! | `import` | `import` |
 //! | `sasl` | `sasl` |
 //! | `peer` | `peer`: the frames of the control plane and of replication |
 //! | `wal` | `wal` |
@@ -17,6 +18,7 @@
 
 mod batch;
 mod files;
+mod import;
 mod metadata;
 mod peer;
 mod properties;
@@ -35,10 +37,11 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 10] = [
+pub const TARGETS: [Target; 11] = [
     Target { name: "guard", run: requests::run_guard, seeds: requests::guard_seeds },
     Target { name: "produce_fetch", run: requests::run_produce_fetch, seeds: requests::produce_fetch_seeds },
     Target { name: "batch", run: batch::run, seeds: batch::seeds },
+    Target { name: "import", run: import::run, seeds: import::seeds },
     Target { name: "sasl", run: sasl::run, seeds: sasl::seeds },
     Target { name: "peer", run: peer::run, seeds: peer::seeds },
     Target { name: "wal", run: wal::run, seeds: wal::seeds },
