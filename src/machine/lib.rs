@@ -50,6 +50,8 @@ pub mod shard;
 #[doc(hidden)]
 pub mod share;
 #[doc(hidden)]
+pub mod sink;
+#[doc(hidden)]
 pub mod transaction;
 #[doc(hidden)]
 pub mod transfer;
