@@ -28,6 +28,7 @@ mod property;
 mod quota;
 mod record_json;
 mod recover_quorum;
+mod restore;
 mod secret;
 mod security;
 mod settings;
@@ -90,6 +91,8 @@ enum Command {
     Disk(disk::DiskArgs),
     /// Back up a running cluster to S3 or a directory; list, verify or prune the backup
     Backup(backup::BackupArgs),
+    /// Restore topics, or a whole cluster, from a backup
+    Restore(restore::RestoreArgs),
     /// Create, list or delete SCRAM users, or change a password
     User(user::UserArgs),
     /// Add, list or remove ACLs; show or set whether they are enforced
@@ -210,6 +213,7 @@ pub fn run() -> ExitCode {
         Command::Cluster(args) => cluster::run(args),
         Command::Disk(args) => disk::run(&args),
         Command::Backup(args) => backup::run(&args),
+        Command::Restore(args) => restore::run(&args),
         Command::User(args) => user::run(&args),
         Command::Acl(args) => acl::run(&args),
         Command::Quota(args) => quota::run(&args),

@@ -42,6 +42,8 @@ pub mod peer;
 pub mod placement;
 #[doc(hidden)]
 pub mod replica;
+#[doc(hidden)]
+pub mod restore;
 pub mod rows;
 #[doc(hidden)]
 pub mod security;
