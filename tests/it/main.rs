@@ -6,6 +6,7 @@
 //! | `admin_commands` | `group`, `topic`, `cluster` and `bench` report the truth and escape text from clients |
 //! | `audit` | the audit log |
 //! | `authorization` | ACLs are enforced for every API and version |
+//! | `backup` | backups and restores |
 //! | `balancing` | the commands that balance, drain and configure a cluster |
 //! | `batches` | large batches, and batches that expand a lot |
 //! | `cli_files` | the subcommands that read a data folder |
@@ -83,6 +84,7 @@ mod acls;
 mod admin_commands;
 mod audit;
 mod authorization;
+mod backup;
 mod balancing;
 mod batches;
 mod certificates;

@@ -9,13 +9,13 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 /// The first code block that contains `text`.
-fn code_block(text: &str) -> &'static str {
+pub(crate) fn code_block(text: &str) -> &'static str {
     let mut blocks = include_str!("../../docs/operating/runbooks.md").split("```").skip(1).step_by(2);
     blocks.find(|block| block.contains(text)).unwrap().split_once('\n').unwrap().1
 }
 
 #[track_caller]
-fn shell(script: &str, directory: &Path, broker: &Broker) {
+pub(crate) fn shell(script: &str, directory: &Path, broker: &Broker) {
     let mut bash = Command::new("bash");
     bash.args(["-ec", &format!("ringlog() {{ \"$binary\" \"$@\"; }}\n{script}")]).current_dir(directory);
     let output = bash.env("binary", binary()).env("brokers", &broker.address).output().unwrap();
@@ -61,7 +61,7 @@ fn assert_fails(child: Child, cause: &str) {
 }
 
 #[test]
-fn a_backup_restores_exactly_the_committed_records() {
+fn an_export_restores_exactly_the_committed_records() {
     let (data, files) = (folder(), folder());
     let broker = start(data.path());
     let mut client = broker.client();
