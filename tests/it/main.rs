@@ -26,6 +26,7 @@
 //! | `disk_commands` | `ringlog disk`, the log directory APIs, and balancing within a broker |
 //! | `disk_full` | produce is refused, the rest goes on, room brings it back |
 //! | `export` | the broker's side of a backup: stored batches, holds, and the report |
+//! | `import` | the broker's side of an import: request order, huge offsets, and a failover |
 //! | `fatal` | a disk that fails under load: exit 1, and nothing acknowledged is lost |
 //! | `fetch` | waiting, limits, sessions, times, cold reads |
 //! | `floods` | idle, slow and unauthenticated connections do not keep a client out |
@@ -116,6 +117,7 @@ mod half_sent;
 mod healing;
 mod health;
 mod hosts;
+mod import;
 mod kill;
 mod large_groups;
 mod latency;
