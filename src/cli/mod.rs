@@ -17,6 +17,7 @@ mod group;
 mod hdr;
 mod latency;
 mod man;
+mod migrate;
 mod move_progress;
 #[cfg(test)]
 mod options_doc;
@@ -93,6 +94,8 @@ enum Command {
     Backup(backup::BackupArgs),
     /// Restore topics, or a whole cluster, from a backup
     Restore(restore::RestoreArgs),
+    /// Mirror topics from Kafka or another cluster with their offsets, and cut over
+    Migrate(migrate::MigrateArgs),
     /// Create, list or delete SCRAM users, or change a password
     User(user::UserArgs),
     /// Add, list or remove ACLs; show or set whether they are enforced
@@ -214,6 +217,7 @@ pub fn run() -> ExitCode {
         Command::Disk(args) => disk::run(&args),
         Command::Backup(args) => backup::run(&args),
         Command::Restore(args) => restore::run(&args),
+        Command::Migrate(args) => migrate::run(&args),
         Command::User(args) => user::run(&args),
         Command::Acl(args) => acl::run(&args),
         Command::Quota(args) => quota::run(&args),

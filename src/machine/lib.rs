@@ -36,6 +36,8 @@ pub mod limits;
 pub mod membership;
 pub mod metadata;
 #[doc(hidden)]
+pub mod migrate;
+#[doc(hidden)]
 pub mod objects;
 pub mod partition;
 pub mod peer;

@@ -64,6 +64,16 @@ pub(super) struct ClientSettings {
 }
 
 impl SecurityArgs {
+    /// The options for the source of a migration, which come only from this file.
+    pub(super) fn for_source(command_config: Option<PathBuf>) -> SecurityArgs {
+        let http = HttpSecurityArgs {
+            command_config,
+            command_properties: Vec::new(),
+            tls: tls::TlsFlags::default(),
+        };
+        SecurityArgs { http, sasl: sasl::SaslArgs::for_source() }
+    }
+
     /// Reads the files, and prompts for the password if no other source has it.
     pub(super) fn resolve(&self) -> Result<ClientSettings, Failure> {
         self.resolve_with(self.http.properties()?)

@@ -26,7 +26,7 @@ const CLIENT_SECRET: &[&str] =
 /// The options of `sasl.jaas.config`.
 type JaasOptions = BTreeMap<String, Secret>;
 
-#[derive(Args, Debug, Clone)]
+#[derive(Args, Debug, Clone, Default)]
 pub(super) struct SaslArgs {
     /// Log in as this user
     #[arg(long, global = true, help_heading = HEADING, value_name = "NAME")]
@@ -41,6 +41,9 @@ pub(super) struct SaslArgs {
     /// SCRAM-SHA-256, SCRAM-SHA-512, PLAIN or OAUTHBEARER [default: SCRAM-SHA-256]
     #[arg(long, global = true, help_heading = HEADING, value_name = "NAME", value_parser = mechanism)]
     sasl_mechanism: Option<Mechanism>,
+    /// The secrets in the environment belong to the cluster of `--bootstrap`, and must not reach another one.
+    #[arg(skip)]
+    is_for_source: bool,
 }
 
 fn mechanism(name: &str) -> Result<Mechanism, String> {
@@ -50,6 +53,10 @@ fn mechanism(name: &str) -> Result<Mechanism, String> {
 }
 
 impl SaslArgs {
+    pub(super) fn for_source() -> SaslArgs {
+        SaslArgs { is_for_source: true, ..SaslArgs::default() }
+    }
+
     pub(super) fn is_given(&self) -> bool {
         self.sasl_user.is_some()
             || self.sasl_password_file.is_some()
@@ -104,6 +111,10 @@ impl SaslArgs {
     ) -> Result<(String, Secret), Failure> {
         let named = properties.take(&["sasl.username"]).or(take_option(options, "username"));
         let stored = properties.take(&["sasl.password"]).map(Secret::new).or(options.remove("password"));
+        if self.is_for_source {
+            let missing = "SASL needs sasl.jaas.config, or sasl.username and sasl.password";
+            return named.zip(stored).ok_or_else(|| Failure::failed(missing));
+        }
         let user = self.sasl_user.clone().or(named.clone()).ok_or_else(|| {
             Failure::failed("SASL needs a user name; add --sasl-user, sasl.jaas.config or sasl.username")
         })?;
@@ -136,6 +147,9 @@ impl SaslArgs {
                 Some(path) => Ok(TokenSource::File(path.into())),
                 None => Ok(TokenSource::Endpoint(Box::new(endpoint(url, properties, options)?))),
             },
+            (None, None) if self.is_for_source => {
+                Err(Failure::failed("OAUTHBEARER needs sasl.oauthbearer.token.endpoint.url"))
+            }
             (None, None) => variable(TOKEN_VARIABLE).map(TokenSource::Fixed).ok_or_else(|| {
                 Failure::failed(format!(
                     "OAUTHBEARER needs a token; use --sasl-token-file, {TOKEN_VARIABLE} or \

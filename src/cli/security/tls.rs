@@ -19,7 +19,7 @@ const KEY: &[&str] = &["ssl.keystore.key", "ssl.key.location", "ssl.key.pem"];
 /// A store's format is recognized by its content.
 const STORE_TYPES: &[&str] = &["ssl.truststore.type", "ssl.keystore.type"];
 
-#[derive(Args, Debug, Clone)]
+#[derive(Args, Debug, Clone, Default)]
 pub(super) struct TlsFlags {
     /// Connect with TLS; the other TLS options imply it
     #[arg(long, global = true, help_heading = HEADING)]

@@ -1,0 +1,117 @@
+//! `ringlog migrate`: the options of [`ringlog_machine::migrate`].
+
+mod report;
+
+use std::path::PathBuf;
+
+use clap::{Args, Subcommand};
+
+use super::client::Client;
+use super::failure::Failure;
+use super::security::SecurityArgs;
+use super::transfer::{self, Endpoints, TopicArgs};
+use super::{ConnectArgs, units};
+use ringlog_machine::migrate::{Cutover, Mirror, Options, Status, Verify};
+
+const EXAMPLES: &str = "\
+Without a subcommand, it mirrors until the cutover. --bootstrap and the security options apply to the destination.
+
+Examples:
+  ringlog migrate --from kafka:9092 --bootstrap ringlog:9092
+  ringlog migrate status --from kafka:9092 --bootstrap ringlog:9092
+  ringlog migrate cutover --from kafka:9092 --bootstrap ringlog:9092 --topic 'orders.*'";
+
+const REFRESH_MS_MIN: u64 = 100;
+const DURATION_MS_MAX: u64 = 60 * 60 * 1_000;
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(super) struct MigrateArgs {
+    #[command(subcommand)]
+    command: Option<Command>,
+    /// Brokers of the source cluster, which is only read [default: bootstrap.servers of --from-config]
+    #[arg(long, global = true, value_name = "HOST[:PORT],...", value_delimiter = ',',
+        value_parser = units::broker_address)]
+    from: Vec<String>,
+    /// Kafka client properties file for the source, with its TLS and SASL settings
+    #[arg(long, global = true, value_name = "FILE")]
+    from_config: Option<PathBuf>,
+    #[command(flatten)]
+    topics: TopicArgs,
+    /// Also copy all ACLs and quotas
+    #[arg(long)]
+    acls: bool,
+    /// Delete the copies of stopped topics, and copy them again
+    #[arg(long)]
+    recopy: bool,
+    /// How often new topics, settings and group offsets are copied
+    #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = up_to_an_hour)]
+    refresh: u64,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+#[derive(Subcommand, Debug)]
+enum Command {
+    /// Show each topic's state and lag; fails if a topic is stopped or records were left behind
+    Status,
+    /// Compare the copied records with the source
+    Verify,
+    /// End the mirroring and open the topics for producers, once the source's clients have stopped
+    Cutover {
+        /// Open the topics as they are, without contacting the source; records and parts of transactions can be lost
+        #[arg(long)]
+        force: bool,
+        /// Keep the offsets of groups that already have members in the destination, instead of failing
+        #[arg(long)]
+        skip_active_groups: bool,
+        /// How long the source's records and group offsets must stay unchanged
+        #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = up_to_an_hour)]
+        quiet_period: u64,
+        /// How long to wait for the lag, transactions and consumers to end
+        #[arg(long, value_name = "DURATION", default_value = "1m", value_parser = units::duration_ms)]
+        wait: u64,
+    },
+}
+
+fn up_to_an_hour(text: &str) -> Result<u64, String> {
+    let ms = units::duration_ms(text)?;
+    if ms <= DURATION_MS_MAX { Ok(ms) } else { Err("the maximum is 1h".to_owned()) }
+}
+
+pub(super) fn run(args: &MigrateArgs) -> Result<(), Failure> {
+    let (acls, recopy, json) = (args.acls, args.recopy, args.connect.json);
+    if args.command.is_some() && (acls || recopy) {
+        return Err(Failure::usage("--acls and --recopy apply only without a subcommand"));
+    }
+    let (selection, refresh_ms) = (args.topics.selection()?, args.refresh.max(REFRESH_MS_MIN));
+    let mut options = Options { selection, acls, recopy, refresh_ms, ..Options::default() };
+    if let Some(Command::Cutover { force, skip_active_groups, quiet_period, wait }) = args.command {
+        options.skip_active_groups = skip_active_groups;
+        (options.force, options.quiet_ms, options.wait_ms) = (force, quiet_period, wait);
+    }
+    let source = (!options.force).then(|| args.source()).transpose()?;
+    let endpoints = Endpoints { source, destination: Some(args.connect.client()?), store: None };
+    match args.command {
+        None => report::mirror(transfer::run(&mut Mirror::new(options), endpoints)?, json),
+        Some(Command::Status) => report::status(&transfer::run(&mut Status::new(options), endpoints)?, json),
+        Some(Command::Verify) => report::verify(&transfer::run(&mut Verify::new(options), endpoints)?, json),
+        Some(Command::Cutover { .. }) => {
+            report::cutover(&transfer::run(&mut Cutover::new(options), endpoints)?, json)
+        }
+    }
+}
+
+impl MigrateArgs {
+    fn source(&self) -> Result<Client, Failure> {
+        let settings = SecurityArgs::for_source(self.from_config.clone()).resolve();
+        let settings = settings.map_err(|failure| Failure::failed(format!("--from-config: {failure}")))?;
+        let bootstrap = if self.from.is_empty() { &settings.bootstrap } else { &self.from };
+        if bootstrap.is_empty() {
+            return Err(Failure::usage("name the source cluster with --from HOST:PORT"));
+        }
+        Client::connect_with(bootstrap, self.connect.timeout, settings.profile).map_err(|error| {
+            Failure::failed(format!("source: {} (check --from and --from-config)", error.problem()))
+        })
+    }
+}
