@@ -15,7 +15,9 @@
 //! | `files` | `checkpoint`, `index` |
 //! | `metadata` | `metadata` |
 //! | `properties` | `properties` |
+//! | `backup` | `objects`, `catalog` |
 
+mod backup;
 mod batch;
 mod files;
 mod import;
@@ -37,7 +39,7 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 11] = [
+pub const TARGETS: [Target; 13] = [
     Target { name: "guard", run: requests::run_guard, seeds: requests::guard_seeds },
     Target { name: "produce_fetch", run: requests::run_produce_fetch, seeds: requests::produce_fetch_seeds },
     Target { name: "batch", run: batch::run, seeds: batch::seeds },
@@ -49,6 +51,8 @@ pub const TARGETS: [Target; 11] = [
     Target { name: "index", run: files::run_index, seeds: files::index_seeds },
     Target { name: "metadata", run: metadata::run, seeds: metadata::seeds },
     Target { name: "properties", run: properties::run, seeds: properties::seeds },
+    Target { name: "objects", run: backup::run_objects, seeds: backup::objects_seeds },
+    Target { name: "catalog", run: backup::run_catalog, seeds: backup::catalog_seeds },
 ];
 
 /// An input whose first bytes choose a parser or its options.
