@@ -1,7 +1,7 @@
 //! What was promised, and what must stay so.
 
 use ringlog_storage::PartitionKey;
-use ringlog_storage::batch::{BatchBuilder, Checked, peek};
+use ringlog_storage::batch::{BatchBuilder, Checked, IMPORTED_PRODUCER_BIT, peek};
 use ringlog_storage::compression::Codec;
 use std::collections::BTreeMap;
 use uuid::Uuid;
@@ -17,7 +17,7 @@ pub struct Batch {
     /// Below 0 where nobody knows it any more.
     pub epoch: i32,
     pub hash: u32,
-    /// Of an idempotent producer: its id and the sequence number of the first record.
+    /// Of an idempotent producer of this cluster: its id and the sequence number of the first record.
     pub sent: Option<(i64, i32)>,
 }
 
@@ -32,7 +32,7 @@ pub fn batches(mut bytes: &[u8]) -> Vec<Batch> {
             end: info.last_offset() + 1,
             epoch: info.leader_epoch,
             hash: crc32fast::hash(&batch[PLACE_BYTES..]),
-            sent: (info.has_producer_id() && !info.is_transactional())
+            sent: ((0..IMPORTED_PRODUCER_BIT).contains(&info.producer_id) && !info.is_transactional())
                 .then_some((info.producer_id, info.base_sequence)),
         });
         bytes = rest;

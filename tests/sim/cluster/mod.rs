@@ -434,3 +434,43 @@ impl Simulated for WithDirectories {
 fn seeds_with_directories() {
     seeds::run_all::<WithDirectories>();
 }
+
+/// All faults during backups and a restore, with transactions and compaction.
+struct WithBackups;
+
+impl Simulated for WithBackups {
+    const SEEDS: u64 = 10;
+    const ENOUGH: u64 = 40;
+    const EXPECTED: &'static [&'static str] = world::transfers::backups::EXPECTED;
+    const REPEAT: &'static str =
+        "RINGLOG_SIM_TRACE=1 cargo test --release -p ringlog-sim cluster::seeds_with_backups";
+
+    fn run(seed: u64, counts: &mut Counts) -> u64 {
+        world::transfers::backups::run(seed, counts)
+    }
+}
+
+#[test]
+fn seeds_with_backups() {
+    seeds::run_all::<WithBackups>();
+}
+
+/// All faults in both clusters of a migration.
+struct WithMigrations;
+
+impl Simulated for WithMigrations {
+    const SEEDS: u64 = 10;
+    const ENOUGH: u64 = 40;
+    const EXPECTED: &'static [&'static str] = world::transfers::migrations::EXPECTED;
+    const REPEAT: &'static str =
+        "RINGLOG_SIM_TRACE=1 cargo test --release -p ringlog-sim cluster::seeds_with_migrations";
+
+    fn run(seed: u64, counts: &mut Counts) -> u64 {
+        world::transfers::migrations::run(seed, counts)
+    }
+}
+
+#[test]
+fn seeds_with_migrations() {
+    seeds::run_all::<WithMigrations>();
+}

@@ -252,3 +252,59 @@ directed! { histories:
         lsn_of_wrong_volume: directory LsnOfWrongVolume, "deleted records are back", from 2;
     }
 }
+
+mod transfers {
+    use super::*;
+    use crate::cluster::WithBackups;
+    use crate::cluster::world::transfers::histories as transfer_histories;
+    use ringlog_machine::backup::mutant as backup;
+    use ringlog_machine::export::mutant as export;
+    use ringlog_machine::import::mutant as import;
+    use ringlog_machine::migrate::mutant as migrate;
+
+    bugs! { WithBackups:
+        skips_holds: backup SkipsHolds, "a point splits a transaction";
+        prepared_not_awaited: export PreparedNotAwaited, "a point splits a transaction";
+    }
+
+    directed! { transfer_histories:
+        a_prune_precedes_a_late_commit {
+            collects_current_version: backup CollectsCurrentVersion, "the newest commit lacks an object";
+        }
+        a_paused_writer_loses_its_commit {
+            ignores_lost_commit: backup IgnoresLostCommit, "a backup succeeds without a point";
+        }
+        clients_commit_during_a_slow_cut {
+            commits_during_hold: export CommitsDuringHold, "a point splits a transaction";
+            ignores_broken_hold: backup IgnoresBrokenHold, "a point splits a transaction";
+            cuts_offsets_last: backup CutsOffsetsLast, "is beyond the end of output", from 3;
+            producer_ids_kept: import ProducerIdsKept, "an id that this cluster can issue";
+            transactions_left_open: import TransactionsLeftOpen, "an imported transaction hangs";
+        }
+        compaction_passes_the_cut {
+            ignores_compaction: backup IgnoresCompactionPastCut, "the copy lacks the last value of a key";
+        }
+        records_are_deleted_after_the_cut {
+            ignores_log_start: backup IgnoresLogStartPastCopy, "lacks records that the log had at the cut";
+            gaps_closed: import GapsClosed, "alters or moves records";
+        }
+        a_backup_misses_tombstones {
+            ignores_purge_offset: backup IgnoresPurgeOffset, "the copy revives a deleted key";
+        }
+        an_unclean_election_replaces_backed_up_records {
+            ignores_divergence: backup IgnoresDivergence, "records that the source has replaced";
+        }
+        a_replaced_mirror_wakes_up {
+            stale_run_accepted: import StaleRunAccepted, "a fenced run appends";
+        }
+        import_responses_are_lost {
+            retry_appended_again: import RetryAppendedAgain, "alters or moves records";
+        }
+        a_mirror_misses_tombstones {
+            ignores_missed_tombstones: migrate IgnoresMissedTombstones, "the copy revives a deleted key";
+        }
+        an_unclean_election_replaces_mirrored_records {
+            ignores_truncation: migrate IgnoresTruncation, "alters or moves records";
+        }
+    }
+}

@@ -79,7 +79,16 @@ impl Originals {
     /// the first time in the step that appends it.
     pub fn expand(&mut self, key: PartitionKey, mut bytes: &[u8]) -> Vec<Batch> {
         if !self.is_enabled {
-            return batches(bytes);
+            let mut all = batches(bytes);
+            for batch in &mut all {
+                let info = ringlog_storage::batch::peek(bytes).expect("it was just parsed");
+                bytes = &bytes[info.size..];
+                // A follower may shorten an imported empty batch, so only its last offset is the same everywhere.
+                if info.record_count == 0 {
+                    (batch.base, batch.hash) = (batch.end - 1, 0);
+                }
+            }
+            return all;
         }
         let mut all = Vec::new();
         for stored in batches(bytes) {

@@ -14,6 +14,7 @@
 //! | `lost_quorum` | loses most voters for good, and recovers the survivors |
 //! | `directories` | gives brokers several drives, fails them, and moves replicas between them |
 //! | `members` | plays the members of classic, consumer and share groups, and checks them |
+//! | `transfers` | backs a cluster up, and restores or migrates it into a second one |
 //! | `security` | changes ACLs, and checks that acknowledged changes hold |
 
 mod admin;
@@ -41,6 +42,7 @@ mod security;
 mod sharding;
 mod tombstones;
 mod transactions;
+pub mod transfers;
 mod well;
 mod wires;
 mod workers;
@@ -183,6 +185,7 @@ pub struct World {
     acl_admin: AclAdmin,
     transactions: Transactions,
     members: Members,
+    server: transfers::Server,
     is_traced: bool,
 }
 
@@ -277,6 +280,7 @@ impl World {
             acl_admin: AclAdmin::default(),
             transactions: Transactions::default(),
             members: Members::default(),
+            server: transfers::Server::default(),
             is_traced: std::env::var_os("RINGLOG_SIM_TRACE").is_some(),
         }
     }
@@ -327,8 +331,7 @@ impl World {
         self.await_commands();
     }
 
-    /// Runs clients and random faults for some seconds.
-    fn inject_faults(&mut self, longest_us: u64) {
+    fn start_clients_and_faults(&mut self) {
         self.is_calm = false;
         self.after(1_000, Event::Client);
         self.after(500_000, Event::Fault);
@@ -338,6 +341,11 @@ impl World {
             self.is_replacing = true;
             self.after(pause, Event::Replace(at));
         }
+    }
+
+    /// Runs clients and random faults for some seconds.
+    fn inject_faults(&mut self, longest_us: u64) {
+        self.start_clients_and_faults();
         let chaos = self.rng.between(2_000_000, longest_us);
         if self.acl_admin.is_enabled {
             self.change_acls(chaos);

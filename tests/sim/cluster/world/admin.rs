@@ -140,7 +140,7 @@ impl World {
     }
 
     /// Moves a partition to other brokers, and perhaps to more or fewer. Most often it is one that has moved before.
-    fn reassign(&mut self) {
+    pub(super) fn reassign(&mut self) {
         let least = if self.promise == Promise::Disks { 1 } else { 2 };
         let factor = self.rng.between(least, 3) as usize;
         let mut replicas: Vec<i32> = (0..self.nodes.len() as i32).collect();

@@ -3,6 +3,7 @@
 use super::groups::Commit;
 use super::members::{Acks, Caller};
 use super::producers::Produce;
+use super::transfers::Part;
 use super::{Event, ShardEvent, ShardId, World};
 use crate::cluster::originals::records;
 use ringlog_machine::error::ErrorCode;
@@ -28,6 +29,8 @@ pub enum Request {
     /// A request about a group with members.
     Group(Box<Caller>),
     Acknowledge(Acks),
+    /// A request of a backup, a restore or a migration.
+    Transfer(Part),
 }
 
 impl World {
@@ -118,6 +121,7 @@ impl World {
                 self.counts.note("deletions acknowledged");
             }
             (Request::DeleteRecords(..), Err(_)) => {}
+            (Request::Transfer(part), _) => self.on_barrier(id, part, result.is_ok()),
             (request, _) => unreachable!("{request:?} is not a wait"),
         }
     }

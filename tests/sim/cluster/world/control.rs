@@ -1,6 +1,7 @@
 //! Starts and ends processes, and carries the effects of their control nodes.
 
 use super::node::{random_id, shard_count};
+use super::transfers::Part;
 use super::{Event, Promise, ShardEvent, ShardId, World};
 use crate::cluster::broker::{Process, Shard, SimHost, Volume};
 use crate::control_host::{Body, Message, Output, registration};
@@ -47,6 +48,7 @@ pub enum Proposer {
     Admin,
     AclAdmin,
     Operator,
+    Transfer(Part),
     /// The result is discarded.
     Detached,
     /// `expands_isr` is set for an ISR change.
@@ -110,7 +112,7 @@ impl World {
         for proposer in process.proposals.values() {
             match proposer {
                 Proposer::Admin => self.after(10_000, Event::Admin),
-                Proposer::AclAdmin | Proposer::Operator | Proposer::Detached => {}
+                Proposer::AclAdmin | Proposer::Operator | Proposer::Transfer(_) | Proposer::Detached => {}
                 Proposer::Shard { expands_isr, .. } => {
                     self.counts.add("ISR changes whose leader crashed", u64::from(expands_isr.is_some()));
                 }
@@ -414,6 +416,7 @@ impl World {
             Proposer::Admin => self.on_command_result(result),
             Proposer::AclAdmin => self.on_acl_result(at, token, result),
             Proposer::Detached => {}
+            Proposer::Transfer(part) => self.on_transfer_proposal(part, result),
             Proposer::Operator => self.elastic.on_reply(token, result),
             Proposer::Shard { shard, id, expands_isr } => {
                 if matches!(&result, Ok(Reply::IsrChanged(Ok(results))) if results[0].is_ok()) {

@@ -128,6 +128,7 @@ impl World {
                 }
                 _ => {}
             },
+            (Request::Transfer(part), _) => self.on_transfer_group_reply(id, part, reply),
             (Request::Worker(ticket), _) => self.on_worker_group_reply(id, ticket, reply),
             (request, reply) => unreachable!("{request:?} gets {reply:?}"),
         }

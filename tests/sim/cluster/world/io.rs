@@ -1,5 +1,6 @@
 //! Carries the effects of shards: the part that the broker's shell plays.
 
+use super::transfers::Part;
 use super::wires::Frame;
 use super::{ControlEvent, Fault, Promise, Proposer, ShardId, World};
 use crate::cluster::broker::{Replica, SimHost, Volume};
@@ -57,6 +58,8 @@ pub(super) enum ShardEvent {
     Disconnected(u64),
     /// The long poll with this token times out.
     CancelPoll(u64),
+    Serve(Part),
+    ResumeImports,
     Stop,
 }
 
@@ -112,6 +115,8 @@ impl World {
                 self.wires.remove(&number);
             }
             ShardEvent::CancelPoll(token) => return self.cancel_poll(id, token),
+            ShardEvent::Serve(part) => self.serve(id, part),
+            ShardEvent::ResumeImports => replicas.resume_imports(now),
             ShardEvent::Stop => replicas.stop(),
         }
         self.pump(id);
@@ -220,6 +225,8 @@ impl World {
                 assert!(self.shard(id).requests.contains_key(&token), "only a pending request holds memory");
             }
             Effect::Completed(token, result) => self.on_completed(id, token, result),
+            Effect::Imported(token, result) => self.on_imported(id, token, result),
+            Effect::ResumeImports => self.on_shard(id, 100, ShardEvent::ResumeImports),
             Effect::Validate(validation) => self.on_pool(id, ShardEvent::Validate(Box::new(validation))),
             Effect::Job(job_id, job) => self.on_pool(id, ShardEvent::Job(job_id, Box::new(job))),
             Effect::Propose { id: proposal, command, timeout_ms } => {

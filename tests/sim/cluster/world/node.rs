@@ -15,7 +15,7 @@ use std::ops::Range;
 use uuid::Uuid;
 
 /// The wall clock at the start of a seed.
-const EPOCH_MS: i64 = 1_700_000_000_000;
+pub const EPOCH_MS: i64 = 1_700_000_000_000;
 
 /// A host, and what the checkers know about it.
 pub struct Node {
@@ -35,7 +35,7 @@ pub struct Node {
     /// The last process was killed, so the disk may have writes that are not synced.
     pub was_killed: bool,
     /// The speed of its clock, in thousandths.
-    pace: u64,
+    pub pace: u64,
     pub frozen_until_us: u64,
     /// While its disk takes long for each commit.
     pub slow_us: Range<u64>,

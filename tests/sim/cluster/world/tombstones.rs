@@ -11,7 +11,7 @@ use std::ops::Range;
 
 impl World {
     /// Writes a value or a tombstone for each key, in a batch of its own. Returns the log end offset.
-    fn put(&mut self, partition: PartitionKey, keys: Range<u32>, value: Option<&[u8]>) -> i64 {
+    pub(super) fn put(&mut self, partition: PartitionKey, keys: Range<u32>, value: Option<&[u8]>) -> i64 {
         let id = self.leader(&partition).expect("the partition has a leader");
         for key in keys {
             let mut builder = BatchBuilder::new(Codec::None);
@@ -24,7 +24,7 @@ impl World {
         self.nodes[id.at].replica(&partition).expect("the leader has it").end()
     }
 
-    fn await_purged(&mut self, key: &PartitionKey, at: usize) {
+    pub(super) fn await_purged(&mut self, key: &PartitionKey, at: usize) {
         let is_purged = |world: &World| {
             world.nodes[at]
                 .replica(key)

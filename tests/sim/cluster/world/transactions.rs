@@ -29,6 +29,8 @@ pub const TRANSACTIONS_EXPECTED: &[&str] = &[
 
 /// Nothing is ever deleted from it.
 pub(super) const OUTPUT_TOPIC: &str = "output";
+/// The topic of the loops' committed offsets, in worlds that have it.
+pub(super) const INPUT_TOPIC: &str = "input";
 
 /// A transaction that a worker has begun.
 #[derive(Debug)]
@@ -91,10 +93,10 @@ impl World {
         }
     }
 
-    /// Whether only brokers write to a partition.
+    /// Whether the random clients leave a partition alone.
     pub(super) fn is_internal(&self, key: &PartitionKey) -> bool {
         self.is_offsets(key)
-            || [TRANSACTION_TOPIC, DEAD_LETTER_TOPIC]
+            || [TRANSACTION_TOPIC, DEAD_LETTER_TOPIC, INPUT_TOPIC]
                 .iter()
                 .any(|name| self.image.topic_id(name) == Some(key.topic))
     }

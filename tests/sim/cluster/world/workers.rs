@@ -1,7 +1,7 @@
 //! Consume-transform-produce loops. Each has a transactional id, a group, and an endless input of numbers. A new worker
 //! takes a loop over at any time, and its predecessor goes on as a zombie.
 
-use super::transactions::{Attempt, OUTPUT_TOPIC};
+use super::transactions::{Attempt, INPUT_TOPIC, OUTPUT_TOPIC};
 use super::{Event, Request, ShardId, World};
 use ringlog_machine::coordinator::GroupRequest;
 use ringlog_machine::error::ErrorCode;
@@ -228,6 +228,8 @@ impl World {
         });
         let (now, token, group) =
             (self.time(id.at), self.begin(id, Request::Worker(ticket)), name(index).to_string());
+        let input =
+            self.image.topic_id(INPUT_TOPIC).map_or((OFFSETS_TOPIC, key.topic), |id| (INPUT_TOPIC, id));
         let machine = &mut self.shard_mut(id).machine;
         match step {
             Step::Coordinator(request) => {
@@ -252,8 +254,8 @@ impl World {
                 let partitions =
                     vec![CommitPartition { partition: 0, offset, leader_epoch: -1, metadata: None }];
                 let topics = vec![CommitTopic {
-                    name: OFFSETS_TOPIC.to_owned(),
-                    topic_id: key.topic.into_bytes(),
+                    name: input.0.to_owned(),
+                    topic_id: input.1.into_bytes(),
                     partitions,
                 }];
                 let commit = CommitRequest {
@@ -278,8 +280,10 @@ impl World {
     }
 
     pub(super) fn on_transaction_reply(&mut self, id: ShardId, token: u64, reply: Reply) {
-        let Request::Worker(ticket) = self.end(id, token) else {
-            unreachable!("only workers use transactions")
+        let ticket = match self.end(id, token) {
+            Request::Worker(ticket) => ticket,
+            Request::Transfer(part) => return self.on_held(part, reply),
+            request => unreachable!("{request:?} gets {reply:?}"),
         };
         let unused = self.next_id().cast_signed();
         let Some(worker) = self.transactions.workers.get_mut(&ticket) else { return };
@@ -288,6 +292,7 @@ impl World {
         };
         let producer = match reply {
             Reply::Done(producer) => producer,
+            Reply::Held(_) => unreachable!("only backups hold coordinators"),
             Reply::Failed(error) => return self.on_worker_result(ticket, error),
             // A broker does this within the request, with an id that it uses only once.
             Reply::NeedsProducerId => {
