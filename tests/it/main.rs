@@ -50,6 +50,7 @@
 //! | `metadata_dir` | the metadata's log in a folder of its own, and on a disk that others have filled |
 //! | `metadata` | metadata that are damaged or gone are missed at the start; snapshots, and levels of older versions |
 //! | `metrics` | metrics by topic, group and error code; the dashboard and the alert rules |
+//! | `migrate` | mirroring another broker, stopped topics, the cutover and its permissions |
 //! | `moving` | partitions that get other replicas, and logs whose start moves |
 //! | `order` | one connection's order over shards and acks |
 //! | `peer_port` | what a stranger may ask at the port for brokers |
@@ -131,6 +132,7 @@ mod members;
 mod metadata;
 mod metadata_dir;
 mod metrics;
+mod migrate;
 mod moving;
 mod order;
 mod paused_broker;
