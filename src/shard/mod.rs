@@ -96,6 +96,7 @@ use ringlog_machine::config::BrokerConfig;
 use ringlog_machine::controller::{QuorumAsk, QuorumTold, RecentlyFenced};
 use ringlog_machine::coordinator::SnapshotPolicy;
 use ringlog_machine::error::ErrorCode;
+use ringlog_machine::export::ResponseSize;
 use ringlog_machine::metadata::sharding::ShardMap;
 use ringlog_machine::metadata::{Delta, Image};
 use ringlog_machine::peer::Identity;
@@ -153,6 +154,7 @@ struct Requests {
     outboxes: outbox::Outboxes,
     fetches: fetch::Fetches,
     shares: share::ShareState,
+    export_size: RefCell<ResponseSize>,
     producer_ids: handlers::ProducerIds,
     recently_fenced: RefCell<RecentlyFenced>,
     errors: ErrorCounts,
@@ -225,6 +227,7 @@ impl Shard {
             outboxes: outbox::Outboxes::new(node.shards),
             fetches: fetch::Fetches::new((config.fetch_session_slots as usize).div_ceil(node.shards)),
             shares: share::ShareState::default(),
+            export_size: RefCell::default(),
             producer_ids: handlers::ProducerIds::default(),
             recently_fenced: RefCell::default(),
             errors: ErrorCounts::default(),

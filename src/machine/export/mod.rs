@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `request`, `wire` | the requests and responses, and their encoding |
 //! | `plan` | validates a request, and turns it into inputs of the shard's machines |
+//! | `pacing` | the size of responses beside producers |
 //! | `metadata` | what a restore point keeps of an image |
 //! | `mutant` | deliberate bugs for the simulator |
 //!
@@ -11,10 +12,12 @@
 
 mod metadata;
 pub mod mutant;
+mod pacing;
 mod plan;
 mod request;
 pub mod wire;
 
+pub use pacing::ResponseSize;
 pub use plan::{check, new_credentials};
 pub use request::{
     Action, Alter, Export, Exported, HOLD_MS_MAX, HoldStamp, LEASE_MS_MAX, Leader, LogState, Metadata,

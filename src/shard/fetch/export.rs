@@ -1,15 +1,17 @@
 //! A backup's read: a fetch without a session or a wait.
 
 use super::{Fetch, TopicKey, response_bytes_max};
+use crate::clock::monotonic_ms;
 use crate::shard::connection::Conn;
 use crate::shard::handlers::Call;
 use crate::shard::memory::Held;
-use crate::shard::quotas;
+use crate::shard::{Shard, file_reads, quotas};
 use ringlog_machine::export::Position;
 use ringlog_machine::fetch_session::FetchPartition;
 use ringlog_machine::replica::{Consumer, PartitionRead};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+use std::sync::atomic::Ordering;
 
 /// Returns the result of each partition, and the memory that they hold.
 pub(in crate::shard) async fn export(
@@ -20,7 +22,7 @@ pub(in crate::shard) async fn export(
     partition_max_bytes: u32,
 ) -> (Vec<PartitionRead>, Option<Held>) {
     let shard = &call.shard;
-    let max_bytes = (max_bytes as usize)
+    let max_bytes = (u64::from(max_bytes).min(paced_bytes(shard, positions.len())) as usize)
         .min(response_bytes_max(&shard.config()))
         .min(quotas::fetch_bytes_max(shard, &conn));
     let fetch = Fetch {
@@ -47,4 +49,11 @@ pub(in crate::shard) async fn export(
     fetch.count_bytes(&round.parts, &reads);
     quotas::charge_fetch(shard, &fetch.conn, reads.iter().map(|read| read.bytes).sum());
     (reads, held)
+}
+
+fn paced_bytes(shard: &Shard, partitions: usize) -> u64 {
+    let total: u64 =
+        shard.shared.data_dirs.iter().map(|(_, dir)| dir.written_bytes.load(Ordering::Relaxed)).sum();
+    let limit = shard.requests.export_size.borrow_mut().limit(monotonic_ms(), total, partitions);
+    if file_reads::is_disk_busy(shard) { limit } else { u64::MAX }
 }
