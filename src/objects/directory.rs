@@ -19,6 +19,7 @@ use crate::clock;
 const TEMPORARY: &str = ".uploads";
 /// An older temporary file is deleted. If its writer is still alive, that put fails and is retried.
 const TEMPORARY_AGE_S_MAX: i64 = 600;
+const WRITE_BYTES_MAX: usize = 256 << 10;
 
 pub(super) struct Directory {
     root: PathBuf,
@@ -96,7 +97,11 @@ impl Directory {
     fn write(&self, path: &Path, payload: &Payload) -> io::Result<()> {
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
         set_owner(path, &self.opened);
-        payload.0.iter().try_for_each(|piece| file.write_all(piece))?;
+        for slice in payload.0.iter().flat_map(|piece| piece.chunks(WRITE_BYTES_MAX)) {
+            file.write_all(slice)?;
+            // Whatever this thread's priority, a broker on its core could otherwise wait until the next scheduler tick.
+            std::thread::yield_now();
+        }
         file.sync_all()?;
         // A backup must not displace the page cache of a broker on the same host.
         let _ = fadvise(&file, 0, None, Advice::DontNeed);

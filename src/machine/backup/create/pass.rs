@@ -2,12 +2,12 @@
 //!
 //! Memory is divided into *buffers* of one object's size. A buffer reads one large partition or many small ones from one
 //! broker, verifies them, and uploads an object for each. Meanwhile the next buffer continues its unfinished partitions,
-//! so the three stages overlap. A buffer is freed as a whole, because the records of one response share an allocation.
+//! so reads and uploads overlap. A buffer is freed as a whole, because the records of one response share an allocation.
 
 use super::Limits;
 use super::copies::Copies;
 use crate::export::{Action, PARTITIONS_MAX};
-use crate::objects::{IdSource, ObjectWriter, StoreRequest};
+use crate::objects::{FormatError, IdSource, ObjectWriter, StoreRequest};
 use crate::transfer::{Call, CallId, CallResult, Calls, Failure};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -35,8 +35,8 @@ pub(super) struct Pass {
 struct Buffer {
     node: Option<i32>,
     unfinished: Vec<usize>,
-    /// By copy and generation: the first offset and the batches.
-    records: BTreeMap<(usize, u64), (i64, Vec<Bytes>)>,
+    /// By copy and generation.
+    objects: BTreeMap<(usize, u64), Vec<ObjectWriter>>,
     bytes: usize,
 }
 
@@ -101,22 +101,15 @@ impl Pass {
         Ok(())
     }
 
-    /// Verifies and uploads the filled buffers for commit `version + 1`, and returns the size of their objects.
-    ///
-    /// This belongs in a tick: the host has then sent the next read, which overlaps with the checksums.
-    pub fn upload(&mut self, version: u64, copies: &mut Copies, calls: &mut Calls) -> Result<u64, Failure> {
+    /// Uploads the filled buffers for commit `version + 1`, and returns the size of their objects.
+    pub fn upload(&mut self, version: u64, copies: &mut Copies, calls: &mut Calls) -> u64 {
         let mut uploaded = 0;
         while let Some(buffer) = self.filled.pop_front() {
             let (mut ids, mut puts) = (IdSource::new(calls.random()), BTreeSet::new());
-            for ((copy, generation), (start, pieces)) in buffer.records {
+            for ((copy, generation), writers) in buffer.objects {
                 if generation != copies.list[copy].generation {
                     continue;
                 }
-                let writers = verify(start, pieces).map_err(|error| {
-                    let cause =
-                        format!("{} is damaged on its leader: {error}", copies.name(&copies.list[copy]));
-                    Failure::new(cause, "stop that broker and run `ringlog check`")
-                })?;
                 let source = copies.source(copy);
                 for (entry, payload) in
                     writers.into_iter().filter_map(|it| it.finish(ids.issue(version), &source, &[]))
@@ -133,7 +126,7 @@ impl Pass {
                 self.uploading.push((buffer.bytes, puts));
             }
         }
-        Ok(uploaded)
+        uploaded
     }
 
     fn has_memory(&self) -> bool {
@@ -168,12 +161,14 @@ impl Pass {
                 Ok(records) if records.is_empty() => {}
                 Ok(records) => {
                     self.copied_bytes += records.len() as u64;
-                    buffer
-                        .records
-                        .entry((index, copy.generation))
-                        .or_insert((start, Vec::new()))
-                        .1
-                        .push(records);
+                    let writers = buffer.objects.entry((index, copy.generation));
+                    append(writers.or_insert_with(|| vec![ObjectWriter::new(start)]), records).map_err(
+                        |error| {
+                            let name = copies.name(&copies.list[index]);
+                            let cause = format!("{name} is damaged on its leader: {error}");
+                            Failure::new(cause, "stop that broker and run `ringlog check`")
+                        },
+                    )?;
                 }
                 Err(reason) => copies.fail(index, reason),
             }
@@ -196,17 +191,15 @@ impl Pass {
     }
 }
 
-/// Checks whole batches, and divides them into objects.
-fn verify(start: i64, pieces: Vec<Bytes>) -> Result<Vec<ObjectWriter>, crate::objects::FormatError> {
-    let (mut writers, mut writer) = (Vec::new(), ObjectWriter::new(start));
-    for mut records in pieces {
+/// Checks whole batches, and adds them to the last of a partition's objects.
+fn append(writers: &mut Vec<ObjectWriter>, mut records: Bytes) -> Result<(), FormatError> {
+    loop {
+        let writer = writers.last_mut().expect("a partition starts with one object");
         writer.push(&mut records)?;
-        while writer.is_full() {
-            let next = ObjectWriter::new(writer.end_offset());
-            writers.push(std::mem::replace(&mut writer, next));
-            writer.push(&mut records)?;
+        if !writer.is_full() {
+            return Ok(());
         }
+        let next = ObjectWriter::new(writer.end_offset());
+        writers.push(next);
     }
-    writers.push(writer);
-    Ok(writers)
 }

@@ -127,7 +127,7 @@ impl Round {
 
     pub fn tick(&mut self, now: Time, calls: &mut Calls) -> Result<Option<Created>, Abort> {
         if let Step::Copy(pass) = &mut self.step {
-            self.uploaded_bytes += pass.upload(self.base.catalog.version, &mut self.copies, calls)?;
+            self.uploaded_bytes += pass.upload(self.base.catalog.version, &mut self.copies, calls);
             self.leases.renew(now, &self.copies, calls);
         }
         self.advance(now, calls)
