@@ -1,5 +1,6 @@
 //! `ringlog migrate` between two brokers. `tests/clients/migration` has Kafka as the source.
 
+use crate::security_commands::{ALICE, Secured};
 use crate::transactions::producer::Producer;
 use ringlog_tests::broker::{Broker, Start, eventually, folder};
 use ringlog_tests::cli::{Ran, Running, run};
@@ -277,4 +278,25 @@ fn the_documented_permissions_suffice_and_acls_and_quotas_follow() {
     assert_eq!(run(&words(&format!("{migrate} {CUTOVER} --json"))).done().json()["groups"], json!(["g"]));
     let errors = mirror.end().done().err;
     assert!(!errors.contains("AUTHORIZATION"), "{errors}");
+}
+
+#[test]
+fn each_side_has_its_own_certificate_authority() {
+    let [from, to] = [(); 2].map(|()| Secured::start(&[("offsets.topic.num.partitions", "1")]));
+    cli(&from.broker, "topic create t");
+    write(&from.broker, "t", 0, "encrypted");
+    let ca = from.dir.path().join("tls/ca.pem");
+    let login = "security.protocol=SASL_SSL\nsasl.username=alice\nsasl.password=pass word";
+    std::fs::write(to.dir.path().join("from"), format!("{login}\nssl.ca.location={}", ca.display())).unwrap();
+    let migrate = format!(
+        "migrate --refresh 100ms --from {} --from-config DIR/from {ALICE}",
+        from.broker.listener("SASL_SSL")
+    );
+    let mirror = to.begin("SASL_SSL", &migrate);
+    eventually("the record is copied", || {
+        to.run("PLAINTEXT", "consume t --exit-at-end").out == "encrypted\n"
+    });
+    let _ = to.run("SASL_SSL", &format!("{migrate} {CUTOVER}")).done();
+    let _ = mirror.end().done();
+    write(&to.broker, "t", 0, "open");
 }

@@ -10,7 +10,7 @@ use tempfile::TempDir;
 /// A broker with the certificates of `tls init`, and a listener for each protocol. The first is plaintext.
 pub(crate) struct Secured {
     pub broker: Broker,
-    dir: TempDir,
+    pub dir: TempDir,
 }
 
 impl Secured {
@@ -40,7 +40,7 @@ impl Secured {
     }
 
     /// Starts a command against a listener. `DIR` in it stands for the test's directory.
-    fn begin(&self, listener: &str, line: &str) -> Running {
+    pub fn begin(&self, listener: &str, line: &str) -> Running {
         let address = if listener == "PLAINTEXT" {
             self.broker.address.clone()
         } else {
