@@ -78,6 +78,7 @@ def board(t):
             eventually(lambda: scraped(url) == BROKERS, "all brokers are scraped")
             bootstrap = ",".join(f"127.0.0.1:{client}" for client in cluster.clients)
             work(t, bootstrap)
+            t.run(BINARY, "backup", "create", f"file://{folder}/backup", "--bootstrap", bootstrap)
             cluster.again(2)
             work(t, bootstrap)
             eventually(lambda: check(url), "each query of the board has an answer", timeout_s=60, every_s=3)
