@@ -20,6 +20,7 @@ const TWICE: &[(&str, &str)] = &[
         "ahash (by way of glommio) is on 0.3; rand, tempfile and uuid are on 0.4; raft's rand is on 0.2",
     ),
     ("hashbrown", "indexmap is on 0.17, which has no raw entries; ours is 0.16"),
+    ("heck", "build time only: ouroboros (by way of apache-avro) is on 0.4; clap is on 0.5"),
     ("lock_api", "as parking_lot"),
     ("miniz_oxide", "png (by way of plotters) is on 0.8; backtrace and flate2 are on 0.9"),
     ("nix", "tests only: fuser is on 0.31; glommio is on 0.30"),
@@ -32,6 +33,7 @@ const TWICE: &[(&str, &str)] = &[
     ("syn", "build time only: half of the derive macros have not moved to 3 yet"),
     ("thiserror", "raft is on 1; x509-parser is on 2"),
     ("thiserror-impl", "as thiserror"),
+    ("unicode-width", "miette (by way of protox) is on 0.1; indicatif is on 0.2"),
     ("untrusted", "aws-lc-rs is on 0.7; rustls-webpki is on 0.9"),
 ];
 
