@@ -1,7 +1,7 @@
 //! The device that holds the data: its counters, and how fast it streams.
 
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read};
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::thread;
@@ -26,6 +26,9 @@ const STREAMS: usize = 8;
 const STREAM_WRITE_BYTES: usize = 4 << 20;
 /// A stream's file is allocated in steps of this size.
 const STREAM_EXTENT_BYTES: u64 = 256 << 20;
+
+const READ_BYTES: usize = 4 << 20;
+const READERS: usize = 4;
 
 /// Fields of `/sys/dev/block/*/stat`. A sector has 512 bytes.
 const SECTORS_WRITTEN: usize = 6;
@@ -94,6 +97,24 @@ pub fn evict(files: &[PathBuf]) {
         // It is only advice.
         let _ = fadvise(&file, 0, None, Advice::DontNeed);
     }
+}
+
+/// The time that a few threads need to read files with `O_DIRECT`.
+pub fn direct_read_seconds(files: &[PathBuf]) -> io::Result<f64> {
+    let read = |paths: &[PathBuf]| -> io::Result<()> {
+        let mut buffer = AlignedBuffer::zeroed(READ_BYTES);
+        for path in paths {
+            let mut file = File::options().read(true).custom_flags(libc::O_DIRECT).open(path)?;
+            while file.read(&mut buffer)? == READ_BYTES {}
+        }
+        Ok(())
+    };
+    let (parts, began_ns) = (files.chunks(files.len().div_ceil(READERS).max(1)), monotonic_ns());
+    thread::scope(|scope| {
+        let readers: Vec<_> = parts.map(|paths| scope.spawn(move || read(paths))).collect();
+        readers.into_iter().try_for_each(|reader| reader.join().expect("it does not panic"))
+    })?;
+    Ok(seconds_since(began_ns))
 }
 
 /// The MB/s of large sequential `O_DIRECT` writes into newly allocated blocks, including a final fsync.

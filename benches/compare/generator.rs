@@ -1,13 +1,16 @@
 //! Topics, and `ringlog bench` on them.
 
+use std::collections::VecDeque;
 use std::ffi::OsStr;
 use std::io::Read;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use bytes::Bytes;
+use kafka_protocol::messages::ProduceRequest;
 use kafka_protocol::messages::create_topics_request::CreatableReplicaAssignment;
-use ringlog_tests::requests::create_topic;
+use ringlog_tests::requests::{PRODUCE, create_topic, produce, produced};
 use serde_json::Value;
 
 use super::moves::connect;
@@ -20,6 +23,7 @@ const EXTENDED_DURATION: &str = "8s";
 /// A slower broker has 30 s to catch up.
 const FILL_BYTES_PER_S: f64 = 400e6;
 const FILL_SECONDS_MIN: f64 = 0.25;
+const IN_FLIGHT: usize = 32;
 
 /// A topic on a server.
 pub struct Topic<'a> {
@@ -80,6 +84,27 @@ impl<'a> Topic<'a> {
         let report = serde_json::from_slice(&output.stdout)
             .map_err(|_| String::from_utf8_lossy(&output.stderr).into_owned())?;
         without_errors(report).map(drop)
+    }
+
+    /// Writes batches to the first broker's partitions in turn, and returns their size.
+    pub fn send(&self, partitions: i32, batches: impl Iterator<Item = Bytes>) -> Outcome<usize> {
+        let mut client = connect(self.server);
+        process::wait_until("the topic has leaders", || {
+            Ok((0..partitions).all(|index| client.list_offset(&self.name, index, -1).0 == 0))
+        })?;
+        let (mut unsent, mut in_flight, mut bytes) =
+            (batches.zip((0..partitions).cycle()), VecDeque::new(), 0);
+        loop {
+            for (batch, index) in unsent.by_ref().take(IN_FLIGHT - in_flight.len()) {
+                bytes += batch.len();
+                in_flight.push_back(client.send(&produce(-1, &[(&self.name, index, batch)]), PRODUCE));
+            }
+            let Some(id) = in_flight.pop_front() else { return Ok(bytes) };
+            let (code, _) = produced(&client.receive::<ProduceRequest>(PRODUCE, id))[0];
+            if code != 0 {
+                return Err(format!("produce failed with error {code}").into());
+            }
+        }
     }
 
     /// Starts `ringlog bench` so that it yields its core to any other thread, like a client on another machine.

@@ -1,12 +1,14 @@
 //! The steps of a round, in order, and the peers that each one runs for.
 
+use ringlog_storage::compression::Codec;
+
 use super::background::{Kind, beside};
 use super::peers::Peer::{self, Bare, Baseline, BaselineCounted, Counted, Disk, Kafka, KafkaSynced, Ringlog};
 use super::run::Turn;
 use super::server::{Layout, Server};
 use super::{
     Outcome, background, backlog, clients, compaction, counts, directories, groups, loads, moves, partitions,
-    security, shards, steady, transactions, transfers,
+    search, security, shards, steady, transactions, transfers,
 };
 use Action::{Own, Shared};
 
@@ -73,6 +75,7 @@ pub const BACKGROUND: &[Step] = &[
     Step::new("backlog-active", Own(|turn| beside(turn, &[Kind::ActiveBacklog]))).every(&[Ringlog]),
     Step::new("copy", Own(|turn| beside(turn, &[Kind::Copy]))).every(&[Ringlog]),
     Step::new("backup", Own(|turn| beside(turn, &[Kind::Backup]))).every(&[Ringlog]),
+    Step::new("search", Own(|turn| beside(turn, &[Kind::Search]))).every(&[Ringlog]),
     Step::new("start", Own(background::start)).every(&[Ringlog]),
     Step::new("restart", Own(background::restart)).every(&[Ringlog]),
     Step::new("all", Own(|turn| beside(turn, &Kind::COMBINED))).every(&[Ringlog]),
@@ -164,6 +167,14 @@ pub const TRANSFERS: &[Step] = &[
     Step::new("migration", Own(transfers::migration::measure)),
     Step::new("backup", Own(transfers::backup::backup)),
     Step::new("restore", Own(transfers::backup::restore)),
+];
+
+/// The steps of `--search`. Each runs its own rounds.
+pub const SEARCH: &[Step] = &[
+    Step::new("key", Own(search::key)),
+    Step::new("scan", Own(|turn| search::scan(turn, Codec::None))),
+    Step::new("scan-lz4", Own(|turn| search::scan(turn, Codec::Lz4))),
+    Step::new("scan-zstd", Own(|turn| search::scan(turn, Codec::Zstd))),
 ];
 
 /// The steps of `--security`. Each runs its own rounds.

@@ -6,7 +6,7 @@ use crate::report::{cell, markdown};
 use crate::results::Results;
 
 /// The steps, with their titles.
-const ROWS: [(&str, &str); 10] = [
+const ROWS: [(&str, &str); 11] = [
     ("retention", "retention deletes segments"),
     ("topic-deletion", "a topic is deleted"),
     ("compaction", "a log is compacted"),
@@ -16,6 +16,7 @@ const ROWS: [(&str, &str); 10] = [
     ("restart", "after a restart"),
     ("copy", "replicas are copied"),
     ("backup", "a topic is backed up"),
+    ("search", "a topic is searched"),
     ("all", "all at once, on 2 shards"),
 ];
 const HEADER: [&str; 10] = [

@@ -19,7 +19,7 @@ use crate::run::Setup;
 use crate::scale::SEGMENT_BYTES_MIN;
 use crate::server::Server;
 use crate::transfers::backup::Store;
-use crate::{Outcome, disk};
+use crate::{Outcome, disk, search};
 
 const DELETED_BYTES: f64 = 2e9;
 const OTHER_BYTES: f64 = 1e9;
@@ -35,6 +35,7 @@ pub enum Kind {
     ActiveBacklog,
     Copy,
     Backup,
+    Search,
 }
 
 impl Kind {
@@ -116,6 +117,11 @@ impl Work {
                 self.consumer = Some(Load::spawn_yielding(server, &command)?);
                 Ok(())
             }
+            Kind::Search => {
+                let command = search::scan_command(&Topic::existing(server, &self.topic));
+                self.consumer = Some(Load::spawn_yielding(server, &command)?);
+                Ok(())
+            }
             Kind::Copy => reassign(&mut connect(server), &self.topic, PARTITIONS, &[1, 2]),
         }
     }
@@ -130,7 +136,7 @@ impl Work {
         }
         if let Some(consumer) = self.consumer.take() {
             let report = consumer.finish()?;
-            if self.kind != Kind::Backup {
+            if matches!(self.kind, Kind::SealedBacklog | Kind::ActiveBacklog) {
                 without_errors(report)?;
             }
         }

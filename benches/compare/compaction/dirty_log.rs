@@ -6,16 +6,14 @@
 //!
 //! Both probes have the same key. A cleaner works from the oldest segment on, so it is done when the first probe is gone.
 
-use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
 use bytes::Bytes;
-use kafka_protocol::messages::ProduceRequest;
 use ringlog::clock::wall_ms;
 use ringlog_storage::batch::{BatchBuilder, HEADER_BYTES};
 use ringlog_storage::compression::Codec;
-use ringlog_tests::requests::{PRODUCE, Resource, batches, produce, produced};
+use ringlog_tests::requests::{Resource, batches};
 use ringlog_tests::rng::Rng;
 
 use super::set;
@@ -23,14 +21,13 @@ use crate::Outcome;
 use crate::bare::crc32c;
 use crate::generator::Topic;
 use crate::moves::connect;
-use crate::process::{io_bytes, poll_until, wait_until};
+use crate::process::{io_bytes, poll_until};
 use crate::server::Server;
 
 pub const SEGMENT_MIB: usize = 64;
 pub const BATCH_KIB: usize = 64;
 pub const POLL: Duration = Duration::from_millis(10);
 const SEGMENT_MS: i64 = 3_600_000;
-const IN_FLIGHT: usize = 32;
 /// Marks the places of the keys in a template.
 const PLACEHOLDER: &[u8; 8] = b"KEY-HERE";
 /// A batch's checksum, which covers all that follows it.
@@ -66,24 +63,11 @@ impl DirtyLog {
             ("segment.ms", &age),
         ];
         topic.create_on_first_broker(1, &settings)?;
-        let (mut client, name, old_ms) = (connect(server), topic.name, wall_ms() - 2 * SEGMENT_MS);
-        wait_until("the topic has a leader", || Ok(client.list_offset(&name, 0, -1).0 == 0))?;
+        let old_ms = wall_ms() - 2 * SEGMENT_MS;
         let last = [single("probe", old_ms), single("probe", old_ms), single("roll", wall_ms())];
-        let (mut unsent, mut in_flight, mut bytes) =
-            (generate(shape, old_ms).chain(last), VecDeque::new(), 0);
-        loop {
-            for batch in unsent.by_ref().take(IN_FLIGHT - in_flight.len()) {
-                bytes += batch.len();
-                in_flight.push_back(client.send(&produce(-1, &[(&name, 0, batch)]), PRODUCE));
-            }
-            let Some(id) = in_flight.pop_front() else { break };
-            let (code, _) = produced(&client.receive::<ProduceRequest>(PRODUCE, id))[0];
-            if code != 0 {
-                return Err(format!("produce failed with error {code}").into());
-            }
-        }
+        let bytes = topic.send(1, generate(shape, old_ms).chain(last))?;
         server.await_idle()?;
-        Ok(DirtyLog { name, bytes, probe_offset: shape.records as i64 })
+        Ok(DirtyLog { name: topic.name, bytes, probe_offset: shape.records as i64 })
     }
 
     /// Makes the log due, and returns when the cleaner has begun. The broker must be idle.
