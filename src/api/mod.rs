@@ -44,6 +44,7 @@ pub mod describe_cluster;
 pub(crate) mod describe_compaction;
 pub mod describe_configs;
 pub mod describe_groups;
+pub(crate) mod describe_latency;
 pub mod describe_log_dirs;
 pub mod describe_producers;
 pub mod describe_quorum;

@@ -14,7 +14,9 @@ use crate::telemetry::io::SLOW_REQUEST_MS;
 use crate::telemetry::report::{SlowRequest, Stall, ticks_us};
 use crate::telemetry::requests::{Recent, Tally};
 use ringlog_machine::io::ClassSet;
-use ringlog_machine::latency::{Appended, Commits, Done, KEPT_MINUTES, Slowest, Stage, TICK_NS, Trace};
+use ringlog_machine::latency::{
+    Appended, Commits, Done, IntervalSlowest, KEPT_MINUTES, Slowest, Stage, TICK_NS, Trace,
+};
 use ringlog_machine::replica::{AppendTiming, Time, Until};
 use ringlog_net::TopicRef;
 use ringlog_storage::store::VolumeIx;
@@ -27,6 +29,8 @@ use std::sync::Arc;
 const READ_CLOCK_AFTER_BYTES: usize = 16 << 10;
 /// The most stalls that are kept.
 const STALLS_KEPT: usize = 128;
+/// The characters of a client id that are kept with a slow request. The protocol allows 32 KiB.
+const CLIENT_ID_KEPT: usize = 255;
 const SLOW_REQUEST_TICKS: u32 = (SLOW_REQUEST_MS * 1_000_000 / TICK_NS) as u32;
 const _: () = assert!(FAILOVER_SLOT <= u8::MAX as usize, "`Traced::slot` needs a wider type");
 
@@ -75,7 +79,10 @@ pub struct Timing {
     /// The broker that made progress last.
     heard_from: Cell<i32>,
     slowest: RefCell<Slowest<(SlowRequest, ClassSet)>>,
+    /// Since the last publication.
+    slowest_of_second: RefCell<IntervalSlowest<(SlowRequest, ClassSet)>>,
     stalls: RefCell<VecDeque<Stall>>,
+    unpublished_stalls: Cell<usize>,
     /// Whether `slowest` or `stalls` has changed since it was published.
     is_new: Cell<bool>,
     /// The thread's major faults and preemptions when they were last counted.
@@ -134,7 +141,9 @@ impl Timing {
             wals: (0..volumes).map(|_| WalTimes::default()).collect(),
             heard_from: Cell::default(),
             slowest: RefCell::default(),
+            slowest_of_second: RefCell::default(),
             stalls: RefCell::default(),
+            unpublished_stalls: Cell::default(),
             is_new: Cell::default(),
             disturbed: Cell::default(),
             rings: Rings::find(),
@@ -242,7 +251,7 @@ impl Timing {
         if traced.trace.total() >= SLOW_REQUEST_TICKS {
             self.count_slow(&traced.trace);
         }
-        if self.is_slow(&traced.trace) {
+        if self.is_slow(traced) {
             self.keep_slow(conn, traced);
         }
     }
@@ -261,33 +270,45 @@ impl Timing {
     #[cold]
     fn keep_slow(&self, conn: &Conn, traced: &Traced) {
         let Traced { slot, trace, bytes, last_replica, ref partition } = *traced;
-        let stages = Stage::all().map(|stage| (stage.name().to_owned(), ticks_us(trace.spent(stage).into())));
+        let stages = Stage::all().filter(|stage| trace.spent(*stage) > 0);
         let slow = SlowRequest {
             at_ms: wall_ms(),
             api: slot_name(slot.into()).to_owned(),
-            client: format!("{} {}", conn.client_id.borrow(), conn.peer),
+            client: format!("{:.CLIENT_ID_KEPT$} {}", conn.client_id.borrow(), conn.peer),
             partition: partition.as_deref().map(String::from),
             bytes,
             last_replica: Some(last_replica).filter(|node| *node > 0),
             total_us: ticks_us(trace.total().into()),
-            stages_us: stages.filter(|(_, us)| *us > 0.0).collect(),
+            stages_us: stages
+                .map(|stage| (stage.name().to_owned(), ticks_us(trace.spent(stage).into())))
+                .collect(),
         };
-        self.slowest.borrow_mut().add(self.now_ms(), trace.total(), (slow, self.classes_during(&trace)));
-        self.is_new.set(true);
+        let (ticks, slow) = (trace.total(), (slow, self.classes_during(&trace)));
+        if self.slowest.borrow().takes(self.now_ms(), ticks) {
+            self.slowest.borrow_mut().add(self.now_ms(), ticks, slow.clone());
+            self.is_new.set(true);
+        }
+        self.slowest_of_second.borrow_mut().add(slot, ticks, slow);
     }
 
-    /// Whether a request is among the slowest of this minute.
-    fn is_slow(&self, trace: &Trace) -> bool {
-        self.slowest.borrow().takes(self.now_ms(), trace.total())
+    /// Whether a request is among the slowest of this minute, or of its API in this second.
+    fn is_slow(&self, traced: &Traced) -> bool {
+        let ticks = traced.trace.total();
+        self.slowest.borrow().takes(self.now_ms(), ticks)
+            || self.slowest_of_second.borrow().accepts(traced.slot, ticks)
     }
 
-    /// Publishes the slowest requests and the stalls, if they have changed.
+    /// Publishes the slowest requests and the stalls: those of this second, and those of the last minutes if they have changed.
     pub(super) fn publish(&self) {
         let (faults, preemptions) = disturbances();
         self.disturbed.set((faults, preemptions));
         self.counters.major_faults.set_total(faults);
         let oldest_ms = wall_ms() - KEPT_MINUTES as i64 * 60_000;
         let mut stalls = self.stalls.borrow_mut();
+        self.counters.times.publish_second(Recent {
+            slowest: self.slowest_of_second.borrow_mut().finish(),
+            stalls: stalls.iter().rev().take(self.unpublished_stalls.take()).cloned().collect(),
+        });
         while stalls.pop_front_if(|stall| stall.at_ms < oldest_ms).is_some() {
             self.is_new.set(true);
         }
@@ -319,7 +340,7 @@ pub(super) fn follow(shard: &Shard, bytes: usize, append: impl FnOnce(Time)) {
 
 /// Adds a request's first partition to its trace, if the request is slow so far.
 pub(super) fn name_if_slow(shard: &Shard, traced: &mut Traced, topic: &TopicRef<'_>, index: i32) {
-    if !shard.timing.is_slow(&traced.trace) {
+    if !shard.timing.is_slow(traced) {
         return;
     }
     let name = match (shard.topic(topic), topic) {
@@ -356,6 +377,7 @@ pub(super) fn check_stall(shard: &Shard, doing: Doing, began_ns: u64) {
         stalls.pop_front();
     }
     stalls.push_back(stall);
+    shard.timing.unpublished_stalls.update(|count| count + 1);
     shard.timing.is_new.set(true);
 }
 

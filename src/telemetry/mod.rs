@@ -25,6 +25,7 @@ mod process;
 pub mod replication;
 pub mod report;
 pub mod requests;
+pub(crate) mod sample;
 pub(crate) mod security;
 pub mod socket;
 pub mod stderr;

@@ -5,13 +5,16 @@ use super::histogram::{BUCKETS, Histogram, bucket_of};
 use super::io::SlowCounts;
 use super::latency;
 use super::report::{ApiReport, Counts, ExecutorReport, SlowRequest, Stall};
+use crate::clock::monotonic_ms;
 use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder};
 use prometheus_client::metrics::MetricType;
 use ringlog_machine::io::ClassSet;
 use ringlog_machine::latency::{Stage, TICK_NS, Trace};
+use std::collections::VecDeque;
 use std::fmt;
+use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 /// The slots that are allocated together. Each API has a slot, and their number is not limited.
 pub const SLOTS: usize = 64;
@@ -19,6 +22,9 @@ pub const SLOTS: usize = 64;
 /// Requests are alike whose totals lie in the same so many buckets: within a fifth of one another.
 pub const ALIKE_BUCKETS: usize = 8;
 const ALIKE: usize = BUCKETS / ALIKE_BUCKETS;
+
+/// How long the slowest requests and stalls of a single second are kept for clients that poll.
+pub(super) const SECONDS_KEPT_MS: u64 = 10_000;
 
 /// The times of one API.
 #[derive(Debug)]
@@ -68,7 +74,7 @@ impl Page {
     }
 }
 
-/// What a shard has published about the last minutes.
+/// What a shard has published about a period.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Recent {
     /// Each with the classes of background I/O that were at the device meanwhile.
@@ -76,11 +82,19 @@ pub(crate) struct Recent {
     pub stalls: Vec<Stall>,
 }
 
+/// Readers copy only pointers under the lock, because the shard takes it too.
+#[derive(Debug, Default)]
+struct Published {
+    minutes: Arc<Recent>,
+    /// Each with the monotonic time of its publication.
+    seconds: VecDeque<(u64, Arc<Recent>)>,
+}
+
 /// See the file's documentation.
 #[derive(Debug, Default)]
 pub struct RequestTimes {
     pages: Arc<Page>,
-    recent: Arc<Mutex<Recent>>,
+    recent: Arc<Mutex<Published>>,
     pub(crate) slow: Arc<SlowCounts>,
     /// Set only in a legacy view of a shard's counters, which has no private field of its own to refer to them.
     pub(super) viewed: OnceLock<Box<ShardCounters>>,
@@ -126,7 +140,28 @@ impl RequestTimes {
     }
 
     pub(crate) fn publish_recent(&self, recent: Recent) {
-        *self.recent.lock().unwrap_or_else(PoisonError::into_inner) = recent;
+        self.lock().minutes = Arc::new(recent);
+    }
+
+    /// Adds the slowest requests and the stalls since the previous call.
+    pub(crate) fn publish_second(&self, second: Recent) {
+        let seconds = &mut self.lock().seconds;
+        // Read under the lock, so that a reader finds everything that was published before its own reading of the clock.
+        let now_ms = monotonic_ms();
+        seconds.retain(|(at_ms, _)| at_ms + SECONDS_KEPT_MS >= now_ms);
+        seconds.push_back((now_ms, Arc::new(second)));
+    }
+
+    /// The seconds that were published in a range of the monotonic clock, or else the last minutes.
+    pub(super) fn published(&self, range_ms: Option<Range<u64>>) -> Vec<Arc<Recent>> {
+        let published = self.lock();
+        let Some(range_ms) = range_ms else { return vec![Arc::clone(&published.minutes)] };
+        let seconds = published.seconds.iter().filter(|(at_ms, _)| range_ms.contains(at_ms));
+        seconds.map(|(_, second)| Arc::clone(second)).collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Published> {
+        self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Everything, for people. `name` says which API a slot is.
@@ -140,14 +175,29 @@ impl RequestTimes {
         executor: String,
         name: impl Fn(usize) -> &'static str,
     ) -> (ExecutorReport, Vec<ClassSet>) {
-        let Recent { slowest, stalls } = self.recent.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let (slowest, classes) = slowest.into_iter().unzip();
+        let recent = Arc::clone(&self.lock().minutes);
+        let (slowest, classes) = recent.slowest.iter().cloned().unzip();
+        let apis = self.apis(&|slot| Some(name(slot)), true);
+        (ExecutorReport { name: executor, apis, slowest, stalls: recent.stalls.clone() }, classes)
+    }
+
+    pub(super) fn used_slots(&self) -> impl Iterator<Item = usize> {
+        self.pages.used().map(|(slot, _)| slot)
+    }
+
+    /// The times of the slots that `name` selects. The histograms of single stages are most of the work and of the size.
+    pub(super) fn apis(
+        &self,
+        name: &dyn Fn(usize) -> Option<&'static str>,
+        with_stages: bool,
+    ) -> Vec<ApiReport> {
         let counts =
             |histogram: &Histogram| Counts { sum: histogram.sum(), buckets: histogram.counts().collect() };
-        let api = |(slot, times): (usize, &Times)| ApiReport {
-            api: name(slot).to_owned(),
+        let api = |name: &str, times: &Times| ApiReport {
+            api: name.to_owned(),
             total: counts(&times.total),
             stages: Stage::all()
+                .filter(|_| with_stages)
                 .map(|stage| (stage.name().to_owned(), counts(&times.stages[stage as usize])))
                 .filter(|(_, counts)| counts.count() > 0)
                 .collect(),
@@ -159,8 +209,7 @@ impl RequestTimes {
                 .filter(|(_, sums)| sums.iter().any(|sum| *sum > 0))
                 .collect(),
         };
-        let apis = self.pages.used().map(api).collect();
-        (ExecutorReport { name: executor, apis, slowest, stalls }, classes)
+        self.pages.used().filter_map(|(slot, times)| Some(api(name(slot)?, times))).collect()
     }
 }
 
@@ -252,6 +301,15 @@ mod tests {
         let report = times.report(String::new(), |slot| names[slots.binary_search(&slot).unwrap()]);
         let counted: Vec<_> = report.apis.iter().map(|api| (api.api.as_str(), api.total.count())).collect();
         assert_eq!(counted, names.map(|name| (name, 1)));
+    }
+
+    #[test]
+    fn consecutive_polls_get_a_second_once() {
+        let times = RequestTimes::default();
+        times.publish_second(Recent::default());
+        let at_ms = times.lock().seconds[0].0;
+        let polls = [0..at_ms, at_ms..at_ms + 1, at_ms + 1..u64::MAX];
+        assert_eq!(polls.map(|range| times.published(Some(range)).len()), [0, 1, 0]);
     }
 
     proptest! {

@@ -5,7 +5,7 @@ use kafka_protocol::messages::FetchRequest;
 use ringlog_tests::broker::{Start, eventually, folder};
 use ringlog_tests::cli::{Running, measured, run};
 use ringlog_tests::requests::{FETCH, fetch, record};
-use serde_json::Value;
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 
 const REQUESTS: u64 = 40;
@@ -198,5 +198,32 @@ fn a_request_sent_during_a_stop_has_waited_in_the_socket() {
         metrics.contains(r#"ringlog_request_stage_seconds_count{api="Fetch",stage="socket"}"#),
         "{metrics}"
     );
+    broker.stop();
+}
+
+#[test]
+fn a_polling_client_gets_each_slow_request_once() {
+    let data = folder();
+    let broker = Start::new(data.path()).ready();
+    let (mut producer, mut viewer) = (broker.client(), broker.client());
+    let mut describe = |query: Value| {
+        let response = crate::export::call_raw(&mut viewer, 20_010, query.to_string().as_bytes());
+        serde_json::from_slice::<Value>(&response).unwrap()["Ok"].take()
+    };
+    producer.create_topic("t", 1, &[]);
+    assert_eq!(producer.produce("t", 0, record(b"x")).0, 0);
+    let mut sample = json!({"uptime_ms": 0});
+    eventually("the request is published", || {
+        sample = describe(json!({"api": "Produce", "since_ms": sample["uptime_ms"]}));
+        sample["slowest"] != json!([])
+    });
+    assert_eq!(sample["slowest"][0]["request"]["partition"], "t/0");
+    for since_ms in [&sample["uptime_ms"], &json!(u64::MAX)] {
+        assert_eq!(describe(json!({"api": "Produce", "since_ms": since_ms}))["slowest"], json!([]));
+    }
+    let all = describe(json!({}));
+    assert_eq!(all["incarnation"], sample["incarnation"]);
+    assert!(all["apis"][1]["stages"][0].is_array(), "{all}");
+    assert_eq!(describe(json!({"shard": 999}))["apis"], json!([]));
     broker.stop();
 }

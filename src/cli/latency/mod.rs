@@ -1,8 +1,11 @@
 //! `ringlog latency`: where the time of a running broker's requests goes, stage by stage; and pictures of it.
 
+mod describe;
 mod plot;
 mod record;
 mod show;
+
+pub(super) use describe::describe;
 
 use std::io::Write;
 use std::path::PathBuf;

@@ -13,6 +13,7 @@ mod directories;
 mod export;
 mod groups;
 mod import;
+mod latency;
 mod metadata;
 mod offsets;
 mod partitions;

@@ -1,0 +1,28 @@
+//! The client side of DescribeLatency.
+
+use crate::api::describe_latency::{DescribeLatencyRequest, DescribeLatencyResponse};
+use crate::cli::client::error::{ClientError, Result};
+use crate::cli::client::{Client, caps};
+use crate::telemetry::sample::Sample;
+use ringlog_machine::error::ErrorCode;
+use ringlog_machine::latency::Query;
+
+/// Takes one sample of the broker `node`, in one attempt.
+pub(crate) fn describe(client: &mut Client, node: i32, query: Query) -> Result<Sample> {
+    let refused = |code, message| ClientError::Kafka {
+        code,
+        what: format!("latency of broker {node}"),
+        message: Some(message),
+    };
+    match client.call_node(node, &DescribeLatencyRequest(query), caps::ANY) {
+        Ok(DescribeLatencyResponse(Ok(sample))) => serde_json::from_str(sample.get()).map_err(|error| {
+            ClientError::Malformed { peer: format!("broker {node}"), what: error.to_string() }
+        }),
+        Ok(DescribeLatencyResponse(Err(error))) => Err(refused(error.code, error.message)),
+        Err(ClientError::Unsupported { peer, .. }) => Err(refused(
+            ErrorCode::UNSUPPORTED_VERSION,
+            format!("{peer} does not serve DescribeLatency: it is not Ringlog, or must be upgraded"),
+        )),
+        Err(error) => Err(error),
+    }
+}
