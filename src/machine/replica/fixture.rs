@@ -12,7 +12,7 @@ use crate::metadata::fixture::{Cluster, registration};
 use crate::metadata::sharding::ShardMap;
 use crate::metadata::{Command, Record, Registration, Reply};
 use crate::partition::{Ask, Leader, Quotas, fixture};
-use disk::MemoryDisk;
+pub use disk::MemoryDisk;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::{Disk, Open};
 use ringlog_storage::job::{Files, run};
