@@ -4,8 +4,9 @@
 //! machine's maps on every append, and log watermarks that it can derive. This file hides the difference.
 
 use super::{Partition, PartitionTable, Time, Until};
-use crate::config::BrokerConfig;
+use crate::config::{BrokerConfig, IndexMode};
 use crate::partition::{Actions, Leadership, Replication, Role, Settings};
+use crate::search::index::catalog::Catalog;
 use ringlog_storage::batch::Checked;
 use ringlog_storage::store::{Appended, Event, StartCause, Store};
 use ringlog_storage::wal::Lsn;
@@ -30,11 +31,12 @@ pub(super) struct Logs<B: CommitBuffer> {
     pub replication: Replication,
     /// Outputs of `replication` that have not been processed yet.
     pub actions: Actions,
+    pub index: Catalog,
 }
 
 impl<B: CommitBuffer> Logs<B> {
     pub fn new(store: Store<B>, replication: Replication) -> Logs<B> {
-        Logs { store, replication, actions: Actions::new() }
+        Logs { store, replication, actions: Actions::new(), index: Catalog::default() }
     }
 
     /// The current value of the offset that `until` names.
@@ -74,7 +76,13 @@ impl<B: CommitBuffer> Logs<B> {
         is_sole_replica: bool,
         is_throttled: impl FnOnce() -> [bool; 2],
     ) -> bool {
-        let Logs { store, replication, actions } = self;
+        let Logs { store, replication, actions, index } = self;
+        match partition.config.search_index {
+            IndexMode::Off => index.close(&partition.key),
+            IndexMode::OnDemand => {}
+            // A new leader epoch ends the extension in progress.
+            IndexMode::Always => index.open(partition.key, store.volume_of(partition.ix)).extended_to = 0,
+        }
         if !partition.is_replicated {
             if is_sole_replica {
                 return matches!(role, Role::Leader { .. });
@@ -116,10 +124,15 @@ impl<B: CommitBuffer> Logs<B> {
 
     pub fn delete(&mut self, partition: &Partition) {
         self.replication.close(partition.ix, &mut self.actions);
+        self.index.close(&partition.key);
         self.store.delete(partition.ix);
     }
 
     pub fn on_store_event(&mut self, now: Time, partition: &mut Partition, event: Event) {
+        if let Event::Truncated(ix) = event {
+            // Before replication appends again.
+            self.index.on_truncated(&partition.key, self.store.start_offset(ix)..self.store.end_offset(ix));
+        }
         if partition.is_replicated {
             self.replication.note_event(event, (&mut self.store, now.wall_ms), &mut self.actions);
         }
@@ -141,6 +154,7 @@ impl<B: CommitBuffer> Logs<B> {
     pub fn check(&self, table: &PartitionTable) {
         self.store.check();
         self.replication.check();
+        self.index.check();
         for partition in table.partitions().filter(|partition| partition.is_replicated) {
             let epoch = self.leadership(partition).map(Leadership::epoch);
             assert_eq!(

@@ -17,6 +17,7 @@
 //! | `export` | a leader's side of a backup: the state of its logs, and leases |
 //! | `retention` | advances the log start offset: by time, by size, and for DeleteRecords |
 //! | `cleaner`, `resume` | compacts logs; lets fetches continue past what that has removed |
+//! | `key_index` | what a search may index, and which index files are dropped |
 //! | `transactions` | verifies transactional writes with their coordinators, and appends markers |
 //! | `peers` | messages and file reads of replication |
 //! | `proposals` | requests to the controller: ISR changes, corrupt replicas, full directories, confirming leadership |
@@ -32,6 +33,7 @@ mod fetch;
 pub(crate) mod fixture;
 mod host;
 mod import;
+mod key_index;
 mod logs;
 mod metadata;
 mod moves;
@@ -59,6 +61,7 @@ pub use effect::{
 };
 pub use fetch::{Consumer, FetchBudget, PartitionFetch, PartitionRead, SegmentRead};
 pub use host::{Host, Time};
+pub use key_index::{IndexEvent, KeyIndex};
 pub use metadata::ShardIdentity;
 pub use offsets::{OffsetLookup, TimestampTarget};
 pub use proposals::PROPOSAL_TIMEOUT_MS;
@@ -78,10 +81,12 @@ use metadata::Metadata;
 use moves::Moves;
 use proposals::Proposals;
 use queue::AppendQueues;
+use ringlog_storage::PartitionKey;
 use ringlog_storage::compaction::Pass;
 use ringlog_storage::job::{JobId, Output};
 use ringlog_storage::store::{Event, PartitionIx, Store, VolumeIx};
 use ringlog_storage::wal::writer::Submission;
+use std::ops::Bound::{Excluded, Unbounded};
 use std::rc::Rc;
 use std::sync::Arc;
 use transactions::{Fence, Write};
@@ -402,6 +407,25 @@ impl<H: Host> ReplicaManager<H> {
     /// How far the moves from or to a volume have fallen behind the producers.
     pub fn move_debt(&self, volume: VolumeIx) -> crate::io::Debt {
         self.moves.debt(volume)
+    }
+
+    pub fn key_index(&mut self) -> KeyIndex<'_, H> {
+        KeyIndex(self)
+    }
+
+    /// Whether the key index has anything to maintain or to delete.
+    pub fn has_key_index(&self) -> bool {
+        !self.logs.index.entries.is_empty() || !self.logs.index.obsolete.is_empty()
+    }
+
+    /// The first partition with a key index after this one, or the first of all.
+    pub fn next_indexed(&self, after: Option<PartitionKey>) -> Option<PartitionKey> {
+        self.logs
+            .index
+            .entries
+            .range((after.map_or(Unbounded, Excluded), Unbounded))
+            .next()
+            .map(|(key, _)| *key)
     }
 
     pub fn cleaner(&self) -> &Cleaner {

@@ -25,7 +25,7 @@ impl<H: Host> ReplicaManager<H> {
 
     /// A leader has sent records.
     pub fn on_leader_records(&mut self, now: Time, leader: Leader, head: Head, records: &[u8]) {
-        let Logs { store, replication, actions } = &mut self.logs;
+        let Logs { store, replication, actions, .. } = &mut self.logs;
         replication.take_records(leader, head, records, (store, now.wall_ms), actions);
         if leader.lane == Lane::Tail {
             replication.note_producer_write();
@@ -34,7 +34,7 @@ impl<H: Host> ReplicaManager<H> {
 
     /// A leader has sent a message.
     pub fn on_leader_message(&mut self, leader: Leader, message: &Tell) {
-        let Logs { store, replication, actions } = &mut self.logs;
+        let Logs { store, replication, actions, .. } = &mut self.logs;
         if let Tell::Parted { slot, .. } | Tell::OutOfRange { slot, .. } = message
             && let Some(partition) =
                 replication.followed(leader, *slot).and_then(|key| self.table.find(&key).ok())
@@ -60,7 +60,7 @@ impl<H: Host> ReplicaManager<H> {
     /// # Errors
     /// The message violates the protocol: close the connection.
     pub fn on_follower_message(&mut self, now: Time, connection: u64, message: Ask) -> Result<(), Broken> {
-        let Logs { store, replication, actions } = &mut self.logs;
+        let Logs { store, replication, actions, .. } = &mut self.logs;
         let find = |key: &PartitionKey| self.table.find(key).ok().map(|partition| partition.ix);
         replication.take_asked((now.ms(), connection), message, find, store, actions)
     }
@@ -74,7 +74,7 @@ impl<H: Host> ReplicaManager<H> {
     pub fn on_file_read(&mut self, now: Time, read: &FileRead, result: io::Result<(Bytes, i64)>) {
         let FileRead { to, head, ix, offset, .. } = *read;
         let is_current = self.is_current(ix, &read.read, offset);
-        let Logs { store, replication, actions } = &mut self.logs;
+        let Logs { store, replication, actions, .. } = &mut self.logs;
         match result {
             Ok((records, end_offset)) if is_current => {
                 replication.file_read(to, head, Some((end_offset, records.len() as u64)), store);
@@ -112,10 +112,10 @@ impl<H: Host> ReplicaManager<H> {
     pub fn check_followers(&mut self, now: Time) {
         for volume in self.logs.store.volumes() {
             let has_room = !self.is_read_only(volume);
-            let Logs { store, replication, actions } = &mut self.logs;
+            let Logs { store, replication, actions, .. } = &mut self.logs;
             replication.set_room(volume, has_room, (store, now.wall_ms), actions);
         }
-        let Logs { store, replication, actions } = &mut self.logs;
+        let Logs { store, replication, actions, .. } = &mut self.logs;
         if !replication.is_restless() || now.ms() < self.schedule.isr_check_ms {
             return;
         }
@@ -140,7 +140,7 @@ impl<H: Host> ReplicaManager<H> {
 
     /// Starts or ends the pacing of copies, and keeps them to their minimum rate.
     pub(super) fn pace_copies(&mut self, now: Time) {
-        let Logs { store, replication, actions } = &mut self.logs;
+        let Logs { store, replication, actions, .. } = &mut self.logs;
         if replication.is_copy_report_due(now.ms()) {
             self.host.with_quotas(|quotas| replication.report_copies(now.ms(), quotas));
         }

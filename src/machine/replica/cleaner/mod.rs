@@ -302,7 +302,7 @@ impl Cleaner {
             map_load_factor: self.config.map_load_factor,
             batch_bytes_max: MESSAGE_BYTES_MAX as usize,
         };
-        let Logs { store, replication, actions } = &mut *cx.logs;
+        let Logs { store, replication, actions, .. } = &mut *cx.logs;
         if plan.purge_offset > store.compaction_state(ix).purge_offset {
             replication.announce_purge_offset(ix, plan.purge_offset, actions);
         }
