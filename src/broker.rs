@@ -232,6 +232,7 @@ impl Broker {
         self.node.security.audit.stop();
         // A full disk kept something from being written out.
         for dir in self.node.data_dirs.online().iter().filter(|dir| is_clean && !dir.is_full()) {
+            dir.index_list.save(&*dir.disk);
             if let Err(error) = version_file::mark_clean(&*dir.disk) {
                 let directory = dir.path.display();
                 tracing::warn!(%directory, %error, "cannot record the clean shutdown; the next start treats it as a crash");

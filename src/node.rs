@@ -5,6 +5,7 @@
 //! | `connections` | the counts and limits of client connections |
 //! | `data_dir` | a data directory: its files, its space and its health |
 //! | `data_dirs` | all data directories, and their devices |
+//! | `index_list` | the key index files of a data directory, at a start and a stop |
 //! | `control_message` | the messages to the control executor |
 //! | `exit` | ends the process |
 //! | `slot` | a value that an embedding program may own |
@@ -16,6 +17,7 @@ mod control_message;
 mod data_dir;
 mod data_dirs;
 mod exit;
+mod index_list;
 mod slot;
 
 pub use compat::Node;
@@ -23,6 +25,7 @@ pub use compat::Node;
 pub use control_message::ControlMessage;
 pub(crate) use data_dir::{DataDir, DiskShare};
 pub(crate) use data_dirs::{DataDirs, offline_directories};
+pub(crate) use index_list::IndexList;
 
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::perturb::Source;

@@ -12,7 +12,7 @@ use crate::control::usable_id;
 use crate::host;
 use crate::host::drives::file_system_of;
 use crate::host::file_system::Medium;
-use crate::node::DataDir;
+use crate::node::{DataDir, IndexList};
 use crate::shard::NodeState;
 use crate::version_file::{self, VersionFile};
 use paths::Paths;
@@ -240,10 +240,11 @@ fn recover_one(
     let disk: Arc<dyn Disk> = Arc::new(RealDisk::new(path));
     let version = version_file::read(&*disk, node.node_id)?.ok_or("VERSION has disappeared")?;
     data::check_repaired(&*disk, path, Some(&version))?;
-    let data_dir = node.data_dirs.open(directory.id, path.to_owned(), disk, recovery.directories);
+    let mut data_dir = node.data_dirs.open(directory.id, path.to_owned(), disk, recovery.directories);
     data_dir.trash.resume().map_err(|e| format!("cannot list the trash directory: {e}"))?;
     space::make_room_for_recovery(path, &*data_dir.disk)?;
     let recovered = recovery.run(&*data_dir.disk, path, &version, directory.expects_data)?;
+    data_dir.index_list = IndexList::load(&*data_dir.disk, recovered.generation);
     Ok((data_dir, version, recovered))
 }
 

@@ -1,7 +1,7 @@
 //! A data directory: its open files, and what the shards and the space thread publish about it.
 
-use super::per_shard;
 use super::slot::Slot;
+use super::{IndexList, per_shard};
 use crate::device::{Device, ScheduledDisk, Trash};
 use crate::host;
 use crate::telemetry::metrics::DiskRoom;
@@ -47,6 +47,7 @@ pub(crate) struct DataDir {
     pub written_bytes: Arc<AtomicU64>,
     /// Set from a failed write until the process has ended.
     pub has_failed: AtomicBool,
+    pub index_list: IndexList,
 }
 
 /// One shard's share of the free space, and its usage. All values are bytes.
@@ -88,6 +89,7 @@ impl DataDir {
             stores_full: per_shard(shards).into(),
             stores_stalled: per_shard(shards).into(),
             committed_ms: Slot::default(),
+            index_list: IndexList::default(),
             has_failed: AtomicBool::new(false),
         }
     }

@@ -1,7 +1,7 @@
 //! The shard's periodic work, and its shutdown.
 
 use super::timing::{self, Doing};
-use super::{Shard, cleaner, clients, disk_share, effects, storage_io};
+use super::{Shard, cleaner, clients, disk_share, effects, key_index, storage_io};
 use crate::clock::monotonic_ms;
 use crate::runtime::busy_timer::BusyTimer;
 use crate::runtime::timer;
@@ -28,6 +28,7 @@ const DRAIN_MS: u64 = 2_000;
 pub(super) async fn run(shard: Rc<Shard>) {
     let (mut idle_ticks, mut next_second_ms, mut last_tick_ms) = (0, 0, monotonic_ms());
     let busy_timer = BusyTimer::new();
+    let mut index_tasks = key_index::Tasks::default();
     loop {
         let began_ns = shard.timing.read_clock();
         let now_ms = shard.timing.now_ms();
@@ -43,6 +44,7 @@ pub(super) async fn run(shard: Rc<Shard>) {
             next_second_ms = now_ms + SECOND_MS;
             clients::check_timeouts(&shard, now_ms);
             cleaner::release_key_map(&shard);
+            index_tasks.start_due(&shard, now_ms);
             publish_gauges(&shard);
             publish_lags(&shard, now_ms);
             shard.timing.publish();

@@ -21,6 +21,7 @@
 //! | `balancer` | samples the logs for the balancer |
 //! | `controller` | sends commands and queries to the controller |
 //! | `cleaner` | runs the steps of compaction passes, and logs their results |
+//! | `key_index` | deletes, extends and saves the key index of searches |
 //! | `peers` | connections to the shards of other brokers |
 //! | `storage_io`, `file_reads`, `decompress` | WAL commits and store jobs; segment reads; work on compressed batches |
 //! | `memory`, `backlog_cache`, `disk_share` | the memory budget; resizes the backlog cache; the shard's share of the free disk space |
@@ -50,6 +51,7 @@ mod groups;
 pub mod handlers;
 mod host;
 mod housekeeping;
+mod key_index;
 mod memory;
 mod message;
 mod outbox;
@@ -187,6 +189,7 @@ pub(crate) async fn serve(shard: Shard, image: Arc<Image>, ready: std::sync::mps
     crate::runtime::perturb::enter(&shard.shared.perturb, Some(id));
     shard.pulse().register();
     shard.handle(Message::Image(image));
+    key_index::restore(&shard);
     task::spawn(effects::run(Rc::clone(&shard)));
     let _ = ready.send(id);
     drop(ready);
@@ -204,6 +207,7 @@ pub(crate) async fn serve(shard: Shard, image: Arc<Image>, ready: std::sync::mps
         task::yield_if_needed().await;
     }
     let is_written = housekeeping::stop(&shard).await;
+    key_index::stop(&shard);
     crate::runtime::blocking::finish().await;
     shard.pulse().leave();
     is_written
