@@ -20,7 +20,7 @@ use std::io;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::checkpoint::{Checkpoint, Entry, PartitionState, SegmentState};
 use ringlog_storage::disk::{
-    Disk, Open, beside, cut_to_blocks, make_dirs_durably, parent, read_file, replace_file,
+    Disk, Open, beside, cut_to_blocks, make_dirs_durably, parent, read_file, remove_tree, replace_file,
 };
 use ringlog_storage::layout::{self, Current, SegmentId};
 use ringlog_storage::recovery::{FIRST_FILE_BYTES, Plan, recover};
@@ -38,6 +38,7 @@ use crate::cli::partition;
 use crate::clock::wall_ms;
 use crate::version_file;
 use ringlog_machine::metadata::Image;
+use ringlog_machine::search::index;
 
 const RETRY: &str = "fix the cause and run the same command again; do not change stray/damaged/ until then";
 
@@ -83,6 +84,8 @@ pub fn repair(
     }
     let recovers = truncates || cuts_logs || !to_rebuild(report).is_empty();
     let Some(current) = folder.current.filter(|_| recovers) else { return Ok((done, left()?)) };
+    // The key index may describe records that are about to be truncated.
+    remove_tree(disk, index::DIRECTORY).map_err(failed)?;
     let cutting = folder.cutting();
     if folder.unfinished.is_none() {
         // What an interrupted one left behind, and a start made void, would count again once something is given up.
