@@ -8,7 +8,8 @@ use kafka_protocol::messages::{AlterClientQuotasRequest, DescribeClientQuotasReq
 use serde::Serialize;
 use serde_json::json;
 
-use super::client::{caps, check, wire_text};
+use super::client::error::Result as ClientResult;
+use super::client::{Client, caps, check, wire_text};
 use super::failure::Failure;
 use super::output::{Table, print_escaped, print_json};
 use super::user::user_name;
@@ -16,7 +17,7 @@ use super::{ConnectArgs, units};
 use ringlog_machine::security::quota::{CLIENT_ID, QuotaKey, USER};
 
 /// Names by entity type. `None` is the type's default.
-type Entity = BTreeMap<String, Option<String>>;
+pub(super) type Entity = BTreeMap<String, Option<String>>;
 
 /// Options of `ringlog quota`.
 #[derive(Args, Debug)]
@@ -76,8 +77,8 @@ impl EntityArgs {
 }
 
 #[derive(Serialize)]
-struct Entry {
-    entity: Entity,
+pub(super) struct Entry {
+    pub entity: Entity,
     values: BTreeMap<String, f64>,
 }
 
@@ -88,7 +89,7 @@ fn key(text: &str) -> Result<&'static str, String> {
     })
 }
 
-fn key_value(text: &str) -> Result<(&'static str, f64), String> {
+pub(super) fn key_value(text: &str) -> Result<(&'static str, f64), String> {
     let (name, value) = units::name_value(text)?;
     let (key, number) = (key(&name)?, value.trim().trim_end_matches("/s"));
     let number = match key.ends_with("_byte_rate") {
@@ -125,6 +126,37 @@ fn alter(
     if entity.is_empty() {
         return Err(Failure::usage("add --user, --default-user, --client-id or --default-client-id"));
     }
+    store(&mut connect.client()?, entity, changes)?;
+    let name = shown(entity);
+    if connect.json {
+        return print_json(&json!({ "entity": entity, "values": changes }));
+    }
+    changes.iter().try_for_each(|(key, value)| match value {
+        Some(value) => print_escaped(&format!("set {key}={value} for {name}")),
+        None => print_escaped(&format!("unset {key} for {name}")),
+    })
+}
+
+fn list(connect: &ConnectArgs, wanted: &Entity) -> Result<(), Failure> {
+    let entries = describe(&mut connect.client()?, wanted)?;
+    if connect.json {
+        return print_json(&json!({ "quotas": entries }));
+    }
+    let mut table = Table::new(&["ENTITY", "QUOTA", "VALUE"]);
+    for entry in entries {
+        for (key, value) in entry.values {
+            table.row(vec![shown(&entry.entity), key, value.to_string()]);
+        }
+    }
+    table.print()
+}
+
+/// Sets quotas, and removes those without a value.
+pub(super) fn store(
+    client: &mut Client,
+    entity: &Entity,
+    changes: &BTreeMap<&str, Option<f64>>,
+) -> ClientResult<()> {
     let parts = entity.iter().map(|(kind, name)| {
         EntityData::default()
             .with_entity_type(wire_text(kind))
@@ -139,23 +171,17 @@ fn alter(
     let entry = EntryData::default().with_entity(parts.collect()).with_ops(operations.collect());
     let request = AlterClientQuotasRequest::default().with_entries(vec![entry]);
     let name = shown(entity);
-    connect.client()?.retry(|client| {
+    client.retry(|client| {
         let results = client.call_any(&request, caps::ANY)?.entries;
         results.iter().try_for_each(|it| {
             check(it.error_code, || format!("quotas of {name}"), it.error_message.as_ref())
         })
-    })?;
-    if connect.json {
-        return print_json(&json!({ "entity": entity, "values": changes }));
-    }
-    changes.iter().try_for_each(|(key, value)| match value {
-        Some(value) => print_escaped(&format!("set {key}={value} for {name}")),
-        None => print_escaped(&format!("unset {key} for {name}")),
     })
 }
 
-fn list(connect: &ConnectArgs, wanted: &Entity) -> Result<(), Failure> {
-    let found = connect.client()?.retry(|client| {
+/// The quotas of the entities that contain `wanted`, sorted.
+pub(super) fn describe(client: &mut Client, wanted: &Entity) -> ClientResult<Vec<Entry>> {
+    let found = client.retry(|client| {
         let response = client.call_any(&DescribeClientQuotasRequest::default(), caps::ANY)?;
         check(response.error_code, || "listing quotas".to_owned(), response.error_message.as_ref())?;
         Ok(response.entries.unwrap_or_default())
@@ -174,20 +200,11 @@ fn list(connect: &ConnectArgs, wanted: &Entity) -> Result<(), Failure> {
         .filter(|entry| wanted.iter().all(|(kind, name)| entry.entity.get(kind) == Some(name)))
         .collect();
     entries.sort_by_cached_key(|entry| shown(&entry.entity));
-    if connect.json {
-        return print_json(&json!({ "quotas": entries }));
-    }
-    let mut table = Table::new(&["ENTITY", "QUOTA", "VALUE"]);
-    for entry in entries {
-        for (key, value) in entry.values {
-            table.row(vec![shown(&entry.entity), key, value.to_string()]);
-        }
-    }
-    table.print()
+    Ok(entries)
 }
 
 /// Such as `user=alice, client-id=<default>`.
-fn shown(entity: &Entity) -> String {
+pub(super) fn shown(entity: &Entity) -> String {
     let parts =
         entity.iter().rev().map(|(kind, name)| format!("{kind}={}", name.as_deref().unwrap_or("<default>")));
     parts.collect::<Vec<_>>().join(", ")

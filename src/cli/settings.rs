@@ -1,4 +1,4 @@
-//! Reading, changing and printing the dynamic settings of brokers and groups.
+//! Reading, changing and printing the dynamic settings of brokers, topics and groups.
 
 use std::fmt;
 
@@ -16,7 +16,8 @@ use super::failure::Failure;
 use super::output::{Table, print_escaped, print_json};
 
 /// Kafka's resource types.
-const BROKER: i8 = 4;
+pub(super) const TOPIC: i8 = 2;
+pub(super) const BROKER: i8 = 4;
 pub(super) const GROUP: i8 = 32;
 /// The operations of IncrementalAlterConfigs.
 const SET: i8 = 0;
@@ -30,6 +31,7 @@ pub(super) type Change<'a> = (&'a str, Option<&'a str>);
 pub(super) enum Resource<'a> {
     AllBrokers,
     Broker(i32),
+    Topic(&'a str),
     Group(&'a str),
 }
 
@@ -38,6 +40,9 @@ pub(super) struct Setting {
     pub name: String,
     pub value: Option<String>,
     pub source: &'static str,
+    /// Only [`Resource::describe_with`] requests it.
+    #[serde(skip)]
+    pub documentation: Option<StrBytes>,
 }
 
 impl Resource<'_> {
@@ -57,10 +62,16 @@ impl Resource<'_> {
 
     /// The values in effect, sorted by name. The caller retries.
     pub fn describe(self, client: &mut Client) -> ClientResult<Vec<Setting>> {
+        self.describe_with(client, false)
+    }
+
+    /// The same, optionally with the broker's documentation of each setting.
+    pub fn describe_with(self, client: &mut Client, documentation: bool) -> ClientResult<Vec<Setting>> {
         let (kind, name) = self.type_and_name();
         let resource = DescribeConfigsResource::default().with_resource_type(kind).with_resource_name(name);
-        let request =
-            DescribeConfigsRequest::default().with_resources(vec![resource.with_configuration_keys(None)]);
+        let request = DescribeConfigsRequest::default()
+            .with_resources(vec![resource.with_configuration_keys(None)])
+            .with_include_documentation(documentation);
         let mut settings = Vec::new();
         for result in self.call(client, &request)?.results {
             check(result.error_code, || format!("settings of {self}"), result.error_message.as_ref())?;
@@ -68,6 +79,7 @@ impl Resource<'_> {
                 name: it.name.to_string(),
                 value: it.value.map(|value| value.to_string()),
                 source: source(it.config_source),
+                documentation: it.documentation,
             }));
         }
         settings.sort_by(|a, b| a.name.cmp(&b.name));
@@ -90,7 +102,7 @@ impl Resource<'_> {
             return print_json(&self.document(&json!(settings)));
         }
         let mut table = Table::new(&["NAME", "VALUE", "SOURCE"]);
-        for Setting { name, value, source } in settings {
+        for Setting { name, value, source, .. } in settings {
             table.row(vec![name, value.unwrap_or("-".to_owned()), source.to_owned()]);
         }
         table.print()
@@ -100,6 +112,7 @@ impl Resource<'_> {
         match self {
             Resource::AllBrokers => json!({ "node": null, "settings": settings }),
             Resource::Broker(node) => json!({ "node": node, "settings": settings }),
+            Resource::Topic(topic) => json!({ "topic": topic, "settings": settings }),
             Resource::Group(group) => json!({ "group": group, "settings": settings }),
         }
     }
@@ -108,6 +121,7 @@ impl Resource<'_> {
         match self {
             Resource::AllBrokers => (BROKER, StrBytes::default()),
             Resource::Broker(node) => (BROKER, wire_text(&node.to_string())),
+            Resource::Topic(topic) => (TOPIC, wire_text(topic)),
             Resource::Group(group) => (GROUP, wire_text(group)),
         }
     }
@@ -115,7 +129,9 @@ impl Resource<'_> {
     fn call<R: Request>(self, client: &mut Client, request: &R) -> ClientResult<R::Response> {
         match self {
             Resource::Broker(node) => client.call_node(node, request, caps::ANY),
-            Resource::AllBrokers | Resource::Group(_) => client.call_any(request, caps::ANY),
+            Resource::AllBrokers | Resource::Topic(_) | Resource::Group(_) => {
+                client.call_any(request, caps::ANY)
+            }
         }
     }
 }
@@ -125,6 +141,7 @@ impl fmt::Display for Resource<'_> {
         match self {
             Resource::AllBrokers => f.write_str("all brokers"),
             Resource::Broker(node) => write!(f, "broker {node}"),
+            Resource::Topic(topic) => write!(f, "topic `{topic}`"),
             Resource::Group(group) => write!(f, "group `{group}`"),
         }
     }
@@ -150,6 +167,7 @@ pub(super) fn of_broker(client: &mut Client, node: Option<i32>) -> ClientResult<
 /// The name of one of Kafka's config sources.
 fn source(number: i8) -> &'static str {
     match number {
+        1 => "topic",
         2 => "broker",
         3 => "cluster",
         4 => "static",

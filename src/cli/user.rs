@@ -10,7 +10,7 @@ use kafka_protocol::messages::alter_user_scram_credentials_request::{
 };
 use kafka_protocol::messages::{AlterUserScramCredentialsRequest, DescribeUserScramCredentialsRequest};
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::client::error::Result as ClientResult;
 use super::client::{Client, caps, check, wire_text};
@@ -22,6 +22,9 @@ use ringlog_machine::error::ErrorCode;
 use ringlog_machine::security::Secret;
 use ringlog_machine::security::credential::ScramHash;
 use ringlog_machine::security::scram::salted_password;
+
+/// The default and lowest number of hash iterations.
+pub(super) const ITERATIONS: u16 = 4096;
 
 /// Options of `ringlog user`.
 #[derive(Args, Debug)]
@@ -75,16 +78,16 @@ struct CredentialArgs {
     #[arg(long, conflicts_with = "password_file")]
     generate: bool,
     /// Number of hash iterations
-    #[arg(long, value_name = "N", default_value_t = 4096, value_parser = clap::value_parser!(u16).range(4096..=16384))]
+    #[arg(long, value_name = "N", default_value_t = ITERATIONS, value_parser = clap::value_parser!(u16).range(4096..=16384))]
     iterations: u16,
 }
 
 #[derive(Serialize)]
-struct Credential {
+pub(super) struct Credential {
     #[serde(skip)]
-    hash: ScramHash,
+    pub hash: ScramHash,
     mechanism: &'static str,
-    iterations: i32,
+    pub iterations: i32,
 }
 
 fn mechanism(text: &str) -> Result<ScramHash, String> {
@@ -148,19 +151,16 @@ fn confirm_lockout(
     deleted: &[String],
     has_consent: bool,
 ) -> Result<(), Failure> {
-    let settings = match settings::of_broker(client, None) {
-        Ok((_, settings)) => settings,
+    let mut super_users = match super_users(client) {
+        Ok(names) => names,
         // Deleting a user does not require the right to read settings.
         Err(error) => {
             warn(format_args!("warning: cannot check whether a super user remains: {error}"));
             return Ok(());
         }
     };
-    let listed = settings.into_iter().find(|it| it.name == "super.users").and_then(|it| it.value);
-    let names =
-        listed.iter().flat_map(|list| list.split(';')).filter_map(|it| it.trim().strip_prefix("User:"));
-    let super_users: Vec<&str> = names.filter(|name| users.contains_key(*name)).collect();
-    if super_users.is_empty() || !super_users.iter().all(|name| deleted.iter().any(|it| it == name)) {
+    super_users.retain(|name| users.contains_key(name));
+    if super_users.is_empty() || !super_users.iter().all(|name| deleted.contains(name)) {
         return Ok(());
     }
     warn(format_args!(
@@ -179,11 +179,25 @@ fn confirm_lockout(
     }
 }
 
-fn unknown(user: &str) -> Failure {
+/// The names in the first broker's `super.users`.
+pub(super) fn super_users(client: &mut Client) -> ClientResult<Vec<String>> {
+    let (_, settings) = settings::of_broker(client, None)?;
+    let listed = settings.into_iter().find(|it| it.name == "super.users").and_then(|it| it.value);
+    let names =
+        listed.iter().flat_map(|list| list.split(';')).filter_map(|it| it.trim().strip_prefix("User:"));
+    Ok(names.map(str::to_owned).collect())
+}
+
+/// One user of `user list`.
+pub(super) fn document(user: &str, credentials: &[Credential]) -> Value {
+    json!({ "user": user, "credentials": credentials })
+}
+
+pub(super) fn unknown(user: &str) -> Failure {
     Failure::failed(format!("user `{user}` does not exist; see `ringlog user list`"))
 }
 
-fn describe(client: &mut Client) -> ClientResult<BTreeMap<String, Vec<Credential>>> {
+pub(super) fn describe(client: &mut Client) -> ClientResult<BTreeMap<String, Vec<Credential>>> {
     let request = DescribeUserScramCredentialsRequest::default().with_users(None);
     client.retry(|client| {
         let response = client.call_any(&request, caps::ANY)?;
@@ -203,8 +217,7 @@ fn describe(client: &mut Client) -> ClientResult<BTreeMap<String, Vec<Credential
 
 fn list(users: &BTreeMap<String, Vec<Credential>>, json: bool) -> Result<(), Failure> {
     if json {
-        let users: Vec<_> =
-            users.iter().map(|(user, all)| json!({ "user": user, "credentials": all })).collect();
+        let users: Vec<_> = users.iter().map(|(user, all)| document(user, all)).collect();
         return print_json(&json!({ "users": users }));
     }
     let mut table = Table::new(&["USER", "MECHANISM", "ITERATIONS"]);
@@ -216,7 +229,6 @@ fn list(users: &BTreeMap<String, Vec<Credential>>, json: bool) -> Result<(), Fai
     table.print()
 }
 
-/// Kafka refuses two changes of a user in one request, so each mechanism has its own.
 fn store(
     client: &mut Client,
     args: &CredentialArgs,
@@ -226,16 +238,7 @@ fn store(
 ) -> Result<(), Failure> {
     let password = new_password(args).map_err(Failure::failed)?;
     for hash in mechanisms {
-        let salt = secret::random_text();
-        let salted =
-            salted_password(*hash, password.expose().as_bytes(), salt.as_bytes(), args.iterations.into());
-        let upsertion = ScramCredentialUpsertion::default()
-            .with_name(wire_text(&args.user))
-            .with_mechanism(hash.code())
-            .with_iterations(args.iterations.into())
-            .with_salt(salt.into())
-            .with_salted_password(salted.into());
-        alter(client, &AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion]))?;
+        set_password(client, &args.user, &password, *hash, args.iterations)?;
     }
     let generated = args.generate.then(|| password.expose());
     match (json, generated) {
@@ -245,7 +248,26 @@ fn store(
     }
 }
 
-fn delete(client: &mut Client, user: &str, hash: ScramHash) -> ClientResult<()> {
+/// Kafka refuses two changes of a user in one request, so each mechanism has its own.
+pub(super) fn set_password(
+    client: &mut Client,
+    user: &str,
+    password: &Secret,
+    hash: ScramHash,
+    iterations: u16,
+) -> ClientResult<()> {
+    let salt = secret::random_text();
+    let salted = salted_password(hash, password.expose().as_bytes(), salt.as_bytes(), iterations.into());
+    let upsertion = ScramCredentialUpsertion::default()
+        .with_name(wire_text(user))
+        .with_mechanism(hash.code())
+        .with_iterations(iterations.into())
+        .with_salt(salt.into())
+        .with_salted_password(salted.into());
+    alter(client, &AlterUserScramCredentialsRequest::default().with_upsertions(vec![upsertion]))
+}
+
+pub(super) fn delete(client: &mut Client, user: &str, hash: ScramHash) -> ClientResult<()> {
     let deletion = ScramCredentialDeletion::default().with_name(wire_text(user)).with_mechanism(hash.code());
     match alter(client, &AlterUserScramCredentialsRequest::default().with_deletions(vec![deletion])) {
         // An earlier attempt deleted it, and the response was lost.

@@ -12,7 +12,7 @@ pub(super) const COLUMNS: [&str; 7] =
 
 /// The fields are in the order by which listings are sorted.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Entry {
+pub struct Entry {
     pub principal: String,
     pub resource_type: ResourceType,
     pub name: String,
@@ -28,6 +28,20 @@ impl Entry {
         let Acl { principal, resource_type, name, pattern_type, operation, permission, host } =
             acls::decode(resource, acl)?;
         Some(Entry { principal, resource_type, name, pattern_type, operation, permission, host })
+    }
+
+    /// The inverse of [`Entry::document`].
+    pub fn from_document(document: &Value) -> Option<Entry> {
+        let text = |key: &str| document[key].as_str();
+        Some(Entry {
+            principal: text("principal")?.to_owned(),
+            resource_type: ResourceType::from_name(text("resource")?)?,
+            name: text("name")?.to_owned(),
+            pattern_type: PatternType::from_name(text("pattern")?)?,
+            operation: Operation::from_name(text("operation")?)?,
+            permission: Permission::from_name(text("permission")?)?,
+            host: text("host")?.to_owned(),
+        })
     }
 
     pub(super) fn acl(&self) -> Acl {
@@ -50,7 +64,7 @@ impl Entry {
         ]
     }
 
-    pub(super) fn document(&self) -> Map<String, Value> {
+    pub fn document(&self) -> Map<String, Value> {
         COLUMNS
             .iter()
             .map(|column| column.to_ascii_lowercase())

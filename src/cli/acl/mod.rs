@@ -19,8 +19,10 @@ use super::client::{Client, acls, caps, check};
 use super::failure::Failure;
 use super::output::{Table, counted, print_escaped, print_json, print_line};
 use super::settings::{self, Resource};
-use entry::{COLUMNS, Entry};
+use entry::COLUMNS;
+pub(super) use entry::Entry;
 use selection::Selection;
+pub(super) use selection::host;
 
 const MODE_SETTING: &str = "ringlog.acl.mode";
 /// The most ACLs in one request.
@@ -133,22 +135,23 @@ fn set_or_show_mode(connect: &ConnectArgs, wanted: Option<&str>) -> Result<(), F
         Some(mode) => {
             Resource::AllBrokers.alter(&mut client, &[(MODE_SETTING, wanted)]).map(|()| mode.to_owned())?
         }
-        None => {
-            let (node, settings) = settings::of_broker(&mut client, None)?;
-            settings.into_iter().find(|it| it.name == MODE_SETTING).and_then(|it| it.value).ok_or_else(
-                || {
-                    Failure::failed(format!(
-                        "broker {node} has no {MODE_SETTING}: it is not Ringlog, or must be upgraded"
-                    ))
-                },
-            )?
-        }
+        None => mode(&mut client)?,
     };
     if connect.json { print_json(&json!({ "mode": mode })) } else { print_escaped(&mode) }
 }
 
+/// `off`, `log` or `enforce`.
+pub(super) fn mode(client: &mut Client) -> Result<String, Failure> {
+    let (node, settings) = settings::of_broker(client, None)?;
+    settings.into_iter().find(|it| it.name == MODE_SETTING).and_then(|it| it.value).ok_or_else(|| {
+        Failure::failed(format!(
+            "broker {node} has no {MODE_SETTING}: it is not Ringlog, or must be upgraded"
+        ))
+    })
+}
+
 /// All ACLs of the cluster.
-fn describe(client: &mut Client) -> ClientResult<BTreeSet<Entry>> {
+pub(super) fn describe(client: &mut Client) -> ClientResult<BTreeSet<Entry>> {
     let request = acls::describe_request();
     client.retry(|client| {
         let response = client.call_any(&request, caps::ANY)?;
@@ -164,7 +167,7 @@ fn describe(client: &mut Client) -> ClientResult<BTreeSet<Entry>> {
     })
 }
 
-fn create(client: &mut Client, entries: &[Entry]) -> ClientResult<()> {
+pub(super) fn create(client: &mut Client, entries: &[Entry]) -> ClientResult<()> {
     let request = acls::create_request(entries.iter().map(Entry::acl));
     client.retry(|client| {
         let results = client.call_any(&request, caps::ANY)?.results;
@@ -174,7 +177,7 @@ fn create(client: &mut Client, entries: &[Entry]) -> ClientResult<()> {
     })
 }
 
-fn delete(client: &mut Client, entries: &[Entry]) -> ClientResult<()> {
+pub(super) fn delete(client: &mut Client, entries: &[Entry]) -> ClientResult<()> {
     let request = acls::delete_request(entries.iter().map(Entry::acl));
     let what = || "removing ACLs".to_owned();
     client.retry(|client| {

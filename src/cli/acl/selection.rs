@@ -55,7 +55,7 @@ fn operation(text: &str) -> Result<Operation, String> {
 }
 
 /// Brokers compare addresses, so a host name would never match.
-fn host(text: &str) -> Result<String, String> {
+pub fn host(text: &str) -> Result<String, String> {
     match text == "*" || text.parse::<IpAddr>().is_ok() {
         true => Ok(text.to_owned()),
         false => Err(format!("`{text}` is not an IP address; host names and ranges are not supported")),

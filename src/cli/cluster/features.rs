@@ -85,14 +85,7 @@ pub fn features(connect: &ConnectArgs, args: &FeaturesArgs) -> std::result::Resu
     }
     let features = client.retry(|client| ask(client, !args.set.is_empty()))?;
     if connect.json {
-        let list: Vec<Value> = features
-            .iter()
-            .map(|(name, feature)| {
-                let (low, high) = feature.supported.unzip();
-                json!({ "feature": name, "level": feature.level, "supported_min": low, "supported_max": high })
-            })
-            .collect();
-        return print_json(&json!({ "features": list }));
+        return print_json(&document(&features));
     }
     let mut table = Table::new(&["FEATURE", "LEVEL", "SUPPORTED"]);
     for (name, feature) in &features {
@@ -100,4 +93,20 @@ pub fn features(connect: &ConnectArgs, args: &FeaturesArgs) -> std::result::Resu
         table.row(vec![name.clone(), feature.level.to_string(), supported]);
     }
     table.print()
+}
+
+/// The document of `cluster features`.
+pub fn features_document(client: &mut Client) -> Result<Value> {
+    Ok(document(&client.retry(|client| ask(client, false))?))
+}
+
+fn document(features: &BTreeMap<String, Feature>) -> Value {
+    let list: Vec<Value> = features
+        .iter()
+        .map(|(name, feature)| {
+            let (low, high) = feature.supported.unzip();
+            json!({ "feature": name, "level": feature.level, "supported_min": low, "supported_max": high })
+        })
+        .collect();
+    json!({ "features": list })
 }

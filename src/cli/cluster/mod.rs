@@ -8,11 +8,16 @@ mod features;
 mod list_moves;
 mod log;
 mod moves;
+pub(super) mod partial;
 mod status;
 mod voters;
 
 use clap::{Args, Subcommand};
 use uuid::Uuid;
+
+pub(super) use brokers::brokers;
+pub(super) use features::features_document;
+pub(super) use status::{Status, brokers_document, status_document};
 
 use super::failure::Failure;
 use super::{ConnectArgs, units};

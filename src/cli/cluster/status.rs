@@ -7,17 +7,19 @@ use kafka_protocol::messages::DescribeClusterResponse;
 use kafka_protocol::messages::describe_quorum_response::ReplicaState;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::brokers::brokers;
-use super::moves::{self, moves};
+use super::moves::{self, Moves, moves};
 use super::voters::{Quorum, quorum};
 use crate::api::describe_quorum::VERSIONS_TAG;
 use crate::cli::ConnectArgs;
+use crate::cli::client::error::Result as ClientResult;
 use crate::cli::client::{Client, PartitionInfo, TopicInfo, TopicPartition, bracketed, shown_id};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Table, counted, print_escaped, print_json, print_line};
-use ringlog_machine::balance::BrokerMode;
+use crate::cli::topic::Catalog;
+use ringlog_machine::balance::{self, BrokerMode};
 use ringlog_machine::controller::{BrokerLoad, FIGURES_TAG, LinkFigures, LogFigures, MemberFigures};
 use ringlog_machine::error::ErrorCode;
 
@@ -210,50 +212,91 @@ fn table(members: &[Member]) -> Table {
     table
 }
 
+/// The brokers, the quorum and the moves of a cluster.
+pub struct Status {
+    cluster_id: String,
+    quorum: Quorum,
+    members: Vec<Member>,
+    moving: Moves,
+    warnings: Vec<String>,
+    /// `None` if the cluster has no balancer, or it did not respond.
+    pub balance: Option<balance::Status>,
+}
+
+impl Status {
+    pub fn fetch(client: &mut Client) -> ClientResult<Status> {
+        // The quorum first: it may wait for an election, which would outdate the other responses.
+        let quorum = client.retry(quorum)?;
+        let brokers = client.retry(brokers)?;
+        let moving = client.retry(moves)?;
+        let mut members = members(&quorum, &brokers);
+        let (warnings, balance) = match client.balance_status() {
+            Ok(status) => (status.warnings.clone(), Some(status)),
+            // Kafka, and Ringlog before metadata level 5.
+            Err(error) if error.code() == Some(ErrorCode::UNSUPPORTED_VERSION) => (Vec::new(), None),
+            Err(error) => (vec![format!("the redundancy is unknown: {error}")], None),
+        };
+        for member in &mut members {
+            let mut modes = balance.iter().flat_map(|status| &status.brokers);
+            member.mode = modes.find(|broker| broker.node == member.node).map(|broker| broker.mode);
+        }
+        Ok(Status { cluster_id: brokers.cluster_id.to_string(), quorum, members, moving, warnings, balance })
+    }
+
+    pub fn document(&self, catalog: &Catalog) -> Value {
+        let mut document = common_document(&self.cluster_id, &self.members, catalog, &self.moving);
+        document["leader"] = json!(self.quorum.leader_id.0);
+        document["term"] = json!(self.quorum.leader_epoch);
+        document["high_watermark"] = json!(self.quorum.high_watermark);
+        document["metadata_log"] = json!(figures::<LogFigures>(&self.quorum.unknown_tagged_fields));
+        document["moving_partitions"] = moves::documents(&self.moving).into();
+        document["warnings"] = json!(self.warnings);
+        document
+    }
+}
+
+/// The document of `cluster status`.
+pub fn status_document(client: &mut Client) -> ClientResult<Value> {
+    Ok(Status::fetch(client)?.document(&Catalog::fetch(client)?))
+}
+
+/// The part of that document which needs neither a controller nor Describe on the cluster.
+pub fn brokers_document(client: &mut Client, catalog: &Catalog) -> ClientResult<Value> {
+    let brokers = brokers(client)?;
+    Ok(common_document(&brokers.cluster_id, &members(&Quorum::default(), &brokers), catalog, &Moves::new()))
+}
+
+fn common_document(cluster_id: &str, members: &[Member], catalog: &Catalog, moving: &Moves) -> Value {
+    let (without, under) = unhealthy(catalog, moving);
+    json!({
+        "cluster_id": cluster_id,
+        "members": members,
+        "topics": catalog.topics.len(),
+        "partitions": catalog.partitions,
+        "partitions_without_leader": without,
+        "under_replicated_partitions": under,
+    })
+}
+
+/// The partitions without a leader, and the under-replicated ones.
+fn unhealthy(Catalog { topics, .. }: &Catalog, moving: &Moves) -> (Vec<String>, Vec<String>) {
+    let without = named(topics, |_, partition| partition.leader < 0);
+    (without, named(topics, |at, partition| partition.is_under_replicated(moves::adding(moving, at))))
+}
+
 /// `cluster status`.
 pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
     let mut client = connect.client()?;
-    // The quorum first: it may wait for an election, which would outdate the other responses.
-    let quorum = client.retry(quorum)?;
-    let brokers = client.retry(brokers)?;
-    let moving = client.retry(moves)?;
-    let topics = client.retry(Client::all_topics)?;
-    let partitions: usize = topics.iter().map(|topic| topic.partitions.len()).sum();
-    let without = named(&topics, |_, partition| partition.leader < 0);
-    let under = named(&topics, |at, partition| partition.is_under_replicated(moves::adding(&moving, at)));
-    let mut members = members(&quorum, &brokers);
-    let (modes, warnings) = match client.balance_status() {
-        Ok(status) => (status.brokers, status.warnings),
-        // Kafka, and Ringlog before metadata level 5.
-        Err(error) if error.code() == Some(ErrorCode::UNSUPPORTED_VERSION) => Default::default(),
-        Err(error) => (Vec::new(), vec![format!("the redundancy is unknown: {error}")]),
-    };
-    for member in &mut members {
-        member.mode = modes.iter().find(|broker| broker.node == member.node).map(|broker| broker.mode);
-    }
-    let log: LogFigures = figures(&quorum.unknown_tagged_fields);
     if connect.json {
-        return print_json(&json!({
-            "cluster_id": brokers.cluster_id.as_str(),
-            "leader": quorum.leader_id.0,
-            "term": quorum.leader_epoch,
-            "high_watermark": quorum.high_watermark,
-            "metadata_log": log,
-            "members": members,
-            "topics": topics.len(),
-            "partitions": partitions,
-            "partitions_without_leader": without,
-            "under_replicated_partitions": under,
-            "moving_partitions": moves::documents(&moving),
-            "warnings": warnings,
-        }));
+        return print_json(&status_document(&mut client)?);
     }
+    let Status { cluster_id, quorum, members, moving, warnings, .. } = Status::fetch(&mut client)?;
+    let catalog = Catalog::fetch(&mut client)?;
+    let (without, under) = unhealthy(&catalog, &moving);
+    let log: LogFigures = figures(&quorum.unknown_tagged_fields);
     print_escaped(&format!(
-        "cluster {}  leader {}  term {}  high watermark {}",
-        brokers.cluster_id.as_str(),
-        quorum.leader_id.0,
-        quorum.leader_epoch,
-        quorum.high_watermark
+        "cluster {cluster_id}  leader {}  term {}  high watermark {}",
+        quorum.leader_id.0, quorum.leader_epoch, quorum.high_watermark
     ))?;
     table(&members).print()?;
     if log != LogFigures::default() {
@@ -261,8 +304,8 @@ pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
     }
     print_line(&format!(
         "{}, {}, {} without leader, {} under-replicated, {} moving",
-        counted(topics.len(), "topic"),
-        counted(partitions, "partition"),
+        counted(catalog.topics.len(), "topic"),
+        counted(catalog.partitions, "partition"),
         without.len(),
         under.len(),
         moving.len()

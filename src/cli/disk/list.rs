@@ -7,9 +7,9 @@ use crate::cli::output::{Table, print_json, warn};
 use indicatif::DecimalBytes;
 use kafka_protocol::messages::DescribeLogDirsRequest;
 use kafka_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
-use ringlog_machine::balance::{BrokerStatus, DirectoryStatus};
+use ringlog_machine::balance::{BrokerStatus, DirectoryStatus, Status};
 use serde::Serialize;
-use serde_json::json;
+use serde_json::{Value, json};
 
 /// One directory. `None` is unknown.
 #[derive(Default, Serialize)]
@@ -89,20 +89,37 @@ impl Row {
 
 /// A broker's directories with all their logs, in one attempt.
 pub(super) fn log_dirs(client: &mut Client, node: i32) -> error::Result<Vec<DescribeLogDirsResult>> {
-    let response = client.call_node(node, &DescribeLogDirsRequest::default().with_topics(None), caps::ANY)?;
+    describe(client, node, true)
+}
+
+fn describe(client: &mut Client, node: i32, with_logs: bool) -> error::Result<Vec<DescribeLogDirsResult>> {
+    let request = DescribeLogDirsRequest::default().with_topics((!with_logs).then(Vec::new));
+    let response = client.call_node(node, &request, caps::ANY)?;
     check(response.error_code, || "describing the directories".to_owned(), None)?;
     Ok(response.results)
 }
 
-pub(super) fn run(connect: &ConnectArgs, node: Option<i32>) -> Result<(), Failure> {
-    let mut client = connect.client()?;
+/// The document of `disk list`, with `warnings` about the brokers that did not respond.
+pub fn list_document(client: &mut Client) -> error::Result<Value> {
     let status = client.retry(Client::balance_status)?;
-    node.map_or(Ok(()), |node| super::check_registered(&status, node))?;
-    let mut rows = Vec::new();
+    let (rows, warnings) = rows(client, &status, None, true);
+    Ok(json!({ "directories": rows, "warnings": warnings }))
+}
+
+/// Its directories without `log_bytes`, whose cost grows with the number of partitions.
+pub fn space_document(client: &mut Client, status: &Status) -> Value {
+    let (rows, _) = rows(client, status, None, false);
+    rows.into_iter().map(|row| json!(Row { log_bytes: None, ..row })).collect()
+}
+
+/// The directories of one broker or of all, and warnings.
+fn rows(client: &mut Client, status: &Status, node: Option<i32>, with_logs: bool) -> (Vec<Row>, Vec<String>) {
+    let (mut rows, mut warnings) = (Vec::new(), Vec::new());
     for broker in status.brokers.iter().filter(|broker| node.is_none_or(|node| node == broker.node)) {
-        let reported = if broker.is_fenced { Ok(Vec::new()) } else { log_dirs(&mut client, broker.node) };
+        let reported =
+            if broker.is_fenced { Ok(Vec::new()) } else { describe(client, broker.node, with_logs) };
         let reported = reported.unwrap_or_else(|error| {
-            warn(format!("the sizes of broker {} are unknown: {error}", broker.node));
+            warnings.push(format!("the sizes of broker {} are unknown: {error}", broker.node));
             Vec::new()
         });
         let mut table = status.directories.iter().filter(|it| it.node == broker.node).peekable();
@@ -112,6 +129,15 @@ pub(super) fn run(connect: &ConnectArgs, node: Option<i32>) -> Result<(), Failur
         rows.extend(table.filter(|it| !it.is_dropped()).map(|it| Row::of_directory(broker, it, &reported)));
     }
     rows.sort_by(|a, b| (a.node, &a.path).cmp(&(b.node, &b.path)));
+    (rows, warnings)
+}
+
+pub(super) fn run(connect: &ConnectArgs, node: Option<i32>) -> Result<(), Failure> {
+    let mut client = connect.client()?;
+    let status = client.retry(Client::balance_status)?;
+    node.map_or(Ok(()), |node| super::check_registered(&status, node))?;
+    let (rows, warnings) = rows(&mut client, &status, node, true);
+    warnings.iter().for_each(warn);
     if connect.json {
         return print_json(&json!({ "directories": rows }));
     }

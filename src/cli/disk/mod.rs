@@ -2,6 +2,8 @@
 
 mod list;
 
+pub(super) use list::{list_document, space_document};
+
 use super::ConnectArgs;
 use super::client::{Client, shown_id};
 use super::failure::Failure;

@@ -51,7 +51,7 @@ pub(super) fn run(connect: &ConnectArgs, args: &DeleteArgs) -> Result<(), Failur
     first.map_or(printed, |error| Err(error.into()))
 }
 
-fn delete_group(client: &mut Client, group: &str) -> ClientResult<()> {
+pub fn delete_group(client: &mut Client, group: &str) -> ClientResult<()> {
     let request = DeleteGroupsRequest::default().with_groups_names(vec![wire_text(group).into()]);
     for result in client.call_coordinator(group, &request, caps::ANY)?.results {
         check(result.error_code, || format!("group `{group}`"), None)?;
@@ -59,7 +59,7 @@ fn delete_group(client: &mut Client, group: &str) -> ClientResult<()> {
     Ok(())
 }
 
-fn delete_offsets(client: &mut Client, group: &str, topics: &[String]) -> ClientResult<()> {
+pub fn delete_offsets(client: &mut Client, group: &str, topics: &[String]) -> ClientResult<()> {
     match Group::get(client, group)?.kind {
         GroupType::Share => share_offsets::delete(client, group, topics),
         GroupType::Classic | GroupType::Consumer => {

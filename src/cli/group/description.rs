@@ -3,7 +3,8 @@
 use clap::ValueEnum;
 use kafka_protocol::messages::consumer_group_describe_response::Assignment;
 use kafka_protocol::messages::{
-    ConsumerGroupDescribeRequest, DescribeGroupsRequest, ShareGroupDescribeRequest,
+    ConsumerGroupDescribeRequest, DescribeGroupsRequest, GroupId, ShareGroupDescribeRequest,
+    consumer_group_describe_response, describe_groups_response, share_group_describe_response,
 };
 use kafka_protocol::protocol::StrBytes;
 
@@ -65,13 +66,44 @@ impl Group {
     /// Describes a group of any type, or returns `None` if it does not exist.
     pub fn find(client: &mut Client, name: &str) -> Result<Option<Group>> {
         // In this order, a group that migrates between two requests is still found.
-        for describe in [classic, consumer, share] {
-            match client.retry(|client| describe(client, name)) {
+        for kind in [GroupType::Classic, GroupType::Consumer, GroupType::Share] {
+            let describe = |client: &mut Client| {
+                let peer = client.coordinator(name)?;
+                Group::describe_all(client, &peer, kind, &[name])?.pop().ok_or_else(|| not_found(name))?.1
+            };
+            match client.retry(describe) {
                 Err(error) if is_absent(&error) => {}
                 result => return result.map(Some),
             }
         }
         Ok(None)
+    }
+
+    /// Describes groups of one type at their coordinator `peer`, in one attempt.
+    pub fn describe_all(
+        client: &mut Client,
+        peer: &str,
+        kind: GroupType,
+        names: &[&str],
+    ) -> Result<Vec<(String, Result<Group>)>> {
+        let ids: Vec<GroupId> = names.iter().map(|name| wire_text(name).into()).collect();
+        Ok(match kind {
+            GroupType::Classic => {
+                let request = DescribeGroupsRequest::default().with_groups(ids);
+                let groups = client.call_peer(peer, &request, caps::ANY)?.groups.into_iter();
+                groups.map(|group| (group.group_id.to_string(), classic(group))).collect()
+            }
+            GroupType::Consumer => {
+                let request = ConsumerGroupDescribeRequest::default().with_group_ids(ids);
+                let groups = client.call_peer(peer, &request, caps::ANY)?.groups.into_iter();
+                groups.map(|group| (group.group_id.to_string(), consumer(group))).collect()
+            }
+            GroupType::Share => {
+                let request = ShareGroupDescribeRequest::default().with_group_ids(ids);
+                let groups = client.call_peer(peer, &request, caps::ANY)?.groups.into_iter();
+                groups.map(|group| (group.group_id.to_string(), share(group))).collect()
+            }
+        })
     }
 
     /// Describes a group that must exist.
@@ -94,10 +126,8 @@ fn partitions(topic: &str, indexes: &[i32]) -> impl Iterator<Item = TopicPartiti
     indexes.iter().map(move |index| TopicPartition::new(topic, *index))
 }
 
-fn classic(client: &mut Client, name: &str) -> Result<Group> {
-    let request = DescribeGroupsRequest::default().with_groups(vec![wire_text(name).into()]);
-    let group =
-        client.call_coordinator(name, &request, caps::ANY)?.groups.pop().ok_or_else(|| not_found(name))?;
+fn classic(group: describe_groups_response::DescribedGroup) -> Result<Group> {
+    let name = group.group_id.as_str();
     check(group.error_code, || format!("group `{name}`"), group.error_message.as_ref())?;
     if group.group_state.as_str() == DEAD {
         return Err(not_found(name));
@@ -122,10 +152,8 @@ fn classic(client: &mut Client, name: &str) -> Result<Group> {
     })
 }
 
-fn consumer(client: &mut Client, name: &str) -> Result<Group> {
-    let request = ConsumerGroupDescribeRequest::default().with_group_ids(vec![wire_text(name).into()]);
-    let group =
-        client.call_coordinator(name, &request, caps::ANY)?.groups.pop().ok_or_else(|| not_found(name))?;
+fn consumer(group: consumer_group_describe_response::DescribedGroup) -> Result<Group> {
+    let name = group.group_id.as_str();
     check(group.error_code, || format!("group `{name}`"), group.error_message.as_ref())?;
     let flatten = |assignment: &Assignment| -> Vec<TopicPartition> {
         assignment.topic_partitions.iter().flat_map(|it| partitions(&it.topic_name, &it.partitions)).collect()
@@ -149,10 +177,8 @@ fn consumer(client: &mut Client, name: &str) -> Result<Group> {
     })
 }
 
-fn share(client: &mut Client, name: &str) -> Result<Group> {
-    let request = ShareGroupDescribeRequest::default().with_group_ids(vec![wire_text(name).into()]);
-    let group =
-        client.call_coordinator(name, &request, caps::ANY)?.groups.pop().ok_or_else(|| not_found(name))?;
+fn share(group: share_group_describe_response::DescribedGroup) -> Result<Group> {
+    let name = group.group_id.as_str();
     check(group.error_code, || format!("group `{name}`"), group.error_message.as_ref())?;
     let members = group.members.into_iter().map(|member| {
         let topics = member.assignment.topic_partitions.iter();

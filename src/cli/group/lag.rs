@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::description::{Group, GroupType};
 use crate::cli::client::error::Result;
+use crate::cli::client::offsets::Offsets;
 use crate::cli::client::{Client, TopicPartition, share_offsets};
+use crate::cli::cluster::partial;
 use crate::cli::output::{counted, warn};
 use ringlog_machine::error::ErrorCode;
 
@@ -37,26 +39,9 @@ pub(super) struct GroupLag(pub BTreeMap<TopicPartition, PartitionLag>);
 impl GroupLag {
     /// Fetches the committed offsets of a group and the bounds of its partitions.
     pub fn fetch(client: &mut Client, name: &str, group: &Group) -> Result<GroupLag> {
-        let mut partitions = BTreeMap::<TopicPartition, PartitionLag>::new();
-        if group.kind == GroupType::Share {
-            // Records finish out of order, so only the coordinator can count them.
-            for (at, offset) in share_offsets::describe(client, name)? {
-                let partition = partitions.entry(at).or_default();
-                (partition.committed, partition.lag) = (Some(offset.start), offset.lag);
-            }
-        } else {
-            for (at, offset) in client.committed(name)? {
-                partitions.entry(at).or_default().committed = Some(offset);
-            }
-        }
-        for (index, member) in group.members.iter().enumerate() {
-            for at in &member.assignment {
-                partitions.entry(at.clone()).or_default().members.push(index);
-            }
-        }
-        let topics: BTreeSet<String> = partitions.keys().map(|at| at.topic.clone()).collect();
+        let mut lag = GroupLag::fetch_commits(client, name, group)?;
         let mut leaderless = Vec::new();
-        for topic in topics {
+        for topic in lag.topics() {
             let found = match client.retry(|client| bounds_of(client, &topic)) {
                 // A commit or an assignment can outlive its topic.
                 Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => continue,
@@ -66,17 +51,71 @@ impl GroupLag {
                 if bounds.is_none() {
                     leaderless.push(at.to_string());
                 }
-                let partition = partitions.entry(at).or_default();
-                partition.bounds = bounds;
-                if group.kind != GroupType::Share {
-                    partition.lag = partition.uncommitted();
-                }
+                lag.set_bounds(group.kind, at, bounds);
             }
         }
         if !leaderless.is_empty() {
             warn(format_args!("lag is unknown for partitions without leader: {}", leaderless.join(" ")));
         }
-        Ok(GroupLag(partitions))
+        Ok(lag)
+    }
+
+    /// Fetches only the committed offsets.
+    pub fn fetch_commits(client: &mut Client, name: &str, group: &Group) -> Result<GroupLag> {
+        if group.kind != GroupType::Share {
+            return Ok(GroupLag::of_commits(group, client.committed(name)?));
+        }
+        let mut lag = GroupLag::of_commits(group, Offsets::new());
+        // Records finish out of order, so only the coordinator can count them.
+        for (at, offset) in share_offsets::describe(client, name)? {
+            let partition = lag.0.entry(at).or_default();
+            (partition.committed, partition.lag) = (Some(offset.start), offset.lag);
+        }
+        Ok(lag)
+    }
+
+    /// The commits and assignments, without bounds.
+    pub fn of_commits(group: &Group, commits: Offsets) -> GroupLag {
+        let mut partitions = BTreeMap::<TopicPartition, PartitionLag>::new();
+        for (at, offset) in commits {
+            partitions.entry(at).or_default().committed = Some(offset);
+        }
+        for (index, member) in group.members.iter().enumerate() {
+            for at in &member.assignment {
+                partitions.entry(at.clone()).or_default().members.push(index);
+            }
+        }
+        GroupLag(partitions)
+    }
+
+    /// Adds the bounds from the leaders that respond. Each topic is requested once, however many groups read it.
+    pub fn add_available_bounds(client: &mut Client, groups: Vec<(GroupType, &mut GroupLag)>) -> Result<()> {
+        let names: BTreeSet<String> = groups.iter().flat_map(|(_, lag)| lag.topics()).collect();
+        let topics = client.topics_named(&names.iter().map(String::as_str).collect::<Vec<_>>())?;
+        let (starts, ends) = partial::bounds(client, &topics);
+        let by_name: BTreeMap<_, _> = topics.iter().map(|topic| (&topic.name, topic)).collect();
+        for (kind, lag) in groups {
+            for topic in lag.topics().iter().filter_map(|name| by_name.get(name)) {
+                for partition in &topic.partitions {
+                    let at = TopicPartition::new(&topic.name, partition.index);
+                    let bounds = starts.get(&at).copied().zip(ends.get(&at).copied());
+                    lag.set_bounds(kind, at, bounds);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    fn set_bounds(&mut self, kind: GroupType, at: TopicPartition, bounds: Option<(i64, i64)>) {
+        let partition = self.0.entry(at).or_default();
+        partition.bounds = bounds;
+        if kind != GroupType::Share {
+            partition.lag = partition.uncommitted();
+        }
+    }
+
+    pub fn topics(&self) -> BTreeSet<String> {
+        self.0.keys().map(|at| at.topic.clone()).collect()
     }
 
     /// The sum of the lags that are known.

@@ -1,13 +1,17 @@
 //! `ringlog group`: list, describe, config, reset, delete.
 
 mod config;
-mod delete;
+pub(super) mod delete;
 mod description;
 mod lag;
-mod reset;
+pub(super) mod listing;
+pub(super) mod reset;
 mod show;
 
 use clap::{Args, Subcommand};
+
+pub(super) use listing::list_document;
+pub(super) use show::describe_document;
 
 use super::client::Client;
 use super::client::error::Result as ClientResult;
@@ -67,29 +71,29 @@ struct DescribeArgs {
 
 /// Options of `ringlog group reset`.
 #[derive(Args, Debug)]
-struct ResetArgs {
+pub(super) struct ResetArgs {
     /// Group to reset
     #[arg(value_name = "GROUP")]
-    group: String,
+    pub group: String,
     /// Topic to reset; repeatable
     #[arg(long = "topic", value_name = "TOPIC", required_unless_present = "all_topics")]
-    topics: Vec<String>,
+    pub topics: Vec<String>,
     /// Reset every partition for which the group has a committed offset
     #[arg(long, conflicts_with = "topics")]
-    all_topics: bool,
+    pub all_topics: bool,
     /// Reset only this partition (N, TOPIC-N or TOPIC/N); repeatable
     #[arg(long = "partition", value_name = "PARTITION", value_parser = partition::parse)]
-    partitions: Vec<Partition>,
+    pub partitions: Vec<Partition>,
     /// New position: earliest, latest, an offset, -N (N before the end), @MILLISECONDS,
     /// @2026-01-31T12:00:00Z or @-1h
     #[arg(long, value_name = "POSITION", allow_hyphen_values = true, value_parser = units::position)]
-    to: units::Position,
+    pub to: units::Position,
     /// Show the new offsets without committing them
     #[arg(long)]
-    dry_run: bool,
+    pub dry_run: bool,
     /// If the group does not exist, create it as a share group
     #[arg(long)]
-    share: bool,
+    pub share: bool,
 }
 
 /// Options of `ringlog group delete`.

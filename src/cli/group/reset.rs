@@ -14,21 +14,40 @@ use crate::cli::topic::partitions_of;
 use crate::cli::units::Position;
 use crate::telemetry::stderr::say;
 
+/// The offsets of a group before and after a reset.
+pub struct Plan {
+    is_share: bool,
+    before: Offsets,
+    after: Offsets,
+    /// One for each offset that was outside its log.
+    notices: Vec<String>,
+}
+
 /// `group reset`.
-pub fn run(connect: &ConnectArgs, args: &ResetArgs) -> Result<(), Failure> {
+pub(super) fn run(connect: &ConnectArgs, args: &ResetArgs) -> Result<(), Failure> {
     if !args.all_topics {
         partition::check_topics(&args.partitions, &args.topics)?;
     }
     let mut client = connect.client()?;
-    let is_share = type_of_empty_group(&mut client, args)? == GroupType::Share;
+    let plan = plan(&mut client, args)?;
+    plan.notices.iter().for_each(say);
+    if !args.dry_run {
+        store(&mut client, &args.group, plan.is_share, &plan.after)?;
+    }
+    report(connect, args, &plan)
+}
+
+/// Computes the new offsets without committing them.
+pub fn plan(client: &mut Client, args: &ResetArgs) -> Result<Plan, Failure> {
+    let is_share = type_of_empty_group(client, &args.group, args.share)? == GroupType::Share;
     let before: Offsets = match is_share {
         true => {
-            let offsets = share_offsets::describe(&mut client, &args.group)?;
+            let offsets = share_offsets::describe(client, &args.group)?;
             offsets.into_iter().map(|(at, offset)| (at, offset.start)).collect()
         }
         false => client.committed(&args.group)?,
     };
-    let partitions = partitions_to_reset(&mut client, args, &before)?;
+    let partitions = partitions_to_reset(client, args, &before)?;
     if partitions.is_empty() {
         return Err(Failure::failed(format!(
             "group `{}` has no committed offsets to reset; select topics with --topic",
@@ -36,33 +55,56 @@ pub fn run(connect: &ConnectArgs, args: &ResetArgs) -> Result<(), Failure> {
         )));
     }
     let mut after = client.retry(|client| client.resolve(&partitions, args.to))?;
-    if let Position::Offset(_) = args.to {
-        clamp(&mut client, &partitions, &mut after)?;
+    let notices = match args.to {
+        Position::Offset(_) => clamp(client, &partitions, &mut after)?,
+        _ => Vec::new(),
+    };
+    Ok(Plan { is_share, before, after, notices })
+}
+
+/// Commits the offsets of an earlier plan, if the group still has no members.
+pub fn apply(client: &mut Client, group: &str, offsets: &Offsets) -> Result<(), Failure> {
+    let is_share = type_of_empty_group(client, group, false)? == GroupType::Share;
+    store(client, group, is_share, offsets)
+}
+
+/// The document of `group reset`.
+pub fn document(args: &ResetArgs, Plan { before, after, .. }: &Plan) -> Value {
+    let list: Vec<Value> = after
+        .iter()
+        .map(|(at, offset)| {
+            json!({
+                "topic": at.topic,
+                "partition": at.partition,
+                "before": before.get(at),
+                "after": offset,
+            })
+        })
+        .collect();
+    json!({ "group": args.group, "dry_run": args.dry_run, "partitions": list })
+}
+
+fn store(client: &mut Client, group: &str, is_share: bool, offsets: &Offsets) -> Result<(), Failure> {
+    match is_share {
+        true => Ok(share_offsets::alter(client, group, offsets)?),
+        false => Ok(client.commit(group, &Committer::tool(), offsets)?),
     }
-    if !args.dry_run {
-        match is_share {
-            true => share_offsets::alter(&mut client, &args.group, &after)?,
-            false => client.commit(&args.group, &Committer::tool(), &after)?,
-        }
-    }
-    report(connect, args, &before, &after)
 }
 
 /// Offsets committed under running members would be overwritten by them at once; the broker refuses it too,
 /// but with a code that does not say so. A group that does not exist yet may be given offsets.
-fn type_of_empty_group(client: &mut Client, args: &ResetArgs) -> Result<GroupType, Failure> {
-    let name = &args.group;
+fn type_of_empty_group(client: &mut Client, name: &str, wants_share: bool) -> Result<GroupType, Failure> {
     match Group::find(client, name)? {
         Some(group) if !group.members.is_empty() => Err(Failure::failed(format!(
             "group `{name}` has {}; stop its consumers first",
             counted(group.members.len(), "active member")
         ))),
-        Some(group) if args.share && group.kind != GroupType::Share => Err(Failure::failed(format!(
+        Some(group) if wants_share && group.kind != GroupType::Share => Err(Failure::failed(format!(
             "group `{name}` is a {} group; delete it first, or omit --share",
             group.kind.name()
         ))),
         Some(group) => Ok(group.kind),
-        None if args.share => Ok(GroupType::Share),
+        None if wants_share => Ok(GroupType::Share),
         None => Ok(GroupType::Classic),
     }
 }
@@ -90,37 +132,31 @@ fn partitions_to_reset(
 }
 
 /// A fixed offset is moved to where the log begins or ends, as Kafka's own tool does.
-fn clamp(client: &mut Client, partitions: &[TopicPartition], offsets: &mut Offsets) -> Result<(), Failure> {
+fn clamp(
+    client: &mut Client,
+    partitions: &[TopicPartition],
+    offsets: &mut Offsets,
+) -> Result<Vec<String>, Failure> {
+    let mut notices = Vec::new();
     let (first, last) =
         client.retry(|client| Ok((client.earliest(partitions)?, client.latest(partitions)?)))?;
     for (at, offset) in offsets {
         let inside = (*offset).clamp(first[at], last[at]);
         if inside != *offset {
-            say(format_args!("{at}: offset {offset} is out of range; using {inside}"));
+            notices.push(format!("{at}: offset {offset} is out of range; using {inside}"));
             *offset = inside;
         }
     }
-    Ok(())
+    Ok(notices)
 }
 
-fn report(connect: &ConnectArgs, args: &ResetArgs, before: &Offsets, after: &Offsets) -> Result<(), Failure> {
+fn report(connect: &ConnectArgs, args: &ResetArgs, plan: &Plan) -> Result<(), Failure> {
     if connect.json {
-        let list: Vec<Value> = after
-            .iter()
-            .map(|(at, offset)| {
-                json!({
-                    "topic": at.topic,
-                    "partition": at.partition,
-                    "before": before.get(at),
-                    "after": offset,
-                })
-            })
-            .collect();
-        return print_json(&json!({ "group": args.group, "dry_run": args.dry_run, "partitions": list }));
+        return print_json(&document(args, plan));
     }
     let mut table = Table::new(&["TOPIC", "PARTITION", "BEFORE", "AFTER"]);
-    for (at, offset) in after {
-        let old = before.get(at).map_or("-".to_owned(), i64::to_string);
+    for (at, offset) in &plan.after {
+        let old = plan.before.get(at).map_or("-".to_owned(), i64::to_string);
         table.row(vec![at.topic.clone(), at.partition.to_string(), old, offset.to_string()]);
     }
     table.print()?;

@@ -1,78 +1,41 @@
 //! `ringlog group list` and `describe`.
 
-use std::collections::BTreeMap;
-
-use kafka_protocol::messages::ListGroupsRequest;
-use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
 
-use super::description::{Group, GroupType};
+use super::description::Group;
 use super::lag::GroupLag;
+use super::listing::{Listed, Listing};
 use super::{DescribeArgs, ListArgs};
 use crate::cli::ConnectArgs;
-use crate::cli::client::{Client, TopicPartition, caps, check};
+use crate::cli::client::{Client, TopicPartition, error};
 use crate::cli::failure::Failure;
 use crate::cli::output::{Table, counted, print_escaped, print_json, print_line, warn};
 
-/// The topic whose partition leaders coordinate the groups.
-const OFFSETS_TOPIC: &str = "__consumer_offsets";
-
 /// `group list`.
 pub fn list(connect: &ConnectArgs, args: &ListArgs) -> Result<(), Failure> {
-    let mut client = connect.client()?;
-    let states = args.states.iter().map(|state| StrBytes::from_string(state.clone())).collect();
-    let request = ListGroupsRequest::default().with_states_filter(states);
-    let mut groups = BTreeMap::new();
-    client.retry(|client| {
-        for response in client.call_all(&request, caps::ANY)? {
-            check(response.error_code, || "listing groups".to_owned(), None)?;
-            for group in response.groups {
-                groups.insert(group.group_id.to_string(), group);
-            }
-        }
-        Ok(())
-    })?;
-    // Filtered here because ListGroups has no types before version 5, when every group is classic.
-    groups.retain(|_, group| {
-        let kind =
-            if group.group_type.is_empty() { GroupType::Classic.name() } else { group.group_type.as_str() };
-        args.types.is_empty() || args.types.iter().any(|wanted| wanted.name().eq_ignore_ascii_case(kind))
+    let mut listing = Listing::fetch(&mut connect.client()?, &args.states)?;
+    listing.groups.retain(|group| {
+        args.types.is_empty()
+            || args.types.iter().any(|wanted| wanted.name().eq_ignore_ascii_case(group.type_name()))
     });
-    warn_if_incomplete(&mut client);
+    listing.warnings.iter().for_each(|cause| warn(format_args!("the list may be incomplete: {cause}")));
     if connect.json {
-        let list: Vec<Value> = groups
-            .iter()
-            .map(|(name, group)| {
-                json!({
-                    "group": name,
-                    "state": group.group_state.as_str(),
-                    "type": group.group_type.as_str(),
-                    "protocol_type": group.protocol_type.as_str(),
-                })
-            })
-            .collect();
-        return print_json(&json!({ "groups": list }));
+        return print_json(&listing.document());
     }
     let mut table = Table::new(&["GROUP", "STATE", "TYPE", "PROTOCOL"]);
-    for (name, group) in &groups {
-        let cells =
-            [&group.group_state, &group.group_type, &group.protocol_type].map(|cell| cell.to_string());
-        table.row([name.clone()].into_iter().chain(cells).collect());
+    for Listed { group, .. } in &listing.groups {
+        let cells = [&group.group_id.0, &group.group_state, &group.group_type, &group.protocol_type];
+        table.row(cells.map(|cell| cell.to_string()).to_vec());
     }
     table.print()
 }
 
-/// Warns if some groups have no coordinator, because no broker lists those.
-fn warn_if_incomplete(client: &mut Client) {
-    // The topic does not exist before the first group does.
-    let Ok(topic) = client.topic(OFFSETS_TOPIC, false) else { return };
-    let offline = topic.partitions.iter().filter(|partition| partition.leader < 0).count();
-    if offline > 0 {
-        let partitions = counted(offline, "partition");
-        warn(format_args!(
-            "the list may be incomplete: {OFFSETS_TOPIC} has {partitions} without leader; see `ringlog cluster status`"
-        ));
-    }
+/// One group of `group describe`. The lag at a leader that does not respond is null.
+pub fn describe_document(client: &mut Client, name: &str) -> error::Result<Value> {
+    let group = Group::get(client, name)?;
+    let mut lag = GroupLag::fetch_commits(client, name, &group)?;
+    GroupLag::add_available_bounds(client, vec![(group.kind, &mut lag)])?;
+    Ok(document(name, &group, &lag))
 }
 
 /// `group describe`.

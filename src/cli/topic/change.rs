@@ -21,12 +21,10 @@ use crate::cli::client::{Client, TopicPartition, caps, check, shown_id, topic_na
 use crate::cli::failure::Failure;
 use crate::cli::move_progress::wait;
 use crate::cli::output::{Table, counted, print_escaped, print_json, warn};
-use crate::cli::partition;
+use crate::cli::{partition, settings};
 use ringlog_machine::balance::Change;
 use ringlog_machine::error::ErrorCode;
 
-/// Resource type of topics in the config APIs.
-pub const TOPIC_RESOURCE: i8 = 2;
 /// IncrementalAlterConfigs' operations.
 const SET: i8 = 0;
 const DELETE: i8 = 1;
@@ -113,18 +111,20 @@ fn text(text: &str) -> StrBytes {
 pub fn create(connect: &ConnectArgs, args: &CreateArgs) -> std::result::Result<(), Failure> {
     let mut client = connect.client()?;
     let excused = args.if_not_exists.then_some((ErrorCode::TOPIC_ALREADY_EXISTS, "already exists"));
-    let outcomes = args.topics.iter().map(|topic| {
-        let created = if args.validate_only {
-            client.retry(|client| create_one(client, topic, args))
-        } else {
-            let exists = ErrorCode::TOPIC_ALREADY_EXISTS;
-            let created = retry_change(&mut client, exists, |client| create_one(client, topic, args));
-            created.map(|created| created.unwrap_or_else(|| found(&mut client, topic)))
-        };
-        Outcome::of(topic, created, excused)
-    });
+    let outcomes =
+        args.topics.iter().map(|topic| Outcome::of(topic, create_topic(&mut client, topic, args), excused));
     let outcomes = outcomes.collect();
     report(connect, if args.validate_only { "would create" } else { "created" }, outcomes)
+}
+
+/// Creates one topic, and returns its id, partition count and replication factor.
+pub fn create_topic(client: &mut Client, topic: &str, args: &CreateArgs) -> Result<Value> {
+    if args.validate_only {
+        return client.retry(|client| create_one(client, topic, args));
+    }
+    let created =
+        retry_change(client, ErrorCode::TOPIC_ALREADY_EXISTS, |client| create_one(client, topic, args))?;
+    Ok(created.unwrap_or_else(|| found(client, topic)))
 }
 
 fn create_one(client: &mut Client, topic: &str, args: &CreateArgs) -> Result<Value> {
@@ -168,13 +168,17 @@ fn no_answer(topic: &str) -> ClientError {
 pub fn delete(connect: &ConnectArgs, args: &DeleteArgs) -> std::result::Result<(), Failure> {
     let mut client = connect.client()?;
     let excused = args.if_exists.then_some((ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, "does not exist"));
-    let outcomes = args.topics.iter().map(|topic| {
-        let gone = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
-        let deleted = retry_change(&mut client, gone, |client| delete_one(client, topic));
-        Outcome::of(topic, deleted.map(|_| Value::Null), excused)
-    });
+    let outcomes = args
+        .topics
+        .iter()
+        .map(|topic| Outcome::of(topic, delete_topic(&mut client, topic).map(|()| Value::Null), excused));
     let outcomes = outcomes.collect();
     report(connect, "deleted", outcomes)
+}
+
+/// Deletes one topic.
+pub fn delete_topic(client: &mut Client, topic: &str) -> Result<()> {
+    retry_change(client, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, |client| delete_one(client, topic)).map(drop)
 }
 
 fn delete_one(client: &mut Client, topic: &str) -> Result<()> {
@@ -195,19 +199,10 @@ pub fn alter(connect: &ConnectArgs, args: &AlterArgs) -> std::result::Result<(),
         ));
     }
     let mut client = connect.client()?;
-    let outcomes = args.topics.iter().map(|topic| {
-        let refused = ErrorCode::INVALID_PARTITIONS;
-        let changed = retry_change(&mut client, refused, |client| alter_one(client, topic, args));
-        let changed =
-            changed.and_then(|changed| changed.map_or_else(|| has_partitions(&mut client, topic, args), Ok));
-        // After the settings, which may lower min.insync.replicas for it.
-        let changed = changed.and_then(|()| {
-            let Some(factor) = args.replication_factor else { return Ok(()) };
-            let change = Change::SetReplicationFactor { topic: topic.clone(), factor: factor as usize };
-            client.change_balance(change, &format!("topic `{topic}`"))
-        });
-        Outcome::of(topic, changed.map(|()| Value::Null), None)
-    });
+    let outcomes = args
+        .topics
+        .iter()
+        .map(|topic| Outcome::of(topic, alter_topic(&mut client, topic, args).map(|()| Value::Null), None));
     let outcomes: Vec<Outcome> = outcomes.collect();
     if let Some(factor) = args.replication_factor.filter(|_| !args.no_wait) {
         let started = outcomes.iter().filter(|outcome| outcome.error.is_none());
@@ -218,6 +213,18 @@ pub fn alter(connect: &ConnectArgs, args: &AlterArgs) -> std::result::Result<(),
         )?;
     }
     report(connect, "changed", outcomes)
+}
+
+/// Changes one topic. It does not wait for a new replication factor.
+pub fn alter_topic(client: &mut Client, topic: &str, args: &AlterArgs) -> Result<()> {
+    if retry_change(client, ErrorCode::INVALID_PARTITIONS, |client| alter_one(client, topic, args))?.is_none()
+    {
+        has_partitions(client, topic, args)?;
+    }
+    // After the settings, which may lower min.insync.replicas for it.
+    let Some(factor) = args.replication_factor else { return Ok(()) };
+    let change = Change::SetReplicationFactor { topic: topic.to_owned(), factor: factor as usize };
+    client.change_balance(change, &format!("topic `{topic}`"))
 }
 
 /// Waits until the topics have this replication factor.
@@ -245,7 +252,7 @@ fn alter_one(client: &mut Client, topic: &str, args: &AlterArgs) -> Result<()> {
     let configs: Vec<AlterableConfig> = set.chain(unset).collect();
     if !configs.is_empty() {
         let resource = AlterConfigsResource::default()
-            .with_resource_type(TOPIC_RESOURCE)
+            .with_resource_type(settings::TOPIC)
             .with_resource_name(text(topic))
             .with_configs(configs);
         let request = IncrementalAlterConfigsRequest::default().with_resources(vec![resource]);

@@ -1,5 +1,6 @@
 //! `ringlog topic`: create, list, describe, delete, alter, trim.
 
+mod catalog;
 mod change;
 mod compaction;
 pub(super) mod import;
@@ -7,7 +8,9 @@ mod show;
 
 use clap::{Args, Subcommand};
 
-pub(super) use change::partitions_of;
+pub(super) use catalog::Catalog;
+pub(super) use change::{alter_topic, create_topic, delete_topic, partitions_of};
+pub(super) use show::{describe_document, list_document, partitions_document, summaries};
 
 use super::failure::Failure;
 use super::partition::{self, Partition};
@@ -39,26 +42,26 @@ enum TopicCommand {
 }
 
 /// Options of `ringlog topic create`.
-#[derive(Args, Debug)]
-struct CreateArgs {
+#[derive(Args, Debug, Default)]
+pub(super) struct CreateArgs {
     /// Topics to create
     #[arg(required = true, value_name = "TOPIC")]
-    topics: Vec<String>,
+    pub topics: Vec<String>,
     /// Number of partitions [default: the broker's num.partitions]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
-    partitions: Option<i32>,
+    pub partitions: Option<i32>,
     /// Number of replicas per partition [default: default.replication.factor, or 3 on three or more brokers]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
-    replication_factor: Option<i16>,
+    pub replication_factor: Option<i16>,
     /// Topic setting, such as retention.ms=86400000; repeatable
     #[arg(long = "config", value_name = "NAME=VALUE", value_parser = units::name_value)]
-    configs: Vec<(String, String)>,
+    pub configs: Vec<(String, String)>,
     /// Succeed if a topic already exists
     #[arg(long)]
-    if_not_exists: bool,
+    pub if_not_exists: bool,
     /// Validate the request without creating anything
     #[arg(long)]
-    validate_only: bool,
+    pub validate_only: bool,
 }
 
 /// Options of `ringlog topic list`.
@@ -92,26 +95,26 @@ struct DeleteArgs {
 }
 
 /// Options of `ringlog topic alter`.
-#[derive(Args, Debug)]
-struct AlterArgs {
+#[derive(Args, Debug, Default)]
+pub(super) struct AlterArgs {
     /// Topics to change
     #[arg(required = true, value_name = "TOPIC")]
-    topics: Vec<String>,
+    pub topics: Vec<String>,
     /// New total number of partitions; it can only increase
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i32).range(1..))]
-    partitions: Option<i32>,
+    pub partitions: Option<i32>,
     /// Topic setting to change, such as retention.ms=86400000; repeatable
     #[arg(long = "config", value_name = "NAME=VALUE", value_parser = units::name_value)]
-    configs: Vec<(String, String)>,
+    pub configs: Vec<(String, String)>,
     /// Topic setting to reset to its default; repeatable
     #[arg(long = "delete-config", value_name = "NAME")]
-    delete_configs: Vec<String>,
+    pub delete_configs: Vec<String>,
     /// New number of replicas per partition; the command waits until they are in sync
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
-    replication_factor: Option<i16>,
+    pub replication_factor: Option<i16>,
     /// Return once the change of the replication factor has started
     #[arg(long, requires = "replication_factor")]
-    no_wait: bool,
+    pub no_wait: bool,
 }
 
 /// Options of `ringlog topic trim`.

@@ -9,17 +9,18 @@ use kafka_protocol::messages::{DescribeConfigsRequest, DescribeLogDirsRequest};
 use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
 
-use super::change::TOPIC_RESOURCE;
 use super::compaction::Compaction;
 use super::{DescribeArgs, ListArgs, import};
-use crate::cli::ConnectArgs;
 use crate::cli::client::error::Result;
 use crate::cli::client::offsets::Offsets;
 use crate::cli::client::{
     Client, PartitionInfo, TopicInfo, TopicPartition, caps, check, shown_id, topic_name,
 };
+use crate::cli::cluster::partial;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Table, counted, print_escaped, print_json, print_line};
+use crate::cli::{ConnectArgs, settings};
+use ringlog_machine::import::request::ImportState;
 
 /// DescribeConfigs' source of a setting made on the topic itself.
 const SOURCE_TOPIC: i8 = 1;
@@ -27,18 +28,47 @@ const SOURCE_TOPIC: i8 = 1;
 /// `topic list`.
 pub fn list(connect: &ConnectArgs, args: &ListArgs) -> std::result::Result<(), Failure> {
     let mut client = connect.client()?;
-    let mut topics = client.retry(Client::all_topics)?;
-    topics.retain(|topic| args.internal || !topic.internal);
     if connect.json {
-        let list: Vec<Value> = topics.iter().map(summary).collect();
-        return print_json(&json!({ "topics": list }));
+        return print_json(&list_document(&mut client, args.internal)?);
     }
+    let topics = listed(&mut client, args.internal)?;
     let mut table = Table::new(&["TOPIC", "PARTITIONS", "REPLICATION FACTOR"]);
     for topic in &topics {
         let partitions = topic.partitions.len().to_string();
         table.row(vec![topic.name.clone(), partitions, replication_factor(topic).to_string()]);
     }
     table.print()
+}
+
+/// The document of `topic list`.
+pub fn list_document(client: &mut Client, internal: bool) -> Result<Value> {
+    Ok(json!({ "topics": listed(client, internal)?.iter().map(summary).collect::<Value>() }))
+}
+
+fn listed(client: &mut Client, internal: bool) -> Result<Vec<TopicInfo>> {
+    let mut topics = client.retry(Client::all_topics)?;
+    topics.retain(|topic| internal || !topic.internal);
+    Ok(topics)
+}
+
+/// The entries of `topic list` with health and totals. A total is null unless every leader has contributed to it.
+pub fn summaries(client: &mut Client, topics: &[TopicInfo]) -> Result<Vec<Value>> {
+    let ((starts, ends), replicas) = (partial::bounds(client, topics), lags_and_sizes(client, topics)?);
+    let with_totals = |topic: &TopicInfo| {
+        let total =
+            |of: &dyn Fn(&PartitionInfo) -> Option<i64>| topic.partitions.iter().map(of).sum::<Option<i64>>();
+        let offsets =
+            |all: &Offsets| total(&|p| all.get(&TopicPartition::new(&topic.name, p.index)).copied());
+        let mut document = summary(topic);
+        document["records"] = json!(offsets(&ends).zip(offsets(&starts)).map(|(end, start)| end - start));
+        document["size_bytes"] =
+            json!(total(&|p| replicas.get(&topic.name)?.1.get(&(p.index, p.leader)).copied()));
+        document["offline"] = json!(topic.partitions.iter().filter(|p| p.leader < 0).count());
+        document["out_of_sync"] =
+            json!(topic.partitions.iter().filter(|p| p.is_under_replicated(&[])).count());
+        document
+    };
+    Ok(topics.iter().map(with_totals).collect())
 }
 
 fn replication_factor(topic: &TopicInfo) -> usize {
@@ -66,27 +96,54 @@ pub fn describe(connect: &ConnectArgs, args: &DescribeArgs) -> std::result::Resu
             let partitions: Vec<TopicPartition> = led.map(|p| TopicPartition::new(name, p.index)).collect();
             Ok((topic, (client.earliest(&partitions)?, client.latest(&partitions)?)))
         })?;
-        let (lags, sizes) = lags_and_sizes(&mut client, &topic)?;
-        // Only the brokers that have just responded, so that an unreachable one is not waited for twice.
-        let compaction =
-            Compaction::fetch(&mut client, name, sizes.keys().map(|(_, broker)| *broker).collect());
-        let import = sizes.keys().next().and_then(|(_, broker)| import::fetch(&mut client, name, *broker));
-        let mut configs = client.retry(|client| configs_of(client, name))?;
-        configs.retain(|config| args.all_configs || config.config_source == SOURCE_TOPIC);
-        configs.sort_by(|a, b| a.name.cmp(&b.name));
+        let replicas = Replicas::fetch(&mut client, &topic)?;
+        let configs = client.retry(|client| configs_of(client, name, args.all_configs))?;
         if connect.json {
-            let mut document = document(&topic, &bounds, (&lags, &sizes), &compaction, &configs);
-            document["import"] = json!(import.as_ref().map(import::to_json));
-            documents.push(document);
+            documents.push(document(&topic, &bounds, &replicas, &configs));
         } else {
             if index > 0 {
                 print_line("")?;
             }
-            print_topic(&topic, &bounds, (&lags, &sizes), &compaction, &configs)?;
-            import.iter().try_for_each(|state| print_escaped(&import::to_text(state)))?;
+            print_topic(&topic, &bounds, &replicas, &configs)?;
+            replicas.import.iter().try_for_each(|state| print_escaped(&import::to_text(state)))?;
         }
     }
     if connect.json { print_json(&json!({ "topics": documents })) } else { Ok(()) }
+}
+
+/// One topic of `topic describe`. The offsets of a leader that does not respond are null.
+pub fn describe_document(client: &mut Client, name: &str, all_configs: bool) -> Result<Value> {
+    let configs = client.retry(|client| configs_of(client, name, all_configs))?;
+    let topic = client.retry(|client| client.topic(name, false))?;
+    let bounds = partial::bounds(client, std::slice::from_ref(&topic));
+    Ok(document(&topic, &bounds, &Replicas::fetch(client, &topic)?, &configs))
+}
+
+/// The same for the partitions that `topic` lists, and without settings.
+pub fn partitions_document(client: &mut Client, topic: &TopicInfo) -> Result<Value> {
+    let bounds = partial::bounds(client, std::slice::from_ref(topic));
+    Ok(document(topic, &bounds, &Replicas::fetch(client, topic)?, &[]))
+}
+
+/// What the brokers report about their replicas of a topic.
+#[derive(Default)]
+struct Replicas {
+    lags: Lags,
+    sizes: Sizes,
+    compaction: Compaction,
+    import: Option<ImportState>,
+}
+
+impl Replicas {
+    fn fetch(client: &mut Client, topic: &TopicInfo) -> Result<Replicas> {
+        let name = &topic.name;
+        let (lags, sizes) =
+            lags_and_sizes(client, std::slice::from_ref(topic))?.remove(name).unwrap_or_default();
+        // Only the brokers that have just responded, so that an unreachable one is not waited for twice.
+        let compaction = Compaction::fetch(client, name, sizes.keys().map(|(_, broker)| *broker).collect());
+        let import = sizes.keys().next().and_then(|(_, broker)| import::fetch(client, name, *broker));
+        Ok(Replicas { lags, sizes, compaction, import })
+    }
 }
 
 /// Acknowledged records that replicas lack, by partition and broker.
@@ -95,21 +152,25 @@ type Lags = BTreeMap<(i32, i32), i64>;
 /// The bytes of replicas, by partition and broker.
 type Sizes = BTreeMap<(i32, i32), i64>;
 
-/// The lags and sizes of a topic's replicas, on the brokers that respond.
-fn lags_and_sizes(client: &mut Client, topic: &TopicInfo) -> Result<(Lags, Sizes)> {
-    let all = topic.partitions.iter().map(|partition| partition.index).collect();
-    let asked = DescribableLogDirTopic::default().with_topic(topic_name(&topic.name)).with_partitions(all);
-    let request = DescribeLogDirsRequest::default().with_topics(Some(vec![asked]));
-    let (mut lags, mut sizes) = (Lags::new(), Sizes::new());
+/// The lags and sizes of the replicas on the brokers that respond, by topic.
+fn lags_and_sizes(client: &mut Client, topics: &[TopicInfo]) -> Result<BTreeMap<String, (Lags, Sizes)>> {
+    let wanted = topics.iter().map(|topic| {
+        let all = topic.partitions.iter().map(|partition| partition.index).collect();
+        DescribableLogDirTopic::default().with_topic(topic_name(&topic.name)).with_partitions(all)
+    });
+    let request = DescribeLogDirsRequest::default().with_topics(Some(wanted.collect()));
+    let mut all = BTreeMap::<String, (Lags, Sizes)>::new();
     for node in client.nodes()? {
         let Ok(response) = client.call_node(node, &request, caps::ANY) else { continue };
-        let topics = response.results.into_iter().flat_map(|dir| dir.topics);
-        for found in topics.flat_map(|topic| topic.partitions) {
-            lags.insert((found.partition_index, node), found.offset_lag);
-            sizes.insert((found.partition_index, node), found.partition_size);
+        for topic in response.results.into_iter().flat_map(|dir| dir.topics) {
+            let (lags, sizes) = all.entry(topic.name.to_string()).or_default();
+            for found in topic.partitions {
+                lags.insert((found.partition_index, node), found.offset_lag);
+                sizes.insert((found.partition_index, node), found.partition_size);
+            }
         }
     }
-    Ok((lags, sizes))
+    Ok(all)
 }
 
 /// The lag of a replica. It is unknown if the broker did not respond, or is out of sync yet reports no lag: it may not
@@ -131,9 +192,9 @@ fn shown_lag(partition: &PartitionInfo, lags: &Lags) -> String {
     }
 }
 
-fn configs_of(client: &mut Client, topic: &str) -> Result<Vec<DescribeConfigsResourceResult>> {
+fn configs_of(client: &mut Client, topic: &str, all: bool) -> Result<Vec<DescribeConfigsResourceResult>> {
     let resource = DescribeConfigsResource::default()
-        .with_resource_type(TOPIC_RESOURCE)
+        .with_resource_type(settings::TOPIC)
         .with_resource_name(StrBytes::from_string(topic.to_owned()))
         .with_configuration_keys(None);
     let request = DescribeConfigsRequest::default().with_resources(vec![resource]);
@@ -142,6 +203,8 @@ fn configs_of(client: &mut Client, topic: &str) -> Result<Vec<DescribeConfigsRes
         check(result.error_code, || format!("settings of topic `{topic}`"), result.error_message.as_ref())?;
         configs.extend(result.configs);
     }
+    configs.retain(|config| all || config.config_source == SOURCE_TOPIC);
+    configs.sort_by(|a, b| a.name.cmp(&b.name));
     Ok(configs)
 }
 
@@ -158,8 +221,7 @@ fn source_name(source: i8) -> &'static str {
 fn document(
     topic: &TopicInfo,
     bounds: &(Offsets, Offsets),
-    (lags, sizes): (&Lags, &Sizes),
-    compaction: &Compaction,
+    Replicas { lags, sizes, compaction, import }: &Replicas,
     configs: &[DescribeConfigsResourceResult],
 ) -> Value {
     let partitions: Vec<Value> = topic
@@ -197,14 +259,14 @@ fn document(
     let mut document = summary(topic);
     document["partitions"] = json!(partitions);
     document["configs"] = json!(configs);
+    document["import"] = json!(import.as_ref().map(import::to_json));
     document
 }
 
 fn print_topic(
     topic: &TopicInfo,
     bounds: &(Offsets, Offsets),
-    (lags, sizes): (&Lags, &Sizes),
-    compaction: &Compaction,
+    Replicas { lags, sizes, compaction, .. }: &Replicas,
     configs: &[DescribeConfigsResourceResult],
 ) -> std::result::Result<(), Failure> {
     print_escaped(&format!(
@@ -290,8 +352,7 @@ mod tests {
         let document = document(
             &topic,
             &(Offsets::new(), Offsets::new()),
-            (&lags, &Sizes::new()),
-            &Compaction::default(),
+            &Replicas { lags, ..Replicas::default() },
             &[],
         );
         assert_eq!(document["partitions"][0]["lag"], json!({ "1": 0, "2": null, "3": 9 }));

@@ -4,16 +4,20 @@ use kafka_protocol::messages::describe_transactions_response::TransactionState a
 use kafka_protocol::messages::list_transactions_response::TransactionState as Listed;
 use kafka_protocol::messages::{DescribeTransactionsRequest, InitProducerIdRequest, ListTransactionsRequest};
 use kafka_protocol::protocol::Request;
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::cli::ConnectArgs;
 use crate::cli::client::error::ClientError;
 use crate::cli::client::{Client, TopicPartition, caps, check, wire_text};
+use crate::cli::cluster::partial;
 use crate::cli::failure::Failure;
 use crate::cli::output::{Table, counted, print_escaped, print_json, warn};
 use crate::clock::wall_ms;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::transaction::{Status, TRANSACTION_TOPIC};
+
+/// The most ids in one DescribeTransactions request.
+const BATCH_IDS: usize = 500;
 
 /// `transaction list`.
 pub fn list(connect: &ConnectArgs, states: &[String]) -> Result<(), Failure> {
@@ -28,7 +32,7 @@ pub fn list(connect: &ConnectArgs, states: &[String]) -> Result<(), Failure> {
     for found in &listed {
         let (id, state) = (found.transactional_id.as_str(), found.transaction_state.as_str());
         table.row(vec![id.to_owned(), state.to_owned(), found.producer_id.to_string()]);
-        documents.push(json!({ "transactional_id": id, "state": state, "producer_id": found.producer_id.0 }));
+        documents.push(listed_document(found));
     }
     if connect.json { print_json(&json!({ "transactions": documents })) } else { table.print() }
 }
@@ -49,34 +53,93 @@ pub fn describe(connect: &ConnectArgs, ids: &[String]) -> Result<(), Failure> {
     for id in ids {
         let found = client.retry(|client| describe_one(client, id))?;
         let (state, partitions) = (found.transaction_state.as_str(), partitions(&found));
-        let is_open = Status::ALL.iter().any(|(status, name)| status.is_open() && *name == state);
-        let start_ms = Some(found.transaction_start_time_ms).filter(|ms| is_open && *ms >= 0);
         table.row(vec![
             id.clone(),
             state.to_owned(),
             found.producer_id.to_string(),
             found.producer_epoch.to_string(),
             seconds(found.transaction_timeout_ms.into()),
-            start_ms.map_or("-".to_owned(), |ms| seconds((wall_ms() - ms).max(0))),
+            start_ms(&found).map_or("-".to_owned(), |ms| seconds((wall_ms() - ms).max(0))),
             partitions.iter().map(ToString::to_string).collect::<Vec<_>>().join(","),
         ]);
-        let partitions = partitions.iter().map(|at| json!({ "topic": at.topic, "partition": at.partition }));
-        documents.push(json!({
-            "transactional_id": id,
-            "state": state,
-            "producer_id": found.producer_id.0,
-            "producer_epoch": found.producer_epoch,
-            "timeout_ms": found.transaction_timeout_ms,
-            "start_time_ms": start_ms,
-            "partitions": partitions.collect::<Vec<_>>(),
-        }));
+        documents.push(document(&found));
     }
     if connect.json { print_json(&json!({ "transactions": documents })) } else { table.print() }
 }
 
-/// `transaction abort ID`: takes the id over, as a new producer would.
+/// The document of `transaction list` for the brokers that respond, with `warnings` about the others.
+pub fn list_document(client: &mut Client) -> Result<Value, ClientError> {
+    let (transactions, warnings) = available(client, false)?;
+    Ok(json!({ "transactions": transactions, "warnings": warnings }))
+}
+
+/// The ids of the brokers that respond, and warnings. Open transactions are described and come first, oldest first.
+pub fn available(client: &mut Client, only_open: bool) -> Result<(Vec<Value>, Vec<String>), ClientError> {
+    let states = Status::ALL.iter().filter(|(status, _)| only_open && status.is_open());
+    let request = ListTransactionsRequest::default()
+        .with_state_filters(states.map(|(_, name)| wire_text(name)).collect());
+    let (mut described, mut idle) = (Vec::<Described>::new(), Vec::<Listed>::new());
+    let mut warnings = partial::each_broker(client, &mut |client, node| {
+        let response = client.call_node(node, &request, caps::ANY)?;
+        check(response.error_code, || "listing transactions".to_owned(), None)?;
+        let (open, others): (Vec<_>, Vec<_>) =
+            response.transaction_states.into_iter().partition(|it| is_open(&it.transaction_state));
+        idle.extend(others);
+        for batch in open.chunks(BATCH_IDS) {
+            let ids = batch.iter().map(|it| it.transactional_id.clone()).collect();
+            let request = DescribeTransactionsRequest::default().with_transactional_ids(ids);
+            for found in client.call_node(node, &request, caps::ANY)?.transaction_states {
+                check(found.error_code, || named(&found.transactional_id), None)?;
+                described.push(found);
+            }
+        }
+        Ok(())
+    })?;
+    warnings.extend(missing_coordinators(client));
+    described.retain(|it| !only_open || is_open(&it.transaction_state));
+    described.sort_by_cached_key(|it| start_ms(it).unwrap_or(i64::MAX));
+    idle.sort_by(|a, b| a.transactional_id.cmp(&b.transactional_id));
+    Ok((described.iter().map(document).chain(idle.iter().map(listed_document)).collect(), warnings))
+}
+
+fn is_open(state: &str) -> bool {
+    Status::ALL.iter().any(|(status, name)| status.is_open() && *name == state)
+}
+
+fn start_ms(found: &Described) -> Option<i64> {
+    Some(found.transaction_start_time_ms).filter(|ms| is_open(&found.transaction_state) && *ms >= 0)
+}
+
+fn listed_document(found: &Listed) -> Value {
+    let (id, state) = (found.transactional_id.as_str(), found.transaction_state.as_str());
+    json!({ "transactional_id": id, "state": state, "producer_id": found.producer_id.0 })
+}
+
+fn document(found: &Described) -> Value {
+    let partitions =
+        partitions(found).into_iter().map(|at| json!({ "topic": at.topic, "partition": at.partition }));
+    json!({
+        "transactional_id": found.transactional_id.as_str(),
+        "state": found.transaction_state.as_str(),
+        "producer_id": found.producer_id.0,
+        "producer_epoch": found.producer_epoch,
+        "timeout_ms": found.transaction_timeout_ms,
+        "start_time_ms": start_ms(found),
+        "partitions": partitions.collect::<Value>(),
+    })
+}
+
+/// `transaction abort ID`.
 pub fn abort(connect: &ConnectArgs, id: &str) -> Result<(), Failure> {
-    let mut client = connect.client()?;
+    let document = abort_ongoing(&mut connect.client()?, id, None)?;
+    if connect.json {
+        return print_json(&document);
+    }
+    print_escaped(&format!("fenced the producer of {id}, and aborted what it had not committed"))
+}
+
+/// Takes the id over, as a new producer would. With `started_ms`, it refuses if another transaction has begun since.
+pub fn abort_ongoing(client: &mut Client, id: &str, started_ms: Option<i64>) -> Result<Value, Failure> {
     let found = client.retry(|client| describe_one(client, id))?;
     let state = found.transaction_state.as_str();
     if state != Status::Ongoing.name() {
@@ -85,14 +148,17 @@ pub fn abort(connect: &ConnectArgs, id: &str) -> Result<(), Failure> {
             named(id)
         )));
     }
+    if started_ms.is_some_and(|ms| ms != found.transaction_start_time_ms) {
+        return Err(Failure::failed(format!(
+            "that transaction has ended, and {} has begun another",
+            named(id)
+        )));
+    }
     let request = InitProducerIdRequest::default()
         .with_transactional_id(Some(wire_text(id).into()))
         .with_transaction_timeout_ms(found.transaction_timeout_ms);
     client.retry(|client| check(call(client, id, &request)?.error_code, || named(id), None))?;
-    if connect.json {
-        return print_json(&json!({ "transactional_id": id, "producer_id": found.producer_id.0 }));
-    }
-    print_escaped(&format!("fenced the producer of {id}, and aborted what it had not committed"))
+    Ok(json!({ "transactional_id": id, "producer_id": found.producer_id.0 }))
 }
 
 /// The ids of all coordinators, sorted.

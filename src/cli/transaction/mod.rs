@@ -5,6 +5,9 @@ mod partitions;
 
 use clap::{Args, Subcommand};
 
+pub(super) use coordinators::{abort_ongoing, available, list_document};
+pub(super) use partitions::{abort_hanging, topic_document};
+
 use super::ConnectArgs;
 use super::client::TopicPartition;
 use super::failure::Failure;

@@ -3,7 +3,7 @@
 use kafka_protocol::messages::describe_producers_request::TopicRequest;
 use kafka_protocol::messages::write_txn_markers_request::{WritableTxnMarker, WritableTxnMarkerTopic};
 use kafka_protocol::messages::{DescribeProducersRequest, ListTransactionsRequest, WriteTxnMarkersRequest};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::coordinators::{describe_one, list_all, missing_coordinators, partitions};
 use crate::cli::ConnectArgs;
@@ -24,15 +24,32 @@ struct Open {
 
 /// `transaction describe --topic`.
 pub fn describe(connect: &ConnectArgs, topic: &str) -> Result<(), Failure> {
-    let (mut client, mut documents) = (connect.client()?, Vec::new());
-    let mut table = Table::new(&["PARTITION", "PRODUCER-ID", "EPOCH", "FIRST-OFFSET", "TRANSACTIONAL-ID"]);
+    let mut client = connect.client()?;
     if let Some(reason) = missing_coordinators(&mut client) {
         warn(format_args!("transactions may only seem to hang: {reason}"));
     }
-    let all = partitions_of(&mut client, topic, &[])?;
+    let document = topic_document(&mut client, topic)?;
+    if connect.json {
+        return print_json(&document);
+    }
+    let mut table = Table::new(&["PARTITION", "PRODUCER-ID", "EPOCH", "FIRST-OFFSET", "TRANSACTIONAL-ID"]);
+    for open in document["transactions"].as_array().into_iter().flatten() {
+        let numbers =
+            ["partition", "producer_id", "producer_epoch", "first_offset"].map(|key| open[key].to_string());
+        let without_id = if open["hanging"].as_bool() == Some(true) { "(hanging)" } else { "(importing)" };
+        let id = open["transactional_id"].as_str().unwrap_or(without_id);
+        table.row(numbers.into_iter().chain([id.to_owned()]).collect());
+    }
+    table.print()
+}
+
+/// The document of `transaction describe --topic`.
+pub fn topic_document(client: &mut Client, topic: &str) -> Result<Value, ClientError> {
+    let mut documents = Vec::new();
+    let all = partitions_of(client, topic, &[])?;
     // The source's markers, or the end of the import, decide the transactions of an importing topic.
     let leader = all.first().and_then(|at| client.leader(at).ok());
-    let is_importing = leader.and_then(|leader| import::fetch(&mut client, topic, leader)).is_some();
+    let is_importing = leader.and_then(|leader| import::fetch(client, topic, leader)).is_some();
     for at in all {
         for (open, id) in client.retry(|client| open_with_ids(client, &at))? {
             documents.push(json!({
@@ -44,12 +61,9 @@ pub fn describe(connect: &ConnectArgs, topic: &str) -> Result<(), Failure> {
                 "transactional_id": id,
                 "hanging": id.is_none() && !is_importing,
             }));
-            let numbers = [at.partition.into(), open.producer_id, open.epoch.into(), open.first_offset];
-            let id = id.unwrap_or_else(|| if is_importing { "(importing)" } else { "(hanging)" }.to_owned());
-            table.row(numbers.iter().map(i64::to_string).chain([id]).collect());
         }
     }
-    if connect.json { print_json(&json!({ "transactions": documents })) } else { table.print() }
+    Ok(json!({ "transactions": documents }))
 }
 
 /// `transaction abort --topic`.
@@ -59,10 +73,27 @@ pub fn abort(
     producer_id: i64,
     is_forced: bool,
 ) -> Result<(), Failure> {
-    let mut client = connect.client()?;
+    let first_offset = abort_hanging(&mut connect.client()?, at, producer_id, is_forced)?;
+    if connect.json {
+        return print_json(&json!({
+            "topic": at.topic, "partition": at.partition, "producer_id": producer_id, "first_offset": first_offset,
+        }));
+    }
+    print_escaped(&format!(
+        "aborted the transaction of producer {producer_id} in {at} from offset {first_offset}"
+    ))
+}
+
+/// Aborts a producer's transaction in one partition, and returns its first offset.
+pub fn abort_hanging(
+    client: &mut Client,
+    at: &TopicPartition,
+    producer_id: i64,
+    is_forced: bool,
+) -> Result<i64, Failure> {
     let all = if is_forced {
         client.retry(|client| open_in(client, at))?.into_iter().map(|open| (open, None)).collect()
-    } else if let Some(reason) = missing_coordinators(&mut client) {
+    } else if let Some(reason) = missing_coordinators(client) {
         return Err(Failure::failed(format!("cannot check that the transaction hangs: {reason}")));
     } else {
         client.retry(|client| open_with_ids(client, at))?
@@ -76,15 +107,7 @@ pub fn abort(
         )));
     }
     client.retry(|client| write_marker(client, at, open))?;
-    let Open { first_offset, .. } = open;
-    if connect.json {
-        return print_json(&json!({
-            "topic": at.topic, "partition": at.partition, "producer_id": producer_id, "first_offset": first_offset,
-        }));
-    }
-    print_escaped(&format!(
-        "aborted the transaction of producer {producer_id} in {at} from offset {first_offset}"
-    ))
+    Ok(open.first_offset)
 }
 
 fn write_marker(client: &mut Client, at: &TopicPartition, open: Open) -> Result<(), ClientError> {
