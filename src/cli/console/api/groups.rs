@@ -1,0 +1,90 @@
+//! The Groups pages, for classic, consumer and share groups.
+
+use std::collections::BTreeSet;
+
+use serde_json::{Value, json};
+
+use super::{ApiError, Params, Result, Route, Session, lists};
+use crate::cli::client::TopicPartition;
+use crate::cli::client::offsets::Offsets;
+use crate::cli::group::listing::{self, Listed};
+use crate::cli::group::{self, ResetArgs, delete, reset};
+use crate::cli::{partition, units};
+
+pub(super) const ROUTES: &[Route] = &[
+    Route::read("groups/list", list),
+    Route::read("groups/describe", describe),
+    Route::read("groups/preview-reset", preview_reset),
+    Route::change("groups/reset", apply_reset, &["group", "partitions"]),
+    Route::change("groups/delete", delete_group, &["group"]),
+    Route::change("groups/delete-offsets", delete_offsets, &["group", "topic"]),
+];
+
+fn list(session: &Session, params: &Params) -> Result<Value> {
+    let (mut client, matches) = (session.client(), lists::filter(params)?);
+    let (all, kind) = (lists::groups(session, &mut client)?, params.optional_text("type")?);
+    let of_kind =
+        all.groups.iter().filter(|it| kind.is_none_or(|kind| kind.eq_ignore_ascii_case(it.type_name())));
+    let shown: Vec<&Listed> = of_kind.filter(|it| matches(it.name())).collect();
+    let rows = listing::summaries(&mut client, params.page(&shown)?)?;
+    Ok(json!({ "rows": rows, "total": shown.len(), "warnings": all.warnings }))
+}
+
+/// A page of the partitions or the members. In `group`, both lists are counts.
+fn describe(session: &Session, params: &Params) -> Result<Value> {
+    let mut document = group::describe_document(&mut session.client(), params.text("group")?)?;
+    let (members, partitions) =
+        (lists::take(&mut document["members"]), lists::take(&mut document["partitions"]));
+    let mut page = match params.flag("members") {
+        true => lists::page(params, &members, &["member_id", "client_id", "instance_id", "host"])?,
+        false => lists::page(params, &partitions, &["topic", "member_id"])?,
+    };
+    let topics: BTreeSet<&str> = partitions.iter().filter_map(|it| it["topic"].as_str()).collect();
+    document["topics"] = json!(topics);
+    page["group"] = document;
+    Ok(page)
+}
+
+/// `to` is a position as on the command line, and `partitions` is separated by commas.
+fn preview_reset(session: &Session, params: &Params) -> Result<Value> {
+    let topic = params.optional_text("topic")?.filter(|topic| !topic.is_empty());
+    let partitions = params.optional_text("partitions")?.unwrap_or_default().split([',', ' ']);
+    let partitions =
+        partitions.filter(|it| !it.is_empty()).map(|it| partition::parse(it).map_err(ApiError::invalid));
+    let args = ResetArgs {
+        group: params.text("group")?.to_owned(),
+        topics: topic.into_iter().map(str::to_owned).collect(),
+        all_topics: topic.is_none(),
+        partitions: partitions.collect::<Result<_>>()?,
+        to: units::position(params.text("to")?).map_err(ApiError::invalid)?,
+        dry_run: true,
+        share: false,
+    };
+    Ok(reset::document(&args, &reset::plan(&mut session.client(), &args)?))
+}
+
+/// Commits exactly the offsets of a preview, even if the logs have grown since.
+fn apply_reset(session: &Session, params: &Params) -> Result<Value> {
+    let mut offsets = Offsets::new();
+    for row in lists::items(params, "partitions")?.iter().cloned().map(Params) {
+        offsets
+            .insert(TopicPartition::new(row.text("topic")?, row.number("partition")?), row.number("after")?);
+    }
+    reset::apply(&mut session.client(), params.text("group")?, &offsets)?;
+    Ok(json!({}))
+}
+
+fn delete_group(session: &Session, params: &Params) -> Result<Value> {
+    let name = params.text("group")?;
+    session.client().retry(|client| delete::delete_group(client, name))?;
+    Ok(lists::changed(session))
+}
+
+fn delete_offsets(session: &Session, params: &Params) -> Result<Value> {
+    delete::delete_offsets(
+        &mut session.client(),
+        params.text("group")?,
+        &[params.text("topic")?.to_owned()],
+    )?;
+    Ok(lists::changed(session))
+}
