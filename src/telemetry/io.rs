@@ -47,6 +47,17 @@ pub(crate) struct ClassReport {
 }
 
 impl ClassReport {
+    /// The difference of the totals, with the current debt.
+    pub(super) fn since(&self, before: &ClassReport) -> ClassReport {
+        ClassReport {
+            bytes: self.bytes.saturating_sub(before.bytes),
+            busy_ns: self.busy_ns.saturating_sub(before.busy_ns),
+            wait_ns: self.wait_ns.saturating_sub(before.wait_ns),
+            slow_requests: self.slow_requests.saturating_sub(before.slow_requests),
+            ..self.clone()
+        }
+    }
+
     pub(crate) fn was_at_device(&self) -> bool {
         self.bytes > 0 || self.busy_ns > 0
     }
@@ -76,10 +87,7 @@ impl LatencyReport {
         let mut io = self.io.clone();
         if self.requests.uptime_ms >= before.requests.uptime_ms {
             for (new, old) in io.iter_mut().zip(&before.io) {
-                new.bytes = new.bytes.saturating_sub(old.bytes);
-                new.busy_ns = new.busy_ns.saturating_sub(old.busy_ns);
-                new.wait_ns = new.wait_ns.saturating_sub(old.wait_ns);
-                new.slow_requests = new.slow_requests.saturating_sub(old.slow_requests);
+                *new = new.since(old);
             }
         }
         let requests = self.requests.since(&before.requests);

@@ -14,6 +14,7 @@ mod exposition;
 pub mod get;
 pub(crate) mod groups;
 pub mod histogram;
+pub(crate) mod history;
 pub mod http;
 pub(crate) mod io;
 pub mod latency;

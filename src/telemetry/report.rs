@@ -246,7 +246,7 @@ impl ApiReport {
         self.stages.sort_by_key(|(name, _)| place(name));
     }
 
-    fn since(&self, before: &ApiReport) -> ApiReport {
+    pub(super) fn since(&self, before: &ApiReport) -> ApiReport {
         let stages = self.stages.iter().map(|(name, counts)| {
             let old = before.stages.iter().find(|(stage, _)| stage == name);
             (name.clone(), old.map_or_else(|| counts.clone(), |(_, old)| counts.since(old)))
