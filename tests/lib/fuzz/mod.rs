@@ -13,6 +13,7 @@
 //! | `peer` | `peer`: the frames of the control plane and of replication |
 //! | `wal` | `wal` |
 //! | `files` | `checkpoint`, `index` |
+//! | `key_index` | `key_index` |
 //! | `metadata` | `metadata` |
 //! | `properties` | `properties` |
 //! | `backup` | `objects`, `catalog` |
@@ -21,6 +22,7 @@ mod backup;
 mod batch;
 mod files;
 mod import;
+mod key_index;
 mod metadata;
 mod peer;
 mod properties;
@@ -39,7 +41,7 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 13] = [
+pub const TARGETS: [Target; 14] = [
     Target { name: "guard", run: requests::run_guard, seeds: requests::guard_seeds },
     Target { name: "produce_fetch", run: requests::run_produce_fetch, seeds: requests::produce_fetch_seeds },
     Target { name: "batch", run: batch::run, seeds: batch::seeds },
@@ -49,6 +51,7 @@ pub const TARGETS: [Target; 13] = [
     Target { name: "wal", run: wal::run, seeds: wal::seeds },
     Target { name: "checkpoint", run: files::run_checkpoint, seeds: files::checkpoint_seeds },
     Target { name: "index", run: files::run_index, seeds: files::index_seeds },
+    Target { name: "key_index", run: key_index::run, seeds: key_index::seeds },
     Target { name: "metadata", run: metadata::run, seeds: metadata::seeds },
     Target { name: "properties", run: properties::run, seeds: properties::seeds },
     Target { name: "objects", run: backup::run_objects, seeds: backup::objects_seeds },
