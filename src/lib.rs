@@ -14,6 +14,7 @@ pub mod config;
 pub mod control;
 mod device;
 pub mod host;
+mod http;
 pub mod node;
 mod objects;
 mod runtime;

@@ -1,45 +1,38 @@
 //! The HTTP server for `/metrics`, `/latency`, `/health/live`, `/health/ready` and `/health/synced`.
 //!
-//! It runs on a few plain threads of its own and answers from a [`Source`], so that a slow scraper never meets a
-//! shard, and a shard that hangs is still seen from outside. hyper speaks HTTP; it is driven over a blocking
-//! socket by `drive`. A connection carries one request, which must come within `HEAD_MS_MAX`, and ends after
-//! [`CONNECTION_MS_MAX`] whatever it does. So clients that say nothing do not hold up those who ask whether the broker lives.
+//! It runs on threads of its own and reads a [`Source`], so a slow scraper never delays a shard, and a stuck shard is
+//! still seen from outside. A connection carries one request and ends after [`CONNECTION_MS_MAX`], so silent clients do
+//! not hold up health checks.
 
 use std::io;
-use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::thread::JoinHandle;
-use std::time::Duration;
+use std::net::{SocketAddr, TcpListener};
+use std::sync::Arc;
 
-use bytes::Bytes;
-use http_body_util::Full;
-use hyper::header::{ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, VARY};
-use hyper::server::conn::http1;
-use hyper::service::service_fn;
-use hyper::{Method, Request, Response, StatusCode};
-use socket2::SockRef;
+use axum::extract::{Request, State};
+use axum::http::header::{ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_TYPE, HeaderValue, VARY};
+use axum::http::{Method, StatusCode};
+use axum::response::Response;
+use axum::{Extension, Router};
 
 use super::exposition;
-use super::socket::{Io, drive};
-use crate::clock;
+use crate::http::{Config, Context, Server};
 use crate::telemetry::metrics;
-use crate::tls::{FailureLog, HANDSHAKE_RECORD, HandshakeError, ServerTls};
+use crate::tls::ServerTls;
 
-/// Threads, and so connections at a time; more wait in the listener's backlog.
-const THREADS: usize = 4;
-/// How long a request's head may take to come. Orchestrators wait a second for an answer.
-const HEAD_MS_MAX: u64 = 500;
-/// How long a TLS handshake may take from its first byte. It needs up to two round trips.
-const HANDSHAKE_MS_MAX: u64 = 2_000;
-/// How long a connection may take, from accept to the last byte of the answer.
+/// How long a connection may take, from accept to the last byte of the response.
 pub const CONNECTION_MS_MAX: u64 = 5_000;
-/// Largest head of a request; a larger one is answered 431.
-const HEAD_BYTES_MAX: usize = 8 * 1024;
-/// Most header lines of a request; more are answered 431.
-const HEADERS_MAX: usize = 64;
-/// How long accepting pauses after an error (no file descriptors, mostly), so that it does not spin.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+
+const CONFIG: Config = Config {
+    name: "http",
+    connections_max: 4,
+    workers_max: 3,
+    keep_alive: false,
+    // Orchestrators wait a second for a response.
+    head_ms_max: 500,
+    request_ms_max: CONNECTION_MS_MAX,
+    head_bytes_max: 8 * 1024,
+    headers_max: 64,
+};
 
 /// What the server tells. Called on its threads, at any time.
 pub trait Source: Send + Sync {
@@ -75,25 +68,7 @@ pub trait Source: Send + Sync {
 /// A running server; [`HttpServer::stop`] ends it.
 pub struct HttpServer {
     address: SocketAddr,
-    listener: Arc<TcpListener>,
-    shared: Arc<Shared>,
-    threads: Vec<JoinHandle<()>>,
-}
-
-struct Shared {
-    source: Arc<dyn Source>,
-    tls: Option<Arc<ServerTls>>,
-    tls_failures: FailureLog,
-    stopping: AtomicBool,
-    /// The connection that each thread serves, so that stopping can cut it.
-    serving: Mutex<[Option<TcpStream>; THREADS]>,
-}
-
-impl Shared {
-    fn serving(&self) -> MutexGuard<'_, [Option<TcpStream>; THREADS]> {
-        // Each slot is whole at any time, whatever panicked while the lock was held.
-        self.serving.lock().unwrap_or_else(PoisonError::into_inner)
-    }
+    server: Server,
 }
 
 /// Serves `listener` on threads of its own.
@@ -111,28 +86,8 @@ pub(crate) fn serve_with(
     tls: Option<Arc<ServerTls>>,
 ) -> io::Result<HttpServer> {
     let address = listener.local_addr()?;
-    listener.set_nonblocking(false)?;
-    let listener = Arc::new(listener);
-    let shared = Arc::new(Shared {
-        source,
-        tls,
-        tls_failures: FailureLog::default(),
-        stopping: AtomicBool::new(false),
-        serving: Mutex::default(),
-    });
-    let mut server = HttpServer { address, listener, shared, threads: Vec::with_capacity(THREADS) };
-    for slot in 0..THREADS {
-        let (listener, shared) = (Arc::clone(&server.listener), Arc::clone(&server.shared));
-        let thread = std::thread::Builder::new().name(format!("http-{slot}"));
-        match thread.spawn(move || accept(&listener, &shared, slot)) {
-            Ok(handle) => server.threads.push(handle),
-            Err(error) => {
-                server.stop();
-                return Err(error);
-            }
-        }
-    }
-    Ok(server)
+    let router = Router::new().fallback(handle).with_state(source);
+    Ok(HttpServer { address, server: Server::start(CONFIG, listener, tls, router)? })
 }
 
 impl HttpServer {
@@ -144,84 +99,23 @@ impl HttpServer {
 
     /// Cuts the connections there are, stops listening and waits for its threads.
     pub fn stop(self) {
-        self.shared.stopping.store(true, Ordering::SeqCst);
-        // Ends every accept(), also one that has not begun.
-        if let Err(error) = SockRef::from(&*self.listener).shutdown(Shutdown::Both) {
-            tracing::warn!(%error, "cannot shut down the HTTP listener");
-        }
-        for stream in self.shared.serving().iter().flatten() {
-            // An error means that the peer was faster.
-            let _ = stream.shutdown(Shutdown::Both);
-        }
-        for thread in self.threads {
-            thread.join().expect("the HTTP threads do not panic");
-        }
+        self.server.stop();
     }
 }
 
-fn accept(listener: &TcpListener, shared: &Shared, slot: usize) {
-    loop {
-        let accepted = listener.accept();
-        if shared.stopping.load(Ordering::SeqCst) {
-            return;
-        }
-        let stream = match accepted {
-            Ok((stream, _)) => stream,
-            Err(error) => {
-                tracing::debug!(%error, "cannot accept an HTTP connection");
-                std::thread::sleep(ACCEPT_PAUSE);
-                continue;
-            }
-        };
-        let Ok(cut) = stream.try_clone() else { continue };
-        shared.serving()[slot] = Some(cut);
-        // Stopping either sees the stream in its slot or is seen here.
-        if !shared.stopping.load(Ordering::SeqCst)
-            && let Err(error) = connection(stream, shared)
-        {
-            tracing::debug!(%error, "HTTP connection ended early");
-        }
-        shared.serving()[slot] = None;
+async fn handle(
+    State(source): State<Arc<dyn Source>>,
+    Extension(context): Extension<Context>,
+    request: Request,
+) -> Response {
+    match request.uri().path() {
+        // These wait for nothing, and must not queue behind slow scrapes.
+        "/health/live" | "/health/ready" => answer(&request, &*source),
+        _ => context.run_blocking(Box::new(move || answer(&request, &*source))).await,
     }
 }
 
-fn handshake(io: &Io, tls: &ServerTls) -> Result<(), HandshakeError> {
-    match io.first_byte()? {
-        Some(HANDSHAKE_RECORD) => {
-            io.extend(clock::monotonic_ms() + HANDSHAKE_MS_MAX);
-            Ok(io.secure(tls.accept()?)?)
-        }
-        Some(_) => Err(HandshakeError::Plaintext),
-        None => Err(HandshakeError::Closed),
-    }
-}
-
-fn connection(stream: TcpStream, shared: &Shared) -> Result<(), Box<dyn std::error::Error>> {
-    let (began_ms, address, source) = (clock::monotonic_ms(), stream.peer_addr()?, shared.source.as_ref());
-    let io = Io::new(stream, began_ms + HEAD_MS_MAX)?;
-    if let Some(tls) = &shared.tls {
-        if let Err(error) = handshake(&io, tls) {
-            shared.tls_failures.report("http", address, &error);
-            return Ok(());
-        }
-        io.extend(clock::monotonic_ms() + HEAD_MS_MAX);
-    }
-    let service = service_fn(|request| {
-        io.extend(began_ms + CONNECTION_MS_MAX);
-        let response = answer(&request, source);
-        async move { Ok::<_, std::convert::Infallible>(response) }
-    });
-    let connection = http1::Builder::new()
-        .keep_alive(false)
-        .header_read_timeout(None)
-        .max_buf_size(HEAD_BYTES_MAX)
-        .max_headers(HEADERS_MAX)
-        .serve_connection(io.clone(), service);
-    drive(connection, &io)??;
-    Ok(())
-}
-
-fn answer<B>(request: &Request<B>, source: &dyn Source) -> Response<Full<Bytes>> {
+fn answer(request: &Request, source: &dyn Source) -> Response {
     let health = |state: Result<(), String>, warnings: &[String]| {
         let (status, first) = match state {
             Ok(()) => (StatusCode::OK, "ok".to_owned()),
@@ -256,7 +150,7 @@ fn answer<B>(request: &Request<B>, source: &dyn Source) -> Response<Full<Bytes>>
 }
 
 /// The metrics in the format that the request prefers.
-fn metrics_response<B>(request: &Request<B>, open_metrics: String) -> Response<Full<Bytes>> {
+fn metrics_response(request: &Request, open_metrics: String) -> Response {
     let accept: Vec<_> =
         request.headers().get_all(ACCEPT).iter().filter_map(|value| value.to_str().ok()).collect();
     let (body, content_type) = if exposition::prefers_prometheus(&accept.join(",")) {
@@ -270,8 +164,8 @@ fn metrics_response<B>(request: &Request<B>, open_metrics: String) -> Response<F
     response
 }
 
-fn text(status: StatusCode, body: String) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::new(Bytes::from(body)));
+fn text(status: StatusCode, body: String) -> Response {
+    let mut response = Response::new(body.into());
     *response.status_mut() = status;
     let headers = response.headers_mut();
     headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
@@ -282,7 +176,7 @@ fn text(status: StatusCode, body: String) -> Response<Full<Bytes>> {
 #[cfg(test)]
 mod tests {
     use std::io::{Read as _, Write as _};
-    use std::net::Ipv4Addr;
+    use std::net::{Ipv4Addr, Shutdown, TcpStream};
 
     use super::*;
 
@@ -375,11 +269,11 @@ mod tests {
         let server = server();
         assert_eq!(ask(&server, b"\x16\x03\x01 this is TLS\r\n\r\n").0, "HTTP/1.1 400 Bad Request");
         let mut many = b"GET /metrics HTTP/1.1\r\n".to_vec();
-        (0..HEADERS_MAX + 1).for_each(|n| many.extend(format!("x{n}: y\r\n").bytes()));
+        (0..CONFIG.headers_max + 1).for_each(|n| many.extend(format!("x{n}: y\r\n").bytes()));
         many.extend(b"\r\n");
         assert_eq!(ask(&server, &many).0, "HTTP/1.1 431 Request Header Fields Too Large");
         let mut long = b"GET /metrics HTTP/1.1\r\nx: ".to_vec();
-        long.resize(HEAD_BYTES_MAX, b'y');
+        long.resize(CONFIG.head_bytes_max, b'y');
         assert_eq!(ask(&server, &long).0, "HTTP/1.1 431 Request Header Fields Too Large");
         assert_eq!(get(&server, "/health/live").0, "HTTP/1.1 200 OK", "it goes on");
         server.stop();
@@ -395,6 +289,7 @@ mod tests {
             stream.write_all(piece).unwrap();
             std::thread::yield_now();
         }
+        stream.shutdown(Shutdown::Write).unwrap();
         let mut answer = String::new();
         stream.read_to_string(&mut answer).unwrap();
         assert!(answer.ends_with(&metrics));
@@ -404,17 +299,11 @@ mod tests {
     #[test]
     fn stopping_cuts_clients_that_say_nothing() {
         let server = server();
-        let mut silent = Vec::new();
-        // Until all threads are taken: those that came first do not stay for long.
-        while serving(&server) < THREADS {
-            silent.push(TcpStream::connect(server.address()).unwrap());
-            std::thread::yield_now();
-        }
+        let mut silent = TcpStream::connect(server.address()).unwrap();
+        // Connections are accepted in order.
+        assert_eq!(get(&server, "/health/live").2, "ok\n");
         server.stop();
-    }
-
-    fn serving(server: &HttpServer) -> usize {
-        server.shared.serving().iter().flatten().count()
+        assert_eq!(silent.read(&mut [0]).unwrap(), 0);
     }
 
     #[test]
@@ -427,7 +316,7 @@ mod tests {
         slow.read_exact(&mut [0]).unwrap();
         let mut silent = TcpStream::connect(server.address()).unwrap();
         assert_eq!(silent.read_to_end(&mut Vec::new()).unwrap(), 0);
-        assert_eq!(serving(&server), 1, "the other one is still there");
+        assert!(slow.read_exact(&mut vec![0; 16 << 20]).is_ok(), "the other one is still served");
         server.stop();
     }
 

@@ -1,4 +1,4 @@
-//! hyper over a blocking socket, without a runtime: for what one thread does at a time.
+//! hyper over a blocking socket, without a runtime: the transport of [`get`](super::get).
 
 use crate::clock;
 use crate::tls::Stream;
@@ -147,13 +147,6 @@ impl Io {
                 return Err(io::ErrorKind::UnexpectedEof.into());
             }
         }
-    }
-
-    /// Waits for the first byte, and leaves it in the socket. `None` if the connection ends first.
-    pub(super) fn first_byte(&self) -> io::Result<Option<u8>> {
-        self.0.wait_readable()?;
-        let mut first = [0];
-        Ok((retry(|| self.0.stream.peek(&mut first))? > 0).then_some(first[0]))
     }
 
     /// It is of use until this time.

@@ -51,9 +51,14 @@ impl ServerTls {
         self.config.certificates()
     }
 
+    /// The configuration with the certificates that were loaded last.
+    pub(crate) fn current(&self) -> Arc<ServerConfig> {
+        self.config.get()
+    }
+
     /// The state of a new connection, before its handshake.
     pub(crate) fn accept(&self) -> io::Result<Stream> {
-        Stream::server(self.config.get())
+        Stream::server(self.current())
     }
 
     /// The principal of a client whose handshake is complete. `None` if it has sent no certificate.
