@@ -16,6 +16,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::{Decodable, Encodable, HeaderVersion, Request, StrBytes, VersionRange};
 
 use super::error::{ClientError, Result};
+use super::liveness::{LATE_MS, is_timeout};
 use super::profile::Profile;
 use super::stream::Stream;
 use super::{login, mismatch};
@@ -74,6 +75,19 @@ pub struct Connection {
 impl Connection {
     /// Connects to `peer` (`host:port`), requests its API versions, and logs in.
     pub fn open(peer: &str, profile: &Arc<Profile>, timeout_ms: u64) -> Result<Connection> {
+        let mut connection = match &profile.liveness {
+            Some(liveness) => liveness.probe(peer, profile)?,
+            None => Connection::open_without_login(peer, profile, timeout_ms)?,
+        };
+        connection.log_in(timeout_ms)?;
+        Ok(connection)
+    }
+
+    pub(super) fn open_without_login(
+        peer: &str,
+        profile: &Arc<Profile>,
+        timeout_ms: u64,
+    ) -> Result<Connection> {
         let socket = dial(peer, timeout_ms)?;
         let stream = match &profile.tls {
             Some(config) => handshake(socket, config, peer, timeout_ms)
@@ -91,13 +105,26 @@ impl Connection {
         };
         let agreed = connection.agree(monotonic_ms() + timeout_ms, timeout_ms);
         agreed.map_err(|error| mismatch::of_first_request(error, profile.tls.is_some()))?;
-        connection.log_in(timeout_ms)?;
         Ok(connection)
     }
 
     /// The broker's address.
     pub fn peer(&self) -> &str {
         &self.peer
+    }
+
+    pub(super) fn profile(&self) -> &Profile {
+        &self.profile
+    }
+
+    /// Whether the broker has neither closed the connection nor sent an unread response.
+    pub(super) fn is_idle(&self) -> bool {
+        self.stream.is_idle()
+    }
+
+    /// A handle with which another thread can end the connection.
+    pub fn closer(&self) -> Result<Stream> {
+        self.stream.try_clone().map_err(|error| self.io(error))
     }
 
     /// Delays the next request by a response's `throttle_time_ms`, so that a quota is not mistaken for a silent broker.
@@ -147,6 +174,9 @@ impl Connection {
 
     /// Sends a request after the throttle has ended and a login that is due has succeeded. Returns `version`.
     fn send_when_allowed(&mut self, request: &dyn Outgoing, version: i16, timeout_ms: u64) -> Result<i16> {
+        if let Some(liveness) = &self.profile.liveness {
+            liveness.check(&self.peer)?;
+        }
         thread::sleep(Duration::from_millis(self.throttled_until_ms.saturating_sub(monotonic_ms())));
         if self.login_due_ms.is_some_and(|due_ms| monotonic_ms() >= due_ms) {
             self.log_in(timeout_ms)?;
@@ -158,6 +188,25 @@ impl Connection {
     /// Waits until an answer begins. How long the rest of it may take is another matter: a large one over a slow line is no
     /// silence.
     pub fn await_answer(&mut self, timeout_ms: u64) -> Result<()> {
+        let profile = Arc::clone(&self.profile);
+        let Some(liveness) = &profile.liveness else { return self.await_readable(timeout_ms) };
+        let deadline = monotonic_ms() + timeout_ms;
+        loop {
+            let left = deadline.saturating_sub(monotonic_ms());
+            let awaited = self.await_readable(left.min(LATE_MS));
+            if !is_timeout(&awaited) {
+                return awaited;
+            }
+            if left <= LATE_MS {
+                return Err(ClientError::Timeout { peer: self.peer.clone(), ms: timeout_ms });
+            }
+            if is_timeout(&liveness.probe(&self.peer, &profile)) && self.is_idle() {
+                liveness.check(&self.peer)?;
+            }
+        }
+    }
+
+    fn await_readable(&mut self, timeout_ms: u64) -> Result<()> {
         self.stream.set_read_timeout(limit(timeout_ms)).map_err(|error| self.io(error))?;
         loop {
             match self.stream.await_readable() {
@@ -176,6 +225,9 @@ impl Connection {
     }
 
     fn read_body(&mut self, header_version: i16, timeout_ms: u64) -> Result<Bytes> {
+        if self.profile.is_interactive() {
+            self.await_answer(timeout_ms)?;
+        }
         let mut frame = self.read_frame(monotonic_ms() + timeout_ms, timeout_ms)?;
         self.check_header(&mut frame, header_version)?;
         Ok(frame)

@@ -41,7 +41,7 @@ impl Client {
 
     /// The same for any error that a lost quorum can cause.
     pub(super) fn check_quorum(&self, error: ClientError) -> ClientError {
-        if matches!(error, ClientError::QuorumLost { .. }) {
+        if matches!(error, ClientError::QuorumLost { .. }) || self.profile.is_interactive() {
             return error;
         }
         let mut seen = BTreeSet::new();
@@ -60,12 +60,11 @@ impl Client {
     /// Names a missing login as the cause of a failed first request: a SASL listener just closes the connection.
     pub(super) fn check_login(&self, error: ClientError) -> ClientError {
         let (ClientError::Io { peer, .. }, None) = (&error, &self.profile.login) else { return error };
-        let connection = Connection::open(peer, &self.profile, self.timeout_ms).ok();
-        let Some(mechanisms) =
-            connection.and_then(|mut it| login::required_mechanisms(&mut it, self.timeout_ms))
-        else {
+        let offered = login::offered_mechanisms(std::slice::from_ref(peer), &self.profile, self.timeout_ms);
+        let mechanisms = offered.unwrap_or_default().join(", ");
+        if mechanisms.is_empty() {
             return error;
-        };
+        }
         let problem = format!("the listener requires a SASL login with {mechanisms}");
         ClientError::security(peer, problem, "add --sasl-user, --sasl-token-file or --command-config")
     }

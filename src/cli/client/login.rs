@@ -1,5 +1,8 @@
 //! The client's side of a SASL exchange.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
 use bytes::Bytes;
 use kafka_protocol::messages::{SaslAuthenticateRequest, SaslAuthenticateResponse, SaslHandshakeRequest};
 use kafka_protocol::protocol::StrBytes;
@@ -7,7 +10,7 @@ use kafka_protocol::protocol::StrBytes;
 use super::caps;
 use super::connection::Connection;
 use super::error::{ClientError, Result};
-use super::profile::Login;
+use super::profile::{Login, Profile};
 use crate::cli::secret;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::security::scram::ScramClient;
@@ -41,11 +44,20 @@ pub fn log_in(connection: &mut Connection, login: &Login, timeout_ms: u64) -> Re
     Ok(u64::try_from(last.session_lifetime_ms).ok().filter(|ms| *ms > 0))
 }
 
-/// The mechanisms of a listener that requires SASL. A broker lists them when it refuses an unknown one.
-pub fn required_mechanisms(connection: &mut Connection, timeout_ms: u64) -> Option<String> {
+/// The mechanisms of the first of `peers` that responds, or none if its listener does not use SASL. A broker lists them when
+/// it refuses an unknown one.
+pub fn offered_mechanisms(peers: &[String], profile: &Arc<Profile>, timeout_ms: u64) -> Result<Vec<String>> {
+    let (peer, others) = peers.split_first().expect("there is at least one address");
     let request = SaslHandshakeRequest::default().with_mechanism(StrBytes::from_static_str("NONE"));
-    let response = connection.call(&request, caps::ANY, timeout_ms).ok()?;
-    (response.error_code == ErrorCode::UNSUPPORTED_SASL_MECHANISM.0).then(|| listed(&response.mechanisms))
+    let opened = Connection::open_without_login(peer, profile, timeout_ms);
+    match opened.and_then(|mut connection| connection.call(&request, caps::ANY, timeout_ms)) {
+        Ok(response) if response.error_code == ErrorCode::UNSUPPORTED_SASL_MECHANISM.0 => {
+            Ok(response.mechanisms.iter().map(ToString::to_string).collect())
+        }
+        Ok(_) | Err(ClientError::Unsupported { .. }) => Ok(Vec::new()),
+        Err(error) if others.is_empty() => Err(error),
+        Err(_) => offered_mechanisms(others, profile, timeout_ms),
+    }
 }
 
 fn listed(mechanisms: &[StrBytes]) -> String {
@@ -86,6 +98,7 @@ impl Exchange<'_> {
     }
 
     fn refusal(&self, reason: &str) -> ClientError {
+        self.connection.profile().login_refused.store(true, Ordering::Relaxed);
         match self.login {
             Login::Plain { user, .. } | Login::Scram { user, .. } => self.failure(
                 format!("the login of user `{user}` was refused: {reason}"),

@@ -9,7 +9,8 @@ mod diagnosis;
 pub mod error;
 #[cfg(test)]
 pub mod fake;
-mod login;
+mod liveness;
+pub mod login;
 pub mod membership;
 mod mismatch;
 pub mod offsets;
@@ -60,6 +61,9 @@ pub mod caps {
 
 /// First and longest wait between two tries.
 const BACKOFF_MS: (u64, u64) = (50, 1_000);
+
+/// How long an interactive client retries an operation.
+const INTERACTIVE_RETRY_MS: u64 = 2_000;
 
 /// Silent brokers that fit into the time of an operation, where one gives way to the next.
 const SILENCES: u64 = 4;
@@ -199,7 +203,8 @@ impl Client {
     /// Calls `attempt` until it succeeds, fails for good, or the time is over. Between two tries it waits
     /// and forgets coordinators and the controller; `attempt` asks for leaders anew.
     pub fn retry<T>(&mut self, mut attempt: impl FnMut(&mut Client) -> Result<T>) -> Result<T> {
-        let deadline = monotonic_ms() + self.timeout_ms;
+        let limit_ms = if self.profile.is_interactive() { INTERACTIVE_RETRY_MS } else { u64::MAX };
+        let deadline = monotonic_ms() + self.timeout_ms.min(limit_ms);
         let mut backoff = BACKOFF_MS.0;
         loop {
             match attempt(self) {
@@ -218,10 +223,14 @@ impl Client {
             return Err(self.diagnose(error));
         }
         thread::sleep(Duration::from_millis(backoff_ms));
+        self.forget_routes();
+        Ok((backoff_ms * 2).min(BACKOFF_MS.1))
+    }
+
+    fn forget_routes(&mut self) {
         self.coordinators.clear();
         self.topics.clear();
         self.controller = -1;
-        Ok((backoff_ms * 2).min(BACKOFF_MS.1))
     }
 
     /// Calls the broker `node`.
@@ -247,6 +256,7 @@ impl Client {
         peers.extend(self.bootstrap.iter().cloned());
         peers.extend(self.brokers.values().cloned());
         peers.dedup();
+        let stops_at_refusal = self.profile.is_interactive() && !self.profile.is_login_refused();
         let deadline = monotonic_ms() + self.timeout_ms;
         for (tried, peer) in peers.iter().enumerate() {
             // One that is dead or stands still leaves time for the others.
@@ -257,6 +267,8 @@ impl Client {
             let share = left / (peers.len() - tried) as u64;
             let opened = self.open(peer, share.min(self.silence_ms)).map(drop);
             match opened.and_then(|()| call(self, peer)) {
+                // One wrong password is one failed login, not one for each broker.
+                Err(error) if stops_at_refusal && self.profile.is_login_refused() => return Err(error),
                 // When no broker is reachable, report an address that the user gave.
                 Err(ClientError::Unreachable { node: Some(_), .. }) if last.is_some() => {}
                 Err(error) if error.ends_connection() => last = Some(error),
@@ -306,11 +318,12 @@ impl Client {
 
     /// The highest version of an API that the broker which answers first serves and this program speaks.
     pub fn highest<R: Request>(&mut self) -> Result<i16> {
-        let peer = match self.connections.keys().next() {
-            Some(peer) => peer.clone(),
-            None => self.bootstrap[0].clone(),
-        };
-        self.connection(&peer)?.version::<R>(caps::ANY)
+        let mut version = 0;
+        self.try_peers(&mut |client, peer| {
+            version = client.connection(peer)?.version::<R>(caps::ANY)?;
+            Ok(())
+        })?;
+        Ok(version)
     }
 
     /// Calls every broker of the cluster and returns the answers.
@@ -401,6 +414,12 @@ impl Client {
         Ok(self.topics.values().cloned().collect())
     }
 
+    /// The named topics, from one request. Unknown and forbidden topics are left out.
+    pub fn topics_named(&mut self, names: &[&str]) -> Result<Vec<TopicInfo>> {
+        self.load_metadata(Some(names), false)?;
+        Ok(names.iter().filter_map(|name| self.topics.get(*name).cloned()).collect())
+    }
+
     /// One topic. With `create` the broker may make it on the way, where it allows that.
     pub fn topic(&mut self, name: &str, create: bool) -> Result<TopicInfo> {
         self.known(name, create).cloned()
@@ -442,8 +461,8 @@ impl Client {
     /// The leader of a partition.
     pub fn leader(&mut self, at: &TopicPartition) -> Result<i32> {
         let topic = self.known(&at.topic, false)?;
-        let partition = topic.partitions.iter().find(|p| p.index == at.partition);
-        match partition.map(|p| p.leader) {
+        let partition = topic.partitions.binary_search_by_key(&at.partition, |p| p.index).ok();
+        match partition.map(|found| topic.partitions[found].leader) {
             Some(leader) if leader >= 0 => Ok(leader),
             Some(_) => Err(ClientError::kafka(ErrorCode::LEADER_NOT_AVAILABLE.0, at.to_string())),
             None => Err(ClientError::Kafka {
@@ -456,6 +475,12 @@ impl Client {
 
     /// Asks Metadata for the named topics (`None`: all) and remembers the answer.
     fn refresh(&mut self, names: Option<&[&str]>, create: bool) -> Result<()> {
+        self.load_metadata(names, create)?.map_or(Ok(()), Err)
+    }
+
+    /// The same, but the first error of a topic is a value.
+    fn load_metadata(&mut self, names: Option<&[&str]>, create: bool) -> Result<Option<ClientError>> {
+        let mut first_error = None;
         let topics = names.map(|names| {
             let topic = |name: &&str| MetadataRequestTopic::default().with_name(Some(topic_name(name)));
             names.iter().map(topic).collect::<Vec<_>>()
@@ -471,7 +496,10 @@ impl Client {
         for topic in response.topics {
             let name = topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
             if topic.error_code != 0 {
-                return Err(ClientError::kafka(topic.error_code, format!("topic `{name}`")));
+                first_error
+                    .get_or_insert_with(|| ClientError::kafka(topic.error_code, format!("topic `{name}`")));
+                self.topics.remove(&name);
+                continue;
             }
             let mut partitions: Vec<PartitionInfo> = topic
                 .partitions
@@ -489,7 +517,7 @@ impl Client {
                 TopicInfo { name: name.clone(), id: topic.topic_id, internal: topic.is_internal, partitions };
             self.topics.insert(name, info);
         }
-        Ok(())
+        Ok(first_error)
     }
 
     /// Forgets what is known of a topic, after it was changed or its leader turned out to be another.

@@ -1,7 +1,9 @@
 //! How a client identifies itself: its client id, TLS settings and SASL credentials.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use super::liveness::Liveness;
 use super::token::TokenSource;
 use ringlog_machine::config::security::Mechanism;
 use ringlog_machine::security::Secret;
@@ -9,6 +11,7 @@ use ringlog_machine::security::credential::ScramHash;
 
 /// The default `client.id`.
 pub const CLIENT_ID: &str = "ringlog-cli";
+const CONSOLE_CLIENT_ID: &str = "ringlog-console";
 
 /// What all connections of a command share.
 #[derive(Debug)]
@@ -16,16 +19,46 @@ pub struct Profile {
     pub client_id: String,
     pub tls: Option<Arc<rustls::ClientConfig>>,
     pub login: Option<Login>,
+    /// Set for an interactive client, which does not wait for a broker that is down.
+    pub(super) liveness: Option<Liveness>,
+    pub(super) login_refused: AtomicBool,
 }
 
 impl Default for Profile {
     fn default() -> Profile {
-        Profile { client_id: CLIENT_ID.to_owned(), tls: None, login: None }
+        Profile::new(CLIENT_ID.to_owned(), None, None)
+    }
+}
+
+impl Profile {
+    pub fn new(client_id: String, tls: Option<Arc<rustls::ClientConfig>>, login: Option<Login>) -> Profile {
+        Profile { client_id, tls, login, liveness: None, login_refused: AtomicBool::new(false) }
+    }
+
+    /// An interactive profile for one session of the console.
+    pub fn for_console(&self, login: Option<Login>) -> Arc<Profile> {
+        let client_id = if self.client_id == CLIENT_ID { CONSOLE_CLIENT_ID } else { &self.client_id };
+        Profile::new(client_id.to_owned(), self.tls.clone(), login).interactive()
+    }
+
+    /// A copy whose clients do not wait for a broker that is down.
+    pub fn interactive(&self) -> Arc<Profile> {
+        let profile = Profile::new(self.client_id.clone(), self.tls.clone(), self.login.clone());
+        Arc::new(Profile { liveness: Some(Liveness::default()), ..profile })
+    }
+
+    /// Whether a broker has ever refused the credentials.
+    pub fn is_login_refused(&self) -> bool {
+        self.login_refused.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn is_interactive(&self) -> bool {
+        self.liveness.is_some()
     }
 }
 
 /// A SASL mechanism with its credentials.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub enum Login {
     Plain { user: String, password: Secret },
     Scram { hash: ScramHash, user: String, password: Secret },
@@ -33,6 +66,14 @@ pub enum Login {
 }
 
 impl Login {
+    /// The user name, or the token's subject.
+    pub fn user(&self) -> Option<String> {
+        match self {
+            Login::Plain { user, .. } | Login::Scram { user, .. } => Some(user.clone()),
+            Login::OAuthBearer(source) => source.subject(),
+        }
+    }
+
     pub fn mechanism(&self) -> Mechanism {
         match self {
             Login::Plain { .. } => Mechanism::Plain,

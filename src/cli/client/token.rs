@@ -1,10 +1,10 @@
 //! Tokens for OAUTHBEARER: given, read from a file, or requested with OAuth's client credentials grant.
 
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use base64::Engine;
-use base64::engine::general_purpose::STANDARD;
+use base64::engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD};
 use serde::Deserialize;
 
 use crate::cli::secret;
@@ -15,12 +15,12 @@ use ringlog_machine::security::Secret;
 const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 
 /// Where a login gets its token.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub enum TokenSource {
     Fixed(Secret),
     /// Read for each login, so that another program can renew it.
     File(PathBuf),
-    Endpoint(Box<Endpoint>),
+    Endpoint(Arc<Endpoint>),
 }
 
 /// An OAuth token endpoint, and this client's registration there.
@@ -44,6 +44,12 @@ struct Grant {
 }
 
 impl TokenSource {
+    /// The `sub` claim. It is not verified, so it counts only after a broker has accepted the token.
+    pub fn subject(&self) -> Option<String> {
+        let claims = URL_SAFE_NO_PAD.decode(self.token().ok()?.expose().split('.').nth(1)?).ok()?;
+        serde_json::from_slice::<serde_json::Value>(&claims).ok()?["sub"].as_str().map(str::to_owned)
+    }
+
     /// The token for one login.
     pub fn token(&self) -> Result<Secret, String> {
         let token = match self {
@@ -120,7 +126,7 @@ mod tests {
             stream.write_all(response.as_bytes()).unwrap();
             String::from_utf8(request).unwrap()
         });
-        (TokenSource::Endpoint(Box::new(endpoint)), server)
+        (TokenSource::Endpoint(Arc::new(endpoint)), server)
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! The clients of worker threads, whose caller decides on retries.
+//! Further clients of the same cluster: for worker threads, whose caller decides on retries, and for pools.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -12,16 +12,37 @@ use super::error::Result;
 impl Client {
     /// A client of the same cluster that has its own connections and never retries.
     pub fn for_worker(&self) -> Client {
+        Client { retries: false, ..self.fork() }
+    }
+
+    /// A client of the same cluster that has its own connections.
+    pub fn fork(&self) -> Client {
         Client {
             bootstrap: self.bootstrap.clone(),
             profile: Arc::clone(&self.profile),
-            retries: false,
             connections: HashMap::new(),
             brokers: self.brokers.clone(),
             coordinators: HashMap::new(),
             topics: BTreeMap::new(),
             ..*self
         }
+    }
+
+    /// Prepares a pooled client for its next use: drops cached metadata, and connections that a broker has closed.
+    pub fn reset(&mut self) {
+        self.read_committed = false;
+        self.connections.retain(|_, connection| connection.is_idle());
+        self.forget_routes();
+    }
+
+    /// Adopts the broker addresses that `other` knows.
+    pub fn copy_brokers(&mut self, other: &Client) {
+        self.brokers.clone_from(&other.brokers);
+    }
+
+    /// The advertised addresses of the known brokers.
+    pub fn broker_addresses(&self) -> Vec<String> {
+        self.brokers.values().cloned().collect()
     }
 
     /// Reads the brokers' addresses again, and forgets the coordinators.

@@ -35,7 +35,7 @@ const CLIENT_ID_BYTES_MAX: usize = i16::MAX as usize;
 #[derive(Args, Debug, Clone)]
 pub(super) struct SecurityArgs {
     #[command(flatten)]
-    http: HttpSecurityArgs,
+    pub(super) http: HttpSecurityArgs,
     #[command(flatten)]
     sasl: sasl::SaslArgs,
 }
@@ -99,34 +99,70 @@ impl SecurityArgs {
         Ok((self.resolve_with(properties)?, read_committed))
     }
 
+    /// The settings without credentials, and the mechanisms with which other users may log in, by preference.
+    pub(super) fn resolve_without_login(&self) -> Result<(ClientSettings, Vec<Mechanism>), Failure> {
+        use Mechanism::{OAuthBearer, Plain, ScramSha256, ScramSha512};
+        let mut properties = self.http.properties()?;
+        let transport = self.transport(&mut properties)?;
+        let mut mechanisms = match self.sasl.mechanism(&mut properties)? {
+            Some(chosen) => vec![chosen],
+            None => vec![ScramSha256, ScramSha512, Plain, OAuthBearer],
+        };
+        mechanisms.retain(|mechanism| transport.allows(*mechanism));
+        Ok((transport.finish(&properties), mechanisms))
+    }
+
     fn resolve_with(&self, mut properties: Properties) -> Result<ClientSettings, Failure> {
-        let bootstrap = bootstrap(&mut properties)?;
+        let mut transport = self.transport(&mut properties)?;
+        if self.sasl.is_given() || transport.protocol.is_some_and(Protocol::has_sasl) {
+            let login = self.sasl.resolve(&mut properties)?;
+            if !transport.allows(login.mechanism()) {
+                return Err(Failure::usage(format!(
+                    "{} would send the secret unencrypted; add --tls, or allow it with -X security.protocol=SASL_PLAINTEXT",
+                    login.mechanism().name()
+                )));
+            }
+            transport.profile.login = Some(login);
+        }
+        Ok(transport.finish(&properties))
+    }
+
+    fn transport(&self, properties: &mut Properties) -> Result<Transport, Failure> {
+        let bootstrap = bootstrap(properties)?;
         let client_id = properties.take(&["client.id"]).unwrap_or_else(|| CLIENT_ID.to_owned());
         if client_id.len() > CLIENT_ID_BYTES_MAX {
             return Err(Failure::failed(format!("client.id is longer than {CLIENT_ID_BYTES_MAX} bytes")));
         }
-        let protocol = protocol(&mut properties)?;
+        let protocol = protocol(properties)?;
         let has_tls = self.http.tls.is_given() || protocol.is_some_and(Protocol::has_tls);
-        let has_sasl = self.sasl.is_given() || protocol.is_some_and(Protocol::has_sasl);
-        let tls = has_tls.then(|| self.http.tls.resolve(&mut properties)).transpose()?;
-        let login = has_sasl.then(|| self.sasl.resolve(&mut properties)).transpose()?;
-        if let Some(mechanism @ (Mechanism::Plain | Mechanism::OAuthBearer)) =
-            login.as_ref().map(|it| it.mechanism())
-            && !has_tls
-            && protocol != Some(Protocol::SaslPlaintext)
-        {
-            return Err(Failure::usage(format!(
-                "{} would send the secret unencrypted; add --tls, or allow it with -X security.protocol=SASL_PLAINTEXT",
-                mechanism.name()
-            )));
-        }
-        if let names @ [_, ..] = &properties.names()[..] {
+        let tls = has_tls.then(|| self.http.tls.resolve(properties)).transpose()?;
+        Ok(Transport { bootstrap, protocol, profile: Profile::new(client_id, tls, None) })
+    }
+}
+
+/// The settings before the credentials are resolved.
+struct Transport {
+    bootstrap: Vec<String>,
+    protocol: Option<Protocol>,
+    profile: Profile,
+}
+
+impl Transport {
+    /// A mechanism that sends the secret itself needs TLS, unless `security.protocol` waives that.
+    fn allows(&self, mechanism: Mechanism) -> bool {
+        !matches!(mechanism, Mechanism::Plain | Mechanism::OAuthBearer)
+            || self.profile.tls.is_some()
+            || self.protocol == Some(Protocol::SaslPlaintext)
+    }
+
+    fn finish(self, unused: &Properties) -> ClientSettings {
+        if let names @ [_, ..] = &unused.names()[..] {
             warn(format_args!(
                 "ignoring client properties that are unknown or not in effect: {}",
                 names.join(", ")
             ));
         }
-        Ok(ClientSettings { bootstrap, profile: Arc::new(Profile { client_id, tls, login }) })
+        ClientSettings { bootstrap: self.bootstrap, profile: Arc::new(self.profile) }
     }
 }
 

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 
 use clap::Args;
 
@@ -64,15 +65,20 @@ impl SaslArgs {
             || self.sasl_mechanism.is_some()
     }
 
-    pub(super) fn resolve(&self, properties: &mut Properties) -> Result<Login, Failure> {
+    /// The mechanism that the flags or the properties choose.
+    pub(super) fn mechanism(&self, properties: &mut Properties) -> Result<Option<Mechanism>, Failure> {
         let named = properties.take(&["sasl.mechanism", "sasl.mechanisms"]);
         let chosen = self.sasl_mechanism.or(self.sasl_token_file.as_ref().map(|_| Mechanism::OAuthBearer));
-        let chosen = match (chosen, named) {
+        match (chosen, named) {
             (None, Some(name)) => {
-                mechanism(&name).map_err(|why| Failure::failed(format!("sasl.mechanism: {why}")))?
+                mechanism(&name).map(Some).map_err(|why| Failure::failed(format!("sasl.mechanism: {why}")))
             }
-            (chosen, _) => chosen.unwrap_or(Mechanism::ScramSha256),
-        };
+            (chosen, _) => Ok(chosen),
+        }
+    }
+
+    pub(super) fn resolve(&self, properties: &mut Properties) -> Result<Login, Failure> {
+        let chosen = self.mechanism(properties)?.unwrap_or(Mechanism::ScramSha256);
         let mut options = match properties.take(&["sasl.jaas.config"]) {
             Some(text) => {
                 jaas::parse(&text).map_err(|why| Failure::failed(format!("sasl.jaas.config: {why}")))?.options
@@ -145,7 +151,7 @@ impl SaslArgs {
             (Some(path), _) => Ok(TokenSource::File(path.clone())),
             (None, Some(url)) => match url.strip_prefix("file://").or(url.strip_prefix("file:")) {
                 Some(path) => Ok(TokenSource::File(path.into())),
-                None => Ok(TokenSource::Endpoint(Box::new(endpoint(url, properties, options)?))),
+                None => Ok(TokenSource::Endpoint(Arc::new(endpoint(url, properties, options)?))),
             },
             (None, None) if self.is_for_source => {
                 Err(Failure::failed("OAUTHBEARER needs sasl.oauthbearer.token.endpoint.url"))
