@@ -7,6 +7,7 @@ mod check;
 mod client;
 mod cluster;
 mod completions;
+mod console;
 mod consume;
 mod disk;
 mod doctor;
@@ -57,7 +58,7 @@ use security::{ClientSettings, SecurityArgs};
 
 const EXAMPLES: &str = "\
 Examples:
-  ringlog start --data-dir ./data
+  ringlog start --data-dir ./data --console
   ringlog topic create orders --partitions 6
   echo hello | ringlog produce orders
   ringlog consume orders --exit-at-end
@@ -76,6 +77,8 @@ struct Cli {
 enum Command {
     /// Run a broker
     Start(start::StartCommand),
+    /// Serve the web console
+    Console(console::ConsoleArgs),
     /// Create, list, describe, alter, trim or delete topics
     Topic(topic::TopicArgs),
     /// Write lines from standard input to a topic
@@ -186,11 +189,15 @@ impl ConnectArgs {
                 self.settings.get_or_init(|| resolved)
             }
         };
-        let bootstrap = match (&self.bootstrap[..], &settings.bootstrap[..]) {
+        Ok(Client::connect_with(&self.addresses(settings), self.timeout, Arc::clone(&settings.profile))?)
+    }
+
+    /// The bootstrap addresses in effect.
+    fn addresses(&self, settings: &ClientSettings) -> Vec<String> {
+        match (&self.bootstrap[..], &settings.bootstrap[..]) {
             ([], []) => vec![DEFAULT_BOOTSTRAP.to_owned()],
             ([], given) | (given, _) => given.to_vec(),
-        };
-        Ok(Client::connect_with(&bootstrap, self.timeout, Arc::clone(&settings.profile))?)
+        }
     }
 }
 
@@ -208,6 +215,7 @@ pub fn run() -> ExitCode {
     };
     let result = match cli.command {
         Command::Start(args) => start::run(args),
+        Command::Console(args) => console::run(&args),
         Command::Topic(args) => topic::run(args),
         Command::Produce(args) => produce::run(&args),
         Command::Consume(args) => consume::run(&args),

@@ -1,0 +1,131 @@
+//! The flags of `ringlog console`.
+
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use clap::Args;
+
+use super::browser;
+use crate::cli::ConnectArgs;
+use crate::cli::schema::RegistryArgs;
+use crate::cli::start_args::{self, LogFormat};
+use crate::tls::ServerTls;
+use ringlog_machine::config::security::{ClientAuth, Passwords, PemSource, TlsConfig};
+
+pub(in crate::cli) const DEFAULT_ADDRESS: &str = "127.0.0.1:9680";
+
+const EXAMPLES: &str = "\
+Examples:
+  ringlog console --bootstrap broker-1 --read-only
+  ringlog console --bootstrap broker-1:9093 --tls --login --listen :9680 \\
+    --url https://console.example.com:9680 --cert console.pem --key console.key";
+
+#[derive(Args, Debug)]
+#[command(after_help = EXAMPLES)]
+pub(in crate::cli) struct ConsoleArgs {
+    /// Address to listen on; any but a loopback address needs --login
+    #[arg(long, value_name = "HOST:PORT", default_value = DEFAULT_ADDRESS, value_parser = listen_address)]
+    pub(super) listen: SocketAddr,
+    /// Let each user log in with their own SASL password or token
+    #[arg(long, conflicts_with_all = ["sasl_user", "sasl_password_file", "sasl_token_file"])]
+    pub(super) login: bool,
+    /// The URL that users open, such as `https://console.example.com`
+    #[arg(long, requires = "login", value_parser = browser::origin)]
+    pub(super) url: Option<String>,
+    /// Serve HTTPS with this certificate chain, as PEM
+    #[arg(long, value_name = "FILE")]
+    cert: Option<PathBuf>,
+    /// Private key of --cert, as PEM [default: in the certificate's file]
+    #[arg(long, value_name = "FILE", requires = "cert")]
+    key: Option<PathBuf>,
+    /// A reverse proxy serves HTTPS and sets X-Forwarded-For
+    #[arg(long, requires = "url")]
+    pub(super) behind_proxy: bool,
+    /// Refuse all changes, whatever the ACLs allow
+    #[arg(long)]
+    pub(super) read_only: bool,
+    /// Log format
+    #[arg(long, value_name = "FORMAT", default_value = "text")]
+    pub(super) log_format: LogFormat,
+    /// Set by `ringlog start --console`: stop at the end of standard input
+    #[arg(long, hide = true)]
+    pub(super) beside_broker: bool,
+    #[command(flatten)]
+    pub(super) registry: RegistryArgs,
+    #[command(flatten)]
+    pub(super) connect: ConnectArgs,
+}
+
+/// `HOST:PORT`, or `:PORT` for all interfaces.
+pub(in crate::cli) fn listen_address(text: &str) -> Result<SocketAddr, String> {
+    let mut address = start_args::listen_address(text)?;
+    if address.starts_with(':') {
+        address.insert_str(0, "0.0.0.0");
+    }
+    let found = address.to_socket_addrs().ok().and_then(|found| found.min_by_key(SocketAddr::is_ipv6));
+    found.ok_or_else(|| format!("the host name of `{text}` does not resolve"))
+}
+
+impl ConsoleArgs {
+    /// Refuses to expose the command line's credentials, or to receive passwords unencrypted.
+    pub(super) fn check(&self) -> Result<(), &'static str> {
+        let is_exposed = !self.listen.ip().is_loopback();
+        if is_exposed && !self.login {
+            Err(
+                "without --login the console listens only on a loopback address; add --login, or use an SSH tunnel",
+            )
+        } else if is_exposed && self.url.is_none() {
+            Err("add --url with the URL that users open, such as https://console.example.com")
+        } else if self.url.is_some() && self.cert.is_none() && !self.behind_proxy {
+            Err("passwords need HTTPS; add --cert and --key, or --behind-proxy")
+        } else {
+            Ok(())
+        }
+    }
+
+    pub(super) fn server_tls(&self) -> Result<Option<Arc<ServerTls>>, String> {
+        let Some(cert) = &self.cert else { return Ok(None) };
+        let file = |flag: &str, path: &PathBuf| PemSource::File {
+            setting: flag.to_owned(),
+            path: path.clone(),
+            passwords: Passwords::default(),
+        };
+        let config = TlsConfig {
+            certificate: file("--cert", cert),
+            key: file("--key", self.key.as_ref().unwrap_or(cert)),
+            trust: None,
+            client_auth: ClientAuth::None,
+            principal_rules: String::new(),
+            protocols: vec!["TLSv1.2".to_owned(), "TLSv1.3".to_owned()],
+            cipher_suites: Vec::new(),
+        };
+        ServerTls::load(&config).map(Some)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::cli::{Cli, Command};
+    use clap::Parser;
+
+    #[test]
+    fn other_hosts_need_a_login_a_url_and_https() {
+        for (flags, is_accepted) in [
+            ("", true),
+            ("--listen [::1]:1 --login", true),
+            ("--listen :1 --login --url https://a --cert c --key k", true),
+            ("--listen :1 --login --url https://a --behind-proxy", true),
+            ("--listen :1 --cert c", false),
+            ("--listen :1 --login --cert c", false),
+            ("--listen :1 --login --url https://a", false),
+            ("--url https://a --behind-proxy", false),
+            ("--login --sasl-user admin", false),
+        ] {
+            let parsed = Cli::try_parse_from(format!("ringlog console {flags}").split_whitespace());
+            let is_valid =
+                matches!(parsed, Ok(Cli { command: Command::Console(args) }) if args.check().is_ok());
+            assert_eq!(is_valid, is_accepted, "{flags}");
+        }
+    }
+}

@@ -1,0 +1,94 @@
+//! One user's credentials, connections and cached results. Sessions share none of them.
+
+use std::any::Any;
+use std::ops::{Deref, DerefMut};
+use std::sync::{Arc, Mutex};
+
+use super::lock;
+use crate::cli::client::Client;
+use crate::cli::schema::Decoder;
+
+/// Clients that stay connected between requests.
+const IDLE_CLIENTS_MAX: usize = 4;
+
+pub(super) struct Session {
+    /// The SASL user or the token's subject.
+    pub user: Option<String>,
+    /// Set by `--schema-registry`.
+    pub decoder: Option<Arc<Decoder>>,
+    /// Never connects. New clients copy its credentials and broker addresses.
+    template: Mutex<Client>,
+    idle: Mutex<Vec<Client>>,
+    states: Mutex<Vec<Arc<dyn Any + Send + Sync>>>,
+}
+
+/// A client that returns to its session's pool.
+pub(super) struct Lease<'a> {
+    session: &'a Session,
+    client: Option<Client>,
+}
+
+impl Session {
+    pub fn new(client: Client, decoder: Option<Arc<Decoder>>) -> Session {
+        Session {
+            user: client.profile().login.as_ref().and_then(|login| login.user()),
+            decoder,
+            template: Mutex::new(client.fork()),
+            idle: Mutex::new(vec![client]),
+            states: Mutex::default(),
+        }
+    }
+
+    /// A client for one request. It has no cached topics or coordinators.
+    pub fn client(&self) -> Lease<'_> {
+        let idle = lock(&self.idle).pop();
+        let mut client = idle.unwrap_or_else(|| self.new_client());
+        client.reset();
+        Lease { session: self, client: Some(client) }
+    }
+
+    /// A client for a thread that outlives the request. The thread must end when its [`Self::state`] is dropped.
+    pub fn new_client(&self) -> Client {
+        lock(&self.template).fork()
+    }
+
+    /// The session's only value of type `T`. It is created at the first use, and dropped with the session.
+    pub fn state<T: Default + Send + Sync + 'static>(&self) -> Arc<T> {
+        let mut states = lock(&self.states);
+        if let Some(state) = states.iter().find_map(|state| Arc::clone(state).downcast().ok()) {
+            return state;
+        }
+        let state = Arc::new(T::default());
+        states.push(state.clone());
+        state
+    }
+
+    /// Whether a broker has refused the credentials on any connection.
+    pub fn is_refused(&self) -> bool {
+        lock(&self.template).profile().is_login_refused()
+    }
+}
+
+impl Deref for Lease<'_> {
+    type Target = Client;
+
+    fn deref(&self) -> &Client {
+        self.client.as_ref().expect("it is taken only when the lease ends")
+    }
+}
+
+impl DerefMut for Lease<'_> {
+    fn deref_mut(&mut self) -> &mut Client {
+        self.client.as_mut().expect("it is taken only when the lease ends")
+    }
+}
+
+impl Drop for Lease<'_> {
+    fn drop(&mut self) {
+        lock(&self.session.template).copy_brokers(self);
+        let mut idle = lock(&self.session.idle);
+        if idle.len() < IDLE_CLIENTS_MAX {
+            idle.extend(self.client.take());
+        }
+    }
+}
