@@ -44,6 +44,7 @@ use acceptor::accept_clients;
 use data_dir::Directories;
 use executors::{Placements, not_started, start_control, start_shards, wait_for_shards, watched};
 use futures_lite::future::block_on;
+use ringlog_machine::config::security::Protocol;
 use ringlog_machine::config::{BrokerConfig, Layers, QuorumConfig, Settings};
 use ringlog_machine::metadata::{Capacity, Image, Registration};
 use ringlog_storage::disk::Disk;
@@ -186,6 +187,11 @@ impl Broker {
             data.join(","),
             self.started_ms
         )
+    }
+
+    /// The protocol and the advertised address of each client listener.
+    pub(crate) fn endpoints(&self) -> impl Iterator<Item = (Protocol, &(String, u16))> {
+        self.node.security.listeners.iter().map(|listener| (listener.config.protocol, &listener.advertised))
     }
 
     /// What its threads share, and where clients connect.

@@ -2,6 +2,7 @@
 
 mod addresses;
 mod command;
+mod console;
 mod flags;
 mod listeners;
 mod notice;
@@ -28,13 +29,14 @@ use tracing_subscriber::EnvFilter;
 
 /// Runs a broker until it receives a signal to stop.
 pub(super) fn run(command: StartCommand) -> Result<(), Failure> {
-    let Resolved { command: StartCommand { args, ephemeral, .. }, settings, notices } =
+    let Resolved { command: StartCommand { args, ephemeral, console, .. }, settings, notices } =
         resolve(command, std::env::vars_os(), addresses::host_name).map_err(report)?;
     if let Some(cores) = &args.cores {
         // Before any thread starts: those that are not pinned stay there too.
         host::stay_on(&cores.0).map_err(|e| Failure::usage(format!("--cores: {e}")))?;
     }
-    start_logging(&args)?;
+    let log_format = args.log_format;
+    start_logging(&args.log, log_format)?;
     notices.iter().for_each(Notice::log);
     let options = options(args, settings);
     let medium = if ephemeral { Medium::DiskOrMemory } else { Medium::Disk };
@@ -60,7 +62,9 @@ pub(super) fn run(command: StartCommand) -> Result<(), Failure> {
     is_ready.store(true, Ordering::Release);
     // Clients are served, whoever is told of it or not.
     let _ = print_line(&broker.ready_line());
+    let console = console.and_then(|address| console::start(&broker, address, log_format));
     let _ = told.recv();
+    drop(console);
     broker.stop();
     Ok(())
 }
@@ -113,8 +117,8 @@ fn filter_of(directives: &str) -> Result<EnvFilter, String> {
     Ok(filter.add_directive("glommio_ng::sys::uring=off".parse().expect("the directive is valid")))
 }
 
-fn start_logging(args: &StartArgs) -> Result<(), Failure> {
-    let filter = filter_of(&args.log).map_err(Failure::usage)?;
+pub(super) fn start_logging(levels: &str, format: LogFormat) -> Result<(), Failure> {
+    let filter = filter_of(levels).map_err(Failure::usage)?;
     stderr::begin()
         .map_err(|e| Failure::failed(format!("cannot start the logging thread: {}", tasks::explained(&e))))?;
     let color =
@@ -124,11 +128,11 @@ fn start_logging(args: &StartArgs) -> Result<(), Failure> {
         .with_writer(|| stderr::Log)
         .with_ansi(color)
         .log_internal_errors(false);
-    match args.log_format {
+    match format {
         LogFormat::Text => {
             let builder = builder.fmt_fields(super::escape::LogFields).with_filter_reloading();
             let handle = builder.reload_handle();
-            levels::begin(&args.log, move |directives| {
+            levels::begin(levels, move |directives| {
                 handle.reload(filter_of(directives)?).map_err(|e| e.to_string())
             });
             builder.init();
@@ -136,7 +140,7 @@ fn start_logging(args: &StartArgs) -> Result<(), Failure> {
         LogFormat::Json => {
             let builder = builder.json().with_filter_reloading();
             let handle = builder.reload_handle();
-            levels::begin(&args.log, move |directives| {
+            levels::begin(levels, move |directives| {
                 handle.reload(filter_of(directives)?).map_err(|e| e.to_string())
             });
             builder.init();

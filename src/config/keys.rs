@@ -3,7 +3,7 @@
 use super::listeners;
 
 /// The flags that have a key, each with the key of Kafka's that also sets it.
-pub(crate) const FLAGS: [(&str, Option<&str>); 17] = [
+pub(crate) const FLAGS: [(&str, Option<&str>); 18] = [
     ("data-dir", Some("log.dirs")),
     ("listen", Some(listeners::LISTENERS)),
     ("advertise", Some(listeners::ADVERTISED)),
@@ -21,6 +21,7 @@ pub(crate) const FLAGS: [(&str, Option<&str>); 17] = [
     ("log-format", None),
     ("ephemeral", None),
     ("bootstrap-user-file", None),
+    ("console", None),
 ];
 
 pub(crate) const VOTERS: &str = "controller.quorum.voters";

@@ -4,8 +4,10 @@ use crate::cli::start_args::StartArgs;
 use crate::config::keys::{self, FLAGS};
 use clap::parser::ValueSource;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
+use std::net::SocketAddr;
 use std::path::PathBuf;
 
+const CONSOLE: &str = "console";
 const EPHEMERAL: &str = "ephemeral";
 const USER_FILE: &str = "bootstrap-user-file";
 
@@ -26,6 +28,7 @@ pub(crate) struct StartCommand {
     /// The data directories after `args.data_dir`.
     pub(super) more_data_dirs: Vec<PathBuf>,
     pub(super) ephemeral: bool,
+    pub(super) console: Option<SocketAddr>,
     pub(super) bootstrap_user_file: Option<String>,
     /// The flags that are on the command line. The others hold defaults, which a file or the environment overrides.
     pub(super) given: Vec<&'static str>,
@@ -45,7 +48,18 @@ impl Args for StartCommand {
         let user_file = Arg::new("bootstrap_user_file").long(USER_FILE).value_name("FILE").help(
             "File of NAME=PASSWORD lines: the users that a cluster creates once, such as the first admin",
         );
-        let command = StartArgs::augment_args(command).arg(ephemeral).arg(user_file).after_help(AFTER_HELP);
+        let console = Arg::new(CONSOLE)
+            .long(CONSOLE)
+            .value_name("HOST:PORT")
+            .num_args(0..=1)
+            .default_missing_value("on")
+            .value_parser(super::console::address)
+            .help("Also run the web console, on this loopback address or 127.0.0.1:9680");
+        let command = StartArgs::augment_args(command)
+            .arg(console)
+            .arg(ephemeral)
+            .arg(user_file)
+            .after_help(AFTER_HELP);
         command.mut_args(|arg| {
             let Some((flag, kafka)) = FLAGS.iter().find(|(flag, _)| arg.get_long() == Some(*flag)) else {
                 return arg;
@@ -78,6 +92,7 @@ impl FromArgMatches for StartCommand {
                 .cloned()
                 .collect(),
             bootstrap_user_file: matches.get_one::<String>(&id(USER_FILE)).cloned(),
+            console: matches.get_one::<Option<SocketAddr>>(CONSOLE).copied().flatten(),
             ephemeral: matches.get_flag(EPHEMERAL),
             given: FLAGS.iter().map(|(flag, _)| *flag).filter(is_given).collect(),
         })
