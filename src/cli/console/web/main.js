@@ -1,0 +1,109 @@
+// Starts the session, and shows the page that the URL's fragment names.
+
+import { applyTheme, showEntry, showFrame, showLogin, showTokenHelp } from './frame.js';
+import { routes as cluster } from './pages/cluster.js';
+import { routes as groups } from './pages/groups.js';
+import { routes as latency } from './pages/latency.js';
+import { routes as records } from './pages/records.js';
+import { routes as security } from './pages/security.js';
+import { routes as topics } from './pages/topics.js';
+import { routes as transactions } from './pages/transactions.js';
+import { ApiError, card, empty, failure, get, link, page, redraw, session } from './ui.js';
+import { View } from './view.js';
+
+const ROUTES = Object.entries({ ...cluster, ...latency, ...records, ...topics, ...groups, ...transactions, ...security });
+
+let visit = new AbortController();
+/** @type {ReturnType<typeof showFrame> | null} */
+let frame = null;
+
+/**
+ * Returns the parameters of a path, or null if it does not match.
+ * @param {string} pattern
+ * @param {string} path
+ */
+function match(pattern, path) {
+  const found = new RegExp(`^${pattern.replace(/:(\w+)/g, '(?<$1>[^/]*)')}$`).exec(path);
+  try {
+    return found && Object.fromEntries(Object.entries(found.groups ?? {}).map(([name, text]) => [name, decodeURIComponent(text)]));
+  } catch {
+    return null;
+  }
+}
+
+/**
+ * @param {string} path
+ * @param {string} search
+ */
+function draw(path, search) {
+  for (const [pattern, drawPage] of ROUTES) {
+    const params = match(pattern, path);
+    if (params) return drawPage(new View(params, Object.fromEntries(new URLSearchParams(search)), visit.signal));
+  }
+  return page({ title: 'Not found' }, card({}, empty('There is no such page', link('Go to the cluster', []), { icon: 'search' })));
+}
+
+function leave() {
+  visit.abort();
+  visit = new AbortController();
+  for (const dialog of document.querySelectorAll('dialog')) dialog.close();
+}
+
+function route() {
+  if (!frame) return;
+  leave();
+  const [path, search] = (location.hash.slice(1) || '/').split(/\?(.*)/);
+  frame.mark(path.split('/')[1]);
+  redraw(frame.main, () => draw(path, search));
+}
+
+/** Moves a token from the URL to the storage, so that a copied link does not contain it. */
+function takeToken() {
+  const token = /^#token=([!-~]*)/.exec(location.hash)?.[1];
+  if (token === undefined) return false;
+  localStorage.setItem('token', token);
+  history.replaceState(null, '', '#/');
+  return true;
+}
+
+async function start() {
+  try {
+    Object.assign(session, await get('session'));
+  } catch (error) {
+    if (!(error instanceof ApiError && error.status === 401)) showEntry(failure(error, start));
+    return;
+  }
+  frame = showFrame();
+  route();
+}
+
+addEventListener('hashchange', () => {
+  if (takeToken()) return location.reload();
+  route();
+  scrollTo(0, 0);
+  if (!frame?.main.contains(document.activeElement)) frame?.main.focus({ preventScroll: true });
+});
+
+addEventListener('unauthenticated', (event) => {
+  const { login, mechanisms = [] } = /** @type {CustomEvent<ApiError>} */ (event).detail.body;
+  leave();
+  localStorage.removeItem('token');
+  if (login) showLogin(mechanisms, frame !== null);
+  else showTokenHelp();
+  frame = null;
+});
+
+// Another tab has logged in or out, or switched the theme.
+addEventListener('storage', ({ key }) => (key === 'theme' ? applyTheme() : location.reload()));
+
+addEventListener('keydown', (event) => {
+  const box = document.querySelector('input[type=search]');
+  const isTyping = document.activeElement?.closest('input, textarea, select, dialog');
+  if (event.key !== '/' || isTyping || !(box instanceof HTMLInputElement)) return;
+  event.preventDefault();
+  box.focus();
+});
+
+applyTheme();
+takeToken();
+start();
