@@ -1,0 +1,202 @@
+// The rows of one search or live tail, with its progress and gaps.
+
+import {
+  ApiError, badge, button, empty, failure, fill, format, get, h, loading, meter, notice, table, tableRow,
+} from '../ui.js';
+import { openRecord, preview } from './records-detail.js';
+
+/** @typedef {import('../ui.js').View} View */
+
+const TAIL_ROWS_MAX = 1000;
+const TAIL_POLL_MS = 1000;
+const GAPS_SHOWN_MAX = 100;
+
+/** @param {{ partition: number, first: string | null, last: string | null, cause: string }} gap */
+function describeGap({ partition, first, last, cause }) {
+  const range = first === last ? `offset ${first}` : `offsets ${first} to ${last ?? 'the end'}`;
+  return `Partition ${partition}${first === null ? '' : `, ${range}`}: ${cause}`;
+}
+
+/**
+ * @param {View} view
+ * @returns {import('../table.js').TableOptions}
+ */
+function layout(view) {
+  /** @param {any} row */
+  const onrow = (row) => openRecord(view, row);
+  /** @param {any} row */
+  const opener = (row) => h('button', { onclick: () => onrow(row), title: 'Show the record' }, row.offset);
+  return {
+    label: 'Records',
+    onrow,
+    columns: [
+      { title: 'Local time', optional: true, class: 'record-time', cell: (row) => format.time(row.timestamp_ms) },
+      { title: 'Partition', optional: true, numeric: true, cell: (row) => row.partition },
+      { title: 'Offset', numeric: true, cell: opener },
+      { title: 'Key', class: 'record-key', cell: (row) => preview(row.key, view.query) },
+      { title: 'Value', class: 'record-value', cell: (row) => preview(row.value, view.query) },
+      { title: 'Size', optional: true, numeric: true, class: 'muted', cell: (row) => format.bytes(row.value?.size) },
+    ],
+  };
+}
+
+export class Results {
+  /** @type {any[]} */
+  records = [];
+  notices = h('div', { class: 'stack' });
+  list = h('div', { class: 'stack records' }, loading());
+  footer = h('div', { class: 'row record-more' });
+  #closed = new AbortController();
+  /** @type {Set<string>} The gaps of all pages so far. */
+  #gaps = new Set();
+  #hasMoreGaps = false;
+  #shownNotices = '';
+  /** @type {string | null} */
+  #cursor = null;
+
+  /**
+   * @param {View} view
+   * @param {object} parameters
+   * @param {boolean} isFiltered
+   * @param {HTMLElement} status Receives the progress and the summary.
+   */
+  constructor(view, parameters, isFiltered, status) {
+    this.scope = view.until(this.#closed.signal);
+    this.layout = layout(view);
+    this.parameters = parameters;
+    this.isFiltered = isFiltered;
+    this.status = status;
+  }
+
+  close() {
+    this.#closed.abort();
+  }
+
+  /** Loads the next page. */
+  async search() {
+    const { signal } = this.scope;
+    const before = this.records.length;
+    // Never aborted: cancelling the search needs the id in its response.
+    const started = get('records/search', { ...this.parameters, cursor: this.#cursor });
+    // If this fails, the server ends the search once it is no longer polled.
+    const cancel = () => started.then(({ id }) => get('records/cancel', { id })).catch(() => {});
+    signal.addEventListener('abort', cancel);
+    const progress = h('span', { class: 'row muted' }, 'Reading…');
+    fill(this.status, button('Stop', cancel), progress);
+    try {
+      let state = await started;
+      while (!signal.aborted) {
+        this.#add(state.records, 'append');
+        this.#report(state);
+        if (state.status !== 'running') return this.#finish(state);
+        fill(progress, meter(state.done / state.total, 'Progress'),
+          `${format.compact(state.done)} of ${format.compact(state.total)} offsets · ${format.bytes(state.bytes_read)} read`);
+        state = await this.scope.get('records/poll', { id: state.id, have: this.records.length - before });
+      }
+    } catch (error) {
+      if (signal.aborted) return;
+      cancel();
+      // A retry repeats the whole page.
+      this.#truncate(before);
+      if (!before) fill(this.list);
+      fill(this.status, badge('Failed', 'bad'));
+      fill(this.footer, failure(error, error instanceof ApiError && error.isTransient ? () => this.search() : undefined));
+    } finally {
+      signal.removeEventListener('abort', cancel);
+    }
+  }
+
+  /** @param {any} state */
+  #finish(state) {
+    this.#cursor = state.cursor;
+    const isComplete = state.status === 'complete' && !this.#gaps.size;
+    let outcome = badge('More available');
+    if (isComplete) outcome = badge('Complete', 'ok');
+    else if (state.status === 'cancelled') outcome = badge('Stopped', 'warn');
+    else if (this.#gaps.size) outcome = badge('Incomplete', 'warn');
+    const effort = [`${format.count(state.done, 'offset')} in ${format.duration(state.elapsed_ms)}`];
+    if (state.not_json > 0) effort.push(`${format.count(state.not_json, 'value is', 'values are')} not JSON`);
+    fill(this.status, h('strong', { role: 'status' }, format.count(this.records.length, 'record')), outcome,
+      this.isFiltered && h('span', { class: 'muted small' }, effort.join(' · ')));
+    fill(this.footer, state.cursor && button(state.status === 'count' ? 'Load more' : 'Continue', () => this.search()));
+    if (this.records.length) return;
+    if (!isComplete) fill(this.list, empty('Nothing found so far', 'Part of the topic was not searched.', { icon: 'search' }));
+    else if (this.isFiltered) fill(this.list, empty('No record matches', 'The whole range was searched.', { icon: 'search' }));
+    else fill(this.list, empty('This topic has no records', 'Start the live tail to see them arrive.'));
+  }
+
+  /** Follows the end of the topic. */
+  tail() {
+    let skipped = 0;
+    let dropped = 0;
+    let isPaused = false;
+    const summary = h('span', { class: 'row' });
+    const control = button('Pause', () => {
+      isPaused = !isPaused;
+      fill(control, isPaused ? 'Resume' : 'Pause');
+      summarize();
+    });
+    const summarize = () => fill(summary,
+      h('strong', null, format.count(this.records.length, 'record')),
+      isPaused ? badge('Paused') : badge('Live', 'ok'),
+      skipped > 0 && badge(`${format.count(skipped, 'offset')} skipped to keep up`, 'warn'),
+      dropped > 0 && h('span', { class: 'muted small' }, `${format.count(dropped, 'older row')} removed`));
+    fill(this.status, control, summary);
+    const load = async () => !isPaused && this.scope.get('records/tail', { ...this.parameters, cursor: this.#cursor });
+    this.scope.poll(load, (state) => {
+      if (!state || isPaused) return;
+      this.#cursor = state.cursor;
+      this.#add(state.records, 'prepend');
+      this.#report(state);
+      skipped += Number(state.skipped);
+      dropped += this.#truncate(TAIL_ROWS_MAX);
+      if (!this.records.length) fill(this.list, empty('Waiting for records', 'New records appear here as they arrive.'));
+      summarize();
+    }, (error) => {
+      fill(summary, badge('Interrupted', 'bad'));
+      if (this.records.length) this.#report({ gaps: [], gap_count: 0 }, /** @type {Error} */ (error).message);
+      else fill(this.list, failure(error));
+    }, TAIL_POLL_MS);
+  }
+
+  /**
+   * Existing rows stay in place, with their focus and selection.
+   * @param {any[]} rows
+   * @param {'append' | 'prepend'} where
+   */
+  #add(rows, where) {
+    if (!rows.length) return;
+    this.records = where === 'append' ? [...this.records, ...rows] : [...rows, ...this.records];
+    const body = this.list.querySelector('tbody');
+    if (body) body[where](...rows.map((row) => tableRow(this.layout, row)));
+    else fill(this.list, table(this.layout, rows));
+  }
+
+  /**
+   * Returns the number of rows removed.
+   * @param {number} length
+   */
+  #truncate(length) {
+    for (const row of [...this.list.querySelectorAll('tbody tr')].slice(length)) row.remove();
+    return this.records.splice(length).length;
+  }
+
+  /**
+   * @param {{ gaps: any[], gap_count: string | number }} state
+   * @param {string} [error]
+   */
+  #report({ gaps, gap_count: total }, error) {
+    for (const gap of gaps.map(describeGap)) {
+      if (this.#gaps.size < GAPS_SHOWN_MAX) this.#gaps.add(gap);
+      this.#hasMoreGaps ||= !this.#gaps.has(gap) || Number(total) > gaps.length;
+    }
+    const lines = [...this.#gaps, ...(this.#hasMoreGaps ? ['More ranges are not listed.'] : [])];
+    const shown = `${lines.length} ${error}`;
+    if (shown === this.#shownNotices) return;
+    this.#shownNotices = shown;
+    const items = h('ul', { class: 'scroll' }, lines.map((line) => h('li', null, line)));
+    fill(this.notices,
+      error && notice('bad', format.sentence(error)),
+      lines.length > 0 && notice('warn', 'Some offsets were not examined', items));
+  }
+}

@@ -1,0 +1,145 @@
+// The records of a topic: the search form, whose values are the URL's query.
+
+import {
+  button, card, changeButton, checkbox, field, fill, formValues, h, input, link, notice, searchBox, select, session, textarea,
+} from '../ui.js';
+import { openRecord } from './records-detail.js';
+import { exportDialog, produceDialog } from './records-dialogs.js';
+import { Results } from './records-results.js';
+import { topicPage } from './topics.js';
+
+/** @typedef {import('../ui.js').View} View */
+
+const FILTERS = [
+  'partitions', 'from', 'since', 'until', 'regex', 'fields', 'headers', 'key_is_base64', 'ignore_case', 'read_committed', 'raw',
+];
+const BLANK = Object.fromEntries(['text', 'key', 'order', ...FILTERS].map((name) => [name, '']));
+
+/** @param {View} view */
+function parameters({ params, query }) {
+  /** @param {string} [text] */
+  const lines = (text) => text?.split(/\r?\n/).filter(Boolean);
+  return {
+    topic: params.topic,
+    partitions: query.partitions?.split(/[\s,]+/).filter(Boolean).map(Number),
+    order: query.order,
+    from: query.from,
+    since: query.since,
+    until: query.until,
+    [query.key_is_base64 ? 'key_base64' : 'key']: query.key,
+    contains: lines(query.text),
+    regex: lines(query.regex),
+    fields: lines(query.fields),
+    headers: lines(query.headers),
+    ignore_case: Boolean(query.ignore_case),
+    read_committed: Boolean(query.read_committed),
+    raw: Boolean(query.raw),
+  };
+}
+
+/**
+ * @param {View['query']} query
+ * @param {() => void} clear
+ */
+function filterPanel(query, clear) {
+  /** @type {(name: string, placeholder: string, pattern?: string) => HTMLElement} */
+  const text = (name, placeholder, pattern) => input(name, { value: query[name], placeholder, pattern });
+  /** @type {(name: string, placeholder: string) => HTMLElement} */
+  const list = (name, placeholder) => textarea(name, { value: query[name], placeholder, rows: 1 });
+  /** @type {(label: string, name: string) => HTMLElement} */
+  const option = (label, name) => checkbox(label, name, { checked: Boolean(query[name]) });
+  return h('div', { class: 'stack record-filters', hidden: !FILTERS.some((name) => query[name]) },
+    h('div', { class: 'fields' },
+      field('Partitions', text('partitions', 'All, or 0, 3', '[0-9, ]*')),
+      field('From offset', text('from', '1200 or -100')),
+      field('Since', text('since', '2h, or a date in UTC')),
+      field('Until', text('until', '2026-01-31T13:00:00Z'))),
+    h('div', { class: 'fields' },
+      field('Regular expression', text('regex', 'refund(ed)?')),
+      field('JSON fields', list('fields', '/customer/id=7'), 'One per line'),
+      field('Headers', list('headers', 'trace=abc'), 'One per line')),
+    h('div', { class: 'row' },
+      option('Ignore case', 'ignore_case'), option('Committed only', 'read_committed'), option('Key is Base64', 'key_is_base64'),
+      session.schema_registry && option('Match stored bytes (faster)', 'raw'),
+      h('span', { class: 'grow' }), button('Clear', clear)));
+}
+
+/**
+ * @param {View} view
+ * @param {() => void} search
+ */
+function searchForm(view, search) {
+  const form = h('form', { class: 'stack record-search', role: 'search' });
+  const draw = () => {
+    const { query } = view;
+    const panel = filterPanel(query, () => {
+      view.setQuery(BLANK);
+      draw();
+      search();
+    });
+    /** @param {boolean} isOpen */
+    const expand = (isOpen) => {
+      panel.hidden = !isOpen;
+      toggle.setAttribute('aria-expanded', String(isOpen));
+    };
+    const toggle = button('Filters', () => expand(Boolean(panel.hidden)), { icon: 'filter' });
+    expand(!panel.hidden);
+    panel.addEventListener('invalid', () => expand(true), { capture: true });
+    const orders = [['', 'Newest first'], ['oldest', 'Oldest first']];
+    fill(form, h('div', { class: 'toolbar' },
+      searchBox('Text in key, value or headers', { name: 'text', value: query.text }),
+      input('key', { value: query.key, placeholder: 'Exact key', 'aria-label': 'Exact key' }),
+      select('order', orders, { value: query.order, 'aria-label': 'Order', onchange: () => form.requestSubmit() }),
+      toggle,
+      h('button', { class: 'button primary' }, 'Search')), panel);
+  };
+  form.addEventListener('submit', (event) => {
+    event.preventDefault();
+    view.setQuery({ ...BLANK, ...formValues(form) });
+    search();
+  });
+  draw();
+  return form;
+}
+
+/** @param {View} view */
+function decodingNotice({ params, query }) {
+  const needsDecoding = query.text || query.regex || query.fields || (query.key && !query.key_is_base64);
+  if (!session.schema_registry || query.raw || !needsDecoding) return null;
+  return notice('info', 'This search downloads the records to decode them',
+    link('Search the stored bytes', ['topics', params.topic, 'records'], { ...query, record: null, raw: 'on' }),
+    ' if the data has no schema. That runs in the brokers, and is much faster.');
+}
+
+/** @param {View} view */
+function recordsPage(view) {
+  const region = h('div', { class: 'stack' });
+  /** @type {Results | undefined} */
+  let results;
+  const toggleTail = () => {
+    view.setQuery({ tail: !view.query.tail });
+    start();
+  };
+  const tail = button('Live tail', toggleTail, { icon: 'play' });
+  const actions = h('div', { class: 'row' },
+    tail,
+    button('Export', () => exportDialog(view, results?.records ?? []), { icon: 'download' }),
+    changeButton('Produce', () => produceDialog(view, () => view.query.tail || start()), { icon: 'plus' }));
+  const status = h('div', { class: 'row record-status' });
+  const start = () => {
+    results?.close();
+    const isFiltered = ['text', 'key', ...FILTERS].some((name) => view.query[name]);
+    results = new Results(view, parameters(view), isFiltered, status);
+    fill(region, decodingNotice(view), results.notices, results.list, results.footer);
+    tail.setAttribute('aria-pressed', String(Boolean(view.query.tail)));
+    if (view.query.tail) results.tail();
+    else results.search();
+  };
+  start();
+  const [partition, offset] = view.query.record?.split('-') ?? [];
+  if (offset) openRecord(view, { partition: Number(partition), offset });
+  return topicPage(view, 'Records', searchForm(view, start), card({}, h('div', { class: 'toolbar' }, status, actions), region));
+}
+
+/** @type {import('../ui.js').Routes} */
+export const routes = { '/topics/:topic/records': recordsPage };
