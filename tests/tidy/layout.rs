@@ -58,6 +58,7 @@ const TESTS: &[&str] = &[
     "chaos",
     "clients",
     "compatibility",
+    "console",
     "fuzz",
     "it",
     "lib.rs",

@@ -1,0 +1,11 @@
+// Loads the test files into one process, so that they share the cluster and the browser.
+
+import { readdirSync } from 'node:fs';
+import { parseArgs } from 'node:util';
+
+import { runTests } from './harness.mjs';
+
+const { values, positionals } = parseArgs({ options: { only: { type: 'string' } }, allowPositionals: true });
+const all = readdirSync(import.meta.dirname).filter((file) => file.endsWith('.test.mjs'));
+for (const file of positionals.length ? positionals.map((name) => `${name}.test.mjs`) : all) await import(`./${file}`);
+await runTests(new RegExp(values.only ?? ''));

@@ -1,0 +1,188 @@
+// The Records page.
+
+import assert from 'node:assert/strict';
+import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+
+import { MARKUP, cluster, eventually, press, see, test, testWithDeadBroker } from './harness.mjs';
+
+async function createTopic(name, records, ...flags) {
+  await cluster.cli(['topic', 'create', name, ...flags]);
+  if (records.length) await cluster.produce(name, records);
+  return `/topics/${name}/records`;
+}
+
+const numbered = (length, record) => Array.from({ length }, (_, index) => record(index));
+const consume = (topic) => cluster.cli(['consume', topic, '--exit-at-end', '--json']);
+const type = (scope, label, text) => scope.getByLabel(label, { exact: true }).fill(text);
+
+function seeKeys(page, keys) {
+  return eventually(async () => assert.deepEqual(await page.locator('td.record-key').allTextContents(), keys));
+}
+
+async function downloaded(page, scope) {
+  const [file] = await Promise.all([page.waitForEvent('download'), press(scope, 'Download')]);
+  return readFileSync(await file.path(), 'utf8');
+}
+
+test('records are paged newest first, and searched by every condition', async ({ open }) => {
+  const start = Date.now() - 100_000;
+  const records = numbered(70, (n) => ({
+    partition: n % 2, timestamp_ms: start + n, key: `k${n}`, value: { n, note: `Note-${n}.` }, headers: [['trace', `t${n}`]],
+  }));
+  const path = await createTopic('records-search', records, '--partitions', 2);
+  const page = await open(path);
+  const keys = records.map(({ key }) => key).reverse();
+  await seeKeys(page, keys.slice(0, 50));
+  await press(page, 'Load more');
+  await seeKeys(page, keys);
+  await see(page, /^Complete$/);
+  await press(page, 'Filters');
+  for (const [label, text, found] of [
+    ['Exact key', 'k7', ['k7']],
+    ['Text in key, value or headers', 'Note-8.', ['k8']],
+    ['Regular expression', 'Note-1[12]', ['k12', 'k11']],
+    ['JSON fields', '/n=9', ['k9']],
+    ['Headers', 'trace=t3', ['k3']],
+    ['Since', new Date(start + 68).toISOString(), ['k69', 'k68']],
+  ]) {
+    await type(page, label, text);
+    await press(page, 'Search');
+    await seeKeys(page, found);
+    await type(page, label, '');
+  }
+  assert.match(page.url(), /records\?since=[^&]+$/);
+  await page.visit(`${path}?text=NOTE-6&ignore_case=on&partitions=1&from=33&order=oldest`);
+  await seeKeys(page, ['k67', 'k69']);
+  assert.deepEqual(await page.locator('mark').allTextContents(), ['Note-6', 'Note-6']);
+  await page.visit(`${path}?key=absent`);
+  await see(page, 'No record matches');
+  await page.visit(`${path}?regex=(`);
+  await see(page, 'unclosed group');
+  await press(page, 'Clear');
+  await seeKeys(page, keys.slice(0, 50));
+  await page.visit('/topics/records-absent/records');
+  await see(page, 'Not found');
+  assert.doesNotMatch(await cluster.cli(['topic', 'list']), /records-absent/);
+});
+
+test('record data stays exact and stays text, in exports too', async ({ open }) => {
+  const large = `${'x '.repeat(50_000)}the end`;
+  const path = await createTopic('records-data', [
+    { key: MARKUP, value: `${MARKUP}\u202e\x1b`, headers: [[MARKUP, MARKUP]] },
+    { key: 'json', value: '{"id":9007199254740993,"id":1.10,"a":[],"s":"\\",{"}' },
+    { key: 'binary', value_base64: '/wBB' },
+    { key: 'large', value: large },
+    { key: '=1+1', value: 'a;@b\n"c"' },
+  ]);
+  const page = await open(`${path}?order=oldest&record=0-0`);
+  const value = page.getByRole('region', { name: 'Value' });
+  const show = async (key) => {
+    await press(page, 'Close');
+    await page.getByRole('cell', { name: key, exact: true }).click();
+    return value.locator('pre').textContent();
+  };
+  await see(value, `${MARKUP}\\u{202e}\\u{1b}`);
+  assert.deepEqual(await page.getByRole('dialog').getByRole('cell').allTextContents(), [MARKUP, MARKUP]);
+  assert.equal(await show('json'), '{\n  "id": 9007199254740993,\n  "id": 1.10,\n  "a": [],\n  "s": "\\",{"\n}');
+  await press(value, 'Hex');
+  await see(value, '7b 22 69 64');
+  assert.match(await show('binary'), /^00000000 {2}ff 00 41 +\.\.A$/);
+  assert.equal(await show('large'), large);
+  assert.equal(await downloaded(page, value), large);
+  await press(page, 'Close');
+
+  await press(page, 'Export');
+  assert.equal(await downloaded(page, page), await consume('records-data'));
+  await press(page, 'Export');
+  await page.getByLabel('Format').selectOption('CSV');
+  const rows = (await downloaded(page, page)).trimEnd().split('\r\n');
+  assert.equal(rows.length, 6);
+  assert.match(rows[3], /,"\/wBB"$/);
+  assert.match(rows[5], /^"records-data",0,4,\d+,"'=1\+1","a;'@b\\n""c""",/);
+});
+
+test('produced records appear in the tail, which is bounded and reports what it skipped', async ({ open }) => {
+  const page = await open(await createTopic('records-tail', []));
+  await see(page, 'This topic has no records');
+  await page.clock.install();
+  await press(page, 'Live tail');
+  await see(page, 'Waiting for records');
+  const tick = (text) => eventually(() => page.clock.fastForward(1000).then(() => page.getByText(text).first().isVisible()));
+  const dialog = page.getByRole('dialog');
+  await press(page, 'Produce');
+  await type(dialog, 'Key', 'first');
+  await type(dialog, 'Value', 'two\nlines');
+  await type(dialog, 'Headers', 'oops');
+  await press(dialog, 'Produce');
+  await see(dialog, 'is not name=value');
+  await type(dialog, 'Headers', 'a=b=c');
+  await press(dialog, 'Produce');
+  await see(page, 'at offset 0');
+  await press(page, 'Produce');
+  await dialog.getByLabel('Value format').selectOption('Null (tombstone)');
+  await press(dialog, 'Produce');
+  await tick('2 records');
+  await seeKeys(page, ['null', 'first']);
+  const [first, second] = (await consume('records-tail')).trim().split('\n').map((line) => JSON.parse(line));
+  assert.deepEqual([first.value, first.headers, second.value], ['two\nlines', [['a', 'b=c']], null]);
+
+  for (let round = 0; round < 5; round += 1) {
+    await cluster.produce('records-tail', numbered(1000, (n) => ({ value: `round ${round} record ${n}` })));
+    await tick(`round ${round} record 999`);
+  }
+  await see(page, 'skipped to keep up');
+  await see(page, 'older rows removed');
+  assert.equal(await page.locator('tbody tr').count(), 1000);
+});
+
+test('a reader cannot produce, and can stop and continue a throttled search', async ({ open, after }) => {
+  const path = await createTopic('public-records', numbered(300, (n) => ({ key: `k${n}`, value: 'x'.repeat(30_000) })));
+  const page = await open(`${path}?from=299`, { user: 'reader' });
+  await seeKeys(page, ['k299']);
+  await press(page, 'Produce');
+  await press(page.getByRole('dialog'), 'Produce');
+  await see(page.getByRole('dialog'), /authoriz/i);
+
+  const lift = () => cluster.cli(['quota', 'unset', '--user', 'reader']);
+  after(lift);
+  await cluster.cli(['quota', 'set', '--user', 'reader', 'consumer_byte_rate=1000']);
+  await page.visit(`${path}?text=x&order=oldest`);
+  await page.getByRole('progressbar', { name: 'Progress' }).waitFor();
+  await press(page, 'Stop');
+  await see(page, 'Stopped');
+  await lift();
+  await press(page, 'Continue');
+  await see(page, 'More available');
+  await seeKeys(page, numbered(await page.locator('tbody tr').count(), (n) => `k${n}`));
+});
+
+test('a read-only console decodes Avro, and shows what it cannot decode', async ({ open, after }) => {
+  const schema = JSON.stringify({ type: 'record', name: 'Order', fields: [{ name: 'id', type: 'long' }] });
+  const registry = createServer((request, response) => {
+    response.writeHead(request.url.startsWith('/schemas/ids/1') ? 200 : 404).end(JSON.stringify({ schema }));
+  }).listen(0, '127.0.0.1');
+  after(() => registry.close());
+  await once(registry, 'listening');
+  const records = [1, 2].map((id) => ({ key: `k${id}`, value_base64: Buffer.of(0, 0, 0, 0, id, 14).toString('base64') }));
+  const path = await createTopic('records-avro', records);
+  const page = await open(path, { flags: ['--read-only', '--schema-registry', `http://127.0.0.1:${registry.address().port}`] });
+  await see(page, '{"id":7}');
+  await see(page, 'not decoded');
+  assert.equal(await page.getByRole('button', { name: 'Produce' }).count(), 0);
+  await page.visit(`${path}?fields=/id=7&record=0-0`);
+  await see(page, 'Partition 0, offset 1:');
+  await seeKeys(page, ['k1']);
+  await see(page.getByRole('dialog'), 'Avro');
+  await press(page, 'Close');
+  await page.getByRole('link', { name: 'Search the stored bytes' }).click();
+  await see(page, '2 values are not JSON');
+});
+
+testWithDeadBroker('an offline partition is a gap beside the other records', async ({ open, prepared }) => {
+  const page = await open(prepared);
+  await see(page, 'Some offsets were not examined');
+  await see(page, 'Incomplete');
+  await see(page, '2 records');
+}, () => createTopic('records-gap', numbered(3, (partition) => ({ partition, value: 'v' })), '--partitions', 3, '--replication-factor', 1));
