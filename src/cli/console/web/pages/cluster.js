@@ -1,0 +1,210 @@
+// The start page: problems, latency, brokers, moves, disks and the metadata quorum.
+
+import { card, change, changeButton, facts, fill, format, formDialog, h, link, meter, notice, page, stat, stats, table } from '../ui.js';
+import { detail, messages, tag } from './common.js';
+import { latencyPanel } from './latency.js';
+
+/** @typedef {import('../ui.js').Column} Column */
+/** @typedef {[tone: import('../ui.js').Tone, title: string, detail: import('../ui.js').Child]} Problem */
+
+/** A disk that is fuller than this is a problem. */
+const NEARLY_FULL = 0.9;
+
+/** @param {number | undefined} bytes */
+const rate = (bytes) => (bytes === undefined ? format.MISSING : `${format.bytes(bytes)}/s`);
+
+/** @param {any} directory */
+const usedShare = ({ free_bytes: free, total_bytes: total }) => (total ? 1 - free / total : 0);
+
+/** @param {any} member */
+const isServing = (member) => member.state === 'serving' && member.link?.is_up !== false;
+
+/** @param {{ count: number, first: string[] }} partitions */
+function named({ count, first }) {
+  const rest = count > first.length ? ` and ${format.number(count - first.length)} more` : '';
+  return [`${first.join(', ')}${rest}. `, link('Show topics', ['topics'], { show: 'unhealthy' })];
+}
+
+/**
+ * The most severe come first.
+ * @param {any} status
+ */
+function problems(status) {
+  /** @type {Problem[]} */
+  const found = [];
+  const { partitions_without_leader: offline, under_replicated_partitions: under } = status;
+  if (status.quorum_error) found.push(['bad', 'The controller does not respond', format.sentence(status.quorum_error)]);
+  for (const member of status.members) {
+    const broker = `Broker ${member.node}`;
+    if (member.state === 'fenced') found.push(['bad', `${broker} is fenced`, 'It is stopped, starting or cut off, and serves no clients.']);
+    else if (member.link?.is_up === false) found.push(['bad', `${broker} is unreachable`, 'The controller has no connection to it.']);
+  }
+  if (offline.count) found.push(['bad', `${format.count(offline.count, 'partition')} without a leader`, named(offline)]);
+  if (under.count) found.push(['warn', format.count(under.count, 'under-replicated partition'), named(under)]);
+  for (const directory of status.directories ?? []) {
+    const [disk, path] = [`A disk of broker ${directory.node}`, directory.path];
+    if (directory.state !== 'online') found.push(['bad', `${disk} is offline`, `The state of ${path} is ${directory.state}.`]);
+    else if (directory.is_full) found.push(['bad', `${disk} is full`, `${path} refuses writes.`]);
+    else if (usedShare(directory) > NEARLY_FULL) found.push(['warn', `${disk} is nearly full`, path]);
+  }
+  const blocked = status.balance?.blocked ?? [];
+  if (blocked.length) found.push(['warn', 'The balancer is blocked', messages(blocked)]);
+  if (status.warnings?.length) found.push(['info', 'Limited redundancy', messages(status.warnings)]);
+  return ['bad', 'warn', 'info'].flatMap((tone) => found.filter((problem) => problem[0] === tone));
+}
+
+/** @param {any} status */
+function totals(status) {
+  /** @type {any[]} */
+  const serving = status.members.filter(isServing);
+  /** @param {string} key */
+  const sum = (key) => rate(serving.some((it) => key in it) ? serving.reduce((all, it) => all + (it[key] ?? 0), 0) : undefined);
+  const unhealthy = status.partitions_without_leader.count + status.under_replicated_partitions.count;
+  const tone = serving.length < status.members.length ? 'bad' : undefined;
+  return stats(
+    stat('Brokers', `${serving.length} of ${status.members.length}`, { detail: status.quorum_error ? 'last known' : 'serving', tone }),
+    stat('Topics', format.number(status.topics - status.internal_topics), { detail: `and ${status.internal_topics} internal` }),
+    stat('Partitions', format.number(status.partitions), { detail: `${format.number(unhealthy)} unhealthy` }),
+    stat('Received', sum('received_bytes_per_s'), { detail: 'from producers' }),
+    stat('Sent', sum('sent_bytes_per_s'), { detail: 'to consumers and followers' }));
+}
+
+/** @param {any} status */
+function brokers(status) {
+  /** @param {any} row */
+  const share = (row) => status.balance?.brokers.find((/** @type {any} */ broker) => broker.node === row.node);
+  /** @type {Column[]} */
+  const columns = [
+    { title: 'Broker', class: 'nowrap', cell: (row) => [row.node, ' ', row.role === 'leader' && tag('controller', 'info')] },
+    {
+      title: 'State',
+      cell: (row) => status.quorum_error ? tag('unknown') : [
+        isServing(row) ? tag('serving', 'ok') : tag(row.state === 'serving' ? 'unreachable' : row.state, 'bad'),
+        row.mode && row.mode !== 'active' && tag(row.mode, 'warn'),
+      ],
+    },
+    { title: 'Address', cell: (row) => row.endpoint && [h('span', { class: 'mono' }, row.endpoint), detail(row.rack && `Rack ${row.rack}`)] },
+  ];
+  if ('leader' in status) {
+    columns.push(
+      { title: 'Leaders', numeric: true, optional: true, cell: (row) => format.number(share(row)?.leaders) },
+      { title: 'Replicas', numeric: true, optional: true, cell: (row) => format.number(share(row)?.replicas) },
+      { title: 'Received', numeric: true, optional: true, cell: (row) => (isServing(row) ? rate(row.received_bytes_per_s) : null) },
+      { title: 'Sent', numeric: true, optional: true, cell: (row) => (isServing(row) ? rate(row.sent_bytes_per_s) : null) },
+      { title: 'Version', optional: true, cell: (row) => row.version });
+  }
+  const subtitle = status.is_denied && 'Traffic, disks, moves and the quorum require Describe on the cluster.';
+  return card({ title: 'Brokers', subtitle }, table({ label: 'Brokers', columns }, status.members));
+}
+
+/** @param {{ topic?: string, partition?: number }} move Empty for all moves. */
+function cancelMoves({ topic, partition }) {
+  formDialog({
+    title: topic ? `Cancel the move of ${topic}-${partition}` : 'Cancel all moves',
+    submit: 'Stop moving',
+    danger: true,
+    onsubmit: () => change('cluster/cancel-moves', { topic, partition }).then(() => 'Stopped moving'),
+  }, h('p', null, 'The original replicas stay, and the data copied so far is deleted.'));
+}
+
+/** @type {Column[]} */
+const MOVE_COLUMNS = [
+  { title: 'Partition', cell: (row) => link(`${row.topic}-${row.partition}`, ['topics', row.topic]) },
+  { title: 'Replicas', optional: true, cell: (row) => `${row.from.join(', ')} → ${row.to.join(', ')}` },
+  { title: 'Reason', optional: true, cell: (row) => tag(row.reason.replaceAll('_', ' ')) },
+  {
+    title: 'Progress',
+    cell: (row) => h('div', { class: 'row' }, meter(1 - row.bytes_left / row.bytes, 'Copied'), `${format.bytes(row.bytes_left)} left`),
+  },
+  { title: 'Rate', numeric: true, optional: true, cell: (row) => rate(row.bytes_per_s) },
+  { title: 'Time left', numeric: true, optional: true, cell: (row) => format.duration(row.eta_s && row.eta_s * 1000) },
+  { title: '', cell: (row) => changeButton('Cancel', () => cancelMoves(row)) },
+];
+
+/** @param {any} balance */
+function moves({ moves: rows, move_count: count, queued_steps: queued, queued_bytes: bytes, mode }) {
+  const subtitle = [
+    count ? `${format.number(count)} in progress` : 'No partition is moving',
+    count > rows.length && ` (${rows.length} shown)`,
+    queued > 0 && `, ${format.number(queued)} queued with ${format.bytes(bytes)}`,
+    `. Balancer mode: ${mode}.`,
+  ];
+  return card({ title: 'Moves', subtitle, actions: count > 0 && changeButton('Cancel all', () => cancelMoves({})) },
+    count > 0 && table({ label: 'Moves', columns: MOVE_COLUMNS }, rows));
+}
+
+/** @type {Column[]} */
+const DISK_COLUMNS = [
+  { title: 'Broker', cell: (row) => row.node },
+  {
+    title: 'Directory',
+    cell: (row) => [
+      h('span', { class: 'mono' }, row.path ?? format.MISSING),
+      row.state !== 'online' && tag(row.state, 'bad'),
+      row.is_full && tag('full', 'bad'),
+      row.is_draining && tag('draining', 'warn'),
+      detail([format.count(row.replicas, 'replica'), row.moving_out > 0 && `, ${row.moving_out} moving out`]),
+    ],
+  },
+  {
+    title: 'Space',
+    numeric: true,
+    cell: (row) => row.total_bytes && [
+      meter(usedShare(row), 'Used', usedShare(row) > NEARLY_FULL ? 'bad' : 'info'),
+      ` ${format.percent(usedShare(row))}`,
+      detail(`${format.bytes(row.free_bytes)} free`),
+    ],
+  },
+];
+
+/** @type {Column[]} */
+const QUORUM_COLUMNS = [
+  { title: 'Broker', cell: (row) => row.node },
+  { title: 'Role', cell: (row) => tag(row.role, row.role === 'leader' ? 'info' : 'neutral') },
+  { title: 'Lag', numeric: true, cell: (row) => format.number(row.lag) },
+  {
+    title: 'Round trip',
+    numeric: true,
+    cell: ({ link: it }) => it && (it.is_up ? format.duration(it.round_trip_us && it.round_trip_us / 1000) : tag('disconnected', 'bad')),
+  },
+];
+
+/** @param {any} status */
+function sections(status) {
+  const isMoving = status.balance?.move_count > 0;
+  return [
+    totals(status),
+    isMoving && moves(status.balance),
+    brokers(status),
+    h('div', { class: 'columns' },
+      status.directories && card({ title: 'Disks' }, table({ label: 'Disks', columns: DISK_COLUMNS }, status.directories)),
+      'leader' in status && card({ title: 'Metadata quorum' },
+        facts({ Term: format.number(status.term), 'High watermark': format.number(status.high_watermark) }),
+        table({ label: 'Quorum members', columns: QUORUM_COLUMNS }, status.members))),
+    !isMoving && status.balance && moves(status.balance),
+  ];
+}
+
+/** @param {import('../ui.js').View} view */
+function clusterPage(view) {
+  const [health, id] = [h('span'), h('span', { class: 'mono' }, '\u00a0')];
+  const notices = h('div', { class: 'stack', style: { gap: '8px' } });
+  const load = async () => {
+    const status = await view.get('cluster/status').catch((error) => {
+      fill(health, tag('Status unknown', 'warn'));
+      throw error;
+    });
+    const found = problems(status);
+    const count = found.filter(([tone]) => tone !== 'info').length;
+    fill(health, count ? tag(format.count(count, 'problem'), found[0][0]) : !status.is_denied && tag('Healthy', 'ok'));
+    if (id.textContent !== status.cluster_id) fill(id, status.cluster_id);
+    // A screen reader would announce an unchanged problem again.
+    const drawn = found.map((problem) => notice(...problem));
+    if (drawn.map((it) => it.textContent).join('') !== notices.textContent) fill(notices, drawn);
+    return status;
+  };
+  return page({ title: 'Cluster', subtitle: id, badges: health }, notices, latencyPanel(view), view.live(load, sections));
+}
+
+/** @type {import('../ui.js').Routes} */
+export const routes = { '/': clusterPage };

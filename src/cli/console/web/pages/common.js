@@ -1,0 +1,119 @@
+// Parts that several pages share, among them the settings of topics and groups.
+
+import { badge, card, change, changeButton, field, format, formDialog, h, input, link, notice, pagedTable, segmented } from '../ui.js';
+
+/** @typedef {import('../ui.js').View} View */
+
+/**
+ * A badge that starts with a capital letter. The API's states are in lower case.
+ * @param {string | number} text
+ * @param {import('../ui.js').Tone} [tone]
+ */
+export const tag = (text, tone) => badge(String(text).replace(/^./, (first) => first.toUpperCase()), tone);
+
+/** @param {string} topic */
+export const topicLink = (topic) => link(topic, ['topics', topic]);
+
+/** @param {import('../ui.js').Child} text A second line in a table cell. */
+export const detail = (text) => text && h('div', { class: 'muted small' }, text);
+
+/** @param {string[]} texts Messages of the server, which quote commands with backticks. */
+export const messages = (texts) => texts.map((text) =>
+  h('div', null, format.sentence(text).split('`').map((part, index) => (index % 2 ? h('code', null, part) : part))));
+
+/** @param {{ warnings: string[] }} list */
+export const incomplete = ({ warnings }) =>
+  warnings.length > 0 && notice('warn', 'This list may be incomplete', messages(warnings));
+
+/**
+ * @param {string} label
+ * @param {string} icon
+ * @param {() => unknown} onclick
+ */
+export const rowButton = (label, icon, onclick) => changeButton(label, onclick, { kind: 'quiet', icon, iconOnly: true });
+
+/**
+ * Buttons that narrow a table by setting a URL parameter.
+ * @param {View} view
+ * @param {string} key
+ * @param {string[][]} choices
+ */
+export function choice(view, key, choices) {
+  return segmented('Show', choices, view.query[key] ?? '', (value) => {
+    view.setQuery({ [key]: value, page: null });
+    view.refresh();
+  });
+}
+
+/**
+ * One line per topic, such as `orders [0–3, 7]`.
+ * @param {{ topic: string, partition: number }[]} partitions
+ */
+export function partitionList(partitions) {
+  /** @type {Map<string, number[][]>} */
+  const topics = new Map();
+  for (const { topic, partition } of [...partitions].sort((a, b) => a.partition - b.partition)) {
+    const runs = topics.get(topic) ?? [];
+    const last = runs.at(-1);
+    if (last && last.at(-1) === partition - 1) last[1] = partition;
+    else topics.set(topic, [...runs, [partition]]);
+  }
+  const lines = [...topics.keys()].sort().map((topic) =>
+    h('div', null, topicLink(topic), ' ', h('span', { class: 'muted' }, '[', topics.get(topic)?.map((run) => run.join('–')).join(', '), ']')));
+  return lines.length ? lines : null;
+}
+
+/** @param {string} text */
+const wrapped = (text) => h('div', { class: 'mono', style: { 'overflow-wrap': 'anywhere', 'min-width': '11ch' } }, text);
+
+/** @param {any} setting */
+function withUnit({ name, value }) {
+  if (value === '9223372036854775807' || (value === '-1' && name.startsWith('retention.'))) return 'unlimited';
+  if (!(Number(value) >= 1000)) return null;
+  return name.endsWith('.ms') ? format.duration(value) : name.endsWith('.bytes') && format.bytes(value);
+}
+
+/**
+ * @param {object} owner
+ * @param {any} setting
+ */
+function editSetting(owner, { name, value, documentation }) {
+  formDialog({
+    title: 'Change setting',
+    submit: 'Save',
+    onsubmit: (values) => change('settings/change', { ...owner, name, value: values.value.trim() }).then(() => `Changed ${name}`),
+  }, field(name, input('value', { value }), documentation));
+}
+
+/**
+ * @param {object} owner
+ * @param {any} setting
+ */
+function resetSetting(owner, { name, value }) {
+  formDialog({
+    title: 'Reset setting',
+    submit: 'Reset',
+    onsubmit: () => change('settings/change', { ...owner, name }).then(() => `Reset ${name}`),
+  }, h('p', null, 'The default of the cluster replaces ', h('code', null, `${name}=${value}`), ' at once.'));
+}
+
+/** @param {View} view Its parameters name a topic or a group. */
+export function settingsCard(view) {
+  return card({}, pagedTable(view, {
+    label: 'Settings',
+    filter: 'Filter settings',
+    load: (range) => view.get('settings/list', { ...view.params, ...range }),
+    columns: [
+      { title: 'Setting', cell: (row) => [wrapped(row.name), h('div', { class: 'muted small optional' }, row.documentation)] },
+      { title: 'Value', cell: (row) => [wrapped(row.value || format.MISSING), detail(withUnit(row))] },
+      { title: 'Source', optional: true, cell: (row) => tag(row.source, row.is_own ? 'info' : 'neutral') },
+      {
+        title: '',
+        cell: (row) => [
+          row.is_own && rowButton(`Reset ${row.name}`, 'refresh', () => resetSetting(view.params, row)),
+          rowButton(`Change ${row.name}`, 'edit', () => editSetting(view.params, row)),
+        ],
+      },
+    ],
+  }));
+}

@@ -1,0 +1,187 @@
+// The list of topics, and a topic's partitions, settings and open transactions.
+
+import {
+  card, change, changeButton, confirmByName, empty, field, format, formDialog, h, href, input, link, navigate, notice, page,
+  pagedTable, stat, stats, tabs, textarea,
+} from '../ui.js';
+import { choice, detail, settingsCard, tag, topicLink } from './common.js';
+import { topicTransactions } from './transactions.js';
+
+/** @typedef {import('../ui.js').View} View */
+/** @typedef {import('../ui.js').Column} Column */
+
+/** @param {any} topic */
+function health({ offline, out_of_sync: behind }) {
+  if (offline) return tag(`${format.number(offline)} offline`, 'bad');
+  return behind ? tag(`${format.number(behind)} out of sync`, 'warn') : tag('in sync', 'ok');
+}
+
+/** @param {{ partitions?: number, replication_factor?: number }} topic */
+function sizeFields({ partitions, replication_factor: factor }) {
+  const common = { type: 'number', placeholder: 'Default', required: Boolean(partitions) };
+  return h('div', { class: 'fields' },
+    field('Partitions', input('partitions', { ...common, min: partitions ?? 1, value: partitions })),
+    field('Replication factor', input('replication_factor', { ...common, min: 1, value: factor })));
+}
+
+function createTopic() {
+  formDialog({
+    title: 'Create topic',
+    submit: 'Create',
+    onsubmit: async (values) => {
+      const topic = values.topic.trim();
+      await change('topics/create', { ...values, topic });
+      navigate(['topics', topic]);
+      return `Created ${topic}`;
+    },
+  },
+  field('Name', input('topic', { required: true }), 'Letters, digits, dots, hyphens and underscores.'),
+  sizeFields({}),
+  field('Settings', textarea('settings', { placeholder: 'retention.ms=86400000\ncleanup.policy=compact' }), 'Optional, one per line.'));
+}
+
+/** @param {View} view */
+async function resizeTopic(view) {
+  const current = await view.get('topics/summary', view.params);
+  formDialog({
+    title: 'Resize topic',
+    submit: 'Save',
+    onsubmit: async (values) => {
+      const changed = Object.entries(values).filter(([name, value]) => Number(value) !== current[name]);
+      if (!changed.length) return undefined;
+      await change('topics/alter', { topic: current.topic, ...Object.fromEntries(changed) });
+      return `Resized ${current.topic}`;
+    },
+  },
+  sizeFields(current),
+  h('p', { class: 'muted small' },
+    'Partitions cannot be removed, and adding some sends existing keys to other partitions. New replicas are copied in the background.'));
+}
+
+/** @param {string} topic */
+function deleteTopic(topic) {
+  confirmByName({
+    title: 'Delete topic',
+    submit: 'Delete',
+    name: topic,
+    onsubmit: async () => {
+      await change('topics/delete', { topic });
+      navigate(['topics']);
+      return `Deleted ${topic}`;
+    },
+  }, 'This deletes the topic and all its records. It cannot be undone.');
+}
+
+/** @param {View} view */
+function listPage(view) {
+  const actions = changeButton('Create topic', createTopic, { kind: 'primary', icon: 'plus' });
+  return page({ title: 'Topics', actions }, card({}, pagedTable(view, {
+    label: 'Topics',
+    filter: 'Filter topics',
+    controls: choice(view, 'show', [['', 'Regular'], ['internal', 'Internal'], ['unhealthy', 'Unhealthy']]),
+    load: (range) => view.get('topics/list', { show: view.query.show, ...range }),
+    get empty() {
+      if (view.query.show === 'unhealthy') return empty('No unhealthy topics', 'Every partition has a leader and a full ISR.', { icon: 'check' });
+      return empty('No topics', 'Topics appear here if you have permission to describe them.', { icon: 'topics' });
+    },
+    onrow: (row) => navigate(['topics', row.topic]),
+    columns: [
+      { title: 'Topic', cell: (row) => topicLink(row.topic) },
+      { title: 'Health', cell: health },
+      { title: 'Partitions', numeric: true, optional: true, cell: (row) => format.number(row.partitions) },
+      { title: 'Replicas', numeric: true, optional: true, cell: (row) => row.replication_factor },
+      { title: 'Records', numeric: true, cell: (row) => format.number(row.records) },
+      { title: 'Size', numeric: true, optional: true, cell: (row) => format.bytes(row.size_bytes) },
+    ],
+  })));
+}
+
+/**
+ * The heading and tabs of a topic, above the content of one tab.
+ * @param {View} view
+ * @param {string} tab
+ * @param {import('../ui.js').Child[]} children
+ */
+export function topicPage(view, tab, ...children) {
+  const { topic } = view.params;
+  const actions = [
+    changeButton('Resize', () => resizeTopic(view), { icon: 'edit' }),
+    changeButton('Delete topic', () => deleteTopic(topic), { kind: 'danger', icon: 'trash' }),
+  ];
+  const url = href(['topics', topic]);
+  return page({ title: topic, crumbs: [link('Topics', ['topics'])], actions },
+    tabs([['Partitions', url], ['Records', `${url}/records`], ['Settings', `${url}/settings`], ['Transactions', `${url}/transactions`]], tab),
+    children);
+}
+
+/** @param {any} partition */
+function replicas({ replicas: all, isr, lag }) {
+  return all.map((/** @type {number} */ id) =>
+    isr.includes(id) ? tag(id) : tag(`${id}: ${lag[id] ? `${format.compact(lag[id])} behind` : 'out of sync'}`, 'warn'));
+}
+
+/** @type {Column[]} */
+const PARTITION_COLUMNS = [
+  { title: 'Partition', cell: (row) => row.partition },
+  { title: 'Leader', cell: (row) => (row.leader < 0 ? tag('none', 'bad') : row.leader) },
+  { title: 'Replicas', class: 'nowrap', cell: replicas },
+  { title: 'Start offset', numeric: true, optional: true, cell: (row) => format.number(row.log_start_offset) },
+  { title: 'End offset', numeric: true, cell: (row) => format.number(row.end_offset) },
+  { title: 'Size', numeric: true, optional: true, cell: (row) => format.bytes(row.size_bytes[row.leader]) },
+];
+
+/**
+ * The status of the leader, and the problems of all replicas.
+ * @param {any} partition
+ */
+function compaction({ compaction: byBroker, leader }) {
+  const status = byBroker?.[leader];
+  const problems = Object.entries(byBroker ?? {}).map(([id, it]) => {
+    const problem = it?.error ?? (it?.undecodable_batches > 0 && `undecodable batches: ${it.undecodable_batches}`);
+    return problem && h('div', { class: 'tone bad small' }, `Broker ${id}: ${problem}`);
+  });
+  if (!status) return [format.MISSING, problems];
+  const last = status.last_pass_ms && `Clean below ${format.number(status.clean_offset)} since ${format.time(status.last_pass_ms).slice(0, -4)}`;
+  return [`${format.percent(status.dirty_ratio)} dirty, ${format.bytes(status.backlog_bytes)} to compact`, detail(last ?? 'Not compacted yet'), problems];
+}
+
+/** @param {any} state */
+function importNotice({ kind, source_cluster_id: source, halted }) {
+  const [title, effect] = kind === 'mirror'
+    ? [`Mirroring cluster ${source}`, 'The topic is read-only until the cutover.']
+    : [`Restoring a backup of cluster ${source}`, 'The topic is unavailable until the restore has finished.'];
+  return notice(halted ? 'bad' : 'info', title, effect, halted && ` Halted: ${halted}`);
+}
+
+/** @param {View} view */
+function partitionsPage(view) {
+  let isCompacted = false;
+  const partitions = card({ title: 'Partitions' }, pagedTable(view, {
+    label: 'Partitions',
+    load: async (range) => {
+      const data = await view.get('topics/partitions', { ...view.params, ...range });
+      isCompacted = Boolean(data.rows[0]?.compaction);
+      return data;
+    },
+    above: (data) => data.import && importNotice(data.import),
+    get columns() {
+      return isCompacted ? [...PARTITION_COLUMNS, { title: 'Compaction', cell: compaction }] : PARTITION_COLUMNS;
+    },
+  }));
+  return topicPage(view, 'Partitions', view.live(() => view.get('topics/summary', view.params), (topic) => [
+    stats(
+      stat('Partitions', format.number(topic.partitions), { detail: health(topic) }),
+      stat('Replication factor', topic.replication_factor, { detail: 'copies of each partition' }),
+      stat('Records', format.number(topic.records), { detail: 'estimated from offsets' }),
+      stat('Size', format.bytes(topic.size_bytes), { detail: 'of one copy' })),
+    partitions,
+  ]));
+}
+
+/** @type {import('../ui.js').Routes} */
+export const routes = {
+  '/topics': listPage,
+  '/topics/:topic': partitionsPage,
+  '/topics/:topic/settings': (view) => topicPage(view, 'Settings', settingsCard(view)),
+  '/topics/:topic/transactions': (view) => topicPage(view, 'Transactions', topicTransactions(view)),
+};
