@@ -47,7 +47,7 @@ pub(super) fn ids(brokers: &[BrokerId]) -> Value {
 
 /// The value of a setting, if it is known to be no secret. Secrets are static settings, and an unknown name may be a
 /// misspelled one of them.
-pub(super) fn shown(resource_type: i8, setting: &str, value: Option<&StrBytes>) -> Value {
+pub(crate) fn shown(resource_type: i8, setting: &str, value: Option<&StrBytes>) -> Value {
     let is_public = match resource_type {
         TOPIC => topic_option(setting).is_some(),
         GROUP => group_option(setting).is_some(),

@@ -92,7 +92,7 @@ pub mod unregister_broker;
 pub mod update_features;
 pub(crate) mod write_txn_markers;
 
-mod audit;
+pub(crate) mod audit;
 mod cluster;
 mod compat;
 mod definition;
