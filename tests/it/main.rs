@@ -98,6 +98,7 @@ mod cluster;
 mod compaction;
 mod compatibility;
 mod config_sources;
+mod console;
 mod damage;
 mod direct_writes;
 mod directory_health;

@@ -82,6 +82,11 @@ impl Running {
         assert!(found, "{}: {what:?} was due: {}{}", self.line, self.out.text(), self.err.text());
     }
 
+    /// Its standard output so far.
+    pub fn out(&self) -> String {
+        self.out.text()
+    }
+
     /// Ctrl-C.
     ///
     /// # Panics
