@@ -31,6 +31,8 @@ mod quota;
 mod record_json;
 mod recover_quorum;
 mod restore;
+mod schema;
+mod search;
 mod secret;
 mod security;
 mod settings;
@@ -54,6 +56,8 @@ use clap::{Args, Parser, Subcommand};
 use crate::telemetry::stderr;
 use client::Client;
 use failure::Failure;
+#[doc(hidden)]
+pub use schema::decode_with_schema;
 use security::{ClientSettings, SecurityArgs};
 
 const EXAMPLES: &str = "\

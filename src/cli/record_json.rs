@@ -14,9 +14,37 @@ use serde_json::{Map, Value, json};
 
 use super::client::TopicPartition;
 use super::client::records::Record;
+use super::schema::Decoder;
 
 /// A record as a JSON document.
 pub fn to_json(at: &TopicPartition, record: &Record) -> Value {
+    Value::Object(to_object(at, record))
+}
+
+/// The same as text, with a decoded key or value in place of its bytes. `produce` refuses such a line because of the
+/// added fields: it could not encode the value again.
+pub(super) fn to_decoded_line(at: &TopicPartition, record: &Record, decoder: &Decoder) -> String {
+    let mut fields: BTreeMap<String, String> =
+        to_object(at, record).into_iter().map(|(name, value)| (name, value.to_string())).collect();
+    for (name, result) in decoder.decode_record(record) {
+        match result {
+            Ok(None) => {}
+            Ok(Some(decoded)) => {
+                let schema = json!({ "format": decoded.format, "id": decoded.schema_id });
+                fields.remove(&format!("{name}_base64"));
+                fields.insert(format!("{name}_schema"), schema.to_string());
+                fields.insert(name.to_owned(), decoded.json);
+            }
+            Err(error) => {
+                fields.insert(format!("{name}_error"), json!(error.to_string()).to_string());
+            }
+        }
+    }
+    let members: Vec<String> = fields.into_iter().map(|(name, json)| format!("\"{name}\":{json}")).collect();
+    format!("{{{}}}", members.join(","))
+}
+
+fn to_object(at: &TopicPartition, record: &Record) -> Map<String, Value> {
     let mut object = Map::new();
     object.insert("topic".into(), json!(at.topic));
     object.insert("partition".into(), json!(at.partition));
@@ -37,7 +65,7 @@ pub fn to_json(at: &TopicPartition, record: &Record) -> Value {
     if !record.headers.is_empty() {
         object.insert("headers".into(), record.headers.iter().map(header).collect());
     }
-    Value::Object(object)
+    object
 }
 
 fn put(object: &mut Map<String, Value>, name: &str, bytes: Option<&Bytes>) {
@@ -88,6 +116,9 @@ pub fn from_json(line: &[u8]) -> Result<Line, String> {
         "value_base64",
         "headers",
     ];
+    if fields.contains_key("key_schema") || fields.contains_key("value_schema") {
+        return Err("a decoded record cannot be produced; read it without --schema-registry".to_owned());
+    }
     if let Some(name) = fields.keys().find(|name| !KNOWN.contains(&name.as_str())) {
         return Err(format!(
             "unknown field `{name}`; use {}, or omit --format json to send each line as a value",
@@ -196,6 +227,7 @@ mod tests {
             ("x", "invalid JSON at column 1: expected value; write one object per line"),
             ("[]", "not a JSON object"),
             (r#"{"vlaue":"x"}"#, "unknown field `vlaue`"),
+            (r#"{"value":1,"value_schema":{}}"#, "without --schema-registry"),
             (r#"{"partition":"x"}"#, "`partition` is not an integer"),
             (r#"{"value_base64":"?"}"#, "is not base64"),
             (r#"{"value":"\ud800"}"#, "invalid JSON string"),

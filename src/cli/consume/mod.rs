@@ -20,7 +20,7 @@ use super::client::{self, Client, TopicPartition};
 use super::failure::Failure;
 use super::output::{counted, reader_is_gone};
 use super::partition::{self, Partition};
-use super::property::{self, Property};
+use super::schema::RegistryArgs;
 use super::stop::Stop;
 use super::topic::partitions_of;
 use super::units::{self, Position};
@@ -28,8 +28,7 @@ use crate::clock::monotonic_ms;
 use crate::telemetry::stderr::say;
 use export::{Completeness, incomplete};
 use fetch::{FailingSince, Fetched};
-use format::Style;
-use printer::Printer;
+pub(super) use printer::{FormatArgs, Printer};
 use ringlog_machine::error::ErrorCode;
 
 const EXAMPLES: &str = r"Examples:
@@ -82,22 +81,15 @@ pub struct ConsumeArgs {
     #[arg(long, visible_alias = "isolation-level", value_name = "LEVEL",
         value_parser = ["read_uncommitted", "read_committed"])]
     isolation: Option<String>,
-    /// Print the key and TEXT before each value; accepts escapes like \t and \x1f
-    #[arg(short = 'K', long, value_name = "TEXT", value_parser = units::separator,
-        conflicts_with_all = ["format", "json"])]
-    key_separator: Option<Separator>,
-    /// print.key=true or key.separator=TEXT, as in kafka-console-consumer; repeatable
-    #[arg(long = "property", alias = "formatter-property", value_name = "NAME=VALUE",
-        value_parser = property::of_consumer, conflicts_with_all = ["key_separator", "format", "json"])]
-    properties: Vec<Property>,
-    /// Output format: lines, json, or a template as in kcat: %s value, %k key, %h headers, %t topic,
-    /// %p partition, %o offset, %T timestamp in ms, %S value size, %K key size (-1 for null), \n newline
-    #[arg(short, long, value_name = "FORMAT", value_parser = format::style, conflicts_with = "json")]
-    format: Option<Style>,
+    #[command(flatten)]
+    output: FormatArgs,
     /// Print all committed records as JSON for `produce --format json`, or fail. Waits up to --timeout for
     /// transactions that were open at the start
-    #[arg(long, conflicts_with_all = ["group", "count", "isolation", "key_separator", "properties", "format"])]
+    #[arg(long, conflicts_with_all = ["group", "count", "isolation", "key_separator", "properties", "format",
+        "schema_registry"])]
     export: bool,
+    #[command(flatten)]
+    registry: RegistryArgs,
 }
 
 impl ConsumeArgs {
@@ -105,9 +97,6 @@ impl ConsumeArgs {
         if self.topics.is_empty() { &self.topic_flags } else { &self.topics }
     }
 }
-
-/// Bytes of a separator. An alias, because clap takes a plain `Vec` for a repeatable option.
-type Separator = Vec<u8>;
 
 /// Offsets of a group are committed so often while it reads.
 const COMMIT_MS: u64 = 5_000;
@@ -117,6 +106,7 @@ const LOOK_MS: u64 = 1_000;
 /// Reads until Ctrl-C, `--count` or `--exit-at-end`.
 pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
     partition::check_topics(&args.partitions, args.topics())?;
+    let decoder = args.registry.decoder()?;
     let stop = Stop::install()?;
     let client = match args.share_group {
         // Its isolation level is a setting of the group, so the client property causes a warning.
@@ -128,7 +118,8 @@ pub fn run(args: &ConsumeArgs) -> Result<(), Failure> {
         client.retry(|client| client.topic(topic, false))?;
     }
     client.read_committed |= args.export;
-    let mut printer = Printer::new(args);
+    let mut printer = Printer::new(&args.output, args.connect.json || args.export, args.count, decoder);
+    printer.is_export = args.export;
     match (&args.group, &args.share_group) {
         (None, Some(group)) => share::run(&mut client, args, group, &stop, &mut printer)?,
         (None, None) => {

@@ -1,31 +1,67 @@
-//! The output of `consume`.
+//! The output of `consume` and `search`.
 
+use std::collections::HashSet;
 use std::io::{self, BufWriter, Write};
+use std::sync::Arc;
 
-use super::ConsumeArgs;
+use clap::Args;
+
 use super::export::incomplete;
-use super::format::{Format, Style};
+use super::format::{self, Format, Style};
 use crate::cli::client::TopicPartition;
 use crate::cli::client::records::Record;
 use crate::cli::failure::Failure;
-use crate::cli::{property, record_json};
+use crate::cli::output::warn;
+use crate::cli::property::{self, Property};
+use crate::cli::schema::Decoder;
+use crate::cli::{record_json, units};
 use crate::text::LINE_BYTES_MAX;
 
+/// The most causes of undecodable records that get a warning.
+const WARNINGS_MAX: usize = 20;
+
+/// The options that select how records are printed.
+#[derive(Args, Debug)]
+pub(crate) struct FormatArgs {
+    /// Print the key and TEXT before each value; accepts escapes like \t and \x1f
+    #[arg(short = 'K', long, value_name = "TEXT", value_parser = units::separator,
+        conflicts_with_all = ["format", "json"])]
+    key_separator: Option<Separator>,
+    /// print.key=true or key.separator=TEXT, as in kafka-console-consumer; repeatable
+    #[arg(long = "property", alias = "formatter-property", value_name = "NAME=VALUE",
+        value_parser = property::of_consumer, conflicts_with_all = ["key_separator", "format", "json"])]
+    properties: Vec<Property>,
+    /// Output format: lines, json, or a template as in kcat: %s value, %k key, %h headers, %t topic,
+    /// %p partition, %o offset, %T timestamp in ms, %S value size, %K key size (-1 for null), \n newline
+    #[arg(short, long, value_name = "FORMAT", value_parser = format::style, conflicts_with = "json")]
+    format: Option<Style>,
+}
+
+/// Bytes of a separator. An alias, because clap takes a plain `Vec` for a repeatable option.
+type Separator = Vec<u8>;
+
 /// Writes records to standard output and counts them.
-pub(super) struct Printer {
+pub(crate) struct Printer {
     out: BufWriter<io::StdoutLock<'static>>,
     style: Style,
-    pub(super) count: u64,
+    pub(crate) count: u64,
     count_max: u64,
     line: Vec<u8>,
-    is_export: bool,
+    pub(super) is_export: bool,
+    decoder: Option<Arc<Decoder>>,
+    warned: HashSet<String>,
 }
 
 impl Printer {
-    pub(super) fn new(args: &ConsumeArgs) -> Printer {
+    pub(crate) fn new(
+        args: &FormatArgs,
+        json: bool,
+        count: Option<u64>,
+        decoder: Option<Arc<Decoder>>,
+    ) -> Printer {
         let separator = args.key_separator.clone().or_else(|| property::key_separator(&args.properties));
         let style = match (&args.format, &separator) {
-            _ if args.connect.json || args.export => Style::Json,
+            _ if json => Style::Json,
             (Some(style), _) => style.clone(),
             (None, Some(separator)) => Style::Format(Format::key_and_value(separator)),
             (None, None) => Style::Format(Format::value()),
@@ -35,28 +71,37 @@ impl Printer {
             out,
             style,
             count: 0,
-            count_max: args.count.unwrap_or(u64::MAX),
+            count_max: count.unwrap_or(u64::MAX),
             line: Vec::new(),
-            is_export: args.export,
+            is_export: false,
+            decoder,
+            warned: HashSet::new(),
         }
     }
 
     /// How many more are printed.
-    pub(super) fn room(&self) -> u64 {
+    pub(crate) fn room(&self) -> u64 {
         self.count_max - self.count
     }
 
-    pub(super) fn full(&self) -> bool {
+    pub(crate) fn full(&self) -> bool {
         self.room() == 0
     }
 
-    pub(super) fn print(&mut self, at: &TopicPartition, record: &Record) -> Result<(), Failure> {
+    pub(crate) fn print(&mut self, at: &TopicPartition, record: &Record) -> Result<(), Failure> {
         self.line.clear();
-        match &self.style {
-            Style::Json => {
+        match (&self.style, &self.decoder) {
+            (Style::Json, None) => {
                 writeln!(self.line, "{}", record_json::to_json(at, record)).expect("a vector grows")
             }
-            Style::Format(format) => format.write(at, record, &mut self.line),
+            (Style::Json, Some(decoder)) => {
+                writeln!(self.line, "{}", record_json::to_decoded_line(at, record, decoder))
+                    .expect("a vector grows")
+            }
+            (Style::Format(format), None) => format.write(at, record, &mut self.line),
+            (Style::Format(format), Some(decoder)) => {
+                format.write(at, &decoded(at, record, decoder, &mut self.warned), &mut self.line);
+            }
         }
         if self.is_export && self.line.len() > LINE_BYTES_MAX {
             return Err(incomplete(&format!(
@@ -68,7 +113,24 @@ impl Printer {
         self.out.write_all(&self.line).map_err(|error| Failure::of_stdout(&error))
     }
 
-    pub(super) fn flush(&mut self) -> Result<(), Failure> {
+    pub(crate) fn flush(&mut self) -> Result<(), Failure> {
         self.out.flush().map_err(|error| Failure::of_stdout(&error))
     }
+}
+
+/// The record with its key and value as text. Undecodable bytes stay, with one warning for each cause.
+fn decoded(at: &TopicPartition, record: &Record, decoder: &Decoder, warned: &mut HashSet<String>) -> Record {
+    let mut copy = record.clone();
+    for ((name, result), bytes) in
+        decoder.decode_record(record).into_iter().zip([&mut copy.key, &mut copy.value])
+    {
+        match result {
+            Ok(Some(decoded)) => *bytes = Some(decoded.into_text().into()),
+            Err(error) if warned.len() < WARNINGS_MAX && warned.insert(error.to_string()) => {
+                warn(format_args!("the {name} at offset {} of {at} is not decoded: {error}", record.offset));
+            }
+            Ok(None) | Err(_) => {}
+        }
+    }
+    copy
 }

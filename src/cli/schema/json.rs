@@ -1,0 +1,125 @@
+//! JSON text with a bounded size and depth. It keeps the order of fields and every digit of a decimal.
+
+use apache_avro::BigDecimal;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde::Serialize;
+use serde_json::value::RawValue;
+
+const DEPTH_MAX: usize = 100;
+const BYTES_MAX: usize = 64 << 20;
+/// A few bytes can encode billions of nulls, so the limit also depends on the payload's size.
+const BYTES_BASE: usize = 1 << 20;
+const BYTES_PER_PAYLOAD_BYTE: usize = 1 << 10;
+/// Printing a decimal takes quadratic time.
+const DECIMAL_BYTES_MAX: usize = 1 << 10;
+const DECIMAL_SCALE_MAX: u64 = 1 << 14;
+
+pub(super) struct Writer {
+    text: Vec<u8>,
+    bytes_max: usize,
+    depth: usize,
+}
+
+impl Writer {
+    pub(super) fn for_payload(payload: &[u8]) -> Writer {
+        let bytes_max = (BYTES_BASE + payload.len() * BYTES_PER_PAYLOAD_BYTE).min(BYTES_MAX);
+        Writer { text: Vec::new(), bytes_max, depth: 0 }
+    }
+
+    pub(super) fn finish(self) -> String {
+        String::from_utf8(self.text).expect("only strings were written")
+    }
+
+    /// Starts an object or an array.
+    pub(super) fn open(&mut self, bracket: &str) -> Result<(), String> {
+        self.depth += 1;
+        check_depth(self.depth)?;
+        self.raw(bracket)
+    }
+
+    pub(super) fn close(&mut self, bracket: &str) -> Result<(), String> {
+        self.depth -= 1;
+        self.text.extend_from_slice(bracket.as_bytes());
+        self.check_size(0)
+    }
+
+    pub(super) fn key(&mut self, name: &str) -> Result<(), String> {
+        self.string(name)?;
+        self.text.push(b':');
+        Ok(())
+    }
+
+    pub(super) fn string(&mut self, text: &str) -> Result<(), String> {
+        self.check_size(text.len())?;
+        self.value(&text)
+    }
+
+    pub(super) fn bytes(&mut self, bytes: &[u8]) -> Result<(), String> {
+        self.check_size(bytes.len())?;
+        self.string(&STANDARD.encode(bytes))
+    }
+
+    pub(super) fn float(&mut self, number: impl Serialize + Into<f64> + Copy) -> Result<(), String> {
+        match number.into() {
+            f64::INFINITY => self.string("Infinity"),
+            f64::NEG_INFINITY => self.string("-Infinity"),
+            other if other.is_nan() => self.string("NaN"),
+            _ => self.value(&number),
+        }
+    }
+
+    /// `unscaled` is a big-endian integer in two's complement.
+    pub(super) fn decimal(&mut self, unscaled: &[u8], scale: i64) -> Result<(), String> {
+        if unscaled.len() > DECIMAL_BYTES_MAX || scale.unsigned_abs() > DECIMAL_SCALE_MAX {
+            return Err(format!(
+                "a decimal exceeds {DECIMAL_BYTES_MAX} bytes or a scale of {DECIMAL_SCALE_MAX}"
+            ));
+        }
+        let unscaled = if unscaled.is_empty() { &[0] } else { unscaled };
+        let digits = apache_avro::Decimal::new(unscaled).map_err(|error| error.to_string())?;
+        let text = BigDecimal::new(digits.into(), scale.max(0)).to_plain_string();
+        if scale < 0 { self.raw(&format!("{text}e{}", -scale)) } else { self.raw(&text) }
+    }
+
+    pub(super) fn value(&mut self, value: &impl Serialize) -> Result<(), String> {
+        self.separate();
+        serde_json::to_writer(&mut self.text, value).map_err(|error| error.to_string())?;
+        self.check_size(0)
+    }
+
+    pub(super) fn raw(&mut self, json: &str) -> Result<(), String> {
+        self.separate();
+        self.text.extend_from_slice(json.as_bytes());
+        self.check_size(0)
+    }
+
+    fn separate(&mut self) {
+        if !matches!(self.text.last(), None | Some(b'{' | b'[' | b':')) {
+            self.text.push(b',');
+        }
+    }
+
+    fn check_size(&self, more: usize) -> Result<(), String> {
+        if self.text.len() + more > self.bytes_max {
+            return Err(format!("the JSON would be larger than {} MiB", self.bytes_max >> 20));
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn check_depth(depth: usize) -> Result<(), String> {
+    if depth > DEPTH_MAX { Err(format!("the data is nested more than {DEPTH_MAX} deep")) } else { Ok(()) }
+}
+
+/// A JSON document without the whitespace between its tokens.
+pub(super) fn compact(payload: &[u8]) -> Result<String, String> {
+    let document: &RawValue = serde_json::from_slice(payload).map_err(|_| "the data is not JSON")?;
+    let (mut text, mut in_string, mut is_escaped) = (document.get().to_owned(), false, false);
+    text.retain(|character| {
+        in_string ^= character == '"' && !is_escaped;
+        is_escaped = character == '\\' && !is_escaped;
+        in_string || !character.is_ascii_whitespace()
+    });
+    Ok(text)
+}
