@@ -77,12 +77,12 @@ struct WatchArgs {
 }
 
 #[derive(Debug, Clone)]
-struct HttpAddress {
-    address: String,
-    is_https: bool,
+pub(super) struct HttpAddress {
+    pub address: String,
+    pub is_https: bool,
 }
 
-fn http_address(text: &str) -> Result<HttpAddress, String> {
+pub(super) fn http_address(text: &str) -> Result<HttpAddress, String> {
     let secure = text.strip_prefix("https://");
     let address = secure.or(text.strip_prefix("http://")).unwrap_or(text);
     Ok(HttpAddress { address: units::address(address.trim_end_matches('/'))?, is_https: secure.is_some() })
