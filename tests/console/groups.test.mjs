@@ -1,0 +1,79 @@
+import assert from 'node:assert/strict';
+
+import { attempt, expectRow, follow, records, run, submit, typed } from './actions.mjs';
+import { CACHE, launch } from './cluster.mjs';
+import { MARKUP, PASSWORD, cluster, eventually, press, see, test } from './harness.mjs';
+
+const committed = async (group) => (await run('group describe', group)).groups[0].partitions.map((it) => it.committed_offset);
+
+test('a group shows its lag, and a reset commits what was previewed', async ({ open }) => {
+  const group = `lagging/?#%${MARKUP}`;
+  await run('topic create lagged --partitions 1');
+  await cluster.produce('lagged', records(10));
+  await run('group reset --topic lagged --to 4', group);
+  const page = await open('/groups?filter=lagging');
+  await expectRow(page, group, /\|Empty\|classic\|lagged\|0\|6\|/);
+  await follow(page, group);
+
+  await press(page, 'Reset offsets');
+  await page.getByLabel('Reset to').selectOption('time');
+  await attempt(page, 'Preview', { 'Local time': '2020-01-01T00:00' });
+  await expectRow(page, 'lagged-0', /\|4\|0\|Rereads 4$/);
+  await page.getByLabel('Reset to').selectOption('latest');
+  await attempt(page, 'Preview');
+  await expectRow(page, 'lagged-0', /\|4\|10\|Skips 6$/);
+  assert.deepEqual(await committed(group), [4]);
+  await cluster.produce('lagged', records(2));
+  await submit(page, 'Reset 1 partition');
+  await expectRow(page, 'lagged', /^lagged\|0\|10\|12\|2\|/);
+  await follow(page, 'Members');
+  await see(page, 'No members');
+  await page.getByLabel('Lag is falling').waitFor();
+
+  await press(page, 'Delete group');
+  await submit(page, 'Delete', typed(group));
+  assert(!(await run('group list')).groups.some((it) => it.group === group));
+});
+
+test('groups of all types show their members, and a share group is changed', async ({ open, after }) => {
+  await run('topic create shared --partitions 2');
+  await run('group reset kind-share --share --topic shared --to earliest');
+  const settings = {
+    'bootstrap.servers': cluster.bootstrap, 'group.id': 'kind-consumer', 'client.id': `${MARKUP}\u202e`,
+    'security.protocol': 'SASL_PLAINTEXT', 'sasl.mechanism': 'SCRAM-SHA-256', 'sasl.username': 'admin', 'sasl.password': PASSWORD,
+  };
+  const members = {
+    classic: cluster.spawn(['consume', 'shared', '--group', 'kind-classic']),
+    share: cluster.spawn(['consume', 'shared', '--share-group', 'kind-share']),
+    consumer: launch([`${CACHE}/venv/bin/python`, `${import.meta.dirname}/member.py`, 'shared', JSON.stringify(settings)]),
+  };
+  after(() => Promise.all(Object.values(members).map((member) => member.stop())));
+  const page = await open('/groups?filter=kind-');
+  for (const type of Object.keys(members)) await expectRow(page, `kind-${type}`, new RegExp(`\\|Stable\\|${type}\\|shared\\|1\\|`));
+  await press(page, 'Share');
+  await expectRow(page, 'kind-c', /^$/);
+  for (const type of Object.keys(members)) {
+    await page.visit(`/groups/kind-${type}/members`);
+    await expectRow(page, '127.0.0.1', new RegExp(`\\|${type}.*\\|shared \\[0–1]$`));
+  }
+  await see(page, `${MARKUP}\\u{202e}`);
+  await press(page, 'Reset offsets');
+  await attempt(page, 'Preview');
+  await see(page, 'has 1 active member');
+
+  await members.share.stop('SIGTERM');
+  await cluster.cli(['produce', 'shared', '--partition', 1], { input: 'a\nb\nc\n' });
+  await page.visit('/groups/kind-share/settings');
+  await press(page, 'Change share.auto.offset.reset');
+  await submit(page, 'Save', { 'share.auto.offset.reset': 'earliest' });
+  await eventually(async () => (await run('group config get kind-share share.auto.offset.reset')).settings[0].value === 'earliest');
+  await press(page, 'Reset offsets');
+  await page.getByLabel('Reset to').selectOption('back');
+  await attempt(page, 'Preview', { Partitions: 1, Records: 1 });
+  await submit(page, 'Reset 1 partition');
+  assert.deepEqual(await committed('kind-share'), [0, 2]);
+  await follow(page, 'Offsets');
+  await press(page, 'Delete the offsets in shared');
+  await submit(page, 'Delete', typed('shared'));
+  await see(page, 'No offsets');
+});
