@@ -15,12 +15,21 @@ pub enum Class {
     /// New WAL files, and blocks for direct writes.
     Preallocation,
     Deletion,
+    /// Searches, and their key index.
+    Search,
 }
 
 impl Class {
     /// In the order of their discriminants.
-    pub const ALL: [Class; 6] =
-        [Class::Flush, Class::Read, Class::Copy, Class::Compaction, Class::Preallocation, Class::Deletion];
+    pub const ALL: [Class; 7] = [
+        Class::Flush,
+        Class::Read,
+        Class::Copy,
+        Class::Compaction,
+        Class::Preallocation,
+        Class::Deletion,
+        Class::Search,
+    ];
 
     /// The name in metrics and reports.
     #[must_use]
@@ -32,6 +41,7 @@ impl Class {
             Class::Compaction => "compaction",
             Class::Preallocation => "preallocation",
             Class::Deletion => "deletion",
+            Class::Search => "search",
         }
     }
 }

@@ -36,6 +36,8 @@ pub const DEBT_DOUBLINGS: f64 = 6.0;
 /// Consumers' reads get this fraction of the time, and of the foreground's time on top. Sending their bytes costs a shard
 /// several times what reading them costs the device.
 const READ_PART: u64 = 10;
+/// Searches get this fraction of a slice. A scan always has a read waiting, so every commit would meet a whole one.
+const SEARCH_PART: u64 = 4;
 const CLASSES: usize = Class::ALL.len();
 
 /// What the shards of a device have published.
@@ -212,7 +214,8 @@ impl<T> Scheduler<T> {
     }
 
     fn limit_ns(&self, class: Class) -> u64 {
-        self.limit_with(self.load.debts[class as usize])
+        let limit_ns = self.limit_with(self.load.debts[class as usize]);
+        if class == Class::Search { limit_ns / SEARCH_PART } else { limit_ns }
     }
 
     fn limit_with(&self, debt: Debt) -> u64 {
@@ -315,6 +318,19 @@ mod tests {
             scheduler.observe(0, load);
             scheduler.request(read, Class::Read);
             assert_eq!(scheduler.next_grant().map(|(_, grant)| grant.bytes), bytes);
+        }
+    }
+
+    #[test]
+    fn searches_read_one_smallest_piece_beside_a_commit_and_freely_on_an_idle_device() {
+        let (min, max) = Operation::Read.piece_bytes();
+        for (load, expected) in [(WRITING, vec![min]), (Load::default(), vec![max; 3])] {
+            let mut scheduler = with_writes(load, &[], 0);
+            scheduler.foreground_ns = 2_000_000;
+            for class in [Class::Search; 3] {
+                scheduler.request(Request { class, operation: Operation::Read, bytes: max }, class);
+            }
+            assert!(std::iter::from_fn(|| scheduler.next_grant()).map(|(_, grant)| grant.bytes).eq(expected));
         }
     }
 
