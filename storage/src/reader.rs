@@ -8,6 +8,7 @@ mod ahead;
 mod reading;
 mod search;
 mod segment;
+mod window;
 
 use crate::buffers::{Buffer, Buffers, KEPT_BYTES_MAX};
 pub use crate::compat::read::find_in_batch;
@@ -23,6 +24,8 @@ use std::io;
 use std::ops::Range;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Poll, Waker};
+#[doc(hidden)]
+pub use window::{ScanRead, ScanWindow, Scanned};
 
 /// Records read from a file.
 #[derive(Clone)]

@@ -203,3 +203,32 @@ fn a_batch_that_says_other_offsets_than_its_place_is_damaged() {
         }
     }
 }
+
+#[test]
+fn a_scan_reads_nothing_twice_and_continues_after_a_bad_sector() {
+    let directory = tempfile::tempdir().unwrap();
+    let (disk, segments) = (FaultyDisk::new(directory.path()), Segments::new(4));
+    let batches: Vec<Vec<u8>> = (0..20).map(|n| batch(n, 1, &[n as u8; 20_000])).collect();
+    let plan = segment(&disk, 0..20, &batches.concat());
+    let scan = || {
+        let (mut window, mut previous) = (ScanWindow::default(), ScanWindow::default());
+        let (mut offset, mut found, before) = (0, Vec::new(), disk.bytes_read());
+        while offset < plan.end {
+            let read = ScanRead {
+                offsets: offset..plan.end,
+                since_ms: None,
+                bytes: 50_000,
+                batch_bytes_max: 1 << 20,
+            };
+            (_, offset) = window.read((&segments, &disk), &plan, &read, &previous).unwrap();
+            found.extend(window.batches().map(|(_, bytes)| bytes.to_vec()));
+            std::mem::swap(&mut window, &mut previous);
+        }
+        (found, disk.bytes_read() - before)
+    };
+    // The first scan also rebuilds the index.
+    assert!(scan().0 == batches);
+    assert!(scan().1 <= plan.bytes + 2 * BLOCK as u64);
+    disk.broken(&[Broken::sector("topics/0.log", 110_000..110_001)]);
+    assert!(scan().0 == [&batches[..5], &batches[6..]].concat());
+}

@@ -11,6 +11,9 @@ use std::hash::Hasher;
 const VARINT_BYTES_MAX: usize = 5;
 const VARLONG_BYTES_MAX: usize = 10;
 
+/// Receives a record's offset delta, its encoded size, and the record unless it is too large.
+type Visitor<'v> = dyn FnMut(i32, usize, Option<&Record<'_>>) -> bool + 'v;
+
 /// What validation and searches need of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RecordSummary {
@@ -109,6 +112,41 @@ impl<'a> RecordStream<'a> {
             fields.read(fields.left, |bytes| buffer.extend_from_slice(bytes))?;
             Ok(Reader(buffer).record_body()?)
         })
+    }
+
+    /// Passes each record to `visitor` until that returns false. Only a record that continues beyond the decoder's buffer
+    /// is copied, into `spill`, and only up to `spill_bytes_max`.
+    ///
+    /// # Errors
+    /// The next record cannot be read.
+    pub fn visit(
+        mut self,
+        spill: &mut Vec<u8>,
+        spill_bytes_max: usize,
+        visitor: &mut Visitor<'_>,
+    ) -> Result<(), StreamError> {
+        let mut visit_next = |decoder: &mut Decoder<'a>| -> Result<bool, StreamError> {
+            let buffered = decoder.fill()?;
+            let mut reader = Reader(buffered);
+            if let Ok(record) = reader.record() {
+                let bytes = buffered.len() - reader.0.len();
+                let continues = visitor(record.offset_delta, bytes, Some(&record));
+                decoder.consume(bytes);
+                return Ok(continues);
+            }
+            let mut fields = Fields::begin(decoder)?;
+            let bytes = fields.bytes;
+            if bytes > spill_bytes_max {
+                return Ok(visitor(fields.summary(|_| ())?.0.offset_delta, bytes, None));
+            }
+            spill.clear();
+            spill.reserve_exact(fields.left);
+            fields.read(fields.left, |piece| spill.extend_from_slice(piece))?;
+            let record = Reader(spill).record_body()?;
+            Ok(visitor(record.offset_delta, bytes, Some(&record)))
+        };
+        while self.next_with(&mut visit_next).transpose()? == Some(true) {}
+        Ok(())
     }
 
     /// The summary of the next record. Its key, value and headers are validated and skipped, whatever their size.

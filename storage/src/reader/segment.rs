@@ -63,7 +63,7 @@ impl Segment {
         }
     }
 
-    fn complete_index(&self) -> &SegmentIndex {
+    pub fn complete_index(&self) -> &SegmentIndex {
         if self.is_sealed {
             &self.index
         } else {
@@ -271,7 +271,7 @@ pub(super) fn in_place(info: BatchInfo, offsets: Range<i64>) -> Result<BatchInfo
 }
 
 /// The place behind a batch that starts at a position.
-fn behind(position: u64, info: &BatchInfo) -> Place {
+pub(super) fn behind(position: u64, info: &BatchInfo) -> Place {
     Place { offset: info.last_offset() + 1, position: position + info.size as u64 }
 }
 

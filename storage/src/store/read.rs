@@ -178,6 +178,20 @@ impl<B: CommitBuffer> Store<B> {
         reads_since(self.log(ix), offset, timestamp)
     }
 
+    /// The first offset from `offset` on whose timestamp may be at least `timestamp`, as far as is known without I/O.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn skip_older(&self, ix: PartitionIx, offset: i64, timestamp: i64) -> i64 {
+        let log = self.log(ix);
+        let sealed = log.sealed.iter().skip(log.sealed.partition_point(|s| s.end <= offset));
+        let sealed = sealed.filter(|s| s.max_timestamp >= timestamp).map(|s| s.base);
+        let open =
+            log.rolled.iter().chain([&log.active]).filter(|s| s.end > offset && s.max_timestamp >= timestamp);
+        let open =
+            open.map(|s| if s.indexed_from == 0 { s.index.time_floor(timestamp).offset } else { s.base });
+        sealed.chain(open).next().unwrap_or(log.end()).max(offset)
+    }
+
     /// Plans the search for the first record that may be read, below `limit`, whose timestamp is at least `timestamp`.
     #[must_use]
     pub fn search(&self, ix: PartitionIx, timestamp: i64, limit: i64) -> TimeSearch {
