@@ -195,6 +195,10 @@ settings! {
         "Largest request other than Produce; a larger one closes the connection.")
         .unit(Bytes).at_least(65_536)
         => small_request_max_bytes: u32,
+    new("ringlog.search.threads", Int, "-1",
+        "Threads that match records for searches. -1 means half the cores, at most 8. 0 disables search.")
+        .between(-1, 256)
+        => search_threads: Option<u64> = Value::limit,
     new("max.connections", Int, "2147483647", "Maximum number of client connections; further ones are closed at once.")
         .at_least(0).dynamic()
         => max_connections: u32,

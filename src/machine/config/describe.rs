@@ -9,6 +9,7 @@ use super::no_effect::UNLISTED_TOPIC_OPTIONS;
 use super::option::{OptionDef, Update};
 use super::topic::default_min_insync;
 use super::{BrokerConfig, Kind, QuorumConfig, TOPIC_OPTIONS};
+use crate::metadata::features::LEVEL_11;
 
 /// Where a value comes from. The numbers are Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +68,9 @@ pub fn topic<'a>(
 ) -> Vec<Entry<'a>> {
     let layers = TopicLayers { topic: own, broker };
     let unlisted = UNLISTED_TOPIC_OPTIONS.iter().filter(|def| layers.set(def.name).is_some());
-    selected(TOPIC_OPTIONS.iter().chain(unlisted), keys)
+    // A tool must be able to set all that is described, also before the cluster's level is raised.
+    let listed = TOPIC_OPTIONS.iter().filter(|def| def.level < LEVEL_11 || layers.set(def.name).is_some());
+    selected(listed.chain(unlisted), keys)
         .map(|def| with_default_for(replicas, topic_entry(def, own, &layers)))
         .collect()
 }
@@ -248,7 +251,7 @@ mod tests {
         let none = Settings::new();
         let layers = Layers { broker: &none, cluster: &none, file: &none };
         let entries = topic(&none, layers, 3, None);
-        assert_eq!(entries.len(), TOPIC_OPTIONS.len());
+        assert_eq!(entries.len(), TOPIC_OPTIONS.iter().filter(|def| def.level < LEVEL_11).count());
         for entry in &entries {
             let source = if entry.name == "min.insync.replicas" {
                 Source::DynamicDefaultBroker
@@ -297,7 +300,7 @@ mod tests {
             let file = settings(&[(&*format!("log.retention.{unit}"), unlimited)]);
             let entries = topic(&none, Layers { broker: &none, cluster: &none, file: &file }, 1, None);
             assert_eq!(find(&entries, "retention.ms").value.as_deref(), Some("-1"), "{unit}");
-            for (def, entry) in TOPIC_OPTIONS.iter().zip(&entries) {
+            for (def, entry) in TOPIC_OPTIONS.iter().filter(|def| def.level < LEVEL_11).zip(&entries) {
                 assert_eq!((def.name, def.validate(entry.value.as_deref().unwrap())), (entry.name, Ok(())));
             }
         }

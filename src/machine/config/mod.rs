@@ -57,6 +57,8 @@ pub use option::{Check, Kind, OptionDef, Unit, Update};
 pub use quorum::QuorumConfig;
 #[doc(hidden)]
 pub use spelling::canonical;
+#[doc(hidden)]
+pub use topic::IndexMode;
 pub use topic::{CleanupPolicy, Compression, Durability, TimestampType, min_insync};
 pub use topic_options::{TOPIC_OPTIONS, TopicConfig};
 #[doc(hidden)]

@@ -48,6 +48,17 @@ pub enum Durability {
     Async,
 }
 
+/// When the key index is built (`ringlog.search.index`).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+pub enum IndexMode {
+    Off,
+    /// By searches for a key.
+    OnDemand,
+    /// Also in the background, on every replica.
+    Always,
+}
+
 impl TopicConfig {
     /// Resolves a topic's own settings over those of its broker.
     #[must_use]
@@ -71,6 +82,14 @@ pub fn min_insync(topic: &Settings, cluster: &Settings, replicas: usize) -> usiz
 /// `min.insync.replicas` where nothing sets it.
 pub(super) fn default_min_insync(replicas: usize) -> usize {
     if replicas >= 3 { 2 } else { 1 }
+}
+
+pub(super) fn index_mode(value: Value<TopicLayers<'_>>) -> IndexMode {
+    match value.text().unwrap_or_default() {
+        "off" => IndexMode::Off,
+        "always" => IndexMode::Always,
+        _ => IndexMode::OnDemand,
+    }
 }
 
 pub(super) fn compression(value: Value<TopicLayers<'_>>) -> Compression {

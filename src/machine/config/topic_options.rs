@@ -4,7 +4,9 @@ use super::layers::TopicLayers;
 use super::no_effect::REMOTE;
 use super::option::{Check, Kind, OptionDef, Unit};
 use super::table::{Value, settings};
-use super::topic::{CleanupPolicy, Compression, Durability, TimestampType, compression};
+use super::topic::{
+    CleanupPolicy, Compression, Durability, IndexMode, TimestampType, compression, index_mode,
+};
 use crate::limits::MESSAGE_BYTES_MAX;
 use Kind::{Boolean, Double, Int, List, Long};
 use TimestampType::{CreateTime, LogAppendTime};
@@ -130,6 +132,11 @@ settings! {
          are always \"commit\".")
         .one_of(DURABILITIES).synonym("ringlog.durability")
         => durability: Durability = |value| if value.has("async") { Durability::Async } else { Durability::Commit },
+    new("ringlog.search.index", Kind::String, "on_demand",
+        "When keys are indexed for searches: \"on_demand\" as a search for a key scans them, \"always\" also in the \
+         background on every replica. \"off\" deletes the index.")
+        .one_of(&["on_demand", "always", "off"]).since_level(11)
+        => search_index: IndexMode = index_mode,
     new("segment.bytes", Int, "1073741824", "Size at which the log rolls to a new segment.")
         .unit(Bytes).at_least(1024 * 1024).synonym("log.segment.bytes")
         => segment_bytes: u32,
