@@ -48,6 +48,8 @@ pub mod replica;
 pub mod restore;
 pub mod rows;
 #[doc(hidden)]
+pub mod search;
+#[doc(hidden)]
 pub mod security;
 #[doc(hidden)]
 pub mod shard;

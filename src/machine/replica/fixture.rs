@@ -77,7 +77,7 @@ pub struct Broker {
     pub timed_out: Vec<Command>,
     disks: Vec<(MemoryDisk, Files)>,
     /// The disks of `A` and `B`, whether they are online or not.
-    drives: [MemoryDisk; 2],
+    pub drives: [MemoryDisk; 2],
 }
 
 /// Recovers the directories, and registers a new process with them.

@@ -1,0 +1,213 @@
+//! Decides whether a record meets the conditions of a search, in time linear in its size.
+
+use super::field::Field;
+use super::{Conditions, HeaderCondition};
+use memchr::memmem::Finder;
+use regex::bytes::{Regex, RegexBuilder};
+
+pub const CONDITIONS_MAX: usize = 32;
+/// The text of all conditions together.
+pub const CONDITION_BYTES_MAX: usize = 32 << 10;
+/// The text of all patterns together. Parsing expands each Unicode class to kilobytes before any other limit applies.
+pub const PATTERN_BYTES_MAX: usize = 4 << 10;
+/// The memory of all compiled patterns together.
+const COMPILED_BYTES_MAX: usize = 2 << 20;
+/// The lazy DFAs of all patterns.
+const DFA_BYTES_MAX: usize = 1 << 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    Match,
+    NoMatch,
+    /// All other conditions hold, but a field condition cannot parse the value.
+    NotJson,
+}
+
+/// Compiled [`Conditions`].
+#[derive(Debug)]
+pub struct Matcher {
+    conditions: Conditions,
+    /// Those of `contains` come first.
+    texts: Vec<Text>,
+    fields: Vec<Field>,
+}
+
+#[derive(Debug)]
+enum Text {
+    Literal(Box<Finder<'static>>),
+    Pattern(Regex),
+}
+
+impl Text {
+    fn is_in(&self, bytes: &[u8]) -> bool {
+        match self {
+            Text::Literal(finder) => finder.find(bytes).is_some(),
+            Text::Pattern(regex) => regex.is_match(bytes),
+        }
+    }
+}
+
+impl Matcher {
+    /// Compiles the conditions, which can take milliseconds. The error is a message for the user.
+    pub fn new(conditions: &Conditions) -> Result<Matcher, String> {
+        Matcher::check(conditions)?;
+        let pattern = |text: &str| compile(text, conditions).map(Text::Pattern);
+        let literals = conditions.contains.iter().map(|text| {
+            if conditions.ignore_case {
+                pattern(&regex::escape(text))
+            } else {
+                Ok(Text::Literal(Box::new(Finder::new(text).into_owned())))
+            }
+        });
+        Ok(Matcher {
+            texts: literals
+                .chain(conditions.regexes.iter().map(|text| pattern(text)))
+                .collect::<Result<_, _>>()?,
+            fields: conditions.fields.iter().map(Field::new).collect::<Result<_, _>>()?,
+            conditions: conditions.clone(),
+        })
+    }
+
+    /// Checks the limits that need no compiling.
+    fn check(conditions: &Conditions) -> Result<(), String> {
+        let Conditions { key, headers, contains, regexes, fields, .. } = conditions;
+        let sizes = (key.iter().map(|key| key.0.len()))
+            .chain(headers.iter().map(|it| it.name.len() + it.value.as_ref().map_or(0, String::len)))
+            .chain(contains.iter().chain(regexes).map(String::len))
+            .chain(fields.iter().map(|it| it.pointer.len() + it.value.len()));
+        if sizes.clone().count() > CONDITIONS_MAX {
+            Err(format!("too many conditions: the limit is {CONDITIONS_MAX}"))
+        } else if patterns(conditions).map(String::len).sum::<usize>() > PATTERN_BYTES_MAX {
+            Err(format!("the patterns are too long: the limit is {PATTERN_BYTES_MAX} bytes in total"))
+        } else if sizes.sum::<usize>() > CONDITION_BYTES_MAX {
+            Err(format!("the conditions are too long: the limit is {CONDITION_BYTES_MAX} bytes in total"))
+        } else {
+            Ok(())
+        }
+    }
+
+    pub fn conditions(&self) -> &Conditions {
+        &self.conditions
+    }
+
+    pub fn test<'a>(
+        &self,
+        timestamp: i64,
+        key: Option<&[u8]>,
+        value: Option<&[u8]>,
+        headers: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)> + Clone,
+    ) -> Outcome {
+        let wanted = &self.conditions;
+        let has_header = |wanted: &HeaderCondition| {
+            headers.clone().any(|(name, value)| {
+                name == wanted.name.as_bytes()
+                    && wanted.value.as_ref().is_none_or(|it| value == Some(it.as_bytes()))
+            })
+        };
+        let has_text = |text: &Text| {
+            let is_in = |part: Option<&[u8]>| part.is_some_and(|bytes| text.is_in(bytes));
+            is_in(value)
+                || is_in(key)
+                || headers.clone().any(|(name, value)| text.is_in(name) || is_in(value))
+        };
+        let holds = wanted.key.as_ref().is_none_or(|wanted| key == Some(&wanted.0[..]))
+            && wanted.since_ms.is_none_or(|since| timestamp >= since)
+            && wanted.until_ms.is_none_or(|until| timestamp < until)
+            && wanted.headers.iter().all(has_header)
+            && self.texts.iter().all(has_text);
+        if !holds {
+            return Outcome::NoMatch;
+        }
+        let mut outcomes =
+            self.fields.iter().map(|field| value.map_or(Outcome::NoMatch, |json| field.test(json)));
+        outcomes.find(|outcome| *outcome != Outcome::Match).unwrap_or(Outcome::Match)
+    }
+
+    /// Whether no record that lies within these bytes can match. Only `contains` can tell: a pattern may have anchors,
+    /// and JSON may spell a field with escapes.
+    pub(super) fn excludes(&self, records: &[u8]) -> bool {
+        self.texts[..self.conditions.contains.len()].iter().any(|text| !text.is_in(records))
+    }
+}
+
+/// The conditions that become regular expressions.
+fn patterns(conditions: &Conditions) -> impl Iterator<Item = &String> {
+    conditions.contains.iter().filter(|_| conditions.ignore_case).chain(&conditions.regexes)
+}
+
+fn compile(pattern: &str, conditions: &Conditions) -> Result<Regex, String> {
+    let count = patterns(conditions).count();
+    RegexBuilder::new(pattern)
+        .case_insensitive(conditions.ignore_case)
+        .size_limit(COMPILED_BYTES_MAX / count)
+        .dfa_size_limit(DFA_BYTES_MAX / count)
+        .build()
+        .map_err(|error| match error {
+            regex::Error::CompiledTooBig(limit) => format!(
+                "the regular expression is too large: the limit is {limit} bytes after compiling; \
+                 use smaller repetitions, or (?-u) for ASCII classes"
+            ),
+            error => {
+                // The lines before the last repeat the pattern.
+                let text = error.to_string();
+                let cause = text.lines().last().unwrap_or_default().trim_start_matches("error: ");
+                format!("invalid regular expression {pattern:?}: {cause}")
+            }
+        })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::{Value, json};
+
+    fn matcher(conditions: &Value) -> Result<Matcher, String> {
+        Matcher::new(&serde_json::from_str(&conditions.to_string()).unwrap())
+    }
+
+    #[test]
+    fn all_conditions_must_hold_and_text_is_found_in_every_part() {
+        let headers: [(&[u8], Option<&[u8]>); 3] =
+            [(b"trace", Some(b"x")), (b"trace", Some(b"abc")), (b"null", None)];
+        for (conditions, is_match) in [
+            (json!({}), true),
+            (json!({"key": "NDI="}), true),
+            (json!({"key": "NA=="}), false),
+            (json!({"contains": ["42", "Zü", "trace", "bc"]}), true),
+            (json!({"contains": ["42", "zü"]}), false),
+            (json!({"contains": ["42Z"]}), false),
+            (json!({"contains": ["zÜ"], "ignore_case": true}), true),
+            (json!({"contains": ["z."], "ignore_case": true}), false),
+            (json!({"regexes": ["^42$", "^Z.r"]}), true),
+            (json!({"headers": [{"name": "trace", "value": "abc"}, {"name": "null"}]}), true),
+            (json!({"headers": [{"name": "null", "value": ""}]}), false),
+            (json!({"since_ms": 5, "until_ms": 6}), true),
+            (json!({"since_ms": 6}), false),
+            (json!({"until_ms": 5}), false),
+        ] {
+            let outcome = matcher(&conditions).unwrap().test(
+                5,
+                Some(b"42"),
+                Some(b"Z\xc3\xbcrich\xff"),
+                headers.into_iter(),
+            );
+            assert_eq!(outcome == Outcome::Match, is_match, "{conditions}");
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_its_reason() {
+        for (conditions, reason) in [
+            (json!({"regexes": ["a("]}), "unclosed group"),
+            (json!({"regexes": ["a{1000}{1000}"]}), "too large"),
+            (json!({"regexes": ["a".repeat(PATTERN_BYTES_MAX + 1)]}), "patterns are too long"),
+            (json!({"contains": ["a".repeat(CONDITION_BYTES_MAX + 1)]}), "conditions are too long"),
+            (json!({"contains": vec![""; CONDITIONS_MAX + 1]}), "too many"),
+            (json!({"fields": [{"pointer": "id", "value": ""}]}), "must start with"),
+            (json!({"fields": [{"pointer": "/".repeat(65), "value": ""}]}), "too deep"),
+        ] {
+            let error = matcher(&conditions).unwrap_err();
+            assert!(error.contains(reason), "{error}");
+        }
+    }
+}

@@ -1,0 +1,265 @@
+//! One request on the broker: what is read next, and when it ends.
+
+use super::examiner::{Piece, PieceKind};
+use super::index::{self, Io, Session, Step};
+use super::{Examiner, GapCause, Limits, MATCH_BYTES_MAX, Matcher, Read, Request, Response, Status};
+use crate::error::ErrorCode;
+use crate::metadata::ApiError;
+use crate::replica::{Host, Partition, ReplicaManager};
+use ringlog_storage::disk::Disk;
+use ringlog_storage::reader::{ScanRead, ScanWindow};
+use ringlog_storage::store::PartitionIx;
+use std::mem;
+use std::sync::Arc;
+
+/// The first read of a range covers a block of the key index. Each further one doubles.
+const FIRST_READ_BYTES: usize = 256 << 10;
+const IN_ROUND: &str = "the last round has been completed";
+
+/// The memory that one scan after another uses, because fresh memory is slow to fault in.
+#[derive(Default)]
+pub struct Buffers {
+    /// The next to be filled, and the last that was.
+    windows: [Arc<ScanWindow>; 2],
+    index: index::Workspace,
+}
+
+/// Jobs that may run at the same time: the next read, and the examination of the previous one.
+pub struct Round {
+    pub read: Option<Box<Read>>,
+    pub examiner: Option<Box<Examiner>>,
+}
+
+/// # Contract
+/// 1. [`next_round`](Self::next_round), run its jobs, and [`complete`](Self::complete), until there is no round.
+/// 2. [`take_response`](Self::take_response).
+/// 3. [`close`](Self::close), off the shard.
+///
+/// The log may change between any two calls.
+pub struct Scan {
+    request: Request,
+    limits: Limits,
+    needs_leader: bool,
+    buffers: Buffers,
+    /// `None` while a round has it.
+    examiner: Option<Box<Examiner>>,
+    /// The log and its leader epoch at the first round.
+    log: Option<(PartitionIx, i32)>,
+    /// The examiner has been given the offsets below this.
+    cursor: i64,
+    next_read_bytes: usize,
+    bytes_read: u64,
+    error: Option<ApiError>,
+}
+
+impl Scan {
+    /// Without a matcher the scan only builds the index, and also runs on a follower. With one, a session needs a key.
+    pub fn new(
+        request: Request,
+        matcher: Option<Arc<Matcher>>,
+        mut session: Option<Session>,
+        limits: Limits,
+        mut buffers: Buffers,
+    ) -> Scan {
+        if let Some(session) = &mut session {
+            assert!(matcher.as_ref().is_none_or(|it| it.conditions().key.is_some()), "only keys are indexed");
+            mem::swap(&mut session.workspace, &mut buffers.index);
+        }
+        let is_valid = request.has_valid_offsets();
+        Scan {
+            needs_leader: matcher.is_some(),
+            examiner: Some(Box::new(Examiner::new(&request, matcher, limits.batch_bytes, session))),
+            log: None,
+            cursor: request.offsets.start,
+            next_read_bytes: FIRST_READ_BYTES,
+            bytes_read: 0,
+            error: (!is_valid).then(|| {
+                ApiError::new(ErrorCode::INVALID_REQUEST, "the offset range is negative or reversed")
+            }),
+            request,
+            limits,
+            buffers,
+        }
+    }
+
+    /// What the client's quota is charged, even if the request fails.
+    pub fn bytes_read(&self) -> u64 {
+        self.bytes_read
+    }
+
+    /// `is_disk_busy` says whether commits are being written.
+    pub fn next_round<H: Host>(
+        &mut self,
+        replicas: &ReplicaManager<H>,
+        status: Status,
+        is_disk_busy: bool,
+    ) -> Option<Round> {
+        let is_first = self.log.is_none();
+        let partition = self.partition(replicas)?;
+        let has_purpose = self.needs_leader || self.examiner().session.is_some();
+        if status == Status::Cancelled || !has_purpose || self.examiner().findings.is_closed {
+            return None;
+        }
+        if is_first && self.has_diverged(replicas, partition) {
+            self.push_gap(i64::MAX, GapCause::Diverged, "the leader lacks records that the search has seen");
+        }
+        if is_disk_busy || self.examiner().findings.bytes > MATCH_BYTES_MAX / 8 {
+            // A large read would delay cancellation, or would be left over when the response is full.
+            self.next_read_bytes = self.next_read_bytes.min(2 * FIRST_READ_BYTES);
+        }
+        let is_over = status == Status::Late || self.bytes_read >= self.limits.request_bytes;
+        let read = if is_over && self.cursor > self.request.offsets.start {
+            None
+        } else {
+            self.plan(replicas, partition)
+        };
+        let examiner = self.examiner.take_if(|it| !it.pieces.is_empty() || !it.lookup.is_empty());
+        (read.is_some() || examiner.is_some()).then_some(Round { read, examiner })
+    }
+
+    pub fn complete<H: Host>(&mut self, replicas: &ReplicaManager<H>, round: Round) {
+        self.examiner = self.examiner.take().or(round.examiner);
+        let Some(read) = round.read else { return };
+        self.buffers.windows[0] = mem::replace(&mut self.buffers.windows[1], Arc::clone(&read.window));
+        let Some(partition) = self.partition(replicas) else { return };
+        match read.into_piece(replicas.store(), partition.ix) {
+            Ok(Some(Piece { offsets, kind })) => {
+                if let PieceKind::Batches(window, _) = &kind {
+                    self.bytes_read += window.batch_bytes() as u64;
+                }
+                self.push(offsets.end, kind);
+            }
+            Ok(None) => {}
+            Err(error) => self.error = Some(ApiError::new(ErrorCode::KAFKA_STORAGE_ERROR, error.to_string())),
+        }
+    }
+
+    pub fn take_response<H: Host>(&mut self, replicas: &ReplicaManager<H>) -> Result<Response, ApiError> {
+        let partition =
+            self.partition(replicas).ok_or_else(|| self.error.clone().expect("the scan has failed"))?;
+        let mut response = mem::take(&mut self.examiner().findings.response);
+        if response.next_offset == self.request.offsets.start && !self.request.offsets.is_empty() {
+            return Err(ApiError::bare(ErrorCode::OFFSET_NOT_AVAILABLE));
+        }
+        response.last_epoch =
+            replicas.store().epochs(partition.ix).epoch_at(response.next_offset - 1).unwrap_or(-1);
+        response.stats.bytes_read = self.bytes_read;
+        Ok(response)
+    }
+
+    /// Writes what the scan has indexed. Blocks. `disk` is that of the session's volume.
+    pub fn close(mut self, disk: &dyn Disk, pause: &mut dyn FnMut() -> Status) -> (Option<Session>, Buffers) {
+        let mut session = self.examiner.take().expect(IN_ROUND).session.take();
+        if let Some(session) = &mut session {
+            match pause() {
+                Status::Cancelled => session.discard(),
+                _ => session.flush(&mut Io { disk, pause: &mut || _ = pause() }),
+            }
+            mem::swap(&mut session.workspace, &mut self.buffers.index);
+        }
+        for window in &mut self.buffers.windows {
+            Arc::get_mut(window).expect(IN_ROUND).clear(self.limits.read_bytes + FIRST_READ_BYTES);
+        }
+        (session, self.buffers)
+    }
+
+    fn examiner(&mut self) -> &mut Examiner {
+        self.examiner.as_mut().expect(IN_ROUND)
+    }
+
+    /// `None` once the scan has failed. It fails with a new leader epoch, in which the log may have been truncated.
+    fn partition<'a, H: Host>(&mut self, replicas: &'a ReplicaManager<H>) -> Option<&'a Partition> {
+        if self.error.is_some() {
+            return None;
+        }
+        let found = replicas.table().find(&self.request.key()).and_then(|partition| {
+            if self.needs_leader {
+                partition.check_leader()?;
+            }
+            let log = (partition.ix, partition.leader_epoch);
+            if *self.log.get_or_insert(log) != log
+                || self.request.last_epoch > partition.leader_epoch
+                || replicas.store().is_truncating(partition.ix)
+            {
+                return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            }
+            if partition.is_restoring() { Err(ErrorCode::REPLICA_NOT_AVAILABLE) } else { Ok(partition) }
+        });
+        found.map_err(|code| self.error = Some(ApiError::bare(code))).ok()
+    }
+
+    fn has_diverged<H: Host>(&self, replicas: &ReplicaManager<H>, partition: &Partition) -> bool {
+        let last_epoch = self.request.last_epoch;
+        // The epochs of deleted records are forgotten.
+        last_epoch >= 0
+            && self.cursor > replicas.store().start_offset(partition.ix)
+            && replicas
+                .epoch_end(partition, last_epoch)
+                .is_some_and(|(epoch, end)| epoch < last_epoch || end < self.cursor)
+    }
+
+    /// Gives the examiner the offsets from the cursor to `end`, as far as they are requested.
+    fn push(&mut self, end: i64, kind: PieceKind) {
+        let offsets = self.cursor..end.min(self.request.offsets.end);
+        if !offsets.is_empty() {
+            self.cursor = offsets.end;
+            self.examiner().pieces.push(Piece { offsets, kind });
+        }
+    }
+
+    fn push_gap(&mut self, end: i64, cause: GapCause, detail: &str) {
+        self.push(end, PieceKind::Gap(cause, detail.to_owned()));
+    }
+
+    /// Passes over the offsets that need no read, and plans the read of the next ones.
+    fn plan<H: Host>(&mut self, replicas: &ReplicaManager<H>, partition: &Partition) -> Option<Box<Read>> {
+        let (store, ix) = (replicas.store(), partition.ix);
+        let (read_committed, since_ms) = (self.request.read_committed, self.request.conditions.since_ms);
+        let readable = if read_committed {
+            replicas.last_stable_offset(partition)
+        } else {
+            replicas.high_watermark(partition)
+        };
+        let limit = readable.min(store.end_offset(ix)).min(self.request.offsets.end);
+        self.push_gap(store.start_offset(ix), GapCause::Deleted, "");
+        if let Some(since_ms) = since_ms {
+            self.push(store.skip_older(ix, self.cursor, since_ms).min(limit), PieceKind::Excluded);
+        }
+        let Some(end) = self.skip_to_candidates(limit) else {
+            // Even a new leader has every record that a client has seen committed.
+            if self.cursor >= store.end_offset(ix) {
+                self.push_gap(i64::MAX, GapCause::Diverged, "the log ends before these offsets");
+            }
+            return None;
+        };
+        let bytes = self.next_read_bytes.min(self.limits.read_bytes).min(self.limits.batch_bytes);
+        self.next_read_bytes = 2 * bytes;
+        let bytes = self.limits.request_bytes.saturating_sub(self.bytes_read).min(bytes as u64) as usize;
+        let wanted =
+            ScanRead { offsets: self.cursor..end, since_ms, bytes, batch_bytes_max: self.limits.batch_bytes };
+        let [next, last] = &mut self.buffers.windows;
+        Some(Box::new(Read::plan((store, ix), wanted, read_committed, [mem::take(next), Arc::clone(last)])))
+    }
+
+    /// Returns the end of the offsets to read. `None` at `limit`, or if the examiner must look up the key index first.
+    fn skip_to_candidates(&mut self, limit: i64) -> Option<i64> {
+        while self.cursor < limit {
+            match self.examiner().steps.front().copied() {
+                None if self.examiner().session.is_none() => return Some(limit),
+                None => {
+                    self.examiner().lookup = self.cursor..limit;
+                    return None;
+                }
+                Some(Step::Skip(end)) if end > self.cursor => {
+                    self.next_read_bytes = FIRST_READ_BYTES;
+                    self.push(end.min(limit), PieceKind::Excluded);
+                }
+                Some(Step::Candidates(end) | Step::Unindexed(end)) if end > self.cursor => {
+                    return Some(end.min(limit));
+                }
+                Some(_) => _ = self.examiner().steps.pop_front(),
+            }
+        }
+        None
+    }
+}
