@@ -18,6 +18,7 @@ mod http;
 pub mod node;
 mod objects;
 mod runtime;
+mod search;
 mod security;
 pub mod shard;
 pub mod telemetry;

@@ -30,6 +30,7 @@ pub(crate) use index_list::IndexList;
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::perturb::Source;
 use crate::runtime::watchdog::Pulse;
+use crate::search::Searches;
 use crate::security::Security;
 use crate::telemetry::cluster::ClusterCounters;
 use crate::telemetry::counters::ShardCounters;
@@ -72,6 +73,7 @@ pub(crate) struct SharedState<M> {
     pub replicas: Replicas,
     pub connections: Connections,
     pub security: Arc<Security>,
+    pub searches: Arc<Searches>,
     pub lifecycle: Lifecycle,
     /// What tests pause and reorder.
     pub perturb: Slot<Source>,
@@ -146,6 +148,7 @@ impl<M> SharedState<M> {
             node_id,
             shards,
             identity,
+            searches: Arc::new(Searches::new(&settings.broker)),
             settings,
             mailboxes: per_shard(shards).into(),
             control: Mailbox::default(),

@@ -80,6 +80,7 @@ pub mod partitions;
 pub(crate) mod quota;
 pub mod remove_raft_voter;
 pub(crate) mod sasl;
+pub(crate) mod search_records;
 pub(crate) mod share_acknowledge;
 pub(crate) mod share_fetch;
 pub(crate) mod share_group_describe;

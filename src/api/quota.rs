@@ -23,7 +23,9 @@ pub(crate) fn can_refuse_mutations(api: ApiId, version: i16) -> Option<bool> {
 pub(crate) fn delaying_quota(api: ApiId, version: i16) -> Option<QuotaKey> {
     match api {
         ApiId::Produce => Some(QuotaKey::ProducerByteRate),
-        ApiId::Fetch | ApiId::ShareFetch | ApiId::Export => Some(QuotaKey::ConsumerByteRate),
+        ApiId::Fetch | ApiId::ShareFetch | ApiId::Export | ApiId::SearchRecords => {
+            Some(QuotaKey::ConsumerByteRate)
+        }
         _ => (!can_refuse_mutations(api, version)?).then_some(QuotaKey::ControllerMutationRate),
     }
 }

@@ -11,14 +11,17 @@ use crate::api::access::{Permission, permission};
 use crate::api::alter_backup::AlterBackupRequest;
 use crate::api::balance::{self, AlterBalanceRequest, DescribeBalanceRequest};
 use crate::api::describe_compaction::DescribeCompactionRequest;
+use crate::api::describe_latency::DescribeLatencyRequest;
 use crate::api::exchange::{self, Messages, Steps};
 use crate::api::export::ExportRequest;
 use crate::api::export_metadata::ExportMetadataRequest;
 use crate::api::import::{AlterImportsRequest, DescribeImportsRequest, ImportMessage};
+use crate::api::search_records::SearchRecordsRequest;
 use bytes::Bytes;
 use kafka_protocol::messages::*;
 use ringlog_machine::connection::Access;
 use ringlog_machine::metadata::features::{LEVEL_5, LEVEL_7, LEVEL_11};
+use ringlog_machine::search;
 use ringlog_net::{GuardError, messages as latest};
 use std::fmt::Write;
 
@@ -376,6 +379,10 @@ apis! {
         versions(0, 0).since_level(LEVEL_11).exclusive(), "read the metadata for a backup";
     20_008 AlterBackup(AlterBackupRequest) => export::alter,
         versions(0, 0).since_level(LEVEL_11).exclusive(), "hold commits, report a backup, restore credentials";
+    20_009 SearchRecords(SearchRecordsRequest) => search::search,
+        versions(0, 0).since_level(LEVEL_11).body_bytes_max(search::REQUEST_BYTES_MAX), "find records in a partition";
+    20_010 DescribeLatency(DescribeLatencyRequest) => latency::describe,
+        versions(0, 0).since_level(LEVEL_11).exclusive(), "request latencies by stage, and background work";
 }
 
 /// The slot of the API with this key, if it is served.

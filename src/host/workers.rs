@@ -135,6 +135,12 @@ impl Pool {
         Pool::within(name, &ALLOWANCE)
     }
 
+    /// A pool of at most so many threads, which borrows none.
+    pub(crate) fn limited(name: &'static str, own_max: usize) -> Pool {
+        static NONE: Allowance = Allowance::new(0, 0);
+        Pool(Arc::new(Shared { name, own_max, allowance: &NONE, state: Mutex::default() }))
+    }
+
     fn within(name: &'static str, allowance: &'static Allowance) -> Pool {
         let own_max = allowance.own_max.load(Ordering::Relaxed);
         Pool(Arc::new(Shared { name, own_max, allowance, state: Mutex::default() }))

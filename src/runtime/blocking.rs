@@ -74,6 +74,26 @@ pub(crate) async fn blocking_in_set<T: Send + 'static>(
     spawn_detached(job).await
 }
 
+/// As [`blocking`], in a pool that several executors share.
+pub(crate) async fn blocking_in_pool<T: Send + 'static>(
+    pool: &Pool,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> T {
+    if IS_OVER.get() {
+        return pending().await;
+    }
+    UNDER_WAY.set(UNDER_WAY.get() + 1);
+    let (sender, result) = oneshot::channel();
+    pool.submit(move || drop(sender.send(work())));
+    let job = async move {
+        futures_lite::future::yield_now().await;
+        let outcome = result.await.expect("a job does not panic");
+        UNDER_WAY.set(UNDER_WAY.get() - 1);
+        outcome
+    };
+    spawn_detached(job).await
+}
+
 async fn run_on<T: Send + 'static>(set: usize, lane: Lane, work: impl FnOnce() -> T + Send + 'static) -> T {
     let (sender, result) = oneshot::channel();
     POOLS.with_borrow_mut(|sets| {

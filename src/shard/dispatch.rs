@@ -229,7 +229,7 @@ fn start_handler(
             pause(Step::Answer).await;
         }
         // A share session's requests run one at a time. As for Fetch, no records are read behind an unsent response.
-        if matches!(api, ApiId::ShareFetch | ApiId::ShareAcknowledge | ApiId::Export)
+        if matches!(api, ApiId::ShareFetch | ApiId::ShareAcknowledge | ApiId::Export | ApiId::SearchRecords)
             && let Some(conn) = call.conn.upgrade()
         {
             conn.turn(id).await;

@@ -21,6 +21,7 @@
 //! | `balancer` | samples the logs for the balancer |
 //! | `controller` | sends commands and queries to the controller |
 //! | `cleaner` | runs the steps of compaction passes, and logs their results |
+//! | `search` | runs the scan of a search request |
 //! | `key_index` | deletes, extends and saves the key index of searches |
 //! | `peers` | connections to the shards of other brokers |
 //! | `storage_io`, `file_reads`, `decompress` | WAL commits and store jobs; segment reads; work on compressed batches |
@@ -61,6 +62,7 @@ mod queries;
 mod quotas;
 pub(crate) mod sample;
 mod scratch;
+mod search;
 mod share;
 mod state_changes;
 mod storage_io;

@@ -79,6 +79,8 @@ shard_counters! {
     segments_reused: Counter = "Segments that overwrite the file of an expired one instead of allocating a new file.",
     replica_copy_bytes: Counter = "Bytes sent or received under the adaptive throttle, for replicas that are out of sync.",
     replica_copy_limit_bytes_per_second: Gauge = "The rate to which the adaptive throttle holds copies; 0 while it holds none back.",
+    search_bytes: Counter = "Bytes of record batches that searches and index builds have read.",
+    search_gaps: Counter = "Offset ranges that searches could not examine.",
 }
 
 fn encode_family(

@@ -19,6 +19,7 @@ mod offsets;
 mod partitions;
 mod producers;
 mod sasl;
+mod search;
 mod share_groups;
 mod transactions;
 

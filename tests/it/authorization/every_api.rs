@@ -378,20 +378,26 @@ impl Probe<'_> {
     /// Ringlog's own APIs.
     fn own(&mut self, key: i16) {
         let body = match key {
-            20_000 | 20_005 | 20_007 => "{}",
+            20_000 | 20_005 | 20_007 | 20_010 => "{}",
             20_001 => r#"{"rebalance":{"include_manual":false}}"#,
             20_002 => r#"{"topic":"secret"}"#,
             20_003 => return assert_eq!(transfers::probe(self.client, self.secret_id), CLUSTER_DENIED),
             20_004 => r#"{"Stop":[]}"#,
             20_006 => r#"{"action":"Cut","partitions":[]}"#,
             20_008 => r#""Report""#,
+            20_009 => &serde_json::json!({
+                "topic": self.secret_id, "partition": 0, "offsets": {"start": 0, "end": 1},
+                "last_epoch": -1, "read_committed": false, "conditions": {},
+            })
+            .to_string(),
             _ => panic!("API {key} needs a case here"),
         };
         let response = crate::export::call_raw(self.client, key, body.as_bytes());
         // Export's JSON follows its length.
         let json_at = if key == 20_006 { 4 } else { 0 };
         let response: serde_json::Value = serde_json::from_slice(&response[json_at..]).unwrap();
-        assert_eq!(response["Err"]["code"], CLUSTER_DENIED, "{response}");
+        let denied = if key == 20_009 { TOPIC_DENIED } else { CLUSTER_DENIED };
+        assert_eq!(response["Err"]["code"], denied, "{response}");
     }
 }
 

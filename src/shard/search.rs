@@ -1,0 +1,131 @@
+//! Runs a [`Scan`] on its partition's shard. The shard only plans: the jobs run on the [search threads](crate::search).
+
+use super::{Shard, file_reads, key_index};
+use crate::clock::monotonic_ns;
+use crate::device::with_class;
+use crate::host::workers::Pool;
+use crate::node::DataDir;
+use crate::runtime::blocking::blocking_in_pool;
+use crate::search::{Deadline, Slot};
+use futures_lite::future::zip;
+use ringlog_machine::io::Class;
+use ringlog_machine::metadata::ApiError;
+use ringlog_machine::search::{Conditions, Limits, Matcher, REQUEST_MS_MAX, Request, Response, Round, Scan};
+use ringlog_storage::PartitionKey;
+use ringlog_storage::store::VolumeIx;
+use std::ops::Range;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+
+/// Reads end this long before the deadline, so that what they have returned is still examined.
+const DRAIN_NS: u64 = 40_000_000;
+
+/// A request whose turn has come.
+pub(super) struct Search {
+    pub request: Request,
+    /// See [`Scan::new`].
+    pub matcher: Option<Arc<Matcher>>,
+    /// See [`Limits::request_bytes`].
+    pub request_bytes: u64,
+    pub deadline: Arc<Deadline>,
+}
+
+/// Returns the result, and the bytes read.
+pub(super) async fn run(shard: &Shard, search: Search, slot: &mut Slot) -> (Result<Response, ApiError>, u64) {
+    let Search { request, matcher, request_bytes, deadline } = search;
+    let (searches, key) = (&shard.shared.searches, request.key());
+    let volume = shard.replicas().table().find(&key).map(|partition| shard.store().volume_of(partition.ix));
+    let volume = match volume {
+        Ok(volume) => volume,
+        Err(code) => return (Err(ApiError::bare(code)), 0),
+    };
+    let uses_index = (matcher.is_none() || request.conditions.key.is_some()) && request.has_valid_offsets();
+    let session = uses_index.then(|| key_index::begin(shard, &key, request.offsets.clone())).flatten();
+    let volume = session.as_ref().map_or(volume, |session| session.scope.volume);
+    let limits = Limits { request_bytes, ..searches.capacity.limits };
+    let mut scan = Scan::new(request, matcher, session, limits, std::mem::take(&mut slot.memory().buffers));
+    loop {
+        let status = deadline.status(monotonic_ns() + DRAIN_NS);
+        let is_busy = file_reads::is_partition_busy(shard, &key);
+        let Some(round) = scan.next_round(&shard.replicas(), status, is_busy) else {
+            break;
+        };
+        let (round, before) = (run_round(shard, volume, round, &deadline).await, scan.bytes_read());
+        scan.complete(&shard.replicas(), round);
+        shard.counters().search_bytes.add(scan.bytes_read() - before);
+    }
+    let result = (scan.take_response(&shard.replicas()), scan.bytes_read());
+    let close = move |dir: &DataDir| scan.close(&*dir.disk, &mut deadline.pause(&dir.device));
+    let (session, buffers) = run_job(shard, &searches.readers, volume, close).await;
+    slot.memory().buffers = buffers;
+    if let Some(session) = session {
+        key_index::end(shard, session);
+    }
+    result
+}
+
+async fn run_round(shard: &Shard, index_volume: VolumeIx, round: Round, deadline: &Arc<Deadline>) -> Round {
+    let (searches, deadline) = (&shard.shared.searches, Arc::clone(deadline));
+    let Round { read, examiner } = round;
+    let read = async {
+        let mut read = read?;
+        run_job(shard, &searches.readers, read.volume, move |dir| {
+            read.run(&dir.segments, &*dir.disk);
+            Some(read)
+        })
+        .await
+    };
+    let examiner = async {
+        let mut examiner = examiner?;
+        let pool = if examiner.has_batches() { &searches.workers } else { &searches.readers };
+        run_job(shard, pool, index_volume, move |dir| {
+            examiner.run(&*dir.disk, &mut deadline.pause(&dir.device));
+            Some(examiner)
+        })
+        .await
+    };
+    let (read, examiner) = zip(read, examiner).await;
+    Round { read, examiner }
+}
+
+async fn run_job<T: Send + 'static>(
+    shard: &Shard,
+    pool: &Pool,
+    volume: VolumeIx,
+    job: impl FnOnce(&DataDir) -> T + Send + 'static,
+) -> T {
+    let node = Arc::clone(&shard.shared);
+    let result =
+        blocking_in_pool(pool, move || with_class(Class::Search, || job(&node.data_dirs[volume]))).await;
+    shard.pulse().beat();
+    result
+}
+
+/// Indexes these offsets of a replica. It takes turns with the clients, like one more principal.
+pub(super) async fn extend_index(shard: &Rc<Shard>, key: PartitionKey, mut offsets: Range<i64>) {
+    let node = &shard.shared;
+    while node.searches.is_enabled()
+        && !offsets.is_empty()
+        && !node.lifecycle.is_stopping.load(Ordering::Relaxed)
+    {
+        let mut slot = node.searches.slot("").await;
+        let request = Request {
+            topic: key.topic,
+            partition: key.partition,
+            offsets: offsets.clone(),
+            last_epoch: -1,
+            read_committed: false,
+            conditions: Conditions::default(),
+            matches_max: None,
+        };
+        let search = Search {
+            request,
+            matcher: None,
+            request_bytes: u64::MAX,
+            deadline: Deadline::after(REQUEST_MS_MAX),
+        };
+        let (Ok(response), _) = run(shard, search, &mut slot).await else { return };
+        offsets.start = response.next_offset;
+    }
+}
