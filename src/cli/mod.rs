@@ -31,7 +31,6 @@ mod quota;
 mod record_json;
 mod recover_quorum;
 mod restore;
-mod schema;
 mod search;
 mod secret;
 mod security;
@@ -89,6 +88,8 @@ enum Command {
     Produce(produce::ProduceArgs),
     /// Print the records of topics to standard output
     Consume(consume::ConsumeArgs),
+    /// Find records by key, header, text, JSON field or time, inside the brokers
+    Search(search::SearchArgs),
     /// List, describe, configure, reset or delete consumer groups and share groups
     Group(group::GroupArgs),
     /// List, describe or abort transactions
@@ -223,6 +224,7 @@ pub fn run() -> ExitCode {
         Command::Topic(args) => topic::run(args),
         Command::Produce(args) => produce::run(&args),
         Command::Consume(args) => consume::run(&args),
+        Command::Search(args) => search::run(&args),
         Command::Group(args) => group::run(args),
         Command::Transaction(args) => transaction::run(&args),
         Command::Cluster(args) => cluster::run(args),

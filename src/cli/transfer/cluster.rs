@@ -60,7 +60,7 @@ fn execute(client: &mut Client, request: Request) -> Result<Reply> {
             response.0.map(Reply::Imports).map_err(refused)
         }
         Request::Export { node, request } => export(client, node, &request),
-        Request::Metadata { topics } => partitions::metadata(client, topics.as_deref()),
+        Request::Metadata { topics } => partitions::metadata(client, topics.as_deref()).map(Reply::Metadata),
         Request::Fetch { node, request } => partitions::fetch(client, node, &request),
         Request::ListOffsets { node, request } => partitions::list_offsets(client, node, &request),
         Request::EpochEnds { node, partitions } => partitions::epoch_ends(client, node, &partitions),

@@ -12,7 +12,7 @@ mod admin;
 mod cluster;
 mod display;
 mod groups;
-mod partitions;
+pub(super) mod partitions;
 mod pipeline;
 mod workers;
 
@@ -73,7 +73,7 @@ impl From<transfer::Failure> for Failure {
 }
 
 /// Reads both clocks.
-fn now() -> Time {
+pub(super) fn now() -> Time {
     Time { monotonic_ns: monotonic_ns(), wall_ms: wall_ms() }
 }
 

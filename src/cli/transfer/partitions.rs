@@ -32,14 +32,14 @@ const FETCH_BY_ID: i16 = caps::FETCH + 1;
 /// Brokers without this version of Metadata can report stale leader epochs.
 const RELIABLE_EPOCHS: i16 = 9;
 
-pub(super) fn metadata(client: &mut Client, names: Option<&[String]>) -> Result<Reply> {
+pub fn metadata(client: &mut Client, names: Option<&[String]>) -> Result<Metadata> {
     let wanted = |name: &String| MetadataRequestTopic::default().with_name(Some(topic_name(name)));
     let request = MetadataRequest::default()
         .with_topics(names.map(|names| names.iter().map(wanted).collect()))
         .with_allow_auto_topic_creation(false);
     let response = client.call_any(&request, caps::ANY)?;
     let has_epochs = client.highest::<MetadataRequest>()? >= RELIABLE_EPOCHS;
-    Ok(Reply::Metadata(Metadata {
+    Ok(Metadata {
         cluster_id: response.cluster_id.unwrap_or_default().to_string(),
         brokers: response.brokers.iter().map(|broker| broker.node_id.0).collect(),
         topics: response
@@ -47,7 +47,7 @@ pub(super) fn metadata(client: &mut Client, names: Option<&[String]>) -> Result<
             .into_iter()
             .map(|it| topic_metadata(it, has_epochs))
             .collect::<Result<_>>()?,
-    }))
+    })
 }
 
 fn topic_metadata(topic: MetadataResponseTopic, has_epochs: bool) -> Result<TopicMetadata> {
@@ -122,14 +122,26 @@ fn fetched(fetch: &Fetch, response: &FetchResponse) -> PerPartition<Fetched> {
 
 pub(super) fn list_offsets(client: &mut Client, node: i32, list: &ListOffsets) -> Result<Reply> {
     let timestamp = if list.position == Position::LogStart { EARLIEST } else { LATEST };
-    let topics = by_topic(list.partitions.iter().map(|(at, epoch)| {
+    offsets_at(client, node, &list.partitions, timestamp, list.position == Position::LastStable)
+        .map(Reply::Offsets)
+}
+
+/// ListOffsets for partitions with their current leader epochs.
+pub fn offsets_at(
+    client: &mut Client,
+    node: i32,
+    partitions: &[(TopicPartition, i32)],
+    timestamp: i64,
+    read_committed: bool,
+) -> Result<PerPartition<i64>> {
+    let topics = by_topic(partitions.iter().map(|(at, epoch)| {
         let wanted = ListOffsetsPartition::default().with_partition_index(at.partition);
         (at, wanted.with_current_leader_epoch(*epoch).with_timestamp(timestamp))
     }));
     let topics = topics.map(|(name, list)| ListOffsetsTopic::default().with_name(name).with_partitions(list));
     let request = ListOffsetsRequest::default()
         .with_replica_id(CONSUMER)
-        .with_isolation_level((list.position == Position::LastStable).into())
+        .with_isolation_level(read_committed.into())
         .with_topics(topics.collect());
     let response = client.call_node(node, &request, caps::LIST_OFFSETS)?;
     let results = response.topics.iter().flat_map(|topic| {
@@ -138,7 +150,7 @@ pub(super) fn list_offsets(client: &mut Client, node: i32, list: &ListOffsets) -
             .iter()
             .map(|it| ((topic.name.as_str(), it.partition_index), unless(it.error_code, it.offset)))
     });
-    in_order(list.partitions.iter().map(|(at, _)| key(at)), results).map(Reply::Offsets)
+    in_order(partitions.iter().map(|(at, _)| key(at)), results)
 }
 
 pub(super) fn epoch_ends(client: &mut Client, node: i32, queries: &[EpochQuery]) -> Result<Reply> {
