@@ -26,6 +26,7 @@ use super::{ConnectArgs, units};
 use crate::telemetry::stderr::say;
 use input::{Ahead, Input, Item};
 use sender::Sender;
+pub(super) use sender::send_one;
 
 const EXAMPLES: &str = "\
 Each line of standard input is one record. The input can be UTF-8 or UTF-16, with any line ends.

@@ -11,7 +11,9 @@ use super::ProduceArgs;
 use crate::cli::client::codec::Codec;
 use crate::cli::client::error::{ClientError, Result};
 use crate::cli::client::records::{self, ProducerTag, Record};
-use crate::cli::client::{Client, PartitionInfo, TopicPartition, caps, check, check_led, topic_name};
+use crate::cli::client::{
+    Client, PartitionInfo, TopicInfo, TopicPartition, caps, check, check_led, topic_name,
+};
 use crate::cli::failure::Failure;
 use crate::cli::record_json::Line;
 use crate::clock::monotonic_ms;
@@ -73,6 +75,22 @@ pub struct Sender {
     report: BTreeMap<i32, Written>,
 }
 
+/// Writes one record to an existing topic. Returns its partition, and its offset if the broker reports it.
+pub fn send_one(
+    mut client: Client,
+    topic: &str,
+    mut line: Line,
+) -> std::result::Result<(i32, Option<i64>), Failure> {
+    let topic = client.retry(|client| client.topic(topic, false))?;
+    let producer = producer_id(&mut client)?;
+    let mut sender = Sender::new(client, &topic, producer);
+    let partition = sender.partition_for(&line).map_err(Failure::usage)?;
+    line.partition = Some(partition);
+    sender.add(1, line)?;
+    sender.flush()?;
+    Ok((partition, sender.report.get(&partition).and_then(|written| written.first_offset)))
+}
+
 impl Sender {
     /// Finds (or lets the broker create) the topic and takes a producer id where that is possible.
     pub fn open(mut client: Client, args: &ProduceArgs) -> std::result::Result<Sender, Failure> {
@@ -84,15 +102,22 @@ impl Sender {
         }
         let acks = args.acks.code();
         let producer = if acks == -1 && !args.no_idempotence { producer_id(&mut client)? } else { None };
+        let (codec, batch_bytes) = (args.compression, args.batch_bytes as usize);
+        Ok(Sender { acks, codec, batch_bytes, ..Sender::new(client, &topic, producer) })
+    }
+
+    /// Sends each record alone and uncompressed, with `acks=all`.
+    fn new(client: Client, topic: &TopicInfo, producer: Option<(i64, i16)>) -> Sender {
+        let partitions = topic.partitions.len() as i32;
         let patience_ms = if producer.is_some() { client.silence_ms() } else { client.timeout_ms() };
-        Ok(Sender {
+        Sender {
             client,
-            topic: args.topic().to_owned(),
+            topic: topic.name.clone(),
             partitions,
             count_due: monotonic_ms() + COUNT_MS,
-            acks,
-            codec: args.compression,
-            batch_bytes: args.batch_bytes as usize,
+            acks: -1,
+            codec: Codec::None,
+            batch_bytes: 0,
             producer,
             patience_ms,
             sequences: BTreeMap::new(),
@@ -101,7 +126,7 @@ impl Sender {
             first_lines: BTreeMap::new(),
             turn: next_turn(&topic.partitions, partitions, -1),
             report: BTreeMap::new(),
-        })
+        }
     }
 
     /// Records acknowledged (or, with acks 0, sent) so far.
