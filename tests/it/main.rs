@@ -148,6 +148,7 @@ mod retention;
 mod runbooks;
 mod sasl;
 mod sasl_plain;
+mod search;
 mod security_commands;
 mod segment_reuse;
 mod settings;
