@@ -1,5 +1,5 @@
 //! The deterministic simulators, each from a seed: of storage over a disk that loses what a crash may lose (`world`, with
-//! the files beside it), of moves between its volumes (`volumes`),
+//! the files beside it), of moves between its volumes (`volumes`), of searches (`search`),
 //! of whole clusters (`cluster`), of the control plane (`consensus`), and of the I/O scheduler (`io`).
 //!
 //! `RINGLOG_SIM_SEEDS` says how many seeds to run, `RINGLOG_SIM_SEED` with which to start. A failure names its
@@ -22,6 +22,7 @@ mod mutants;
 mod old_metadata;
 mod reference_tests;
 mod rng;
+mod search;
 mod seeds;
 mod shard;
 mod survey;
