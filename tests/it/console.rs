@@ -1,6 +1,7 @@
 //! The console's server: its modes, the browser checks, limits and the change log. `tests/console` tests the pages.
 
 mod login;
+mod records;
 
 use ringlog_tests::broker::{PATIENCE, Start, eventually, folder};
 use ringlog_tests::cli::{Running, run};
