@@ -9,6 +9,7 @@
 //! The CRC covers everything from the attributes on.
 
 use std::collections::BTreeSet;
+use std::ops::Range;
 
 use bytes::Bytes;
 use ringlog_storage::batch::RecordStream;
@@ -242,7 +243,41 @@ impl Batches {
         let all = self.batches.iter().flat_map(|(header, body)| records_of(header, body));
         all.filter(move |record| !record.as_ref().is_ok_and(|record| record.offset < from))
     }
+
+    /// Passes the records at `offsets` to `visitor` until that returns false. None may expand beyond `bytes_max`.
+    pub fn visit(&self, offsets: &Range<i64>, bytes_max: usize, visitor: &mut dyn FnMut(Visited) -> bool) {
+        let (mut spill, mut continues) = (Vec::new(), true);
+        let fits = |record: &&ringlog_storage::batch::Record<'_>| {
+            record.headers.count() * size_of::<(String, Option<Bytes>)>() <= bytes_max
+        };
+        for (header, body) in self.batches.iter().take_while(|(header, _)| header.base_offset < offsets.end) {
+            let codec = codec::of_attributes(header.attributes).expect("unknown codecs were refused");
+            let mut next = header.base_offset.max(offsets.start);
+            let stream = RecordStream::new(codec, body, header.count, DecodeLimits::MAX);
+            let result = stream.visit(&mut spill, bytes_max, &mut |delta, _, record| {
+                let offset = header.base_offset.wrapping_add(delta.into());
+                if (next..offsets.end).contains(&offset) {
+                    next = offset + 1;
+                    let too_large = || {
+                        (offset..next, format!("the record exceeds {bytes_max} bytes; use `ringlog consume`"))
+                    };
+                    continues =
+                        visitor(record.filter(fits).map(|it| owned(header, *it)).ok_or_else(too_large));
+                }
+                continues && offset < offsets.end
+            });
+            if let Err(error) = result {
+                continues = visitor(Err((next..header.next_offset(), damaged(header, error))));
+            }
+            if !continues {
+                return;
+            }
+        }
+    }
 }
+
+/// A record, or offsets that cannot be read and the cause.
+pub type Visited = Result<Record, (Range<i64>, String)>;
 
 fn damaged(header: &BatchHeader, what: impl std::fmt::Display) -> String {
     format!("the batch at offset {}: {what}", header.base_offset)
@@ -307,6 +342,20 @@ mod tests {
         let mut copy = batch.to_vec();
         copy[..8].copy_from_slice(&base_offset.to_be_bytes());
         Bytes::from(copy)
+    }
+
+    #[test]
+    fn a_visit_reports_a_record_that_expands_beyond_its_limit() {
+        let records = [1, 1, 8 << 20, 1, 1]
+            .map(|size| Record { value: Some(vec![0; size].into()), ..Record::default() });
+        let batches =
+            Batches::parse(&encode(&records, Codec::Zstd, ProducerTag::NONE), BTreeSet::new()).unwrap();
+        let mut seen = Vec::new();
+        batches.visit(&(1..4), 1 << 20, &mut |visited| {
+            seen.push(visited.map(|record| record.offset).map_err(|gap| gap.0));
+            true
+        });
+        assert_eq!(seen, [Ok(1), Err(2..3), Ok(3)]);
     }
 
     proptest! {

@@ -16,6 +16,10 @@ use ringlog_machine::search::client::{Found, Order, Scan, Scanned};
 use ringlog_machine::search::{Binary, Content, GapCause, Outcome, Request};
 
 const FETCH_BYTES: i32 = 512 << 10;
+/// A compressed record can expand to gigabytes. Browsing reports a larger one as a gap.
+const BROWSED_BYTES_MAX: usize = 32 << 20;
+/// The same limit for a record that is fetched alone.
+const RECORD_BYTES_MAX: usize = 256 << 20;
 /// A call ends after this many bytes of matches, however much its batches expand.
 const RESULT_BYTES_MAX: usize = 4 << 20;
 /// A request waits for its turn and for an idle core, so a late response need not mean a dead broker.
@@ -131,22 +135,15 @@ fn browse(client: &mut Client, scan: &Scan, collector: &mut Collector<'_>) -> Re
         collector.scanned.next_offset = first;
         return Ok(());
     };
-    let (mut next, end) = (from, batches.next_offset.unwrap_or(from).min(scan.offsets.end));
+    let end = batches.next_offset.unwrap_or(from).min(scan.offsets.end);
     (collector.scanned.next_offset, collector.scanned.bytes_read) = (end, bytes as u64);
-    for record in batches.records(from) {
-        let record = match record {
-            Ok(record) if record.offset >= end => break,
-            Ok(record) => record,
-            Err(cause) => {
-                collector.scanned.gaps.push((next..end, cause));
-                break;
-            }
-        };
-        next = record.offset + 1;
-        if !collector.add(record) {
-            break;
+    batches.visit(&(from..end), BROWSED_BYTES_MAX, &mut |visited| match visited {
+        Ok(record) => collector.add(record),
+        Err(gap) => {
+            collector.scanned.gaps.push(gap);
+            true
         }
-    }
+    });
     Ok(())
 }
 
@@ -158,8 +155,12 @@ pub fn fetch_record(
     offset: i64,
 ) -> Result<Option<Record>> {
     let Some((batches, _)) = fetch(client, node, at, offset, 1)? else { return Ok(None) };
-    let first = batches.records(offset).next().transpose().map_err(|what| malformed(node, what))?;
-    Ok(first.filter(|record| record.offset == offset))
+    let mut found = None;
+    batches.visit(&(offset..offset.saturating_add(1)), RECORD_BYTES_MAX, &mut |visited| {
+        found = Some(visited);
+        false
+    });
+    found.transpose().map_err(|(_, cause)| malformed(node, cause))
 }
 
 /// Returns the batches and their size, or `None` if the offset is out of range.
