@@ -3,6 +3,7 @@
 
 mod directories;
 mod limits;
+mod read_only;
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -20,6 +21,7 @@ use super::output::{self, Table};
 use crate::clock::monotonic_us;
 use crate::host;
 use crate::host::sizing::Limits;
+pub(super) use read_only::read_only_document;
 use ringlog_machine::config::Settings;
 
 /// How long the disk's flush latency is measured.

@@ -9,6 +9,7 @@ mod cluster;
 mod completions;
 mod console;
 mod consume;
+mod debug;
 mod disk;
 mod doctor;
 mod dump;
@@ -31,6 +32,7 @@ mod quota;
 mod record_json;
 mod recover_quorum;
 mod restore;
+mod schema;
 mod search;
 mod secret;
 mod security;
@@ -124,6 +126,8 @@ enum Command {
     Dump(dump::DumpArgs),
     /// Check that this host can run a broker
     Doctor(doctor::DoctorArgs),
+    /// Collect diagnostics for a bug report
+    Debug(debug::DebugArgs),
     /// Show, apply or undo the kernel settings for a broker on bare metal
     Tune(tune::TuneArgs),
     /// Print a shell completion script
@@ -242,6 +246,7 @@ pub fn run() -> ExitCode {
         Command::RecoverQuorum(args) => recover_quorum::run(&args),
         Command::Dump(args) => dump::run(&args),
         Command::Doctor(args) => doctor::run(&args),
+        Command::Debug(args) => debug::run(&args),
         Command::Tune(args) => tune::run(&args),
         Command::Completions(args) => completions::run(&args),
         Command::Man(args) => man::run(&args),
