@@ -4,6 +4,7 @@
 //! |---|---|
 //! | `acls` | creating, listing and deleting ACLs, and the ACL mode |
 //! | `admin_commands` | `group`, `topic`, `cluster` and `bench` report the truth and escape text from clients |
+//! | `debug_bundle` | `ringlog debug bundle`: planted secrets, frozen and stopped brokers |
 //! | `audit` | the audit log |
 //! | `authorization` | ACLs are enforced for every API and version |
 //! | `backup` | backups and restores |
@@ -100,6 +101,7 @@ mod compatibility;
 mod config_sources;
 mod console;
 mod damage;
+mod debug_bundle;
 mod direct_writes;
 mod directory_health;
 mod directory_load;
