@@ -9,6 +9,7 @@
 //! | `requests` | `guard`, `produce_fetch` |
 //! | `batch` | `batch` |
 //! | `import` | `import` |
+//! | `search` | `search` |
 //! | `sasl` | `sasl` |
 //! | `peer` | `peer`: the frames of the control plane and of replication |
 //! | `wal` | `wal` |
@@ -28,6 +29,7 @@ mod peer;
 mod properties;
 mod requests;
 mod sasl;
+mod search;
 mod wal;
 
 /// One fuzz target.
@@ -41,11 +43,12 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 14] = [
+pub const TARGETS: [Target; 15] = [
     Target { name: "guard", run: requests::run_guard, seeds: requests::guard_seeds },
     Target { name: "produce_fetch", run: requests::run_produce_fetch, seeds: requests::produce_fetch_seeds },
     Target { name: "batch", run: batch::run, seeds: batch::seeds },
     Target { name: "import", run: import::run, seeds: import::seeds },
+    Target { name: "search", run: search::run, seeds: search::seeds },
     Target { name: "sasl", run: sasl::run, seeds: sasl::seeds },
     Target { name: "peer", run: peer::run, seeds: peer::seeds },
     Target { name: "wal", run: wal::run, seeds: wal::seeds },
