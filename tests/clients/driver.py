@@ -26,7 +26,7 @@ MODULES = ["test_protocol", "test_protocol_topics", "test_protocol_log", "test_p
            "test_batches", "test_kcat",
            "test_librdkafka", "test_librdkafka_groups", "test_librdkafka_admin", "test_kafka_python", "test_aiokafka", "test_kafkajs", "test_java_tools", "test_java_client",
            "test_go", "test_compaction", "test_transactions", "test_hdr", "test_prometheus", "test_security", "test_authorization",
-           "test_authorization_groups", "test_groups", "test_group_tools", "test_together"]
+           "test_authorization_groups", "test_groups", "test_group_tools", "test_schemas", "test_together"]
 TAIL_LINES = 40
 # The exit code of a test whose client is missing.
 SKIPPED = 77

@@ -1,0 +1,275 @@
+"""`--schema-registry` on records from confluent-kafka's serializers.
+
+The serializers take long to import, so only the tests that use them do that.
+"""
+
+import base64
+import contextlib
+import datetime
+import http.client
+import json
+import os
+import re
+import ssl
+import subprocess
+import tempfile
+from decimal import Decimal
+from pathlib import Path
+
+from confluent_kafka import Producer
+from confluent_kafka.serialization import SerializationContext
+from harness import ROOT, same, test
+from registry import mock_registry
+
+BINARY = os.environ.get("RINGLOG_BIN") or os.path.join(ROOT, "target/release/ringlog")
+LARGE = 2**63 - 1
+NOON = datetime.datetime(2026, 1, 2, 12, tzinfo=datetime.timezone.utc)
+
+CUSTOMER = {"type": "record", "name": "crm.Customer", "fields": [{"name": "id", "type": "long"}]}
+ORDER = {
+    "type": "record",
+    "name": "Order",
+    "namespace": "shop",
+    "fields": [
+        {"name": "customer", "type": ["null", "crm.Customer"]},
+        {"name": "state", "type": {"type": "enum", "name": "State", "symbols": ["NEW", "REFUNDED"]}},
+        {"name": "at", "type": {"type": "long", "logicalType": "timestamp-millis"}},
+        {"name": "total", "type": {"type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2}},
+        {"name": "tags", "type": {"type": "map", "values": "bytes"}},
+    ],
+}
+DECODED = {
+    "customer": {"id": LARGE},
+    "state": "REFUNDED",
+    "at": "2026-01-02T12:00:00Z",
+    "total": -12.5,
+    "tags": {"é": "/w=="},
+}
+
+# The serializer needs descriptors, and a registry returns text.
+CUSTOMER_TEXT = "syntax = 'proto3'; package crm; message Customer { int64 id = 1; }"
+CUSTOMER_DESCRIPTOR = """name: 'crm/customer.proto' syntax: 'proto3' package: 'crm'
+    message_type { name: 'Customer' field { name: 'id' number: 1 type: TYPE_INT64 } }"""
+ORDER_TEXT = """syntax = 'proto3'; import 'crm/customer.proto'; import 'google/protobuf/timestamp.proto';
+    enum State { NEW = 0; REFUNDED = 1; }
+    message First {}
+    message Shop { message Order { crm.Customer customer = 1; State state = 2; google.protobuf.Timestamp at = 3;
+        double total = 4; map<string, bytes> tags = 5; } }"""
+ORDER_DESCRIPTOR = """name: 'order.proto' syntax: 'proto3'
+    dependency: ['crm/customer.proto', 'google/protobuf/timestamp.proto']
+    enum_type { name: 'State' value { name: 'NEW' number: 0 } value { name: 'REFUNDED' number: 1 } }
+    message_type { name: 'First' }
+    message_type { name: 'Shop' nested_type { name: 'Order'
+        field { name: 'customer' number: 1 type_name: 'crm.Customer' }
+        field { name: 'state' number: 2 type_name: 'State' }
+        field { name: 'at' number: 3 type_name: 'google.protobuf.Timestamp' }
+        field { name: 'total' number: 4 type: TYPE_DOUBLE }
+        field { name: 'tags' number: 5 label: LABEL_REPEATED type: TYPE_MESSAGE type_name: 'TagsEntry' }
+        nested_type { name: 'TagsEntry' options { map_entry: true }
+            field { name: 'key' number: 1 type: TYPE_STRING }
+            field { name: 'value' number: 2 type: TYPE_BYTES } } } }"""
+
+
+@contextlib.contextmanager
+def broker():
+    with (
+        tempfile.TemporaryDirectory() as directory,
+        running("start", "--data-dir", directory, "--http", "off", "--log", "error") as ready,
+    ):
+        yield re.search(r"ready: (\S+) ", ready).group(1)
+
+
+@contextlib.contextmanager
+def running(*args):
+    """Runs a server on a free port, and yields the first line that it prints."""
+    with subprocess.Popen([BINARY, *args, "--listen", "127.0.0.1:0"], stdout=subprocess.PIPE, text=True) as process:
+        try:
+            yield process.stdout.readline()
+        finally:
+            process.kill()
+
+
+def write(t, address, records):
+    t.bootstrap = address
+    topic, producer = t.topic(), Producer({"bootstrap.servers": address})
+    for key, value in records:
+        producer.produce(topic, value, key)
+    same(producer.flush(30), 0, "unsent records")
+    return topic
+
+
+def ringlog(t, url, *args, **kwargs):
+    return t.run(BINARY, *args, "-b", t.bootstrap, "--schema-registry", url, **kwargs)
+
+
+def framed(schema_id, payload=b""):
+    return b"\0" + schema_id.to_bytes(4, "big") + payload
+
+
+def reference(subject):
+    return {"name": subject, "subject": subject, "version": 1}
+
+
+def avro_records(client):
+    from confluent_kafka.schema_registry import Schema, SchemaReference
+    from confluent_kafka.schema_registry.avro import AvroSerializer
+
+    client.register_schema("customer", Schema(json.dumps(CUSTOMER), "AVRO"))
+    order = AvroSerializer(client, Schema(json.dumps(ORDER), "AVRO", [SchemaReference("crm.Customer", "customer", 1)]))
+    value = {**DECODED, "at": NOON, "total": Decimal("-12.50"), "tags": {"é": b"\xff"}}
+    return [
+        (
+            AvroSerializer(client, '"string"')("42", SerializationContext("avro", "key")),
+            order(value, SerializationContext("avro", "value")),
+        ),
+        (None, AvroSerializer(client, '"bytes"')(b"abc", SerializationContext("bytes", "value"))),
+    ]
+
+
+def protobuf_records(client, registry):
+    from confluent_kafka.schema_registry.protobuf import ProtobufSerializer
+    from google.protobuf import descriptor_pb2, descriptor_pool, message_factory, text_format
+
+    pool = descriptor_pool.Default()
+    for descriptor in (CUSTOMER_DESCRIPTOR, ORDER_DESCRIPTOR):
+        pool.Add(text_format.Parse(descriptor, descriptor_pb2.FileDescriptorProto()))
+    order = message_factory.GetMessageClass(pool.FindMessageTypeByName("Shop.Order"))
+    serialize, context = ProtobufSerializer(order, client), SerializationContext("protobuf", "value")
+    records = [
+        (None, serialize(value, context))
+        for value in (order(**{**DECODED, "at": NOON, "tags": {"é": b"\xff"}}), order())
+    ]
+    for subject, text in (("crm/customer.proto", CUSTOMER_TEXT), ("protobuf-value", ORDER_TEXT)):
+        registry.documents["subjects", subject, "versions", "1"]["schema"] = text
+    return records
+
+
+def console_search(t, url, parameters):
+    with running("console", "--json", "-b", t.bootstrap, "--schema-registry", url) as ready:
+        origin, token = json.loads(ready)["url"].split("/#token=")
+        connection = http.client.HTTPConnection(origin.removeprefix("http://"))
+
+        def call(route, body):
+            headers = {"Origin": origin, "Authorization": f"Bearer {token}", "Content-Type": "application/json"}
+            connection.request("POST", f"/api/records/{route}", json.dumps(body), headers)
+            return json.load(connection.getresponse())
+
+        state = call("search", parameters)
+        while state["status"] == "running":
+            state = call("poll", {"id": state["id"], "have": 0})
+        return state["records"]
+
+
+@test(timeout_s=90, fixture=broker)
+def serializers(t, address):
+    """consume, search and the console decode all three formats, with references, and fetch each schema once."""
+    from confluent_kafka.schema_registry import SchemaRegistryClient
+    from confluent_kafka.schema_registry.json_schema import JSONSerializer
+
+    with mock_registry() as registry:
+        client = SchemaRegistryClient({"url": registry.url})
+        document = JSONSerializer('{"title": "Order"}', client)(DECODED, SerializationContext("json", "value"))
+        topic = write(
+            t, address, [*avro_records(client), *protobuf_records(client, registry), (None, document), (b"42", None)]
+        )
+        registry.requests.clear()
+        records = ringlog(t, registry.url, "consume", topic, "-e", "--json").json_lines()
+        same(
+            [record["value"] for record in records],
+            [DECODED, "YWJj", DECODED, {"state": "NEW", "total": 0, "tags": {}}, DECODED, None],
+        )
+        same([record["value_schema"]["format"] for record in records[::2]], ["avro", "protobuf", "json"])
+        same(sorted(registry.requests), sorted(set(registry.requests)), "requests")
+        line = ringlog(t, registry.url, "consume", topic, "-c", 1, "-K", "=").out
+        assert line.startswith('42={"customer":') and '"total":-12.50' in line, line
+
+        for condition, offsets in [
+            (f"--field=/customer/id={LARGE}", [0, 2, 4]),
+            (f"--field=/customer/id={LARGE - 1}", []),
+            ("--contains=REFUNDED", [0, 2, 4]),
+            ("--field=/state=NEW", [3]),
+            ("--key=42", [0, 5]),
+        ]:
+            found = ringlog(t, registry.url, "search", topic, condition, "--json").json_lines()
+            same(found, [records[offset] for offset in offsets], condition)
+        rows = console_search(t, registry.url, {"topic": topic, "fields": ["/state=REFUNDED"]})
+        same([json.loads(row["value"]["text"]) for row in rows], [DECODED] * 3, "the console's values")
+
+
+@test(fixture=broker)
+def undecodable(t, address):
+    """An undecodable record is printed raw with the cause, and is a gap for conditions on its contents."""
+    with mock_registry() as registry, tempfile.NamedTemporaryFile("w", suffix=".proto") as local:
+        print("message Local {}", file=local, flush=True)
+        schemas = {
+            "truncated": {"schema": '"string"'},
+            "no version 1 of the subject gone": {"schema": '"int"', "references": [reference("gone")]},
+            "compile": {"schema": '"Cycle"', "references": [reference("compile")]},
+            "larger than 4 MiB": {"schema": " " * (5 << 20)},
+            "'Local' is not defined": {
+                "schemaType": "PROTOBUF",
+                "schema": f"import '{local.name[1:]}'; message M {{ optional Local l = 1; }}",
+            },
+        }
+        cases = [(cause, framed(registry.register(cause, schema)["id"])) for cause, schema in schemas.items()]
+        cases += [("no schema 99", framed(99))] * 2
+        topic = write(t, address, [((1 << 40).to_bytes(8, "big"), value) for _, value in cases])
+        os.chdir("/")
+        for record, (cause, value) in zip(
+            ringlog(t, registry.url, "consume", topic, "-e", "--json").json_lines(), cases, strict=True
+        ):
+            assert cause in record["value_error"] and record["value"].encode() == value and "key_error" not in record, (
+                record
+            )
+        same(registry.requests.count("/schemas/ids/99"), 1, "requests for the unknown schema")
+        same(ringlog(t, registry.url, "consume", topic, "-e").err.count("no schema 99"), 1, "warnings")
+        search = ringlog(t, registry.url, "search", topic, "--field=/a=1", check=False)
+        assert search.code == 1 and "no schema 99" in search.err, search
+        same(ringlog(t, registry.url, "search", topic, "--header=a=1").out, "")
+        same(ringlog(t, registry.url, "consume", topic, "--export", check=False).code, 2, "an export is never decoded")
+
+
+@test(fixture=broker)
+def registry_access(t, address):
+    """TLS and both kinds of credentials work; a redirect, a wrong path and a dead registry are named."""
+    topic = write(t, address, [(None, framed(1, b"\x0e"))])
+
+    def read(url, *args):
+        output = ringlog(t, url, "consume", topic, "-c", 1, *args)
+        return output.err or output.out
+
+    with tempfile.TemporaryDirectory() as directory:
+        certificate, key, secret = (Path(directory, name) for name in ("certificate", "key", "secret"))
+        t.run(
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "ed25519",
+            "-nodes",
+            "-subj",
+            "/CN=registry",
+            "-addext",
+            "subjectAltName=IP:127.0.0.1",
+            "-out",
+            certificate,
+            "-keyout",
+            key,
+        )
+        tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+        tls.load_cert_chain(certificate, key)
+        trust = f"--schema-registry-ca={certificate}"
+        secret.write_text("user:password\r\n")
+        with mock_registry(tls) as registry:
+            registry.register("number", {"schema": '"int"'})
+            assert "certificate" in read(registry.url)
+            assert "redirects are not followed" in read(f"{registry.url}/moved", trust)
+            assert "404 Not Found; check --schema-registry" in read(f"{registry.url}/wrong", trust)
+            for kind, header in [
+                ("auth", f"Basic {base64.b64encode(b'user:password').decode()}"),
+                ("token", "Bearer user:password"),
+            ]:
+                registry.authorization = header
+                same(read(registry.url, trust, f"--schema-registry-{kind}-file={secret}"), "7\n")
+            assert "401" in read(registry.url, trust)
+        assert f"cannot fetch schema 1: {registry.url}" in read(registry.url, trust)
