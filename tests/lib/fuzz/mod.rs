@@ -17,6 +17,7 @@
 //! | `key_index` | `key_index` |
 //! | `metadata` | `metadata` |
 //! | `properties` | `properties` |
+//! | `schema` | `schema` |
 //! | `backup` | `objects`, `catalog` |
 
 mod backup;
@@ -29,6 +30,7 @@ mod peer;
 mod properties;
 mod requests;
 mod sasl;
+mod schema;
 mod search;
 mod wal;
 
@@ -43,7 +45,7 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 15] = [
+pub const TARGETS: [Target; 16] = [
     Target { name: "guard", run: requests::run_guard, seeds: requests::guard_seeds },
     Target { name: "produce_fetch", run: requests::run_produce_fetch, seeds: requests::produce_fetch_seeds },
     Target { name: "batch", run: batch::run, seeds: batch::seeds },
@@ -59,6 +61,7 @@ pub const TARGETS: [Target; 15] = [
     Target { name: "properties", run: properties::run, seeds: properties::seeds },
     Target { name: "objects", run: backup::run_objects, seeds: backup::objects_seeds },
     Target { name: "catalog", run: backup::run_catalog, seeds: backup::catalog_seeds },
+    Target { name: "schema", run: schema::run, seeds: schema::seeds },
 ];
 
 /// An input whose first bytes choose a parser or its options.
