@@ -166,10 +166,10 @@ fn a_cutover_waits_for_the_clients_and_notices_late_records() {
 #[test]
 fn a_source_that_lost_records_stops_the_topic_until_it_is_copied_again() {
     let pair = Pair::start().restart_source("cp -a source old");
-    let pair = pair.restart_source("true");
     write(&pair.source, "t", 0, "lost");
     pair.copy();
-    let pair = pair.restart_source("rm -r source && mv old source");
+    // The second restart raises the leader epoch above that of the lost record, as an unclean election does.
+    let pair = pair.restart_source("rm -r source && mv old source").restart_source("true");
     assert_fails(&pair.run("status"), "truncated below offset 2");
     write(&pair.source, "t", 0, "other");
     assert_fails(&pair.run("verify"), "differs from the source at offset 1");

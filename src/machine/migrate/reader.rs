@@ -7,7 +7,6 @@ use super::batches::Compared;
 use super::comparer::{Comparer, Job, Outcome};
 use super::cursor::Cursor;
 use super::slot::{Need, Origin, Slot};
-use super::view::may_be_same;
 use super::{Options, is_transient, refused, unexpected_reply};
 use crate::error::ErrorCode;
 use crate::import::request::{Append, Checkpoint};
@@ -261,19 +260,13 @@ impl Reader {
         let topics: BTreeMap<_, _> = metadata.topics.iter().map(|it| (it.name.as_str(), it)).collect();
         for ticket in tickets {
             let Some(slot) = self.slot(ticket) else { continue };
-            let (Origin { at, topic_id, .. }, epoch) = (&slot.origin, slot.cursor.known_epoch());
-            let topic = topics.get(&*at.topic).filter(|it| may_be_same(it.id, *topic_id));
-            let partition = topic.and_then(|it| it.partitions.get(at.partition as usize));
-            // A deposed leader would report a truncation. Without topic ids, a lower epoch can mean a new topic.
-            let current = partition.filter(|it| topic_id.is_nil() || !(0..epoch).contains(&it.leader_epoch));
-            if let Some(leader) = current.and_then(|it| Some((it.leader?, it.leader_epoch))) {
-                (slot.leader, slot.cursor.leader_epoch) = leader;
-                let need = slot.first_need();
-                self.enqueue(ticket, need);
-            } else {
-                let code = topic.map_or(ErrorCode::UNKNOWN_TOPIC_ID, |it| it.error);
-                let code = if code.is_error() { code } else { ErrorCode::LEADER_NOT_AVAILABLE };
-                self.retry(now, ticket, "source", &refused(code), calls);
+            match slot.origin.leader(topics.get(&*slot.origin.at.topic).copied(), slot.cursor.known_epoch()) {
+                Ok(leader) => {
+                    (slot.leader, slot.cursor.leader_epoch) = leader;
+                    let need = slot.first_need();
+                    self.enqueue(ticket, need);
+                }
+                Err(error) => self.retry(now, ticket, "source", &error, calls),
             }
         }
     }

@@ -2,9 +2,13 @@
 
 use super::batches::Compared;
 use super::cursor::Cursor;
+use super::refused;
+use super::view::may_be_same;
+use crate::error::ErrorCode;
 use crate::import::request::Checkpoint;
-use crate::transfer::kafka::{EpochEnd, EpochQuery, FetchPartition, TopicPartition};
-use crate::transfer::{Backoff, Calls};
+use crate::metadata::ApiError;
+use crate::transfer::kafka::{EpochEnd, EpochQuery, FetchPartition, TopicMetadata, TopicPartition};
+use crate::transfer::{Backoff, CallError, Calls};
 use uuid::Uuid;
 
 /// The source of a partition.
@@ -13,6 +17,29 @@ pub(super) struct Origin {
     pub topic_id: Uuid,
     /// `delete.retention.ms`, if the topic is compacted.
     pub tombstone_ms: Option<i64>,
+}
+
+impl Origin {
+    /// The leader and its epoch, unless it is older than `known_epoch`.
+    pub fn leader(&self, topic: Option<&TopicMetadata>, known_epoch: i32) -> Result<(i32, i32), CallError> {
+        let topic = topic.filter(|it| may_be_same(it.id, self.topic_id));
+        let topic = topic.ok_or_else(|| refused(ErrorCode::UNKNOWN_TOPIC_ID))?;
+        let partition = topic.partitions.get(self.at.partition as usize);
+        match partition.and_then(|it| Some((it.leader?, it.leader_epoch))) {
+            // A deposed leader would report a truncation. Without topic ids, a lower epoch can mean a new topic.
+            Some((_, epoch)) if !self.topic_id.is_nil() && (0..known_epoch).contains(&epoch) => {
+                let message = format!(
+                    "the leader epoch of {} fell from {known_epoch} to {epoch} (if the source runs from old data \
+                     directories, delete the copy and mirror the topic again)",
+                    self.at
+                );
+                Err(CallError::Refused(ApiError::new(ErrorCode::LEADER_NOT_AVAILABLE, message)))
+            }
+            Some(leader) => Ok(leader),
+            None if topic.error.is_error() => Err(refused(topic.error)),
+            None => Err(refused(ErrorCode::LEADER_NOT_AVAILABLE)),
+        }
+    }
 }
 
 /// A partition's next request. The first two check a new leader.
@@ -92,5 +119,23 @@ impl Slot {
     pub fn succeed(&mut self) {
         self.backoff.reset();
         self.is_failing = false;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::transfer::kafka::PartitionMetadata;
+
+    #[test]
+    fn an_older_leader_is_retried_with_the_reason() {
+        let (id, at) = (Uuid::max(), TopicPartition { topic: "t".into(), partition: 0 });
+        let origin = Origin { at, topic_id: id, tombstone_ms: None };
+        let partitions = vec![PartitionMetadata { leader: Some(7), leader_epoch: 2, replicas: 1 }];
+        let topic =
+            TopicMetadata { name: "t".into(), id, error: ErrorCode::NONE, is_internal: false, partitions };
+        assert_eq!(origin.leader(Some(&topic), 2).unwrap(), (7, 2));
+        let error = origin.leader(Some(&topic), 3).unwrap_err();
+        assert!(error.is_retriable() && error.to_string().contains("fell from 3 to 2"), "{error}");
     }
 }
