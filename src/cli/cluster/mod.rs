@@ -18,6 +18,7 @@ use uuid::Uuid;
 pub(super) use brokers::brokers;
 pub(super) use features::features_document;
 pub(super) use status::{Status, brokers_document, status_document};
+pub(super) use voters::lacks_controller;
 
 use super::failure::Failure;
 use super::{ConnectArgs, units};

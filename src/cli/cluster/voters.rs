@@ -21,13 +21,30 @@ const METADATA_TOPIC: &str = "__cluster_metadata";
 /// How the quorum stands.
 pub type Quorum = describe_quorum_response::PartitionData;
 
-/// Asks how the quorum stands.
-pub fn quorum(client: &mut Client) -> Result<Quorum> {
+fn describe_request() -> DescribeQuorumRequest {
     let topic = TopicData::default()
         .with_topic_name(topic_name(METADATA_TOPIC))
         .with_partitions(vec![PartitionData::default()]);
-    let request = DescribeQuorumRequest::default().with_topics(vec![topic]);
-    let response = client.call_any(&request, caps::ANY)?;
+    DescribeQuorumRequest::default().with_topics(vec![topic])
+}
+
+/// Whether a live broker holds DescribeQuorum back for `wait_ms`, as it does while there is no controller.
+pub fn lacks_controller(client: &mut Client, wait_ms: u64) -> bool {
+    for peer in client.broker_addresses() {
+        let Ok(connection) = client.connection(&peer) else { continue };
+        let Err(error) = connection.call(&describe_request(), caps::ANY, wait_ms) else { return false };
+        client.drop_if_broken(&peer, &error);
+        // A frozen broker times out too, but completes no new connection.
+        if matches!(error, ClientError::Timeout { .. }) && client.connection(&peer).is_ok() {
+            return true;
+        }
+    }
+    false
+}
+
+/// Asks how the quorum stands.
+pub fn quorum(client: &mut Client) -> Result<Quorum> {
+    let response = client.call_any(&describe_request(), caps::ANY)?;
     let what = || "describing the metadata quorum".to_owned();
     check(response.error_code, what, response.error_message.as_ref())?;
     let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();

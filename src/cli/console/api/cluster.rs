@@ -4,7 +4,7 @@ use axum::http::StatusCode;
 use serde_json::{Value, json};
 
 use super::{ApiError, Params, Result, Route, Session, lists};
-use crate::cli::cluster::{Status, brokers_document};
+use crate::cli::cluster::{Status, brokers_document, lacks_controller};
 use crate::cli::disk;
 use crate::cli::settings::Resource;
 use ringlog_machine::balance::{self, Change};
@@ -16,6 +16,8 @@ pub(super) const ROUTES: &[Route] = &[
     Route::change("settings/change", change_setting, &["topic", "group", "name", "value"]),
 ];
 
+/// How long the page waits for an election. Brokers wait much longer.
+const ELECTION_MS: u64 = 3_000;
 /// The most partitions that a problem names.
 const NAMED_MAX: usize = 8;
 /// The most moves that are listed.
@@ -23,7 +25,12 @@ const MOVES_MAX: usize = 100;
 
 fn status(session: &Session, _: &Params) -> Result<Value> {
     let mut client = session.client();
-    let status = Status::fetch(&mut client).map_err(ApiError::from);
+    let status = match lacks_controller(&mut client, ELECTION_MS) {
+        true => Err(ApiError::failed(
+            "the metadata quorum has no leader. If this lasts, start or reconnect a majority of the voters",
+        )),
+        false => Status::fetch(&mut client).map_err(ApiError::from),
+    };
     let catalog = lists::topics(session, &mut client)?;
     let mut document = match &status {
         Ok(status) => status.document(&catalog),
