@@ -19,7 +19,7 @@ pub(super) const ROUTES: &[Route] = &[
 /// How long the page waits for an election. Brokers wait much longer.
 const ELECTION_MS: u64 = 3_000;
 /// The most partitions that a problem names.
-const NAMED_MAX: usize = 8;
+const NAMED_MAX: usize = 5;
 /// The most moves that are listed.
 const MOVES_MAX: usize = 100;
 
@@ -46,7 +46,9 @@ fn status(session: &Session, _: &Params) -> Result<Value> {
         Err(error) => document["quorum_error"] = json!(error.message),
     }
     for key in ["partitions_without_leader", "under_replicated_partitions", "moving_partitions"] {
-        let all = lists::take(&mut document[key]);
+        let mut all = lists::take(&mut document[key]);
+        // The partitions of internal topics would crowd out all others.
+        all.sort_by_key(|name| name.as_str().is_some_and(|name| name.starts_with("__")));
         document[key] = json!({ "count": all.len(), "first": &all[..all.len().min(NAMED_MAX)] });
     }
     document["internal_topics"] = json!(catalog.topics.iter().filter(|topic| topic.internal).count());
