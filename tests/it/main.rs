@@ -4,6 +4,8 @@
 //! |---|---|
 //! | `acls` | creating, listing and deleting ACLs, and the ACL mode |
 //! | `admin_commands` | `group`, `topic`, `cluster` and `bench` report the truth and escape text from clients |
+//! | `console` | the server of the web console: logins, browser checks and record routes |
+//! | `search` | `ringlog search` and the key index |
 //! | `debug_bundle` | `ringlog debug bundle`: planted secrets, frozen and stopped brokers |
 //! | `audit` | the audit log |
 //! | `authorization` | ACLs are enforced for every API and version |
