@@ -5,6 +5,7 @@
 //! | `args` | the flags, and which combinations are safe |
 //! | `server` | serves the front end, and checks, runs and logs each API request |
 //! | `browser` | the Host and Origin checks, and the security headers |
+//! | `bodies` | the memory of request bodies |
 //! | `access` | maps a token to its session; login and logout |
 //! | `tokens`, `attempts` | the tables of sessions and of failed logins |
 //! | `session`, `params`, `error` | what a route works with |
@@ -14,6 +15,7 @@ mod access;
 mod api;
 mod args;
 mod attempts;
+mod bodies;
 mod browser;
 mod error;
 mod params;
@@ -40,6 +42,7 @@ use super::output::{print_json, print_line};
 use super::{secret, start, stop};
 use crate::tls::Reloader;
 use access::Access;
+use bodies::Bodies;
 use browser::Site;
 use server::Console;
 
@@ -72,7 +75,7 @@ pub(super) fn run(args: &ConsoleArgs) -> Result<(), Failure> {
     let certificates = tls.iter().map(|tls| ("console".to_owned(), tls.certificates())).collect();
     let _reloader = Reloader::start(certificates, HOUSEKEEPING_MS, |_| ()).map_err(cannot_start)?;
     let stopped = stop_requests(args.beside_broker).map_err(cannot_start)?;
-    let console = Console { site, access, is_read_only: args.read_only };
+    let console = Console { site, access, bodies: Bodies::new(), is_read_only: args.read_only };
     let console = console.serve(listener, tls).map_err(cannot_start)?;
     match args.connect.json {
         true => print_json(&json!({"url": url, "address": address.to_string()}))?,

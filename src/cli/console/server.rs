@@ -4,7 +4,7 @@ use std::io;
 use std::net::{IpAddr, TcpListener};
 use std::sync::Arc;
 
-use axum::body::{Body, to_bytes};
+use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::header::{CONTENT_TYPE, WWW_AUTHENTICATE};
 use axum::http::{HeaderValue, Method, StatusCode};
@@ -15,6 +15,7 @@ use tokio::sync::Semaphore;
 
 use super::access::Access;
 use super::api::{self, Route};
+use super::bodies::{Bodies, LARGE_BYTES_MAX, SMALL_BYTES_MAX};
 use super::browser::{self, Site, header};
 use super::error::{ApiError, Result};
 use super::params::{Params, quote_large_integers};
@@ -38,8 +39,6 @@ const CONFIG: Config = Config {
     headers_max: 100,
 };
 
-const BODY_BYTES_MAX: usize = 16 << 20;
-const LOGIN_BODY_BYTES_MAX: usize = 64 << 10;
 /// Concurrent requests of one session, and concurrent logins. More wait, so that workers remain for other users.
 const TURNS_MAX: usize = 12;
 /// The logged parameters of a change are truncated to this size.
@@ -48,6 +47,7 @@ const LOGGED_BYTES_MAX: usize = 4 << 10;
 pub(super) struct Console {
     pub site: Site,
     pub access: Access,
+    pub bodies: Bodies,
     pub is_read_only: bool,
 }
 
@@ -173,28 +173,21 @@ async fn route(console: Arc<Console>, logins: Turns, context: Context, request: 
     let address = console.site.browser_address(&head.headers, context.peer.ip());
     let (session, body, turn) = if name == "login" {
         // The body comes first, so that a slow sender does not hold up other logins.
-        let body = read(body, LOGIN_BODY_BYTES_MAX).await?;
+        let body = console.bodies.read(body, SMALL_BYTES_MAX).await?;
         (None, body, acquire(&logins.0).await)
     } else {
         let token = header(&head.headers, "authorization").strip_prefix("Bearer ").unwrap_or_default();
         let turns = console.access.session(token)?.state::<Turns>();
         let turn = acquire(&turns.0).await;
-        let body = read(body, BODY_BYTES_MAX).await?;
+        let body = console.bodies.read(body, LARGE_BYTES_MAX).await?;
         // The session may have ended during the wait.
         (Some(console.access.session(token)?), body, turn)
     };
     let job = move || {
         let _turn = turn;
-        console.json(console.call(&name, session.as_ref(), &body, address))
+        console.json(console.call(&name, session.as_ref(), body.bytes(), address))
     };
     Ok(context.run_blocking(Box::new(job)).await)
-}
-
-async fn read(body: Body, bytes_max: usize) -> Result<bytes::Bytes> {
-    to_bytes(body, bytes_max).await.map_err(|_| {
-        let message = format!("the request is incomplete or larger than {} KiB", bytes_max >> 10);
-        ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, message)
-    })
 }
 
 fn asset(path: &str) -> Result<Response> {
