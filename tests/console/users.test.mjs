@@ -22,9 +22,9 @@ test('a user gets a password, ACLs and quotas, and loses them', async ({ open })
   await page.getByLabel('Resource').selectOption('group');
   await page.getByLabel('Match').selectOption('prefixed');
   for (const name of ['read', 'delete']) await page.getByRole('checkbox', { name }).check();
-  await attempt(page, 'Add', { User: MARKUP, Name: 'a*' });
+  await attempt(page, 'Add', { User: `${MARKUP} `, Name: 'a*' });
   await see(page, 'leave out the *');
-  await submit(page, 'Add', { Name: MARKUP });
+  await submit(page, 'Add', { Name: ` ${MARKUP}` });
   await press(row(page, 'allow delete'), 'Remove ACL');
   await submit(page, 'Remove', typed(MARKUP));
   const acl = { principal: `User:${MARKUP}`, permission: 'allow', operation: 'read', resource: 'group', name: MARKUP, pattern: 'prefixed', host: '*' };

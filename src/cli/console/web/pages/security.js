@@ -100,7 +100,7 @@ function addAcls() {
     submit: 'Add',
     wide: true,
     onsubmit: async ({ user, permission, host, resource, name = 'kafka-cluster', pattern = 'literal', ...checked }) => {
-      const common = { principal: user.replace(/^(User:)?/, 'User:'), permission, host: host.trim() || '*', resource, name, pattern };
+      const common = { principal: user.trim().replace(/^(User:)?/, 'User:'), permission, host: host.trim() || '*', resource, name: name.trim(), pattern };
       const acls = Object.keys(checked).map((operation) => ({ ...common, operation }));
       if (!acls.length) throw new Error('select at least one operation');
       await change('acls/add', { acls });
