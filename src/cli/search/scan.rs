@@ -43,6 +43,9 @@ impl Collector<'_> {
                 self.scanned.matches.push(Found { offset, timestamp_ms, bytes, record });
             }
             Ok(Outcome::NoMatch) => {}
+            Ok(Outcome::TooLarge) => {
+                self.scanned.gaps.push((offset..offset + 1, GapCause::PatternLimit.to_string()))
+            }
             Ok(Outcome::NotJson) => self.scanned.not_json += 1,
             Err(cause) => {
                 self.bytes += cause.len();

@@ -206,6 +206,9 @@ impl Examiner {
                     ) {
                         Outcome::Match => findings.add_match(info, offset, record),
                         Outcome::NotJson => findings.response.stats.values_not_json += 1,
+                        Outcome::TooLarge => {
+                            findings.add_gap(offset..offset + 1, GapCause::PatternLimit, String::new())
+                        }
                         Outcome::NoMatch => {}
                     }
                 }

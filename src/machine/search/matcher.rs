@@ -4,6 +4,8 @@ use super::field::Field;
 use super::{Conditions, HeaderCondition};
 use memchr::memmem::Finder;
 use regex::bytes::{Regex, RegexBuilder};
+use regex_syntax::ParserBuilder;
+use regex_syntax::hir::{Hir, HirKind};
 
 pub const CONDITIONS_MAX: usize = 32;
 /// The text of all conditions together.
@@ -14,6 +16,8 @@ pub const PATTERN_BYTES_MAX: usize = 4 << 10;
 const COMPILED_BYTES_MAX: usize = 2 << 20;
 /// The lazy DFAs of all patterns.
 const DFA_BYTES_MAX: usize = 1 << 20;
+/// Matching one record cannot be interrupted, and can take a step for each of its bytes and each element of the patterns.
+const STEPS_MAX: usize = 1 << 28;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
@@ -21,6 +25,8 @@ pub enum Outcome {
     NoMatch,
     /// All other conditions hold, but a field condition cannot parse the value.
     NotJson,
+    /// The patterns could take too long on a record of this size.
+    TooLarge,
 }
 
 /// Compiled [`Conditions`].
@@ -30,6 +36,8 @@ pub struct Matcher {
     /// Those of `contains` come first.
     texts: Vec<Text>,
     fields: Vec<Field>,
+    /// The most bytes that the patterns examine at once.
+    text_bytes_max: usize,
 }
 
 #[derive(Debug)]
@@ -65,6 +73,7 @@ impl Matcher {
                 .collect::<Result<_, _>>()?,
             fields: conditions.fields.iter().map(Field::new).collect::<Result<_, _>>()?,
             conditions: conditions.clone(),
+            text_bytes_max: STEPS_MAX.checked_div(pattern_elements(conditions)).unwrap_or(usize::MAX),
         })
     }
 
@@ -113,9 +122,13 @@ impl Matcher {
         let holds = wanted.key.as_ref().is_none_or(|wanted| key == Some(&wanted.0[..]))
             && wanted.since_ms.is_none_or(|since| timestamp >= since)
             && wanted.until_ms.is_none_or(|until| timestamp < until)
-            && wanted.headers.iter().all(has_header)
-            && self.texts.iter().all(has_text);
-        if !holds {
+            && wanted.headers.iter().all(has_header);
+        let size = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
+        let header_sizes = headers.clone().map(|(name, value)| 1 + name.len() + size(value));
+        if holds && size(key) + size(value) + header_sizes.sum::<usize>() > self.text_bytes_max {
+            return Outcome::TooLarge;
+        }
+        if !holds || !self.texts.iter().all(has_text) {
             return Outcome::NoMatch;
         }
         let mut outcomes =
@@ -126,13 +139,31 @@ impl Matcher {
     /// Whether no record that lies within these bytes can match. Only `contains` can tell: a pattern may have anchors,
     /// and JSON may spell a field with escapes.
     pub(super) fn excludes(&self, records: &[u8]) -> bool {
-        self.texts[..self.conditions.contains.len()].iter().any(|text| !text.is_in(records))
+        records.len() <= self.text_bytes_max
+            && self.texts[..self.conditions.contains.len()].iter().any(|text| !text.is_in(records))
     }
 }
 
 /// The conditions that become regular expressions.
 fn patterns(conditions: &Conditions) -> impl Iterator<Item = &String> {
     conditions.contains.iter().filter(|_| conditions.ignore_case).chain(&conditions.regexes)
+}
+
+/// The size of all patterns, with repetitions written out. They must have been compiled.
+fn pattern_elements(conditions: &Conditions) -> usize {
+    let parse = |text: &String| ParserBuilder::new().utf8(false).build().parse(text).ok();
+    let regexes = conditions.regexes.iter().filter_map(parse).map(|hir| elements(&hir));
+    let texts = conditions.contains.iter().filter(|_| conditions.ignore_case).map(String::len);
+    regexes.chain(texts).fold(0, usize::saturating_add)
+}
+
+fn elements(hir: &Hir) -> usize {
+    let inner = hir.kind().subs().iter().map(elements).fold(0, usize::saturating_add);
+    match hir.kind() {
+        HirKind::Literal(literal) => literal.0.len(),
+        HirKind::Repetition(it) => inner.saturating_mul(it.max.unwrap_or(it.min).max(1) as usize),
+        _ => inner.saturating_add(1),
+    }
 }
 
 fn compile(pattern: &str, conditions: &Conditions) -> Result<Regex, String> {

@@ -132,6 +132,7 @@ pub enum GapCause {
     /// The bytes are as the producer sent them, but cannot be decoded.
     Undecodable,
     MemoryLimit,
+    PatternLimit,
     /// The log starts after these offsets.
     Deleted,
     /// The log has lost records since the search began.
@@ -149,6 +150,7 @@ impl fmt::Display for GapCause {
             GapCause::Corrupt => "corrupt data",
             GapCause::Undecodable => "undecodable records",
             GapCause::MemoryLimit => "memory limit",
+            GapCause::PatternLimit => "too large for this pattern; use a shorter one or smaller repetitions",
             GapCause::Deleted => "deleted during the search",
             GapCause::Diverged => "the log has diverged",
             GapCause::Denied => "not authorized",

@@ -133,6 +133,17 @@ fn large_records_end_a_response_become_offsets_or_are_gaps() {
 }
 
 #[test]
+fn a_record_on_which_a_pattern_could_take_minutes_is_a_gap() {
+    let mut lab = Lab::new();
+    lab.produce(Codec::None, 1, &[&[b'a'; 100_000], b"a@b"]);
+    lab.request.conditions.regexes = vec!["@|(?-u)[ab]*a[ab]{5000}[^ab]".into()];
+    let response = lab.scan();
+    assert_eq!((offsets(&response), gaps(&response)), (vec![1], vec![(0..1, GapCause::PatternLimit)]));
+    lab.request.conditions.regexes = vec![r"\w+@\w+".into()];
+    assert_eq!(gaps(&lab.scan()), []);
+}
+
+#[test]
 fn only_the_lower_time_bound_skips_records() {
     let mut lab = Lab::new();
     for timestamp in [1, 2, 3, 9, 5, 1, 9, 5] {
