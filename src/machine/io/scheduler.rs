@@ -7,7 +7,7 @@
 //! | Condition | A request starts | With |
 //! |---|---|---|
 //! | no foreground I/O for [`IDLE_AFTER_NS`] | at once | the largest piece |
-//! | a consumer's read, and no producer's records for as long | at once | the largest piece |
+//! | a consumer's or a search's read, and no producer's records for as long | at once | the largest piece |
 //! | nothing is ahead, or its piece fits into its class's limit too | at once; a read, within its share | the bytes that fit the limit |
 //! | its class has waited for [`PATIENCE_SLICES`] | then | the same |
 //!
@@ -33,9 +33,6 @@ const SLICE_NS_MAX: u64 = 20_000_000;
 pub const PATIENCE_SLICES: u64 = 16;
 /// Full debt doubles a class's limit this many times.
 pub const DEBT_DOUBLINGS: f64 = 6.0;
-/// Consumers' reads get this fraction of the time, and of the foreground's time on top. Sending their bytes costs a shard
-/// several times what reading them costs the device.
-const READ_PART: u64 = 10;
 /// Searches get this fraction of a slice. A scan always has a read waiting, so every commit would meet a whole one.
 const SEARCH_PART: u64 = 4;
 const CLASSES: usize = Class::ALL.len();
@@ -100,8 +97,8 @@ pub struct Scheduler<T> {
     waiting: [VecDeque<Waiting<T>>; CLASSES],
     /// When each class was last served, and the id of that piece.
     served: [(u64, u64); CLASSES],
-    /// Consumers' reads have used their share of the time up to here.
-    reads_resume_ns: u64,
+    /// By class: client reads have used their share of the time up to here.
+    resume_ns: [u64; CLASSES],
     in_flight: Vec<Piece>,
     /// The cost of the finished pieces that the foreground's current write may have waited for.
     finished_ns: u64,
@@ -119,7 +116,7 @@ impl<T> Default for Scheduler<T> {
             costs: [Cost::INITIAL; 4],
             waiting: Default::default(),
             served: Default::default(),
-            reads_resume_ns: 0,
+            resume_ns: [0; CLASSES],
             in_flight: Vec::new(),
             finished_ns: 0,
             unflushed_bytes: 0,
@@ -133,7 +130,7 @@ impl<T> Scheduler<T> {
         assert!(now_ns >= self.now_ns, "the clock is monotonic");
         if load.completed_ns != self.load.completed_ns {
             self.record_foreground(load.took_ns);
-            self.reads_resume_ns = self.reads_resume_ns.saturating_sub(load.took_ns);
+            self.resume_ns = self.resume_ns.map(|ns| ns.saturating_sub(load.took_ns));
             (self.finished_ns, self.unflushed_bytes) = (0, 0);
         }
         (self.now_ns, self.load) = (now_ns, load);
@@ -159,9 +156,9 @@ impl<T> Scheduler<T> {
             Operation::Metadata => (false, Some(0)),
             Operation::Read | Operation::Free => (false, Some(bytes)),
         };
-        if request.class == Class::Read {
-            let from_ns = self.reads_resume_ns.max(self.now_ns.saturating_sub(self.patience_ns()));
-            self.reads_resume_ns = from_ns.min(self.now_ns) + READ_PART * cost_ns;
+        if let Some(part) = client_part(request.class) {
+            let from_ns = self.resume_ns[at].max(self.now_ns.saturating_sub(self.patience_ns()));
+            self.resume_ns[at] = from_ns.min(self.now_ns) + part * cost_ns;
         }
         self.last_id += 1;
         let (id, sampled_bytes) = (self.last_id, sampled_bytes.filter(|_| self.in_flight.is_empty()));
@@ -210,7 +207,8 @@ impl<T> Scheduler<T> {
 
     fn is_idle_for(&self, class: Class) -> bool {
         let is_quiet = self.load.completed_ns.is_none_or(|ns| self.now_ns >= ns + IDLE_AFTER_NS);
-        (is_quiet && !self.load.is_writing) || (class == Class::Read && self.load.is_only_coordinators)
+        (is_quiet && !self.load.is_writing)
+            || (client_part(class).is_some() && self.load.is_only_coordinators)
     }
 
     fn limit_ns(&self, class: Class) -> u64 {
@@ -227,7 +225,7 @@ impl<T> Scheduler<T> {
         let current = self.in_flight.iter().filter(|piece| !is_overdue(piece.started_ns + piece.cost_ns));
         let ahead_ns = self.finished_ns + current.map(|piece| piece.cost_ns).sum::<u64>();
         let fits = ahead_ns == 0 || ahead_ns + self.piece(request).1 <= self.limit_ns(request.class);
-        let has_share = request.class != Class::Read || self.now_ns >= self.reads_resume_ns;
+        let has_share = self.now_ns >= self.resume_ns[request.class as usize];
         self.is_idle_for(request.class)
             || (fits && has_share)
             || is_overdue(self.served[request.class as usize].0.max(*since_ns))
@@ -254,6 +252,16 @@ impl<T> Scheduler<T> {
         self.unflushed_bytes += bytes;
         let is_due = self.unflushed_bytes >= self.piece_bytes_max(request) / 2;
         is_due.then(|| std::mem::take(&mut self.unflushed_bytes))
+    }
+}
+
+/// Reads for clients get this fraction of the time, and of the foreground's time on top. Sending or matching their bytes
+/// costs the cores several times what reading them costs the device. Unlike a consumer, a search need not outrun the producers.
+fn client_part(class: Class) -> Option<u64> {
+    match class {
+        Class::Read => Some(10),
+        Class::Search => Some(16),
+        _ => None,
     }
 }
 
@@ -306,6 +314,18 @@ mod tests {
             (1..=1_000).filter(has_read).count()
         });
         assert!((230..280).contains(&pieces[0]) && pieces[1] > pieces[0] * 3 / 2, "{pieces:?}");
+    }
+
+    #[test]
+    fn a_search_beside_commits_has_a_share_of_its_own() {
+        let mut scheduler = with_writes(Load { completed_ns: Some(0), ..Load::default() }, &[], 0);
+        let started = [Class::Search, Class::Search, Class::Read].map(|class| {
+            scheduler.request(Request { class, operation: Operation::Read, bytes: 1 << 20 }, class);
+            let (class, grant) = scheduler.next_grant()?;
+            scheduler.finish(grant, SLICE_NS_MIN);
+            Some(class)
+        });
+        assert_eq!(started, [Some(Class::Search), None, Some(Class::Read)]);
     }
 
     #[test]
