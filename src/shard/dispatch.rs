@@ -222,7 +222,9 @@ fn start_handler(
     };
     // These two wait for other members, possibly for minutes. What they hold meanwhile is charged to the group.
     let waits_for_group = matches!(api, ApiId::JoinGroup | ApiId::SyncGroup);
-    let stage = if waits_for_group || api == ApiId::ShareFetch { Stage::Wait } else { Stage::Work };
+    // A search runs until its deadline, and would fill the list of slowest requests.
+    let is_long = waits_for_group || matches!(api, ApiId::ShareFetch | ApiId::SearchRecords);
+    let stage = if is_long { Stage::Wait } else { Stage::Work };
     let memory = (!waits_for_group).then_some(memory);
     task::spawn(async move {
         if undone(Rule::HandlersInOrder) {

@@ -227,3 +227,22 @@ fn a_polling_client_gets_each_slow_request_once() {
     assert_eq!(describe(json!({"shard": 999}))["apis"], json!([]));
     broker.stop();
 }
+
+#[test]
+fn the_time_of_a_search_is_a_requested_wait() {
+    let data = folder();
+    let broker = Start::new(data.path()).ready();
+    let mut client = broker.client();
+    client.create_topic("t", 1, &[]);
+    assert_eq!(client.produce("t", 0, record(b"x")).0, 0);
+    assert_eq!(broker.cli(&["search", "t", "--contains", "x", "--format", "%o"]).done().out, "0");
+    let mut stages = Value::Null;
+    eventually("the search is published", || {
+        let response =
+            crate::export::call_raw(&mut client, 20_010, br#"{"api":"SearchRecords","since_ms":0}"#);
+        let sample: Value = serde_json::from_slice(&response).unwrap();
+        stages = sample["Ok"]["slowest"][0]["request"]["stages_us"].clone();
+        !stages.is_null()
+    });
+    assert!(stages.to_string().contains("wait") && !stages.to_string().contains("work"), "{stages}");
+}

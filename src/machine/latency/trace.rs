@@ -47,7 +47,7 @@ stages! {
     Log = 4, "log": "Waiting for the WAL write to start.",
     Sync = 5, "sync": "Waiting for the WAL write to become durable.",
     Replicate = 6, "replicate": "Waiting for the in-sync followers.",
-    Wait = 7, "wait": "Waiting as the client asked: for new records, or for other group members.",
+    Wait = 7, "wait": "Waiting as the client asked: for new records, other group members or a search.",
     Read = 8, "read": "Finding and reading records.",
     Work = 9, "work": "Any other processing.",
     Answer = 10, "answer": "Waiting for the response to be complete and next in order.",
