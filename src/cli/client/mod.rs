@@ -12,6 +12,7 @@ pub mod fake;
 mod liveness;
 pub mod login;
 pub mod membership;
+mod metadata;
 mod mismatch;
 pub mod offsets;
 pub mod profile;
@@ -28,14 +29,14 @@ use std::time::Duration;
 
 use base64::Engine;
 use kafka_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
-use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
-use kafka_protocol::messages::{DescribeClusterRequest, MetadataRequest, TopicName};
+use kafka_protocol::messages::{DescribeClusterRequest, TopicName};
 use kafka_protocol::protocol::{Request, StrBytes};
 use uuid::Uuid;
 
 use crate::clock::monotonic_ms;
 use connection::Connection;
 use error::{ClientError, Result};
+pub use metadata::{PartitionInfo, TopicInfo, TopicPartition};
 use profile::Profile;
 use ringlog_machine::error::ErrorCode;
 
@@ -67,67 +68,6 @@ const INTERACTIVE_RETRY_MS: u64 = 2_000;
 
 /// Silent brokers that fit into the time of an operation, where one gives way to the next.
 const SILENCES: u64 = 4;
-
-/// So long a topic may be unknown after it was first used.
-const CREATION_MS: u64 = 5_000;
-
-/// One partition of a topic.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct TopicPartition {
-    /// Topic name.
-    pub topic: String,
-    /// Partition number.
-    pub partition: i32,
-}
-
-impl TopicPartition {
-    /// The partition `partition` of `topic`.
-    pub fn new(topic: &str, partition: i32) -> TopicPartition {
-        TopicPartition { topic: topic.to_owned(), partition }
-    }
-}
-
-impl std::fmt::Display for TopicPartition {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}-{}", self.topic, self.partition)
-    }
-}
-
-/// What Metadata says of one partition.
-#[derive(Debug, Clone)]
-pub struct PartitionInfo {
-    /// Partition number.
-    pub index: i32,
-    /// Node id of the leader, -1 for none.
-    pub leader: i32,
-    /// Leader epoch, -1 where the broker does not say.
-    pub leader_epoch: i32,
-    /// Node ids of all replicas.
-    pub replicas: Vec<i32>,
-    /// Node ids of the replicas in sync.
-    pub isr: Vec<i32>,
-}
-
-impl PartitionInfo {
-    /// Whether it is led, and replicas are not in sync. Those that a move is `adding` are still to come.
-    pub fn is_under_replicated(&self, adding: &[i32]) -> bool {
-        let is_missing = |id: &i32| !self.isr.contains(id) && !adding.contains(id);
-        self.leader >= 0 && self.replicas.iter().any(is_missing)
-    }
-}
-
-/// What Metadata says of one topic.
-#[derive(Debug, Clone)]
-pub struct TopicInfo {
-    /// Topic name.
-    pub name: String,
-    /// Topic id, nil where the broker has none.
-    pub id: Uuid,
-    /// Whether the broker keeps its own state in it.
-    pub internal: bool,
-    /// Its partitions by number.
-    pub partitions: Vec<PartitionInfo>,
-}
 
 /// A client of one cluster.
 pub struct Client {
@@ -406,123 +346,6 @@ impl Client {
         }
         let missing = || ClientError::kafka(ErrorCode::BROKER_NOT_AVAILABLE.0, format!("broker {node}"));
         self.brokers.get(&node).cloned().ok_or_else(missing)
-    }
-
-    /// All topics of the cluster, by name.
-    pub fn all_topics(&mut self) -> Result<Vec<TopicInfo>> {
-        self.refresh(None, false)?;
-        Ok(self.topics.values().cloned().collect())
-    }
-
-    /// The named topics, from one request. Unknown and forbidden topics are left out.
-    pub fn topics_named(&mut self, names: &[&str]) -> Result<Vec<TopicInfo>> {
-        self.load_metadata(Some(names), false)?;
-        Ok(names.iter().filter_map(|name| self.topics.get(*name).cloned()).collect())
-    }
-
-    /// One topic. With `create` the broker may make it on the way, where it allows that.
-    pub fn topic(&mut self, name: &str, create: bool) -> Result<TopicInfo> {
-        self.known(name, create).cloned()
-    }
-
-    fn known(&mut self, name: &str, create: bool) -> Result<&TopicInfo> {
-        if !self.topics.contains_key(name) {
-            self.refresh(Some(&[name]), create)?;
-        }
-        let unknown =
-            || ClientError::kafka(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.0, format!("topic `{name}`"));
-        self.topics.get(name).ok_or_else(unknown)
-    }
-
-    /// A topic that the broker may create because it is used. While that is under way it is unknown or has
-    /// no leader yet, which here is worth some patience; a broker that does not create topics stays with it.
-    pub fn topic_made_by_use(&mut self, name: &str) -> Result<TopicInfo> {
-        let deadline = monotonic_ms() + CREATION_MS.min(self.timeout_ms);
-        let found = self.retry(|client| {
-            loop {
-                match client.topic(name, true) {
-                    Err(error)
-                        if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
-                            && monotonic_ms() < deadline =>
-                    {
-                        thread::sleep(Duration::from_millis(BACKOFF_MS.0));
-                    }
-                    done => return done,
-                }
-            }
-        });
-        // Without a controller, a broker reports the topic as unknown instead of creating it.
-        found.map_err(|error| match error.code() {
-            Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => self.check_quorum(error),
-            _ => error,
-        })
-    }
-
-    /// The leader of a partition.
-    pub fn leader(&mut self, at: &TopicPartition) -> Result<i32> {
-        let topic = self.known(&at.topic, false)?;
-        let partition = topic.partitions.binary_search_by_key(&at.partition, |p| p.index).ok();
-        match partition.map(|found| topic.partitions[found].leader) {
-            Some(leader) if leader >= 0 => Ok(leader),
-            Some(_) => Err(ClientError::kafka(ErrorCode::LEADER_NOT_AVAILABLE.0, at.to_string())),
-            None => Err(ClientError::Kafka {
-                code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
-                what: at.to_string(),
-                message: Some(format!("the topic has {} partitions", topic.partitions.len())),
-            }),
-        }
-    }
-
-    /// Asks Metadata for the named topics (`None`: all) and remembers the answer.
-    fn refresh(&mut self, names: Option<&[&str]>, create: bool) -> Result<()> {
-        self.load_metadata(names, create)?.map_or(Ok(()), Err)
-    }
-
-    /// The same, but the first error of a topic is a value.
-    fn load_metadata(&mut self, names: Option<&[&str]>, create: bool) -> Result<Option<ClientError>> {
-        let mut first_error = None;
-        let topics = names.map(|names| {
-            let topic = |name: &&str| MetadataRequestTopic::default().with_name(Some(topic_name(name)));
-            names.iter().map(topic).collect::<Vec<_>>()
-        });
-        let request = MetadataRequest::default().with_topics(topics).with_allow_auto_topic_creation(create);
-        let response = self.call_any(&request, caps::ANY)?;
-        self.brokers = response
-            .brokers
-            .iter()
-            .map(|b| (b.node_id.0, format!("{}:{}", bracketed(&b.host), b.port)))
-            .collect();
-        self.controller = response.controller_id.0;
-        for topic in response.topics {
-            let name = topic.name.as_ref().map(|name| name.to_string()).unwrap_or_default();
-            if topic.error_code != 0 {
-                first_error
-                    .get_or_insert_with(|| ClientError::kafka(topic.error_code, format!("topic `{name}`")));
-                self.topics.remove(&name);
-                continue;
-            }
-            let mut partitions: Vec<PartitionInfo> = topic
-                .partitions
-                .iter()
-                .map(|p| PartitionInfo {
-                    index: p.partition_index,
-                    leader: p.leader_id.0,
-                    leader_epoch: p.leader_epoch,
-                    replicas: p.replica_nodes.iter().map(|node| node.0).collect(),
-                    isr: p.isr_nodes.iter().map(|node| node.0).collect(),
-                })
-                .collect();
-            partitions.sort_by_key(|p| p.index);
-            let info =
-                TopicInfo { name: name.clone(), id: topic.topic_id, internal: topic.is_internal, partitions };
-            self.topics.insert(name, info);
-        }
-        Ok(first_error)
-    }
-
-    /// Forgets what is known of a topic, after it was changed or its leader turned out to be another.
-    pub fn forget_topic(&mut self, name: &str) {
-        self.topics.remove(name);
     }
 }
 
