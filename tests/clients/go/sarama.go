@@ -20,14 +20,20 @@ func saramaConfig() *sarama.Config {
 	return c
 }
 
+// saramaTopic creates a topic and waits until its leaders serve it. The idempotent producer
+// retries without a backoff, so it would give up before a new leader has applied the metadata.
 func saramaTopic(name string, partitions int32) {
-	admin, err := sarama.NewClusterAdmin([]string{bootstrap}, saramaConfig())
+	client, err := sarama.NewClient([]string{bootstrap}, saramaConfig())
+	must(err)
+	admin, err := sarama.NewClusterAdminFromClient(client)
 	must(err)
 	must(admin.CreateTopic(name, &sarama.TopicDetail{NumPartitions: partitions, ReplicationFactor: 1}, false))
-	eventually("leaders", func() bool {
-		found, err := admin.DescribeTopics([]string{name})
-		return err == nil && len(found) == 1 && len(found[0].Partitions) == int(partitions)
-	})
+	for partition := int32(0); partition < partitions; partition++ {
+		eventually("leaders", func() bool {
+			_, err := client.GetOffset(name, partition, sarama.OffsetNewest)
+			return err == nil
+		})
+	}
 	must(admin.Close())
 }
 
@@ -47,7 +53,10 @@ func saramaCodecs() {
 				Value: sarama.StringEncoder(fmt.Sprint("value ", n)), Timestamp: time.UnixMilli(stamp + int64(n)),
 				Headers: []sarama.RecordHeader{{Key: []byte("n"), Value: []byte(fmt.Sprint(n))}}})
 		}
-		must(p.SendMessages(batch))
+		if err := p.SendMessages(batch); err != nil {
+			// The list itself prints only its length.
+			must(err.(sarama.ProducerErrors)[0])
+		}
 		must(p.Close())
 		client, err := sarama.NewClient([]string{bootstrap}, saramaConfig())
 		must(err)
