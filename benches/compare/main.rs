@@ -6,7 +6,7 @@
 //! cargo bench --bench compare -- --report         # writes their saved results into the manual and the README
 //! cargo bench --bench compare -- --steady --only saturated --no-kafka --time 25 --size 33 --verbose
 //! cargo bench --bench compare                     # five rounds of short loads; --replicated for three brokers
-//! cargo bench --bench compare -- --moves          # or --security, --compaction, --transactions, --directories, --groups, --transfers, --search
+//! cargo bench --bench compare -- --moves          # or --security, --compaction, --transactions, --directories, --groups, --transfers, --search, --tiered
 //! cargo bench --bench compare -- --quick          # only checks that the steps run
 //! ```
 //!
@@ -19,7 +19,7 @@
 //! | `run` | rounds, failures and interruptions |
 //! | `server`, `kafka`, `process`, `warm` | start and stop brokers, read their CPU time, warm them up |
 //! | `generator`, `timeline` | topics, and `ringlog bench`; its latencies second by second |
-//! | `background/`, `steady/`, `moves/`, `security/`, `compaction/`, `transactions/`, `directories/`, `groups/`, `transfers/`, `search/` | the steps and tables of the options with these names |
+//! | `background/`, `steady/`, `moves/`, `security/`, `compaction/`, `transactions/`, `directories/`, `groups/`, `transfers/`, `search/`, `tiered/` | the steps and tables of the options with these names |
 //! | `loads`, `backlog`, `partitions`, `shards`, `clients`, `counts` | the short loads |
 //! | `disk`, `throttle` | the device's counters and streaming rate; a write limit on it |
 //! | `bare`, `probe` | a minimal durable server; waiting until its latency is low |
@@ -58,6 +58,7 @@ mod shards;
 mod steady;
 mod steps;
 mod throttle;
+mod tiered;
 mod timeline;
 mod transactions;
 mod transfers;
@@ -91,7 +92,7 @@ struct Args {
     /// Measure nothing: write the saved results of --background and --steady into this repository's pages
     #[arg(long, group = "suite", value_name = "DIR", num_args = 0..=1, default_missing_value = ".")]
     report: Option<PathBuf>,
-    /// Number of rounds (1 with --background or --steady; 3 with --moves, --directories, --groups, --transfers, --search, --compaction or --transactions; 15 with --security); with --add, 0 runs only the missing steps of the single pass
+    /// Number of rounds (1 with --background or --steady; 3 with --moves, --directories, --groups, --transfers, --search, --tiered, --compaction or --transactions; 15 with --security); with --add, 0 runs only the missing steps of the single pass
     #[arg(
         long,
         value_name = "N",
@@ -103,6 +104,7 @@ struct Args {
         default_value_if("groups", "true", "3"),
         default_value_if("transfers", "true", "3"),
         default_value_if("search", "true", "3"),
+        default_value_if("tiered", "true", "3"),
         default_value_if("compaction", "true", "3"),
         default_value_if("transactions", "true", "3"),
         default_value_if("security", "true", "15")
@@ -150,6 +152,9 @@ struct Args {
     /// Measure a key search against kcat and grep, and text scans against direct reads and decompression
     #[arg(long, group = "suite", conflicts_with_all = ["add", "baseline", "seconds"])]
     search: bool,
+    /// Measure tiered storage: produce beside uploads and an outage, moves, archived reads, and restarts
+    #[arg(long, group = "suite", conflicts_with_all = ["add", "baseline", "seconds"])]
+    tiered: bool,
     /// Directory for backups; like an object store, it should not share the brokers' disk
     #[arg(long, value_name = "DIR", default_value = "/dev/shm")]
     store: PathBuf,
@@ -224,6 +229,7 @@ impl Args {
             (self.groups, "groups"),
             (self.transfers, "transfers"),
             (self.search, "search"),
+            (self.tiered, "tiered"),
         ];
         suites.into_iter().find_map(|(is_selected, name)| is_selected.then_some(name))
     }
@@ -342,6 +348,8 @@ fn measure(args: Args) -> Outcome<()> {
         runner.once(steps::TRANSFERS)?;
     } else if args.search {
         runner.once(steps::SEARCH)?;
+    } else if args.tiered {
+        runner.once(steps::TIERED)?;
     } else if args.security {
         runner.once(steps::SECURITY)?;
     } else if args.compaction {
@@ -361,6 +369,7 @@ fn measure(args: Args) -> Outcome<()> {
         Args { groups: true, .. } => groups::tables(&results),
         Args { transfers: true, .. } => transfers::tables(&results),
         Args { search: true, .. } => search::tables(&results),
+        Args { tiered: true, .. } => tiered::tables(&results),
         _ if is_headline => headline_table(&results, &args.out, args.headline.png)?,
         _ => report::tables(setup, &results),
     };

@@ -19,6 +19,7 @@ use super::steps::{self, Action, Step};
 use super::{Args, Outcome, background, manual, process, warm};
 
 /// What is fixed for the whole run.
+#[derive(Clone)]
 pub struct Setup {
     pub args: Args,
     pub scale: Scale,
@@ -87,12 +88,17 @@ impl Turn<'_> {
 
     /// Records two figures and their ratio in that row.
     pub fn record_pair(&mut self, reference: f64, value: f64) {
-        self.record_own("reference", reference);
-        self.record_own("value", value);
-        self.record_own("ratio", value / reference);
+        self.record_pair_in(&self.setup.row(self.step), reference, value);
     }
 
-    /// Records a time series in that row.
+    /// The same in any row.
+    pub fn record_pair_in(&mut self, row: &str, reference: f64, value: f64) {
+        for (metric, figure) in [("reference", reference), ("value", value), ("ratio", value / reference)] {
+            self.record(row, metric, figure);
+        }
+    }
+
+    /// Records a time series in the step's own row.
     pub fn record_series(&mut self, seconds: Vec<Second>) {
         self.found.series.entry(self.setup.row(self.step)).or_default().insert(self.peer, seconds);
     }

@@ -9,6 +9,7 @@ const SECONDS_MIN: f64 = 0.2;
 const PROBE_SECONDS_MAX: f64 = 40.0;
 
 /// Sizes and durations of a run.
+#[derive(Clone)]
 pub struct Scale {
     /// False in the smoke test, which neither warms brokers up nor waits for the disk.
     pub is_full: bool,

@@ -8,7 +8,7 @@ use super::run::Turn;
 use super::server::{Layout, Server};
 use super::{
     Outcome, background, backlog, clients, compaction, counts, directories, groups, loads, moves, partitions,
-    search, security, shards, steady, transactions, transfers,
+    search, security, shards, steady, tiered, transactions, transfers,
 };
 use Action::{Own, Shared};
 
@@ -175,6 +175,15 @@ pub const SEARCH: &[Step] = &[
     Step::new("scan", Own(|turn| search::scan(turn, Codec::None))),
     Step::new("scan-lz4", Own(|turn| search::scan(turn, Codec::Lz4))),
     Step::new("scan-zstd", Own(|turn| search::scan(turn, Codec::Zstd))),
+];
+
+/// The steps of `--tiered`. Each runs its own rounds.
+pub const TIERED: &[Step] = &[
+    Step::new("produce", Own(tiered::produce)),
+    Step::new("move", Own(tiered::moves)),
+    Step::new("read", Own(|turn| tiered::read(turn, 1))),
+    Step::new("read-many", Own(|turn| tiered::read(turn, 100))),
+    Step::new("restart", Own(tiered::restart)),
 ];
 
 /// The steps of `--security`. Each runs its own rounds.

@@ -2,10 +2,10 @@
 
 use ringlog::clock::monotonic_ns;
 
-use super::{connect, partitions, reassign};
+use super::{connect, move_to, partitions};
 use crate::Outcome;
 use crate::generator::Topic;
-use crate::process::{cpu_seconds, seconds_since, wait_until};
+use crate::process::{cpu_seconds, seconds_since};
 use crate::run::Turn;
 use crate::scale::Scale;
 use crate::server::Server;
@@ -29,7 +29,7 @@ pub fn measure(turn: &mut Turn, server: &mut Server) -> Outcome<()> {
     let source = partitions(&mut connect(server), TOPIC)[0].leader_id.0;
     server.await_idle()?;
     let (cpu_before, began_ns) = (cpu_seconds(&server.pids)?, monotonic_ns());
-    move_to(server, source % BROKERS + 1)?;
+    move_to(&Topic::existing(server, TOPIC), PARTITIONS, source % BROKERS + 1)?;
     let (seconds, cpu) = (seconds_since(began_ns), cpu_seconds(&server.pids)? - cpu_before);
     let megabytes = megabytes(scale) as f64;
     turn.record(ROW, "mb_per_s", megabytes / seconds);
@@ -40,24 +40,14 @@ pub fn measure(turn: &mut Turn, server: &mut Server) -> Outcome<()> {
 /// Writes the topic on one broker. At full scale it then moves twice, so that the first measured move is no broker's first.
 fn fill(server: &Server, scale: &Scale) -> Outcome<()> {
     server.cli(&format!("topic create {TOPIC} --partitions {PARTITIONS} --replication-factor 1"))?;
-    move_to(server, 1)?;
+    move_to(&Topic::existing(server, TOPIC), PARTITIONS, 1)?;
     // A run at a fixed rate fails unless every request that was due is acknowledged, so both peers hold the same bytes.
     let seconds = if scale.is_full { 8 } else { 4 };
     let rate = megabytes(scale) / seconds;
     let load =
         format!("produce --partitions {PARTITIONS} --rate {rate}MB/s --warmup 0s --duration {seconds}s");
     Topic::existing(server, TOPIC).run(&load)?;
-    (2..=BROKERS).filter(|_| scale.is_full).try_for_each(|broker| move_to(server, broker))
-}
-
-/// Makes a broker the only replica of all partitions, and waits until it leads them.
-fn move_to(server: &Server, broker: i32) -> Outcome<()> {
-    let mut client = connect(server);
-    reassign(&mut client, TOPIC, PARTITIONS, &[broker])?;
-    wait_until("the move is complete", || {
-        let found = partitions(&mut client, TOPIC);
-        let moved =
-            found.iter().filter(|found| found.leader_id.0 == broker && found.replica_nodes.len() == 1);
-        Ok(moved.count() == PARTITIONS as usize)
-    })
+    (2..=BROKERS)
+        .filter(|_| scale.is_full)
+        .try_for_each(|broker| move_to(&Topic::existing(server, TOPIC), PARTITIONS, broker))
 }

@@ -23,6 +23,8 @@ use ringlog_tests::client::Client;
 use ringlog_tests::requests::topic;
 
 use super::Outcome;
+use super::generator::Topic;
+use super::process::wait_until;
 use super::server::Server;
 
 /// A connection to the first broker.
@@ -55,4 +57,16 @@ pub fn reassign(client: &mut Client, name: &str, partitions: i32, brokers: &[i32
         return Err(format!("the reassignment was refused: {response:?}").into());
     }
     Ok(())
+}
+
+/// Makes a broker the only replica of a topic's `count` partitions, and waits until it leads them.
+pub fn move_to(topic: &Topic, count: i32, broker: i32) -> Outcome<()> {
+    let mut client = connect(topic.server);
+    reassign(&mut client, &topic.name, count, &[broker])?;
+    wait_until("the move is complete", || {
+        let found = partitions(&mut client, &topic.name);
+        let moved =
+            found.iter().filter(|found| found.leader_id.0 == broker && found.replica_nodes.len() == 1);
+        Ok(moved.count() == count as usize)
+    })
 }

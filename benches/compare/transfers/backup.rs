@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use ringlog::clock::monotonic_ns;
 use tempfile::TempDir;
 
-use super::{PARTITIONS, record_pair, write_topics};
+use super::{PARTITIONS, write_topics};
 use crate::generator::{Topic, number};
 use crate::peers::Peer;
 use crate::process::{memory_mib, seconds_since, wait_until};
@@ -72,8 +72,8 @@ pub fn backup(turn: &mut Turn) -> Outcome<()> {
         let all = Store::new(setup)?.run("backup create", &large)?;
         let tenth = Store::new(setup)?.run("backup create", &small)?;
         let mb_per_s = number(&consumed, "bytes")? / 1e6 / all.seconds;
-        record_pair(turn, "backup-rate", number(&consumed, "mb_per_s")?, mb_per_s);
-        record_pair(turn, "backup-memory", tenth.peak_mib, all.peak_mib);
+        turn.record_pair_in("backup-rate", number(&consumed, "mb_per_s")?, mb_per_s);
+        turn.record_pair_in("backup-memory", tenth.peak_mib, all.peak_mib);
     }
     Ok(())
 }
@@ -90,14 +90,14 @@ pub fn restore(turn: &mut Turn) -> Outcome<()> {
         let (produce, stored_mb) = (format!("produce --partitions {PARTITIONS}"), store.mb());
         let added = large.run(&format!("{produce} --rate 10MB/s {}", timing(0.0, 1.0)))?;
         store.run("backup create", &large)?;
-        record_pair(turn, "increment", number(&added, "bytes")? / 1e6, store.mb() - stored_mb);
+        turn.record_pair_in("increment", number(&added, "bytes")? / 1e6, store.mb() - stored_mb);
 
         let all = on_new_broker(setup, &large, |topic| store.run("restore", topic))?;
         let load = format!("{produce} --in-flight 32 {}", timing(0.0, all.seconds));
         let produced = on_new_broker(setup, &large, |topic| topic.run(&load))?;
         let tenth = on_new_broker(setup, &small, |topic| small_store.run("restore", topic))?;
-        record_pair(turn, "restore-rate", number(&produced, "mb_per_s")?, store.mb() / all.seconds);
-        record_pair(turn, "restore-memory", tenth.peak_mib, all.peak_mib);
+        turn.record_pair_in("restore-rate", number(&produced, "mb_per_s")?, store.mb() / all.seconds);
+        turn.record_pair_in("restore-memory", tenth.peak_mib, all.peak_mib);
     }
     Ok(())
 }

@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 use ringlog::clock::monotonic_ns;
 use ringlog_tests::client::Client;
 
-use super::{PARTITIONS, RECORD_BYTES, record_pair, write_topics};
+use super::{PARTITIONS, RECORD_BYTES, write_topics};
 use crate::Outcome;
 use crate::generator::{Load, Topic};
 use crate::moves::connect;
@@ -42,9 +42,9 @@ pub fn measure(turn: &mut Turn) -> Outcome<()> {
         turn.round = round;
         let mirrored = copy(setup, &large, |topic, to| mirror_maker(&libs, topic, to))?;
         let (migrated, tenth) = (copy(setup, &large, migrate)?, copy(setup, &small, migrate)?);
-        record_pair(turn, "migration-rate", mirrored.mb_per_s, migrated.mb_per_s);
-        record_pair(turn, "migration-cpu", mirrored.cpu_s_per_gb, migrated.cpu_s_per_gb);
-        record_pair(turn, "migration-memory", tenth.peak_mib, migrated.peak_mib);
+        turn.record_pair_in("migration-rate", mirrored.mb_per_s, migrated.mb_per_s);
+        turn.record_pair_in("migration-cpu", mirrored.cpu_s_per_gb, migrated.cpu_s_per_gb);
+        turn.record_pair_in("migration-memory", tenth.peak_mib, migrated.peak_mib);
     }
     Ok(())
 }

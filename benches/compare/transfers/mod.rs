@@ -29,12 +29,6 @@ fn write_topics<'a>(turn: &Turn, server: &'a Server) -> Outcome<[Topic<'a>; 2]> 
     Ok(topics)
 }
 
-fn record_pair(turn: &mut Turn, row: &str, reference: f64, value: f64) {
-    for (metric, figure) in [("reference", reference), ("value", value), ("ratio", value / reference)] {
-        turn.record(row, metric, figure);
-    }
-}
-
 /// All sections with figures.
 pub fn tables(results: &Results) -> String {
     let (tools, sizes) = (pair("MirrorMaker 2", "ringlog migrate"), pair("a tenth of the data", "all"));
