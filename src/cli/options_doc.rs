@@ -29,7 +29,6 @@ changes nothing; DescribeConfigs returns the same description. These are refused
 
 | Setting | Why |
 |---|---|
-| `remote.storage.enable=true` | There is no remote storage. |
 | Listeners, security plugins, or an `ssl.*` or `sasl.*` setting with an effect, while the broker runs | They change only with a restart. Certificate files are reloaded when they change. |
 | A connection limit of 0 while the broker runs or with overrides; an override below 1 | There are no lists of allowed or blocked hosts, and no client could undo the limit. |
 | An unknown broker setting in AlterConfigs, which Kafka stores for plugins | There are no plugins, so it is most likely a typo. |

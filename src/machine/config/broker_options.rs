@@ -6,7 +6,7 @@ use super::option::{Check, Kind, OptionDef, Unit};
 use super::quorum::replica_lag_ms;
 use super::table::{Value, settings};
 use super::topic_options::{CLEANUP_POLICIES, COMPRESSION_TYPES, DURABILITIES, TIMESTAMP_TYPES};
-use super::{BalanceMode, Layers, TransactionLogConfig};
+use super::{BalanceMode, Layers, RemoteConfig, TransactionLogConfig};
 use crate::consensus::Profile;
 use Kind::{Boolean, Double, Int, List, Long};
 use Unit::{Bytes, Hours, Milliseconds, Minutes};
@@ -26,7 +26,8 @@ settings! {
         transaction_log: TransactionLogConfig,
         consumer_groups: ConsumerGroupSettings,
         share_groups: ShareGroupSettings,
-        delivery: DeliverySettings
+        delivery: DeliverySettings,
+        remote: RemoteConfig
     }
     pub fn resolve(Layers<'_>);
 

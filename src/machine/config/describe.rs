@@ -282,6 +282,10 @@ mod tests {
             "transaction.state.log.min.isr",
             "ringlog.group.members.max.bytes",
             "ringlog.transactional.ids.max.bytes",
+            "ringlog.remote.url",
+            "ringlog.remote.endpoint",
+            "ringlog.remote.region",
+            "ringlog.remote.ca.file",
         ];
         assert_eq!(nulls.collect::<Vec<_>>(), kafkas);
         for by_profile in ["broker.session.timeout.ms", "replica.lag.time.max.ms"] {

@@ -4,7 +4,7 @@
 use crate::config::without_listener_prefix;
 
 /// Prefixes of whole families that are ignored. No setting that has an effect starts with one, except
-/// the group settings: earlier releases accepted any name in those families.
+/// those of groups and tiered storage: earlier releases accepted any name in those families.
 const IGNORED_PREFIXES: &[&str] = &[
     "add.partitions.to.txn.",
     "alter.log.dirs.",
@@ -131,11 +131,6 @@ const REFUSED: &[(&str, &[&str], &str)] = &[
          ssl.principal.mapping.rules or sasl.oauthbearer.sub.claim.name",
     ),
     (
-        "remote.log.storage.system.enable",
-        &["false"],
-        "Ringlog has no remote storage, so all records stay on local disks. Remove it to run without that",
-    ),
-    (
         "sasl.oauthbearer.jwt.validator.class",
         &[
             "org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator",
@@ -212,7 +207,7 @@ mod tests {
             ("sasl.mechanism.controller.protocol", "PLAIN", false),
             ("delegation.token.secret.key", "secret", false),
             ("create.topic.policy.class.name", "secret", true),
-            ("remote.log.storage.system.enable", "true", true),
+            ("remote.log.storage.manager.class.name", "secret", false),
             ("zookeeper.ssl.client.enable", "true", false),
         ] {
             assert!(is_known(name), "{name}");

@@ -6,12 +6,15 @@
 
 use super::listener::listener_option;
 use super::option::split_list;
-use super::{broker_setting, topic_option};
+use super::{REMOTE_STORAGE, broker_setting, topic_option};
 use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
-use crate::metadata::features::{LEVEL_3, LEVEL_MIN};
+use crate::metadata::features::{LEVEL_3, LEVEL_12, LEVEL_MIN};
 
 /// The lowest level that may hold this valid, canonically spelled topic or broker setting.
 pub(crate) fn needed_level(name: &str, value: &str) -> i16 {
+    if name == REMOTE_STORAGE && value != "false" {
+        return LEVEL_12;
+    }
     let of_option = topic_option(name).or_else(|| broker_setting(name)).map_or(LEVEL_MIN, |def| def.level);
     if needs_level_3(name, value) { of_option.max(LEVEL_3) } else { of_option }
 }
@@ -48,6 +51,8 @@ mod tests {
             ("ringlog.balance.mode", "off", 5),
             ("ringlog.acl.mode", "off", 6),
             ("remote.copy.lag.ms", "5", 9),
+            ("remote.storage.enable", "false", 1),
+            ("remote.storage.enable", "true", 12),
             ("max.decompressed.message.bytes", "5", 9),
             ("listener.name.a.ssl.protocol", "TLSv1.2", 9),
         ] {

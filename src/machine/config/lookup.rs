@@ -5,8 +5,8 @@ use super::listener::listener_option;
 use super::no_effect::{LEVEL_9_BROKER_OPTIONS, NO_EFFECT_BROKER_OPTIONS, UNLISTED_TOPIC_OPTIONS};
 use super::security::SECURITY_OPTIONS;
 use super::{
-    BROKER_OPTIONS, CLEANER_OPTIONS, COORDINATOR_OPTIONS, OptionDef, TOPIC_OPTIONS, TRANSACTION_LOG_OPTIONS,
-    TRANSACTION_OPTIONS,
+    BROKER_OPTIONS, CLEANER_OPTIONS, COORDINATOR_OPTIONS, OptionDef, REMOTE_OPTIONS, TOPIC_OPTIONS,
+    TRANSACTION_LOG_OPTIONS, TRANSACTION_OPTIONS,
 };
 use foldhash::fast::FixedState;
 use std::collections::HashMap;
@@ -35,6 +35,7 @@ pub fn broker_options() -> impl Iterator<Item = &'static OptionDef> {
         .chain(CONSUMER_GROUP_OPTIONS)
         .chain(SHARE_GROUP_OPTIONS)
         .chain(DELIVERY_OPTIONS)
+        .chain(REMOTE_OPTIONS)
         .chain(SECURITY_OPTIONS)
         .chain(NO_EFFECT_BROKER_OPTIONS)
         .chain(LEVEL_9_BROKER_OPTIONS)

@@ -24,6 +24,7 @@ mod lookup;
 mod no_effect;
 mod option;
 mod quorum;
+mod remote;
 #[doc(hidden)]
 pub mod security;
 mod spelling;
@@ -55,6 +56,9 @@ pub use no_effect::UNLISTED_TOPIC_OPTIONS;
 pub use option::split_list;
 pub use option::{Check, Kind, OptionDef, Unit, Update};
 pub use quorum::QuorumConfig;
+#[doc(hidden)]
+pub use remote::{REMOTE_OPTIONS, RemoteConfig};
+pub(crate) use remote::{REMOTE_STORAGE, is_tiered};
 #[doc(hidden)]
 pub use spelling::canonical;
 #[doc(hidden)]

@@ -8,8 +8,10 @@ use Unit::{Bytes, Milliseconds};
 
 const THREADS: &str =
     "No effect: each shard does this work for its own partitions; --shards sets their number.";
-pub(super) const REMOTE: &str =
-    "No effect: there is no remote storage, so all retained records stay on local disks.";
+const COPY_LAG: &str =
+    "No effect: uploads do not wait for segments to roll. See ringlog.remote.upload.interval.ms.";
+const SEEDS: &str =
+    "No effect: a new follower always starts at the end of the archive, and never reads the object store.";
 pub(super) const OFFLOAD: &str = "No effect: large assignments are always computed on a worker thread.";
 const STREAMS_GROUPS: &str = "No effect: there are no streams groups.";
 const PLUGINS: &str = "No effect: Ringlog loads no Java classes.";
@@ -19,8 +21,6 @@ const PEER_LOGIN: &str =
     "No effect: brokers authenticate each other with certificates that name the node id.";
 const JAVA_TLS: &str =
     "No effect: it configures Java's TLS library. See ssl.enabled.protocols and ssl.cipher.suites.";
-
-const LONG_MAX: &str = "9223372036854775807";
 
 const fn level_3(name: &'static str, kind: Kind, default: &'static str, doc: &'static str) -> OptionDef {
     OptionDef::new(name, kind, default, doc).dynamic().no_effect().since_level(3)
@@ -53,11 +53,11 @@ pub const UNLISTED_TOPIC_OPTIONS: &[OptionDef] = &[
     .unit(Bytes),
     DEAD_LETTERS_OPTION,
     DECOMPRESSED_BYTES.synonym("max.decompressed.message.bytes"),
-    level_9("remote.copy.lag.bytes", Long, "-1", REMOTE)
+    level_9("remote.copy.lag.bytes", Long, "-1", COPY_LAG)
         .unit(Bytes)
         .at_least(-1)
         .synonym("log.remote.copy.lag.bytes"),
-    level_9("remote.copy.lag.ms", Long, "0", REMOTE)
+    level_9("remote.copy.lag.ms", Long, "0", COPY_LAG)
         .unit(Milliseconds)
         .at_least(-1)
         .synonym("log.remote.copy.lag.ms"),
@@ -71,20 +71,16 @@ pub const NO_EFFECT_BROKER_OPTIONS: &[OptionDef] = &[
     level_3("num.network.threads", Int, "3", THREADS).at_least(1),
     level_3("num.recovery.threads.per.data.dir", Int, "2", THREADS).at_least(1),
     level_3("num.replica.fetchers", Int, "1", THREADS).at_least(1),
-    level_3("follower.fetch.last.tiered.offset.enable", Boolean, "false", REMOTE),
-    level_3("log.local.retention.bytes", Long, "-2", REMOTE).unit(Bytes).at_least(-2),
-    level_3("log.local.retention.ms", Long, "-2", REMOTE).unit(Milliseconds).at_least(-2),
-    level_3("remote.fetch.max.wait.ms", Int, "500", REMOTE).unit(Milliseconds).at_least(1),
-    level_3("remote.list.offsets.request.timeout.ms", Long, "30000", REMOTE).unit(Milliseconds).at_least(1),
-    level_3("remote.log.index.file.cache.total.size.bytes", Long, "1073741824", REMOTE)
-        .unit(Bytes)
-        .at_least(1),
-    level_3("remote.log.manager.copier.thread.pool.size", Int, "10", REMOTE).at_least(1),
-    level_3("remote.log.manager.copy.max.bytes.per.second", Long, LONG_MAX, REMOTE).at_least(1),
-    level_3("remote.log.manager.expiration.thread.pool.size", Int, "10", REMOTE).at_least(1),
-    level_3("remote.log.manager.fetch.max.bytes.per.second", Long, LONG_MAX, REMOTE).at_least(1),
-    level_3("remote.log.manager.follower.thread.pool.size", Int, "2", REMOTE).at_least(1),
-    level_3("remote.log.reader.threads", Int, "10", REMOTE).at_least(1),
+    level_3("follower.fetch.last.tiered.offset.enable", Boolean, "false", SEEDS),
+    level_3("remote.log.manager.follower.thread.pool.size", Int, "2", SEEDS).at_least(1),
+    level_3(
+        "remote.log.index.file.cache.total.size.bytes",
+        Long,
+        "1073741824",
+        "No effect: indexes are cached in memory, within ringlog.remote.cache.bytes.",
+    )
+    .unit(Bytes)
+    .at_least(1),
     level_3("group.streams.assignment.interval.ms", Int, "1000", STREAMS_GROUPS)
         .unit(Milliseconds)
         .at_least(0),
@@ -134,8 +130,8 @@ pub const LEVEL_9_BROKER_OPTIONS: &[OptionDef] = &[
     level_9("group.consumer.assignor.offload.enable", Boolean, "true", OFFLOAD),
     level_9("group.share.assignor.offload.enable", Boolean, "true", OFFLOAD),
     level_9("group.streams.assignor.offload.enable", Boolean, "true", STREAMS_GROUPS),
-    level_9("log.remote.copy.lag.bytes", Long, "-1", REMOTE).unit(Bytes).at_least(-1),
-    level_9("log.remote.copy.lag.ms", Long, "0", REMOTE).unit(Milliseconds).at_least(-1),
+    level_9("log.remote.copy.lag.bytes", Long, "-1", COPY_LAG).unit(Bytes).at_least(-1),
+    level_9("log.remote.copy.lag.ms", Long, "0", COPY_LAG).unit(Milliseconds).at_least(-1),
     DECOMPRESSED_BYTES,
     level_9("sasl.kerberos.kinit.cmd", String, "/usr/bin/kinit", KERBEROS).per_broker(),
     level_9("sasl.kerberos.min.time.before.relogin", Long, "60000", KERBEROS).unit(Milliseconds).per_broker(),

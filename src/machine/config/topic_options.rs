@@ -1,8 +1,8 @@
 //! The topic options: Kafka 4's, under Kafka's names and with Kafka's defaults, and Ringlog's own.
 
 use super::layers::TopicLayers;
-use super::no_effect::REMOTE;
 use super::option::{Check, Kind, OptionDef, Unit};
+use super::remote::{cleanup_policy, local_retention};
 use super::table::{Value, settings};
 use super::topic::{
     CleanupPolicy, Compression, Durability, IndexMode, TimestampType, compression, index_mode,
@@ -32,7 +32,7 @@ settings! {
         "What happens to old records: \"delete\" drops whole segments by time and size, \"compact\" keeps the latest \
          record of every key. Both may be given; an empty list keeps everything.")
         .check(Check::EachOf(CLEANUP_POLICIES)).synonym("log.cleanup.policy")
-        => cleanup_policy: CleanupPolicy = |value| CleanupPolicy { delete: value.has("delete"), compact: value.has("compact") },
+        => cleanup_policy: CleanupPolicy = cleanup_policy,
     new("compression.gzip.level", Int, "-1",
         "Level used when the broker compresses with gzip; -1 is the codec's own default.")
         .check(Check::GzipLevel).synonym("compression.gzip.level")
@@ -76,10 +76,16 @@ settings! {
         "The replicas to which leader.replication.throttled.rate applies: partition:broker pairs, in which the broker is \
          the leader, or * for all.")
         .check(Check::ThrottledReplicas),
-    new("local.retention.bytes", Long, "-2", REMOTE)
-        .unit(Bytes).at_least(-2).synonym("log.local.retention.bytes").no_effect(),
-    new("local.retention.ms", Long, "-2", REMOTE)
-        .unit(Milliseconds).at_least(-2).synonym("log.local.retention.ms").no_effect(),
+    new("local.retention.bytes", Long, "-2",
+        "Bytes that a tiered partition keeps on each replica's disk; -1 for no limit, -2 for retention.bytes. Records \
+         stay until they are archived.")
+        .unit(Bytes).at_least(-2).synonym("log.local.retention.bytes")
+        => local_retention_bytes: Option<u64> = local_retention,
+    new("local.retention.ms", Long, "-2",
+        "How long a tiered partition keeps records on each replica's disk; -1 for no limit, -2 for retention.ms. Records \
+         stay until they are archived.")
+        .unit(Milliseconds).at_least(-2).synonym("log.local.retention.ms")
+        => local_retention_ms: Option<u64> = local_retention,
     new("max.compaction.lag.ms", Long, "9223372036854775807",
         "A record this old is compacted whatever the dirty ratio is, also in an idle partition.")
         .unit(Milliseconds).at_least(1).synonym("log.cleaner.max.compaction.lag.ms")
@@ -115,11 +121,17 @@ settings! {
     new("preallocate", Boolean, "false",
         "No effect: Ringlog preallocates segments in steps that grow with the write rate.")
         .synonym("log.preallocate").no_effect(),
-    new("remote.log.copy.disable", Boolean, "false", REMOTE).no_effect(),
-    new("remote.log.delete.on.disable", Boolean, "false", REMOTE).no_effect(),
+    new("remote.log.copy.disable", Boolean, "false",
+        "Stops a tiered topic's uploads and local retention. Archived records stay readable. local.retention.ms and \
+         local.retention.bytes must be -2, or equal to the topic's retention.")
+        => remote_copy_disabled: bool,
+    new("remote.log.delete.on.disable", Boolean, "false",
+        "Allows turning remote.storage.enable off, which deletes the archived records.")
+        => remote_delete_on_disable: bool,
     new("remote.storage.enable", Boolean, "false",
-        "Whether segments are moved to remote storage, which Ringlog does not have.")
-        .check(Check::OnlyDefault),
+        "Whether the topic is tiered: its records are archived in the object store. Compacted and internal topics \
+         cannot be tiered.")
+        => remote_storage: bool,
     new("retention.bytes", Long, "-1", "Bytes that a partition keeps; -1 for no limit.")
         .unit(Bytes).synonym("log.retention.bytes")
         => retention_bytes: Option<u64> = Value::limit,

@@ -2,6 +2,7 @@
 
 use super::layers::{Layers, Settings, TopicLayers};
 use super::option::{OptionDef, Update};
+use super::remote::{check_tiered, is_tiered};
 use super::security::ACL_MODE;
 use super::unsupported::{check_connection_overrides, check_lockout};
 use super::{
@@ -32,7 +33,7 @@ pub fn check_topic_settings(topic: &Settings, broker: Layers<'_>) -> Result<(), 
             "conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max})"
         ));
     }
-    Ok(())
+    if is_tiered(topic) { check_tiered(layers) } else { Ok(()) }
 }
 
 /// Checks the settings that a broker (or, as cluster-wide default, every broker) would have while running.
@@ -166,15 +167,19 @@ mod tests {
 
     /// Tools that copy a topic from Kafka set all that it says of one.
     #[test]
-    fn remote_storage_cannot_be_enabled() {
+    fn the_rules_of_tiering_apply_only_to_tiered_topics() {
         let none = Settings::new();
         let layers = Layers { broker: &none, cluster: &none, file: &none };
         let check = |topic: &Settings| check_topic_settings(topic, layers);
         let names = ["remote.storage.enable", "remote.log.copy.disable", "remote.log.delete.on.disable"];
         assert_eq!(check(&settings(&names.map(|name| (name, "false")))), Ok(()));
         assert_eq!(check(&settings(&[(names[1], "true"), (names[2], "true")])), Ok(()));
-        let refused = check(&settings(&[(names[0], "true")])).unwrap_err();
-        assert!(refused.contains("Ringlog does not support this yet"), "{refused}");
+        for (is_tiered, is_valid) in [("false", true), ("true", false)] {
+            assert_eq!(
+                check(&settings(&[(names[0], is_tiered), ("local.retention.ms", "-1")])).is_ok(),
+                is_valid
+            );
+        }
     }
 
     #[test]

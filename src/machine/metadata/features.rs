@@ -13,6 +13,7 @@
 //! | 9 | settings that release 0.2.0 refuses; outcomes of security and balance changes, which travel as commands; several data directories; brokers also write commits beside their direct writes |
 //! | 10 | group settings; brokers also serve consumer and share groups, which need new records in `__consumer_offsets` and a new peer frame |
 //! | 11 | the state of imports, and reports of backups |
+//! | 12 | tiered topics and their archives; leaders also seed followers, which needs a new peer frame and WAL frame |
 //!
 //! Level 1 is that of a folder which a version without Raft wrote. No broker of such a version can join a cluster, so what
 //! level 2 adds is written at either. From level 3 on whoever decides must look at the level first.
@@ -30,7 +31,7 @@ pub const METADATA_LEVEL: &str = "ringlog.metadata.level";
 /// The lowest level that this version can apply.
 pub const LEVEL_MIN: i16 = 1;
 /// The highest.
-pub const LEVEL_MAX: i16 = LEVEL_11;
+pub const LEVEL_MAX: i16 = LEVEL_12;
 /// The first level that release 0.1.0 cannot apply.
 pub(crate) const LEVEL_3: i16 = 3;
 /// The first level with shard keys and direct segment writes.
@@ -56,6 +57,9 @@ pub const LEVEL_10: i16 = 10;
 /// The first level with imports and backups.
 #[doc(hidden)]
 pub const LEVEL_11: i16 = 11;
+/// The first level with tiered storage.
+#[doc(hidden)]
+pub const LEVEL_12: i16 = 12;
 /// Kafka's feature for the transaction protocol. It is not stored: clients see level 2 from [`LEVEL_8`] on.
 #[doc(hidden)]
 pub const TRANSACTION_VERSION: &str = "transaction.version";
@@ -79,6 +83,8 @@ pub struct BrokerFeatures {
     pub has_secured_peers: bool,
     /// Whether the peer port serves offset ranges.
     pub serves_peer_offsets: bool,
+    /// Whether it has an object store for tiered topics.
+    pub has_remote_store: bool,
     /// The version of Ringlog. Releases before 0.3.0 state none.
     pub version: Option<String>,
 }
