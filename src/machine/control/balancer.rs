@@ -87,7 +87,10 @@ impl Balancer {
         std::mem::take(&mut self.outputs)
     }
 
-    pub(super) fn on_image(&mut self, cx: &mut Context) {
+    pub(super) fn on_image(&mut self, cx: &mut Context, before: &Image) {
+        if cx.image().differs_only_in_archives(before) {
+            return;
+        }
         self.planning.is_stale = true;
         let ended = self.observations.on_image(cx.now_ms, cx.image(), config(cx));
         ended.into_iter().for_each(|event| report(cx, event));

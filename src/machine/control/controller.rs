@@ -13,7 +13,7 @@ use crate::consensus::{Committed, Role};
 use crate::controller::decider::Action;
 use crate::controller::{Beaten, BrokerLoad, Controller, Heartbeat, Refused, Sessions, VoterChange};
 use crate::error::ErrorCode;
-use crate::metadata::{self, ApiError, Asked, Command, Origin, Reply, is_usable_id};
+use crate::metadata::{self, ApiError, Asked, Command, Image, Origin, Reply, is_usable_id};
 use bytes::Bytes;
 use std::collections::{BTreeMap, VecDeque};
 use uuid::Uuid;
@@ -108,13 +108,13 @@ impl ActiveController {
         }
     }
 
-    pub(super) fn on_image(&mut self, cx: &mut Context) {
+    pub(super) fn on_image(&mut self, cx: &mut Context, before: &Image) {
         self.sessions.observe(cx.now_ms, cx.image());
         for failover in self.sessions.take_failovers() {
             cx.report(Event::Failover(failover));
         }
         if let Some(balancer) = &mut self.balancer {
-            balancer.on_image(cx);
+            balancer.on_image(cx, before);
         }
     }
 

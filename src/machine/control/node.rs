@@ -459,7 +459,7 @@ impl ControlNode {
     fn on_image(&mut self, before: &Image) {
         self.cx.is_peer_view_stale = true;
         self.changes.report(&mut self.cx, before);
-        self.controller.on_image(&mut self.cx);
+        self.controller.on_image(&mut self.cx, before);
     }
 
     fn on_read(&mut self, reader: Reader, is_current: bool) {

@@ -56,7 +56,7 @@ impl Image {
             Record::Broker(broker) => self.apply_broker(broker),
             Record::BrokerUnregistered { id } => self.apply_unregistration(*id),
             Record::BrokerEpochs { next } => {
-                self.next_broker_epoch = self.next_broker_epoch.max(*next);
+                self.next.broker_epoch = self.next.broker_epoch.max(*next);
             }
             Record::Topic { id, name } => self.apply_topic(*id, name),
             Record::Partition { topic, index, partition } => self.apply_partition(*topic, *index, partition),
@@ -72,8 +72,8 @@ impl Image {
                 self.apply_broker_setting(*id, name, value.as_deref());
             }
             Record::ProducerIds { next } => {
-                assert!(self.next_producer_id <= *next, "a producer id is never handed out twice");
-                self.next_producer_id = *next;
+                assert!(self.next.producer_id <= *next, "a producer id is never handed out twice");
+                self.next.producer_id = *next;
             }
             Record::Outcome { origin, reply } => {
                 let window = self.windows.entry(origin.node).or_default();
@@ -104,6 +104,7 @@ impl Image {
             Record::Quota { entity, key, value } => self.security.set_quota(entity, *key, *value),
             Record::LoginSecret(secret) => self.security.set_login_secret(*secret),
             Record::Directory { node, record } => self.directories.apply(*node, record),
+            Record::Archive(record) => Arc::make_mut(&mut self.archives).apply(record),
             Record::Transfer(record) => Arc::make_mut(&mut self.transfers).apply(record),
             Record::GroupSetting { group, name, value } => {
                 Arc::make_mut(&mut self.groups).set(group, name, value.as_deref())
@@ -124,8 +125,8 @@ impl Image {
         );
         records.extend(self.brokers.values().map(|broker| Record::Broker((**broker).clone())));
         let derived = self.brokers.values().map(|broker| broker.epoch + 1).max().unwrap_or(0);
-        if self.next_broker_epoch > derived {
-            records.push(Record::BrokerEpochs { next: self.next_broker_epoch });
+        if self.next.broker_epoch > derived {
+            records.push(Record::BrokerEpochs { next: self.next.broker_epoch });
         }
         records.extend(broker_settings(None, &self.cluster_settings));
         for (id, settings) in &self.broker_settings {
@@ -140,11 +141,12 @@ impl Image {
         self.security.snapshot(&mut records);
         self.groups.snapshot(&mut records);
         self.transfers.snapshot(&mut records);
+        self.archives.snapshot(&mut records);
         for (node, window) in self.windows.iter().filter(|_| !mutant::on(Mutant::WindowNotInSnapshot)) {
             records.extend(window.records(*node));
         }
-        if self.next_producer_id > 0 {
-            records.push(Record::ProducerIds { next: self.next_producer_id });
+        if self.next.producer_id > 0 {
+            records.push(Record::ProducerIds { next: self.next.producer_id });
         }
         Some(Batch { offset, base: None, timestamp_ms: self.timestamp_ms, records })
     }
@@ -163,7 +165,7 @@ impl Image {
     }
 
     fn apply_broker(&mut self, broker: &Broker) {
-        self.next_broker_epoch = self.next_broker_epoch.max(broker.epoch + 1);
+        self.next.broker_epoch = self.next.broker_epoch.max(broker.epoch + 1);
         let before = self.brokers.insert(broker.id, Arc::new(broker.clone()));
         assert!(before.is_none_or(|before| before.epoch <= broker.epoch), "broker epochs never go back");
         if self.shards.needs_recount(broker) {

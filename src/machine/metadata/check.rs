@@ -16,6 +16,7 @@ impl Image {
         assert_eq!(self.topics.len(), self.names.folded.len(), "no two names collide");
         self.groups.check();
         self.transfers.check(self);
+        self.archives.check(self);
         let mut loads: BTreeMap<i32, Load> = BTreeMap::new();
         let mut partitions = 0;
         for topic in self.topics() {
@@ -41,7 +42,7 @@ impl Image {
         assert_eq!(self.counts.partitions, partitions, "partitions are counted right");
         for (id, broker) in &self.brokers {
             assert_eq!(*id, broker.id, "brokers are found by id");
-            assert!(broker.epoch < self.next_broker_epoch, "broker epochs are given once");
+            assert!(broker.epoch < self.next.broker_epoch, "broker epochs are given once");
         }
         self.shards.check_keys(self);
         self.shards.check_loads(self);

@@ -6,8 +6,9 @@ use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use super::directories::{DirectoryChange, DirectoryReport};
-use super::features::{BrokerFeatures, LEVEL_9, LEVEL_10, LEVEL_11};
+use super::features::{BrokerFeatures, LEVEL_9, LEVEL_10, LEVEL_11, LEVEL_12};
 use super::record::{Capacity, Endpoint};
+use crate::archive::pointer::ArchiveChange;
 use crate::balance::{Change, PlannedMoves, Step};
 use crate::config::Settings;
 use crate::error::ErrorCode;
@@ -339,6 +340,8 @@ pub enum Command {
         /// The wall clock of the broker that received the report.
         time_ms: i64,
     },
+    /// Changes the archives of tiered topics.
+    AlterArchives(Vec<ArchiveChange>),
 }
 
 /// The in-sync replicas that a leader asks for (AlterPartition, KIP-497).
@@ -383,6 +386,7 @@ impl Command {
             | Command::AlterDirectories(_) => Some(LEVEL_9),
             Command::AlterGroupConfigs { .. } => Some(LEVEL_10),
             Command::AlterImports(_) | Command::ReportBackup { .. } => Some(LEVEL_11),
+            Command::AlterArchives(_) => Some(LEVEL_12),
             _ => None,
         }
     }
@@ -491,4 +495,6 @@ pub enum Reply {
     ImportsAltered(import::Changed),
     /// To [`Command::ReportBackup`].
     BackupReported(Result<(), ApiError>),
+    /// To [`Command::AlterArchives`].
+    ArchivesAltered(Vec<Result<(), ErrorCode>>),
 }

@@ -100,6 +100,21 @@ impl<K: Ord + Hash + Clone, V: Clone> CowMap<K, V> {
         }
         keys
     }
+
+    /// Visits the same keys as `changed_keys`, each with its value in this map and in the later one.
+    pub(super) fn for_each_unshared(&self, later: &Self, mut visit: impl FnMut(&K, Option<&V>, Option<&V>)) {
+        for (old, new) in self.buckets.iter().zip(&later.buckets).filter(|(old, new)| !Arc::ptr_eq(old, new))
+        {
+            let mut old = old.iter().peekable();
+            for (key, value) in new.iter() {
+                while let Some((removed, value)) = old.next_if(|(other, _)| *other < key) {
+                    visit(removed, Some(value), None);
+                }
+                visit(key, old.next_if(|(other, _)| *other == key).map(|(_, value)| value), Some(value));
+            }
+            old.for_each(|(removed, value)| visit(removed, Some(value), None));
+        }
+    }
 }
 
 impl<K: Ord + Hash + Clone, V: Clone> Default for CowMap<K, V> {
@@ -140,6 +155,12 @@ mod tests {
                 let entries: BTreeMap<_, _> = copy.iter().map(|(k, v)| (*k, *v)).collect();
                 prop_assert_eq!(&entries, &model);
                 let changed = copy.changed_keys(&map);
+                let mut visited = 0;
+                copy.for_each_unshared(&map, |key, old, new| {
+                    assert_eq!((old, new), (copy.get(key), map.get(key)));
+                    visited += 1;
+                });
+                prop_assert_eq!(visited, changed.len());
                 for key in 0..400 {
                     prop_assert!(copy.get(&key) == map.get(&key) || changed.contains(&&key));
                 }

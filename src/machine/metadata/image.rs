@@ -9,6 +9,7 @@ use std::sync::Arc;
 use ringlog_storage::PartitionKey;
 use uuid::Uuid;
 
+use super::archives::Archives;
 use super::balancing::{Balancing, BrokerMode};
 use super::command::ApiError;
 use super::cow::CowMap;
@@ -51,22 +52,29 @@ pub struct Image {
     pub(super) cluster_id: Option<Uuid>,
     pub(super) features: BTreeMap<String, i16>,
     pub(super) brokers: BTreeMap<i32, Arc<Broker>>,
-    pub(super) next_broker_epoch: i64,
     pub(super) topics: CowMap<Uuid, Arc<Topic>>,
     pub(super) shards: ShardState,
     pub(super) cluster_settings: Arc<Settings>,
     pub(super) broker_settings: BTreeMap<i32, Arc<Settings>>,
     pub(super) groups: Arc<GroupSettings>,
     pub(super) transfers: Arc<Transfers>,
+    pub(super) archives: Arc<Archives>,
     pub(super) replaced: ReplacedDirectories,
     pub(super) directories: Tables,
     pub(super) balancing: Balancing,
     pub(super) security: SecurityState,
-    pub(super) next_producer_id: i64,
+    pub(super) next: NextIds,
     pub(super) windows: BTreeMap<i32, Arc<Window>>,
     // Derived from the above, kept so that nothing has to walk all topics.
     pub(super) names: TopicNames,
     pub(super) counts: Counts,
+}
+
+/// The first numbers that have not been handed out.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct NextIds {
+    pub broker_epoch: i64,
+    pub producer_id: i64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -338,10 +346,36 @@ impl Image {
         self.transfers.last_backup_ms
     }
 
+    /// The archives of tiered topics.
+    #[doc(hidden)]
+    pub fn archives(&self) -> &Archives {
+        &self.archives
+    }
+
+    /// A broker that keeps topics from being tiered. A fenced one may never return, so it does not count.
+    pub(super) fn broker_without_store(&self) -> Option<&Arc<Broker>> {
+        self.brokers().find(|broker| self.is_active(broker.id) && !broker.has_remote_store())
+    }
+
+    /// Whether the archives have changed since `before`, and nothing else but the outcomes of commands.
+    pub(crate) fn differs_only_in_archives(&self, before: &Image) -> bool {
+        let Image { offset, timestamp_ms, ref archives, ref windows, .. } = *before;
+        // Shared parts are compared by their addresses.
+        !Arc::ptr_eq(archives, &self.archives)
+            && *before
+                == Image {
+                    offset,
+                    timestamp_ms,
+                    archives: archives.clone(),
+                    windows: windows.clone(),
+                    ..self.clone()
+                }
+    }
+
     /// The first producer id that was not handed out.
     #[must_use]
     pub fn next_producer_id(&self) -> i64 {
-        self.next_producer_id
+        self.next.producer_id
     }
 
     /// What became of a command, or is to become of it. A node's registration begins a new window, and is the first that a

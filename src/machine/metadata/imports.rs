@@ -1,6 +1,7 @@
 //! The imports of topics and the time of the last backup, in the image.
 
 use super::cow::CowMap;
+use super::features::LEVEL_12;
 use super::image::Image;
 use super::record::{Record, TransferRecord};
 use crate::import::request::{
@@ -84,7 +85,8 @@ impl Transfers {
             let (name, partitions) = (topic.name.to_string(), topic.partitions.len() as i32);
             topics.push(ImportedTopic { name, id, partitions, state: import.state.clone(), checkpoints });
         }
-        Described { next: topics.last().filter(|_| has_more).map(|topic| topic.id), topics }
+        let can_tier = image.metadata_level() >= LEVEL_12 && image.broker_without_store().is_none();
+        Described { next: topics.last().filter(|_| has_more).map(|topic| topic.id), topics, can_tier }
     }
 
     pub(super) fn check(&self, image: &Image) {

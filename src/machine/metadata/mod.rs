@@ -11,6 +11,7 @@
 //! Randomness is an argument (ids of new topics), time goes into the header of a batch.
 
 mod apply;
+mod archives;
 mod balance;
 #[doc(hidden)]
 pub mod balancing;
@@ -55,6 +56,8 @@ pub mod sharding;
 pub(crate) mod survivors;
 mod wire;
 
+#[doc(hidden)]
+pub use archives::Archives;
 pub use balance::{election_steps, restore_preferred_leaders};
 pub use batch::Batch;
 pub use cause::Cause;
@@ -78,6 +81,6 @@ pub use image::{Image, Load};
 pub use names::{OFFSETS_TOPIC, check_topic_name, is_internal};
 pub use origin::{Asked, OUTCOMES_MAX, Origin, Standing};
 #[doc(hidden)]
-pub use record::TransferRecord;
+pub use record::{ArchiveRecord, TransferRecord};
 pub use record::{Broker, BrokerState, Capacity, Endpoint, Partition, Record, Topic};
 pub use wire::{COMMAND_BYTES_MAX, REPLY_BYTES_MAX};

@@ -69,8 +69,8 @@ pub(crate) fn for_survivors(
     image.broker_settings.retain(|id, _| survivors.contains(id));
     image.replaced = ReplacedDirectories::default();
     image.windows.clear();
-    image.next_broker_epoch += i64::from(EPOCH_GAP);
-    image.next_producer_id += PRODUCER_ID_GAP;
+    image.next.broker_epoch += i64::from(EPOCH_GAP);
+    image.next.producer_id += PRODUCER_ID_GAP;
     (image.cluster_id, image.offset) = (Some(cluster), Some(offset));
     image.check();
     (image, outcomes)

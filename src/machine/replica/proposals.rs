@@ -5,10 +5,13 @@
 //! log would make a client give up or reset. Such an error is held back until a barrier has passed through the
 //! controller; after that, the image is at least as new as the request.
 
+mod archive;
+
 use super::{AppendError, Effect, Host, Origin, ReplicaManager, Time};
 use crate::error::ErrorCode;
 use crate::metadata::directories::DirectoryChange;
 use crate::metadata::{Command, IsrChange, Reply};
+pub(super) use archive::ArchiveProposals;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::PartitionIx;
 use std::collections::{BTreeMap, VecDeque};
@@ -30,6 +33,7 @@ enum Proposal<H: Host> {
     ReportFullness,
     MoveBarrier,
     EndMove(Uuid),
+    AlterArchives,
 }
 
 /// What waits for a barrier.
@@ -50,6 +54,7 @@ pub(super) struct Proposals<H: Host> {
     /// What came after the barrier in flight was sent, and so needs the next one. `None` if none is in flight.
     next_barrier: Option<Vec<Unconfirmed<H>>>,
     barrier_backoff_until_ms: u64,
+    pub archive: ArchiveProposals,
 }
 
 impl<H: Host> Default for Proposals<H> {
@@ -62,6 +67,7 @@ impl<H: Host> Default for Proposals<H> {
             next_fullness_report_ms: 0,
             next_barrier: None,
             barrier_backoff_until_ms: 0,
+            archive: ArchiveProposals::default(),
         }
     }
 }
@@ -88,8 +94,19 @@ impl<H: Host> Proposals<H> {
         self.start(Proposal::EndMove(id), Command::AlterDirectories(vec![change]), PROPOSAL_TIMEOUT_MS)
     }
 
+    /// The next batch of changes to archives, if one is due.
+    pub fn next_archive_effect(&mut self, now_ms: u64) -> Option<Effect<H>> {
+        let command = self.archive.next_command(now_ms)?;
+        Some(self.start(Proposal::AlterArchives, command, PROPOSAL_TIMEOUT_MS))
+    }
+
     pub fn next_deadline(&self) -> Option<u64> {
-        self.isr_retries.front().map(|(at_ms, _)| *at_ms)
+        self.isr_retries
+            .front()
+            .map(|(at_ms, _)| *at_ms)
+            .into_iter()
+            .chain(self.archive.next_deadline())
+            .min()
     }
 }
 
@@ -126,6 +143,12 @@ impl<H: Host> ReplicaManager<H> {
             Proposal::MoveBarrier => self
                 .with_moves(now, |moves, cx| moves.on_barrier(cx, matches!(result, Ok(Reply::Created(_))))),
             Proposal::EndMove(id) => self.moves.on_end_move(now.ms(), id, &result),
+            Proposal::AlterArchives => {
+                self.proposals.archive.on_reply(now.ms(), result);
+                if self.proposals.archive.next_deadline().is_some() {
+                    self.out.push(Effect::Reschedule);
+                }
+            }
         }
     }
 

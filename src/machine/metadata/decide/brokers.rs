@@ -43,7 +43,7 @@ pub(super) fn register(
         // The same registration again: its answer got lost.
         return Ok(known.epoch);
     }
-    let (id, epoch) = (registration.id, image.next_broker_epoch);
+    let (id, epoch) = (registration.id, image.next.broker_epoch);
     let mut draft = report::register(image, registration)?;
     let (mut partitions, lost) = restart_replicas((image, &draft.image), context, registration);
     records.push(Record::Broker(broker(registration, epoch, lost)));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::settings::check_level;
 use super::shard_keys::KeyChooser;
-use super::{Context, partitions, repeated};
+use super::{Context, archives, partitions, repeated};
 use crate::config::{
     BrokerConfig, Settings, TransactionLogConfig, canonical, check_topic_settings, topic_option,
 };
@@ -159,6 +159,7 @@ fn check_settings(image: &Image, context: &Context<'_>, topic: &NewTopic) -> Res
     let settings: Settings =
         given.map(|(name, value)| (name.clone(), canonical(topic_option(name), value))).collect();
     check_topic_settings(&settings, image.layers(context.node_id, context.settings)).map_err(invalid)?;
+    archives::check_topic(image, context, &topic.name, &settings)?;
     check_level(image, settings.iter())?;
     Ok(settings)
 }

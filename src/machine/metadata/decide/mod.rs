@@ -1,6 +1,7 @@
 //! Deciding commands: a command and the image it is decided on in, records and an answer out. Nothing changes here.
 
 mod all;
+mod archives;
 mod brokers;
 mod create;
 mod delete;
@@ -95,6 +96,7 @@ pub fn decide(image: &Image, context: &mut Context<'_>, command: &Command) -> De
     let mut records = Vec::new();
     let reply = dispatch(image, context, command, &mut records);
     assign_new_replicas(image, &mut records);
+    archives::follow_topics(image, context, &mut records);
     let made = records.len() + items_scanned(image, command, &records) / LOOKS_PER_RECORD;
     if command.validate_only() {
         records.clear();
@@ -164,6 +166,7 @@ fn dispatch(image: &Image, context: &mut Context<'_>, command: &Command, records
         Command::ReportBackup { time_ms } => {
             Reply::BackupReported(imports::report_backup(image, *time_ms, records))
         }
+        Command::AlterArchives(changes) => Reply::ArchivesAltered(archives::alter(image, changes, records)),
         Command::StartMoves(moves) => {
             Reply::MovesStarted(balance::start_moves(image, context, moves, records))
         }
@@ -211,7 +214,7 @@ fn form(image: &Image, id: Uuid, records: &mut Vec<Record>) -> Result<(), ApiErr
 }
 
 fn allocate_producer_ids(image: &Image, records: &mut Vec<Record>) -> Result<(i64, i64), ApiError> {
-    let first = image.next_producer_id;
+    let first = image.next.producer_id;
     let Some(next) = first.checked_add(PRODUCER_ID_BLOCK) else {
         return Err(ApiError::new(ErrorCode::UNKNOWN_SERVER_ERROR, "All producer ids have been handed out."));
     };

@@ -1,7 +1,7 @@
 //! AlterConfigs and IncrementalAlterConfigs.
 
 use super::held::each_where;
-use super::{Context, repeated};
+use super::{Context, archives, repeated};
 use crate::config::{
     BROKER_OPTIONS, Kind, OptionDef, Settings, Update, broker_option, broker_setting, canonical,
     check_broker_settings, check_scope, check_topic_settings, needed_level, split_list, topic_option,
@@ -200,6 +200,7 @@ fn alter(
             let topic = topic(image, name)?;
             check_topic_settings(after, image.layers(context.node_id, context.settings))
                 .map_err(|message| ApiError::new(ErrorCode::INVALID_CONFIG, message))?;
+            archives::check_topic(image, context, name, after)?;
             level?;
             records.extend(changes.into_iter().map(|(name, value)| Record::TopicSetting {
                 topic: topic.id,
@@ -213,6 +214,7 @@ fn alter(
             check_broker_settings(after, &names)
                 .and_then(|()| check_scope(&names, broker.is_some()))
                 .map_err(|(code, message)| ApiError::new(code, message))?;
+            archives::check_defaults(image, before, after)?;
             level?;
             let mode = after.get(AclMode::SETTING).filter(|_| names.contains(&AclMode::SETTING));
             if mode.and_then(|mode| AclMode::from_name(mode)) == Some(AclMode::Enforce) {

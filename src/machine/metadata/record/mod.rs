@@ -10,12 +10,14 @@
 //! A new record takes the next kind, and a new field raises the version of its kind. Both need a new metadata level, because
 //! an unknown kind or version is an error and is never skipped. Some records have no kind of their own: see [`reserved`].
 
+mod archive;
 mod broker;
 #[cfg(test)]
 pub(super) mod tests;
 mod topic;
 mod transfer;
 
+pub use archive::ArchiveRecord;
 pub use broker::{Broker, BrokerState, Capacity, Endpoint};
 pub use topic::{Partition, Topic};
 pub use transfer::TransferRecord;
@@ -214,6 +216,8 @@ pub enum Record {
     },
     /// A change to an import, or the report of a backup. Level 11.
     Transfer(TransferRecord),
+    /// A change to the archives of tiered topics. Level 12.
+    Archive(ArchiveRecord),
 }
 
 const CLUSTER: u8 = 1;
@@ -229,7 +233,7 @@ const OUTCOME: u8 = 10;
 const BROKER_UNREGISTERED: u8 = 11;
 const BROKER_EPOCHS: u8 = 12;
 const GROUP_SETTING: u8 = 17;
-const KIND_MAX: u8 = transfer::BACKUP_FINISHED;
+const KIND_MAX: u8 = archive::MARKER;
 
 /// The version of every kind at first. A record that says nothing beyond it is still written so, which keeps the
 /// many partitions of a snapshot short.
@@ -319,10 +323,8 @@ impl Record {
                 w.text(group);
                 write_setting(w, name, value.as_deref());
             }
-            Record::Transfer(record) => {
-                start(w, record.kind());
-                record.write(w);
-            }
+            Record::Transfer(record) => record.write(w),
+            Record::Archive(record) => record.write(w),
             stored_as_setting!() => self.reserved_setting().encode(w.0),
         }
     }
@@ -380,6 +382,7 @@ impl Record {
                 Record::GroupSetting { group: r.text()?, name: r.text()?, value: r.option(Reader::text)? }
             }
             transfer::IMPORT..=transfer::BACKUP_FINISHED => Record::Transfer(TransferRecord::read(r, kind)?),
+            archive::ENABLED..=archive::MARKER => Record::Archive(ArchiveRecord::read(r, kind)?),
             _ => return Err(DecodeError::Invalid("record kind")),
         };
         r.end()?;
@@ -413,6 +416,7 @@ impl Record {
                 json!({ "kind": "group_setting", "group": group, "name": name, "value": value })
             }
             Record::Transfer(record) => record.to_json(),
+            Record::Archive(record) => record.to_json(),
             stored_as_setting!() => {
                 let mut json = self.reserved_setting().to_json();
                 if matches!(self, Record::Credential { credential: Some(_), .. } | Record::LoginSecret(_)) {

@@ -33,7 +33,7 @@ pub enum TransferRecord {
 }
 
 impl TransferRecord {
-    pub(super) fn kind(&self) -> u8 {
+    fn kind(&self) -> u8 {
         match self {
             TransferRecord::Import { .. } => IMPORT,
             TransferRecord::Checkpoints { .. } => CHECKPOINTS,
@@ -41,7 +41,9 @@ impl TransferRecord {
         }
     }
 
+    /// Writes the kind, the version and the fields.
     pub(super) fn write(&self, w: &mut Writer<'_>) {
+        w.0.extend([self.kind(), super::FIRST]);
         match self {
             TransferRecord::Import { topic, state: ImportState { source, run, phase, halted } } => {
                 w.id(*topic);

@@ -6,6 +6,7 @@
 //! | `ringlog.shard.hash.base` | the base, twice | `hash_base` |
 //! | `ringlog.peers.secured` | 1 to 1 | `has_secured_peers` |
 //! | `ringlog.peers.offsets` | 0 to 0 | `serves_peer_offsets` |
+//! | `ringlog.remote.store` | 0 to 0 | `has_remote_store` |
 //! | `ringlog.version=<version>` | 0 to 0 | `version` |
 //!
 //! A controller stores the entries that it does not know unchanged. It cannot finalize one whose range is 0 to 0, so such an
@@ -19,6 +20,7 @@ const FOUNDER_LEVEL: &str = "ringlog.founder.level";
 const HASH_BASE: &str = "ringlog.shard.hash.base";
 const PEERS_SECURED: &str = "ringlog.peers.secured";
 const PEER_OFFSETS: &str = "ringlog.peers.offsets";
+const REMOTE_STORE: &str = "ringlog.remote.store";
 const VERSION_PREFIX: &str = "ringlog.version=";
 
 impl From<BrokerFeatures> for BTreeMap<String, (i16, i16)> {
@@ -29,6 +31,7 @@ impl From<BrokerFeatures> for BTreeMap<String, (i16, i16)> {
             hash_base,
             has_secured_peers,
             serves_peer_offsets,
+            has_remote_store,
             version,
         } = features;
         let entry = |name: &str, level| (name.to_owned(), (level, level));
@@ -36,6 +39,7 @@ impl From<BrokerFeatures> for BTreeMap<String, (i16, i16)> {
         levels.extend(hash_base.map(|base| entry(HASH_BASE, base)));
         levels.extend(has_secured_peers.then(|| entry(PEERS_SECURED, 1)));
         levels.extend(serves_peer_offsets.then(|| entry(PEER_OFFSETS, 0)));
+        levels.extend(has_remote_store.then(|| entry(REMOTE_STORE, 0)));
         levels.extend(version.map(|version| entry(&format!("{VERSION_PREFIX}{version}"), 0)));
         levels
     }
@@ -50,6 +54,7 @@ impl From<BTreeMap<String, (i16, i16)>> for BrokerFeatures {
                 (HASH_BASE, (low, high)) if low == high => features.hash_base = Some(low),
                 (PEERS_SECURED, (1, 1)) => features.has_secured_peers = true,
                 (PEER_OFFSETS, (0, 0)) => features.serves_peer_offsets = true,
+                (REMOTE_STORE, (0, 0)) => features.has_remote_store = true,
                 (_, (0, 0)) if features.version.is_none() && name.starts_with(VERSION_PREFIX) => {
                     features.version = name.strip_prefix(VERSION_PREFIX).map(str::to_owned);
                 }
@@ -66,7 +71,7 @@ impl Broker {
     /// The features that it supports, each with its lowest and highest level.
     pub fn feature_levels(&self) -> impl Iterator<Item = (&str, (i16, i16))> {
         self.features.iter().map(|(name, range)| (name.as_str(), *range)).filter(|(name, _)| {
-            ![FOUNDER_LEVEL, HASH_BASE, PEERS_SECURED, PEER_OFFSETS].contains(name)
+            ![FOUNDER_LEVEL, HASH_BASE, PEERS_SECURED, PEER_OFFSETS, REMOTE_STORE].contains(name)
                 && !name.starts_with(VERSION_PREFIX)
         })
     }
@@ -94,6 +99,12 @@ impl Broker {
 
     pub(crate) fn hash_base(&self) -> Option<i16> {
         self.features.get(HASH_BASE).map(|(base, _)| *base)
+    }
+
+    /// Whether it has an object store for tiered topics.
+    #[must_use]
+    pub fn has_remote_store(&self) -> bool {
+        self.features.contains_key(REMOTE_STORE)
     }
 
     pub(crate) fn has_secured_peers(&self) -> bool {

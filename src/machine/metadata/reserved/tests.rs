@@ -101,6 +101,7 @@ pub(crate) fn all_features() -> BrokerFeatures {
         hash_base: Some(4),
         has_secured_peers: true,
         serves_peer_offsets: true,
+        has_remote_store: false,
         version: Some("0.3.0".to_owned()),
     }
 }

@@ -1,0 +1,183 @@
+//! Tiered storage: enabling and disabling it for a topic, and the changes that brokers propose.
+
+#[cfg(test)]
+mod tests;
+
+use super::Context;
+use crate::archive::pointer::{ArchiveChange, Pointer, PointerChange, Tombstone};
+use crate::config::{REMOTE_STORAGE, Settings, TopicConfig, is_tiered, split_list};
+use crate::error::ErrorCode;
+use crate::metadata::features::LEVEL_12;
+use crate::metadata::{ApiError, ArchiveRecord, Archives, Image, Record, is_internal};
+use ringlog_storage::PartitionKey;
+
+/// Decides each change on the result of those before it.
+pub(super) fn alter(
+    image: &Image,
+    changes: &[ArchiveChange],
+    records: &mut Vec<Record>,
+) -> Vec<Result<(), ErrorCode>> {
+    if image.metadata_level() < LEVEL_12 {
+        return vec![Err(ErrorCode::UNSUPPORTED_VERSION); changes.len()];
+    }
+    let mut archives = image.archives().clone();
+    let results = changes.iter().map(|change| {
+        if let Some(record) = decide_change(image, &archives, change)? {
+            archives.apply(&record);
+            records.push(record.into());
+        }
+        Ok(())
+    });
+    results.collect()
+}
+
+fn decide_change(
+    image: &Image,
+    archives: &Archives,
+    change: &ArchiveChange,
+) -> Result<Option<ArchiveRecord>, ErrorCode> {
+    Ok(match *change {
+        ArchiveChange::Pointer { topic, partition, archive, leader_epoch, change } => {
+            let record = image.partition(topic, partition).filter(|_| archives.id(topic) == Some(archive));
+            if record.ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?.leader_epoch != leader_epoch {
+                return Err(ErrorCode::FENCED_LEADER_EPOCH);
+            }
+            let key = PartitionKey { topic, partition };
+            let before = archives.pointer(&key).copied();
+            let pointer = match (before, change) {
+                (Some(before), _) => next_pointer(before, change)?,
+                (None, PointerChange::Create { log_start }) => Pointer {
+                    archive,
+                    version: 0,
+                    log_start,
+                    end: log_start,
+                    last_epoch: -1,
+                    bytes: 0,
+                    manifest: None,
+                },
+                (None, _) => return Err(ErrorCode::INVALID_UPDATE_VERSION),
+            };
+            if !pointer.is_consistent() {
+                return Err(ErrorCode::INVALID_REQUEST);
+            }
+            (before != Some(pointer)).then_some(ArchiveRecord::Pointer { key, pointer })
+        }
+        ArchiveChange::SetMarker(id) => match archives.marker() {
+            Some(marker) if marker != id => return Err(ErrorCode::INVALID_UPDATE_VERSION),
+            marker => marker.is_none().then_some(ArchiveRecord::Marker { id }),
+        },
+        ArchiveChange::SetEmptySince { archive, time_ms } => archives
+            .tombstone(archive)
+            .map(|tombstone| ArchiveRecord::Tombstone(Tombstone { empty_since_ms: time_ms, ..*tombstone })),
+        ArchiveChange::DropTombstone(archive) => {
+            archives.tombstone(archive).map(|_| ArchiveRecord::TombstoneDropped { archive })
+        }
+    })
+}
+
+fn next_pointer(mut pointer: Pointer, change: PointerChange) -> Result<Pointer, ErrorCode> {
+    match change {
+        PointerChange::Create { .. } => {}
+        PointerChange::Commit { manifest, .. } if pointer.manifest == Some(manifest) => {}
+        PointerChange::Commit { manifest, .. } if manifest.id.version != pointer.version => {
+            return Err(ErrorCode::INVALID_UPDATE_VERSION);
+        }
+        PointerChange::Commit { manifest, last_epoch, bytes } => {
+            // The log start may have overtaken the upload. The commit still counts, so that its objects are collected.
+            if manifest.end > pointer.end {
+                (pointer.end, pointer.last_epoch) = (manifest.end, last_epoch);
+            }
+            pointer = Pointer { version: pointer.version + 1, manifest: Some(manifest), bytes, ..pointer };
+        }
+        PointerChange::AdvanceStart { log_start, bytes } => {
+            pointer.log_start = pointer.log_start.max(log_start);
+            if log_start > pointer.end {
+                (pointer.end, pointer.last_epoch) = (log_start, -1);
+            }
+            if let Some((_, bytes)) = bytes.filter(|(version, _)| *version == pointer.version) {
+                pointer.bytes = pointer.bytes.min(bytes);
+            }
+        }
+    }
+    Ok(if pointer.is_empty() { Pointer { bytes: 0, ..pointer } } else { pointer })
+}
+
+/// Adds the archives of the topics that a decision has tiered, and the tombstones of those that are no longer tiered.
+pub(super) fn follow_topics(image: &Image, context: &mut Context<'_>, records: &mut Vec<Record>) {
+    let added = records.iter().filter_map(|record| {
+        let (topic, is_enabled) = match record {
+            Record::TopicSetting { topic, name, value } if name == REMOTE_STORAGE => {
+                (*topic, value.as_deref() == Some("true"))
+            }
+            Record::TopicDeleted { id } => (*id, false),
+            _ => return None,
+        };
+        match image.archives().id(topic) {
+            None if is_enabled => Some(ArchiveRecord::Enabled { topic, archive: (context.new_id)() }),
+            Some(archive) if !is_enabled => {
+                let partitions = image.topic(topic)?.partitions.len() as i32;
+                let version = image.archives().version_max(topic);
+                Some(ArchiveRecord::Tombstone(Tombstone {
+                    archive,
+                    topic,
+                    partitions,
+                    version,
+                    empty_since_ms: None,
+                }))
+            }
+            _ => None,
+        }
+    });
+    let added: Vec<Record> = added.map(Record::from).collect();
+    records.extend(added);
+}
+
+/// Checks whether a new or existing topic may enable or disable tiering (KIP-950), if these settings do so.
+pub(super) fn check_topic(
+    image: &Image,
+    context: &Context<'_>,
+    name: &str,
+    after: &Settings,
+) -> Result<(), ApiError> {
+    let was_tiered = image.topic_named(name).is_some_and(|topic| is_tiered(&topic.settings));
+    let config = || TopicConfig::resolve(after, image.layers(context.node_id, context.settings));
+    match (was_tiered, is_tiered(after)) {
+        (false, true) if is_internal(name) => refuse(format!("The internal topic {name} cannot be tiered.")),
+        (false, true) => match image.broker_without_store() {
+            Some(broker) => refuse(format!(
+                "Tiered storage is disabled on broker {}. Start every broker with \
+                 remote.log.storage.system.enable=true and ringlog.remote.url.",
+                broker.id
+            )),
+            None => Ok(()),
+        },
+        (true, false) if !config().remote_delete_on_disable => refuse(format!(
+            "Disabling {REMOTE_STORAGE} deletes the archived records, so it needs remote.log.delete.on.disable=true. To \
+             keep them and stop uploads, set remote.log.copy.disable=true instead."
+        )),
+        _ => Ok(()),
+    }
+}
+
+/// Refuses a new broker default that would compact a tiered topic.
+pub(super) fn check_defaults(image: &Image, before: &Settings, after: &Settings) -> Result<(), ApiError> {
+    let compacts = |settings: &Settings| {
+        settings
+            .get("log.cleanup.policy")
+            .is_some_and(|policy| split_list(policy).any(|word| word == "compact"))
+    };
+    if compacts(before) || !compacts(after) {
+        return Ok(());
+    }
+    let mut tiered = image.archives().topics().filter_map(|id| image.topic(id));
+    tiered.find(|topic| !topic.settings.contains_key("cleanup.policy")).map_or(Ok(()), |topic| {
+        refuse(format!(
+            "log.cleanup.policy would compact the tiered topic {}. Set cleanup.policy=delete on that topic first.",
+            topic.name
+        ))
+    })
+}
+
+fn refuse(message: String) -> Result<(), ApiError> {
+    Err(ApiError::new(ErrorCode::INVALID_CONFIG, message))
+}
