@@ -18,7 +18,8 @@ use crate::read_plan::ColdRead;
 use ahead::ReadAhead;
 use hashbrown::HashMap;
 pub use reading::Reading;
-pub(crate) use search::Searcher;
+#[doc(hidden)]
+pub use search::Searcher;
 use segment::Segment;
 use std::io;
 use std::ops::Range;
@@ -140,6 +141,19 @@ impl Segments {
         buffers.set_lent(withheld_bytes);
         let ahead = Mutex::new(ReadAhead::divided(parts));
         Segments { open: Mutex::default(), limit: (limit / parts).max(1), buffers, withheld_bytes, ahead }
+    }
+
+    /// Keeps `bytes` more of unused buffers. An upload returns those of a whole object at once.
+    #[doc(hidden)]
+    pub fn keep_extra_buffers(&self, bytes: usize) {
+        self.buffers.set_extra(bytes);
+    }
+
+    /// A pooled buffer of at least `len` bytes, with arbitrary contents.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn buffer(&self, len: usize) -> Buffer {
+        self.buffers.get(len)
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Opened> {

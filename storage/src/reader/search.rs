@@ -8,7 +8,7 @@ use std::io;
 use std::ops::Range;
 
 /// The state of one search. It is given batches in the order of their offsets.
-pub(crate) struct Searcher {
+pub struct Searcher {
     /// Records with a lower timestamp are ignored. It rises with each record that is found.
     timestamp: i64,
     /// A record with at least this timestamp ends the search.
@@ -31,10 +31,12 @@ impl Searcher {
         self.timestamp
     }
 
+    /// The best record so far.
     pub fn found(&self) -> Option<Found> {
         self.found
     }
 
+    /// Whether later batches cannot change the result.
     pub fn is_done(&self) -> bool {
         self.found.is_some_and(|found| found.timestamp >= self.enough)
     }

@@ -171,6 +171,13 @@ pub struct AbortedLookup {
 }
 
 impl AbortedLookup {
+    /// The ranges that overlap these offsets, all in memory.
+    #[must_use]
+    pub fn of(offsets: Range<i64>, mut ranges: Vec<AbortedRange>) -> AbortedLookup {
+        ranges.retain(|range| range.marker_offset >= offsets.start && range.first_offset < offsets.end);
+        AbortedLookup { offsets, ranges, ..AbortedLookup::default() }
+    }
+
     /// The volume that holds its files.
     #[doc(hidden)]
     #[inline]
