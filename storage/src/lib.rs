@@ -38,6 +38,8 @@ pub mod read_plan;
 pub mod reader;
 pub mod recovery;
 pub mod salvage;
+#[doc(hidden)]
+pub mod seed;
 pub mod snapshot;
 pub mod store;
 pub mod survey;

@@ -8,6 +8,7 @@ use crate::checkpoint::{PRODUCERS_MAX, PartitionState};
 use crate::compaction::CompactionState;
 use crate::epochs::Epochs;
 use crate::producer::Producers;
+use crate::seed;
 use crate::transactions::{Outcome, Transactions};
 use crate::wal::{Frame, Lsn};
 
@@ -105,12 +106,13 @@ impl LogState {
             }
             Frame::Restart { start } => {
                 require(start >= 0, "offsets are not negative")?;
-                (self.start, self.end, self.high_watermark) = (start, start, start);
-                (self.segment, self.position) = (start, 0);
-                (self.epochs, self.producers) = (Epochs::new(), Producers::new(PRODUCERS_MAX));
-                self.compaction.reset();
-                self.transactions = Transactions::default();
-                return Ok(SegmentChange::Truncate { remove_from: i64::MIN, max_timestamp: -1 });
+                return Ok(self.restart(start, Producers::new(PRODUCERS_MAX)));
+            }
+            Frame::Seed { start, last_epoch, producers } => {
+                let producers = seed::restore(start, last_epoch, producers).ok_or("seeds are valid")?;
+                let change = self.restart(start, producers);
+                self.epochs.assign(last_epoch, start);
+                return Ok(change);
             }
             Frame::Delete => return Ok(SegmentChange::Delete),
             Frame::LogStart { start } => {
@@ -139,6 +141,15 @@ impl LogState {
     /// Keeps the producers of open transactions from being forgotten next. Their retries would be appended twice.
     pub fn keep_transactional_producers(&mut self) {
         self.transactions.open().for_each(|open| self.producers.touch(open.producer.id));
+    }
+
+    fn restart(&mut self, start: i64, producers: Producers) -> SegmentChange {
+        (self.start, self.end, self.high_watermark) = (start, start, start);
+        (self.segment, self.position) = (start, 0);
+        (self.epochs, self.producers) = (Epochs::new(), producers);
+        self.compaction.reset();
+        self.transactions = Transactions::default();
+        SegmentChange::Truncate { remove_from: i64::MIN, max_timestamp: -1 }
     }
 
     fn can_roll_to(&self, segment: i64) -> bool {
@@ -233,6 +244,7 @@ mod tests {
             truncate(0, 0, 1, &[]),
             truncate(0, 0, 0, b"corrupt"),
             Frame::Restart { start: -1 },
+            Frame::Seed { start: 5, last_epoch: 1, producers: b"corrupt" },
             Frame::EpochStart { epoch: 2, start: 0 },
             Frame::EpochStart { epoch: -1, start: 1 },
             Frame::HighWatermark { offset: 2 },

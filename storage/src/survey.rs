@@ -260,7 +260,7 @@ impl Survey {
                     | Frame::Direct { header, .. } => {
                         *end = peek(header).map_or(*end, |info| (info.last_offset() + 1).max(*end));
                     }
-                    Frame::LogStart { start } | Frame::Restart { start } => {
+                    Frame::LogStart { start } | Frame::Restart { start } | Frame::Seed { start, .. } => {
                         let known = hole.starts.entry(key).or_insert(start);
                         *known = (*known).max(start);
                     }

@@ -210,6 +210,10 @@ fn print_frame(
             format!("truncate to offset {end}: segment {segment} ends at byte {position}, {producers}")
         }
         Frame::Restart { start } => format!("truncate fully and start at offset {start}"),
+        Frame::Seed { start, last_epoch, producers } => format!(
+            "seed at offset {start}, after leader epoch {last_epoch}: {} bytes of producer state",
+            producers.len()
+        ),
         Frame::EpochStart { epoch, start } => format!("leader epoch {epoch} begins at offset {start}"),
         Frame::HighWatermark { offset } => format!("high watermark {offset}"),
         Frame::InMemory { counts: true } => {
@@ -273,6 +277,12 @@ fn insert_payload(object: &mut Map<String, Value>, frame: &Frame<'_>) {
             object.insert("segment_position".into(), json!(position));
             object.insert("log_end_offset".into(), json!(end));
             object.insert("max_timestamp_ms".into(), json!(max_timestamp));
+            object.insert("producer_bytes".into(), json!(producers.len()));
+        }
+        Frame::Seed { start, last_epoch, producers } => {
+            kind("seed");
+            object.insert("log_start_offset".into(), json!(start));
+            object.insert("leader_epoch".into(), json!(last_epoch));
             object.insert("producer_bytes".into(), json!(producers.len()));
         }
         Frame::Restart { start } => {
@@ -365,6 +375,7 @@ mod tests {
                 "truncate",
             ),
             (Frame::Restart { start: 7 }, "restart"),
+            (Frame::Seed { start: 7, last_epoch: 3, producers: b"them" }, "seed"),
             (Frame::EpochStart { epoch: 3, start: 7 }, "epoch_start"),
             (Frame::HighWatermark { offset: 7 }, "high_watermark"),
             (Frame::Reference { segment: 7, position: 9, crc: 1, header: &header }, "reference"),

@@ -162,7 +162,7 @@ fn view(frame: wal::Frame<'_>) -> Frame<'_> {
         wal::Frame::Truncate { segment, position, end, max_timestamp, producers } => {
             Frame::Truncate { segment, position, end, max_timestamp, producers }
         }
-        wal::Frame::Restart { start } => Frame::Restart { start },
+        wal::Frame::Restart { start } | wal::Frame::Seed { start, .. } => Frame::Restart { start },
         wal::Frame::EpochStart { epoch, start } => Frame::EpochStart { epoch, start },
         wal::Frame::HighWatermark { offset } => Frame::HighWatermark { offset },
         wal::Frame::Reference { segment, position, crc, header } => {

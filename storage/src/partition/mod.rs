@@ -43,7 +43,7 @@ pub(crate) use segment::OpenSegment;
 pub(crate) use spares::Spares;
 pub(crate) use tail::{CHUNK_BYTES_MAX, Evicted, Tail};
 pub use tail::{CHUNK_BYTES_MIN, TailRead};
-pub(crate) use truncate::{Target, Truncation};
+pub(crate) use truncate::{PRODUCERS_BYTES_MAX, Target, Truncation};
 
 /// What a topic's configuration says about its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -18,13 +18,15 @@ use crate::index::SegmentIndex;
 use crate::layout;
 use crate::mutant::{self, Mutant};
 use crate::producer::Producers;
+use crate::seed::Seed;
 use crate::wal::writer::{CommitBuffer, FRAME_BYTES_MAX, WalWriter};
 use crate::wal::{Frame, Lsn};
 
 /// Bytes that a producer takes in a snapshot, with all the batches that are remembered of it.
 const PRODUCER_BYTES_MAX: usize = 19 + 5 * 24;
-const _: () =
-    assert!(PRODUCERS_MAX as usize * PRODUCER_BYTES_MAX + 4096 <= FRAME_BYTES_MAX, "a cut is one frame");
+/// No snapshot of producers is larger.
+pub(crate) const PRODUCERS_BYTES_MAX: usize = (PRODUCERS_MAX as usize + 1) * PRODUCER_BYTES_MAX;
+const _: () = assert!(PRODUCERS_BYTES_MAX + 4096 <= FRAME_BYTES_MAX, "a cut is one frame");
 
 /// How far a truncation has come.
 pub(crate) enum Truncation {
@@ -39,12 +41,14 @@ pub(crate) enum Truncation {
 }
 
 /// What is asked for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Target {
     /// Only batches wholly below the offset stay.
     Below(i64),
     /// Nothing stays; the log goes on at the offset.
     Restart(i64),
+    /// The same, with the state of a seed.
+    Seed(Seed),
 }
 
 impl PartitionLog {
@@ -221,8 +225,12 @@ impl PartitionLog {
         (cut.base, cut.index.clone())
     }
 
-    /// Logs that everything is gone and the log goes on at `start`. Returns as [`cut`](Self::cut).
-    pub fn restart<B: CommitBuffer>(&mut self, wal: &mut WalWriter<B>, start: i64) -> (Lsn, CutFiles, usize) {
+    /// Logs a restart or seed frame, and empties the log. Returns as [`cut`](Self::cut).
+    pub fn restart<B: CommitBuffer>(
+        &mut self,
+        wal: &mut WalWriter<B>,
+        frame: &Frame<'_>,
+    ) -> (Lsn, CutFiles, usize) {
         self.damage.last_block = None;
         // New segments may get the names of those below the log start that are not removed yet.
         let sealed = self.dropped.drain(..).chain(self.sealed.drain(..)).map(|s| s.base);
@@ -237,10 +245,12 @@ impl PartitionLog {
         self.cuts += 1;
         let files = self.cut_files(None, remove);
         // Last, because the frame clears the revisions that name the files.
-        let lsn = self.log_frame(wal, &Frame::Restart { start });
+        let lsn = self.log_frame(wal, frame);
+        let start = self.state.start;
         self.rolled.clear();
         self.directory.spares.clear();
         self.active = OpenSegment::new(start, self.random.draw());
+        self.active.snapshot = encoded_producers(&self.state.producers);
         self.durable_end = start;
         (lsn, files, self.tail.clear())
     }

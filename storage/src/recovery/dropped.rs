@@ -30,7 +30,9 @@ impl Dropped {
                 partition.bases.push(segment)
             }
             Frame::LogStart { start } => partition.start = partition.start.max(start),
-            Frame::Truncate { .. } | Frame::Restart { .. } => partition.is_truncated = true,
+            Frame::Truncate { .. } | Frame::Restart { .. } | Frame::Seed { .. } => {
+                partition.is_truncated = true
+            }
             Frame::Delete => *partition = Partition { deleted: lsn, ..Partition::default() },
             _ => {}
         }

@@ -83,7 +83,7 @@ impl References {
                 What::Reference { segment, position, crc, info: info(header) }
             }
             Frame::Truncate { end, .. } => What::Cut(end),
-            Frame::Restart { .. } | Frame::Delete => What::Cut(i64::MIN),
+            Frame::Restart { .. } | Frame::Seed { .. } | Frame::Delete => What::Cut(i64::MIN),
             Frame::LogStart { start } => What::Start(start),
             _ => return,
         };

@@ -81,7 +81,8 @@ impl<'a> Replay<'a> {
         file: &Arc<LogFile>,
         dropped_below: i64,
     ) -> io::Result<()> {
-        let is_truncation = matches!(frame, Frame::Truncate { .. } | Frame::Restart { .. });
+        let is_truncation =
+            matches!(frame, Frame::Truncate { .. } | Frame::Restart { .. } | Frame::Seed { .. });
         if is_truncation && mutant::on(Mutant::TruncationForgotten) {
             return Ok(());
         }

@@ -8,8 +8,8 @@ use crate::job::{Output, Work};
 use crate::layout;
 use crate::mutant::{self, Mutant};
 use crate::partition::{PartitionLog, Target, Truncation};
-use crate::wal::Lsn;
 use crate::wal::writer::{CommitBuffer, WalWriter};
+use crate::wal::{Frame, Lsn};
 
 /// A step of a truncation that the rest of the volume has to follow.
 pub(super) enum Progress {
@@ -63,7 +63,8 @@ impl Truncations {
             let is_settled =
                 (log.coverage.capture.is_none() && !is_busy) || mutant::on(Mutant::TruncateUnsettled);
             match log.truncation {
-                Some(Truncation::Asked(target)) if is_settled => {
+                Some(Truncation::Asked(ref target)) if is_settled => {
+                    let target = target.clone();
                     progress.extend(begin(ix, log, target, wal, jobs).map(|step| (ix, step)));
                 }
                 Some(Truncation::Logged(lsn, ref files)) => {
@@ -146,6 +147,7 @@ fn begin<B: CommitBuffer>(
 ) -> Option<Progress> {
     match target {
         Target::Restart(start) => Some(restart(log, start, wal)),
+        Target::Seed(seed) => Some(log_restart(log, &seed.frame(), wal)),
         // The log start may have moved meanwhile. A rewritten segment is never truncated.
         Target::Below(to) if to < log.state.start.max(log.state.compaction.rewritten_end) => {
             Some(restart(log, log.state.start, wal))
@@ -161,7 +163,15 @@ fn begin<B: CommitBuffer>(
 }
 
 fn restart<B: CommitBuffer>(log: &mut PartitionLog, start: i64, wal: &mut WalWriter<B>) -> Progress {
-    let (lsn, files, freed) = log.restart(wal, start);
+    log_restart(log, &Frame::Restart { start }, wal)
+}
+
+fn log_restart<B: CommitBuffer>(
+    log: &mut PartitionLog,
+    frame: &Frame<'_>,
+    wal: &mut WalWriter<B>,
+) -> Progress {
+    let (lsn, files, freed) = log.restart(wal, frame);
     set_logged(log, lsn, files);
     Progress::Logged { end: None, freed }
 }

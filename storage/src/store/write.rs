@@ -6,6 +6,7 @@ use super::{Appended, DIRECT_RUN_BYTES, LogSettings, PartitionIx, ReusePolicy, S
 use crate::batch::{BatchInfo, Checked};
 use crate::partition::Target;
 use crate::prefetch;
+use crate::seed::Seed;
 use crate::wal::writer::CommitBuffer;
 use crate::wal::{Frame, Lsn};
 
@@ -188,9 +189,7 @@ impl<B: CommitBuffer> Store<B> {
         if to >= self.log(ix).end() {
             return false;
         }
-        self.moves.restart(&mut self.shard, ix);
-        let (volume, log) = self.volume_and_log(ix);
-        volume.truncations.request(ix, log, Target::Below(to));
+        self.request_truncation(ix, Target::Below(to));
         true
     }
 
@@ -201,9 +200,19 @@ impl<B: CommitBuffer> Store<B> {
     /// # Panics
     /// When a truncation of the partition is under way.
     pub fn restart_at(&mut self, ix: PartitionIx, start: i64) {
+        self.request_truncation(ix, Target::Restart(start));
+    }
+
+    /// As [`restart_at`](Self::restart_at), with the state of a [valid](Seed::is_valid) seed.
+    #[doc(hidden)]
+    pub fn restart_with(&mut self, ix: PartitionIx, seed: Seed) {
+        self.request_truncation(ix, Target::Seed(seed));
+    }
+
+    fn request_truncation(&mut self, ix: PartitionIx, target: Target) {
         self.moves.restart(&mut self.shard, ix);
         let (volume, log) = self.volume_and_log(ix);
-        volume.truncations.request(ix, log, Target::Restart(start));
+        volume.truncations.request(ix, log, target);
     }
 
     /// Says that the segment with this offset is damaged, before a truncation that removes it for that: its file is kept

@@ -17,6 +17,7 @@
 //!   5  roll            segment
 //!   6  truncate        segment | position | log end i64 | max timestamp i64 | producers ...
 //!   7  restart         offset i64
+//!      seed            offset i64 | last epoch i32 | producers ...
 //!   8  epoch start     offset i64 | epoch i32
 //!   9  high watermark  offset i64
 //!  10  reference       segment | position | CRC-32 of the batch u32 | header of the batch, 61 bytes
@@ -117,6 +118,15 @@ pub enum Frame<'a> {
         /// The new log start offset and log end offset.
         start: i64,
     },
+    /// A restart with the state of a [`Seed`](crate::seed::Seed). Older versions read it as a plain restart.
+    Seed {
+        /// The new log start offset and log end offset.
+        start: i64,
+        /// The leader epoch of the offset before it.
+        last_epoch: i32,
+        /// A snapshot of the producers.
+        producers: &'a [u8],
+    },
     /// A leader epoch begins before it has a record.
     EpochStart {
         /// The leader epoch.
@@ -179,7 +189,7 @@ impl<'a> Frame<'a> {
             Frame::BlockImage { .. } => KIND_BLOCK_IMAGE,
             Frame::Roll { .. } => KIND_ROLL,
             Frame::Truncate { .. } => KIND_TRUNCATE,
-            Frame::Restart { .. } => KIND_RESTART,
+            Frame::Restart { .. } | Frame::Seed { .. } => KIND_RESTART,
             Frame::EpochStart { .. } => KIND_EPOCH_START,
             Frame::HighWatermark { .. } => KIND_HIGH_WATERMARK,
             Frame::Reference { .. } => KIND_REFERENCE,
@@ -200,6 +210,7 @@ impl<'a> Frame<'a> {
             Frame::Delete => 0,
             Frame::BlockImage { bytes, .. } => 16 + bytes.len(),
             Frame::Truncate { producers, .. } => 32 + producers.len(),
+            Frame::Seed { producers, .. } => 12 + producers.len(),
             Frame::EpochStart { .. } => 12,
             Frame::Reference { header, .. } => 20 + header.len(),
             Frame::InMemory { .. } => 1,
@@ -238,6 +249,11 @@ impl<'a> Frame<'a> {
                 out.put(&position.to_le_bytes());
                 out.put(&end.to_le_bytes());
                 out.put(&max_timestamp.to_le_bytes());
+                out.put(producers);
+            }
+            Frame::Seed { start, last_epoch, producers } => {
+                out.put(&start.to_le_bytes());
+                out.put(&last_epoch.to_le_bytes());
                 out.put(producers);
             }
             Frame::EpochStart { epoch, start } => {
@@ -346,6 +362,9 @@ fn decode(kind: u16, payload: &[u8]) -> Option<Frame<'_>> {
             max_timestamp: offset(24)?,
             producers: payload.get(32..)?,
         },
+        KIND_RESTART if payload.len() > 12 => {
+            Frame::Seed { start: offset(0)?, last_epoch: small(8)?.cast_signed(), producers: &payload[12..] }
+        }
         KIND_RESTART => Frame::Restart { start: offset(0)? },
         KIND_EPOCH_START => Frame::EpochStart { start: offset(0)?, epoch: small(8)?.cast_signed() },
         KIND_HIGH_WATERMARK => Frame::HighWatermark { offset: offset(0)? },
@@ -399,13 +418,18 @@ mod tests {
     }
 
     #[test]
-    fn the_kinds_of_formats_7_and_8_have_their_documented_layout() {
+    fn the_newer_frames_have_their_documented_layout() {
         let key = PartitionKey { topic: uuid::Uuid::from_bytes([7; 16]), partition: 4 };
         let header = &[3; HEADER_BYTES];
         let direct = Frame::Direct { segment: 8, position: 5, header, last_block: b"end" };
         for (frame, kind, payload) in [
             (direct, 12, [&8i64.to_le_bytes()[..], &5u64.to_le_bytes(), header, b"end"].concat()),
             (Frame::PurgeOffset { offset: 9 }, 13, 9i64.to_le_bytes().to_vec()),
+            (
+                Frame::Seed { start: 9, last_epoch: 2, producers: b"p" },
+                7,
+                b"\x09\0\0\0\0\0\0\0\x02\0\0\0p".to_vec(),
+            ),
         ] {
             let mut bytes = vec![0; frame.encoded_len()];
             frame.encode(&key, &mut bytes);

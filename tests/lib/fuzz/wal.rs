@@ -128,6 +128,7 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         Frame::Roll { segment: 8 },
         Frame::Truncate { segment: 8, position: 3, end: 17, max_timestamp: -1, producers: b"" },
         Frame::Restart { start: 20 },
+        Frame::Seed { start: 20, last_epoch: 0, producers: &[1, 0, 0, 0, 0, 0] },
         Frame::EpochStart { epoch: 7, start: 20 },
         Frame::HighWatermark { offset: 21 },
         Frame::Reference { segment: 8, position: 5, crc: 77, header },
