@@ -89,6 +89,7 @@ pub(super) fn carry_out(shard: &Rc<Shard>, effect: PeerEffect) {
         PeerEffect::SendPurgeOffset(to, message) => {
             peers.send_to_follower(to, [frame::purge_offset(message)])
         }
+        PeerEffect::SendSeed(to, response) => peers.send_to_follower(to, [frame::seed(&response)]),
         PeerEffect::SendTail(to, head, slices) => {
             let bytes = slices.iter().map(|slice| slice.len()).sum();
             shard.counters().replicated_bytes.add(bytes as u64);
@@ -149,6 +150,7 @@ async fn receive_from_leader(shard: &Rc<Shard>, leader: Leader, connection: Rc<C
             }),
             Message::Tell(message) => shard.input().replicas.on_leader_message(leader, &message),
             Message::PurgeOffset(message) => shard.input().replicas.on_purge_offset(leader, message),
+            Message::Seed(response) => shard.input().replicas.on_seed(leader, response),
             Message::Ask(_) | Message::Call(_) | Message::OffsetsRequest(_) | Message::OffsetsResponse(_) => {
                 return Err(Broken);
             }
@@ -196,6 +198,7 @@ pub(super) fn accept_follower(shard: &Rc<Shard>, socket: TcpStream, from: &Ident
             Message::Tell(_)
             | Message::Records(..)
             | Message::PurgeOffset(_)
+            | Message::Seed(_)
             | Message::OffsetsResponse(_) => Err(Broken),
         };
         connection.read(&shard, node, receive).await;

@@ -2,6 +2,7 @@
 
 use super::message::{Ask, Head, Tell};
 use super::purge::PurgeOffset;
+use super::seed::SeedResponse;
 use crate::metadata::{IsrChange, Partition as PartitionRecord};
 use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::read_plan::ColdRead;
@@ -126,6 +127,8 @@ pub enum Action {
     PurgeOffset(u64, PurgeOffset),
     /// A follower has dropped its log, because it may have missed tombstones.
     StartedOver(PartitionIx),
+    /// Send a seed to a follower.
+    Seed(u64, Box<SeedResponse>),
 }
 
 /// Actions in the order in which they are to be carried out.

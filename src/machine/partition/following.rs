@@ -110,6 +110,12 @@ impl Following {
         self.held.iter().map(|(_, records)| records.len() as u64).sum()
     }
 
+    /// The log restarts with a seed, and then fetches from there.
+    pub fn await_seed(&mut self) {
+        self.begin_again();
+        (self.anew, self.stage) = (None, Stage::Cuts);
+    }
+
     /// Nothing that came counts any more, nor what was asked for. That the log is to begin anew stays true.
     pub fn begin_again(&mut self) {
         let (anew, is_urgent) = (self.anew, self.is_urgent);
@@ -408,13 +414,13 @@ impl Replication {
             }
             Tell::Parted { slot, epoch, end, log: leaders } => {
                 let Some(ix) = at(slot) else { return };
-                let step = parting::parted(log(store, ix), *epoch, *end, *leaders);
+                let step = parting::parted(Log::of(store, ix), *epoch, *end, *leaders);
                 self.part(ix, step, store);
             }
             Tell::OutOfRange { slot, start, end } => {
                 let Some(ix) = at(slot) else { return };
                 let start = if mutant::on(Mutant::RestartsAtEnd) { end } else { start };
-                let mut known = log(store, ix);
+                let mut known = Log::of(store, ix);
                 // It asked from where it begins anew: nothing that it has still counts.
                 if let Some(at) = self.following(ix).and_then(|following| following.anew) {
                     (known.start, known.end) = (at, at);
@@ -559,6 +565,16 @@ impl Replication {
             replica.start_frame =
                 WalPosition::of(ix, store.advance_start_for(ix, start, StartCause::Leader), store);
         }
+        self.report_start(ix, store);
+    }
+
+    /// Sends a follower's local start to its leader once it is durable.
+    pub(super) fn report_start<B: CommitBuffer>(&mut self, ix: PartitionIx, store: &Store<B>) {
+        let Some(replica) = self.replicas.get_mut(&ix) else { return };
+        let Place::Following(following @ Following { anew: None, has_mark: true, .. }) = &mut replica.place
+        else {
+            return;
+        };
         let start = store.start_offset(ix);
         if start > std::mem::replace(&mut following.told_start, start) {
             self.starts.insert((replica.start_frame, ix, start));
@@ -600,10 +616,6 @@ impl Replication {
             self.talkative.insert(following.leader);
         }
     }
-}
-
-fn log<B: CommitBuffer>(store: &Store<B>, ix: PartitionIx) -> Log<'_> {
-    Log { start: store.start_offset(ix), end: store.end_offset(ix), epochs: store.epochs(ix) }
 }
 
 /// The part of a filler from `offset` on. This log may have some of the batches that the leader has replaced with it.

@@ -193,7 +193,7 @@ fn the_leaders_log_start_passes_a_follower_that_is_replacing_its_log() {
     leader.0.note_start(ix, &leader.1, &mut Actions::new());
     exchange(&mut follower, &mut leader, ix);
     assert_eq!(follower.0.following(ix).unwrap().stage, Stage::Cuts, "`OutOfRange` arrived");
-    assert_eq!(parting::out_of_range(log(&follower.1, ix), 245, 260), Step::Wait);
+    assert_eq!(parting::out_of_range(Log::of(&follower.1, ix), 245, 260), Step::Wait);
 
     for _ in 0..3 {
         finish_cut(&mut follower.0, &mut follower.1);

@@ -237,6 +237,11 @@ impl Leadership {
         self.log_start = log_start;
     }
 
+    /// The offset below which followers delete their records.
+    pub(super) fn log_start(&self) -> i64 {
+        self.log_start
+    }
+
     /// A follower told where its log starts on its disk, or begins to follow anew and has told nothing yet.
     pub fn note_followers_start(&mut self, id: i32, start: i64) {
         if let Some(follower) = self.followers.get_mut(&id) {

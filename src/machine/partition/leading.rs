@@ -5,11 +5,12 @@
 use super::action::{Action, Actions, Broken};
 use super::message::{Ask, DurableEnd, FetchFrom, Head, Mark, Tell};
 use super::mutant::{self, Mutant};
-use super::parting::{self, Log};
+use super::parting::Log;
 use super::position::WalPosition;
 use super::purge::PurgeOffset;
 use super::quota::Traffic;
 use super::replication::{Led, Place, Replica, Replication};
+use super::seed::{self, Rejection, SeedResponse};
 use super::source::{Slot, Source};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::read_plan::ReadPlan;
@@ -153,7 +154,7 @@ impl Replication {
         store: &Store<B>,
         out: &mut Actions,
     ) -> Result<(), Tell> {
-        let FetchFrom { slot, offset, last_epoch, .. } = *fetch;
+        let FetchFrom { slot, offset, .. } = *fetch;
         let refused = Tell::Refused { slot };
         let ix = ix.ok_or(refused.clone())?;
         let leads = self.leadership(ix).ok_or(refused.clone())?;
@@ -166,18 +167,19 @@ impl Replication {
         if !self.is_newest(number, ix, slot) {
             return Err(refused);
         }
-        let (start, end) = (store.start_offset(ix), store.end_offset(ix));
-        if last_epoch >= 0 {
-            let (known, ended) = store.epochs(ix).end_offset_for(last_epoch, end).ok_or(refused)?;
-            let log = Log { start, end, epochs: store.epochs(ix) };
-            if known < last_epoch || ended < offset || parting::is_gone(log, last_epoch) {
-                return Err(Tell::Parted { slot, epoch: known, end: ended, log: (start, end) });
+        let Source { node, broker_epoch, .. } = self.sources[&number];
+        match seed::check_fetch(self.replicas[&ix].archive, Log::of(store, ix), fetch) {
+            Ok(()) => {}
+            Err(Rejection::Tell(response)) => return Err(response),
+            Err(Rejection::Seed(archive)) => {
+                // The follower drops its log, so the end that it has reported no longer counts.
+                self.led(ix).expect("it is led").leads.note_follower(now_ms, node, broker_epoch, -1);
+                out.push(Action::Seed(
+                    number,
+                    Box::new(SeedResponse { slot, seed: archive.seed(store.producers(ix)) }),
+                ));
+                return Ok(());
             }
-        }
-        // Whoever begins anew waits for a batch to do so. Where there is none it is told.
-        let is_anew = fetch.durable_end < 0;
-        if offset < start || offset > end || (is_anew && offset == end) {
-            return Err(Tell::OutOfRange { slot, start, end });
         }
         let told = Mark { high_watermark: -1, log_start: -1 };
         let new = Slot {
@@ -188,13 +190,12 @@ impl Replication {
             is_queued: false,
             is_marked: false,
             is_reading: false,
-            is_at_end: offset == end,
+            is_at_end: offset == store.end_offset(ix),
         };
         let source = self.sources.get_mut(&number).expect("looked at by the caller");
         source.slots.insert(slot, new);
         source.enqueue(slot);
         source.note_mark(slot);
-        let (node, broker_epoch) = (source.node, source.broker_epoch);
         self.ready.insert(number);
         if let offset @ 1.. = store.compaction_state(ix).purge_offset {
             out.push(Action::PurgeOffset(number, PurgeOffset { slot, offset }));
@@ -252,13 +253,14 @@ impl Replication {
         self.restless.insert(ix);
     }
 
-    /// The start of a led partition's log has moved: its followers hear of it with the next flush.
+    /// A log's local start has moved. A leader informs its followers with the next flush, and a follower its leader.
     pub fn note_start<B: CommitBuffer>(&mut self, ix: PartitionIx, store: &Store<B>, out: &mut Actions) {
         self.are_marks_due = true;
         if let Some(replica) = self.replicas.get_mut(&ix) {
             replica.start_frame = WalPosition::last(ix, store);
         }
         self.forget_lost(ix, store);
+        self.report_start(ix, store);
         self.move_watermark(ix, store, out);
     }
 
@@ -279,15 +281,19 @@ impl Replication {
         out: &mut Actions,
     ) {
         let Some(replica) = self.replicas.get_mut(&ix) else { return };
-        let Replica { place: Place::Leading(led), is_moved, .. } = replica else { return };
-        led.leads.note_start(store.start_offset(ix));
+        let Replica { place: Place::Leading(led), is_moved, archive, .. } = replica else { return };
+        let log_start = match archive {
+            None => store.start_offset(ix),
+            Some(_) => seed::replicated_start(*archive, Log::of(store, ix), led.leads.log_start()),
+        };
+        led.leads.note_start(log_start);
         if led.leads.advance() {
             out.push(Action::Watermark(ix));
             if !std::mem::replace(is_moved, true) {
                 self.moved.push(ix);
             }
         }
-        let mark = Mark { high_watermark: led.leads.high_watermark(), log_start: store.start_offset(ix) };
+        let mark = Mark { high_watermark: led.leads.high_watermark(), log_start };
         for (number, slot) in &led.followers {
             if let Some(source) = self.sources.get_mut(number)
                 && source.slots.get(slot).is_some_and(|slot| slot.told != mark)
@@ -299,7 +305,9 @@ impl Replication {
     }
 
     fn mark<B: CommitBuffer>(&self, ix: PartitionIx, store: &Store<B>) -> Mark {
-        Mark { high_watermark: self.high_watermark(ix, store), log_start: store.start_offset(ix) }
+        let leads = self.leadership(ix).expect("a slot belongs to a led partition");
+        let high_watermark = leads.high_watermark().clamp(store.start_offset(ix), store.end_offset(ix));
+        Mark { high_watermark, log_start: leads.log_start() }
     }
 
     /// Sends what there is on a connection, as far as its window goes.
@@ -392,8 +400,12 @@ impl Replication {
             }
             ReadPlan::OutOfRange => {
                 self.drop_slot(number, slot);
-                let start = store.start_offset(ix);
-                out.push(Action::Tell(number, Tell::OutOfRange { slot, start, end }));
+                let response = match self.replicas[&ix].archive {
+                    // The follower's next fetch gets a seed.
+                    Some(_) => Tell::Refused { slot },
+                    None => Tell::OutOfRange { slot, start: store.start_offset(ix), end },
+                };
+                out.push(Action::Tell(number, response));
             }
         }
     }

@@ -64,7 +64,7 @@ pub enum Ask {
 pub struct Mark {
     /// The high watermark.
     pub high_watermark: i64,
-    /// The log start.
+    /// The log start. That of a tiered partition may be below the leader's local start.
     pub log_start: i64,
 }
 

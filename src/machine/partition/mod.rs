@@ -13,7 +13,7 @@
 //!      |   Intake        how much is taken from all leaders           |
 //!      +---------------+----------------------------------------------+
 //!                      v
-//!   Dial, Ask, Tell, Records, ReadFile, CheckFile, Watermark, Lost, ChangeIsr, PurgeOffset, StartedOver
+//!   Dial, Ask, Tell, Records, ReadFile, CheckFile, Watermark, Lost, ChangeIsr, PurgeOffset, StartedOver, Seed
 //! ```
 //!
 //! Followers pull. A [`FetchFrom`] says where a follower's log ends and in which epoch, and is answered by records until
@@ -39,11 +39,12 @@
 //! | `parting` | where a follower's log and its leader's part |
 //! | `repair` | records that cannot be read any more |
 //! | `purge` | followers that may have missed tombstones which compaction has removed |
+//! | `seed` | which fetches a leader accepts; tiered partitions, whose followers may start at the archive end |
 //! | `position` | an LSN together with its volume |
 //! | `lag` | how far followers are behind, for people |
 //! | `action`, `message` | what the shell is to do, and what brokers say to each other |
 //! | `compat` | legacy: the released views of `Action` and `Replication` |
-//! | `mutant`, `directory_mutant`, `fixture` | deliberate bugs for the simulator, and a broker for the tests |
+//! | `mutant`, `directory_mutant`, `seed_mutant`, `fixture` | deliberate bugs for the simulator, and a broker for the tests |
 
 mod action;
 #[doc(hidden)]
@@ -74,6 +75,12 @@ mod quota;
 mod repair;
 mod replication;
 mod roles;
+mod seed;
+#[cfg(feature = "mutants")]
+#[doc(hidden)]
+pub mod seed_mutant;
+#[cfg(not(feature = "mutants"))]
+mod seed_mutant;
 mod source;
 mod throttle;
 mod throttle_settings;
@@ -82,6 +89,7 @@ pub use action::{Action, Actions, Broken, Lane, Leader, Role};
 pub use lag::{Delays, Lag, Lags};
 pub use leadership::Leadership;
 pub use message::{Ask, DurableEnd, FetchFrom, Head, Mark, Tell};
+pub(crate) use parting::Log;
 pub(crate) use position::WalPosition;
 #[doc(hidden)]
 pub use purge::PurgeOffset;
@@ -90,6 +98,9 @@ pub use quota::Quotas;
 pub(crate) use quota::{Share, Traffic};
 pub use repair::is_whole_at;
 pub use replication::{LOOK_MS, Replication, Settings};
+pub(crate) use seed::Archived;
+#[doc(hidden)]
+pub use seed::SeedResponse;
 #[doc(hidden)]
 pub use throttle_settings::ThrottleRates;
 pub(crate) use throttle_settings::ThrottledPartitions;

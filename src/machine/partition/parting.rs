@@ -12,6 +12,8 @@ use super::mutant::{self, Mutant};
 use crate::rows;
 use ringlog_storage::batch::MAX_BASE_OFFSET;
 use ringlog_storage::epochs::Epochs;
+use ringlog_storage::store::{PartitionIx, Store};
+use ringlog_storage::wal::writer::CommitBuffer;
 
 /// What a follower does to its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,12 +30,18 @@ pub(super) enum Step {
     Wait,
 }
 
-/// A follower's log.
+/// A replica's local log.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Log<'a> {
+pub(crate) struct Log<'a> {
     pub start: i64,
     pub end: i64,
     pub epochs: &'a Epochs,
+}
+
+impl Log<'_> {
+    pub fn of<B: CommitBuffer>(store: &Store<B>, ix: PartitionIx) -> Log<'_> {
+        Log { start: store.start_offset(ix), end: store.end_offset(ix), epochs: store.epochs(ix) }
+    }
 }
 
 /// Whether a leader has no record left of the epoch that a follower's log ends with, nor of an earlier one. Where it ended

@@ -15,10 +15,12 @@
 //! leader. If that is the first one, or it cannot be cut there, the log begins anew where its leader's does. The damaged segment
 //! is kept to be looked at.
 
-use super::action::{Action, Actions};
+use super::action::{Action, Actions, Leader};
+use super::following::Stage;
 use super::mutant::{self, Mutant};
 use super::parting::Step;
 use super::replication::{Place, Replication};
+use super::seed::SeedResponse;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch;
 use ringlog_storage::chunk::ChunkSlice;
@@ -136,6 +138,38 @@ impl Replication {
         true
     }
 
+    /// A leader has responded to a fetch with a seed, which replaces the log.
+    pub(crate) fn on_seed<B: CommitBuffer>(
+        &mut self,
+        leader: Leader,
+        SeedResponse { slot, seed }: SeedResponse,
+        store: &mut Store<B>,
+        out: &mut Actions,
+    ) {
+        let Some(&ix) = self.links.get(&leader).and_then(|link| link.slots.get(&slot)) else { return };
+        self.set_stage(ix, Stage::Later);
+        let following = self.following(ix).expect("a slot belongs to a followed partition");
+        if store.is_truncating(ix)
+            || store.is_paused(ix)
+            || seed.last_epoch > following.epoch
+            || !seed.is_valid()
+        {
+            return;
+        }
+        following.await_seed();
+        self.on_restart(ix, seed.start, out);
+        store.restart_with(ix, seed);
+    }
+
+    /// A log is about to restart at the archive end.
+    pub(crate) fn on_restart(&mut self, ix: PartitionIx, start: i64, out: &mut Actions) {
+        self.lost.remove(&ix);
+        if let Some(replica) = self.replicas.get_mut(&ix) {
+            replica.high_watermark = replica.high_watermark.min(start);
+            out.push(Action::Watermark(ix));
+        }
+    }
+
     /// A log was cut, or its start has moved: what lay beyond either is not missed any more. Of a segment that is there in part
     /// more may be damaged than was met, unless no record is left at all.
     pub(super) fn forget_lost<B: CommitBuffer>(&mut self, ix: PartitionIx, store: &Store<B>) {
@@ -150,7 +184,7 @@ impl Replication {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Ask, FetchFrom, Head, Lane, Leader, Mark, Role, Tell, fixture};
+    use super::super::{Ask, FetchFrom, Head, Lane, Mark, Role, Tell, fixture};
     use super::*;
     use crate::metadata::Partition as PartitionRecord;
     use ringlog_storage::batch::BatchBuilder;

@@ -10,6 +10,7 @@ use super::mutant::{self, Mutant};
 use super::pacing::Pacing;
 use super::position::WalPosition;
 use super::repair::Lost;
+use super::seed::Archived;
 use super::source::Source;
 use super::throttle::Throttle;
 use crate::metadata::IsrChange;
@@ -77,6 +78,7 @@ pub(super) struct Replica {
     pub start_frame: WalPosition,
     /// The last epoch whose leader was told of the log, or -1.
     pub told_epoch: i32,
+    pub archive: Option<Archived>,
 }
 
 impl Replica {
@@ -207,6 +209,7 @@ impl Replication {
             is_moved,
             start_frame: WalPosition::last(ix, store),
             told_epoch: -1,
+            archive: None,
         };
         assert!(self.replicas.insert(ix, new).is_none(), "a partition is opened once");
     }

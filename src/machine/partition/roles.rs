@@ -4,7 +4,9 @@ use super::action::{Action, Actions, Role};
 use super::following::Following;
 use super::leadership::Leadership;
 use super::mutant::{self, Mutant};
+use super::parting::Log;
 use super::replication::{Led, Place, Replication};
+use super::seed::{self, Archived};
 use crate::metadata::Partition as PartitionRecord;
 use ringlog_storage::store::{PartitionIx, Store};
 use ringlog_storage::wal::writer::CommitBuffer;
@@ -91,6 +93,22 @@ impl Replication {
         }
     }
 
+    /// Takes over a partition's committed pointer. Followers receive its log start with the next flush.
+    pub(crate) fn set_archive<B: CommitBuffer>(
+        &mut self,
+        ix: PartitionIx,
+        archive: Option<Archived>,
+        store: &Store<B>,
+        out: &mut Actions,
+    ) {
+        if let Some(replica) = self.replicas.get_mut(&ix)
+            && std::mem::replace(&mut replica.archive, archive) != archive
+        {
+            self.are_marks_due = true;
+            self.move_watermark(ix, store, out);
+        }
+    }
+
     fn lead<B: CommitBuffer>(
         &mut self,
         ix: PartitionIx,
@@ -109,7 +127,7 @@ impl Replication {
         let own = replica.end(ix, store);
         let known = replica.high_watermark.max(store.high_watermark(ix)).min(end);
         let known = if mutant::on(Mutant::DiskTrusted) { own } else { known };
-        let log = (store.start_offset(ix), own, end);
+        let log = (seed::replicated_start(replica.archive, Log::of(store, ix), 0), own, end);
         let leads = Leadership::new(self.me, record, min_isr, log, known);
         replica.place = Place::Leading(Box::new(Led {
             leads,

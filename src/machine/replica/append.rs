@@ -327,7 +327,7 @@ impl<H: Host> ReplicaManager<H> {
             return Err(Failure::Retriable(ErrorCode::NOT_ENOUGH_REPLICAS.into()));
         }
 
-        let (log_start_offset, volume) = (self.logs.store.start_offset(ix), self.logs.store.volume_of(ix));
+        let (log_start_offset, volume) = (self.logs.log_start(partition), self.logs.store.volume_of(ix));
         let logged = |base_offset: i64, last_offset: i64, timestamp: i64, lsn, waited_for| {
             let is_stamped = info.timestamp_type() == TimestampType::LogAppendTime;
             let appended = Appended { lsn, taken_ns: request.received_ns, appended_ns: now.monotonic_ns };

@@ -3,12 +3,13 @@
 //! A partition with one replica behaves like an ISR of one, but it never enters [`Replication`]: it would pay for that
 //! machine's maps on every append, and log watermarks that it can derive. This file hides the difference.
 
-use super::{Partition, PartitionTable, Time, Until};
+use super::{Map, Partition, PartitionTable, Time, Until};
+use crate::archive::pointer::Pointer;
 use crate::config::{BrokerConfig, IndexMode};
-use crate::partition::{Actions, Leadership, Replication, Role, Settings};
+use crate::partition::{Action, Actions, Archived, Leadership, Log, Replication, Role, Settings};
 use crate::search::index::catalog::Catalog;
 use ringlog_storage::batch::Checked;
-use ringlog_storage::store::{Appended, Event, StartCause, Store};
+use ringlog_storage::store::{Appended, Event, PartitionIx, StartCause, Store};
 use ringlog_storage::wal::Lsn;
 use ringlog_storage::wal::writer::CommitBuffer;
 
@@ -32,11 +33,19 @@ pub(super) struct Logs<B: CommitBuffer> {
     /// Outputs of `replication` that have not been processed yet.
     pub actions: Actions,
     pub index: Catalog,
+    /// The pointers of the current image.
+    archives: Map<PartitionIx, Archived>,
 }
 
 impl<B: CommitBuffer> Logs<B> {
     pub fn new(store: Store<B>, replication: Replication) -> Logs<B> {
-        Logs { store, replication, actions: Actions::new(), index: Catalog::default() }
+        Logs {
+            store,
+            replication,
+            actions: Actions::new(),
+            index: Catalog::default(),
+            archives: Map::default(),
+        }
     }
 
     /// The current value of the offset that `until` names.
@@ -47,10 +56,77 @@ impl<B: CommitBuffer> Logs<B> {
             Until::HighWatermark if partition.is_replicated => self.replication.high_watermark(ix, store),
             Until::HighWatermark if partition.is_async() => store.async_end_offset(ix),
             Until::HighWatermark => store.durable_offset(ix),
-            Until::LowWatermark => {
-                self.leadership(partition).map_or_else(|| store.start_offset(ix), Leadership::low_watermark)
-            }
+            Until::LowWatermark => self
+                .leadership(partition)
+                .map_or_else(|| self.log_start(partition), Leadership::low_watermark),
         }
+    }
+
+    /// The archived offsets, if the partition has a pointer.
+    #[inline]
+    pub fn archive(&self, partition: &Partition) -> Option<Archived> {
+        self.archives.get(&partition.ix).copied()
+    }
+
+    /// The log start offset that clients see. The local log may start later.
+    #[inline]
+    pub fn log_start(&self, partition: &Partition) -> i64 {
+        self.archive(partition)
+            .map_or_else(|| self.store.start_offset(partition.ix), |archive| archive.log_start)
+    }
+
+    /// Whether the local records below the archive end are the archived ones, and the rest continue them.
+    pub fn matches_archive(&self, partition: &Partition) -> bool {
+        let (store, ix) = (&self.store, partition.ix);
+        self.archive(partition)
+            .is_some_and(|archive| !store.is_truncating(ix) && archive.is_matched_by(Log::of(store, ix)))
+    }
+
+    fn is_overruled(&self, partition: &Partition) -> bool {
+        self.archive(partition).is_some_and(|archive| archive.overrules(Log::of(&self.store, partition.ix)))
+    }
+
+    /// Takes over a partition's pointer from the image.
+    pub fn set_archive(&mut self, ix: PartitionIx, pointer: Option<&Pointer>) {
+        let archive = pointer.map(|&Pointer { log_start, end, last_epoch, .. }| Archived {
+            log_start,
+            end,
+            last_epoch,
+        });
+        let before = match archive {
+            Some(archive) => self.archives.insert(ix, archive),
+            None => self.archives.remove(&ix),
+        };
+        if before != archive {
+            self.replication.set_archive(ix, archive, &self.store, &mut self.actions);
+            self.actions.push(Action::Watermark(ix));
+        }
+    }
+
+    /// Restarts an elected replica's log at the archive end if it is shorter or divergent, and then returns that offset.
+    pub fn restart_if_overruled(&mut self, partition: &Partition) -> Option<i64> {
+        let (ix, end) = (partition.ix, self.archive(partition)?.end);
+        (self.is_overruled(partition) && !self.store.is_truncating(ix) && !self.store.is_paused(ix)).then(
+            || {
+                self.replication.on_restart(ix, end, &mut self.actions);
+                self.store.restart_at(ix, end);
+                end
+            },
+        )
+    }
+
+    /// Deletes a leader's records below the pointer's log start. Returns whether there were any.
+    pub fn apply_log_start(&mut self, partition: &Partition) -> bool {
+        let Some(archive) = self.archive(partition).filter(|_| partition.is_leader) else { return false };
+        let (store, ix) = (&self.store, partition.ix);
+        let start = archive.local_start_min().min(store.end_offset(ix));
+        let advances = start > store.start_offset(ix) && !store.is_paused(ix);
+        if advances {
+            // Like a follower, the leader does not know whether retention or DeleteRecords was the cause.
+            self.advance_start(partition, start, StartCause::Leader);
+            self.actions.push(Action::Watermark(ix));
+        }
+        advances
     }
 
     /// The ISR and the followers of a replicated partition that this broker leads.
@@ -68,7 +144,8 @@ impl<B: CommitBuffer> Logs<B> {
         !partition.is_replicated || self.leadership(partition).is_some_and(Leadership::is_settled)
     }
 
-    /// Assigns a role. Returns whether this broker leads now: it does not while the log is being truncated.
+    /// Assigns a role. Returns whether this broker leads now: it does not while the log is being truncated, or has
+    /// yet to [restart at the archive end](Self::restart_if_overruled).
     pub fn assign(
         &mut self,
         partition: &mut Partition,
@@ -76,7 +153,17 @@ impl<B: CommitBuffer> Logs<B> {
         is_sole_replica: bool,
         is_throttled: impl FnOnce() -> [bool; 2],
     ) -> bool {
-        let Logs { store, replication, actions, index } = self;
+        let archive = self.archive(partition);
+        let role = match role {
+            Role::Leader { .. }
+                if archive.is_some()
+                    && (self.store.is_truncating(partition.ix) || self.is_overruled(partition)) =>
+            {
+                Role::Idle
+            }
+            role => role,
+        };
+        let Logs { store, replication, actions, index, .. } = self;
         match partition.config.search_index {
             IndexMode::Off => index.close(&partition.key),
             IndexMode::OnDemand => {}
@@ -89,6 +176,7 @@ impl<B: CommitBuffer> Logs<B> {
             }
             partition.is_replicated = true;
             replication.open(partition.ix, partition.key, partition.is_leader, store);
+            replication.set_archive(partition.ix, archive, store, actions);
             if partition.is_transaction_log() {
                 replication.allow_reserve(partition.ix);
             }
@@ -114,7 +202,7 @@ impl<B: CommitBuffer> Logs<B> {
         appended
     }
 
-    /// Advances the log start offset, here and on the followers. Returns the WAL frame that records it.
+    /// Advances the local start, and that of the followers unless the records are archived. Returns the WAL frame that records it.
     pub fn advance_start(&mut self, partition: &Partition, start: i64, cause: StartCause) -> Lsn {
         assert!(start > self.store.start_offset(partition.ix), "the log start offset only grows");
         let lsn = self.store.advance_start_for(partition.ix, start, cause);
@@ -125,6 +213,7 @@ impl<B: CommitBuffer> Logs<B> {
     pub fn delete(&mut self, partition: &Partition) {
         self.replication.close(partition.ix, &mut self.actions);
         self.index.close(&partition.key);
+        self.archives.remove(&partition.ix);
         self.store.delete(partition.ix);
     }
 
@@ -162,6 +251,66 @@ impl<B: CommitBuffer> Logs<B> {
                 partition.is_leader.then_some(partition.leader_epoch),
                 "both agree on the leader"
             );
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::fixture::{A, B, Broker, Reach};
+    use super::*;
+    use crate::metadata::features::{LEVEL_12, METADATA_LEVEL};
+    use crate::metadata::{ArchiveRecord, Record};
+    use crate::objects::{ManifestRef, ObjectId};
+    use crate::partition::fixture::batch;
+    use ringlog_storage::PartitionKey;
+    use uuid::Uuid;
+
+    /// A single replica with three records of epoch 0.
+    fn broker() -> (Broker, PartitionKey) {
+        let mut broker = Broker::new();
+        let key = broker.create("t", &[1]);
+        (0..3).for_each(|_| broker.produce(key, &batch(0, 10)));
+        (broker, key)
+    }
+
+    fn commit(broker: &mut Broker, key: PartitionKey, Archived { log_start, end, last_epoch }: Archived) {
+        let (archive, id) = (Uuid::from_u128(9), ObjectId { version: 0, random: 0 });
+        let manifest = Some(ManifestRef { id, bytes: 1, copy: 0, start: 0, end });
+        let pointer = Pointer { archive, version: 1, log_start, end, last_epoch, bytes: 1, manifest };
+        let records = vec![
+            Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_12 },
+            ArchiveRecord::Enabled { topic: key.topic, archive }.into(),
+            ArchiveRecord::Pointer { key, pointer }.into(),
+        ];
+        broker.cluster.record(|_, _| Ok(records)).unwrap();
+    }
+
+    #[test]
+    fn a_single_replica_continues_the_archive() {
+        // The log matches, is shorter, diverges, and cannot be compared.
+        for (end, last_epoch, offsets) in [(2, 0, 0..4), (5, 0, 5..6), (2, 1, 2..3), (2, -1, 2..4)] {
+            let (mut broker, key) = broker();
+            commit(&mut broker, key, Archived { log_start: 0, end, last_epoch });
+            broker.restart(&[A, B]);
+            broker.run_until(|broker| broker.manager.table.find_leader(&key, -1).is_ok());
+            broker.produce(key, &batch(0, 10));
+            assert_eq!(broker.offsets(key), offsets);
+            assert_eq!(broker.manager.log_start(broker.manager.table.find(&key).unwrap()), 0);
+        }
+    }
+
+    #[test]
+    fn a_paused_log_follows_the_pointer_after_its_move() {
+        for (end, offsets) in [(2, 1..3), (5, 5..5)] {
+            let (mut broker, key) = broker();
+            broker.pause(key);
+            commit(&mut broker, key, Archived { log_start: 1, end, last_epoch: 0 });
+            broker.settle();
+            assert_eq!(broker.offsets(key), 0..3);
+            broker.reach = Reach::All;
+            broker.run_until(|broker| broker.copies(key) == [B]);
+            assert_eq!(broker.offsets(key), offsets);
         }
     }
 }

@@ -4,7 +4,9 @@
 use super::logs::Logs;
 use super::{CompactionEvent, Effect, FileCheck, FileRead, Host, LogEvent, PeerEffect, ReplicaManager, Time};
 use crate::metadata::BrokerState;
-use crate::partition::{Action, Ask, Broken, Delays, Head, LOOK_MS, Lane, Leader, PurgeOffset, Tell};
+use crate::partition::{
+    Action, Ask, Broken, Delays, Head, LOOK_MS, Lane, Leader, PurgeOffset, SeedResponse, Tell,
+};
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::disk::is_damage;
@@ -48,6 +50,11 @@ impl<H: Host> ReplicaManager<H> {
     /// A leader has sent its purge offset.
     pub fn on_purge_offset(&mut self, leader: Leader, message: PurgeOffset) {
         self.logs.replication.on_purge_offset(leader, message, &self.logs.store);
+    }
+
+    /// A leader has sent a seed.
+    pub fn on_seed(&mut self, leader: Leader, response: SeedResponse) {
+        self.logs.replication.on_seed(leader, response, &mut self.logs.store, &mut self.logs.actions);
     }
 
     /// A follower has connected. The host gives each connection a new number.
@@ -168,6 +175,7 @@ impl<H: Host> ReplicaManager<H> {
                     PeerEffect::CheckFile(Box::new(FileCheck { ix, read, offset, epoch }))
                 }
                 Action::PurgeOffset(to, message) => PeerEffect::SendPurgeOffset(to, message),
+                Action::Seed(to, response) => PeerEffect::SendSeed(to, response),
                 Action::StartedOver(ix) => {
                     if let Some(found) = self.table.get(ix) {
                         let (topic, partition) = (found.topic.clone(), found.key.partition);

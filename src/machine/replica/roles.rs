@@ -4,12 +4,12 @@ use super::moves::Moves;
 use super::retention::reuse_policy;
 use super::table::log_settings;
 use super::{
-    CoordinatorEvent, Effect, Host, Partition, PeerEffect, Place, ReplicaManager, Time, TopicView, Until,
-    logs,
+    CoordinatorEvent, Effect, Host, LogEvent, Partition, PeerEffect, Place, ReplicaManager, Time, TopicView,
+    Until, logs,
 };
 use crate::error::ErrorCode;
 use crate::metadata::features::LEVEL_9;
-use crate::metadata::{Delta, Image, PartitionDelta, Topic, directories};
+use crate::metadata::{Archives, Delta, Image, PartitionDelta, Topic, directories};
 use crate::partition::{Lane, Leader, Role};
 use crate::transaction::TRANSACTION_TOPIC;
 use ringlog_storage::PartitionKey;
@@ -68,6 +68,9 @@ impl<H: Host> ReplicaManager<H> {
         {
             image.topics().for_each(|topic| self.configure_topic(now, topic));
         }
+        for key in Archives::changed(&before, image) {
+            self.update_archive(now, &key);
+        }
         if self.metadata.has_assignments() {
             self.with_moves(now, Moves::start_next);
         }
@@ -75,6 +78,17 @@ impl<H: Host> ReplicaManager<H> {
             self.out.push(Effect::Reschedule);
         }
         delta
+    }
+
+    /// A partition's archive id or pointer has changed.
+    fn update_archive(&mut self, now: Time, key: &PartitionKey) {
+        let Ok(partition) = self.table.find(key) else { return };
+        let ix = partition.ix;
+        self.logs.set_archive(ix, self.metadata.image.archives().pointer(key));
+        if self.logs.apply_log_start(partition) {
+            self.out.push(Effect::Reschedule);
+        }
+        self.with_archive(now, |archive, cx| archive.on_partition(cx, ix));
     }
 
     /// Ends the moves that are decided, deletes obsolete copies, and opens the replicas whose directory has changed.
@@ -107,6 +121,11 @@ impl<H: Host> ReplicaManager<H> {
     /// will not find the partition.
     pub fn shard_of(&self, key: &PartitionKey) -> usize {
         self.metadata.identity.map.owner(&self.metadata.image, key)
+    }
+
+    /// The log start offset that clients see. The local log of a tiered partition may start later.
+    pub fn log_start(&self, partition: &Partition) -> i64 {
+        self.logs.log_start(partition)
     }
 
     fn reload_config(&mut self) {
@@ -201,6 +220,7 @@ impl<H: Host> ReplicaManager<H> {
         self.wake_polls(ix);
         self.waits.remove(ix);
         self.logs.delete(&partition);
+        self.with_archive(now, |archive, cx| archive.on_partition(cx, ix));
     }
 
     fn configure_topic(&mut self, now: Time, topic: &Topic) {
@@ -219,8 +239,7 @@ impl<H: Host> ReplicaManager<H> {
         }
     }
 
-    /// Gives a partition the role that the current image assigns, and releases the requests that can no longer succeed,
-    /// so that their clients find the new leader.
+    /// Gives a partition the role that the current image assigns.
     pub(super) fn update_role(&mut self, now: Time, ix: PartitionIx) {
         let image = Arc::clone(&self.metadata.image);
         let partition = self.table.get_mut(ix).expect("only an open partition has a role");
@@ -228,6 +247,7 @@ impl<H: Host> ReplicaManager<H> {
         let record = image.partition(key.topic, key.partition).expect("an open partition is in the image");
         let role = self.metadata.role(&key, record);
         let is_sole_replica = record.replicas == [self.metadata.identity.node_id];
+        self.logs.set_archive(ix, image.archives().pointer(&key));
         let is_leader =
             self.logs.assign(partition, role, is_sole_replica, || self.metadata.is_throttled(&key));
         assert!(
@@ -238,16 +258,36 @@ impl<H: Host> ReplicaManager<H> {
             let min_isr = image.topic(key.topic).map_or(0, |topic| image.min_insync(topic, record));
             self.logs.replication.set_urgent(ix, record.isr.len() < min_isr);
         }
+        if matches!(role, Role::Leader { .. })
+            && let Some(archive_end) = self.logs.restart_if_overruled(partition)
+        {
+            let (topic, log_end) = (partition.topic.clone(), self.logs.store.end_offset(ix));
+            let message = format!(
+                "restarting the log at the archive end {archive_end}: it ends at offset {log_end}, and is shorter \
+                 than the archive or diverges from it"
+            );
+            let event = LogEvent::Archive { topic, partition: key.partition, message };
+            self.out.push(Effect::Log(event));
+        }
+        self.on_role_assigned(now, ix, is_leader, record.leader_epoch);
+        self.with_archive(now, |archive, cx| archive.on_partition(cx, ix));
+    }
 
+    /// Releases the requests that can no longer succeed, so that their clients find the new leader.
+    fn on_role_assigned(&mut self, now: Time, ix: PartitionIx, is_leader: bool, leader_epoch: i32) {
+        let partition = self.table.get_mut(ix).expect("only an open partition has a role");
         let was_leader = std::mem::replace(&mut partition.is_leader, is_leader);
-        let previous_epoch = std::mem::replace(&mut partition.leader_epoch, record.leader_epoch);
-        let has_changed = (was_leader, previous_epoch) != (is_leader, record.leader_epoch);
+        let previous_epoch = std::mem::replace(&mut partition.leader_epoch, leader_epoch);
+        let has_changed = (was_leader, previous_epoch) != (is_leader, leader_epoch);
         let has_coordinator = partition.has_coordinator();
         if has_changed {
             partition.is_loading = is_leader && has_coordinator;
         }
         assert!(is_leader || !partition.is_loading, "only a leader loads a coordinator");
         let is_under_min_isr = is_leader && !self.logs.has_min_isr(partition);
+        if self.logs.apply_log_start(partition) {
+            self.out.push(Effect::Reschedule);
+        }
 
         if has_changed && was_leader {
             if has_coordinator {
@@ -256,7 +296,7 @@ impl<H: Host> ReplicaManager<H> {
             self.fail_verifications(now, ix, ErrorCode::NOT_LEADER_OR_FOLLOWER);
             // Requests survive into the very next epoch; in a later one another broker may have led in between. A
             // coordinator's appends never survive, because its successor would not know about them.
-            if !is_leader || record.leader_epoch > previous_epoch + 1 || has_coordinator {
+            if !is_leader || leader_epoch > previous_epoch + 1 || has_coordinator {
                 self.fail_waits(ix, ErrorCode::NOT_LEADER_OR_FOLLOWER);
                 self.fail_queue(now, ix, ErrorCode::NOT_LEADER_OR_FOLLOWER);
             }

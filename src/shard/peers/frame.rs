@@ -19,6 +19,7 @@
 //!                                                         13 query    topic 16 bytes, partition i32; from release 0.3.0
 //!                                                         14 offsets  the same, then log start i64, watermark i64
 //!                                                         15 share    see `ShareCall::encode`; from metadata level 10
+//!                                                         16 seed     slot u64, offset i64, last epoch i32, producers; from level 12
 //! ```
 
 mod call;
@@ -26,10 +27,13 @@ mod call;
 use crate::telemetry::consumer_lag::OffsetRange;
 use bytes::Bytes;
 use ringlog_machine::limits::MESSAGE_BYTES_MAX;
-use ringlog_machine::partition::{Ask, Broken, DurableEnd, FetchFrom, Head, Mark, PurgeOffset, Tell};
+use ringlog_machine::partition::{
+    Ask, Broken, DurableEnd, FetchFrom, Head, Mark, PurgeOffset, SeedResponse, Tell,
+};
 use ringlog_machine::share::call::ShareCall;
 use ringlog_machine::transaction::Call;
 use ringlog_storage::PartitionKey;
+use ringlog_storage::seed::Seed;
 use uuid::Uuid;
 use zerocopy::little_endian::{I32, I64, U64};
 use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
@@ -64,6 +68,7 @@ entry!(End { slot: U64, end: I64 });
 entry!(Marked { slot: U64, high_watermark: I64, log_start: I64 });
 entry!(Parted { slot: U64, epoch: I32, end: I64, log_start: I64, log_end: I64 });
 entry!(Range { slot: U64, start: I64, end: I64 });
+entry!(SeedHead { slot: U64, start: I64, last_epoch: I32 });
 entry!(Key { topic: [u8; 16], partition: I32 });
 entry!(Offsets { key: Key, log_start: I64, high_watermark: I64 });
 
@@ -110,6 +115,7 @@ enum Kind {
     OffsetsRequest = 13,
     OffsetsResponse = 14,
     ShareCall = 15,
+    Seed = 16,
 }
 
 /// The content of a frame.
@@ -123,6 +129,8 @@ pub(super) enum Message<'a> {
     Records(Head, &'a [u8]),
     /// From a leader.
     PurgeOffset(PurgeOffset),
+    /// From a leader.
+    Seed(SeedResponse),
     /// From the shard that has opened the connection.
     Call(Call),
     /// From a group coordinator: at most [`ENTRIES_MAX`] partitions.
@@ -225,6 +233,19 @@ pub(super) fn purge_offset(PurgeOffset { slot, offset }: PurgeOffset) -> Bytes {
     frame(Kind::PurgeOffset, End { slot: slot.into(), end: offset.into() }.as_bytes(), 0)
 }
 
+pub(super) fn seed(SeedResponse { slot, seed }: &SeedResponse) -> Bytes {
+    let head =
+        SeedHead { slot: (*slot).into(), start: seed.start.into(), last_epoch: seed.last_epoch.into() };
+    frame(Kind::Seed, &[head.as_bytes(), &seed.producers].concat(), 0)
+}
+
+fn decode_seed(body: &[u8]) -> Result<SeedResponse, Broken> {
+    let (head, producers) = SeedHead::ref_from_prefix(body).map_err(|_| Broken)?;
+    let seed =
+        Seed { start: head.start.get(), last_epoch: head.last_epoch.get(), producers: producers.to_vec() };
+    Ok(SeedResponse { slot: head.slot.get(), seed })
+}
+
 pub(super) fn call(call: &Call) -> Bytes {
     match call {
         Call::Share(call) => frame(Kind::ShareCall, &call.encode(), 0),
@@ -269,6 +290,7 @@ pub fn reencode_replication_frame(bytes: &[u8]) -> Option<Vec<u8>> {
         Message::Ask(message) => ask(&message),
         Message::Tell(message) => tell(&message),
         Message::PurgeOffset(message) => vec![purge_offset(message)],
+        Message::Seed(response) => vec![seed(&response)],
         Message::Call(message) => vec![call(&message)],
         Message::OffsetsRequest(keys) => vec![offsets_request(&keys)],
         Message::OffsetsResponse(ranges) => vec![offsets_response(&ranges)],
@@ -359,6 +381,7 @@ fn open(kind: u32, body: &[u8]) -> Result<Message<'_>, Broken> {
         }
         14 => Message::OffsetsResponse(all::<Offsets>(body)?.iter().map(Offsets::get).collect()),
         15 => Message::Call(Call::Share(ShareCall::decode(body).map_err(|_| Broken)?)),
+        16 => Message::Seed(decode_seed(body)?),
         _ => return Err(Broken),
     })
 }
@@ -398,7 +421,10 @@ mod tests {
         let ranges = vec![(key, OffsetRange { log_start: 2, high_watermark: 1 << 40 })];
         let route = Route { from: Address { node: 1, shard: 2 }, coordinator: 3, group: "g".into() };
         let load = Call::Share(ShareCall::Load(route, vec![Load { key, leader_epoch: 4, ticket: 5 }]));
+        let response =
+            SeedResponse { slot: 1, seed: Seed { start: 9, last_epoch: 2, producers: vec![3; 6] } };
         let others = [
+            (vec![seed(&response)], Message::Seed(response)),
             (vec![call(&load)], Message::Call(load)),
             (vec![offsets_request(&[key])], Message::OffsetsRequest(vec![key])),
             (vec![offsets_response(&ranges)], Message::OffsetsResponse(ranges)),
@@ -433,7 +459,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn damage_is_found_or_does_no_harm(which in 0..14usize, at in 0..64usize, flip in 1..255u8) {
+        fn damage_is_found_or_does_no_harm(which in 0..15usize, at in 0..64usize, flip in 1..255u8) {
             let (frames, word) = words().swap_remove(which);
             let mut all = frames.concat();
             let entries = frames[0].len();
