@@ -17,11 +17,13 @@ pub enum Class {
     Deletion,
     /// Searches, and their key index.
     Search,
+    /// Reads for tiered storage.
+    Upload,
 }
 
 impl Class {
     /// In the order of their discriminants.
-    pub const ALL: [Class; 7] = [
+    pub const ALL: [Class; 8] = [
         Class::Flush,
         Class::Read,
         Class::Copy,
@@ -29,6 +31,7 @@ impl Class {
         Class::Preallocation,
         Class::Deletion,
         Class::Search,
+        Class::Upload,
     ];
 
     /// The name in metrics and reports.
@@ -42,6 +45,7 @@ impl Class {
             Class::Preallocation => "preallocation",
             Class::Deletion => "deletion",
             Class::Search => "search",
+            Class::Upload => "upload",
         }
     }
 }

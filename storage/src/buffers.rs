@@ -24,6 +24,8 @@ struct Free {
     bytes: usize,
     /// Bytes that read-ahead and the pools of other directories hold. They count against [`KEPT_BYTES_MAX`].
     lent: usize,
+    /// Bytes that are kept on top, out of the budget of uploads.
+    extra: usize,
 }
 
 impl Free {
@@ -37,7 +39,7 @@ impl Free {
     fn keep(&mut self, buffer: AlignedBuffer) {
         self.bytes += buffer.len();
         self.buffers.push(buffer);
-        while self.bytes > KEPT_BYTES_MAX - self.lent {
+        while self.bytes > KEPT_BYTES_MAX + self.extra - self.lent {
             // Of a size that is asked for no more, or at least not lately.
             let oldest = self.buffers.remove(0);
             self.bytes -= oldest.len();
@@ -65,6 +67,11 @@ impl Buffers {
     pub fn set_lent(&self, bytes: usize) {
         assert!(bytes <= KEPT_BYTES_MAX);
         self.lock().lent = bytes;
+    }
+
+    /// Keeps `bytes` more from now on.
+    pub fn set_extra(&self, bytes: usize) {
+        self.lock().extra = bytes;
     }
 
     fn lock(&self) -> std::sync::MutexGuard<'_, Free> {
@@ -151,5 +158,8 @@ mod tests {
         pool.set_lent(8 << 20);
         drop(pool.get(1 << 20));
         assert_eq!(pool.lock().bytes, KEPT_BYTES_MAX - (8 << 20));
+        pool.set_extra(9 << 20);
+        drop(pool.get(9 << 20));
+        assert_eq!(pool.lock().bytes, KEPT_BYTES_MAX + (1 << 20));
     }
 }

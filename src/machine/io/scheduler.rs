@@ -33,8 +33,8 @@ const SLICE_NS_MAX: u64 = 20_000_000;
 pub const PATIENCE_SLICES: u64 = 16;
 /// Full debt doubles a class's limit this many times.
 pub const DEBT_DOUBLINGS: f64 = 6.0;
-/// Searches get this fraction of a slice. A scan always has a read waiting, so every commit would meet a whole one.
-const SEARCH_PART: u64 = 4;
+/// Searches and uploads get this fraction of a slice. They always have a read waiting, so every commit would meet a whole one.
+const SCAN_PART: u64 = 4;
 const CLASSES: usize = Class::ALL.len();
 
 /// What the shards of a device have published.
@@ -213,7 +213,7 @@ impl<T> Scheduler<T> {
 
     fn limit_ns(&self, class: Class) -> u64 {
         let limit_ns = self.limit_with(self.load.debts[class as usize]);
-        if class == Class::Search { limit_ns / SEARCH_PART } else { limit_ns }
+        if matches!(class, Class::Search | Class::Upload) { limit_ns / SCAN_PART } else { limit_ns }
     }
 
     fn limit_with(&self, debt: Debt) -> u64 {
