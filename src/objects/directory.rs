@@ -205,10 +205,12 @@ impl Backend for Directory {
         for name in names {
             let path = self.root.join(name.as_str());
             if_present(fs::remove_file(&path)).map_err(|error| explain("delete", &path, &error))?;
-            if let Some((parent, _)) = name.as_str().rsplit_once('/') {
-                // This fails unless the directory is empty. A put that loses its directory is retried.
-                let _ = fs::remove_dir(self.root.join(parent));
-            }
+            // This ends at the first directory that is not empty. A put that loses its directory is retried.
+            let _ = path
+                .ancestors()
+                .skip(1)
+                .take_while(|parent| *parent != self.root)
+                .try_for_each(fs::remove_dir);
         }
         Ok(())
     }
