@@ -35,6 +35,8 @@ const THREADS_MAX: usize = 4;
 const SILENCE_S_MAX: u64 = 30;
 /// A slower upload times out.
 const UPLOAD_BYTES_PER_S_MIN: u64 = 64 << 10;
+/// A shard that wakes on the same core waits while this much is hashed.
+const MD5_STEP_BYTES: usize = 256 << 10;
 /// The most keys that S3 lists or deletes in one request.
 const KEYS_MAX: usize = 1_000;
 /// The object with which writers test the server. It stays, so that a writer needs no permission to delete.
@@ -147,7 +149,9 @@ impl S3 {
     fn upload(&self, name: &ObjectName, payload: &Payload, mode: PutMode) -> Result<(), StoreError> {
         let mut options = PutOptions::from(mode);
         if self.checksum == Checksum::Md5 {
-            let digest = payload.0.iter().fold(Md5::new(), Digest::chain_update).finalize();
+            let steps = payload.0.iter().flat_map(|piece| piece.chunks(MD5_STEP_BYTES));
+            let digest =
+                steps.inspect(|_| std::thread::yield_now()).fold(Md5::new(), Digest::chain_update).finalize();
             options
                 .extensions
                 .insert(ContentMd5(BASE64.encode(digest).parse().expect("Base64 is a valid header")));
