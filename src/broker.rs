@@ -29,12 +29,14 @@ use crate::control::{self, Milestones};
 use crate::host;
 use crate::host::file_system::Medium;
 use crate::node::{ControlMessage, DataDirs, Identity, StaticSettings};
+use crate::remote::Remote;
 use crate::runtime::executor::ExecutorJoinHandle;
 use crate::runtime::oneshot;
 use crate::runtime::watchdog::Watchdog;
 use crate::security::Security;
 use crate::security::audit::AuditLog;
 use crate::shard::bootstrap::{self, Bootstrap};
+use crate::shard::upload_reads::Logs;
 use crate::shard::{Message, NodeState};
 use crate::telemetry::http::{self, HttpServer, Source};
 use crate::telemetry::metrics::Metrics;
@@ -122,6 +124,7 @@ impl Broker {
         let bootstrap = Bootstrap::load(&security.config)?;
         security::publish(&mut options.settings, &security.config);
         let config = resolve(&options);
+        let remote = Remote::new(&config.remote)?;
         let mut directories = Directories::open(&mut options, &config, medium)?;
         let clients = security::bind(&mut security)?;
         let address = clients[0].1;
@@ -133,7 +136,8 @@ impl Broker {
         security.audit =
             AuditLog::start(&security.config, &directories.audit_path(), options.node_id, metrics);
         let settings = StaticSettings { file: settings(&options), broker: config, quorum };
-        let node = Arc::new(make_node(&options, disk, security, peer_address, settings, sizing.shards));
+        let node = make_node(&options, disk, security, peer_address, settings, sizing.shards);
+        let node = Arc::new(NodeState { remote, ..node });
         let reloader = security::start_reloader(&node.security)?;
         let watchdog =
             Watchdog::start(watched(&node)).map_err(|e| format!("cannot start the watchdog thread: {e}"))?;
@@ -224,6 +228,9 @@ impl Broker {
                 false
             });
         }
+        if let Some(remote) = &self.node.remote {
+            remote.stop();
+        }
         self.node.control.send(ControlMessage::Stop);
         if let Err(error) = self.control.join() {
             tracing::error!(%error, "control executor failed during shutdown");
@@ -296,6 +303,7 @@ fn serve(
     let mut plan = directories.prepare(node.node_id, &image)?;
     let volumes = directories.recover(&mut plan, node, &image)?;
     space::look(node);
+    Logs::keep_buffers(&node.data_dirs, host::memory::remote_bytes(&node.settings.file));
     let disk_bytes = host::total_bytes(node.data_dirs.online().iter().map(|dir| dir.path.as_path()));
     let reports = plan.reports(&|dir| host::file_system_bytes(Path::new(&dir.path)).unwrap_or(0));
     let registration = Registration {

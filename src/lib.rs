@@ -17,6 +17,7 @@ pub mod host;
 mod http;
 pub mod node;
 mod objects;
+mod remote;
 mod runtime;
 mod search;
 mod security;

@@ -27,6 +27,7 @@ pub(crate) use data_dir::{DataDir, DiskShare};
 pub(crate) use data_dirs::{DataDirs, offline_directories};
 pub(crate) use index_list::IndexList;
 
+use crate::remote::Remote;
 use crate::runtime::mailbox::Mailbox;
 use crate::runtime::perturb::Source;
 use crate::runtime::watchdog::Pulse;
@@ -41,6 +42,7 @@ use ringlog_machine::config::{BrokerConfig, QuorumConfig, Settings};
 use ringlog_machine::metadata::Capacity;
 use ringlog_machine::partition::Quotas;
 use ringlog_machine::replica::CleanerLimits;
+use ringlog_machine::replica::archive::ArchiveRates;
 use ringlog_storage::compaction::KeyMap;
 use ringlog_storage::store::VolumeIx;
 use slot::Slot;
@@ -74,6 +76,8 @@ pub(crate) struct SharedState<M> {
     pub connections: Connections,
     pub security: Arc<Security>,
     pub searches: Arc<Searches>,
+    /// The store of tiered storage, if that is enabled.
+    pub remote: Option<Arc<Remote>>,
     pub lifecycle: Lifecycle,
     /// What tests pause and reorder.
     pub perturb: Slot<Source>,
@@ -120,6 +124,8 @@ pub(crate) struct Replicas {
     pub quotas: Mutex<Quotas>,
     /// Locked for each step of a compaction pass.
     pub cleaner_limits: Mutex<CleanerLimits>,
+    /// Locked for each upload and download.
+    pub archive_rates: Mutex<ArchiveRates>,
     /// The key map of the last pass, until the next one begins or the disk is idle.
     pub spare_key_map: Mutex<Option<KeyMap>>,
 }
@@ -163,6 +169,7 @@ impl<M> SharedState<M> {
             replicas: Replicas { shards_copying: per_shard(shards).into(), ..Replicas::default() },
             connections: Connections::new(shards),
             security: Arc::new(security),
+            remote: None,
             lifecycle: Lifecycle::default(),
             perturb: Source::current().into(),
         }

@@ -341,6 +341,7 @@ fn features(node: &NodeState, image: &Image, has_secured_peers: bool) -> BrokerF
         hash_base: Sharding::for_start(image, node.node_id, node.shards).stated_hash_base(),
         has_secured_peers,
         serves_peer_offsets: true,
+        has_remote_store: node.remote.is_some(),
         version: Some(crate::VERSION.to_owned()),
     }
 }

@@ -8,6 +8,7 @@
 //!
 //! A part that the operator has set keeps its value. The others get their defaults if those fit, and otherwise shrink
 //! together towards their minimums. The backlog cache gets what is left after all defaults, up to a quarter of the total.
+//! Tiered storage, if it is enabled, takes its cache and its upload budget before the shards.
 
 use super::cgroup::Groups;
 use ringlog_machine::config::{Settings, broker_option};
@@ -22,6 +23,8 @@ const TAIL_CACHE: &str = "ringlog.memory.bytes";
 /// The setting for the backlog cache. With -1 it is derived from the total.
 const BACKLOG_CACHE: &str = "ringlog.cache.backlog.bytes";
 const REQUESTS: &str = "ringlog.budget.request.bytes";
+const REMOTE_ENABLED: &str = "remote.log.storage.system.enable";
+const REMOTE_CACHE: &str = "ringlog.remote.cache.bytes";
 
 const MIB: u64 = 1 << 20;
 /// Used once: 32 MiB of read buffers, the control executor, metadata, code and stacks.
@@ -80,6 +83,18 @@ fn value(settings: &Settings, name: &str) -> u64 {
 /// The limit of each shard's backlog cache, once a [`Plan`] has been applied.
 fn backlog_cache_bytes(settings: &Settings) -> u64 {
     number(settings, BACKLOG_CACHE).unwrap_or(0)
+}
+
+/// The size of the broker's cache for tiered storage, and also of its upload budget, once a [`Plan`] has been applied.
+pub(crate) fn remote_bytes(settings: &Settings) -> u64 {
+    remote_bytes_of(value(settings, TOTAL), settings)
+}
+
+fn remote_bytes_of(total_bytes: u64, settings: &Settings) -> u64 {
+    if !settings.get(REMOTE_ENABLED).is_some_and(|value| value.trim().eq_ignore_ascii_case("true")) {
+        return 0;
+    }
+    number(settings, REMOTE_CACHE).filter(|bytes| *bytes > 0).unwrap_or(total_bytes / 16)
 }
 
 /// The memory that a backlog cache of this size can use: the allocator rounds chunks up by at most a quarter.
@@ -181,15 +196,20 @@ impl Total {
         self.bytes / 4 * 3
     }
 
-    fn room_for_each(self, shards: usize) -> u64 {
-        self.usable().saturating_sub(PROCESS_BYTES) / shards.max(1) as u64
+    /// What the process uses whatever its shard count.
+    fn shared(self, settings: &Settings) -> u64 {
+        remote_bytes_of(self.bytes, settings).saturating_mul(2).saturating_add(PROCESS_BYTES)
+    }
+
+    fn room_for_each(self, shards: usize, shared: u64) -> u64 {
+        self.usable().saturating_sub(shared) / shards.max(1) as u64
     }
 
     /// The largest default shard count for this total. It can be 0.
     pub(super) fn shards_max(self, settings: &Settings) -> u64 {
         let smallest = shard_bytes(PARTS.each_ref().map(|part| part.range(settings).0));
         let smallest = smallest.saturating_add(with_rounding(backlog_cache_bytes(settings)));
-        self.room_for_each(1) / smallest.max(SHARD_BYTES_WANTED)
+        self.room_for_each(1, self.shared(settings)) / smallest.max(SHARD_BYTES_WANTED)
     }
 
     fn fix(self, shards: usize) -> String {
@@ -211,6 +231,7 @@ pub(crate) struct Plan {
     shards: usize,
     parts: [u64; PARTS.len()],
     backlog_cache: u64,
+    shared: u64,
 }
 
 impl Plan {
@@ -231,7 +252,9 @@ impl Plan {
         }
         let ranges = PARTS.each_ref().map(|part| part.range(settings));
         let (smallest, largest) = (shard_bytes(ranges.map(|r| r.0)), shard_bytes(ranges.map(|r| r.1)));
-        let room = total.room_for_each(shards).saturating_sub(with_rounding(backlog_cache_bytes(settings)));
+        let shared = total.shared(settings);
+        let room =
+            total.room_for_each(shards, shared).saturating_sub(with_rounding(backlog_cache_bytes(settings)));
         let parts = ranges.map(|(min, max)| match room {
             room if room >= largest => max,
             room if room <= smallest => min,
@@ -243,7 +266,7 @@ impl Plan {
             None if number(settings, TAIL_CACHE).is_some() => 0,
             None => (room.saturating_sub(largest) / 5 * 4).min(total.bytes / 4 / shards as u64) / MIB * MIB,
         };
-        Ok(Plan { total, shards, parts, backlog_cache })
+        Ok(Plan { total, shards, parts, backlog_cache, shared })
     }
 
     /// The setting and the value of each shard's cache and budgets.
@@ -256,11 +279,11 @@ impl Plan {
         shard_bytes(self.parts)
             .saturating_add(with_rounding(self.backlog_cache))
             .saturating_mul(self.shards as u64)
-            .saturating_add(PROCESS_BYTES)
+            .saturating_add(self.shared)
     }
 
     pub(super) fn affords_huge_pages(&self) -> bool {
-        self.total.room_for_each(self.shards) >= HUGE_PAGES_FROM_BYTES
+        self.total.room_for_each(self.shards, self.shared) >= HUGE_PAGES_FROM_BYTES
     }
 
     /// A warning if the plan leaves less than a quarter of the total free, with its fix.
@@ -269,6 +292,7 @@ impl Plan {
         let lower = match (self.backlog_cache, is_above_min) {
             (1.., _) => "lower ringlog.cache.backlog.bytes, or ",
             (0, true) => "lower ringlog.memory.bytes and ringlog.budget.*, or ",
+            (0, false) if self.shared > PROCESS_BYTES => "lower ringlog.remote.cache.bytes, or ",
             (0, false) => "",
         };
         (self.planned_bytes() > self.total.usable()).then(|| {
@@ -349,6 +373,20 @@ mod tests {
         assert_eq!(cache_mib(1024, 1, settings(&[(BACKLOG_CACHE, 400)])), 400, "the other parts make room");
         let warning = Plan::new(total(512), 1, &settings(&[(BACKLOG_CACHE, 400)])).unwrap().warning();
         assert!(warning.unwrap().contains("lower ringlog.cache.backlog.bytes"));
+    }
+
+    #[test]
+    fn the_shards_make_room_for_tiered_storage_only_if_it_is_enabled() {
+        let planned = |mut settings: Settings, is_enabled: bool| {
+            settings.insert(REMOTE_ENABLED.into(), is_enabled.to_string());
+            let plan = Plan::new(total(2 << 10), 1, &settings).unwrap();
+            assert_eq!(plan.warning(), None);
+            plan.apply(&mut settings);
+            [remote_bytes(&settings) / MIB, plan.backlog_cache / MIB]
+        };
+        assert_eq!(planned(Settings::new(), true), [128, 92]);
+        assert_eq!(planned(settings(&[(REMOTE_CACHE, 400)]), true), [400, 0]);
+        assert_eq!(planned(settings(&[(REMOTE_CACHE, 400)]), false), [0, 297]);
     }
 
     #[test]

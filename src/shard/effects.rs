@@ -4,8 +4,8 @@
 
 use super::host::{ShardHost, WaitToken};
 use super::{
-    Commit, Shard, cleaner, controller, decompress, groups, outbox, peers, produce, share, storage_io,
-    transactions, watch,
+    Commit, Shard, archive, cleaner, controller, decompress, groups, outbox, peers, produce, share,
+    storage_io, transactions, watch,
 };
 use crate::runtime::signal::Signal;
 use crate::runtime::task::{self, begin_later};
@@ -147,6 +147,7 @@ fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {
         Effect::ResumeImports => begin_later(resume_imports(Rc::clone(shard))),
         Effect::Job(id, job) => storage_io::start_job(shard, id, job),
         Effect::Clean(pass, budget) => begin_later(cleaner::run_step(Rc::clone(shard), pass, budget)),
+        Effect::Archive(id, job) => begin_later(archive::run_job(Rc::clone(shard), id, job)),
         Effect::Call(to, call) => transactions::send_call(shard, to, call),
         Effect::Peer(effect) => peers::carry_out(shard, effect),
         Effect::Validate(Validation { ix, id, records, rules }) => {
@@ -171,6 +172,9 @@ fn carry_out(shard: &Rc<Shard>, effect: Effect<ShardHost>) {
         }
         Effect::Log(LogEvent::Compaction { topic, partition, event }) => {
             cleaner::log(&topic, partition, event)
+        }
+        Effect::Log(LogEvent::Archive { topic, partition, message }) => {
+            tracing::warn!(%topic, partition, reason = message, "tiered storage has a problem");
         }
         Effect::Log(LogEvent::Move(entry)) => log_move(*entry),
         Effect::Log(LogEvent::CorruptReplica { topic, partition, offset }) => tracing::error!(

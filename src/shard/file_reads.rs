@@ -1,6 +1,7 @@
 //! Reads of segment files. They run on worker threads, a few at a time, and the device schedules those of records.
 
 use super::Shard;
+use super::archive::UploadDebts;
 use super::storage_io::blocking_on;
 use crate::device::with_class;
 use crate::runtime::blocking::Lane;
@@ -46,6 +47,7 @@ impl Reader {
 pub(super) struct FileReads {
     volumes: Box<[VolumeReads]>,
     searches: Semaphore,
+    pub upload_debts: UploadDebts,
 }
 
 /// Each directory has its own permits, so that a slow drive cannot hold them all.
@@ -65,7 +67,11 @@ impl FileReads {
             readers: [COLD_READS_MAX; 2].map(Semaphore::new),
             in_progress: Cell::new(0),
         };
-        FileReads { volumes: (0..volumes).map(volume).collect(), searches: Semaphore::new(SEARCHES_MAX) }
+        FileReads {
+            volumes: (0..volumes).map(volume).collect(),
+            searches: Semaphore::new(SEARCHES_MAX),
+            upload_debts: UploadDebts::default(),
+        }
     }
 
     fn of(&self, volume: VolumeIx) -> &VolumeReads {

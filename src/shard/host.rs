@@ -6,12 +6,14 @@ use super::produce::ProducePart;
 use super::transactions::TransactionResponse;
 use super::watch::Watcher;
 use super::{Commit, NodeState};
+use crate::host::memory::remote_bytes;
 use crate::runtime::oneshot;
 use ringlog_machine::awaited::Awaited;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::import::request::Imported;
 use ringlog_machine::metadata::ApiError;
 use ringlog_machine::partition::Quotas;
+use ringlog_machine::replica::archive::{ArchiveOptions, ArchiveRates};
 use ringlog_machine::replica::{CleanerLimits, Host, Time};
 use ringlog_storage::store::VolumeIx;
 use std::sync::atomic::Ordering;
@@ -80,6 +82,23 @@ impl Host for ShardHost {
 
     fn with_cleaner_limits<T>(&self, access: impl FnOnce(&mut CleanerLimits) -> T) -> Option<T> {
         Some(access(&mut self.node.replicas.cleaner_limits.lock().unwrap_or_else(PoisonError::into_inner)))
+    }
+
+    fn archive_options(&self) -> ArchiveOptions {
+        match remote_bytes(&self.node.settings.file) as usize / self.node.shards {
+            0 => ArchiveOptions::default(),
+            bytes => ArchiveOptions { upload_bytes: bytes, cache_bytes: bytes, ..ArchiveOptions::default() },
+        }
+    }
+
+    fn with_archive_rates<T>(&self, access: impl FnOnce(&mut ArchiveRates) -> T) -> Option<T> {
+        Some(access(&mut self.node.replicas.archive_rates.lock().unwrap_or_else(PoisonError::into_inner)))
+    }
+
+    fn disk_used_percent(&self, volume: VolumeIx) -> u64 {
+        let room = &self.node.data_dirs[volume].room;
+        let bytes = room.bytes.get();
+        (bytes.saturating_sub(room.free_bytes.get()) * 100).checked_div(bytes).unwrap_or(0)
     }
 
     fn is_disk_busy(&self, _: Time) -> bool {

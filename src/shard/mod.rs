@@ -21,6 +21,7 @@
 //! | `balancer` | samples the logs for the balancer |
 //! | `controller` | sends commands and queries to the controller |
 //! | `cleaner` | runs the steps of compaction passes, and logs their results |
+//! | `archive`, `upload_reads` | runs the jobs of tiered storage, and checks its store; reads the logs for them |
 //! | `search` | runs the scan of a search request |
 //! | `key_index` | deletes, extends and saves the key index of searches |
 //! | `peers` | connections to the shards of other brokers |
@@ -31,6 +32,7 @@
 //! | `compat` | released functions and methods that the broker no longer calls |
 
 mod access;
+mod archive;
 pub mod ask;
 mod audit;
 mod backlog_cache;
@@ -71,6 +73,7 @@ mod tests;
 mod timers;
 mod timing;
 mod transactions;
+pub(crate) mod upload_reads;
 pub mod watch;
 
 pub(crate) use clients::accept;
@@ -197,6 +200,7 @@ pub(crate) async fn serve(shard: Shard, image: Arc<Image>, ready: std::sync::mps
     drop(ready);
     task::spawn(housekeeping::run(Rc::clone(&shard)));
     task::spawn(backlog_cache::run(Rc::clone(&shard)));
+    task::spawn(archive::check_store(Rc::clone(&shard)));
     let mailbox = &shard.shared.mailboxes[id];
     while !shard.clients.is_stopping.get() {
         pause(Step::Mail).await;

@@ -44,6 +44,7 @@ const SRC: &[&str] = &[
     "node",
     "node.rs",
     "objects",
+    "remote",
     "runtime",
     "search.rs",
     "security",
