@@ -130,7 +130,7 @@ impl ShardSample {
             *size_bytes.get_or_insert(0) += replicas.store().bytes(ix);
             self.compaction.replicas.extend(CompactionStatus::of(&replicas, partition, wall_ms));
             if partition.is_leader || replicas.is_in_isr(partition) {
-                let log_start = replicas.store().start_offset(ix);
+                let log_start = replicas.log_start(partition);
                 let range = OffsetRange { log_start, high_watermark: replicas.high_watermark(partition) };
                 self.ranges.push((partition.key, range));
                 let first = replicas.store().transactions(ix).first_undecided(range.high_watermark);
