@@ -116,6 +116,10 @@ pub(super) fn seal(mut body: Vec<u8>, magic: [u8; 4]) -> Vec<u8> {
     body
 }
 
+pub(super) fn has_magic(bytes: &[u8], magic: [u8; 4]) -> bool {
+    bytes.last_chunk::<8>().is_some_and(|end| end.starts_with(&magic))
+}
+
 /// Checks what [`begin`] and [`seal`] wrote, and returns the bytes between.
 pub(super) fn open(bytes: &[u8], magic: [u8; 4], id: ObjectId) -> Result<(Source, &[u8]), FormatError> {
     ensure(bytes.len() >= TRAILER_BYTES, "it is truncated")?;

@@ -3,8 +3,8 @@
 //! It is the root of an append-only tree. [`PAGE_ENTRIES`] entries of one height move into an immutable *page*, which
 //! takes their place. An append therefore writes a few KiB, however long the log is.
 //!
-//! Entries are never removed. The holder of a [`ManifestRef`] stores a start offset beside it, and does not reference
-//! the objects and pages that end at or below that offset.
+//! The holder of a [`ManifestRef`] stores a start offset beside it, and does not reference the objects and pages that end
+//! at or below that offset. An archive removes such entries from the root; pages keep them.
 
 use std::ops::Range;
 
@@ -15,7 +15,8 @@ use super::format::{self, FormatError, Source, ensure};
 use super::{GET_BYTES_MAX, IdSource, ObjectId, StoreRequest};
 
 const MAGIC: [u8; 4] = *b"RLMF";
-const PAGE_ENTRIES: usize = 16;
+/// The entries in a page.
+pub const PAGE_ENTRIES: usize = 16;
 /// A higher page would cover more offsets than exist.
 const HEIGHT_MAX: u8 = 16;
 /// Keeps sums of sizes from overflowing.
@@ -53,7 +54,7 @@ impl Entry {
 
     /// Decodes the page that this entry describes.
     pub fn decode_page(&self, bytes: &[u8]) -> Result<Vec<Entry>, FormatError> {
-        let (_, entries) = decode(self.id, bytes)?;
+        let (_, entries, _) = decode(self.id, bytes)?;
         ensure(summarize(self.id, bytes.len(), &entries) == *self, "it differs from its manifest")?;
         Ok(entries)
     }
@@ -108,11 +109,44 @@ impl ManifestRef {
     }
 }
 
+/// What the root of an archive's manifest adds, so that a topic can be restored without the cluster's metadata.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ArchiveInfo {
+    /// The log start offset when it was written.
+    pub log_start: i64,
+    /// The writer's leader epoch.
+    pub leader_epoch: i32,
+    /// The topic's number of partitions.
+    pub partitions: i32,
+    /// When it was written, in ms since 1970.
+    pub written_ms: i64,
+}
+
+impl ArchiveInfo {
+    fn encode(&self, out: &mut Vec<u8>) {
+        out.put_i64(self.log_start);
+        out.put_i32(self.leader_epoch);
+        out.put_i32(self.partitions);
+        out.put_i64(self.written_ms);
+    }
+
+    fn decode(input: &mut &[u8]) -> Result<ArchiveInfo, FormatError> {
+        Ok(ArchiveInfo {
+            log_start: input.try_get_i64()?,
+            leader_epoch: input.try_get_i32()?,
+            partitions: input.try_get_i32()?,
+            written_ms: input.try_get_i64()?,
+        })
+    }
+}
+
 /// The root of a manifest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Manifest {
     /// The partition.
     pub source: Source,
+    /// `None` in a backup. Readers do not validate it.
+    pub archive: Option<ArchiveInfo>,
     copy: u64,
     entries: Vec<Entry>,
 }
@@ -120,15 +154,31 @@ pub struct Manifest {
 impl Manifest {
     /// Starts a new copy of a partition.
     pub fn new(source: Source) -> Manifest {
-        Manifest { source, copy: 0, entries: Vec::new() }
+        Manifest { source, archive: None, copy: 0, entries: Vec::new() }
     }
 
     /// Decodes the result of [`ManifestRef::get`].
     pub fn decode(reference: &ManifestRef, bytes: &[u8]) -> Result<Manifest, FormatError> {
-        let (source, entries) = decode(reference.id, bytes)?;
+        let (source, entries, archive) = decode(reference.id, bytes)?;
         let offsets = summarize(reference.id, bytes.len(), &entries).offsets;
         ensure(offsets == (reference.start..reference.end), "its offsets differ from its reference")?;
-        Ok(Manifest { source, copy: reference.copy, entries })
+        Ok(Manifest { source, archive, copy: reference.copy, entries })
+    }
+
+    /// Decodes what a listing of an archive has found. `None` for a page or an object.
+    pub fn decode_listed(id: ObjectId, bytes: &[u8]) -> Result<Option<(ManifestRef, Manifest)>, FormatError> {
+        if format::has_magic(bytes, super::object::MAGIC) {
+            return Ok(None);
+        }
+        let (source, entries, archive) = decode(id, bytes)?;
+        let Range { start, end } = summarize(id, bytes.len(), &entries).offsets;
+        let reference = ManifestRef { id, bytes: bytes.len() as u64, copy: 0, start, end };
+        Ok(archive.is_some().then_some((reference, Manifest { source, archive, copy: 0, entries })))
+    }
+
+    /// Removes the entries of the root that end at or below `start`.
+    pub(crate) fn trim(&mut self, start: i64) {
+        self.entries.retain(|entry| entry.offsets.end > start);
     }
 
     /// The entries of the root.
@@ -152,11 +202,21 @@ impl Manifest {
     ///
     /// If that commit loses, the manifest must be loaded again.
     pub fn write(&mut self, ids: &mut IdSource, version: u64) -> Option<(ManifestRef, Vec<StoreRequest>)> {
+        self.write_paged(ids, version, PAGE_ENTRIES)
+    }
+
+    /// Like [`write`](Self::write), with another page size. The root is the last put.
+    pub fn write_paged(
+        &mut self,
+        ids: &mut IdSource,
+        version: u64,
+        page_entries: usize,
+    ) -> Option<(ManifestRef, Vec<StoreRequest>)> {
         self.entries.first()?;
         let mut puts = Vec::new();
-        let mut put = |entries: &[Entry]| {
+        let mut put = |entries: &[Entry], archive: Option<ArchiveInfo>| {
             let id = ids.issue(version);
-            let bytes = encode(id, &self.source, entries);
+            let bytes = encode(id, &self.source, entries, archive);
             let page = summarize(id, bytes.len(), entries);
             puts.push(StoreRequest::Put { name: id.name(), payload: bytes.into() });
             page
@@ -164,28 +224,31 @@ impl Manifest {
         let mut root: Vec<Entry> = Vec::new();
         for entry in std::mem::take(&mut self.entries) {
             root.push(entry);
-            while let Some(first) = root.len().checked_sub(PAGE_ENTRIES)
+            while let Some(first) = root.len().checked_sub(page_entries)
                 && root[first..].iter().all(|entry| entry.height == root[first].height)
             {
-                let page = put(&root.split_off(first));
+                let page = put(&root.split_off(first), None);
                 root.push(page);
             }
         }
-        let Entry { id, stored_bytes: bytes, offsets, .. } = put(&root);
+        let Entry { id, stored_bytes: bytes, offsets, .. } = put(&root, self.archive);
         self.entries = root;
         Some((ManifestRef { id, bytes, copy: self.copy, start: offsets.start, end: offsets.end }, puts))
     }
 }
 
-fn encode(id: ObjectId, source: &Source, entries: &[Entry]) -> Vec<u8> {
+fn encode(id: ObjectId, source: &Source, entries: &[Entry], archive: Option<ArchiveInfo>) -> Vec<u8> {
     let mut out = format::begin(id, source);
     out.put_i64(entries[0].offsets.start);
     format::put_list(&mut out, entries, Entry::encode);
+    if let Some(archive) = archive {
+        archive.encode(&mut out);
+    }
     format::seal(out, MAGIC)
 }
 
 /// Returns at least one entry.
-fn decode(id: ObjectId, bytes: &[u8]) -> Result<(Source, Vec<Entry>), FormatError> {
+fn decode(id: ObjectId, bytes: &[u8]) -> Result<(Source, Vec<Entry>, Option<ArchiveInfo>), FormatError> {
     let (source, mut input) = format::open(bytes, MAGIC, id)?;
     let (mut end, mut total) = (input.try_get_i64()?, 0_u64);
     let entries = format::get_list(&mut input, |input| {
@@ -193,9 +256,10 @@ fn decode(id: ObjectId, bytes: &[u8]) -> Result<(Source, Vec<Entry>), FormatErro
         (end, total) = (entry.offsets.end, total.saturating_add(entry.record_bytes));
         Ok(entry)
     })?;
+    let archive = (!input.is_empty()).then(|| ArchiveInfo::decode(&mut input)).transpose()?;
     ensure(input.is_empty() && !entries.is_empty(), "it has the wrong number of entries")?;
     ensure(total <= RECORD_BYTES_MAX, "an entry has an invalid size")?;
-    Ok((source, entries))
+    Ok((source, entries, archive))
 }
 
 /// The entry for a page of at least one entry.

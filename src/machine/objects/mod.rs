@@ -15,7 +15,7 @@ mod request;
 mod tests;
 
 pub use format::{FORMAT_VERSION, FormatError, Source};
-pub use manifest::{Entry, Manifest, ManifestRef, Step, Walk};
+pub use manifest::{ArchiveInfo, Entry, Manifest, ManifestRef, PAGE_ENTRIES, Step, Walk};
 #[cfg(any(test, feature = "mutants"))]
 pub use memory::MemoryStore;
 pub use name::{IdSource, ObjectId, ObjectName};

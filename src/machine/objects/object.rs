@@ -15,7 +15,7 @@ use super::{Entry, ObjectId, Payload};
 pub const OBJECT_BYTES: usize = 32 << 20;
 /// The most bytes in a block, unless it has one batch.
 pub const BLOCK_BYTES: usize = 1 << 20;
-const MAGIC: [u8; 4] = *b"RLOB";
+pub(super) const MAGIC: [u8; 4] = *b"RLOB";
 
 /// Whole batches that can be read and checked without the rest of their object.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -159,16 +159,25 @@ pub struct ObjectWriter {
     pieces: Vec<Bytes>,
     blocks: Vec<Block>,
     is_full: bool,
+    object_bytes: usize,
+    block_bytes: usize,
 }
 
 impl ObjectWriter {
     /// Starts an object whose first batch contains `start_offset`.
     pub fn new(start_offset: i64) -> ObjectWriter {
+        ObjectWriter::with_sizes(start_offset, OBJECT_BYTES, BLOCK_BYTES)
+    }
+
+    /// Like [`new`](Self::new), with other limits for the object and its blocks.
+    pub fn with_sizes(start_offset: i64, object_bytes: usize, block_bytes: usize) -> ObjectWriter {
         ObjectWriter {
             offsets: start_offset..start_offset,
             pieces: Vec::new(),
             blocks: Vec::new(),
             is_full: false,
+            object_bytes,
+            block_bytes,
         }
     }
 
@@ -230,7 +239,7 @@ impl ObjectWriter {
     fn scan(&mut self, records: &mut Bytes, taken: &mut usize) -> Result<(), FormatError> {
         while let Some(info) = whole_batch(&records[*taken..], self.offsets.end)? {
             let (offset, is_first) = (self.offsets.end, self.blocks.is_empty());
-            if !is_first && self.bytes() + info.size > OBJECT_BYTES {
+            if !is_first && self.bytes() + info.size > self.object_bytes {
                 self.is_full = true;
                 break;
             }
@@ -260,7 +269,7 @@ impl ObjectWriter {
     fn index(&mut self, info: &BatchInfo, bytes: &[u8], end: i64) {
         let position = self.bytes() as u64;
         let next = position + bytes.len() as u64;
-        if self.blocks.last().is_none_or(|block| next - block.bytes.start > BLOCK_BYTES as u64) {
+        if self.blocks.last().is_none_or(|block| next - block.bytes.start > self.block_bytes as u64) {
             self.blocks.push(Block {
                 bytes: position..next,
                 offsets: self.offsets.end..end,
