@@ -1,18 +1,14 @@
 //! The limits that the cleaners of all shards share: the number of passes, and the I/O rate.
 
+use crate::replica::rate::Rate;
 use std::collections::VecDeque;
-
-/// Unused rate is saved for this long, so that a late timer does not lower the average.
-const BURST_S: f64 = 0.02;
 
 /// One broker's state of `log.cleaner.threads` and `log.cleaner.io.max.bytes.per.second`.
 #[derive(Debug, Default)]
 pub struct CleanerLimits {
     /// The shards that run a pass, and behind them those that wait, in the order of their arrival.
     shards: VecDeque<usize>,
-    /// Bytes that were read or written beyond the rate.
-    debt: f64,
-    updated_ns: u64,
+    rate: Rate,
 }
 
 impl CleanerLimits {
@@ -30,10 +26,7 @@ impl CleanerLimits {
 
     /// Charges I/O, and returns how long the next step has to wait.
     pub(super) fn charge(&mut self, now_ns: u64, bytes: u64, bytes_per_s: f64) -> u64 {
-        let elapsed_s = now_ns.saturating_sub(self.updated_ns) as f64 / 1e9;
-        self.updated_ns = self.updated_ns.max(now_ns);
-        self.debt = (self.debt - elapsed_s * bytes_per_s).max(-BURST_S * bytes_per_s) + bytes as f64;
-        (self.debt / bytes_per_s * 1e9) as u64
+        self.rate.charge(now_ns, bytes, bytes_per_s)
     }
 }
 
