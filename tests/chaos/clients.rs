@@ -9,7 +9,7 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use tempfile::NamedTempFile;
 
-const CLIENTS: [&str; 2] = ["librdkafka", "java"];
+pub(crate) const CLIENTS: [&str; 2] = ["librdkafka", "java"];
 
 /// The exit code of `tests/setup` when the host lacks something that it may not install.
 const MISSING: i32 = 77;
@@ -82,11 +82,13 @@ pub(crate) struct Clients(Vec<Client>);
 impl Clients {
     /// Each client writes to its own topic.
     pub(crate) fn begin(addresses: &[String], book: &mut Book) -> Clients {
-        let start = |name| {
-            create(addresses, name, 1, book);
-            Client::start(name, name, addresses)
-        };
-        Clients(CLIENTS.map(start).into())
+        CLIENTS.iter().for_each(|name| create(addresses, name, 1, book));
+        Clients::start(addresses)
+    }
+
+    /// Each client writes to the existing topic of its name.
+    pub(crate) fn start(addresses: &[String]) -> Clients {
+        Clients(CLIENTS.map(|name| Client::start(name, name, addresses)).into())
     }
 
     /// librdkafka writes a backlog to all partitions of an existing topic, and then goes on slowly.

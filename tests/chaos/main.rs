@@ -15,6 +15,7 @@
 //! | `faults` | faults of processes, links and clocks, each a test of its own, and all in any order |
 //! | `disks` | faults of disks |
 //! | `elastic` | a cluster that grows and shrinks, with faults during its moves |
+//! | `tiered` | tiered topics while brokers and the S3 server fail, all on loopback |
 //! | `operator` | the commands and waits that `elastic` uses |
 //! | `net` | the network, and cuts in it |
 //! | `cluster` | the brokers |
@@ -38,4 +39,5 @@ mod net;
 mod operator;
 mod records;
 mod rounds;
+mod tiered;
 mod work;

@@ -75,6 +75,7 @@
 //! | `small_volumes` | small and full volumes: the broker keeps running, and always starts |
 //! | `startup` | what the broker refuses to start with, each in one line, and what it takes |
 //! | `throttles` | replication throttles select replicas and apply on both sides |
+//! | `tiered` | tiered storage |
 //! | `tls` | TLS on the client and HTTP ports, and `tls init` |
 //! | `certificates` | truststores, store formats, and certificates from OpenSSL and keytool |
 //! | `topic_settings` | Kafka's topic and broker settings are accepted |
@@ -161,6 +162,7 @@ mod shares;
 mod small_volumes;
 mod startup;
 mod throttles;
+mod tiered;
 mod tls;
 mod topic_settings;
 mod transactions;

@@ -87,7 +87,7 @@ impl Start {
     #[must_use]
     pub fn with_binary(binary: &Path, data: &Path) -> Start {
         let mut command = Command::new(binary);
-        command.arg("start").arg("--data-dir").arg(data);
+        command.arg("start").arg("--data-dir").arg(data).env("AWS_EC2_METADATA_DISABLED", "true");
         Start { command, data: data.to_owned() }
     }
 

@@ -53,6 +53,7 @@ impl Running {
     /// When it cannot be run.
     pub fn start(args: &[&str]) -> Running {
         let mut command = Command::new(binary());
+        command.env("AWS_EC2_METADATA_DISABLED", "true");
         command.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = command.spawn().expect("the binary runs");
         let (out, err) = (Arc::new(Output::default()), Arc::new(Output::default()));

@@ -256,7 +256,8 @@ impl Client {
         let part = part.with_current_leader_epoch(-1);
         let topics = vec![ListOffsetsTopic::default().with_name(topic(name)).with_partitions(vec![part])];
         let request = ListOffsetsRequest::default().with_replica_id((-1).into()).with_topics(topics);
-        let response = self.call(&request, 7);
+        // The timestamps of tiered storage need a later version.
+        let response = self.call(&request, if timestamp < -3 { 9 } else { 7 });
         let found = &response.topics[0].partitions[0];
         (found.error_code, found.timestamp, found.offset)
     }

@@ -22,7 +22,7 @@ const FLAGS: &str = "-logtostderr server -dir=. -ip=127.0.0.1 -ip.bind=127.0.0.1
     -master.peers=none -master.volumeSizeLimitMB=1024 -volume.max=100 -volume.minFreeSpace=0 -filer.localSocket=filer.sock \
     -s3 -s3.ip.bind=127.0.0.1 -s3.port.iceberg=0 -s3.config=s3.json -s3.localSocket=s3.sock";
 /// Kills the server when standard input closes, which also happens if the test is killed.
-const SUPERVISOR: &str = r#""$@" > log 2>&1 & read -r _; kill -9 $!; wait"#;
+const SUPERVISOR: &str = r#""$@" > log 2>&1 & echo $! > pid; read -r _; kill -9 $!; wait"#;
 
 /// A server with one empty bucket. It stops when the value is dropped.
 pub struct S3 {
@@ -42,19 +42,61 @@ impl S3 {
         if let Ok(port) = std::env::var("RINGLOG_TEST_S3_PORT") {
             return Some(S3::at(port.parse().expect("RINGLOG_TEST_S3_PORT is a port")));
         }
-        let Some(weed) = cache().map(|cache| cache.join("weed")).filter(|weed| weed.exists()) else {
+        S3::start_own()
+    }
+
+    /// Like [`start`](Self::start), but never another server, so that the test can pause and kill it.
+    ///
+    /// # Panics
+    /// If it does not become ready.
+    #[must_use]
+    pub fn start_own() -> Option<S3> {
+        if weed().is_none() {
             runner::skip_unless_ci("SeaweedFS is missing: run tests/setup s3");
             return None;
-        };
+        }
         let mut server = S3::at(ports::reserve(&[0, 1, 2, 3, 4, 5, 6, 7]));
-        server.supervisor = Some(server.spawn(&weed));
-        let [s3, filer, master, _] = SERVICES.map(|(_, offset)| server.port + offset);
-        eventually("the S3 server listens", || succeeds(s3, "GET /healthz"));
+        server.launch();
+        let [_, filer, master, _] = SERVICES.map(|(_, offset)| server.port + offset);
         eventually("the bucket is created", || succeeds(filer, &format!("POST /buckets/{BUCKET}/")));
         eventually("the bucket has a volume", || {
             succeeds(master, &format!("GET /dir/assign?collection={BUCKET}"))
         });
         Some(server)
+    }
+
+    /// Starts the process on the server's data, as after [`kill`](Self::kill).
+    ///
+    /// # Panics
+    /// If it does not listen.
+    pub fn launch(&mut self) {
+        self.supervisor = Some(self.spawn(&weed().expect("it is installed")));
+        eventually("the S3 server listens", || succeeds(self.port, "GET /healthz"));
+    }
+
+    /// Ends the process with SIGKILL.
+    pub fn kill(&mut self) {
+        // This closes its standard input first.
+        let _ = self.supervisor.as_mut().map(Child::wait);
+    }
+
+    /// Sends a signal, by its name.
+    ///
+    /// # Panics
+    /// If the process is gone.
+    pub fn signal(&self, name: &str) {
+        let pid = std::fs::read_to_string(self.directory.path().join("pid")).expect("the server was started");
+        let sent = Command::new("kill").args([&format!("-{name}"), pid.trim()]).status();
+        assert!(sent.is_ok_and(|status| status.success()), "kill -{name} failed");
+    }
+
+    /// The settings with which a broker reaches the server.
+    #[must_use]
+    pub fn settings(&self) -> Vec<String> {
+        vec![
+            format!("ringlog.remote.endpoint={}", self.endpoint),
+            format!("ringlog.remote.credentials=file:{}", self.credentials().display()),
+        ]
     }
 
     /// The URL of a prefix in the bucket.
@@ -116,9 +158,10 @@ impl S3 {
 
 impl Drop for S3 {
     fn drop(&mut self) {
-        let Some(supervisor) = &mut self.supervisor else { return };
-        // This closes its standard input first.
-        let _ = supervisor.wait();
+        if self.supervisor.is_none() {
+            return;
+        }
+        self.kill();
         for (service, offset) in SERVICES {
             // SeaweedFS has no flag for these paths.
             let _ = std::fs::remove_file(format!(
@@ -131,6 +174,10 @@ impl Drop for S3 {
             log.lines().filter(|line| !line.starts_with('I')).for_each(|line| eprintln!("SeaweedFS: {line}"));
         }
     }
+}
+
+fn weed() -> Option<PathBuf> {
+    cache().map(|cache| cache.join("weed")).filter(|weed| weed.exists())
 }
 
 /// Where `tests/setup` installs.

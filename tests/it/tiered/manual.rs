@@ -1,0 +1,54 @@
+//! Runs `docs/operating/tiered-storage.md` as it is written, apart from its paths and addresses.
+
+use super::*;
+use crate::runbooks::shell;
+use ringlog_tests::s3::{KEY_ID, S3, SECRET_KEY};
+
+/// The first code block that contains `text`.
+fn block(text: &str) -> &'static str {
+    let mut blocks =
+        include_str!("../../../docs/operating/tiered-storage.md").split("```").skip(1).step_by(2);
+    blocks.find(|block| block.contains(text)).unwrap().split_once('\n').unwrap().1
+}
+
+fn run_page(properties: &str, variables: &str) {
+    let (directory, data) = (folder(), folder());
+    let config = directory.path().join("server.properties");
+    std::fs::write(&config, properties).unwrap();
+    let start = Start::new(data.path()).args(&["--config", config.to_str().unwrap()]);
+    let broker = start.set("ringlog.remote.upload.interval.ms", 100).ready();
+    let run = |text| {
+        shell(
+            &format!("export RINGLOG_BOOTSTRAP=$brokers {variables}\n{}", block(text)),
+            directory.path(),
+            &broker,
+        );
+    };
+    run("topic create");
+    wait_archived(&mut broker.client(), "events", 0, 1_000);
+    ["remote verify", "copy.disable", "delete.on.disable"].into_iter().for_each(run);
+    eventually("the archive is gone", || {
+        offset(&mut broker.client(), "events", 0, LAST_ARCHIVED) == Some(-1)
+    });
+    assert_eq!(read(&mut broker.client(), "events", 0, 0).last().unwrap().end, 1_000);
+}
+
+#[test]
+fn the_page_works_with_a_directory() {
+    let mount = folder();
+    run_page(&block("file:///").replace("/mnt/archive", mount.path().to_str().unwrap()), "");
+}
+
+/// Shares the server of another test, because a new one accepts no write for 15 s.
+pub(super) fn run_page_with_s3(s3: &S3) {
+    let properties = block("s3://")
+        .replace("s3://bucket/prefix", &s3.url("manual"))
+        .replace("https://s3.example.com", s3.endpoint())
+        .replace("/etc/ringlog/s3-credentials", s3.credentials().to_str().unwrap());
+    assert!(properties.contains(s3.endpoint()), "the broker must stay on loopback");
+    let key = format!("AWS_ACCESS_KEY_ID={KEY_ID} AWS_SECRET_ACCESS_KEY={SECRET_KEY}");
+    run_page(
+        &properties,
+        &format!("{key} AWS_ENDPOINT_URL={} AWS_EC2_METADATA_DISABLED=true", s3.endpoint()),
+    );
+}
