@@ -2,6 +2,8 @@
 //! randomness or `async`; the simulator runs exactly this code.
 
 #[doc(hidden)]
+pub mod archive;
+#[doc(hidden)]
 pub mod assignor;
 pub mod awaited;
 #[doc(hidden)]

@@ -1,11 +1,12 @@
 //! The outputs of a [`ReplicaManager`](super::ReplicaManager).
 
+use super::archive::ArchiveJob;
 use super::{CompactionEvent, Host, Origin, Partition, Until, import};
 use crate::error::ErrorCode;
 use crate::import::request::Imported;
 use crate::latency::Appended;
 use crate::metadata::{ApiError, Command};
-use crate::partition::{Ask, Head, Leader, PurgeOffset, Tell};
+use crate::partition::{Ask, Head, Leader, PurgeOffset, SeedResponse, Tell};
 use crate::share::call::ShareCall;
 use crate::transaction::{Address, Call, Outcome};
 use bytes::Bytes;
@@ -36,6 +37,8 @@ pub enum Effect<H: Host> {
     Job(JobId, Job),
     /// Run one step of a compaction pass off the shard, and report `on_cleaner_step`.
     Clean(Box<Pass>, Budget),
+    /// Run a job of tiered storage off the shard, and report `on_archive_job` with this id. Jobs may end in any order.
+    Archive(u64, Box<ArchiveJob>),
     /// Propose a command to the controller, and report `on_proposal` once every shard has applied its result.
     Propose {
         /// Identifies the proposal in the report.
@@ -130,6 +133,8 @@ pub enum PeerEffect {
     SendToFollower(u64, Tell),
     /// Send a purge offset to a follower.
     SendPurgeOffset(u64, PurgeOffset),
+    /// Send a seed to a follower.
+    SendSeed(u64, Box<SeedResponse>),
     /// Send batches from memory to a follower.
     SendTail(u64, Head, Vec<ChunkSlice>),
     /// Send batches that were read from a file to a follower.
@@ -189,6 +194,15 @@ pub enum LogEvent {
         partition: i32,
         /// What has happened.
         event: CompactionEvent,
+    },
+    /// A warning about a partition's archive.
+    Archive {
+        /// The topic.
+        topic: Rc<str>,
+        /// The partition.
+        partition: i32,
+        /// The problem and its cause.
+        message: String,
     },
     /// A move between data directories has started or ended.
     Move(Box<MoveLog>),
@@ -268,6 +282,7 @@ pub(super) struct Outbox<H: Host> {
     pub grown: Vec<PartitionIx>,
     /// Bytes and records appended as leader.
     pub produced: (u64, u64),
+    last_archive_job: u64,
 }
 
 impl<H: Host> Default for Outbox<H> {
@@ -277,6 +292,7 @@ impl<H: Host> Default for Outbox<H> {
             coordinator_events: VecDeque::new(),
             grown: Vec::new(),
             produced: (0, 0),
+            last_archive_job: 0,
         }
     }
 }
@@ -284,6 +300,12 @@ impl<H: Host> Default for Outbox<H> {
 impl<H: Host> Outbox<H> {
     pub fn push(&mut self, effect: Effect<H>) {
         self.effects.push_back(effect);
+    }
+
+    pub fn start_archive_job(&mut self, job: ArchiveJob) -> u64 {
+        self.last_archive_job += 1;
+        self.push(Effect::Archive(self.last_archive_job, Box::new(job)));
+        self.last_archive_job
     }
 
     pub fn notify_coordinator(&mut self, ix: PartitionIx, event: CoordinatorEvent) {

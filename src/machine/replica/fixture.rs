@@ -1,6 +1,7 @@
 //! For tests: broker 1 with one shard and two data directories, in a cluster whose controller the test drives.
 
 mod disk;
+mod tiered;
 
 use super::*;
 use crate::awaited::Awaited;
@@ -10,7 +11,7 @@ use crate::metadata::directories::{DirectoryChange, DirectoryReport, DirectorySt
 use crate::metadata::features::{LEVEL_9, METADATA_LEVEL, supported_features};
 use crate::metadata::fixture::{Cluster, registration};
 use crate::metadata::sharding::ShardMap;
-use crate::metadata::{Command, Record, Registration, Reply};
+use crate::metadata::{BrokerFeatures, Command, Record, Registration, Reply};
 use crate::partition::{Ask, Leader, Quotas, fixture};
 pub use disk::MemoryDisk;
 use ringlog_storage::PartitionKey;
@@ -18,6 +19,7 @@ use ringlog_storage::disk::{Disk, Open};
 use ringlog_storage::job::{Files, run};
 use ringlog_storage::recovery::{Plan, recover};
 use std::cell::{Cell, RefCell};
+pub use tiered::tiered_topic;
 use uuid::Uuid;
 
 /// The ids of the directories.
@@ -28,6 +30,7 @@ pub const B: Uuid = Uuid::from_u128(7001);
 pub struct TestHost {
     pub full: Cell<Option<VolumeIx>>,
     quotas: RefCell<Quotas>,
+    rates: RefCell<archive::ArchiveRates>,
 }
 
 impl Host for TestHost {
@@ -52,6 +55,12 @@ impl Host for TestHost {
     fn with_cleaner_limits<T>(&self, access: impl FnOnce(&mut CleanerLimits) -> T) -> Option<T> {
         Some(access(&mut CleanerLimits::default()))
     }
+    fn archive_options(&self) -> archive::ArchiveOptions {
+        tiered::options()
+    }
+    fn with_archive_rates<T>(&self, access: impl FnOnce(&mut archive::ArchiveRates) -> T) -> Option<T> {
+        Some(access(&mut self.rates.borrow_mut()))
+    }
     fn is_disk_busy(&self, _: Time) -> bool {
         false
     }
@@ -75,6 +84,7 @@ pub struct Broker {
     pub events: Vec<MoveEvent>,
     pub sent: Vec<(Leader, Ask)>,
     pub timed_out: Vec<Command>,
+    pub remote: tiered::TestRemote,
     disks: Vec<(MemoryDisk, Files)>,
     /// The disks of `A` and `B`, whether they are online or not.
     pub drives: [MemoryDisk; 2],
@@ -116,7 +126,7 @@ fn start(
     store.volumes().for_each(|volume| store.volume_mut(volume).enable_format_8());
 
     let incarnation = Uuid::from_u64_pair(1, start);
-    let features = supported_features().into();
+    let features = BrokerFeatures { has_remote_store: true, ..supported_features().into() };
     cluster.fence(1);
     let reply = cluster.run(&Command::RegisterBroker(Registration {
         incarnation,
@@ -148,8 +158,20 @@ impl Broker {
             .record(|_, _| Ok(vec![Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_9 }]))
             .expect("a record");
         let (manager, disks) = start(&mut cluster, drives, &[A, B], now);
-        let (results, events, sent, timed_out) = Default::default();
-        Broker { cluster, manager, now, reach: Reach::All, results, events, sent, timed_out, disks, drives }
+        let (results, events, sent, timed_out, remote) = Default::default();
+        Broker {
+            cluster,
+            manager,
+            now,
+            reach: Reach::All,
+            results,
+            events,
+            sent,
+            timed_out,
+            remote,
+            disks,
+            drives,
+        }
     }
 
     /// Crashes and starts with these directories. The new manager has no image yet.
@@ -291,6 +313,11 @@ impl Broker {
             Effect::Peer(PeerEffect::Connect(leader)) => self.manager.on_leader_connection(leader, true),
             Effect::Peer(PeerEffect::SendToLeader(leader, message)) => self.sent.push((leader, message)),
             Effect::Log(LogEvent::Move(log)) => self.events.push(log.event),
+            Effect::Archive(id, job) => match &mut self.remote.held {
+                Some(held) => held.push((id, *job)),
+                None => self.run_archive_job(id, *job),
+            },
+            Effect::Log(LogEvent::Archive { message, .. }) => self.remote.warnings.push(message),
             _ => {}
         }
     }

@@ -1,6 +1,7 @@
 //! What a [`ReplicaManager`](super::ReplicaManager) needs from the process that runs it: a shard, or the simulator.
 
 use super::CleanerLimits;
+use super::archive::{ArchiveOptions, ArchiveRates};
 use crate::awaited::Awaited;
 use crate::partition::{Quotas, Settings};
 use ringlog_storage::store::{LogSettings, VolumeIx};
@@ -51,6 +52,21 @@ pub trait Host {
 
     /// Lends the limits of the log cleaners, if they exist yet.
     fn with_cleaner_limits<T>(&self, access: impl FnOnce(&mut CleanerLimits) -> T) -> Option<T>;
+
+    /// The budgets and sizes of tiered storage. It is called once.
+    fn archive_options(&self) -> ArchiveOptions {
+        ArchiveOptions::default()
+    }
+
+    /// Lends the rate limits of tiered storage. Without them there is no limit.
+    fn with_archive_rates<T>(&self, _access: impl FnOnce(&mut ArchiveRates) -> T) -> Option<T> {
+        None
+    }
+
+    /// How full a volume's file system is.
+    fn disk_used_percent(&self, _volume: VolumeIx) -> u64 {
+        0
+    }
 
     /// Whether any shard has written a commit a moment ago.
     fn is_disk_busy(&self, now: Time) -> bool;

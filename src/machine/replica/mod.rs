@@ -4,7 +4,7 @@
 //!
 //! | file | what it does |
 //! |---|---|
-//! | `mod` | [`ReplicaManager`]: its contract, time, and disk completions |
+//! | `mod`, `schedule` | [`ReplicaManager`]: its contract, time, and disk completions |
 //! | `effect`, `host` | its outputs, and what it needs from the process that runs it |
 //! | `metadata`, `table` | the image and the broker's settings; where each partition is |
 //! | `logs` | the store and replication; the only place that treats a single replica specially |
@@ -17,6 +17,7 @@
 //! | `export` | a leader's side of a backup: the state of its logs, and leases |
 //! | `retention` | advances the log start offset: by time, by size, and for DeleteRecords |
 //! | `cleaner`, `resume` | compacts logs; lets fetches continue past what that has removed |
+//! | `archive`, `rate` | tiered storage; the rate limit that it and the cleaner use |
 //! | `key_index` | what a search may index, and which index files are dropped |
 //! | `transactions` | verifies transactional writes with their coordinators, and appends markers |
 //! | `peers` | messages and file reads of replication |
@@ -24,6 +25,7 @@
 //! | `fixture` | a broker with two data directories, for the tests |
 
 mod append;
+pub mod archive;
 mod cleaner;
 mod directories;
 mod effect;
@@ -42,10 +44,12 @@ mod peers;
 mod progress;
 mod proposals;
 mod queue;
+mod rate;
 mod record_handle;
 mod resume;
 mod retention;
 mod roles;
+mod schedule;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -68,6 +72,7 @@ pub use proposals::PROPOSAL_TIMEOUT_MS;
 pub use record_handle::RecordHandle;
 pub use resume::ResumedReads;
 pub use retention::FIRST_RETENTION_MS;
+pub use schedule::{TICK_INTERVAL_MS_MAX, TIMEOUT_RESOLUTION_MS};
 pub use table::{Partition, PartitionTable, Place, TopicTraffic, TopicView, rules};
 pub use transactions::InTransaction;
 pub use waits::Until;
@@ -75,6 +80,7 @@ pub use waits::Until;
 use crate::config::{BrokerConfig, CoordinatorMemory, TransactionConfig};
 use crate::metadata::{Image, Topic};
 use crate::partition::Replication;
+use archive::{Archive, ArchiveOutput, Uploads};
 use effect::Outbox;
 use logs::Logs;
 use metadata::Metadata;
@@ -86,6 +92,7 @@ use ringlog_storage::compaction::Pass;
 use ringlog_storage::job::{JobId, Output};
 use ringlog_storage::store::{Event, PartitionIx, Store, VolumeIx};
 use ringlog_storage::wal::writer::Submission;
+use schedule::{SECOND_MS, Schedule};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -94,22 +101,6 @@ use waits::Waits;
 
 /// A hash map whose iteration order depends only on its history, so that the simulator is repeatable.
 type Map<K, V> = hashbrown::HashMap<K, V, foldhash::fast::FixedState>;
-
-/// The longest time between two calls of [`ReplicaManager::tick`].
-pub const TICK_INTERVAL_MS_MAX: u64 = 250;
-/// Request timeouts fire up to this much late. Many requests may wait, and each has a deadline of its own.
-pub const TIMEOUT_RESOLUTION_MS: u64 = 5;
-const SECOND_MS: u64 = 1_000;
-
-/// When periodic work is due, in ms of the monotonic clock.
-#[derive(Default)]
-struct Schedule {
-    last_tick_ms: u64,
-    each_second_ms: u64,
-    isr_check_ms: u64,
-    high_watermarks_ms: u64,
-    retention_ms: u64,
-}
 
 /// The replicas of one shard.
 ///
@@ -133,6 +124,7 @@ pub struct ReplicaManager<H: Host> {
     proposals: Proposals<H>,
     cleaner: Cleaner,
     moves: Moves,
+    archive: Archive,
     fence: Fence<Write<H>>,
     schedule: Schedule,
     out: Outbox<H>,
@@ -150,6 +142,7 @@ impl<H: Host> ReplicaManager<H> {
         let replication = Replication::new(identity.node_id, host.tune_replication(logs::settings(&config)));
         let retention_ms = now.ms() + retention::interval_ms(&config).min(FIRST_RETENTION_MS);
         ReplicaManager {
+            archive: Archive::new(host.archive_options()),
             host,
             cleaner: Cleaner::new(identity.shard),
             metadata: Metadata::new(identity, config),
@@ -174,6 +167,9 @@ impl<H: Host> ReplicaManager<H> {
             if let Some((id, job)) = self.logs.store.next_job() {
                 return Some(Effect::Job(id, job));
             }
+            while let Some((change, result)) = self.proposals.archive.next_result() {
+                self.with_archive(now, |archive, cx| archive.uploads.on_proposal(cx, change, result));
+            }
             let had_events = self.process_store_events(now);
             self.logs.flush();
             if !(self.process_replication_actions(now) || had_events) {
@@ -181,7 +177,7 @@ impl<H: Host> ReplicaManager<H> {
                 if !self.cleaner.is_idle() {
                     self.with_cleaner(now, Cleaner::advance);
                 }
-                return self.out.next_effect();
+                return self.out.next_effect().or_else(|| self.proposals.next_archive_effect(now.ms()));
             }
         }
     }
@@ -223,6 +219,25 @@ impl<H: Host> ReplicaManager<H> {
     /// An [`Effect::Clean`] is done.
     pub fn on_cleaner_step(&mut self, now: Time, pass: Box<Pass>) {
         self.with_cleaner(now, |cleaner, cx| cleaner.on_step(cx, pass));
+    }
+
+    /// An [`Effect::Archive`] is done.
+    pub fn on_archive_job(&mut self, now: Time, id: u64, output: ArchiveOutput) {
+        self.with_archive(now, |archive, cx| archive.on_job(cx, id, output));
+    }
+
+    fn with_archive<T>(
+        &mut self,
+        now: Time,
+        input: impl FnOnce(&mut Archive, &mut archive::Context<'_, H>) -> T,
+    ) -> T {
+        let ReplicaManager { host, metadata, table, logs, proposals, out, archive, cleaner, .. } = self;
+        let (options, leases, woken) = (archive.options, &cleaner.leases, Vec::new());
+        let mut cx =
+            archive::Context { now, host, options, metadata, table, leases, logs, proposals, out, woken };
+        let result = input(archive, &mut cx);
+        cx.woken.into_iter().for_each(|ix| self.wake_readers(ix));
+        result
     }
 
     fn with_cleaner(&mut self, now: Time, input: impl FnOnce(&mut Cleaner, &mut cleaner::Context<'_, H>)) {
@@ -304,6 +319,7 @@ impl<H: Host> ReplicaManager<H> {
         self.pace_copies(now);
         self.retry_isr_changes(now);
         self.with_cleaner(now, Cleaner::tick);
+        self.with_archive(now, Archive::tick);
         if self.metadata.has_assignments() {
             self.tick_directories(now);
         }
@@ -332,6 +348,7 @@ impl<H: Host> ReplicaManager<H> {
             self.proposals.next_deadline(),
             self.cleaner.next_deadline(),
             self.moves.next_deadline(),
+            self.archive.next_deadline(),
         ];
         deadlines.into_iter().flatten().min()
     }
@@ -428,6 +445,10 @@ impl<H: Host> ReplicaManager<H> {
             .map(|(key, _)| *key)
     }
 
+    pub fn uploads(&self) -> &Uploads {
+        &self.archive.uploads
+    }
+
     pub fn cleaner(&self) -> &Cleaner {
         &self.cleaner
     }
@@ -469,5 +490,6 @@ impl<H: Host> ReplicaManager<H> {
         self.queues.check(&self.table);
         self.waits.check(&self.table);
         self.moves.check(&self.table);
+        self.archive.check();
     }
 }

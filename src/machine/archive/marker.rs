@@ -1,0 +1,67 @@
+//! The checks before a job writes to an archive or deletes from it.
+//!
+//! The *marker* is an object whose id is in Raft. It is written before that id is proposed, so a broker that does not find
+//! it sees another store: an empty mount point, a directory of its own, or a different bucket.
+
+use super::names::{Prefix, valid};
+use super::{Remote, get, invalid};
+use crate::objects::{Manifest, ManifestRef, ObjectId, ObjectName};
+use crate::objects::{StoreError, StoreErrorKind, StoreReply, StoreRequest};
+use uuid::Uuid;
+
+const CONTENTS: &[u8] =
+    b"This object identifies the tiered storage of a Ringlog cluster. Do not delete it.\n";
+/// Foreign names may come before the first object of a later version.
+const LATER_NAMES_MAX: usize = 100;
+
+/// Where a marker is stored.
+pub fn name(id: Uuid) -> ObjectName {
+    valid(&format!("markers/{id}"))
+}
+
+pub(crate) fn write(remote: &mut Remote<'_>, id: Uuid) -> Result<(), StoreError> {
+    remote(StoreRequest::Put { name: name(id), payload: CONTENTS.to_vec().into() }).map(drop)
+}
+
+/// Fails unless the store has the cluster's marker.
+pub fn check(remote: &mut Remote<'_>, id: Uuid) -> Result<(), StoreError> {
+    match remote(StoreRequest::Get { name: name(id), range: Some(0..1) }) {
+        Err(error) if error.kind == StoreErrorKind::NotFound => Err(invalid(format!(
+            "the store lacks this cluster's marker {} (ringlog.remote.url must name the same store on all \
+             brokers, and a directory must be mounted)",
+            name(id)
+        ))),
+        result => result.map(drop),
+    }
+}
+
+/// Loads the manifest of a pointer. Fails if the store shows that the pointer is outdated: the manifest is missing, or an
+/// object was written for a later version.
+pub(crate) fn load_current(
+    remote: &mut Remote<'_>,
+    prefix: Prefix,
+    version: u64,
+    manifest: Option<ManifestRef>,
+) -> Result<Option<Manifest>, StoreError> {
+    let stale = |id: ObjectId, state: &str| {
+        invalid(format!(
+            "{} {state} (the data directories may be an old copy, or a clone of the cluster uses the store)",
+            prefix.name(id)
+        ))
+    };
+    let after = Some(ObjectId { version, random: u64::MAX }.name());
+    let list = StoreRequest::List { directory: ObjectId::directory(), after, limit: LATER_NAMES_MAX };
+    if let StoreReply::Listed(page) = prefix.execute(remote, list)?
+        && let Some(later) = page.iter().find_map(|listed| ObjectId::parse(listed.name.as_str()))
+    {
+        return Err(stale(later, "is newer than this broker's metadata"));
+    }
+    let Some(reference) = manifest else { return Ok(None) };
+    let bytes = get(remote, prefix.request(reference.get())).map_err(|error| match error.kind {
+        StoreErrorKind::NotFound => stale(reference.id, "is missing, but is the current manifest"),
+        _ => error,
+    })?;
+    Manifest::decode(&reference, &bytes)
+        .map(Some)
+        .map_err(|error| invalid(format!("cannot read the manifest {}: {error}", prefix.name(reference.id))))
+}

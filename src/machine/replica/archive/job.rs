@@ -1,0 +1,61 @@
+//! The I/O of tiered storage. A job blocks, runs off the shard, and is one attempt.
+
+use super::collect::{CollectJob, CollectOutput};
+use super::read::{ReadJob, ReadOutput};
+use super::retention::{RetentionJob, RetentionOutput};
+use super::upload::{UploadJob, UploadOutput};
+use crate::archive::Remote;
+use bytes::Bytes;
+use ringlog_storage::read_plan::ColdRead;
+use ringlog_storage::store::TailRead;
+use ringlog_storage::transactions::AbortedLookup;
+use std::io;
+use std::ops::Range;
+
+/// The local logs, as an upload reads them. It holds the returned buffers until their object is stored.
+pub trait LogReader {
+    /// Reads whole batches, at least one, as `Segments::copy_records` does. The result is not a mapping.
+    fn read(&mut self, read: &ColdRead, offsets: Range<i64>, max_bytes: usize) -> io::Result<Bytes>;
+
+    /// Copies batches into one buffer, so that the log can reuse their memory.
+    fn copy(&mut self, tail: &TailRead) -> Bytes {
+        tail.slices.iter().map(|slice| slice.as_bytes()).collect::<Vec<_>>().concat().into()
+    }
+
+    /// Calls [`AbortedLookup::load`] with the disk of its volume.
+    fn load_aborted(&mut self, lookup: &mut AbortedLookup) -> io::Result<()>;
+}
+
+/// A job of one of the machines.
+pub enum ArchiveJob {
+    /// A step of an upload round.
+    Upload(UploadJob),
+    /// Finds the log start that retention allows.
+    Retention(RetentionJob),
+    /// Deletes garbage.
+    Collect(CollectJob),
+    /// Reads for a client.
+    Read(ReadJob),
+}
+
+/// The result of an [`ArchiveJob`].
+pub struct ArchiveOutput(pub(super) Output);
+
+pub(super) enum Output {
+    Upload(UploadOutput),
+    Retention(RetentionOutput),
+    Collect(CollectOutput),
+    Read(ReadOutput),
+}
+
+impl ArchiveJob {
+    /// Carries the job out.
+    pub fn run(self, remote: &mut Remote<'_>, logs: &mut dyn LogReader) -> ArchiveOutput {
+        ArchiveOutput(match self {
+            ArchiveJob::Upload(job) => Output::Upload(job.run(remote, logs)),
+            ArchiveJob::Retention(job) => Output::Retention(job.run(remote)),
+            ArchiveJob::Collect(job) => Output::Collect(job.run(remote)),
+            ArchiveJob::Read(job) => Output::Read(job.run(remote)),
+        })
+    }
+}

@@ -1,0 +1,120 @@
+//! A shard's machines for tiered storage. Their I/O is [`Effect::Archive`], and proposals that change a pointer.
+//!
+//! | file | what it does |
+//! |---|---|
+//! | `job`, `options` | the blocking work; sizes and intervals |
+//! | `upload` | copies a leader's stable records to the archive |
+//! | `retention`, `collect` | advances the log start; deletes what no pointer references |
+//! | `read` | serves archived offsets |
+
+pub(super) mod collect;
+mod job;
+mod options;
+pub(super) mod read;
+pub(super) mod retention;
+pub(super) mod upload;
+
+pub use job::{ArchiveJob, ArchiveOutput, LogReader};
+pub use options::{ArchiveOptions, ArchiveRates};
+pub use read::{ArchiveSearch, BlockSearch, ReadTotals, SearchStep};
+pub use upload::{UploadStatus, UploadTotals, Uploads};
+
+use super::cleaner::leases::Leases;
+use super::effect::Outbox;
+use super::logs::Logs;
+use super::metadata::Metadata;
+use super::proposals::Proposals;
+use super::{Effect, Host, LogEvent, Partition, PartitionTable, Time};
+use crate::peer::backoff::Backoff;
+use collect::Collector;
+use job::Output;
+use read::Reads;
+use retention::Retention;
+use ringlog_storage::store::PartitionIx;
+
+/// The rest of the manager, as the machines use it.
+pub(super) struct Context<'a, H: Host> {
+    pub now: Time,
+    pub host: &'a H,
+    pub options: ArchiveOptions,
+    pub metadata: &'a Metadata,
+    pub table: &'a PartitionTable,
+    pub leases: &'a Leases,
+    pub logs: &'a mut Logs<H::Buffer>,
+    pub proposals: &'a mut Proposals<H>,
+    pub out: &'a mut Outbox<H>,
+    /// The partitions whose readers the manager wakes after this input.
+    pub woken: Vec<PartitionIx>,
+}
+
+impl<H: Host> Context<'_, H> {
+    /// Starts a job, and returns the id of its result.
+    pub fn start(&mut self, job: ArchiveJob) -> u64 {
+        self.out.start_archive_job(job)
+    }
+
+    /// Records a failure, and returns the time of the next attempt.
+    pub fn retry_at(&self, backoff: &mut Backoff) -> u64 {
+        self.now.ms() + backoff.next(self.now.monotonic_ns).min(self.options.backoff_ms_max)
+    }
+
+    /// Logs a warning about a partition's archive.
+    pub fn warn(&mut self, partition: &Partition, message: String) {
+        let (topic, partition) = (partition.topic.clone(), partition.key.partition);
+        self.out.push(Effect::Log(LogEvent::Archive { topic, partition, message }));
+    }
+}
+
+pub(super) struct Archive {
+    pub options: ArchiveOptions,
+    pub uploads: Uploads,
+    pub retention: Retention,
+    pub collector: Collector,
+    pub reads: Reads,
+}
+
+impl Archive {
+    pub fn new(options: ArchiveOptions) -> Archive {
+        Archive {
+            options,
+            uploads: Uploads::default(),
+            retention: Retention::default(),
+            collector: Collector::default(),
+            reads: Reads::new(&options),
+        }
+    }
+
+    /// A partition's role, settings or pointer may have changed, or it was closed.
+    pub fn on_partition<H: Host>(&mut self, cx: &mut Context<'_, H>, ix: PartitionIx) {
+        self.uploads.on_partition(cx, ix);
+        self.retention.on_partition(cx, ix);
+        self.collector.on_partition(cx, ix);
+        self.reads.on_partition(cx, ix);
+    }
+
+    pub fn on_job<H: Host>(&mut self, cx: &mut Context<'_, H>, id: u64, output: ArchiveOutput) {
+        match output.0 {
+            Output::Upload(output) => self.uploads.on_job(cx, id, output),
+            Output::Retention(output) => self.retention.on_job(cx, id, output),
+            Output::Collect(output) => self.collector.on_job(cx, id, output),
+            Output::Read(output) => self.reads.on_job(cx, id, output),
+        }
+    }
+
+    pub fn tick<H: Host>(&mut self, cx: &mut Context<'_, H>) {
+        self.uploads.tick(cx);
+        self.retention.tick(cx, &mut self.collector);
+        self.collector.tick(cx);
+        self.reads.tick(cx);
+    }
+
+    pub fn next_deadline(&self) -> Option<u64> {
+        [self.uploads.next_deadline(), self.reads.next_deadline()].into_iter().flatten().min()
+    }
+
+    pub fn check(&self) {
+        self.uploads.check();
+        self.collector.check();
+        self.reads.check();
+    }
+}
