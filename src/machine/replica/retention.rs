@@ -1,4 +1,6 @@
 //! What advances the log start offset: retention by time and size, DeleteRecords, and coordinator snapshots.
+//!
+//! The log start of a tiered partition is in its pointer, and `archive::retention` advances it.
 
 use super::queue::Queued;
 use super::waits::{Waiter, WalWaiter};
@@ -24,9 +26,10 @@ pub(super) fn interval_ms(config: &BrokerConfig) -> u64 {
 
 /// A compacted topic reuses no segments: they may hold values that a tombstone has deleted.
 pub(super) fn reuse_policy(broker: &BrokerConfig, topic: &TopicConfig) -> Option<ReusePolicy> {
+    let is_local = topic.remote_storage && !topic.remote_copy_disabled;
     (topic.cleanup_policy.delete && !topic.cleanup_policy.compact).then(|| ReusePolicy {
-        retention_ms: topic.retention_ms,
-        retention_bytes: topic.retention_bytes,
+        retention_ms: if is_local { topic.local_retention_ms } else { topic.retention_ms },
+        retention_bytes: if is_local { topic.local_retention_bytes } else { topic.retention_bytes },
         check_interval_ms: interval_ms(broker),
         small_segment_bytes: SMALL_SEGMENT_BYTES,
     })
@@ -131,7 +134,7 @@ impl<H: Host> ReplicaManager<H> {
     fn leased_from(&self, now: Time, partition: &Partition) -> i64 {
         let (store, ix) = (&self.logs.store, partition.ix);
         let bounds = self.cleaner.leases.bounds(now.ms(), partition, self.is_read_only(store.volume_of(ix)));
-        bounds.uncopied.max(store.start_offset(ix))
+        bounds.uncopied.max(self.logs.log_start(partition))
     }
 
     pub(super) fn resume_postponed_deletions(&mut self, now: Time) {
@@ -142,7 +145,12 @@ impl<H: Host> ReplicaManager<H> {
 
     /// Advances the log start offset to `offset`, unless it is already there. Returns the WAL frame after which that is
     /// durable. The log must not be paused.
+    ///
+    /// For a tiered partition it only proposes the offset: [`Until::LowWatermark`] shows when that is committed.
     pub(crate) fn advance_start(&mut self, ix: PartitionIx, offset: i64) -> WalPosition {
+        if self.archive.retention.request_start(ix, offset, &self.metadata.image, &mut self.proposals) {
+            return WalPosition::last(ix, &self.logs.store);
+        }
         self.advance_start_for(ix, offset, StartCause::Deletion)
     }
 
@@ -161,6 +169,8 @@ impl<H: Host> ReplicaManager<H> {
     pub fn apply_retention(&mut self, now: Time) {
         self.logs.store.expire_producers(self.metadata.config.producer_id_expiration_ms);
         self.cleaner.leases.remove_expired(now.ms());
+        self.archive.retention.schedule();
+        self.archive.collector.schedule_tombstones();
         let mut starts = Vec::new();
         for partition in self.table.partitions() {
             let (store, ix) = (&mut self.logs.store, partition.ix);
@@ -188,11 +198,11 @@ impl<H: Host> ReplicaManager<H> {
             || is_follower
             || partition.has_coordinator()
             || partition.is_importing()
+            || self.archive.retention.is_tiered(partition.ix)
         {
             return None;
         }
-        let before =
-            config.retention_ms.map(|ms| now.wall_ms.saturating_sub(i64::try_from(ms).unwrap_or(i64::MAX)));
+        let before = expired_before(now, config.retention_ms);
         let segments = self.logs.store.segments(partition.ix);
         let limit = self.high_watermark(partition).min(self.leased_from(now, partition));
         let start = retained_from(&segments, before, config.retention_bytes, limit)?;
@@ -200,12 +210,17 @@ impl<H: Host> ReplicaManager<H> {
     }
 }
 
+/// The timestamp below which records have expired.
+pub(super) fn expired_before(now: Time, retention_ms: Option<u64>) -> Option<i64> {
+    retention_ms.map(|ms| now.wall_ms.saturating_sub(i64::try_from(ms).unwrap_or(i64::MAX)))
+}
+
 /// The end of the last segment that retention deletes, if it deletes any. It never deletes beyond `limit`.
 ///
 /// By time, a segment goes if its newest record is older than `before`. Without timestamps the time of its last append
 /// counts, and it stays if that is unknown too. By size, a segment goes if the rest still has at least `bytes`; as in
 /// Kafka, only 0 deletes the last segment with records.
-fn retained_from(
+pub(super) fn retained_from(
     segments: &[SegmentState],
     before: Option<i64>,
     bytes: Option<u64>,

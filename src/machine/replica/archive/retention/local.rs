@@ -1,0 +1,58 @@
+//! Local retention: every replica deletes its own archived segments.
+
+use crate::archive::mutant::{self, Mutant};
+use crate::config::BalanceConfig;
+use crate::replica::archive::Context;
+use crate::replica::retention::{expired_before, retained_from};
+use crate::replica::{Effect, Host, Partition, Until};
+use ringlog_storage::store::{StartCause, VolumeIx};
+
+/// The volumes that keep no archived segment, because they are over the balancer's limit.
+pub(super) fn full_volumes<H: Host>(cx: &Context<'_, H>) -> Vec<VolumeIx> {
+    let identity = &cx.metadata.identity;
+    let layers = cx.metadata.image.layers(identity.node_id, &identity.static_settings);
+    let percent_max = BalanceConfig::resolve(layers, false).disk_percent_max;
+    let is_full =
+        |volume: &VolumeIx| cx.host.is_disk_low(*volume) || cx.host.disk_used_percent(*volume) > percent_max;
+    cx.logs.store.volumes().filter(is_full).collect()
+}
+
+pub(super) fn apply<H: Host>(cx: &mut Context<'_, H>, partition: &Partition, full_volumes: &[VolumeIx]) {
+    let (ix, config) = (partition.ix, &partition.config);
+    let Some(archived) = cx.logs.archive(partition) else { return };
+    // Invariant D.
+    let is_match = cx.logs.matches_archive(partition) || mutant::on(Mutant::DropsUnmatched);
+    let end = if mutant::on(Mutant::DropsUnarchived) { i64::MAX } else { archived.end };
+    if !is_match || config.remote_copy_disabled || cx.logs.store.is_paused(ix) {
+        return;
+    }
+    let limit = end.min(cx.logs.offset(partition, Until::HighWatermark));
+    let before = expired_before(cx.now, config.local_retention_ms);
+    let (bytes, cause) = if full_volumes.contains(&cx.logs.store.volume_of(ix)) {
+        // Files that are kept for reuse would free no space.
+        (Some(0), StartCause::Deletion)
+    } else {
+        (config.local_retention_bytes, StartCause::Retention)
+    };
+    let mut segments = cx.logs.store.segments(ix);
+    for segment in segments.iter_mut().filter(|segment| segment.appended_ms >= 0) {
+        // A timestamp in the future must not keep a segment on the disk.
+        segment.max_timestamp = segment.max_timestamp.min(segment.appended_ms);
+    }
+    let start = retained_from(&segments, before, bytes, limit);
+
+    // A slow producer would keep the active segment young until it is full.
+    if let Some(active) = segments.last()
+        && active.base < limit
+        && (start == Some(active.end)
+            || before.is_some_and(|before| active.created_ms < before)
+            || bytes.is_some_and(|bytes| active.bytes > bytes))
+    {
+        cx.logs.store.roll(ix);
+        cx.out.push(Effect::Reschedule);
+    }
+    if let Some(start) = start.filter(|start| *start > cx.logs.store.start_offset(ix)) {
+        cx.logs.advance_start(partition, start, cause);
+        cx.out.push(Effect::Reschedule);
+    }
+}
