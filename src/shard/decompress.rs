@@ -19,6 +19,7 @@ use crate::shard::{Shard, cleaner};
 use bytes::Bytes;
 use ringlog_machine::budget::Class;
 use ringlog_machine::replica::TimestampTarget;
+use ringlog_machine::replica::archive::BlockSearch;
 use ringlog_storage::batch::{self, Checked, Refusal, RefusalKind, Rules};
 use ringlog_storage::compaction::{Budget, Pass};
 use ringlog_storage::compression::DecodeLimits;
@@ -137,6 +138,19 @@ pub(super) async fn search(
         }
     }
     Ok(None)
+}
+
+/// Searches an archived block, off the shard.
+pub(super) async fn search_block(shard: &Rc<Shard>, block: &BlockSearch) -> io::Result<Option<Found>> {
+    for limits in attempts(SEARCH_BYTES) {
+        let (_held, block) = (acquire_memory(shard, limits.window_bytes).await, block.clone());
+        let found = run_attempt(0, Lane::General, limits, move || block.run(limits)).await;
+        let needs_more = found.as_ref().is_err_and(|error| error.kind() == ErrorKind::FileTooLarge);
+        if !needs_more || limits == DecodeLimits::MAX {
+            return found;
+        }
+    }
+    unreachable!("the last attempt has the highest limits")
 }
 
 async fn run_search(

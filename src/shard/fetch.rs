@@ -280,8 +280,8 @@ impl Fetch {
         &self,
         plan: &[FetchPartition<TopicKey>],
     ) -> (Vec<PartitionFetch>, Vec<PartitionRead>, Option<Held>) {
-        let requested_ms = monotonic_ms() + self.max_wait_ms;
-        let deadline_ms = || requested_ms + self.resumed.borrow().extra_wait_ms();
+        let (started_ms, wait_ms) = (monotonic_ms(), Cell::new(self.max_wait_ms));
+        let deadline_ms = || started_ms + wait_ms.get() + self.resumed.borrow().extra_wait_ms();
         let is_over = || {
             self.conn.is_closed()
                 || monotonic_ms() >= deadline_ms()
@@ -302,6 +302,10 @@ impl Fetch {
             }
             let is_enough = PartitionRead::satisfies(&round.reads, self.min_bytes) || round.parts.is_empty();
             if is_enough || !may_wait || is_over() {
+                if !is_enough && self.archive_wait_ms(&round.reads) > wait_ms.get() {
+                    wait_ms.set(self.archive_wait_ms(&round.reads));
+                    continue;
+                }
                 let Round { parts, shards, reads, poll } = round;
                 drop(poll);
                 let (mut reads, held) = self.read_within_quota(plan, reads).await;
@@ -328,6 +332,12 @@ impl Fetch {
                 .filter(|_| access::version(&self.shard) == acls);
             self.mark(Stage::Wait);
         }
+    }
+
+    /// How long a response that would be empty waits for archived records, even if the client has requested less.
+    fn archive_wait_ms(&self, reads: &[PartitionRead]) -> u64 {
+        let waits = reads.iter().any(PartitionRead::is_loading) && reads.iter().all(|read| read.bytes == 0);
+        if waits { self.shard.config().remote.fetch_wait_ms_max } else { 0 }
     }
 
     /// Reads again with a lower limit if other fetches have used the quota since this one began.

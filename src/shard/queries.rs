@@ -2,13 +2,16 @@
 
 use super::ask::{Ask, Question, Told};
 use super::host::WaitToken;
+use super::watch::{self, Signal, Watcher};
 use super::{Shard, decompress, file_reads};
 use crate::api::describe_log_dirs::OnDisk;
 use crate::api::list_offsets::Found;
 use crate::api::partitions::About;
+use crate::clock::monotonic_ms;
 use crate::runtime::join::all;
 use crate::runtime::task;
 use ringlog_machine::error::ErrorCode;
+use ringlog_machine::replica::archive::{ArchiveSearch, SearchStep};
 use ringlog_machine::replica::{OffsetLookup, TimestampTarget};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::reader;
@@ -98,6 +101,16 @@ pub(super) async fn list_offset(
     query: About<i64>,
     read_committed: bool,
 ) -> Result<Found, ErrorCode> {
+    list_offset_within(shard, query, read_committed, None).await
+}
+
+/// The same with the client's timeout for the object store (KIP-1075).
+pub(super) async fn list_offset_within(
+    shard: &Rc<Shard>,
+    query: About<i64>,
+    read_committed: bool,
+    timeout_ms: Option<u64>,
+) -> Result<Found, ErrorCode> {
     let (ix, lookup) = {
         let replicas = shard.replicas();
         let partition = replicas.table().find_leader(&query.key, query.leader_epoch)?;
@@ -105,7 +118,16 @@ pub(super) async fn list_offset(
     };
     match lookup {
         OffsetLookup::Found { offset, leader_epoch } => Ok(Found { offset, timestamp: -1, leader_epoch }),
-        OffsetLookup::Search { target, limit } => search(shard, (query.key, ix), target, limit).await,
+        OffsetLookup::Search { target, limit } => {
+            let deadline_ms =
+                monotonic_ms() + timeout_ms.unwrap_or(shard.config().remote.list_offsets_timeout_ms);
+            Ok(match search(shard, (query.key, ix), target, limit, deadline_ms).await? {
+                Some(reader::Found { offset, timestamp, leader_epoch }) => {
+                    Found { offset, timestamp, leader_epoch }
+                }
+                None => Found { offset: -1, timestamp: -1, leader_epoch: -1 },
+            })
+        }
     }
 }
 
@@ -125,20 +147,24 @@ async fn search(
     (key, ix): (PartitionKey, PartitionIx),
     target: TimestampTarget,
     limit: i64,
-) -> Result<Found, ErrorCode> {
-    let _permit = shard.file_reads.search_permit().await;
+    deadline_ms: u64,
+) -> Result<Option<reader::Found>, ErrorCode> {
+    let mut archived = ArchiveSearch::new(ix, target, limit);
     let start_offset = || {
         let replicas = shard.replicas();
         replicas.table().get(ix).map(|_| replicas.store().start_offset(ix))
     };
     loop {
-        let topic = Rc::clone(&shard.replicas().table().leader(ix)?.topic);
+        if let Some(found) = search_archive(shard, &key, &mut archived, deadline_ms).await? {
+            return Ok(Some(found));
+        }
         let start = start_offset();
+        let _permit = shard.file_reads.search_permit().await;
+        let topic = Rc::clone(&shard.replicas().table().leader(ix)?.topic);
         match decompress::search(shard, ix, target, limit).await {
-            Ok(Some(reader::Found { offset, timestamp, leader_epoch })) => {
-                return Ok(Found { offset, timestamp, leader_epoch });
-            }
-            Ok(None) => return Ok(Found { offset: -1, timestamp: -1, leader_epoch: -1 }),
+            // Neither search has seen the records that have left the disk meanwhile.
+            Ok(_) if start_offset() != start && shard.image().archives().pointer(&key).is_some() => {}
+            Ok(found) => return Ok(archived.result(found)),
             // The files of the search may have been deleted in the meantime.
             Err(_) if start_offset() != start => {}
             Err(SearchError { error, read: Some(segment) }) => {
@@ -150,6 +176,38 @@ async fn search(
             Err(SearchError { error, read: None }) => {
                 tracing::error!(%topic, partition = key.partition, %error, "offset lookup failed");
                 return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+            }
+        }
+    }
+}
+
+/// Searches up to the local log, and returns the result if it is final. While it waits for the store, it holds no permit
+/// or memory that local searches need.
+async fn search_archive(
+    shard: &Rc<Shard>,
+    key: &PartitionKey,
+    search: &mut ArchiveSearch,
+    deadline_ms: u64,
+) -> Result<Option<reader::Found>, ErrorCode> {
+    loop {
+        let step = shard.input().replicas.search_archive(shard.timing.read_time(), search)?;
+        match step {
+            SearchStep::Found(found) => return Ok(Some(found)),
+            SearchStep::Local => return Ok(None),
+            SearchStep::Wait if monotonic_ms() >= deadline_ms => return Err(ErrorCode::REQUEST_TIMED_OUT),
+            SearchStep::Wait => {
+                let signal = Rc::new(Signal::default());
+                watch::watch(shard, key, i64::MAX, false, Watcher::Here(Rc::downgrade(&signal)));
+                shard.timers.set_at(deadline_ms, &signal);
+                signal.wait().await;
+            }
+            SearchStep::Block(block) => {
+                let _permit = shard.file_reads.search_permit().await;
+                let found = decompress::search_block(shard, &block).await.map_err(|error| {
+                    tracing::error!(topic_id = %key.topic, partition = key.partition, %error, "offset lookup failed");
+                    ErrorCode::KAFKA_STORAGE_ERROR
+                })?;
+                search.on_block(block, found);
             }
         }
     }

@@ -1,254 +1,26 @@
 //! Plans a consumer's read of one partition. Records in memory are returned at once; those in files are only located, so
 //! that the host can reserve memory before it reads them.
 
-use super::{Effect, Host, Partition, RecordHandle, ReplicaManager, export, resume};
+mod plan;
+
+pub use plan::{Consumer, FetchBudget, PartitionFetch, PartitionRead, SegmentRead};
+
+use super::archive::read::{Outcome, ReadTotals};
+use super::waits::Waiter;
+use super::{Effect, Host, Partition, RecordHandle, ReplicaManager, Time, Until, export};
 use crate::error::ErrorCode;
-use crate::export::LogState;
-use crate::export::wire::PartitionHead;
-use crate::fetch_session::{FetchParams, PartitionResult};
+use crate::fetch_session::FetchParams;
 use crate::metadata::BrokerState;
+use plan::Tier;
 use ringlog_storage::PartitionKey;
-use ringlog_storage::batch::HEADER_BYTES;
 use ringlog_storage::read_plan::{ColdRead, ReadPlan};
-use ringlog_storage::reader::{ColdRecords, Reading};
+use ringlog_storage::reader::Reading;
 use ringlog_storage::store::PartitionIx;
 use ringlog_storage::transactions::AbortedLookup;
-use std::sync::Arc;
-
-/// The most bytes that a response takes from files while the disk writes commits. The response holds that memory
-/// until its last read is done, and tail consumers need memory too. A client 100 ms away still gets 40 MB/s.
-const DIRECT_BYTES_MAX: usize = 4 << 20;
-
-/// What a fetch request says about its sender.
-#[derive(Clone, Default)]
-pub struct Consumer {
-    /// Identifies the request on this broker, by shard and number. A request may be planned more than once.
-    pub request: (usize, u64),
-    /// Whether followers serve it. A leader may have redirected it, whatever this broker's `replica.selector.class` is.
-    pub reads_followers: bool,
-    /// Its rack, if this broker redirects consumers to nearer replicas (KIP-392).
-    pub rack: Option<Arc<str>>,
-    /// Whether sealed segments are copied into memory instead of mapped, because the response is encrypted.
-    pub copies_records: bool,
-    /// Whether it reads only up to the last stable offset, and needs the aborted ranges.
-    pub read_committed: bool,
-    /// Whether it is a backup, which gets the batches as they are stored, and the [state of the log](PartitionRead::exported).
-    pub exports: bool,
-}
-
-/// One partition of a fetch request.
-#[derive(Clone, Copy)]
-pub struct PartitionFetch {
-    /// Its index in the request.
-    pub index: usize,
-    /// The partition.
-    pub key: PartitionKey,
-    /// Offset, size limit and epochs.
-    pub params: FetchParams,
-}
-
-/// How many more bytes a response may hold.
-#[derive(Clone, Copy)]
-pub struct FetchBudget {
-    bytes: usize,
-    direct_bytes: usize,
-    /// The response has no records yet, so the next batch is returned whatever its size.
-    is_empty: bool,
-}
-
-impl FetchBudget {
-    /// The budget of an empty response.
-    #[must_use]
-    pub fn new(max_bytes: usize) -> FetchBudget {
-        FetchBudget { bytes: max_bytes, direct_bytes: DIRECT_BYTES_MAX, is_empty: true }
-    }
-
-    /// Whether a read that was planned with a larger budget fits into this one.
-    pub fn admits(self, fetch: &PartitionFetch, read: &PartitionRead) -> bool {
-        let max_bytes = usize::try_from(fetch.params.max_bytes).unwrap_or(0).min(self.bytes);
-        self.is_empty || (read.bytes <= max_bytes && read.direct_bytes() <= self.direct_bytes)
-    }
-
-    /// Takes the records out of a read that this budget does not [admit](Self::admits). Returns what is left.
-    #[must_use]
-    pub fn fit(self, fetch: &PartitionFetch, read: &mut PartitionRead) -> FetchBudget {
-        if !self.admits(fetch, read) {
-            (read.records, read.from_file, read.resume_offset, read.aborted) = (Vec::new(), None, None, None);
-            (read.bytes, read.memory, read.has_more) = (0, 0, true);
-        }
-        if let Some(file) = &mut read.from_file {
-            file.max_bytes = file.max_bytes.min(self.bytes);
-            // Each shard has allowed that for its own first read.
-            file.allows_oversized &= self.is_empty;
-        }
-        self.after(read)
-    }
-
-    /// What is left after a partition's read.
-    #[must_use]
-    pub fn after(self, read: &PartitionRead) -> FetchBudget {
-        FetchBudget {
-            bytes: self.bytes.saturating_sub(read.bytes),
-            direct_bytes: self.direct_bytes.saturating_sub(read.direct_bytes()),
-            is_empty: self.is_empty && read.bytes == 0,
-        }
-    }
-}
-
-/// Records that must still be read from a segment file. Any shard may read them.
-pub struct SegmentRead {
-    /// The partition.
-    pub key: PartitionKey,
-    /// The segment.
-    pub segment: ColdRead,
-    /// The first offset to read.
-    pub offset: i64,
-    /// The offset to stop at.
-    pub limit: i64,
-    /// The most bytes to return.
-    pub max_bytes: usize,
-    /// Whether a first batch above `max_bytes` is returned.
-    pub allows_oversized: bool,
-    /// Empty batches are left out. The records are copied, because nothing may search a mapping for them.
-    pub(crate) is_compacted: bool,
-}
-
-impl SegmentRead {
-    /// The read for a consumer.
-    #[must_use]
-    pub fn reading(&self, consumer: &Consumer) -> Reading {
-        let reading = Reading::planned(self.segment.clone(), self.offset, self.limit, self.max_bytes)
-            .copied(consumer.copies_records || self.is_compacted);
-        if consumer.exports { reading } else { reading.skipping_empty() }
-    }
-}
-
-/// The result of a [`PartitionFetch`].
-pub struct PartitionRead {
-    /// The partition's index in the request.
-    pub index: usize,
-    /// The partition's error.
-    pub error: ErrorCode,
-    /// The error holds only if this broker is still the leader: see [`ReplicaManager::confirm_leadership`].
-    pub needs_confirmation: bool,
-    /// The high watermark, or -1.
-    pub high_watermark: i64,
-    /// The last stable offset, or -1.
-    pub last_stable_offset: i64,
-    /// For `read_committed`: the aborted ranges among the records, if there may be any. The host loads their files last.
-    pub aborted: Option<Box<AbortedLookup>>,
-    /// The log start offset, or -1.
-    pub log_start_offset: i64,
-    /// The last epoch that the consumer shares with this log, and its end offset (KIP-595).
-    pub diverging_epoch: Option<(i32, i64)>,
-    /// The replica to read from instead.
-    pub preferred_replica: Option<i32>,
-    /// The records.
-    pub records: Vec<RecordHandle>,
-    /// The records, if they must still be read.
-    pub from_file: Option<SegmentRead>,
-    /// The size of the records, or an upper bound before they are read.
-    pub bytes: usize,
-    /// The memory that they use, or will use.
-    pub memory: usize,
-    /// The partition has more records than fit, so waiting would not fill the response.
-    pub has_more: bool,
-    /// The read has found no records, and continues here: see [`ResumedReads`](super::ResumedReads).
-    pub resume_offset: Option<i64>,
-    /// For a backup: the log when the read was planned. A later purge offset would not hold for these records.
-    pub log: Option<Box<LogState>>,
-}
-
-impl PartitionRead {
-    /// A result without records or offsets.
-    #[must_use]
-    pub fn error(index: usize, error: ErrorCode) -> PartitionRead {
-        PartitionRead {
-            index,
-            error,
-            needs_confirmation: false,
-            high_watermark: -1,
-            last_stable_offset: -1,
-            aborted: None,
-            log_start_offset: -1,
-            diverging_epoch: None,
-            preferred_replica: None,
-            records: Vec::new(),
-            from_file: None,
-            bytes: 0,
-            memory: 0,
-            has_more: false,
-            resume_offset: None,
-            log: None,
-        }
-    }
-
-    /// The bytes that it will read from a busy disk.
-    fn direct_bytes(&self) -> usize {
-        self.from_file.as_ref().filter(|file| file.segment.direct).map_or(0, |_| self.bytes)
-    }
-
-    /// Takes the result of the read from a file: batches, and the offset after them.
-    pub fn fill(&mut self, file: &SegmentRead, records: ColdRecords, end_offset: i64) {
-        (self.bytes, self.memory) = (0, 0);
-        if records.len() <= file.max_bytes || file.allows_oversized {
-            (self.bytes, self.memory) = (records.len(), records.memory());
-            self.records.push(RecordHandle::Cold(records));
-            self.trim(file.is_compacted, end_offset);
-            self.aborted.iter_mut().for_each(|aborted| aborted.end_at(end_offset));
-        } else {
-            self.aborted = None;
-        }
-    }
-
-    /// Leaves out empty batches. If that leaves no records, the read continues at `end_offset`.
-    fn trim(&mut self, is_compacted: bool, end_offset: i64) {
-        if is_compacted {
-            self.records = resume::trim(&self.records);
-            self.bytes = self.records.iter().map(|handle| handle.as_bytes().len()).sum();
-        }
-        self.resume_offset = (self.bytes == HEADER_BYTES).then_some(end_offset);
-    }
-
-    /// Whether a long poll with these results responds now.
-    #[must_use]
-    pub fn satisfies(reads: &[PartitionRead], min_bytes: usize) -> bool {
-        let is_urgent = |read: &PartitionRead| {
-            read.has_more
-                || read.error.is_error()
-                || read.diverging_epoch.is_some()
-                || read.preferred_replica.is_some()
-        };
-        reads.iter().map(|read| read.bytes).sum::<usize>() >= min_bytes || reads.iter().any(is_urgent)
-    }
-
-    /// The result of a backup's finished read.
-    pub fn exported(&self) -> PartitionHead {
-        match (&self.log, self.error) {
-            (Some(log), _) => Ok((**log, self.bytes)),
-            // The records were deleted after the read was planned. A retry returns the new log start.
-            (None, ErrorCode::OFFSET_OUT_OF_RANGE) => Err(ErrorCode::OFFSET_NOT_AVAILABLE),
-            (None, error) => Err(error),
-        }
-    }
-
-    /// What the fetch session needs to know.
-    #[must_use]
-    pub fn for_session(&self) -> PartitionResult {
-        PartitionResult {
-            has_data: self.bytes > 0,
-            error: self.error,
-            high_watermark: self.high_watermark,
-            log_start_offset: self.log_start_offset,
-            has_preferred_replica: self.preferred_replica.is_some(),
-            has_diverging_epoch: self.diverging_epoch.is_some(),
-        }
-    }
-}
 
 impl<H: Host> ReplicaManager<H> {
     /// Plans the read of a partition, up to its high watermark or its last stable offset. `is_disk_busy` says
-    /// whether commits are being written.
+    /// whether commits are being written. If the result is loading, call [`read_archive`](Self::read_archive).
     pub fn read(
         &self,
         fetch: &PartitionFetch,
@@ -267,7 +39,7 @@ impl<H: Host> ReplicaManager<H> {
         };
         let (store, offset) = (&self.logs.store, params.fetch_offset);
         let (log_start_offset, high_watermark) =
-            (store.start_offset(partition.ix), self.high_watermark(partition));
+            (self.logs.log_start(partition), self.high_watermark(partition));
         let last_stable_offset = store.last_stable_offset(partition.ix, high_watermark);
         let empty = PartitionRead {
             high_watermark,
@@ -317,7 +89,7 @@ impl<H: Host> ReplicaManager<H> {
         empty: PartitionRead,
     ) -> PartitionRead {
         let (store, key, offset) = (&self.logs.store, partition.key, params.fetch_offset);
-        let limit = if consumer.read_committed { empty.last_stable_offset } else { empty.high_watermark };
+        let limit = empty.limit(consumer);
         assert!(limit <= empty.high_watermark, "consumers read only committed records");
         let aborted = |end| {
             consumer
@@ -326,7 +98,7 @@ impl<H: Host> ReplicaManager<H> {
                 .filter(|found| !found.is_empty())
                 .map(Box::new)
         };
-        let mut max_bytes = usize::try_from(params.max_bytes).unwrap_or(0).min(budget.bytes);
+        let mut max_bytes = budget.max_bytes(params);
         let mut plan = store.plan_read(partition.ix, offset, limit, max_bytes);
         if let ReadPlan::Cold(segment) = &mut plan
             && is_disk_busy()
@@ -337,6 +109,13 @@ impl<H: Host> ReplicaManager<H> {
         let is_compacted = !consumer.exports
             && (partition.compaction.is_some() || store.compaction_state(partition.ix).is_used());
         match plan {
+            ReadPlan::OutOfRange if offset < store.start_offset(partition.ix) => {
+                match partition.check_leader() {
+                    Ok(()) if offset < limit => PartitionRead { tier: Tier::Loading, ..empty },
+                    Ok(()) => empty,
+                    Err(error) => PartitionRead::error(empty.index, error),
+                }
+            }
             ReadPlan::OutOfRange => PartitionRead::error(empty.index, ErrorCode::OFFSET_OUT_OF_RANGE),
             ReadPlan::Empty => empty,
             ReadPlan::Tail(tail) if tail.bytes <= max_bytes || budget.is_empty => {
@@ -368,9 +147,59 @@ impl<H: Host> ReplicaManager<H> {
         }
     }
 
-    /// Whether compaction has replaced the segment of a read. If that read has failed, it is planned again.
+    /// Completes a result of [`read`](Self::read) that [is loading](PartitionRead::is_loading), before any other input. If
+    /// it is still loading afterwards, the partition's long polls are woken when it should be read again.
+    pub fn read_archive(
+        &mut self,
+        now: Time,
+        fetch: &PartitionFetch,
+        consumer: &Consumer,
+        budget: FetchBudget,
+        read: &mut PartitionRead,
+    ) {
+        let ix = self.table.find(&fetch.key).expect("the read was just planned").ix;
+        let (offset, limit, max_bytes) =
+            (fetch.params.fetch_offset, read.limit(consumer), budget.max_bytes(&fetch.params));
+        let offsets = offset..limit.min(self.logs.store.start_offset(ix));
+        let fits = |bytes, memory| budget.is_empty || (bytes <= max_bytes && memory <= budget.cached_bytes);
+        match self
+            .with_archive(now, |archive, cx| archive.reads.read(cx, (ix, offsets), consumer, max_bytes, fits))
+        {
+            Ok(Outcome::Loading) => {}
+            Ok(Outcome::NoRoom) => (read.tier, read.has_more) = (Tier::Cached, true),
+            Ok(Outcome::Records { extent, bytes, end_offset, aborted }) => {
+                let skips_empty = extent.has_empty_batches() && !consumer.exports;
+                (read.tier, read.has_more) = (Tier::Cached, end_offset < limit);
+                (read.bytes, read.memory) = (bytes.len(), extent.memory());
+                read.aborted =
+                    (!aborted.is_empty()).then(|| Box::new(AbortedLookup::of(offset..end_offset, aborted)));
+                read.records.push(RecordHandle::Archived(extent, bytes));
+                read.trim(skips_empty, end_offset);
+            }
+            Err(error) => *read = PartitionRead::error(read.index, error),
+        }
+    }
+
+    /// What reads of the archive have used.
+    pub fn archive_reads(&self) -> ReadTotals {
+        self.archive.reads.totals()
+    }
+
+    /// Wakes the long polls and share partitions that may wait for archived records.
+    pub(super) fn wake_readers(&mut self, ix: PartitionIx) {
+        self.wake_polls(ix);
+        if !self.waits.take(ix, Until::HighWatermark, |waiter| matches!(waiter, Waiter::Growth)).is_empty() {
+            self.out.grown.push(ix);
+        }
+    }
+
+    /// Whether compaction or the archive has replaced the segment of a read. If that read has failed, it is planned again.
     pub fn is_replaced(&self, key: &PartitionKey, segment: &ColdRead) -> bool {
-        self.table.find(key).is_ok_and(|partition| self.logs.store.is_replaced(partition.ix, segment))
+        self.table.find(key).is_ok_and(|partition| {
+            let (store, ix) = (&self.logs.store, partition.ix);
+            store.is_replaced(ix, segment)
+                || (self.logs.archive(partition).is_some() && segment.end <= store.start_offset(ix))
+        })
     }
 
     /// A read of a segment file has failed. Returns the error for the client. If the file is corrupt, another replica in
@@ -384,11 +213,14 @@ impl<H: Host> ReplicaManager<H> {
     ) -> ErrorCode {
         let Ok(partition) = self.table.find(key) else { return ErrorCode::UNKNOWN_TOPIC_OR_PARTITION };
         let ix = partition.ix;
-        if offset < self.logs.store.start_offset(ix) {
+        if offset < self.logs.log_start(partition) {
             // The records were deleted after the read was planned.
             return ErrorCode::OFFSET_OUT_OF_RANGE;
         }
-        if is_corrupt && self.logs.store.is_read_current(ix, segment) {
+        if is_corrupt
+            && offset >= self.logs.store.start_offset(ix)
+            && self.logs.store.is_read_current(ix, segment)
+        {
             self.on_corrupt_records(ix, offset);
         }
         ErrorCode::KAFKA_STORAGE_ERROR
@@ -452,8 +284,9 @@ impl<H: Host> ReplicaManager<H> {
                 .redirected
                 .get()
                 .is_some_and(|(at, request)| at == offset && request != consumer.request);
-        // A follower would only send the consumer back for deleted records.
-        let is_deleted = offset < self.logs.store.start_offset(partition.ix);
+        // A follower would only send the consumer back for deleted records, and it may have deleted any that are archived.
+        let is_deleted = offset < self.logs.store.start_offset(partition.ix)
+            || self.logs.archive(partition).is_some_and(|archive| offset < archive.end);
         if has_returned || is_deleted || is_in_rack(self.metadata.identity.node_id) {
             return None;
         }

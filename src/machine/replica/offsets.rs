@@ -1,6 +1,7 @@
 //! Offset lookups: ListOffsets and OffsetForLeaderEpoch.
 
-use super::{Host, Partition, ReplicaManager};
+use super::archive::{ArchiveSearch, SearchStep};
+use super::{Host, Partition, ReplicaManager, Time};
 use crate::error::ErrorCode;
 
 /// The special timestamps of ListOffsets.
@@ -52,16 +53,25 @@ impl<H: Host> ReplicaManager<H> {
     ) -> Result<OffsetLookup, ErrorCode> {
         let limit =
             if read_committed { self.last_stable_offset(partition) } else { self.high_watermark(partition) };
+        let (store, archive) = (&self.logs.store, self.logs.archive(partition));
+        let found = |offset, leader_epoch| Ok(OffsetLookup::Found { offset, leader_epoch });
+        let with_epoch = |offset| {
+            // The epoch of an archived offset is only in the store, and these lookups must work during an outage.
+            let unknown = if offset < store.start_offset(partition.ix) { -1 } else { partition.leader_epoch };
+            found(offset, store.epochs(partition.ix).epoch_at(offset).unwrap_or(unknown))
+        };
         match timestamp {
-            EARLIEST | EARLIEST_LOCAL => {
-                let offset = self.logs.store.start_offset(partition.ix);
-                let epoch = self.logs.store.epochs(partition.ix).epoch_at(offset);
-                Ok(OffsetLookup::Found { offset, leader_epoch: epoch.unwrap_or(partition.leader_epoch) })
+            EARLIEST => with_epoch(self.logs.log_start(partition)),
+            EARLIEST_LOCAL => {
+                with_epoch(store.start_offset(partition.ix).max(self.logs.log_start(partition)))
             }
-            // Nothing is tiered.
-            LATEST_TIERED | EARLIEST_PENDING_UPLOAD => {
-                Ok(OffsetLookup::Found { offset: -1, leader_epoch: -1 })
-            }
+            LATEST_TIERED => match archive {
+                Some(archive) if archive.log_start < archive.end => {
+                    found(archive.end - 1, archive.last_epoch)
+                }
+                _ => found(-1, -1),
+            },
+            EARLIEST_PENDING_UPLOAD => archive.map_or(found(-1, -1), |archive| with_epoch(archive.end)),
             _ if !self.logs.is_high_watermark_current(partition) => Err(ErrorCode::OFFSET_NOT_AVAILABLE),
             LATEST => Ok(OffsetLookup::Found { offset: limit, leader_epoch: partition.leader_epoch }),
             MAX_TIMESTAMP => Ok(OffsetLookup::Search { target: TimestampTarget::MaxTimestamp, limit }),
@@ -70,7 +80,16 @@ impl<H: Host> ReplicaManager<H> {
         }
     }
 
-    /// The last epoch up to `epoch` that has records, and its end offset.
+    /// Continues an [`OffsetLookup::Search`] through the offsets below the local log.
+    ///
+    /// # Errors
+    /// The store has failed, or this broker no longer leads the partition.
+    pub fn search_archive(&mut self, now: Time, search: &mut ArchiveSearch) -> Result<SearchStep, ErrorCode> {
+        self.with_archive(now, |archive, cx| search.step(&mut archive.reads, cx))
+    }
+
+    /// The last epoch up to `epoch` that has records, and its end offset. An archived epoch ends at the local start, which
+    /// can miss an old truncation, but never invents one.
     ///
     /// The log of a single replica omits epochs without records. Clients have seen them in metadata, so such an epoch ends
     /// at the log end: any other response would make the client assume a truncation.

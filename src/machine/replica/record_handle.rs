@@ -1,5 +1,6 @@
 //! Records that a response sends without copying them.
 
+use crate::archive::cache::Extent;
 use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::reader::ColdRecords;
 use std::ops::Range;
@@ -11,6 +12,8 @@ pub enum RecordHandle {
     Tail(ChunkSlice),
     /// In a mapping, or in a buffer that was read from a file.
     Cold(ColdRecords),
+    /// In the cache of tiered storage.
+    Archived(Arc<Extent>, Range<usize>),
 }
 
 impl RecordHandle {
@@ -20,6 +23,7 @@ impl RecordHandle {
         match self {
             RecordHandle::Tail(slice) => slice.as_bytes(),
             RecordHandle::Cold(records) => records.as_bytes(),
+            RecordHandle::Archived(extent, range) => &extent.as_bytes()[range.clone()],
         }
     }
 
@@ -31,6 +35,9 @@ impl RecordHandle {
                 Arc::clone(buffer),
                 all.start + part.start..all.start + part.end,
             )),
+            RecordHandle::Archived(extent, all) => {
+                RecordHandle::Archived(Arc::clone(extent), all.start + part.start..all.start + part.end)
+            }
             RecordHandle::Cold(ColdRecords::Mapped(..)) => {
                 unreachable!("records that are searched are copied")
             }
@@ -43,6 +50,7 @@ impl RecordHandle {
         match self {
             RecordHandle::Tail(slice) => slice.len(),
             RecordHandle::Cold(records) => records.memory(),
+            RecordHandle::Archived(extent, _) => extent.memory(),
         }
     }
 }

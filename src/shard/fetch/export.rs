@@ -1,4 +1,4 @@
-//! A backup's read: a fetch without a session or a wait.
+//! A backup's read: a fetch without a session, which waits only for archived records.
 
 use super::{Fetch, TopicKey, response_bytes_max};
 use crate::clock::monotonic_ms;
@@ -44,7 +44,18 @@ pub(in crate::shard) async fn export(
         params: position.params(partition_max_bytes),
     };
     let plan: Vec<_> = positions.iter().map(partition).collect();
-    let round = fetch.plan_reads(&plan, max_bytes, false).await;
+    let started_ms = monotonic_ms();
+    let round = loop {
+        let round = fetch.plan_reads(&plan, max_bytes, true).await;
+        let deadline_ms = started_ms + fetch.archive_wait_ms(&round.reads);
+        if PartitionRead::satisfies(&round.reads, 0)
+            || monotonic_ms() >= deadline_ms
+            || fetch.conn.is_closed()
+        {
+            break round;
+        }
+        fetch.wait_for_records(round, deadline_ms).await;
+    };
     let (reads, held) = fetch.read_within_quota(&plan, round.reads).await;
     fetch.count_bytes(&round.parts, &reads);
     quotas::charge_fetch(shard, &fetch.conn, reads.iter().map(|read| read.bytes).sum());

@@ -63,10 +63,17 @@ pub(in crate::shard) fn wake_all(shard: &Shard) {
 }
 
 impl Fetch {
-    /// Waits until a high watermark differs from that in `round`, or the deadline passes. Returns the reads if they are
-    /// enough for a response and no other shard had to be asked. Otherwise the caller plans again.
+    /// Waits until a high watermark differs from that in `round`, a load ends, or the deadline passes. Returns the reads if
+    /// they are enough for a response and no other shard had to be asked. Otherwise the caller plans again.
     pub(super) async fn wait_for_records(&self, mut round: Round, deadline_ms: u64) -> Option<Round> {
         let shard = &self.shard;
+        if round.shards.len() > 1 && round.reads.iter().any(PartitionRead::is_loading) {
+            // A load of this shard may have ended while the others planned.
+            self.plan_local_reads(&mut round, self.max_bytes);
+            if PartitionRead::satisfies(&round.reads, self.min_bytes) {
+                return None;
+            }
+        }
         let poll = round.poll.take().unwrap_or_else(|| LongPoll::new(shard));
         let signal = &poll.inbox.signal;
         for part in round.shards.iter().filter(|(owner, _)| *owner == shard.id).flat_map(|(_, parts)| parts) {

@@ -97,8 +97,11 @@ fn plan_parts(
     mut budget: FetchBudget,
 ) -> Vec<PartitionRead> {
     let plan_one = |part: &PartitionFetch| {
-        let read =
+        let mut read =
             shard.replicas().read(part, consumer, budget, || file_reads::is_partition_busy(shard, &part.key));
+        if read.is_loading() {
+            shard.input().replicas.read_archive(shard.timing.read_time(), part, consumer, budget, &mut read);
+        }
         budget = budget.after(&read);
         read
     };
@@ -118,7 +121,8 @@ impl Fetch {
         if round.shards.iter().all(|(owner, _)| *owner == home) {
             return round;
         }
-        let may_wait = may_wait && !PartitionRead::satisfies(&round.reads, self.min_bytes);
+        // Even without a minimum, a fetch waits if another shard loads archived records.
+        let may_wait = may_wait && !PartitionRead::satisfies(&round.reads, self.min_bytes.max(1));
         let mut poll = may_wait.then(|| LongPoll::new(&self.shard));
         let mut budget = FetchBudget::new(max_bytes);
         if round.shards[0].0 == home {

@@ -41,7 +41,10 @@ pub(super) async fn list_offsets(
 ) -> ListOffsetsResponse {
     let mut plan = list_offsets::plan(call.version, &request, &call.shard.image());
     let read_committed = request.isolation_level == 1;
-    let list = async move |owner: &Rc<Shard>, query| queries::list_offset(owner, query, read_committed).await;
+    let timeout_ms = u64::try_from(request.timeout_ms).ok().filter(|ms| *ms > 0);
+    let list = async move |owner: &Rc<Shard>, query| {
+        queries::list_offset_within(owner, query, read_committed, timeout_ms).await
+    };
     let answers = queries::spread(&call.shard, plan.take_questions(), |query| query.key, list).await;
     list_offsets::reply(call.version, plan, answers).into()
 }
