@@ -39,6 +39,7 @@ pub mod delete_records;
 pub(crate) mod delete_share_group_offsets;
 pub mod delete_topics;
 pub mod describe_acls;
+pub(crate) mod describe_archive;
 pub(crate) mod describe_client_quotas;
 pub mod describe_cluster;
 pub(crate) mod describe_compaction;

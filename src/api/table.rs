@@ -10,6 +10,7 @@ pub use compat::{APIS, Api, Kind, find};
 use crate::api::access::{Permission, permission};
 use crate::api::alter_backup::AlterBackupRequest;
 use crate::api::balance::{self, AlterBalanceRequest, DescribeBalanceRequest};
+use crate::api::describe_archive::DescribeArchiveRequest;
 use crate::api::describe_compaction::DescribeCompactionRequest;
 use crate::api::describe_latency::DescribeLatencyRequest;
 use crate::api::exchange::{self, Messages, Steps};
@@ -20,7 +21,7 @@ use crate::api::search_records::SearchRecordsRequest;
 use bytes::Bytes;
 use kafka_protocol::messages::*;
 use ringlog_machine::connection::Access;
-use ringlog_machine::metadata::features::{LEVEL_5, LEVEL_7, LEVEL_11};
+use ringlog_machine::metadata::features::{LEVEL_5, LEVEL_7, LEVEL_11, LEVEL_12};
 use ringlog_machine::search;
 use ringlog_net::{GuardError, messages as latest};
 use std::fmt::Write;
@@ -383,6 +384,8 @@ apis! {
         versions(0, 0).since_level(LEVEL_11).body_bytes_max(search::REQUEST_BYTES_MAX), "find records in a partition";
     20_010 DescribeLatency(DescribeLatencyRequest) => latency::describe,
         versions(0, 0).since_level(LEVEL_11).exclusive(), "request latencies by stage, and background work";
+    20_011 DescribeArchive(DescribeArchiveRequest) => archive::describe,
+        versions(0, 0).since_level(LEVEL_12).exclusive(), "the object store and the archives of tiered topics";
 }
 
 /// The slot of the API with this key, if it is served.

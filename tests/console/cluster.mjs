@@ -104,6 +104,7 @@ class Cluster {
       // Automatic moves, or a nearly full disk on the host, would disturb the tests of moves.
       'ringlog.balance.mode=off',
       'ringlog.balance.disk.max.percent=100',
+      'remote.log.storage.system.enable=true', `ringlog.remote.url=file://${this.directory}/store`, 'ringlog.remote.upload.interval.ms=100',
     ];
     this.brokers[id] = launch([
       BINARY, 'start', '--node-id', id, '--data-dir', `${this.directory}/${id}`, '--ephemeral', '--shards', 1, '--http', 'off',

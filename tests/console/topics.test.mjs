@@ -55,3 +55,9 @@ test('the topic list has pages, and shows a reader only its own topics', async (
   await attempt(page, 'Delete', typed('public-paged-61'));
   await see(page, 'TOPIC_AUTHORIZATION_FAILED');
 });
+
+test('a tiered topic shows its ranges and upload lag', async ({ open }) => {
+  await run('topic create history --partitions 1 --config remote.storage.enable=true');
+  await cluster.produce('history', records(7));
+  await expectRow(await open('/topics/history'), '0 to 6', /\|0 to 6.+ B\|0 to 6\|None/);
+});

@@ -10,6 +10,7 @@ mod log;
 mod moves;
 pub(super) mod partial;
 mod status;
+mod tiers;
 mod voters;
 
 use clap::{Args, Subcommand};

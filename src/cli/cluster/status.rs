@@ -11,6 +11,7 @@ use serde_json::{Value, json};
 
 use super::brokers::brokers;
 use super::moves::{self, Moves, moves};
+use super::tiers::Tiers;
 use super::voters::{Quorum, quorum};
 use crate::api::describe_quorum::VERSIONS_TAG;
 use crate::cli::ConnectArgs;
@@ -219,6 +220,7 @@ pub struct Status {
     members: Vec<Member>,
     moving: Moves,
     warnings: Vec<String>,
+    tiers: Option<Tiers>,
     /// `None` if the cluster has no balancer, or it did not respond.
     pub balance: Option<balance::Status>,
 }
@@ -230,7 +232,7 @@ impl Status {
         let brokers = client.retry(brokers)?;
         let moving = client.retry(moves)?;
         let mut members = members(&quorum, &brokers);
-        let (warnings, balance) = match client.balance_status() {
+        let (mut warnings, balance) = match client.balance_status() {
             Ok(status) => (status.warnings.clone(), Some(status)),
             // Kafka, and Ringlog before metadata level 5.
             Err(error) if error.code() == Some(ErrorCode::UNSUPPORTED_VERSION) => (Vec::new(), None),
@@ -240,7 +242,11 @@ impl Status {
             let mut modes = balance.iter().flat_map(|status| &status.brokers);
             member.mode = modes.find(|broker| broker.node == member.node).map(|broker| broker.mode);
         }
-        Ok(Status { cluster_id: brokers.cluster_id.to_string(), quorum, members, moving, warnings, balance })
+        let serving: Vec<i32> =
+            brokers.brokers.iter().filter(|it| !it.is_fenced).map(|it| it.broker_id.0).collect();
+        let tiers = Tiers::fetch(client, &serving, &mut warnings);
+        let cluster_id = brokers.cluster_id.to_string();
+        Ok(Status { cluster_id, quorum, members, moving, warnings, tiers, balance })
     }
 
     pub fn document(&self, catalog: &Catalog) -> Value {
@@ -250,6 +256,7 @@ impl Status {
         document["high_watermark"] = json!(self.quorum.high_watermark);
         document["metadata_log"] = json!(figures::<LogFigures>(&self.quorum.unknown_tagged_fields));
         document["moving_partitions"] = moves::documents(&self.moving).into();
+        document["tiered_storage"] = json!(self.tiers);
         document["warnings"] = json!(self.warnings);
         document
     }
@@ -290,7 +297,7 @@ pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
     if connect.json {
         return print_json(&status_document(&mut client)?);
     }
-    let Status { cluster_id, quorum, members, moving, warnings, .. } = Status::fetch(&mut client)?;
+    let Status { cluster_id, quorum, members, moving, warnings, tiers, .. } = Status::fetch(&mut client)?;
     let catalog = Catalog::fetch(&mut client)?;
     let (without, under) = unhealthy(&catalog, &moving);
     let log: LogFigures = figures(&quorum.unknown_tagged_fields);
@@ -310,6 +317,7 @@ pub fn status(connect: &ConnectArgs) -> Result<(), Failure> {
         under.len(),
         moving.len()
     ))?;
+    tiers.iter().try_for_each(|tiers| print_escaped(&tiers.to_string()))?;
     print_names("without leader", &without)?;
     print_names("under-replicated", &under)?;
     print_names("moving", &moves::lines(&moving))?;

@@ -5,6 +5,7 @@ mod change;
 mod compaction;
 pub(super) mod import;
 mod show;
+mod tiers;
 
 use clap::{Args, Subcommand};
 

@@ -10,6 +10,7 @@ use kafka_protocol::protocol::StrBytes;
 use serde_json::{Value, json};
 
 use super::compaction::Compaction;
+use super::tiers::Tiers;
 use super::{DescribeArgs, ListArgs, import};
 use crate::cli::client::error::Result;
 use crate::cli::client::offsets::Offsets;
@@ -131,6 +132,7 @@ struct Replicas {
     lags: Lags,
     sizes: Sizes,
     compaction: Compaction,
+    tiers: Tiers,
     import: Option<ImportState>,
 }
 
@@ -140,9 +142,11 @@ impl Replicas {
         let (lags, sizes) =
             lags_and_sizes(client, std::slice::from_ref(topic))?.remove(name).unwrap_or_default();
         // Only the brokers that have just responded, so that an unreachable one is not waited for twice.
-        let compaction = Compaction::fetch(client, name, sizes.keys().map(|(_, broker)| *broker).collect());
+        let brokers = sizes.keys().map(|(_, broker)| *broker).collect();
+        let tiers = Tiers::fetch(client, topic, &brokers);
+        let compaction = Compaction::fetch(client, name, brokers);
         let import = sizes.keys().next().and_then(|(_, broker)| import::fetch(client, name, *broker));
-        Ok(Replicas { lags, sizes, compaction, import })
+        Ok(Replicas { lags, sizes, compaction, tiers, import })
     }
 }
 
@@ -221,7 +225,7 @@ fn source_name(source: i8) -> &'static str {
 fn document(
     topic: &TopicInfo,
     bounds: &(Offsets, Offsets),
-    Replicas { lags, sizes, compaction, import }: &Replicas,
+    Replicas { lags, sizes, compaction, tiers, import }: &Replicas,
     configs: &[DescribeConfigsResourceResult],
 ) -> Value {
     let partitions: Vec<Value> = topic
@@ -243,6 +247,7 @@ fn document(
                 "log_start_offset": bounds.0.get(&at),
                 "end_offset": bounds.1.get(&at),
                 "compaction": compaction.json(p),
+                "tiered_storage": tiers.json(p.index),
             })
         })
         .collect();
@@ -266,7 +271,7 @@ fn document(
 fn print_topic(
     topic: &TopicInfo,
     bounds: &(Offsets, Offsets),
-    Replicas { lags, sizes, compaction, .. }: &Replicas,
+    Replicas { lags, sizes, compaction, tiers, .. }: &Replicas,
     configs: &[DescribeConfigsResourceResult],
 ) -> std::result::Result<(), Failure> {
     print_escaped(&format!(
@@ -301,6 +306,7 @@ fn print_topic(
         print_line(&format!("partition {} has no leader; bytes by broker: {sizes}", p.index))?;
     }
     compaction.print(topic)?;
+    tiers.print()?;
     if configs.is_empty() {
         return Ok(());
     }

@@ -6,6 +6,7 @@
 
 mod acls;
 mod admin;
+pub(super) mod archive;
 mod cluster;
 mod compat;
 mod consumer_groups;

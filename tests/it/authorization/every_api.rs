@@ -378,7 +378,7 @@ impl Probe<'_> {
     /// Ringlog's own APIs.
     fn own(&mut self, key: i16) {
         let body = match key {
-            20_000 | 20_005 | 20_007 | 20_010 => "{}",
+            20_000 | 20_005 | 20_007 | 20_010 | 20_011 => "{}",
             20_001 => r#"{"rebalance":{"include_manual":false}}"#,
             20_002 => r#"{"topic":"secret"}"#,
             20_003 => return assert_eq!(transfers::probe(self.client, self.secret_id), CLUSTER_DENIED),

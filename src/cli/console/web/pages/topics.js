@@ -145,6 +145,31 @@ function compaction({ compaction: byBroker, leader }) {
   return [`${format.percent(status.dirty_ratio)} dirty, ${format.bytes(status.backlog_bytes)} to compact`, detail(last ?? 'Not compacted yet'), problems];
 }
 
+/**
+ * @param {number | null | undefined} start
+ * @param {number} end
+ */
+function offsets(start, end) {
+  if (start === null || start === undefined) return format.MISSING;
+  return BigInt(start) < BigInt(end) ? `${format.number(start)} to ${format.number(String(BigInt(end) - 1n))}` : 'Empty';
+}
+
+/** @param {any} partition */
+function uploadLag({ tiered_storage: it }) {
+  if (!it?.lag_bytes) return it?.lag_bytes === 0 ? 'None' : format.MISSING;
+  return [format.duration(it.lag_ms), detail(`${format.bytes(it.lag_bytes)} to upload`), it.error && h('div', { class: 'tone bad small' }, it.error)];
+}
+
+/** @type {Column[]} */
+const TIER_COLUMNS = [
+  {
+    title: 'Remote',
+    cell: ({ tiered_storage: it }) => [offsets(it?.remote_start_offset, it?.remote_end_offset), detail(format.bytes(it?.remote_bytes))],
+  },
+  { title: 'Local', optional: true, cell: ({ tiered_storage: it }) => offsets(it?.local_start_offset, it?.local_end_offset) },
+  { title: 'Upload lag', cell: uploadLag },
+];
+
 /** @param {any} state */
 function importNotice({ kind, source_cluster_id: source, halted }) {
   const [title, effect] = kind === 'mirror'
@@ -156,15 +181,18 @@ function importNotice({ kind, source_cluster_id: source, halted }) {
 /** @param {View} view */
 function partitionsPage(view) {
   let isCompacted = false;
+  let isTiered = false;
   const partitions = card({ title: 'Partitions' }, pagedTable(view, {
     label: 'Partitions',
     load: async (range) => {
       const data = await view.get('topics/partitions', { ...view.params, ...range });
       isCompacted = Boolean(data.rows[0]?.compaction);
+      isTiered = Boolean(data.rows[0]?.tiered_storage);
       return data;
     },
     above: (data) => data.import && importNotice(data.import),
     get columns() {
+      if (isTiered) return [...PARTITION_COLUMNS, ...TIER_COLUMNS];
       return isCompacted ? [...PARTITION_COLUMNS, { title: 'Compaction', cell: compaction }] : PARTITION_COLUMNS;
     },
   }));
@@ -173,7 +201,7 @@ function partitionsPage(view) {
       stat('Partitions', format.number(topic.partitions), { detail: health(topic) }),
       stat('Replication factor', topic.replication_factor, { detail: 'copies of each partition' }),
       stat('Records', format.number(topic.records), { detail: 'estimated from offsets' }),
-      stat('Size', format.bytes(topic.size_bytes), { detail: 'of one copy' })),
+      stat('Size', format.bytes(topic.size_bytes), { detail: 'of one copy on disk' })),
     partitions,
   ]));
 }
