@@ -4,6 +4,7 @@
 mod directories;
 mod limits;
 mod read_only;
+mod remote;
 
 use std::fs::{self, OpenOptions};
 use std::io;
@@ -47,6 +48,8 @@ pub struct DoctorArgs {
     /// Data directory to check; it does not have to exist yet; repeatable
     #[arg(long, value_name = "DIR", env = "RINGLOG_DATA_DIR", default_value = "./ringlog-data")]
     data_dir: Vec<PathBuf>,
+    #[command(flatten)]
+    broker: remote::ConfigArgs,
     /// Print the report as one JSON document
     #[arg(long)]
     json: bool,
@@ -122,6 +125,7 @@ pub fn run(args: &DoctorArgs) -> Result<(), Failure> {
     if has_several {
         findings.extend(directories::findings(&args.data_dir));
     }
+    findings.extend(remote::finding(&args.broker));
     let fails = findings.iter().filter(|f| f.level == Level::Fail).count();
     let printed = print(&findings, fails, args);
     if fails == 0 {
