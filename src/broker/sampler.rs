@@ -7,8 +7,10 @@
 use crate::api::table;
 use crate::clock::{monotonic_ms, wall_ms};
 use crate::node::offline_directories;
+use crate::remote::{Counters, store_error};
 use crate::shard::NodeState;
 use crate::shard::sample::{ShardSample, request_ranges};
+use crate::telemetry::archive::{self, StoreSample};
 use crate::telemetry::consumer_lag::{ConsumedTopic, ConsumerLags, OffsetRange, Ranges};
 use crate::telemetry::directories::{self, DirectorySample, Usage};
 use crate::telemetry::probe::Probe;
@@ -129,8 +131,23 @@ impl Collector for Sampler {
         errors::encode(&mut encoder, samples.iter().map(|sample| &sample.errors), api_name)?;
         let cleaners: Vec<_> = samples.iter().map(|sample| &sample.compaction).collect();
         compaction::encode(&mut encoder, &cleaners, wall_ms())?;
+        let archives: Vec<_> = samples.iter().map(|sample| &sample.archive).collect();
+        archive::encode(&mut encoder, &archives, &store_sample(&self.node, &image))?;
         directories::encode(&mut encoder, &directory_samples(&self.node, &image))?;
         self.encode_disk(&mut encoder)
+    }
+}
+
+fn store_sample(node: &NodeState, image: &Image) -> StoreSample {
+    let (remote, zero) = (node.remote.as_deref(), Counters::default());
+    let counters = remote.map_or(&zero, |remote| &remote.counters);
+    StoreSample {
+        is_failing: store_error(remote, image).is_some(),
+        deleted_archives: image.archives().counts().1,
+        requests: counters.requests.load(Ordering::Relaxed),
+        errors: counters.errors.load(Ordering::Relaxed),
+        uploaded_bytes: counters.uploaded_bytes.load(Ordering::Relaxed),
+        downloaded_bytes: counters.downloaded_bytes.load(Ordering::Relaxed),
     }
 }
 

@@ -3,8 +3,10 @@
 
 use crate::clock::wall_ms;
 use crate::runtime::task::{self, begin_later};
+use crate::shard::handlers::archive::summarize;
 use crate::shard::peers::offsets;
 use crate::shard::{Message, NodeState, Shard};
+use crate::telemetry::archive::ArchiveSample;
 use crate::telemetry::compaction::CompactionSample;
 use crate::telemetry::consumer_lag::{Commits, OffsetRange, Ranges};
 use crate::telemetry::errors::ErrorCounts;
@@ -37,6 +39,7 @@ pub(crate) struct ShardSample {
     pub(crate) groups: GroupSample,
     pub(crate) errors: ErrorCounts,
     pub(crate) compaction: CompactionSample,
+    pub(crate) archive: ArchiveSample,
 }
 
 impl ShardSample {
@@ -50,6 +53,8 @@ impl ShardSample {
 
     /// Yields between groups and between topics, because there may be very many of them.
     async fn take(shard: &Shard) -> ShardSample {
+        let summary = summarize(shard).await;
+        let (uploads, reads) = (shard.replicas().uploads().totals(), shard.replicas().archive_reads());
         let groups = GroupSample::new(shard.driver.machine().shares().stats());
         let mut sample = ShardSample {
             image: shard.image(),
@@ -58,6 +63,7 @@ impl ShardSample {
             transactions: TransactionSample::default(),
             commits: Vec::new(),
             groups,
+            archive: ArchiveSample { uploads, reads, summary },
             errors: shard.requests.errors.clone(),
             compaction: CompactionSample {
                 totals: shard.replicas().cleaner().totals(),

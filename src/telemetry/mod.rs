@@ -2,6 +2,7 @@
 //!
 //! A shard's thread only updates counters that it alone writes. Sums, limits and encoding are the work of the HTTP threads.
 
+pub(crate) mod archive;
 pub(crate) mod balance;
 pub mod cluster;
 pub(crate) mod compaction;

@@ -131,6 +131,36 @@ groups:
           summary: "Batches that the cleaner of broker {{ $labels.instance }} cannot decode: {{ $value }}."
           runbook: docs/operating/runbooks.md#compaction-fails-or-falls-behind
 
+  - name: ringlog-tiered-storage
+    rules:
+      - alert: RinglogRemoteStoreFailing
+        expr: ringlog_remote_store_failing > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Broker {{ $labels.instance }} cannot use the object store."
+          runbook: docs/operating/tiered-storage.md#problems
+
+      - alert: RinglogUploadsFailing
+        expr: ringlog_remote_failing_partitions > 0 unless ringlog_remote_store_failing > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Partitions that broker {{ $labels.instance }} cannot upload: {{ $value }}."
+          runbook: docs/operating/tiered-storage.md#problems
+
+      # Keep the threshold above ringlog.remote.upload.interval.ms plus the longest transaction.
+      - alert: RinglogUploadLag
+        expr: ringlog_remote_upload_lag_seconds > 3600
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Uploads of broker {{ $labels.instance }} are {{ $value | humanizeDuration }} behind."
+          runbook: docs/operating/tiered-storage.md#problems
+
   - name: ringlog-host
     rules:
       - alert: RinglogDiskFilling

@@ -23,6 +23,8 @@ tests:
       - {series: 'ringlog_disk_free_bytes{job="ringlog", instance="a"}', values: 300x40}
       - {series: 'ringlog_tls_certificate_expiry_seconds{job="ringlog", instance="a", certificate="peer"}', values: 2592000x40}
       - {series: 'ringlog_audit_dropped_lines_total{job="ringlog", instance="a"}', values: 3x40}
+      - {series: 'ringlog_remote_store_failing{job="ringlog", instance="a"}', values: 0x5 1x5 0x30}
+      - {series: 'ringlog_remote_upload_lag_seconds{job="ringlog", instance="a"}', values: 600x40}
       - {series: 'ringlog_compaction_uncleanable_partitions{job="ringlog", instance="a"}', values: 0x5 1x5 0x30}
       - {series: 'ringlog_compaction_due_partitions{job="ringlog", instance="a"}', values: 3x40}
       - {series: 'ringlog_compaction_read_bytes_total{job="ringlog", instance="a"}', values: 0+1000x40}
@@ -86,6 +88,10 @@ tests:
       - {series: 'process_max_fds{job="ringlog", instance="a"}', values: 100x30}
       - {series: 'ringlog_consumer_lag_records{job="ringlog", instance="a", group="g", topic="t"}', values: 20000x30}
       - {series: 'ringlog_consumer_lag_records{job="ringlog", instance="b", group="g", topic="t"}', values: 15000x30}
+      - {series: 'ringlog_remote_store_failing{job="ringlog", instance="a"}', values: 1x30}
+      - {series: 'ringlog_remote_failing_partitions{job="ringlog", instance="a"}', values: 1x30}
+      - {series: 'ringlog_remote_failing_partitions{job="ringlog", instance="b"}', values: 1x30}
+      - {series: 'ringlog_remote_upload_lag_seconds{job="ringlog", instance="a"}', values: 4000x30}
       - {series: 'ringlog_compaction_uncleanable_partitions{job="ringlog", instance="a"}', values: 1x30}
       - {series: 'ringlog_compaction_due_partitions{job="ringlog", instance="a"}', values: 3x30}
       - {series: 'ringlog_compaction_read_bytes_total{job="ringlog", instance="a"}', values: 1000x30}
@@ -115,6 +121,9 @@ tests:
           - {labels: '{alertname="RinglogCompactionFailing"}', value: 1}
           - {labels: '{alertname="RinglogCompactionStalled"}', value: 1}
           - {labels: '{alertname="RinglogUndecodableBatches"}', value: 1}
+          - {labels: '{alertname="RinglogRemoteStoreFailing"}', value: 1}
+          - {labels: '{alertname="RinglogUploadsFailing"}', value: 1}
+          - {labels: '{alertname="RinglogUploadLag"}', value: 1}
           - {labels: '{alertname="RinglogDiskFilling"}', value: 2}
           - {labels: '{alertname="RinglogDiskFull"}', value: 1}
           - {labels: '{alertname="RinglogDiskStalled"}', value: 1}
