@@ -45,7 +45,7 @@ impl Identity {
             true => replicas.last_stable_offset(partition),
             false => replicas.high_watermark(partition),
         };
-        Ok(replicas.store().start_offset(self.ix)..end)
+        Ok(replicas.log_start(partition)..end)
     }
 }
 
@@ -89,7 +89,7 @@ pub(super) struct Context<'a, H: Host> {
 
 impl<H: Host> Context<'_, H> {
     /// Plans a read of at least one batch. Batch headers are needed, so nothing is mapped.
-    pub fn plan_read(&self, offset: i64, max_bytes: usize, read_committed: bool) -> ShareRead {
+    pub fn plan_read(&mut self, offset: i64, max_bytes: usize, read_committed: bool) -> ShareRead {
         let key = self.identity.key;
         let params = FetchParams {
             fetch_offset: offset,
@@ -100,11 +100,16 @@ impl<H: Host> Context<'_, H> {
         let consumer = Consumer { copies_records: true, read_committed, ..Consumer::default() };
         let is_disk_busy = || self.replicas.host().is_disk_busy(self.now);
         let fetch = PartitionFetch { index: 0, key, params };
-        let read = self.replicas.read(&fetch, &consumer, FetchBudget::new(max_bytes), is_disk_busy);
+        let budget = FetchBudget::new(max_bytes);
+        let mut read = self.replicas.read(&fetch, &consumer, budget, is_disk_busy);
+        if read.is_loading() {
+            self.replicas.read_archive(self.now, &fetch, &consumer, budget, &mut read);
+        }
         ShareRead { key, offset, consumer, read }
     }
 
-    /// Advances the partition again when its high watermark has moved, or its leadership has ended.
+    /// Advances the partition again when its high watermark has moved, archived records have been loaded, or its
+    /// leadership has ended.
     pub fn watch_log(&mut self) {
         let Identity { id, ix, .. } = *self.identity;
         let watchers = self.common.watches.entry(ix).or_insert_with(|| {

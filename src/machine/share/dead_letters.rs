@@ -124,6 +124,10 @@ impl DeadLetters {
         };
         if config.copies_records && !is_deleted {
             let read = Box::new(cx.plan_read(first, READ_BYTES, false));
+            if read.read.is_loading() {
+                self.step = Step::Paused { until_ms: cx.now.ms() + RETRY_MS };
+                return;
+            }
             cx.common.push(ShareEffect::CopyDeadLetters(cx.identity.id, read, job));
             self.step = Step::Copying(attempt);
         } else {

@@ -227,8 +227,10 @@ impl Hosted {
         if self.polls.is_empty() {
             return;
         }
-        let active = self.serving().filter(|active| !active.reader.is_blocked());
-        match active.and_then(|active| active.records.next_available(cx.readable.clone(), cx.config)) {
+        let next = self.serving().and_then(|Active { records, reader, .. }| {
+            records.next_available(cx.readable.clone(), cx.config).filter(|next| !reader.is_blocked(*next))
+        });
+        match next {
             Some(_) => self.polls.drain(..).for_each(|id| cx.common.waits.wake(id)),
             None => cx.watch_log(),
         }

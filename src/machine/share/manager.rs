@@ -14,6 +14,7 @@ use crate::config::groups::GroupConfig;
 use crate::error::ErrorCode;
 use crate::replica::{Host, ReplicaManager, Time};
 use ringlog_storage::PartitionKey;
+use ringlog_storage::store::PartitionIx;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
@@ -367,13 +368,22 @@ impl<H: Host> ShareManager<H> {
     #[inline]
     pub(crate) fn advance(&mut self, now: Time, replicas: &mut ReplicaManager<H>) -> bool {
         while let Some(ix) = replicas.next_grown() {
-            self.common.watches.remove(&ix).into_iter().flatten().for_each(|id| self.mark_changed(id));
+            self.on_grown(ix);
         }
         let has_changes = !self.changed.is_empty();
         if has_changes {
             self.advance_changed(now, replicas);
         }
         has_changes
+    }
+
+    fn on_grown(&mut self, ix: PartitionIx) {
+        for id in self.common.watches.remove(&ix).into_iter().flatten() {
+            if let Some(active) = self.partitions.get_mut(&id).and_then(|entry| entry.hosted.active_mut()) {
+                active.reader.loading = None;
+            }
+            self.mark_changed(id);
+        }
     }
 
     fn advance_changed(&mut self, now: Time, replicas: &mut ReplicaManager<H>) {

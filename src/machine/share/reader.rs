@@ -46,6 +46,8 @@ impl Fetch {
 #[derive(Default)]
 pub(super) struct Reader {
     is_reading: bool,
+    /// The archived offset whose load is awaited.
+    pub loading: Option<i64>,
     /// The isolation level of the last file read.
     is_read_committed: bool,
     /// After a read without records: until when none follows, and the error for fetches meanwhile.
@@ -55,9 +57,11 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    /// Whether a fetch would get neither records nor an error.
-    pub fn is_blocked(&self) -> bool {
-        self.is_reading || self.pause.is_some_and(|(_, error)| !error.is_error())
+    /// Whether a fetch from this offset would get neither records nor an error.
+    pub fn is_blocked(&self, offset: i64) -> bool {
+        self.is_reading
+            || self.loading == Some(offset)
+            || self.pause.is_some_and(|(_, error)| !error.is_error())
     }
 
     /// Ends a pause that is over. Returns the end of any other.
@@ -104,6 +108,11 @@ impl Reader {
         let wanted = self.bytes_per_record.saturating_mul(fetch.quota.records as usize);
         let planned =
             cx.plan_read(offset, wanted.min(fetch.quota.bytes).min(TAIL_BYTES_MAX), is_read_committed);
+        self.loading = planned.read.is_loading().then_some(offset);
+        if self.loading.is_some() {
+            cx.watch_log();
+            return None;
+        }
         if planned.read.from_file.is_none()
             && planned.read.aborted.iter().all(|lookup| lookup.files().len() == 0)
         {
