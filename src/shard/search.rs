@@ -1,5 +1,6 @@
 //! Runs a [`Scan`] on its partition's shard. The shard only plans: the jobs run on the [search threads](crate::search).
 
+use super::watch::{self, Signal, Watcher};
 use super::{Shard, file_reads, key_index};
 use crate::clock::monotonic_ns;
 use crate::device::with_class;
@@ -10,7 +11,9 @@ use crate::search::{Deadline, Slot};
 use futures_lite::future::zip;
 use ringlog_machine::io::Class;
 use ringlog_machine::metadata::ApiError;
-use ringlog_machine::search::{Conditions, Limits, Matcher, REQUEST_MS_MAX, Request, Response, Round, Scan};
+use ringlog_machine::search::{
+    Conditions, Limits, Matcher, REQUEST_MS_MAX, Request, Response, Round, Scan, Status,
+};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::VolumeIx;
 use std::ops::Range;
@@ -20,6 +23,8 @@ use std::sync::atomic::Ordering;
 
 /// Reads end this long before the deadline, so that what they have returned is still examined.
 const DRAIN_NS: u64 = 40_000_000;
+/// How often a search that waits for the archive checks its deadline.
+const LOAD_CHECK_MS: u64 = 20;
 
 /// A request whose turn has come.
 pub(super) struct Search {
@@ -35,18 +40,25 @@ pub(super) struct Search {
 pub(super) async fn run(shard: &Shard, search: Search, slot: &mut Slot) -> (Result<Response, ApiError>, u64) {
     let Search { request, matcher, request_bytes, deadline } = search;
     let (searches, key) = (&shard.shared.searches, request.key());
-    let volume = shard.replicas().table().find(&key).map(|partition| shard.store().volume_of(partition.ix));
-    let volume = match volume {
-        Ok(volume) => volume,
+    let ix = shard.replicas().table().find(&key).map(|partition| partition.ix);
+    let (volume, local_start) = match ix {
+        Ok(ix) => (shard.store().volume_of(ix), shard.store().start_offset(ix)),
         Err(code) => return (Err(ApiError::bare(code)), 0),
     };
-    let uses_index = (matcher.is_none() || request.conditions.key.is_some()) && request.has_valid_offsets();
+    let is_remote = request.remote;
+    // Index files below the local start would be deleted at once.
+    let is_local = !is_remote || request.offsets.start >= local_start;
+    let uses_index =
+        is_local && (matcher.is_none() || request.conditions.key.is_some()) && request.has_valid_offsets();
     let session = uses_index.then(|| key_index::begin(shard, &key, request.offsets.clone())).flatten();
     let volume = session.as_ref().map_or(volume, |session| session.scope.volume);
     let limits = Limits { request_bytes, ..searches.capacity.limits };
     let mut scan = Scan::new(request, matcher, session, limits, std::mem::take(&mut slot.memory().buffers));
     loop {
         let status = deadline.status(monotonic_ns() + DRAIN_NS);
+        if is_remote && await_archive(shard, &key, &mut scan, status).await {
+            continue;
+        }
         let is_busy = file_reads::is_partition_busy(shard, &key);
         let Some(round) = scan.next_round(&shard.replicas(), status, is_busy) else {
             break;
@@ -63,6 +75,17 @@ pub(super) async fn run(shard: &Shard, search: Search, slot: &mut Slot) -> (Resu
         key_index::end(shard, session);
     }
     result
+}
+
+/// Returns whether it has waited.
+async fn await_archive(shard: &Shard, key: &PartitionKey, scan: &mut Scan, status: Status) -> bool {
+    let now = shard.timing.read_time();
+    let Some(seen) = scan.read_archive(now, &mut shard.input().replicas, status) else { return false };
+    let signal = Rc::new(Signal::default());
+    watch::watch(shard, key, seen, false, Watcher::Here(Rc::downgrade(&signal)));
+    shard.timers.set_at(now.ms() + LOAD_CHECK_MS, &signal);
+    signal.wait().await;
+    true
 }
 
 async fn run_round(shard: &Shard, index_volume: VolumeIx, round: Round, deadline: &Arc<Deadline>) -> Round {
@@ -117,6 +140,7 @@ pub(super) async fn extend_index(shard: &Rc<Shard>, key: PartitionKey, mut offse
             last_epoch: -1,
             read_committed: false,
             conditions: Conditions::default(),
+            remote: false,
             matches_max: None,
         };
         let search = Search {

@@ -51,6 +51,8 @@ pub struct Query {
     pub from: Position,
     pub filter: Filter,
     pub read_committed: bool,
+    /// Whether brokers also search what is only in tiered storage. Fetch always reads that.
+    pub remote: bool,
     /// Reads with Fetch, which works while search is disabled. The filter must not need the broker.
     pub uses_fetch: bool,
     pub plan: Plan,

@@ -64,6 +64,9 @@ pub struct SearchArgs {
     /// Search backwards from the end, and print the newest match first
     #[arg(long)]
     newest: bool,
+    /// Also download and search the records that are only in tiered storage; otherwise they are gaps
+    #[arg(long)]
+    remote: bool,
     /// Exit after N matches
     #[arg(short, short_alias = 'n', long, visible_alias = "max-messages", value_name = "N",
         value_parser = clap::value_parser!(u64).range(1..))]
@@ -104,8 +107,8 @@ pub fn run(args: &SearchArgs) -> Result<(), Failure> {
         calls_per_broker: CALLS_PER_BROKER,
         retry_timeout_ms: client.timeout_ms(),
     };
-    let read_committed = client.read_committed;
-    let query = Query { targets, from: args.from, filter, read_committed, uses_fetch: false, plan };
+    let (read_committed, remote) = (client.read_committed, args.remote);
+    let query = Query { targets, from: args.from, filter, read_committed, remote, uses_fetch: false, plan };
     let printer = Printer::new(&args.output, args.connect.json, args.count, decoder);
     let mut report = Report::new(printer, Stop::install()?);
     let result = search(&client, &Arc::default(), query, &mut report);

@@ -67,7 +67,7 @@ pub(super) fn run(client: &mut Client, query: &Query, scan: &Scan) -> Result<Sca
 }
 
 fn search(client: &mut Client, scan: &Scan, collector: &mut Collector<'_>) -> Result<()> {
-    let Query { targets, filter, plan, read_committed, .. } = collector.query;
+    let Query { targets, filter, plan, read_committed, remote, .. } = collector.query;
     let target = &targets[scan.partition];
     let wants_first = plan.order != Order::Newest && !filter.decodes();
     let request = SearchRecordsRequest(Request {
@@ -76,6 +76,7 @@ fn search(client: &mut Client, scan: &Scan, collector: &mut Collector<'_>) -> Re
         offsets: scan.offsets.clone(),
         last_epoch: scan.leader_epoch,
         read_committed: *read_committed,
+        remote: *remote,
         conditions: filter.stored.clone(),
         matches_max: u32::try_from(plan.count).ok().filter(|_| wants_first),
     });

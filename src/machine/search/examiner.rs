@@ -123,7 +123,7 @@ impl Examiner {
         for (info, batch) in window.batches() {
             let start = self.findings.response.next_offset;
             self.findings.is_closed |= pause() != Status::Running && start > self.first_offset;
-            if self.findings.is_closed {
+            if self.findings.is_closed || start >= end {
                 return;
             }
             let (batch_end, body) = (info.last_offset() + 1, &batch[HEADER_BYTES..]);

@@ -2,6 +2,9 @@
 
 use super::GapCause;
 use super::examiner::{Piece, PieceKind};
+use crate::replica::{PartitionRead, RecordHandle};
+use ringlog_storage::batch::peek;
+use ringlog_storage::chunk::ChunkSlice;
 use ringlog_storage::disk::{Disk, is_damage};
 use ringlog_storage::read_plan::{ColdRead, ReadPlan};
 use ringlog_storage::reader::{ScanRead, ScanWindow, Scanned, Segments};
@@ -12,10 +15,16 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 
+enum Source {
+    Log(ReadPlan),
+    /// Whole batches, at least one.
+    Archive(Vec<RecordHandle>),
+}
+
 pub struct Read {
     pub volume: VolumeIx,
     wanted: ScanRead,
-    plan: ReadPlan,
+    source: Source,
     aborted: AbortedLookup,
     pub(super) window: Arc<ScanWindow>,
     previous: Arc<ScanWindow>,
@@ -51,7 +60,7 @@ impl Read {
         Read {
             volume: store.volume_of(ix),
             wanted,
-            plan,
+            source: Source::Log(plan),
             aborted,
             window,
             previous,
@@ -60,19 +69,34 @@ impl Read {
         }
     }
 
+    /// Like [`plan`](Self::plan), for records that the archive has returned.
+    pub(super) fn archived(
+        volume: VolumeIx,
+        wanted: ScanRead,
+        read: PartitionRead,
+        [window, previous]: [Arc<ScanWindow>; 2],
+    ) -> Read {
+        let (source, aborted) = (Source::Archive(read.records), *read.aborted.unwrap_or_default());
+        Read { volume, wanted, source, aborted, window, previous, result: None, aborted_error: None }
+    }
+
     /// Blocks. The arguments are those of [`volume`](Self::volume).
     pub fn run(&mut self, segments: &Segments, disk: &dyn Disk) {
         let window = Arc::get_mut(&mut self.window).expect("its last batches were examined a round ago");
-        let result = match &mut self.plan {
-            ReadPlan::Cold(segment) => window.read((segments, disk), segment, &self.wanted, &self.previous),
-            ReadPlan::Tail(tail) if tail.bytes > self.wanted.batch_bytes_max => {
+        let result = match &mut self.source {
+            Source::Archive(records) => Ok(copy_archived(window, &std::mem::take(records), &self.wanted)),
+            Source::Log(ReadPlan::Cold(segment)) => {
+                window.read((segments, disk), segment, &self.wanted, &self.previous)
+            }
+            Source::Log(ReadPlan::Tail(tail)) if tail.bytes > self.wanted.batch_bytes_max => {
                 Ok((Scanned::TooLarge(tail.bytes), tail.end_offset))
             }
-            ReadPlan::Tail(tail) => {
-                window.copy(&std::mem::take(&mut tail.slices));
+            Source::Log(ReadPlan::Tail(tail)) => {
+                window
+                    .copy(&Vec::from_iter(std::mem::take(&mut tail.slices).iter().map(ChunkSlice::as_bytes)));
                 Ok((Scanned::Batches, tail.end_offset))
             }
-            ReadPlan::Empty | ReadPlan::OutOfRange => unreachable!("the offset is in the log"),
+            Source::Log(ReadPlan::Empty | ReadPlan::OutOfRange) => unreachable!("the offset is in the log"),
         };
         if let Ok((Scanned::Batches, end)) = result {
             self.aborted.end_at(end);
@@ -88,9 +112,10 @@ impl Read {
         ix: PartitionIx,
     ) -> io::Result<Option<Piece>> {
         let ScanRead { offsets, batch_bytes_max, .. } = self.wanted;
-        let segment = if let ReadPlan::Cold(segment) = &self.plan { Some(segment) } else { None };
+        let segment =
+            if let Source::Log(ReadPlan::Cold(segment)) = &self.source { Some(segment) } else { None };
         let is_needed = |file: &str| store.aborted(ix, offsets.clone()).files().any(|path| path == file);
-        if offsets.start < store.start_offset(ix)
+        if (matches!(self.source, Source::Log(_)) && offsets.start < store.start_offset(ix))
             || store.volume_of(ix) != self.volume
             || segment.is_some_and(|segment| !store.is_read_current(ix, segment))
             || (self.aborted_error.is_some() && !self.aborted.files().last().is_some_and(is_needed))
@@ -116,6 +141,15 @@ impl Read {
         assert!(!offsets.is_empty(), "every read advances");
         Ok(Some(Piece { offsets, kind }))
     }
+}
+
+fn copy_archived(window: &mut ScanWindow, records: &[RecordHandle], wanted: &ScanRead) -> (Scanned, i64) {
+    let first = peek(records[0].as_bytes()).expect("a block is checked when it is loaded");
+    if first.size > wanted.batch_bytes_max {
+        return (Scanned::TooLarge(first.size), first.last_offset() + 1);
+    }
+    window.copy(&Vec::from_iter(records.iter().map(RecordHandle::as_bytes)));
+    (Scanned::Batches, window.batches().last().map_or(first, |(last, _)| last).last_offset() + 1)
 }
 
 /// The first offset whose read does not pass the damage at `offsets.start`, or else `offsets.end`. Only the store has the

@@ -31,6 +31,9 @@ pub struct Request {
     /// The [`Response::last_epoch`] of the response that ended at `offsets.start`, or -1.
     pub last_epoch: i32,
     pub read_committed: bool,
+    /// Whether offsets that are only in the archive are read. Otherwise they are a gap.
+    #[serde(default)]
+    pub remote: bool,
     pub conditions: Conditions,
     /// The response ends after this many matches.
     pub matches_max: Option<u32>,
@@ -135,6 +138,8 @@ pub enum GapCause {
     PatternLimit,
     /// The log starts after these offsets.
     Deleted,
+    /// The records are only in the archive, and the request is not [`remote`](Request::remote).
+    Archived,
     /// The log has lost records since the search began.
     Diverged,
     /// Only clients report this cause.
@@ -152,6 +157,7 @@ impl fmt::Display for GapCause {
             GapCause::MemoryLimit => "memory limit",
             GapCause::PatternLimit => "too large for this pattern; use a shorter one or smaller repetitions",
             GapCause::Deleted => "deleted during the search",
+            GapCause::Archived => "only in tiered storage; search with --remote",
             GapCause::Diverged => "the log has diverged",
             GapCause::Denied => "not authorized",
             GapCause::Unavailable => "partition unavailable",

@@ -4,8 +4,11 @@ use super::examiner::{Piece, PieceKind};
 use super::index::{self, Io, Session, Step};
 use super::{Examiner, GapCause, Limits, MATCH_BYTES_MAX, Matcher, Read, Request, Response, Status};
 use crate::error::ErrorCode;
+use crate::fetch_session::FetchParams;
 use crate::metadata::ApiError;
-use crate::replica::{Host, Partition, ReplicaManager};
+use crate::replica::{
+    Consumer, FetchBudget, Host, Partition, PartitionFetch, PartitionRead, ReplicaManager, Time,
+};
 use ringlog_storage::disk::Disk;
 use ringlog_storage::reader::{ScanRead, ScanWindow};
 use ringlog_storage::store::PartitionIx;
@@ -32,6 +35,7 @@ pub struct Round {
 
 /// # Contract
 /// 1. [`next_round`](Self::next_round), run its jobs, and [`complete`](Self::complete), until there is no round.
+///    For a remote request, [`read_archive`](Self::read_archive) comes directly before each round.
 /// 2. [`take_response`](Self::take_response).
 /// 3. [`close`](Self::close), off the shard.
 ///
@@ -45,8 +49,11 @@ pub struct Scan {
     examiner: Option<Box<Examiner>>,
     /// The log and its leader epoch at the first round.
     log: Option<(PartitionIx, i32)>,
+    has_begun: bool,
     /// The examiner has been given the offsets below this.
     cursor: i64,
+    /// The archived records at the cursor.
+    archived: Option<PartitionRead>,
     next_read_bytes: usize,
     bytes_read: u64,
     error: Option<ApiError>,
@@ -70,7 +77,9 @@ impl Scan {
             needs_leader: matcher.is_some(),
             examiner: Some(Box::new(Examiner::new(&request, matcher, limits.batch_bytes, session))),
             log: None,
+            has_begun: false,
             cursor: request.offsets.start,
+            archived: None,
             next_read_bytes: FIRST_READ_BYTES,
             bytes_read: 0,
             error: (!is_valid).then(|| {
@@ -87,6 +96,42 @@ impl Scan {
         self.bytes_read
     }
 
+    /// Gets the next round's records if they are archived. While they are being loaded, it returns the high watermark
+    /// for [`ReplicaManager::await_records`], and is then called again.
+    pub fn read_archive<H: Host>(
+        &mut self,
+        now: Time,
+        replicas: &mut ReplicaManager<H>,
+        status: Status,
+    ) -> Option<i64> {
+        let partition = self.partition(replicas)?;
+        self.push_gap(replicas.log_start(partition), GapCause::Deleted, "");
+        let end = replicas.store().start_offset(partition.ix).min(self.request.offsets.end);
+        if self.cursor >= end || self.is_over(status) || self.examiner().findings.is_closed {
+            return None;
+        }
+        let params = FetchParams {
+            fetch_offset: self.cursor,
+            max_bytes: i32::MAX,
+            current_leader_epoch: -1,
+            last_fetched_epoch: -1,
+        };
+        let fetch = PartitionFetch { index: 0, key: self.request.key(), params };
+        let consumer = Consumer { read_committed: self.request.read_committed, ..Consumer::default() };
+        let budget = FetchBudget::new(self.read_bytes());
+        let mut read = replicas.read(&fetch, &consumer, budget, || false);
+        if read.is_loading() {
+            replicas.read_archive(now, &fetch, &consumer, budget, &mut read);
+        }
+        // After any progress, the next request gets the error.
+        if read.error == ErrorCode::KAFKA_STORAGE_ERROR && self.cursor == self.request.offsets.start {
+            self.error = Some(ApiError::new(read.error, "the leader cannot read its tiered storage"));
+        }
+        let awaited = (read.is_loading() && status == Status::Running).then_some(read.high_watermark);
+        self.archived = Some(read).filter(|read| !read.records.is_empty());
+        awaited
+    }
+
     /// `is_disk_busy` says whether commits are being written.
     pub fn next_round<H: Host>(
         &mut self,
@@ -94,7 +139,7 @@ impl Scan {
         status: Status,
         is_disk_busy: bool,
     ) -> Option<Round> {
-        let is_first = self.log.is_none();
+        let is_first = !mem::replace(&mut self.has_begun, true);
         let partition = self.partition(replicas)?;
         let has_purpose = self.needs_leader || self.examiner().session.is_some();
         if status == Status::Cancelled || !has_purpose || self.examiner().findings.is_closed {
@@ -107,12 +152,7 @@ impl Scan {
             // A large read would delay cancellation, or would be left over when the response is full.
             self.next_read_bytes = self.next_read_bytes.min(2 * FIRST_READ_BYTES);
         }
-        let is_over = status == Status::Late || self.bytes_read >= self.limits.request_bytes;
-        let read = if is_over && self.cursor > self.request.offsets.start {
-            None
-        } else {
-            self.plan(replicas, partition)
-        };
+        let read = if self.is_over(status) { None } else { self.plan(replicas, partition) };
         let examiner = self.examiner.take_if(|it| !it.pieces.is_empty() || !it.lookup.is_empty());
         (read.is_some() || examiner.is_some()).then_some(Round { read, examiner })
     }
@@ -161,6 +201,12 @@ impl Scan {
             Arc::get_mut(window).expect(IN_ROUND).clear(self.limits.read_bytes + FIRST_READ_BYTES);
         }
         (session, self.buffers)
+    }
+
+    /// Whether no further read starts.
+    fn is_over(&self, status: Status) -> bool {
+        let is_spent = status != Status::Running || self.bytes_read >= self.limits.request_bytes;
+        is_spent && self.cursor > self.request.offsets.start
     }
 
     fn examiner(&mut self) -> &mut Examiner {
@@ -221,7 +267,13 @@ impl Scan {
             replicas.high_watermark(partition)
         };
         let limit = readable.min(store.end_offset(ix)).min(self.request.offsets.end);
-        self.push_gap(store.start_offset(ix), GapCause::Deleted, "");
+        self.push_gap(replicas.log_start(partition), GapCause::Deleted, "");
+        if self.request.remote && self.cursor < store.start_offset(ix) {
+            let read = self.archived.take()?;
+            let (wanted, windows) = self.begin_read(self.request.offsets.end);
+            return Some(Box::new(Read::archived(store.volume_of(ix), wanted, read, windows)));
+        }
+        self.push_gap(store.start_offset(ix), GapCause::Archived, "");
         if let Some(since_ms) = since_ms {
             self.push(store.skip_older(ix, self.cursor, since_ms).min(limit), PieceKind::Excluded);
         }
@@ -232,13 +284,22 @@ impl Scan {
             }
             return None;
         };
+        let (wanted, windows) = self.begin_read(end);
+        Some(Box::new(Read::plan((store, ix), wanted, read_committed, windows)))
+    }
+
+    fn read_bytes(&self) -> usize {
         let bytes = self.next_read_bytes.min(self.limits.read_bytes).min(self.limits.batch_bytes);
+        self.limits.request_bytes.saturating_sub(self.bytes_read).min(bytes as u64) as usize
+    }
+
+    fn begin_read(&mut self, end: i64) -> (ScanRead, [Arc<ScanWindow>; 2]) {
+        let (bytes, since_ms) = (self.read_bytes(), self.request.conditions.since_ms);
         self.next_read_bytes = 2 * bytes;
-        let bytes = self.limits.request_bytes.saturating_sub(self.bytes_read).min(bytes as u64) as usize;
         let wanted =
             ScanRead { offsets: self.cursor..end, since_ms, bytes, batch_bytes_max: self.limits.batch_bytes };
         let [next, last] = &mut self.buffers.windows;
-        Some(Box::new(Read::plan((store, ix), wanted, read_committed, [mem::take(next), Arc::clone(last)])))
+        (wanted, [mem::take(next), Arc::clone(last)])
     }
 
     /// Returns the end of the offsets to read. `None` at `limit`, or if the examiner must look up the key index first.

@@ -28,6 +28,7 @@ impl Lab {
             last_epoch: -1,
             read_committed: true,
             conditions: Conditions::default(),
+            remote: false,
             matches_max: None,
         };
         let limits = Limits { read_bytes: 16 << 10, batch_bytes: 4 << 20, request_bytes: u64::MAX };

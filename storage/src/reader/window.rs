@@ -3,7 +3,7 @@
 use super::Segments;
 use super::segment::{Segment, behind, in_place};
 use crate::batch::{BatchInfo, HEADER_BYTES, peek};
-use crate::chunk::{AlignedBuffer, ChunkSlice};
+use crate::chunk::AlignedBuffer;
 use crate::disk::{BLOCK, Disk, block_ceil, block_floor, is_damage};
 use crate::index::Place;
 use crate::read_plan::ColdRead;
@@ -81,12 +81,12 @@ impl ScanWindow {
         &mut self.buffer.as_deref_mut().unwrap_or_default()[part]
     }
 
-    /// Copies batches from a log's memory, where they may be split between chunks.
-    pub fn copy(&mut self, slices: &[ChunkSlice]) {
-        (self.batches, self.next) = (0..slices.iter().map(ChunkSlice::len).sum(), None);
+    /// Copies batches from memory, where they may be split between chunks.
+    pub fn copy(&mut self, slices: &[&[u8]]) {
+        (self.batches, self.next) = (0..slices.iter().map(|slice| slice.len()).sum(), None);
         let mut room = self.room(self.batches.clone());
         for slice in slices {
-            room.split_off_mut(..slice.len()).expect("all slices fit").copy_from_slice(slice.as_bytes());
+            room.split_off_mut(..slice.len()).expect("all slices fit").copy_from_slice(slice);
         }
     }
 

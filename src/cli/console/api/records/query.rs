@@ -43,7 +43,7 @@ pub(super) fn parse(session: &Session, params: &Params) -> Result<Query> {
         (target.start, target.end) = cursor.get(&target.at.partition).map(|it| (it.start, it.end)).unzip();
     }
     let (read_committed, uses_fetch) = (params.flag("read_committed"), !filter.needs_broker());
-    Ok(Query { targets, from, filter, read_committed, uses_fetch, plan })
+    Ok(Query { targets, from, filter, read_committed, remote: params.flag("remote"), uses_fetch, plan })
 }
 
 fn conditions(params: &Params) -> Result<ConditionArgs> {

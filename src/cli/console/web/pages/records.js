@@ -12,6 +12,7 @@ import { topicPage } from './topics.js';
 
 const FILTERS = [
   'partitions', 'from', 'since', 'until', 'regex', 'fields', 'headers', 'key_is_base64', 'ignore_case', 'read_committed', 'raw',
+  'remote',
 ];
 const BLANK = Object.fromEntries(['text', 'key', 'order', ...FILTERS].map((name) => [name, '']));
 
@@ -33,6 +34,7 @@ function parameters({ params, query }) {
     headers: lines(query.headers),
     ignore_case: Boolean(query.ignore_case),
     read_committed: Boolean(query.read_committed),
+    remote: Boolean(query.remote),
     raw: Boolean(query.raw),
   };
 }
@@ -60,6 +62,7 @@ function filterPanel(query, clear) {
       field('Headers', list('headers', 'trace=abc'), 'One per line')),
     h('div', { class: 'row' },
       option('Ignore case', 'ignore_case'), option('Committed only', 'read_committed'), option('Key is Base64', 'key_is_base64'),
+      option('Search tiered storage (--remote)', 'remote'),
       session.schema_registry && option('Match stored bytes (faster)', 'raw'),
       h('span', { class: 'grow' }), button('Clear', clear)));
 }
