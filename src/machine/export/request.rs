@@ -70,6 +70,8 @@ impl Position {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogState {
     pub log_start: i64,
+    /// The first offset on the leader's disk. A divergence at or below it is not reported.
+    pub local_start: i64,
     pub high_watermark: i64,
     pub last_stable_offset: i64,
     /// Tombstones and markers may be missing below this offset.

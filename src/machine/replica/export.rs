@@ -5,7 +5,7 @@ use super::{Host, Partition, ReplicaManager, Time};
 use crate::error::ErrorCode;
 use crate::export::{Action, LEASE_MS_MAX, LogState, Position};
 use crate::fetch_session::FetchParams;
-use ringlog_storage::checkpoint::SegmentState;
+use std::ops::Range;
 
 /// Serves an action that reads no records, for a partition of this shard.
 pub fn serve<H: Host>(
@@ -33,31 +33,37 @@ pub(super) fn log_state<H: Host>(
 ) -> LogState {
     let (store, ix) = (replicas.store(), partition.ix);
     let (offset, last_epoch) = (copy.fetch_offset, copy.last_fetched_epoch);
-    let (log_start, compaction) = (store.start_offset(ix), store.compaction_state(ix));
+    let (log_start, compaction) = (replicas.log_start(partition), store.compaction_state(ix));
+    let local_start = store.start_offset(ix).max(log_start);
+    let archived_bytes = |from: i64| {
+        let pointer = replicas.image().archives().pointer(&partition.key);
+        pointer.map_or(0, |it| bytes_in(it.bytes, it.log_start..it.end, from..local_start))
+    };
+    let local = offset.max(local_start)..i64::MAX;
+    let local_bytes: u64 =
+        store.segments(ix).iter().map(|it| bytes_in(it.bytes, it.base..it.end, local.clone())).sum();
     let has_epoch = last_epoch < 0
         || replicas
             .epoch_end(partition, last_epoch)
             .is_some_and(|(epoch, end)| epoch == last_epoch && offset <= end);
     LogState {
         log_start,
+        local_start,
         high_watermark: replicas.high_watermark(partition),
         last_stable_offset: replicas.last_stable_offset(partition),
         purge_offset: compaction.purge_offset,
         compacted_end: compaction.clean_offset.max(replicas.cleaner.pass_end(partition)),
         is_diverged: !has_epoch || offset > store.end_offset(ix),
-        bytes: store.bytes(ix),
-        remaining_bytes: store
-            .segments(ix)
-            .iter()
-            .map(|segment| bytes_from(segment, offset.max(log_start)))
-            .sum(),
+        bytes: archived_bytes(log_start) + store.bytes(ix),
+        remaining_bytes: archived_bytes(offset) + local_bytes,
     }
 }
 
-/// Assumes that the segment's records have equal sizes.
-fn bytes_from(segment: &SegmentState, offset: i64) -> u64 {
-    let share = (segment.end - offset) as f64 / (segment.end - segment.base).max(1) as f64;
-    (segment.bytes as f64 * share.clamp(0.0, 1.0)).ceil() as u64
+/// The share of `wanted` in the `bytes` of `all`, if records have equal sizes.
+fn bytes_in(bytes: u64, all: Range<i64>, wanted: Range<i64>) -> u64 {
+    let share =
+        (all.end.min(wanted.end) - all.start.max(wanted.start)) as f64 / (all.end - all.start).max(1) as f64;
+    (bytes as f64 * share.clamp(0.0, 1.0)).ceil() as u64
 }
 
 #[cfg(test)]

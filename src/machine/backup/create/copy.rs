@@ -6,13 +6,14 @@ use crate::export::{Leader, LogState, Position};
 use crate::objects::Entry;
 use crate::partition::purge::{Change, reconcile};
 use bytes::Bytes;
-use ringlog_storage::batch;
+use ringlog_storage::batch::{self, BatchInfo};
 use uuid::Uuid;
 
 /// Why a partition prevents a restore point for now.
 pub(super) type Reason = &'static str;
 
 const COMPACTION_PASSED_CUT: Reason = "compaction passed the restore point";
+const TRUNCATED: Reason = "its log was truncated";
 
 #[derive(Debug, Default)]
 pub(super) struct PartitionCopy {
@@ -31,6 +32,17 @@ pub(super) struct PartitionCopy {
     pub target: LogState,
     /// Records were deleted from the log before any backup copied them.
     pub has_missed_records: bool,
+    pub overlap: Overlap,
+}
+
+/// A leader does not know the epochs of its archive. Where the epoch changes there, the copy's last batch is read again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Overlap {
+    #[default]
+    Unchecked,
+    Due,
+    /// The archive has the batch that ends at this offset.
+    Matches(i64),
 }
 
 impl PartitionCopy {
@@ -39,7 +51,7 @@ impl PartitionCopy {
             topic: self.topic_id,
             partition: self.index,
             leader_epoch: self.stored.leader_epoch,
-            offset: self.stored.end,
+            offset: self.stored.end - i64::from(self.overlap == Overlap::Due),
             last_epoch: if self.is_empty() { -1 } else { self.stored.last_epoch },
         }
     }
@@ -121,6 +133,11 @@ impl PartitionCopy {
         if self.stored.end != requested {
             return Ok(Bytes::new());
         }
+        if let Ok(first) = batch::peek(records)
+            && !self.is_continued_by(&first, log, is_cut)?
+        {
+            return Ok(Bytes::new());
+        }
         let limit = if is_cut { self.target.high_watermark } else { log.high_watermark };
         let (mut size, mut end, mut last_epoch) = (0, requested, self.stored.last_epoch);
         while size < records.len() && end < limit {
@@ -143,12 +160,26 @@ impl PartitionCopy {
         Ok(records.slice(..size))
     }
 
+    /// Returns false if the position has changed instead, because of the [`Overlap`].
+    fn is_continued_by(&mut self, first: &BatchInfo, log: &LogState, is_cut: bool) -> Result<bool, Reason> {
+        let (end, is_same_epoch) = (self.stored.end, first.leader_epoch == self.stored.last_epoch);
+        let ends_in_archive = !self.is_empty() && log.log_start < end && end <= log.local_start;
+        match self.overlap {
+            Overlap::Due if is_same_epoch => self.overlap = Overlap::Matches(end),
+            Overlap::Due if is_cut => return Err(TRUNCATED),
+            Overlap::Due => self.start_over(log),
+            known if is_same_epoch || !ends_in_archive || known == Overlap::Matches(end) => return Ok(true),
+            _ => self.overlap = Overlap::Due,
+        }
+        Ok(false)
+    }
+
     /// Applies a follower's rules.
     fn check(&mut self, log: &LogState) -> Result<(), Reason> {
         if log.is_diverged && mutant::on(Mutant::IgnoresDivergence) && self.stored.end <= log.high_watermark {
             self.stored.last_epoch = -1;
         } else if log.is_diverged {
-            return Err("its log was truncated");
+            return Err(TRUNCATED);
         }
         if log.log_start > self.stored.end {
             return Err("records were deleted before they were copied");
@@ -174,6 +205,28 @@ impl PartitionCopy {
             ..Partition::default()
         };
         self.objects.clear();
+        self.overlap = Overlap::Unchecked;
         self.generation += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_starts_over_if_an_archived_truncation_has_replaced_its_last_batch() {
+        let log = LogState { local_start: 9, high_watermark: 9, ..LogState::default() };
+        for (new_epoch_from, expected) in [(9, [6, 7, 8]), (5, [4, 5, 6]), (4, [4, 0, 1])] {
+            let stored = Partition { end: 5, ..Partition::default() };
+            let mut copy = PartitionCopy { stored, ..PartitionCopy::default() };
+            let positions = [(); 3].map(|()| {
+                let offset = copy.position().offset;
+                let batch = batch::filler(offset..offset + 1, i32::from(offset >= new_epoch_from));
+                copy.extend(&log, &Bytes::copy_from_slice(&batch), false).unwrap();
+                copy.position().offset
+            });
+            assert_eq!(positions, expected);
+        }
     }
 }

@@ -155,7 +155,7 @@ impl Pass {
         let mut has_advanced = false;
         for (index, exported) in copies.receive(&buffer.unfinished, result)? {
             let copy = &mut copies.list[index];
-            let start = copy.stored.end;
+            let (start, position) = (copy.stored.end, copy.position().offset);
             buffer.bytes += exported.records.len();
             match copy.extend(&exported.log, &exported.records, self.is_cut) {
                 Ok(records) if records.is_empty() => {}
@@ -172,7 +172,9 @@ impl Pass {
                 }
                 Err(reason) => copies.fail(index, reason),
             }
-            has_advanced |= copies.list[index].stored.end != start;
+            // An empty read of the archive has waited for a load, which continues.
+            let is_archived = (exported.log.log_start..exported.log.local_start).contains(&position);
+            has_advanced |= is_archived || copies.list[index].position().offset != position;
         }
         if !has_advanced && !buffer.unfinished.iter().any(|&copy| copies.list[copy].is_finished()) {
             copies.fail(buffer.unfinished[0], "its leader returns no records");
