@@ -259,6 +259,9 @@ pub struct Described {
     pub topics: Vec<ImportedTopic>,
     /// Set if another page follows.
     pub next: Option<Uuid>,
+    /// Whether the cluster accepts tiered topics.
+    #[serde(default)]
+    pub can_tier: bool,
 }
 
 /// A topic that is or was imported.

@@ -9,11 +9,11 @@ use super::cursor::unread;
 use super::survey::{STATUS, Stage, Survey};
 use super::view::{Topic, View, run_of};
 use super::{Options, Rounds};
-use crate::config::Settings;
+use crate::config::{Settings, is_tiered};
 use crate::error::ErrorCode;
 use crate::import::request::{Change, Checkpoint, Kind, Phase, Run, Source, TOPICS_MAX};
 use crate::metadata::{ApiError, GivenSettings, NewTopic};
-use crate::sink::{self, Alter, Begin, Begun, SourceTopic};
+use crate::sink::{self, Alter, Begin, Begun, Destination, SourceTopic};
 use crate::transfer::{CallId, CallResult, Calls, Cluster, Failure, Machine, Progress, Time};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -222,7 +222,7 @@ impl Mirror {
             kept.extend(run.map(|run| run.topic));
             if run.is_some() && copied == 0 && !has_checkpoints {
                 self.needs_checkpoints = true;
-            } else if let Some((wanted, warnings)) = adapt(&name, &found, view.destination_brokers) {
+            } else if let Some((wanted, warnings)) = adapt(&name, &found, view.destination) {
                 warnings.into_iter().for_each(|warning| self.rounds.warn(warning, calls));
                 self.plan.push(Planned {
                     name,
@@ -336,7 +336,7 @@ impl Mirror {
 }
 
 /// `None` until the source has described the topic's partitions and settings.
-fn adapt(name: &str, found: &Topic, brokers: usize) -> Option<(NewTopic, Vec<String>)> {
+fn adapt(name: &str, found: &Topic, destination: Destination) -> Option<(NewTopic, Vec<String>)> {
     let (source, settings) = (found.source.as_ref()?, found.source_settings.as_ref()?);
     // A partition has extra replicas while it moves.
     let replicas = source.partitions.iter().map(|partition| partition.replicas).min()?;
@@ -344,18 +344,27 @@ fn adapt(name: &str, found: &Topic, brokers: usize) -> Option<(NewTopic, Vec<Str
         name,
         partitions: source.partitions.len() as i32,
         // An existing copy keeps its replicas.
-        replication_factor: if found.mirror.is_some() { replicas.min(brokers) } else { replicas } as i16,
+        replication_factor: if found.mirror.is_some() { replicas.min(destination.brokers) } else { replicas }
+            as i16,
         settings: &settings.own,
         inherited: &settings.inherited,
     };
-    Some(topic.adapt(brokers))
+    Some(topic.adapt(destination))
 }
 
 /// What turns the copy's settings into the wanted ones. Ringlog's own settings and the throttles of its moves are kept.
+/// A tiered copy stays tiered, because disabling that would delete records.
 fn changes(current: &Settings, wanted: &GivenSettings) -> GivenSettings {
-    let is_local = |name: &str| name.starts_with("ringlog.") || name.ends_with(".throttled.replicas");
+    let is_tiered = is_tiered(current);
+    let is_fixed = |name: &str| is_tiered && name.starts_with("remote.");
+    let is_local = |name: &str| {
+        name.starts_with("ringlog.")
+            || name.ends_with(".throttled.replicas")
+            || is_fixed(name)
+            || (is_tiered && name.starts_with("local.retention."))
+    };
     let removed = current.keys().filter(|name| !is_local(name) && wanted.iter().all(|it| it.0 != **name));
-    let set = wanted.iter().filter(|(name, value)| current.get(name) != value.as_ref());
+    let set = wanted.iter().filter(|(name, value)| !is_fixed(name) && current.get(name) != value.as_ref());
     set.cloned().chain(removed.map(|name| (name.clone(), None))).collect()
 }
 
@@ -393,5 +402,19 @@ impl Machine for Mirror {
         let result = self.result.take()?;
         let Progress { done: offsets, bytes, .. } = self.progress();
         Some(result.map(|is_cut_over| MirrorReport { is_cut_over, offsets, bytes }))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_follows_its_source_into_tiering_but_not_out_of_it() {
+        let source = |value: &str| vec![("remote.storage.enable".to_owned(), Some(value.to_owned()))];
+        assert_eq!(changes(&Settings::new(), &source("true")), source("true"));
+        let tiered = [("remote.storage.enable", "true"), ("local.retention.ms", "5")];
+        let tiered = Settings::from(tiered.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        assert!(changes(&tiered, &source("false")).is_empty() && changes(&tiered, &Vec::new()).is_empty());
     }
 }

@@ -343,12 +343,13 @@ impl Survey {
             Cluster::Source => {
                 (view.cluster_id, view.source_brokers) = (Some(metadata.cluster_id), metadata.brokers)
             }
-            Cluster::Destination => view.destination_brokers = metadata.brokers.len(),
+            Cluster::Destination => view.destination.brokers = metadata.brokers.len(),
         }
         Ok(())
     }
 
     fn on_mirrors(&mut self, page: Described, with_checkpoints: bool) {
+        self.view.destination.can_tier = page.can_tier;
         for mirror in page.topics {
             let source = &mirror.state.source;
             let is_ours = self.view.cluster_id.as_ref().is_none_or(|id| *id == source.cluster_id);

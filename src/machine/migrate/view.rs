@@ -5,7 +5,7 @@ use crate::config::Settings;
 use crate::import::request::{Checkpoint, ImportedTopic, Phase, Run};
 use crate::security::acl::Acl;
 use crate::security::request::QuotaChange;
-use crate::sink::Group;
+use crate::sink::{Destination, Group};
 use crate::transfer::kafka::{TopicMetadata, TopicPartition};
 use crate::transfer::{Failure, Selection};
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,7 +21,7 @@ pub(super) struct View {
     /// `None` if the source was not contacted.
     pub cluster_id: Option<String>,
     pub source_brokers: Vec<i32>,
-    pub destination_brokers: usize,
+    pub destination: Destination,
     /// The selected topics of the source, and the selected mirrors.
     pub topics: BTreeMap<Arc<str>, Topic>,
     /// With their offsets in those topics that are not open.

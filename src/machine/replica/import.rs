@@ -274,10 +274,10 @@ fn append<H: Host>(
 impl<H: Host> Written<H> {
     /// Its wait is over.
     pub fn proceed(self, manager: &mut ReplicaManager<H>, now: Time, ix: PartitionIx) {
-        if let Err(code) = manager.table.leader(ix) {
-            return manager.out.push(failed(self.token, code));
-        }
-        let advances = self.log_start > manager.logs.store.start_offset(ix);
+        let advances = match manager.table.leader(ix) {
+            Ok(partition) => self.log_start > manager.log_start(partition),
+            Err(code) => return manager.out.push(failed(self.token, code)),
+        };
         match self.next {
             Stage::AdvanceStart if advances && manager.logs.store.is_paused(ix) => {
                 manager.out.push(Effect::Imported(self.token, Err(paused_by_move())));

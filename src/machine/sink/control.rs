@@ -12,6 +12,8 @@ pub struct Describe {
     request: DescribeImports,
     call: Option<CallId>,
     topics: Option<Vec<ImportedTopic>>,
+    /// Whether the cluster accepts tiered topics, after the first reply.
+    pub can_tier: bool,
 }
 
 impl Describe {
@@ -19,7 +21,7 @@ impl Describe {
     pub fn start(topics: Option<Vec<String>>, with_checkpoints: bool, calls: &mut Calls) -> Describe {
         let topics = topics.filter(|names| names.len() <= TOPICS_MAX);
         let request = DescribeImports { topics, after: None, with_checkpoints };
-        let mut describe = Describe { request, call: None, topics: Some(Vec::new()) };
+        let mut describe = Describe { request, call: None, topics: Some(Vec::new()), can_tier: false };
         describe.send(calls);
         describe
     }
@@ -37,7 +39,7 @@ impl Describe {
     pub fn reply(&mut self, result: CallResult, calls: &mut Calls) -> Result<(), Failure> {
         let Ok(Reply::Imports(page)) = result else { return Err(unexpected("describe the imports", result)) };
         self.topics.get_or_insert_default().extend(page.topics);
-        (self.call, self.request.after) = (None, page.next);
+        (self.call, self.request.after, self.can_tier) = (None, page.next, page.can_tier);
         if page.next.is_some() {
             self.send(calls);
         }

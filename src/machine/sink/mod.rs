@@ -26,7 +26,7 @@ pub use begin::{Begin, Begun};
 pub use control::{Alter, Describe};
 pub use finish::{ActiveGroups, Finish, Finished, FinishingTopic};
 pub use groups::{CommitGroups, Committed, Group};
-pub use settings::SourceTopic;
+pub use settings::{Destination, SourceTopic};
 pub use writer::{Event, Writer, WriterOptions};
 
 use crate::error::ErrorCode;
