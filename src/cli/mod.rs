@@ -31,6 +31,7 @@ mod property;
 mod quota;
 mod record_json;
 mod recover_quorum;
+mod remote;
 mod restore;
 mod schema;
 mod search;
@@ -104,6 +105,8 @@ enum Command {
     Backup(backup::BackupArgs),
     /// Restore topics, or a whole cluster, from a backup
     Restore(restore::RestoreArgs),
+    /// Verify the tiered storage of a topic
+    Remote(remote::RemoteArgs),
     /// Mirror topics from Kafka or another cluster with their offsets, and cut over
     Migrate(migrate::MigrateArgs),
     /// Create, list or delete SCRAM users, or change a password
@@ -234,6 +237,7 @@ pub fn run() -> ExitCode {
         Command::Cluster(args) => cluster::run(args),
         Command::Disk(args) => disk::run(&args),
         Command::Backup(args) => backup::run(&args),
+        Command::Remote(args) => remote::run(&args),
         Command::Restore(args) => restore::run(&args),
         Command::Migrate(args) => migrate::run(&args),
         Command::User(args) => user::run(&args),

@@ -6,6 +6,7 @@ use std::time::Duration;
 use clap::Args;
 
 use super::failure::Failure;
+use crate::api::describe_archive::StoreInfo;
 use crate::objects::{Access, Addressing, Checksum, Credentials, Location, S3Options, Store};
 
 /// The pauses between attempts to open a store. They are short, because a wrong endpoint looks like an outage.
@@ -17,6 +18,12 @@ const HEADING: &str = "S3";
 pub(crate) struct StoreArgs {
     /// The backup: `s3://BUCKET/PREFIX` or `file:///PATH`
     url: String,
+    #[command(flatten)]
+    s3: S3Args,
+}
+
+#[derive(Args, Clone, Debug)]
+pub(crate) struct S3Args {
     /// The S3 server, unless it is Amazon's
     #[arg(long, value_name = "URL", env = "AWS_ENDPOINT_URL", hide_env_values = true, help_heading = HEADING)]
     endpoint: Option<String>,
@@ -41,7 +48,24 @@ pub(crate) struct StoreArgs {
 impl StoreArgs {
     /// Opens the store, and checks that it is usable.
     pub(crate) fn open(&self, access: Access) -> Result<Store, Failure> {
-        let (location, options) = (Location::parse(&self.url).map_err(Failure::usage)?, self.s3_options()?);
+        self.s3.open(&self.url, access)
+    }
+}
+
+impl S3Args {
+    /// Fills the missing flags with a broker's settings.
+    pub(crate) fn or_as_in(self, broker: &StoreInfo) -> S3Args {
+        let StoreInfo { endpoint, region, addressing, .. } = broker.clone();
+        S3Args {
+            endpoint: self.endpoint.or(endpoint),
+            region: self.region.or(region),
+            addressing: self.addressing.or(Some(addressing).filter(|it| it != "auto")),
+            ..self
+        }
+    }
+
+    pub(crate) fn open(&self, url: &str, access: Access) -> Result<Store, Failure> {
+        let (location, options) = (Location::parse(url).map_err(Failure::usage)?, self.s3_options()?);
         let mut pauses = RETRY_PAUSES_MS.into_iter();
         loop {
             match (Store::open(&location, &options, access), pauses.next()) {

@@ -1,5 +1,6 @@
 //! The machines of `ringlog backup`. `docs/internals/backup-format.md` describes what they store.
 
+pub mod archives;
 pub mod catalog;
 pub mod create;
 pub mod list;

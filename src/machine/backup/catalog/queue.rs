@@ -85,6 +85,6 @@ impl StoreQueue {
 pub(super) fn unreadable(name: &ObjectName, error: FormatError) -> Failure {
     match error {
         FormatError::Newer(_) => Failure(format!("cannot read {name}: {error}")),
-        _ => Failure::new(format!("{name} is damaged: {error}"), "replace it from a copy of the backup"),
+        _ => Failure::new(format!("{name} is damaged: {error}"), "replace it from a copy of the store"),
     }
 }

@@ -12,7 +12,7 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::catalog::{Catalog, Point};
-use crate::objects::{LIST_PAGE_MAX, Listed, ManifestRef, ObjectId, StoreReply, StoreRequest};
+use crate::objects::{LIST_PAGE_MAX, Listed, ManifestRef, ObjectId, ObjectName, StoreReply, StoreRequest};
 use crate::transfer::{Call, CallId, CallResult, Calls, Failure, Progress, Reply, Unit};
 pub(super) use reads::{CopyId, Item, PointReads, Reads, Target};
 
@@ -126,46 +126,52 @@ impl Scan {
     }
 }
 
-/// Lists the objects that have an id, one page at a time.
+/// Lists a directory, one page at a time.
 #[derive(Debug)]
 pub(super) struct Listing {
+    directory: ObjectName,
     call: Option<CallId>,
     /// The end of the previous page, if another may follow.
-    after: Option<Listed>,
+    after: Option<ObjectName>,
 }
 
 impl Listing {
+    /// Lists a backup's objects that have an id.
     pub fn new(calls: &mut Calls) -> Listing {
-        Listing { call: Some(list(None, calls)), after: None }
+        Listing::of(ObjectId::directory(), calls)
     }
 
-    /// Returns the ids and sizes of a page.
+    pub fn of(directory: ObjectName, calls: &mut Calls) -> Listing {
+        Listing { call: Some(list(directory.clone(), None, calls)), directory, after: None }
+    }
+
+    /// Returns the ids and sizes of a backup's page.
     pub fn reply(&mut self, id: CallId, result: CallResult) -> Result<Vec<(ObjectId, u64)>, Failure> {
+        let page = self.page(id, result)?;
+        Ok(page.iter().filter_map(|it| Some((ObjectId::parse(it.name.as_str())?, it.bytes))).collect())
+    }
+
+    pub fn page(&mut self, id: CallId, result: CallResult) -> Result<Vec<Listed>, Failure> {
         let page = match (self.call.take_if(|call| *call == id), result) {
             (Some(_), Ok(Reply::Store(StoreReply::Listed(page)))) => page,
-            (Some(_), Err(error)) => return Err(Failure::of_call("list the backup", &error)),
+            (Some(_), Err(error)) => return Err(Failure::of_call("list the store", &error)),
             _ => return Ok(Vec::new()),
         };
-        self.after = page.last().filter(|_| page.len() >= LIST_PAGE_MAX).cloned();
-        Ok(page.iter().filter_map(|it| Some((ObjectId::parse(it.name.as_str())?, it.bytes))).collect())
+        self.after = page.last().filter(|_| page.len() >= LIST_PAGE_MAX).map(|last| last.name.clone());
+        Ok(page)
     }
 
     /// Requests the next page if one is due. Returns false once the listing is complete.
     pub fn advance(&mut self, calls: &mut Calls) -> bool {
         if let Some(after) = self.after.take() {
-            self.call = Some(list(Some(after), calls));
+            self.call = Some(list(self.directory.clone(), Some(after), calls));
         }
         self.call.is_some()
     }
 }
 
-fn list(after: Option<Listed>, calls: &mut Calls) -> CallId {
-    let after = after.map(|listed| listed.name);
-    calls.send_retrying(Call::Store(StoreRequest::List {
-        directory: ObjectId::directory(),
-        after,
-        limit: LIST_PAGE_MAX,
-    }))
+fn list(directory: ObjectName, after: Option<ObjectName>, calls: &mut Calls) -> CallId {
+    calls.send_retrying(Call::Store(StoreRequest::List { directory, after, limit: LIST_PAGE_MAX }))
 }
 
 /// Progress in objects.

@@ -4,10 +4,11 @@ use std::collections::BTreeSet;
 
 use uuid::Uuid;
 
+use crate::archive::names::Prefix;
 use crate::backup::catalog::{Catalog, LoadPoint, Parts, Point, StoreQueue, Topic};
 use crate::objects::{
-    Entry, Footer, FormatError, Manifest, ManifestRef, OBJECT_BYTES, ObjectId, Source, StoreRequest,
-    check_batches,
+    Entry, Footer, FormatError, Manifest, ManifestRef, OBJECT_BYTES, ObjectId, ObjectName, Source,
+    StoreRequest, check_batches,
 };
 use crate::transfer::{CallId, CallResult, Calls, Failure};
 
@@ -23,11 +24,22 @@ pub(crate) struct CopyId {
     topic_id: Uuid,
     partition: i32,
     copy: u64,
+    /// `None` in a backup.
+    archive: Option<Uuid>,
 }
 
 impl CopyId {
     pub fn new(topic: &Topic, partition: i32, manifest: &ManifestRef) -> CopyId {
-        CopyId { topic_id: topic.id, partition, copy: manifest.copy }
+        CopyId { topic_id: topic.id, partition, copy: manifest.copy, archive: None }
+    }
+
+    /// An archive, with an index of the caller's choice.
+    pub fn archived(topic_id: Uuid, Prefix { archive, partition }: Prefix, index: usize) -> CopyId {
+        CopyId { topic_id, partition, copy: index as u64, archive: Some(archive) }
+    }
+
+    pub fn index(&self) -> usize {
+        self.copy as usize
     }
 
     fn check(&self, source: &Source) -> Result<(), FormatError> {
@@ -55,6 +67,13 @@ impl Item {
         match &self.target {
             Target::Manifest(manifest) => manifest.id,
             Target::Entry(entry) => entry.id,
+        }
+    }
+
+    pub fn name(&self) -> ObjectName {
+        match self.copy.archive {
+            Some(archive) => Prefix { archive, partition: self.copy.partition }.name(self.id()),
+            None => self.id().name(),
         }
     }
 
@@ -131,7 +150,7 @@ impl Reads {
         {
             // One more byte reveals an object that is too long.
             let (mut queue, range) = (StoreQueue::default(), Some(0..item.bytes().saturating_add(1)));
-            queue.push(0, StoreRequest::Get { name: item.id().name(), range }, calls);
+            queue.push(0, StoreRequest::Get { name: item.name(), range }, calls);
             self.in_flight.push((item, queue));
         }
     }
