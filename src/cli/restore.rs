@@ -4,6 +4,7 @@ use chrono::DateTime;
 use clap::Args;
 use indicatif::HumanBytes;
 use serde_json::{Value, json};
+use uuid::Uuid;
 
 use super::ConnectArgs;
 use super::failure::Failure;
@@ -24,6 +25,15 @@ pub(super) struct RestoreArgs {
     /// Restore the point with this id, which `ringlog backup list` shows
     #[arg(long, value_name = "ID", conflicts_with = "at")]
     point: Option<u64>,
+    /// Restore tiered topics from a lost cluster's ringlog.remote.url, instead of from a backup
+    #[arg(long, conflicts_with_all = ["at", "point", "groups"])]
+    from_archive: bool,
+    /// Restore only the archive with this id [default: the newest of each topic]
+    #[arg(long, value_name = "ID", requires = "from_archive")]
+    archive: Option<Uuid>,
+    /// If a partition's archive lacks objects, restore its longest intact range
+    #[arg(long, requires = "from_archive")]
+    allow_partial: bool,
     #[command(flatten)]
     topics: TopicArgs,
     /// Restore the one selected topic under this name
@@ -54,8 +64,11 @@ pub(super) struct RestoreArgs {
 }
 
 pub(super) fn run(args: &RestoreArgs) -> Result<(), Failure> {
+    let point = args.point.map(At::Point).or(args.at.map(At::Time)).unwrap_or_default();
     let mut restore = Restore::new(Options {
-        at: args.point.map(At::Point).or(args.at.map(At::Time)).unwrap_or_default(),
+        at: if args.from_archive { At::Archives } else { point },
+        archive: args.archive,
+        allow_partial: args.allow_partial,
         selection: args.topics.selection()?,
         rename: args.rename.clone(),
         groups: args.groups,
@@ -128,7 +141,9 @@ fn print(restored: &Restored, dry_run: bool) -> Result<(), Failure> {
         .extend(others.into_iter().filter(|(count, _)| *count > 0).map(|(count, noun)| counted(count, noun)));
     let verb = if dry_run { "would restore" } else { "restored" };
     let time = DateTime::from_timestamp_millis(restored.time_ms).unwrap_or_default();
-    print_line(&format!("{verb} point {} of {time:?}: {}", restored.point, counts.join(", ")))
+    let source =
+        if restored.point == 0 { "the archives".to_owned() } else { format!("point {}", restored.point) };
+    print_line(&format!("{verb} {source} of {time:?}: {}", counts.join(", ")))
 }
 
 #[cfg(test)]

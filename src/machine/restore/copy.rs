@@ -38,7 +38,7 @@ impl Copier {
         }
         writer.flush(calls);
         Copier {
-            reader: Reader::new(limits.read_bytes),
+            reader: Reader::new(plan, limits.read_bytes),
             writer,
             memory_bytes: limits.memory_bytes,
             names,

@@ -3,13 +3,16 @@
 use super::copy::Copier;
 use super::metadata::Requests;
 use super::plan::{Plan, choose_point, point_name};
+use super::salvage::{self, Salvage};
 use super::survey::{Findings, Survey};
-use super::{Options, Restored, RestoredTopic};
+use super::{At, Options, Restored, RestoredTopic};
 use crate::backup::catalog::{Catalog, LoadCatalog, LoadPoint, Point};
 use crate::error::ErrorCode;
 use crate::import::request::{Change, Kind, Phase, Source};
 use crate::metadata::ApiError;
-use crate::sink::{ActiveGroups, Alter, Begin, Begun, Describe, Finish, FinishingTopic, failure, unexpected};
+use crate::sink::{
+    ActiveGroups, Alter, Begin, Begun, Describe, Destination, Finish, FinishingTopic, failure, unexpected,
+};
 use crate::transfer::{Call, CallId, CallResult, Calls, Failure, Machine, Progress, Reply, Request, Time};
 use std::mem::take;
 use uuid::Uuid;
@@ -19,6 +22,7 @@ enum Step {
     Catalog(LoadCatalog),
     Imports(Describe, Catalog),
     Point(LoadPoint, Source),
+    Salvage(Box<Salvage>),
     Brokers(CallId, Source),
     Validate(Begin),
     Survey(Survey),
@@ -38,6 +42,7 @@ pub struct Restore {
     /// Its topics move into `plan`.
     point: Point,
     plan: Plan,
+    can_tier: bool,
     findings: Findings,
     metadata: Requests,
     report: Restored,
@@ -48,7 +53,7 @@ impl Restore {
     #[must_use]
     pub fn new(options: Options) -> Restore {
         let (point, plan, findings, metadata, report) = Default::default();
-        Restore { options, step: Step::Start, point, plan, findings, metadata, report }
+        Restore { options, step: Step::Start, point, plan, can_tier: false, findings, metadata, report }
     }
 
     /// Passes a result to the current step. Abandoned calls of earlier steps are ignored.
@@ -61,25 +66,30 @@ impl Restore {
             }
             Step::Point(load, source) => {
                 if let Some((point, _)) = load.reply(id, result, calls).transpose()? {
-                    let call = calls
-                        .send_retrying(Call::destination(Request::Metadata { topics: Some(Vec::new()) }));
-                    (self.point, self.step) = (point, Step::Brokers(call, source.clone()));
+                    (self.point, self.step) = (point, list_brokers(source.clone(), calls));
+                }
+            }
+            Step::Salvage(search) => {
+                if let Some(found) = search.reply(now, (id, result), &self.options, calls)? {
+                    (self.point.topics, self.plan.archives) = (found.topics, found.archives);
+                    (self.report.time_ms, self.step) =
+                        (found.time_ms, list_brokers(salvage::source(), calls));
                 }
             }
             Step::Brokers(call, source) if *call == id => {
                 let Ok(Reply::Metadata(cluster)) = result else {
                     return Err(unexpected("list the brokers", result));
                 };
-                self.plan = Plan::new(
-                    take(&mut self.point.topics),
-                    source,
-                    cluster.brokers.len(),
-                    &self.options,
-                    calls,
-                )?;
+                let destination = Destination { brokers: cluster.brokers.len(), can_tier: self.can_tier };
+                let plan =
+                    Plan::new(take(&mut self.point.topics), source, destination, &self.options, calls)?;
+                self.plan = Plan { archives: take(&mut self.plan.archives), ..plan };
                 self.step = Step::Validate(Begin::start(self.plan.requests(), true, calls));
             }
-            Step::Imports(describe, _) if describe.owns(id) => describe.reply(result, calls)?,
+            Step::Imports(describe, _) if describe.owns(id) => {
+                describe.reply(result, calls)?;
+                self.can_tier = describe.can_tier;
+            }
             Step::Validate(begin) | Step::Begin(begin) if begin.owns(id) => begin.reply(result, calls)?,
             Step::Survey(survey) => survey.reply(&self.plan, id, result, calls)?,
             Step::Configure(alter) if alter.owns(id) => alter.reply(result, calls)?,
@@ -97,6 +107,9 @@ impl Restore {
     /// The next step, if the current one has ended.
     fn next_step(&mut self, now: Time, calls: &mut Calls) -> Option<Result<Step, Failure>> {
         Some(match &mut self.step {
+            Step::Imports(describe, _) if self.options.at == At::Archives => {
+                Ok(Step::Salvage(Box::new(Salvage::start(&describe.take()?, &self.options, calls))))
+            }
             Step::Imports(describe, catalog) => {
                 choose_point(catalog, &describe.take()?, &self.options).map(|info| {
                     if !info.is_atomic {
@@ -192,6 +205,11 @@ impl Restore {
     }
 }
 
+fn list_brokers(source: Source, calls: &mut Calls) -> Step {
+    let request = Request::Metadata { topics: Some(Vec::new()) };
+    Step::Brokers(calls.send_retrying(Call::destination(request)), source)
+}
+
 fn record_begun(plan: &mut Plan, results: Vec<Result<Begun, ApiError>>) -> Result<(), Failure> {
     for (topic, result) in plan.topics.values_mut().zip(results) {
         let name = &topic.new.name;
@@ -233,7 +251,10 @@ impl Machine for Restore {
 
     fn tick(&mut self, _: Time, calls: &mut Calls) {
         if matches!(self.step, Step::Start) {
-            self.step = Step::Catalog(LoadCatalog::new(calls));
+            self.step = match self.options.at {
+                At::Archives => Step::Imports(Describe::start(None, false, calls), Catalog::default()),
+                _ => Step::Catalog(LoadCatalog::new(calls)),
+            };
         }
     }
 
@@ -252,6 +273,7 @@ impl Machine for Restore {
             Step::Start | Step::Catalog(_) | Step::Imports(..) | Step::Point(..) | Step::Brokers(..) => {
                 "loading"
             }
+            Step::Salvage(_) => "finding archives",
             Step::Validate(_) | Step::Survey(_) | Step::Check(_) => "checking",
             Step::Begin(_) | Step::Configure(_) => "creating topics",
             Step::Copy(copier) => return copier.progress(),

@@ -5,6 +5,7 @@
 //! |---|---|
 //! | `machine` | the order of the steps |
 //! | `plan` | chooses the point and the topics |
+//! | `salvage` | finds the topics in a lost cluster's archives, in place of a point |
 //! | `survey` | reads group offsets and expiry times before anything changes |
 //! | `replay` | replays `__consumer_offsets` |
 //! | `reader` | reads records from the store |
@@ -17,6 +18,7 @@ mod metadata;
 mod plan;
 mod reader;
 mod replay;
+mod salvage;
 mod survey;
 #[cfg(test)]
 mod tests;
@@ -27,6 +29,7 @@ use crate::config::Settings;
 use crate::metadata::GivenSettings;
 use crate::sink::WriterOptions;
 use crate::transfer::Selection;
+use uuid::Uuid;
 
 /// Which point is restored.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -38,6 +41,8 @@ pub enum At {
     Time(i64),
     /// The one with this id.
     Point(u64),
+    /// None: the store is a cluster's tiered storage, and its archives are restored.
+    Archives,
 }
 
 /// The sizes of the pipeline.
@@ -62,6 +67,10 @@ impl Default for Limits {
 pub struct Options {
     /// The point.
     pub at: At,
+    /// For [`At::Archives`]: the only archive id to consider.
+    pub archive: Option<Uuid>,
+    /// For [`At::Archives`]: whether a partition that lacks objects is restored in part.
+    pub allow_partial: bool,
     /// The topics. Without a pattern, groups, users, quotas and ACLs are restored too.
     pub selection: Selection,
     /// The new name of the one selected topic.
@@ -91,7 +100,7 @@ impl Options {
 /// What a restore has done, or a dry run would do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restored {
-    /// The id of the point.
+    /// The id of the point, or 0 for archives.
     pub point: u64,
     /// Its time, in ms since 1970.
     pub time_ms: i64,

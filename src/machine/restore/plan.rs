@@ -2,14 +2,15 @@
 
 use super::{At, Options};
 use crate::backup::catalog::{Catalog, Partition, PointInfo, Topic};
-use crate::config::{Layers, Settings, TopicConfig};
+use crate::config::{Layers, REMOTE_STORAGE, Settings, TopicConfig};
 use crate::import::request::{ImportedTopic, Kind, Phase, Source};
 use crate::metadata::{NewTopic, OFFSETS_TOPIC, check_topic_name, is_internal};
-use crate::sink::{Begun, SourceTopic};
+use crate::sink::{Begun, Destination, SourceTopic};
 use crate::transfer::kafka::TopicPartition;
 use crate::transfer::{Calls, Failure};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use uuid::Uuid;
 
 /// The warnings about single topics that are shown.
 const WARNINGS_MAX: usize = 10;
@@ -47,6 +48,8 @@ pub(super) struct Plan {
     pub topics: BTreeMap<Arc<str>, Planned>,
     /// The partitions of `__consumer_offsets`, if groups are restored.
     pub offsets: Vec<Partition>,
+    /// The archive ids of the topics that are not in a backup.
+    pub archives: BTreeMap<Arc<str>, Uuid>,
 }
 
 impl Plan {
@@ -54,7 +57,7 @@ impl Plan {
     pub fn new(
         topics: Vec<Topic>,
         source: &Source,
-        brokers: usize,
+        destination: Destination,
         options: &Options,
         calls: &mut Calls,
     ) -> Result<Plan, Failure> {
@@ -71,7 +74,7 @@ impl Plan {
             if has_groups {
                 plan.offsets = topic.partitions;
             } else if is_selected {
-                let new = new_topic(&topic, brokers, options, &mut warnings)?;
+                let new = new_topic(&topic, destination, options, &mut warnings)?;
                 let source = Source { topic_id: topic.id, ..source.clone() };
                 let planned = Planned { new, source, partitions: topic.partitions, begun: None };
                 if plan.topics.insert(topic.name.as_str().into(), planned).is_some() {
@@ -109,7 +112,7 @@ impl Plan {
 
 fn new_topic(
     topic: &Topic,
-    brokers: usize,
+    destination: Destination,
     options: &Options,
     warnings: &mut Vec<String>,
 ) -> Result<NewTopic, Failure> {
@@ -125,8 +128,10 @@ fn new_topic(
         inherited: &topic.inherited_settings,
     };
     // The destination refuses an explicit replication factor or setting that it cannot honour.
-    let (mut new, found) =
-        source.adapt(if options.replication_factor.is_some() { usize::MAX } else { brokers });
+    let (mut new, found) = source.adapt(Destination {
+        brokers: if options.replication_factor.is_some() { usize::MAX } else { destination.brokers },
+        can_tier: destination.can_tier || options.settings.contains_key(REMOTE_STORAGE),
+    });
     new.settings.retain(|(name, _)| !options.settings.contains_key(name));
     new.settings.extend(options.given_settings());
     warnings.extend(found);
@@ -157,7 +162,7 @@ pub(super) fn choose_point(
         At::Point(id) => {
             catalog.points.iter().find(|it| it.id == id).copied().ok_or_else(|| missing(&id.to_string()))
         }
-        At::Newest => {
+        At::Newest | At::Archives => {
             let unfinished = imports.iter().find(|ImportedTopic { name, state, .. }| {
                 let is_selected =
                     options.rename.as_ref().map_or_else(|| options.selection.matches(name), |it| it == name);

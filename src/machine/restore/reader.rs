@@ -1,5 +1,7 @@
-//! Reads offset ranges of a backup's partitions. Reads run in parallel, and each partition's records come out in order.
+//! Reads offset ranges of stored partitions. Reads run in parallel, and each partition's records come out in order.
 
+use super::plan::Plan;
+use crate::archive::names::Prefix;
 use crate::objects::{
     Block, Entry, Footer, FormatError, ManifestRef, ObjectId, Step, StoreErrorKind, StoreReply, StoreRequest,
     Walk, read_object,
@@ -11,6 +13,8 @@ use bytes::{Buf, Bytes};
 use ringlog_storage::batch;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
+use std::sync::Arc;
+use uuid::Uuid;
 
 /// The reads in flight, and the partitions that are read at the same time.
 const READS_MAX: usize = 32;
@@ -18,6 +22,8 @@ const READS_MAX: usize = 32;
 const ATTEMPTS_MAX: u8 = 4;
 const DAMAGE_FIX: &str = "run `ringlog backup verify --deep`; replace the object and run the command again, or restore \
                           another point or other topics";
+const ARCHIVE_DAMAGE_FIX: &str = "replace the object and run the command again; or move it out of the store, delete \
+                                  the topic, and use --allow-partial";
 
 /// Whole batches with verified checksums. They may extend beyond the requested range, and the first may begin below it.
 #[derive(Debug)]
@@ -55,11 +61,15 @@ impl Part {
         }
     }
 
-    fn call(&self) -> Call {
-        Call::Store(match self {
+    fn call(&self, prefix: Option<Prefix>) -> Call {
+        let request = match self {
             Part::Manifest(_, request) => request.clone(),
             Part::Footer(entry) => StoreRequest::Get { name: entry.id.name(), range: Some(entry.footer()) },
             _ => StoreRequest::Get { name: self.object().name(), range: self.range() },
+        };
+        Call::Store(match prefix {
+            Some(prefix) => prefix.request(request),
+            None => request,
         })
     }
 }
@@ -78,6 +88,8 @@ struct Stream {
     id: u64,
     at: TopicPartition,
     offsets: Range<i64>,
+    /// `None` in a backup.
+    prefix: Option<Prefix>,
     walk: Walk,
     /// Whether a manifest or a footer is being read.
     is_loading: bool,
@@ -91,6 +103,7 @@ struct Stream {
 #[derive(Debug, Default)]
 pub(super) struct Reader {
     read_bytes: u64,
+    archives: BTreeMap<Arc<str>, Uuid>,
     waiting: BTreeMap<TopicPartition, (ManifestRef, Range<i64>)>,
     streams: VecDeque<Stream>,
     reads: BTreeMap<CallId, Read>,
@@ -101,8 +114,8 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub fn new(read_bytes: usize) -> Reader {
-        Reader { read_bytes: read_bytes as u64, ..Reader::default() }
+    pub fn new(plan: &Plan, read_bytes: usize) -> Reader {
+        Reader { read_bytes: read_bytes as u64, archives: plan.archives.clone(), ..Reader::default() }
     }
 
     /// Reads a range that is not empty, in place of the partition's earlier range.
@@ -135,7 +148,18 @@ impl Reader {
         {
             self.next_stream += 1;
             let (id, walk, slots) = (self.next_stream, Walk::new(manifest, offsets.clone()), BTreeMap::new());
-            self.streams.push_back(Stream { id, at, offsets, walk, is_loading: false, blocks: None, slots });
+            let prefix =
+                self.archives.get(&at.topic).map(|&archive| Prefix { archive, partition: at.partition });
+            self.streams.push_back(Stream {
+                id,
+                at,
+                offsets,
+                prefix,
+                walk,
+                is_loading: false,
+                blocks: None,
+                slots,
+            });
         }
         let mut blocked = 0;
         while blocked < self.streams.len() && self.reads.len() < READS_MAX && self.bytes < room {
@@ -145,7 +169,7 @@ impl Reader {
                 blocked += 1;
                 continue;
             };
-            let slot = calls.send_retrying(part.call());
+            let slot = calls.send_retrying(part.call(stream.prefix));
             match part.range().map(|range| (range.end - range.start) as usize) {
                 Some(bytes) => {
                     self.bytes += bytes;
@@ -165,11 +189,15 @@ impl Reader {
             return Ok(());
         };
         let stream = &mut self.streams[index];
-        let subject = |at: &TopicPartition| format!("object {} of partition {at}", read.part.object().name());
+        let (name, fix) = match stream.prefix {
+            Some(prefix) => (prefix.name(read.part.object()), ARCHIVE_DAMAGE_FIX),
+            None => (read.part.object().name(), DAMAGE_FIX),
+        };
+        let subject = |at: &TopicPartition| format!("object {name} of partition {at}");
         let data = match result {
             Ok(Reply::Store(StoreReply::Data(data))) => data,
             Err(CallError::Store(error)) if error.kind == StoreErrorKind::NotFound => {
-                return Err(Failure::new(format!("{} is missing", subject(&stream.at)), DAMAGE_FIX));
+                return Err(Failure::new(format!("{} is missing", subject(&stream.at)), fix));
             }
             result => return Err(unexpected(&format!("read partition {}", stream.at), result)),
         };
@@ -177,7 +205,7 @@ impl Reader {
             Ok(()) => {}
             Err(_) if read.attempts < ATTEMPTS_MAX => {
                 self.reads.insert(
-                    calls.send_retrying(read.part.call()),
+                    calls.send_retrying(read.part.call(stream.prefix)),
                     Read { attempts: read.attempts + 1, ..read },
                 );
             }
@@ -185,7 +213,7 @@ impl Reader {
                 return Err(Failure(format!("cannot read {}: {error}", subject(&stream.at))));
             }
             Err(error) => {
-                return Err(Failure::new(format!("{} is damaged: {error}", subject(&stream.at)), DAMAGE_FIX));
+                return Err(Failure::new(format!("{} is damaged: {error}", subject(&stream.at)), fix));
             }
         }
         let mut is_complete = false;

@@ -56,7 +56,7 @@ pub(super) struct Survey {
 
 impl Survey {
     pub fn start(plan: &Plan, options: &Options, calls: &mut Calls) -> Survey {
-        let (mut reader, mut findings) = (Reader::new(options.limits.read_bytes), Findings::default());
+        let (mut reader, mut findings) = (Reader::new(plan, options.limits.read_bytes), Findings::default());
         for (partition, stored) in (0..).zip(&plan.offsets) {
             if let Some(manifest) = stored.manifest.filter(|_| stored.start < stored.end) {
                 reader.add(

@@ -1,5 +1,6 @@
 //! Whole restores, with kills, lost responses and damaged backups.
 
+mod salvage;
 mod world;
 
 use super::*;

@@ -6,8 +6,8 @@ use ringlog_machine::backup::list::List;
 use ringlog_machine::backup::prune::Prune;
 use ringlog_machine::backup::verify::Verify;
 use ringlog_machine::objects::{
-    Entry, Footer, IdSource, Manifest, ManifestRef, MemoryStore, ObjectId, ObjectWriter, Source, Step,
-    StoreRequest, Walk, check_batches, read_object,
+    ArchiveInfo, Entry, Footer, IdSource, Manifest, ManifestRef, MemoryStore, ObjectId, ObjectWriter, Source,
+    Step, StoreRequest, Walk, check_batches, read_object,
 };
 use ringlog_machine::transfer::{Call, CallError, CallId, CallResult, Calls, Machine, Reply, Time};
 use ringlog_storage::batch::filler;
@@ -52,6 +52,7 @@ fn sample_object() -> (Entry, Vec<u8>) {
 /// A manifest, the entry of its page, and the bytes of the page and of the root.
 fn sample_manifest() -> (ManifestRef, Entry, Vec<Vec<u8>>) {
     let (mut manifest, (entry, _)) = (Manifest::new(source()), sample_object());
+    manifest.archive = Some(ArchiveInfo { log_start: 1, leader_epoch: 1, partitions: 1, written_ms: 0 });
     (0..18).for_each(|index| manifest.push(Entry { offsets: index * 4..index * 4 + 4, ..entry.clone() }));
     let (reference, puts) = manifest.write(&mut IdSource::new(0), 0).expect("it has objects");
     let files = puts.iter().filter_map(|put| match put {
@@ -116,6 +117,9 @@ fn run_footer(bytes: &[u8]) -> bool {
 /// A walk returns objects without gaps, and an accepted manifest can be written again.
 fn run_root(bytes: &[u8]) -> bool {
     let (reference, _, files) = sample_manifest();
+    if let Ok(Some((listed, manifest))) = Manifest::decode_listed(reference.id, bytes) {
+        assert_eq!(Manifest::decode(&listed, bytes), Ok(manifest));
+    }
     let Ok(mut manifest) = Manifest::decode(&reference, bytes) else { return false };
     let (mut walk, mut end) = (Walk::new(reference, 0..reference.end), 0);
     walk.loaded(bytes).expect("it was decoded");

@@ -168,7 +168,7 @@ impl World {
                 })
             }
             Request::DescribeImports(_) => {
-                Reply::Imports(Described { topics: imported.collect(), next: None })
+                Reply::Imports(Described { topics: imported.collect(), ..Described::default() })
             }
             Request::AlterImports(change) => Reply::ImportsAltered(self.alter(change)),
             Request::Import { request, .. } => {
