@@ -1,7 +1,7 @@
 //! Consumer groups and share groups, through the command line and the metrics.
 
 mod limits;
-mod members;
+pub mod members;
 mod queue;
 
 use crate::metrics::{LAG, expect, series};
