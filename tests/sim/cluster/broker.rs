@@ -4,12 +4,14 @@ use super::history::Batch;
 use super::originals::{Originals, Record, records};
 use super::world::{Proposer, Request};
 use crate::disk::SimDisk;
+use ringlog_machine::archive::pointer::Pointer;
 use ringlog_machine::awaited::Awaited;
 use ringlog_machine::control::Token;
 use ringlog_machine::coordinator::SnapshotPolicy;
 use ringlog_machine::files::directories::Plan;
 use ringlog_machine::latency::Commits;
 use ringlog_machine::partition::{Leader, Leadership, Quotas, Settings};
+use ringlog_machine::replica::archive::{ArchiveOptions, ArchiveRates};
 use ringlog_machine::replica::{
     CleanerLimits, Consumer, Host, Partition, PartitionRead, ReplicaManager, SegmentRead, Time,
 };
@@ -30,6 +32,7 @@ pub struct Sizes {
     pub store: StoreSettings,
     pub log: LogSettings,
     pub replication: Settings,
+    pub archive: ArchiveOptions,
     pub snapshots: SnapshotPolicy,
 }
 
@@ -40,6 +43,7 @@ pub struct SimHost {
     awaited: Rc<RefCell<Awaited>>,
     quotas: Rc<RefCell<Quotas>>,
     cleaner_limits: Rc<RefCell<CleanerLimits>>,
+    archive_rates: Rc<RefCell<ArchiveRates>>,
     /// By volume.
     is_disk_low: Vec<Rc<Cell<bool>>>,
 }
@@ -51,6 +55,7 @@ impl SimHost {
             awaited: Rc::default(),
             quotas: Rc::default(),
             cleaner_limits: Rc::default(),
+            archive_rates: Rc::default(),
             is_disk_low,
         }
     }
@@ -83,6 +88,14 @@ impl Host for SimHost {
 
     fn with_cleaner_limits<T>(&self, access: impl FnOnce(&mut CleanerLimits) -> T) -> Option<T> {
         Some(access(&mut self.cleaner_limits.borrow_mut()))
+    }
+
+    fn archive_options(&self) -> ArchiveOptions {
+        self.sizes.archive
+    }
+
+    fn with_archive_rates<T>(&self, access: impl FnOnce(&mut ArchiveRates) -> T) -> Option<T> {
+        Some(access(&mut self.archive_rates.borrow_mut()))
     }
 
     fn is_disk_busy(&self, now: Time) -> bool {
@@ -127,7 +140,7 @@ pub struct Volume {
     pub directory: Uuid,
     pub disk: SimDisk,
     pub files: Files,
-    pub segments: Segments,
+    pub segments: Rc<Segments>,
     pub commits: Commits,
 }
 
@@ -137,7 +150,7 @@ impl Volume {
             directory,
             disk,
             files: Files::new(4),
-            segments: Segments::new(4),
+            segments: Rc::new(Segments::new(4)),
             commits: Commits::default(),
         }
     }
@@ -241,6 +254,17 @@ impl<'a> Replica<'a> {
         &self.shard.volumes[self.store.volume_of(self.ix).index()]
     }
 
+    /// The pointer in this shard's image.
+    pub fn pointer(self) -> Option<Pointer> {
+        self.shard.manager().image().archives().pointer(&self.partition.key).copied()
+    }
+
+    /// The log start that clients see.
+    pub fn log_start(self) -> i64 {
+        self.shard.manager().log_start(self.partition)
+    }
+
+    /// The first local offset.
     pub fn start(self) -> i64 {
         self.store.start_offset(self.ix)
     }
@@ -258,7 +282,7 @@ impl<'a> Replica<'a> {
     }
 
     pub fn low_watermark(self) -> i64 {
-        self.leadership().map_or_else(|| self.start(), Leadership::low_watermark)
+        self.leadership().map_or_else(|| self.log_start(), Leadership::low_watermark)
     }
 
     fn was_async(self) -> bool {

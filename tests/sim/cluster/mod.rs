@@ -9,6 +9,7 @@ mod drive;
 mod history;
 mod mutants;
 mod originals;
+mod tiered;
 mod world;
 
 use crate::counts::Counts;

@@ -308,3 +308,38 @@ mod transfers {
         }
     }
 }
+
+mod tiering {
+    use super::*;
+    use crate::cluster::tiered::Tiered;
+    use crate::cluster::world::tiering::histories as tiering_histories;
+    use ringlog_machine::archive::mutant as archive;
+    use ringlog_machine::partition::seed_mutant as seed;
+
+    bugs! { Tiered:
+        collects_uncommitted: archive CollectsUncommitted, "a referenced object is deleted";
+        uploads_unstable: archive UploadsUnstable, "unstable records are archived", from 2;
+        omits_later_aborts: archive OmitsLaterAborts, "is not atomic", from 2;
+        commits_failed_put: archive CommitsFailedPut, "the archive has a gap";
+    }
+
+    directed! { tiering_histories:
+        the_cluster_restarts_during_an_outage {
+            drops_unarchived: archive DropsUnarchived, "deletes unarchived records";
+            failed_read_is_out_of_range: archive FailedReadIsOutOfRange, "resets a consumer";
+            mark_has_local_start: seed MarkHasLocalStart, "a local start as the log start";
+        }
+        a_follower_falls_behind_the_archive {
+            drops_unmatched: archive DropsUnmatched, "deletes from a log that does not match";
+        }
+        both_tiers_hold_the_same_records {
+            counts_both_tiers: archive CountsBothTiers, "retention leaves";
+        }
+        a_short_log_is_elected {
+            log_beats_archive: seed LogBeatsArchive, "does not continue the archive";
+        }
+        a_seeded_leader_gets_a_retry {
+            seed_without_producers: seed SeedWithoutProducers, "a retry of an archived batch is appended";
+        }
+    }
+}

@@ -15,6 +15,7 @@
 //! | `directories` | gives brokers several drives, fails them, and moves replicas between them |
 //! | `members` | plays the members of classic, consumer and share groups, and checks them |
 //! | `transfers` | backs a cluster up, and restores or migrates it into a second one |
+//! | `tiering` | archives topics in a faulty object store, and checks both tiers |
 //! | `security` | changes ACLs, and checks that acknowledged changes hold |
 
 mod admin;
@@ -40,6 +41,7 @@ mod safety;
 mod scenarios;
 mod security;
 mod sharding;
+pub mod tiering;
 mod tombstones;
 mod transactions;
 pub mod transfers;
@@ -72,6 +74,7 @@ use ringlog_machine::coordinator::SnapshotPolicy;
 use ringlog_machine::metadata::{Command, Image, Partition};
 use ringlog_machine::partition::Settings;
 use ringlog_machine::replica::Time;
+use ringlog_machine::replica::archive::ArchiveOptions;
 use ringlog_machine::transaction::Call;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::{LogSettings, StoreSettings};
@@ -85,6 +88,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
+use tiering::{Tiering, TieringEvent};
 pub use transactions::TRANSACTIONS_EXPECTED;
 use transactions::Transactions;
 use wires::{Frame, Wire};
@@ -131,6 +135,7 @@ enum Event {
     /// In an elastic cluster: measures the disks, and looks at the brokers and the quorum.
     Survey,
     Directory(DirectoryEvent),
+    Tiering(Box<TieringEvent>),
     Member(Box<MemberEvent>),
 }
 
@@ -186,6 +191,7 @@ pub struct World {
     transactions: Transactions,
     members: Members,
     server: transfers::Server,
+    tiering: Tiering,
     is_traced: bool,
 }
 
@@ -220,6 +226,7 @@ fn sizes(rng: &mut Rng) -> Sizes {
             read_bytes: kib(rng.pick(&[1, 16])) as usize,
             marks_at_once: rng.pick(&[false, true]),
         },
+        archive: ArchiveOptions::default(),
         snapshots: SnapshotPolicy {
             growth_bytes: kib(rng.pick(&[1, 8])),
             retention_ms: rng.pick(&[0, 500]),
@@ -281,6 +288,7 @@ impl World {
             transactions: Transactions::default(),
             members: Members::default(),
             server: transfers::Server::default(),
+            tiering: Tiering::default(),
             is_traced: std::env::var_os("RINGLOG_SIM_TRACE").is_some(),
         }
     }
@@ -329,6 +337,9 @@ impl World {
             self.create_transaction_topics();
         }
         self.await_commands();
+        if self.tiering.is_enabled {
+            self.set_up_tiering();
+        }
     }
 
     fn start_clients_and_faults(&mut self) {
@@ -369,6 +380,9 @@ impl World {
         let is_done = self.until(CALM_US, |world| world.is_all_answered() && world.is_well());
         assert!(is_done, "requests are not answered though all was well: {}", self.ails());
         self.check_compaction_converges();
+        if self.tiering.is_enabled {
+            self.check_archives_converge();
+        }
         self.consume_everything();
     }
 
@@ -431,7 +445,8 @@ impl World {
                 }
             }
         }
-        self.now_us = end_us;
+        // A stalled job may have run the world for longer.
+        self.now_us = end_us.max(self.now_us);
         false
     }
 
@@ -465,6 +480,7 @@ impl World {
             Event::Load => self.constant_load(),
             Event::Survey => self.survey(),
             Event::Directory(event) => self.directory_event(event),
+            Event::Tiering(event) => self.tiering_event(*event),
             Event::Member(event) => self.member_event(*event),
         }
     }

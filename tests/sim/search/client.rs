@@ -21,6 +21,7 @@ fn request(offsets: Range<i64>, read_committed: bool, conditions: Conditions) ->
         read_committed,
         conditions,
         matches_max: None,
+        remote: false,
     }
 }
 

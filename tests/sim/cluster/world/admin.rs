@@ -180,8 +180,16 @@ impl World {
     }
 
     pub(super) fn set_option(&mut self, topic: &str, name: &str, value: &str) {
-        let change = SettingChange { name: name.to_owned(), op: AlterOp::Set, value: Some(value.to_owned()) };
-        let resources = vec![(ConfigResource::Topic(topic.to_owned()), vec![change])];
+        self.set_options(topic, &[(name, value)]);
+    }
+
+    pub(super) fn set_options(&mut self, topic: &str, settings: &[(&str, &str)]) {
+        let changes = settings.iter().map(|&(name, value)| SettingChange {
+            name: name.to_owned(),
+            op: AlterOp::Set,
+            value: Some(value.to_owned()),
+        });
+        let resources = vec![(ConfigResource::Topic(topic.to_owned()), changes.collect())];
         self.command(Command::IncrementalAlterConfigs { resources, validate_only: false });
     }
 }

@@ -3,6 +3,7 @@
 use super::groups::Commit;
 use super::members::{Acks, Caller};
 use super::producers::Produce;
+use super::tiering::Reader;
 use super::transfers::Part;
 use super::{Event, ShardEvent, ShardId, World};
 use crate::cluster::originals::records;
@@ -21,6 +22,8 @@ pub enum Request {
     Produce(Produce),
     /// A long poll that has seen this high watermark.
     Poll(PartitionKey, i64),
+    /// A long poll that waits for archived records.
+    ArchivePoll(Reader),
     DeleteRecords(PartitionKey, i64),
     CommitOffset(Commit),
     FetchOffsets(PartitionKey),
@@ -44,6 +47,9 @@ impl World {
         self.after(pause, Event::Client);
         if self.transactions.is_enabled {
             self.start_worker();
+        }
+        if self.tiering.is_enabled {
+            self.act_on_tiers();
         }
         self.client_request();
     }
@@ -103,8 +109,12 @@ impl World {
     }
 
     pub(super) fn is_all_answered(&self) -> bool {
+        self.awaits_only(|_| false)
+    }
+
+    pub(super) fn awaits_only(&self, may_wait: fn(&Request) -> bool) -> bool {
         let mut shards = self.nodes.iter().flat_map(|node| node.shards());
-        self.unwritten.is_empty() && shards.all(|shard| shard.requests.is_empty())
+        self.unwritten.is_empty() && shards.all(|shard| shard.requests.values().all(may_wait))
     }
 
     pub(super) fn on_completed(&mut self, id: ShardId, token: u64, result: Result<i64, ErrorCode>) {
@@ -113,6 +123,7 @@ impl World {
                 let is_served = self.fetch(id, key, seen).is_some_and(|next| next > seen);
                 self.counts.add("long polls woken by records", u64::from(is_served));
             }
+            (Request::ArchivePoll(reader), _) => self.wake_reader(reader, 100),
             (Request::DeleteRecords(key, offset), Ok(low_watermark)) => {
                 assert!(low_watermark >= offset, "{key}: deleted below {low_watermark}, not {offset}");
                 let epoch = self.shard(id).replica(&key).expect("the leader has it").partition.leader_epoch;
@@ -129,8 +140,8 @@ impl World {
     /// Deletes up to `most` committed records at the start of a log.
     pub(super) fn delete_records(&mut self, id: ShardId, key: PartitionKey, most: i64) {
         let replica = self.shard(id).replica(&key).expect("the leader has it");
-        let offset = replica.high_watermark().min(replica.start().saturating_add(most));
-        if offset > replica.start() {
+        let offset = replica.high_watermark().min(replica.log_start().saturating_add(most));
+        if offset > replica.log_start() {
             self.log(|| format!("{id:?} is asked to delete {key} below {offset}"));
             self.history.may_delete(key, offset);
             let (now, token) = (self.time(id.at), self.begin(id, Request::DeleteRecords(key, offset)));
@@ -161,7 +172,7 @@ impl World {
         }
     }
 
-    /// The response to a fetch, or `None` if the replica does not serve this offset.
+    /// The response to a fetch, or `None` if the replica does not serve this offset from its local log.
     pub(super) fn read(
         &mut self,
         id: ShardId,
@@ -169,33 +180,45 @@ impl World {
         from: i64,
         read_committed: bool,
     ) -> Option<PartitionRead> {
-        let replica = self.nodes[id.at].replica(&key).filter(|it| !it.store.is_truncating(it.ix))?;
+        self.nodes[id.at].replica(&key).filter(|it| from >= it.start())?;
+        self.try_read(id, key, from, read_committed)
+            .filter(|read| !read.error.is_error() && from < read.high_watermark)
+    }
+
+    /// The result of a fetch from either tier. It may start a download, so the caller pumps the shard.
+    pub(super) fn try_read(
+        &mut self,
+        id: ShardId,
+        key: PartitionKey,
+        from: i64,
+        read_committed: bool,
+    ) -> Option<PartitionRead> {
+        self.nodes[id.at].replica(&key).filter(|it| !it.store.is_truncating(it.ix))?;
         let params = FetchParams {
             fetch_offset: from,
             max_bytes: i32::MAX,
             current_leader_epoch: -1,
             last_fetched_epoch: -1,
         };
-        let (shard, consumer) =
-            (replica.shard, Consumer { reads_followers: true, read_committed, ..Consumer::default() });
+        let (now, request, budget) =
+            (self.time(id.at), (id.shard, self.last_id), FetchBudget::new(FETCH_BYTES));
+        let consumer = Consumer { request, reads_followers: true, read_committed, ..Consumer::default() };
         let fetch = PartitionFetch { index: 0, key, params };
         let mut resumed = ResumedReads::default();
-        let read = loop {
-            let mut read = shard.manager().read(
-                &resumed.adjust(fetch),
-                &consumer,
-                FetchBudget::new(FETCH_BYTES),
-                || from % 2 == 1,
-            );
+        loop {
+            let (shard, fetch) = (self.shard_mut(id), resumed.adjust(fetch));
+            let mut read = shard.manager().read(&fetch, &consumer, budget, || from % 2 == 1);
+            if read.is_loading() {
+                shard.machine.replicas.read_archive(now, &fetch, &consumer, budget, &mut read);
+            }
             if let Some(file) = read.from_file.take() {
                 shard.read_file(&mut read, &file, &consumer);
             }
             if resumed.complete(std::slice::from_mut(&mut read)) {
-                break read;
+                return Some(read);
             }
             self.counts.note("fetches resumed after empty batches");
-        };
-        (!read.error.is_error() && from < read.high_watermark).then_some(read)
+        }
     }
 
     /// Returns the next fetch offset, or `None` if the replica does not serve this one.

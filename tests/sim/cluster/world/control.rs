@@ -359,6 +359,7 @@ impl World {
             ..registration(&node.control.config)
         };
         registration.features.hash_base = Sharding::for_start(image, at as i32, shards).stated_hash_base();
+        registration.features.has_remote_store = self.tiering.is_enabled;
         let process = self.process(at);
         (process.drives, process.recovered) =
             volumes.into_iter().map(|(drive, it)| (drive, it.shards)).unzip();

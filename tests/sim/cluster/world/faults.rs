@@ -361,6 +361,7 @@ impl World {
     pub(super) fn calm(&mut self) {
         self.log(|| "calm".to_owned());
         self.is_calm = true;
+        self.mend_store();
         self.mend();
         for number in self.wires.keys().copied().collect::<Vec<_>>() {
             if self.rng.percent(30) {

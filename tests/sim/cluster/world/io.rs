@@ -11,6 +11,7 @@ use ringlog_machine::coordinator::{CoordinatorEffect, JobResult, LoadId, LoadSte
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::{Command, Image, IsrChange, Reply};
 use ringlog_machine::partition::Leader;
+use ringlog_machine::replica::archive::{ArchiveJob, ArchiveOutput};
 use ringlog_machine::replica::{
     Effect, FileCheck, FileRead, LogEvent, PeerEffect, SegmentRead, TICK_INTERVAL_MS_MAX, Validation,
 };
@@ -43,6 +44,8 @@ pub(super) enum ShardEvent {
         write: u64,
     },
     Job(JobId, Box<Job>),
+    ArchiveJob(u64, Box<ArchiveJob>),
+    ArchiveOutput(u64, Box<ArchiveOutput>),
     Validate(Box<Validation>),
     Proposed(u64, Box<Result<Reply, ErrorCode>>),
     ReadFile(Box<FileRead>),
@@ -95,6 +98,8 @@ impl World {
                 commits.end(replicas.store().volume(volume).wal().durable(), now.monotonic_ns);
             }
             ShardEvent::Job(job_id, job) => return self.run_job(id, job_id, *job),
+            ShardEvent::ArchiveJob(job_id, job) => return self.run_archive_job(id, job_id, *job),
+            ShardEvent::ArchiveOutput(job_id, output) => replicas.on_archive_job(now, job_id, *output),
             ShardEvent::Clean(pass, budget) => return self.clean(id, pass, budget),
             ShardEvent::Validate(validation) => {
                 let result = batch::check(&validation.records, &validation.rules, now.wall_ms);
@@ -230,31 +235,7 @@ impl World {
             Effect::Validate(validation) => self.on_pool(id, ShardEvent::Validate(Box::new(validation))),
             Effect::Job(job_id, job) => self.on_pool(id, ShardEvent::Job(job_id, Box::new(job))),
             Effect::Propose { id: proposal, command, timeout_ms } => {
-                let (mut expands_isr, mut delay_us) = (None, 500 + self.rng.below(20_000));
-                if let Command::ChangeIsr { changes, .. } = &command {
-                    let joining = self.joining(id.at, &changes[0]);
-                    expands_isr = Some(joining.is_some());
-                    if joining.is_some_and(|follower| self.lose_joining(id.at, follower)) {
-                        // Long enough for the follower to register again.
-                        delay_us += 400_000;
-                    }
-                }
-                let mut proposer = Proposer::Shard { shard: id.shard, id: proposal, expands_isr };
-                if let Command::AlterDirectories(changes) = &command
-                    && let Some(late_us) = self.on_directory_proposal(id, changes)
-                {
-                    self.on_shard(
-                        id,
-                        1_000,
-                        ShardEvent::Proposed(proposal, Box::new(Err(ErrorCode::REQUEST_TIMED_OUT))),
-                    );
-                    (proposer, delay_us) = (Proposer::Detached, late_us);
-                }
-                self.on_control(
-                    id.at,
-                    delay_us,
-                    ControlEvent::Propose(proposer, Box::new(command), timeout_ms),
-                );
+                self.carry_out_proposal(id, proposal, command, timeout_ms)
             }
             Effect::Clean(pass, budget) => {
                 let most_us = if self.rng.percent(2) { 30_000 } else { 500 };
@@ -265,6 +246,10 @@ impl World {
                 self.on_compaction(id, self.key_by_name(id, &topic, partition), &event)
             }
             Effect::Log(LogEvent::Move(event)) => self.log(|| format!("{id:?}: {event:?}")),
+            Effect::Archive(job_id, job) => self.on_worker_thread(id, ShardEvent::ArchiveJob(job_id, job)),
+            Effect::Log(LogEvent::Archive { topic, partition, message }) => {
+                self.log(|| format!("{id:?}, {topic}-{partition}: {message}"))
+            }
             Effect::Call(to, call) => self.send_call(id, to, &call),
             Effect::Peer(effect) => self.carry_out_peer(id, effect),
             // `pump` always does.
@@ -277,6 +262,33 @@ impl World {
                 self.note_gone(id, self.key_by_name(id, &topic, partition));
             }
         }
+    }
+
+    fn carry_out_proposal(&mut self, id: ShardId, proposal: u64, command: Command, timeout_ms: u64) {
+        let (mut expands_isr, mut delay_us) = (None, 500 + self.rng.below(20_000));
+        if let Command::ChangeIsr { changes, .. } = &command {
+            let joining = self.joining(id.at, &changes[0]);
+            expands_isr = Some(joining.is_some());
+            if joining.is_some_and(|follower| self.lose_joining(id.at, follower)) {
+                // Long enough for the follower to register again.
+                delay_us += 400_000;
+            }
+        }
+        let mut proposer = Proposer::Shard { shard: id.shard, id: proposal, expands_isr };
+        let late_us = match &command {
+            Command::AlterDirectories(changes) => self.on_directory_proposal(id, changes),
+            Command::AlterArchives(changes) => self.on_archive_proposal(id, changes),
+            _ => None,
+        };
+        if let Some(late_us) = late_us {
+            self.on_shard(
+                id,
+                1_000,
+                ShardEvent::Proposed(proposal, Box::new(Err(ErrorCode::REQUEST_TIMED_OUT))),
+            );
+            (proposer, delay_us) = (Proposer::Detached, late_us);
+        }
+        self.on_control(id.at, delay_us, ControlEvent::Propose(proposer, Box::new(command), timeout_ms));
     }
 
     fn key_by_name(&self, id: ShardId, topic: &str, partition: i32) -> PartitionKey {
@@ -308,6 +320,7 @@ impl World {
             PeerEffect::SendToLeader(leader, message) => self.send_to_leader(id, leader, message),
             PeerEffect::SendToFollower(to, message) => self.send(to, Frame::ToFollower(message)),
             PeerEffect::SendPurgeOffset(to, message) => self.send(to, Frame::PurgeOffset(message)),
+            PeerEffect::SendSeed(to, message) => self.send(to, Frame::Seed(message)),
             PeerEffect::SendTail(to, head, slices) => {
                 let bytes = slices.iter().map(|slice| slice.as_bytes()).collect::<Vec<_>>().concat();
                 self.trace.note("records", "", Trace::of(&bytes));

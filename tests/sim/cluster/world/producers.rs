@@ -212,7 +212,8 @@ impl World {
         let end = base + produce.batch.end;
         // The log does not know the epoch of deleted records.
         let epoch = (end > replica.start()).then(|| replica.store.epochs(replica.ix).epoch_at(end - 1));
-        let epoch = epoch.map_or(-1, |epoch| epoch.expect("an acknowledged batch is in the log"));
+        let epoch = epoch.map(|epoch| epoch.expect("an acknowledged batch is in the log"));
+        let epoch = epoch.or_else(|| self.archived_epoch(replica, end - 1)).unwrap_or(-1);
         let batch = Batch { base, end, epoch, ..produce.batch };
         if epoch >= 0 {
             self.history.writes(key, batch);

@@ -24,6 +24,9 @@ impl World {
         let before = std::mem::replace(&mut self.image, Arc::clone(&image));
         self.check_keys_are_kept(&before);
         self.on_directories_committed(&before);
+        if self.tiering.is_enabled {
+            self.on_archives_committed(&before);
+        }
         let mut has_registration = false;
         for broker in image.brokers() {
             let known = before.broker(broker.id).filter(|known| known.epoch == broker.epoch);
@@ -115,6 +118,7 @@ impl World {
                 Some(_) => self.on_leader_progress(id, key, was, is),
                 None => {}
             }
+            self.check_local_start(id, key, was);
             if was.is_truncating && !is.is_truncating {
                 self.counts.note("logs cut");
                 self.check_copies_left(id.at, key);
@@ -130,12 +134,18 @@ impl World {
     fn on_elected(&mut self, id: ShardId, key: PartitionKey, epoch: i32) {
         self.log(|| format!("{id:?} leads {key} in epoch {epoch}"));
         self.counts.note("leaderships begun");
+        self.check_leader_continues_archive(id, key);
         self.shard_mut(id).corrupt.remove(&key);
         let node = &self.nodes[id.at];
         let replica = node.replica(&key).expect("it was just observed");
         self.history.leads(key, epoch, node.control.config.incarnation);
-        self.history.judges(key, &replica.log(), epoch, &format!("broker {}, epoch {epoch},", id.at));
-        self.history.starts(key, replica.start(), epoch);
+        self.history.judges(
+            key,
+            &self.whole_log(replica),
+            epoch,
+            &format!("broker {}, epoch {epoch},", id.at),
+        );
+        self.history.starts(key, replica.log_start(), epoch);
         self.check_compacted(id.at, key);
     }
 
@@ -143,7 +153,7 @@ impl World {
         let replica = self.nodes[id.at].replica(&key).expect("it was just observed");
         assert!(is.end >= was.end && is.start >= was.start, "{key}: a leader's log only moves forward");
         replica.log_from(was.end).into_iter().for_each(|batch| self.history.writes(key, batch));
-        if is.start > was.start {
+        if is.start > was.start && replica.pointer().is_none() {
             if replica.partition.has_coordinator() {
                 // The group's checks find it if live state went with the log.
                 self.history.may_delete(key, is.start);
@@ -157,6 +167,9 @@ impl World {
     /// Retention deletes only where the topic asks for it, and leaves at least `retention.bytes`.
     pub(super) fn on_retention(&mut self, id: ShardId, key: PartitionKey, start: i64) {
         let replica = self.nodes[id.at].replica(&key).expect("retention applies to open partitions");
+        if replica.pointer().is_some() {
+            return self.on_tiered_retention(id, key, start);
+        }
         let segments = replica.store.segments(replica.ix);
         let left: u64 =
             segments.iter().filter(|segment| segment.end > start).map(|segment| segment.bytes).sum();

@@ -1,7 +1,7 @@
 //! What seeds seldom meet, told step by step.
 
 use super::wires::pair;
-use super::{CALM_US, Event, Promise, World};
+use super::{CALM_US, Event, Promise, Request, World};
 use crate::counts::Counts;
 use crate::disk::Survives;
 use crate::rng::Rng;
@@ -58,7 +58,8 @@ impl World {
     pub(super) fn write_batches(&mut self, key: &PartitionKey, count: u64) {
         for _ in 0..count {
             self.write(*key);
-            let is_told = self.until(NOTICED_US, World::is_all_answered);
+            let is_told =
+                self.until(NOTICED_US, |world| world.awaits_only(|it| matches!(it, Request::ArchivePoll(_))));
             assert!(is_told, "{key}: a record is not acknowledged: {:?}", self.record(key));
         }
     }
@@ -100,7 +101,13 @@ impl World {
             |world: &World| world.record(key).leader.is_none() && world.image.is_unfenced(at as i32);
         assert!(self.until(NOTICED_US, is_there), "{key} is led: {:?}", self.record(key));
         let replica = self.nodes[at].replica(key).expect("an unfenced broker has opened its partitions");
-        self.history.gives_up(*key, &replica.log(), replica.start());
+        let (log, start) = self.surviving_log(replica);
+        self.history.gives_up(*key, &log, start);
+        if self.tiering.is_enabled {
+            // A deleted archive may have left the log's start above the end of the current one.
+            let end = self.image.archives().pointer(key).map_or(0, |pointer| pointer.end);
+            self.history.moves_start(*key, if start > end { start } else { 0 });
+        }
         let topic = self.topic_name(key);
         let partitions = Some(vec![(topic, vec![key.partition])]);
         self.command(Command::ElectLeaders { unclean: true, partitions });

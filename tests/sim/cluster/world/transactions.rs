@@ -6,9 +6,10 @@ use super::workers::{LOOPS, Worker};
 use super::{CALM_US, Event, ShardEvent, ShardId, World};
 use crate::cluster::originals::{Record, records};
 use ringlog_machine::metadata::NewTopic;
-use ringlog_machine::replica::RecordHandle;
+use ringlog_machine::replica::{PartitionRead, RecordHandle};
 use ringlog_machine::transaction::{Address, Call, Outcome, TRANSACTION_TOPIC};
 use ringlog_storage::PartitionKey;
+use ringlog_storage::transactions::AbortedRange;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -143,6 +144,16 @@ impl World {
         from: i64,
     ) -> Option<(Vec<Record>, i64)> {
         let read = self.read(id, key, from, true)?;
+        self.filter_committed(id, key, from, read)
+    }
+
+    pub(super) fn filter_committed(
+        &mut self,
+        id: ShardId,
+        key: PartitionKey,
+        from: i64,
+        read: PartitionRead,
+    ) -> Option<(Vec<Record>, i64)> {
         let bytes = read.records.iter().map(RecordHandle::as_bytes).collect::<Vec<_>>().concat();
         let next = crate::cluster::history::batches(&bytes).last()?.end;
         assert!(next <= read.last_stable_offset, "{key}: read beyond the last stable offset");
@@ -150,9 +161,21 @@ impl World {
         self.counts.add("files of aborted ranges read", lookup.files().len() as u64);
         let disk = &self.shard(id).volumes[lookup.volume().index()].disk;
         lookup.load(disk).expect("the files of aborted ranges are readable");
+        self.log(|| format!("{id:?} serves {key} from {from}"));
+        Some((self.skip_aborted(key, from, &bytes, lookup.into_ranges()), next))
+    }
+
+    /// The transactional records from `from` on that these sorted ranges leave. Checks the outcome of each transaction.
+    pub(super) fn skip_aborted(
+        &mut self,
+        key: PartitionKey,
+        from: i64,
+        bytes: &[u8],
+        ranges: Vec<AbortedRange>,
+    ) -> Vec<Record> {
         let (mut ranges, mut aborting, mut seen) =
-            (lookup.into_ranges().into_iter().peekable(), BTreeSet::new(), Vec::new());
-        for record in records(&bytes) {
+            (ranges.into_iter().peekable(), BTreeSet::new(), Vec::new());
+        for record in records(bytes) {
             aborting.extend(
                 std::iter::from_fn(|| ranges.next_if(|range| range.first_offset <= record.offset))
                     .map(|range| range.producer_id),
@@ -163,17 +186,14 @@ impl World {
             }
             if let Some(number) = record.transaction.filter(|_| record.offset >= from) {
                 self.log(|| {
-                    format!(
-                        "{id:?} reads {key} at {}: transaction {number}, aborted: {is_aborted}",
-                        record.offset
-                    )
+                    format!("{key} at {}: transaction {number}, aborted: {is_aborted}", record.offset)
                 });
                 self.transactions.observe(number, if is_aborted { Outcome::Abort } else { Outcome::Commit });
                 self.counts.add("aborted records skipped", u64::from(is_aborted));
                 seen.extend((!is_aborted).then_some(record));
             }
         }
-        Some((seen, next))
+        seen
     }
 
     /// After the last fault all workers die. No transaction stays open, and the output has each consumed input once.
@@ -192,7 +212,9 @@ impl World {
         let mut emitted = vec![Vec::new(); LOOPS];
         for key in self.keys.iter().copied().filter(|key| self.is_output(key)).collect::<Vec<_>>() {
             let (id, mut from) = (self.leader(&key).expect("the cluster has converged"), 0);
-            while let Some((seen, next)) = self.read_committed(id, key, from) {
+            while let Some((seen, next)) =
+                self.await_read(id, key, from).and_then(|read| self.filter_committed(id, key, from, read))
+            {
                 from = next;
                 for record in seen {
                     let (text, number) = (

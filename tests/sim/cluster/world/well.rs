@@ -24,14 +24,14 @@ impl World {
             ));
         }
         if let Some(id) =
-            record.replicas.iter().find(|id| replica(id).map(Replica::start) < Some(leader.start()))
+            record.replicas.iter().find(|id| replica(id).map(Replica::start) < Some(leader.log_start()))
         {
             return Some(format!("{key}: broker {id} does not know that records were deleted"));
         }
         if leader.led_epoch() != Some(record.leader_epoch) {
             return Some(format!("{key}: its leader does not know epoch {}", record.leader_epoch));
         }
-        if leader.low_watermark() < leader.start() {
+        if leader.low_watermark() < leader.log_start() {
             return Some(format!("{key}: its leader does not know that records are deleted everywhere"));
         }
         let mut brokers = 0..self.nodes.len() as i32;
@@ -90,7 +90,7 @@ impl World {
         for key in self.keys.iter().copied() {
             let logs = self.record(&key).replicas.iter().map(|id| {
                 let replica = self.nodes[*id as usize].replica(&key).expect("all brokers run");
-                (id, replica.log(), replica.start())
+                (id, self.whole_log(replica), replica.start())
             });
             let logs: Vec<_> = logs.collect();
             for (id, log, start) in &logs {

@@ -2,7 +2,7 @@
 
 use super::{Event, ShardEvent, ShardId, World};
 
-use ringlog_machine::partition::{Ask, Head, Leader, PurgeOffset, Tell};
+use ringlog_machine::partition::{Ask, Head, Leader, PurgeOffset, SeedResponse, Tell};
 use std::collections::BTreeSet;
 
 /// The time between two attempts to connect.
@@ -29,6 +29,7 @@ pub(super) enum Frame {
     ToLeader(Ask),
     ToFollower(Tell),
     PurgeOffset(PurgeOffset),
+    Seed(Box<SeedResponse>),
     Records(Head, Vec<u8>),
 }
 
@@ -140,7 +141,7 @@ impl World {
             Frame::ToLeader(_) => {
                 self.nodes[wire.leader.node as usize].frozen_until_us.max(wire.closed_us.unwrap_or(0))
             }
-            Frame::ToFollower(_) | Frame::PurgeOffset(_) | Frame::Records(..) => {
+            Frame::ToFollower(_) | Frame::PurgeOffset(_) | Frame::Seed(_) | Frame::Records(..) => {
                 self.nodes[wire.follower.at].frozen_until_us
             }
         }
@@ -162,8 +163,14 @@ impl World {
                 self.log(|| format!("{follower:?} receives from {leader:?}: {message:?}"));
                 self.shard_mut(follower).machine.replicas.on_purge_offset(leader, message);
             }
+            Frame::Seed(message) => {
+                self.log(|| format!("{follower:?} receives from {leader:?}: {message:?}"));
+                self.disturb_seed(follower.at);
+                self.shard_mut(follower).machine.replicas.on_seed(leader, *message);
+            }
             Frame::Records(head, mut bytes) => {
                 if let Some(key) = self.shard(follower).manager().replication().followed(leader, head.slot) {
+                    self.check_replicated_start(key, head.mark.log_start);
                     self.originals
                         .borrow_mut()
                         .expand(key, &bytes)

@@ -10,7 +10,11 @@ const POLL_US: u64 = 100_000;
 
 impl World {
     /// Runs until `problem` finds nothing.
-    fn await_none(&mut self, failure: &str, problem: impl Fn(&World) -> Option<String>) {
+    pub(in crate::cluster::world) fn await_none(
+        &mut self,
+        failure: &str,
+        problem: impl Fn(&World) -> Option<String>,
+    ) {
         self.until_every(POLL_US, CALM_US, |world| problem(world).is_none());
         if let Some(problem) = problem(self) {
             panic!("{failure}: {problem}; {}", self.ails());

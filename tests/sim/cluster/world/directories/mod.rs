@@ -99,18 +99,23 @@ pub(super) enum DirectoryEvent {
     Crash(usize),
 }
 
-/// Runs a seed. A failure also prints the state of every directory and replica.
+/// Runs a seed.
 pub fn run(seed: u64, counts: &mut Counts) -> u64 {
     // Small clusters and short runs give the most moves for the time.
     let mut rng = Rng::new(seed);
     let brokers = rng.pick(&[3, 3, 4]);
     let world = World::with_nodes(rng, brokers, 0..3);
-    let mut world = match seed % 6 {
+    let world = match seed % 6 {
         0 => world.transactional(),
         1 => world.compacted(),
         2 => world.throttled(),
         _ => world,
     };
+    run_in(world, seed, counts)
+}
+
+/// Gives a world its drives, and runs it. A failure also prints the state of every directory and replica.
+pub(super) fn run_in(mut world: World, seed: u64, counts: &mut Counts) -> u64 {
     world.enable_directories();
     let outcome = catch_unwind(AssertUnwindSafe(|| {
         world.set_up();

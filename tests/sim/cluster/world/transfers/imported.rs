@@ -24,7 +24,7 @@ pub(super) fn preserved(bytes: &[u8], offsets: Range<i64>) -> Vec<(BatchInfo, u3
 }
 
 impl World {
-    pub(super) fn led(&self, key: &PartitionKey) -> Replica<'_> {
+    pub(in crate::cluster::world) fn led(&self, key: &PartitionKey) -> Replica<'_> {
         self.leader(key).and_then(|id| self.shard(id).replica(key)).expect("the cluster has converged")
     }
 
