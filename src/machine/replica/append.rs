@@ -363,7 +363,7 @@ impl<H: Host> ReplicaManager<H> {
         let appended = self.logs.append(now, partition, batch);
         if info.is_control() {
             let stamp = if let Origin::Marker(marker) = &request.origin { Some(marker.stamp) } else { None };
-            self.fence.on_marker((ix, info.producer_id), stamp);
+            self.queues.fence.on_marker((ix, info.producer_id), stamp);
         }
         self.out.count_produced(partition, info);
 

@@ -96,7 +96,6 @@ use schedule::{SECOND_MS, Schedule};
 use std::ops::Bound::{Excluded, Unbounded};
 use std::rc::Rc;
 use std::sync::Arc;
-use transactions::{Fence, Write};
 use waits::Waits;
 
 /// A hash map whose iteration order depends only on its history, so that the simulator is repeatable.
@@ -125,7 +124,6 @@ pub struct ReplicaManager<H: Host> {
     cleaner: Cleaner,
     moves: Moves,
     archive: Archive,
-    fence: Fence<Write<H>>,
     schedule: Schedule,
     out: Outbox<H>,
 }
@@ -149,7 +147,6 @@ impl<H: Host> ReplicaManager<H> {
             table: PartitionTable::default(),
             logs: Logs::new(store, replication),
             queues: AppendQueues::default(),
-            fence: Fence::default(),
             moves: Moves::default(),
             waits: Waits::default(),
             proposals: Proposals::default(),

@@ -6,6 +6,7 @@
 use super::append::AppendRequest;
 use super::import::{Import, Slices};
 use super::retention::Deletion;
+use super::transactions::{Fence, Write};
 use super::{Host, Map, PartitionTable};
 use bytes::Bytes;
 use ringlog_storage::batch::{Checked, Refusal};
@@ -37,11 +38,18 @@ pub(super) struct AppendQueues<H: Host> {
     queues: Map<PartitionIx, VecDeque<Queued<H>>>,
     last_validation: u64,
     pub imports: Slices,
+    /// Transactional writes wait here for their verification before they are queued.
+    pub fence: Fence<Write<H>>,
 }
 
 impl<H: Host> Default for AppendQueues<H> {
     fn default() -> AppendQueues<H> {
-        AppendQueues { queues: Map::default(), last_validation: 0, imports: Slices::default() }
+        AppendQueues {
+            queues: Map::default(),
+            last_validation: 0,
+            imports: Slices::default(),
+            fence: Fence::default(),
+        }
     }
 }
 

@@ -203,7 +203,7 @@ impl<H: Host> ReplicaManager<H> {
     fn close_topic(&mut self, now: Time, topic: &Topic) {
         let Some(view) = self.table.remove_topic(topic.id) else { return };
         if &*topic.name == TRANSACTION_TOPIC {
-            self.fence.forget_coordinators();
+            self.queues.fence.forget_coordinators();
         }
         view.local().for_each(|ix| self.close(now, ix, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
     }

@@ -130,8 +130,8 @@ impl<H: Host> ReplicaManager<H> {
             .transactions(ix)
             .open_of(producer.id)
             .is_some_and(|open| open.producer == producer);
-        (is_open || self.fence.is_verified(ix, producer))
-            && !self.fence.asked.contains_key(&(ix, producer.id))
+        (is_open || self.queues.fence.is_verified(ix, producer))
+            && !self.queues.fence.asked.contains_key(&(ix, producer.id))
     }
 
     fn verify(&mut self, now: Time, ix: PartitionIx, write: Write<H>) {
@@ -139,7 +139,7 @@ impl<H: Host> ReplicaManager<H> {
         if self.may_write(ix, producer) {
             return self.release(now, ix, write, Ok(()));
         }
-        if let Some(asked) = self.fence.asked.get_mut(&(ix, producer.id)) {
+        if let Some(asked) = self.queues.fence.asked.get_mut(&(ix, producer.id)) {
             return asked.waiting.push(write);
         }
         let (image, InTransaction { id, adds }) = (&self.metadata.image, write.transaction.clone());
@@ -165,12 +165,12 @@ impl<H: Host> ReplicaManager<H> {
             key,
             leader_epoch,
             adds,
-            ticket: self.fence.next_ticket(),
+            ticket: self.queues.fence.next_ticket(),
         };
         self.send_call(to, Call::Verify(verify.clone()));
         let asked =
             Asked { verify, deadline_ms: now.ms() + VERIFY_TIMEOUT_MS, marker: None, waiting: vec![write] };
-        let earlier = self.fence.asked.insert((ix, producer.id), asked);
+        let earlier = self.queues.fence.asked.insert((ix, producer.id), asked);
         assert!(earlier.is_none(), "a producer has one verification in flight per partition");
     }
 
@@ -179,7 +179,7 @@ impl<H: Host> ReplicaManager<H> {
         let Ok(ix) = self.table.find(&verify.key).map(|partition| partition.ix) else { return };
         let key = (ix, verify.producer.id);
         let Some((_, asked)) =
-            self.fence.asked.extract_if(key..=key, |_, asked| asked.verify == *verify).next()
+            self.queues.fence.asked.extract_if(key..=key, |_, asked| asked.verify == *verify).next()
         else {
             return;
         };
@@ -187,9 +187,11 @@ impl<H: Host> ReplicaManager<H> {
         assert_eq!(leader_epoch, Ok(asked.verify.leader_epoch), "a verification ends with its leadership");
         assert!(!asked.waiting.is_empty(), "a verification belongs to a write");
         let result = result.and_then(|stamp| {
-            self.fence.hear(verify.coordinator, stamp);
+            self.queues.fence.hear(verify.coordinator, stamp);
             let is_current = self.is_current_coordinator(verify.coordinator, stamp);
-            is_current.then(|| self.fence.on_verified(ix, &asked, stamp)).ok_or(ErrorCode::NOT_COORDINATOR)
+            is_current
+                .then(|| self.queues.fence.on_verified(ix, &asked, stamp))
+                .ok_or(ErrorCode::NOT_COORDINATOR)
         });
         for write in asked.waiting {
             if result.is_err() && write.producer == verify.producer && write.transaction.id == verify.id {
@@ -204,7 +206,7 @@ impl<H: Host> ReplicaManager<H> {
         let image = &self.metadata.image;
         let partition =
             image.topic_id(TRANSACTION_TOPIC).and_then(|topic| image.partition(topic, coordinator));
-        self.fence.is_current(coordinator, stamp, partition.map(|partition| partition.leader_epoch))
+        self.queues.fence.is_current(coordinator, stamp, partition.map(|partition| partition.leader_epoch))
     }
 
     fn release(&mut self, now: Time, ix: PartitionIx, write: Write<H>, result: Result<(), ErrorCode>) {
@@ -229,7 +231,7 @@ impl<H: Host> ReplicaManager<H> {
     /// The regular ticks are frequent enough for these deadlines.
     pub(super) fn expire_verifications(&mut self, now: Time) {
         let late: Vec<_> =
-            self.fence.asked.extract_if(.., |_, asked| now.ms() >= asked.deadline_ms).collect();
+            self.queues.fence.asked.extract_if(.., |_, asked| now.ms() >= asked.deadline_ms).collect();
         for ((ix, _), asked) in late {
             asked
                 .waiting
@@ -240,12 +242,12 @@ impl<H: Host> ReplicaManager<H> {
 
     /// A leadership has ended.
     pub(super) fn fail_verifications(&mut self, now: Time, ix: PartitionIx, error: ErrorCode) {
-        self.fence.clear(ix).into_iter().for_each(|write| self.release(now, ix, write, Err(error)));
+        self.queues.fence.clear(ix).into_iter().for_each(|write| self.release(now, ix, write, Err(error)));
     }
 
     /// Appends a coordinator's marker, even if no transaction is open: only its replication proves that this broker leads.
     pub(crate) fn on_marker(&mut self, now: Time, marker: Marker) {
-        self.fence.hear(marker.coordinator, marker.stamp);
+        self.queues.fence.hear(marker.coordinator, marker.stamp);
         let Ok(partition) = self.table.find_leader(&marker.key, marker.leader_epoch) else {
             return self.send_call(marker.from, Call::MarkerDone(marker, false));
         };
@@ -306,7 +308,9 @@ impl<H: Host> ReplicaManager<H> {
                 fatal(ErrorCode::TRANSACTION_COORDINATOR_FENCED, "The marker is from an earlier epoch.")
             }
             _ if open_epoch > Some(producer.epoch) => Err(verification_failure(ErrorCode::PRODUCER_FENCED)),
-            Origin::Marker(marker) if self.fence.is_late((partition.ix, producer.id), marker.stamp) => {
+            Origin::Marker(marker)
+                if self.queues.fence.is_late((partition.ix, producer.id), marker.stamp) =>
+            {
                 fatal(ErrorCode::INVALID_TXN_STATE, "The marker is from an earlier transaction.")
             }
             // A coordinator replays only up to the log end that it has found.
@@ -316,7 +320,7 @@ impl<H: Host> ReplicaManager<H> {
             _ if info.is_control() || open_epoch == info.is_transactional().then_some(producer.epoch) => {
                 Ok(())
             }
-            _ if info.is_transactional() && !self.fence.is_verified(partition.ix, producer) => {
+            _ if info.is_transactional() && !self.queues.fence.is_verified(partition.ix, producer) => {
                 Err(verification_failure(ErrorCode::CONCURRENT_TRANSACTIONS))
             }
             // A deposed leader may lack the marker.
