@@ -59,7 +59,7 @@ impl BlockSearch {
 }
 
 impl ArchiveSearch {
-    /// Starts a search of the records below `limit`.
+    /// Starts a search of the records below `limit`, and of those that share an archived block with them.
     pub fn new(ix: PartitionIx, target: TimestampTarget, limit: i64) -> ArchiveSearch {
         ArchiveSearch { ix, target, offsets: 0..limit, best: None, position: None }
     }
@@ -113,7 +113,8 @@ impl ArchiveSearch {
                 return Ok(SearchStep::Wait);
             }
             if let (Some(head), Some(block)) = (&stream.head, stream.block.clone()) {
-                let offsets = offset.max(block.offsets.start)..self.offsets.end.min(block.offsets.end);
+                // A record beyond the limit may have made this block beat earlier ones. It is archived, and so stable.
+                let offsets = offset.max(block.offsets.start)..block.offsets.end;
                 return Ok(SearchStep::Block(BlockSearch {
                     extent: Arc::clone(&head.extent),
                     block,

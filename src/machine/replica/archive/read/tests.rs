@@ -173,7 +173,11 @@ impl Lab {
     }
 
     fn search(&mut self, target: TimestampTarget) -> Result<Option<i64>, ErrorCode> {
-        let mut search = ArchiveSearch::new(self.broker.ix(self.keys[0]), target, i64::MAX);
+        self.search_below(target, i64::MAX)
+    }
+
+    fn search_below(&mut self, target: TimestampTarget, limit: i64) -> Result<Option<i64>, ErrorCode> {
+        let mut search = ArchiveSearch::new(self.broker.ix(self.keys[0]), target, limit);
         self.until(|lab| match lab.broker.manager.search_archive(lab.broker.now, &mut search) {
             Ok(SearchStep::Wait) => None,
             Ok(SearchStep::Block(block)) => {
@@ -336,6 +340,13 @@ fn searches_ignore_the_timestamps_of_deleted_records() {
         let greatest = (start..600).min_by_key(|offset| -timestamp(*offset));
         assert_eq!(lab.search(TimestampTarget::MaxTimestamp), Ok(greatest), "from {start}");
     }
+}
+
+#[test]
+fn a_limit_inside_a_block_does_not_hide_the_greatest_timestamp() {
+    let timestamp = |offset: i64| if offset == 41 { 9_000 } else { 100 - offset };
+    let mut lab = Lab::new(1, (0..64).map(|offset| batch(offset, timestamp(offset))).collect(), 4 * BLOCK);
+    assert_eq!(lab.search_below(TimestampTarget::MaxTimestamp, 41), Ok(Some(41)));
 }
 
 #[test]
