@@ -245,6 +245,7 @@ impl World {
                 !is_committed
                     || !is_replica
                     || self.directories.ready.contains(&was.id)
+                    || self.directories.misplaced.remove(&(was.target, (key.topic, key.partition)))
                     || self.image.directories(node).iter().any(is_dropped),
                 "{key}: a move on {node} commits before its copy is ready: {was:?}"
             );

@@ -82,6 +82,8 @@ pub(super) struct Directories {
     moves: BTreeMap<(usize, PartitionKey), WatchedMove>,
     /// The ids of the moves that a shard has proposed to commit.
     ready: BTreeSet<Uuid>,
+    /// The logs that a start has found outside their assigned directory: the directory, topic id and index.
+    misplaced: BTreeSet<(Uuid, (Uuid, i32))>,
 }
 
 /// The last requests of a process, which stay in the network until its successor recovers.

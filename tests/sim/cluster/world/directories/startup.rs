@@ -87,6 +87,9 @@ impl World {
         let online =
             plan.online.iter().zip(&volumes).map(|(directory, (_, recovered))| (directory.id, recovered));
         report_misplaced(&mut reports, online, image, at as i32);
+        for report in &reports {
+            self.directories.misplaced.extend(report.misplaced.iter().map(|log| (report.id, *log)));
+        }
         let mut registration = self.finish_recovery(at, image, volumes);
         registration.directories = reports;
         self.process(at).plan = Some(plan);
