@@ -23,6 +23,8 @@ pub struct Pointer {
     pub last_epoch: i32,
     /// The size of the archived batches. It may include some below `log_start`, but is 0 while the archive is empty.
     pub bytes: u64,
+    /// No archived record has a greater timestamp.
+    pub max_timestamp: i64,
     /// The last committed manifest. Unless the archive is empty, it covers `log_start..end` and ends at `end`.
     pub manifest: Option<ManifestRef>,
 }
@@ -77,7 +79,7 @@ pub enum PointerChange {
     Create { log_start: i64 },
     /// Replaces version `manifest.id.version` by the next, or is refused with INVALID_UPDATE_VERSION. Refused with
     /// INVALID_REQUEST if the manifest starts above the log start, or lacks offsets that are archived.
-    Commit { manifest: ManifestRef, last_epoch: i32, bytes: u64 },
+    Commit { manifest: ManifestRef, last_epoch: i32, bytes: u64, max_timestamp: i64 },
     /// Raises the log start, and keeps the version. A start beyond the end raises that too, and sets the last epoch to -1.
     AdvanceStart {
         log_start: i64,

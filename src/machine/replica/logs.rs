@@ -277,7 +277,8 @@ mod tests {
     fn commit(broker: &mut Broker, key: PartitionKey, Archived { log_start, end, last_epoch }: Archived) {
         let (archive, id) = (Uuid::from_u128(9), ObjectId { version: 0, random: 0 });
         let manifest = Some(ManifestRef { id, bytes: 1, copy: 0, start: 0, end });
-        let pointer = Pointer { archive, version: 1, log_start, end, last_epoch, bytes: 1, manifest };
+        let pointer =
+            Pointer { archive, version: 1, log_start, end, last_epoch, bytes: 1, max_timestamp: 0, manifest };
         let records = vec![
             Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_12 },
             ArchiveRecord::Enabled { topic: key.topic, archive }.into(),

@@ -53,6 +53,7 @@ fn decide_change(
                     end: log_start,
                     last_epoch: -1,
                     bytes: 0,
+                    max_timestamp: -1,
                     manifest: None,
                 },
                 (None, _) => return Err(ErrorCode::INVALID_UPDATE_VERSION),
@@ -82,12 +83,18 @@ fn next_pointer(mut pointer: Pointer, change: PointerChange) -> Result<Pointer, 
         PointerChange::Commit { manifest, .. } if manifest.id.version != pointer.version => {
             return Err(ErrorCode::INVALID_UPDATE_VERSION);
         }
-        PointerChange::Commit { manifest, last_epoch, bytes } => {
+        PointerChange::Commit { manifest, last_epoch, bytes, max_timestamp } => {
             // The log start may have overtaken the upload. The commit still counts, so that its objects are collected.
             if manifest.end > pointer.end {
                 (pointer.end, pointer.last_epoch) = (manifest.end, last_epoch);
             }
-            pointer = Pointer { version: pointer.version + 1, manifest: Some(manifest), bytes, ..pointer };
+            pointer = Pointer {
+                version: pointer.version + 1,
+                manifest: Some(manifest),
+                bytes,
+                max_timestamp,
+                ..pointer
+            };
         }
         PointerChange::AdvanceStart { log_start, bytes } => {
             pointer.log_start = pointer.log_start.max(log_start);

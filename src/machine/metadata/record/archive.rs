@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! 21 enabled    topic id | archive id
-//! 22 pointer    topic id | index | archive id | version | log start | end | last epoch | bytes | optional manifest
+//! 22 pointer    topic id | index | archive id | version | log start | end | last epoch | bytes | max timestamp
+//!               | optional manifest
 //! 23 tombstone  archive id | topic id | partitions | version | optional empty since ms
 //! 24 dropped    archive id
 //! 25 marker     id
@@ -116,13 +117,14 @@ impl ArchiveRecord {
 }
 
 fn write_pointer(w: &mut Writer<'_>, pointer: &Pointer) {
-    let Pointer { archive, version, log_start, end, last_epoch, bytes, manifest } = *pointer;
+    let Pointer { archive, version, log_start, end, last_epoch, bytes, max_timestamp, manifest } = *pointer;
     w.id(archive);
     w.unsigned(version);
     for number in [log_start, end, last_epoch.into()] {
         w.signed(number);
     }
     w.unsigned(bytes);
+    w.signed(max_timestamp);
     w.option(manifest, |w, ManifestRef { id, bytes, copy, start, end }| {
         for number in [id.version, id.random, bytes, copy] {
             w.unsigned(number);
@@ -140,6 +142,7 @@ fn read_pointer(r: &mut Reader<'_>) -> Result<Pointer, DecodeError> {
         end: r.signed()?,
         last_epoch: r.small()?,
         bytes: r.unsigned()?,
+        max_timestamp: r.signed()?,
         manifest: r.option(|r| {
             let id = ObjectId { version: r.unsigned()?, random: r.unsigned()? };
             Ok(ManifestRef {
@@ -163,13 +166,21 @@ mod tests {
             (Uuid::from_bytes(*b"the tiered topic"), Uuid::from_bytes(*b"its archive's id"));
         let manifest =
             Some(ManifestRef { id: ObjectId { version: 2, random: 5 }, bytes: 6, copy: 7, start: 1, end: 4 });
-        let pointer =
-            Pointer { archive, version: 3, log_start: 2, end: 4, last_epoch: -1, bytes: 9, manifest };
+        let pointer = Pointer {
+            archive,
+            version: 3,
+            log_start: 2,
+            end: 4,
+            last_epoch: -1,
+            bytes: 9,
+            max_timestamp: 8,
+            manifest,
+        };
         for (record, bytes) in [
             (ArchiveRecord::Enabled { topic, archive }, &b"\x15\0the tiered topicits archive's id"[..]),
             (
                 ArchiveRecord::Pointer { key: PartitionKey { topic, partition: 1 }, pointer },
-                b"\x16\0the tiered topic\x02its archive's id\x03\x04\x08\x01\x09\x01\x02\x05\x06\x07\x02\x08",
+                b"\x16\0the tiered topic\x02its archive's id\x03\x04\x08\x01\x09\x10\x01\x02\x05\x06\x07\x02\x08",
             ),
             (
                 ArchiveRecord::Tombstone(Tombstone {

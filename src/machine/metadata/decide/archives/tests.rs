@@ -103,7 +103,7 @@ impl Lab {
 fn commit(version: u64, Range { start, end }: Range<i64>) -> PointerChange {
     let manifest =
         ManifestRef { id: ObjectId { version, random: end as u64 }, bytes: 1, copy: 1, start, end };
-    PointerChange::Commit { manifest, last_epoch: 0, bytes: 100 }
+    PointerChange::Commit { manifest, last_epoch: 0, bytes: 100, max_timestamp: 0 }
 }
 
 fn advance(log_start: i64, bytes: Option<(u64, u64)>) -> PointerChange {

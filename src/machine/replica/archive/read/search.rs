@@ -83,7 +83,10 @@ impl ArchiveSearch {
         cx: &mut Context<'_, H>,
     ) -> Result<SearchStep, ErrorCode> {
         let ix = self.ix;
-        let log_start = cx.logs.log_start(cx.table.leader(ix)?);
+        let partition = cx.table.leader(ix)?;
+        let log_start = cx.logs.log_start(partition);
+        let pointer = cx.metadata.image.archives().pointer(&partition.key);
+        let max_timestamp = pointer.map_or(i64::MAX, |pointer| pointer.max_timestamp);
         let end = cx.logs.store.start_offset(ix).min(self.offsets.end);
         loop {
             let offset = self.offsets.start.max(log_start);
@@ -98,6 +101,10 @@ impl ArchiveSearch {
                     (best.map_or(i64::MIN, |best| best.timestamp.saturating_add(1)), true)
                 }
             };
+            if at_least > max_timestamp {
+                self.offsets.start = end;
+                continue;
+            }
             // A probe keeps its end while local retention goes on.
             let probe = self.position.and_then(|position| position.probe).unwrap_or(Probe {
                 at_least,

@@ -70,9 +70,18 @@ impl Lab {
         }
         let Pointer { archive, version, .. } = self.broker.pointer(self.keys[0]);
         let (root, pages) = manifest.write_paged(&mut ids, version, 16).unwrap();
+        let max_timestamp = manifest.entries().iter().map(|entry| entry.max_timestamp).max().unwrap();
         let (version, manifest) = (version + 1, Some(root));
-        let pointer =
-            Pointer { archive, version, log_start, end: root.end, last_epoch: 0, bytes: 1, manifest };
+        let pointer = Pointer {
+            archive,
+            version,
+            log_start,
+            end: root.end,
+            last_epoch: 0,
+            bytes: 1,
+            max_timestamp,
+            manifest,
+        };
         self.broker.remote.store.objects.clear();
         for &key in &self.keys {
             let prefix = Prefix { archive, partition: key.partition };
@@ -363,4 +372,21 @@ fn special_timestamps_need_no_store() {
     });
     let epoch = manager.table.find(&key).unwrap().leader_epoch;
     assert_eq!(found, [(9, epoch), (2, -1), (8, epoch), (7, 0), (8, epoch)]);
+}
+
+#[test]
+fn a_timestamp_above_all_uploaded_ones_needs_no_store() {
+    let mut lab = crate::replica::archive::collect::fixture::Lab::new(0);
+    lab.set(&[("local.retention.bytes", "0")]);
+    for timestamp in [5, 9, 7, 1, 2] {
+        lab.append(timestamp);
+        lab.upload();
+    }
+    lab.check();
+    let broker = &mut lab.broker;
+    let is_local = [9, 10].map(|timestamp| {
+        let mut search = ArchiveSearch::new(broker.ix(lab.key), TimestampTarget::AtOrAfter(timestamp), 5);
+        matches!(broker.manager.search_archive(broker.now, &mut search), Ok(SearchStep::Local))
+    });
+    assert_eq!(is_local, [false, true]);
 }

@@ -267,7 +267,9 @@ impl Round {
         let bytes = pointer.bytes + live.map(|entry| entry.record_bytes).sum::<u64>();
         // A replica that still has the records of a gap must not seem to diverge from its fillers.
         let last_epoch = self.stored.last().filter(|_| !self.is_gap).map_or(-1, |last| last.last_epoch);
-        let commit = PointerChange::Commit { manifest, last_epoch, bytes };
+        let entries = self.manifest.entries().iter().chain(&self.stored);
+        let max_timestamp = entries.map(|entry| entry.max_timestamp).fold(-1, i64::max);
+        let commit = PointerChange::Commit { manifest, last_epoch, bytes, max_timestamp };
         let change = ArchiveChange::pointer(self.key, self.base.archive, self.leader_epoch, commit);
         cx.proposals.archive.push(change);
         self.phase = Phase::Committing(change);
