@@ -41,7 +41,7 @@ settings! {
         "broker,controller for a founding voter, broker for a node that joins. There are no dedicated controllers.")
         .check(Check::EachOf(&["broker", "controller"])),
     new("listeners", List, "PLAINTEXT://127.0.0.1:9092",
-        "The client listener, and the controller listener for other brokers.")
+        "The client listeners, and the controller listener for other brokers.")
         .flag("--listen"),
     new("advertised.listeners", List, "", "Addresses advertised to clients and other brokers; defaults to the listeners.")
         .null().flag("--advertise"),
