@@ -29,6 +29,7 @@ pub const B: Uuid = Uuid::from_u128(7001);
 #[derive(Default)]
 pub struct TestHost {
     pub full: Cell<Option<VolumeIx>>,
+    pub used_percent: Cell<u64>,
     quotas: RefCell<Quotas>,
     rates: RefCell<archive::ArchiveRates>,
 }
@@ -41,6 +42,9 @@ impl Host for TestHost {
 
     fn is_disk_low(&self, volume: VolumeIx) -> bool {
         self.full.get() == Some(volume)
+    }
+    fn disk_used_percent(&self, _: VolumeIx) -> u64 {
+        self.used_percent.get()
     }
     fn disk_headroom(&self, _: VolumeIx) -> u64 {
         1 << 30

@@ -28,7 +28,8 @@ pub(super) fn apply<H: Host>(cx: &mut Context<'_, H>, partition: &Partition, ful
     }
     let limit = end.min(cx.logs.offset(partition, Until::HighWatermark));
     let before = expired_before(cx.now, config.local_retention_ms);
-    let (bytes, cause) = if full_volumes.contains(&cx.logs.store.volume_of(ix)) {
+    let is_full = full_volumes.contains(&cx.logs.store.volume_of(ix));
+    let (bytes, cause) = if is_full {
         // Files that are kept for reuse would free no space.
         (Some(0), StartCause::Deletion)
     } else {
@@ -41,12 +42,17 @@ pub(super) fn apply<H: Host>(cx: &mut Context<'_, H>, partition: &Partition, ful
     }
     let start = retained_from(&segments, before, bytes, limit);
 
+    // Closing a partly archived segment starts an upload, which leaves the next segment partly archived. So a full disk,
+    // which is checked each second, waits for the size or the age that would have caused an upload anyway.
+    let upload_before = expired_before(cx.now, Some(cx.metadata.config.remote.upload_interval_ms));
+    let roll_before = before.max(upload_before.filter(|_| is_full));
     // A slow producer would keep the active segment young until it is full.
     if let Some(active) = segments.last()
         && active.base < limit
         && (start == Some(active.end)
-            || before.is_some_and(|before| active.created_ms < before)
-            || bytes.is_some_and(|bytes| active.bytes > bytes))
+            || roll_before.is_some_and(|before| active.created_ms < before)
+            || config.local_retention_bytes.is_some_and(|bytes| active.bytes > bytes)
+            || (is_full && active.bytes >= cx.options.object_bytes as u64))
     {
         cx.logs.store.roll(ix);
         cx.out.push(Effect::Reschedule);

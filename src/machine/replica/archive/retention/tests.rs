@@ -129,6 +129,28 @@ fn a_full_disk_drops_archived_segments_unless_copying_is_disabled() {
 }
 
 #[test]
+fn a_full_disk_does_not_cause_an_upload_each_second() {
+    // The first upload is due by size, or by age.
+    for (object_records, jump_ms) in [(40, 0), (400, 10 * MINUTE_MS)] {
+        let mut lab = Lab::new(0);
+        let options = &mut lab.broker.manager.archive.options;
+        (options.object_bytes, options.upload_bytes) = (bytes(object_records) as usize, 4 << 20);
+        for offset in 0..70 {
+            lab.broker.produce(lab.key, &batch(0));
+            lab.broker.run_for(if offset < 40 { 20 } else { 300 });
+            if offset == 39 {
+                lab.broker.now.monotonic_ns += jump_ms as u64 * 1_000_000;
+                lab.broker.now.wall_ms += jump_ms;
+            } else if offset == 42 {
+                lab.broker.manager.host.used_percent.set(90);
+            }
+        }
+        assert_eq!(lab.pointer().version, 2, "one more upload completes the closed segment");
+        assert!(lab.starts().1 > 40);
+    }
+}
+
+#[test]
 fn delete_records_needs_the_controller_but_not_the_store() {
     let mut lab = Lab::new(4);
     lab.set_down(true);
