@@ -39,6 +39,7 @@ use crate::telemetry::peers::PeerMetrics;
 use connections::Connections;
 use ringlog_machine::awaited::Awaited;
 use ringlog_machine::config::{BrokerConfig, QuorumConfig, Settings};
+use ringlog_machine::files::directories::is_open_file_limit;
 use ringlog_machine::metadata::Capacity;
 use ringlog_machine::partition::Quotas;
 use ringlog_machine::replica::CleanerLimits;
@@ -181,7 +182,7 @@ impl<M> SharedState<M> {
     }
 
     /// Ends the process after a failed write, sync or removal. If there are other directories, the next start leaves this
-    /// one offline.
+    /// one offline, unless the cause is an open file limit.
     pub fn fail_directory(&self, volume: VolumeIx, what: &str) {
         /// Later callers wait here, so that they do not end the process before the first failure is recorded.
         static FIRST_FAILURE: Once = Once::new();
@@ -191,7 +192,9 @@ impl<M> SharedState<M> {
         let dir = &self.data_dirs[volume];
         dir.has_failed.store(true, Ordering::Relaxed);
         FIRST_FAILURE.call_once(|| {
-            self.data_dirs.mark_failed(volume);
+            if !is_open_file_limit(what) {
+                self.data_dirs.mark_failed(volume);
+            }
             exit::fatal(&format!("data directory {}: {what}", dir.path.display()));
         });
     }

@@ -121,6 +121,18 @@ fn an_offline_directory_keeps_clean_and_lost() {
 }
 
 #[test]
+fn an_open_file_limit_fails_the_start_and_no_directory() {
+    let mut lab = Lab::new();
+    lab.start("a b");
+    let (id, mut plan) = (lab.entry("b").id, lab.prepare("a b", u64::MAX).unwrap());
+    for (code, is_offline) in [(libc::EMFILE, false), (libc::ENFILE, false), (libc::EIO, true)] {
+        let reason = format!("recovery failed: {}", std::io::Error::from_raw_os_error(code));
+        let result = lab.with("a b", u64::MAX, |locations| plan.fail(locations, id, reason));
+        assert_eq!((result.is_ok(), !plan.offline.is_empty()), (is_offline, is_offline), "{code}");
+    }
+}
+
+#[test]
 fn a_retry_voids_the_marks_in_missing_directories() {
     let mut lab = Lab::new();
     lab.start("a b c");

@@ -24,4 +24,4 @@ mod plan;
 pub use inventory::{Home, Inventory, Location, Locations, REPLACE_HOME, inspect};
 pub use membership::{Membership, Sibling, mark_failed};
 pub use misplaced::report_misplaced;
-pub use plan::{Offline, Online, Plan};
+pub use plan::{Offline, Online, Plan, is_open_file_limit};

@@ -17,6 +17,13 @@ use crate::metadata::directories::{DirectoryReport, DirectoryState};
 use crate::metadata::features::{LEVEL_9, METADATA_LEVEL};
 use uuid::Uuid;
 
+/// Whether a failure is ENFILE or EMFILE, which no directory is to blame for. It takes the message, because an error
+/// loses its code when it gains context.
+#[must_use]
+pub fn is_open_file_limit(reason: &str) -> bool {
+    reason.contains("(os error 23)") || reason.contains("(os error 24)")
+}
+
 /// A directory that this process uses.
 #[derive(Clone, Debug)]
 pub struct Online {
@@ -257,8 +264,11 @@ impl Plan {
     /// Takes one of [`Plan::online`] offline, because it cannot be written or recovered.
     ///
     /// # Errors
-    /// One line, if it was the last one.
+    /// One line, if it was the last one or the reason is an open file limit.
     pub fn fail(&mut self, locations: &Locations<'_>, id: Uuid, reason: String) -> Result<(), String> {
+        if is_open_file_limit(&reason) {
+            return Err(reason);
+        }
         let directory =
             self.online.remove(self.online.iter().position(|it| it.id == id).expect("it is online"));
         if self.online.is_empty() {
