@@ -3,7 +3,7 @@
 //! The *marker* is an object whose id is in Raft. It is written before that id is proposed, so a broker that does not find
 //! it sees another store: an empty mount point, a directory of its own, or a different bucket.
 
-use super::names::{Prefix, valid};
+use super::names::{self, Prefix, valid};
 use super::{Remote, get, invalid};
 use crate::objects::{Manifest, ManifestRef, ObjectId, ObjectName};
 use crate::objects::{StoreError, StoreErrorKind, StoreReply, StoreRequest};
@@ -51,8 +51,8 @@ pub(crate) fn load_current(
     };
     let after = Some(ObjectId { version, random: u64::MAX }.name());
     let list = StoreRequest::List { directory: ObjectId::directory(), after, limit: LATER_NAMES_MAX };
-    if let StoreReply::Listed(page) = prefix.execute(remote, list)?
-        && let Some(later) = page.iter().find_map(|listed| ObjectId::parse(listed.name.as_str()))
+    if let StoreReply::Listed(page) = remote(prefix.request(list))?
+        && let Some((_, later)) = page.iter().find_map(|listed| names::parse(&listed.name))
     {
         return Err(stale(later, "is newer than this broker's metadata"));
     }

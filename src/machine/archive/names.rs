@@ -3,9 +3,11 @@
 //! ```text
 //! archives/<archive id>/<partition>/data/<version>/<random>    objects, pages and manifests
 //! ```
+//!
+//! A version is three directories: millions, thousands and units. A file system cannot list from a name on, so with one
+//! level every listing would read all versions.
 
-use super::Remote;
-use crate::objects::{Listed, ObjectId, ObjectName, StoreError, StoreReply, StoreRequest};
+use crate::objects::{ObjectId, ObjectName, StoreRequest};
 use std::fmt;
 use uuid::Uuid;
 
@@ -23,9 +25,11 @@ pub fn directory(archive: Uuid) -> ObjectName {
 
 /// The inverse of [`Prefix::name`]. `None` for a name that Ringlog does not write.
 pub fn parse(name: &ObjectName) -> Option<(Prefix, ObjectId)> {
-    let mut parts = name.as_str().splitn(4, '/').skip(1);
-    let prefix = Prefix { archive: parts.next()?.parse().ok()?, partition: parts.next()?.parse().ok()? };
-    let id = ObjectId::parse(parts.next()?)?;
+    let parts: Vec<&str> = name.as_str().split('/').collect();
+    let [_, archive, partition, _, ref version @ .., random] = parts[..] else { return None };
+    let prefix = Prefix { archive: archive.parse().ok()?, partition: partition.parse().ok()? };
+    let id =
+        ObjectId { version: version.concat().parse().ok()?, random: u64::from_str_radix(random, 16).ok()? };
     (prefix.partition >= 0 && prefix.name(id) == *name).then_some((prefix, id))
 }
 
@@ -33,7 +37,7 @@ pub(super) fn valid(name: &str) -> ObjectName {
     ObjectName::new(name).expect("ids and numbers make a valid name")
 }
 
-/// The directory of one partition's archive. The names in [`objects`](crate::objects) are relative to it.
+/// The directory of one partition's archive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Prefix {
     /// The archive id.
@@ -44,13 +48,19 @@ pub struct Prefix {
 
 impl Prefix {
     /// The full name of an object, a page or a manifest.
-    pub fn name(self, id: ObjectId) -> ObjectName {
-        valid(&format!("{self}/{id}"))
+    pub fn name(self, ObjectId { version, random }: ObjectId) -> ObjectName {
+        let (millions, thousands, units) = (version / 1_000_000, version / 1_000 % 1_000, version % 1_000);
+        valid(&format!("{self}/data/{millions:014}/{thousands:03}/{units:03}/{random:016x}"))
     }
 
-    /// Makes the relative names of a request full ones.
+    /// Replaces the names that [`objects`](crate::objects) uses in a request by full ones.
     pub fn request(self, mut request: StoreRequest) -> StoreRequest {
-        let extend = |name: &mut ObjectName| *name = valid(&format!("{self}/{name}"));
+        let extend = |name: &mut ObjectName| {
+            *name = match ObjectId::parse(name.as_str()) {
+                Some(id) => self.name(id),
+                None => valid(&format!("{self}/{name}")),
+            };
+        };
         match &mut request {
             StoreRequest::Put { name, .. }
             | StoreRequest::PutIfAbsent { name, .. }
@@ -61,17 +71,6 @@ impl Prefix {
             StoreRequest::Delete { names } => names.iter_mut().for_each(extend),
         }
         request
-    }
-
-    /// Executes a request. Its names, and those of a listing, are relative.
-    pub fn execute(self, remote: &mut Remote<'_>, request: StoreRequest) -> Result<StoreReply, StoreError> {
-        let reply = remote(self.request(request))?;
-        let StoreReply::Listed(page) = reply else { return Ok(reply) };
-        let prefix = format!("{self}/");
-        let relative = |listed: Listed| {
-            Some(Listed { name: ObjectName::new(listed.name.as_str().strip_prefix(&prefix)?)?, ..listed })
-        };
-        Ok(StoreReply::Listed(page.into_iter().filter_map(relative).collect()))
     }
 }
 
@@ -84,6 +83,17 @@ impl fmt::Display for Prefix {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn names_sort_by_version_and_a_directory_has_at_most_a_thousand_versions() {
+        let prefix = Prefix { archive: Uuid::from_u128(1), partition: 7 };
+        let ids =
+            [0, 999, 1_000, 999_999, 1_002_003, u64::MAX].map(|version| ObjectId { version, random: 10 });
+        let names = ids.map(|id| prefix.name(id));
+        assert!(names.is_sorted());
+        assert_eq!(names[4].as_str(), format!("{prefix}/data/00000000000001/002/003/000000000000000a"));
+        assert_eq!(names.map(|name| parse(&name)), ids.map(|id| Some((prefix, id))));
+    }
 
     #[test]
     fn only_the_spelling_that_ringlog_writes_is_parsed() {

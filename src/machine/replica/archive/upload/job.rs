@@ -102,7 +102,7 @@ impl UploadJob {
             Work::WriteManifest { prefix, mut manifest, mut ids, version, page_entries } => {
                 let (reference, puts) =
                     manifest.write_paged(&mut ids, version, page_entries).expect("the round has an object");
-                let result = puts.into_iter().try_for_each(|put| prefix.execute(remote, put).map(drop));
+                let result = puts.into_iter().try_for_each(|put| remote(prefix.request(put)).map(drop));
                 UploadOutput::Manifest(result.map(|()| reference).map_err(Failure::Store))
             }
             Work::Discard(writer) => {
