@@ -1,7 +1,8 @@
 //! The checks before a job writes to an archive or deletes from it.
 //!
 //! The *marker* is an object whose id is in Raft. It is written before that id is proposed, so a broker that does not find
-//! it sees another store: an empty mount point, a directory of its own, or a different bucket.
+//! it sees another store: an empty mount point, a directory of its own, or a different bucket. Each broker writes a marker
+//! and proposes another broker's, so nothing is ever uploaded to a store that only one of them sees.
 
 use super::names::{self, Prefix, valid};
 use super::{Remote, get, invalid};
@@ -19,8 +20,20 @@ pub fn name(id: Uuid) -> ObjectName {
     valid(&format!("markers/{id}"))
 }
 
-pub(crate) fn write(remote: &mut Remote<'_>, id: Uuid) -> Result<(), StoreError> {
-    remote(StoreRequest::Put { name: name(id), payload: CONTENTS.to_vec().into() }).map(drop)
+/// Writes this broker's marker, and returns the first of `candidates` that the store has.
+pub(crate) fn exchange(
+    remote: &mut Remote<'_>,
+    own: Uuid,
+    candidates: &[Uuid],
+) -> Result<Option<Uuid>, StoreError> {
+    remote(StoreRequest::Put { name: name(own), payload: CONTENTS.to_vec().into() })?;
+    for &id in candidates {
+        match remote(StoreRequest::Get { name: name(id), range: Some(0..1) }) {
+            Err(error) if error.kind == StoreErrorKind::NotFound => {}
+            result => return result.map(|_| Some(id)),
+        }
+    }
+    Ok(None)
 }
 
 /// Fails unless the store has the cluster's marker.

@@ -28,7 +28,10 @@ pub struct UploadJob {
 }
 
 pub(super) enum Work {
-    WriteMarker(Uuid),
+    ExchangeMarkers {
+        own: Uuid,
+        candidates: Vec<Uuid>,
+    },
     /// Checks the store, and loads the manifest.
     Probe {
         marker: Uuid,
@@ -66,7 +69,7 @@ pub(super) struct Put {
 }
 
 pub(in crate::replica::archive) enum UploadOutput {
-    Marker(Result<Uuid, StoreError>),
+    Marker(Result<Option<Uuid>, StoreError>),
     Probed(Result<Option<Manifest>, Failure>),
     /// After a failure, the writer has the batches before it.
     Read(ObjectWriter, Result<(), Failure>),
@@ -90,7 +93,9 @@ impl UploadJob {
         logs: &mut dyn LogReader,
     ) -> UploadOutput {
         match self.work {
-            Work::WriteMarker(id) => UploadOutput::Marker(marker::write(remote, id).map(|()| id)),
+            Work::ExchangeMarkers { own, candidates } => {
+                UploadOutput::Marker(marker::exchange(remote, own, &candidates))
+            }
             Work::Probe { marker, prefix, pointer } => {
                 UploadOutput::Probed(probe(remote, marker, prefix, &pointer))
             }

@@ -38,6 +38,10 @@ const SCAN_INTERVAL_MS: u64 = 50;
 const PARTITIONS_PER_SCAN_MAX: usize = 256;
 /// The backlog, in objects, at which the debt begins and at which it is full.
 const DEBT_OBJECTS: (u64, u64) = (4, 64);
+/// The attempt that is reported if it finds no marker. Before it, the other brokers may still be writing theirs.
+const MARKER_ATTEMPT_REPORTED: u64 = 6;
+const NOT_SHARED: &str = "no other broker has written to this store (ringlog.remote.url must name the same store on all \
+                          brokers, and two of them must be running)";
 
 /// The uploads of a partition that this broker leads.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -119,6 +123,8 @@ pub struct Uploads {
     throttled_until_ms: Option<u64>,
     store: Failures,
     is_writing_marker: bool,
+    /// The attempts that have found no marker of another broker.
+    marker_misses: u64,
     id_sources: u64,
     totals: UploadTotals,
 }
@@ -165,6 +171,7 @@ impl Uploads {
     }
 
     pub(super) fn tick<H: Host>(&mut self, cx: &mut Context<'_, H>) {
+        self.exchange_markers(cx);
         if self.leaders.is_empty() && self.backlogs.is_empty() {
             return;
         }
@@ -240,9 +247,40 @@ impl Uploads {
         }
     }
 
-    fn on_marker<H: Host>(&mut self, cx: &mut Context<'_, H>, result: Result<Uuid, StoreError>) {
+    /// Brokers that lead nothing take part too: the only leader needs their markers.
+    fn exchange_markers<H: Host>(&mut self, cx: &mut Context<'_, H>) {
+        let (image, identity) = (&cx.metadata.image, &cx.metadata.identity);
+        let (tiered_topics, _) = image.archives().counts();
+        if tiered_topics == 0 || image.archives().marker().is_some() {
+            if std::mem::take(&mut self.marker_misses) > 0 {
+                self.store = Failures::default();
+            }
+        } else if !self.is_writing_marker && cx.now.ms() >= self.store.retry_at_ms {
+            self.is_writing_marker = true;
+            let others = image.brokers().filter(|broker| broker.id != identity.node_id);
+            let mut candidates: Vec<Uuid> = others.map(|broker| broker.incarnation).collect();
+            if candidates.is_empty() {
+                candidates.push(identity.incarnation);
+            }
+            let work = Work::ExchangeMarkers { own: identity.incarnation, candidates };
+            cx.start(ArchiveJob::Upload(UploadJob { work, debt: Debt::NONE }));
+        }
+    }
+
+    fn on_marker<H: Host>(&mut self, cx: &mut Context<'_, H>, result: Result<Option<Uuid>, StoreError>) {
         match result {
-            Ok(id) => {
+            Ok(None) => {
+                self.is_writing_marker = false;
+                self.marker_misses += 1;
+                self.store
+                    .add(cx, (self.marker_misses >= MARKER_ATTEMPT_REPORTED).then(|| NOT_SHARED.into()));
+                if self.marker_misses == MARKER_ATTEMPT_REPORTED
+                    && let Some(partition) = self.leaders.keys().find_map(|ix| cx.table.get(*ix))
+                {
+                    cx.warn(partition, format!("cannot upload: {NOT_SHARED}"));
+                }
+            }
+            Ok(Some(id)) => {
                 self.store = Failures::default();
                 cx.proposals.archive.push(ArchiveChange::SetMarker(id));
             }
@@ -297,11 +335,6 @@ impl Uploads {
         }
         if let Some(marker) = cx.metadata.image.archives().marker() {
             self.start_rounds(cx, marker);
-        } else if !self.is_writing_marker && !self.leaders.is_empty() {
-            self.is_writing_marker = true;
-            // Brokers use different ids: each could otherwise find its own marker in a private directory.
-            let work = Work::WriteMarker(cx.metadata.identity.incarnation);
-            cx.start(ArchiveJob::Upload(UploadJob { work, debt: Debt::NONE }));
         }
     }
 

@@ -188,6 +188,18 @@ fn an_open_transaction_stops_uploads_and_every_footer_lists_its_abort() {
 }
 
 #[test]
+fn nothing_is_uploaded_to_a_store_that_no_other_broker_sees() {
+    let mut broker = Broker::tiered();
+    let shared = std::mem::take(&mut broker.remote.store);
+    let key = broker.create_topic(tiered_topic("t", 1, &[1], SOON));
+    produce(&mut broker, key, 1);
+    await_error(&mut broker, key, NOT_SHARED);
+    assert_eq!((broker.pointer(key).end, broker.remote.warnings.len()), (0, 1));
+    broker.remote.store = shared;
+    archived(&mut broker, key, 1);
+}
+
+#[test]
 fn nothing_is_written_without_the_marker_or_with_an_outdated_pointer() {
     let (mut broker, key) = leader(1, SOON);
     produce(&mut broker, key, 1);
