@@ -62,6 +62,10 @@ pub(crate) struct Counters {
 struct State {
     /// The result of the last check.
     opened: Option<Result<Opened, StoreError>>,
+    /// The marker that the last check looked for.
+    wanted_marker: Option<Uuid>,
+    /// An outage leaves it as it is, so that a full disk can still drop archived segments.
+    found_marker: Option<Uuid>,
     health: Health,
 }
 
@@ -100,6 +104,11 @@ impl Remote {
         self.lock().health.error(monotonic_ms()).cloned()
     }
 
+    /// Whether the store had this marker when it last responded to a check.
+    pub fn has_found_marker(&self, id: Uuid) -> bool {
+        self.lock().found_marker == Some(id)
+    }
+
     /// Queues a job. The machines bound the number of their jobs.
     pub fn submit(
         self: &Arc<Self>,
@@ -121,7 +130,8 @@ impl Remote {
 
     /// Starts a check if one is due. The previous one must have ended.
     pub fn start_check(self: &Arc<Self>, marker: Option<Uuid>) -> Option<oneshot::Receiver<()>> {
-        let is_due = self.lock().health.is_check_due(monotonic_ms());
+        let is_new = std::mem::replace(&mut self.lock().wanted_marker, marker) != marker;
+        let is_due = is_new || self.lock().health.is_check_due(monotonic_ms());
         is_due.then(|| self.run(&self.checker, move |remote| remote.publish(remote.check(marker))))
     }
 
@@ -193,9 +203,16 @@ impl Remote {
 
     fn check(&self, marker: Option<Uuid>) -> Result<Opened, StoreError> {
         // Once the store is in use, a missing directory means a missing mount.
-        let opened = self.open(if marker.is_some() { Access::Write } else { Access::Create })?;
+        let opened = self.open(if marker.is_some() { Access::Write } else { Access::Create });
         // One lost request is no outage.
-        probe(&opened.store, marker).or_else(|_| probe(&opened.store, marker)).map(|()| opened)
+        let result =
+            opened.and_then(|it| probe(&it.store, marker).or_else(|_| probe(&it.store, marker)).map(|()| it));
+        match &result {
+            Ok(_) => self.lock().found_marker = marker,
+            Err(error) if error.kind == StoreErrorKind::Invalid => self.lock().found_marker = None,
+            Err(_) => {}
+        }
+        result
     }
 
     fn open(&self, access: Access) -> Result<Opened, StoreError> {

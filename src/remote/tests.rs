@@ -34,9 +34,14 @@ fn a_directory_is_created_once_and_then_known_by_its_marker() {
     assert_eq!(check(&remote, None), "");
     let put = StoreRequest::Put { name: marker::name(MARKER), payload: vec![1].into() };
     remote.execute(&remote.store(Access::Write), &put).unwrap();
+    assert!(!remote.has_found_marker(MARKER));
+    check(&remote, Some(MARKER));
+    remote.on_check_overdue();
+    assert!(remote.has_found_marker(MARKER), "an outage does not show that the store is lost");
 
     fs::rename(&path, &away).unwrap();
     assert!(check(&remote, Some(MARKER)).contains("does not exist (check ringlog.remote.url"));
+    assert!(!remote.has_found_marker(MARKER));
     fs::create_dir(&path).unwrap();
     assert!(check(&remote, Some(MARKER)).contains("marker"));
     assert!(remote.store(Access::Read).is_err(), "a mount point is not an empty store");

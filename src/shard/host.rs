@@ -95,6 +95,10 @@ impl Host for ShardHost {
         Some(access(&mut self.node.replicas.archive_rates.lock().unwrap_or_else(PoisonError::into_inner)))
     }
 
+    fn has_found_marker(&self, id: uuid::Uuid) -> bool {
+        self.node.remote.as_ref().is_some_and(|remote| remote.has_found_marker(id))
+    }
+
     fn disk_used_percent(&self, volume: VolumeIx) -> u64 {
         let room = &self.node.data_dirs[volume].room;
         let bytes = room.bytes.get();

@@ -138,15 +138,15 @@ impl Replication {
         true
     }
 
-    /// A leader has responded to a fetch with a seed, which replaces the log.
+    /// A leader has responded to a fetch with a seed, which replaces the log. Returns the partition if it does.
     pub(crate) fn on_seed<B: CommitBuffer>(
         &mut self,
         leader: Leader,
         SeedResponse { slot, seed }: SeedResponse,
         store: &mut Store<B>,
         out: &mut Actions,
-    ) {
-        let Some(&ix) = self.links.get(&leader).and_then(|link| link.slots.get(&slot)) else { return };
+    ) -> Option<PartitionIx> {
+        let ix = *self.links.get(&leader)?.slots.get(&slot)?;
         self.set_stage(ix, Stage::Later);
         let following = self.following(ix).expect("a slot belongs to a followed partition");
         if store.is_truncating(ix)
@@ -154,11 +154,12 @@ impl Replication {
             || seed.last_epoch > following.epoch
             || !seed.is_valid()
         {
-            return;
+            return None;
         }
         following.await_seed();
         self.on_restart(ix, seed.start, out);
         store.restart_with(ix, seed);
+        Some(ix)
     }
 
     /// A log is about to restart at the archive end.

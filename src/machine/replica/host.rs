@@ -63,6 +63,11 @@ pub trait Host {
         None
     }
 
+    /// Whether the object store had this marker when it last responded.
+    fn has_found_marker(&self, _id: uuid::Uuid) -> bool {
+        true
+    }
+
     /// How full a volume's file system is.
     fn disk_used_percent(&self, _volume: VolumeIx) -> u64 {
         0

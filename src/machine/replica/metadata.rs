@@ -1,5 +1,6 @@
 //! The cluster's metadata as one shard sees it.
 
+use super::Host;
 use crate::config::{
     BrokerConfig, CleanerConfig, CompactionConfig, CoordinatorMemory, Settings, TopicConfig,
     TransactionConfig,
@@ -61,6 +62,11 @@ impl Metadata {
     pub fn replace_image(&mut self, image: &Arc<Image>) -> Arc<Image> {
         self.throttled.clear();
         std::mem::replace(&mut self.image, Arc::clone(image))
+    }
+
+    /// Whether this broker cannot tell that the archives exist: its store may be private, or lost.
+    pub fn lacks_marker(&self, host: &impl Host) -> bool {
+        self.image.archives().marker().is_some_and(|id| !host.has_found_marker(id))
     }
 
     pub fn reload_config(&mut self) {

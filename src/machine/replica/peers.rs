@@ -54,7 +54,20 @@ impl<H: Host> ReplicaManager<H> {
 
     /// A leader has sent a seed.
     pub fn on_seed(&mut self, leader: Leader, response: SeedResponse) {
-        self.logs.replication.on_seed(leader, response, &mut self.logs.store, &mut self.logs.actions);
+        let start = response.seed.start;
+        // Refusing it could keep the partition under min ISR for as long as the store is down.
+        let seeded =
+            self.logs.replication.on_seed(leader, response, &mut self.logs.store, &mut self.logs.actions);
+        if let Some(found) = seeded.and_then(|ix| self.table.get(ix))
+            && self.metadata.lacks_marker(&self.host)
+        {
+            let (topic, partition) = (found.topic.clone(), found.key.partition);
+            let message = format!(
+                "this replica skips the archived offsets below {start}, but this broker has not found the \
+                 cluster's marker in its store (see `ringlog cluster status`)"
+            );
+            self.out.push(Effect::Log(LogEvent::Archive { topic, partition, message }));
+        }
     }
 
     /// A follower has connected. The host gives each connection a new number.

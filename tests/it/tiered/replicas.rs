@@ -1,6 +1,8 @@
 //! Replicas and elections of tiered partitions.
 
-use super::{LOCAL_START, Remote, append, check, create, leader, offset, value, wait_archived};
+use super::{
+    LOCAL_START, Remote, append, check, create, leader, offset, value, wait_archived, wait_local_start,
+};
 use crate::moving::reassign;
 use crate::replication::state;
 use ringlog_tests::broker::eventually;
@@ -78,4 +80,27 @@ fn an_unclean_election_keeps_the_archived_records() {
 
     cluster.start_again(&[first]);
     eventually("the former leader is in sync", || state(&cluster, second, "t").1.len() == 2);
+}
+
+#[test]
+fn a_broker_with_a_private_store_keeps_its_segments_and_warns_about_a_seed() {
+    let (remote, private) = (Remote::new(), Remote::new());
+    let mut cluster = remote.cluster(1, &["ringlog.balance.mode=repair"]);
+    let mut client = cluster.client(1);
+    create(&mut client, "t", 1, 1, &[]);
+    append(&mut client, "t", 0, 0..1);
+    wait_archived(&mut client, "t", 0, 1);
+    cluster.configure(&private.settings().iter().map(String::as_str).collect::<Vec<_>>());
+    cluster.join(2);
+    reassign(&mut client, "t", &[1, 2]);
+    wait_leader(&cluster, 1, 2);
+    for end in [2, 3] {
+        append(&mut client, "t", 0, end - 1..end);
+        wait_local_start(&mut client, "t", 0, end);
+    }
+    reassign(&mut client, "t", &[2]);
+    wait_leader(&cluster, 2, 1);
+    // A follower that stalls is seeded again.
+    let start = offset(&mut cluster.client(2), "t", 0, LOCAL_START).unwrap();
+    cluster.broker(2).wait_stderr(&format!("skips the archived offsets below {start},"), 1);
 }

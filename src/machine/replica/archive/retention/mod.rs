@@ -154,6 +154,7 @@ impl Retention {
                 self.unchecked.extend(&self.tiered);
             }
         }
+        let keeps_segments = self.unchecked.is_empty() || cx.metadata.lacks_marker(cx.host);
         for _ in 0..PARTITIONS_PER_TICK_MAX {
             let Some(ix) = self.unchecked.pop() else { break };
             let Some(partition) = cx.table.get(ix) else { continue };
@@ -161,7 +162,9 @@ impl Retention {
                 self.check_leader(cx, ix);
                 collector.on_check(cx, ix);
             }
-            local::apply(cx, partition, &self.full_volumes);
+            if !keeps_segments {
+                local::apply(cx, partition, &self.full_volumes);
+            }
         }
         self.start_jobs(cx);
     }
