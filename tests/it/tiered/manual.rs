@@ -39,6 +39,32 @@ fn the_page_works_with_a_directory() {
     run_page(&block("file:///").replace("/mnt/archive", mount.path().to_str().unwrap()), "");
 }
 
+#[test]
+fn a_lost_store_is_replaced() {
+    let (remote, data) = (Remote::new(), folder());
+    let broker = remote.start(data.path()).ready();
+    let mut client = broker.client();
+    let run = |text| {
+        let script = block(text).replace("/mnt/archive/ringlog", remote.path().to_str().unwrap());
+        shell(&format!("export RINGLOG_BOOTSTRAP=$brokers\n{script}"), remote.0.path(), &broker);
+    };
+    let lacks_marker =
+        || broker.cli(&["cluster", "status", "--json"]).out.contains("lacks this cluster's marker");
+    create(&mut client, "events", 1, 1, &[]);
+    append(&mut client, "events", 0, 0..1);
+    wait_local_start(&mut client, "events", 0, 1);
+    remote.unmount();
+    append(&mut client, "events", 0, 1..2);
+
+    run("   ringlog topic alter events --config remote.storage.enable=false");
+    eventually("the marker is reported", lacks_marker);
+    run("marker=");
+    eventually("the marker is found", || !lacks_marker());
+    run("delete.on.disable=false");
+    wait_local_start(&mut client, "events", 0, 2);
+    check(&broker, "events", 0, 1..2);
+}
+
 /// Shares the server of another test, because a new one accepts no write for 15 s.
 pub(super) fn run_page_with_s3(s3: &S3) {
     let properties = block("s3://")
