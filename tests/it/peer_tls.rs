@@ -1,5 +1,6 @@
 //! Mutual TLS between brokers.
 
+use crate::tiered;
 use kafka_protocol::messages::CreateTopicsRequest;
 use ringlog_net::peer::{
     self, Decoder, Expect, Hello, Message, Refusal, RefusalReason, Stream, VERSIONS, VersionRange,
@@ -19,12 +20,14 @@ use std::path::Path;
 use std::sync::Arc;
 use uuid::Uuid;
 
-fn configure(cluster: &mut Cluster, ca: &Ca, mode: &str) {
-    cluster.configure(&ca.peer_settings(mode, "{id}").each_ref().map(String::as_str));
+fn configure(cluster: &mut Cluster, ca: &Ca, mode: &str, store: &Path) {
+    let mut settings = tiered::settings(&format!("file://{}", store.display()));
+    settings.extend(ca.peer_settings(mode, "{id}"));
+    cluster.configure(&settings.iter().map(String::as_str).collect::<Vec<_>>());
 }
 
 fn replicated_topic() -> CreateTopicsRequest {
-    let mut request = create_topic("t", 1, &[("segment.bytes", "1048576")]);
+    let mut request = create_topic("t", 1, &[("segment.bytes", "1048576"), ("retention.ms", "-1")]);
     request.topics[0].replication_factor = 3;
     request
 }
@@ -81,13 +84,14 @@ pub(crate) fn is_welcomed(mut client: impl Read + Write, node_id: i32) -> bool {
 
 #[test]
 fn a_plaintext_cluster_moves_to_tls_by_rolling_restarts() {
+    let store = folder();
     let (mut cluster, ca) = (Cluster::start_sharded(&[1, 1, 1]), Ca::new());
     (1..=3).for_each(|id| drop(ca.node(id)));
     assert_eq!(cluster.client(1).call(&replicated_topic(), 6).topics[0].error_code, 0);
     let addresses: Vec<String> = (1..=3).map(|id| cluster.broker(id).address.clone()).collect();
     let mut writer = Writer::new(&addresses, "t", 0).padding_to(400_000);
     for mode in ["accept", "dial", "require"] {
-        configure(&mut cluster, &ca, mode);
+        configure(&mut cluster, &ca, mode, store.path());
         for id in 1..=3 {
             wait_for_full_isr(&cluster);
             cluster.take(id).stop();
@@ -104,6 +108,7 @@ fn a_plaintext_cluster_moves_to_tls_by_rolling_restarts() {
     wait_for_full_isr(&cluster);
     let leader = cluster.leaders(1, "t")[0].0;
     assert_eq!(cluster.client(leader).read_all("t", 0, 0).len(), 9);
+    tiered::check_seeding(&cluster);
 }
 
 #[test]

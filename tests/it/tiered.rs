@@ -90,7 +90,7 @@ impl Remote {
 }
 
 /// The settings of a broker that uploads and applies retention without delay.
-fn settings(url: &str) -> Vec<String> {
+pub(crate) fn settings(url: &str) -> Vec<String> {
     vec![
         "remote.log.storage.system.enable=true".into(),
         format!("ringlog.remote.url={url}"),
@@ -153,7 +153,7 @@ fn offset(client: &mut Client, name: &str, partition: i32, timestamp: i64) -> Op
 
 /// Waits until the archive has all offsets below `end`.
 #[track_caller]
-fn wait_archived(client: &mut Client, name: &str, partition: i32, end: i64) {
+pub(crate) fn wait_archived(client: &mut Client, name: &str, partition: i32, end: i64) {
     eventually("the records are archived", || {
         offset(client, name, partition, LAST_ARCHIVED) >= Some(end - 1)
     });
@@ -193,4 +193,15 @@ fn check(broker: &Broker, name: &str, partition: i32, offsets: Range<i64>) {
         // The last byte is the record's header count.
         assert!(bytes[..bytes.len() - 1].ends_with(&value(base)), "offset {base} has another value");
     }
+}
+
+/// Moves an archived partition to another of three brokers, and checks that the new replica was seeded.
+pub(crate) fn check_seeding(cluster: &Cluster) {
+    create(&mut cluster.client(1), "seeded", 1, 1, &[("local.retention.ms", "-2"), ("retention.ms", "-1")]);
+    let first = leader(cluster, "seeded", 0);
+    let (second, mut client) = (first % 3 + 1, cluster.client(first));
+    append(&mut client, "seeded", 0, 0..1);
+    wait_archived(&mut client, "seeded", 0, 1);
+    crate::moving::reassign(&mut client, "seeded", &[second]);
+    wait_local_start(&mut cluster.client(second), "seeded", 0, 1);
 }

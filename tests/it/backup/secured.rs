@@ -1,14 +1,19 @@
-//! A backup and a restore with TLS, SCRAM and enforced ACLs.
+//! A backup, a restore and the commands of tiered storage with TLS, SCRAM and enforced ACLs.
 
 use crate::cli::done;
 use crate::security_commands::{ALICE, Secured};
+use crate::tiered;
 use ringlog_tests::broker::folder;
 use ringlog_tests::requests::record;
 use ringlog_tests::rng::Rng;
+use std::path::Path;
 
 /// The plaintext listener serves the administrator.
-fn start() -> Secured {
-    let secured = Secured::start(&[("super.users", "User:ANONYMOUS"), ("offsets.topic.num.partitions", "1")]);
+fn start(archive: &Path) -> Secured {
+    let more = tiered::settings(&format!("file://{}", archive.display()));
+    let mut settings = vec![("super.users", "User:ANONYMOUS"), ("offsets.topic.num.partitions", "1")];
+    settings.extend(more.iter().map(|setting| setting.split_once('=').unwrap()));
+    let secured = Secured::start(&settings);
     administer(&secured, &["acl mode enforce"]);
     secured
 }
@@ -35,10 +40,11 @@ fn run_with_grants(secured: &Secured, line: &str, grants: &[&str]) {
 
 #[test]
 fn a_user_with_enough_acls_backs_up_and_restores_over_tls() {
-    let (source, destination, store) = (start(), start(), folder());
+    let (archives, store) = ([folder(), folder()], folder());
+    let (source, destination) = (start(archives[0].path()), start(archives[1].path()));
     let url = format!("file://{}", store.path().display());
     let (mut client, mut rng) = (source.broker.client(), Rng::new(1));
-    client.create_topic("orders", 1, &[]);
+    client.create_topic("orders", 1, &[("remote.storage.enable", "true"), ("retention.ms", "-1")]);
     // Each of these spans many TLS records.
     (0..4).for_each(|_| assert_eq!(client.produce("orders", 0, record(&rng.bytes(700_000))).0, 0));
     assert_eq!(client.produce("orders", 0, record(b"last")).0, 0);
@@ -51,6 +57,19 @@ fn a_user_with_enough_acls_backs_up_and_restores_over_tls() {
             "consume orders --group billing --count 4 --json",
         ],
     );
+
+    tiered::wait_archived(&mut client, "orders", 0, 5);
+    administer(
+        &source,
+        &["acl add --user alice --topic orders --operation Describe --operation DescribeConfigs"],
+    );
+    let archive_end = || {
+        let described = done(source.run("SASL_SSL", &format!("topic describe orders --json {ALICE}"))).json();
+        described["topics"][0]["partitions"][0]["tiered_storage"]["remote_end_offset"].as_i64()
+    };
+    assert_eq!(archive_end(), None);
+    run_with_grants(&source, "remote verify orders --deep", &["--cluster --operation Describe"]);
+    assert_eq!(archive_end(), Some(5));
 
     let grants = ["--cluster --operation Alter", "--topic * --operation Read"];
     run_with_grants(&source, &format!("backup create {url}"), &grants);
