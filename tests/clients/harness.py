@@ -127,13 +127,6 @@ class Case:
         """One of Kafka's own tools by class name; `org.apache.kafka.tools.` is put in front where no package is named."""
         return self.run(PEER, "tool", name, *args, env={"JDK_JAVA_OPTIONS": JAVA_FLAGS}, **kwargs)
 
-    def start_tool(self, name, *args):
-        """A tool that is left running; ended at the latest with the test."""
-        need("java")
-        print(f"$ {name} {' '.join(map(str, args))} &", flush=True)
-        return subprocess.Popen([PEER, "tool", name, *map(str, args)], stdout=subprocess.PIPE, stderr=subprocess.STDOUT,
-                                text=True, env={**os.environ, "JDK_JAVA_OPTIONS": JAVA_FLAGS})
-
 
 def _clip(text, limit=6000):
     return text if len(text) <= limit else text[:limit // 2] + "\n...\n" + text[-limit // 2:]
