@@ -32,6 +32,8 @@ pub use compat::machine;
 #[doc(hidden)]
 pub use ringlog_machine::files::version_file;
 pub use ringlog_machine::limits;
+#[doc(hidden)]
+pub use {objects::parse_s3_text, tls::parse_jks};
 
 /// The version, and the commit if the build knew it: `0.3.0 (1a2b3c4)`.
 const VERSION: &str = env!("BUILD_VERSION");

@@ -16,6 +16,7 @@ use ringlog_machine::objects::{
 };
 
 pub(crate) use location::Location;
+pub use s3::parse_s3_text;
 pub(crate) use s3::{Addressing, Checksum, Credentials, S3Options};
 
 /// What the caller will do with a store.

@@ -32,6 +32,7 @@ pub(crate) use https::http_agent;
 pub(crate) use peer::{PeerTls, node_uri};
 pub(crate) use reload::{ReloadEvent, Reloader};
 pub(crate) use server::ServerTls;
+pub use store::parse_jks;
 pub(crate) use stream::Stream;
 pub(crate) use trust::{explain, explain_io};
 

@@ -99,6 +99,12 @@ fn read_partitions(reader: &mut Reader) -> Result<NamedPartitions, CodecError> {
     reader.list(|reader| Ok((reader.string()?, reader.list(Reader::i32)?)))
 }
 
+/// Returns whether `data` is a subscription or an assignment, for fuzzing.
+pub fn parse_consumer_protocol(data: &[u8]) -> bool {
+    let bytes = Bytes::copy_from_slice(data);
+    Assignment::decode(&bytes).is_ok() | Subscription::of(&[(String::new(), bytes)]).is_ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

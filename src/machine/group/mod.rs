@@ -35,6 +35,8 @@ pub(crate) use embedded::Generation;
 pub(crate) use member::{Member as ClassicMember, MemberBytes, protocol_bytes};
 pub(crate) use timers::Timers;
 
+#[doc(hidden)]
+pub use consumer_protocol::parse_consumer_protocol;
 pub use coordinator::{Coordinator, Now};
 pub use load::LoadError;
 pub use offsets::{CommittedOffset, IsGone, NO_TOPIC_ID};

@@ -121,7 +121,7 @@ fn read(path: &Path) -> Result<AwsCredential, String> {
 }
 
 /// Parses AWS's shared credentials file, or a file of environment variables. Errors quote no line.
-fn parse_file(text: &str, profile: Option<&str>) -> Result<AwsCredential, String> {
+pub(super) fn parse_file(text: &str, profile: Option<&str>) -> Result<AwsCredential, String> {
     let mut profiles: BTreeMap<&str, BTreeMap<String, &str>> = BTreeMap::new();
     let mut section = "";
     for (number, line) in (1..).zip(text.lines().map(str::trim)) {

@@ -225,3 +225,9 @@ impl Backend for S3 {
         Ok(())
     }
 }
+
+/// Parses `text` as an error response, a URL and a credentials file, for fuzzing. Returns whether it is one of the last two.
+pub fn parse_s3_text(text: &str) -> bool {
+    std::hint::black_box(Refusal::parse(400, None, text));
+    super::Location::parse(text).is_ok() | credentials::parse_file(text, None).is_ok()
+}

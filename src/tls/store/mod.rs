@@ -134,6 +134,13 @@ fn decode(bytes: &[u8], request: &Request<'_>) -> Result<Entries, String> {
     }
 }
 
+/// Returns whether `bytes` is a JKS store, for fuzzing. Without the store's password, no checksum hides the keys' parser.
+pub fn parse_jks(bytes: &[u8]) -> bool {
+    let passwords = &Passwords::default();
+    let parse = |wanted| jks::read(bytes, &Request { wanted, passwords, file_name: String::new() }).is_ok();
+    parse(Wanted::Keys) | parse(Wanted::Trusted)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,13 +1,15 @@
-//! What is read from a backup: objects, manifests, commits and restore points.
+//! What is read from a backup or an archive: names, objects, manifests, commits and restore points.
 
 use bytes::Bytes;
+use ringlog_machine::archive::cache::Extent;
+use ringlog_machine::archive::names::{self, Prefix};
 use ringlog_machine::backup::catalog::{LoadPoint, commit_name, seal};
 use ringlog_machine::backup::list::List;
 use ringlog_machine::backup::prune::Prune;
 use ringlog_machine::backup::verify::Verify;
 use ringlog_machine::objects::{
-    ArchiveInfo, Entry, Footer, IdSource, Manifest, ManifestRef, MemoryStore, ObjectId, ObjectWriter, Source,
-    Step, StoreRequest, Walk, check_batches, read_object,
+    ArchiveInfo, Entry, Footer, IdSource, Manifest, ManifestRef, MemoryStore, ObjectId, ObjectName,
+    ObjectWriter, Source, Step, StoreRequest, Walk, check_batches, read_object,
 };
 use ringlog_machine::transfer::{Call, CallError, CallId, CallResult, Calls, Machine, Reply, Time};
 use ringlog_storage::batch::filler;
@@ -73,8 +75,12 @@ fn sealed(input: &[u8]) -> Vec<u8> {
     bytes
 }
 
-/// The first byte chooses batches, a footer, a page or a root.
+/// The input is an object's name, or its first byte chooses batches, a footer, a page or a root.
 pub(super) fn run_objects(input: &[u8]) -> bool {
+    if str::from_utf8(input).ok().and_then(ObjectName::new).is_some_and(|name| names::parse(&name).is_some())
+    {
+        return true;
+    }
     let Some((kind, bytes)) = input.split_first() else { return false };
     match kind % 4 {
         0 => run_batches(bytes),
@@ -90,6 +96,7 @@ pub(super) fn objects_seeds() -> Vec<Vec<u8>> {
     (0..)
         .zip([records, footer, &files[0], &files[1]])
         .map(|(kind, bytes)| super::seed(&[kind], bytes))
+        .chain([Prefix { archive: Uuid::nil(), partition: 1 }.name(id(0)).to_string().into_bytes()])
         .collect()
 }
 
@@ -99,8 +106,9 @@ fn run_batches(bytes: &[u8]) -> bool {
     let _ = writer.push(&mut Bytes::copy_from_slice(bytes));
     let offsets = 1..writer.end_offset();
     if let Some((entry, payload)) = writer.finish(id(0), &source(), &[]) {
-        let (_, records) = read_object(&entry, &payload.0.concat().into()).expect("the object is valid");
+        let (footer, records) = read_object(&entry, &payload.0.concat().into()).expect("the object is valid");
         assert_eq!(check_batches(&records, &offsets), Ok(()));
+        assert_eq!(Extent::decode(&footer.blocks, records).err(), None);
     }
     check_batches(bytes, &offsets).is_ok()
 }
@@ -109,7 +117,8 @@ fn run_footer(bytes: &[u8]) -> bool {
     let (mut entry, object) = sample_object();
     let object = [&object[..entry.record_bytes as usize], bytes].concat();
     entry.stored_bytes = object.len() as u64;
-    let Ok((footer, _)) = read_object(&entry, &object.into()) else { return false };
+    let Ok((footer, records)) = read_object(&entry, &object.into()) else { return false };
+    drop(Extent::decode(&footer.blocks, records));
     assert_eq!(Footer::decode(&entry, bytes), Ok(footer));
     true
 }

@@ -16,7 +16,9 @@ pub(super) fn run(input: &[u8]) -> bool {
     if let Some(response) = codec::decode_response(input) {
         assert_eq!(codec::encode_response(&response), input);
     }
-    let Some(request) = codec::decode_request(Bytes::copy_from_slice(input)) else { return false };
+    let Some(request) = codec::decode_request(Bytes::copy_from_slice(input)) else {
+        return super::export::run(input);
+    };
     assert_eq!(codec::encode_request(&request).concat(), input);
     request.partitions.into_iter().all(|partition| match partition.action {
         Action::Append(append) => apply(Append { records: with_checksums(&append.records), ..append }),
@@ -70,5 +72,6 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         run: 1,
         action,
     });
-    vec![codec::encode_request(&ImportRequest { timeout_ms: 1, partitions: partitions.into() }).concat()]
+    let request = codec::encode_request(&ImportRequest { timeout_ms: 1, partitions: partitions.into() });
+    [vec![request.concat()], super::export::seeds()].concat()
 }

@@ -19,13 +19,15 @@ const COMMAND: u8 = 2;
 const REPLY: u8 = 3;
 const RAFT_LOG: u8 = 4;
 const RAFT_SNAPSHOT: u8 = 5;
+const GROUPS: u8 = 6;
 
 const ID: Uuid = Uuid::from_u128(7);
 const ORIGIN: Origin = Origin { node: 1, incarnation: ID, sequence: 5, low: 4 };
 
 pub(super) fn run(input: &[u8]) -> bool {
     let [part, bytes @ ..] = input else { return false };
-    match part % 6 {
+    match part % GROUPS {
+        _ if *part == GROUPS => super::groups::run(bytes),
         RECORD => round_trip(bytes, |bytes| Record::decode(bytes).ok(), encode_record),
         BATCH => round_trip(bytes, |bytes| Batch::decode(bytes).ok(), Batch::encode),
         COMMAND => round_trip(bytes, |bytes| Asked::decode(bytes).ok(), |value| value.encode().into()),
@@ -97,10 +99,17 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
     let entry = b"\x03\x07\0\0\0\x10\x01\x18\x02\x22\x01x";
     seeds.push(seed(&[RAFT_LOG], &[&founded().encode()[..], entry].concat()));
     seeds.push(seed(&[RAFT_SNAPSHOT], &founded().snapshot().expect("a founder has one").encode()));
+    seeds.extend(super::groups::seeds().iter().map(|input| seed(&[GROUPS], input)));
+    seeds.extend((0..64).filter_map(filled_record).map(|bytes| seed(&[RECORD], &bytes)));
     seeds
 }
 
-/// A record of every kind.
+/// A record of this kind whose fields are all ones or all zeros, if there is one. New kinds get a seed this way.
+fn filled_record(kind: u8) -> Option<Vec<u8>> {
+    let filled = |byte: u8| (0..128).map(move |length| seed(&[kind, 0], &vec![byte; length]));
+    filled(1).chain(filled(0)).find(|bytes| Record::decode(bytes).is_ok())
+}
+
 fn records() -> Vec<Record> {
     let text = str::to_owned;
     let broker = Broker {

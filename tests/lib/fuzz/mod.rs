@@ -8,21 +8,23 @@
 //! |---|---|
 //! | `requests` | `guard`, `produce_fetch` |
 //! | `batch` | `batch` |
-//! | `import` | `import` |
+//! | `import`, `export` | `import` |
 //! | `search` | `search` |
 //! | `sasl` | `sasl` |
 //! | `peer` | `peer`: the frames of the control plane and of replication |
 //! | `wal` | `wal` |
 //! | `files` | `checkpoint`, `index` |
 //! | `key_index` | `key_index` |
-//! | `metadata` | `metadata` |
+//! | `metadata`, `groups` | `metadata` |
 //! | `properties` | `properties` |
 //! | `schema` | `schema` |
 //! | `backup` | `objects`, `catalog` |
 
 mod backup;
 mod batch;
+mod export;
 mod files;
+mod groups;
 mod import;
 mod key_index;
 mod metadata;

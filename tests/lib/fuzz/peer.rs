@@ -4,10 +4,13 @@ use super::{put_u32, seed};
 use bytes::Bytes;
 use ringlog::shard::reencode_replication_frame;
 use ringlog_machine::consensus;
+use ringlog_machine::share::call::{Load, Route, ShareCall};
+use ringlog_machine::transaction::Address;
 use ringlog_net::peer::{
     Answer, Decoder, Expect, Frame, FrameError, HEAD_BYTES, Hello, Identity, Message, Refusal, RefusalReason,
     Request, Stream, VERSION_HIGHEST, VERSIONS, Welcome,
 };
+use ringlog_storage::PartitionKey;
 use uuid::Uuid;
 
 /// The states of a control plane connection, by the first byte of the input.
@@ -127,9 +130,14 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         messages.push((2, Message::Raft(seed(&[kind], &vec![0; bytes]).into())));
     }
     let control = messages.iter().map(|(state, message)| seed(&[*state], &encode(message)));
-    // The size of a body of each kind of replication frame, from 1 on.
-    let replication = (1..).zip([52, 8, 24, 24, 36, 24, 8, 100, 16, 16]).map(|(kind, bytes)| {
-        let mut frame = vec![1; REPLICATION_HEAD_BYTES + bytes];
+    // The size of a body of each kind of replication frame, except for calls.
+    let sizes = (1..).zip([52, 8, 24, 24, 36, 24, 8, 100, 16, 16, 16]).chain([(13, 20), (14, 36), (16, 26)]);
+    let route = Route { from: Address { node: 1, shard: 2 }, coordinator: 3, group: "g".into() };
+    let load = Load { key: PartitionKey { topic: id, partition: 0 }, leader_epoch: 4, ticket: 5 };
+    let share_call = (15, ShareCall::Load(route, vec![load]).encode().to_vec());
+    let bodies = sizes.map(|(kind, bytes)| (kind, vec![1; bytes])).chain([share_call]);
+    let replication = bodies.map(|(kind, body)| {
+        let mut frame = seed(&[1; REPLICATION_HEAD_BYTES], &body);
         put_u32(&mut frame, 4, kind);
         seed(&[REPLICATION], &frame)
     });

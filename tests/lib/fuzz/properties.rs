@@ -1,4 +1,5 @@
 //! Properties files: encodings, Java's syntax, and the values with a syntax of their own, such as listeners and JAAS.
+//! Also what they refer to: JKS stores, and the URLs, credentials files and error responses of S3.
 
 use ringlog::config::check_properties;
 
@@ -7,6 +8,9 @@ const SECRET: &str = "Zq8secretXw3";
 
 /// The input is the file.
 pub(super) fn run(input: &[u8]) -> bool {
+    if ringlog::parse_jks(input) || str::from_utf8(input).is_ok_and(ringlog::parse_s3_text) {
+        return true;
+    }
     let result = check_properties(input);
     // The empty line ends a value that the input continues with a backslash.
     let with_secret = [input, b"\n\nssl.keystore.key=", SECRET.as_bytes(), b"\n"].concat();
@@ -35,5 +39,24 @@ pub(super) fn seeds() -> Vec<Vec<u8>> {
         sasl.oauthbearer.jwks.endpoint.url=file:///jwks.json\nsasl.oauthbearer.expected.issuer=issuer\n\
         sasl.oauthbearer.expected.audience=a,b\nringlog.acl.mode=log\nsuper.users=User:admin;User:CN=a,O=b\n";
     let utf16: Vec<u8> = "\u{feff}num.partitions=3\r\n".encode_utf16().flat_map(u16::to_le_bytes).collect();
-    vec![plain.into(), tls.into(), sasl.into(), utf16, b"# caf\xe9\nnum.partitions=3".to_vec()]
+    // One key, which is a DER sequence of two values, and one certificate.
+    let jks = [
+        &b"\xfe\xed\xfe\xed\0\0\0\x02\0\0\0\x01\0\0\0\x01\0\x01a"[..],
+        &[0; 8],
+        b"\0\0\0\x2f\x30\x2d\x05\0\x04\x29",
+        &[1; 41],
+        b"\0\0\0\x01\0\x05X.509\0\0\0\x01c",
+        &[0; 20],
+    ];
+    let credentials = "[default]\naws_access_key_id = a # <Code>c</Code>\nexport AWS_SECRET_ACCESS_KEY='b'\n";
+    vec![
+        plain.into(),
+        tls.into(),
+        sasl.into(),
+        utf16,
+        jks.concat(),
+        credentials.into(),
+        "s3://bucket/a/b".into(),
+        b"# caf\xe9\nnum.partitions=3".to_vec(),
+    ]
 }

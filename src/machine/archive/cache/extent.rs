@@ -18,7 +18,7 @@ pub struct Extent {
 
 impl Extent {
     /// Checks and indexes the result of reading `blocks`.
-    pub(crate) fn decode(blocks: &[Block], bytes: Bytes) -> Result<Extent, FormatError> {
+    pub fn decode(blocks: &[Block], bytes: Bytes) -> Result<Extent, FormatError> {
         let mut rest = &bytes[..];
         for block in blocks {
             let size = rest.len().min((block.bytes.end - block.bytes.start) as usize);

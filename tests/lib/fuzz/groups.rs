@@ -1,0 +1,28 @@
+//! The records of consumer and share groups in `__consumer_offsets`, and the subscriptions and assignments of classic members.
+
+use ringlog_machine::group::parse_consumer_protocol;
+use ringlog_machine::membership::record_to_json;
+use ringlog_machine::share::state::decode_record;
+
+/// The input is the length of a key (u8), the key and a value. Without a key, the value is a member's.
+pub(super) fn run(input: &[u8]) -> bool {
+    let [length, rest @ ..] = input else { return false };
+    match rest.split_at_checked(usize::from(*length)) {
+        None => false,
+        Some(([], value)) => parse_consumer_protocol(value),
+        Some((key, value)) => {
+            record_to_json(key, Some(value)).is_some() || decode_record(key, Some(value)).is_ok()
+        }
+    }
+}
+
+pub(super) fn seeds() -> Vec<Vec<u8>> {
+    let record = |key: &[u8], value: &[u8]| [&[key.len() as u8][..], key, value].concat();
+    // Behind the version, 1 is an empty string or list.
+    let value = [&[0, 0][..], &[1; 20]].concat();
+    let membership = [3, 5, 6, 7, 8, 10, 11, 12, 13, 14, 16]
+        .map(|kind| record(&[0, kind, 0, 1, b'g', 0, 1, b'm'], &value));
+    let share_key = [&20_000i16.to_be_bytes()[..], b"\0\x01g", &[0; 20]].concat();
+    let subscription = [&b"\0\x03\0\0\0\x01\0\x01t"[..], &[0; 14]].concat();
+    membership.into_iter().chain([record(&share_key, &[0; 70]), record(&[], &subscription)]).collect()
+}
