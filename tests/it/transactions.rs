@@ -182,6 +182,9 @@ fn a_cluster_that_grows_replicates_the_transaction_log_and_sends_markers_over_tl
     wait_committed(cluster.broker(1), &["a"; 3]);
 }
 
+/// A new log gets its first file of aborted ranges after a checkpoint. In this WAL, the aborted records cause one.
+const SMALL_WAL_BYTES: u32 = 16 << 20;
+
 /// Aborts 2,112 transactions in the topic `t`, commits one, and returns the file that the aborts have filled.
 fn fill_aborted_file(broker: &Broker) -> PathBuf {
     let mut client = broker.client();
@@ -192,7 +195,7 @@ fn fill_aborted_file(broker: &Broker) -> PathBuf {
             scope.spawn(move || {
                 let mut producer = Producer::init(&mut client, &format!("x{number}"));
                 for _ in 0..33 {
-                    producer.write(&mut client, 0, "aborted");
+                    producer.write(&mut client, 0, &"aborted".repeat(400));
                     producer.end(&mut client, ABORT);
                 }
             });
@@ -218,7 +221,8 @@ fn fill_aborted_file(broker: &Broker) -> PathBuf {
 #[test]
 fn aborted_ranges_are_read_from_a_file_whose_loss_is_an_error_until_it_is_repaired() {
     let data = folder();
-    let (broker, _) = start(data.path());
+    let first = Start::new(data.path()).shards(2).set("transaction.state.log.num.partitions", 2);
+    let broker = first.set("wal.max.bytes", SMALL_WAL_BYTES).ready();
     let file = fill_aborted_file(&broker);
     broker.stop();
     let report = check(data.path(), &["--json"]).json();
@@ -240,8 +244,9 @@ fn aborted_ranges_are_read_from_a_file_whose_loss_is_an_error_until_it_is_repair
 
 #[test]
 fn a_replica_that_has_lost_a_file_of_aborted_ranges_is_copied_again() {
+    let wal = format!("wal.max.bytes={SMALL_WAL_BYTES}");
     let mut cluster =
-        Cluster::start_with(1, &["transaction.state.log.num.partitions=1", "ringlog.balance.mode=off"]);
+        Cluster::start_with(1, &["transaction.state.log.num.partitions=1", "ringlog.balance.mode=off", &wal]);
     let file = fill_aborted_file(cluster.broker(1));
     (2..=3).for_each(|id| cluster.join(id));
     let _ = cli(cluster.broker(1), "topic alter t --replication-factor 3").done();
