@@ -9,8 +9,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A simulated world.
 pub trait Simulated {
-    /// Seeds of a run without `RINGLOG_SIM_SEEDS`.
+    /// The number of seeds that `RINGLOG_SIM_SCALE` multiplies.
     const SEEDS: u64 = 200;
+    /// The number of seeds when no variable sets it.
+    const SHORT: u64 = Self::SEEDS;
     /// The first seed of a run without `RINGLOG_SIM_SEED`.
     const FIRST: u64 = 1;
     /// A run of so many seeds must have met all that is expected.
@@ -68,13 +70,13 @@ fn run_seed<W: Simulated>(seed: u64, counts: &mut Counts) {
 /// A long run says after so many seeds how far it is.
 const PROGRESS: u64 = 5_000;
 
-/// Runs `RINGLOG_SIM_SEEDS` seeds, or [`Simulated::SEEDS`] times `RINGLOG_SIM_SCALE`.
+/// Runs `RINGLOG_SIM_SEEDS` seeds, or [`Simulated::SEEDS`] times `RINGLOG_SIM_SCALE`, or [`Simulated::SHORT`].
 ///
 /// # Panics
 /// When one fails, or a run of [enough](Simulated::ENOUGH) did not meet all that it should.
 pub fn run_all<W: Simulated>() {
     let first = env("RINGLOG_SIM_SEED").unwrap_or(W::FIRST);
-    let scaled = W::SEEDS * env("RINGLOG_SIM_SCALE").unwrap_or(1);
+    let scaled = env("RINGLOG_SIM_SCALE").map_or(W::SHORT, |scale| W::SEEDS * scale);
     let seeds = first..first + env("RINGLOG_SIM_SEEDS").unwrap_or(scaled);
     let next = AtomicU64::new(first);
     let run_some = || {

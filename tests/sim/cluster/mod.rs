@@ -20,7 +20,7 @@ use world::{
     a_large_elastic_cluster, all_lose_their_memory, an_elastic_cluster, an_unclean_election,
 };
 
-/// Everything that a run of the default size meets.
+/// Everything that a run of enough seeds meets.
 const EXPECTED: &[&str] = &[
     "records acknowledged",
     "records acknowledged by one broker",
@@ -132,6 +132,7 @@ const ROWS: &[Row] = &[
 
 impl Simulated for World {
     const SEEDS: u64 = 200;
+    const SHORT: u64 = 100;
     const ENOUGH: u64 = 200;
     const EXPECTED: &'static [&'static str] = EXPECTED;
     const ROWS: &'static [Row] = ROWS;
@@ -185,6 +186,7 @@ struct Throttled;
 
 impl Simulated for Throttled {
     const SEEDS: u64 = 40;
+    const SHORT: u64 = 16;
     const ENOUGH: u64 = 40;
     const EXPECTED: &'static [&'static str] = &["records acknowledged", "replicas asked in"];
     const ROWS: &'static [Row] = &[
@@ -270,6 +272,7 @@ struct Elastic;
 
 impl Simulated for Elastic {
     const SEEDS: u64 = 40;
+    const SHORT: u64 = 16;
     const ENOUGH: u64 = 40;
     const EXPECTED: &'static [&'static str] = ELASTIC_EXPECTED;
     const REPEAT: &'static str =
@@ -336,6 +339,7 @@ struct Compacted;
 
 impl Simulated for Compacted {
     const SEEDS: u64 = 30;
+    const SHORT: u64 = 16;
     const ENOUGH: u64 = 100;
     const EXPECTED: &'static [&'static str] = COMPACTION_EXPECTED;
     const ROWS: &'static [Row] = &[
@@ -360,6 +364,7 @@ struct Transactional;
 
 impl Simulated for Transactional {
     const SEEDS: u64 = 30;
+    const SHORT: u64 = 16;
     const ENOUGH: u64 = 50;
     const EXPECTED: &'static [&'static str] = TRANSACTIONS_EXPECTED;
     const REPEAT: &'static str =

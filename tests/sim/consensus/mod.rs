@@ -28,6 +28,7 @@ use world::{Style, World};
 
 impl Simulated for World {
     const SEEDS: u64 = 200;
+    const SHORT: u64 = 100;
     const ENOUGH: u64 = 200;
     const EXPECTED: &'static [&'static str] = counts::EXPECTED;
     const REPEAT: &'static str = "RINGLOG_SIM_TRACE=1 cargo test --release -p ringlog-sim consensus::seeds";

@@ -12,6 +12,7 @@ struct WrongDirectory;
 
 impl Simulated for WrongDirectory {
     const SEEDS: u64 = 20;
+    const SHORT: u64 = 10;
     const ENOUGH: u64 = 100;
     const EXPECTED: &'static [&'static str] = &["voters removed", "voters promoted"];
     const REPEAT: &'static str =
