@@ -1,11 +1,12 @@
-"""A consume-transform-produce loop with librdkafka, for exactly_once.py.
+"""A consume-transform-produce loop with librdkafka, for exactly_once.py and the soak test.
 
-    copy_worker.py BOOTSTRAP INPUT OUTPUT TRANSACTIONAL_ID SESSION_MS classic|consumer
+    copy_worker.py SETTINGS_AS_JSON INPUT OUTPUT TRANSACTIONAL_ID SESSION_MS classic|consumer [STEP_SECONDS]
 
 It aborts some transactions on purpose. It exits at any error, and its supervisor starts it again.
 """
 
 import faulthandler
+import json
 import random
 import sys
 import time
@@ -14,13 +15,13 @@ from typing import Any
 from confluent_kafka import Consumer, Producer, TopicPartition
 
 # The time for which records are collected, and for which a transaction then stays open, so that faults often hit one.
-STEP_S = 0.05
+STEP_S = float(sys.argv[7]) if sys.argv[7:] else 0.05
 TIMEOUT_S = 10
 
 
 class Worker:
-    def __init__(self, bootstrap: str, source: str, target: str, name: str, session_ms: str, protocol: str) -> None:
-        common = {"bootstrap.servers": bootstrap, "reconnect.backoff.max.ms": 500, "retry.backoff.max.ms": 200}
+    def __init__(self, settings: str, source: str, target: str, name: str, session_ms: str, protocol: str) -> None:
+        common = {**json.loads(settings), "reconnect.backoff.max.ms": 500, "retry.backoff.max.ms": 200}
         self.source, self.target = source, target
         self.producer = Producer({**common, "transactional.id": name, "transaction.timeout.ms": 10000})
         self.producer.init_transactions(TIMEOUT_S)
@@ -65,7 +66,7 @@ class Worker:
 
 
 if __name__ == "__main__":
-    worker = Worker(*sys.argv[1:])
+    worker = Worker(*sys.argv[1:7])
     while True:
         worker.collect()
         worker.transact()

@@ -9,6 +9,7 @@ import argparse
 import collections
 import contextlib
 import itertools
+import json
 import random
 import shutil
 import signal
@@ -27,7 +28,7 @@ from harness import BROKER_SETTINGS, HERE, ROOT, Case, eventually, same
 from members import LIBRARIES, program
 from ports import reserve
 from queue_load import Queue
-from secured import BINARY
+from secured import BINARY, Login
 from test_authorization import arguments
 
 PARTITIONS = 3
@@ -129,16 +130,17 @@ class Run:
         t = Case(bootstrap, "ringlog", directory.name)
         self.records, self.random = Records(t), random.Random(options.seed)
         source, (*copies, counted) = self.records.input, self.records.outputs
-        self.queue = Queue(t, directory, options.session_ms)
+        self.queue = Queue(t.name("queue"), Login("anonymous", bootstrap, ca=""), directory, options.session_ms)
         with t.connect() as c:
             configure(c, copies[-1], {"consumer.session.timeout.ms": session})
         self.workers: dict[str, list[Process]] = collections.defaultdict(list)
         for library in LIBRARIES:
             command, join = program(library, self.queue.login, directory), self.queue.join_command(library)
             self.workers["share"].append(Process(stack, self.queue.events.path, command, f"share-{library}", join))
+        client = json.dumps({"bootstrap.servers": bootstrap})
         for n in range(2):
             for protocol, copy in zip(PROTOCOLS, copies, strict=True):
-                command = [sys.executable, f"{HERE}/copy_worker.py", bootstrap, source, copy, t.name("txn"), session]
+                command = [sys.executable, f"{HERE}/copy_worker.py", client, source, copy, t.name("txn"), session]
                 self.workers[protocol].append(Process(stack, directory / f"{protocol}{n}.log", [*command, protocol]))
             state = tempfile.mkdtemp(dir=directory)
             command = t.java("Counter.run", input=source, output=counted, directory=state, session=session, **JAVA_LOG)

@@ -112,6 +112,7 @@ class Group:
         # With more requests in flight, the first records of a partition that Kafka is still creating can be lost.
         self.producer = Producer({**self.settings, "enable.idempotence": True, "max.in.flight": 1})
         self.written: list[str] = []
+        self.count = 0  # includes the values that a long run has dropped from `written`
         self.places: dict[str, tuple[int, int]] = {}
         self.create_topic(name)
 
@@ -142,7 +143,8 @@ class Group:
     def write(self, action: str = "accept", topic: str = "") -> None:
         """Sends a record with a new value to each partition."""
         for index in range(PARTITIONS):
-            value = f"{action}-{len(self.written)}"
+            value = f"{action}-{self.count}"
+            self.count += 1
             self.written.append(value)
             self.producer.produce(topic or self.name, value, value, index, on_delivery=self._on_delivery)
         self.producer.poll(0)

@@ -1,4 +1,4 @@
-"""The share group of exactly_once.py, which has a worker of each library.
+"""The share group of exactly_once.py and the soak test, which has a worker of each library.
 
 No record may be accepted twice. In the end the lag is 0, each rejected record is a dead letter, and each other record
 was processed by a worker or has used up its deliveries. A fault can lose the confirmation of an acknowledgement.
@@ -9,7 +9,7 @@ from pathlib import Path
 
 import wire
 from group_protocol import share_offsets
-from harness import Case, same
+from harness import same
 from members import PARTITIONS, Events, Group
 from secured import Login
 
@@ -17,10 +17,16 @@ ACTIONS = "accept", "accept", "retry", "accept", "reject"
 DELIVERY_LIMIT = 10
 
 
+def has_result(value: str, events: Events, dead: set[str]) -> bool:
+    if value in dead or value.startswith("reject"):
+        return value in dead
+    return max(events.deliveries.get(value, [0])) >= (2 if value.startswith("retry") else 1)
+
+
 class Queue:
-    def __init__(self, t: Case, directory: Path, session_ms: int) -> None:
-        self.login = Login("anonymous", t.bootstrap, ca="")
-        self.group, self.events = Group(t.name("queue"), self.login), Events(directory / "queue.log")
+    def __init__(self, name: str, login: Login, directory: Path, session_ms: int) -> None:
+        self.login = login
+        self.group, self.events = Group(name, login), Events(directory / "queue.log")
         times = {"share.session.timeout.ms": session_ms, "share.record.lock.duration.ms": session_ms}
         limit = {"share.delivery.count.limit": DELIVERY_LIMIT}
         self.group.configure({"share.auto.offset.reset": "earliest", **times, **limit})
@@ -31,7 +37,7 @@ class Queue:
         return f"share member-{library} {self.group.name} {self.group.name} - -\n"
 
     def write(self) -> None:
-        self.group.write(ACTIONS[len(self.group.written) // PARTITIONS % len(ACTIONS)])
+        self.group.write(ACTIONS[self.group.count // PARTITIONS % len(ACTIONS)])
 
     def check(self) -> None:
         self.events.update()
@@ -44,12 +50,7 @@ class Queue:
 
     def missing(self) -> int:
         """The number of records without a result, or else of partitions that lag."""
-        return sum(not self._has_result(value) for value in self.group.written) or self._lagging()
-
-    def _has_result(self, value: str) -> bool:
-        if value in self.dead or value.startswith("reject"):
-            return value in self.dead
-        return max(self.events.deliveries.get(value, [0])) >= (2 if value.startswith("retry") else 1)
+        return sum(not has_result(value, self.events, self.dead) for value in self.group.written) or self._lagging()
 
     def _lagging(self) -> int:
         for address in self.login.bootstrap.split(","):
