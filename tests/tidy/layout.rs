@@ -73,6 +73,7 @@ const TESTS: &[&str] = &[
     "run",
     "setup",
     "sim",
+    "soak",
     "tidy",
     "tidy.rs",
 ];

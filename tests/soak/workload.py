@@ -1,0 +1,194 @@
+"""The clients that run all the time.
+
+An idempotent producer writes the tiered topic EVENTS and the compacted TABLE. A classic group and a consumer group copy
+the events to tiered topics in transactions. A share group works on JOBS.
+
+Retention is by size, and the producer waits for the slowest reader. So no record expires unread, even on a slow host.
+"""
+
+import collections
+import contextlib
+import functools
+import json
+import sys
+import threading
+import time
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+import members
+from brokers import Cluster
+from confluent_kafka import Consumer, Producer, TopicPartition
+from exactly_once import PROTOCOLS, Process
+from harness import HERE, same
+from ledger import KEYS, KEYS_PER_PARTITION, PARTITIONS, STEPS, Jobs, Sequences, event, table_record
+from queue_load import Queue
+from test_security import librdkafka_settings
+
+PREFIX = "soak."
+EVENTS, TABLE, JOBS = (PREFIX + name for name in ("events", "table", "jobs"))
+# The name of each is also that of the group which writes it.
+COPIES = [PREFIX + protocol for protocol in PROTOCOLS]
+TIERED = [EVENTS, *COPIES]
+FORBIDDEN = "forbidden"
+TICK_S = 0.25
+TICKS_PER_JOB = 4
+# In ticks: how far the live readers may lag, where a read of the history starts, and what retention must keep.
+LAG_MAX, HISTORY, RETAINED = 120, 180, 360
+TOMBSTONE_S = 60
+SESSION_MS = 6000
+
+
+def client_settings(cluster: Cluster) -> dict[str, Any]:
+    return {**librdkafka_settings(cluster.login), "log_level": 0, "reconnect.backoff.max.ms": 1000}
+
+
+def reader(cluster: Cluster, reports_end: bool) -> Any:
+    settings = {"isolation.level": "read_committed", "enable.auto.commit": False, "auto.offset.reset": "error"}
+    settings |= {"group.id": PREFIX + "reader", "check.crcs": True, "enable.partition.eof": reports_end}
+    if reports_end:
+        # librdkafka reports the end only after an empty fetch, so the wait must be shorter than a tick.
+        settings["fetch.wait.max.ms"] = 20
+    return Consumer(client_settings(cluster) | settings)
+
+
+def configs(settings: Mapping[str, object]) -> list[str]:
+    return [f"--config={name}={value}" for name, value in settings.items()]
+
+
+def provision(cluster: Cluster, size: int) -> None:
+    cluster.client("user", "create", "app", stdin=cluster.login.password)
+    resources = [f"--{kind}={PREFIX}" for kind in ("topic", "group", "transactional-id")]
+    resources += [f"--{kind}={members.DEAD_LETTERS}{PREFIX}" for kind in ("topic", "group")]
+    cluster.client("acl", "add", "--user=app", "--operation=all", "--prefixed", *resources)
+    create = functools.partial(cluster.client, "topic", "create", f"--partitions={PARTITIONS}")
+    tiered = {"remote.storage.enable": "true", "local.retention.ms": 10_000, "segment.ms": 10_000}
+    # With the largest overhead of a record: a batch of its own. The copies also hold aborted records.
+    retained = (RETAINED + 1) * KEYS_PER_PARTITION * (size + 100)
+    create(EVENTS, *configs({**tiered, "retention.bytes": retained}))
+    create(*COPIES, *configs({**tiered, "retention.bytes": retained * 2}))
+    compacted = {"cleanup.policy": "compact", "min.cleanable.dirty.ratio": 0.1, "segment.ms": 15_000}
+    create(TABLE, *configs({**compacted, "delete.retention.ms": TOMBSTONE_S * 1000, "ringlog.search.index": "always"}))
+    cluster.client("topic", "create", FORBIDDEN)
+    cluster.client("group", "config", "set", COPIES[-1], f"consumer.session.timeout.ms={SESSION_MS}")
+
+
+def start_workers(stack: contextlib.ExitStack, cluster: Cluster, queue: Queue) -> list[Process]:
+    workers = []
+    for library in members.LIBRARIES:
+        command = members.program(library, cluster.login, cluster.tls)
+        workers.append(Process(stack, queue.events.path, command, f"share-{library}", queue.join_command(library)))
+    for protocol, copy in zip(PROTOCOLS, COPIES, strict=True):
+        for n in range(2):
+            command = [sys.executable, f"{HERE}/copy_worker.py", json.dumps(client_settings(cluster)), EVENTS, copy]
+            command += [f"{copy}{n}", str(SESSION_MS), protocol, "1"]
+            workers.append(Process(stack, cluster.directory / f"{protocol}{n}.log", command))
+    return workers
+
+
+class Writer:
+    """Writes the events and the table. Each record must be acknowledged, at the offset that follows from its tick."""
+
+    def __init__(self, cluster: Cluster, size: int) -> None:
+        self.producer = Producer({**client_settings(cluster), "enable.idempotence": True, "linger.ms": 2})
+        self.size, self.ticks = size, 0
+        self.pending: collections.Counter[int] = collections.Counter()  # records by tick
+        self.acknowledged = 0  # ticks
+        self.timestamps: dict[int, int] = {}  # by retained tick
+        self.latencies: list[float] = []
+
+    def write(self) -> None:
+        tick = self.ticks
+        self.timestamps[tick] = max(int(time.time() * 1000), self.timestamps.get(tick - 1, 0) + 1)
+        self.timestamps.pop(tick - RETAINED, None)
+        for index, key in enumerate(KEYS):
+            partition, place = divmod(index, KEYS_PER_PARTITION)
+            self._send(EVENTS, partition, tick * KEYS_PER_PARTITION + place, key, event(key, tick, self.size))
+        for partition in range(PARTITIONS):
+            for offset in range(tick * STEPS, (tick + 1) * STEPS):
+                self._send(TABLE, partition, offset, *table_record(partition, offset))
+        self.ticks += 1
+
+    def _send(self, topic: str, partition: int, offset: int, key: str, value: bytes | None) -> None:
+        self.pending[self.ticks] += 1
+        report = functools.partial(self._on_delivery, self.ticks, offset)
+        self.producer.produce(topic, value, key, partition, on_delivery=report, timestamp=self.timestamps[self.ticks])
+
+    def _on_delivery(self, tick: int, offset: int, error: Any, message: Any) -> None:
+        same(error, None, "the producer's error")
+        # librdkafka knows no offset if the response to a later batch implied the acknowledgement.
+        if message.offset() is not None:
+            same(message.offset(), offset, f"the acknowledged offset in {message.topic()}-{message.partition()}")
+        self.latencies.append(message.latency())
+        self.pending[tick] -= 1
+        while self.pending.get(self.acknowledged) == 0:
+            del self.pending[self.acknowledged]
+            self.acknowledged += 1
+
+
+class Workload:
+    def __init__(self, stack: contextlib.ExitStack, cluster: Cluster, size: int) -> None:
+        self.tasks, self.size = cluster.tasks, size
+        self.queue = Queue(JOBS, cluster.login, cluster.directory, SESSION_MS)
+        small = configs({"retention.bytes": 12_000, "segment.ms": 30_000})
+        cluster.client("topic", "alter", JOBS, members.DEAD_LETTERS + JOBS, *small)
+        self.jobs = Jobs(self.queue.group.written, self.queue.events, self.queue.dead, kept=3000)
+        self.workers = start_workers(stack, cluster, self.queue)
+        self.writer, self.consumer = Writer(cluster, size), reader(cluster, reports_end=False)
+        self.consumer.assign([TopicPartition(topic, n, 0) for topic in TIERED for n in range(PARTITIONS)])
+        self.read = {topic: Sequences(topic, size) for topic in TIERED}
+        self.is_writing, self.due, self.steps = True, time.monotonic(), 0
+        self.pin: int | None = None
+        self.lock = threading.Lock()
+
+    def progress(self) -> dict[str, int]:
+        """The number of ticks that each client has finished."""
+        ends = {topic: sequences.end() for topic, sequences in self.read.items()}
+        jobs = self.jobs.finished // members.PARTITIONS * TICKS_PER_JOB
+        return {**ends, JOBS: jobs, "producer": self.writer.acknowledged}
+
+    def finished(self) -> int:
+        return min(self.progress().values())
+
+    def catch_up(self) -> None:
+        ticks = self.writer.ticks
+        self.tasks.until(lambda: self.finished() >= ticks, f"all clients have finished tick {ticks}")
+
+    @contextlib.contextmanager
+    def history(self) -> Iterator[tuple[int, int]]:
+        """Yields an old tick and its timestamp, and keeps retention from reaching it."""
+        with self.lock:
+            self.pin = max(0, self.writer.ticks - HISTORY)
+        yield self.pin, self.writer.timestamps[self.pin]
+        self.pin = None
+
+    def step(self) -> None:
+        with self.lock:
+            ticks = self.writer.ticks
+            is_pinned = self.pin is not None and ticks >= self.pin + RETAINED
+            if self.is_writing and not is_pinned and ticks < self.finished() + LAG_MAX:
+                self.writer.write()
+                if ticks % TICKS_PER_JOB == 0:
+                    self.queue.write()
+        self.due = max(self.due + TICK_S, time.monotonic() - 1)
+        # A latency ends when its report is polled.
+        while self.writer.producer.poll(max(0, self.due - time.monotonic())):
+            pass
+        for message in self.consumer.consume(1000, 0):
+            same(message.error(), None, "the consumer's error")
+            self.read[message.topic()].add(message.key().decode(), message.value(), message.offset())
+            self.tasks.work[f"records of {message.topic()}"] += 1
+        self.steps += 1
+        if self.steps % TICKS_PER_JOB == 0:
+            self._check_jobs()
+            for worker in filter(Process.has_failed, self.workers):
+                self.tasks.work["worker restarts"] += 1
+                worker.start()
+
+    def _check_jobs(self) -> None:
+        self.queue.check()
+        self.jobs.advance()
+        self.queue.group.places.clear()
+        self.queue.events.errors.clear()
+        for library in members.LIBRARIES:
+            self.tasks.work[f"jobs accepted by {library}"] = self.queue.events.counts[f"member-{library}", "accepted"]
