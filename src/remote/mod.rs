@@ -117,7 +117,7 @@ impl Remote {
     ) -> oneshot::Receiver<ArchiveOutput> {
         let (pool, access) = match *job {
             ArchiveJob::Upload(_) => (&self.uploaders, Access::Write),
-            ArchiveJob::Read(_) => (&self.readers, Access::Read),
+            ArchiveJob::Read(_) | ArchiveJob::Adopt(_) => (&self.readers, Access::Read),
             // Deletions make room in a full store.
             ArchiveJob::Retention(_) | ArchiveJob::Collect(_) => (&self.deleters, Access::Read),
         };

@@ -5,6 +5,7 @@ mod features;
 mod manual;
 mod outages;
 mod reads;
+mod recovery;
 mod replicas;
 mod retention;
 mod salvage;

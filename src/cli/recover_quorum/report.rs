@@ -165,6 +165,11 @@ impl Report<'_> {
                 "where records are lost, committed offsets can be too old or beyond the log end, and transactions can \
                  be incomplete or hang.",
             ),
+            (
+                is_planned && !self.recovery.after.archives().is_empty(),
+                "tiered partitions take over their archives, and are offline until the store responds. If another \
+                 cluster still uses that store, set ringlog.remote.url to a copy of it.",
+            ),
             (is_planned && single > 0, min_isr.as_str()),
             (
                 is_planned,

@@ -27,9 +27,34 @@ pub struct Pointer {
     pub max_timestamp: i64,
     /// The last committed manifest. Unless the archive is empty, it covers `log_start..end` and ends at `end`.
     pub manifest: Option<ManifestRef>,
+    /// A quorum recovery may have rolled it back. No replica leads until [`PointerChange::Adopt`].
+    pub is_unconfirmed: bool,
 }
 
 impl Pointer {
+    /// The first pointer of a partition.
+    pub(crate) fn empty(archive: Uuid, log_start: i64) -> Pointer {
+        Pointer {
+            archive,
+            version: 0,
+            log_start,
+            end: log_start,
+            last_epoch: -1,
+            bytes: 0,
+            max_timestamp: -1,
+            manifest: None,
+            is_unconfirmed: false,
+        }
+    }
+
+    /// See [`PointerChange::AdvanceStart`].
+    pub(crate) fn advance_start(&mut self, log_start: i64) {
+        self.log_start = self.log_start.max(log_start);
+        if log_start > self.end {
+            (self.end, self.last_epoch) = (log_start, -1);
+        }
+    }
+
     /// Whether no offset is archived.
     pub fn is_empty(&self) -> bool {
         self.log_start == self.end
@@ -87,6 +112,8 @@ pub enum PointerChange {
         /// the log start does not move.
         bytes: Option<(u64, u64)>,
     },
+    /// Replaces the pointer by what the store has, if it is unconfirmed.
+    Adopt(Pointer),
 }
 
 impl ArchiveChange {

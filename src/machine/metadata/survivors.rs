@@ -14,15 +14,16 @@
 use super::balancing::{factor_record, mode_record};
 use super::directories::choice::assign_new_replicas;
 use super::image::Image;
-use super::record::{Broker, BrokerState, Partition, Record, Topic};
+use super::record::{ArchiveRecord, Broker, BrokerState, Partition, Record, Topic};
 use super::replaced::ReplacedDirectories;
+use crate::archive::pointer::Pointer;
 use ringlog_storage::PartitionKey;
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
 
 /// The leader and broker epochs that are skipped. The lost majority may have used later epochs than the survivors know,
 /// and clients and logs may hold those.
-const EPOCH_GAP: i32 = 1_000_000;
+pub(crate) const EPOCH_GAP: i32 = 1_000_000;
 /// The same for producer ids. A reused id would make a new producer's batches look like duplicates.
 const PRODUCER_ID_GAP: i64 = 1_000_000_000_000;
 
@@ -51,7 +52,9 @@ pub(crate) fn for_survivors(
     for (topic, index, before) in old.partitions() {
         let (partition, survival) = surviving(before, voter, survivors);
         records.push(Record::Partition { topic: topic.id, index, partition });
-        outcomes.insert(PartitionKey { topic: topic.id, partition: index }, survival);
+        let key = PartitionKey { topic: topic.id, partition: index };
+        records.extend(unconfirmed_pointer(old, key));
+        outcomes.insert(key, survival);
     }
     assign_new_replicas(old, &mut records);
     records.iter().for_each(|record| image.apply_record(record));
@@ -74,6 +77,13 @@ pub(crate) fn for_survivors(
     (image.cluster_id, image.offset) = (Some(cluster), Some(offset));
     image.check();
     (image, outcomes)
+}
+
+/// The record that makes a tiered partition adopt what the lost majority has archived.
+fn unconfirmed_pointer(old: &Image, key: PartitionKey) -> Option<Record> {
+    let archive = old.archives().id(key.topic)?;
+    let known = old.archives().pointer(&key).copied().unwrap_or(Pointer::empty(archive, 0));
+    Some(ArchiveRecord::Pointer { key, pointer: Pointer { is_unconfirmed: true, ..known } }.into())
 }
 
 /// The record that makes the balancer restore a topic's replication factor as brokers join.

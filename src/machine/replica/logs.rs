@@ -86,8 +86,9 @@ impl<B: CommitBuffer> Logs<B> {
         self.archive(partition).is_some_and(|archive| archive.overrules(Log::of(&self.store, partition.ix)))
     }
 
-    /// Takes over a partition's pointer from the image.
+    /// Takes over a partition's pointer from the image. An unconfirmed one must not cause deletions.
     pub fn set_archive(&mut self, ix: PartitionIx, pointer: Option<&Pointer>) {
+        let pointer = pointer.filter(|pointer| !pointer.is_unconfirmed);
         let archive = pointer.map(|&Pointer { log_start, end, last_epoch, .. }| Archived {
             log_start,
             end,
@@ -278,7 +279,7 @@ mod tests {
         let (archive, id) = (Uuid::from_u128(9), ObjectId { version: 0, random: 0 });
         let manifest = Some(ManifestRef { id, bytes: 1, copy: 0, start: 0, end });
         let pointer =
-            Pointer { archive, version: 1, log_start, end, last_epoch, bytes: 1, max_timestamp: 0, manifest };
+            Pointer { version: 1, end, last_epoch, bytes: 1, manifest, ..Pointer::empty(archive, log_start) };
         let records = vec![
             Record::Feature { name: METADATA_LEVEL.into(), level: LEVEL_12 },
             ArchiveRecord::Enabled { topic: key.topic, archive }.into(),

@@ -69,7 +69,7 @@ impl<H: Host> ReplicaManager<H> {
             image.topics().for_each(|topic| self.configure_topic(now, topic));
         }
         for key in Archives::changed(&before, image) {
-            self.update_archive(now, &key);
+            self.update_archive(now, &before, &key);
         }
         if self.metadata.has_assignments() {
             self.with_moves(now, Moves::start_next);
@@ -81,9 +81,12 @@ impl<H: Host> ReplicaManager<H> {
     }
 
     /// A partition's archive id or pointer has changed.
-    fn update_archive(&mut self, now: Time, key: &PartitionKey) {
+    fn update_archive(&mut self, now: Time, before: &Image, key: &PartitionKey) {
         let Ok(partition) = self.table.find(key) else { return };
         let ix = partition.ix;
+        if before.archives().pointer(key).is_some_and(|pointer| pointer.is_unconfirmed) {
+            return self.update_role(now, ix);
+        }
         self.logs.set_archive(ix, self.metadata.image.archives().pointer(key));
         if self.logs.apply_log_start(partition) {
             self.out.push(Effect::Reschedule);
@@ -245,9 +248,13 @@ impl<H: Host> ReplicaManager<H> {
         let partition = self.table.get_mut(ix).expect("only an open partition has a role");
         let key = partition.key;
         let record = image.partition(key.topic, key.partition).expect("an open partition is in the image");
-        let role = self.metadata.role(&key, record);
+        let pointer = image.archives().pointer(&key);
+        let role = match self.metadata.role(&key, record) {
+            Role::Leader { .. } if pointer.is_some_and(|pointer| pointer.is_unconfirmed) => Role::Idle,
+            role => role,
+        };
         let is_sole_replica = record.replicas == [self.metadata.identity.node_id];
-        self.logs.set_archive(ix, image.archives().pointer(&key));
+        self.logs.set_archive(ix, pointer);
         let is_leader =
             self.logs.assign(partition, role, is_sole_replica, || self.metadata.is_throttled(&key));
         assert!(

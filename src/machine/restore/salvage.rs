@@ -5,6 +5,7 @@
 
 use super::Options;
 use crate::archive::names::{self, Prefix};
+use crate::archive::newest::ROOT_BYTES_MAX;
 use crate::backup::archives::{Check, Checked, Inventory, is_missing};
 use crate::backup::catalog::{Partition, StoreQueue, Topic};
 use crate::import::request::{ImportedTopic, Kind, Source};
@@ -17,8 +18,6 @@ use std::mem::take;
 use std::sync::Arc;
 use uuid::Uuid;
 
-/// No root of a manifest is larger.
-const ROOT_BYTES_MAX: u64 = 16 << 10;
 /// An archive does not store its topic's settings. These delete nothing.
 const SETTINGS: [(&str, &str); 4] = [
     ("cleanup.policy", "delete"),

@@ -46,16 +46,7 @@ fn decide_change(
             let before = archives.pointer(&key).copied();
             let pointer = match (before, change) {
                 (Some(before), _) => next_pointer(before, change)?,
-                (None, PointerChange::Create { log_start }) => Pointer {
-                    archive,
-                    version: 0,
-                    log_start,
-                    end: log_start,
-                    last_epoch: -1,
-                    bytes: 0,
-                    max_timestamp: -1,
-                    manifest: None,
-                },
+                (None, PointerChange::Create { log_start }) => Pointer::empty(archive, log_start),
                 (None, _) => return Err(ErrorCode::INVALID_UPDATE_VERSION),
             };
             if !pointer.is_consistent() {
@@ -78,7 +69,10 @@ fn decide_change(
 
 fn next_pointer(mut pointer: Pointer, change: PointerChange) -> Result<Pointer, ErrorCode> {
     match change {
-        PointerChange::Create { .. } => {}
+        PointerChange::Adopt(found) if pointer.is_unconfirmed => {
+            pointer = Pointer { archive: pointer.archive, is_unconfirmed: false, ..found };
+        }
+        PointerChange::Create { .. } | PointerChange::Adopt(_) => {}
         PointerChange::Commit { manifest, .. } if pointer.manifest == Some(manifest) => {}
         PointerChange::Commit { manifest, .. } if manifest.id.version != pointer.version => {
             return Err(ErrorCode::INVALID_UPDATE_VERSION);
@@ -97,10 +91,7 @@ fn next_pointer(mut pointer: Pointer, change: PointerChange) -> Result<Pointer, 
             };
         }
         PointerChange::AdvanceStart { log_start, bytes } => {
-            pointer.log_start = pointer.log_start.max(log_start);
-            if log_start > pointer.end {
-                (pointer.end, pointer.last_epoch) = (log_start, -1);
-            }
+            pointer.advance_start(log_start);
             if let Some((_, bytes)) = bytes.filter(|(version, _)| *version == pointer.version) {
                 pointer.bytes = pointer.bytes.min(bytes);
             }

@@ -3,7 +3,7 @@
 //! ```text
 //! 21 enabled    topic id | archive id
 //! 22 pointer    topic id | index | archive id | version | log start | end | last epoch | bytes | max timestamp
-//!               | optional manifest
+//!               | optional manifest | unconfirmed
 //! 23 tombstone  archive id | topic id | partitions | version | optional empty since ms
 //! 24 dropped    archive id
 //! 25 marker     id
@@ -117,7 +117,17 @@ impl ArchiveRecord {
 }
 
 fn write_pointer(w: &mut Writer<'_>, pointer: &Pointer) {
-    let Pointer { archive, version, log_start, end, last_epoch, bytes, max_timestamp, manifest } = *pointer;
+    let Pointer {
+        archive,
+        version,
+        log_start,
+        end,
+        last_epoch,
+        bytes,
+        max_timestamp,
+        manifest,
+        is_unconfirmed,
+    } = *pointer;
     w.id(archive);
     w.unsigned(version);
     for number in [log_start, end, last_epoch.into()] {
@@ -132,6 +142,7 @@ fn write_pointer(w: &mut Writer<'_>, pointer: &Pointer) {
         w.signed(start);
         w.signed(end);
     });
+    w.u8(is_unconfirmed.into());
 }
 
 fn read_pointer(r: &mut Reader<'_>) -> Result<Pointer, DecodeError> {
@@ -153,6 +164,7 @@ fn read_pointer(r: &mut Reader<'_>) -> Result<Pointer, DecodeError> {
                 end: r.signed()?,
             })
         })?,
+        is_unconfirmed: r.u8()? != 0,
     })
 }
 
@@ -175,12 +187,13 @@ mod tests {
             bytes: 9,
             max_timestamp: 8,
             manifest,
+            is_unconfirmed: true,
         };
         for (record, bytes) in [
             (ArchiveRecord::Enabled { topic, archive }, &b"\x15\0the tiered topicits archive's id"[..]),
             (
                 ArchiveRecord::Pointer { key: PartitionKey { topic, partition: 1 }, pointer },
-                b"\x16\0the tiered topic\x02its archive's id\x03\x04\x08\x01\x09\x10\x01\x02\x05\x06\x07\x02\x08",
+                b"\x16\0the tiered topic\x02its archive's id\x03\x04\x08\x01\x09\x10\x01\x02\x05\x06\x07\x02\x08\x01",
             ),
             (
                 ArchiveRecord::Tombstone(Tombstone {

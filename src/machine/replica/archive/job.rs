@@ -1,10 +1,13 @@
 //! The I/O of tiered storage. A job blocks, runs off the shard, and is one attempt.
 
+use super::adopt::AdoptJob;
 use super::collect::{CollectJob, CollectOutput};
 use super::read::{ReadJob, ReadOutput};
 use super::retention::{RetentionJob, RetentionOutput};
 use super::upload::{UploadJob, UploadOutput};
 use crate::archive::Remote;
+use crate::archive::pointer::Pointer;
+use crate::objects::StoreError;
 use bytes::Bytes;
 use ringlog_storage::read_plan::ColdRead;
 use ringlog_storage::store::TailRead;
@@ -36,6 +39,8 @@ pub enum ArchiveJob {
     Collect(CollectJob),
     /// Reads for a client.
     Read(ReadJob),
+    /// Finds the newest manifest after a quorum recovery.
+    Adopt(AdoptJob),
 }
 
 /// The result of an [`ArchiveJob`].
@@ -46,6 +51,7 @@ pub(super) enum Output {
     Retention(RetentionOutput),
     Collect(CollectOutput),
     Read(ReadOutput),
+    Adopt(Result<Pointer, StoreError>),
 }
 
 impl ArchiveJob {
@@ -56,6 +62,7 @@ impl ArchiveJob {
             ArchiveJob::Retention(job) => Output::Retention(job.run(remote)),
             ArchiveJob::Collect(job) => Output::Collect(job.run(remote)),
             ArchiveJob::Read(job) => Output::Read(job.run(remote)),
+            ArchiveJob::Adopt(job) => Output::Adopt(job.run(remote)),
         })
     }
 }

@@ -6,7 +6,9 @@
 //! | `upload` | copies a leader's stable records to the archive |
 //! | `retention`, `collect` | advances the log start; deletes what no pointer references |
 //! | `read` | serves archived offsets |
+//! | `adopt` | updates pointers from the store after a quorum recovery |
 
+mod adopt;
 pub(super) mod collect;
 mod job;
 mod options;
@@ -26,6 +28,7 @@ use super::metadata::Metadata;
 use super::proposals::Proposals;
 use super::{Effect, Host, LogEvent, Partition, PartitionTable, Time};
 use crate::peer::backoff::Backoff;
+use adopt::Adoptions;
 use collect::Collector;
 use job::Output;
 use read::Reads;
@@ -71,6 +74,7 @@ pub(super) struct Archive {
     pub retention: Retention,
     pub collector: Collector,
     pub reads: Reads,
+    adoptions: Adoptions,
 }
 
 impl Archive {
@@ -81,6 +85,7 @@ impl Archive {
             retention: Retention::default(),
             collector: Collector::default(),
             reads: Reads::new(&options),
+            adoptions: Adoptions::default(),
         }
     }
 
@@ -90,6 +95,7 @@ impl Archive {
         self.retention.on_partition(cx, ix);
         self.collector.on_partition(cx, ix);
         self.reads.on_partition(cx, ix);
+        self.adoptions.on_partition(cx, ix);
     }
 
     pub fn on_job<H: Host>(&mut self, cx: &mut Context<'_, H>, id: u64, output: ArchiveOutput) {
@@ -98,6 +104,7 @@ impl Archive {
             Output::Retention(output) => self.retention.on_job(cx, id, output),
             Output::Collect(output) => self.collector.on_job(cx, id, output),
             Output::Read(output) => self.reads.on_job(cx, id, output),
+            Output::Adopt(result) => self.adoptions.on_job(cx, id, result),
         }
     }
 
@@ -106,6 +113,7 @@ impl Archive {
         self.retention.tick(cx, &mut self.collector);
         self.collector.tick(cx);
         self.reads.tick(cx);
+        self.adoptions.tick(cx);
     }
 
     pub fn next_deadline(&self) -> Option<u64> {

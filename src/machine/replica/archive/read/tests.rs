@@ -81,6 +81,7 @@ impl Lab {
             bytes: 1,
             max_timestamp,
             manifest,
+            is_unconfirmed: false,
         };
         self.broker.remote.store.objects.clear();
         for &key in &self.keys {

@@ -142,6 +142,10 @@ impl Round {
                 self.phase = Phase::Ready;
             }
             UploadOutput::Read(writer, result) => return Some(self.on_read(cx, writer, result)),
+            // A replica that still has the records of a gap must not seem to diverge from its fillers.
+            UploadOutput::Put(Ok(entry)) if self.is_gap => {
+                self.stored.push(Entry { last_epoch: -1, ..entry })
+            }
             UploadOutput::Put(Ok(entry)) => self.stored.push(entry),
             UploadOutput::Put(Err(failure)) => _ = self.failure.get_or_insert(failure),
             UploadOutput::Manifest(Ok(manifest)) => self.commit(cx, manifest),
@@ -265,8 +269,7 @@ impl Round {
         let Some((_, pointer)) = self.current(cx) else { return };
         let live = self.stored.iter().filter(|entry| entry.offsets.end > pointer.log_start);
         let bytes = pointer.bytes + live.map(|entry| entry.record_bytes).sum::<u64>();
-        // A replica that still has the records of a gap must not seem to diverge from its fillers.
-        let last_epoch = self.stored.last().filter(|_| !self.is_gap).map_or(-1, |last| last.last_epoch);
+        let last_epoch = self.stored.last().map_or(-1, |last| last.last_epoch);
         let entries = self.manifest.entries().iter().chain(&self.stored);
         let max_timestamp = entries.map(|entry| entry.max_timestamp).fold(-1, i64::max);
         let commit = PointerChange::Commit { manifest, last_epoch, bytes, max_timestamp };
