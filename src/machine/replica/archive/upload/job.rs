@@ -2,6 +2,7 @@
 
 use crate::archive::mutant::{self, Mutant};
 use crate::archive::names::Prefix;
+use crate::archive::newest::Newest;
 use crate::archive::pointer::Pointer;
 use crate::archive::{Remote, marker};
 use crate::objects::{Entry, IdSource, Manifest, ManifestRef, ObjectId, ObjectWriter, Source};
@@ -125,7 +126,17 @@ fn probe(
     pointer: &Pointer,
 ) -> Result<Option<Manifest>, Failure> {
     marker::check(remote, id).map_err(Failure::Store)?;
-    marker::load_current(remote, prefix, pointer.version, pointer.manifest).map_err(|error| {
+    let loaded = marker::load_current(remote, prefix, pointer.version, pointer.manifest).or_else(|error| {
+        if error.is_retriable() || !pointer.is_empty() {
+            return Err(error);
+        }
+        // An empty archive needs no manifest. If another copy of the cluster has collected it, a later one exists.
+        let newest = Newest::list(remote, prefix)?;
+        let is_outdated =
+            newest.version > Some(pointer.version) || newest.root_after(remote, pointer.version)?.is_some();
+        if is_outdated { Err(error) } else { Ok(None) }
+    });
+    loaded.map_err(|error| {
         if error.is_retriable() { Failure::Store(error) } else { Failure::Partition(error.message) }
     })
 }

@@ -210,7 +210,6 @@ fn nothing_is_written_without_the_marker_or_with_an_outdated_pointer() {
     let (intact, prefix) = (broker.remote.store.clone(), prefix(&broker, key));
     for (name, error) in [
         (marker::name(broker.cluster.image.archives().marker().unwrap()), "lacks this cluster's marker"),
-        (prefix.name(broker.pointer(key).manifest.unwrap().id), "is missing"),
         (prefix.name(ObjectId { version: 2, random: 0 }), "is newer"),
     ] {
         if broker.remote.store.objects.remove(&name).is_none() {
@@ -303,4 +302,29 @@ fn uploads_stop_before_a_corrupt_batch() {
     await_error(&mut broker, key, "offset 3");
     broker.run_for(2_000);
     assert_eq!((archived(&mut broker, key, 3).len(), broker.remote.warnings.len()), (2, 1));
+}
+
+#[test]
+fn a_trim_gives_up_a_lost_manifest_unless_a_later_one_has_replaced_it() {
+    for (error, is_replaced) in [("is missing", false), ("cannot read", false), ("old copy", true)] {
+        let (mut broker, key) = leader(1, SOON);
+        produce(&mut broker, key, 1);
+        archived(&mut broker, key, 1);
+        let pointer = broker.pointer(key);
+        produce(&mut broker, key, 1);
+        if is_replaced {
+            archived(&mut broker, key, 2);
+            let rollback = crate::metadata::ArchiveRecord::Pointer { key, pointer };
+            broker.cluster.record(|_, _| Ok(vec![rollback.into()])).unwrap();
+        }
+        let root = prefix(&broker, key).name(pointer.manifest.unwrap().id);
+        let bytes = broker.remote.store.objects.remove(&root).unwrap();
+        if error == "cannot read" {
+            broker.remote.store.objects.insert(root, vec![0; bytes.len()].into());
+        }
+        await_error(&mut broker, key, error);
+        broker.manager.delete_records(broker.now, (&key, -1), 1, 1_000, ());
+        broker.run_for(5_000);
+        assert_eq!(broker.pointer(key).end, if is_replaced { 1 } else { 2 }, "{error}");
+    }
 }
