@@ -369,3 +369,35 @@ fn metadata_that_are_older_than_a_move_keep_the_moved_log() {
     assert_kept(&broker, &[partition]);
     assert_eq!(broker.client().log_dir_of("t", partition), Some(drives.path("b")));
 }
+
+#[test]
+fn a_quorum_recovery_keeps_moved_logs_whose_source_or_target_is_offline() {
+    let (mut cluster, drives) =
+        (Cluster::start_with_dirs(3, 1, &["ringlog.balance.mode=off"]), Drives(folder()));
+    let home = cluster.data_dirs(1).remove(0);
+    let start = |cluster: &mut Cluster, names: &str| {
+        cluster.use_extra_dirs(1, names.split(' ').map(|name| drives.path(name)).collect());
+        cluster.start_again(&[1]);
+    };
+    cluster.take(1).stop();
+    start(&mut cluster, "source");
+    let [first, second] = fill(cluster.broker(1), [home.clone(), drives.path("source")]);
+    cluster.take(1).stop();
+    drives.copy(text(&home.join("metadata")), "old");
+    start(&mut cluster, "source other target");
+    cluster.client(1).move_replica("t", first, &drives.path("target"));
+    cluster.client(1).move_replica("t", second, &home);
+    cluster.take(1).stop();
+    (2..=3).for_each(|id| cluster.take(id).kill());
+    fs::remove_dir_all(home.join("metadata")).unwrap();
+    drives.copy("old", text(&home.join("metadata")));
+    let _ = run(&["recover-quorum", "--data-dir", text(&home), "--accept-data-loss"]).done();
+
+    start(&mut cluster, "other");
+    assert_offline(cluster.broker(1), &drives.path("target"), first);
+    cluster.take(1).stop();
+    start(&mut cluster, "other target");
+    let broker = cluster.broker(1);
+    let _ = broker.cli(&["disk", "drop", "1", text(&drives.path("source")), "--accept-data-loss"]).done();
+    assert_kept(broker, &[first, second]);
+}

@@ -2,9 +2,12 @@
 //!
 //! Metadata from a quorum recovery or a backup can be older than a finished move. They then assign the replica to the deleted
 //! source, where it would open empty, and the only copy would be discarded. The registration corrects such assignments.
+//!
+//! After a quorum recovery, a log that no online directory has may be in an offline one, and is reported there.
 
 use crate::metadata::Image;
 use crate::metadata::directories::DirectoryReport;
+use crate::metadata::survivors::EPOCH_GAP;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::recovery::Recovered;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,12 +26,26 @@ pub fn report_misplaced<'a>(
     };
     let logs: BTreeMap<Uuid, BTreeSet<PartitionKey>> =
         online.map(|(id, recovered)| (id, keys(recovered))).collect();
-    let is_missing = |key: &&PartitionKey| {
-        let assigned = image.directory_of(node, key).unwrap_or(broker.directory);
-        logs.get(&assigned).is_some_and(|found| !found.contains(*key))
+    let assigned = |key: &PartitionKey| logs.get(&image.directory_of(node, key).unwrap_or(broker.directory));
+    // Whether the replica may not have been opened since a quorum recovery, which resets the run counter.
+    let is_unconfirmed = |key: &PartitionKey| {
+        let record = image.partition(key.topic, key.partition);
+        record.is_some_and(|it| it.leader_epoch >= EPOCH_GAP && it.replicas.contains(&node))
+            && (broker.start == 0 || image.is_replica_offline(node, key))
     };
-    for report in reports {
+    let is_missing = |key: &&PartitionKey| {
+        assigned(key).map_or_else(|| is_unconfirmed(key), |found| !found.contains(*key))
+    };
+    for report in reports.iter_mut() {
         let misplaced = logs.get(&report.id).into_iter().flatten().filter(is_missing);
         report.misplaced = misplaced.map(|key| (key.topic, key.partition)).collect();
+    }
+    if let Some(offline) = reports.iter_mut().find(|report| !logs.contains_key(&report.id)) {
+        let keys =
+            image.partitions().map(|(topic, partition, _)| PartitionKey { topic: topic.id, partition });
+        let absent = keys.filter(|key| {
+            is_unconfirmed(key) && assigned(key).is_some() && logs.values().all(|found| !found.contains(key))
+        });
+        offline.misplaced = absent.map(|key| (key.topic, key.partition)).collect();
     }
 }

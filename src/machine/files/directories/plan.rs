@@ -155,6 +155,17 @@ impl Plan {
             let remembered = inventory.memberships().find_map(|it| it.sibling(original));
             add(original, remembered.map_or("unknown", |sibling| &sibling.path), 0);
         }
+        // The metadata of a quorum recovery may be older than a directory.
+        let is_recovered = image.broker(inventory.node_id).is_some_and(|broker| broker.start == 0);
+        let own = inventory.at(self.home).and_then(|home| home.membership.as_ref()).filter(|_| is_recovered);
+        for Sibling { id, path, start, .. } in own.iter().flat_map(|it| &it.siblings) {
+            if *start > 0
+                && *id != self.membership.original
+                && image.directory(inventory.node_id, *id).is_none()
+            {
+                add(*id, path, *start);
+            }
+        }
     }
 
     fn add_formatted(

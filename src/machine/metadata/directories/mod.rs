@@ -78,7 +78,8 @@ pub struct DirectoryReport {
     pub start: u64,
     /// The size of its file system, or 0 if unknown. Ignored unless it is online.
     pub total_bytes: u64,
-    /// The partitions (topic id, index) whose log is here, and is missing from their assigned, online directory.
+    /// The partitions (topic id, index) whose log was not found in their assigned directory, and is here. In an offline
+    /// directory it only may be.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub misplaced: Vec<(Uuid, i32)>,
 }

@@ -24,7 +24,7 @@ pub struct Table {
     /// In the order in which they were added.
     pub directories: Vec<Directory>,
     pub moves: Arc<BTreeMap<PartitionKey, DirectoryMove>>,
-    /// For existing partitions of which the node is not a replica.
+    /// For existing partitions of which the node is not a replica, or whose directory may be dropped.
     pub preferences: Arc<BTreeMap<PartitionKey, Uuid>>,
     /// The replicas outside the original directory, by topic and index.
     assigned: CowMap<Uuid, Arc<BTreeMap<i32, Uuid>>>,
@@ -157,6 +157,7 @@ impl Table {
 
     fn assign(&mut self, key: &PartitionKey, directory: Uuid) {
         self.unassign(key);
+        remove(&mut self.preferences, key);
         if directory == self.original {
             return;
         }
@@ -228,8 +229,8 @@ impl Table {
             );
         }
         assert!(
-            self.preferences.keys().all(|key| !is_replica(key.topic, key.partition)),
-            "a preference is used once"
+            self.preferences.keys().all(|key| image.partition(key.topic, key.partition).is_some()),
+            "a preference ends with its topic"
         );
         let has_online = self.directories.iter().any(Directory::is_online);
         assert!(has_online || !image.is_active(node), "a broker in service has an online directory");

@@ -42,8 +42,13 @@ pub(in crate::metadata::decide) fn register<'a>(
     for report in &reports {
         for &(topic, partition) in &report.misplaced {
             if image.partition(topic, partition).is_some_and(|it| it.replicas.contains(&node)) {
-                draft
-                    .push(DirectoryRecord::assignment(PartitionKey { topic, partition }, report.id).of(node));
+                let key = PartitionKey { topic, partition };
+                // The copy may be incomplete, so it replaces an offline log only if that directory is dropped.
+                let record = match draft.image.is_replica_offline(node, &key) {
+                    true => DirectoryRecord::Preference { key, directory: report.id },
+                    false => DirectoryRecord::assignment(key, report.id),
+                };
+                draft.push(record.of(node));
             }
         }
     }
