@@ -1,11 +1,13 @@
 //! Replicas and elections of tiered partitions.
 
+use super::features::run;
 use super::{
     LOCAL_START, Remote, append, check, create, leader, offset, value, wait_archived, wait_local_start,
 };
 use crate::moving::reassign;
 use crate::replication::state;
-use ringlog_tests::broker::eventually;
+use crate::transactions::producer::{Brokers, Producer};
+use ringlog_tests::broker::{Start, eventually, folder};
 use ringlog_tests::cluster::Cluster;
 use ringlog_tests::requests::batch;
 
@@ -56,15 +58,20 @@ fn a_replica_is_seeded_during_an_outage_and_recognizes_a_retry_of_an_archived_ba
     check(cluster.broker(second), "t", 0, 0..4);
 }
 
+/// Creates the topic with two replicas, and returns its leader and its follower.
+fn create_pair(cluster: &Cluster) -> (i32, i32) {
+    create(&mut cluster.client(1), "t", 1, 2, &SETTINGS);
+    let first = leader(cluster, "t", 0);
+    wait_leader(cluster, first, 2);
+    let replicas = cluster.metadata(first, Some("t")).topics.remove(0).partitions.remove(0).replica_nodes;
+    (first, replicas.iter().map(|id| id.0).find(|id| *id != first).unwrap())
+}
+
 #[test]
 fn an_unclean_election_keeps_the_archived_records() {
     let remote = Remote::new();
     let mut cluster = remote.cluster(3, &[]);
-    create(&mut cluster.client(1), "t", 1, 2, &SETTINGS);
-    let first = leader(&cluster, "t", 0);
-    wait_leader(&cluster, first, 2);
-    let replicas = cluster.metadata(first, Some("t")).topics.remove(0).partitions.remove(0).replica_nodes;
-    let second = replicas.iter().map(|id| id.0).find(|id| *id != first).unwrap();
+    let (first, second) = create_pair(&cluster);
     append(&mut cluster.client(first), "t", 0, 0..1);
     cluster.take(second).stop();
     wait_leader(&cluster, first, 1);
@@ -103,4 +110,48 @@ fn a_broker_with_a_private_store_keeps_its_segments_and_warns_about_a_seed() {
     // A follower that stalls is seeded again.
     let start = offset(&mut cluster.client(2), "t", 0, LOCAL_START).unwrap();
     cluster.broker(2).wait_stderr(&format!("skips the archived offsets below {start},"), 1);
+}
+
+#[test]
+fn an_archived_transaction_stays_aborted_when_an_unclean_election_loses_its_marker() {
+    let remote = Remote::new();
+    let mut cluster = remote.cluster(3, &["transaction.state.log.num.partitions=1"]);
+    let (first, second) = create_pair(&cluster);
+    let connect = |cluster: &Cluster| Vec::from_iter(cluster.ids().into_iter().map(|id| cluster.client(id)));
+    let [mut idle, mut busy, open] =
+        ["idle", "busy", "open"].map(|name| Producer::init(&mut connect(&cluster), name));
+    cluster.take(second).stop();
+    wait_leader(&cluster, first, 1);
+    let mut clients = connect(&cluster);
+    // The open transaction keeps both markers out of the archive.
+    for (producer, value) in [(&idle, "idle"), (&busy, "busy"), (&open, "open")] {
+        producer.write(&mut clients, 0, value);
+    }
+    for producer in [&mut idle, &mut busy] {
+        producer.end(&mut clients, false);
+        eventually("the abort is complete", || {
+            let (_, response) =
+                clients.retry(&producer.describe(), 0, |it| it.transaction_states[0].error_code);
+            response.transaction_states[0].transaction_state.as_str() == "CompleteAbort"
+        });
+    }
+    // This commits the coordinator's log, so that no successor repeats the markers.
+    Producer::init(&mut clients, "other");
+    wait_archived(&mut cluster.client(first), "t", 0, 2);
+
+    cluster.take(first).kill();
+    cluster.start_again(&[second]);
+    wait_leader(&cluster, second, 1);
+    let mut clients = connect(&cluster);
+    busy.write(&mut clients, 0, "committed");
+    busy.end(&mut clients, true);
+    wait_archived(&mut cluster.client(second), "t", 0, 4);
+    let consume = "consume t --exit-at-end --isolation read_committed";
+    assert_eq!(run(cluster.broker(second), consume), "committed\n");
+
+    let data = folder();
+    let copy = Start::new(data.path()).shards(1).ready();
+    run(&copy, &format!("restore {} --from-archive", remote.url()));
+    // A documented limit: a copy has no footers, so the producer's next marker decides, as in an untiered log.
+    assert_eq!(run(&copy, consume), "busy\ncommitted\n");
 }
