@@ -187,7 +187,8 @@ def eventually(condition, what, timeout_s=20, every_s=0.05):
 
 def same(got, want, what=""):
     """Equality with both sides in the message."""
-    assert got == want, f"{what or 'value'}: got {_clip(repr(got), 800)}, want {_clip(repr(want), 800)}"
+    is_same = got is None if want is None else got == want  # comparing a KafkaError with None raises
+    assert is_same, f"{what or 'value'}: got {_clip(repr(got), 800)}, want {_clip(repr(want), 800)}"
 
 
 def raises(kind, function, *args, **kwargs):
