@@ -12,14 +12,13 @@ use ringlog_machine::objects::{Listed, ObjectName, Payload, StoreError, StoreErr
 use rustix::fs::{Advice, fadvise};
 use uuid::Uuid;
 
-use super::{Access, Backend, invalid, read_buffer};
+use super::{Access, Backend, Pace, STEP_BYTES, invalid, read_buffer};
 use crate::clock;
 
 /// No object name starts with a dot.
 const TEMPORARY: &str = ".uploads";
 /// An older temporary file is deleted. If its writer is still alive, that put fails and is retried.
 const TEMPORARY_AGE_S_MAX: i64 = 600;
-const WRITE_BYTES_MAX: usize = 256 << 10;
 
 pub(super) struct Directory {
     root: PathBuf,
@@ -85,19 +84,22 @@ impl Directory {
     }
 
     /// Returns whether the name was free.
-    fn publish(&self, path: &Path, payload: &Payload) -> Result<bool, StoreError> {
+    fn publish(&self, path: &Path, payload: &Payload, pace: Option<&Pace>) -> Result<bool, StoreError> {
         self.check_root()?;
         let temporary = self.root.join(TEMPORARY).join(format!("{}.upload", Uuid::new_v4()));
-        let result = self.write(&temporary, payload).and_then(|()| self.link(&temporary, path));
+        let result = self.write(&temporary, payload, pace).and_then(|()| self.link(&temporary, path));
         // The next writer deletes a file that remains.
         let _ = fs::remove_file(&temporary);
         result.map_err(|error| explain("write", path, &error))
     }
 
-    fn write(&self, path: &Path, payload: &Payload) -> io::Result<()> {
+    fn write(&self, path: &Path, payload: &Payload, pace: Option<&Pace>) -> io::Result<()> {
         let mut file = File::options().write(true).create_new(true).mode(0o600).open(path)?;
         set_owner(path, &self.opened);
-        for slice in payload.0.iter().flat_map(|piece| piece.chunks(WRITE_BYTES_MAX)) {
+        for slice in payload.0.iter().flat_map(|piece| piece.chunks(STEP_BYTES)) {
+            if let Some(pace) = pace {
+                std::thread::sleep(pace(slice.len()));
+            }
             file.write_all(slice)?;
             // Whatever this thread's priority, a broker on its core could otherwise wait until the next scheduler tick.
             std::thread::yield_now();
@@ -157,13 +159,13 @@ impl Directory {
 }
 
 impl Backend for Directory {
-    fn put(&self, name: &ObjectName, payload: &Payload) -> Result<(), StoreError> {
-        self.publish(&self.root.join(name.as_str()), payload).map(drop)
+    fn put(&self, name: &ObjectName, payload: &Payload, pace: Option<&Pace>) -> Result<(), StoreError> {
+        self.publish(&self.root.join(name.as_str()), payload, pace).map(drop)
     }
 
     fn put_if_absent(&self, name: &ObjectName, payload: &Payload) -> Result<(), StoreError> {
         let path = self.root.join(name.as_str());
-        if self.publish(&path, payload)? {
+        if self.publish(&path, payload, None)? {
             return Ok(());
         }
         Err(StoreError::new(StoreErrorKind::AlreadyExists, format!("{} already exists", path.display())))

@@ -8,6 +8,7 @@ mod tests;
 
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ringlog_machine::objects::{
@@ -18,6 +19,12 @@ use ringlog_machine::objects::{
 pub(crate) use location::Location;
 pub use s3::parse_s3_text;
 pub(crate) use s3::{Addressing, Checksum, Credentials, S3Options};
+
+/// Long copies, checksums and writes run in steps of this size. A shard that wakes on the same core waits for one.
+pub(crate) const STEP_BYTES: usize = 256 << 10;
+
+/// Takes the bytes of a step, and returns how long to wait before it.
+pub(crate) type Pace = Arc<dyn Fn(usize) -> Duration + Send + Sync>;
 
 /// What the caller will do with a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +39,7 @@ pub(crate) enum Access {
 
 /// The operations of [`StoreRequest`], which has their contract.
 trait Backend: Send + Sync {
-    fn put(&self, name: &ObjectName, payload: &Payload) -> Result<(), StoreError>;
+    fn put(&self, name: &ObjectName, payload: &Payload, pace: Option<&Pace>) -> Result<(), StoreError>;
     fn put_if_absent(&self, name: &ObjectName, payload: &Payload) -> Result<(), StoreError>;
     fn get(&self, name: &ObjectName, range: Option<Range<u64>>) -> Result<Bytes, StoreError>;
     fn list(
@@ -49,6 +56,7 @@ trait Backend: Send + Sync {
 pub(crate) struct Store {
     backend: Arc<dyn Backend>,
     url: Arc<str>,
+    pace: Option<Pace>,
 }
 
 impl Store {
@@ -62,7 +70,12 @@ impl Store {
             Location::Directory(path) => Arc::new(directory::Directory::open(path, access)?),
             Location::S3 { bucket, prefix } => Arc::new(s3::S3::open(bucket, prefix, options, access)?),
         };
-        Ok(Store { backend, url: location.to_string().into() })
+        Ok(Store { backend, url: location.to_string().into(), pace: None })
+    }
+
+    /// The same store, with a pace for large puts.
+    pub(crate) fn paced(self, pace: Pace) -> Store {
+        Store { pace: Some(pace), ..self }
     }
 
     /// The URL, for messages.
@@ -74,7 +87,10 @@ impl Store {
     pub(crate) fn execute(&self, request: &StoreRequest) -> Result<StoreReply, StoreError> {
         let (backend, done) = (&self.backend, |()| StoreReply::Done);
         match request {
-            StoreRequest::Put { name, payload } => backend.put(name, payload).map(done),
+            StoreRequest::Put { name, payload } => {
+                let pace = self.pace.as_ref().filter(|_| payload.bytes() > STEP_BYTES as u64);
+                backend.put(name, payload, pace).map(done)
+            }
             StoreRequest::PutIfAbsent { name, payload } => backend.put_if_absent(name, payload).map(done),
             StoreRequest::Get { range: Some(range), .. } if range.is_empty() => {
                 Ok(StoreReply::Data(Bytes::new()))

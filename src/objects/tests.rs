@@ -98,6 +98,19 @@ fn assert_contract(store: Execute) {
     assert_one_writer_wins(store);
 }
 
+fn assert_paces(store: Store) {
+    let (sender, steps) = std::sync::mpsc::channel();
+    let store = store.paced(Arc::new(move |bytes| {
+        sender.send(bytes).unwrap();
+        Duration::from_micros(1)
+    }));
+    let bytes: Vec<u8> = (0..3 * STEP_BYTES + 1).map(|at| (at % 251) as u8).collect();
+    store.execute(&put("paced/small", b"x")).unwrap();
+    store.execute(&StoreRequest::Put { name: name("paced/a"), payload: bytes.clone().into() }).unwrap();
+    assert!(steps.try_iter().eq([STEP_BYTES, STEP_BYTES, STEP_BYTES, 1]));
+    assert!(store.execute(&get("paced/a", None)) == Ok(StoreReply::Data(bytes.into())));
+}
+
 #[test]
 fn the_simulated_store_keeps_the_contract() {
     let store = Mutex::new(MemoryStore::default());
@@ -116,6 +129,7 @@ fn a_directory_keeps_the_contract_and_is_private() {
     assert_eq!(["", "read/a"].map(|path| root.join(path).metadata().unwrap().mode() & 0o077), [0, 0]);
     assert_eq!(root.join(".uploads").read_dir().unwrap().count(), 0);
     assert!(!root.join("d/2").exists());
+    assert_paces(store);
 }
 
 #[test]
@@ -125,6 +139,7 @@ fn s3_keeps_the_contract() {
     let open = |url: &str| Store::open(&Location::parse(url).unwrap(), &options, Access::Create);
     let store = open(&server.url("a b/ü+%20")).unwrap();
     assert_contract(&|request| store.execute(request));
+    assert_paces(store);
     assert!(open("s3://absent").is_err_and(|error| error.message.contains("NoSuchBucket")));
 }
 

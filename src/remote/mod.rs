@@ -6,15 +6,17 @@
 //! |---|---|
 //! | `settings` | parses `ringlog.remote.*` |
 //! | `health` | when to check, and which error to report and log |
+//! | `pace` | how long a shard's uploads wait between steps |
 
 mod health;
+pub(crate) mod pace;
 pub(crate) mod settings;
 #[cfg(test)]
 mod tests;
 
 use crate::clock::monotonic_ms;
 use crate::host::workers::Pool;
-use crate::objects::{Access, Location, S3Options, Store};
+use crate::objects::{Access, Location, Pace, S3Options, Store};
 use crate::runtime::oneshot;
 use health::Health;
 use ringlog_machine::archive::marker;
@@ -114,6 +116,7 @@ impl Remote {
         self: &Arc<Self>,
         job: Box<ArchiveJob>,
         mut logs: impl LogReader + Send + 'static,
+        pace: Pace,
     ) -> oneshot::Receiver<ArchiveOutput> {
         let (pool, access) = match *job {
             ArchiveJob::Upload(_) => (&self.uploaders, Access::Write),
@@ -123,7 +126,7 @@ impl Remote {
         };
         self.run(pool, move |remote| {
             // One store for the whole job: the one in which it has seen the marker.
-            let store = remote.store(access);
+            let store = remote.store(access).map(|store| store.paced(pace));
             job.run(&mut |request| remote.execute(&store, &request), &mut logs)
         })
     }

@@ -2,6 +2,8 @@
 
 use super::Shard;
 use super::upload_reads::Logs;
+use crate::objects::Pace;
+use crate::remote::pace::SharedPace;
 use crate::remote::{self, CHECK_TIMEOUT_MS};
 use crate::runtime::blocking::blocking;
 use crate::runtime::perturb::{Step, pause};
@@ -11,29 +13,36 @@ use ringlog_machine::replica::archive::ArchiveJob;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
+use std::sync::Arc;
 
 /// The shortest time between two checks.
 const CHECK_POLL_MS: u64 = TICK_INTERVAL_MS_MAX;
 
-/// The debts and ids of the shard's running jobs.
+/// How fast the shard's uploads run.
 #[derive(Default)]
-pub(super) struct UploadDebts(RefCell<BTreeSet<(Debt, u64)>>);
+pub(super) struct UploadLoad {
+    /// The debts and ids of the running jobs.
+    debts: RefCell<BTreeSet<(Debt, u64)>>,
+    pace: SharedPace,
+}
 
-impl UploadDebts {
-    pub fn highest(&self) -> Debt {
-        self.0.borrow().last().map_or(Debt::NONE, |(debt, _)| *debt)
+impl UploadLoad {
+    pub fn debt(&self) -> Debt {
+        self.debts.borrow().last().map_or(Debt::NONE, |(debt, _)| *debt)
     }
 }
 
 pub(super) async fn run_job(shard: Rc<Shard>, id: u64, job: Box<ArchiveJob>) {
-    let mut logs = Logs::new(&shard.shared.data_dirs);
     let debt = if let ArchiveJob::Upload(upload) = &*job { upload.debt } else { Debt::NONE };
-    shard.file_reads.upload_debts.0.borrow_mut().insert((debt, id));
+    let counters = Arc::clone(&shard.shared.counters[shard.id]);
+    let pace = shard.file_reads.uploads.pace.for_job(counters, shard.shared.data_dirs.devices(), debt);
+    let mut logs = Logs::new(&shard.shared.data_dirs, Pace::clone(&pace));
+    shard.file_reads.uploads.debts.borrow_mut().insert((debt, id));
     let output = match &shard.shared.remote {
-        Some(remote) => remote.submit(job, logs).await.expect("a job does not panic"),
+        Some(remote) => remote.submit(job, logs, pace).await.expect("a job does not panic"),
         None => blocking(move || remote::refuse(*job, &mut logs)).await,
     };
-    shard.file_reads.upload_debts.0.borrow_mut().remove(&(debt, id));
+    shard.file_reads.uploads.debts.borrow_mut().remove(&(debt, id));
     pause(Step::Job).await;
     // A result could start further work, which would delay the final checkpoint.
     if !shard.clients.is_stopping.get() {

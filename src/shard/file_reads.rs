@@ -1,7 +1,7 @@
 //! Reads of segment files. They run on worker threads, a few at a time, and the device schedules those of records.
 
 use super::Shard;
-use super::archive::UploadDebts;
+use super::archive::UploadLoad;
 use super::storage_io::blocking_on;
 use crate::device::with_class;
 use crate::runtime::blocking::Lane;
@@ -47,7 +47,7 @@ impl Reader {
 pub(super) struct FileReads {
     volumes: Box<[VolumeReads]>,
     searches: Semaphore,
-    pub upload_debts: UploadDebts,
+    pub uploads: UploadLoad,
 }
 
 /// Each directory has its own permits, so that a slow drive cannot hold them all.
@@ -70,7 +70,7 @@ impl FileReads {
         FileReads {
             volumes: (0..volumes).map(volume).collect(),
             searches: Semaphore::new(SEARCHES_MAX),
-            upload_debts: UploadDebts::default(),
+            uploads: UploadLoad::default(),
         }
     }
 

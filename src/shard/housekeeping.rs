@@ -77,7 +77,7 @@ fn publish_debts(shard: &Shard) {
     let (compaction, copy) = (replicas.cleaner().debt(), replicas.replication().copy_debt());
     for volume in shard.storage.volumes() {
         storage_io::set_debt(shard, volume, io::Class::Compaction, compaction);
-        storage_io::set_debt(shard, volume, io::Class::Upload, shard.file_reads.upload_debts.highest());
+        storage_io::set_debt(shard, volume, io::Class::Upload, shard.file_reads.uploads.debt());
         storage_io::set_debt(shard, volume, io::Class::Copy, copy.max(replicas.move_debt(volume)));
     }
 }

@@ -2,6 +2,7 @@
 
 use crate::device::with_class;
 use crate::node::DataDirs;
+use crate::objects::{Pace, STEP_BYTES};
 use bytes::Bytes;
 use ringlog_machine::io::Class;
 use ringlog_machine::replica::archive::LogReader;
@@ -13,12 +14,15 @@ use ringlog_storage::transactions::AbortedLookup;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
+use std::thread;
 
 /// The most unused buffers that are kept for uploads. New ones cost a page fault per page.
 const KEPT_BYTES_MAX: u64 = 128 << 20;
 
-/// By volume.
-pub(crate) struct Logs(Vec<(Arc<Segments>, Arc<dyn Disk>)>);
+pub(crate) struct Logs {
+    volumes: Vec<(Arc<Segments>, Arc<dyn Disk>)>,
+    pace: Pace,
+}
 
 impl Logs {
     /// Enlarges the directories' buffer pools, out of the broker's budget for uploads.
@@ -27,34 +31,36 @@ impl Logs {
         dirs.online().iter().for_each(|dir| dir.segments.keep_extra_buffers(bytes / dirs.online().len()));
     }
 
-    pub fn new(dirs: &DataDirs) -> Logs {
-        Logs(dirs.online().iter().map(|dir| (Arc::clone(&dir.segments), Arc::clone(&dir.disk))).collect())
+    pub fn new(dirs: &DataDirs, pace: Pace) -> Logs {
+        let volumes = dirs.online().iter().map(|dir| (Arc::clone(&dir.segments), Arc::clone(&dir.disk)));
+        Logs { volumes: volumes.collect(), pace }
     }
 }
 
 impl LogReader for Logs {
     fn read(&mut self, read: &ColdRead, offsets: Range<i64>, max_bytes: usize) -> io::Result<Bytes> {
-        let (segments, disk) = &self.0[read.location.volume().index()];
+        let (segments, disk) = &self.volumes[read.location.volume().index()];
         let read = ColdRead { direct: true, ..read.clone() };
         let (records, _) = with_class(Class::Upload, || {
             segments.read_records(&**disk, &read, offsets.start, offsets.end, max_bytes)
         })?;
-        Ok(Bytes::from_owner(records))
+        let records = Bytes::from_owner(records);
+        thread::sleep((self.pace)(records.len()));
+        Ok(records)
     }
 
     fn copy(&mut self, tail: &TailRead) -> Bytes {
-        let mut buffer = self.0[0].0.buffer(tail.bytes);
+        let mut buffer = self.volumes[0].0.buffer(tail.bytes);
         let mut room = &mut buffer[..];
-        for slice in &tail.slices {
-            room.split_off_mut(..slice.len()).expect("all slices fit").copy_from_slice(slice.as_bytes());
+        for step in tail.slices.iter().flat_map(|slice| slice.as_bytes().chunks(STEP_BYTES)) {
+            room.split_off_mut(..step.len()).expect("all slices fit").copy_from_slice(step);
+            thread::sleep((self.pace)(step.len()));
         }
-        // A shard may be waiting for this core.
-        std::thread::yield_now();
         Bytes::from_owner(ColdRecords::Read(Arc::new(buffer), 0..tail.bytes))
     }
 
     fn load_aborted(&mut self, lookup: &mut AbortedLookup) -> io::Result<()> {
-        let (_, disk) = &self.0[lookup.volume().index()];
+        let (_, disk) = &self.volumes[lookup.volume().index()];
         with_class(Class::Upload, || lookup.load(&**disk))
     }
 }

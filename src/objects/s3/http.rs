@@ -9,6 +9,7 @@ use object_store::client::{
 use object_store::{ClientOptions, HeaderValue};
 
 use super::errors::Refusal;
+use super::paced::PacedClient;
 
 /// A request extension with the value of `Content-MD5`.
 #[derive(Clone)]
@@ -19,16 +20,22 @@ pub(super) struct ContentMd5(pub(super) HeaderValue);
 pub(super) struct OtherBody(pub(super) Bytes);
 
 #[derive(Debug)]
-pub(super) struct Connector;
+pub(super) struct Connector(pub(super) PacedClient);
 
 impl HttpConnector for Connector {
     fn connect(&self, options: &ClientOptions) -> object_store::Result<HttpClient> {
-        Ok(HttpClient::new(Service(ReqwestConnector::default().connect(options)?)))
+        Ok(HttpClient::new(Service {
+            client: ReqwestConnector::default().connect(options)?,
+            paced: self.0.clone(),
+        }))
     }
 }
 
 #[derive(Debug)]
-struct Service(HttpClient);
+struct Service {
+    client: HttpClient,
+    paced: PacedClient,
+}
 
 #[async_trait]
 impl HttpService for Service {
@@ -39,7 +46,10 @@ impl HttpService for Service {
         if let Some(OtherBody(body)) = request.extensions_mut().remove() {
             *request.body_mut() = body.into();
         }
-        let response = self.0.execute(request).await?;
+        let response = match request.extensions_mut().remove() {
+            Some(body) => self.paced.send(request, body).await?,
+            None => self.client.execute(request).await?,
+        };
         if response.status().is_success() {
             return Ok(response);
         }

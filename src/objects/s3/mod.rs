@@ -6,6 +6,7 @@ mod credentials;
 mod errors;
 mod http;
 mod options;
+mod paced;
 #[cfg(test)]
 mod tests;
 
@@ -24,19 +25,18 @@ use object_store::{GetOptions, ObjectStore, PutMode, PutOptions};
 use ringlog_machine::objects::{Listed, ObjectName, Payload, StoreError, StoreErrorKind};
 use tokio::runtime::{self, Runtime};
 
-use super::{Access, Backend, invalid, read_buffer};
+use super::{Access, Backend, Pace, STEP_BYTES, invalid, read_buffer};
 pub(crate) use credentials::Credentials;
 use errors::{Refusal, explain};
 use http::{ContentMd5, OtherBody};
 pub(crate) use options::{Addressing, Checksum, S3Options};
+use paced::PacedBody;
 
 const THREADS_MAX: usize = 4;
 /// The longest wait for a response, or for the next bytes of a download.
 const SILENCE_S_MAX: u64 = 30;
 /// A slower upload times out.
 const UPLOAD_BYTES_PER_S_MIN: u64 = 64 << 10;
-/// A shard that wakes on the same core waits while this much is hashed.
-const MD5_STEP_BYTES: usize = 256 << 10;
 /// The most keys that S3 lists or deletes in one request.
 const KEYS_MAX: usize = 1_000;
 /// The object with which writers test the server. It stays, so that a writer needs no permission to delete.
@@ -94,7 +94,7 @@ impl S3 {
     /// Whether the server accepts an intact upload and refuses a corrupted one.
     fn verifies_checksum(&self, probe: &ObjectName) -> Result<bool, StoreError> {
         let payload = Payload::from(vec![b'1']);
-        match self.put(probe, &payload) {
+        match self.put(probe, &payload, None) {
             Err(error) if error.kind == StoreErrorKind::Invalid => return Ok(false),
             result => result?,
         }
@@ -146,10 +146,14 @@ impl S3 {
         }
     }
 
-    fn upload(&self, name: &ObjectName, payload: &Payload, mode: PutMode) -> Result<(), StoreError> {
-        let mut options = PutOptions::from(mode);
+    fn upload(
+        &self,
+        name: &ObjectName,
+        payload: &Payload,
+        mut options: PutOptions,
+    ) -> Result<(), StoreError> {
         if self.checksum == Checksum::Md5 {
-            let steps = payload.0.iter().flat_map(|piece| piece.chunks(MD5_STEP_BYTES));
+            let steps = payload.0.iter().flat_map(|piece| piece.chunks(STEP_BYTES));
             let digest =
                 steps.inspect(|_| std::thread::yield_now()).fold(Md5::new(), Digest::chain_update).finalize();
             options
@@ -163,12 +167,16 @@ impl S3 {
 }
 
 impl Backend for S3 {
-    fn put(&self, name: &ObjectName, payload: &Payload) -> Result<(), StoreError> {
-        self.upload(name, payload, PutMode::Overwrite)
+    fn put(&self, name: &ObjectName, payload: &Payload, pace: Option<&Pace>) -> Result<(), StoreError> {
+        let mut options = PutOptions::from(PutMode::Overwrite);
+        if let Some(pace) = pace {
+            options.extensions.insert(PacedBody(payload.clone(), Pace::clone(pace)));
+        }
+        self.upload(name, payload, options)
     }
 
     fn put_if_absent(&self, name: &ObjectName, payload: &Payload) -> Result<(), StoreError> {
-        self.upload(name, payload, PutMode::Create)
+        self.upload(name, payload, PutMode::Create.into())
     }
 
     fn get(&self, name: &ObjectName, range: Option<Range<u64>>) -> Result<Bytes, StoreError> {

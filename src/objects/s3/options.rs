@@ -8,6 +8,7 @@ use object_store::{Certificate, ClientOptions, RetryConfig};
 
 use super::Credentials;
 use super::http::Connector;
+use super::paced::PacedClient;
 use crate::text;
 
 /// Where a request names its bucket.
@@ -48,12 +49,13 @@ impl S3Options {
             .with_bucket_name(bucket)
             .with_virtual_hosted_style_request(is_virtual)
             .with_unsigned_payload(true)
-            .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() })
-            .with_http_connector(Connector);
+            .with_retry(RetryConfig { max_retries: 0, ..RetryConfig::default() });
+        let mut paced = PacedClient::default();
         let mut http = ClientOptions::new().with_timeout_disabled();
         if let Some(endpoint) = &self.endpoint {
             let endpoint = endpoint_url(endpoint, is_virtual.then_some(bucket))?;
             if endpoint.starts_with("http:") {
+                paced.is_plaintext = true;
                 http = http
                     .with_allow_http(true)
                     .with_no_system_certificates(self.credentials != Credentials::Role);
@@ -67,14 +69,16 @@ impl S3Options {
             builder = builder.with_region(region);
         }
         if let Some(path) = &self.ca_file {
-            let certificates =
+            let (pem, certificates) =
                 read_certificates(path).map_err(|cause| format!("cannot use {}: {cause}", path.display()))?;
             http = certificates.into_iter().fold(http, ClientOptions::with_root_certificate);
+            paced.ca_pem = pem;
         }
         if checksum == Checksum::Crc64 {
             builder = builder.with_checksum_algorithm(object_store::aws::Checksum::CRC64NVME);
         }
-        builder.with_client_options(http).build().map_err(|error| super::errors::root_cause(&error))
+        let builder = builder.with_client_options(http).with_http_connector(Connector(paced));
+        builder.build().map_err(|error| super::errors::root_cause(&error))
     }
 }
 
@@ -89,11 +93,11 @@ fn endpoint_url(endpoint: &str, subdomain: Option<&str>) -> Result<String, Strin
     Err("the endpoint is invalid (use https://HOST[:PORT], without a user or a query)".into())
 }
 
-fn read_certificates(path: &Path) -> Result<Vec<Certificate>, String> {
+fn read_certificates(path: &Path) -> Result<(String, Vec<Certificate>), String> {
     let bytes = std::fs::read(path).map_err(|error| error.to_string())?;
-    let certificates =
-        text::decode(&bytes).ok().and_then(|pem| Certificate::from_pem_bundle(pem.as_bytes()).ok());
-    certificates.filter(|it| !it.is_empty()).ok_or_else(|| "it has no certificate in PEM format".into())
+    let pem = text::decode(&bytes).unwrap_or_default();
+    let certificates = Certificate::from_pem_bundle(pem.as_bytes()).ok().filter(|it| !it.is_empty());
+    Ok((pem, certificates.ok_or("it has no certificate in PEM format")?))
 }
 
 #[cfg(test)]

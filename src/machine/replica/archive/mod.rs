@@ -3,7 +3,7 @@
 //! | file | what it does |
 //! |---|---|
 //! | `job`, `options` | the blocking work; sizes and intervals |
-//! | `upload` | copies a leader's stable records to the archive |
+//! | `upload`, `pace` | copies a leader's stable records to the archive; spreads that work over time |
 //! | `retention`, `collect` | advances the log start; deletes what no pointer references |
 //! | `read` | serves archived offsets |
 //! | `adopt` | updates pointers from the store after a quorum recovery |
@@ -12,12 +12,14 @@ mod adopt;
 pub(super) mod collect;
 mod job;
 mod options;
+mod pace;
 pub(super) mod read;
 pub(super) mod retention;
 pub(super) mod upload;
 
 pub use job::{ArchiveJob, ArchiveOutput, LogReader};
 pub use options::{ArchiveOptions, ArchiveRates};
+pub use pace::UploadPace;
 pub use read::{ArchiveSearch, BlockSearch, ReadTotals, SearchStep};
 pub use upload::{UploadStatus, UploadTotals, Uploads};
 
