@@ -42,6 +42,8 @@ const STREAMS_MAX: usize = 1_024;
 const PREDECESSORS_MAX: usize = 8;
 /// A thread finds its next load without waiting for the shard.
 const LOADS_PER_THREAD: usize = 2;
+/// A stream exceeds its window by up to one request. A third of all windows is the quarter of the cache that they leave free.
+const STREAM_THREADS_MIN: usize = 3;
 const WARNING_INTERVAL_MS: u64 = 10_000;
 
 /// A shard's counts for metrics.
@@ -384,5 +386,7 @@ fn bounds<H: Host>(cx: &Context<'_, H>, ix: PartitionIx, pointer: &Pointer, stre
     let rate = cx.metadata.config.remote.fetch_bytes_per_second.map_or(usize::MAX, |rate| rate as usize);
     let share = ((cache_bytes / 4 * 3).min(rate) / streams).saturating_sub(block_bytes);
     let window_bytes = share.min(LOADS_PER_THREAD * threads * EXTENT_BLOCKS_MAX * block_bytes);
+    // Many streams keep the threads busy together, so each can use larger requests.
+    let threads = (threads / streams).max(STREAM_THREADS_MIN).min(threads);
     Bounds { end: pointer.end.min(cx.logs.store.start_offset(ix)), window_bytes, threads }
 }

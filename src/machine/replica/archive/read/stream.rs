@@ -44,7 +44,7 @@ pub(super) struct Bounds {
     /// The first offset that is not read from the archive.
     pub end: i64,
     pub window_bytes: usize,
-    /// The requests that run in parallel.
+    /// The requests that this stream can expect to run in parallel.
     pub threads: usize,
 }
 
