@@ -4,6 +4,7 @@ mod report;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -132,13 +133,24 @@ fn decide(args: &RecoverQuorumArgs, version: &VersionFile, stored: &Stored) -> R
 }
 
 fn read_export(path: &Path) -> Result<Snapshot, Failure> {
-    let bytes = std::fs::read(path).map_err(|e| Failure::unreadable(path, &e))?;
+    let bytes = std::fs::read(path).map_err(|e| unreadable_export(path, &e))?;
     raft_log::snapshot_of(&bytes).ok_or_else(|| {
         let path = path.display();
         Failure::failed(format!(
             "{path} is not an intact snapshot: copy {EXPORT} from the new voter's data directory"
         ))
     })
+}
+
+/// The usual advice, to run as the file's owner, would fail: only the data directory's owner may import.
+fn unreadable_export(path: &Path, error: &io::Error) -> Failure {
+    if error.kind() != io::ErrorKind::PermissionDenied {
+        return Failure::unreadable(path, error);
+    }
+    let path = path.display();
+    Failure::failed(format!(
+        "{path} cannot be read: {error}; give it to the broker's user with chown, in a directory that this user can enter"
+    ))
 }
 
 /// The logs in the directory, from its checkpoints and its WAL.
@@ -180,4 +192,17 @@ fn refused(refusal: Refusal) -> Failure {
         Refusal::AlreadyImported => "this broker already belongs to the file's cluster; start it".to_owned(),
     };
     Failure::failed(format!("nothing was changed: {cause}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_denied_snapshot_needs_another_owner_instead_of_another_user() {
+        let message = |kind: io::ErrorKind| unreadable_export(Path::new("/copy"), &kind.into()).to_string();
+        let denied = message(io::ErrorKind::PermissionDenied);
+        assert!(denied.contains("chown") && !denied.contains("sudo -u"), "{denied}");
+        assert!(!message(io::ErrorKind::NotFound).contains("chown"));
+    }
 }
