@@ -27,6 +27,9 @@ MODULES = ["test_protocol", "test_protocol_topics", "test_protocol_log", "test_p
            "test_librdkafka", "test_librdkafka_groups", "test_librdkafka_admin", "test_kafka_python", "test_aiokafka", "test_kafkajs", "test_java_tools", "test_java_client",
            "test_go", "test_compaction", "test_transactions", "test_hdr", "test_prometheus", "test_security", "test_authorization",
            "test_authorization_groups", "test_groups", "test_group_tools", "test_schemas", "test_together"]
+# These tests mostly wait for timers, so each counts as a part of a job.
+IDLE = ["protocol.consumer_pauses*", "kafka_python.*_assignor", "kcat", "librdkafka", "kafkajs.admin", "java_client.groups_*"]
+IDLE_SHARE = 0.5
 TAIL_LINES = 40
 # The exit code of a test whose client is missing.
 SKIPPED = 77
@@ -40,7 +43,7 @@ def arguments():
     parser.add_argument("--against", choices=["ringlog", "kafka"], default="ringlog",
                         help="which broker listens there; decides which of the known differences apply")
     parser.add_argument("--only", metavar="NAME[,..]", help="a client (kcat, java), a test (kcat.keys) or a pattern (*group*)")
-    parser.add_argument("--jobs", type=int, default=2, help="tests at a time (default 2)")
+    parser.add_argument("--jobs", type=int, default=2, help="busy tests at a time (default 2)")
     parser.add_argument("--list", action="store_true", help="print the tests and what they assert, and stop")
     parser.add_argument("--logs", metavar="DIR", help="keep every test's log in this folder")
     return parser.parse_args()
@@ -60,6 +63,10 @@ def selected(only):
     if not chosen:
         sys.exit(f"tests/clients/run: no test matches {only}; see --list")
     return chosen
+
+
+def jobs_of(test):
+    return IDLE_SHARE if any(_matches(test.name, pattern) for pattern in IDLE) else 1
 
 
 def child(test, case, log):
@@ -142,7 +149,7 @@ def run_all(tests, options, logs):
     waiting, running, counts = list(tests), [], {"ok": 0, "FAIL": 0, "SKIP": 0}
     try:
         while waiting or running:
-            while waiting and len(running) < options.jobs:
+            while waiting and sum(jobs_of(one.test) for one in running) < options.jobs:
                 test = waiting.pop(0)
                 prefix = f"{run_id}-{test.name.replace('_', '-')}"
                 case = harness.Case(options.bootstrap, options.against, prefix)
