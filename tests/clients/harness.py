@@ -17,8 +17,9 @@ from installed import CACHE, has, kafka_libs, need
 HERE = os.path.dirname(os.path.abspath(__file__))
 ROOT = os.path.dirname(os.path.dirname(HERE))
 PEER = os.path.join(ROOT, "tools/peers/kafka/kafka")
-# Short runs: no optimising compiler, no parallel collector, classes from the archive that tests/setup dumped.
+# Short runs: no optimising compiler, parallel collector or verifier; classes from the archive that tests/setup dumped.
 JAVA_FLAGS = (f"-XX:TieredStopAtLevel=1 -XX:+UseSerialGC -XX:SharedArchiveFile={CACHE}/kafka.jsa -Xshare:auto "
+              "-XX:+UnlockDiagnosticVMOptions -XX:-BytecodeVerificationRemote -XX:-UsePerfData "
               "-Xlog:cds=off -Xlog:cds+dynamic=off -Xlog:class+path=off")
 # The brokers under test have these settings, so that groups settle and locks expire quickly.
 with open(os.path.join(HERE, "broker-settings")) as _settings:
