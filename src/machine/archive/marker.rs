@@ -58,7 +58,8 @@ pub(crate) fn load_current(
 ) -> Result<Option<Manifest>, StoreError> {
     let stale = |id: ObjectId, state: &str| {
         invalid(format!(
-            "{} {state} (the data directories may be an old copy, or a clone of the cluster uses the store)",
+            "{} {state} (unless another broker has become leader, the data directories may be an old copy, or a \
+             clone of the cluster uses the store)",
             prefix.name(id)
         ))
     };

@@ -323,6 +323,10 @@ fn a_trim_gives_up_a_lost_manifest_unless_a_later_one_has_replaced_it() {
             broker.remote.store.objects.insert(root, vec![0; bytes.len()].into());
         }
         await_error(&mut broker, key, error);
+        if is_replaced {
+            // A leader that was replaced during a pause sees the same store.
+            await_error(&mut broker, key, "unless another broker has become leader");
+        }
         broker.manager.delete_records(broker.now, (&key, -1), 1, 1_000, ());
         broker.run_for(5_000);
         assert_eq!(broker.pointer(key).end, if is_replaced { 1 } else { 2 }, "{error}");
