@@ -16,6 +16,8 @@ fn run_page(properties: &str, variables: &str) {
     let config = directory.path().join("server.properties");
     std::fs::write(&config, properties).unwrap();
     let start = Start::new(data.path()).args(&["--config", config.to_str().unwrap()]);
+    // On a host whose disk is above the limit, the local records would be deleted after their upload.
+    let start = start.set("ringlog.balance.disk.max.percent", 100);
     let broker = start.set("ringlog.remote.upload.interval.ms", 100).ready();
     let run = |text| {
         shell(
