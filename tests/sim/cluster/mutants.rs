@@ -203,8 +203,8 @@ mod groups {
         forgets_accepted: share ForgetsAccepted, "a finished record is delivered again", from 2;
         start_passes_released: share StartPassesReleased, "the start offset passes an unfinished record";
         delivers_aborted: share DeliversAborted, "is not atomic", from 6;
-        archives_early: share ArchivesEarly, "a failed record has no dead letter", from 16;
-        ignores_leader_epoch: share_state IgnoresLeaderEpoch, "the start offset goes back", from 3;
+        archives_early: share ArchivesEarly, "a failed record has no dead letter", from 20;
+        ignores_leader_epoch: share_state IgnoresLeaderEpoch, "the start offset goes back", from 6;
         ignores_sequence: share_state IgnoresSequence, "the start offset goes back", from 3;
     }
 

@@ -34,7 +34,7 @@ bugs! {
     failed_stream_not_reported: StreamNeverReported, "the cluster is not well", from 6;
     voters_not_called: VotersNotCalled, "the cluster is not well", from 258;
     joins_unasked: JoinsUnasked, "restored from an older copy takes part", from 1591;
-    replaced_voter_forgotten: VoterForgotten, "the cluster is not well";
+    replaced_voter_forgotten: VoterForgotten, "the cluster is not well", from 3;
     outside_counts: OutsideCounts, "restored from an older copy takes part", from 490;
 }
 
