@@ -23,7 +23,7 @@ bugs! {
     ready_sent_before_durable: SentBeforeDurable, "and its disk knows term";
     vote_before_durable: VoteBeforeDurable, "and its disk knows term";
     heartbeat_answered_before_term: HeartbeatBeforeTerm, "and its disk knows term";
-    entries_acknowledged_before_durable: AnsweredBeforeDurable, "and its disk ends at";
+    entries_acknowledged_before_durable: AnsweredBeforeDurable, "and its disk ends at", from 3;
     persisted_out_of_order: PersistedOutOfOrder, "and its disk ends at";
     conflicting_suffix_kept: SuffixKept, "terms do not go back in a log", from 485;
     commit_index_behind_snapshot: CommitBehind, "hs.commit", from 218;
