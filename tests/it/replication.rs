@@ -400,12 +400,16 @@ fn what_a_dead_leader_alone_had_is_cut_and_replaced() {
     // Where others have the new record the old leader had one of its own.
     for id in cluster.ids() {
         let mut client = cluster.client(id);
-        let request = fetch(0, 1, &[("t", 0, 0)]).with_rack_id(text(&rack(id)));
-        eventually("it has what the others have, and nothing else", || {
+        let mut found = Vec::new();
+        // A response ends where the records on disk end and those in memory begin.
+        eventually("it has as many records as the others", || {
+            let request = fetch(0, 1, &[("t", 0, found.len() as i64)]).with_rack_id(text(&rack(id)));
             let answer = client.call(&request, FETCH);
             let (_, data) = fetched(&answer).next().unwrap();
-            values(&batches(data.records.clone().unwrap_or_default())) == expected
+            found.extend(values(&batches(data.records.clone().unwrap_or_default())));
+            found.len() >= expected.len()
         });
+        assert_eq!(found, expected);
     }
 }
 
