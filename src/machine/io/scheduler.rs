@@ -35,6 +35,8 @@ pub const PATIENCE_SLICES: u64 = 16;
 pub const DEBT_DOUBLINGS: f64 = 6.0;
 /// Searches and uploads get this fraction of a slice. They always have a read waiting, so every commit would meet a whole one.
 const SCAN_PART: u64 = 4;
+/// Compaction's reads get this fraction of the time. While it only collects keys, it would otherwise keep a core busy.
+const COMPACTION_PART: u64 = 6;
 const CLASSES: usize = Class::ALL.len();
 
 /// What the shards of a device have published.
@@ -97,7 +99,7 @@ pub struct Scheduler<T> {
     waiting: [VecDeque<Waiting<T>>; CLASSES],
     /// When each class was last served, and the id of that piece.
     served: [(u64, u64); CLASSES],
-    /// By class: client reads have used their share of the time up to here.
+    /// By class: reads have used their share of the time up to here.
     resume_ns: [u64; CLASSES],
     in_flight: Vec<Piece>,
     /// The cost of the finished pieces that the foreground's current write may have waited for.
@@ -156,7 +158,7 @@ impl<T> Scheduler<T> {
             Operation::Metadata => (false, Some(0)),
             Operation::Read | Operation::Free => (false, Some(bytes)),
         };
-        if let Some(part) = client_part(request.class) {
+        if let Some(part) = self.read_part(&request) {
             let from_ns = self.resume_ns[at].max(self.now_ns.saturating_sub(self.patience_ns()));
             self.resume_ns[at] = from_ns.min(self.now_ns) + part * cost_ns;
         }
@@ -220,12 +222,23 @@ impl<T> Scheduler<T> {
         (self.slice_ns() as f64 * (DEBT_DOUBLINGS * debt.ratio()).exp2()) as u64
     }
 
+    /// The fraction of the time that such requests get, if they have a share.
+    fn read_part(&self, request: &Request) -> Option<u64> {
+        match (request.class, request.operation) {
+            (Class::Compaction, Operation::Read) => {
+                Some(COMPACTION_PART * self.slice_ns() / self.limit_ns(Class::Compaction))
+            }
+            (class, _) => client_part(class),
+        }
+    }
+
     fn may_start(&self, Waiting { request, since_ns, .. }: &Waiting<T>) -> bool {
         let is_overdue = |due_ns: u64| self.now_ns >= due_ns + self.patience_ns();
         let current = self.in_flight.iter().filter(|piece| !is_overdue(piece.started_ns + piece.cost_ns));
         let ahead_ns = self.finished_ns + current.map(|piece| piece.cost_ns).sum::<u64>();
         let fits = ahead_ns == 0 || ahead_ns + self.piece(request).1 <= self.limit_ns(request.class);
-        let has_share = self.now_ns >= self.resume_ns[request.class as usize];
+        let has_share =
+            self.read_part(request).is_none() || self.now_ns >= self.resume_ns[request.class as usize];
         self.is_idle_for(request.class)
             || (fits && has_share)
             || is_overdue(self.served[request.class as usize].0.max(*since_ns))
@@ -314,6 +327,19 @@ mod tests {
             (1..=1_000).filter(has_read).count()
         });
         assert!((230..280).contains(&pieces[0]) && pieces[1] > pieces[0] * 3 / 2, "{pieces:?}");
+    }
+
+    #[test]
+    fn compaction_reads_within_a_share_unless_it_has_debt() {
+        for (debt, expected) in [(Debt::NONE, [true, true, false]), (Debt::FULL, [true; 3])] {
+            let load = Load { completed_ns: Some(0), debts: [debt; CLASSES], ..Load::default() };
+            let (mut scheduler, class) = (with_writes(load, &[], 0), Class::Compaction);
+            let started = [Operation::Read, Operation::Write, Operation::Read].map(|operation| {
+                scheduler.request(Request { class, operation, bytes: 1 << 20 }, class);
+                scheduler.next_grant().map(|(_, grant)| scheduler.finish(grant, SLICE_NS_MIN)).is_some()
+            });
+            assert_eq!(started, expected);
+        }
     }
 
     #[test]
