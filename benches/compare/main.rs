@@ -23,6 +23,7 @@
 //! | `loads`, `backlog`, `partitions`, `shards`, `clients`, `counts` | the short loads |
 //! | `disk`, `throttle` | the device's counters and streaming rate; a write limit on it |
 //! | `bare`, `probe` | a minimal durable server; waiting until its latency is low |
+//! | `object_server` | a minimal S3 server |
 //! | `results` | the figures of all rounds |
 //! | `report`, `labels`, `feature_page`, `plot`, `manual` | tables and pictures; the generated parts of the manual |
 
@@ -42,6 +43,7 @@ mod labels;
 mod loads;
 mod manual;
 mod moves;
+mod object_server;
 mod partitions;
 mod peers;
 mod plot;
@@ -155,7 +157,7 @@ struct Args {
     /// Measure tiered storage: produce beside uploads and an outage, moves, archived reads, and restarts
     #[arg(long, group = "suite", conflicts_with_all = ["add", "baseline", "seconds"])]
     tiered: bool,
-    /// Directory for backups; like an object store, it should not share the brokers' disk
+    /// Directory for the backups that are restored; like an object store, it should not share the brokers' disk
     #[arg(long, value_name = "DIR", default_value = "/dev/shm")]
     store: PathBuf,
     /// Run only the steps with these names; a text that is no name selects all that contain it

@@ -94,7 +94,7 @@ impl Work {
             bytes = segments.iter().flat_map(fs::metadata).map(|file| file.len() as f64).sum();
         }
         let doomed = if kind.deletes() { segments } else { Vec::new() };
-        let store = (kind == Kind::Backup).then(|| Store::new(setup)).transpose()?;
+        let store = (kind == Kind::Backup).then(Store::sink).transpose()?;
         Ok(Work { kind, bytes, topic, doomed, consumer: None, store })
     }
 

@@ -1,7 +1,5 @@
 //! The steps of `--tiered`, and their tables. Each step runs its own rounds.
 
-mod store;
-
 use std::iter;
 
 use kafka_protocol::messages::ListOffsetsRequest;
@@ -15,13 +13,13 @@ use crate::compaction::set;
 use crate::feature_page::{pair, sections};
 use crate::generator::{Topic, number};
 use crate::moves::{connect, move_to};
+use crate::object_server::{ObjectServer, Records};
 use crate::probe::Probe;
 use crate::process::{memory_mib, seconds_since, wait_until};
 use crate::results::Results;
 use crate::run::Turn;
 use crate::server::{Layout, Server};
 use crate::timeline::{Recording, merge, print_p99, quantile_ms};
-use store::{Records, Store};
 
 const TIERED: (&str, &str) = ("remote.storage.enable", "true");
 const PARTITIONS: i32 = 4;
@@ -38,7 +36,8 @@ const LATEST_TIERED: i64 = -5;
 
 /// Produce p99 of a tiered topic against that of an untiered one on the same broker.
 pub fn produce(turn: &mut Turn) -> Outcome<()> {
-    let (setup, store, probe) = (turn.setup, Store::start(Records::Discard)?, Probe::start(turn.setup)?);
+    let (setup, store, probe) =
+        (turn.setup, ObjectServer::start(Records::Discard)?, Probe::start(turn.setup)?);
     // Objects fill in less than this interval, so it only uploads the rest after a load.
     let server = start(turn, &store, Layout::Observed, 4_000)?;
     let (plain, tiered) = (Topic::new(&server, "plain"), Topic::new(&server, "tiered"));
@@ -65,18 +64,20 @@ pub fn produce(turn: &mut Turn) -> Outcome<()> {
             unarchived(&mut connect(&server), &tiered, PARTITIONS) as f64 * 1024.0 / 1e6,
         );
         await_archived(&tiered, PARTITIONS)?;
-        let reference = p99_ms(&plain)?;
-        store.set_down(true);
-        turn.record_pair_in("outage", reference, p99_ms(&tiered)?);
-        store.set_down(false);
-        turn.record_pair_in("uploading", reference, uploading);
+        turn.record_pair_in("uploading", p99_ms(&plain)?, uploading);
+    }
+    // The outage comes last, so that no round has to wait for its backlog.
+    store.set_down(true);
+    for round in 1..=setup.args.rounds {
+        turn.round = round;
+        turn.record_pair_in("outage", p99_ms(&plain)?, p99_ms(&tiered)?);
     }
     if setup.args.headline.verbose { server.print_slowest() } else { Ok(()) }
 }
 
 /// Moves two partitions with equal tails between two brokers. Until its first move, each has its history on disk too.
 pub fn moves(turn: &mut Turn) -> Outcome<()> {
-    let (scale, store) = (&turn.setup.scale, Store::start(Records::Discard)?);
+    let (scale, store) = (&turn.setup.scale, ObjectServer::start(Records::Discard)?);
     let server = start(turn, &store, Layout::Uncached { brokers: 2, shards: 1 }, 1_000)?;
     let topics = ["short", "long"].map(|name| Topic::new(&server, name));
     for (topic, bytes) in topics.iter().zip([HISTORY_BYTES / FACTOR as f64, HISTORY_BYTES]) {
@@ -101,7 +102,7 @@ pub fn moves(turn: &mut Turn) -> Outcome<()> {
 
 /// One consumer reads partitions that are only in the store.
 pub fn read(turn: &mut Turn, partitions: i32) -> Outcome<()> {
-    let store = Store::start(Records::Keep)?;
+    let store = ObjectServer::start(Records::Keep)?;
     let mut server = start(turn, &store, Layout::Uncached { brokers: 1, shards: 1 }, 6_000)?;
     let topic = Topic::existing(&server, "archived");
     topic.create_on_first_broker(partitions, &[TIERED])?;
@@ -131,8 +132,8 @@ pub fn read(turn: &mut Turn, partitions: i32) -> Outcome<()> {
 pub fn restart(turn: &mut Turn) -> Outcome<()> {
     let (partitions, batches) = if turn.setup.scale.is_full { (20, FACTOR) } else { (2, 2) };
     let batch = requests::batch(&[b"value"], wall_ms(), None);
-    let prepare = |objects: usize| -> Outcome<(Server, Store)> {
-        let store = Store::start(Records::Keep)?;
+    let prepare = |objects: usize| -> Outcome<(Server, ObjectServer)> {
+        let store = ObjectServer::start(Records::Keep)?;
         let interval_ms = if objects == 1 { 2_000 } else { 1 };
         let server = start(turn, &store, Layout::Uncached { brokers: 1, shards: 1 }, interval_ms)?;
         let topic = Topic::new(&server, "objects");
@@ -160,7 +161,7 @@ pub fn restart(turn: &mut Turn) -> Outcome<()> {
     Ok(())
 }
 
-fn start(turn: &Turn, store: &Store, layout: Layout, upload_interval_ms: u64) -> Outcome<Server> {
+fn start(turn: &Turn, store: &ObjectServer, layout: Layout, upload_interval_ms: u64) -> Outcome<Server> {
     let mut setup = turn.setup.clone();
     setup.args.set.extend(store.settings());
     setup.args.set.push("ringlog.balance.mode=off".to_owned());

@@ -1,4 +1,4 @@
-//! Backs a topic up from disk into a directory of `--store`, and restores it into a new broker.
+//! Backs a topic up from disk, and restores it into a new broker.
 
 use std::fs;
 use std::process::{Command, Stdio};
@@ -8,6 +8,7 @@ use tempfile::TempDir;
 
 use super::{PARTITIONS, write_topics};
 use crate::generator::{Topic, number};
+use crate::object_server::{ObjectServer, Records};
 use crate::peers::Peer;
 use crate::process::{memory_mib, seconds_since, wait_until};
 use crate::run::{Setup, Turn};
@@ -18,7 +19,12 @@ use crate::{Outcome, disk};
 const UNCACHED: Layout = Layout::Uncached { brokers: 1, shards: 1 };
 
 /// An empty object store. Dropping it deletes its objects.
-pub struct Store(TempDir);
+pub enum Store {
+    /// In `--store`.
+    Directory(TempDir),
+    /// Discards the records. Keeping them would cost this machine more than the backup does.
+    Sink(ObjectServer),
+}
 
 /// The figures of a command, from its start to its exit.
 struct Cost {
@@ -27,14 +33,22 @@ struct Cost {
 }
 
 impl Store {
-    pub fn new(setup: &Setup) -> Outcome<Store> {
-        Ok(Store(tempfile::tempdir_in(&setup.args.store)?))
+    pub fn sink() -> Outcome<Store> {
+        Ok(Store::Sink(ObjectServer::start(Records::Discard)?))
+    }
+
+    fn directory(setup: &Setup) -> Outcome<Store> {
+        Ok(Store::Directory(tempfile::tempdir_in(&setup.args.store)?))
     }
 
     /// `backup create` or `restore` for one topic.
     pub fn command(&self, verb: &str, topic: &Topic) -> Command {
         let mut command = Command::new(ringlog());
-        command.args(verb.split(' ')).arg(format!("file://{}", self.0.path().display()));
+        command.args(verb.split(' '));
+        match self {
+            Store::Directory(dir) => command.arg(format!("file://{}", dir.path().display())),
+            Store::Sink(server) => command.args(server.arguments()),
+        };
         command.args(["--json", "--topic", &topic.name, "--bootstrap", &topic.server.bootstrap]);
         command
     }
@@ -56,7 +70,8 @@ impl Store {
     }
 
     fn mb(&self) -> f64 {
-        disk::files(self.0.path()).iter().flat_map(fs::metadata).map(|file| file.len() as f64 / 1e6).sum()
+        let Store::Directory(dir) = self else { return 0.0 };
+        disk::files(dir.path()).iter().flat_map(fs::metadata).map(|file| file.len() as f64 / 1e6).sum()
     }
 }
 
@@ -69,8 +84,8 @@ pub fn backup(turn: &mut Turn) -> Outcome<()> {
         evict()?;
         let consumed = large.run("consume --passes 1")?;
         evict()?;
-        let all = Store::new(setup)?.run("backup create", &large)?;
-        let tenth = Store::new(setup)?.run("backup create", &small)?;
+        let all = Store::sink()?.run("backup create", &large)?;
+        let tenth = Store::sink()?.run("backup create", &small)?;
         let mb_per_s = number(&consumed, "bytes")? / 1e6 / all.seconds;
         turn.record_pair_in("backup-rate", number(&consumed, "mb_per_s")?, mb_per_s);
         turn.record_pair_in("backup-memory", tenth.peak_mib, all.peak_mib);
@@ -82,7 +97,7 @@ pub fn backup(turn: &mut Turn) -> Outcome<()> {
 pub fn restore(turn: &mut Turn) -> Outcome<()> {
     let (setup, server) = (turn.setup, Server::start(turn.setup, turn.peer, UNCACHED)?);
     let [large, small] = write_topics(turn, &server)?;
-    let (store, small_store) = (Store::new(setup)?, Store::new(setup)?);
+    let (store, small_store) = (Store::directory(setup)?, Store::directory(setup)?);
     store.run("backup create", &large)?;
     small_store.run("backup create", &small)?;
     for round in 1..=setup.args.rounds {

@@ -41,14 +41,14 @@ struct Bucket {
 }
 
 /// Dropping it frees its objects.
-pub struct Store {
+pub struct ObjectServer {
     bucket: Arc<Bucket>,
     address: SocketAddr,
     credentials: NamedTempFile,
 }
 
-impl Store {
-    pub fn start(records: Records) -> io::Result<Store> {
+impl ObjectServer {
+    pub fn start(records: Records) -> io::Result<ObjectServer> {
         let (listener, mut credentials) = (TcpListener::bind("127.0.0.1:0")?, NamedTempFile::new()?);
         credentials.write_all(b"aws_access_key_id = dummy\naws_secret_access_key = dummy\n")?;
         let bucket = Arc::new(Bucket { records, ..Bucket::default() });
@@ -58,7 +58,7 @@ impl Store {
                 thread::spawn(move || bucket.serve(&stream));
             }
         });
-        Ok(Store { bucket, address, credentials })
+        Ok(ObjectServer { bucket, address, credentials })
     }
 
     /// The settings of a broker that uses it.
@@ -69,6 +69,16 @@ impl Store {
             format!("ringlog.remote.endpoint=http://{}", self.address),
             format!("ringlog.remote.credentials=file:{}", self.credentials.path().display()),
             "ringlog.remote.checksum=crc64".to_owned(),
+        ]
+    }
+
+    /// The URL and the flags of a command that uses it.
+    pub fn arguments(&self) -> [String; 4] {
+        [
+            "s3://bench".to_owned(),
+            format!("--endpoint=http://{}", self.address),
+            format!("--credentials=file:{}", self.credentials.path().display()),
+            "--upload-checksum=crc64".to_owned(),
         ]
     }
 
