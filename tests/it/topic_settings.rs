@@ -59,7 +59,6 @@ fn settings_without_effect_are_accepted_and_described_as_such() {
     let mut client = broker.client();
     client.create_topic("t", 1, &[]);
     for (resource, name) in [
-        ((Topic, "t"), "local.retention.ms"),
         ((Topic, "t"), "flush.messages"),
         ((Topic, "t"), "internal.segment.bytes"),
         ((Broker, "1"), "num.io.threads"),
@@ -81,7 +80,7 @@ fn settings_that_would_break_a_promise_are_refused_with_the_reason() {
     let mut client = broker.client();
     client.create_topic("t", 1, &[]);
     let refused = set(&mut client, (Topic, "t"), "remote.storage.enable", "TRUE").unwrap_err();
-    assert!(refused.contains("does not support this yet"), "{refused}");
+    assert!(refused.contains("remote.log.storage.system.enable=true"), "{refused}");
     for (name, value, why) in [
         ("max.connections.per.ip.overrides", "localhost:5,127.0.0.2:0", "firewall"),
         ("max.connections.per.ip.overrides", "localhost", "host:count"),
