@@ -108,9 +108,8 @@ impl Context {
                 (_, Position::BeforeEnd(count)) => end.saturating_sub(count).max(firsts[index]?),
                 _ => or_end(firsts[index]?),
             };
-            // This only saves work, so its failure does not matter.
-            let since = since.as_ref().and_then(|offsets| offsets[index].ok());
-            Ok(start.max(since.map_or(0, or_end))..end)
+            let since = since.as_ref().map_or(Ok(0), |offsets| since_offset(offsets[index]))?;
+            Ok(start.max(or_end(since))..end)
         });
         Ok(bounds.collect())
     }
@@ -126,6 +125,14 @@ impl Context {
         }
         Ok(Scanned { probed, ..scan::run(client, &self.query, scan)? })
     }
+}
+
+/// Where `--since` lets a scan start. A leader change fails the call, so that it is repeated. After other errors, such as a
+/// damaged segment, the scan covers the whole log and reports what it cannot read.
+fn since_offset(lookup: std::result::Result<i64, ErrorCode>) -> std::result::Result<i64, ErrorCode> {
+    let leader_change =
+        [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::LEADER_NOT_AVAILABLE, ErrorCode::OFFSET_NOT_AVAILABLE];
+    lookup.or_else(|code| if leader_change.contains(&code) { Err(code) } else { Ok(0) })
 }
 
 pub(super) fn offsets_at(
@@ -162,6 +169,13 @@ fn fault(error: &ClientError) -> Fault {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_leader_change_repeats_the_lookup_of_since() {
+        let code = since_offset(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)).unwrap_err();
+        assert!(matches!(fault(&refusal(1, code)), Fault::Retriable(_)));
+        assert_eq!(since_offset(Err(ErrorCode::KAFKA_STORAGE_ERROR)), Ok(0));
+    }
 
     #[test]
     fn an_older_broker_is_not_retried_but_stale_metadata_is() {
