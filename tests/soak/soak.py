@@ -29,7 +29,9 @@ from workload import COPIES, JOBS, TIERED, Workload, provision
 TARGET = Path(ROOT, os.environ.get("CARGO_TARGET_DIR") or "target")
 RECORD_BYTES = 2500
 # By then, retention and pruning delete as much as is written.
-WARM_UP_TICKS = 1200
+TICKS_MIN = 1200
+# By then, the caches of recent and archived records have reached their limits.
+WARM_UP_TICKS = 2400
 FAULTS = "kill", "pause", "add", "remove", "kill_worker"
 # Each must advance in the second half of the run.
 FEATURES = [
@@ -146,11 +148,11 @@ class Soak:
         self.report(True, f"restore: the last backup holds ticks {backups.first} to {backups.progress['producer']}")
 
     def _inject(self, faults: Faults) -> dict[str, int]:
-        """Runs for the given time, and at least through the warm-up. Returns the work of the first half."""
+        """Runs for the given time, and until every feature is at work. Returns the work of the first half."""
         halfway: dict[str, int] = {}
         for fault in faults.schedule():
             faults.inject(fault)
-            done = min(self.tasks.seconds() / 60 / self.options.minutes, faults.load.finished() / WARM_UP_TICKS)
+            done = min(self.tasks.seconds() / 60 / self.options.minutes, faults.load.finished() / TICKS_MIN)
             if done >= 1:
                 break
             if done < 0.5:
@@ -180,7 +182,7 @@ class Soak:
         for name, tolerance in TOLERANCES.items():
             samples = monitor.series(name, WARM_UP_TICKS)
             if len(samples) < SAMPLES_MIN:
-                print("SKIP growth the run is too short: use --minutes 15 or more")
+                print("SKIP growth the run is too short: use --minutes 20 or more")
                 return
             scale = self.options.record_bytes / RECORD_BYTES if name.startswith("disk") else 1
             rising = growth(samples, tolerance * scale)
@@ -197,7 +199,7 @@ class Soak:
 
 def parse_options() -> argparse.Namespace:
     parser = argparse.ArgumentParser(prog="tests/soak/run")
-    parser.add_argument("--minutes", type=int, required=True, help="5 or more; the growth check needs 15")
+    parser.add_argument("--minutes", type=int, required=True, help="5 or more; the growth check needs 20")
     parser.add_argument("--seed", type=int, default=random.randrange(1 << 32), help="chooses the faults")
     parser.add_argument("--dir", type=Path, default=TARGET / "soak", help="gets a subdirectory for this run")
     parser.add_argument("--record-bytes", type=int, default=RECORD_BYTES, help="raises the load and the disk use")
