@@ -120,25 +120,30 @@ fn requests_up_to_the_limit_are_taken_and_larger_ones_close_the_connection() {
 
 #[test]
 fn a_thousand_idle_connections_cost_little() {
-    // A broker that has just started also allocates for other work, in huge pages. That only adds to a sample.
-    let each = (0..3).map(|_| bytes_per_idle_connection()).min().unwrap();
-    assert!(each < IDLE_BYTES_MAX, "{each} bytes for an idle connection");
-}
-
-fn bytes_per_idle_connection() -> u64 {
-    const COUNT: usize = 1000;
+    const STEPS: usize = 10;
+    const STEP_CONNECTIONS: u64 = 100;
     let data = folder();
-    let broker = Start::new(data.path()).ready();
-    let mut first = broker.client();
-    first.ping();
-    let before = broker.resident_bytes();
-    let mut clients: Vec<Client> = (0..COUNT).map(|_| broker.client()).collect();
+    let mut start = Start::new(data.path());
+    // With huge pages, resident memory grows by 2 MiB at a time, however little of it is used.
+    start.command().env("MIMALLOC_ALLOW_THP", "0");
+    let broker = start.ready();
+    let mut clients = Vec::new();
+    let mut costs = [0; STEPS];
+    for cost in &mut costs {
+        let before = broker.resident_bytes();
+        for _ in 0..STEP_CONNECTIONS {
+            let mut client = broker.client();
+            client.ping();
+            clients.push(client);
+        }
+        *cost = broker.resident_bytes().saturating_sub(before) / STEP_CONNECTIONS;
+    }
+    println!("bytes per idle connection: {costs:?}");
+    // The median leaves out the steps in which the new broker allocates or frees memory for other work.
+    costs.sort_unstable();
+    assert!(costs[STEPS / 2] < IDLE_BYTES_MAX);
     clients.iter_mut().for_each(Client::ping);
-    let each = broker.resident_bytes().saturating_sub(before) / COUNT as u64;
-    println!("{COUNT} idle connections: {each} bytes each");
-    first.ping();
     broker.stop();
-    each
 }
 
 /// A broker with every budget at its smallest.
