@@ -11,6 +11,8 @@ struct Lab {
     root: TempDir,
     table: Vec<Directory>,
     identity: Uuid,
+    /// The metadata come from a quorum recovery.
+    is_recovered: bool,
 }
 
 impl Lab {
@@ -20,7 +22,7 @@ impl Lab {
             std::fs::create_dir(root.path().join(name)).expect("it can be created");
         }
         let stored = look(&RealDisk::new(&root.path().join("a")), &options(), None).expect("it is empty");
-        Lab { root, table: Vec::new(), identity: stored.version.directory_id }
+        Lab { root, table: Vec::new(), identity: stored.version.directory_id, is_recovered: false }
     }
 
     fn disk(&self, name: &str) -> RealDisk {
@@ -53,6 +55,9 @@ impl Lab {
             Record::Feature { name: METADATA_LEVEL.to_owned(), level: LEVEL_MAX },
             registered_broker(1, self.identity),
         ];
+        if let Some(Record::Broker(broker)) = records.last_mut().filter(|_| self.is_recovered) {
+            broker.start = 0;
+        }
         let table = |first: &Directory| {
             DirectoryRecord::Table { original: first.id, directories: self.table.clone() }.of(1)
         };
@@ -102,6 +107,18 @@ fn adding_a_directory_may_be_interrupted_anywhere() {
             break;
         }
     }
+}
+
+#[test]
+fn an_interrupted_start_remembers_a_directory_that_recovered_metadata_lack() {
+    let mut lab = Lab::new();
+    lab.start("a b");
+    let old = lab.table.clone();
+    lab.start("a b c");
+    (lab.table, lab.is_recovered) = (old, true);
+    lab.prepare("a b c", u64::MAX).unwrap();
+    let plan = lab.prepare("a b", u64::MAX).unwrap();
+    assert_eq!(Vec::from_iter(plan.offline.iter().map(|it| it.path.as_str())), ["c"]);
 }
 
 #[test]

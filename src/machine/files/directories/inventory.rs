@@ -283,10 +283,14 @@ impl Inventory {
                     directory.path, copy.path
                 ));
             }
-            let remembered = self.memberships().filter_map(|it| it.sibling(directory.id()));
-            directory.check_start(remembered.map(|sibling| sibling.start).max().unwrap_or(0))?;
+            directory.check_start(self.remembered_start(directory.id()))?;
         }
         Ok(())
+    }
+
+    /// The last start that registered a directory, according to the directories that are present.
+    pub(super) fn remembered_start(&self, id: Uuid) -> u64 {
+        self.memberships().filter_map(|it| it.sibling(id)).map(|sibling| sibling.start).max().unwrap_or(0)
     }
 
     pub(super) fn formatted(&self) -> impl Iterator<Item = (usize, &Formatted)> {

@@ -193,9 +193,11 @@ impl Plan {
                 self.unused.push((path, why.to_owned()));
                 continue;
             }
-            let registered_start = known.map_or(0, |it| it.start);
-            directory.check_start(registered_start)?;
-            let expects_data = registered_start > 0 || image.relies_on_directory(inventory.node_id, id);
+            let known_start = known.map_or(0, |it| it.start);
+            directory.check_start(known_start)?;
+            let expects_data = known_start > 0 || image.relies_on_directory(inventory.node_id, id);
+            // If the metadata are older than the directory, only its siblings record that it has been used.
+            let registered_start = known.map_or_else(|| inventory.remembered_start(id), |it| it.start);
             let online = Online { index, id, path, is_new: false, expects_data, registered_start };
             match !is_home && has_failed(inventory, image, id, directory.start()) {
                 true => failed.push(online),
