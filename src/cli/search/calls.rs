@@ -127,12 +127,16 @@ impl Context {
     }
 }
 
-/// Where `--since` lets a scan start. A leader change fails the call, so that it is repeated. After other errors, such as a
-/// damaged segment, the scan covers the whole log and reports what it cannot read.
+/// Where `--since` lets a scan start. A leader change or a timeout fails the call, so that it is repeated. After other
+/// errors, such as a damaged segment, the scan covers the whole log and reports what it cannot read.
 fn since_offset(lookup: std::result::Result<i64, ErrorCode>) -> std::result::Result<i64, ErrorCode> {
-    let leader_change =
-        [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::LEADER_NOT_AVAILABLE, ErrorCode::OFFSET_NOT_AVAILABLE];
-    lookup.or_else(|code| if leader_change.contains(&code) { Err(code) } else { Ok(0) })
+    let transient = [
+        ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        ErrorCode::LEADER_NOT_AVAILABLE,
+        ErrorCode::OFFSET_NOT_AVAILABLE,
+        ErrorCode::REQUEST_TIMED_OUT,
+    ];
+    lookup.or_else(|code| if transient.contains(&code) { Err(code) } else { Ok(0) })
 }
 
 pub(super) fn offsets_at(
@@ -171,9 +175,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_leader_change_repeats_the_lookup_of_since() {
-        let code = since_offset(Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)).unwrap_err();
-        assert!(matches!(fault(&refusal(1, code)), Fault::Retriable(_)));
+    fn a_leader_change_or_a_timeout_repeats_the_lookup_of_since() {
+        for code in [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::REQUEST_TIMED_OUT] {
+            let code = since_offset(Err(code)).unwrap_err();
+            assert!(matches!(fault(&refusal(1, code)), Fault::Retriable(_)));
+        }
         assert_eq!(since_offset(Err(ErrorCode::KAFKA_STORAGE_ERROR)), Ok(0));
     }
 
