@@ -10,12 +10,7 @@ from confluent_kafka import OFFSET_BEGINNING
 from harness import same
 from ledger import PARTITIONS, Sequences, keys_of
 from queue_load import ACTIONS
-from workload import COPIES, EVENTS, HISTORY, JOBS, TICKS_PER_JOB, Workload
-
-
-def group_offsets(cluster: Cluster, group: str) -> list[int]:
-    partitions = cluster.json("group", "describe", group)["groups"][0]["partitions"]
-    return [it["committed_offset"] or 0 for it in sorted(partitions, key=lambda it: it["partition"])]
+from workload import COPIES, EVENTS, HISTORY, JOBS, TICKS_PER_JOB, Workload, group_offsets
 
 
 class Backups:

@@ -32,6 +32,8 @@ RECORD_BYTES = 2500
 TICKS_MIN = 1200
 # By then, the caches of recent and archived records have reached their limits.
 WARM_UP_TICKS = 2400
+# A run of this length always checks growth. On a slow host it continues until it has enough samples.
+GROWTH_MINUTES = 20
 FAULTS = "kill", "pause", "add", "remove", "kill_worker"
 # Each must advance in the second half of the run.
 FEATURES = [
@@ -41,6 +43,10 @@ FEATURES = [
     "samples with replicas in both directories",
     *COUNTERS,
 ]
+
+
+def can_check_growth(monitor: Monitor) -> bool:
+    return all(len(monitor.series(name, WARM_UP_TICKS)) >= SAMPLES_MIN for name in TOLERANCES)
 
 
 class Faults:
@@ -153,7 +159,7 @@ class Soak:
         for fault in faults.schedule():
             faults.inject(fault)
             done = min(self.tasks.seconds() / 60 / self.options.minutes, faults.load.finished() / TICKS_MIN)
-            if done >= 1:
+            if done >= 1 and (self.options.minutes < GROWTH_MINUTES or can_check_growth(faults.monitor)):
                 break
             if done < 0.5:
                 halfway = dict(self.tasks.work)
@@ -179,11 +185,11 @@ class Soak:
         self.report(not idle, f"work: none for {idle}" if idle else "work: every feature and fault took part")
 
     def _check_growth(self, monitor: Monitor) -> None:
+        if not can_check_growth(monitor):
+            print(f"SKIP growth the run is too short: use --minutes {GROWTH_MINUTES} or more")
+            return
         for name, tolerance in TOLERANCES.items():
             samples = monitor.series(name, WARM_UP_TICKS)
-            if len(samples) < SAMPLES_MIN:
-                print("SKIP growth the run is too short: use --minutes 20 or more")
-                return
             scale = self.options.record_bytes / RECORD_BYTES if name.startswith("disk") else 1
             rising = growth(samples, tolerance * scale)
             shown = ", ".join(f"{level:.0f}" for level in rising or levels(samples))

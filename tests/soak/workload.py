@@ -52,6 +52,11 @@ def reader(cluster: Cluster, reports_end: bool) -> Any:
     return Consumer(client_settings(cluster) | settings)
 
 
+def group_offsets(cluster: Cluster, group: str) -> list[int]:
+    partitions = cluster.json("group", "describe", group)["groups"][0]["partitions"]
+    return [it["committed_offset"] or 0 for it in sorted(partitions, key=lambda it: it["partition"])]
+
+
 def configs(settings: Mapping[str, object]) -> list[str]:
     return [f"--config={name}={value}" for name, value in settings.items()]
 
@@ -128,7 +133,7 @@ class Writer:
 
 class Workload:
     def __init__(self, stack: contextlib.ExitStack, cluster: Cluster, size: int) -> None:
-        self.tasks, self.size = cluster.tasks, size
+        self.cluster, self.tasks, self.size = cluster, cluster.tasks, size
         self.queue = Queue(JOBS, cluster.login, cluster.directory, SESSION_MS)
         small = configs({"retention.bytes": 12_000, "segment.ms": 30_000})
         cluster.client("topic", "alter", JOBS, members.DEAD_LETTERS + JOBS, *small)
@@ -139,6 +144,8 @@ class Workload:
         self.read = {topic: Sequences(topic, size) for topic in TIERED}
         self.is_writing, self.due, self.steps = True, time.monotonic(), 0
         self.pin: int | None = None
+        # The share group's start offsets have passed this tick. Retention would hide a later job that is stuck.
+        self.settled = 0
         self.lock = threading.Lock()
 
     def progress(self) -> dict[str, int]:
@@ -154,6 +161,12 @@ class Workload:
         ticks = self.writer.ticks
         self.tasks.until(lambda: self.finished() >= ticks, f"all clients have finished tick {ticks}")
 
+        def is_settled() -> bool:
+            return min(group_offsets(self.cluster, JOBS), default=0) * TICKS_PER_JOB >= ticks
+
+        self.tasks.until(is_settled, f"the share group has settled tick {ticks}", every_s=1)
+        self.settled = ticks
+
     @contextlib.contextmanager
     def history(self) -> Iterator[tuple[int, int]]:
         """Yields an old tick and its timestamp, and keeps retention from reaching it."""
@@ -165,7 +178,7 @@ class Workload:
     def step(self) -> None:
         with self.lock:
             ticks = self.writer.ticks
-            is_pinned = self.pin is not None and ticks >= self.pin + RETAINED
+            is_pinned = any(pin is not None and ticks >= pin + RETAINED for pin in (self.pin, self.settled))
             if self.is_writing and not is_pinned and ticks < self.finished() + LAG_MAX:
                 self.writer.write()
                 if ticks % TICKS_PER_JOB == 0:
