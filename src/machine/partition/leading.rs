@@ -443,7 +443,7 @@ impl Replication {
         source.sent += bytes;
         self.throttle.leader.share.charge(source.read_traffic, bytes);
         if source.is_reading_copy {
-            self.pacing.sent.charge(bytes);
+            self.pacing.charge_read(bytes);
         }
         if let Some(known) = source.slots.get_mut(&head.slot) {
             known.is_reading = false;

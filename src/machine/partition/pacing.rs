@@ -60,9 +60,12 @@ impl MinimumRate {
         self.credit = self.credit.saturating_sub_unsigned(bytes);
     }
 
-    fn refill(&mut self, rate: u64, elapsed_ms: u64) {
+    /// Returns the bytes that were due in the elapsed time.
+    fn refill(&mut self, rate: u64, elapsed_ms: u64) -> u64 {
         let bytes = |ms: u64| ((rate + self.ingest_per_s * 3 / 2) * ms / 1_000).cast_signed();
-        self.credit = (self.credit + bytes(elapsed_ms.min(BURST_MS))).clamp(-bytes(LEAD_MS), bytes(BURST_MS));
+        let due = bytes(elapsed_ms.min(BURST_MS));
+        self.credit = (self.credit + due).clamp(-bytes(LEAD_MS), bytes(BURST_MS));
+        due.unsigned_abs()
     }
 
     /// Ends an interval, and returns the bytes that were copied in it.
@@ -89,6 +92,11 @@ pub(super) struct Pacing {
     reported_ms: u64,
     /// Reads for followers have debt until this time.
     urgent_until_ms: u64,
+    /// The bytes by which copies fell behind their minimum rate while they waited for files. Credit cannot show this,
+    /// because it is limited to a burst.
+    read_shortfall: u64,
+    /// A copy's read has finished since the last refill.
+    has_read: bool,
     /// These describe the time since the last report...
     has_producers: bool,
     has_waited: bool,
@@ -107,6 +115,13 @@ impl Pacing {
     /// A file is read for a follower that producers wait for.
     pub fn note_urgent_read(&mut self) {
         self.urgent_until_ms = self.refilled_ms + 2 * INTERVAL_MS;
+    }
+
+    /// So many bytes of a copy were read from a file and sent.
+    pub fn charge_read(&mut self, bytes: u64) {
+        self.sent.charge(bytes);
+        self.read_shortfall = self.read_shortfall.saturating_sub(bytes);
+        self.has_read = true;
     }
 
     /// Whether the next batch is a copy, for a follower whose log ends at `end`.
@@ -210,8 +225,14 @@ impl Replication {
         let pacing = &mut self.pacing;
         let elapsed_ms = now_ms.saturating_sub(std::mem::replace(&mut pacing.refilled_ms, now_ms));
         if let Some(piece) = pacing.piece.filter(|_| has_copies) {
-            pacing.sent.refill(PIECES_PER_S_MIN * piece, elapsed_ms);
-            pacing.received.refill(PIECES_PER_S_MIN * piece, elapsed_ms);
+            let rate = PIECES_PER_S_MIN * piece;
+            let due = pacing.sent.refill(rate, elapsed_ms);
+            pacing.received.refill(rate, elapsed_ms);
+            if std::mem::take(&mut pacing.has_read)
+                || self.sources.values().any(|source| source.is_reading && source.is_reading_copy)
+            {
+                pacing.read_shortfall = (pacing.read_shortfall + due).min(rate);
+            }
         }
     }
 
@@ -231,13 +252,11 @@ impl Replication {
     /// reader. Otherwise it rises as paced copies wait for files while they are behind their minimum rate.
     #[doc(hidden)]
     pub fn copy_debt(&self) -> Debt {
-        let Pacing { piece, sent, refilled_ms, urgent_until_ms, .. } = &self.pacing;
+        let Pacing { piece, read_shortfall, refilled_ms, urgent_until_ms, .. } = &self.pacing;
         let is_reading = || self.sources.values().any(|source| source.is_reading);
         match piece {
             _ if refilled_ms < urgent_until_ms => Debt::FULL,
-            Some(piece) if is_reading() => {
-                Debt::between(sent.credit.max(0).unsigned_abs(), *piece, PIECES_PER_S_MIN * piece)
-            }
+            Some(piece) if is_reading() => Debt::between(*read_shortfall, *piece, PIECES_PER_S_MIN * piece),
             _ => Debt::NONE,
         }
     }

@@ -229,6 +229,22 @@ fn reads_of_files_have_debt_under_min_isr() {
 }
 
 #[test]
+fn reads_that_stay_below_the_minimum_rate_reach_full_debt() {
+    let mut shard = Shard::leader(&[1, 4], &[2]);
+    shard.replication.sources.get_mut(&2).unwrap().slots.get_mut(&0).unwrap().next = 0;
+    let head = Head { slot: 0, mark: Mark { high_watermark: 0, log_start: 0 } };
+    shard.run(0);
+    assert_eq!(shard.replication.copy_debt(), Debt::NONE);
+    for _ in 0..30 {
+        shard.replication.file_read(2, head, Some((0, BATCH_BYTES)), &shard.store);
+        shard.run(50);
+    }
+    assert_eq!(shard.replication.copy_debt(), Debt::FULL);
+    shard.replication.pacing.charge_read(PIECES_PER_S_MIN * PIECE_BYTES);
+    assert_eq!(shard.replication.copy_debt(), Debt::NONE);
+}
+
+#[test]
 fn a_follower_appends_one_piece_per_commit_and_partitions_take_turns() {
     let mut shard = Shard::follower();
     (0..2).for_each(|at| shard.receive(at, BACKLOG, 1_000));
