@@ -158,7 +158,12 @@ impl World {
                 .expect("every partition is kept")
                 .replicas;
             let own = held.iter().find(|(id, held, _)| held == key && *replicas == [*id]);
+            let deleted = self.history.deleted_below(key);
             self.history.gives_up(*key, own.map_or(&[], |(.., log)| log), 0);
+            // One survivor may serve deleted records again, which another one rightly lacks.
+            if replicas.len() > 1 {
+                self.history.moves_start(*key, deleted);
+            }
             self.groups.entry(*key).or_default().forget_commits();
             self.counts.note(match survival {
                 Survival::Lost => "partitions without a survivor",
