@@ -80,8 +80,10 @@ impl World {
     }
 
     pub(super) fn until_well(&mut self) {
-        let is_well = self.until(CALM_US, World::is_well);
-        assert!(is_well, "after {} s the cluster is not well: {}", CALM_US / 1_000_000, self.ails());
+        let is_throttled = self.settings.contains_key("leader.replication.throttled.rate");
+        let limit_us = if is_throttled { 2 * CALM_US } else { CALM_US };
+        let is_well = self.until(limit_us, World::is_well);
+        assert!(is_well, "after {} s the cluster is not well: {}", limit_us / 1_000_000, self.ails());
     }
 
     /// All replicas are the same, and hold all that was promised. Their logs may start elsewhere: a new leader does not know of
