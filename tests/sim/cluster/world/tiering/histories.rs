@@ -187,6 +187,8 @@ pub fn the_cluster_restarts_during_an_outage(world: &mut World, key: PartitionKe
     [A, B, C, D].into_iter().for_each(|at| world.lose_power(at, 10_000));
     world.until_well();
     world.write_batches(&key, 10);
+    // The power loss can undo the deletion of local segments, which would then serve the readers.
+    assert!(world.until(NOTICED_US, |world| world.led(&key).start() > 1), "archived segments stay local");
     world.delete_at_leader(&key, 1);
     (0..10).for_each(|_| world.start_random_reader(key));
     world.pause(2_500);
