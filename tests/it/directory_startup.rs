@@ -370,21 +370,22 @@ fn metadata_that_are_older_than_a_move_keep_the_moved_log() {
     assert_eq!(broker.client().log_dir_of("t", partition), Some(drives.path("b")));
 }
 
-#[test]
-fn a_quorum_recovery_keeps_moved_logs_whose_source_or_target_is_offline() {
+fn start_with(cluster: &mut Cluster, drives: &Drives, names: &str) {
+    cluster.use_extra_dirs(1, names.split(' ').map(|name| drives.path(name)).collect());
+    cluster.start_again(&[1]);
+}
+
+/// A stopped survivor whose metadata are older than two moves: from its home to `target`, and from `source` to its home.
+fn recovered_after_moves() -> (Cluster, Drives, [i32; 2]) {
     let (mut cluster, drives) =
         (Cluster::start_with_dirs(3, 1, &["ringlog.balance.mode=off"]), Drives(folder()));
     let home = cluster.data_dirs(1).remove(0);
-    let start = |cluster: &mut Cluster, names: &str| {
-        cluster.use_extra_dirs(1, names.split(' ').map(|name| drives.path(name)).collect());
-        cluster.start_again(&[1]);
-    };
     cluster.take(1).stop();
-    start(&mut cluster, "source");
+    start_with(&mut cluster, &drives, "source");
     let [first, second] = fill(cluster.broker(1), [home.clone(), drives.path("source")]);
     cluster.take(1).stop();
     drives.copy(text(&home.join("metadata")), "old");
-    start(&mut cluster, "source other target");
+    start_with(&mut cluster, &drives, "source other target");
     cluster.client(1).move_replica("t", first, &drives.path("target"));
     cluster.client(1).move_replica("t", second, &home);
     cluster.take(1).stop();
@@ -392,12 +393,28 @@ fn a_quorum_recovery_keeps_moved_logs_whose_source_or_target_is_offline() {
     fs::remove_dir_all(home.join("metadata")).unwrap();
     drives.copy("old", text(&home.join("metadata")));
     let _ = run(&["recover-quorum", "--data-dir", text(&home), "--accept-data-loss"]).done();
+    (cluster, drives, [first, second])
+}
 
-    start(&mut cluster, "other");
+#[test]
+fn a_quorum_recovery_keeps_moved_logs_whose_source_or_target_is_offline() {
+    let (mut cluster, drives, [first, second]) = recovered_after_moves();
+    start_with(&mut cluster, &drives, "other");
     assert_offline(cluster.broker(1), &drives.path("target"), first);
     cluster.take(1).stop();
-    start(&mut cluster, "other target");
+    start_with(&mut cluster, &drives, "other target");
     let broker = cluster.broker(1);
     let _ = broker.cli(&["disk", "drop", "1", text(&drives.path("source")), "--accept-data-loss"]).done();
     assert_kept(broker, &[first, second]);
+}
+
+#[test]
+fn a_drop_after_a_quorum_recovery_keeps_the_logs_in_another_offline_directory() {
+    let (mut cluster, drives, partitions) = recovered_after_moves();
+    start_with(&mut cluster, &drives, "other");
+    let source = drives.path("source");
+    let _ = cluster.broker(1).cli(&["disk", "drop", "1", text(&source), "--accept-data-loss"]).done();
+    cluster.take(1).stop();
+    start_with(&mut cluster, &drives, "other target");
+    assert_kept(cluster.broker(1), &partitions);
 }

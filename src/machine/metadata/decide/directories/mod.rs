@@ -21,6 +21,7 @@ use crate::metadata::command::ApiError;
 use crate::metadata::directories::{Directory, DirectoryRecord, DirectoryState, choice};
 use crate::metadata::image::Image;
 use crate::metadata::record::Record;
+use crate::metadata::survivors::EPOCH_GAP;
 use ringlog_storage::PartitionKey;
 use std::borrow::Cow;
 use uuid::Uuid;
@@ -68,13 +69,18 @@ impl<'a> Draft<'a> {
         self.extend(records);
     }
 
-    /// Assigns the replicas of dropped directories to online ones, if there are any.
+    /// Assigns the replicas of dropped directories to online ones, if there are any, unless an offline one may have their log.
     fn vacate_dropped(&mut self, node: i32) {
         let image = &*self.image;
         let dropped = image.directories(node).iter().filter(|it| it.state == DirectoryState::Dropped);
-        let keys = dropped.flat_map(|it| replicas_in(image, node, it.id));
-        let mut records = Vec::new();
-        choice::assign(image, node, keys.map(|key| (key, image.shard_key(&key))).collect(), &mut records);
+        let (mut records, mut unplaced) = (Vec::new(), Vec::new());
+        for key in dropped.flat_map(|it| replicas_in(image, node, it.id)) {
+            match possible_offline_holder(image, node, &key) {
+                Some(directory) => records.push(DirectoryRecord::assignment(key, directory).of(node)),
+                None => unplaced.push((key, image.shard_key(&key))),
+            }
+        }
+        choice::assign(image, node, unplaced, &mut records);
         self.extend(records);
     }
 }
@@ -86,6 +92,20 @@ fn replicas_in(image: &Image, node: i32, directory: Uuid) -> Vec<PartitionKey> {
         .filter(|key| image.directory_of(node, key) == Some(directory))
         .take(image.directory_replicas(node, directory) as usize)
         .collect()
+}
+
+/// An offline directory that may have the log of a dropped replica. The metadata of a quorum recovery can be older than a
+/// move, and the moved log would be deleted as a leftover if the replica opened elsewhere.
+fn possible_offline_holder(image: &Image, node: i32, key: &PartitionKey) -> Option<Uuid> {
+    let is_recovered = image.partition(key.topic, key.partition)?.leader_epoch >= EPOCH_GAP;
+    let has_online_copy = image.directories.of(node)?.preferences.contains_key(key);
+    let is_offline = |it: &&Directory| !it.is_online() && it.state != DirectoryState::Dropped;
+    image
+        .directories(node)
+        .iter()
+        .find(is_offline)
+        .filter(|_| is_recovered && !has_online_copy)
+        .map(|it| it.id)
 }
 
 fn invalid(message: String) -> Result<(), ApiError> {

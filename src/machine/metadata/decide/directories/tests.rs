@@ -4,7 +4,7 @@ use crate::controller::is_awaited;
 use crate::error::ErrorCode;
 use crate::metadata::directories::{self, DirectoryChange as Change, DirectoryState as State};
 use crate::metadata::fixture::{Cluster, dir, registration};
-use crate::metadata::survivors::for_survivors;
+use crate::metadata::survivors::{EPOCH_GAP, for_survivors};
 use crate::metadata::*;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
@@ -293,6 +293,31 @@ fn dropping_the_last_complete_copy_needs_consent_and_the_partition_serves_again(
             elect(&mut cluster, true)
         }
         assert_eq!(cluster.led(topic), (Some(leader), vec![leader], vec![]));
+    }
+}
+
+#[test]
+fn after_a_quorum_recovery_a_dropped_replica_waits_for_other_offline_directories() {
+    for (is_recovered, comes_back) in [(false, false), (true, false), (true, true)] {
+        let mut cluster = Cluster::with_directories(1, &[0, 1, 2]);
+        let topic = cluster.on("t", &[1]);
+        if is_recovered {
+            let mut partition = cluster.image.partition(topic, 0).unwrap().clone();
+            partition.leader_epoch += EPOCH_GAP;
+            cluster.record(|_, _| Ok(vec![Record::Partition { topic, index: 0, partition }])).unwrap();
+        }
+        cluster.restart(1, &[2]);
+        cluster.alter(drop_of(1, 0, true)).unwrap();
+        let placed = |cluster: &Cluster| (cluster.image.directory_of(1, &key(topic)), cluster.led(topic).0);
+        if is_recovered {
+            assert_eq!(placed(&cluster), (Some(dir(1, 1)), None));
+        }
+        if comes_back {
+            cluster.restart(1, &[1, 2]);
+        } else {
+            cluster.alter(drop_of(1, 1, is_recovered)).unwrap();
+        }
+        assert_eq!(placed(&cluster), (Some(dir(1, if comes_back { 1 } else { 2 })), Some(1)));
     }
 }
 
