@@ -30,7 +30,7 @@ settings! {
         .dynamic().since_level(3)
         => load_factor: f64,
     OptionDef::new("log.cleaner.io.buffer.size", Int, "524288",
-        "A pass reads half of this at a time while producers write, and four times this otherwise. At most 4 MiB count.")
+        "A pass reads this much at a time while producers write, and four times this otherwise. At most 4 MiB count.")
         .unit(Bytes).at_least(0).dynamic().since_level(3)
         => buffer_bytes: usize,
     OptionDef::new("log.cleaner.io.max.bytes.per.second", Double, "1.7976931348623157E308",

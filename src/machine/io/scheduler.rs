@@ -36,7 +36,7 @@ pub const DEBT_DOUBLINGS: f64 = 6.0;
 /// Searches and uploads get this fraction of a slice. They always have a read waiting, so every commit would meet a whole one.
 const SCAN_PART: u64 = 4;
 /// Compaction's reads get this fraction of the time. While it only collects keys, it would otherwise keep a core busy.
-const COMPACTION_PART: u64 = 6;
+const COMPACTION_PART: u64 = 2;
 const CLASSES: usize = Class::ALL.len();
 
 /// What the shards of a device have published.

@@ -7,7 +7,9 @@ use crate::replica::{Effect, Host};
 use ringlog_storage::compaction::{Budget, Pass, PassStatus};
 use ringlog_storage::store::PartitionIx;
 
-/// How many times larger a step is on an idle disk, or at full debt.
+/// The size of a step beside producers. A smaller one would not fill a turn at the device.
+const BUSY_PIECES: usize = 2;
+/// Its size on an idle disk, or at full debt.
 const FULL_SPEED_PIECES: usize = 8;
 /// A wait for the rate limit or for disk space is evaluated again after this time.
 const RECHECK_NS: u64 = 100_000_000;
@@ -97,7 +99,7 @@ impl Running {
             return cx.out.push(Effect::Reschedule);
         }
         let speed = if cx.host.is_disk_busy(cx.now) { debt.ratio() } else { 1.0 };
-        let piece_bytes = config.piece_bytes * ((FULL_SPEED_PIECES as f64 * speed) as usize).max(1);
+        let piece_bytes = config.piece_bytes * ((FULL_SPEED_PIECES as f64 * speed) as usize).max(BUSY_PIECES);
         let piece_bytes = piece_bytes.min((config.bytes_per_s / 10.0) as usize);
         cx.out.push(Effect::Clean(pass, Budget { piece_bytes, output_bytes }));
     }
