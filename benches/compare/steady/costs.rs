@@ -15,7 +15,7 @@ use crate::{Outcome, warm};
 /// The warm-up includes the first checkpoint, which creates the partitions' files.
 const PARTITIONS_WARM_UP_SECONDS: f64 = 24.0;
 const PARTITIONS_SECONDS: f64 = 16.0;
-const TLS_PAIRS: usize = 5;
+const TLS_ROUNDS: usize = 9;
 const TLS_SECONDS: f64 = 2.0;
 /// Four TLS records, so that the call costs nothing beside the cipher even in an unoptimized build.
 const CIPHER_BYTES: usize = 64 << 10;
@@ -59,13 +59,14 @@ pub fn tls(turn: &mut Turn) -> Outcome<()> {
         let (seconds, report) = cpu_during(&server.pids, || topic.run(&load))?;
         Ok(seconds / number(&report, "bytes")? * 1e9)
     };
-    let pairs = (0..if scale.is_full { TLS_PAIRS } else { 1 }).map(|_| Ok((cost(false)?, cost(true)?)));
-    let pairs = pairs.collect::<Outcome<Vec<_>>>()?;
+    // The cipher is timed in every round, because a virtual core's speed can change by a factor of two within seconds.
+    let round = |_| Ok([cost(false)?, cost(true)?, cipher_s_per_gb()?]);
+    let rounds = (0..if scale.is_full { TLS_ROUNDS } else { 1 }).map(round).collect::<Outcome<Vec<_>>>()?;
     if setup.args.headline.verbose {
-        println!("  CPU without and with TLS, s/GB: {pairs:.2?}");
+        println!("  CPU without TLS, with it, and of the cipher, s/GB: {rounds:.2?}");
     }
-    turn.record_own("added_s_per_gb", median(pairs.iter().map(|(plain, tls)| tls - plain).collect()));
-    turn.record_own("cipher_s_per_gb", cipher_s_per_gb()?);
+    turn.record_own("added_s_per_gb", median(rounds.iter().map(|[plain, tls, _]| tls - plain).collect()));
+    turn.record_own("cipher_s_per_gb", median(rounds.iter().map(|[.., cipher]| *cipher).collect()));
     Ok(())
 }
 
