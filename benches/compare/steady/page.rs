@@ -21,8 +21,8 @@ const KAFKA: &[Reference] = &[Other(Kafka)];
 
 /// Step, metric, title and references. Those with Kafka among them are also in the README.
 const ROWS: &[(&str, &str, &str, &[Reference])] = &[
-    ("saturated", "mb_per_s", "saturated, 64 KiB requests: MB/s", KAFKA),
-    ("saturated", CPU, "saturated, 64 KiB requests: CPU, s/GB", KAFKA),
+    ("saturated", "mb_per_s", "saturated, 64 KiB requests: MB/s", &[Other(Kafka), Other(Bare)]),
+    ("saturated", CPU, "saturated, 64 KiB requests: CPU, s/GB", &[Other(Kafka), Other(Bare)]),
     ("fixed-rate", "p50_us", "at 150 MB/s: p50, ms", &[Other(Kafka), Other(Bare)]),
     ("fixed-rate", "p99_us", "at 150 MB/s: p99, ms", &[Other(Kafka), Other(Bare), Own("p50_us", "its p50")]),
     ("large", "mb_per_s", "saturated, 900 KiB requests: MB/s", &[Other(Disk)]),
