@@ -160,7 +160,7 @@ impl<T> Scheduler<T> {
         };
         if let Some(part) = self.read_part(&request) {
             let from_ns = self.resume_ns[at].max(self.now_ns.saturating_sub(self.patience_ns()));
-            self.resume_ns[at] = from_ns.min(self.now_ns) + part * cost_ns;
+            self.resume_ns[at] = from_ns.min(self.now_ns) + (part * cost_ns as f64) as u64;
         }
         self.last_id += 1;
         let (id, sampled_bytes) = (self.last_id, sampled_bytes.filter(|_| self.in_flight.is_empty()));
@@ -223,12 +223,14 @@ impl<T> Scheduler<T> {
     }
 
     /// The fraction of the time that such requests get, if they have a share.
-    fn read_part(&self, request: &Request) -> Option<u64> {
+    fn read_part(&self, request: &Request) -> Option<f64> {
         match (request.class, request.operation) {
             (Class::Compaction, Operation::Read) => {
-                Some(COMPACTION_PART * self.slice_ns() / self.limit_ns(Class::Compaction))
+                let part =
+                    (COMPACTION_PART * self.slice_ns()) as f64 / self.limit_ns(Class::Compaction) as f64;
+                (part > 1.0).then_some(part)
             }
-            (class, _) => client_part(class),
+            (class, _) => client_part(class).map(|part| part as f64),
         }
     }
 
@@ -340,6 +342,14 @@ mod tests {
             });
             assert_eq!(started, expected);
         }
+    }
+
+    #[test]
+    fn a_little_debt_raises_the_share_of_compaction_a_little() {
+        let load = Load { completed_ns: Some(0), debts: [Debt(1); CLASSES], ..Load::default() };
+        let request = Request { class: Class::Compaction, operation: Operation::Read, bytes: 1 << 20 };
+        let part = with_writes(load, &[], 0).read_part(&request).unwrap();
+        assert!((0.9..1.0).contains(&(part / COMPACTION_PART as f64)), "{part}");
     }
 
     #[test]
