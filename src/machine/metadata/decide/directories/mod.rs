@@ -97,15 +97,12 @@ fn replicas_in(image: &Image, node: i32, directory: Uuid) -> Vec<PartitionKey> {
 /// An offline directory that may have the log of a dropped replica. The metadata of a quorum recovery can be older than a
 /// move, and the moved log would be deleted as a leftover if the replica opened elsewhere.
 fn possible_offline_holder(image: &Image, node: i32, key: &PartitionKey) -> Option<Uuid> {
-    let is_recovered = image.partition(key.topic, key.partition)?.leader_epoch >= EPOCH_GAP;
-    let has_online_copy = image.directories.of(node)?.preferences.contains_key(key);
-    let is_offline = |it: &&Directory| !it.is_online() && it.state != DirectoryState::Dropped;
-    image
-        .directories(node)
-        .iter()
-        .find(is_offline)
-        .filter(|_| is_recovered && !has_online_copy)
-        .map(|it| it.id)
+    image.partition(key.topic, key.partition).filter(|it| it.leader_epoch >= EPOCH_GAP)?;
+    let table = image.directories.of(node)?;
+    let in_use = || table.directories.iter().filter(|it| it.state != DirectoryState::Dropped);
+    // A registration has found a copy in the preferred directory.
+    let preferred = in_use().find(|it| table.preferences.get(key) == Some(&it.id));
+    preferred.or_else(|| in_use().find(|it| !it.is_online())).filter(|it| !it.is_online()).map(|it| it.id)
 }
 
 fn invalid(message: String) -> Result<(), ApiError> {

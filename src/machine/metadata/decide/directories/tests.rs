@@ -58,6 +58,13 @@ fn elect(cluster: &mut Cluster, unclean: bool) {
     cluster.run(&Command::ElectLeaders { unclean, partitions: None });
 }
 
+/// Raises the leader epoch as a quorum recovery does.
+fn skip_epochs(cluster: &mut Cluster, topic: Uuid) {
+    let mut partition = Partition::clone(cluster.image.partition(topic, 0).unwrap());
+    partition.leader_epoch += EPOCH_GAP;
+    cluster.record(|_, _| Ok(vec![Record::Partition { topic, index: 0, partition }])).unwrap();
+}
+
 fn counts(cluster: &Cluster) -> Vec<u64> {
     cluster.image.directories(1).iter().map(|it| cluster.image.directory_replicas(1, it.id)).collect()
 }
@@ -302,9 +309,7 @@ fn after_a_quorum_recovery_a_dropped_replica_waits_for_other_offline_directories
         let mut cluster = Cluster::with_directories(1, &[0, 1, 2]);
         let topic = cluster.on("t", &[1]);
         if is_recovered {
-            let mut partition = cluster.image.partition(topic, 0).unwrap().clone();
-            partition.leader_epoch += EPOCH_GAP;
-            cluster.record(|_, _| Ok(vec![Record::Partition { topic, index: 0, partition }])).unwrap();
+            skip_epochs(&mut cluster, topic);
         }
         cluster.restart(1, &[2]);
         cluster.alter(drop_of(1, 0, true)).unwrap();
@@ -318,6 +323,21 @@ fn after_a_quorum_recovery_a_dropped_replica_waits_for_other_offline_directories
             cluster.alter(drop_of(1, 1, is_recovered)).unwrap();
         }
         assert_eq!(placed(&cluster), (Some(dir(1, if comes_back { 1 } else { 2 })), Some(1)));
+    }
+}
+
+#[test]
+fn a_dropped_replica_goes_to_the_directory_that_had_its_log() {
+    for online in [&[2, 3][..], &[3]] {
+        let mut cluster = Cluster::with_directories(1, &[0, 1, 2, 3]);
+        let topic = cluster.on("t", &[1]);
+        skip_epochs(&mut cluster, topic);
+        let mut process = cluster.next_process(1, &[2, 3]);
+        process.directories[0].misplaced = vec![(topic, 0)];
+        cluster.register(process).unwrap();
+        cluster.restart(1, online);
+        cluster.alter(drop_of(1, 0, true)).unwrap();
+        assert_eq!(cluster.image.directory_of(1, &key(topic)), Some(dir(1, 2)));
     }
 }
 
