@@ -62,6 +62,7 @@ fn elect(cluster: &mut Cluster, unclean: bool) {
 fn skip_epochs(cluster: &mut Cluster, topic: Uuid) {
     let mut partition = Partition::clone(cluster.image.partition(topic, 0).unwrap());
     partition.leader_epoch += EPOCH_GAP;
+    partition.partition_epoch += 1;
     cluster.record(|_, _| Ok(vec![Record::Partition { topic, index: 0, partition }])).unwrap();
 }
 
