@@ -414,6 +414,8 @@ fn a_drop_after_a_quorum_recovery_keeps_the_logs_in_another_offline_directory() 
     start_with(&mut cluster, &drives, "other");
     let source = drives.path("source");
     let _ = cluster.broker(1).cli(&["disk", "drop", "1", text(&source), "--accept-data-loss"]).done();
+    // A record in a new log would make the moved one a leftover.
+    assert_offline(cluster.broker(1), &drives.path("target"), partitions[0]);
     cluster.take(1).stop();
     start_with(&mut cluster, &drives, "other target");
     assert_kept(cluster.broker(1), &partitions);
