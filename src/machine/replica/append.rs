@@ -345,10 +345,8 @@ impl<H: Host> ReplicaManager<H> {
                 return Ok(logged(base_offset, last_offset, timestamp, lsn, until));
             }
             Verdict::Refused(error) => {
-                return Err(Failure::OutOfSequence(AppendError::new(
-                    ErrorCode(error.code()),
-                    error.to_string(),
-                )));
+                let code = partition.sequence_error_code(now.ms(), error);
+                return Err(Failure::OutOfSequence(AppendError::new(code, error.to_string())));
             }
         }
         if info.has_producer_id() {

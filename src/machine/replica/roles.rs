@@ -290,6 +290,9 @@ impl<H: Host> ReplicaManager<H> {
         if has_changed {
             partition.is_loading = is_leader && has_coordinator;
         }
+        if is_leader && !was_leader && partition.is_replicated && leader_epoch > 0 {
+            partition.elected_ms = Some(now.ms());
+        }
         assert!(is_leader || !partition.is_loading, "only a leader loads a coordinator");
         let is_under_min_isr = is_leader && !self.logs.has_min_isr(partition);
         if self.logs.apply_log_start(partition) {

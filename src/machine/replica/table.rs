@@ -11,6 +11,7 @@ use hashbrown::HashMap;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, Rules};
 use ringlog_storage::compression::{Codec, DecodeLimits};
+use ringlog_storage::producer::SequenceError;
 use ringlog_storage::store::{LogSettings, PartitionIx};
 use std::cell::Cell;
 use std::collections::BTreeSet;
@@ -19,6 +20,8 @@ use uuid::Uuid;
 
 /// The internal topics that hold a coordinator's state.
 const COORDINATOR_TOPICS: &[&str] = &[OFFSETS_TOPIC, TRANSACTION_TOPIC];
+/// For this long after an election, a sequence gap gets a retriable error.
+const GAP_GRACE_MS: u64 = 10_000;
 
 /// An open partition of this shard.
 pub struct Partition {
@@ -40,6 +43,8 @@ pub struct Partition {
     pub compaction: Option<CompactionConfig>,
     /// Whether a coordinator is replaying the log.
     pub(super) is_loading: bool,
+    /// When this broker last took over the leadership from another replica.
+    pub(super) elected_ms: Option<u64>,
     /// Set until the topic's import is finished.
     pub(super) import: Option<Kind>,
     pub(super) rules: Rules,
@@ -69,6 +74,7 @@ impl Partition {
             is_replicated: false,
             compaction,
             is_loading: false,
+            elected_ms: None,
             import: None,
             rules: rules(config),
             unsynced: Unsynced::default(),
@@ -121,6 +127,19 @@ impl Partition {
     /// NOT_LEADER_OR_FOLLOWER if this broker is not the leader.
     pub fn check_leader(&self) -> Result<(), ErrorCode> {
         if self.is_leader { Ok(()) } else { Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) }
+    }
+
+    /// The error code for a batch whose sequence numbers do not fit the log.
+    ///
+    /// In a leader change, a batch can reach the new leader before the retry of its predecessor. After
+    /// OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka bumps its epoch and renumbers the unacknowledged batches of all its
+    /// partitions, which duplicates those that are already written. After NOT_LEADER_OR_FOLLOWER it retries in order.
+    pub(super) fn sequence_error_code(&self, now_ms: u64, error: SequenceError) -> ErrorCode {
+        let is_new_leader = self.elected_ms.is_some_and(|elected_ms| now_ms < elected_ms + GAP_GRACE_MS);
+        match error {
+            SequenceError::OutOfOrder { .. } if is_new_leader => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+            _ => ErrorCode(error.code()),
+        }
     }
 
     /// Compares a client's leader epoch, or -1 for none, with the current one (KIP-320).
@@ -341,5 +360,36 @@ pub(super) fn log_settings(config: &TopicConfig) -> LogSettings {
         segment_jitter_ms: i64::try_from(config.segment_jitter_ms).unwrap_or(i64::MAX),
         segment_index_bytes: config.segment_index_bytes,
         index_interval_bytes: config.index_interval_bytes,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::replica::fixture::Broker;
+    use ringlog_storage::batch::BatchBuilder;
+
+    const NOT_LEADER: Result<i64, ErrorCode> = Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    const OUT_OF_ORDER: Result<i64, ErrorCode> = Err(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
+
+    fn send(broker: &mut Broker, key: PartitionKey, epoch: i16, sequence: i32) -> Result<i64, ErrorCode> {
+        let mut builder = BatchBuilder::new(Codec::None).producer(7, epoch, sequence);
+        builder.push(1, None, Some(b"value"), &[]);
+        broker.produce(key, &builder.build(0, -1));
+        broker.results.pop().expect("it has a response")
+    }
+
+    #[test]
+    fn a_sequence_gap_is_retriable_for_a_while_after_an_election() {
+        let mut broker = Broker::new();
+        let (kept, taken) = (broker.create("kept", &[1, 2]), broker.create("taken", &[2, 1]));
+        broker.cluster.fence(2);
+        broker.settle();
+        assert_eq!([0, 2].map(|sequence| send(&mut broker, kept, 1, sequence)), [Ok(0), OUT_OF_ORDER]);
+        let results = [0, 2, 1, 2].map(|sequence| send(&mut broker, taken, 1, sequence));
+        assert_eq!(results, [Ok(0), NOT_LEADER, Ok(1), Ok(2)]);
+        assert_eq!(send(&mut broker, taken, 0, 3), Err(ErrorCode::INVALID_PRODUCER_EPOCH));
+        broker.run_for(GAP_GRACE_MS);
+        assert_eq!(send(&mut broker, taken, 1, 4), OUT_OF_ORDER);
     }
 }

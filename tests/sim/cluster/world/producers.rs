@@ -257,8 +257,10 @@ impl World {
                 let Some(producer) = self.producers.get_mut(&key) else { return };
                 let is_it = |it: &&mut Unacknowledged| Some((producer.id, it.sequence)) == produce.batch.sent;
                 let Some(failed) = producer.batches.iter_mut().find(is_it) else { return };
-                // This error is fatal for a producer that has nothing earlier to retry.
-                let is_fatal = is_oldest && error.code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER;
+                // A gap is fatal for a producer that has nothing earlier to retry. A new leader reports it with another code.
+                let is_gap =
+                    error.message.as_ref().is_some_and(|text| text.starts_with("Out of order sequence"));
+                let is_fatal = is_oldest && (is_gap || error.code == ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER);
                 assert!(!is_fatal, "{key}: {id:?} refuses what comes next: {error:?}");
                 failed.to.take_if(|current| *current == to);
             }
