@@ -90,6 +90,19 @@ func franzPoll(running context.Context, name string, client *kgo.Client) []*kgo.
 	return fetches.Records()
 }
 
+// franzFlush waits until all acknowledgements have a result. After a retriable error, franz-go 1.22 requeues them without
+// a timer, and cannot send them with a fetch while it has records buffered. Only another flush sends them then.
+func franzFlush(client *kgo.Client) {
+	for {
+		limited, cancel := context.WithTimeout(background, time.Second)
+		err := client.FlushAcks(limited)
+		cancel()
+		if err == nil {
+			return
+		}
+	}
+}
+
 func franzShare(running context.Context, name string, options []kgo.Opt) {
 	var failed sync.Map // the partitions with a failed acknowledgement since the last poll
 	client := franzClient(append(options, kgo.ShareAckCallback(func(_ *kgo.Client, results kgo.ShareAckResults) {
@@ -108,7 +121,7 @@ func franzShare(running context.Context, name string, options []kgo.Opt) {
 			action, _, _ := strings.Cut(string(record.Value), "-")
 			if action == "renew" {
 				record.Ack(kgo.AckRenew)
-				must(client.FlushAcks(background))
+				franzFlush(client)
 			}
 			switch {
 			case action == "reject":
@@ -120,7 +133,7 @@ func franzShare(running context.Context, name string, options []kgo.Opt) {
 				accepted[string(record.Value)] = record.Partition
 			}
 		}
-		must(client.FlushAcks(background))
+		franzFlush(client)
 		for value, partition := range accepted {
 			if _, hasFailed := failed.Load(partition); !hasFailed {
 				fmt.Println("event", name, "accepted", value)
