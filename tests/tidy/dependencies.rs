@@ -47,20 +47,19 @@ const FUZZ_MANIFEST: &str = "tests/fuzz/Cargo.toml";
 fn packages() -> Vec<Value> {
     let host = output(Command::new(std::env::var("RUSTC").unwrap_or_else(|_| "rustc".to_owned())).arg("-vV"));
     let host = host.lines().find_map(|line| line.strip_prefix("host: ")).expect("rustc names its host");
-    let cargo = std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned());
-    let metadata = output(Command::new(cargo).current_dir(root()).args([
-        "metadata",
-        "--format-version",
-        "1",
-        "--locked",
-        "--filter-platform",
-        host,
-    ]));
+    let metadata =
+        output(cargo().args(["metadata", "--format-version", "1", "--locked", "--filter-platform", host]));
     let mut metadata: Value = serde_json::from_str(&metadata).expect("cargo metadata prints JSON");
     match metadata["packages"].take() {
         Value::Array(packages) => packages,
         other => panic!("cargo metadata has a list of packages, not {other}"),
     }
+}
+
+fn cargo() -> Command {
+    let mut command = Command::new(std::env::var("CARGO").unwrap_or_else(|_| "cargo".to_owned()));
+    command.current_dir(root());
+    command
 }
 
 fn output(command: &mut Command) -> String {
@@ -106,6 +105,17 @@ fn no_package_is_there_twice_without_cause() {
         }
     }
     report("packages in more than one version", &found);
+}
+
+/// Otherwise `cargo bench` would measure another build than the users', and leave it in `target/release`.
+#[test]
+fn development_dependencies_add_no_feature_to_the_broker() {
+    let features = |edges| -> BTreeSet<String> {
+        let tree = ["tree", "--locked", "--prefix", "none", "--format", "{p} {f}", "--edges", edges];
+        output(cargo().args(tree)).lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+    };
+    let found: Vec<String> = features("no-dev").difference(&features("normal,build,dev")).cloned().collect();
+    report("packages that `cargo bench` builds with other features", &found);
 }
 
 #[test]

@@ -6,7 +6,6 @@
 
 mod format;
 mod manifest;
-#[cfg(any(test, feature = "mutants"))]
 mod memory;
 mod name;
 mod object;
@@ -16,7 +15,6 @@ mod tests;
 
 pub use format::{FORMAT_VERSION, FormatError, Source};
 pub use manifest::{ArchiveInfo, Entry, Manifest, ManifestRef, PAGE_ENTRIES, Step, Walk};
-#[cfg(any(test, feature = "mutants"))]
 pub use memory::MemoryStore;
 pub use name::{IdSource, ObjectId, ObjectName};
 pub use object::{BLOCK_BYTES, Block, Footer, OBJECT_BYTES, ObjectWriter, check_batches, read_object};

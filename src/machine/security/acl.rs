@@ -338,9 +338,8 @@ impl FromIterator<Acl> for Acls {
     }
 }
 
-#[cfg(any(test, feature = "mutants"))]
 impl Acl {
-    /// Allows `User:alice` to read the topics of a pattern.
+    /// For tests: allows `User:alice` to read the topics of a pattern.
     pub fn example(pattern_type: PatternType, name: &str) -> Acl {
         Acl {
             resource_type: ResourceType::Topic,

@@ -21,9 +21,7 @@ mod queue;
 pub(super) mod tests;
 
 pub use commit::{CommitCatalog, Outcome};
-pub use file::commit_name;
-#[cfg(any(test, feature = "mutants"))]
-pub use file::seal;
+pub use file::{commit_name, seal};
 pub use load::{LoadCatalog, LoadPoint};
 pub use point::{Partition, Point, Settings, StoredAcl, StoredCredential, StoredQuota, Topic};
 pub(crate) use queue::StoreQueue;

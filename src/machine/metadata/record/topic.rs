@@ -8,8 +8,7 @@ use std::sync::Arc;
 use uuid::Uuid;
 
 /// The replicas of a partition and who leads them.
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[cfg_attr(any(test, feature = "mutants"), derive(Default))]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Partition {
     /// Brokers that hold it; the first is the preferred leader.
     pub replicas: Vec<i32>,
