@@ -89,7 +89,7 @@ pub const STEADY: &[Step] = &[
     Step::new("tls", Own(steady::costs::tls)).every(&[Ringlog]),
     Step::new("partitions", Own(steady::costs::partitions)).every(&[Ringlog]),
     Step::new("eight-producers", Own(steady::eight_producers)).every(BUILDS),
-    Step::new("large", Own(steady::large)).every(&[Disk, Ringlog]),
+    Step::new("large", Own(steady::large)).every(&[Disk, Bare, Ringlog]),
     Step::new("fixed-rate", Own(steady::fixed_rate)).every(&[Bare, Ringlog, Kafka]),
     Step::new("saturated", Own(steady::saturated)).every(&[Bare, Ringlog, Kafka]),
     Step::new("clients", Own(steady::clients::measure)).every(&[Ringlog, Kafka]),

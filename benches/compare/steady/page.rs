@@ -25,7 +25,7 @@ const ROWS: &[(&str, &str, &str, &[Reference])] = &[
     ("saturated", CPU, "saturated, 64 KiB requests: CPU, s/GB", &[Other(Kafka), Other(Bare)]),
     ("fixed-rate", "p50_us", "at 150 MB/s: p50, ms", &[Other(Kafka), Other(Bare)]),
     ("fixed-rate", "p99_us", "at 150 MB/s: p99, ms", &[Other(Kafka), Other(Bare), Own("p50_us", "its p50")]),
-    ("large", "mb_per_s", "saturated, 900 KiB requests: MB/s", &[Other(Disk)]),
+    ("large", "mb_per_s", "saturated, 900 KiB requests: MB/s", &[Other(Disk), Other(Bare)]),
     ("clients", "java_mb_per_s", "Java producer, three replicas: MB/s", KAFKA),
     ("clients", "java_cpu_s_per_gb", "Java producer, three replicas: CPU, s/GB", KAFKA),
     ("clients", "librdkafka_mb_per_s", "librdkafka, three replicas: MB/s", KAFKA),
