@@ -468,12 +468,10 @@ impl<M: StateMachine, H: Host> Hosted<M, H> {
         self.machine.check();
     }
 
-    #[cfg(feature = "mutants")]
     pub fn unanswered_requests(&self) -> usize {
         self.requests.len()
     }
 
-    #[cfg(feature = "mutants")]
     pub fn snapshots(&self) -> &Snapshots<M::Request> {
         &self.snapshots
     }

@@ -221,7 +221,6 @@ impl<M: StateMachine, H: Host> CoordinatorRuntime<M, H> {
 }
 
 /// The inside of the only coordinator, for tests.
-#[cfg(feature = "mutants")]
 impl<M: StateMachine, H: Host> CoordinatorRuntime<M, H> {
     fn only(&self) -> &Hosted<M, H> {
         self.hosted.values().next().expect("there is a coordinator")

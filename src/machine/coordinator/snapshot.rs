@@ -149,12 +149,10 @@ impl<R> Snapshots<R> {
         Some(superseded.end_offset)
     }
 
-    #[cfg(feature = "mutants")]
     pub fn held_requests(&self) -> Option<usize> {
         self.held.as_ref().map(|held| held.requests.len())
     }
 
-    #[cfg(feature = "mutants")]
     pub fn deletion_due_ms(&self) -> Option<u64> {
         self.superseded.as_ref().map(|superseded| superseded.due_ms)
     }

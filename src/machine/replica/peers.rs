@@ -220,7 +220,6 @@ impl<H: Host> ReplicaManager<H> {
     }
 
     /// Lets tests drive replication without an image.
-    #[cfg(feature = "mutants")]
     pub fn assign(&mut self, ix: PartitionIx, role: crate::partition::Role<'_>) {
         self.logs.replication.assign(ix, role, &mut self.logs.store, &mut self.logs.actions);
     }
