@@ -1,6 +1,6 @@
 //! A store in an S3 bucket, through `object_store`.
 //!
-//! Checksums and copies run on the calling threads. The runtime's own threads only serve the connections.
+//! Checksums run on the calling threads. The runtime's own threads serve the connections and collect downloads.
 
 mod credentials;
 mod errors;
@@ -128,22 +128,14 @@ impl S3 {
         format!("{verb} s3://{}/{}{name}", self.bucket, self.prefix)
     }
 
-    /// Runs one step of `action`, which uploads `bytes`.
+    /// Blocks on [`with_timeout`].
     fn wait<T>(
         &self,
         action: &str,
         bytes: u64,
         step: impl Future<Output = object_store::Result<T>>,
     ) -> Result<T, StoreError> {
-        let seconds = SILENCE_S_MAX + bytes / UPLOAD_BYTES_PER_S_MIN;
-        match self.runtime.block_on(async { tokio::time::timeout(Duration::from_secs(seconds), step).await })
-        {
-            Ok(result) => result.map_err(|error| explain(action, &error)),
-            Err(_) => Err(StoreError::new(
-                StoreErrorKind::Unavailable,
-                format!("cannot {action}: no response for {seconds} s (check --endpoint and the network)"),
-            )),
-        }
+        self.runtime.block_on(with_timeout(action, bytes, step))
     }
 
     fn upload(
@@ -163,6 +155,22 @@ impl S3 {
         let path = self.path(name);
         let put = self.client.put_opts(&path, payload.0.iter().cloned().collect(), options);
         self.wait(&self.action("write", name.as_str()), payload.bytes(), put).map(drop)
+    }
+}
+
+/// Runs one step of `action`, which uploads `bytes`.
+async fn with_timeout<T>(
+    action: &str,
+    bytes: u64,
+    step: impl Future<Output = object_store::Result<T>>,
+) -> Result<T, StoreError> {
+    let seconds = SILENCE_S_MAX + bytes / UPLOAD_BYTES_PER_S_MIN;
+    match tokio::time::timeout(Duration::from_secs(seconds), step).await {
+        Ok(result) => result.map_err(|error| explain(action, &error)),
+        Err(_) => Err(StoreError::new(
+            StoreErrorKind::Unavailable,
+            format!("cannot {action}: no response for {seconds} s (check --endpoint and the network)"),
+        )),
     }
 }
 
@@ -192,10 +200,14 @@ impl Backend for S3 {
         let Some(response) = response else { return Ok(Bytes::new()) };
         let mut buffer = read_buffer(name, response.range.end - response.range.start)?;
         let mut chunks = response.into_stream();
-        while let Some(chunk) = self.wait(&action, 0, chunks.try_next())? {
-            buffer.extend_from_slice(&chunk);
-        }
-        Ok(buffer.into())
+        // Beside the connection's task, a chunk wakes no thread, and is copied while it is in the CPU's cache.
+        let download = self.runtime.spawn(async move {
+            while let Some(chunk) = with_timeout(&action, 0, chunks.try_next()).await? {
+                buffer.extend_from_slice(&chunk);
+            }
+            Ok::<Bytes, StoreError>(buffer.into())
+        });
+        self.runtime.block_on(download).expect("a download does not panic")
     }
 
     fn list(
