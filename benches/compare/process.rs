@@ -34,8 +34,18 @@ pub fn wait_until(what: &str, is_met: impl FnMut() -> Outcome<bool>) -> Outcome<
 }
 
 /// The same with a chosen interval, for waits that are measured.
-pub fn poll_until(what: &str, interval: Duration, mut is_met: impl FnMut() -> Outcome<bool>) -> Outcome<()> {
-    let deadline_ms = monotonic_ms() + PATIENCE.as_millis() as u64;
+pub fn poll_until(what: &str, interval: Duration, is_met: impl FnMut() -> Outcome<bool>) -> Outcome<()> {
+    poll_within(what, interval, PATIENCE, is_met)
+}
+
+/// The same with a chosen time limit.
+pub fn poll_within(
+    what: &str,
+    interval: Duration,
+    limit: Duration,
+    mut is_met: impl FnMut() -> Outcome<bool>,
+) -> Outcome<()> {
+    let deadline_ms = monotonic_ms() + limit.as_millis() as u64;
     while !is_met()? {
         if monotonic_ms() >= deadline_ms {
             return Err(format!("timed out waiting until {what}").into());

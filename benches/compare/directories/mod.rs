@@ -20,7 +20,7 @@ use crate::feature_page::{self, pair};
 use crate::generator::{Topic, number};
 use crate::moves::connect;
 use crate::probe::Probe;
-use crate::process::{poll_until, seconds_since};
+use crate::process::{poll_until, poll_within, seconds_since};
 use crate::results::Results;
 use crate::run::Turn;
 use crate::server::Server;
@@ -33,7 +33,9 @@ const DRIVE_BYTES_PER_S: u64 = 20_000_000;
 const SATURATING_LOAD: &str = "produce --partitions 8 --connections 8 --in-flight 16 --batch-bytes 256KiB";
 const MOVED_BYTES: f64 = 1e9;
 const PARTITIONS: i32 = 4;
-const LOAD_SECONDS_MAX: f64 = 150.0;
+const LOAD_SECONDS_MAX: f64 = 330.0;
+/// Two partitions move at a time while all grow. At the least rate, 1.5 times the producers', that takes about 220 s.
+const MOVE_TIME_MAX: Duration = Duration::from_secs(300);
 
 fn start_on_drives(turn: &Turn, shards: usize, count: usize) -> Outcome<(Vec<Drive>, Server)> {
     let drives = (0..count).map(|_| Drive::create(turn.setup.data_dir())).collect::<Outcome<Vec<_>>>()?;
@@ -95,7 +97,7 @@ fn move_topic(client: &mut Client, name: &str, path: &str) -> Outcome<i64> {
         return Err(format!("the move was refused: {response:?}").into());
     }
     let mut sizes: Vec<i64> = Vec::new();
-    poll_until("the replicas have moved", Duration::from_millis(250), || {
+    poll_within("the replicas have moved", Duration::from_millis(250), MOVE_TIME_MAX, || {
         let directories = client.call(&DescribeLogDirsRequest::default().with_topics(None), 4).results;
         let topics =
             directories.iter().filter(|found| *found.log_dir == *path).flat_map(|found| &found.topics);
