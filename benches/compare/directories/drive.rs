@@ -3,13 +3,15 @@
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use tempfile::TempDir;
 
 use crate::Outcome;
-use crate::process::output;
+use crate::process::{output, poll_until};
 
 const BYTES: u64 = 8 << 30;
+const BLOCK_BYTES: u64 = 4096;
 
 /// Dropping it unmounts and deletes it.
 pub struct Drive {
@@ -37,8 +39,13 @@ impl Drive {
 
     /// Makes all further I/O fail, by shrinking the device to one block.
     pub fn fail(&self) -> Outcome<()> {
-        File::options().write(true).open(self.dir.path().join("image"))?.set_len(4096)?;
-        output(Command::new("losetup").args(["--set-capacity", &self.device])).map(drop)
+        let image = File::options().write(true).open(self.dir.path().join("image"))?;
+        // A write between these two steps extends the image again.
+        poll_until("the device has shrunk", Duration::ZERO, || {
+            image.set_len(BLOCK_BYTES)?;
+            output(Command::new("losetup").args(["--set-capacity", &self.device]))?;
+            Ok(image.metadata()?.len() == BLOCK_BYTES)
+        })
     }
 }
 
