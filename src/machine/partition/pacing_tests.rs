@@ -284,3 +284,15 @@ fn a_follower_holds_nothing_under_min_isr_at_the_high_watermark_or_without_produ
         assert_eq!(shard.appended(), [BACKLOG, 0]);
     }
 }
+
+#[test]
+fn dropping_a_moved_replica_gives_flushes_no_debt() {
+    let mut shard = Shard::follower();
+    let [moved, other] = [0, 1].map(|at| shard.partitions[at]);
+    shard.replication.assign(moved, Role::Removed, &mut shard.store, &mut shard.out);
+    shard.run(INTERVAL_MS);
+    assert!(shard.store.is_truncating(moved));
+    assert_eq!(shard.store.volume(Default::default()).flush_debt(), Debt::NONE);
+    shard.store.restart_at(other, END);
+    assert_eq!(shard.store.volume(Default::default()).flush_debt(), Debt::FULL);
+}

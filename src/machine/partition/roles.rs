@@ -161,7 +161,7 @@ impl Replication {
         self.removed.remove(&ix);
         self.lost.remove(&ix);
         self.replicas.get_mut(&ix).expect("it was opened").high_watermark = 0;
-        store.restart_at(ix, 0);
+        store.discard(ix);
     }
 
     fn follow<B: CommitBuffer>(

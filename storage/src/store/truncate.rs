@@ -33,18 +33,25 @@ pub(super) enum Progress {
 pub(super) struct Truncations {
     /// Oldest first. A log stays here until the next [`plan`](Self::plan) after its truncation has ended.
     queue: Vec<PartitionIx>,
+    /// Those of the queue that a replica waits for. All other I/O that they need gets full debt.
+    urgent: Vec<PartitionIx>,
 }
 
 impl Truncations {
-    pub fn request(&mut self, ix: PartitionIx, log: &mut PartitionLog, target: Target) {
+    pub fn request(&mut self, ix: PartitionIx, log: &mut PartitionLog, target: Target, is_urgent: bool) {
         assert!(log.truncation.is_none(), "one truncation of a partition at a time");
         assert!(log.deleted.is_none(), "a deleted partition is not truncated");
         log.truncation = Some(Truncation::Asked(target));
         self.queue.push(ix);
+        self.urgent.extend(is_urgent.then_some(ix));
     }
 
     pub fn partitions(&self) -> &[PartitionIx] {
         &self.queue
+    }
+
+    pub fn urgent(&self) -> &[PartitionIx] {
+        &self.urgent
     }
 
     /// Advances every truncation as far as it can go. `is_in_use` is true of a log whose files a job reads or removes.
@@ -55,7 +62,9 @@ impl Truncations {
         jobs: &mut Jobs,
         is_in_use: impl Fn(PartitionIx) -> bool,
     ) -> Vec<(PartitionIx, Progress)> {
-        self.queue.retain(|ix| logs.live(*ix).is_some_and(|log| log.truncation.is_some()));
+        let is_pending = |ix: &PartitionIx| logs.live(*ix).is_some_and(|log| log.truncation.is_some());
+        self.queue.retain(is_pending);
+        self.urgent.retain(is_pending);
         let mut progress = Vec::new();
         for &ix in &self.queue {
             let log = &mut logs[ix];

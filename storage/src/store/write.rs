@@ -189,7 +189,7 @@ impl<B: CommitBuffer> Store<B> {
         if to >= self.log(ix).end() {
             return false;
         }
-        self.request_truncation(ix, Target::Below(to));
+        self.request_truncation(ix, Target::Below(to), true);
         true
     }
 
@@ -200,19 +200,26 @@ impl<B: CommitBuffer> Store<B> {
     /// # Panics
     /// When a truncation of the partition is under way.
     pub fn restart_at(&mut self, ix: PartitionIx, start: i64) {
-        self.request_truncation(ix, Target::Restart(start));
+        self.request_truncation(ix, Target::Restart(start), true);
     }
 
     /// As [`restart_at`](Self::restart_at), with the state of a [valid](Seed::is_valid) seed.
     #[doc(hidden)]
     pub fn restart_with(&mut self, ix: PartitionIx, seed: Seed) {
-        self.request_truncation(ix, Target::Seed(seed));
+        self.request_truncation(ix, Target::Seed(seed), true);
     }
 
-    fn request_truncation(&mut self, ix: PartitionIx, target: Target) {
+    /// Empties the log of a replica that has moved away. It is a [restart](Self::restart_at) at offset 0 that no client waits
+    /// for, so it does not speed up the flushes and removals before it.
+    #[doc(hidden)]
+    pub fn discard(&mut self, ix: PartitionIx) {
+        self.request_truncation(ix, Target::Restart(0), false);
+    }
+
+    fn request_truncation(&mut self, ix: PartitionIx, target: Target, is_urgent: bool) {
         self.moves.restart(&mut self.shard, ix);
         let (volume, log) = self.volume_and_log(ix);
-        volume.truncations.request(ix, log, target);
+        volume.truncations.request(ix, log, target, is_urgent);
     }
 
     /// Says that the segment with this offset is damaged, before a truncation that removes it for that: its file is kept
