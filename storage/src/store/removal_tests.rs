@@ -160,6 +160,17 @@ fn many_segments_below_the_log_start_are_a_debt() {
 }
 
 #[test]
+fn a_removal_that_blocks_a_discard_has_full_debt() {
+    let mut store = store();
+    let moved = open(&mut store, 0, LogSettings::default());
+    store.volumes[0].removals.remove_later(0, moved, vec![0]);
+    store.volumes[0].removals.current = next_dropped(&mut store);
+    assert_eq!(store.volume(VolumeIx::FIRST).removal_debt(), Debt::NONE);
+    store.discard(moved);
+    assert_eq!(store.volume(VolumeIx::FIRST).removal_debt(), Debt::FULL);
+}
+
+#[test]
 fn many_replaced_segments_are_a_debt() {
     let mut store = store();
     let compacted = open(&mut store, 0, LogSettings::default());

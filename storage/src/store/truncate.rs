@@ -33,7 +33,7 @@ pub(super) enum Progress {
 pub(super) struct Truncations {
     /// Oldest first. A log stays here until the next [`plan`](Self::plan) after its truncation has ended.
     queue: Vec<PartitionIx>,
-    /// Those of the queue that a replica waits for. All other I/O that they need gets full debt.
+    /// Those of the queue that give the volume's flushes full debt.
     urgent: Vec<PartitionIx>,
 }
 
@@ -50,8 +50,8 @@ impl Truncations {
         &self.queue
     }
 
-    pub fn urgent(&self) -> &[PartitionIx] {
-        &self.urgent
+    pub fn has_urgent(&self) -> bool {
+        !self.urgent.is_empty()
     }
 
     /// Advances every truncation as far as it can go. `is_in_use` is true of a log whose files a job reads or removes.

@@ -304,7 +304,7 @@ impl<B: CommitBuffer> Volume<B> {
 
     /// A flush that a commit, an urgent truncation or a paused log waits for has full debt.
     pub fn flush_debt(&self, shard: &ShardState) -> Debt {
-        if self.direct.waits_for_flush() || self.delays_move || !self.truncations.urgent().is_empty() {
+        if self.direct.waits_for_flush() || self.delays_move || self.truncations.has_urgent() {
             return Debt::FULL;
         }
         let space = self.space.flush_debt(&self.wal, self.cycle.dirty().len());
@@ -331,7 +331,9 @@ impl<B: CommitBuffer> Volume<B> {
     }
 
     pub fn removal_debt(&self) -> Debt {
-        let blocks_truncation = self.truncations.urgent().iter().any(|ix| self.removals.has_segments_of(*ix));
+        // Urgent or not: no checkpoint covers a log that waits for its truncation, so it holds the WAL.
+        let blocks_truncation =
+            self.truncations.partitions().iter().any(|ix| self.removals.has_segments_of(*ix));
         if blocks_truncation || (self.jobs.is_disk_full() && !self.removals.is_empty()) {
             return Debt::FULL;
         }

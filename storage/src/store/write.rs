@@ -209,8 +209,8 @@ impl<B: CommitBuffer> Store<B> {
         self.request_truncation(ix, Target::Seed(seed), true);
     }
 
-    /// Empties the log of a replica that has moved away. It is a [restart](Self::restart_at) at offset 0 that no client waits
-    /// for, so it does not speed up the flushes and removals before it.
+    /// Empties the log of a replica that has moved away. It is a [restart](Self::restart_at) at offset 0 that does not speed
+    /// up flushes. A replica that is assigned back meanwhile waits for the current checkpoint at its normal pace.
     #[doc(hidden)]
     pub fn discard(&mut self, ix: PartitionIx) {
         self.request_truncation(ix, Target::Restart(0), false);
