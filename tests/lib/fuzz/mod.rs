@@ -16,12 +16,14 @@
 //! | `files` | `checkpoint`, `index` |
 //! | `key_index` | `key_index` |
 //! | `metadata`, `groups` | `metadata` |
-//! | `properties` | `properties` |
+//! | `properties` | `properties`, `values` |
+//! | `credentials` | `credentials` |
 //! | `schema` | `schema` |
 //! | `backup` | `objects`, `catalog` |
 
 mod backup;
 mod batch;
+mod credentials;
 mod export;
 mod files;
 mod groups;
@@ -47,7 +49,7 @@ pub struct Target {
 }
 
 /// Every target.
-pub const TARGETS: [Target; 16] = [
+pub const TARGETS: [Target; 18] = [
     Target { name: "guard", run: requests::run_guard, seeds: requests::guard_seeds },
     Target { name: "produce_fetch", run: requests::run_produce_fetch, seeds: requests::produce_fetch_seeds },
     Target { name: "batch", run: batch::run, seeds: batch::seeds },
@@ -61,6 +63,8 @@ pub const TARGETS: [Target; 16] = [
     Target { name: "key_index", run: key_index::run, seeds: key_index::seeds },
     Target { name: "metadata", run: metadata::run, seeds: metadata::seeds },
     Target { name: "properties", run: properties::run, seeds: properties::seeds },
+    Target { name: "values", run: properties::run_value, seeds: properties::value_seeds },
+    Target { name: "credentials", run: credentials::run, seeds: credentials::seeds },
     Target { name: "objects", run: backup::run_objects, seeds: backup::objects_seeds },
     Target { name: "catalog", run: backup::run_catalog, seeds: backup::catalog_seeds },
     Target { name: "schema", run: schema::run, seeds: schema::seeds },
