@@ -15,8 +15,8 @@ use super::store::S3Args;
 use super::transfer::{self, Endpoints};
 use crate::api::describe_archive::{DescribeArchiveRequest, Described};
 use crate::objects::Access;
-use ringlog_machine::backup::archives::{Check, Checked};
-use ringlog_machine::backup::verify::PROBLEMS_MAX;
+use ringlog_transfer::backup::archives::{Check, Checked};
+use ringlog_transfer::backup::verify::PROBLEMS_MAX;
 
 /// How often a partition is checked if its leader keeps replacing the manifest before it is read.
 const ATTEMPTS_MAX: usize = 50;

@@ -14,7 +14,7 @@ use super::transfer::{self, Endpoints, TopicArgs};
 use super::units::{self, Position};
 use crate::clock::wall_ms;
 use crate::objects::Access;
-use ringlog_machine::restore::{At, Limits, Options, Restore, Restored};
+use ringlog_transfer::restore::{At, Limits, Options, Restore, Restored};
 
 /// Options of `ringlog restore`.
 #[derive(Args, Debug)]

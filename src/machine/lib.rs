@@ -7,8 +7,6 @@ pub mod archive;
 pub mod assignor;
 pub mod awaited;
 #[doc(hidden)]
-pub mod backup;
-#[doc(hidden)]
 pub mod balance;
 pub mod budget;
 pub mod config;
@@ -38,16 +36,12 @@ pub mod limits;
 pub mod membership;
 pub mod metadata;
 #[doc(hidden)]
-pub mod migrate;
-#[doc(hidden)]
 pub mod objects;
 pub mod partition;
 pub mod peer;
 pub mod placement;
 #[doc(hidden)]
 pub mod replica;
-#[doc(hidden)]
-pub mod restore;
 pub mod rows;
 #[doc(hidden)]
 pub mod search;
@@ -58,9 +52,5 @@ pub mod shard;
 #[doc(hidden)]
 pub mod share;
 #[doc(hidden)]
-pub mod sink;
-#[doc(hidden)]
 pub mod transaction;
-#[doc(hidden)]
-pub mod transfer;
 pub mod unsynced;

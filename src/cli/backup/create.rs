@@ -2,7 +2,7 @@
 
 use clap::Args;
 use indicatif::HumanBytes;
-use ringlog_machine::backup::create::{Create, Created, Limits, Options};
+use ringlog_transfer::backup::create::{Create, Created, Limits, Options};
 use serde_json::json;
 
 use crate::cli::failure::Failure;

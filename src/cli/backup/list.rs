@@ -3,8 +3,8 @@
 use chrono::{DateTime, SecondsFormat};
 use clap::Args;
 use indicatif::HumanBytes;
-use ringlog_machine::backup::catalog::PointInfo;
-use ringlog_machine::backup::list::List;
+use ringlog_transfer::backup::catalog::PointInfo;
+use ringlog_transfer::backup::list::List;
 use serde_json::{Value, json};
 
 use crate::cli::failure::Failure;

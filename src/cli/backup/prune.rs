@@ -2,8 +2,8 @@
 
 use clap::Args;
 use indicatif::HumanBytes;
-use ringlog_machine::backup::list::List;
-use ringlog_machine::backup::prune::Prune;
+use ringlog_transfer::backup::list::List;
+use ringlog_transfer::backup::prune::Prune;
 use serde_json::json;
 
 use crate::cli::failure::Failure;

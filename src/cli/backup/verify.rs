@@ -2,7 +2,7 @@
 
 use clap::Args;
 use indicatif::HumanBytes;
-use ringlog_machine::backup::verify::{PROBLEMS_MAX, Verified, Verify};
+use ringlog_transfer::backup::verify::{PROBLEMS_MAX, Verified, Verify};
 use serde_json::{Value, json};
 
 use crate::cli::failure::Failure;

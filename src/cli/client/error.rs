@@ -5,7 +5,7 @@ use std::io;
 
 use crate::cli::failure::Failure;
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::transfer::kafka::is_retriable;
+use ringlog_transfer::transfer::kafka::is_retriable;
 
 /// Result of a client call.
 pub type Result<T> = std::result::Result<T, ClientError>;

@@ -1,4 +1,4 @@
-//! `ringlog migrate`: the options of [`ringlog_machine::migrate`].
+//! `ringlog migrate`: the options of [`ringlog_transfer::migrate`].
 
 mod report;
 
@@ -11,7 +11,7 @@ use super::failure::Failure;
 use super::security::SecurityArgs;
 use super::transfer::{self, Endpoints, TopicArgs};
 use super::{ConnectArgs, units};
-use ringlog_machine::migrate::{Cutover, Mirror, Options, Status, Verify};
+use ringlog_transfer::migrate::{Cutover, Mirror, Options, Status, Verify};
 
 const EXAMPLES: &str = "\
 Without a subcommand, it mirrors until the cutover. --bootstrap and the security options apply to the destination.

@@ -4,10 +4,10 @@ use serde_json::{Value, json};
 
 use crate::cli::failure::Failure;
 use crate::cli::output::{Table, counted, print_escaped, print_json, print_line, warn};
-use ringlog_machine::migrate::{
+use ringlog_transfer::migrate::{
     Compared, CutoverReport, MirrorReport, PartitionStatus, State, StatusReport, TopicStatus, VerifiedTopic,
 };
-use ringlog_machine::transfer::Failure as Problem;
+use ringlog_transfer::transfer::Failure as Problem;
 
 pub(super) fn mirror(report: MirrorReport, json: bool) -> Result<(), Failure> {
     if json {

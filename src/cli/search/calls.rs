@@ -15,8 +15,8 @@ use crate::cli::transfer::partitions;
 use crate::cli::units::Position;
 use crate::clock::wall_ms;
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::search::client::{Call, Fault, Reply, Scan, Scanned};
-use ringlog_machine::transfer::kafka::{PerPartition, TopicPartition};
+use ringlog_transfer::search::{Call, Fault, Reply, Scan, Scanned};
+use ringlog_transfer::transfer::kafka::{PerPartition, TopicPartition};
 
 /// What the threads of one search share.
 pub(super) struct Context {

@@ -18,7 +18,7 @@ use crate::cli::failure::Failure;
 use crate::cli::topic::partitions_of;
 use crate::cli::transfer::now;
 use crate::cli::units::Position;
-use ringlog_machine::search::client::{Call, Event, Fault, Gap, Plan, Reply, Search, Totals};
+use ringlog_transfer::search::{Call, Event, Fault, Gap, Plan, Reply, Search, Totals};
 
 /// How often progress is reported, and cancellation is noticed.
 const PROGRESS_MS: u64 = 25;

@@ -26,7 +26,7 @@ use super::stop::Stop;
 use super::units::{self, Position};
 use crate::clock::wall_ms;
 use report::Report;
-use ringlog_machine::search::client::{Order, Plan};
+use ringlog_transfer::search::{Order, Plan};
 
 const BUFFER_BYTES: usize = 256 << 20;
 /// A broker has at most this many search threads by default.

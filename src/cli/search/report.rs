@@ -12,7 +12,7 @@ use crate::cli::failure::Failure;
 use crate::cli::output::{counted, progress, reader_is_gone, warn};
 use crate::cli::stop::Stop;
 use crate::clock::monotonic_ms;
-use ringlog_machine::search::client::{Gap, Totals};
+use ringlog_transfer::search::{Gap, Totals};
 
 /// The bar appears after this long without output to the terminal.
 const BAR_DELAY_MS: u64 = 200;

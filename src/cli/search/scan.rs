@@ -12,8 +12,8 @@ use crate::cli::client::offsets::EARLIEST;
 use crate::cli::client::records::{Batches, Record};
 use crate::cli::client::{Client, TopicPartition, caps, check_led, topic_name};
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::search::client::{Found, Order, Scan, Scanned};
 use ringlog_machine::search::{Binary, Content, GapCause, Outcome, Request};
+use ringlog_transfer::search::{Found, Order, Scan, Scanned};
 
 const FETCH_BYTES: i32 = 512 << 10;
 /// A compressed record can expand to gigabytes. Browsing reports a larger one as a gap.

@@ -16,8 +16,8 @@ use ringlog_machine::metadata::ApiError;
 use ringlog_machine::security::acl::Acl;
 use ringlog_machine::security::quota::{CLIENT_ID, Entity, QuotaKey, Selector, USER};
 use ringlog_machine::security::request::QuotaChange;
-use ringlog_machine::transfer::Reply;
-use ringlog_machine::transfer::kafka::{ConfigChanges, ConfigEntry, Resource};
+use ringlog_transfer::transfer::Reply;
+use ringlog_transfer::transfer::kafka::{ConfigChanges, ConfigEntry, Resource};
 
 /// Kafka's resource type.
 const TOPIC: i8 = 2;

@@ -14,7 +14,7 @@ use crate::clock::monotonic_ms;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::export;
 use ringlog_machine::metadata::ApiError;
-use ringlog_machine::transfer::{CallError, CallResult, Reply, Request};
+use ringlog_transfer::transfer::{CallError, CallResult, Reply, Request};
 
 /// A connection that was unused for this long is replaced, since the broker or a firewall may have closed it.
 pub(super) const IDLE_MS: u64 = 60_000;
@@ -153,7 +153,7 @@ pub(super) fn in_order<K: Ord, T: Clone>(
 mod tests {
     use super::*;
     use crate::cli::client::fake;
-    use ringlog_machine::transfer::kafka::{ListOffsets, Position, TopicPartition};
+    use ringlog_transfer::transfer::kafka::{ListOffsets, Position, TopicPartition};
 
     fn session() -> Session {
         let address = fake::broker(|_, _| fake::offset(0, 7));

@@ -9,8 +9,8 @@ use super::cluster::{in_order, item};
 use super::partitions::{by_topic, key};
 use crate::cli::client::error::Result;
 use crate::cli::client::{self, Client, caps, check, share_offsets, wire_text};
-use ringlog_machine::transfer::Reply;
-use ringlog_machine::transfer::kafka::{GroupOffset, ListedGroup, TopicPartition};
+use ringlog_transfer::transfer::Reply;
+use ringlog_transfer::transfer::kafka::{GroupOffset, ListedGroup, TopicPartition};
 
 /// The first version of OffsetFetch with `require_stable`, from Kafka 2.5.
 const STABLE_OFFSET_FETCH: i16 = 7;

@@ -27,7 +27,7 @@ use super::stop::Stop;
 use crate::clock::{monotonic_ms, monotonic_ns, wall_ms};
 use crate::objects::Store;
 use display::Display;
-use ringlog_machine::transfer::{self, Calls, Machine, Selection, Time};
+use ringlog_transfer::transfer::{self, Calls, Machine, Selection, Time};
 use workers::Workers;
 
 /// How often progress is shown and signals are noticed.

@@ -20,8 +20,8 @@ use crate::cli::client::error::Result;
 use crate::cli::client::offsets::{EARLIEST, LATEST};
 use crate::cli::client::{Client, caps, check, topic_name};
 use ringlog_machine::error::ErrorCode;
-use ringlog_machine::transfer::Reply;
-use ringlog_machine::transfer::kafka::{
+use ringlog_transfer::transfer::Reply;
+use ringlog_transfer::transfer::kafka::{
     EpochEnd, EpochQuery, Fetch, Fetched, ListOffsets, Metadata, PartitionMetadata, PerPartition, Position,
     TopicMetadata, TopicPartition,
 };
@@ -193,7 +193,7 @@ fn unless<T>(error_code: i16, value: T) -> std::result::Result<T, ErrorCode> {
 mod tests {
     use super::*;
     use kafka_protocol::messages::fetch_response::{FetchableTopicResponse, PartitionData};
-    use ringlog_machine::transfer::kafka;
+    use ringlog_transfer::transfer::kafka;
 
     #[test]
     fn fetch_results_follow_the_request_whether_topics_have_names_or_ids() {

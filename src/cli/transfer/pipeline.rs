@@ -15,7 +15,7 @@ use crate::clock::monotonic_ms;
 use kafka_protocol::protocol::Request as _;
 use ringlog_machine::import::codec;
 use ringlog_machine::import::request::ImportRequest;
-use ringlog_machine::transfer::{Call, CallError, CallId, CallResult, Reply, Request};
+use ringlog_transfer::transfer::{Call, CallError, CallId, CallResult, Reply, Request};
 
 /// The most requests in flight. Further calls wait.
 pub(super) const REQUESTS_MAX: usize = 64;

@@ -11,7 +11,7 @@ use super::cluster::Session;
 use super::{Endpoints, pipeline};
 use crate::cli::failure::Failure;
 use ringlog_machine::export::{self, Action, Export};
-use ringlog_machine::transfer::{Call, CallError, CallId, CallResult, Cluster, Reply, Request};
+use ringlog_transfer::transfer::{Call, CallError, CallId, CallResult, Cluster, Reply, Request};
 
 /// The most concurrent calls to the store. Further calls wait.
 const STORE_THREADS_MAX: usize = 32;

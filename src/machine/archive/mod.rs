@@ -7,7 +7,7 @@ pub mod cache;
 pub mod marker;
 pub mod mutant;
 pub mod names;
-pub(crate) mod newest;
+pub mod newest;
 pub mod pointer;
 pub mod status;
 

@@ -6,7 +6,7 @@ use crate::objects::{ArchiveInfo, LIST_PAGE_MAX, Manifest, ManifestRef, ObjectId
 use crate::objects::{StoreError, StoreReply, StoreRequest};
 
 /// No root of a manifest is larger.
-pub(crate) const ROOT_BYTES_MAX: u64 = 16 << 10;
+pub const ROOT_BYTES_MAX: u64 = 16 << 10;
 
 /// The end of a partition's listing.
 pub(crate) struct Newest {

@@ -58,7 +58,8 @@ pub use option::{Check, Kind, OptionDef, Unit, Update};
 pub use quorum::QuorumConfig;
 #[doc(hidden)]
 pub use remote::{REMOTE_OPTIONS, RemoteConfig};
-pub(crate) use remote::{REMOTE_STORAGE, is_tiered};
+#[doc(hidden)]
+pub use remote::{REMOTE_STORAGE, is_tiered};
 #[doc(hidden)]
 pub use spelling::canonical;
 #[doc(hidden)]

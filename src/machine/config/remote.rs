@@ -8,7 +8,8 @@ use Kind::{Boolean, Int, Long};
 use Unit::{Bytes, Milliseconds};
 
 /// The topic setting that enables tiering.
-pub(crate) const REMOTE_STORAGE: &str = "remote.storage.enable";
+#[doc(hidden)]
+pub const REMOTE_STORAGE: &str = "remote.storage.enable";
 /// The value of `local.retention.*` that stands for `retention.*`.
 const AS_RETENTION: i64 = -2;
 const LONG_MAX: &str = "9223372036854775807";
@@ -90,7 +91,8 @@ settings! {
 }
 
 /// Whether a topic's settings enable tiering. That setting has no broker default.
-pub(crate) fn is_tiered(topic: &Settings) -> bool {
+#[doc(hidden)]
+pub fn is_tiered(topic: &Settings) -> bool {
     topic.get(REMOTE_STORAGE).and_then(|value| parse_bool(value.trim())) == Some(true)
 }
 

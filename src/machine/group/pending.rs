@@ -143,12 +143,8 @@ impl FetchedPartition {
 
 impl Coordinator {
     /// As [`load`](Self::load), for a record of a transaction.
-    pub(crate) fn load_pending(
-        &mut self,
-        key: &[u8],
-        value: &[u8],
-        producer_id: i64,
-    ) -> Result<(), LoadError> {
+    #[doc(hidden)]
+    pub fn load_pending(&mut self, key: &[u8], value: &[u8], producer_id: i64) -> Result<(), LoadError> {
         if let RecordKey::Offset { group, topic, partition } = decode_key(key).map_err(LoadError::Key)? {
             self.pending.insert(
                 (group.into(), topic, partition),
@@ -160,7 +156,8 @@ impl Coordinator {
     }
 
     /// A marker was loaded or is committed.
-    pub(crate) fn end_transaction(&mut self, now: Now, producer_id: i64, outcome: Outcome) {
+    #[doc(hidden)]
+    pub fn end_transaction(&mut self, now: Now, producer_id: i64, outcome: Outcome) {
         if let Phase::Resigned(_) = self.phase {
             return;
         }

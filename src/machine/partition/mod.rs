@@ -70,7 +70,8 @@ mod mutant;
 mod pacing;
 mod parting;
 mod position;
-pub(crate) mod purge;
+#[doc(hidden)]
+pub mod purge;
 mod quota;
 mod repair;
 mod replication;

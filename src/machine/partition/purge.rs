@@ -26,14 +26,14 @@ pub struct PurgeOffset {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Change {
+pub enum Change {
     SetPurgeOffset(i64),
     /// Drop the log, and copy the leader's.
     StartOver,
 }
 
 /// What a follower with this log does before it appends records of a leader, given the purge offsets of both.
-pub(crate) fn reconcile(log: Range<i64>, own: i64, leaders: i64) -> Option<Change> {
+pub fn reconcile(log: Range<i64>, own: i64, leaders: i64) -> Option<Change> {
     if own == leaders || own.max(leaders) <= log.end {
         return None;
     }

@@ -8,10 +8,8 @@
 //! | `examiner`, `findings` | turns batches into matches and gaps |
 //! | `capacity` | the number, memory and order of running requests |
 //! | `index` | the key index |
-//! | `client` | a whole search, over many partitions and requests |
 
 mod capacity;
-pub mod client;
 mod examiner;
 mod field;
 mod findings;

@@ -3,17 +3,17 @@
 use bytes::Bytes;
 use ringlog_machine::archive::cache::Extent;
 use ringlog_machine::archive::names::{self, Prefix};
-use ringlog_machine::backup::catalog::{LoadPoint, commit_name, seal};
-use ringlog_machine::backup::list::List;
-use ringlog_machine::backup::prune::Prune;
-use ringlog_machine::backup::verify::Verify;
 use ringlog_machine::objects::{
     ArchiveInfo, Entry, Footer, IdSource, Manifest, ManifestRef, MemoryStore, ObjectId, ObjectName,
     ObjectWriter, Source, Step, StoreRequest, Walk, check_batches, read_object,
 };
-use ringlog_machine::transfer::{Call, CallError, CallId, CallResult, Calls, Machine, Reply, Time};
 use ringlog_storage::batch::filler;
 use ringlog_storage::transactions::AbortedRange;
+use ringlog_transfer::backup::catalog::{LoadPoint, commit_name, seal};
+use ringlog_transfer::backup::list::List;
+use ringlog_transfer::backup::prune::Prune;
+use ringlog_transfer::backup::verify::Verify;
+use ringlog_transfer::transfer::{Call, CallError, CallId, CallResult, Calls, Machine, Reply, Time};
 use uuid::Uuid;
 
 const NOW: Time = Time { monotonic_ns: 0, wall_ms: 100 };

@@ -257,10 +257,10 @@ mod transfers {
     use super::*;
     use crate::cluster::WithBackups;
     use crate::cluster::world::transfers::histories as transfer_histories;
-    use ringlog_machine::backup::mutant as backup;
     use ringlog_machine::export::mutant as export;
     use ringlog_machine::import::mutant as import;
-    use ringlog_machine::migrate::mutant as migrate;
+    use ringlog_transfer::backup::mutant as backup;
+    use ringlog_transfer::migrate::mutant as migrate;
 
     bugs! { WithBackups:
         skips_holds: backup SkipsHolds, "a point splits a transaction";

@@ -90,7 +90,7 @@ impl ShareStates {
         })
     }
 
-    pub(crate) fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), String> {
+    pub fn replay(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), String> {
         match decode_record(key, value).map_err(|error| error.to_string())? {
             (group, key, Some(stored)) => self.table.insert(&group, key, stored),
             (group, key, None) => self.table.remove(&group, &key),

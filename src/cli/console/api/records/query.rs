@@ -9,7 +9,7 @@ use super::{ApiError, Params, Result, Session};
 use crate::cli::search::{ConditionArgs, Filter, Query, Target};
 use crate::cli::units;
 use crate::clock::wall_ms;
-use ringlog_machine::search::client::{Order, Plan};
+use ringlog_transfer::search::{Order, Plan};
 
 const ROWS: u64 = 50;
 const ROWS_MAX: u64 = 1_000;

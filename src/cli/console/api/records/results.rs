@@ -13,7 +13,7 @@ use crate::cli::failure::Failure;
 use crate::cli::schema::Decoder;
 use crate::cli::search::{End, Observer, Summary};
 use crate::clock::monotonic_ms;
-use ringlog_machine::search::client::{Gap, Totals};
+use ringlog_transfer::search::{Gap, Totals};
 
 /// Further gaps are only counted.
 const GAPS_MAX: usize = 100;

@@ -12,7 +12,7 @@ use super::{ApiError, Params, Result, Session, query};
 use crate::cli::console::lock;
 use crate::cli::search::{Connections, search};
 use crate::cli::units::Position;
-use ringlog_machine::search::client::{Order, Plan};
+use ringlog_transfer::search::{Order, Plan};
 
 /// Another search replaces the one that was polled least recently.
 const SEARCHES_MAX: usize = 8;

@@ -4,11 +4,11 @@ use super::{Host, TURN_MS};
 use crate::cluster::world::transactions::OUTPUT_TOPIC;
 use crate::cluster::world::{Fault, World};
 use crate::counts::Counts;
-use ringlog_machine::backup::create::{self, Create};
-use ringlog_machine::backup::prune::Prune;
-use ringlog_machine::backup::verify::{Verified, Verify};
-use ringlog_machine::restore::{self, At, Restore, Restored};
-use ringlog_machine::sink::WriterOptions;
+use ringlog_transfer::backup::create::{self, Create};
+use ringlog_transfer::backup::prune::Prune;
+use ringlog_transfer::backup::verify::{Verified, Verify};
+use ringlog_transfer::restore::{self, At, Restore, Restored};
+use ringlog_transfer::sink::WriterOptions;
 
 /// What a run of these worlds meets.
 pub const EXPECTED: &[&str] = &[

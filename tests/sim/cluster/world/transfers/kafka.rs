@@ -11,12 +11,12 @@ use ringlog_machine::group::{
 };
 use ringlog_machine::metadata::{ApiError, Image, OFFSETS_TOPIC, id_text, is_internal};
 use ringlog_machine::replica::OffsetLookup;
-use ringlog_machine::transfer::kafka::{
+use ringlog_storage::PartitionKey;
+use ringlog_transfer::transfer::kafka::{
     ConfigEntry, EpochEnd, Fetch, Fetched, GroupOffset, ListOffsets, ListedGroup, Metadata,
     PartitionMetadata, Position, Resource, TopicMetadata, TopicPartition,
 };
-use ringlog_machine::transfer::{Reply, Request};
-use ringlog_storage::PartitionKey;
+use ringlog_transfer::transfer::{Reply, Request};
 
 fn metadata(image: &Image, names: Option<Vec<String>>) -> Metadata {
     let names =

@@ -6,7 +6,7 @@ use crate::cluster::world::{Event, World};
 use crate::counts::Counts;
 use ringlog_machine::import::request::Phase;
 use ringlog_machine::metadata::{Command, TopicRef, is_internal};
-use ringlog_machine::migrate::{Cutover, CutoverReport, Mirror, Options, Verify};
+use ringlog_transfer::migrate::{Cutover, CutoverReport, Mirror, Options, Verify};
 
 /// What a run of these worlds meets.
 pub const EXPECTED: &[&str] = &[

@@ -6,12 +6,12 @@ use crate::cluster::world::World;
 use crate::cluster::world::compaction::live_offsets;
 use crate::cluster::world::transactions::{INPUT_TOPIC, OUTPUT_TOPIC};
 use crate::cluster::world::workers::{self, LOOPS};
-use ringlog_machine::backup::catalog::Partition;
 use ringlog_machine::group::{RecordKey, decode_key, decode_offset_value};
 use ringlog_machine::metadata::OFFSETS_TOPIC;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, BatchInfo};
 use ringlog_storage::transactions::Outcome;
+use ringlog_transfer::backup::catalog::Partition;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// One partition of a restore point.

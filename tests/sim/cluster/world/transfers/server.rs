@@ -12,8 +12,8 @@ use ringlog_machine::replica::{
     self, Consumer, FetchBudget, PartitionFetch, PartitionRead, RecordHandle, ResumedReads,
 };
 use ringlog_machine::transaction::{self, Input, TRANSACTION_TOPIC};
-use ringlog_machine::transfer::{CallError, CallResult, Reply, Request};
 use ringlog_storage::PartitionKey;
+use ringlog_transfer::transfer::{CallError, CallResult, Reply, Request};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 

@@ -1,0 +1,232 @@
+//! One partition's copy, and the rules that keep it equivalent to its leader's log.
+
+use crate::backup::catalog::Partition;
+use crate::backup::mutant::{self, Mutant};
+use bytes::Bytes;
+use ringlog_machine::export::{Leader, LogState, Position};
+use ringlog_machine::objects::Entry;
+use ringlog_machine::partition::purge::{Change, reconcile};
+use ringlog_storage::batch::{self, BatchInfo};
+use uuid::Uuid;
+
+/// Why a partition prevents a restore point for now.
+pub(super) type Reason = &'static str;
+
+const COMPACTION_PASSED_CUT: Reason = "compaction passed the restore point";
+const TRUNCATED: Reason = "its log was truncated";
+
+#[derive(Debug, Default)]
+pub(super) struct PartitionCopy {
+    /// The topic's position in the point.
+    pub topic: usize,
+    pub topic_id: Uuid,
+    pub index: i32,
+    pub node: Option<i32>,
+    /// It includes all records that were read, but its manifest lacks `objects`.
+    pub stored: Partition,
+    /// The objects since the last commit.
+    pub objects: Vec<Entry>,
+    /// Rises when the copy starts over, which invalidates the records that wait for their upload.
+    pub generation: u64,
+    /// The log whose high watermark the current pass copies up to.
+    pub target: LogState,
+    /// Records were deleted from the log before any backup copied them.
+    pub has_missed_records: bool,
+    pub overlap: Overlap,
+}
+
+/// A leader does not know the epochs of its archive. Where the epoch changes there, the copy's last batch is read again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Overlap {
+    #[default]
+    Unchecked,
+    Due,
+    /// The archive has the batch that ends at this offset.
+    Matches(i64),
+}
+
+impl PartitionCopy {
+    pub fn position(&self) -> Position {
+        Position {
+            topic: self.topic_id,
+            partition: self.index,
+            leader_epoch: self.stored.leader_epoch,
+            offset: self.stored.end - i64::from(self.overlap == Overlap::Due),
+            last_epoch: if self.is_empty() { -1 } else { self.stored.last_epoch },
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.stored.start == self.stored.end
+    }
+
+    pub fn is_finished(&self) -> bool {
+        self.stored.is_stale || self.stored.end >= self.target.high_watermark
+    }
+
+    pub fn set_leader(&mut self, leader: Leader) {
+        (self.node, self.stored.is_stale) = (leader.node, false);
+        if leader.node.is_none() {
+            return;
+        }
+        let Partition { end, compacted_end, leader_epoch, .. } = self.stored;
+        // The copy lacks values whose replacements it has not reached. An unclean election can lose those replacements
+        // without a divergence at the copy's end.
+        let needs_old_leader = compacted_end > end && leader.epoch != leader_epoch;
+        // A lower epoch means that the cluster runs from an older copy of its data.
+        if needs_old_leader || leader.epoch < leader_epoch {
+            self.start_over(&LogState::default());
+        }
+        self.stored.leader_epoch = leader.epoch;
+    }
+
+    /// Sets the target of a pass before the cut.
+    pub fn survey(&mut self, log: LogState) {
+        let end = self.stored.end;
+        self.follow(&log);
+        if self.generation == 0 && log.compacted_end > 0 && self.stored.bytes / 2 > log.bytes {
+            self.start_over(&log);
+        }
+        self.target = log;
+        if self.stored.end != end {
+            self.target.remaining_bytes = log.bytes;
+        }
+    }
+
+    /// Before the cut: follows the log start, and starts over if the log does not continue the copy.
+    pub fn follow(&mut self, log: &LogState) {
+        let Partition { start, end, bytes, .. } = self.stored;
+        self.has_missed_records |= end > 0 && log.log_start > end;
+        if self.is_empty() || log.log_start >= end || self.check(log).is_err() {
+            self.start_over(log);
+        } else if log.log_start > start {
+            let kept =
+                u128::from(bytes) * u128::from(end.abs_diff(log.log_start)) / u128::from(end.abs_diff(start));
+            (self.stored.start, self.stored.bytes) = (log.log_start, kept as u64);
+        }
+    }
+
+    /// Sets the cut. From here on the start stays, since group offsets in the cut may still point to it.
+    pub fn cut(&mut self, log: LogState) -> Result<(), Reason> {
+        self.target = log;
+        self.check(&log)?;
+        if self.stored.end > log.high_watermark {
+            return Err("its high watermark is behind the backup");
+        }
+        Ok(())
+    }
+
+    /// Takes a read from the copy's end. Returns the batches that extend the copy, whose checksums are not verified yet.
+    pub fn extend(&mut self, log: &LogState, records: &Bytes, is_cut: bool) -> Result<Bytes, Reason> {
+        let requested = self.stored.end;
+        if !is_cut || (log.log_start > requested && mutant::on(Mutant::IgnoresLogStartPastCopy)) {
+            self.follow(log);
+        } else {
+            self.check(log)?;
+            // A restore aborts the transactions that are open at the cut, so their records must replace nothing either.
+            if log.compacted_end > self.target.last_stable_offset
+                && !mutant::on(Mutant::IgnoresCompactionPastCut)
+            {
+                return Err(COMPACTION_PASSED_CUT);
+            }
+        }
+        if self.stored.end != requested {
+            return Ok(Bytes::new());
+        }
+        if let Ok(first) = batch::peek(records)
+            && !self.is_continued_by(&first, log, is_cut)?
+        {
+            return Ok(Bytes::new());
+        }
+        let limit = if is_cut { self.target.high_watermark } else { log.high_watermark };
+        let (mut size, mut end, mut last_epoch) = (0, requested, self.stored.last_epoch);
+        while size < records.len() && end < limit {
+            let info = batch::peek(&records[size..]).map_err(|_| "a batch has an invalid header")?;
+            if info.size > records.len() - size || !info.contains(end) {
+                return Err("a batch is missing or truncated");
+            }
+            (size, end, last_epoch) =
+                (size + info.size, info.last_offset().saturating_add(1), info.leader_epoch);
+        }
+        if size > 0 {
+            if is_cut && end > limit && !mutant::on(Mutant::IgnoresCompactionPastCut) {
+                return Err(COMPACTION_PASSED_CUT);
+            }
+            (self.stored.end, self.stored.last_epoch) = (end, last_epoch);
+            self.stored.bytes = self.stored.bytes.saturating_add(size as u64);
+            self.stored.compacted_end = self.stored.compacted_end.max(log.compacted_end);
+            self.target.remaining_bytes = self.target.remaining_bytes.saturating_sub(size as u64);
+        }
+        Ok(records.slice(..size))
+    }
+
+    /// Returns false if the position has changed instead, because of the [`Overlap`].
+    fn is_continued_by(&mut self, first: &BatchInfo, log: &LogState, is_cut: bool) -> Result<bool, Reason> {
+        let (end, is_same_epoch) = (self.stored.end, first.leader_epoch == self.stored.last_epoch);
+        let ends_in_archive = !self.is_empty() && log.log_start < end && end <= log.local_start;
+        match self.overlap {
+            Overlap::Due if is_same_epoch => self.overlap = Overlap::Matches(end),
+            Overlap::Due if is_cut => return Err(TRUNCATED),
+            Overlap::Due => self.start_over(log),
+            known if is_same_epoch || !ends_in_archive || known == Overlap::Matches(end) => return Ok(true),
+            _ => self.overlap = Overlap::Due,
+        }
+        Ok(false)
+    }
+
+    /// Applies a follower's rules.
+    fn check(&mut self, log: &LogState) -> Result<(), Reason> {
+        if log.is_diverged && mutant::on(Mutant::IgnoresDivergence) && self.stored.end <= log.high_watermark {
+            self.stored.last_epoch = -1;
+        } else if log.is_diverged {
+            return Err(TRUNCATED);
+        }
+        if log.log_start > self.stored.end {
+            return Err("records were deleted before they were copied");
+        }
+        match reconcile(self.stored.start..self.stored.end, self.stored.purge_offset, log.purge_offset) {
+            Some(Change::StartOver) if !mutant::on(Mutant::IgnoresPurgeOffset) => {
+                return Err("tombstones were removed before they were copied");
+            }
+            Some(Change::SetPurgeOffset(offset)) => self.stored.purge_offset = offset,
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Earlier points keep their objects.
+    fn start_over(&mut self, log: &LogState) {
+        self.stored = Partition {
+            start: log.log_start,
+            end: log.log_start,
+            leader_epoch: self.stored.leader_epoch,
+            last_epoch: -1,
+            purge_offset: log.purge_offset,
+            ..Partition::default()
+        };
+        self.objects.clear();
+        self.overlap = Overlap::Unchecked;
+        self.generation += 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_starts_over_if_an_archived_truncation_has_replaced_its_last_batch() {
+        let log = LogState { local_start: 9, high_watermark: 9, ..LogState::default() };
+        for (new_epoch_from, expected) in [(9, [6, 7, 8]), (5, [4, 5, 6]), (4, [4, 0, 1])] {
+            let stored = Partition { end: 5, ..Partition::default() };
+            let mut copy = PartitionCopy { stored, ..PartitionCopy::default() };
+            let positions = [(); 3].map(|()| {
+                let offset = copy.position().offset;
+                let batch = batch::filler(offset..offset + 1, i32::from(offset >= new_epoch_from));
+                copy.extend(&log, &Bytes::copy_from_slice(&batch), false).unwrap();
+                copy.position().offset
+            });
+            assert_eq!(positions, expected);
+        }
+    }
+}

@@ -1,0 +1,16 @@
+//! The pure state machines of the commands that back up, restore, migrate and search records. A broker runs none of them.
+//!
+//! The rules of [`ringlog_machine`] apply: no sockets, files, clocks, threads or `async`.
+
+#[doc(hidden)]
+pub mod backup;
+#[doc(hidden)]
+pub mod migrate;
+#[doc(hidden)]
+pub mod restore;
+#[doc(hidden)]
+pub mod search;
+#[doc(hidden)]
+pub mod sink;
+#[doc(hidden)]
+pub mod transfer;

@@ -1,0 +1,290 @@
+//! Finds the topics in the archives of a cluster whose metadata are lost.
+//!
+//! Only Raft knew which manifest was committed. Any will do, because a manifest is written after its objects, and these
+//! hold only stable records. Only Raft knew the log start, too, so missing objects at the start count as expired.
+
+use super::Options;
+use crate::backup::archives::{Check, Checked, Inventory, is_missing};
+use crate::backup::catalog::{Partition, StoreQueue, Topic};
+use crate::transfer::{CallId, CallResult, Calls, Failure, Machine, Time};
+use ringlog_machine::archive::names::{self, Prefix};
+use ringlog_machine::archive::newest::ROOT_BYTES_MAX;
+use ringlog_machine::import::request::{ImportedTopic, Kind, Source};
+use ringlog_machine::limits::PARTITIONS_PER_TOPIC_MAX;
+use ringlog_machine::objects::{self, ArchiveInfo, FormatError, Manifest, ManifestRef, ObjectId};
+use ringlog_storage::batch::MAX_BASE_OFFSET;
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+use std::sync::Arc;
+use uuid::Uuid;
+
+/// An archive does not store its topic's settings. These delete nothing.
+const SETTINGS: [(&str, &str); 4] = [
+    ("cleanup.policy", "delete"),
+    ("remote.storage.enable", "true"),
+    ("retention.bytes", "-1"),
+    ("retention.ms", "-1"),
+];
+const REPLICATION_FACTOR: i16 = 3;
+/// Stands for the cluster id and the restore point, which are unknown.
+const ORIGIN: &str = "archive";
+
+/// It lacks only the topic id.
+pub(super) fn source() -> Source {
+    Source { kind: Kind::Restore, cluster_id: ORIGIN.into(), topic_id: Uuid::nil(), point: ORIGIN.into() }
+}
+
+#[derive(Default)]
+pub(super) struct Salvaged {
+    pub topics: Vec<Topic>,
+    /// The archive ids, by topic name.
+    pub archives: BTreeMap<Arc<str>, Uuid>,
+    /// The time of the last upload.
+    pub time_ms: i64,
+}
+
+struct Root {
+    manifest: ManifestRef,
+    source: objects::Source,
+    info: ArchiveInfo,
+}
+
+/// The search for a partition's newest manifests, from its highest version down.
+#[derive(Default)]
+struct Search {
+    highest_version: u64,
+    /// The unread objects that are small enough, in order.
+    candidates: Vec<ObjectId>,
+    /// All of one version. Several leaders may have competed for it.
+    roots: Vec<Root>,
+    is_damaged: bool,
+}
+
+impl Search {
+    /// An object of a version shows that the manifest of the previous version was committed.
+    fn has_lost_manifest(&self) -> bool {
+        let next_version = self.roots.first().map_or(0, |root| root.manifest.id.version.saturating_add(1));
+        next_version < self.highest_version || (next_version == self.highest_version && self.is_damaged)
+    }
+}
+
+enum Phase {
+    Listing,
+    Searching(StoreQueue),
+    Checking(Box<Check>),
+}
+
+pub(super) struct Salvage {
+    phase: Phase,
+    inventory: Inventory,
+    searches: BTreeMap<Prefix, Search>,
+    /// The topics that earlier runs have created. The destination may upload them to the same store.
+    copies: BTreeSet<Uuid>,
+    found: Salvaged,
+}
+
+impl Salvage {
+    pub fn start(imports: &[ImportedTopic], options: &Options, calls: &mut Calls) -> Salvage {
+        let mut inventory =
+            Inventory::new([options.archive.map_or_else(names::all_archives, names::directory)]);
+        inventory.advance(calls);
+        let copies = imports.iter().filter(|it| it.state.source.point == ORIGIN && options.archive.is_none());
+        let (searches, found) = Default::default();
+        Salvage {
+            phase: Phase::Listing,
+            inventory,
+            searches,
+            copies: copies.map(|it| it.id).collect(),
+            found,
+        }
+    }
+
+    /// Returns the selected topics after the last call.
+    pub fn reply(
+        &mut self,
+        now: Time,
+        (id, result): (CallId, CallResult),
+        options: &Options,
+        calls: &mut Calls,
+    ) -> Result<Option<Salvaged>, Failure> {
+        match &mut self.phase {
+            Phase::Listing => self.on_listed(id, result, calls)?,
+            Phase::Searching(queue) => on_candidate(queue, &mut self.searches, id, result, calls)?,
+            Phase::Checking(check) => check.reply(now, id, result, calls),
+        }
+        if let Phase::Searching(queue) = &mut self.phase
+            && queue.is_empty()
+        {
+            read_next_versions(queue, &mut self.searches, calls);
+            if queue.is_empty() {
+                let mut check = Check::with(self.select(options, calls)?, take(&mut self.inventory));
+                check.tick(now, calls);
+                self.phase = Phase::Checking(Box::new(check));
+            }
+        }
+        let Phase::Checking(check) = &mut self.phase else { return Ok(None) };
+        check.result().map(|checked| self.finish(&checked?, options, calls)).transpose()
+    }
+
+    fn on_listed(&mut self, id: CallId, result: CallResult, calls: &mut Calls) -> Result<(), Failure> {
+        self.inventory.reply(id, result)?;
+        if self.inventory.advance(calls) {
+            return Ok(());
+        }
+        for (prefix, sizes) in &self.inventory.sizes {
+            let search = self.searches.entry(*prefix).or_default();
+            search.highest_version = sizes.keys().next_back().map_or(0, |id| id.version);
+            search.candidates.extend(sizes.iter().filter(|it| *it.1 <= ROOT_BYTES_MAX).map(|it| *it.0));
+        }
+        self.phase = Phase::Searching(StoreQueue::default());
+        Ok(())
+    }
+
+    /// Chooses the newest archive of each selected topic, and returns their manifests.
+    fn select(&mut self, options: &Options, calls: &mut Calls) -> Result<Vec<Checked>, Failure> {
+        let roots = || self.searches.iter().flat_map(|(at, it)| it.roots.iter().map(move |root| (*at, root)));
+        let (mut by_name, mut named) = (BTreeMap::<&str, Vec<(Prefix, &Root)>>::new(), BTreeSet::new());
+        for (prefix, root) in roots() {
+            named.insert(prefix.archive);
+            if options.selection.matches(&root.source.topic) && !self.copies.contains(&root.source.topic_id) {
+                by_name.entry(&root.source.topic).or_default().push((prefix, root));
+            }
+        }
+        for (Prefix { archive, .. }, search) in &self.searches {
+            if search.has_lost_manifest() && named.insert(*archive) {
+                calls.warn(format!(
+                    "archive {archive} has no readable manifest, so its topic is not restored"
+                ));
+            }
+        }
+        let unmatched = options.selection.unmatched(by_name.keys().copied());
+        if unmatched.is_some() || by_name.is_empty() {
+            let of = unmatched.map(|pattern| format!(" of topic `{pattern}`")).unwrap_or_default();
+            let fix = "the URL must be the ringlog.remote.url of the cluster that had the topic";
+            return Err(Failure::new(format!("the store has no archive{of}"), fix));
+        }
+        let mut manifests = Vec::new();
+        for (name, mut roots) in by_name {
+            let (Prefix { archive, .. }, newest) =
+                *roots.iter().max_by_key(|(_, root)| root.info.written_ms).expect("a root names the topic");
+            let others = roots.extract_if(.., |(at, _)| at.archive != archive).map(|(at, _)| at.archive);
+            for other in others.collect::<BTreeSet<_>>() {
+                calls.warn(format!(
+                    "topic {name} also has an older archive (select it with --archive {other})"
+                ));
+            }
+            let count = roots.iter().map(|(_, root)| root.info.partitions).fold(0, i32::max);
+            self.found.time_ms = self.found.time_ms.max(newest.info.written_ms);
+            self.found.archives.insert(name.into(), archive);
+            self.found.topics.push(Topic {
+                name: name.to_owned(),
+                id: newest.source.topic_id,
+                replication_factor: REPLICATION_FACTOR,
+                settings: SETTINGS.map(|(name, value)| (name.to_owned(), value.to_owned())).into(),
+                partitions: vec![Partition::default(); count as usize],
+                ..Topic::default()
+            });
+            manifests.extend(roots.iter().map(|(prefix, Root { manifest, info, .. })| {
+                let start = info.log_start.clamp(manifest.start, manifest.end);
+                Checked::new(*prefix, newest.source.topic_id, *manifest, start)
+            }));
+        }
+        Ok(manifests)
+    }
+
+    fn finish(
+        &mut self,
+        checked: &[Checked],
+        options: &Options,
+        calls: &mut Calls,
+    ) -> Result<Salvaged, Failure> {
+        let by_prefix: BTreeMap<_, _> =
+            checked.chunk_by(|one, other| one.prefix == other.prefix).map(|it| (it[0].prefix, it)).collect();
+        for Topic { name, partitions, .. } in &mut self.found.topics {
+            let archive = self.found.archives[name.as_str()];
+            for (partition, stored) in (0..).zip(partitions) {
+                let prefix = Prefix { archive, partition };
+                let Some(search) = self.searches.get(&prefix) else { continue };
+                let rivals = by_prefix.get(&prefix).into_iter().flat_map(|it| it.iter().map(readable));
+                let best = rivals.max_by_key(|(it, problem)| (problem.is_none(), it.start < it.end, it.end));
+                let (found, problem) = best.unwrap_or_default();
+                let leader_epoch = search.roots.iter().map(|root| root.info.leader_epoch).fold(0, i32::max);
+                *stored = Partition { leader_epoch, ..found };
+                let lost = || format!("the newest manifest in {prefix} is missing or damaged");
+                let Some(problem) = problem.or_else(|| search.has_lost_manifest().then(lost)) else {
+                    continue;
+                };
+                let cause = format!("partition {name}-{partition}: {problem}");
+                let intact = format!("{} offsets from {}", stored.end - stored.start, stored.start);
+                if !options.allow_partial {
+                    return Err(Failure::new(cause, &format!("--allow-partial restores {intact}")));
+                }
+                calls.warn(format!("{cause}; restoring only {intact}"));
+            }
+        }
+        Ok(take(&mut self.found))
+    }
+}
+
+fn read_next_versions(queue: &mut StoreQueue, searches: &mut BTreeMap<Prefix, Search>, calls: &mut Calls) {
+    for (prefix, search) in searches.iter_mut().filter(|(_, search)| search.roots.is_empty()) {
+        let version = search.candidates.last().map(|id| id.version);
+        while let Some(id) = search.candidates.pop_if(|id| Some(id.version) == version) {
+            queue.get(0, prefix.name(id), calls);
+        }
+    }
+}
+
+fn on_candidate(
+    queue: &mut StoreQueue,
+    searches: &mut BTreeMap<Prefix, Search>,
+    id: CallId,
+    result: CallResult,
+    calls: &mut Calls,
+) -> Result<(), Failure> {
+    // A stale listing has names that are gone, and those are not decoded.
+    is_missing(&result)?;
+    let mut rejected = None;
+    let read = queue.reply(id, result, calls, &mut |_, name, bytes| {
+        let (prefix, id) = names::parse(name).expect("the name was made from a prefix");
+        let root = decode_root(prefix, id, bytes).inspect_err(|error| rejected = Some((prefix, *error)))?;
+        searches.entry(prefix).or_default().roots.extend(root);
+        Ok(())
+    });
+    match (read, rejected) {
+        (Err(failure), Some((_, FormatError::Newer(_)))) => return Err(failure),
+        (Err(_), Some((prefix, _))) => searches.entry(prefix).or_default().is_damaged = true,
+        _ => {}
+    }
+    Ok(())
+}
+
+fn decode_root(prefix: Prefix, id: ObjectId, bytes: &[u8]) -> Result<Option<Root>, FormatError> {
+    let Some((manifest, Manifest { source, archive: Some(info), .. })) = Manifest::decode_listed(id, bytes)?
+    else {
+        return Ok(None);
+    };
+    let has_partition = prefix.partition < info.partitions && info.partitions <= PARTITIONS_PER_TOPIC_MAX;
+    if !has_partition || manifest.end > MAX_BASE_OFFSET {
+        return Err(FormatError::Damaged("its partition is invalid"));
+    }
+    Ok(Some(Root { manifest, source, info }))
+}
+
+/// The longest range without damage, and the first damage that retention does not explain. A copy cannot skip a hole,
+/// which may have held an abort marker.
+fn readable(checked: &Checked) -> (Partition, Option<String>) {
+    let (mut from, mut ranges, mut problem) = (checked.start, Vec::new(), None);
+    for damage in &checked.damage {
+        if damage.offsets.start > from || !damage.is_missing || damage.id == checked.manifest.id {
+            problem.get_or_insert_with(|| damage.message.clone());
+        }
+        ranges.push((from, damage.offsets.start));
+        from = damage.offsets.end;
+    }
+    ranges.push((from, checked.manifest.end));
+    let (start, end) = ranges.into_iter().max_by_key(|(start, end)| end - start).unwrap_or_default();
+    let share = (end - start) as f64 / (checked.manifest.end - checked.start).max(1) as f64;
+    let (manifest, bytes) = (Some(checked.manifest), (checked.bytes as f64 * share) as u64);
+    (Partition { start, end, manifest, bytes, ..Partition::default() }, problem)
+}
