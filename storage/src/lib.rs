@@ -23,10 +23,8 @@ pub mod index;
 pub mod job;
 pub mod layout;
 mod log_state;
-#[cfg(feature = "mutants")]
+#[doc(hidden)]
 pub mod mutant;
-#[cfg(not(feature = "mutants"))]
-mod mutant;
 mod partition;
 mod pieces;
 #[doc(hidden)]

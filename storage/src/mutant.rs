@@ -1,12 +1,16 @@
-//! Deliberate bugs, for the simulator to catch: what a check cannot find it need not check. They exist only with
-//! the feature `mutants`, which only the tests enable; without it `on` is `false` and the compiler drops them.
+//! Deliberate bugs that the simulators must catch. They exist in test builds: those in which this crate has debug
+//! assertions or the feature `mutants`. In other builds `on` is a constant `false`, and the compiler drops them.
 
-/// The switch of the deliberate bugs that the enum `Mutant` beside it names. It and they exist only with the feature
-/// `mutants` of the package that uses it.
+use std::sync::OnceLock;
+
+/// Whether this is a test build. It applies to the deliberate bugs of all crates, whatever their own profiles are.
+#[doc(hidden)]
+pub const ENABLED: bool = cfg!(any(debug_assertions, feature = "mutants"));
+
+/// Defines `set` and `on` for the enum `Mutant` of the calling module.
 #[macro_export]
 macro_rules! mutant_switch {
     () => {
-        #[cfg(feature = "mutants")]
         mod active {
             use super::Mutant;
             use std::cell::Cell;
@@ -16,47 +20,58 @@ macro_rules! mutant_switch {
             }
 
             /// Turns a deliberate bug on for this thread, or all off.
+            ///
+            /// # Panics
+            /// A bug is turned on in a build that has none.
+            #[inline]
             pub fn set(mutant: Option<Mutant>) {
+                if mutant.is_some() {
+                    $crate::mutant::assert_enabled();
+                }
                 ACTIVE.set(mutant);
             }
 
-            /// Whether a deliberate bug is on: what a test must leave out of its own part of the shell asks too.
+            /// Whether a deliberate bug is on.
+            #[inline(always)]
             #[must_use]
             pub fn on(mutant: Mutant) -> bool {
+                $crate::mutant::ENABLED && is_active(mutant)
+            }
+
+            #[inline]
+            fn is_active(mutant: Mutant) -> bool {
                 ACTIVE.get() == Some(mutant)
                     || $crate::mutant::of_process().is_some_and(|name| name == format!("{mutant:?}"))
             }
         }
 
-        #[cfg(feature = "mutants")]
         pub use active::{on, set};
-
-        #[cfg(not(feature = "mutants"))]
-        #[inline(always)]
-        #[doc(hidden)]
-        #[must_use]
-        pub const fn on(_: Mutant) -> bool {
-            false
-        }
     };
 }
 
-#[cfg(feature = "mutants")]
-static OF_PROCESS: std::sync::OnceLock<String> = std::sync::OnceLock::new();
+static OF_PROCESS: OnceLock<String> = OnceLock::new();
 
 /// Turns on the deliberate bugs with this name, of any enum and on all threads. Only the first call has an effect.
-#[cfg(feature = "mutants")]
 #[doc(hidden)]
 pub fn set_for_process(name: String) {
+    assert_enabled();
     OF_PROCESS.get_or_init(|| name);
 }
 
 /// The name that was passed to [`set_for_process`].
-#[cfg(feature = "mutants")]
 #[doc(hidden)]
+#[inline(always)]
 #[must_use]
 pub fn of_process() -> Option<&'static str> {
-    OF_PROCESS.get().map(String::as_str)
+    if ENABLED { OF_PROCESS.get().map(String::as_str) } else { None }
+}
+
+/// Panics unless this build has deliberate bugs. Otherwise a test would search for a bug that is not there.
+#[doc(hidden)]
+pub fn assert_enabled() {
+    if !ENABLED {
+        panic!("this build has no deliberate bugs: add `--features mutants`");
+    }
 }
 
 /// A deliberate bug.

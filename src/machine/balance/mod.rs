@@ -31,10 +31,8 @@ mod goals;
 mod loads;
 mod model;
 mod moves;
-#[cfg(feature = "mutants")]
+#[doc(hidden)]
 pub mod mutant;
-#[cfg(not(feature = "mutants"))]
-pub(crate) mod mutant;
 mod observations;
 mod plan;
 mod presence;

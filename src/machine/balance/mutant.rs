@@ -1,5 +1,5 @@
-//! Deliberate bugs in the planner and in the completion of a move, for the simulator to catch. They exist only with the
-//! feature `mutants`.
+//! Deliberate bugs in the planner and in the completion of a move, for the simulator to catch. They exist only in
+//! test builds.
 
 /// A deliberate bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

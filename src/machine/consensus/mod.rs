@@ -24,10 +24,8 @@ mod journal;
 pub mod log;
 mod member;
 pub mod membership;
-#[cfg(feature = "mutants")]
+#[doc(hidden)]
 pub mod mutant;
-#[cfg(not(feature = "mutants"))]
-mod mutant;
 mod node;
 mod peek;
 mod reads;

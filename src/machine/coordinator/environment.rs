@@ -31,7 +31,6 @@ impl Environment {
     }
 
     /// A healthy, empty partition on broker 1, with default settings.
-    #[cfg(any(test, feature = "mutants"))]
     #[must_use]
     pub fn fixture(image: Arc<Image>) -> Environment {
         let settings = crate::config::Settings::default();

@@ -23,10 +23,8 @@ mod hosted;
 mod job;
 mod journal;
 mod load;
-#[cfg(feature = "mutants")]
+#[doc(hidden)]
 pub mod mutant;
-#[cfg(not(feature = "mutants"))]
-mod mutant;
 mod runtime;
 mod snapshot;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Deliberate bugs that the simulator must catch. Without the feature `mutants`, `on` is a constant `false`.
+//! Deliberate bugs that the simulator must catch. Outside test builds, `on` is a constant `false`.
 
 /// A deliberate bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -11,10 +11,8 @@
 //! together or not at all. Every start switches to a new log: what a torn tail left behind is gone with the old one.
 //! Where the disk is too full for a snapshot of the node's own, the log goes on in its old file.
 
-#[cfg(feature = "mutants")]
+#[doc(hidden)]
 pub mod mutant;
-#[cfg(not(feature = "mutants"))]
-mod mutant;
 
 use super::log_file::{Draw, bodies, damaged};
 use super::metadata_log;

@@ -36,10 +36,8 @@ mod limit;
 mod member;
 mod message;
 mod migrate;
-#[cfg(feature = "mutants")]
+#[doc(hidden)]
 pub mod mutant;
-#[cfg(not(feature = "mutants"))]
-mod mutant;
 mod partitions;
 mod patterns;
 mod reconcile;

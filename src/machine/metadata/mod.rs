@@ -34,10 +34,8 @@ mod groups;
 mod ids;
 mod image;
 mod imports;
-#[cfg(feature = "mutants")]
+#[doc(hidden)]
 pub mod mutant;
-#[cfg(not(feature = "mutants"))]
-pub(crate) mod mutant;
 mod names;
 mod origin;
 #[cfg(test)]

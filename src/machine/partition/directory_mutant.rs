@@ -1,4 +1,4 @@
-//! Deliberate bugs with several data directories, which the simulator must catch. Without the feature `mutants`, `on` is a
+//! Deliberate bugs with several data directories, which the simulator must catch. Outside test builds, `on` is a
 //! constant `false`.
 
 /// A deliberate bug.

@@ -49,11 +49,8 @@
 mod action;
 #[doc(hidden)]
 pub mod compat;
-#[cfg(feature = "mutants")]
 #[doc(hidden)]
 pub mod directory_mutant;
-#[cfg(not(feature = "mutants"))]
-pub(crate) mod directory_mutant;
 #[cfg(test)]
 pub(crate) mod fixture;
 mod following;
@@ -63,10 +60,8 @@ mod leadership;
 mod leading;
 mod link;
 mod message;
-#[cfg(feature = "mutants")]
+#[doc(hidden)]
 pub mod mutant;
-#[cfg(not(feature = "mutants"))]
-mod mutant;
 mod pacing;
 mod parting;
 mod position;
@@ -77,11 +72,8 @@ mod repair;
 mod replication;
 mod roles;
 mod seed;
-#[cfg(feature = "mutants")]
 #[doc(hidden)]
 pub mod seed_mutant;
-#[cfg(not(feature = "mutants"))]
-mod seed_mutant;
 mod source;
 mod throttle;
 mod throttle_settings;

@@ -1,4 +1,4 @@
-//! Deliberate bugs in the replication of tiered partitions. Without the feature `mutants`, `on` is a constant `false`.
+//! Deliberate bugs in the replication of tiered partitions. Outside test builds, `on` is a constant `false`.
 
 /// A deliberate bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

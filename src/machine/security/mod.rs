@@ -15,10 +15,8 @@ pub mod acl;
 pub mod admission;
 pub mod authorizer;
 pub mod credential;
-#[cfg(feature = "mutants")]
+#[doc(hidden)]
 pub mod mutant;
-#[cfg(not(feature = "mutants"))]
-pub(crate) mod mutant;
 mod principal;
 pub mod quota;
 pub mod request;

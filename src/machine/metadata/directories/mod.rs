@@ -17,10 +17,8 @@
 //! Registrations and changes are decided in `decide/directories/`.
 
 pub(super) mod choice;
-#[cfg(feature = "mutants")]
+#[doc(hidden)]
 pub mod mutant;
-#[cfg(not(feature = "mutants"))]
-pub(super) mod mutant;
 pub(super) mod record;
 pub(super) mod table;
 

@@ -31,10 +31,8 @@
 pub(super) mod keys;
 pub(super) mod loads;
 mod map;
-#[cfg(feature = "mutants")]
+#[doc(hidden)]
 pub mod mutant;
-#[cfg(not(feature = "mutants"))]
-mod mutant;
 #[cfg(test)]
 mod tests;
 

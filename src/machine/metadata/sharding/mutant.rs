@@ -1,4 +1,4 @@
-//! Deliberate bugs in sharding, for the simulator to catch. They exist only with the feature `mutants`.
+//! Deliberate bugs in sharding, for the simulator to catch. They exist only in test builds.
 
 /// A deliberate bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -10,10 +10,8 @@
 //! | `mutant` | deliberate bugs for the simulator |
 
 mod change;
-#[cfg(feature = "mutants")]
+#[doc(hidden)]
 pub mod mutant;
-#[cfg(not(feature = "mutants"))]
-mod mutant;
 mod offsets;
 mod record;
 mod request;
