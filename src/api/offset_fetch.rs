@@ -14,12 +14,11 @@ use kafka_protocol::messages::offset_fetch_response::{
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use kafka_protocol::messages::{GroupId, OffsetFetchRequest, OffsetFetchResponse};
-use ringlog_machine::coordinator::GroupRequest;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::group::{
     FetchGroup, FetchRequest, FetchTopic, FetchedGroup, FetchedPartition, FetchedTopic, NO_TOPIC_ID, Request,
 };
-use ringlog_machine::membership::FetchingMember;
+use ringlog_machine::membership::{FetchingMember, GroupRequest};
 use ringlog_machine::metadata::Image;
 use ringlog_machine::security::acl::ResourceType;
 use ringlog_net::messages;

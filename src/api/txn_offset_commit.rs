@@ -12,9 +12,9 @@ use kafka_protocol::messages::offset_commit_request::{
 };
 use kafka_protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponsePartition;
 use kafka_protocol::messages::{OffsetCommitRequest, TopicName};
-use ringlog_machine::coordinator::GroupRequest;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::group::CommitReply;
+use ringlog_machine::membership::GroupRequest;
 use ringlog_machine::metadata::Image;
 use ringlog_machine::replica::InTransaction;
 use ringlog_machine::transaction::{Producer, TRANSACTION_PARTITIONS_MAX};

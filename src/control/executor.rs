@@ -17,12 +17,12 @@ use crate::runtime::watchdog::Pulse;
 use crate::shard::{self, Message, NodeState, Shard};
 use bytes::Bytes;
 use futures_lite::FutureExt;
-use ringlog_machine::balance::{self, LogSample, PlanJob, Planned};
+use ringlog_machine::balance::{self, LogSample};
 use ringlog_machine::consensus::{Peer, SnapshotPoint};
 use ringlog_machine::control::rpc::Code;
 use ringlog_machine::control::{
-    Call, ControlNode, Description, DiskState, Effect, Event, Exit, PeerView, Rejection, Request, Sample,
-    Token, Usage, encode_snapshot,
+    Call, ControlNode, Description, DiskState, Effect, Event, Exit, PeerView, PlanJob, Planned, Rejection,
+    Request, Sample, Token, Usage, encode_snapshot,
 };
 use ringlog_machine::controller::QuorumTold;
 use ringlog_machine::error::ErrorCode;

@@ -1,56 +1,82 @@
 //! Pure state machines: inputs and a clock value in, outputs out. No sockets, files, timers, threads,
 //! randomness or `async`; the simulator runs exactly this code.
+//!
+//! The modules are grouped in layers, lowest first. Imports point down: `tests/tidy/layers.rs` has the exact order.
+
+// Basic types
 
 #[doc(hidden)]
 pub mod archive;
-#[doc(hidden)]
-pub mod assignor;
 pub mod awaited;
-#[doc(hidden)]
-pub mod balance;
 pub mod budget;
-pub mod config;
+mod capacity;
 pub mod connection;
-pub mod consensus;
-#[doc(hidden)]
-pub mod control;
-pub mod controller;
-#[doc(hidden)]
-pub mod coordinator;
 pub mod deadlines;
 #[doc(hidden)]
 pub mod disk_space;
 pub mod error;
 #[doc(hidden)]
+pub mod io;
+pub mod latency;
+mod levels;
+pub mod limits;
+#[doc(hidden)]
+pub mod objects;
+pub mod rows;
+mod time;
+mod topics;
+pub mod unsynced;
+
+// Configuration and metadata
+
+pub mod config;
+pub mod metadata;
+pub mod placement;
+#[doc(hidden)]
+pub mod security;
+
+// Consensus and control
+
+#[doc(hidden)]
+pub mod balance;
+pub mod consensus;
+#[doc(hidden)]
+pub mod control;
+pub mod controller;
+pub mod files;
+pub mod peer;
+
+// Partitions and replicas
+
+mod call;
+#[doc(hidden)]
 pub mod export;
 pub mod fetch_session;
-pub mod files;
-pub mod group;
 #[doc(hidden)]
 pub mod import;
 #[doc(hidden)]
-pub mod io;
-pub mod latency;
-pub mod limits;
-#[doc(hidden)]
-pub mod membership;
-pub mod metadata;
-#[doc(hidden)]
-pub mod objects;
+pub mod key_index;
 pub mod partition;
-pub mod peer;
-pub mod placement;
 #[doc(hidden)]
 pub mod replica;
-pub mod rows;
 #[doc(hidden)]
 pub mod search;
+
+// Coordinators
+
 #[doc(hidden)]
-pub mod security;
+pub mod assignor;
 #[doc(hidden)]
-pub mod shard;
+pub mod coordinator;
+pub mod group;
+#[doc(hidden)]
+pub mod membership;
 #[doc(hidden)]
 pub mod share;
 #[doc(hidden)]
 pub mod transaction;
-pub mod unsynced;
+
+// Shard
+
+#[doc(hidden)]
+pub mod shard;

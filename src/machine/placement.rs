@@ -13,7 +13,7 @@
 
 use std::cmp::Reverse;
 
-use super::metadata::Capacity;
+use super::capacity::Capacity;
 
 /// A broker that may get replicas, with what it carries.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,11 +1,9 @@
 //! Everything that one shard decides: its replicas, and the coordinators and share partitions on top of them. The broker
 //! and the simulator both run this machine.
 
-use super::coordinator::{
-    CoordinatorEffect, CoordinatorRuntime, GroupCoordinator, GroupReply, GroupRequest, LoadId, LoadStep,
-    SnapshotPolicy,
-};
+use super::coordinator::{CoordinatorEffect, CoordinatorRuntime, LoadId, LoadStep, SnapshotPolicy};
 use super::error::ErrorCode;
+use super::membership::{GroupCoordinator, GroupReply, GroupRequest};
 use super::metadata::{Delta, Image};
 use super::replica::{Effect, Host, ReplicaManager, SegmentRead, Time};
 use super::share::{ShareEffect, ShareManager};

@@ -3,10 +3,11 @@
 use super::host::RequestToken;
 use super::{Shard, coordinators, queries};
 use crate::runtime::task::begin_later;
-use ringlog_machine::coordinator::{CoordinatorEffect, GroupReply, GroupRequest};
+use ringlog_machine::coordinator::CoordinatorEffect;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::group::FetchRequest;
 use ringlog_machine::latency::Done;
+use ringlog_machine::membership::{GroupReply, GroupRequest};
 use ringlog_machine::metadata::OFFSETS_TOPIC;
 use ringlog_machine::transaction::TRANSACTION_TOPIC;
 use std::rc::Rc;

@@ -1,7 +1,5 @@
 //! The state of tiered replicas, for metrics and commands. The field names are JSON keys of DescribeArchive.
 
-use crate::replica::{Host, Partition, ReplicaManager, Time};
-use ringlog_storage::store::PartitionIx;
 use serde::{Deserialize, Serialize};
 
 /// The local log and the uploads of a tiered partition's leader.
@@ -18,26 +16,6 @@ pub struct LeaderStatus {
     pub lag_ms: u64,
     /// Why uploads fail.
     pub error: Option<String>,
-}
-
-impl LeaderStatus {
-    /// `None` unless the partition is tiered and this broker leads it.
-    pub fn of<H: Host>(
-        replicas: &ReplicaManager<H>,
-        partition: &Partition,
-        now: Time,
-    ) -> Option<LeaderStatus> {
-        let (uploads, store) = (replicas.uploads().status(partition.ix, now)?, replicas.store());
-        let archive_end =
-            replicas.image().archives().pointer(&partition.key).map_or(0, |pointer| pointer.end);
-        Some(LeaderStatus {
-            local_start_offset: store.start_offset(partition.ix).max(replicas.log_start(partition)),
-            local_end_offset: replicas.high_watermark(partition),
-            lag_bytes: store.bytes_from(partition.ix, archive_end),
-            lag_ms: uploads.lag_ms,
-            error: uploads.error,
-        })
-    }
 }
 
 /// The totals of some tiered partitions, each counted at its leader.
@@ -59,28 +37,6 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Adds a partition, if it is tiered and this broker leads it.
-    pub fn add<H: Host>(&mut self, replicas: &ReplicaManager<H>, ix: PartitionIx, now: Time) {
-        let Some(partition) = replicas.table().get(ix) else { return };
-        let Some(LeaderStatus { lag_bytes, lag_ms, error, .. }) = LeaderStatus::of(replicas, partition, now)
-        else {
-            return;
-        };
-        self.merge(&Summary {
-            partitions: 1,
-            remote_bytes: replicas
-                .image()
-                .archives()
-                .pointer(&partition.key)
-                .map_or(0, |pointer| pointer.bytes),
-            lag_bytes,
-            lag_ms,
-            failing_partitions: error.is_some().into(),
-            upload_error: error
-                .map(|error| format!("{}-{}: {error}", partition.topic, partition.key.partition)),
-        });
-    }
-
     /// Adds the totals of other partitions.
     pub fn merge(&mut self, other: &Summary) {
         self.partitions += other.partitions;

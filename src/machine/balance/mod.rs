@@ -44,7 +44,6 @@ mod tests;
 mod topology;
 
 pub use crate::config::BalanceMode;
-pub use crate::control::{PlanJob, Planned};
 pub use crate::metadata::balancing::{BrokerMode, Move, PartitionId, Reason};
 pub(crate) use directories::can_move_replicas;
 pub use loads::LogSample;

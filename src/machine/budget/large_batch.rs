@@ -4,8 +4,8 @@
 //! the host and the other brokers bound a batch, and one that exceeds them is refused before it is appended.
 
 use crate::error::ErrorCode;
+use crate::levels::{LEVEL_3, METADATA_LEVEL};
 use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
-use crate::metadata::features::{LEVEL_3, METADATA_LEVEL};
 
 /// Batches up to this size always fit the smallest budgets and the disk's reserve.
 pub(crate) const SMALL_BYTES_MAX: u64 = 2 << 20;

@@ -9,7 +9,7 @@ use super::no_effect::UNLISTED_TOPIC_OPTIONS;
 use super::option::{OptionDef, Update};
 use super::topic::default_min_insync;
 use super::{BrokerConfig, Kind, QuorumConfig, TOPIC_OPTIONS};
-use crate::metadata::features::LEVEL_11;
+use crate::levels::LEVEL_11;
 
 /// Where a value comes from. The numbers are Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,8 +7,8 @@
 use super::listener::listener_option;
 use super::option::split_list;
 use super::{REMOTE_STORAGE, broker_setting, topic_option};
+use crate::levels::{LEVEL_3, LEVEL_12, LEVEL_MIN};
 use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
-use crate::metadata::features::{LEVEL_3, LEVEL_12, LEVEL_MIN};
 
 /// The lowest level that may hold this valid, canonically spelled topic or broker setting.
 pub(crate) fn needed_level(name: &str, value: &str) -> i16 {

@@ -23,6 +23,7 @@ mod listener;
 mod lookup;
 mod no_effect;
 mod option;
+pub(crate) mod peers;
 mod quorum;
 mod remote;
 #[doc(hidden)]

@@ -1,7 +1,7 @@
 //! What an option is: its name, type, unit, default, bounds and documentation, and the check of a value
 //! against them. Messages are worded as Kafka words them, since tools show them as they are.
 
-use crate::metadata::LEVEL_MIN;
+use crate::levels::LEVEL_MIN;
 use std::collections::BTreeSet;
 
 /// Type of an option's value, as DescribeConfigs names it.

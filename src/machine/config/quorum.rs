@@ -2,7 +2,7 @@
 
 use super::table::Value;
 use super::{BrokerConfig, Layers};
-use crate::consensus::{Profile, TICK_MS, Timing, Wrong};
+use crate::config::peers::{Profile, TICK_MS, Timing, Wrong};
 
 /// A session is at least so many heartbeats of a broker, so that a lost one does not fence it.
 const SESSION_HEARTBEATS_MIN: u64 = 3;

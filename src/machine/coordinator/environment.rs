@@ -1,8 +1,8 @@
 //! What a state machine knows of its partition and its broker.
 
+use crate::call::Address;
 use crate::config::{BrokerConfig, CoordinatorMemory, TransactionConfig};
 use crate::metadata::Image;
-use crate::transaction::Address;
 use ringlog_storage::PartitionKey;
 use std::rc::Rc;
 use std::sync::Arc;

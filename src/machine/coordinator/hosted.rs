@@ -6,18 +6,19 @@ use super::snapshot::{Snapshots, batches};
 use super::{
     CoordinatorEffect, Environment, Job, JobResult, LoadId, LoadStep, Output, SnapshotPolicy, StateMachine,
 };
+use crate::call::Call;
 use crate::error::ErrorCode;
 use crate::group::StateRecord;
 use crate::metadata::Delta;
 use crate::replica::{
     Acks, AppendOptions, AppendTiming, Host, Origin, Records, ReplicaManager, SegmentRead, Time,
 };
-use crate::transaction::{Call, Outcome, Producer};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{BatchBuilder, NO_SEQUENCE};
 use ringlog_storage::compression::Codec;
 use ringlog_storage::disk::is_damage;
 use ringlog_storage::store::PartitionIx;
+use ringlog_storage::transactions::{Outcome, Producer};
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::rc::Rc;

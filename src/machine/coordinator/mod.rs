@@ -30,7 +30,6 @@ mod snapshot;
 #[cfg(test)]
 mod tests;
 
-pub use crate::membership::{GroupCoordinator, GroupReply, GroupRequest};
 pub use environment::Environment;
 pub use job::{Job, JobOutput, JobResult, Work};
 pub(crate) use journal::Journal;
@@ -38,13 +37,14 @@ pub use load::{LoadId, LoadStep};
 pub use runtime::CoordinatorRuntime;
 pub use snapshot::{HELD_REQUESTS_MAX, SnapshotPolicy};
 
+use crate::call::{Address, Call};
 use crate::config::BrokerConfig;
 use crate::error::ErrorCode;
 use crate::group::StateRecord;
 use crate::limits::LEVEL_2_MESSAGE_BYTES_MAX;
 use crate::metadata::Delta;
 use crate::replica::{AppendTiming, InTransaction, Time};
-use crate::transaction::{Address, Call, Outcome, Producer};
+use ringlog_storage::transactions::{Outcome, Producer};
 
 /// The most bytes of keys and values in one append. The rest of the batch is left for the records' framing.
 pub const APPEND_BYTES_MAX: usize = LEVEL_2_MESSAGE_BYTES_MAX as usize / 4 * 3;

@@ -2,10 +2,10 @@
 
 use super::hosted::{Context, Effects, Hosted};
 use super::{CoordinatorEffect, Job, JobResult, LoadId, LoadStep, SnapshotPolicy, StateMachine};
+use crate::call::Call;
 use crate::error::ErrorCode;
 use crate::metadata::Delta;
 use crate::replica::{CoordinatorEvent, Host, Place, ReplicaManager, SegmentRead, Time};
-use crate::transaction::Call;
 use ringlog_storage::store::PartitionIx;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;

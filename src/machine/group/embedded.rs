@@ -14,7 +14,7 @@ use super::timers::TimerKey;
 use crate::config::BrokerConfig;
 use crate::error::ErrorCode;
 use crate::metadata::{Delta, Image};
-use crate::replica::Time;
+use crate::time::Time;
 use std::collections::BTreeMap;
 
 /// Within this time every shard has applied an image. A commit may come from a shard that knows its topic earlier.

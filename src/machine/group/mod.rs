@@ -35,6 +35,7 @@ pub(crate) use embedded::Generation;
 pub(crate) use member::{Member as ClassicMember, MemberBytes, protocol_bytes};
 pub(crate) use timers::Timers;
 
+pub use crate::topics::partition_for;
 #[doc(hidden)]
 pub use consumer_protocol::parse_consumer_protocol;
 pub use coordinator::{Coordinator, Now};
@@ -44,7 +45,6 @@ pub use outbox::{Action, AppendId};
 pub use records::{
     CodecError, GroupValue, MemberValue, RecordKey, StateRecord, decode_group_value, decode_key,
     decode_offset_value, encode_group_key, encode_group_value, encode_offset_key, encode_offset_value,
-    partition_for,
 };
 pub use reply::{
     CommitReply, DescribedMember, FetchReply, FetchedGroup, FetchedPartition, FetchedTopic, GroupDescription,

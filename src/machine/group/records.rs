@@ -112,17 +112,6 @@ pub struct MemberValue {
     pub assignment: Bytes,
 }
 
-/// The partition of `__consumer_offsets` that holds a group, of `partitions` in all: Kafka's
-/// `abs(groupId.hashCode()) % partitions`. Panics unless `partitions` is positive.
-#[must_use]
-pub fn partition_for(group: &str, partitions: i32) -> i32 {
-    assert!(partitions > 0, "__consumer_offsets has at least one partition");
-    let hash =
-        group.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)));
-    // Kafka's abs maps the one number without a positive counterpart to 0.
-    hash.checked_abs().unwrap_or(0) % partitions
-}
-
 /// Decodes a record's key. Errors: the bytes do not follow the schema that their version names.
 pub fn decode_key(key: &[u8]) -> Result<RecordKey, CodecError> {
     let mut reader = Reader::new(Bytes::copy_from_slice(key));
@@ -291,19 +280,6 @@ mod tests {
             expire_ms: None,
             topic_id: [0; 16],
         }
-    }
-
-    #[test]
-    fn partitions_follow_javas_hash() {
-        // "".hashCode() = 0, "a" = 97, "console-consumer-1" by the definition, and a string of hash i32::MIN.
-        assert_eq!(partition_for("", 50), 0);
-        assert_eq!(partition_for("a", 50), 47);
-        assert_eq!(partition_for("ab", 50), (97 * 31 + 98) % 50);
-        assert_eq!(partition_for("polygenelubricants", 50), 0, "hashCode() is Integer.MIN_VALUE");
-        assert_eq!(partition_for("polygenelubricantt", 50), 2_147_483_647 % 50, "hash MIN_VALUE + 1");
-        // "é" is one UTF-16 unit of two UTF-8 bytes, "𝄞" two units.
-        assert_eq!(partition_for("é", 1000), 0xe9);
-        assert_eq!(partition_for("𝄞", 100_000), (0xd834 * 31 + 0xdd1e) % 100_000);
     }
 
     #[test]

@@ -18,7 +18,7 @@ use super::directories::table::Tables;
 use super::features::{LEVEL_10, LEVEL_11, LEVEL_MIN, METADATA_LEVEL};
 use super::groups::GroupSettings;
 use super::imports::Transfers;
-use super::names::{TopicNames, is_internal};
+use super::names::TopicNames;
 use super::origin::{Origin, Standing, Window};
 use super::record::{Broker, BrokerState, Partition, Topic};
 use super::replaced::{ReplacedDirectories, has_sole_copy};
@@ -29,6 +29,7 @@ use crate::config::{
 };
 use crate::error::ErrorCode;
 use crate::import::request::{DescribeImports, Described, ImportState, Kind, Phase};
+use crate::topics::is_internal;
 
 static NO_SETTINGS: Settings = Settings::new();
 

@@ -54,6 +54,7 @@ pub mod sharding;
 pub(crate) mod survivors;
 mod wire;
 
+pub use crate::topics::{OFFSETS_TOPIC, check_topic_name, is_internal};
 #[doc(hidden)]
 pub use archives::Archives;
 pub use balance::{election_steps, restore_preferred_leaders};
@@ -76,7 +77,6 @@ pub use features::BrokerFeatures;
 pub use features::{LEVEL_MAX, LEVEL_MIN, METADATA_LEVEL, supported_features};
 pub use ids::{id_text, is_usable_id};
 pub use image::{Image, Load};
-pub use names::{OFFSETS_TOPIC, check_topic_name, is_internal};
 pub use origin::{Asked, OUTCOMES_MAX, Origin, Standing};
 #[doc(hidden)]
 pub use record::{ArchiveRecord, TransferRecord};

@@ -21,8 +21,7 @@ use core::net::SocketAddr;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// The listener under which brokers reach each other.
-pub const LISTENER: &str = "PEER";
+pub use crate::config::peers::LISTENER;
 
 /// What a plan is made from.
 #[derive(Clone, Copy, Debug)]

@@ -12,12 +12,12 @@ use super::{
     Ack, AppendError, AppendTiming, Effect, Host, Partition, ReplicaManager, Time, Until, Validation, import,
 };
 use crate::budget::large_batch::{Capacity, SMALL_BYTES_MAX};
+use crate::call::share::{DeadLetter, ShareCall};
+use crate::call::{Call, Marker};
 use crate::error::ErrorCode;
 use crate::import::request::ImportPartition;
 use crate::latency::Appended;
 use crate::limits::{LEVEL_2_MESSAGE_BYTES_MAX, MESSAGE_BYTES_MAX};
-use crate::share::call::{DeadLetter, ShareCall};
-use crate::transaction::{Call, Marker};
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, BatchInfo, Checked, Refusal, RefusalKind, Rules, TimestampType};

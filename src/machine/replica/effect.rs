@@ -2,13 +2,13 @@
 
 use super::archive::ArchiveJob;
 use super::{CompactionEvent, Host, Origin, Partition, Until, import};
+use crate::call::share::ShareCall;
+use crate::call::{Address, Call};
 use crate::error::ErrorCode;
 use crate::import::request::Imported;
 use crate::latency::Appended;
 use crate::metadata::{ApiError, Command};
 use crate::partition::{Ask, Head, Leader, PurgeOffset, SeedResponse, Tell};
-use crate::share::call::ShareCall;
-use crate::transaction::{Address, Call, Outcome};
 use bytes::Bytes;
 use ringlog_storage::batch::{BatchInfo, Rules};
 use ringlog_storage::chunk::ChunkSlice;
@@ -16,6 +16,7 @@ use ringlog_storage::compaction::{Budget, Pass};
 use ringlog_storage::job::{Job, JobId};
 use ringlog_storage::read_plan::ColdRead;
 use ringlog_storage::store::{PartitionIx, VolumeIx};
+use ringlog_storage::transactions::Outcome;
 use std::collections::VecDeque;
 use std::rc::Rc;
 

@@ -1,11 +1,11 @@
-//! Applies the [key index](crate::search::index) to the logs of a shard: what may be indexed, and which files are dropped.
+//! Applies the [key index](crate::key_index) to the logs of a shard: what may be indexed, and which files are dropped.
 
 use super::{Host, Partition, ReplicaManager};
 use crate::config::IndexMode;
+use crate::key_index::catalog::{FILES_MAX, overlapping};
+use crate::key_index::list::List;
+use crate::key_index::{FileInfo, Scope, Session, Tuning};
 use crate::metadata::features::LEVEL_11;
-use crate::search::index::catalog::{FILES_MAX, overlapping};
-use crate::search::index::list::List;
-use crate::search::index::{FileInfo, Scope, Session, Tuning};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::VolumeIx;
 use std::io;

@@ -6,8 +6,8 @@
 use super::{Map, Partition, PartitionTable, Time, Until};
 use crate::archive::pointer::Pointer;
 use crate::config::{BrokerConfig, IndexMode};
+use crate::key_index::catalog::Catalog;
 use crate::partition::{Action, Actions, Archived, Leadership, Log, Replication, Role, Settings};
-use crate::search::index::catalog::Catalog;
 use ringlog_storage::batch::Checked;
 use ringlog_storage::store::{Appended, Event, PartitionIx, StartCause, Store};
 use ringlog_storage::wal::Lsn;

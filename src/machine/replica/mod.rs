@@ -56,6 +56,7 @@ mod tests;
 mod transactions;
 mod waits;
 
+pub use crate::time::Time;
 pub use append::{Acks, AppendOptions, Origin, Records};
 pub use cleaner::{Backlog, Cleaner, CleanerTotals, CompactionStatus, cpu_slice_ns};
 pub use cleaner::{CleanerLimits, CompactionEvent};
@@ -64,7 +65,7 @@ pub use effect::{
     MoveLog, PeerEffect, Validation,
 };
 pub use fetch::{Consumer, FetchBudget, PartitionFetch, PartitionRead, SegmentRead};
-pub use host::{Host, Time};
+pub use host::Host;
 pub use key_index::{IndexEvent, KeyIndex};
 pub use metadata::ShardIdentity;
 pub use offsets::{OffsetLookup, TimestampTarget};

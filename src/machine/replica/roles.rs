@@ -11,7 +11,7 @@ use crate::error::ErrorCode;
 use crate::metadata::features::LEVEL_9;
 use crate::metadata::{Archives, Delta, Image, PartitionDelta, Topic, directories};
 use crate::partition::{Lane, Leader, Role};
-use crate::transaction::TRANSACTION_TOPIC;
+use crate::topics::TRANSACTION_TOPIC;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::store::{PartitionIx, VolumeIx};
 use std::rc::Rc;

@@ -5,7 +5,7 @@ use crate::config::{CleanupPolicy, CompactionConfig, Compression, Durability, Ti
 use crate::error::ErrorCode;
 use crate::import::request::Kind;
 use crate::metadata::OFFSETS_TOPIC;
-use crate::transaction::TRANSACTION_TOPIC;
+use crate::topics::TRANSACTION_TOPIC;
 use crate::unsynced::Unsynced;
 use hashbrown::HashMap;
 use ringlog_storage::PartitionKey;

@@ -7,13 +7,11 @@
 //! | `scan`, `read` | one request on the broker: what is read next, and when it ends |
 //! | `examiner`, `findings` | turns batches into matches and gaps |
 //! | `capacity` | the number, memory and order of running requests |
-//! | `index` | the key index |
 
 mod capacity;
 mod examiner;
 mod field;
 mod findings;
-pub mod index;
 mod matcher;
 mod read;
 mod request;
@@ -21,6 +19,7 @@ mod scan;
 #[cfg(test)]
 mod tests;
 
+pub use crate::key_index as index;
 pub use capacity::{Capacity, Limits, Turns};
 pub use examiner::{Examiner, Status};
 pub use matcher::{CONDITION_BYTES_MAX, CONDITIONS_MAX, Matcher, Outcome, PATTERN_BYTES_MAX};

@@ -11,11 +11,11 @@ use super::call::{DeadLetter, ShareCall};
 use super::context::{Context, RETRY_MS};
 use super::mutant::{self, Mutant};
 use super::partition::{Failed, SharePartition};
+use crate::call::{Address, Call};
 use crate::config::groups::{DEAD_LETTERS_ENABLE, DeadLetterConfig, DeadLetterProblem};
 use crate::error::ErrorCode;
 use crate::metadata::NewTopic;
 use crate::replica::Host;
-use crate::transaction::{Address, Call};
 use ringlog_storage::PartitionKey;
 use std::sync::Arc;
 

@@ -1,10 +1,10 @@
 //! The inputs and effects of a [`ShareManager`](super::ShareManager).
 
 use super::DeadLetterJob;
+use crate::call::Stamp;
 use crate::error::ErrorCode;
 use crate::metadata::NewTopic;
 use crate::replica::{Consumer, PartitionRead, RecordHandle};
-use crate::transaction::Stamp;
 use ringlog_storage::PartitionKey;
 use std::ops::Range;
 use std::sync::Arc;

@@ -11,12 +11,12 @@
 //! | `reader`, `batches`, `buffers` | finds the batches to deliver; indexes them; keeps those that came from files |
 //! | `dead_letters` | copies rejected and exhausted records to the dead-letter topic |
 //! | `context`, `waits` | what the partitions of a shard share; the requests that wait for them |
-//! | `call`, `state` | the messages between leaders and coordinators; the coordinator's side |
+//! | `codec`, `state` | the bytes of the messages between leaders and coordinators; the coordinator's side |
 //! | `mutant` | deliberate bugs for the simulator |
 
 mod batches;
 mod buffers;
-pub mod call;
+mod codec;
 mod context;
 mod dead_letters;
 mod hosted;
@@ -31,6 +31,7 @@ pub mod state;
 mod validation;
 mod waits;
 
+pub use crate::call::share as call;
 pub use dead_letters::{DeadLetterBatch, DeadLetterJob};
 pub use manager::ShareManager;
 pub use message::{

@@ -13,7 +13,6 @@
 //! | file | what it does |
 //! |---|---|
 //! | `request` | clients' requests and their replies |
-//! | `call` | the messages between coordinators and partition leaders |
 //! | `state` | one transactional id, and the tables for InitProducerId and EndTxn |
 //! | `records` | that state as a record of `__transaction_state` |
 //! | `coordinator` | all ids of one partition of that topic |
@@ -24,7 +23,6 @@
 //!
 //! The leader's side is `machine/replica/transactions/`, and offsets in transactions are in `machine/group/pending.rs`.
 
-mod call;
 mod coordinator;
 mod hold;
 mod journal;
@@ -36,27 +34,14 @@ mod state;
 mod tests;
 mod usage;
 
-pub use call::{Address, Call, Marker, Stamp, Verify};
+pub use crate::call::{Address, Call, HOLD_MS, Marker, Stamp, Verify};
+pub use crate::topics::{TRANSACTION_TOPIC, coordinator_partition};
 pub use coordinator::TransactionCoordinator;
 pub use request::{Input, Reply, Request};
 pub use ringlog_storage::transactions::{Outcome, Producer};
 pub use state::{Status, Transaction};
 
-/// The topic that holds the coordinators' state.
-pub const TRANSACTION_TOPIC: &str = "__transaction_state";
-
 /// The longest transactional id.
 pub const TRANSACTIONAL_ID_BYTES_MAX: usize = 2_048;
 /// The most partitions in one transaction.
 pub const TRANSACTION_PARTITIONS_MAX: usize = 10_000;
-/// How long a request waits for the previous transaction's markers before it gets CONCURRENT_TRANSACTIONS.
-pub const HOLD_MS: u64 = 1_000;
-
-/// The partition of [`TRANSACTION_TOPIC`] that coordinates a transactional id, by Kafka's hash.
-#[must_use]
-pub fn coordinator_partition(transactional_id: &str, partitions: usize) -> i32 {
-    super::group::partition_for(
-        transactional_id,
-        i32::try_from(partitions).expect("partitions of a topic are bounded"),
-    )
-}

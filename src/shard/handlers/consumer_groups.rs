@@ -8,9 +8,9 @@ use crate::api::{Client, consumer_group_describe, consumer_group_heartbeat};
 use crate::runtime::task;
 use crate::shard::{access, coordinators};
 use kafka_protocol::messages::*;
-use ringlog_machine::coordinator::{GroupReply, GroupRequest};
 use ringlog_machine::membership::{
-    Description, GroupError, GroupType, Heartbeat, HeartbeatReply, MemberDescription, Rights,
+    Description, GroupError, GroupReply, GroupRequest, GroupType, Heartbeat, HeartbeatReply,
+    MemberDescription, Rights,
 };
 use ringlog_machine::metadata::Image;
 use std::collections::HashSet;

@@ -15,9 +15,9 @@ use crate::api::{
 use crate::runtime::join::all;
 use crate::shard::access;
 use kafka_protocol::messages::*;
-use ringlog_machine::coordinator::{GroupReply, GroupRequest};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::group::{ListReply, Reply, Request};
+use ringlog_machine::membership::{GroupReply, GroupRequest};
 use ringlog_machine::metadata::NewTopic;
 use ringlog_net::messages::{DeleteGroupsRequest, DeleteGroupsResponse};
 

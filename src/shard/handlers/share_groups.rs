@@ -13,8 +13,7 @@ use crate::runtime::join::all;
 use crate::runtime::task;
 use crate::shard::{access, peers};
 use kafka_protocol::messages::*;
-use ringlog_machine::coordinator::{GroupReply, GroupRequest};
-use ringlog_machine::membership::{GroupError, GroupType};
+use ringlog_machine::membership::{GroupError, GroupReply, GroupRequest, GroupType};
 use ringlog_machine::share::state::{OffsetsRequest, TopicOffsets};
 use ringlog_net::messages::{DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsResponse};
 

@@ -6,8 +6,8 @@ use crate::config::Unit::Milliseconds;
 use crate::config::lookup::nearest;
 use crate::config::no_effect::OFFLOAD;
 use crate::config::{BrokerConfig, Kind, OptionDef, Settings};
-use crate::metadata::check_topic_name;
-use crate::metadata::features::LEVEL_10;
+use crate::levels::LEVEL_10;
+use crate::topics::check_topic_name;
 
 const CONSUMER_SESSION_TIMEOUT: &str = "consumer.session.timeout.ms";
 const CONSUMER_HEARTBEAT_INTERVAL: &str = "consumer.heartbeat.interval.ms";

@@ -2,8 +2,8 @@
 
 use super::scope::{Invalid, Scope};
 use super::{ListenerConfig, Protocol, sasl, tls};
+use crate::config::peers;
 use crate::config::{Settings, split_list};
-use crate::peer;
 
 pub(super) const LISTENERS: &str = "listeners";
 pub(super) const PROTOCOL_MAP: &str = "listener.security.protocol.map";
@@ -113,7 +113,7 @@ fn protocol(name: &str, names: &Names) -> Result<Protocol, String> {
         ));
     }
     // Brokers of every version dial the endpoint that has the peer listener's name.
-    if name == peer::plan::LISTENER || names.is_controller(name) {
+    if name == peers::LISTENER || names.is_controller(name) {
         return Err(format!(
             "the name {name} is reserved for the listener between brokers: rename the listener, or use --peer-listen"
         ));

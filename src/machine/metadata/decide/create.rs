@@ -14,10 +14,10 @@ use crate::limits::{PARTITIONS_PER_COMMAND_MAX, PARTITIONS_PER_TOPIC_MAX};
 use crate::metadata::balancing::manual_record;
 use crate::metadata::command::{ApiError, CreatedTopic, NewTopic};
 use crate::metadata::image::Image;
-use crate::metadata::names::{OFFSETS_TOPIC, check_topic_name, fold};
+use crate::metadata::names::fold;
 use crate::metadata::record::{Partition, Record};
 use crate::placement::Candidate;
-use crate::transaction::TRANSACTION_TOPIC;
+use crate::topics::{OFFSETS_TOPIC, TRANSACTION_TOPIC, check_topic_name};
 
 /// What holds for the whole command, and what its topics before this one took up.
 struct Progress<'a> {

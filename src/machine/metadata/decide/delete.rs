@@ -8,8 +8,8 @@ use super::{Context, repeated};
 use crate::error::ErrorCode;
 use crate::metadata::command::{ApiError, DeletedTopic, TopicRef};
 use crate::metadata::image::Image;
-use crate::metadata::names::is_internal;
 use crate::metadata::record::Record;
+use crate::topics::is_internal;
 
 pub(super) fn delete_topics(
     image: &Image,

@@ -13,8 +13,8 @@ use crate::metadata::command::{
     AlterOp, ApiError, ConfigResource, GivenSettings, MorePartitions, NewTopic, SettingChange, TopicRef,
 };
 use crate::metadata::image::Image;
-use crate::metadata::names::is_internal;
 use crate::metadata::record::{Partition, Record, Topic, TransferRecord};
+use crate::topics::is_internal;
 use uuid::Uuid;
 
 /// The highest leader epoch of a source. It leaves as many for the destination's elections.

@@ -10,9 +10,9 @@ use crate::limits::{PARTITIONS_PER_COMMAND_MAX, PARTITIONS_PER_TOPIC_MAX};
 use crate::metadata::balancing::manual_record;
 use crate::metadata::command::{ApiError, MorePartitions};
 use crate::metadata::image::Image;
-use crate::metadata::names::is_internal;
 use crate::metadata::record::{Broker, BrokerState, Record};
 use crate::placement::{self, Candidate};
+use crate::topics::is_internal;
 
 /// Brokers in service that may get new replicas, with what they carry.
 pub(super) fn candidates(image: &Image) -> Vec<Candidate> {

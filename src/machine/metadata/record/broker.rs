@@ -1,6 +1,7 @@
 //! A registered broker, and its encoding in a record.
 
 use super::{BROKER_WITH_START, index};
+use crate::capacity::Capacity;
 use crate::metadata::codec::{DecodeError, Reader, Writer};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -27,17 +28,6 @@ pub enum BrokerState {
     Unfenced,
     /// Leaving in order: gets no new leadership or replica.
     Stopping,
-}
-
-/// What a broker's host offers; zero where it is not known.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Capacity {
-    /// Cores that serve partitions, each with a shard of its own.
-    pub cores: u32,
-    /// Bytes of disk.
-    pub disk_bytes: u64,
-    /// Bytes per second of network.
-    pub network_bytes_per_s: u64,
 }
 
 /// A registered broker.

@@ -17,8 +17,9 @@ pub(super) mod tests;
 mod topic;
 mod transfer;
 
+pub use crate::capacity::Capacity;
 pub use archive::ArchiveRecord;
-pub use broker::{Broker, BrokerState, Capacity, Endpoint};
+pub use broker::{Broker, BrokerState, Endpoint};
 pub use topic::{Partition, Topic};
 pub use transfer::TransferRecord;
 

@@ -7,6 +7,7 @@
 //! | `retention`, `collect` | advances the log start; deletes what no pointer references |
 //! | `read` | serves archived offsets |
 //! | `adopt` | updates pointers from the store after a quorum recovery |
+//! | `status` | lag and errors, for metrics and commands |
 
 mod adopt;
 pub(super) mod collect;
@@ -15,6 +16,7 @@ mod options;
 mod pace;
 pub(super) mod read;
 pub(super) mod retention;
+mod status;
 pub(super) mod upload;
 
 pub use job::{ArchiveJob, ArchiveOutput, LogReader};

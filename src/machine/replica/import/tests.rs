@@ -1,6 +1,7 @@
 //! Imports on one leader with a real store.
 
 use super::*;
+use crate::call::{Call, Marker, Stamp};
 use crate::fetch_session::FetchParams;
 use crate::import::batches::OFFSET_MAX;
 use crate::import::request::{Append, Change, Kind, Run, Source};
@@ -9,10 +10,10 @@ use crate::metadata::{Command, METADATA_LEVEL, NewTopic, Record, Reply, fixture}
 use crate::partition::{Ask, DurableEnd, FetchFrom};
 use crate::replica::fixture::{A, B, Broker, Reach};
 use crate::replica::{Consumer, FetchBudget, PartitionFetch, PartitionRead};
-use crate::transaction::{Call, Marker, Producer, Stamp};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, BatchBuilder, HEADER_BYTES, IMPORTED_PRODUCER_BIT, filler};
 use ringlog_storage::compression::Codec;
+use ringlog_storage::transactions::Producer;
 use std::ops::Range;
 
 const SOURCE_EPOCH: i32 = 40;

@@ -12,19 +12,17 @@ use super::{
     Acks, AppendError, AppendOptions, CoordinatorEvent, Effect, Host, Origin, Partition, Records,
     ReplicaManager, Time,
 };
+use crate::call::{Address, Call, HOLD_MS, Marker, Stamp, Verify};
 use crate::error::ErrorCode;
 use crate::metadata::features::LEVEL_8;
-use crate::transaction::{
-    Address, Call, HOLD_MS, Marker, Outcome, Producer, Stamp, TRANSACTION_TOPIC, Verify,
-    coordinator_partition,
-};
+use crate::topics::{TRANSACTION_TOPIC, coordinator_partition};
 use bytes::Bytes;
 use fence::Asked;
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::{self, BatchInfo};
 use ringlog_storage::producer::Verdict;
 use ringlog_storage::store::PartitionIx;
-use ringlog_storage::transactions::{OPEN_TRANSACTIONS_MAX, marker_batch};
+use ringlog_storage::transactions::{OPEN_TRANSACTIONS_MAX, Outcome, Producer, marker_batch};
 use std::sync::Arc;
 
 /// A verification without a response fails after this time, with a retriable error.

@@ -24,12 +24,12 @@ pub use record::decode_record;
 pub use request::{OffsetsAction, OffsetsReply, OffsetsRequest, PartitionOffsets, TopicOffsets};
 
 use super::call::{Loaded, ShareCall, Stored, Written};
+use crate::call::Call;
 use crate::coordinator::{Environment, Journal, Output};
 use crate::error::ErrorCode;
 use crate::group::StateRecord;
 use crate::metadata::{Delta, Topic};
 use crate::replica::Time;
-use crate::transaction::Call;
 use change::Change;
 use mutant::Mutant;
 use record::record;

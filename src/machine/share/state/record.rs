@@ -2,14 +2,14 @@
 //!
 //! ```text
 //! key    20000 i16, group (i16 length), topic id 16 bytes, partition i32
-//! value  0 i16, then `stored` as in `share::call::codec`
+//! value  0 i16, then `stored` as in `share::codec`
 //! ```
 
 use crate::group::StateRecord;
 use crate::group::codec::{CodecError, Reader, Writer};
 use crate::replica::Time;
 use crate::share::call::Stored;
-use crate::share::call::codec::Field;
+use crate::share::codec::Field;
 use bytes::Bytes;
 use ringlog_storage::PartitionKey;
 
@@ -58,8 +58,8 @@ fn reader(bytes: &[u8], expected: i16) -> Result<Reader, CodecError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::call::Stamp;
     use crate::share::call::{Snapshot, StoredRange, StoredState, Version};
-    use crate::transaction::Stamp;
     use uuid::Uuid;
 
     #[test]

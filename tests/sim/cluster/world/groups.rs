@@ -2,11 +2,11 @@
 
 use super::{Request, ShardId, World};
 use crate::cluster::history::Batch;
-use ringlog_machine::coordinator::GroupReply;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::group::{
     self, CommitPartition, CommitRequest, CommitTopic, FetchGroup, FetchRequest, Reply,
 };
+use ringlog_machine::membership::GroupReply;
 use ringlog_machine::metadata::OFFSETS_TOPIC;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;

@@ -3,9 +3,9 @@
 
 use super::transactions::{Attempt, INPUT_TOPIC, OUTPUT_TOPIC};
 use super::{Event, Request, ShardId, World};
-use ringlog_machine::coordinator::GroupRequest;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::group::{self, CommitPartition, CommitRequest, CommitTopic, FetchGroup, FetchRequest};
+use ringlog_machine::membership::GroupRequest;
 use ringlog_machine::metadata::OFFSETS_TOPIC;
 use ringlog_machine::replica::{Acks, AppendOptions, InTransaction, Records};
 use ringlog_machine::transaction::{

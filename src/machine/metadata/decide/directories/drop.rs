@@ -18,9 +18,9 @@ use crate::metadata::directories::mutant::{self, Mutant};
 use crate::metadata::directories::{Directory, DirectoryState};
 use crate::metadata::election::{Departure, depart};
 use crate::metadata::image::Image;
-use crate::metadata::names::is_internal;
 use crate::metadata::record::{Broker, Partition, Record};
 use crate::metadata::replaced::has_sole_copy;
+use crate::topics::is_internal;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeSet;
 

@@ -8,14 +8,13 @@ use crate::metadata::{Command, ConfigResource, Reply};
 use crate::objects::{Footer, Manifest, ObjectId, Step, StoreRequest, Walk, check_batches, read_object};
 use crate::partition::fixture::batch;
 use crate::replica::fixture::{A, B, Broker, Reach, tiered_topic};
-use crate::transaction::{Outcome, Producer};
 use ringlog_storage::PartitionKey;
 use ringlog_storage::batch::BatchBuilder;
 use ringlog_storage::compression::Codec;
 use ringlog_storage::disk::{Disk, Open};
 use ringlog_storage::layout::segment_file;
 use ringlog_storage::store::StartCause;
-use ringlog_storage::transactions::marker_batch;
+use ringlog_storage::transactions::{Outcome, Producer, marker_batch};
 
 /// Uploads are due after a second.
 const SOON: &[(&str, &str)] = &[("local.retention.ms", "1000")];

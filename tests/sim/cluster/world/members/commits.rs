@@ -4,12 +4,11 @@
 use super::member::{Client, Protocol};
 use super::network::Caller;
 use super::{GROUPS, World};
-use ringlog_machine::coordinator::{GroupReply, GroupRequest};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::group::{
     CommitPartition, CommitRequest, CommitTopic, FetchGroup, FetchRequest, Reply, Request,
 };
-use ringlog_machine::membership::GroupType;
+use ringlog_machine::membership::{GroupReply, GroupRequest, GroupType};
 use ringlog_machine::replica::InTransaction;
 use ringlog_machine::transaction::Producer;
 use ringlog_storage::PartitionKey;

@@ -9,7 +9,7 @@ use super::{DEAD_LETTER_TOPIC, GROUPS};
 use crate::cluster::originals::records;
 use crate::cluster::world::compaction::live_offsets;
 use crate::cluster::world::{CALM_US, ShardId, World};
-use ringlog_machine::coordinator::GroupReply;
+use ringlog_machine::membership::GroupReply;
 use ringlog_machine::replica::RecordHandle;
 use ringlog_machine::share::state::OffsetsAction;
 use ringlog_machine::share::{AckKind, Acknowledgement, Delivery};

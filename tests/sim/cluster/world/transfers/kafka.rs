@@ -3,12 +3,12 @@
 use super::server::{Part, bytes_of, refused};
 use crate::cluster::world::{Request as Pending, ShardId, World};
 use ringlog_machine::config::describe::{self, Source};
-use ringlog_machine::coordinator::GroupRequest;
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::fetch_session::FetchParams;
 use ringlog_machine::group::{
     self, CommitPartition, CommitRequest, CommitTopic, FetchGroup, FetchRequest, FetchedGroup, ListRequest,
 };
+use ringlog_machine::membership::GroupRequest;
 use ringlog_machine::metadata::{ApiError, Image, OFFSETS_TOPIC, id_text, is_internal};
 use ringlog_machine::replica::OffsetLookup;
 use ringlog_storage::PartitionKey;

@@ -15,13 +15,13 @@
 //! snapshot  start offset i64, a byte string of ranges: first i64, last i64, state u8, delivery count i16
 //! ```
 
-use super::{
+use crate::call::share::{
     DeadLetter, Load, Loaded, Route, ShareCall, Snapshot, Stored, StoredRange, StoredState, Version, Write,
     Written,
 };
+use crate::call::{Address, Stamp};
 use crate::error::ErrorCode;
 use crate::group::codec::{CodecError, Reader, Writer};
-use crate::transaction::{Address, Stamp};
 use bytes::{Buf, Bytes};
 use ringlog_storage::PartitionKey;
 use std::sync::Arc;

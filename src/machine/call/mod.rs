@@ -1,13 +1,18 @@
 //! The messages between coordinators and partition leaders. They go one way from shard to shard, and may be
 //! lost, repeated, reordered or late. A response repeats its request, so neither side needs a connection's state.
 
-use super::{Outcome, Producer};
+pub mod share;
+
 use crate::error::ErrorCode;
 use crate::metadata::Image;
 use crate::metadata::sharding::Sharding;
-use crate::share::call::ShareCall;
 use ringlog_storage::PartitionKey;
+use ringlog_storage::transactions::{Outcome, Producer};
+use share::ShareCall;
 use std::sync::Arc;
+
+/// How long a request waits for the previous transaction's markers before it gets CONCURRENT_TRANSACTIONS.
+pub const HOLD_MS: u64 = 1_000;
 
 /// A shard of a broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
