@@ -9,6 +9,7 @@ mod tidy {
     pub mod documents;
     pub mod files;
     pub mod imports;
+    pub mod layers;
     pub mod layout;
     pub mod licence;
     pub mod operating;
