@@ -197,6 +197,23 @@ impl<T> Scheduler<T> {
         PATIENCE_SLICES * self.slice_ns()
     }
 
+    /// Asserts the invariants. The simulator calls this after every step.
+    pub fn check(&self) {
+        for (at, queue) in self.waiting.iter().enumerate() {
+            assert!(queue.iter().all(|it| it.request.class as usize == at && it.since_ns <= self.now_ns));
+            assert!(queue.iter().is_sorted_by_key(|it| it.since_ns), "a class is served in order of arrival");
+            assert!(self.served[at] <= (self.now_ns, self.last_id));
+        }
+        for (at, piece) in self.in_flight.iter().enumerate() {
+            assert!(piece.id <= self.last_id && piece.started_ns <= self.now_ns);
+            assert!(self.in_flight[..at].iter().all(|other| other.id != piece.id), "a piece starts once");
+        }
+        let samples = self.in_flight.iter().filter(|piece| piece.sampled_bytes.is_some()).count();
+        assert!(samples <= 1, "only a piece that started alone measures the device");
+        assert!(self.unflushed_bytes < Operation::Write.piece_bytes().1 / 2, "a flush is overdue");
+        assert!(self.foreground_ns <= 4 * SLICE_NS_MAX, "a stall has raised the average");
+    }
+
     fn record_foreground(&mut self, took_ns: u64) {
         // A wait that debt explains must not raise the average: debt would multiply the longer slice, which lengthens
         // the wait again. Both the write and its cache flush can have waited.

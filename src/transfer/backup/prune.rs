@@ -212,4 +212,16 @@ impl Machine for Prune {
     fn result(&mut self) -> Option<Result<Pruned, Failure>> {
         if let Phase::Ended(result) = &mut self.phase { result.take() } else { None }
     }
+
+    fn check(&self) {
+        let Phase::Sweeping(sweep) = &self.phase else { return };
+        assert!(!self.is_dry_run || sweep.deletes.is_empty(), "a dry run deletes objects");
+        for request in sweep.deletes.requests() {
+            let StoreRequest::Delete { names } = request else { panic!("a sweep only deletes") };
+            for name in names {
+                let is_garbage = ObjectId::parse(name.as_str()).is_some_and(|id| !sweep.live.contains(&id));
+                assert!(is_garbage, "the live object {name} is deleted");
+            }
+        }
+    }
 }

@@ -107,6 +107,13 @@ impl Comparer {
         }
     }
 
+    /// Asserts the invariants.
+    pub fn check(&self) {
+        let sizes = self.waiting.iter().chain(self.in_flight.values()).map(|job| job.chunk.records.len());
+        assert_eq!(self.bytes, sizes.sum::<usize>(), "the budget counts all chunks");
+        assert!(self.in_flight.len() <= IN_FLIGHT_MAX);
+    }
+
     fn leader(&self, at: &TopicPartition) -> Option<i32> {
         self.leaders.get(&at.topic)?.get(at.partition as usize)?.leader
     }

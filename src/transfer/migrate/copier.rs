@@ -132,6 +132,12 @@ impl Copier {
         }
     }
 
+    /// Asserts the invariants.
+    pub fn check(&self) {
+        self.reader.check();
+        self.writer.check();
+    }
+
     fn remove(&mut self, id: Uuid) -> Option<Copied> {
         (0..self.partitions(id))
             .for_each(|partition| self.reader.remove(PartitionKey { topic: id, partition }));

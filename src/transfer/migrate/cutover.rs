@@ -383,6 +383,12 @@ impl Machine for Cutover {
     fn result(&mut self) -> Option<Result<CutoverReport, Failure>> {
         self.result.take()
     }
+
+    fn check(&self) {
+        if let Step::Compare(reader) = &self.step {
+            reader.check();
+        }
+    }
 }
 
 #[cfg(test)]

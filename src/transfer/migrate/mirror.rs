@@ -403,6 +403,10 @@ impl Machine for Mirror {
         let Progress { done: offsets, bytes, .. } = self.progress();
         Some(result.map(|is_cut_over| MirrorReport { is_cut_over, offsets, bytes }))
     }
+
+    fn check(&self) {
+        self.copier.check();
+    }
 }
 
 #[cfg(test)]

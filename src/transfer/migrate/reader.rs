@@ -166,6 +166,17 @@ impl Reader {
         }
     }
 
+    /// Asserts the invariants.
+    pub fn check(&self) {
+        for (id, lane) in &self.lanes {
+            assert_eq!(lane.in_flight, self.sent.values().filter(|sent| sent.lane == *id).count());
+            assert!(lane.in_flight <= if id.1 == Need::Backlog { BACKLOG_FETCHES_MAX } else { 1 });
+        }
+        let backlog_fetches = self.sent.values().filter(|sent| sent.lane.1 == Need::Backlog).count();
+        assert!(backlog_fetches * self.fetch_bytes <= self.memory_bytes / 4 * 3, "fetches exceed the budget");
+        self.comparer.check();
+    }
+
     fn send_one(
         &mut self,
         now: Time,

@@ -129,4 +129,8 @@ impl Machine for Verify {
         let is_done = self.indexes.is_some() && self.reader.is_empty();
         self.failure.take().map(Err).or_else(|| is_done.then(|| Ok(std::mem::take(&mut self.topics))))
     }
+
+    fn check(&self) {
+        self.reader.check();
+    }
 }

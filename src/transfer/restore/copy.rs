@@ -97,6 +97,12 @@ impl Copier {
         Progress { phase: "copying", done, total: self.total_bytes, bytes, ..Progress::default() }
     }
 
+    /// Asserts the invariants.
+    pub fn check(&self) {
+        self.reader.check();
+        self.writer.check();
+    }
+
     fn resume(&mut self, plan: &Plan, key: PartitionKey, end: i64) {
         let at = TopicPartition { topic: Arc::clone(&self.names[&key.topic]), partition: key.partition };
         let stored = plan.partition(&at);

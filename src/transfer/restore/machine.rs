@@ -285,4 +285,10 @@ impl Machine for Restore {
     fn result(&mut self) -> Option<Result<Restored, Failure>> {
         if let Step::Done(result) = &mut self.step { result.take() } else { None }
     }
+
+    fn check(&self) {
+        if let Step::Copy(copier) = &self.step {
+            copier.check();
+        }
+    }
 }

@@ -229,6 +229,13 @@ impl Reader {
         }
         Ok(())
     }
+
+    /// Asserts the invariants.
+    pub fn check(&self) {
+        let sizes = self.streams.iter().flat_map(|stream| stream.slots.values()).map(|(bytes, _)| bytes);
+        assert_eq!(self.bytes, sizes.sum::<usize>(), "the budget counts all reads");
+        assert!(self.reads.len() <= READS_MAX && self.streams.len() <= READS_MAX);
+    }
 }
 
 impl Stream {

@@ -230,6 +230,27 @@ impl Writer {
         }
     }
 
+    /// Asserts the invariants.
+    pub fn check(&self) {
+        let actions = || self.partitions.values().flat_map(|partition| &partition.queue);
+        assert_eq!(self.queued, actions().count(), "every action is counted");
+        assert_eq!(self.bytes, actions().map(Queued::bytes).sum::<usize>(), "the budget counts all records");
+        for (id, lane) in &self.lanes {
+            assert_eq!(lane.in_flight, self.requests.values().filter(|(lane, _)| lane == id).count());
+            assert!(lane.in_flight <= self.options.depth, "a connection has too many requests");
+        }
+        for (key, partition) in &self.partitions {
+            assert!(partition.sent <= partition.queue.len());
+            assert!(partition.sent == 0 || partition.lane.is_some(), "{key} sends without a leader");
+            let Some(mut next) = partition.next else { continue };
+            for queued in partition.queue.iter().rev() {
+                let Action::Append(append) = &queued.action else { panic!("{key} probes a known end") };
+                assert_eq!(queued.end, next, "the appends to {key} are contiguous");
+                next = append.expected_end;
+            }
+        }
+    }
+
     /// Sends one request, in which the partitions take turns. Returns false if there is nothing to send.
     fn send(&mut self, lane: LaneId, ready: &mut VecDeque<PartitionKey>, calls: &mut Calls) -> bool {
         let (mut partitions, mut sent, mut bytes) = (Vec::new(), Vec::new(), 0);

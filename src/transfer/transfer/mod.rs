@@ -56,4 +56,8 @@ pub trait Machine {
 
     /// Takes the result, once the command has ended.
     fn result(&mut self) -> Option<Result<Self::Output, Failure>>;
+
+    /// Asserts the invariants of the machine's budgets, copies and deletions, if it has any. The simulator calls this after
+    /// every input.
+    fn check(&self) {}
 }

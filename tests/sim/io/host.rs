@@ -123,6 +123,7 @@ impl Host {
                 self.at(now_ns + self.scheduler.patience_ns(), Event::Timeout);
             }
         }
+        self.scheduler.check();
         // A class can become overdue just after a timeout.
         self.patience_ns_max = self.patience_ns_max.max(self.scheduler.patience_ns());
         for (class, (requests, since_ns)) in Class::ALL.iter().zip(self.waiting) {

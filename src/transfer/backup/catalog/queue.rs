@@ -73,6 +73,11 @@ impl StoreQueue {
         outcome
     }
 
+    /// The requests that are waiting or in flight.
+    pub fn requests(&self) -> impl Iterator<Item = &StoreRequest> {
+        self.waiting.iter().chain(self.in_flight.values()).map(|queued| &queued.request)
+    }
+
     fn send(&mut self, calls: &mut Calls) {
         while self.has_room()
             && let Some(queued) = self.waiting.pop_front()

@@ -270,4 +270,12 @@ impl Machine for Create {
     fn result(&mut self) -> Option<Result<(), Failure>> {
         if let State::Ended(result) = &mut self.state { result.take() } else { None }
     }
+
+    fn check(&self) {
+        match &self.state {
+            State::Running(round) => round.check(),
+            State::Pruning(prune) => prune.check(),
+            State::Waiting { .. } | State::Reporting { .. } | State::Ended(_) => {}
+        }
+    }
 }

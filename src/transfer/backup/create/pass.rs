@@ -129,6 +129,17 @@ impl Pass {
         uploaded
     }
 
+    /// Asserts the invariants.
+    pub fn check(&self) {
+        let Limits { object_bytes, memory_bytes, .. } = self.limits;
+        let buffers = self.reading.len() + self.filled.len() + self.uploading.len();
+        assert!(buffers <= 1 || buffers * object_bytes <= memory_bytes, "the buffers exceed the budget");
+        for node in self.waiting.keys() {
+            let reads = self.reading.values().filter(|buffer| buffer.node == *node).count();
+            assert!(reads <= READS_PER_BROKER_MAX, "a broker has too many reads");
+        }
+    }
+
     fn has_memory(&self) -> bool {
         let Limits { object_bytes, memory_bytes, .. } = self.limits;
         let sizes = self.reading.values().chain(&self.filled).map(|buffer| buffer.bytes);

@@ -181,6 +181,16 @@ impl Round {
         self.advance(now, calls)
     }
 
+    /// Asserts the invariants.
+    pub fn check(&self) {
+        let Step::Copy(pass) = &self.step else { return };
+        pass.check();
+        for copy in &self.copies.list {
+            let is_contiguous = copy.objects.is_sorted_by(|one, next| one.offsets.end == next.offsets.start);
+            assert!(is_contiguous, "the objects of {} are not contiguous", self.copies.name(copy));
+        }
+    }
+
     fn advance(&mut self, now: Time, calls: &mut Calls) -> Result<Option<Created>, Abort> {
         if let Some(save) = self.save.take_if(|save| save.is_committed) {
             self.uploaded_bytes += save.uploaded_bytes;

@@ -26,6 +26,7 @@ type Replies = VecDeque<(CallId, CallResult)>;
 fn drive<M: Machine<Output: Any>>(machine: &mut M, now: Time, is_new: bool, io: &mut Io) -> Option<Outcome> {
     if is_new {
         machine.tick(now, &mut io.calls);
+        machine.check();
     }
     for _ in 0..10_000 {
         if let Some(result) = machine.result() {
@@ -40,6 +41,7 @@ fn drive<M: Machine<Output: Any>>(machine: &mut M, now: Time, is_new: bool, io: 
         } else {
             return None;
         }
+        machine.check();
     }
     panic!("a command spins: {:?}", machine.progress());
 }
