@@ -8,6 +8,8 @@
 #[doc(hidden)]
 pub mod archive;
 pub mod awaited;
+#[doc(hidden)]
+pub mod backoff;
 pub mod budget;
 mod capacity;
 pub mod connection;

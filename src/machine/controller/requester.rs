@@ -4,6 +4,7 @@
 //! effect once.
 
 use super::{Mutant, Refused, mutant};
+use crate::backoff::{Backoff, jitter};
 use crate::error::ErrorCode;
 use crate::metadata::{ApiError, Asked, COMMAND_BYTES_MAX, Command, OUTCOMES_MAX, Origin, Reply};
 use std::collections::BTreeMap;
@@ -18,7 +19,7 @@ pub const WAIT_FIRST_MS: u64 = 20;
 /// The longest wait before a command is asked again, in milliseconds.
 pub const WAIT_LONGEST_MS: u64 = 500;
 /// How far a wait is moved at random, in percent of it.
-pub const JITTER_PERCENT: u64 = 20;
+pub const JITTER_PERCENT: u64 = crate::backoff::JITTER_PERCENT;
 /// Silence for so long counts as no answer. A controller that is merely slow knows a command that comes again.
 pub const SILENCE_MS: u64 = 1_000;
 /// How long what this node's own controller wants (fencing a broker, say) is asked for, in milliseconds.
@@ -72,6 +73,7 @@ struct Waiting {
     stage: Stage,
     /// How often it was asked in vain since a leader became known.
     failures: u32,
+    backoff: Backoff<WAIT_FIRST_MS, WAIT_LONGEST_MS>,
     /// This node's own controller wants it.
     is_own: bool,
     /// How long one attempt waits for its response.
@@ -199,7 +201,7 @@ impl Requester {
     fn failed(&mut self, now_ms: u64, sequence: u64) {
         let seed = self.seed;
         let waiting = self.waiting.get_mut(&sequence).expect("only what waits fails");
-        let wait_ms = wait_ms(waiting.failures, random(seed, sequence, waiting.failures));
+        let wait_ms = jitter(waiting.backoff.next_exact(), random(seed, sequence, waiting.failures));
         waiting.failures = waiting.failures.saturating_add(1);
         waiting.stage = Stage::Waits { until_ms: now_ms + wait_ms };
     }
@@ -213,7 +215,9 @@ impl Requester {
         let is_asked = |waiting: &Waiting| matches!(waiting.stage, Stage::Sent { to, .. } if to == leader || waiting.attempt_ms == u64::MAX);
         let elsewhere = self.waiting.iter().filter(|(_, waiting)| !is_asked(waiting));
         for sequence in elsewhere.map(|(sequence, _)| *sequence).collect::<Vec<_>>() {
-            self.waiting.get_mut(&sequence).expect("it was just found").failures = 0;
+            let waiting = self.waiting.get_mut(&sequence).expect("it was just found");
+            waiting.failures = 0;
+            waiting.backoff.reset();
             self.send(now_ms, sequence, out);
         }
     }
@@ -333,7 +337,15 @@ impl Requester {
 
 impl Waiting {
     fn new(command: Command, deadline_ms: u64, is_own: bool) -> Waiting {
-        Waiting { command, deadline_ms, stage: Stage::NoLeader, failures: 0, is_own, attempt_ms: SILENCE_MS }
+        Waiting {
+            command,
+            deadline_ms,
+            stage: Stage::NoLeader,
+            failures: 0,
+            backoff: Backoff::default(),
+            is_own,
+            attempt_ms: SILENCE_MS,
+        }
     }
 
     /// When something is to be done about it.
@@ -364,13 +376,6 @@ fn timed_out() -> Result<Reply, ApiError> {
 fn resigned() -> Result<Reply, ApiError> {
     let message = "This node is no longer the active controller.";
     Err(ApiError::new(ErrorCode::NOT_CONTROLLER, message))
-}
-
-/// The wait after so many failures, in milliseconds. `random` is any number.
-fn wait_ms(failures: u32, random: u64) -> u64 {
-    let exact_ms = WAIT_FIRST_MS.saturating_mul(1 << failures.min(16)).min(WAIT_LONGEST_MS);
-    let reach_ms = exact_ms * JITTER_PERCENT / 100;
-    exact_ms - reach_ms + random % (2 * reach_ms + 1)
 }
 
 /// A number that only its arguments decide (SplitMix64 over them in turn).

@@ -5,43 +5,12 @@ pub const FIRST_MS: u64 = 100;
 /// The longest wait, in milliseconds.
 pub const LONGEST_MS: u64 = 30_000;
 /// How far a wait is moved at random, in percent of it.
-pub const JITTER_PERCENT: u64 = 20;
+pub const JITTER_PERCENT: u64 = crate::backoff::JITTER_PERCENT;
 
 const _: () = assert!(FIRST_MS < LONGEST_MS && JITTER_PERCENT < 100);
 
 /// How long to wait between attempts that fail.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Backoff {
-    /// The next wait before jitter.
-    next_ms: u64,
-}
-
-impl Default for Backoff {
-    fn default() -> Self {
-        Self { next_ms: FIRST_MS }
-    }
-}
-
-impl Backoff {
-    /// The wait after one more failure, in milliseconds; at most [`LONGEST_MS`]. `random` is any number.
-    #[must_use]
-    pub fn next(&mut self, random: u64) -> u64 {
-        let wait_ms = self.next_ms;
-        self.next_ms = (wait_ms * 2).min(LONGEST_MS);
-        let reach_ms = wait_ms * JITTER_PERCENT / 100;
-        (wait_ms - reach_ms + random % (2 * reach_ms + 1)).min(LONGEST_MS)
-    }
-
-    /// Starts over after a success.
-    pub fn reset(&mut self) {
-        self.next_ms = FIRST_MS;
-    }
-
-    /// Asserts every invariant.
-    pub fn check(&self) {
-        assert!((FIRST_MS..=LONGEST_MS).contains(&self.next_ms));
-    }
-}
+pub type Backoff = crate::backoff::Backoff<FIRST_MS, LONGEST_MS>;
 
 #[cfg(test)]
 mod tests {

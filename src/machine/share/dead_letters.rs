@@ -11,6 +11,7 @@ use super::call::{DeadLetter, ShareCall};
 use super::context::{Context, RETRY_MS};
 use super::mutant::{self, Mutant};
 use super::partition::{Failed, SharePartition};
+use crate::backoff::Backoff;
 use crate::call::{Address, Call};
 use crate::config::groups::{DEAD_LETTERS_ENABLE, DeadLetterConfig, DeadLetterProblem};
 use crate::error::ErrorCode;
@@ -57,7 +58,7 @@ enum Step {
 #[derive(Default)]
 pub(super) struct DeadLetters {
     step: Step,
-    backoff_ms: u64,
+    backoff: Backoff<RETRY_MS, BACKOFF_MS_MAX>,
     /// A committed revision that is known to have no failed records.
     clean_revision: Option<u64>,
 }
@@ -149,7 +150,7 @@ impl DeadLetters {
                 assignments: Vec::new(),
                 settings: vec![(DEAD_LETTERS_ENABLE.to_owned(), Some("true".to_owned()))],
             })));
-            if self.backoff_ms < BACKOFF_MS_MAX {
+            if !self.backoff.has_reached_longest() {
                 return self.pause(cx.now.ms());
             }
         }
@@ -202,7 +203,8 @@ impl DeadLetters {
         }
         records.archive_failed(revision, end);
         cx.common.stats.dead_letters += count;
-        (self.step, self.backoff_ms) = (Step::Idle, 0);
+        self.step = Step::Idle;
+        self.backoff.reset();
     }
 
     fn fail<H: Host>(&mut self, cx: &mut Context<'_, H>, reason: &'static str) {
@@ -215,7 +217,6 @@ impl DeadLetters {
     }
 
     fn pause(&mut self, now_ms: u64) {
-        self.backoff_ms = (2 * self.backoff_ms).clamp(RETRY_MS, BACKOFF_MS_MAX);
-        self.step = Step::Paused { until_ms: now_ms + self.backoff_ms };
+        self.step = Step::Paused { until_ms: now_ms + self.backoff.next_exact() };
     }
 }

@@ -7,7 +7,7 @@ use super::{is_transient, refused, unexpected_reply};
 use crate::transfer::kafka::{
     Fetch, FetchPartition, ListOffsets, PartitionMetadata, Position, TopicPartition,
 };
-use crate::transfer::{Backoff, Call, CallError, CallId, CallResult, Calls, Reply, Request, Time};
+use crate::transfer::{Call, CallError, CallId, CallResult, Calls, Reply, Request, RetryTimer, Time};
 use ringlog_machine::error::ErrorCode;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(super) struct Job {
     is_compacted: bool,
     position: i64,
     needs_log_start: bool,
-    backoff: Backoff,
+    backoff: RetryTimer,
 }
 
 pub(super) enum Outcome {
@@ -51,7 +51,7 @@ impl Comparer {
 
     pub fn push(&mut self, ticket: Ticket, at: TopicPartition, chunk: Chunk, is_compacted: bool) {
         self.bytes += chunk.records.len();
-        let (position, compared, backoff) = (chunk.offsets.start, Compared::default(), Backoff::default());
+        let (position, compared, backoff) = (chunk.offsets.start, Compared::default(), RetryTimer::default());
         self.waiting.push_back(Job {
             ticket,
             at,

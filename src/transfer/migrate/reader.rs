@@ -10,7 +10,7 @@ use super::slot::{Need, Origin, Slot};
 use super::{Options, is_transient, refused, unexpected_reply};
 use crate::transfer::kafka::{Fetch, Fetched, ListOffsets, Metadata, Position};
 use crate::transfer::{
-    Backoff, Call, CallError, CallId, CallResult, Calls, Progress, Reply, Request, Time, Unit,
+    Call, CallError, CallId, CallResult, Calls, Progress, Reply, Request, RetryTimer, Time, Unit,
 };
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::import::request::{Append, Checkpoint};
@@ -101,7 +101,7 @@ impl Reader {
             cursor,
             leader: -1,
             compared: Compared::default(),
-            backoff: Backoff::default(),
+            backoff: RetryTimer::default(),
             is_failing: false,
             short_since_ms: None,
         };

@@ -5,7 +5,7 @@ use super::cursor::Cursor;
 use super::refused;
 use super::view::may_be_same;
 use crate::transfer::kafka::{EpochEnd, EpochQuery, FetchPartition, TopicMetadata, TopicPartition};
-use crate::transfer::{Backoff, CallError, Calls};
+use crate::transfer::{CallError, Calls, RetryTimer};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::import::request::Checkpoint;
 use ringlog_machine::metadata::ApiError;
@@ -58,7 +58,7 @@ pub(super) struct Slot {
     pub cursor: Cursor,
     pub leader: i32,
     pub compared: Compared,
-    pub backoff: Backoff,
+    pub backoff: RetryTimer,
     pub is_failing: bool,
     /// Since when the source has ended below the copy. A new leader's high watermark can do so briefly.
     pub short_since_ms: Option<u64>,

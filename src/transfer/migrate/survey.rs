@@ -8,7 +8,7 @@ use crate::transfer::kafka::{
     ConfigEntry, ListOffsets, Metadata, PerPartition, Position, Resource, TopicPartition,
 };
 use crate::transfer::{
-    Backoff, Call, CallError, CallId, CallResult, Calls, Cluster, Failure, Reply, Request, Selection, Time,
+    Call, CallError, CallId, CallResult, Calls, Cluster, Failure, Reply, Request, RetryTimer, Selection, Time,
 };
 use ringlog_machine::config::Settings;
 use ringlog_machine::error::ErrorCode;
@@ -62,14 +62,14 @@ pub(super) struct Survey {
     is_lenient: bool,
     current: usize,
     fanout: Fanout<Tag>,
-    backoff: Backoff,
+    backoff: RetryTimer,
     view: View,
 }
 
 impl Survey {
     /// Begins at `due_ms`. The first stage is [`Stage::Topics`].
     pub fn start(selection: &Selection, stages: Vec<Stage>, due_ms: u64, calls: &mut Calls) -> Box<Survey> {
-        let (selection, fanout, backoff) = (selection.clone(), Fanout::default(), Backoff::default());
+        let (selection, fanout, backoff) = (selection.clone(), Fanout::default(), RetryTimer::default());
         let view = View::default();
         let mut survey =
             Box::new(Survey { selection, stages, is_lenient: false, current: 0, fanout, backoff, view });

@@ -1,7 +1,7 @@
 //! Queues a search's partitions at their leaders, and looks the leaders up again after a failure.
 
 use super::{Call, Fault, Plan};
-use crate::transfer::Backoff;
+use crate::transfer::RetryTimer;
 use ringlog_machine::replica::Time;
 use std::collections::{BTreeMap, VecDeque};
 use std::mem::take;
@@ -19,7 +19,7 @@ struct Broker {
 pub(super) struct Routing {
     plan: Plan,
     leaders: Vec<Option<i32>>,
-    backoffs: Vec<Backoff>,
+    backoffs: Vec<RetryTimer>,
     brokers: BTreeMap<i32, Broker>,
     calls: usize,
     /// The partitions that wait for the next lookup of leaders.
@@ -32,7 +32,7 @@ impl Routing {
     pub fn new(plan: &Plan, leaders: Vec<Option<i32>>) -> Routing {
         Routing {
             plan: *plan,
-            backoffs: vec![Backoff::default(); leaders.len()],
+            backoffs: vec![RetryTimer::default(); leaders.len()],
             leaders,
             brokers: BTreeMap::new(),
             calls: 0,

@@ -2,7 +2,7 @@
 
 use super::{error_of, is_retriable};
 use crate::transfer::kafka::{GroupOffset, TopicPartition};
-use crate::transfer::{Backoff, Call, CallId, CallResult, Calls, Reply, Request, Time};
+use crate::transfer::{Call, CallId, CallResult, Calls, Reply, Request, RetryTimer, Time};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::metadata::ApiError;
 use std::collections::BTreeMap;
@@ -38,7 +38,7 @@ pub struct Committed {
 pub struct CommitGroups {
     waiting: Vec<Group>,
     /// Each call carries the last of its group's remaining offsets.
-    in_flight: BTreeMap<CallId, (Group, Backoff)>,
+    in_flight: BTreeMap<CallId, (Group, RetryTimer)>,
     outcome: Committed,
 }
 
@@ -106,11 +106,11 @@ impl CommitGroups {
         while self.in_flight.len() < CALLS_MAX
             && let Some(group) = self.waiting.pop()
         {
-            self.send(0, group, Backoff::default(), calls);
+            self.send(0, group, RetryTimer::default(), calls);
         }
     }
 
-    fn send(&mut self, due_ms: u64, group: Group, backoff: Backoff, calls: &mut Calls) {
+    fn send(&mut self, due_ms: u64, group: Group, backoff: RetryTimer, calls: &mut Calls) {
         let offsets = group.offsets[group.offsets.len().saturating_sub(OFFSETS_MAX)..].to_vec();
         let request = Request::CommitOffsets { group: group.name.clone(), is_share: group.is_share, offsets };
         self.in_flight.insert(calls.send_at(due_ms, Call::destination(request)), (group, backoff));

@@ -3,7 +3,7 @@
 //! A partition keeps each action until it is acknowledged. After an error it looks up its leader, and sends all of them again.
 
 use super::{error_of, is_retriable};
-use crate::transfer::{Backoff, Call, CallId, CallResult, Calls, Reply, Request, Time};
+use crate::transfer::{Call, CallId, CallResult, Calls, Reply, Request, RetryTimer, Time};
 use ringlog_machine::error::ErrorCode;
 use ringlog_machine::import::request::{
     Action, Append, ImportPartition, ImportRequest, Imported, PARTITIONS_MAX, Run, TOPICS_MAX,
@@ -83,7 +83,7 @@ struct Partition {
     sent: usize,
     /// Where the next push begins. `None` during a probe.
     next: Option<i64>,
-    backoff: Backoff,
+    backoff: RetryTimer,
 }
 
 #[derive(Debug)]
@@ -129,7 +129,7 @@ impl Writer {
             let key = PartitionKey { topic: run.topic, partition };
             self.remove_partition(key);
             let queue = [Queued { action: action.clone(), end: 0, attempt: None }].into();
-            let (topic, backoff) = (Arc::clone(&topic), Backoff::default());
+            let (topic, backoff) = (Arc::clone(&topic), RetryTimer::default());
             self.partitions.insert(
                 key,
                 Partition { topic, run: run.run, lane: None, queue, sent: 0, next: None, backoff },

@@ -1,6 +1,7 @@
 //! When a command retries, and when it gives up.
 
 use super::Time;
+use ringlog_machine::backoff::Backoff;
 
 const FIRST_MS: u64 = 20;
 /// A failover takes about this long, so a longer wait would only delay the command.
@@ -8,17 +9,16 @@ const LONGEST_MS: u64 = 1_000;
 
 /// The consecutive failures of one operation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Backoff {
+pub struct RetryTimer {
     first_failure_ms: Option<u64>,
 }
 
-impl Backoff {
+impl RetryTimer {
     /// Records a failure, and returns the time of the next attempt. Returns `None` once the operation has been failing for
     /// `timeout_ms`, which is usually [`Calls::retry_timeout_ms`](super::Calls::retry_timeout_ms).
     pub fn fail(&mut self, now: Time, timeout_ms: u64) -> Option<u64> {
         let failing_ms = now.ms() - *self.first_failure_ms.get_or_insert(now.ms());
-        // This doubles the waits, however many pipelined calls fail together.
-        (failing_ms < timeout_ms).then(|| now.ms() + failing_ms.clamp(FIRST_MS, LONGEST_MS))
+        (failing_ms < timeout_ms).then(|| now.ms() + Backoff::<FIRST_MS, LONGEST_MS>::after(failing_ms))
     }
 
     /// Records a success.
@@ -37,7 +37,7 @@ mod tests {
 
     #[test]
     fn waits_double_until_the_timeout_and_start_over_after_a_success() {
-        let mut backoff = Backoff::default();
+        let mut backoff = RetryTimer::default();
         let attempts: Vec<u64> = std::iter::successors(Some(0), |ms| backoff.fail(at(*ms), 3_000)).collect();
         assert_eq!(attempts, [0, 20, 40, 80, 160, 320, 640, 1_280, 2_280, 3_280]);
         backoff.reset();

@@ -1,7 +1,7 @@
 //! The queue between a machine and its host. A machine shares it with its submachines, so call ids are unique.
 
 use super::kafka::is_retriable;
-use super::{Backoff, Call, CallResult, Reply, Time};
+use super::{Call, CallResult, Reply, RetryTimer, Time};
 use std::collections::{BTreeMap, VecDeque};
 
 /// Identifies a call within one run of a command.
@@ -23,7 +23,7 @@ pub struct Calls {
     next_id: u64,
     /// By the time at which they are due.
     queued: BTreeMap<(u64, CallId), Call>,
-    retrying: BTreeMap<CallId, (Call, Backoff)>,
+    retrying: BTreeMap<CallId, (Call, RetryTimer)>,
     notices: VecDeque<Notice>,
     random: u64,
     retry_timeout_ms: u64,
@@ -56,11 +56,11 @@ impl Calls {
         id
     }
 
-    /// Repeats an idempotent call with [`Backoff`] while it, or an item of its [`Reply::Altered`], has a retriable error.
+    /// Repeats an idempotent call with a [`RetryTimer`] while it, or an item of its [`Reply::Altered`], has a retriable error.
     /// The machine gets only the last result.
     pub fn send_retrying(&mut self, call: Call) -> CallId {
         let id = self.send(call.clone());
-        self.retrying.insert(id, (call, Backoff::default()));
+        self.retrying.insert(id, (call, RetryTimer::default()));
         id
     }
 

@@ -17,7 +17,7 @@ pub mod kafka;
 mod progress;
 mod selection;
 
-pub use backoff::Backoff;
+pub use backoff::RetryTimer;
 pub use call::{Call, CallError, CallResult, Cluster, Failure, Reply, Request};
 pub use calls::{CallId, Calls, Notice};
 pub use progress::{Estimate, Progress, Unit};

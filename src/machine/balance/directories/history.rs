@@ -1,5 +1,6 @@
 //! What the active controller remembers about directories. It is not stored: a new controller starts the timers again.
 
+use crate::backoff::Backoff;
 use crate::config::BalanceConfig;
 use crate::metadata::Image;
 use crate::metadata::balancing::BrokerMode;
@@ -23,8 +24,8 @@ pub(crate) struct Timeouts {
 }
 
 #[derive(Default)]
-struct Backoff {
-    pause_ms: u64,
+struct Pause {
+    backoff: Backoff<BACKOFF_MS_MIN, BACKOFF_MS_MAX>,
     until_ms: u64,
 }
 
@@ -33,7 +34,7 @@ pub(crate) struct History {
     /// The target of each move in progress.
     targets: BTreeMap<(i32, PartitionKey), Uuid>,
     ended_ms: BTreeMap<(i32, PartitionKey), u64>,
-    backoffs: BTreeMap<i32, Backoff>,
+    backoffs: BTreeMap<i32, Pause>,
     offline_since_ms: BTreeMap<(i32, Uuid), u64>,
 }
 
@@ -47,12 +48,11 @@ impl History {
                 continue;
             }
             self.ended_ms.insert((node, key), now_ms);
-            let backoff = self.backoffs.entry(node).or_default();
+            let pause = self.backoffs.entry(node).or_default();
             if image.directory_of(node, &key) == Some(target) {
-                backoff.pause_ms = 0;
-            } else if now_ms >= backoff.until_ms {
-                backoff.pause_ms = (2 * backoff.pause_ms).clamp(BACKOFF_MS_MIN, BACKOFF_MS_MAX);
-                backoff.until_ms = now_ms + backoff.pause_ms;
+                pause.backoff.reset();
+            } else if now_ms >= pause.until_ms {
+                pause.until_ms = now_ms + pause.backoff.next_exact();
             }
         }
         self.backoffs.retain(|node, _| image.broker(*node).is_some());
@@ -86,7 +86,7 @@ impl History {
     }
 
     pub fn at(&self, now_ms: u64, config: &BalanceConfig) -> Timeouts {
-        let backing_off = self.backoffs.iter().filter(|(_, backoff)| now_ms < backoff.until_ms);
+        let backing_off = self.backoffs.iter().filter(|(_, pause)| now_ms < pause.until_ms);
         let dead = self.offline_since_ms.iter().filter(|(_, ms)| now_ms - **ms >= config.dead_timeout_ms);
         Timeouts {
             resting: self.ended_ms.clone(),

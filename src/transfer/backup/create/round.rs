@@ -14,7 +14,7 @@ use super::save::{Base, Save, abort_for};
 use super::{Created, Options};
 use crate::backup::catalog::{Catalog, LoadCatalog, LoadPoint};
 use crate::transfer::{
-    Backoff, Call, CallId, CallResult, Calls, Failure, Progress, Reply, Request, Time, Unit,
+    Call, CallId, CallResult, Calls, Failure, Progress, Reply, Request, RetryTimer, Time, Unit,
 };
 use ringlog_machine::export::{self, Action, Metadata, Response};
 use ringlog_machine::metadata::is_internal;
@@ -62,7 +62,7 @@ pub(super) struct Round {
     leases: Leases,
     /// The commit in progress. The step waits for it.
     save: Option<Save>,
-    backoff: Backoff,
+    backoff: RetryTimer,
     /// How far behind the previous survey was.
     behind_bytes: u64,
     cut_ms: i64,
@@ -87,7 +87,7 @@ impl Round {
             copies: Copies::default(),
             leases: Leases::new(now, options.limits.lease_ms, calls),
             save: None,
-            backoff: Backoff::default(),
+            backoff: RetryTimer::default(),
             behind_bytes: u64::MAX,
             cut_ms: 0,
             pass_start_ms: 0,
