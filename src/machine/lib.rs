@@ -22,6 +22,7 @@ pub mod io;
 pub mod latency;
 mod levels;
 pub mod limits;
+mod msgpack;
 #[doc(hidden)]
 pub mod objects;
 pub mod rows;

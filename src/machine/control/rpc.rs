@@ -6,6 +6,7 @@ use super::forwarding::Format;
 use crate::consensus::Peer;
 use crate::controller::Refused;
 use crate::metadata::{Asked, Origin, Reply};
+use crate::msgpack;
 use crate::peer::discovery::Place;
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -150,14 +151,12 @@ pub(super) struct JoinResponse {
 }
 
 pub fn encode(body: &impl Serialize) -> Bytes {
-    rmp_serde::to_vec_named(body)
-        .expect("these types can be serialized, and writing to memory cannot fail")
-        .into()
+    let mut bytes = Vec::new();
+    msgpack::encode(&mut bytes, body);
+    bytes.into()
 }
 
 /// `None` if the bytes are not exactly one `T`.
 pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Option<T> {
-    let mut rest = bytes;
-    let value = rmp_serde::from_read(&mut rest).ok()?;
-    rest.is_empty().then_some(value)
+    msgpack::decode(bytes)
 }

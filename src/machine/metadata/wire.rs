@@ -16,6 +16,7 @@ use serde::de::DeserializeOwned;
 use super::codec::DecodeError;
 use super::command::{Command, Reply};
 use super::origin::Asked;
+use crate::msgpack;
 
 const VERSION: u8 = 1;
 
@@ -54,8 +55,7 @@ coded! {
 
 fn encode(value: &impl Serialize) -> Bytes {
     let mut bytes = vec![VERSION];
-    rmp_serde::encode::write_named(&mut bytes, value)
-        .expect("all types here have a form, and memory takes it");
+    msgpack::encode(&mut bytes, value);
     bytes.into()
 }
 
@@ -63,15 +63,14 @@ fn decode<T: DeserializeOwned>(bytes: &[u8], what: &'static str, max: usize) -> 
     if bytes.len() > max {
         return Err(DecodeError::Invalid(what));
     }
-    let (version, mut rest) = bytes.split_first().ok_or(DecodeError::Truncated)?;
+    let (version, rest) = bytes.split_first().ok_or(DecodeError::Truncated)?;
     if *version > VERSION {
         return Err(DecodeError::Newer { what, found: (*version).into(), known: VERSION.into() });
     }
     if *version < VERSION {
         return Err(DecodeError::Invalid(what));
     }
-    let value = rmp_serde::from_read(&mut rest).map_err(|_| DecodeError::Invalid(what))?;
-    if rest.is_empty() { Ok(value) } else { Err(DecodeError::Invalid(what)) }
+    msgpack::decode(rest).ok_or(DecodeError::Invalid(what))
 }
 
 #[cfg(test)]
