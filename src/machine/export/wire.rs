@@ -3,6 +3,8 @@
 //! ```text
 //! length u32, big-endian | JSON: the state of each partition, and the size of its records | the records, in that order
 //! ```
+//!
+//! The functions that only commands call are `#[inline]`, so their JSON code is not compiled with the broker.
 
 use super::{Alter, Exported, HoldStamp, LogState, Request, Response};
 use crate::error::ErrorCode;
@@ -35,6 +37,7 @@ impl ExportHead {
     }
 
     /// Leaves the records in `body`.
+    #[inline]
     pub fn decode(body: &mut Bytes) -> Result<ExportHead, String> {
         let length = take(body, size_of::<u32>())?.get_u32();
         parse(&take(body, length as usize)?)
@@ -43,6 +46,7 @@ impl ExportHead {
 
 impl Request {
     /// The requests that restore credentials. Those of one user stay together.
+    #[inline]
     pub fn credentials(mut all: Vec<CredentialChange>) -> Vec<Request> {
         all.sort_by(|a, b| a.user.cmp(&b.user));
         let (mut chunks, mut room) = (Vec::<Vec<_>>::new(), 0);
@@ -61,6 +65,7 @@ impl Request {
     }
 
     /// The API key and the body. The version is 0, and the headers have no tagged fields.
+    #[inline]
     pub fn encode(&self) -> (i16, Vec<u8>) {
         match self {
             Request::Export(export) => (EXPORT_KEY, json(export)),
@@ -73,6 +78,7 @@ impl Request {
     ///
     /// # Errors
     /// The outer error says why the body is malformed.
+    #[inline]
     pub fn decode_response(&self, mut body: Bytes) -> Result<Result<Response, ApiError>, String> {
         match self {
             Request::Export(export) => match ExportHead::decode(&mut body)?.0 {
