@@ -12,6 +12,7 @@ pub mod awaited;
 pub mod backoff;
 pub mod budget;
 mod capacity;
+mod cold;
 pub mod connection;
 pub mod deadlines;
 #[doc(hidden)]

@@ -14,6 +14,7 @@
 use std::cmp::Reverse;
 
 use super::capacity::Capacity;
+use crate::cold::ColdSort;
 
 /// A broker that may get replicas, with what it carries.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,7 +82,7 @@ struct Given {
 #[must_use]
 pub fn place(mut candidates: Vec<Candidate>, partitions: usize, factor: usize) -> Vec<Vec<i32>> {
     assert!(factor >= 1 && factor <= candidates.len(), "as many brokers as replicas at least");
-    candidates.sort_by_key(|candidate| candidate.id);
+    candidates.cold_sort_by_key(|candidate| candidate.id);
     let racks = rack_numbers(&candidates);
     let weights = weights(&candidates);
     let mut given = vec![Given::default(); candidates.len()];

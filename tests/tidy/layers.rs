@@ -11,7 +11,7 @@ const LAYERS: &[(&str, &str)] = &[
     (
         "Basic types",
         "error limits levels time backoff topics capacity rows deadlines awaited unsynced \
-         msgpack disk_space latency budget connection io objects archive",
+         msgpack cold disk_space latency budget connection io objects archive",
     ),
     ("Configuration and metadata", "security config placement metadata"),
     ("Consensus and control", "consensus files peer controller balance control"),

@@ -2,6 +2,7 @@
 
 use super::loads::Loads;
 use super::{Event, Move, MoveStatus, PartitionId, Reason, Step};
+use crate::cold::ColdSort;
 use crate::metadata::{Image, Partition};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -87,7 +88,7 @@ impl Moves {
     pub fn status(image: &Image, loads: &Loads) -> Vec<MoveStatus> {
         let mut all: Vec<_> =
             image.moving().map(|(id, partition)| status(image, loads, id, partition)).collect();
-        all.sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
+        all.cold_sort_by(|a, b| (&a.topic, a.partition).cmp(&(&b.topic, b.partition)));
         all
     }
 }

@@ -47,6 +47,7 @@
 
 use super::log::Remembered;
 use super::member::{Members, Peer};
+use crate::cold::ColdSort;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use uuid::Uuid;
@@ -207,7 +208,7 @@ fn decide_fresh(me: Peer, listed: &BTreeSet<i32>, answers: &BTreeMap<i32, Answer
     if !silent.is_empty() {
         Verdict::Wait(WaitFor::Voters(silent))
     } else if lowest == me.node {
-        voters.sort();
+        voters.cold_sort();
         Verdict::Found(voters)
     } else {
         Verdict::Wait(WaitFor::Founder(lowest))

@@ -6,6 +6,7 @@
 
 use super::codec::{Put, Take};
 use super::mutant::{self, Mutant};
+use crate::cold::ColdCollect;
 use raft::eraftpb::{ConfChangeV2, ConfState};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,7 +64,7 @@ impl Members {
             cluster,
             founders: voters.to_vec(),
             voters: voters.iter().map(|peer| peer.node).collect(),
-            directories: voters.iter().map(|peer| (peer.node, peer.directory)).collect(),
+            directories: voters.iter().map(|peer| (peer.node, peer.directory)).cold_collect(),
             ..Members::default()
         }
     }
@@ -160,7 +161,7 @@ impl Members {
         let mut nodes = || Some(take.list(Take::i32)?.into_iter().collect::<BTreeSet<i32>>());
         let (voters, outgoing, learners, learners_next) = (nodes()?, nodes()?, nodes()?, nodes()?);
         let Folders { added, awaited } = Folders::decode(take)?;
-        let directories = added.into_iter().map(|peer| (peer.node, peer.directory)).collect();
+        let directories = added.into_iter().map(|peer| (peer.node, peer.directory)).cold_collect();
         let awaited = awaited.into_iter().collect();
         let members =
             Members { cluster, founders, voters, outgoing, learners, learners_next, directories, awaited };

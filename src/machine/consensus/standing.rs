@@ -3,6 +3,7 @@
 use super::action::Role;
 use super::member::{node_of, raft_id};
 use super::node::Consensus;
+use crate::cold::ColdSort;
 use bytes::Bytes;
 use raft::eraftpb::EntryType;
 use std::collections::BTreeSet;
@@ -83,7 +84,7 @@ impl Consensus {
                 let (matched, is_active) = (progress.matched, progress.recent_active);
                 peers.push(PeerStatus { node, matched, is_active, takes_snapshot });
             }
-            peers.sort_by_key(|peer| peer.node);
+            peers.cold_sort_by_key(|peer| peer.node);
         }
         Status {
             role: self.role,

@@ -14,6 +14,7 @@ use crate::balance::{
     self, BalanceMode, BrokerMode, Change, Gauges, LogSample, Observations, PlannedMoves, Presence, Query,
     Response, Status, Step, admin,
 };
+use crate::cold::ColdSort;
 use crate::controller::{Sessions, VoterChange};
 use crate::error::ErrorCode;
 use crate::metadata::balancing::StoredMode;
@@ -199,7 +200,7 @@ impl Balancer {
             |node| self.observations.brokers_that_are(cx.now_ms, Presence::Dead).any(|dead| dead == node);
         // The quorum lets a voter that is up go only after those that are down.
         let mut modes: Vec<_> = image.stored_modes().iter().collect();
-        modes.sort_by_key(|(node, _)| image.is_active(**node));
+        modes.cold_sort_by_key(|(node, _)| image.is_active(**node));
         for (node, mode) in modes {
             match retire::next_step(image, members, *node, *mode, is_dead) {
                 Some(_) if self.departed.contains(node) => {}

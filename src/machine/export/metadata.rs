@@ -1,6 +1,7 @@
 //! What a restore point keeps of the cluster's metadata.
 
 use super::{Leader, Metadata, TopicMetadata};
+use crate::cold::ColdCollect;
 use crate::config::describe::{self, Source};
 use crate::config::{Layers, Settings};
 use crate::metadata::{Image, Topic, id_text};
@@ -28,7 +29,7 @@ impl Metadata {
             cluster_id: image.cluster_id().map(id_text).unwrap_or_default(),
             topics: image.topics_by_name().into_iter().map(|it| topic(image, it)).collect(),
             topic_defaults: topic_defaults(image.layers(node, file)),
-            group_settings: groups.collect(),
+            group_settings: groups.cold_collect(),
             acls: image.acls().iter().cloned().collect(),
             quotas: quotas.collect(),
             credentials: credentials.collect(),
@@ -58,7 +59,7 @@ fn topic_defaults(layers: Layers<'_>) -> Settings {
         "min.insync.replicas" => layers.cluster.contains_key(entry.name),
         name => entry.source != Source::Default || ALWAYS_KEPT.contains(&name),
     });
-    kept.filter_map(|entry| Some((entry.name.to_owned(), entry.value?))).collect()
+    kept.filter_map(|entry| Some((entry.name.to_owned(), entry.value?))).cold_collect()
 }
 
 #[cfg(test)]

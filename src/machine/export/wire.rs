@@ -7,6 +7,7 @@
 //! The functions that only commands call are `#[inline]`, so their JSON code is not compiled with the broker.
 
 use super::{Alter, Exported, HoldStamp, LogState, Request, Response};
+use crate::cold::ColdSort;
 use crate::error::ErrorCode;
 use crate::metadata::ApiError;
 use crate::security::request::CredentialChange;
@@ -48,7 +49,7 @@ impl Request {
     /// The requests that restore credentials. Those of one user stay together.
     #[inline]
     pub fn credentials(mut all: Vec<CredentialChange>) -> Vec<Request> {
-        all.sort_by(|a, b| a.user.cmp(&b.user));
+        all.cold_sort_by(|a, b| a.user.cmp(&b.user));
         let (mut chunks, mut room) = (Vec::<Vec<_>>::new(), 0);
         for user in all.chunk_by(|a, b| a.user == b.user) {
             let bytes = json(&user).len();

@@ -1,5 +1,6 @@
 //! `VERSION` in the data folder: whose data these are, and in which format.
 
+use crate::cold::ColdSort;
 use ringlog_storage::disk::{Disk, read_file, replace_file};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -163,7 +164,7 @@ pub fn mark_clean(disk: &dyn Disk) -> io::Result<()> {
 pub fn note_lost(disk: &dyn Disk, partitions: impl IntoIterator<Item = (Uuid, i32)>) -> io::Result<()> {
     let mut file = read_own(disk)?;
     file.lost.extend(partitions);
-    file.lost.sort_unstable();
+    file.lost.cold_sort();
     file.lost.dedup();
     write(disk, &file)
 }

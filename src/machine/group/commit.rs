@@ -2,6 +2,7 @@
 
 use std::rc::Rc;
 
+use crate::cold::ColdSort;
 use crate::error::ErrorCode;
 
 use super::coordinator::Cx;
@@ -171,7 +172,7 @@ impl Group {
             let partitions = asked.iter().map(|&partition| (partition, error)).collect();
             topics.push(TopicErrors { name: name.clone(), topic_id: NO_TOPIC_ID, partitions });
         }
-        doomed.sort();
+        doomed.cold_sort();
         doomed.dedup();
         let appends = self.append_tombstones(cx, doomed, false);
         let reply = Reply::OffsetDelete(OffsetDeleteReply { error: ErrorCode::NONE, topics });

@@ -11,6 +11,7 @@ use super::request::OffsetDeleteRequest;
 use super::settings::GroupSettings;
 use super::state::GroupState;
 use super::timers::TimerKey;
+use crate::cold::ColdCollect;
 use crate::config::BrokerConfig;
 use crate::error::ErrorCode;
 use crate::metadata::{Delta, Image};
@@ -79,7 +80,7 @@ impl Coordinator {
             return;
         }
         let deleted: BTreeMap<&str, [u8; 16]> =
-            delta.deleted.iter().map(|topic| (&*topic.name, topic.id.into_bytes())).collect();
+            delta.deleted.iter().map(|topic| (&*topic.name, topic.id.into_bytes())).cold_collect();
         let is_deleted = |topic: &str, offset: &CommittedOffset| {
             deleted.get(topic).is_some_and(|id| [NO_TOPIC_ID, *id].contains(&offset.topic_id))
         };

@@ -16,6 +16,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
+use crate::cold::ColdCollect;
 use crate::error::ErrorCode;
 
 use super::consumer_protocol::{CONSUMER_PROTOCOL_TYPE, add_subscribed_topics};
@@ -460,7 +461,10 @@ impl Group {
         assert!(self.leader.as_ref().is_none_or(|leader| self.members.contains_key(leader)));
         let statics =
             self.members.values().filter_map(|member| Some((member.instance_id.as_ref()?, &member.id)));
-        assert_eq!(self.static_members.iter().collect::<BTreeMap<_, _>>(), statics.collect());
+        assert_eq!(
+            self.static_members,
+            statics.map(|(instance, id)| (instance.clone(), id.clone())).cold_collect::<BTreeMap<_, _>>()
+        );
         assert!(self.pending_joins.iter().all(|id| !self.members.contains_key(id)));
         assert!(self.pending_syncs.iter().all(|id| self.members.contains_key(id)));
         for (name, count) in &self.supporters {

@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
+use crate::cold::ColdCollect;
 use crate::error::ErrorCode;
 
 use super::coordinator::Cx;
@@ -43,7 +44,7 @@ impl Group {
             cx.io.reply(before, Reply::Sync(SyncReply::refused(ErrorCode::REBALANCE_IN_PROGRESS)));
         }
         if self.is_leader(&sync.member_id) && self.assignment_append.is_none() {
-            let assignments: BTreeMap<String, Bytes> = sync.assignments.into_iter().collect();
+            let assignments: BTreeMap<String, Bytes> = sync.assignments.into_iter().cold_collect();
             let value = self.encode(Some(&assignments));
             let then = Then::Assign { group: self.id.clone(), generation: self.generation, assignments };
             self.assignment_append = Some(cx.append_group(self, Some(value), then));

@@ -6,6 +6,7 @@
 use super::context::{Cx, Shared, Timer};
 use super::groups::Groups;
 use super::{FetchingMember, GroupType, classic, describe, fencing};
+use crate::cold::ColdSort;
 use crate::coordinator::Output;
 use crate::error::ErrorCode;
 use crate::group::{
@@ -234,7 +235,7 @@ impl Amendment {
             (Amendment::List(listed), Reply::List(list)) => {
                 list.groups.retain(|group| is_classic(&group.group));
                 list.groups.extend(listed);
-                list.groups.sort_by(|left, right| left.group.cmp(&right.group));
+                list.groups.cold_sort_by(|left, right| left.group.cmp(&right.group));
             }
             (Amendment::Describe(is_error), Reply::Describe(described)) => {
                 for group in described.iter_mut().filter(|group| !is_classic(&group.group)) {

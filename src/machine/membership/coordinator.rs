@@ -13,6 +13,7 @@ use super::{
     limit, validate,
 };
 use crate::assignor::Assignor;
+use crate::cold::ColdSort;
 use crate::config::BrokerConfig;
 use crate::coordinator::{Environment, JobOutput, Output, StateMachine};
 use crate::error::ErrorCode;
@@ -88,7 +89,7 @@ impl GroupCoordinator {
     pub fn membership_records(&self) -> Vec<StateRecord> {
         let live = self.groups.by_id.values().flat_map(|group| group.records(0));
         let mut records: Vec<StateRecord> = live.chain(self.replayed.records(0)).collect();
-        records.sort_by(|left, right| left.key.cmp(&right.key));
+        records.cold_sort_by(|left, right| left.key.cmp(&right.key));
         records
     }
 

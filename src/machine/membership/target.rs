@@ -11,6 +11,7 @@ use super::mutant::{self, Mutant};
 use super::subscriptions::Names;
 use super::{GroupType, Partitions, limit};
 use crate::assignor::{Assignor, MemberSpec};
+use crate::cold::{ColdCollect, ColdSort};
 use crate::config::BrokerConfig;
 use crate::coordinator::{Output, Work};
 use crate::metadata::Image;
@@ -117,7 +118,7 @@ fn start(group: &mut Group, cx: &mut Cx) {
     let members: Vec<Input> = members.collect();
     let patterns =
         group.subscriptions.patterns().map(|(text, topics)| (Arc::clone(text), Arc::clone(topics)));
-    let patterns: BTreeMap<Arc<str>, Names> = patterns.collect();
+    let patterns: BTreeMap<Arc<str>, Names> = patterns.cold_collect();
     let (image, default) = (Arc::clone(&cx.env.image), default_assignor(&cx.env.config));
     cx.shared.journal.push(Output::Job(Work::new(move || {
         let assignor = choose_assignor(group_type, members.iter().map(|member| &*member.profile), default);
@@ -137,14 +138,15 @@ fn compute(
     fn rank(member: &Input) -> &str {
         member.profile.instance_id.as_deref().unwrap_or(&member.id)
     }
-    members.sort_by(|left, right| rank(left).cmp(rank(right)));
+    members.cold_sort_by(|left, right| rank(left).cmp(rank(right)));
     let (mut counts, mut subscriptions) = (BTreeMap::new(), BTreeMap::new());
     let mut specs = Vec::with_capacity(members.len());
     for Input { profile, target, .. } in &members {
         let topics = subscriptions.entry((&profile.topics, &profile.pattern)).or_insert_with(|| {
             let matched = profile.pattern.iter().flat_map(|pattern| patterns[pattern].iter());
             let topics = profile.topics.iter().chain(matched).filter_map(|name| image.topic_named(name));
-            let topics: BTreeMap<Uuid, i32> = topics.map(|it| (it.id, it.partitions.len() as i32)).collect();
+            let topics: BTreeMap<Uuid, i32> =
+                topics.map(|it| (it.id, it.partitions.len() as i32)).cold_collect();
             counts.extend(topics.iter().map(|(id, count)| (*id, *count)));
             topics.into_keys().collect::<Arc<[Uuid]>>()
         });

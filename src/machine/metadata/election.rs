@@ -6,6 +6,7 @@
 
 use super::mutant::{self, Mutant};
 use super::record::Partition;
+use crate::cold::ColdSort;
 use crate::rows;
 use std::collections::BTreeSet;
 
@@ -62,7 +63,7 @@ pub(super) fn elect(
     assert!(partition.leader.is_none(), "an election replaces nobody");
     let usable = |id: &i32| usable(*id) || mutant::on(Mutant::FencedLeads);
     let mut usable: Vec<i32> = partition.replicas.iter().copied().filter(usable).collect();
-    usable.sort_by_key(|id| behind.contains(id));
+    usable.cold_sort_by_key(|id| behind.contains(id));
     let candidates = || usable.iter().copied();
     let in_sync = candidates().find(|id| partition.isr.contains(id));
     let eligible = || candidates().find(|id| partition.elr.contains(id));

@@ -24,6 +24,7 @@ use super::record::{Broker, BrokerState, Partition, Topic};
 use super::replaced::{ReplacedDirectories, has_sole_copy};
 use super::security::SecurityState;
 use super::sharding::{ShardKey, ShardState};
+use crate::cold::ColdSort;
 use crate::config::{
     BalanceConfig, BrokerConfig, Durability, Layers, Settings, TopicConfig, min_insync, split_list,
 };
@@ -258,7 +259,7 @@ impl Image {
     pub fn sole_copies(&self, node: i32) -> Vec<String> {
         let mut sole: Vec<_> =
             self.partitions().filter(|(_, _, partition)| has_sole_copy(partition, node)).collect();
-        sole.sort_by_key(|(topic, index, _)| (is_internal(&topic.name), &topic.name, *index));
+        sole.cold_sort_by_key(|(topic, index, _)| (is_internal(&topic.name), &topic.name, *index));
         sole.iter().map(|(topic, index, _)| format!("{}-{index}", topic.name)).collect()
     }
 

@@ -11,6 +11,7 @@
 
 use super::backoff::{Backoff, FIRST_MS};
 use super::line::Level;
+use crate::cold::{ColdCollect, ColdSort};
 use core::net::{IpAddr, SocketAddr};
 use ringlog_storage::random::SplitMix;
 use std::collections::{BTreeMap, BTreeSet};
@@ -250,7 +251,7 @@ impl Discovery {
         self.places = places;
         let nodes: BTreeSet<i32> = self.places.iter().filter_map(Place::node).collect();
         self.ways.retain(|node, _| nodes.contains(node));
-        let wanted: BTreeSet<&str> = self.places.iter().filter_map(name_of).collect();
+        let wanted: BTreeSet<&str> = self.places.iter().filter_map(name_of).cold_collect();
         self.names.retain(|name, _| wanted.contains(name.as_str()));
         for name in wanted {
             if !self.names.contains_key(name) {
@@ -343,7 +344,7 @@ impl Discovery {
         let random = self.random.draw();
         let mut addresses: Vec<IpAddr> =
             answer.unwrap_or_default().iter().map(IpAddr::to_canonical).collect();
-        addresses.sort_unstable();
+        addresses.cold_sort();
         addresses.dedup();
         if addresses.is_empty() {
             return name.failed(now_ms, text, random, out);
@@ -448,7 +449,7 @@ impl Discovery {
     /// Asserts every invariant.
     pub fn check(&self) {
         assert!(self.places.len() <= PLACES_MAX);
-        let wanted: BTreeSet<&str> = self.places.iter().filter_map(name_of).collect();
+        let wanted: BTreeSet<&str> = self.places.iter().filter_map(name_of).cold_collect();
         assert!(
             wanted.into_iter().eq(self.names.keys().map(String::as_str)),
             "every name of a place is looked up"

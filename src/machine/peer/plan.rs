@@ -16,6 +16,7 @@ use super::Stream;
 use super::discovery::{Discovery, Host, Place, Source};
 use super::mutant::{self, Mutant};
 use super::table::{PEERS_MAX, Peer, Wanted};
+use crate::cold::{ColdCollect, ColdSort};
 use crate::metadata::{Broker, BrokerState, Image};
 use core::net::SocketAddr;
 use std::collections::{BTreeMap, BTreeSet};
@@ -70,9 +71,10 @@ pub fn plan(situation: &Situation<'_>, discovery: &Discovery) -> Vec<Wanted> {
             addresses: discovery.addresses_of(id),
         });
     }
-    plan.sort_by_key(|wanted| !wanted.urgent);
+    plan.cold_sort_by_key(|wanted| !wanted.urgent);
     if situation.alone {
-        let known: BTreeSet<SocketAddr> = plan.iter().flat_map(|wanted| &wanted.addresses).copied().collect();
+        let known: BTreeSet<SocketAddr> =
+            plan.iter().flat_map(|wanted| &wanted.addresses).copied().cold_collect();
         let others = discovery.candidates().into_iter().filter(|address| !known.contains(address));
         plan.extend(others.map(|address| Wanted {
             peer: Peer::Seed(address),

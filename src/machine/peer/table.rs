@@ -14,6 +14,7 @@ use super::limiter::Limiter;
 use super::line::Failure;
 use super::link::{Link, Purpose};
 use super::{Identity, Stream};
+use crate::cold::ColdSort;
 use core::net::SocketAddr;
 use ringlog_storage::random::SplitMix;
 use std::collections::BTreeMap;
@@ -318,7 +319,7 @@ impl Table {
                 }
             }
         }
-        due.sort_unstable();
+        due.cold_sort();
         for (_, _, peer, stream) in due {
             if !self.limiter.take(now_ms) {
                 break;
@@ -395,7 +396,7 @@ impl Table {
             }
         }
         let count = numbers.len();
-        numbers.sort_unstable();
+        numbers.cold_sort();
         numbers.dedup();
         assert_eq!(numbers.len(), count, "connections have numbers of their own");
         assert!(numbers.last().is_none_or(|last| *last <= self.connections));

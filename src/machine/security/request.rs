@@ -6,6 +6,7 @@
 use super::acl::{Acl, AclFilter, AclMode};
 use super::credential::{Credential, LoginSecret, ScramHash};
 use super::quota::{Entity, QuotaKey};
+use crate::cold::ColdCollect;
 use crate::error::ErrorCode;
 use crate::metadata::security::{acl_record, credential_record, quota_record, secret_record};
 use crate::metadata::{ApiError, Image, Record};
@@ -150,7 +151,7 @@ fn create_acls(image: &Image, acls: &[Acl], records: &mut Vec<Record>) -> Result
     if acls.len() > ACLS_PER_REQUEST_MAX {
         return Err(too_large());
     }
-    let new: BTreeSet<&Acl> = acls.iter().filter(|acl| !image.acls().contains(acl)).collect();
+    let new: BTreeSet<&Acl> = acls.iter().filter(|acl| !image.acls().contains(acl)).cold_collect();
     check_count("ACLs", image.acls().len() + new.len(), ACLS_MAX)?;
     records.extend(new.into_iter().map(|acl| acl_record(acl, true)));
     Ok(vec![Ok(Vec::new()); acls.len()])
@@ -211,7 +212,8 @@ fn alter_credentials(
 ) -> Result<Response, ApiError> {
     let known = image.credentials();
     let set = changes.iter().filter(|change| change.credential.is_some());
-    let new: BTreeSet<&str> = set.map(|it| it.user.as_str()).filter(|user| !known.has_user(user)).collect();
+    let new: BTreeSet<&str> =
+        set.map(|it| it.user.as_str()).filter(|user| !known.has_user(user)).cold_collect();
     check_count("SCRAM users", known.users().len() + new.len(), USERS_MAX)?;
     if !new.is_empty() && !image.has_had_users() {
         records.push(secret_record(secret));

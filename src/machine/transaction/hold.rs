@@ -5,6 +5,7 @@
 
 use super::journal::{Caller, Journal};
 use super::{Reply, Request};
+use crate::cold::ColdCollect;
 use crate::coordinator::Output;
 use crate::error::ErrorCode;
 use crate::export::mutant::{self, Mutant};
@@ -50,7 +51,7 @@ impl Hold {
             stamp: HoldStamp { leader_epoch, number: self.periods },
             deadline_ms: now_ms + HOLD_MS_MAX,
             holders: Vec::new(),
-            prepared: prepared.filter(|_| !mutant::on(Mutant::PreparedNotAwaited)).collect(),
+            prepared: prepared.filter(|_| !mutant::on(Mutant::PreparedNotAwaited)).cold_collect(),
             waiting: Vec::new(),
         });
     }

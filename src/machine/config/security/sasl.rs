@@ -3,6 +3,7 @@
 use super::jaas::{self, Jaas};
 use super::scope::{Invalid, Scope};
 use super::{ListenerConfig, Mechanism, OAuthConfig, PemSource, Protocol, SaslConfig};
+use crate::cold::ColdCollect;
 use crate::config::{Settings, split_list};
 use crate::security::credential::ScramHash;
 use std::collections::BTreeMap;
@@ -39,7 +40,7 @@ pub(super) fn listener(settings: &Settings, name: &str, protocol: Protocol) -> R
                 let user = |(option, password): (String, _)| {
                     Some((option.strip_prefix("user_")?.to_owned(), password))
                 };
-                config.plain_users = options.into_iter().filter_map(user).collect();
+                config.plain_users = options.into_iter().filter_map(user).cold_collect();
                 if config.is_plain_jaas_only == Some(true) && config.plain_users.is_empty() {
                     let reason = format!(
                         "PLAIN would admit no user on listener {name}: add user_NAME options to its {JAAS}, or set \

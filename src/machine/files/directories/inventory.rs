@@ -1,6 +1,7 @@
 //! What the configured paths hold, whether they belong together, and which of them is the home.
 
 use super::membership::Membership;
+use crate::cold::{ColdCollect, ColdSort};
 use crate::files::version_file::{self, DIRECTORIES_FORMAT, VersionFile};
 use ringlog_storage::disk::{Disk, Open};
 use ringlog_storage::layout;
@@ -121,7 +122,7 @@ pub fn inspect(node_id: i32, locations: &Locations<'_>) -> Result<Inventory, Str
     for (index, location) in locations.data.iter().enumerate() {
         data.push((index, location.path.to_owned(), Found::read(node_id, *location)?));
     }
-    data.sort_by(|a, b| a.1.cmp(&b.1));
+    data.cold_sort_by(|a, b| a.1.cmp(&b.1));
     let metadata = locations.metadata.map(|location| Found::read(node_id, location)).transpose()?;
     let has_separate_log =
         locations.metadata.is_some_and(|it| it.disk.open(SEPARATE_LOG, Open::Read).is_ok());
@@ -239,7 +240,7 @@ impl Inventory {
         };
         let membership = Membership {
             identity: version.directory_id,
-            retired: self.retired().into_iter().chain([newest.identity]).collect(),
+            retired: self.retired().into_iter().chain([newest.identity]).cold_collect(),
             is_rejoining: true,
             home_path: location.path.to_owned(),
             home_start: 0,
@@ -322,7 +323,7 @@ impl Inventory {
     }
 
     pub(super) fn retired(&self) -> BTreeSet<Uuid> {
-        self.memberships().flat_map(|it| &it.retired).copied().collect()
+        self.memberships().flat_map(|it| &it.retired).copied().cold_collect()
     }
 
     fn newest(&self) -> Option<&Membership> {

@@ -11,6 +11,7 @@
 
 use super::inventory::{Formatted, Found, Home, Inventory, Locations, new_version, write_both};
 use super::membership::{Membership, Sibling, mark_failed};
+use crate::cold::ColdSort;
 use crate::files::version_file::{self, VersionFile};
 use crate::metadata::Image;
 use crate::metadata::directories::{DirectoryReport, DirectoryState};
@@ -325,7 +326,7 @@ impl Plan {
             .map(|it| report(it.id, &it.path, DirectoryState::Online, start, total_bytes(it)));
         let offline = self.offline.iter().map(|it| report(it.id, &it.path, it.state, it.registered_start, 0));
         let mut reports: Vec<_> = online.chain(offline).collect();
-        reports.sort_by_key(|it| it.id != self.membership.original);
+        reports.cold_sort_by_key(|it| it.id != self.membership.original);
         reports
     }
 

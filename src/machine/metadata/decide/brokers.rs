@@ -10,6 +10,7 @@ use super::features::{check_supported, raise_for_founders};
 use super::held::{Held, each_held, has_lost};
 use super::reassign::complete;
 use super::settings::agree;
+use crate::cold::ColdCollect;
 use crate::config::Durability;
 use crate::error::ErrorCode;
 use crate::metadata::balancing::{StoredMode, founded_record, mode_record};
@@ -77,7 +78,7 @@ fn restart_replicas(
     // An older version does not say which: where the topic is `async` now, any may be.
     let may_be_any = !registration.clean && unsynced.is_empty();
     let claims: Claims =
-        claims::reclaimed(before, registration).into_iter().flat_map(|(_, claims)| claims).collect();
+        claims::reclaimed(before, registration).into_iter().flat_map(|(_, claims)| claims).cold_collect();
     let (mut partitions, mut lost_here) = (Vec::new(), BTreeSet::new());
     each_held(image, context, id, &mut partitions, |held| {
         let partition = (held.topic.id, held.index);

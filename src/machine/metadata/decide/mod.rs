@@ -31,6 +31,7 @@ use super::directories::choice::assign_new_replicas;
 use super::image::Image;
 use super::record::{Record, Topic};
 use crate::balance::admin as balance;
+use crate::cold::ColdCollect;
 use crate::config::{Settings, TopicConfig};
 use crate::error::ErrorCode;
 use crate::limits::PRODUCER_ID_BLOCK;
@@ -225,7 +226,7 @@ fn allocate_producer_ids(image: &Image, records: &mut Vec<Record>) -> Result<(i6
 /// The items that occur more than once.
 fn repeated<'a, T: Ord + ?Sized + 'a>(items: impl Iterator<Item = &'a T>) -> BTreeSet<&'a T> {
     let mut seen = BTreeSet::new();
-    items.filter(|item| !seen.insert(*item)).collect()
+    items.filter(|item| !seen.insert(*item)).cold_collect()
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 use super::held::each_where;
 use super::{Context, archives, repeated};
+use crate::cold::ColdCollect;
 use crate::config::{
     BROKER_OPTIONS, Kind, OptionDef, Settings, Update, broker_option, broker_setting, canonical,
     check_broker_settings, check_scope, check_topic_settings, needed_level, split_list, topic_option,
@@ -36,7 +37,7 @@ pub(super) fn replace(
         // The ACL mode stays unless it is given: leaving it out must not turn enforcement off.
         let mode = current(image, resource)?.get_key_value(AclMode::SETTING);
         let kept = mode.map(|(name, value)| (name.clone(), value.clone()));
-        let mut after: Settings = kept.into_iter().collect();
+        let mut after: Settings = kept.into_iter().cold_collect();
         after.extend(given);
         alter(image, context, resource, &after, records)
     });
@@ -175,10 +176,10 @@ pub(super) fn apply_change(
 /// The list without the value's words, or with those that it lacks behind its own.
 fn change_list(before: &str, op: AlterOp, value: &str) -> String {
     let list: Vec<&str> = if op == AlterOp::Subtract {
-        let gone: BTreeSet<&str> = split_list(value).collect();
+        let gone: BTreeSet<&str> = split_list(value).cold_collect();
         split_list(before).filter(|word| !gone.contains(word)).collect()
     } else {
-        let mut known: BTreeSet<&str> = split_list(before).collect();
+        let mut known: BTreeSet<&str> = split_list(before).cold_collect();
         split_list(before).chain(split_list(value).filter(|word| known.insert(*word))).collect()
     };
     list.join(",")

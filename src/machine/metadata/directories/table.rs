@@ -4,6 +4,7 @@
 //! an ISR copies nothing.
 
 use super::{Directory, DirectoryMove, DirectoryRecord, DirectoryState};
+use crate::cold::ColdCollect;
 use crate::metadata::cow::CowMap;
 use crate::metadata::image::Image;
 use crate::metadata::record::Record;
@@ -193,7 +194,7 @@ impl Table {
     fn changed_topics(&self, other: &Table) -> Vec<Uuid> {
         let candidates = self.assigned.changed_keys(&other.assigned).into_iter().copied();
         let mut topics: BTreeSet<Uuid> =
-            candidates.filter(|id| self.assigned.get(id) != other.assigned.get(id)).collect();
+            candidates.filter(|id| self.assigned.get(id) != other.assigned.get(id)).cold_collect();
         if !Arc::ptr_eq(&self.moves, &other.moves) {
             let keys = self.moves.keys().chain(other.moves.keys());
             topics

@@ -10,6 +10,7 @@
 
 use super::Sharding;
 use super::mutant::{self, Mutant};
+use crate::cold::ColdCollect;
 use crate::metadata::image::Image;
 use ringlog_storage::PartitionKey;
 use std::collections::BTreeMap;
@@ -38,7 +39,7 @@ impl ShardMap {
             image.partition(key.topic, key.partition).is_none() || sharding.shard_of(image, key) != *shard
         };
         let recovered = recovered.into_iter().filter(|_| !mutant::on(Mutant::RecoveryIgnoresKeys));
-        ShardMap { sharding, pinned: recovered.filter(needs_pin).collect() }
+        ShardMap { sharding, pinned: recovered.filter(needs_pin).cold_collect() }
     }
 
     /// The shard that owns a partition. For one that the image lacks the result is some shard.

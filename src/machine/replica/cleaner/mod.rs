@@ -21,6 +21,7 @@ pub use status::CompactionStatus;
 use super::effect::Outbox;
 use super::logs::Logs;
 use super::{Effect, Host, LogEvent, Partition, PartitionTable, Time, Until};
+use crate::cold::ColdSort;
 use crate::config::{CleanerConfig, CompactionConfig};
 use crate::io::Debt;
 use crate::limits::MESSAGE_BYTES_MAX;
@@ -213,7 +214,7 @@ impl Cleaner {
             }
         }
         self.growth.observe(due_bytes);
-        due.sort_by(|a, b| b.0.total_cmp(&a.0));
+        due.cold_sort_by(|a, b| b.0.total_cmp(&a.0));
         self.queue.extend(due.into_iter().map(|(_, ix)| ix));
     }
 

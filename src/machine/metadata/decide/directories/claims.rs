@@ -1,5 +1,6 @@
 //! What a registration does to the claims of a node's replaced data directories ([`replaced`]).
 
+use crate::cold::ColdCollect;
 use crate::metadata::command::Registration;
 use crate::metadata::directories::DirectoryState;
 use crate::metadata::image::Image;
@@ -57,7 +58,7 @@ pub(in crate::metadata::decide) fn update(
         let Record::Partition { topic, index, partition } = record else { return None };
         Some(((*topic, *index), Claim::of(id, image.partition(*topic, *index)?, partition)?))
     };
-    let claims: Claims = partitions.iter().filter_map(claim).collect();
+    let claims: Claims = partitions.iter().filter_map(claim).cold_collect();
     records.extend((!claims.is_empty()).then(|| replaced::record(id, previous.directory, &claims)));
     records
 }

@@ -11,6 +11,7 @@
 //! | the dropped one | nothing else is left |
 
 use super::{Draft, invalid, replicas_in};
+use crate::cold::ColdSort;
 use crate::metadata::command::ApiError;
 use crate::metadata::decide::Context;
 use crate::metadata::decide::held::{Held, each_held, has_lost};
@@ -88,7 +89,7 @@ fn check_copies(image: &Image, node: i32, path: &str, keys: &BTreeSet<PartitionK
     if last.is_empty() {
         return Ok(());
     }
-    last.sort_unstable();
+    last.cold_sort();
     let mut named: Vec<String> =
         last.iter().take(NAMED_MAX).map(|(_, name, index)| format!("{name}-{index}")).collect();
     named.extend((last.len() > NAMED_MAX).then(|| "...".to_owned()));

@@ -10,6 +10,7 @@
 //! assigned to the directory that has it.
 
 use super::{Draft, claims, invalid};
+use crate::cold::ColdSort;
 use crate::error::ErrorCode;
 use crate::metadata::command::{ApiError, Registration};
 use crate::metadata::decide::repeated;
@@ -79,7 +80,7 @@ fn reports(image: &Image, registration: &Registration) -> Vec<DirectoryReport> {
             misplaced: Vec::new(),
         });
     }
-    reports.sort_by(|a, b| (&a.path, a.id).cmp(&(&b.path, b.id)));
+    reports.cold_sort_by(|a, b| (&a.path, a.id).cmp(&(&b.path, b.id)));
     reports
 }
 
