@@ -2,7 +2,6 @@
 
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 pub use ringlog_storage::compression::Codec;
-use ringlog_storage::compression::compress;
 
 /// Takes the name of a codec.
 pub fn parser() -> impl TypedValueParser<Value = Codec> {
@@ -14,11 +13,6 @@ pub fn parser() -> impl TypedValueParser<Value = Codec> {
 /// The codec of a batch with these attributes; `None` for bits that Kafka has not given out.
 pub fn of_attributes(attributes: i16) -> Option<Codec> {
     Codec::from_id((attributes & 7) as u8)
-}
-
-/// Packs the records of a batch.
-pub fn pack(codec: Codec, records: &[u8]) -> Vec<u8> {
-    compress(codec, codec.default_level(), records)
 }
 
 #[cfg(test)]

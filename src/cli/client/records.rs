@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
-use ringlog_storage::batch::RecordStream;
+use ringlog_storage::batch::{BatchBuilder, RecordStream};
 use ringlog_storage::compression::DecodeLimits;
 
 use super::codec::{self, Codec};
@@ -130,66 +130,14 @@ fn crc32c(bytes: &[u8]) -> u32 {
 
 /// One batch of all `records`, which must not be empty.
 pub fn encode(records: &[Record], codec: Codec, producer: ProducerTag) -> Bytes {
-    assert!(!records.is_empty(), "a batch holds at least one record");
-    let base_timestamp = records[0].timestamp_ms;
-    let max_timestamp = records.iter().map(|r| r.timestamp_ms).max().unwrap_or(base_timestamp);
-    let mut body = Vec::with_capacity(records.iter().map(Record::size).sum());
-    for (delta, record) in records.iter().enumerate() {
-        encode_record(record, delta as i64, record.timestamp_ms - base_timestamp, &mut body);
+    let mut batch = BatchBuilder::new(codec).producer(producer.id, producer.epoch, producer.base_sequence);
+    let mut headers = Vec::new();
+    for record in records {
+        headers.clear();
+        headers.extend(record.headers.iter().map(|(name, value)| (name.as_bytes(), value.as_deref())));
+        batch.push(record.timestamp_ms, record.key.as_deref(), record.value.as_deref(), &headers);
     }
-    if codec != Codec::None {
-        body = codec::pack(codec, &body);
-    }
-    let mut batch = Vec::with_capacity(HEADER_BYTES + body.len());
-    batch.extend_from_slice(&0i64.to_be_bytes());
-    batch.extend_from_slice(&((HEADER_BYTES - PREFIX_BYTES + body.len()) as i32).to_be_bytes());
-    batch.extend_from_slice(&(-1i32).to_be_bytes());
-    batch.push(MAGIC);
-    batch.extend_from_slice(&[0; 4]);
-    batch.extend_from_slice(&(codec as i16).to_be_bytes());
-    batch.extend_from_slice(&(records.len() as i32 - 1).to_be_bytes());
-    batch.extend_from_slice(&base_timestamp.to_be_bytes());
-    batch.extend_from_slice(&max_timestamp.to_be_bytes());
-    batch.extend_from_slice(&producer.id.to_be_bytes());
-    batch.extend_from_slice(&producer.epoch.to_be_bytes());
-    batch.extend_from_slice(&producer.base_sequence.to_be_bytes());
-    batch.extend_from_slice(&(records.len() as i32).to_be_bytes());
-    debug_assert_eq!(batch.len(), HEADER_BYTES);
-    batch.extend_from_slice(&body);
-    let crc = crc32c(&batch[21..]);
-    batch[17..21].copy_from_slice(&crc.to_be_bytes());
-    Bytes::from(batch)
-}
-
-fn encode_record(record: &Record, offset_delta: i64, timestamp_delta: i64, out: &mut Vec<u8>) {
-    let mut body = Vec::with_capacity(record.size());
-    body.push(0);
-    put_varint(timestamp_delta, &mut body);
-    put_varint(offset_delta, &mut body);
-    put_bytes(record.key.as_deref(), &mut body);
-    put_bytes(record.value.as_deref(), &mut body);
-    put_varint(record.headers.len() as i64, &mut body);
-    for (name, value) in &record.headers {
-        put_bytes(Some(name.as_bytes()), &mut body);
-        put_bytes(value.as_deref(), &mut body);
-    }
-    put_varint(body.len() as i64, out);
-    out.extend_from_slice(&body);
-}
-
-fn put_bytes(bytes: Option<&[u8]>, out: &mut Vec<u8>) {
-    put_varint(bytes.map_or(-1, |bytes| bytes.len() as i64), out);
-    out.extend_from_slice(bytes.unwrap_or_default());
-}
-
-/// Zigzag, then seven bits a byte, lowest first.
-fn put_varint(value: i64, out: &mut Vec<u8>) {
-    let mut rest = ((value << 1) ^ (value >> 63)) as u64;
-    while rest >= 0x80 {
-        out.push(rest as u8 | 0x80);
-        rest >>= 7;
-    }
-    out.push(rest as u8);
+    batch.build(0, -1).into()
 }
 
 /// The whole batches of one partition in a fetch response, with their checksums verified.
