@@ -1,6 +1,8 @@
 //! Parsers of what people type: sizes, durations, rates, addresses, positions in a log, separators.
 //! Each answers a wrong value with a sentence that shows a right one.
 
+use chrono::NaiveDate;
+
 use super::start_args::{CoreList, Voter};
 use crate::units::split_unit;
 pub use crate::units::{bytes, duration_ms};
@@ -153,41 +155,18 @@ fn zone_offset_ms(zone: &str) -> Option<i64> {
 
 /// Milliseconds since 1970 of `YYYY-MM-DD` and `HH:MM:SS[.fraction]` in UTC.
 fn utc_ms(date: &str, time: &str) -> Option<i64> {
-    let fields: Vec<&str> = date.split('-').collect();
-    let [year, month, day] = fields[..] else { return None };
-    let (year, month, day): (i64, i64, i64) = (digits(year)?, digits(month)?, digits(day)?);
-    if !(1970..=9999).contains(&year)
-        || !(1..=12).contains(&month)
-        || !(1..=days_of(year, month)).contains(&day)
-    {
-        return None;
-    }
     let (clock, fraction) = time.split_once('.').unwrap_or((time, "0"));
-    let fields: Vec<&str> = clock.split(':').collect();
-    let [hour, minute, second] = fields[..] else { return None };
-    let (hour, minute, second) = (digits(hour)?, digits(minute)?, digits(second)?);
-    if hour > 23 || minute > 59 || second > 59 || digits(fraction).is_none() {
-        return None;
-    }
-    let millis = &fraction[..fraction.len().min(3)];
-    let fraction = digits(millis)? * 10i64.pow(3 - millis.len() as u32);
-    let before_year: i64 = (1970..year).map(|y| if is_leap(y) { 366 } else { 365 }).sum();
-    let before_month: i64 = (1..month).map(|m| days_of(year, m)).sum();
-    let days = before_year + before_month + day - 1;
-    Some((days * 86_400 + hour * 3_600 + minute * 60 + second) * 1_000 + fraction)
+    let ([year, month, day], [hour, minute, second]) = (triple(date, '-')?, triple(clock, ':')?);
+    let year = i32::try_from(year).ok().filter(|year| (1970..=9999).contains(year))?;
+    let time = NaiveDate::from_ymd_opt(year, month, day)?.and_hms_opt(hour, minute, second)?;
+    let millis = digits(fraction).and(digits(&format!("{fraction:0<3.3}")))?;
+    Some(time.and_utc().timestamp_millis() + millis)
 }
 
-fn is_leap(year: i64) -> bool {
-    year % 4 == 0 && (year % 100 != 0 || year % 400 == 0)
-}
-
-fn days_of(year: i64, month: i64) -> i64 {
-    match month {
-        2 if is_leap(year) => 29,
-        2 => 28,
-        4 | 6 | 9 | 11 => 30,
-        _ => 31,
-    }
+/// Exactly three numbers, with `separator` between them.
+fn triple(text: &str, separator: char) -> Option<[u32; 3]> {
+    let numbers = text.split(separator).map(|number| u32::try_from(digits(number)?).ok());
+    numbers.collect::<Option<Vec<_>>>()?.try_into().ok()
 }
 
 /// A number of ASCII digits only (`parse` alone would take a sign).
