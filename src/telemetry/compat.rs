@@ -1,5 +1,7 @@
 //! Legacy: the released view of a shard's counters. The broker does not use it.
 
+pub mod socket;
+
 use super::cluster::ClusterCounters;
 use super::counters;
 use super::latency::Latency;

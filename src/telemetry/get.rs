@@ -1,19 +1,13 @@
 //! One HTTP GET, for commands that ask a broker what only its HTTP server tells.
 
-use super::socket::{Io, drive};
-use crate::clock::monotonic_ms;
-use crate::tls::{Stream, explain_io};
+use crate::tls::{explain_io, http_agent_with};
 use bytes::Bytes;
-use futures_lite::FutureExt;
-use http_body_util::{BodyExt, Empty};
-use hyper::client::conn::http1;
-use hyper::header::HOST;
-use hyper::{Request, StatusCode};
 use rustls::ClientConfig;
-use rustls::pki_types::ServerName;
-use std::net::{TcpStream, ToSocketAddrs};
+use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
+use ureq::Error;
+use ureq::http::StatusCode;
 
 /// The body that a server answers to a GET, within so many ms.
 ///
@@ -30,42 +24,26 @@ pub(crate) fn get_with(
     timeout_ms: u64,
     tls: Option<Arc<ClientConfig>>,
 ) -> Result<Bytes, String> {
-    let fail = |error: &dyn std::fmt::Display| format!("no HTTP response from {address}: {error}");
-    let deadline_ms = monotonic_ms() + timeout_ms;
-    let found = address
-        .to_socket_addrs()
-        .map_err(|e| fail(&e))?
-        .next()
-        .ok_or_else(|| fail(&"the host name has no address"))?;
-    let stream =
-        TcpStream::connect_timeout(&found, Duration::from_millis(timeout_ms)).map_err(|e| fail(&e))?;
-    let io = Io::new(stream, deadline_ms).map_err(|e| fail(&e))?;
-    if let Some(config) = tls {
-        let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-        let name = ServerName::try_from(host.to_owned()).map_err(|e| fail(&e))?;
-        let secured = Stream::client(config, name).and_then(|stream| io.secure(stream));
-        secured
-            .map_err(|error| format!("the TLS handshake with {address} failed: {}", explain_io(&error)))?;
-    }
-    let request = Request::get(path).header(HOST, address).body(Empty::<Bytes>::new());
-    let request = request.map_err(|e| e.to_string())?;
-    let ask = async {
-        let (mut sender, connection) = http1::handshake(io.clone()).await?;
-        let answer = async {
-            let response = sender.send_request(request).await?;
-            let status = response.status();
-            Ok((status, response.into_body().collect().await?.to_bytes()))
+    let url = format!("{}://{address}{path}", if tls.is_some() { "https" } else { "http" });
+    let agent = http_agent_with(tls, Duration::from_millis(timeout_ms));
+    loop {
+        let body = agent.get(&url).call().and_then(|mut response| match response.status() {
+            // The metrics of many partitions exceed ureq's default limit.
+            StatusCode::OK => response.body_mut().with_config().limit(u64::MAX).read_to_vec(),
+            status => Err(Error::StatusCode(status.as_u16())),
+        });
+        let cause = match body {
+            Ok(body) => return Ok(body.into()),
+            Err(Error::StatusCode(status)) => {
+                let status = StatusCode::from_u16(status).expect("it was parsed as a status");
+                return Err(format!("{address} returned HTTP {status} for {path}"));
+            }
+            // A signal handler ran, or the process was stopped and continued.
+            Err(Error::Io(error)) if error.kind() == ErrorKind::Interrupted => continue,
+            Err(Error::Io(error)) => explain_io(&error),
+            Err(Error::Timeout(_)) => "the connection timed out".to_owned(),
+            Err(error) => error.to_string(),
         };
-        // The connection ends only after its answer, or with an error.
-        let carry = async {
-            connection.await?;
-            std::future::pending().await
-        };
-        answer.or(carry).await
-    };
-    let answered: Result<(StatusCode, Bytes), hyper::Error> = drive(ask, &io).map_err(|e| fail(&e))?;
-    match answered.map_err(|e| fail(&e))? {
-        (StatusCode::OK, body) => Ok(body),
-        (status, _) => Err(format!("{address} returned HTTP {status} for {path}")),
+        return Err(format!("no HTTP response from {address}: {cause}"));
     }
 }

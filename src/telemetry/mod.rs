@@ -29,7 +29,8 @@ pub mod report;
 pub mod requests;
 pub(crate) mod sample;
 pub(crate) mod security;
-pub mod socket;
 pub mod stderr;
 pub(crate) mod topics;
 pub(crate) mod transactions;
+
+pub use compat::socket;

@@ -1,4 +1,4 @@
-//! The HTTP client for JWKS documents and OAuth tokens. ureq's own TLS connector takes no certificate verifier.
+//! The HTTP client for everything except object stores. ureq's own TLS connector takes no certificate verifier.
 
 use super::trust::{Trust, explain_io};
 use ringlog_machine::config::security::PemSource;
@@ -22,13 +22,18 @@ const HTTP_TIMEOUT: Duration = Duration::from_secs(10);
 pub(crate) fn http_agent(trust: Option<&PemSource>) -> Result<Agent, String> {
     // The system may have no CAs, which is no obstacle to an `http:` URL.
     let tls = super::client::builder(Trust::load(trust)?, true).with_no_client_auth();
-    let config = Agent::config_builder().timeout_global(Some(HTTP_TIMEOUT)).proxy(None).max_redirects(0);
-    let connector = ().chain(TcpConnector::default()).chain(TlsConnector(Arc::new(tls)));
-    Ok(Agent::with_parts(config.build(), connector, DefaultResolver::default()))
+    Ok(http_agent_with(Some(Arc::new(tls)), HTTP_TIMEOUT))
+}
+
+/// As [`http_agent`], with its own time limit. Without `tls` it refuses `https:` URLs.
+pub(crate) fn http_agent_with(tls: Option<Arc<ClientConfig>>, timeout: Duration) -> Agent {
+    let config = Agent::config_builder().timeout_global(Some(timeout)).proxy(None).max_redirects(0);
+    let connector = ().chain(TcpConnector::default()).chain(TlsConnector(tls));
+    Agent::with_parts(config.build(), connector, DefaultResolver::default())
 }
 
 #[derive(Debug)]
-struct TlsConnector(Arc<ClientConfig>);
+struct TlsConnector(Option<Arc<ClientConfig>>);
 
 impl<Tcp: Transport> Connector<Tcp> for TlsConnector {
     type Out = Either<Tcp, TlsTransport>;
@@ -38,9 +43,10 @@ impl<Tcp: Transport> Connector<Tcp> for TlsConnector {
             Some(tcp) if details.needs_tls() => tcp,
             plain => return Ok(plain.map(Either::A)),
         };
+        let config = self.0.clone().ok_or(Error::TlsRequired)?;
         let host = details.uri.host().unwrap_or_default().trim_matches(['[', ']']);
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
-        let mut connection = ClientConnection::new(Arc::clone(&self.0), name).map_err(io::Error::other)?;
+        let mut connection = ClientConnection::new(config, name).map_err(io::Error::other)?;
         let mut socket = TransportAdapter::new(tcp.boxed(), Arc::clone(&details.current_time));
         socket.set_timeout(details.timeout);
         connection.complete_io(&mut socket).map_err(|error| io::Error::other(explain_io(&error)))?;

@@ -6,7 +6,7 @@
 //! | `certificate` | the properties of one certificate |
 //! | `identity` | a key and its certificate chain |
 //! | `trust` | decides whether the other side's certificate is trusted |
-//! | `https` | the HTTP client for JWKS documents and OAuth tokens |
+//! | `https` | the HTTP client for everything except object stores |
 //! | `server`, `peer`, `client` | the configuration of a listener, of mutual TLS between brokers, and of a client |
 //! | `reload` | replaces a configuration when its files change |
 //! | `principal` | the subject of a client certificate, and `ssl.principal.mapping.rules` |
@@ -28,7 +28,7 @@ pub(crate) mod testing;
 mod trust;
 
 pub(crate) use client::client_config;
-pub(crate) use https::http_agent;
+pub(crate) use https::{http_agent, http_agent_with};
 pub(crate) use peer::{PeerTls, node_uri};
 pub(crate) use reload::{ReloadEvent, Reloader};
 pub(crate) use server::ServerTls;

@@ -1,22 +1,19 @@
-//! hyper over a blocking socket, without a runtime: the transport of [`get`](super::get).
+//! Legacy: hyper over a blocking socket, without a runtime. Ringlog does not use it.
 
 use crate::clock;
-use crate::tls::Stream;
 use hyper::rt::{Read, ReadBufCursor, Write};
-use std::fmt;
 use std::future::Future;
-use std::io::{self, IoSlice};
+use std::io;
 use std::net::{Shutdown, TcpStream};
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
+#[derive(Debug)]
 struct Socket {
     stream: TcpStream,
-    /// Set once a TLS handshake is complete.
-    tls: Mutex<Option<Stream>>,
     deadline_ms: AtomicU64,
     /// Set by [`drive`] when a read will not block.
     readable: AtomicBool,
@@ -26,17 +23,7 @@ struct Socket {
     wants_read: AtomicBool,
 }
 
-impl fmt::Debug for Socket {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.stream.fmt(f)
-    }
-}
-
 impl Socket {
-    fn tls(&self) -> MutexGuard<'_, Option<Stream>> {
-        self.tls.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn left(&self) -> io::Result<Duration> {
         match self.deadline_ms.load(Ordering::Relaxed).saturating_sub(clock::monotonic_ms()) {
             0 => Err(too_long()),
@@ -45,9 +32,6 @@ impl Socket {
     }
 
     fn wait_readable(&self) -> io::Result<()> {
-        if self.tls().as_ref().is_some_and(Stream::has_input) {
-            return Ok(());
-        }
         // What has come by the deadline is read however late, once: it may be this process that stood still.
         let left = match self.left() {
             Err(late) if self.is_late.swap(true, Ordering::Relaxed) => return Err(late),
@@ -120,33 +104,7 @@ impl Io {
         stream.set_nodelay(true)?;
         let no = || AtomicBool::new(false);
         let deadline_ms = AtomicU64::new(deadline_ms);
-        Ok(Io(Arc::new(Socket {
-            stream,
-            tls: Mutex::default(),
-            deadline_ms,
-            is_late: no(),
-            readable: no(),
-            wants_read: no(),
-        })))
-    }
-
-    /// Runs a TLS handshake before the deadline. Everything after it is encrypted.
-    pub(super) fn secure(&self, mut tls: Stream) -> io::Result<()> {
-        let socket = &self.0;
-        loop {
-            let processed = tls.process();
-            socket.stream.set_write_timeout(Some(socket.left()?))?;
-            let flushed = retry(|| tls.flush(&socket.stream).map(|()| 0));
-            processed.and(flushed)?;
-            if !tls.is_handshaking() {
-                *socket.tls() = Some(tls);
-                return Ok(());
-            }
-            socket.wait_readable()?;
-            if retry(|| tls.receive(&socket.stream))? == 0 {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-        }
+        Ok(Io(Arc::new(Socket { stream, deadline_ms, is_late: no(), readable: no(), wants_read: no() })))
     }
 
     /// It is of use until this time.
@@ -167,17 +125,7 @@ impl Read for Io {
         }
         let mut bytes = [0; 2048];
         let room = buffer.remaining().min(bytes.len());
-        let read_socket = |raw: &mut [u8]| retry(|| io::Read::read(&mut &self.0.stream, raw));
-        let read = match self.0.tls().as_mut() {
-            None => read_socket(&mut bytes[..room])?,
-            Some(tls) => match tls.read_into(&mut bytes[..room], read_socket) {
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
-                    self.0.wants_read.store(true, Ordering::Relaxed);
-                    return Poll::Pending;
-                }
-                read => read?,
-            },
-        };
+        let read = retry(|| io::Read::read(&mut &self.0.stream, &mut bytes[..room]))?;
         buffer.put_slice(&bytes[..read]);
         Poll::Ready(Ok(()))
     }
@@ -186,10 +134,7 @@ impl Read for Io {
 impl Write for Io {
     fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.0.stream.set_write_timeout(Some(self.0.left()?))?;
-        Poll::Ready(match self.0.tls().as_mut() {
-            None => retry(|| io::Write::write(&mut &self.0.stream, bytes)),
-            Some(tls) => retry(|| tls.write(&[IoSlice::new(bytes)], &self.0.stream)),
-        })
+        Poll::Ready(retry(|| io::Write::write(&mut &self.0.stream, bytes)))
     }
 
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -197,9 +142,6 @@ impl Write for Io {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if let Some(tls) = self.0.tls().as_mut() {
-            tls.close(&self.0.stream);
-        }
         Poll::Ready(self.0.stream.shutdown(Shutdown::Write))
     }
 }
